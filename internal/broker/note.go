@@ -1,7 +1,11 @@
 package broker
 
 import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
 	"encoding/json"
+	"slices"
 	"strconv"
 )
 
@@ -27,7 +31,7 @@ type note struct {
 	Trace     *traceNote   `json:"trace,omitempty"`
 	Responder *requester   `json:"responder,omitempty"`
 	Receipt   *receiptNote `json:"receipt,omitempty"`
-	Stored    *LinkEnd     `json:"stored,omitempty"`
+	Stored    *Stored      `json:"stored,omitempty"`
 }
 
 // traceNote holds what the next server needs to continue a message trace. Each server publishes its
@@ -89,15 +93,55 @@ func (p *Publisher) noteFor(peer Peer, parts []remotePart) []byte {
 		return nil
 	}
 	doc, _ := json.Marshal(n) // cannot fail: the struct has only plain fields
+	if n.Stored != nil {
+		return withPosition(doc, n.Stored.Position)
+	}
 	return doc
+}
+
+// A position is a note's first field. Each stored message has one, so it avoids the cost of package json.
+const (
+	positionStart, positionEnd = `{"at":"`, `",`
+	positionSize               = 3*8 + 1
+)
+
+// withPosition adds a position to a note that has other fields.
+func withPosition(doc []byte, at Position) []byte {
+	var raw [positionSize]byte
+	binary.BigEndian.PutUint64(raw[:], at.Stream)
+	binary.BigEndian.PutUint64(raw[8:], at.Epoch)
+	binary.BigEndian.PutUint64(raw[16:], at.Seq)
+	if at.Mixed {
+		raw[24] = 1
+	}
+	var text [2 * positionSize]byte
+	return slices.Concat([]byte(positionStart), base64.RawStdEncoding.AppendEncode(text[:0], raw[:]), []byte(positionEnd), doc[1:])
+}
+
+// cutPosition undoes withPosition. It returns any other note as it is.
+func cutPosition(doc []byte) ([]byte, Position) {
+	rest, ok := bytes.CutPrefix(doc, []byte(positionStart))
+	if !ok {
+		return doc, Position{}
+	}
+	text, rest, _ := bytes.Cut(rest, []byte(positionEnd))
+	raw, err := base64.RawStdEncoding.AppendDecode(make([]byte, 0, positionSize), text)
+	if err != nil || len(raw) < positionSize {
+		return doc, Position{}
+	}
+	number := binary.BigEndian.Uint64
+	return slices.Concat(doc[:1], rest), Position{number(raw), number(raw[8:]), number(raw[16:]), raw[24] == 1}
 }
 
 // openNote decodes the Note of m, a message from another server, and adds its data to src.
 // The caller calls done after delivering m.
 func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 	var n note
-	_ = json.Unmarshal(m.Note, &n) // ignore errors: only servers write notes, so it is well-formed
-	src.stored = n.Stored
+	fields, at := cutPosition(m.Note)
+	_ = json.Unmarshal(fields, &n) // ignore errors: only servers write notes, so it is well-formed
+	if src.stored = n.Stored; n.Stored != nil {
+		n.Stored.Position = at
+	}
 	if n.Responder != nil {
 		src.sender = &ClientInfo{Account: p.acc.name, responder: n.Responder}
 	}

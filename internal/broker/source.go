@@ -17,7 +17,7 @@ type source struct {
 	sender  *ClientInfo
 	trace   *Trace   // nil unless the message is traced
 	receipt *Receipt // nil unless the publisher waits for the streams
-	stored  *LinkEnd // see Publisher.storedFrom
+	stored  *Stored  // see Publisher.storedFrom
 
 	via        via
 	request    bool  // handlers may act on the message; see origin.go

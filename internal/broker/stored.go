@@ -18,8 +18,22 @@ type LinkEnd struct {
 	Edge string `json:"edge,omitempty"` // the edge's name
 }
 
-// is reports whether l leads to that end. e may be nil.
-func (e *LinkEnd) is(l *Leaf) bool {
+// Position is the place of a stored message in its stream. The zero value is an unknown one, as from a node of 0.5.
+type Position struct {
+	Stream uint64 // a hash of the account and the stream's name
+	Epoch  uint64
+	Seq    uint64
+	Mixed  bool // a message at QoS 0 may precede this one
+}
+
+// Stored says where a stored message comes from.
+type Stored struct {
+	LinkEnd
+	Position `json:"-"` // see withPosition
+}
+
+// is reports whether l leads to the end that has sent the message. e may be nil.
+func (e *Stored) is(l *Leaf) bool {
 	switch {
 	case e == nil:
 		return false
@@ -32,7 +46,7 @@ func (e *LinkEnd) is(l *Leaf) bool {
 // PublishStored gives m to subscribers, sessions and retained messages. It reaches no stream and no handler on any
 // node, and does not return to from. r succeeds at once for a message that needs no storing. The caller has applied
 // the mappings, holds no lock, and ends its batch with [Publisher.FlushRead].
-func (p *Publisher) PublishStored(m *wire.Event, from *LinkEnd, r *Receipt) {
+func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) {
 	msg := &message{source{sender: p.acc.elsewhere, stored: from}, m.Subject, m.Subject, nil, m.Header, m.Data}
 	retains := p.acc.srv.wantsRetain(m.Header) && subject.ValidLiteral(m.Subject)
 	if retains || hasQoS(m.Header) {
@@ -55,11 +69,31 @@ func (p *Publisher) PublishStored(m *wire.Event, from *LinkEnd, r *Receipt) {
 	r.seal()
 }
 
+// ExpireStored is [Publisher.PublishStored] for a message that has expired. No subscriber gets it. If it asks to be
+// retained, it still ends the older value of its subject.
+func (p *Publisher) ExpireStored(m *wire.Event, from *Stored, r *Receipt) {
+	if p.acc.srv.wantsRetain(m.Header) && subject.ValidLiteral(m.Subject) {
+		r.internalOnly = true
+		header := wire.AppendHeader(nil, HeaderRetain, "1")
+		clearing := &message{source{sender: p.acc.elsewhere, stored: from, receipt: r}, m.Subject, m.Subject, nil, header, nil}
+		p.retainHere(clearing)
+		p.copyRetained(clearing)
+		p.notifyWatches(clearing)
+	}
+	r.seal()
+}
+
 // storedFrom returns nil unless the current message comes from [Publisher.PublishStored].
-func (p *Publisher) storedFrom() *LinkEnd { return p.first().src.stored }
+func (p *Publisher) storedFrom() *Stored { return p.first().src.stored }
 
 // StoredFrom returns the end that has sent m, if m comes from [Publisher.PublishStored].
-func (m *Msg) StoredFrom() LinkEnd { return *cmp.Or(m.pub.parent.storedFrom(), &LinkEnd{}) }
+func (m *Msg) StoredFrom() LinkEnd { return cmp.Or(m.pub.parent.storedFrom(), &Stored{}).LinkEnd }
+
+// Position is zero unless m comes from [Publisher.PublishStored].
+func (m *Msg) Position() Position { return cmp.Or(m.pub.parent.storedFrom(), &Stored{}).Position }
+
+// Position is zero unless the message comes from [Publisher.PublishStored].
+func (d *Delivery) Position() Position { return cmp.Or(d.p.storedFrom(), &Stored{}).Position }
 
 // WithImports returns the subjects under which messages on the given ones appear, by account.
 func (a *Account) WithImports(subjects []string) map[string][]string {

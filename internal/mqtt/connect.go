@@ -68,11 +68,15 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	c.outbox.hold() // no message may precede CONNACK
 	defer c.outbox.release()
 	c.stored = newStored(c, state)
+	if state.Positions {
+		c.outbox.merger = &merger{o: &c.outbox}
+	}
 	c.resumed.Store(true) // first, so that the session misses no change of permissions
 	wantRetained, ok := c.stored.resume(state.Subscriptions)
 	if !ok {
 		return nil
 	}
+	c.outbox.merger.begin()
 	c.accept(fields, state.Present)
 	c.catchUp.add(c, wantRetained)
 	c.stored.out.wake()

@@ -64,6 +64,8 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 	switch {
 	case !wanted:
 		return false
+	case c.outbox.merger != nil && in.Position().Seq != 0:
+		return c.outbox.merger.offer(in, l, d)
 	case d.qos > 0 && c.persistent && in.Publication():
 		return true // the session's queue delivers the message
 	case c.persistent: // only the queue has packet identifiers

@@ -19,6 +19,7 @@ type outbox struct {
 	c      *conn
 	window int         // as agreed at CONNECT; see conn.window
 	busy   atomic.Bool // live messages must wait
+	merger *merger     // is set before the first subscription
 
 	mu          sync.Mutex
 	holds       int       // see hold
@@ -36,11 +37,12 @@ type outbox struct {
 	borrows     bool // see Options.Lent
 }
 
-// waiter is a live message that waits for the window, or behind retained messages.
+// waiter is a live message that waits for the window, for its turn, or behind retained messages.
 type waiter struct {
 	delivery
 	since    time.Time
 	original string // see [broker.Delivery.Original]
+	turn     turn
 }
 
 // flight is a message at QoS 1 or 2 that the client has not fully acknowledged.
@@ -83,7 +85,13 @@ func (o *outbox) offer(in *broker.Delivery, l *live, d delivery) bool {
 		return true
 	case in.Choosy():
 		return false
-	case o.bytes > o.c.client.MaxPending():
+	}
+	return o.enqueue(in, l, d, turn{})
+}
+
+// enqueue lets d wait, unless the client is too slow. The caller holds o.mu.
+func (o *outbox) enqueue(in *broker.Delivery, l *live, d delivery, t turn) bool {
+	if o.bytes > o.c.client.MaxPending() {
 		o.closed = true
 		o.c.client.CloseSlow()
 		return false
@@ -93,7 +101,7 @@ func (o *outbox) offer(in *broker.Delivery, l *live, d delivery) bool {
 	if len(o.waiting) == 0 {
 		o.moved = now
 	}
-	o.waiting = append(o.waiting, waiter{d, now, in.Original()})
+	o.waiting = append(o.waiting, waiter{d, now, in.Original(), t})
 	o.busy.Store(true)
 	o.noteLoan(in, &d)
 	if o.bytes += d.size(); o.bytes > slowFrom && now.Sub(o.moved) < stuckAfter {
@@ -181,15 +189,21 @@ func (o *outbox) launch(d *delivery) {
 	}
 }
 
+// launchWaiting sends the waiting message at index i. The caller holds o.mu, and calls drain later.
+func (o *outbox) launchWaiting(i int) {
+	w := o.waiting[i]
+	copy(o.waiting[1:], o.waiting[:i])
+	o.waiting[0], o.waiting = waiter{}, o.waiting[1:]
+	o.bytes -= w.size()
+	o.moved = time.Now()
+	w.waited = o.moved.Sub(w.since)
+	o.launch(&w.delivery)
+}
+
 // drain sends the waiting messages for which the window has room. The caller holds o.mu.
 func (o *outbox) drain() {
-	for o.holds == 0 && len(o.waiting) > 0 && o.takes(&o.waiting[0].delivery) {
-		w := o.waiting[0]
-		o.waiting[0], o.waiting = waiter{}, o.waiting[1:]
-		o.bytes -= w.size()
-		o.moved = time.Now()
-		w.waited = o.moved.Sub(w.since)
-		o.launch(&w.delivery)
+	for o.holds == 0 && len(o.waiting) > 0 && o.takes(&o.waiting[0].delivery) && o.merger.admits(&o.waiting[0]) {
+		o.launchWaiting(0)
 	}
 	if len(o.waiting) == 0 {
 		o.waiting = nil

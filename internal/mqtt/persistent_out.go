@@ -62,6 +62,7 @@ func (o *outbound) pump() {
 		o.mu.Unlock()
 		err := o.sendAgain(overdue)
 		var list []mqttsession.Delivery
+		asked := time.Now()
 		if err == nil {
 			list, err = c.session.Fetch(room)
 		}
@@ -69,8 +70,11 @@ func (o *outbound) pump() {
 			c.Ended(err)
 			return
 		}
+		if room > 0 {
+			c.outbox.merger.noteFetch(list, asked)
+		}
 		if len(list) > 0 {
-			o.sendAll(list)
+			o.sendAll(list, asked)
 		} else if o.rest(room) {
 			return
 		}
@@ -96,10 +100,13 @@ func (o *outbound) awaitDrained() bool {
 	return o.changed.await(&o.mu, func() bool { return !o.pumping && !o.full }, o.c.client.Context().Done())
 }
 
-func (o *outbound) sendAll(list []mqttsession.Delivery) {
+// sendAll sends the result of the fetch at the time asked.
+func (o *outbound) sendAll(list []mqttsession.Delivery, asked time.Time) {
 	var u mqttsession.Update
 	for i := range list {
+		o.c.outbox.merger.before(&list[i], asked)
 		o.send(&list[i], &u)
+		o.c.outbox.merger.after(&list[i], asked)
 	}
 	o.propose(&u)
 }

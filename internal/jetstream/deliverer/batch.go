@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/fnv"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/history"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
@@ -35,7 +37,7 @@ type batch struct {
 type item struct {
 	*storage.Message
 	subject  string // as subscribers see it
-	from     broker.LinkEnd
+	from     broker.Stored
 	producer broker.Producer
 
 	sent    bool          // subscribers have had it, so only the streams of MQTT get further attempts
@@ -51,7 +53,9 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page) *batch {
 		page.Epochs = history.OfIdentity(d.stream.Identity())
 	}
 	var name string
-	var through uint64
+	var epoch, through uint64
+	id := fnv.New64a()
+	fmt.Fprint(id, d.id)
 	for i := range page.Msgs {
 		m := &page.Msgs[i]
 		local, from, ok := spec.selects(m)
@@ -59,11 +63,12 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page) *batch {
 			continue
 		}
 		if m.Seq > through { // a restore uses sequences again, and those must not pass for repeats
-			var epoch uint64
 			epoch, through = epochOf(page.Epochs, m.Seq)
 			name = fmt.Sprintf("\x00deliver %s %s %x", d.id.Account, d.id.Name, epoch)
 		}
-		it := item{Message: m, subject: d.acc.Mapped(local), from: from}
+		at := broker.Position{Stream: id.Sum64(), Epoch: epoch, Seq: m.Seq, Mixed: d.mixed}
+		d.mixed = d.mixed || mqttsession.QoS(m.Header) == 0
+		it := item{Message: m, subject: d.acc.Mapped(local), from: broker.Stored{LinkEnd: from, Position: at}}
 		it.producer = broker.Producer{Name: name, Epoch: 1, Seq: m.Seq, FloorEpoch: 1, FloorSeq: page.Msgs[0].Seq}
 		switch {
 		case it.subject == "": // a mapping drops it
@@ -122,19 +127,20 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 		if it.done {
 			continue
 		}
-		if header, it.expired = appendHeader(header[:0], it.Message, now); it.expired {
-			if it.done = true; spec.Misdated != nil && spec.Misdated(it.from.Edge, firstStored(it.Message)) {
-				it.lost = lostToClock
-			}
-			continue
-		}
 		r := &broker.Receipt{Producer: it.producer, StreamsOnly: it.sent, Only: it.lacks, Done: func(lacks []broker.Lack) {
 			if len(lacks) > 0 {
 				refused.Store(true)
 			}
 			outcomes <- outcome{it, lacks}
 		}}
-		d.pub.PublishStored(&wire.Event{Subject: []byte(it.subject), Header: spec.Confine(header), Data: it.Data}, &it.from, r)
+		if header, it.expired = appendHeader(header[:0], it.Message, now); it.expired {
+			if spec.Misdated != nil && spec.Misdated(it.from.Edge, firstStored(it.Message)) {
+				it.lost = lostToClock
+			}
+			d.pub.ExpireStored(&wire.Event{Subject: []byte(it.subject), Header: it.Header}, &it.from, r)
+		} else {
+			d.pub.PublishStored(&wire.Event{Subject: []byte(it.subject), Header: spec.Confine(header), Data: it.Data}, &it.from, r)
+		}
 		it.sent = true
 		open++
 	}

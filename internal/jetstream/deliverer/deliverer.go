@@ -35,6 +35,7 @@ type deliverer struct {
 	stream  *jetstream.Stream // nil while this node has none
 	unwatch func()
 	room    service.Room // the latest answer
+	mixed   bool         // see broker.Position
 	term    term
 }
 

@@ -96,6 +96,7 @@ type State struct {
 	Epoch         uint64   // higher than that of any earlier connection to this queue
 	Subscriptions []Subscription
 	Open          []Inbound // oldest first
+	Positions     bool      // deliveries have Position and Last, which a leader of 0.5 does not set
 }
 
 // Client is how the service calls a connection. Its methods may run under the queue's lock, even
@@ -188,6 +189,8 @@ type Delivery struct {
 	Declined          []uint64      // for PassOn: the epochs of the connections that have passed it on
 	IDs               []uint32      // the identifiers of the matching subscriptions
 	Waited            time.Duration // time in the queue
+	Position          Position      // zero for a shared subscription
+	Last              bool          // no further message waits for the session
 }
 
 // Info describes a persistent session to an operator.

@@ -147,10 +147,18 @@ type Envelope struct {
 	Screened bool
 	// Origin is the value of [HeaderOrigin], if the publisher has its session in this queue.
 	Origin string
+	// Position is set if a deliverer has published the message.
+	Position Position
 
 	// These fields address a retained message to one subscription.
 	Epoch, Place uint64
 	Filter       string
+}
+
+// Position is the part of the broker's Position that the queue keeps. The machine does not use it.
+type Position struct {
+	Stream, Seq uint64
+	Mixed       bool
 }
 
 const (
@@ -176,6 +184,13 @@ func (e *Envelope) Wrap(dst, header []byte) []byte {
 	}
 	if e.Origin != "" {
 		dst = append(append(dst, " n"...), e.Origin...)
+	}
+	if at := e.Position; at.Seq != 0 {
+		dst = strconv.AppendUint(append(dst, " d"...), at.Stream, 10)
+		dst = strconv.AppendUint(append(dst, " i"...), at.Seq, 10)
+		if at.Mixed {
+			dst = append(dst, " m"...)
+		}
 	}
 	if e.Epoch != 0 {
 		dst = strconv.AppendUint(append(dst, " e"...), e.Epoch, 10)
@@ -225,6 +240,12 @@ func ReadEnvelope(stored []byte) (e Envelope, ok bool) {
 			e.Screened = true
 		case 'n':
 			e.Origin = string(v)
+		case 'd':
+			e.Position.Stream = number(v)
+		case 'i':
+			e.Position.Seq = number(v)
+		case 'm':
+			e.Position.Mixed = true
 		case 'e':
 			e.Epoch = number(v)
 		case 'p':

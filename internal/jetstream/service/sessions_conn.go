@@ -159,6 +159,7 @@ func (c *sessionConn) Fetch(n int) ([]mqttsession.Delivery, error) {
 	}
 	if len(list) > 0 {
 		c.fetched = flights[len(list)-1].Number
+		list[len(list)-1].Last = len(s.Flights(c.fetched, 1)) == 0 && !s.Blocked()
 	}
 	list = c.direct.fetch(list)
 	c.waits = len(list) == 0
@@ -212,6 +213,9 @@ func (c *sessionConn) load(s *mqttsession.Session, flights []mqttsession.Flight)
 				}
 				if s.Mark(&d, f.Via); !f.Retained {
 					d.Share = f.Via
+				}
+				if f.Via == "" {
+					d.Position = e.Position
 				}
 				if d.Step == mqttsession.StepPublish && s.WasDenied(d.Share, f.Seq, msg.Subject) {
 					d.Step = mqttsession.StepDecline

@@ -248,7 +248,7 @@ func (q *Sessions) register(c *sessionConn) (*mqttsession.State, error) {
 		}
 		return &mqttsession.State{}, nil
 	}
-	return &mqttsession.State{Persistent: true, Queue: q.r.UID, Epoch: c.epoch, Subscriptions: s.Subscriptions(), Open: s.Open()}, nil
+	return &mqttsession.State{Persistent: true, Queue: q.r.UID, Epoch: c.epoch, Subscriptions: s.Subscriptions(), Open: s.Open(), Positions: true}, nil
 }
 
 // Remove ends a persistent session and its connection. The session's will is published.

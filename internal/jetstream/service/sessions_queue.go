@@ -91,6 +91,8 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 	}
 	e := mqttsession.Envelope{QoS: qos, Millis: q.millis(0), Reply: string(m.ShownReply()), Groups: groups, GroupsOnly: !plain && len(groups) > 0}
 	e.Screened, e.Origin = q.screened.Load(), mqttsession.LocalOrigin(header, q.r.UID)
+	at := m.Position()
+	e.Position = mqttsession.Position{Stream: at.Stream, Seq: at.Seq, Mixed: at.Mixed}
 	if len(groups) > 0 && qos > 0 && wasReturned(m.Header) {
 		q.passing.returnedAt.Store(q.now())
 	}
