@@ -92,8 +92,7 @@ for name in "${wanted[@]}"; do
 	[[ -n ${known[$name]:-} ]] || echo "FAILED: there is no rig or group $name; see test/faults/short.sh" >>"$bin/failed"
 done
 
-known[wine]=1 # needs packages that are not small: run it by itself
-known[rollout]=1 # takes ten minutes; the tests of packaging upgrade one real edge
+known[wine]=1 known[rollout]=1 # .ci/full runs them by name
 
 for dir in test/faults/*/; do
 	name=$(basename "$dir")
