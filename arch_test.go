@@ -61,7 +61,7 @@ var layers = [][]string{
 	{"internal/jetstream/service"},
 	{"internal/jetstream/backup", "internal/jetstream/imports"},
 	{"internal/jetstream"},
-	{"internal/jetstream/deliverer"},
+	{"internal/jetstream/deliverer", "internal/testkit/enginetest"},
 	{"sync/export", "sync/inflight", "sync/carrier", "sync/internal", "internal/testkit/simnet/simcarrier"},
 	{"sync/priority"},
 	{"sync/auth", "sync/session"},

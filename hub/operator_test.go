@@ -15,11 +15,11 @@ import (
 
 	"petiole/internal/access/operator/optest"
 	"petiole/internal/app"
-	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/testwait"
 	"petiole/leaf/uplink"
 	"petiole/storage/metadb"
@@ -182,16 +182,8 @@ func TestEdgeOfAnOperator(t *testing.T) {
 
 	// The edge is wired by hand, because no configuration shortens its back-off after a refusal.
 	at := hub.Status().Edges
-	b, err := broker.New(broker.Options{NoListen: true})
-	if err != nil {
-		t.Fatal(err)
-	}
 	store := t.TempDir()
-	js, err := jetstream.Open(jetstream.Options{Account: b.Account(), Dir: store})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer js.Close()
+	b, js := enginetest.Start(t, jetstream.Options{Dir: store})
 	states := export.Meta(js.Meta())
 	device, err := auth.LoadDevice(store, states, nil)
 	if err != nil {

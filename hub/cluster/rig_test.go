@@ -27,6 +27,7 @@ import (
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/ops/admin"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs"
@@ -281,17 +282,8 @@ func singleHub(t *testing.T, o jetstream.Options, streams ...*api.StreamConfig) 
 	if _, err := os.Stat(filepath.Join(o.Dir, "cluster")); !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	b, err := broker.New(broker.Options{NoListen: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer b.Shutdown(context.Background())
-	o.Account = b.Account()
-	e, err := jetstream.Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer e.Close()
+	b, e := enginetest.Start(t, o)
+	defer enginetest.Stop(t, b, e)
 	for _, cfg := range streams {
 		if _, err := e.EnsureStream(*cfg); err != nil {
 			t.Fatal(err)

@@ -16,10 +16,9 @@ import (
 	"petiole/hub/ingest"
 	"petiole/hub/node/nodetest"
 	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
-	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
+	"petiole/internal/testkit/enginetest"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
@@ -118,11 +117,8 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		pinned = must(link.NewHub(link.HubOptions{Config: link.HubConfig{TLS: auth.ServerTLS{Dir: c.Engine.Dir}}})).Fingerprint()
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		b, o := must(broker.New(broker.Options{NoListen: true, JetStream: true})), *c.Engine
-		defer b.Shutdown(ctx)
-		o.Account = b.Account()
-		e := must(jetstream.Open(o))
-		defer e.Close()
+		b, e := enginetest.Start(t, *c.Engine)
+		defer enginetest.Stop(t, b, e)
 		tracker := must(devices.Open(devices.Meta(e.Meta(), slog.Default())))
 		made := must(tracker.Invite(invitation("shop"), invitation("later")))
 		device, open = join(tracker, made[0]), made[1]

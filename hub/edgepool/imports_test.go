@@ -1,7 +1,6 @@
 package edgepool_test
 
 import (
-	"context"
 	"fmt"
 	"testing"
 
@@ -10,23 +9,17 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testkit/enginetest"
 	"petiole/sync/feed"
 	"petiole/sync/link"
 )
 
 // importer starts an edge that imports JOBS through one node.
 func (r *rig) importer(node int) (*feed.Edge, *engine.Engine, *broker.Server) {
-	var e *engine.Engine
-	b := must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { e.AfterRead() }}))
-	e = must(engine.Open(engine.Options{Account: b.Account(), Dir: r.t.TempDir(), SegmentSize: 1 << 20}))
-	r.check(b.Start())
+	b, e := enginetest.Start(r.t, engine.Options{Dir: r.t.TempDir(), SegmentSize: 1 << 20})
 	imports := feed.NewEdge(feed.EdgeOptions{Engine: e})
 	imports.Set(&plan.Settings{Imports: []plan.Import{{Stream: "JOBS"}}})
-	r.t.Cleanup(func() {
-		imports.Close()
-		r.check(b.Shutdown(context.Background()))
-		r.check(e.Close())
-	})
+	r.t.Cleanup(imports.Close)
 	r.edge(fmt.Sprint("shop", node), node, func(o *link.EdgeOptions) {
 		o.Config.Exports, o.Services = nil, append(o.Services, imports.Attach)
 	})

@@ -20,7 +20,7 @@ func TestImportsOfAnOfflineEdge(t *testing.T) {
 		}
 	}
 	h := startHub(t, t.TempDir(), time.Now().Add(time.Hour))
-	nc, err := nats.Connect(h.broker.ClientURL())
+	nc, err := nats.Connect("", nats.InProcessServer(h.broker))
 	check(err)
 	defer nc.Close()
 	js, err := jetstream.New(nc)

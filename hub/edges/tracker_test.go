@@ -19,6 +19,7 @@ import (
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
@@ -40,20 +41,8 @@ type hub struct {
 func startHub(t testing.TB, dir string, now time.Time, edges ...fleet.Edge) *hub {
 	t.Helper()
 	h := &hub{t: t, dir: dir, edges: edges, now: now}
-	var err error
-	kick := func() {}
-	if h.broker, err = broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, AfterRead: func() { kick() }}); err != nil {
-		t.Fatal(err)
-	}
-	if h.engine, err = engine.Open(engine.Options{Account: h.broker.Account(), Dir: dir}); err != nil {
-		t.Fatal(err)
-	}
-	kick = h.engine.AfterRead
-	if err := h.broker.Start(); err != nil {
-		t.Fatal(err)
-	}
+	h.broker, h.engine = enginetest.Start(t, engine.Options{Dir: dir})
 	h.open()
-	t.Cleanup(h.stop)
 	return h
 }
 
@@ -73,13 +62,7 @@ func (h *hub) open() {
 	}, h.now)
 }
 
-func (h *hub) stop() {
-	if h.broker != nil {
-		h.broker.Shutdown(context.Background())
-		h.engine.Close()
-		h.broker = nil
-	}
-}
+func (h *hub) stop() { enginetest.Stop(h.t, h.broker, h.engine) }
 
 // pass advances the simulated time by d in steps, and runs the tracker's scan after each step.
 func (h *hub) pass(d, step time.Duration) {
@@ -91,7 +74,7 @@ func (h *hub) pass(d, step time.Duration) {
 
 func (h *hub) bucket(t testing.TB) jetstream.KeyValue {
 	t.Helper()
-	nc, err := nats.Connect(h.broker.ClientURL(), nats.Timeout(testwait.Patience))
+	nc, err := nats.Connect("", nats.InProcessServer(h.broker), nats.Timeout(testwait.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,6 +22,7 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simnet/simcarrier"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
@@ -66,6 +67,7 @@ var timing = link.Timing{
 
 // node is a broker with a JetStream engine, as both the edge and the hub program have.
 type node struct {
+	t      testing.TB
 	dir    string
 	broker *broker.Server
 	engine *engine.Engine
@@ -73,35 +75,16 @@ type node struct {
 
 func startNode(t testing.TB, dir string, mods ...func(*engine.Options)) *node {
 	t.Helper()
-	n := &node{dir: dir}
-	var err error
-	kick := func() {}
-	if n.broker, err = broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { kick() }}); err != nil {
-		t.Fatal(err)
-	}
-	o := engine.Options{Account: n.broker.Account(), Dir: dir}
+	n := &node{t: t, dir: dir}
+	o := engine.Options{Dir: dir}
 	for _, mod := range mods {
 		mod(&o)
 	}
-	if n.engine, err = engine.Open(o); err != nil {
-		t.Fatal(err)
-	}
-	kick = n.engine.AfterRead
-	if err := n.broker.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.stop() })
+	n.broker, n.engine = enginetest.Start(t, o)
 	return n
 }
 
-func (n *node) stop() {
-	if n.broker == nil {
-		return
-	}
-	n.broker.Shutdown(context.Background())
-	n.engine.Close()
-	n.broker = nil
-}
+func (n *node) stop() { enginetest.Stop(n.t, n.broker, n.engine) }
 
 type hub struct {
 	*node
@@ -536,16 +519,7 @@ func TestClockAhead(t *testing.T) {
 // An export's position is reported only once it is durable, even if the log is synced at intervals.
 func TestPositionIsDurable(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		srv, err := broker.New(broker.Options{NoListen: true})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { srv.Shutdown(context.Background()) })
-		e, err := engine.Open(engine.Options{Account: srv.Account(), Dir: t.TempDir(), SyncInterval: time.Hour})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { e.Close() })
+		_, e := enginetest.Start(t, engine.Options{Dir: t.TempDir(), SyncInterval: time.Hour})
 		targets := ingest.New(ingest.Options{Engine: e})
 		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 		uid := frame.UID{9}

@@ -3,7 +3,6 @@ package mqtt_test
 import (
 	"context"
 	"net"
-	"sync/atomic"
 	"testing"
 
 	"petiole/internal/broker"
@@ -11,6 +10,7 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
 	"petiole/internal/subject/transform"
+	"petiole/internal/testkit/enginetest"
 	"petiole/storage/vfs/simfs"
 )
 
@@ -74,22 +74,12 @@ func mapping(from, to string) []transform.Mapping {
 }
 
 func (n *node) start() {
-	var engine atomic.Pointer[jetstream.Engine]
-	o := n.options()
-	o.AfterRead = func() {
-		if e := engine.Load(); e != nil {
-			e.AfterRead()
-		}
-	}
 	var err error
-	n.broker, err = broker.New(o)
-	n.check(err)
-	n.engine, err = jetstream.Open(jetstream.Options{
-		Account: n.broker.Account(), Dir: n.dir, FS: n.disk, SegmentSize: 256 << 10,
+	n.broker, n.engine, err = enginetest.Open(n.options(), jetstream.Options{
+		Dir: n.dir, FS: n.disk, SegmentSize: 256 << 10,
 		OnFail: func(err error) { n.t.Errorf("the storage failed: %v", err) },
 	})
 	n.check(err)
-	engine.Store(n.engine)
 	n.server = mqtt.New(n.broker, n.opts)
 	n.server.UseRetained(n.engine)
 	n.server.UseSessions(n.engine.ServeSessions(n.sessionOptions()))
@@ -117,10 +107,7 @@ func (n *node) takeLosses() (list []mqtt.Drop) {
 	return list
 }
 
-func (n *node) stop() {
-	n.check(n.broker.Shutdown(context.Background()))
-	n.check(n.engine.Close())
-}
+func (n *node) stop() { enginetest.Stop(n.t, n.broker, n.engine) }
 
 func (n *node) pipe() net.Conn {
 	conn, err := n.broker.InProcessMQTT()

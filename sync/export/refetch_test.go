@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/enginetest"
 	"petiole/sync/frame"
 )
 
@@ -59,15 +59,7 @@ func TestAdoptRefetched(t *testing.T) {
 
 // Only a chain of single copies that ends outside the edge fetches the same messages again.
 func TestRefetcherOf(t *testing.T) {
-	b, err := broker.New(broker.Options{NoListen: true, JetStream: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	e, err := jetstream.Open(jetstream.Options{Account: b.Account(), Dir: t.TempDir(), SegmentSize: 64 << 10})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer e.Close()
+	_, e := enginetest.Start(t, jetstream.Options{Dir: t.TempDir(), SegmentSize: 64 << 10})
 	for _, c := range []struct {
 		config string
 		want   bool
@@ -84,6 +76,7 @@ func TestRefetcherOf(t *testing.T) {
 			t.Fatal(err)
 		}
 		var st *jetstream.Stream
+		var err error
 		e.Place(func(p jetstream.Placer) { st, err = p.Create(accounts.Global, &cfg, jetstream.Plan{}) })
 		if err != nil {
 			t.Fatal(cfg.Name, err)

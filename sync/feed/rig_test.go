@@ -23,6 +23,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet/simcarrier"
 	"petiole/internal/testkit/testwait"
@@ -185,14 +186,12 @@ func (r *rig) logger(name string) *slog.Logger {
 
 func (r *rig) startServer(name, dir string, sweep int) *server {
 	s := &server{dir: dir}
-	s.broker = must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { s.engine.AfterRead() }}))
-	o := jetstream.Options{Account: s.broker.Account(), Dir: dir, SegmentSize: 256 << 10, SweepSlice: sweep, Log: r.logger(name)}
+	o := jetstream.Options{Dir: dir, SegmentSize: 256 << 10, SweepSlice: sweep, Log: r.logger(name)}
 	if name == "edge" && r.disk != nil {
 		o.FS, r.disk.dir = r.disk, dir
 		r.disk.leave(1 << 30)
 	}
-	s.engine = must(jetstream.Open(o))
-	check(s.broker.Start())
+	s.broker, s.engine = enginetest.Start(r.t, o)
 	s.nc = must(nats.Connect("", nats.InProcessServer(s.broker)))
 	s.js = must(natsjs.New(s.nc))
 	return s

@@ -19,6 +19,7 @@ import (
 	"petiole/internal/mqtt"
 	"petiole/internal/subject/transform"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/simnet/simcarrier"
@@ -113,14 +114,15 @@ func (r *rig) must(err error) {
 func settle() { time.Sleep(25 * delay) }
 
 func (r *rig) newBroker(o broker.Options) *broker.Server {
-	var engine *jetstream.Engine
-	if o.NoListen, o.Domain = true, r.domain; r.jetStream {
-		o.JetStream, o.APILevel, o.AfterRead = true, jetstream.APILevel, func() { engine.AfterRead() }
-	}
-	b, err := broker.New(o)
-	r.must(err)
-	if r.jetStream {
-		engine, err = jetstream.Open(jetstream.Options{Account: b.Account(), Dir: r.t.TempDir(), SegmentSize: 256 << 10, Server: jetstream.ServerSettings{Domain: r.domain}})
+	var b *broker.Server
+	var err error
+	if o.NoListen, o.Domain = true, r.domain; !r.jetStream {
+		b, err = broker.New(o)
+		r.must(err)
+	} else {
+		var engine *jetstream.Engine
+		o.JetStream, o.APILevel = true, jetstream.APILevel
+		b, engine, err = enginetest.Open(o, jetstream.Options{Dir: r.t.TempDir(), SegmentSize: 256 << 10, Server: jetstream.ServerSettings{Domain: r.domain}})
 		r.must(err)
 		r.t.Cleanup(func() { r.must(engine.Close()) })
 		r.engine = engine

@@ -23,6 +23,7 @@ import (
 	"petiole/hub/node"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 )
@@ -145,23 +146,18 @@ func (c *Cluster) Restart(i int) {
 }
 
 func (m *Member) start(cfg *Config) (err error) {
-	var engine *jetstream.Engine
-	if cfg.Engine != nil {
-		cfg.Broker.AfterRead = func() { engine.AfterRead() }
+	if o := cfg.Engine; o != nil {
+		cfg.Node.Cluster.FS, cfg.Node.Cluster.Dir = o.FS, filepath.Join(o.Dir, "cluster")
+		m.Broker, m.Engine, err = enginetest.Open(cfg.Broker, *o)
+	} else {
+		m.Engine = nil
+		m.Broker, err = broker.New(cfg.Broker)
 	}
-	b, err := broker.New(cfg.Broker)
 	if err != nil {
 		return err
 	}
-	m.Broker = b
-	if o := cfg.Engine; o != nil {
-		o.Account, o.ServerName = b.Account(), b.Name
-		if engine, err = jetstream.Open(*o); err != nil {
-			return err
-		}
-		m.Engine, cfg.Node.Cluster.FS, cfg.Node.Cluster.Dir = engine, o.FS, filepath.Join(o.Dir, "cluster")
-	}
-	cfg.Node.Broker, cfg.Node.Engine = b, engine
+	b := m.Broker
+	cfg.Node.Broker, cfg.Node.Engine = b, m.Engine
 	if m.Node, err = node.New(cfg.Node); err != nil {
 		return err
 	}

@@ -9,17 +9,15 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testkit/enginetest"
+	"petiole/internal/testkit/testwait"
 )
 
 func TestDecompress(t *testing.T) {
 	dir, ctx, sale := t.TempDir(), t.Context(), bytes.Repeat([]byte("sale "), 100)
-	var e *engine.Engine
-	srv := must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { e.AfterRead() }}))
-	e = must(engine.Open(engine.Options{Account: srv.Account(), Dir: dir, SegmentSize: 1 << 20}))
-	must(0, srv.Start())
-	nc := must(nats.Connect("", nats.InProcessServer(srv)))
+	srv, e := enginetest.Start(t, engine.Options{Dir: dir, SegmentSize: 1 << 20})
+	nc := must(nats.Connect("", nats.InProcessServer(srv), nats.Timeout(testwait.Patience)))
 	js := must(jetstream.New(nc))
 	for name, how := range map[string]jetstream.StoreCompression{"S": jetstream.S2Compression, "PLAIN": jetstream.NoCompression} {
 		must(js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Compression: how}))
@@ -28,8 +26,7 @@ func TestDecompress(t *testing.T) {
 		}
 	}
 	nc.Close()
-	must(0, srv.Shutdown(ctx))
-	must(0, e.Close())
+	enginetest.Stop(t, srv, e)
 
 	s := open(t, dir)
 	for _, r := range must(s.streams()) { // as after the loss of meta.db

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/enginetest"
 )
 
 func TestImportNoticesTornBatchesAndClocks(t *testing.T) {
@@ -51,9 +52,7 @@ func TestImportNamesWhatOnlyMemoryHad(t *testing.T) {
 	s := must(store.open(store.streams[0]))
 	defer s.Close()
 	s.config.Retention = api.InterestPolicy
-	b := must(broker.New(broker.Options{JetStream: true}))
-	e := must(jetstream.Open(jetstream.Options{Account: b.Account(), Dir: t.TempDir(), RestoreOnly: true}))
-	defer e.Close()
+	_, e := enginetest.Start(t, jetstream.Options{Dir: t.TempDir(), RestoreOnly: true})
 	must(0, r.add(t.Context(), e, broker.GlobalAccount, s))
 
 	for _, want := range []string{"consumers with mem_storage are left out", "is still running", "NEWEST has messages and no consumer"} {

@@ -16,10 +16,10 @@ import (
 	"syscall"
 	"testing"
 
-	"petiole/internal/broker"
 	"petiole/internal/compat/natsformat"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/enginetest"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/wal"
@@ -93,7 +93,7 @@ func TestImportNATS(t *testing.T) {
 func usedStore(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "store")
-	e := must(engine.Open(engine.Options{Account: must(broker.New(broker.Options{})).Account(), Dir: dir, SegmentSize: 64 << 10}))
+	_, e := enginetest.Start(t, engine.Options{Dir: dir, SegmentSize: 64 << 10})
 	must(0, errors.Join(e.Meta().Put("test", metadb.KV{Key: "key", Value: []byte("value")}), e.Close()))
 	must(0, os.WriteFile(filepath.Join(dir, "device.nk"), []byte("key"), 0o600))
 	return dir

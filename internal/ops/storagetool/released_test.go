@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
 	"petiole/internal/compat/natsformat"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/enginetest"
 )
 
 // fileRoom keeps a reader's files in a directory.
@@ -30,9 +30,7 @@ func (fileRoom) Approve(natsformat.Contents) error      { return nil }
 func TestBackupsOfAnEarlierReleaseRestore(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "store")
 	must(Restore(t.Context(), "testdata/3560237/store.backup", dir, RestoreOptions{Program: "edge"}))
-	srv := must(broker.New(broker.Options{NoListen: true, JetStream: true}))
-	e := must(engine.Open(engine.Options{Account: srv.Account(), Dir: dir}))
-	defer func() { must(0, e.Close()) }()
+	_, e := enginetest.Start(t, engine.Options{Dir: dir})
 	from := must(natsformat.NewSnapshotReader(bytes.NewReader(must(os.ReadFile("testdata/3560237/stream.arc.s2"))), fileRoom(t.TempDir())))
 	must(e.Restore(t.Context(), accounts.Global, &api.StreamConfig{Name: "SNAPSHOT"}, time.Time{}, from))
 	for _, name := range []string{"S", "SNAPSHOT"} {

@@ -21,8 +21,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testkit/enginetest"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/image"
 )
 
@@ -39,18 +40,13 @@ type server struct {
 func serve(t *testing.T, dir string) *server {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
-	s := &server{t: t, ctx: ctx}
-	srv := must(broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, AfterRead: func() { s.engine.AfterRead() }}))
-	s.engine = must(engine.Open(engine.Options{Account: srv.Account(), Dir: dir, SegmentSize: 128 << 10, WALBudget: 1 << 20}))
-	s.check(srv.Start())
-	nc := must(nats.Connect(srv.ClientURL(), nats.Timeout(time.Minute)))
+	t.Cleanup(cancel)
+	srv, e := enginetest.Start(t, engine.Options{Dir: dir, SegmentSize: 128 << 10, WALBudget: 1 << 20})
+	s := &server{t: t, ctx: ctx, engine: e}
+	nc := must(nats.Connect("", nats.InProcessServer(srv), nats.Timeout(testwait.Patience)))
 	s.js, s.store = must(jetstream.New(nc)), Running{Dir: dir, Log: s.engine.WAL()}
 	s.store.free = func(string) (int64, error) { return 1 << 40, nil }
-	t.Cleanup(func() {
-		defer cancel()
-		nc.Close()
-		s.check(errors.Join(srv.Shutdown(ctx), s.engine.Close()))
-	})
+	t.Cleanup(nc.Close)
 	return s
 }
 

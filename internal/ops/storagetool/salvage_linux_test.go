@@ -9,8 +9,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/testkit/enginetest"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs"
 )
 
@@ -28,11 +29,8 @@ func TestCompactIntoFreePages(t *testing.T) {
 		}
 	}
 	dir, ctx := t.TempDir(), t.Context()
-	var e *engine.Engine
-	srv := must(broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, AfterRead: func() { e.AfterRead() }}))
-	e = must(engine.Open(engine.Options{Account: srv.Account(), Dir: dir, SegmentSize: 1 << 20}))
-	check(srv.Start())
-	nc := must(nats.Connect(srv.ClientURL()))
+	srv, e := enginetest.Start(t, engine.Options{Dir: dir, SegmentSize: 1 << 20})
+	nc := must(nats.Connect("", nats.InProcessServer(srv), nats.Timeout(testwait.Patience)))
 	js := must(jetstream.New(nc))
 	stream := must(js.CreateStream(ctx, jetstream.StreamConfig{Name: "S"}))
 	for range 40 { // too little for the background compaction
@@ -42,8 +40,7 @@ func TestCompactIntoFreePages(t *testing.T) {
 	check(stream.Purge(ctx, jetstream.WithPurgeKeep(3)))
 	check(e.Checkpoint())
 	nc.Close()
-	check(srv.Shutdown(ctx))
-	check(e.Close())
+	enginetest.Stop(t, srv, e)
 	check(os.RemoveAll(filepath.Join(dir, "ballast")))
 
 	file := must(filepath.Glob(filepath.Join(dir, "streams", "*", "msgs.db")))[0]

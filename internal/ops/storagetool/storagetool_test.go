@@ -18,10 +18,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"go.etcd.io/bbolt"
 
-	"petiole/internal/broker"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/testkit/enginetest"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/storage/wal"
@@ -75,13 +76,8 @@ func fillIn(t *testing.T, dir string, then func(dir string)) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	var e *engine.Engine
-	srv := must(broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, AfterRead: func() { e.AfterRead() }}))
-	e = must(engine.Open(engine.Options{Account: srv.Account(), Dir: dir, SegmentSize: 1 << 20}))
-	if err := srv.Start(); err != nil {
-		t.Fatal(err)
-	}
-	nc := must(nats.Connect(srv.ClientURL(), nats.Timeout(time.Minute)))
+	srv, e := enginetest.Start(t, engine.Options{Dir: dir, SegmentSize: 1 << 20})
+	nc := must(nats.Connect("", nats.InProcessServer(srv), nats.Timeout(testwait.Patience)))
 	js := must(jetstream.New(nc))
 	s := must(js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}}))
 	for i := range perStream {
@@ -101,9 +97,7 @@ func fillIn(t *testing.T, dir string, then func(dir string)) {
 		then(dir)
 	}
 	nc.Close()
-	if err := errors.Join(srv.Shutdown(ctx), e.Close()); err != nil {
-		t.Fatal(err)
-	}
+	enginetest.Stop(t, srv, e)
 }
 
 func open(t *testing.T, dir string) *Store {

@@ -6,10 +6,10 @@ import (
 	"os"
 	"testing"
 
-	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/testkit/enginetest"
 	"petiole/storage/replication"
 )
 
@@ -17,8 +17,7 @@ import (
 // stream is configured for memory storage.
 func TestVerifyReplica(t *testing.T) {
 	dir := t.TempDir()
-	srv := must(broker.New(broker.Options{NoListen: true}))
-	e := must(jetstream.Open(jetstream.Options{Account: srv.Account(), Dir: dir, SegmentSize: 1 << 20}))
+	_, e := enginetest.Start(t, jetstream.Options{Dir: dir, SegmentSize: 1 << 20})
 	r := must(e.CreateReplica(jetstream.Spec{Config: api.StreamConfig{Name: "S", Storage: api.MemoryStorage, MaxMsgSize: -1}}))
 	cmd := (&command.Publish{Time: 1, Subject: "S", Data: []byte("the text")}).AppendTo(nil)
 	if err := errors.Join(r.Apply([]replication.Entry{{Index: 1000, Commands: [][]byte{cmd}}}), e.Close()); err != nil {

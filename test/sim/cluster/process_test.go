@@ -23,6 +23,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simdisk"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
@@ -69,15 +70,10 @@ func (m *machine) newProcess() *process {
 func (p *process) start() (err error) {
 	w, log, interest := p.w, p.logger(), mesh.NewInterest()
 	p.disk.Logs.SetHook(p.hook)
-	p.broker, err = broker.New(broker.Options{
+	p.broker, p.engine, err = enginetest.Open(broker.Options{
 		ServerName: p.name, Cluster: p.cluster, NoListen: true, Interest: interest.Change, Log: slog.New(slog.DiscardHandler),
-		AfterRead: func() { p.engine.AfterRead() },
-	})
-	if err != nil {
-		return err
-	}
-	p.engine, err = jetstream.Open(jetstream.Options{
-		Account: p.broker.Account(), ServerName: p.broker.Name, Dir: p.disk.Dir, FS: p.disk, Log: log, OnFail: p.onFail,
+	}, jetstream.Options{
+		Dir: p.disk.Dir, FS: p.disk, Log: log, OnFail: p.onFail,
 		SegmentSize: 32 << 10, WALBudget: 128 << 10, TableBudget: 64 << 10 << w.IntN(4), SweepSlice: 8,
 		Now: func() time.Time { return time.Now().Add(p.clock) },
 	})

@@ -7,7 +7,6 @@ import (
 	"net"
 	"reflect"
 	"strconv"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/enginetest"
 	"petiole/storage"
 )
 
@@ -64,15 +64,11 @@ func (n *mqttNode) equal(what string, got, want any) {
 
 func (n *mqttNode) start() {
 	n.m.boot()
-	var engine atomic.Pointer[jetstream.Engine]
 	o := n.broker
-	o.NoListen, o.JetStream, o.AfterRead = true, true, func() { engine.Load().AfterRead() }
+	o.NoListen, o.JetStream = true, true
 	var err error
-	n.srv, err = broker.New(o)
+	n.srv, n.e, err = enginetest.Open(o, jetstream.Options{Dir: n.m.dir, FS: n.m.fs(), SegmentSize: 64 << 10, SweepSlice: 8, MaxStore: n.quota, OnFail: func(error) {}})
 	n.check(err)
-	n.e, err = jetstream.Open(jetstream.Options{Account: n.srv.Account(), Dir: n.m.dir, FS: n.m.fs(), SegmentSize: 64 << 10, SweepSlice: 8, MaxStore: n.quota, OnFail: func(error) {}})
-	n.check(err)
-	engine.Store(n.e)
 	server := mqtt.New(n.srv, mqtt.Options{})
 	server.UseRetained(n.e)
 	n.sessions = n.e.ServeSessions(mqttsession.Options{Limits: n.limits, PublishWill: server.PublishWill})

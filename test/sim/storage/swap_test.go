@@ -18,6 +18,7 @@ import (
 	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/enginetest"
 	"petiole/storage"
 )
 
@@ -76,9 +77,8 @@ func (im *importer) check(err error) {
 func (im *importer) start() {
 	var err error
 	im.m.boot()
-	im.srv, err = broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { im.e.AfterRead() }})
-	im.check(err)
-	im.e, err = jetstream.Open(jetstream.Options{Account: im.srv.Account(), Dir: im.m.dir, FS: im.m.fs(), SegmentSize: 16 << 10, OnFail: func(error) {}})
+	im.srv, im.e, err = enginetest.Open(broker.Options{NoListen: true, JetStream: true},
+		jetstream.Options{Dir: im.m.dir, FS: im.m.fs(), SegmentSize: 16 << 10, OnFail: func(error) {}})
 	im.check(err)
 	im.e.SetLinkFeed(historyOrigin{})
 	im.check(im.srv.Start())
