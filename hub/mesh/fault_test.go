@@ -48,7 +48,7 @@ func TestImportsAtOtherNodes(t *testing.T) {
 		}
 		flush(t, nc)
 	}
-	eventually(t, "the others' interest", func() bool {
+	testwait.Until(t, "the others' interest", func() bool {
 		for _, n := range all[0].connected() {
 			if n.subs.Len() < 3 {
 				return false
@@ -63,7 +63,7 @@ func TestImportsAtOtherNodes(t *testing.T) {
 		}
 	}
 	flush(t, line)
-	eventually(t, "all messages", func() bool { return group.Load() >= messages && plain.Load() >= messages*3 })
+	testwait.Until(t, "all messages", func() bool { return group.Load() >= messages && plain.Load() >= messages*3 })
 	for _, m := range all[1:] { // make a request from each node, so that any late or duplicate message has arrived afterwards
 		if _, err := m.client(nats.UserInfo("line", "p")).Request("nobody", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
 			t.Error(err)
@@ -103,7 +103,7 @@ func TestWaitForNode(t *testing.T) {
 		p.Publish("much", "", nil, data)
 		p.Flush()
 	}
-	eventually(t, "all messages", func() bool { return got.Load() == messages || first.Gone() })
+	testwait.Until(t, "all messages", func() bool { return got.Load() == messages || first.Gone() })
 	if first.Gone() {
 		t.Errorf("the node was disconnected after %d messages: %v", got.Load(), first.cause())
 	}
@@ -164,11 +164,11 @@ func TestMessagesCutOff(t *testing.T) {
 	defer func() { _ = ln.Close() }()
 	b := startWith(t, broker.Options{ServerName: "b", WriteDeadline: 600 * time.Millisecond}, short, ln.Addr().String())
 	var before *node // keep the session in a variable, because on a busy machine it may end at any time
-	eventually(t, "a connection", func() bool {
+	testwait.Until(t, "a connection", func() bool {
 		before = b.peer("a")
 		return before != nil
 	})
 	between.mute.Store(between.count.Load() - int32(calls-messages))
-	eventually(t, "the end of the connection", before.Gone)
+	testwait.Until(t, "the end of the connection", before.Gone)
 	whole(t, a, b)
 }

@@ -83,20 +83,10 @@ func (m *member) client(opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// eventually fails the test if a condition does not come true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testwait.Patience); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", testwait.Patience, what)
-		}
-	}
-}
-
 // whole waits until each node is connected to all others and has their interest.
 func whole(t *testing.T, all ...*member) {
 	t.Helper()
-	eventually(t, "a full mesh", func() bool {
+	testwait.Until(t, "a full mesh", func() bool {
 		for _, m := range all {
 			if len(m.Peers()) != len(all)-1 {
 				return false
@@ -125,7 +115,7 @@ func flush(t *testing.T, nc *nats.Conn) {
 // heard waits until the node knows of n remote subscriptions to a subject.
 func (m *member) heard(subject string, n int) {
 	m.t.Helper()
-	eventually(m.t, fmt.Sprintf("%d subscriptions to %s", n, subject), func() bool { return m.srv.Account().HasInterest(subject) == (n > 0) })
+	testwait.Until(m.t, fmt.Sprintf("%d subscriptions to %s", n, subject), func() bool { return m.srv.Account().HasInterest(subject) == (n > 0) })
 }
 
 func TestClientsOfAllNodes(t *testing.T) {
@@ -141,7 +131,7 @@ func TestClientsOfAllNodes(t *testing.T) {
 	for _, m := range all {
 		m.heard("news.x", 1)
 	}
-	eventually(t, "everybody's interest", func() bool {
+	testwait.Until(t, "everybody's interest", func() bool {
 		for _, m := range all {
 			for _, n := range m.connected() {
 				if n.subs.Len() == 0 {
@@ -161,7 +151,7 @@ func TestClientsOfAllNodes(t *testing.T) {
 		flush(t, nc)
 	}
 	for i := range got {
-		eventually(t, "300 messages", func() bool { return got[i].Load() >= 300 })
+		testwait.Until(t, "300 messages", func() bool { return got[i].Load() >= 300 })
 	}
 	// Make one more request, so that any late or duplicate message has arrived before the messages
 	// are counted.
@@ -189,7 +179,7 @@ func TestRequestsAndQueueGroups(t *testing.T) {
 		}
 		flush(t, nc)
 	}
-	eventually(t, "the others' members", func() bool {
+	testwait.Until(t, "the others' members", func() bool {
 		for _, n := range all[0].connected() {
 			if n.subs.Len() < 1 {
 				return false
@@ -225,7 +215,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	if name := nc.ConnectedClusterName(); name != "C" {
 		t.Errorf("cluster %q", name)
 	}
-	eventually(t, "three addresses", func() bool { return len(nc.Servers()) == 3 })
+	testwait.Until(t, "three addresses", func() bool { return len(nc.Servers()) == 3 })
 
 	far := all[2].client(nats.NoReconnect())
 	if _, err := far.Subscribe("far", func(m *nats.Msg) { _ = m.Respond(nil) }); err != nil {
@@ -240,10 +230,10 @@ func TestNodesComeAndGo(t *testing.T) {
 	}
 	d := start(t, "d", nil, all[1].Addr().String())
 	whole(t, all[0], all[1], d)
-	eventually(t, "the new node's address", func() bool { return strings.Contains(fmt.Sprint(nc.Servers()), d.srv.Addr().String()) })
+	testwait.Until(t, "the new node's address", func() bool { return strings.Contains(fmt.Sprint(nc.Servers()), d.srv.Addr().String()) })
 
 	d.Leave()
-	eventually(t, "no clients sent to who leaves", func() bool { return !strings.Contains(fmt.Sprint(*urls(all[1])), d.srv.Addr().String()) })
+	testwait.Until(t, "no clients sent to who leaves", func() bool { return !strings.Contains(fmt.Sprint(*urls(all[1])), d.srv.Addr().String()) })
 }
 
 // urls returns the URLs that the node advertises to clients.
@@ -295,7 +285,7 @@ func TestRefusals(t *testing.T) {
 		"cluster":  {func(o *Options) { o.User, o.Password, o.Cluster = "route", "secret", "D" }, `belongs to cluster "C"`},
 	} {
 		b := start(t, name, c.edit, a.Addr().String())
-		eventually(t, c.want, func() bool {
+		testwait.Until(t, c.want, func() bool {
 			st := b.Status()
 			return len(st.Missing) == 1 && strings.Contains(st.Missing[0].Reason, c.want)
 		})
@@ -304,12 +294,12 @@ func TestRefusals(t *testing.T) {
 	same := start(t, "b", func(o *Options) { o.User, o.Password = "route", "secret" }, a.Addr().String())
 	whole(t, a, same)
 	own := start(t, "a", func(o *Options) { o.User, o.Password = "route", "secret" }, a.Addr().String())
-	eventually(t, "its own name", func() bool {
+	testwait.Until(t, "its own name", func() bool {
 		st := own.Status()
 		return len(st.Missing) == 1 && strings.Contains(st.Missing[0].Reason, `both nodes are called "a"`)
 	})
 	twin := start(t, "b", func(o *Options) { o.User, o.Password = "route", "secret" }, a.Addr().String())
-	eventually(t, "a name twice", func() bool {
+	testwait.Until(t, "a name twice", func() bool {
 		st := twin.Status()
 		return len(st.Missing) == 1 && strings.Contains(st.Missing[0].Reason, `called "b" is connected already`)
 	})
@@ -346,7 +336,7 @@ func TestBadInput(t *testing.T) {
 	if _, err := io.Copy(io.Discard, conn); err != nil && !errors.Is(err, net.ErrClosed) && !strings.Contains(err.Error(), "reset") {
 		t.Error(err)
 	}
-	eventually(t, "the end of the mute node", func() bool { return a.node("N") == nil })
+	testwait.Until(t, "the end of the mute node", func() bool { return a.node("N") == nil })
 	b := start(t, "b", nil, a.Addr().String())
 	whole(t, a, b)
 }
@@ -385,10 +375,10 @@ func TestFastPublisher(t *testing.T) {
 		published <- err
 	}()
 	// A stall ends early while the sockets still take data, so wait until the queue has built up.
-	eventually(t, "a long queue", func() bool { return a.connected()[0].out[messages].Pending() > 2<<20 })
+	testwait.Until(t, "a long queue", func() bool { return a.connected()[0].out[messages].Pending() > 2<<20 })
 	began, before := time.Now(), a.srv.Stats().Stalls
 	const stalls = 10
-	eventually(t, "more stalls", func() bool { return a.srv.Stats().Stalls > before+stalls })
+	testwait.Until(t, "more stalls", func() bool { return a.srv.Stats().Stalls > before+stalls })
 	if took := time.Since(began); effort.Idle() && took < stalls*5*time.Millisecond {
 		t.Errorf("%d stalls held the publisher back for only %v", stalls, took)
 	}
@@ -397,5 +387,5 @@ func TestFastPublisher(t *testing.T) {
 		t.Fatal(err)
 	}
 	flush(t, nc)
-	eventually(t, "all messages", func() bool { return got.Load() == count })
+	testwait.Until(t, "all messages", func() bool { return got.Load() == count })
 }

@@ -105,7 +105,7 @@ func TestCalloutOfOperator(t *testing.T) {
 	if _, err := admin.Request("$SYS.REQ.ACCOUNT."+app.Key+".CLAIMS.UPDATE", []byte(push), time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the account's new permissions", func() bool {
+	testwait.Until(t, "the account's new permissions", func() bool {
 		_ = nc.Publish("a.x", nil)
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)

@@ -296,7 +296,7 @@ func TestStreamsGetNoCallouts(t *testing.T) {
 	victim.Close()
 	n.Broker.Account().Named("AUTH").Publish("$SYS.REQ.END.AUTH", "", nil, nil)
 	var first *nats.RawStreamMsg
-	eventually(t, "a stored message", func() bool {
+	testwait.Until(t, "a stored message", func() bool {
 		first, err = js.GetMsg("S", 1)
 		return err == nil
 	})
@@ -318,7 +318,7 @@ func TestCalloutWithoutService(t *testing.T) {
 	}
 	defer user.Close()
 	service.Close()
-	eventually(t, "the service has left", func() bool { return !n.Broker.Account().Named("AUTH").HasInterest("$SYS.REQ.USER.AUTH") })
+	testwait.Until(t, "the service has left", func() bool { return !n.Broker.Account().Named("AUTH").HasInterest("$SYS.REQ.USER.AUTH") })
 
 	_, plain := user.SubscribeSync("$SYS.REQ.>")
 	_, grouped := user.QueueSubscribeSync("$SYS.REQ.>", "q")
@@ -343,15 +343,6 @@ func next[T any](t *testing.T, from <-chan T) (v T) {
 		t.Fatal("waited in vain")
 	}
 	return v
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("waited in vain for %s", what)
-		}
-	}
 }
 
 func TestCalloutEncrypted(t *testing.T) {
@@ -433,7 +424,7 @@ func TestCalloutReload(t *testing.T) {
 	// Changing the service's encryption key or other users does not affect connected clients.
 	reload(d.conf(", allowed_accounts: [ APP ], xkey: " + public))
 	reload(strings.Replace(d.conf(""), `publish: "a.>"`, `publish: "c.>"`, 1))
-	eventually(t, "the account's new permissions", func() bool {
+	testwait.Until(t, "the account's new permissions", func() bool {
 		_ = nc.Publish("a.x", nil)
 		if err := nc.Flush(); err != nil {
 			t.Fatal(err)
@@ -445,7 +436,7 @@ func TestCalloutReload(t *testing.T) {
 	}
 	// With a new issuer, the authorizations of the old one are no longer valid.
 	first.Close()
-	eventually(t, "the service to be gone", func() bool { return len(n.Broker.Conns()) == 1 })
+	testwait.Until(t, "the service to be gone", func() bool { return len(n.Broker.Conns()) == 1 })
 	reload(other.conf(""))
-	eventually(t, "the client to be gone", func() bool { return errors.Is(next(t, errs), nats.ErrAuthorization) })
+	testwait.Until(t, "the client to be gone", func() bool { return errors.Is(next(t, errs), nats.ErrAuthorization) })
 }

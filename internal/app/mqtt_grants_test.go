@@ -38,7 +38,7 @@ func leaveSession(t *testing.T, n *Node, id, user, password string) {
 	c := device(t, n, id, user, password)
 	c.Subscribe("cmd/#", 1)
 	c.Disconnect()
-	eventually(t, "the end of the connection", func() bool {
+	testwait.Until(t, "the end of the connection", func() bool {
 		list, _ := n.listSessions(t.Context(), "")
 		return !slices.ContainsFunc(list, func(s admin.Session) bool { return s.ClientID == id && s.Connected })
 	})
@@ -73,7 +73,7 @@ func queued(t *testing.T, n *Node, id string) int {
 func awaitExpiry(t *testing.T, n *Node, publisher *mqtttest.Client, id string, end time.Time) {
 	t.Helper()
 	time.Sleep(time.Until(end))
-	eventually(t, "the end of queueing", func() bool {
+	testwait.Until(t, "the end of queueing", func() bool {
 		before := queued(t, n, id)
 		publisher.Publish(mqtttest.Message{Topic: "cmd/probe", Payload: "probe", QoS: 1})
 		return queued(t, n, id) == before

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/ops/storagetool"
+	"petiole/internal/testkit/testwait"
 )
 
 // The backup is that of a running edge of release 0.3. Its checkpoint has the messages "1", and its log the
@@ -22,7 +23,7 @@ func TestSessionsOfAnEarlierReleaseResume(t *testing.T) {
 		t.Fatal(err)
 	}
 	n, _, _ := startNode(t, fmt.Sprintf(`listen: "127.0.0.1:-1", store_dir: %q, authorization { users: [{user: dev, password: p}] } %s`, dir, mqttBlock))
-	eventually(t, "the will", func() bool { return queued(t, n, "away") == 3 })
+	testwait.Until(t, "the will", func() bool { return queued(t, n, "away") == 3 })
 	publisher := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{Username: "dev", Password: "p"})
 	for _, c := range []struct{ id, topic, want string }{
 		{"late", "jobs", ""}, {"member", "jobs", "1 2"}, {"away", "cmd/end", "1 2 gone"}, {"busy", "cmd/end", "1 2 gone"},

@@ -142,7 +142,7 @@ func TestOperatorRemovesSession(t *testing.T) {
 	panel := connectMQTT(t, n, broker.ConnMQTT, mqtttest.Connect{ClientID: "panel", Properties: mqtttest.Int(packet.SessionExpiry, 3600)})
 	panel.Subscribe("plant/#", 1)
 	panel.Disconnect()
-	eventually(t, "the session is offline", func() bool {
+	testwait.Until(t, "the session is offline", func() bool {
 		list, err := n.listSessions(t.Context(), "")
 		return err == nil && len(list) == 1 && !list[0].Connected
 	})
@@ -271,7 +271,7 @@ func TestStatusShowsMessagesThatAreTooLarge(t *testing.T) {
 		t.Errorf("a message that two streams refuse gets %v, and counts %d times", got, rejected())
 	}
 	c.Publish(mqtttest.Message{Topic: "a", Payload: strings.Repeat("x", 1_500_000), Retain: true})
-	eventually(t, "the count of a message at QoS 0 that is not retained", func() bool { return rejected() == 2 })
+	testwait.Until(t, "the count of a message at QoS 0 that is not retained", func() bool { return rejected() == 2 })
 
 	conn, err := n.Broker.InProcessMQTT()
 	if err != nil {

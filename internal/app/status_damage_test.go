@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/ops/admin"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/link"
 )
 
@@ -50,7 +51,7 @@ func TestStatusNamesCompressionAndDamage(t *testing.T) {
 	if _, err := js.GetMsg("S", 2); err == nil {
 		t.Fatal("it is not damaged")
 	}
-	eventually(t, "the check fails", func() bool {
+	testwait.Until(t, "the check fails", func() bool {
 		st := n.Status()
 		return strings.Contains(fmt.Sprint(st.Troubles()), "stream S: Check the disk: damage has taken 3 of")
 	})

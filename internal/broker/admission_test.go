@@ -84,7 +84,7 @@ func TestRefusedClientsTakeNoPlaces(t *testing.T) {
 		r.expect("PONG\r\n")
 	}
 	_ = a.conn.Close()
-	until(t, "the client to leave", func() bool { return s.Stats().Connections == 1 })
+	testwait.Until(t, "the client to leave", func() bool { return s.Stats().Connections == 1 })
 	rawAs(t, s, "c", "")
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"petiole/internal/testkit/testwait"
 )
 
 // TestRoutingDoesNotAllocate counts allocations of the whole process while
@@ -121,7 +123,7 @@ func TestLargePayloadIsNotCopiedPerReceiver(t *testing.T) {
 	}
 	// Wait until the queues are idle. A goroutine that is still writing PONG would also write the
 	// message, and so remove it from the queue before the test looks.
-	until(t, "the queues to be idle", func() bool {
+	testwait.Until(t, "the queues to be idle", func() bool {
 		return !slices.ContainsFunc(s.Conns(), func(c ConnInfo) bool { return c.Pending > 0 })
 	})
 	data := make([]byte, 256<<10)

@@ -74,14 +74,14 @@ func TestAuth(t *testing.T) {
 	r = rawDial(t, open)
 	r.send("SUB > 1\r\n") // without CONNECT, the client is logged in as the no_auth_user
 	r.expect("+OK\r\n")
-	until(t, "guest by default", func() bool { c := open.Conns(); return len(c) == 1 && c[0].User == "guest" })
+	testwait.Until(t, "guest by default", func() bool { c := open.Conns(); return len(c) == 1 && c[0].User == "guest" })
 	r.send(`CONNECT {"user":"ada","pass":"pw","verbose":false}` + "\r\nPING\r\n")
 	r.expect("PONG\r\n")
-	until(t, "ada", func() bool { c := open.Conns(); return len(c) == 1 && c[0].User == "ada" })
+	testwait.Until(t, "ada", func() bool { c := open.Conns(); return len(c) == 1 && c[0].User == "ada" })
 	_ = r.conn.Close()
-	until(t, "gone", func() bool { return len(open.Conns()) == 0 })
+	testwait.Until(t, "gone", func() bool { return len(open.Conns()) == 0 })
 	dial(t, open)
-	until(t, "guest", func() bool { c := open.Conns(); return len(c) == 1 && c[0].User == "guest" })
+	testwait.Until(t, "guest", func() bool { c := open.Conns(); return len(c) == 1 && c[0].User == "guest" })
 }
 
 func TestDefaultAuthTimeout(t *testing.T) {

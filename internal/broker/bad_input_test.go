@@ -93,7 +93,7 @@ func TestBadInput(t *testing.T) {
 	wg.Wait()
 	cancel()
 	healthy.Wait()
-	until(t, "bad clients are gone", func() bool { return s.Stats().Connections == 2 })
+	testwait.Until(t, "bad clients are gone", func() bool { return s.Stats().Connections == 2 })
 	if served == 0 || nc.Stats().Reconnects+svc.Stats().Reconnects != 0 {
 		t.Errorf("healthy client: %d requests, reconnected %d times", served, nc.Stats().Reconnects)
 	}

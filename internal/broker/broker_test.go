@@ -428,7 +428,7 @@ func TestHandlers(t *testing.T) {
 	if c := who.Load(); c == nil || c.Name != "tester" || c.ID == 0 || c.IP != "127.0.0.1" {
 		t.Errorf("client %+v", c)
 	}
-	until(t, "AfterRead is called", func() bool { return reads.Load() > 0 })
+	testwait.Until(t, "AfterRead is called", func() bool { return reads.Load() > 0 })
 	h.Close()
 	h.Close()
 	if _, err := nc.Request("api.x", nil, testwait.Patience); !errors.Is(err, nats.ErrNoResponders) {
@@ -665,16 +665,5 @@ func TestInterest(t *testing.T) {
 		if len(ch) > 0 {
 			t.Errorf("and %v", <-ch)
 		}
-	}
-}
-
-// until waits for cond to become true.
-func until(tb testing.TB, what string, cond func() bool) {
-	tb.Helper()
-	for end := time.Now().Add(testwait.Patience); !cond(); {
-		if time.Now().After(end) {
-			tb.Fatalf("timed out: %s", what)
-		}
-		time.Sleep(time.Millisecond)
 	}
 }

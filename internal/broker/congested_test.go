@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"petiole/internal/testkit/testwait"
 )
 
 // TestCongested sends messages to a client that does not read, until Congested reports its subject.
@@ -36,7 +38,7 @@ func TestCongested(t *testing.T) {
 	if _, err := io.CopyN(io.Discard, r.r, int64(want)); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "what was read is no longer pending", func() bool { return !p.Congested("inbox") })
+	testwait.Until(t, "what was read is no longer pending", func() bool { return !p.Congested("inbox") })
 	if st := s.Stats(); st.SlowConsumers != 0 {
 		t.Errorf("%+v", st)
 	}
@@ -75,7 +77,7 @@ func TestListeners(t *testing.T) {
 			t.Errorf("%+v: congested is %v", tc, !tc.congested)
 		}
 		_, _ = slow.conn.Close(), other.conn.Close()
-		until(t, "both have left", func() bool { return s.Stats().Connections == 0 })
+		testwait.Until(t, "both have left", func() bool { return s.Stats().Connections == 0 })
 	}
 }
 
@@ -109,7 +111,7 @@ func TestHeldBackWhileWriting(t *testing.T) {
 		was, c.out.flushing = c.out.flushing, is
 		return was
 	}
-	until(t, "PONG is sent", func() bool { return !flusher(true) })
+	testwait.Until(t, "PONG is sent", func() bool { return !flusher(true) })
 	heldBack(t, s)
 	flusher(false)
 	c.flush()

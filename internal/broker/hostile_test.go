@@ -103,7 +103,7 @@ func TestHalfOpen(t *testing.T) {
 		}
 		check(t, err)
 	}
-	until(t, "all to be taken", func() bool { return len(plain.Conns())+len(secure.Conns()) == n })
+	testwait.Until(t, "all to be taken", func() bool { return len(plain.Conns())+len(secure.Conns()) == n })
 	per := (heap() - used) / int64(n)
 	// Every request must be answered. The latency is judged by test/faults/badinput, which has its
 	// own processes and can wait for a quiet machine.
@@ -128,8 +128,8 @@ func TestHalfOpenEnds(t *testing.T) {
 			_, _ = c.Write([]byte{recordHandshake, 3, 1, 2, 0}) // ignore the error: the server may already have closed the connection
 		}
 	}
-	until(t, "all to be taken", func() bool { return s.Stats().TotalConns == 200 })
-	until(t, "all to be gone", func() bool { return len(s.Conns()) == 0 })
+	testwait.Until(t, "all to be taken", func() bool { return s.Stats().TotalConns == 200 })
+	testwait.Until(t, "all to be gone", func() bool { return len(s.Conns()) == 0 })
 	opts.AuthTimeout, opts.TLSOptions.Timeout = testwait.Patience, testwait.Patience
 	check(t, s.Reload(opts))
 	tc := tls.Client(rawDial(t, s).conn, &tls.Config{RootCAs: ca.pool, ServerName: "127.0.0.1"})
@@ -150,7 +150,7 @@ func TestAnnouncedIsNotAllocated(t *testing.T) {
 		}
 		r.send(quiet + verb + strings.Repeat("x", 100))
 	}
-	until(t, "all to be read", func() bool {
+	testwait.Until(t, "all to be read", func() bool {
 		c := s.Conns()
 		return len(c) == n && !slices.ContainsFunc(c, func(c ConnInfo) bool { return c.Lang != "" })
 	})
@@ -195,7 +195,7 @@ func TestFloods(t *testing.T) {
 			}
 		})
 	}
-	until(t, "all to be gone", func() bool { return len(s.Conns()) == 0 })
+	testwait.Until(t, "all to be gone", func() bool { return len(s.Conns()) == 0 })
 	if grown := heap() - used; effort.Idle() && grown > 16<<20 {
 		t.Errorf("%d bytes more in use", grown)
 	}

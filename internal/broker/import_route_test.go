@@ -271,7 +271,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 	}
 	o.Accounts[1].MaxConn = 2
 	check(t, reload(s, o))
-	until(t, "those beyond a lower limit to leave", func() bool { return s.account("OFFICE").conns() == 2 })
+	testwait.Until(t, "those beyond a lower limit to leave", func() bool { return s.account("OFFICE").conns() == 2 })
 	if n := s.account("LINE").conns(); n != 1 {
 		t.Errorf("the other account has %d clients left", n)
 	}

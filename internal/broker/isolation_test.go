@@ -95,11 +95,11 @@ func TestClientsOfOtherAccountsAreForgotten(t *testing.T) {
 				last.expect(fmt.Sprintf("MSG %s.%d 1 1\r\nx\r\n", own, i-1))
 			}
 			_ = last.conn.Close()
-			until(t, "the client to leave", func() bool { return s.Stats().Connections == 1 })
+			testwait.Until(t, "the client to leave", func() bool { return s.Stats().Connections == 1 })
 		}
 		last = r
 	}
-	until(t, "clients to be freed", func() bool {
+	testwait.Until(t, "clients to be freed", func() bool {
 		runtime.GC()
 		return freed.Load() >= clients-5
 	})

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"petiole/internal/testkit/testwait"
 )
 
 // Each client publishes to the previous client, and so holds it in its subject cache. Closed
@@ -35,11 +37,11 @@ func TestClientsThatAreGoneAreForgotten(t *testing.T) {
 				last.expect(fmt.Sprintf("MSG dm.%d 1 1\r\nx\r\n", i-1))
 			}
 			_ = last.conn.Close()
-			until(t, "the client to leave", func() bool { return s.Stats().Connections == 1 })
+			testwait.Until(t, "the client to leave", func() bool { return s.Stats().Connections == 1 })
 		}
 		last = r
 	}
-	until(t, "clients to be freed", func() bool {
+	testwait.Until(t, "clients to be freed", func() bool {
 		runtime.GC()
 		return freed.Load() >= clients-5
 	})

@@ -18,7 +18,7 @@ func TestMaxConn(t *testing.T) {
 	r.expect("-ERR 'maximum connections exceeded'\r\n")
 	r.expectEOF()
 	a.Close()
-	until(t, "place for a third client", func() bool { return s.Stats().Connections == 1 })
+	testwait.Until(t, "place for a third client", func() bool { return s.Stats().Connections == 1 })
 	dial(t, s)
 }
 
@@ -43,7 +43,7 @@ func TestLargestMessage(t *testing.T) {
 	}
 	for i := range 3 {
 		m := &nats.Msg{Subject: "large." + strings.Repeat("s", 1000), Data: make([]byte, size)}
-		until(t, "everything is taken", taken)
+		testwait.Until(t, "everything is taken", taken)
 		s.Account().Publish("large.before", "", nil, []byte("queued"))
 		s.Account().Publish(m.Subject, "", []byte("NATS/1.0\r\nAdded-By: JetStream\r\n\r\n"), make([]byte, 2*size))
 		for _, want := range []int{len("queued"), 2 * size} {
@@ -55,7 +55,7 @@ func TestLargestMessage(t *testing.T) {
 				t.Fatalf("message %d has %d bytes, want %d", i, len(got.Data), want)
 			}
 		}
-		until(t, "everything is taken", taken)
+		testwait.Until(t, "everything is taken", taken)
 		check(t, pub.PublishMsg(m))
 		if got, err := sub.NextMsg(testwait.Patience); err != nil || len(got.Data) != size {
 			t.Fatalf("message %d: %v", i, err)

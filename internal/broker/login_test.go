@@ -100,7 +100,7 @@ func TestClientLeavesBeforeItIsAdmitted(t *testing.T) {
 	if what := <-g.asked; what != "gave up" {
 		t.Error(what)
 	}
-	until(t, "the client's place to be free", func() bool { return s.Stats().Connections == 0 })
+	testwait.Until(t, "the client's place to be free", func() bool { return s.Stats().Connections == 0 })
 	if st := s.Stats(); st.AuthErrors != 0 {
 		t.Errorf("%d errors", st.AuthErrors)
 	}

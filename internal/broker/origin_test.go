@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/subject/transform"
+	"petiole/internal/testkit/testwait"
 )
 
 // origins registers a handler that reports the origin of each message.
@@ -76,7 +77,7 @@ func TestRequestsAcrossAccounts(t *testing.T) {
 		{"a service's answer through an import", publish("office", "line-work", "line.API.X"), FromServer},
 	} {
 		c.send()
-		until(t, c.name, func() bool { return len(got) > 0 })
+		testwait.Until(t, c.name, func() bool { return len(got) > 0 })
 		if origin := <-got; origin != c.want {
 			t.Errorf("%s: origin %d, want %d", c.name, origin, c.want)
 		}
@@ -86,7 +87,7 @@ func TestRequestsAcrossAccounts(t *testing.T) {
 	// goes to $JS.FC, and handlers must be allowed to act on it.
 	flow := origins(t, office, "$JS.FC.>")
 	office.Publish("line-work", "$JS.FC.S.C.1", nil, nil)
-	until(t, "the answer to flow control", func() bool { return len(flow) > 0 })
+	testwait.Until(t, "the answer to flow control", func() bool { return len(flow) > 0 })
 	if <-flow != FromClient {
 		t.Error("a service's answer to flow control is no request")
 	}

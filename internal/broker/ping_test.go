@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"petiole/internal/testkit/testwait"
 )
 
 // TestStale simulates ping intervals for a client that answers and one that does not.
@@ -14,7 +16,7 @@ func TestStale(t *testing.T) {
 	r := rawDial(t, s)
 	r.send(quiet + "PING\r\n")
 	r.expect("PONG\r\n")
-	until(t, "the read loops to be idle", func() bool { // wait until all input is processed, because any input counts as an answer to a PING
+	testwait.Until(t, "the read loops to be idle", func() bool { // wait until all input is processed, because any input counts as an answer to a PING
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return !slices.ContainsFunc(s.admitted(), func(c *client) bool { return c.parsing.Load() })
@@ -28,7 +30,7 @@ func TestStale(t *testing.T) {
 	answers, mute := s.Conns()[0].ID, s.Conns()[1].ID
 	for i := range 4 {
 		tick(answers)
-		until(t, "the answer to a ping", func() bool { return s.clientPings(answers) == 0 })
+		testwait.Until(t, "the answer to a ping", func() bool { return s.clientPings(answers) == 0 })
 		if i < 3 {
 			tick(mute)
 		}
@@ -39,7 +41,7 @@ func TestStale(t *testing.T) {
 	if st := s.Stats(); st.StaleConns != 1 || live.Stats().Reconnects != 0 {
 		t.Errorf("%d stale, %d reconnects", st.StaleConns, live.Stats().Reconnects)
 	}
-	until(t, "round trip time", func() bool { c := s.Conns(); return len(c) == 1 && c[0].RTT > 0 })
+	testwait.Until(t, "round trip time", func() bool { c := s.Conns(); return len(c) == 1 && c[0].RTT > 0 })
 }
 
 // clientPings returns the number of PINGs that a client has not answered.

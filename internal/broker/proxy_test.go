@@ -147,12 +147,12 @@ func TestProxied(t *testing.T) {
 			t.Errorf("%q: comes from %s, want %s", in, got, want)
 		}
 		_ = r.conn.Close()
-		until(t, "it is gone", func() bool { return len(s.Conns()) == 0 })
+		testwait.Until(t, "it is gone", func() bool { return len(s.Conns()) == 0 })
 	}
 	bad := rawDial(t, s)
 	bad.send("PROXY TCP4 1 2 3 4\r\nPING\r\n")
 	bad.expectEOF()
-	until(t, "that counts", func() bool { return s.Stats().ProtoErrors == 1 })
+	testwait.Until(t, "that counts", func() bool { return s.Stats().ProtoErrors == 1 })
 }
 
 // viaProxy dials as a proxy does.

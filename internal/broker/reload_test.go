@@ -195,9 +195,9 @@ func TestReloadLimits(t *testing.T) {
 		rs[i].send(quiet + "PING\r\n")
 		rs[i].expect("PONG\r\n")
 	}
-	until(t, "the other has left", func() bool { return len(s.Conns()) == 5 })
+	testwait.Until(t, "the other has left", func() bool { return len(s.Conns()) == 5 })
 	check(t, reload(s, Options{MaxConn: 3}))
-	until(t, "clients to leave", func() bool { return len(s.Conns()) == 3 })
+	testwait.Until(t, "clients to leave", func() bool { return len(s.Conns()) == 3 })
 	left := 0
 	for _, r := range rs {
 		r.send("PING\r\n")
@@ -303,7 +303,7 @@ func TestReloadWhileClientsCome(t *testing.T) {
 	close(stop)
 	wg.Wait()
 	check(t, reload(s, permitted(19)))
-	until(t, "subscriptions to end", func() bool {
+	testwait.Until(t, "subscriptions to end", func() bool {
 		for n := range 19 {
 			if s.acc.index.Any(fmt.Sprintf("s.%d", n)) {
 				return false
@@ -390,7 +390,7 @@ func TestLameDuckEmpties(t *testing.T) {
 		}
 		r.expectEOF()
 	}
-	until(t, "all have left", func() bool { return len(s.Conns()) == 0 })
+	testwait.Until(t, "all have left", func() bool { return len(s.Conns()) == 0 })
 }
 
 func TestLameDuckEndsEarly(t *testing.T) {

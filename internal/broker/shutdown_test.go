@@ -115,5 +115,5 @@ func TestChurn(t *testing.T) {
 	workers.Wait()
 	close(stop)
 	wg.Wait()
-	until(t, "subscriptions of clients gone are removed", func() bool { return s.Stats().Subscriptions == 0 })
+	testwait.Until(t, "subscriptions of clients gone are removed", func() bool { return s.Stats().Subscriptions == 0 })
 }

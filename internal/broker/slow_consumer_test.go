@@ -40,7 +40,7 @@ func TestSlowConsumer(t *testing.T) {
 				}
 				check(t, pub.Flush())
 				// Waiting here keeps the healthy client's queue short, however busy the machine is.
-				until(t, "healthy consumer gets everything", func() bool { return got.Load() == sent })
+				testwait.Until(t, "healthy consumer gets everything", func() bool { return got.Load() == sent })
 			}
 			if good.Stats().Reconnects != 0 || s.Stats().SlowConsumers != 1 || s.Stats().Connections != 2 {
 				t.Errorf("%+v", s.Stats())

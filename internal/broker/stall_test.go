@@ -80,7 +80,7 @@ func TestOwnPace(t *testing.T) {
 				sent <- err
 			}()
 			c := only(t, s)
-			until(t, "the client is held back", func() bool {
+			testwait.Until(t, "the client is held back", func() bool {
 				c.out.mu.Lock()
 				defer c.out.mu.Unlock()
 				return c.out.wake != nil || c.out.dropped
@@ -118,7 +118,7 @@ func TestOwnPaceFits(t *testing.T) {
 		sent <- err
 	}()
 	c := only(t, s)
-	until(t, "the client is held back", func() bool {
+	testwait.Until(t, "the client is held back", func() bool {
 		c.out.mu.Lock()
 		defer c.out.mu.Unlock()
 		return c.out.wakeAt > c.out.low || c.out.dropped
@@ -139,7 +139,7 @@ func TestOwnPaceEnds(t *testing.T) {
 			break
 		}
 	}
-	until(t, "it is counted", func() bool { return s.Stats().SlowConsumers > 0 }) // the counter rises only after the client has been disconnected
+	testwait.Until(t, "it is counted", func() bool { return s.Stats().SlowConsumers > 0 }) // the counter rises only after the client has been disconnected
 	if st := s.Stats(); st.SlowConsumers != 1 || st.Connections != 0 {
 		t.Errorf("%+v", st)
 	}
@@ -159,7 +159,7 @@ func TestBehindLargest(t *testing.T) {
 	r.send("PING\r\nPING\r\n")
 	want := fmt.Sprintf("MSG a 1 %d\r\n%s\r\nMSG a 1 5\r\nsmall\r\nPONG\r\nPONG\r\n", size, data)
 	c := only(t, s)
-	until(t, "all is queued", func() bool {
+	testwait.Until(t, "all is queued", func() bool {
 		c.out.mu.Lock()
 		defer c.out.mu.Unlock()
 		return c.out.pending >= int64(len(want)) || c.out.dropped
@@ -191,7 +191,7 @@ func TestHalfClosed(t *testing.T) {
 			}
 			_, err = io.WriteString(conn, quiet+"SUB a 1\r\n")
 			check(t, err)
-			until(t, "it has subscribed", func() bool { return s.Account().HasInterest("a") })
+			testwait.Until(t, "it has subscribed", func() bool { return s.Account().HasInterest("a") })
 			data := bytes.Repeat([]byte("x"), size)
 			for range count {
 				s.Account().Publish("a", "", nil, data)
@@ -199,7 +199,7 @@ func TestHalfClosed(t *testing.T) {
 			_, err = io.WriteString(conn, "PING\r\n")
 			check(t, err)
 			check(t, conn.CloseWrite())
-			until(t, "the server knows", func() bool { return !s.Account().HasInterest("a") })
+			testwait.Until(t, "the server knows", func() bool { return !s.Account().HasInterest("a") })
 			got, err := io.ReadAll(conn)
 			if want := count*(size+len("MSG a 1 65536\r\n\r\n")) + len("PONG\r\n"); err != nil || len(got) != want {
 				t.Errorf("%d of %d bytes, then %v", len(got), want, err)
@@ -219,5 +219,5 @@ func TestHalfClosedForGood(t *testing.T) {
 		s.Account().Publish("a", "", nil, make([]byte, 1<<20))
 	}
 	check(t, r.conn.(*net.TCPConn).CloseWrite())
-	until(t, "it is gone", func() bool { return s.Stats().Connections == 0 })
+	testwait.Until(t, "it is gone", func() bool { return s.Stats().Connections == 0 })
 }

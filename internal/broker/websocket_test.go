@@ -57,7 +57,7 @@ func TestWebSocketCarriesMessages(t *testing.T) {
 				t.Fatalf("%+v: a message of %d bytes has changed", c, size)
 			}
 		}
-		until(t, "no bytes are pending", func() bool { return s.Conns()[0].Pending == 0 })
+		testwait.Until(t, "no bytes are pending", func() bool { return s.Conns()[0].Pending == 0 })
 		if conn := s.Conns()[0]; conn.Type() != "websocket" || conn.TLS != c.tls || conn.c.ws.compress != c.compress {
 			t.Errorf("%+v: %+v", c, conn)
 		}
@@ -238,7 +238,7 @@ func TestSilentWebSocketsAreNoClients(t *testing.T) {
 		check(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
 	}
-	until(t, "all sockets are accepted", func() bool { return s.Sockets() == 5 })
+	testwait.Until(t, "all sockets are accepted", func() bool { return s.Sockets() == 5 })
 	dial(t, s)
 	_, err := dialWebSocket(t, s)
 	check(t, err)
@@ -259,6 +259,6 @@ func TestReloadClosesPagesOfAWithdrawnOrigin(t *testing.T) {
 		pages = append(pages, nc)
 	}
 	check(t, s.Reload(allow("http://new:80")))
-	until(t, "the old page is closed", pages[0].IsClosed)
+	testwait.Until(t, "the old page is closed", pages[0].IsClosed)
 	check(t, pages[1].Flush())
 }

@@ -42,7 +42,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 	if len(got) != msgs {
 		t.Fatalf("%d messages of %d: %v", len(got), msgs, batch.Error())
 	}
-	eventually(t, "deliveries applied", func() bool { return n.e.order.Backlog() == 0 })
+	testwait.Until(t, "deliveries applied", func() bool { return n.e.order.Backlog() == 0 })
 
 	if err := nc.FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
@@ -61,7 +61,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	eventually(t, "acknowledgements under way", func() bool { return n.e.order.Backlog() > ackBacklog })
+	testwait.Until(t, "acknowledgements under way", func() bool { return n.e.order.Backlog() > ackBacklog })
 	time.Sleep(100 * time.Millisecond) // if acknowledgements were not throttled, more of their records would arrive during this pause
 	waiting := n.e.order.Backlog()
 	n.e.applier.mu.Unlock()
@@ -71,7 +71,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 	if err := nc.FlushTimeout(testwait.Patience); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, fmt.Sprint("all acknowledged, of ", msgs), func() bool { return s.State().Msgs == 0 })
+	testwait.Until(t, fmt.Sprint("all acknowledged, of ", msgs), func() bool { return s.State().Msgs == 0 })
 }
 
 // A message is removed after it was delivered to a client, but before the log record of that
@@ -85,7 +85,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	c := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))
 	publishN(t, js, "s", 3)
 	s := must2(n.e.Stream("S"))
-	eventually(t, "all applied", func() bool { return n.e.order.Backlog() == 0 })
+	testwait.Until(t, "all applied", func() bool { return n.e.order.Backlog() == 0 })
 	if err := nc.FlushTimeout(testwait.Patience); err != nil { // flush first, so that the client's read loop is not the goroutine that commits
 		t.Fatal(err)
 	}
@@ -95,7 +95,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 		_, err := s.propose((&command.DeleteMsg{Seq: 2}).AppendTo(nil))
 		removed <- err
 	}()
-	eventually(t, "the removal is on its way", func() bool { return n.e.order.Backlog() > 0 })
+	testwait.Until(t, "the removal is on its way", func() bool { return n.e.order.Backlog() > 0 })
 	batch := must(c.Fetch(3, jetstream.FetchMaxWait(testwait.Patience)))
 	var got []jetstream.Msg
 	for m := range batch.Messages() {
@@ -113,7 +113,7 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	if err := errors.Join(nc.FlushTimeout(testwait.Patience), n.e.order.Commit()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "nothing awaits an acknowledgement", func() bool {
+	testwait.Until(t, "nothing awaits an acknowledgement", func() bool {
 		s.replica.Lock()
 		defer s.replica.Unlock()
 		in := s.replica.Consumers.Get("C").Machine.Info(time.Now())
@@ -161,13 +161,13 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 			if err := nc.FlushWithContext(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the log has no room for any", func() bool { return full.refused.Load() >= 4 })
+			testwait.Until(t, "the log has no room for any", func() bool { return full.refused.Load() >= 4 })
 			s := must2(n.e.Stream("S"))
 			if got := s.State().Msgs; got != 5 {
 				t.Fatalf("%d messages", got)
 			}
 			full.full.Store(false)
-			eventually(t, "they are gone", func() bool { return s.State().Msgs == 1 })
+			testwait.Until(t, "they are gone", func() bool { return s.State().Msgs == 1 })
 		})
 	}
 }
@@ -199,12 +199,12 @@ func testManyAcknowledgedWithoutRoom(t *testing.T) {
 		_, removals := s.serving().Delivery.Backlog()
 		return removals
 	}
-	eventually(t, "all wait", func() bool { return waiting() == msgs })
+	testwait.Until(t, "all wait", func() bool { return waiting() == msgs })
 	if got := full.refused.Load(); got > msgs*msgs/10 {
 		t.Errorf("%d of %d messages were tried", got, msgs)
 	}
 	full.full.Store(false)
-	eventually(t, "they are gone", func() bool { return s.State().Msgs == 0 })
+	testwait.Until(t, "they are gone", func() bool { return s.State().Msgs == 0 })
 }
 
 // Once the server has confirmed an acknowledgement, it is durable. That holds even if the log had
@@ -287,7 +287,7 @@ func testRecordsWaitingAreBounded(t *testing.T) {
 	if _, err := c.Next(jetstream.FetchMaxWait(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "nothing waits", func() bool { return waiting() == 0 })
+	testwait.Until(t, "nothing waits", func() bool { return waiting() == 0 })
 }
 
 // A client that asks for confirmation of an acknowledgement gets "no responders" if no consumer

@@ -42,7 +42,7 @@ func TestManyAsRead(t *testing.T) {
 	}
 	for i, body := range []string{fmt.Sprintf(`{"seq":1,"batch":%d}`, 300_000), `{"multi_last":["s.>"]}`} {
 		must(fmt.Fprintf(conn, "PUB $JS.API.DIRECT.GET.S in.%d %d\r\n%s\r\n", i, len(body), body))
-		eventually(t, "something waits to be read", func() bool { return pending() > size })
+		testwait.Until(t, "something waits to be read", func() bool { return pending() > size })
 		got := 0
 		for line := ""; !strings.HasPrefix(line, "NATS/1.0 204"); {
 			line = must(r.ReadString('\n'))
@@ -55,7 +55,7 @@ func TestManyAsRead(t *testing.T) {
 		}
 	}
 	must(io.WriteString(conn, "PUB $JS.API.DIRECT.GET.S in.3 21\r\n{\"seq\":1,\"batch\":999}\r\n"))
-	eventually(t, "an answer is under way", func() bool { return n.e.frontend.answers.Clients() == 1 })
+	testwait.Until(t, "an answer is under way", func() bool { return n.e.frontend.answers.Clients() == 1 })
 	_ = conn.Close()
-	eventually(t, "it ends", func() bool { return n.e.frontend.answers.Clients() == 0 })
+	testwait.Until(t, "it ends", func() bool { return n.e.frontend.answers.Clients() == 0 })
 }

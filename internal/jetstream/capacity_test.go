@@ -35,7 +35,7 @@ func TestCapacity(t *testing.T) {
 	for i := range 2 {
 		createStream(t, js, jetstream.StreamConfig{Name: fmt.Sprint("S", i), Subjects: []string{fmt.Sprint("s.", i)}})
 	}
-	eventually(t, "there is a ballast", func() bool { return n.e.space.Ballast() > 0 })
+	testwait.Until(t, "there is a ballast", func() bool { return n.e.space.Ballast() > 0 })
 	stored := [2]uint64{}
 	refusal := (*jetstream.APIError)(nil)
 	for i := 0; refusal == nil; i++ {
@@ -52,7 +52,7 @@ func TestCapacity(t *testing.T) {
 	if refusal.ErrorCode != 10023 {
 		t.Fatalf("refused with %v", refusal)
 	}
-	eventually(t, "the store says that it is full", func() bool { return n.e.Space().Full })
+	testwait.Until(t, "the store says that it is full", func() bool { return n.e.Space().Full })
 	if n.e.space.Ballast() == 0 {
 		t.Error("the ballast file was removed")
 	}

@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/msgstore"
 )
 
@@ -45,7 +46,7 @@ func testCheckpointOpensFileLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("S"))
-	eventually(t, "its file is closed", func() bool { return must(s.replica.CloseIdle()) })
+	testwait.Until(t, "its file is closed", func() bool { return must(s.replica.CloseIdle()) })
 	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // gives the next checkpoint only metadata to write and no messages, as an acknowledgement would
 	synctest.Wait()                                          // wait for the housekeeper now, or it could recreate the ballast file later
 	full.Store(true)

@@ -65,7 +65,7 @@ func TestFilesShrink(t *testing.T) {
 	// little to trigger another. Limit the number of further publishes, or they would make the file
 	// large again.
 	more := 200
-	eventually(t, "the file is small", func() bool {
+	testwait.Until(t, "the file is small", func() bool {
 		if more--; more > 0 {
 			publish(total, total+1)
 		}
@@ -82,7 +82,7 @@ func TestFilesShrink(t *testing.T) {
 		}
 	}
 	nc.Close()
-	eventually(t, "nothing else is left", func() bool { return len(must(filepath.Glob(file+"*"))) == 1 })
+	testwait.Until(t, "nothing else is left", func() bool { return len(must(filepath.Glob(file+"*"))) == 1 })
 }
 
 // wastefulBacking is a store that, once its error is set, reports enough unused space for a
@@ -122,7 +122,7 @@ func TestCompactionThatCannotBe(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 1)
 	s := must2(n.e.Stream("S"))
-	eventually(t, "the reason is told", func() bool { return s.CompactionPostponed() != "" })
+	testwait.Until(t, "the reason is told", func() bool { return s.CompactionPostponed() != "" })
 	createStream(t, js, jetstream.StreamConfig{Name: "T", Subjects: []string{"t"}})
 	publishN(t, js, "t", 1)
 	fail(1, fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO))

@@ -88,7 +88,7 @@ func TestKilled(t *testing.T) {
 	if a, err := js.Publish(ctx, "gone", nil); err != nil || a.Sequence != 1 {
 		t.Errorf("publish to the stream created again: %+v, %v", a, err)
 	}
-	eventually(t, "two stream directories are left", func() bool {
+	testwait.Until(t, "two stream directories are left", func() bool {
 		return len(must(os.ReadDir(filepath.Join(copied, "streams")))) == 2
 	})
 }

@@ -159,7 +159,7 @@ func (n *node) connect(more ...nats.Option) (*nats.Conn, jetstream.JetStream) {
 // messages, and until the repair is included in the damage counters.
 func (n *node) awaitRepair(name string, old *Stream) {
 	n.t.Helper()
-	eventually(n.t, "the stream serves again", func() bool {
+	testwait.Until(n.t, "the stream serves again", func() bool {
 		n.e.applier.mu.Lock() // wait for the applier, which holds this lock until the stream is fully online
 		defer n.e.applier.mu.Unlock()
 		s, ok := n.e.Stream(name)
@@ -320,7 +320,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	eventually(t, "the engine waits for what is under way", func() bool {
+	testwait.Until(t, "the engine waits for what is under way", func() bool {
 		return !n.e.life.Go(func() {})
 	})
 	select {

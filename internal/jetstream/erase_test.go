@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testkit/testwait"
 )
 
 // filesWith returns the files below dir that contain text.
@@ -88,9 +90,9 @@ func TestEraseMessage(t *testing.T) {
 				}
 			}
 			n = way.after(t, n)
-			eventually(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
+			testwait.Until(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
 			es := must2(n.e.Stream("S"))
-			eventually(t, "the note is gone", func() bool {
+			testwait.Until(t, "the note is gone", func() bool {
 				es.replica.Lock()
 				defer es.replica.Unlock()
 				return es.replica.ErasuresLocked().Settled()
@@ -126,7 +128,7 @@ func TestEraseRecycled(t *testing.T) {
 	if err := s.SecureDeleteMsg(ctx, seq); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
+	testwait.Until(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
 }
 
 // Concurrent publishes do not keep the log from being overwritten.
@@ -164,14 +166,14 @@ func TestEraseWaits(t *testing.T) {
 			t.Fatal(err)
 		}
 		es := must2(n.e.Stream("S"))
-		eventually(t, "the stream's file is done with", func() bool {
+		testwait.Until(t, "the stream's file is done with", func() bool {
 			es.replica.Lock()
 			defer es.replica.Unlock()
 			return es.replica.ErasuresLocked().InFile() == nil
 		})
 	}
 	es := must2(n.e.Stream("S"))
-	eventually(t, "one message is remembered", func() bool {
+	testwait.Until(t, "one message is remembered", func() bool {
 		es.replica.Lock()
 		defer es.replica.Unlock()
 		return es.replica.ErasuresLocked().Len() == 1
@@ -180,7 +182,7 @@ func TestEraseWaits(t *testing.T) {
 		t.Errorf("the log has %d segments", got)
 	}
 	other.replica.Repair.Hold(0)
-	eventually(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
+	testwait.Until(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
 }
 
 func soon(o *Options) { o.eraseAfter = time.Millisecond }

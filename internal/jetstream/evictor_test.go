@@ -173,7 +173,7 @@ func TestAnswersBetweenOpenings(t *testing.T) {
 	nc, js := n.connect()
 	createNumbered(t, js, 2)
 	last := must2(n.e.Stream("S1"))
-	eventually(t, "the last stream's file is closed", func() bool {
+	testwait.Until(t, "the last stream's file is closed", func() bool {
 		return must(n.e.maintenance.checkpointAndClose(last)) || !last.replica.File().IsOpen()
 	})
 	slow.Store(new(catalog.GroupDir(last.replica.Group)))
@@ -249,7 +249,7 @@ func TestStartWithoutOneFile(t *testing.T) {
 				}
 				mended.Store(true)
 				n.e.space.Again()
-				eventually(t, "the stream serves", func() bool { _, ok := n.e.Stream("S0"); return ok })
+				testwait.Until(t, "the stream serves", func() bool { _, ok := n.e.Stream("S0"); return ok })
 				if ack := must(js.Publish(testContext(t), "S0", nil)); ack.Sequence != 2 {
 					t.Errorf("the stream is at %d, want 2: the refused message must not be stored", ack.Sequence)
 				}

@@ -44,7 +44,7 @@ func TestFewFiles(t *testing.T) {
 	limited.Store(true)
 	n.e.space.FewFiles.Store(true)
 	n.e.files.Wake()
-	eventually(t, "files are closed", func() bool { return n.e.files.Open() <= streams/2 })
+	testwait.Until(t, "files are closed", func() bool { return n.e.files.Open() <= streams/2 })
 	for range 3 {
 		for i := range streams {
 			must(js.Publish(ctx, subject(i), nil))

@@ -239,7 +239,7 @@ func TestDeletedDetailsOverDamage(t *testing.T) {
 	if m, err := s.GetMsg(ctx, 4); err == nil {
 		t.Errorf("a damaged message: %q", m.Data)
 	}
-	eventually(t, "it is given up", func() bool { return must2(n.e.Stream("S")).State().Msgs == 3 })
+	testwait.Until(t, "it is given up", func() bool { return must2(n.e.Stream("S")).State().Msgs == 3 })
 	if got := deleted(); got != "[2 4]" {
 		t.Errorf("deleted are %v", got)
 	}
@@ -436,8 +436,8 @@ func testExpiryIsTriedAgain(t *testing.T) {
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, Storage: api.FileStorage, MaxAge: 200 * time.Millisecond}))
 	s.serving().Intake.Publish([]byte("s"), nil, nil, []byte("x"))
 	n.e.Kick()
-	eventually(t, "the message is stored", func() bool { return s.DurableState().Last == 1 })
-	eventually(t, "the message expires", func() bool { return s.DurableState().Msgs == 0 })
+	testwait.Until(t, "the message is stored", func() bool { return s.DurableState().Last == 1 })
+	testwait.Until(t, "the message expires", func() bool { return s.DurableState().Msgs == 0 })
 	if p.left.Load() >= 0 {
 		t.Error("nothing was refused")
 	}
@@ -471,7 +471,7 @@ func testRepublishedWaits(t *testing.T) {
 		}
 		published <- err
 	}()
-	eventually(t, "the queue is full", n.e.async.Full)
+	testwait.Until(t, "the queue is full", n.e.async.Full)
 	synctest.Wait()
 	if q := n.e.async.Bytes(); q > lifecycle.QueueLimit+2*size {
 		t.Errorf("%d bytes are queued", q)
@@ -480,5 +480,5 @@ func testRepublishedWaits(t *testing.T) {
 	if err := <-published; err != nil {
 		t.Error(err)
 	}
-	eventually(t, "all of it arrives", func() bool { return slow.State().Msgs == msgs })
+	testwait.Until(t, "all of it arrives", func() bool { return slow.State().Msgs == msgs })
 }

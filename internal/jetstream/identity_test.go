@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/testkit/testwait"
 )
 
 // flipMeta damages meta.db. For each occurrence of the text what, it flips one bit in the byte that
@@ -101,7 +103,7 @@ func TestGroupGivenOnce(t *testing.T) {
 		if err := js.DeleteStream(ctx, "B"); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "its files are gone", func() bool {
+		testwait.Until(t, "its files are gone", func() bool {
 			_, err := os.Stat(n.e.dir.Stream(group))
 			return errors.Is(err, fs.ErrNotExist)
 		})

@@ -21,17 +21,6 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// eventually fails the test if a condition does not come true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testwait.Patience); !ok(); {
-		if time.Now().After(end) {
-			t.Fatalf("not within %v: %s", testwait.Patience, what)
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
-}
-
 // openFiles counts this process's descriptors under dir. ok is false if the system does not list
 // them.
 func openFiles(dir string) (n int, ok bool) {
@@ -66,13 +55,13 @@ func testIdleStreams(t *testing.T) {
 	}
 	// When more files are open than the limit allows, streams are checkpointed so that their files
 	// can close.
-	eventually(t, "no more files open than allowed", func() bool { return n.e.files.Open() <= bound })
+	testwait.Until(t, "no more files open than allowed", func() bool { return n.e.files.Open() <= bound })
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	none := func(n *node) {
 		t.Helper()
-		eventually(t, "no files open", func() bool { return n.e.files.Open() == 0 })
+		testwait.Until(t, "no files open", func() bool { return n.e.files.Open() == 0 })
 		if got, ok := openFiles(filepath.Join(dir, "streams")); ok && got != 0 {
 			t.Fatalf("%d descriptors of streams", got)
 		}
@@ -141,7 +130,7 @@ func testIdleMemory(t *testing.T) {
 		s, _ := n.e.Stream(name)
 		return s.replica.Store.(*filestore.Store).IsOpen()
 	}
-	eventually(t, "MUCH closed", func() bool { return !open("MUCH") })
+	testwait.Until(t, "MUCH closed", func() bool { return !open("MUCH") })
 	if !open("LITTLE") {
 		t.Error("LITTLE is closed")
 	}
@@ -167,17 +156,17 @@ func testIdleSubjects(t *testing.T) {
 	}
 	f := must2(n.e.Stream("KEYS")).replica.Store.(*filestore.Store)
 	closed := func() bool { return !f.IsOpen() }
-	eventually(t, "closed", closed)
+	testwait.Until(t, "closed", closed)
 	must(js.Publish(ctx, "key.1", nil))
-	eventually(t, "closed with the first message", closed)
+	testwait.Until(t, "closed with the first message", closed)
 	must(js.Publish(ctx, "key.1", nil))
 	wrote, since := n.e.Written().Files, n.e.stores.ticks.Load()
-	eventually(t, "it is idle", func() bool { return n.e.stores.ticks.Load() > since+3*idleTicks })
+	testwait.Until(t, "it is idle", func() bool { return n.e.stores.ticks.Load() > since+3*idleTicks })
 	if more := n.e.Written().Files - wrote; closed() || more > 0 {
 		t.Errorf("%d bytes were written for the next one", more)
 	}
 	n.e.stores.ticks.Add(saveSubjectsAgain)
-	eventually(t, "closed later", closed)
+	testwait.Until(t, "closed later", closed)
 }
 
 // The log stays within its budget while some streams are busy and many idle streams each need a few
@@ -264,7 +253,7 @@ func TestDeleteInTheBackground(t *testing.T) {
 	}
 	n.e.catalog.Resume()
 	close(finish)
-	eventually(t, "files of a deleted stream go", func() bool { return !files(group) })
+	testwait.Until(t, "files of a deleted stream go", func() bool { return !files(group) })
 
 	// Delete another stream, and simulate a crash before that deletion is saved in the meta
 	// database.
@@ -284,7 +273,7 @@ func TestDeleteInTheBackground(t *testing.T) {
 	if len(n.e.Streams()) != 0 {
 		t.Fatal("a deleted stream is back")
 	}
-	eventually(t, "files of a deleted stream go after the next start", func() bool { return !files(b.replica.Group) })
+	testwait.Until(t, "files of a deleted stream go after the next start", func() bool { return !files(b.replica.Group) })
 	n.stop()
 	if left, _ := os.ReadDir(filepath.Join(dir, "parked")); len(left) != 0 {
 		t.Fatal("the directory of a deleted stream was parked")

@@ -33,7 +33,7 @@ func TestPushNeedsListener(t *testing.T) {
 	publishN(t, js, "s.1", 20)
 	bound := func(want bool) {
 		t.Helper()
-		eventually(t, fmt.Sprintf("bound is %v", want), func() bool { return must2(n.e.Stream("s")).consumerInfo("P").PushBound == want })
+		testwait.Until(t, fmt.Sprintf("bound is %v", want), func() bool { return must2(n.e.Stream("s")).consumerInfo("P").PushBound == want })
 	}
 	bound(false)
 	if st := must2(n.e.Stream("t")).State(); st.Msgs != 0 {
@@ -136,7 +136,7 @@ func TestInterestModel(t *testing.T) {
 					}
 				}
 				s := must2(n.e.Stream("S"))
-				eventually(t, fmt.Sprintf("step %d, %s: %v are left of %+v", step, what, held, s.State()), func() bool {
+				testwait.Until(t, fmt.Sprintf("step %d, %s: %v are left of %+v", step, what, held, s.State()), func() bool {
 					st := s.State()
 					return st.Msgs == uint64(len(held)) && st.Last == last
 				})

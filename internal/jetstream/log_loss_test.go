@@ -125,7 +125,7 @@ func TestUnsettledTakesNothing(t *testing.T) {
 	}
 	n.e.space.Unsettled.Store(true)
 	n.e.housekeeping.Wake()
-	eventually(t, "it is settled", func() bool { return !s.replica.Unsettled() })
+	testwait.Until(t, "it is settled", func() bool { return !s.replica.Unsettled() })
 	if ack := must(js.Publish(testContext(t), "s", nil)); ack.Sequence != 6 {
 		t.Fatalf("sequence %d", ack.Sequence)
 	}

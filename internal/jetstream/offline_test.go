@@ -98,7 +98,7 @@ func TestQuarantine(t *testing.T) {
 		}
 		// The offline stream's records are moved to its spill file, so that the log can be trimmed
 		// as usual.
-		eventually(t, "its records are parked", func() bool {
+		testwait.Until(t, "its records are parked", func() bool {
 			records, whole := 0, true // whole becomes false if the scan finds an unreadable part, as it can while the spill file is being written
 			_, err := spill.Scan(filepath.Join(filepath.Dir(path), spill.FileName), func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { whole = false })
 			return err == nil && whole && records >= 5 && n.e.repairs.Of(a.replica.Group).Holds() == 0
@@ -158,7 +158,7 @@ func TestDeleteQuarantined(t *testing.T) {
 	if ack := must(js.Publish(ctx, "a", nil)); ack.Sequence != 1 {
 		t.Fatalf("sequence %d", ack.Sequence)
 	}
-	eventually(t, "its files go", func() bool {
+	testwait.Until(t, "its files go", func() bool {
 		_, err := os.Stat(filepath.Dir(path))
 		return errors.Is(err, os.ErrNotExist)
 	})
@@ -210,7 +210,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	if s == a || s.UID() != a.UID() {
 		t.Fatal("not rebuilt")
 	}
-	eventually(t, "the limit is kept", func() bool { return s.State().Msgs == 100 }) // the update was in the log, so it is applied after the repair
+	testwait.Until(t, "the limit is kept", func() bool { return s.State().Msgs == 100 }) // the update was in the log, so it is applied after the repair
 	if st := s.State(); st.Last != 2005 {
 		t.Fatalf("%+v", st)
 	}
@@ -339,8 +339,8 @@ func TestDeleteDuringRepair(t *testing.T) {
 				_, err := os.Stat(n.e.dir.Stream(s.replica.Group))
 				return errors.Is(err, os.ErrNotExist)
 			}
-			eventually(t, "its files go", gone)
-			eventually(t, "they are closed", func() bool { open, _ := openFiles(n.e.dir.Streams()); return open == 0 })
+			testwait.Until(t, "its files go", gone)
+			testwait.Until(t, "they are closed", func() bool { open, _ := openFiles(n.e.dir.Streams()); return open == 0 })
 			n.stop()
 			if !gone() {
 				t.Error("its files are back")

@@ -92,7 +92,7 @@ func TestRemovalOverDestroyedPages(t *testing.T) {
 				repaired = false
 			}
 			if repaired {
-				eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == 1 && s.replica.Repair.Holds() == 0 })
+				testwait.Until(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == 1 && s.replica.Repair.Holds() == 0 })
 			}
 			if now, ok := n.e.Stream("S"); !ok || now != s {
 				t.Fatal("the stream did not go on")
@@ -207,13 +207,13 @@ func TestLongRepairMakesWay(t *testing.T) {
 				if down := n.e.OfflineStreams(); len(down) != 1 || down[0].Name != "S" {
 					t.Fatalf("%+v", down)
 				}
-				eventually(t, "the log does without it", func() bool {
+				testwait.Until(t, "the log does without it", func() bool {
 					n.e.checkpointer.Wake()
 					return n.e.journal.Size() <= n.e.o.WALBudget
 				})
 			}
 			close(end)
-			eventually(t, "the file is repaired", func() bool {
+			testwait.Until(t, "the file is repaired", func() bool {
 				now, ok := n.e.Stream("S")
 				return n.e.Damage().Repairs == 1 && ok && now.replica.Repair.Holds() == 0
 			})
@@ -268,7 +268,7 @@ func TestLongRepairMakesWayForBusy(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-begun
-	eventually(t, "the log is kept", func() bool { return s.replica.Repair.Holds() != 0 })
+	testwait.Until(t, "the log is kept", func() bool { return s.replica.Repair.Holds() != 0 })
 	more := func() {
 		p := proposal.NewPublish(other.acc, nil)
 		head := command.AppendPublishHead(nil, time.Now().UnixNano(), 0, "o", 0)
@@ -282,10 +282,10 @@ func TestLongRepairMakesWayForBusy(t *testing.T) {
 		must(js.Publish(testContext(t), "o", make([]byte, 10<<10)))
 	}
 	n.e.checkpointer.Wake()
-	eventually(t, "the stream is taken out of service", func() bool { return len(n.e.OfflineStreams()) == 1 })
+	testwait.Until(t, "the stream is taken out of service", func() bool { return len(n.e.OfflineStreams()) == 1 })
 	busy.Store(nil)
 	close(end)
-	eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == 1 && len(n.e.OfflineStreams()) == 0 })
+	testwait.Until(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == 1 && len(n.e.OfflineStreams()) == 0 })
 	if st := must2(n.e.Stream("OTHER")).State(); st.Msgs < 61 {
 		t.Errorf("others: %+v", st)
 	}
@@ -332,7 +332,7 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 		if !strings.HasSuffix(fmt.Sprint(err), repair.RetryText) {
 			t.Fatalf("after %v: %v", told, err)
 		}
-		eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs > 0 })
+		testwait.Until(t, "the file is repaired", func() bool { return n.e.Damage().Repairs > 0 })
 	}
 	c := must(str.CreateConsumer(ctx, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy}))
 	next := uint64(1)
@@ -352,7 +352,7 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 			t.Fatalf("nothing comes after %d: %v", next-1, batch.Error())
 		}
 	}
-	eventually(t, "the repair is counted", func() bool { return n.e.Damage().Repairs > 0 })
+	testwait.Until(t, "the repair is counted", func() bool { return n.e.Damage().Repairs > 0 })
 	if st, d := s.State(), n.e.Damage(); st.Msgs != msgs || d.LostMsgs != 0 {
 		t.Errorf("%+v, %+v", st, d)
 	}
@@ -409,7 +409,7 @@ func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 		}
 		last = must(m.Metadata()).Sequence.Stream
 	}
-	eventually(t, "the repair is counted", func() bool { return n.e.Damage().Repairs > 0 })
+	testwait.Until(t, "the repair is counted", func() bool { return n.e.Damage().Repairs > 0 })
 	if d := n.e.Damage(); d.Repairs != 1 {
 		t.Errorf("%+v", d)
 	}
@@ -428,7 +428,7 @@ func TestLateFindingStartsNoRepair(t *testing.T) {
 	}
 	for want := range uint64(2) { // two rounds, to show that damage found after a repair does start a new repair
 		late := meet()
-		eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == want+1 && !s.replica.Repair.Running() })
+		testwait.Until(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == want+1 && !s.replica.Repair.Running() })
 		if err := n.e.repairer.contain(s.replica, late); err != nil || s.replica.Repair.Running() || n.e.Damage().Repairs != want+1 {
 			t.Fatalf("the repair is repeated: %v, %+v", err, n.e.Damage())
 		}

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
 )
 
@@ -114,5 +115,5 @@ func TestPositionsOfDeletedStream(t *testing.T) {
 	if err := js.DeleteStream(testContext(t), "PLANT"); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the copy goes", func() bool { return count() == 0 })
+	testwait.Until(t, "the copy goes", func() bool { return count() == 0 })
 }

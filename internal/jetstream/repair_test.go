@@ -64,7 +64,7 @@ func TestRepairWaitsForRoom(t *testing.T) {
 		t.Fatalf("%+v", down)
 	}
 	d := n.e.repairs.Find(catalog.ID{Account: broker.GlobalAccount, Name: "S"})
-	eventually(t, "its records are parked", func() bool { return d.Holds() == 0 })
+	testwait.Until(t, "its records are parked", func() bool { return d.Holds() == 0 })
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
@@ -168,11 +168,11 @@ func testGivingUpIsTriedAgain(t *testing.T) {
 	if _, err := s.replica.Store.Load(2); err == nil {
 		t.Fatal("it is not damaged")
 	}
-	eventually(t, "it is given up", func() bool { return s.State().Msgs == 2 })
+	testwait.Until(t, "it is given up", func() bool { return s.State().Msgs == 2 })
 	if p.left.Load() >= 0 {
 		t.Error("nothing was refused")
 	}
-	eventually(t, "it is forgotten", func() bool { return len(n.e.repairs.Found.Messages()) == 0 })
+	testwait.Until(t, "it is forgotten", func() bool { return len(n.e.repairs.Found.Messages()) == 0 })
 }
 
 // A file with more than repair.MaxMessages damaged messages is repaired as a whole.
@@ -183,7 +183,7 @@ func TestManyDamagedMessages(t *testing.T) {
 	publishN(t, js, "s", 3)
 	old := must2(n.e.Stream("S"))
 	f := old.replica.Store.(*filestore.Store)
-	eventually(t, "the file is repaired", func() bool {
+	testwait.Until(t, "the file is repaired", func() bool {
 		for i := range uint64(repair.MaxMessages + 1) { // these messages are not really damaged, so the housekeeper just forgets the reports
 			n.e.stores.foundDamage(f, 1000+i, &storage.CorruptError{Reason: "test"})
 		}
@@ -283,7 +283,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 			}
 			select {
 			case <-n.e.life.Done():
-				eventually(t, "the stream is back", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
+				testwait.Until(t, "the stream is back", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
 				n.e.applier.mu.Lock() // a repaired stream needs this lock to come online
 				defer n.e.applier.mu.Unlock()
 			default:

@@ -265,5 +265,5 @@ func TestRandomRequests(t *testing.T) {
 		sent = slices.Clone(sent[max(0, len(sent)-round):])
 	}
 	// Consumer deletions and expiry may still be running.
-	eventually(t, "requests end", func() bool { return n.e.accounts.Get(broker.GlobalAccount).Inflight.Load() == 0 })
+	testwait.Until(t, "requests end", func() bool { return n.e.accounts.Get(broker.GlobalAccount).Inflight.Load() == 0 })
 }

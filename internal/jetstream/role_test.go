@@ -42,7 +42,7 @@ func TestRole(t *testing.T) {
 		if err := errors.Join(nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S.C", waiting.Subject, []byte(`{"batch":1,"expires":60000000000}`)), nc.Flush()); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the request waits", func() bool { return s.consumerInfo("C").NumWaiting == 1 })
+		testwait.Until(t, "the request waits", func() bool { return s.consumerInfo("C").NumWaiting == 1 })
 		s.Follow()
 		if m := must(waiting.NextMsg(testwait.Patience)); m.Header.Get("Status") != "409" {
 			t.Errorf("who waits is told %v", m.Header)
@@ -177,7 +177,7 @@ func TestDeleteEndsPulls(t *testing.T) {
 		if err := nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S."+name, "pulls."+name, nil); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the request waits", func() bool { return must(c.Info(testContext(t))).NumWaiting == 1 })
+		testwait.Until(t, "the request waits", func() bool { return must(c.Info(testContext(t))).NumWaiting == 1 })
 	}
 	if err := js.DeleteStream(testContext(t), "S"); err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage/metadb"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -149,7 +150,7 @@ func TestParkedRecordsKeepTheirRules(t *testing.T) {
 				return msgstore.RepairReport{}, &os.PathError{Op: "read", Path: path, Err: syscall.EIO}
 			}
 		})
-		eventually(t, "its records are parked", func() bool {
+		testwait.Until(t, "its records are parked", func() bool {
 			d := n.e.repairs.Find(catalog.ID{Account: broker.GlobalAccount, Name: "S"})
 			return d.Quarantined() && d.Holds() == 0
 		})

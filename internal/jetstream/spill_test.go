@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -57,7 +58,7 @@ func TestDamagedParkedLog(t *testing.T) {
 				}
 			})
 			file := filepath.Join(filepath.Dir(path), spill.FileName)
-			eventually(t, "its records are parked", func() bool { return n.e.repairs.Of(a.replica.Group).Holds() == 0 })
+			testwait.Until(t, "its records are parked", func() bool { return n.e.repairs.Of(a.replica.Group).Holds() == 0 })
 			var at []int64
 			end := int64(spill.HeaderSize)
 			if _, err := spill.Scan(file, func(r *wal.Record, _ uint32) error {

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/testwait"
 )
 
 // interested creates a stream with interest retention and two consumers, A and B. B has consumed
@@ -61,7 +62,7 @@ func TestSweep(t *testing.T) {
 				n = startInProcess(t, dir, slices)
 				_, js = n.connect()
 				s = must2(n.e.Stream("S"))
-				eventually(t, "it is swept", func() bool { return !sweeping(s) })
+				testwait.Until(t, "it is swept", func() bool { return !sweeping(s) })
 			} else if err := js.DeleteConsumer(testContext(t), "S", "A"); err != nil {
 				t.Fatal(err)
 			}

@@ -121,7 +121,7 @@ func TestRemovalRestart(t *testing.T) {
 			if clean && !done() {
 				t.Error("a clean stop has left something to remove")
 			}
-			eventually(t, "it is done", done)
+			testwait.Until(t, "it is done", done)
 			if st := s.State(); st.Msgs != 100 || st.First != 402 || st.Last != 600 {
 				t.Errorf("left are %+v", st)
 			}
@@ -266,7 +266,7 @@ func TestLongWorkCheckpoints(t *testing.T) {
 			filled := r.Applied()
 			c.edit(&cfg)
 			must(js.UpdateStream(testContext(t), cfg))
-			eventually(t, "the removal ends after a checkpoint", func() bool {
+			testwait.Until(t, "the removal ends after a checkpoint", func() bool {
 				return r.Store.State().Msgs == c.left && r.Store.Applied() > filled
 			})
 		})

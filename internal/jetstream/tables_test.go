@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/checkpointer"
+	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 )
 
@@ -98,7 +99,7 @@ func TestTablesShareBudget(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	eventually(t, "tables within the budget", func() bool { return n.e.checkpointer.TableBytes() <= budget })
+	testwait.Until(t, "tables within the budget", func() bool { return n.e.checkpointer.TableBytes() <= budget })
 	sum := int64(0)
 	for _, s := range n.e.Streams() {
 		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // wait for any running checkpoint, because it updates the memtable's recorded size only as its last step
