@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"strings"
 	"time"
 
 	"petiole/internal/fleet"
@@ -69,7 +70,7 @@ func (h *Handler) runCommand(w http.ResponseWriter, r *http.Request, v *Visitor,
 		writeError(w, http.StatusForbidden, err.Error())
 		return
 	}
-	if v.role() == admin.Admin || r.PathValue("name") == admin.FleetDiffCommand {
+	if v.role() == admin.Admin || strings.HasPrefix(r.PathValue("name"), admin.FleetDiffCommand) { // the name may end in a release
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout)) // otherwise the usual deadline stays
 	} else {
 		r.Body = http.MaxBytesReader(w, r.Body, maxQuery)
