@@ -3,7 +3,7 @@
 //
 //	cd packaging && go run . -version 1.2.3 -out /tmp/petiole
 //
-// With -sign it also writes the file with which a hub upgrades its edges; see docs/upgrades.md.
+// With -sign it also writes the file with which a hub upgrades its edges; see docs/reference/upgrades.md.
 //
 // The same commit and Go version give the same bytes on every machine.
 package main

@@ -9,5 +9,5 @@ import (
 )
 
 func TestManualHasTheCommands(t *testing.T) {
-	markdown.Generated(t, "../../docs/commands-edge.md", "commands", help.Commands(cli.Command(program())))
+	markdown.Generated(t, "../../docs/reference/commands-edge.md", "commands", help.Commands(cli.Command(program())))
 }

@@ -19,7 +19,7 @@ func TestManualTriesRules(t *testing.T) {
 }
 
 func tryExamples(t *testing.T, name string) {
-	page, err := os.ReadFile("../../docs/" + name)
+	page, err := os.ReadFile("../../docs/reference/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}

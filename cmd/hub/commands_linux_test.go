@@ -9,5 +9,5 @@ import (
 )
 
 func TestManualHasTheCommands(t *testing.T) {
-	markdown.Generated(t, "../../docs/commands-hub.md", "commands", help.Commands(cli.Command(program())))
+	markdown.Generated(t, "../../docs/reference/commands-hub.md", "commands", help.Commands(cli.Command(program())))
 }

@@ -57,15 +57,15 @@ func TestReadOnlyPathsNameTheSandbox(t *testing.T) {
 	}
 }
 
-// TestManualListsExitCodes compares the table in docs/operating.md with the exit codes.
+// TestManualListsExitCodes compares the table in docs/reference/operating.md with the exit codes.
 func TestManualListsExitCodes(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "operating.md"))
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "reference", "operating.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, code := range []int{ExitOK, ExitFailure, ExitUsage, ExitUnavailable, ExitCannotStore, ExitStorage, ExitConfig} {
 		if !bytes.Contains(text, fmt.Appendf(nil, "\n| %d | ", code)) {
-			t.Errorf("docs/operating.md does not list exit code %d", code)
+			t.Errorf("docs/reference/operating.md does not list exit code %d", code)
 		}
 	}
 }

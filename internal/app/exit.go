@@ -17,7 +17,7 @@ import (
 )
 
 // Exit codes follow sysexits.h where it has a matching code. They are documented in
-// docs/operating.md and must not change.
+// docs/reference/operating.md and must not change.
 const (
 	ExitOK          = 0
 	ExitFailure     = 1  // any failure without a more specific code

@@ -70,7 +70,7 @@ var flagSpecs = []flagSpec{
 	{long: "syslog", other: []string{"s"}, remedy: "use --log, or let the service manager collect standard error"},
 	{long: "remote_syslog", other: []string{"r"}, value: true, remedy: "use --log, or let the service manager collect standard error"},
 	{long: "max_traced_msg_len", value: true, remedy: "payloads are not traced"},
-	{long: "help_tls", remedy: "see `tls` in docs/configuration.md"},
+	{long: "help_tls", remedy: "see `tls` in docs/reference/configuration.md"},
 	{long: "trace_verbose", other: []string{"VV"}, remedy: "use -V"},
 	{long: "debug_trace_verbose", other: []string{"DVV"}, remedy: "use -DV"},
 }

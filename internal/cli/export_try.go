@@ -44,7 +44,7 @@ With --jsonl, each line is a message as mosquitto_sub -F %%j prints it, or has t
 
   {"subject":"plant.m1","time":"2027-02-09T09:00:00Z","payload":"21.5"}
 
-A rule has changes, every, or both. docs/summaries.md and docs/readings.md explain the words.
+A rule has changes, every, or both. docs/reference/summaries.md and docs/reference/readings.md explain the words.
 
   changes  [deadband=1%%,temp:2] [heartbeat=1h]
   every=1h [stats=min,max,mean,sum,first,last,increase] [time=FIELD] [wait=1m] [hold=2h]

@@ -173,7 +173,7 @@ func (d *decoder) block(v value, keys []key) bool {
 				d.fail(c, needsQuotes, "", quoteAmount(cut.amount))
 				continue
 			}
-			remedy, accepts := "see docs/configuration.md", ""
+			remedy, accepts := "see docs/reference/configuration.md", ""
 			if v.key != "" { // in a nested block the accepted keys are few, so the error message can list them
 				remedy, accepts = "", strings.Join(d.primary(keys), ", ")
 			}

@@ -179,7 +179,7 @@ func TestMistakes(t *testing.T) {
 		{
 			name: "unknown key, nothing near",
 			text: "colour: green\n",
-			want: []string{`FILE:1: colour: unknown key; see docs/configuration.md`},
+			want: []string{`FILE:1: colour: unknown key; see docs/reference/configuration.md`},
 		},
 		{
 			name: "unknown key in a block",

@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestManualListsEveryKey compares the table in docs/configuration.md with the key tables.
+// TestManualListsEveryKey compares the table in docs/reference/configuration.md with the key tables.
 func TestManualListsEveryKey(t *testing.T) {
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "configuration.md"))
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "reference", "configuration.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestManualListsEveryKey(t *testing.T) {
 		d := &decoder{program: p}
 		for _, name := range d.known(topKeys(Default())) {
 			if !words[name] {
-				t.Errorf("docs/configuration.md does not list %s", name)
+				t.Errorf("docs/reference/configuration.md does not list %s", name)
 			}
 		}
 	}

@@ -1,4 +1,4 @@
-# docs/kubernetes.md shows how to use these values.
+# docs/reference/kubernetes.md shows how to use these values.
 
 # hub or edge
 role: hub
@@ -49,7 +49,7 @@ storage:
   # The default is the cluster's default class.
   class: ""
 
-# Keys of docs/configuration.md. Blocks merge with the chart's, and lists replace them.
+# Keys of docs/reference/configuration.md. Blocks merge with the chart's, and lists replace them.
 # A value such as $NAME is read from env.
 config: {}
 

@@ -40,7 +40,7 @@ const (
 	updateOUT = `STREAM.UPDATE.OUT {"name":"OUT","subjects":["out.s.>"]}`
 )
 
-// copyKinds has the kinds of the table in docs/link.md.
+// copyKinds has the kinds of the table in docs/reference/access.md.
 var copyKinds = map[string]copyKind{
 	"mappings":        {account: `mappings { "hr.>": "out.hr.>" }`},
 	"account imports": {account: `imports: [{stream: {account: B, subject: "hr.>"}, prefix: out}]`, user: "b"},
@@ -242,7 +242,7 @@ func TestNoCopyCrossesTheBoundary(t *testing.T) {
 }
 
 func TestManualListsTheKindsOfCopies(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/link.md")
+	manual, err := os.ReadFile("../../docs/reference/access.md")
 	cell := regexp.MustCompile(`copies by the edge's (.*?) \|`).FindSubmatch(manual)
 	if cell == nil {
 		t.Fatal("the table is missing:", err)

@@ -13,9 +13,9 @@ import (
 	"petiole/test/site"
 )
 
-// The read-only user of docs/production.md reads its stream, and changes nothing but its consumer.
+// The read-only user of docs/reference/access.md reads its stream, and changes nothing but its consumer.
 func TestManualsReadOnlyUser(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/production.md")
+	manual, err := os.ReadFile("../../docs/reference/access.md")
 	if err != nil {
 		t.Fatal(err)
 	}

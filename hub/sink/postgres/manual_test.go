@@ -10,7 +10,7 @@ import (
 
 // testManual runs the views and the query of the manual.
 func testManual(f fixture) {
-	manual, err := os.ReadFile("../../../docs/sinks.md")
+	manual, err := os.ReadFile("../../../docs/reference/sinks.md")
 	must(f, err)
 	f.sql("CREATE SCHEMA manual AUTHORIZATION petiole", "")
 	withClock := func(seq uint64, ahead time.Duration, clock string) sink.Row {

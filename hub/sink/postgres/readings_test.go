@@ -31,7 +31,7 @@ func testRepairs(f fixture) {
 // testRecipes applies each rule that the manual tries to the sample messages, and reads the results
 // through the manual's views.
 func testRecipes(f fixture) {
-	page := f.file("docs/readings.md")
+	page := f.file("docs/reference/readings.md")
 	var rows []sink.Row
 	for _, try := range regexp.MustCompile(`\$ edge export try '(.*)' --jsonl (\S+) --subject (\S+)`).FindAllSubmatch(page, -1) {
 		for _, m := range f.results(string(try[1]), string(try[2]), string(try[3])) {

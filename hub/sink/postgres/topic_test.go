@@ -11,7 +11,7 @@ import (
 
 // testTopicOf checks that the manual's function undoes the mapping of all topics of three such pieces.
 func testTopicOf(f fixture) {
-	manual, err := os.ReadFile("../../../docs/topics.md")
+	manual, err := os.ReadFile("../../../docs/reference/mqtt.md")
 	must(f, err)
 	function := regexp.MustCompile("(?s)```sql(.*?)```").FindSubmatch(manual)[1]
 	pieces := []string{"", "/", ".", " ", "*", ">", "20", "2A", "é", "\t\n\f\r\x7f"}

@@ -14,7 +14,7 @@ import (
 // The manual must list every field of the JWT claims. A newer JWT library may add fields that grant
 // or limit something, and each needs a decision on whether to support it.
 func TestManualListsEveryField(t *testing.T) {
-	text, err := os.ReadFile("../../../docs/configuration.md")
+	text, err := os.ReadFile("../../../docs/reference/configuration.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestManualListsEveryField(t *testing.T) {
 			for field := range typ.Fields() {
 				name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
 				if name != "" && name != "nats" && !strings.Contains(section, "`"+name+"`") {
-					t.Errorf("docs/configuration.md lists %s of %s neither as enforced nor as ignored", name, typ)
+					t.Errorf("docs/reference/configuration.md lists %s of %s neither as enforced nor as ignored", name, typ)
 				}
 				walk(field.Type)
 			}

@@ -17,7 +17,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// scenarios run against the edge and against mosquitto. Where the results differ, docs/mqtt.md has a line.
+// scenarios run against the edge and against mosquitto. Where the results differ, docs/reference/mqtt.md has a line.
 var scenarios = []struct {
 	name      string
 	run       func(*server) string

@@ -23,7 +23,7 @@ const (
 
 // Helm's flags for files of values.
 const (
-	manualValues = "--values manual.yaml" // the example of docs/kubernetes.md
+	manualValues = "--values manual.yaml" // the example of docs/reference/kubernetes.md
 	tlsValues    = "--values current/test/machines/kubernetes/testdata/tls.yaml"
 )
 
@@ -33,7 +33,7 @@ func writeSources(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	manual, err := os.ReadFile(filepath.Join(root, "docs/kubernetes.md"))
+	manual, err := os.ReadFile(filepath.Join(root, "docs/reference/kubernetes.md"))
 	if err != nil {
 		return err
 	}

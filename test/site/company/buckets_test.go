@@ -145,7 +145,7 @@ func (b *buckets) deletePrice(a args) {
 }
 
 // purgeAtShop purges a key through the import. That fails if the hub has something newer, unless the
-// shop has just written the key (docs/imports.md, "Writing to an import").
+// shop has just written the key (docs/reference/imports.md, "Writing to an import").
 func (b *buckets) purgeAtShop(cl *client, kv jetstream.KeyValue, shop *machine, key string) error {
 	began, outcome := time.Now(), make(chan error, 1)
 	go func() { outcome <- kv.Purge(cl.ctx, key) }()
@@ -225,7 +225,7 @@ func (b *buckets) read(a args) {
 	}
 }
 
-// readPrices ignores errors other than "not found" (docs/imports.md, "Room for imports").
+// readPrices ignores errors other than "not found" (docs/reference/imports.md, "Room for imports").
 func (b *buckets) readPrices(cl *client, shop *machine) {
 	kv, err := cl.js.KeyValue(cl.ctx, "PRICES")
 	if err != nil {
@@ -465,7 +465,7 @@ func (b *buckets) checkFile() error {
 }
 
 // checkWatchers demands that each watcher has the latest values. It does not get a value that a restore
-// has brought back (docs/imports.md).
+// has brought back (docs/reference/imports.md).
 func (b *buckets) checkWatchers(latest map[string]reading) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

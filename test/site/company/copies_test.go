@@ -346,7 +346,7 @@ func (k *copies) expected(o *origin) (map[copyItem][]uint64, error) {
 			item.fired = true
 			if n := len(has[item]); n > 1 {
 				return nil, doubled("%v has fired %d times", p, n)
-			} else if n == 0 && k.c.ever(o.at, clockLeap) { // docs/schedules.md, "When the clock is set"
+			} else if n == 0 && k.c.ever(o.at, clockLeap) { // docs/reference/schedules.md, "When the clock is set"
 				continue
 			} else if n == 0 {
 				return nil, vanished("%v has not fired", p)
@@ -418,7 +418,7 @@ func (s *copyStream) originOf(m *message) *origin {
 
 // mayRepeat reports whether the origin may have had an item in two histories. A restore brings back an
 // alarm that has fired, what a work queue has delivered, and what an earlier restore had removed. A source
-// knows the last, unless it has gone back itself. An import knows four histories (docs/imports.md, docs/mirrors.md).
+// knows the last, unless it has gone back itself. An import knows four histories (docs/reference/imports.md, docs/reference/mirrors.md).
 func (s *copyStream) mayRepeat(o *origin, item copyItem) bool {
 	p := o.postOf(item.message)
 	if item.fired || o.cfg.Retention == jetstream.WorkQueuePolicy {
@@ -436,7 +436,7 @@ func (s *copyStream) mayRepeat(o *origin, item copyItem) bool {
 }
 
 // stopped reports whether a mirror has stopped. That needs an origin that has gone back, and a status
-// that says so (docs/mirrors.md).
+// that says so (docs/reference/mirrors.md).
 func (s *copyStream) stopped() (stopped bool, _ error) {
 	if s.cfg.Mirror == nil {
 		return false, nil
@@ -523,7 +523,7 @@ func (k *copies) checkExport(b *branch, places map[copyItem][]uint64) error {
 	return nil
 }
 
-// firesAgain reports whether o was restored from a backup in which the alarm may have been waiting (docs/schedules.md).
+// firesAgain reports whether o was restored from a backup in which the alarm may have been waiting (docs/reference/schedules.md).
 func firesAgain(o *origin, alarm *message) bool {
 	const latest = 15*time.Second + spread // see the verb set-alarm
 	return o.wentBack(func(r rollback) bool {
@@ -533,7 +533,7 @@ func firesAgain(o *origin, alarm *message) bool {
 }
 
 // sendsAgain reports whether the export has started over with another stream of the same name, or was
-// restored from a backup with a backlog (docs/moving.md, "By snapshot"; docs/backup.md, "Restore").
+// restored from a backup with a backlog (docs/reference/nats-server.md, "By snapshot"; docs/reference/backup.md, "Restore").
 func (b *branch) sendsAgain(item copyItem) bool {
 	return b.copy.wentBack(func(r rollback) bool {
 		startedOver := b.copy.wentBack(func(z rollback) bool { return z.from.IsZero() && !z.until.Before(r.from) && !z.until.After(r.until) })
@@ -546,7 +546,7 @@ func (b *branch) sendsAgain(item copyItem) bool {
 
 // lacksProof reports whether a restored copy may have been unable to tell that the hub has an item,
 // because its origin was away, rebuilt or had lost messages, a mirror's item was under way, or a later stream sent it
-// (docs/backup.md, "Restore").
+// (docs/reference/backup.md, "Restore").
 func (b *branch) lacksProof(o *origin, item copyItem) bool {
 	const wait = 30 * time.Second
 	c := b.copy.c
@@ -562,7 +562,7 @@ func (b *branch) lacksProof(o *origin, item copyItem) bool {
 }
 
 // lostSchedule reports whether a restored mirror lacks a schedule that the hub has from it. The origin
-// removes a schedule when it fires, so the hub's batch no longer proves the item (docs/backup.md, "Restore").
+// removes a schedule when it fires, so the hub's batch no longer proves the item (docs/reference/backup.md, "Restore").
 func (k *copies) lostSchedule(b *branch, item copyItem, atHub, places map[copyItem][]uint64) bool {
 	return b.copy.cfg.Mirror != nil && slices.ContainsFunc(k.alarms, func(alarm *message) bool {
 		schedule := copyItem{message: alarm}

@@ -534,7 +534,7 @@ func purgedSince(c *company, purges []span, at *machine, since time.Time) bool {
 }
 
 // queueMayDrop reports whether a limit or a purge may have dropped a message that was queued at a place since then.
-// "On a nearly full disk, the largest backlog" drops its oldest (docs/mqtt.md).
+// "On a nearly full disk, the largest backlog" drops its oldest (docs/reference/mqtt.md).
 func (c *company) queueMayDrop(at *machine, since time.Time) bool {
 	p, ok := c.activities["plant"].(*plant)
 	return ok && (p.options.yes("short-queues") || purgedSince(c, p.purges, at, since)) ||
@@ -548,7 +548,7 @@ type loss struct {
 }
 
 // counted returns an error unless the machines that have dropped these messages report that
-// (docs/mqtt.md, "Losses").
+// (docs/reference/mqtt.md, "Losses").
 func (c *company) counted(losses []loss) error {
 	var lost []*message
 	var machines []*machine

@@ -72,7 +72,7 @@ func (d *domains) permitted(shop *machine, from, until time.Time) bool {
 }
 
 // leaderMoves reports whether a drain may have moved the hub's consumers. That ends their pulls, and they
-// deliver again what was under way (docs/cluster.md).
+// deliver again what was under way (docs/reference/cluster.md).
 func (d *domains) leaderMoves(from, until time.Time) bool {
 	return d.atHub && d.c.during(from.Add(-aftermath), until, d.c.hubs, drained)
 }
@@ -124,7 +124,7 @@ func (d *domains) checkDone(j *job) error {
 }
 
 // checkFirstAttempt demands a cause if the first delivery of j has reached no worker. A pull or a
-// subscription ends within a round trip after its client, and a cut may lose a delivery (docs/link.md,
+// subscription ends within a round trip after its client, and a cut may lose a delivery (docs/reference/link.md,
 // "JetStream domains").
 func (d *domains) checkFirstAttempt(j *job) error {
 	if len(j.deliveries) == 0 || slices.ContainsFunc(j.deliveries, func(x *delivery) bool { return x.attempt == 1 }) {
@@ -190,7 +190,7 @@ func (d *domains) checkStopped(r shopRight, since time.Time) {
 	d.mu.Lock()
 	stopped := slices.ContainsFunc(d.queues, func(q *queue) bool { return q.shop == r.shop && q.style != "pull" && d.exists(q, since) })
 	d.mu.Unlock()
-	// After a new connection, the hub needs a moment to learn of hub_api (docs/link.md, "JetStream domains").
+	// After a new connection, the hub needs a moment to learn of hub_api (docs/reference/link.md, "JetStream domains").
 	reconnects := d.atHub && r.name == "plan" && d.c.during(time.Now().Add(-transit), time.Now(), d.c.ends(r.shop), replanned, reloaded, drained)
 	if stopped && !reconnects && time.Since(since) > 2*aftermath && d.paths.calm(since, time.Now(), r.shop) && well(d.c.ends(r.shop)...) {
 		d.c.report("domains", hidden("each status is well, but a push consumer of %s has lost its right", r.shop.Name))

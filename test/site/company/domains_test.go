@@ -345,7 +345,7 @@ func (d *domains) exists(q *queue, then time.Time) bool {
 }
 
 // orphaned reports whether a push consumer's shop was replaced more often in that time than the consumer
-// follows (docs/link.md, "JetStream domains").
+// follows (docs/reference/link.md, "JetStream domains").
 func (d *domains) orphaned(q *queue, from, until time.Time) bool {
 	list := slices.DeleteFunc(d.c.eventsOf(replaced), func(e *event) bool { return e.at != q.shop || e.until.Before(from) || e.until.After(until) })
 	return q.style != "pull" && len(list) > 16

@@ -76,7 +76,7 @@ func (c *company) now(at *machine, causes ...cause) bool {
 }
 
 // imageUndid reports whether a disk image may have undone what a shop stored between from and until. If
-// the hub never heard of that, no ledger can count it (docs/fleet.md, "The ledger").
+// the hub never heard of that, no ledger can count it (docs/reference/exports.md, "The ledger").
 func (c *company) imageUndid(shop *machine, from, until time.Time) bool {
 	return slices.ContainsFunc(c.eventsOf(restored), func(e *event) bool {
 		return e.at == shop && e.way == "image" && !e.from.After(until) && !e.until.Before(from)

@@ -128,7 +128,7 @@ func (im *imported) notice(e *event) {
 }
 
 // permitted reports whether the shop has had the right to read m. A node of a cluster learns of an
-// edit within seconds, unless it is in trouble (docs/link.md, "Plans").
+// edit within seconds, unless it is in trouble (docs/reference/plans.md, "Plans").
 func (im *imported) permitted(m *message) bool {
 	return im.had(time.Time{}, func(e importEdit) bool {
 		ended := e.replaced.Add(5 * time.Second)

@@ -116,7 +116,7 @@ func (j *jobs) edit(a args) {
 }
 
 // purgeAtShop purges through an import. That removes nothing newer than the import has seen
-// (docs/imports.md, "Writing to an import").
+// (docs/reference/imports.md, "Writing to an import").
 func (j *jobs) purgeAtShop(a args) {
 	j.c.visit(j.c.machine(a["at"]), func(cl *client) error {
 		if _, err := cl.js.Stream(cl.ctx, "JOBS"); err != nil {
@@ -133,7 +133,7 @@ func (j *jobs) purgeAtShop(a args) {
 }
 
 // crowd lowers a shop's max_file, and fills it with messages of its own. The import must give up its
-// messages before the shop refuses one, if that makes enough room (docs/imports.md, "Room for imports").
+// messages before the shop refuses one, if that makes enough room (docs/reference/imports.md, "Room for imports").
 func (j *jobs) crowd(a args) {
 	if !j.c.machine(a["at"]).running() {
 		return
@@ -262,7 +262,7 @@ func (w *workshop) identify(payload []byte) *message {
 }
 
 // mayPassOver reports whether a consumer may never get a job, as an older message of a wider filter
-// (docs/imports.md).
+// (docs/reference/imports.md).
 func (w *workshop) mayPassOver(job *message) bool {
 	return w.had(job.made, func(e importEdit) bool { return !e.selects(job.subject) })
 }
@@ -377,7 +377,7 @@ func (w *workshop) receive(x *worker, m *nats.Msg) bool {
 }
 
 // mayRepeat reports whether the shop may have forgotten an acknowledgement: with its store, with a removed
-// import, or with a history that returns after four others (docs/imports.md).
+// import, or with a history that returns after four others (docs/reference/imports.md).
 func (w *workshop) mayRepeat(job *message, consumer string, ack [2]time.Time) bool {
 	return w.c.during(ack[0], ack[1], []*machine{w.shop}, restored, replaced) ||
 		w.had(job.made, func(e importEdit) bool {
@@ -506,14 +506,14 @@ func (w *workshop) checkLosses(due []post) error {
 }
 
 // mayForgetLosses reports whether the shop's count may have fallen: with its store, or by a corrected
-// filter. The hub then shows the higher one (docs/imports.md).
+// filter. The hub then shows the higher one (docs/reference/imports.md).
 func (w *workshop) mayForgetLosses() bool {
 	return w.c.ever([]*machine{w.shop}, restored, replaced) ||
 		w.had(time.Time{}, func(e importEdit) bool { return !e.replaced.IsZero() && !e.selects("jobs."+w.shop.Name+".b") })
 }
 
 // lostUnread reports whether a restore has taken a job from an import without consumers. The manual
-// counts only those that a restore takes (docs/imports.md). Before that, an edit or the deletion of
+// counts only those that a restore takes (docs/reference/imports.md). Before that, an edit or the deletion of
 // the hub's stream may have removed the job on request. The caller holds seenMu.
 func (w *workshop) lostUnread(job *message, due []post) bool {
 	return !w.processed[assignment{job, "pull"}] && !w.processed[assignment{job, "push"}] && !w.processed[assignment{job, "source"}] &&

@@ -84,7 +84,7 @@ func (l *liveTraffic) calm(b *bulletin, x *listener) bool {
 }
 
 // sameGroup reports whether only one of two listeners may get a message. A broadcast reaches a group
-// once at each shop (docs/link.md, "Live subjects").
+// once at each shop (docs/reference/link.md, "Live subjects").
 func sameGroup(x, y *listener) bool {
 	return x == y || x.group != "" && x.group == y.group && x.topic == y.topic && (!x.topic.broadcast || x.at == y.at || !x.at.isShop && !y.at.isShop)
 }
@@ -191,7 +191,7 @@ func (l *liveTraffic) checkOrder() error {
 	return nil
 }
 
-// mayOvertake reports whether a later message may pass b: with a higher priority (docs/link.md,
+// mayOvertake reports whether a later message may pass b: with a higher priority (docs/reference/link.md,
 // "Priorities"), or through another node ("Live subjects"), such as one that has lost a member of the group.
 func (l *liveTraffic) mayOvertake(b *bulletin, a hearing) bool {
 	shops, _ := b.links(a.to.at)
@@ -229,7 +229,7 @@ func (st shopTopic) counters(status *live.Status) (up, down live.Counters) {
 
 func (st shopTopic) has(subject string) bool { return strings.HasPrefix(subject, st.topic.name+".") }
 
-// saveDrops keeps the counts that a restart resets (docs/link.md, "When a message does not arrive").
+// saveDrops keeps the counts that a restart resets (docs/reference/link.md, "When a message does not arrive").
 func (l *liveTraffic) saveDrops(shop *machine) {
 	status, err := shop.Status()
 	for _, t := range l.topics {
@@ -285,7 +285,7 @@ func (l *liveTraffic) takenByLink(b *bulletin, shop *machine) bool {
 }
 
 // beforeAway reports whether b has met a calm link, or a cut that no end can have noticed yet. That takes
-// about two seconds (docs/link.md, "Live subjects").
+// about two seconds (docs/reference/link.md, "Live subjects").
 func (l *liveTraffic) beforeAway(b *bulletin, shop *machine) bool {
 	from := b.made.Add(-time.Second)
 	return l.paths.calm(from.Add(-handover), from, shop) && !l.c.during(from.Add(-handover), b.made, l.c.ends(shop), replanned, reloaded, drained) &&
@@ -296,7 +296,7 @@ func (l *liveTraffic) beforeAway(b *bulletin, shop *machine) bool {
 }
 
 // besideLink reports whether no route or gateway between a node and the shop's link can have lost b. They
-// do not count what is on their lines (docs/cluster.md, "Limits"), or what meets the end of an edge's
+// do not count what is on their lines (docs/reference/cluster.md, "Limits"), or what meets the end of an edge's
 // subscription. A node that stops moves its edges first.
 func (l *liveTraffic) besideLink(b *bulletin, node, shop *machine) bool {
 	if len(l.c.hubs) == 1 && node == l.c.hubs[0] {
@@ -314,7 +314,7 @@ func (l *liveTraffic) besideLink(b *bulletin, node, shop *machine) bool {
 }
 
 // checkAway demands "no responders" from about two seconds after the first message that meets a cut, at
-// each end that hears nothing (docs/link.md, "Live subjects").
+// each end that hears nothing (docs/reference/link.md, "Live subjects").
 func (l *liveTraffic) checkAway(st shopTopic) error {
 	for _, cut := range l.c.eventsOf(lineCut) {
 		if cut.at != st.shop || !l.paths.calm(cut.from.Add(-handover), cut.from.Add(-time.Nanosecond), st.shop) {

@@ -3,10 +3,10 @@ package company
 import "time"
 
 // checkLockout demands that no message has crossed the link of a shop that is revoked since then
-// (docs/fleet.md, "Revoke or replace an edge"). It looks at all streams and MQTT clients. The
+// (docs/reference/fleet.md, "Revoke or replace an edge"). It looks at all streams and MQTT clients. The
 // activities with live traffic check their own clients.
 func (c *company) checkLockout(shop *machine, since time.Time) {
-	if len(c.hubs) > 1 { // a node learns of it within seconds, unless it is in trouble (docs/link.md, "Plans")
+	if len(c.hubs) > 1 { // a node learns of it within seconds, unless it is in trouble (docs/reference/plans.md, "Plans")
 		if c.troubled(since.Add(-recovery), since.Add(transit), c.hubs...) {
 			return
 		}

@@ -17,7 +17,7 @@ import (
 var metersKind = kind{"meters", "filter=yes|yes|no", func() activity { return &meters{} }}
 
 // meters lets MQTT devices in the shops write to an import of the hub's stream METERS, and to the export of the
-// activity sales. Phrases in quotes summarize docs/mqtt.md
+// activity sales. Phrases in quotes summarize docs/reference/mqtt.md
 // and internal/mqtt/behaviour.md.
 type meters struct {
 	c       *company

@@ -105,7 +105,7 @@ func (c *company) backUpOrRestore(a args) {
 	m.backups = slices.DeleteFunc(m.backups, func(b *backup) bool { return !alone && !c.hasSoleCopies(m, b) })
 	switch {
 	case len(m.backups) == 0 || a.yes("again"):
-		// A cluster's node must not get an image back (docs/backup.md, "A cluster's node").
+		// A cluster's node must not get an image back (docs/reference/backup.md, "A cluster's node").
 		c.backUp(m, a["as"] == "image" && (m.isShop || alone && len(c.far) == 0))
 	case alone || c.replicated() == nil && c.healthy(): // a restored replica has no vote
 		i := len(m.backups) - 1
@@ -137,7 +137,7 @@ func (c *company) hasSoleCopies(m *machine, b *backup) bool {
 	return !slices.ContainsFunc(soleCopies(m), func(uid string) bool { return moved || !slices.Contains(b.sole, uid) })
 }
 
-// healthy reports whether all nodes pass the check that docs/cluster.md asks for before the next
+// healthy reports whether all nodes pass the check that docs/reference/cluster.md asks for before the next
 // one is taken down.
 func (c *company) healthy() bool {
 	return !slices.ContainsFunc(c.hubs, func(m *machine) bool { return !m.running() || m.Node().Cluster().Health() != nil })

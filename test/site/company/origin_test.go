@@ -274,7 +274,7 @@ func (o *origin) readsOld(t time.Time) bool {
 }
 
 // lingers reports whether node may not know at t that r has deleted the unreplicated stream
-// (docs/cluster.md, "Failures").
+// (docs/reference/cluster.md, "Failures").
 func (o *origin) lingers(r rollback, node *machine, t time.Time) bool {
 	const rejoin = 2 * time.Second
 	return r.alone && o.cfg.Replicas <= 1 && len(o.at) > 1 && t.After(r.until) &&
@@ -283,7 +283,7 @@ func (o *origin) lingers(r rollback, node *machine, t time.Time) bool {
 
 // due returns the posts that the copies must have, given what the stream has now. A work queue need
 // not have them any more. A purged message is not due even if a restore has brought it back
-// (docs/imports.md).
+// (docs/reference/imports.md).
 func (o *origin) due(stored []*jetstream.RawStreamMsg) (list []post, _ error) {
 	has := map[*message]bool{}
 	for _, raw := range stored {

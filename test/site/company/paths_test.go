@@ -13,13 +13,13 @@ var never = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
 const (
 	// transit is the time in which a subscription, an edit or a message crosses a calm company.
 	transit = 2 * time.Second
-	// handover is how long messages may wait in a planned change of the connection (docs/link.md, "Live subjects").
+	// handover is how long messages may wait in a planned change of the connection (docs/reference/link.md, "Live subjects").
 	handover = 12 * time.Second
 	// aftermath is how long a status may look sound although a trouble still acts.
 	aftermath = 5 * time.Second
 )
 
-// disturbances may cost live messages (docs/link.md, "Live subjects"; docs/networks.md, "Budgets" and
+// disturbances may cost live messages (docs/reference/link.md, "Live subjects"; docs/reference/networks.md, "Budgets" and
 // "When work waits"). Edits, reloads and drains may not.
 var disturbances = []cause{lineCut, lineSlow, diskSlow, diskFull, stopped, crashed, revoked, limited}
 
@@ -56,7 +56,7 @@ func (p *paths) look() {
 }
 
 // backsOff reports whether a shop may still wait to retransmit after a cut of only its way to the hub. It hears
-// the hub, so its status shows nothing (docs/link.md, "Live subjects").
+// the hub, so its status shows nothing (docs/reference/link.md, "Live subjects").
 func (p *paths) backsOff(m *machine) bool {
 	return m.isShop && slices.ContainsFunc(p.c.eventsOf(lineCut), func(e *event) bool {
 		return (e.at == m && e.way == "out" || slices.Contains(p.c.hubs, e.at) && e.way == "in") && time.Since(e.until) < min(e.until.Sub(e.from), time.Minute)
@@ -100,7 +100,7 @@ func (p *paths) recoveries(m *machine) []time.Time {
 	return p.sound[m]
 }
 
-// announced returns when the other end of a path that was up at t knows the subscriptions (docs/link.md,
+// announced returns when the other end of a path that was up at t knows the subscriptions (docs/reference/link.md,
 // "Live subjects").
 func (p *paths) announced(t time.Time) time.Time { return t.Add(2 * p.c.options.duration("delay")) }
 

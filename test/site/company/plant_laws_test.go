@@ -10,7 +10,7 @@ import (
 	"petiole/internal/subject"
 )
 
-// This file is the model of the activity plant. Phrases in quotes summarize docs/mqtt.md
+// This file is the model of the activity plant. Phrases in quotes summarize docs/reference/mqtt.md
 // and internal/mqtt/behaviour.md.
 
 const (

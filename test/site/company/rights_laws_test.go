@@ -32,7 +32,7 @@ func (r *rights) check() error {
 	return nil
 }
 
-// original returns the subject to which permissions apply: X of _PR_.ID.TAG.X (docs/link.md, "Who gets
+// original returns the subject to which permissions apply: X of _PR_.ID.TAG.X (docs/reference/link.md, "Who gets
 // a live message").
 func original(s string) string {
 	for strings.HasPrefix(s, "_PR_.") && strings.Count(s, ".") >= 3 {
@@ -169,7 +169,7 @@ func (r *rights) listens(e *ear, n *note) bool {
 		return false
 	}
 	switch e.user {
-	case guestUser: // a reload ends a forbidden subscription (docs/operating.md, "Reload")
+	case guestUser: // a reload ends a forbidden subscription (docs/reference/operating.md, "Reload")
 		return r.roles[e.at].always(e.from, due, atOnce, func(g *role) bool {
 			covers := func(pattern string) bool { return subject.Subset(e.pattern, pattern) }
 			return (len(g.subAllow) == 0 || slices.ContainsFunc(g.subAllow, covers)) && g.mayReceive(n.subject)
@@ -220,7 +220,7 @@ func (r *rights) checkArrival(n *note) error {
 }
 
 // served reports whether the answer n has reached the request's client. An imported service passes only
-// the first answer (docs/configuration.md, "Accounts").
+// the first answer (docs/reference/configuration.md, "Accounts").
 func (n *note) served() bool {
 	q := n.answers
 	arrived := func(answer *note) bool {

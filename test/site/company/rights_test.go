@@ -263,7 +263,7 @@ func (r *rights) hear(e *ear, m *nats.Msg, inbox bool) {
 }
 
 // overheard reports whether a guest has got another activity's message, or has subscribed to all inboxes
-// in that time. Like any subscriber, it may have kept a consumer delivering (docs/link.md, "JetStream domains").
+// in that time. Like any subscriber, it may have kept a consumer delivering (docs/reference/link.md, "JetStream domains").
 func (c *company) overheard(m *message, from, until time.Time) bool {
 	r, ok := c.activities["rights"].(*rights)
 	if !ok {
@@ -396,7 +396,7 @@ func (r *rights) share(a args) {
 
 func (r *rights) bar(a args) {
 	b := barrier{r.c.machine(a["shop"]), a["by"]}
-	// Any deny also refuses manage, and the imports and exports of streams (docs/link.md, "The edge's owner decides").
+	// Any deny also refuses manage, and the imports and exports of streams (docs/reference/access.md, "The edge's owner decides").
 	if r.barred[b].now || b.name == "deny" && !r.c.only("sales", "live", "rights") {
 		return
 	}

@@ -226,8 +226,8 @@ func (r *rules) check() error {
 	return nil
 }
 
-// mayRepeat reports whether a restored shop may send a change again (docs/backup.md, "Restore"), or put a
-// reading into another window (docs/summaries.md, "Results").
+// mayRepeat reports whether a restored shop may send a change again (docs/reference/backup.md, "Restore"), or put a
+// reading into another window (docs/reference/summaries.md, "Results").
 func (r *rules) mayRepeat(s *series, i int) bool {
 	shop := []*machine{s.shop}
 	if s.to == "TALLY" {
@@ -251,7 +251,7 @@ type tally struct {
 	Fields     struct{ Amount struct{ Sum json.Number } }
 }
 
-// countSummaries adds up TALLY as docs/summaries.md tells readers to.
+// countSummaries adds up TALLY as docs/reference/summaries.md tells readers to.
 func (r *rules) countSummaries(counted map[readingID]int) error {
 	stored, err := r.c.read(r.c.hub(), "TALLY")
 	if err != nil {

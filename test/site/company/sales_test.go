@@ -214,7 +214,7 @@ func (s *sales) notice(e *event) {
 }
 
 // knownLost returns a lower bound for the shop's sales that the hub knew of and a backup lacked
-// (docs/fleet.md, "The ledger").
+// (docs/reference/exports.md, "The ledger").
 func (s *sales) knownLost(shop *machine, sold []*sale) (lost uint64) {
 	for _, k := range s.known {
 		if k.shop != shop || s.c.ever(s.c.hubs, crashed, stopped, drained, lineCut) { // the hub saves a backlog only now and then
@@ -286,7 +286,7 @@ func (s *sales) subjectAtHub(m *message) string {
 }
 
 // inRestoredBackup reports whether a restored shop may send m again. The hub "stores nothing twice if it had
-// acknowledged all messages when the backup was made" (docs/backup.md, "Restore").
+// acknowledged all messages when the backup was made" (docs/reference/backup.md, "Restore").
 func (s *sales) inRestoredBackup(m *message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -306,7 +306,7 @@ func (s *sales) inRestoredBackup(m *message) bool {
 }
 
 // fetchedAgain reports whether a restored hub may have fetched m from a shop again between the shop's backup
-// and its restore. The backup then had a backlog without knowing it (docs/backup.md, "Restore").
+// and its restore. The backup then had a backlog without knowing it (docs/reference/backup.md, "Restore").
 func (c *company) fetchedAgain(shop *machine, m *message, backup, restore time.Time) bool {
 	const relink = 30 * time.Second
 	return slices.ContainsFunc(c.eventsOf(restored), func(r *event) bool {

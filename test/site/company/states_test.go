@@ -17,7 +17,7 @@ import (
 var statesKind = kind{"states", "", func() activity { return &states{} }}
 
 // states retains MQTT messages and wills on live entries: each shop below state/up/NAME, and the hub below
-// state/down/hub. Phrases in quotes summarize docs/mqtt.md
+// state/down/hub. Phrases in quotes summarize docs/reference/mqtt.md
 // and internal/mqtt/behaviour.md.
 type states struct {
 	c    *company

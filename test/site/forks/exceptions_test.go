@@ -1,7 +1,7 @@
 package forks
 
 // exceptions lists the cells that repeat messages, and must report that. The hub keeps only an
-// export's last position, so a restored edge cannot prove all that it has delivered (docs/backup.md, "Restore").
+// export's last position, so a restored edge cannot prove all that it has delivered (docs/reference/backup.md, "Restore").
 var exceptions = []string{
 	// A later run has delivered the backlog.
 	"backlog-image/export",

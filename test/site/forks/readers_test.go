@@ -72,7 +72,7 @@ func addMirror(c *cell) {
 }
 
 // readMirror follows the advice of the check. A mirror keeps its origin's sequences, so it must stop at
-// a fork (docs/mirrors.md). One that continues, or stops without that advice, lacks messages.
+// a fork (docs/reference/mirrors.md). One that continues, or stops without that advice, lacks messages.
 func readMirror(c *cell) error {
 	before := len(c.got)
 	if err := readTarget(c); err != nil || len(c.got) > before {

@@ -14,5 +14,5 @@ func TestManualHasTheMetrics(t *testing.T) {
 	for _, d := range definitions {
 		fmt.Fprintf(&table, "| `petiole_%s` | %s | %s |\n", d.name, strings.ReplaceAll(d.labels, " ", ", "), d.help)
 	}
-	markdown.Generated(t, "../../../../docs/metrics.md", "metrics", table.String())
+	markdown.Generated(t, "../../../../docs/reference/metrics.md", "metrics", table.String())
 }
