@@ -47,8 +47,8 @@ type Account struct {
 	outRoutes atomic.Pointer[[]*importRoute]   // the import routes that take messages out of this account; nil if none
 	imports   map[importRouteSpec]*importRoute // guarded by Server.reload
 
-	expected atomic.Pointer[subject.Index[*Expectation]] // nil until a stream has subjects
-	queue    atomic.Pointer[servedQueue]                 // see HandlerSet.ServeQueue
+	expected atomic.Pointer[subject.Filters[*Expectation]] // nil until a stream has subjects
+	queue    atomic.Pointer[servedQueue]                   // see HandlerSet.ServeQueue
 
 	watchMu sync.RWMutex
 	watched map[string][]*watch

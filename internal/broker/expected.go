@@ -54,10 +54,19 @@ func (x *Expectation) Set(subjects []string) {
 		return
 	}
 	if x.acc.expected.Load() == nil {
-		x.acc.expected.CompareAndSwap(nil, &subject.Index[*Expectation]{Private: MadeByLink})
+		var index subject.Filters[*Expectation] = &subject.Index[*Expectation]{Private: MadeByLink}
+		x.acc.expected.CompareAndSwap(nil, &index)
 	}
-	x.acc.expected.Load().Exchange(x.places(x.subjects, subjects), x.places(subjects, x.subjects))
+	(*x.acc.expected.Load()).Exchange(x.places(x.subjects, subjects), x.places(subjects, x.subjects))
 	x.subjects = subjects
+}
+
+// expectations returns those that match a literal subject.
+func (a *Account) expectations(subj []byte) []*Expectation {
+	if index := a.expected.Load(); index != nil {
+		return (*index).PlainBytes(subj)
+	}
+	return nil
 }
 
 // Select is [Expectation.Set] for subjects with exceptions.
@@ -86,14 +95,12 @@ func (x *Expectation) places(subjects, except []string) (list []subject.Place[*E
 // after the routing, so a stream that is created meanwhile causes at worst a needless retry.
 // queueServed means that the queue has seen the message, and so need not have joined.
 func (a *Account) checkExpected(m *message, queueServed bool) {
-	index := a.expected.Load()
-	if index == nil || string(m.subj) == callout.Subject {
+	if string(m.subj) == callout.Subject {
 		return
 	}
-	var found subject.Result[*Expectation]
-	index.MatchBytes(m.to, &found)
+	found := a.expectations(m.to)
 	for _, named := range [...]bool{true, false} { // a stream's name explains more than an export does
-		for _, x := range found.Plain {
+		for _, x := range found {
 			if x.remote != nil || named != (x.stream != "") || x.queue && queueServed || x.leavesOut(m.to) {
 				continue
 			}

@@ -88,7 +88,7 @@ func without(list []*interestWatcher, w *interestWatcher) []*interestWatcher {
 // interestWatches holds the watches on the subscriptions of one account; see [Leaf.Watch].
 type interestWatches struct {
 	// Guarded by Server.interestMu.
-	index   subject.Index[*interestTable]
+	index   subject.Filters[*interestTable]
 	tables  map[filterKey]*interestTable
 	derived map[receiverInterest]int // reference counts of the subjects that have interest because of a mapping or a stream import
 
@@ -276,6 +276,7 @@ func (a *Account) announce(p subject.Place[destination], x *access, delta int) {
 func (a *Account) ensureInterestWatches() *interestWatches {
 	if a.interestWatches.Load() == nil {
 		a.interestWatches.CompareAndSwap(nil, &interestWatches{
+			index:  new(subject.Index[*interestTable]),
 			tables: map[filterKey]*interestTable{}, derived: map[receiverInterest]int{}, imports: map[*importRoute]*importWatch{},
 		})
 	}

@@ -3,8 +3,6 @@ package broker
 import (
 	"slices"
 	"sync"
-
-	"petiole/internal/subject"
 )
 
 // A node that is cut off or was frozen does not know what the cluster has decided meanwhile. A stream
@@ -136,9 +134,5 @@ func (l *streamList) confirmAbsence(part *Part, exists func() bool) {
 
 // expectsStream reports whether a stream other than the queue must store the messages on a subject.
 func (a *Account) expectsStream(subj []byte) bool {
-	var found subject.Result[*Expectation]
-	if index := a.expected.Load(); index != nil {
-		index.MatchBytes(subj, &found)
-	}
-	return slices.ContainsFunc(found.Plain, func(x *Expectation) bool { return !x.queue && !x.leavesOut(subj) })
+	return slices.ContainsFunc(a.expectations(subj), func(x *Expectation) bool { return !x.queue && !x.leavesOut(subj) })
 }

@@ -145,13 +145,7 @@ func (p *Publisher) noteUnreachable(m *message, sent *LeafMsg) {
 // of other clusters' queues, sorted by cluster. storedHere means that a stream of this cluster captures
 // the subject.
 func (a *Account) remoteCaptures(subj []byte) (stream *remoteCapture, filters []*remoteCapture, storedHere bool) {
-	index := a.expected.Load()
-	if index == nil {
-		return nil, nil, false
-	}
-	var found subject.Result[*Expectation]
-	index.MatchBytes(subj, &found)
-	for _, x := range found.Plain {
+	for _, x := range a.expectations(subj) {
 		switch c := x.remote; {
 		case c == nil:
 			storedHere = storedHere || !x.queue

@@ -13,9 +13,9 @@ import (
 // nothing in the index is free, and only one that matches must be compared with every stream. The
 // admin's lock guards the index.
 type subjectIndex struct {
-	index    *subject.Index[struct{}] // nil until first use
-	limit    int                      // the size at which the index is rebuilt
-	restores uint64                   // the value of streamSet.restores when the index was built
+	index    subject.Filters[struct{}] // nil until first use
+	limit    int                       // the size at which the index is rebuilt
+	restores uint64                    // the value of streamSet.restores when the index was built
 }
 
 // indexKey returns a subject as the index stores it: prefixed by the account's name, which is

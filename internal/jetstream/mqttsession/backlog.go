@@ -173,8 +173,7 @@ func (m *Machine) setFloor(b *backlog, seq uint64) {
 
 // backlogsOf returns the backlogs that a stored message belongs to. The next call reuses the result.
 func (m *Machine) backlogsOf(subj string, e *Envelope) []*backlog {
-	m.index.Match(subj, &m.matched)
-	list := m.matched.Plain
+	list := m.index.Plain(subj, m.matched)
 	if e.GroupsOnly {
 		list = list[:0]
 	}
@@ -186,7 +185,7 @@ func (m *Machine) backlogsOf(subj string, e *Envelope) []*backlog {
 			list = append(list, b)
 		}
 	}
-	m.matched.Plain = list
+	m.matched = list
 	return list
 }
 

@@ -74,9 +74,9 @@ type Machine struct {
 	byEpoch    map[uint64]*Session
 	persistent int
 	backlogs   map[string]*backlog
-	screened   int                     // the backlogs that have an access
-	index      subject.Index[*backlog] // the backlogs that are not shared
-	matched    subject.Result[*backlog]
+	screened   int                       // the backlogs that have an access
+	index      subject.Filters[*backlog] // the backlogs that are not shared
+	matched    []*backlog
 
 	messages
 

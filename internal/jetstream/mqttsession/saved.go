@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/storage"
 )
@@ -30,7 +31,8 @@ const sessionVersion = 1
 // and returns them.
 func Restore(env Env) (m *Machine, unreadable []storage.KV, err error) {
 	m = &Machine{
-		env: env, sessions: map[string]*Session{}, byEpoch: map[uint64]*Session{}, backlogs: map[string]*backlog{},
+		index: new(subject.Index[*backlog]),
+		env:   env, sessions: map[string]*Session{}, byEpoch: map[uint64]*Session{}, backlogs: map[string]*backlog{},
 		dirty: map[string]struct{}{}, dirtyFloors: map[string]struct{}{},
 		maxTaken: maxInFlight - MaxPush, minEntries: minEntryBytes / entrySize,
 	}

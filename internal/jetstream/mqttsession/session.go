@@ -38,7 +38,7 @@ type Session struct {
 	retaining int // subscriptions with Retained
 	marking   int // subscriptions with options that affect single deliveries
 	// marked indexes the unshared ones of those. It is nil until Mark meets more than maxScanned subscriptions.
-	marked *subject.Index[*subscription]
+	marked subject.Filters[*subscription]
 }
 
 type subscription struct {
@@ -161,9 +161,7 @@ func (s *Session) candidates(subj string) iter.Seq[*subscription] {
 			}
 		}
 	}
-	var r subject.Result[*subscription]
-	s.marked.Match(subj, &r)
-	return slices.Values(r.Plain)
+	return slices.Values(s.marked.Plain(subj, nil))
 }
 
 func (s *Session) setConnected(connected bool) {

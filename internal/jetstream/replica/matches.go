@@ -21,8 +21,8 @@ type Matches struct {
 // matchSet updates a stream's Matches. The replica's lock guards it.
 type matchSet struct {
 	byFilter map[string]*Matches
-	index    subject.Index[*Matches]
-	found    subject.Result[*Matches]
+	index    subject.Filters[*Matches]
+	found    []*Matches
 	// total is the number of messages according to the changes reported so far. If the store has
 	// another, messages of unknown subjects were removed.
 	total uint64
@@ -39,7 +39,7 @@ func (r *Replica) CountMatches(filter string) *Matches {
 	defer r.mu.Unlock()
 	cs := r.Consumers
 	if cs.matches == nil {
-		cs.matches = &matchSet{byFilter: map[string]*Matches{}, total: r.Store.State().Msgs}
+		cs.matches = &matchSet{byFilter: map[string]*Matches{}, index: new(subject.Index[*Matches]), total: r.Store.State().Msgs}
 		cs.observe()
 	}
 	m := cs.matches.byFilter[filter]
@@ -95,8 +95,8 @@ func (s *matchSet) add(name string, n int64) {
 		return
 	}
 	s.total += uint64(n)
-	s.index.Match(name, &s.found)
-	for _, m := range s.found.Plain {
+	s.found = s.index.Plain(name, s.found)
+	for _, m := range s.found {
 		m.n += uint64(n)
 	}
 }

@@ -18,15 +18,15 @@ type tally struct {
 // visit each consumer. A consumer reads the count for its filter when it is next used.
 type tallies struct {
 	byFilter map[string]*tally
-	index    subject.Index[*tally]
-	last     uint64 // the last sequence counted
+	index    subject.Filters[*tally] // created with byFilter
+	last     uint64                  // the last sequence counted
 
 	// The following fields describe the messages stored by the batch of records that is being
 	// applied. These messages are not in the per-filter counts yet.
 	runFirst, runLast uint64           // first and last sequence; 0: the batch has stored no message
 	run               map[string]int64 // number of messages by subject
 
-	found   subject.Result[*tally]
+	found   []*tally
 	lookups uint64
 }
 
@@ -41,6 +41,7 @@ func (ts *tallies) acquire(patterns []string) *tally {
 	if t == nil {
 		if ts.byFilter == nil {
 			ts.byFilter, ts.run = map[string]*tally{}, map[string]int64{}
+			ts.index = new(subject.Index[*tally])
 		}
 		t = &tally{patterns: patterns}
 		ts.byFilter[key] = t
@@ -88,8 +89,8 @@ func (ts *tallies) flush() {
 	}
 	for subj, n := range ts.run {
 		ts.lookups++
-		ts.index.Match(subj, &ts.found)
-		for _, t := range ts.found.Plain {
+		ts.found = ts.index.Plain(subj, ts.found)
+		for _, t := range ts.found {
 			if t.lookup != ts.lookups {
 				t.lookup = ts.lookups
 				t.n += n
