@@ -341,9 +341,15 @@ func TestNoNewReaderGoesWithoutEpochs(t *testing.T) {
 	}
 }
 
+// parsed keeps the result of linkedFiles for later tests.
+var parsed map[string]*ast.File
+
 // linkedFiles parses the files of the programs and of package leaf, for all systems. The keys are their paths.
 func linkedFiles(t *testing.T) map[string]*ast.File {
 	t.Helper()
+	if parsed != nil {
+		return parsed
+	}
 	all, linked := packages(t), map[string]bool{}
 	for _, p := range all {
 		if rel, _ := local(p.ImportPath); rel == "cmd/edge" || rel == "cmd/hub" || rel == "leaf" {
@@ -369,6 +375,7 @@ func linkedFiles(t *testing.T) map[string]*ast.File {
 			files[rel+"/"+name] = f
 		}
 	}
+	parsed = files
 	return files
 }
 

@@ -5,16 +5,25 @@ import (
 	"bytes"
 	"io"
 	"runtime"
+	"runtime/debug"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"petiole/internal/testkit/effort"
 )
 
 // Test is [synctest.Test] for a test that is not parallel. nats.go pools its timers, and the
 // process dies if a timer moves into or out of a bubble. So Test empties the pools before and
 // after.
+//
+// The quick form runs on one processor, because waking others at each step of simulated time costs a fifth more.
 func Test(t *testing.T, test func(*testing.T)) {
 	t.Helper()
+	if !effort.Full() && !effort.Idle() {
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+		defer debug.SetGCPercent(debug.SetGCPercent(300))
+	}
 	emptyPools()
 	defer emptyPools()
 	synctest.Test(t, test)

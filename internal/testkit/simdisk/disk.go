@@ -161,7 +161,7 @@ func (d *Disk) End(power bool) {
 	if d.power = power; power {
 		d.next = d.Logs.PowerCut()
 	} else {
-		d.next = d.Logs.Kill()
+		d.next = d.Logs.KillAndMove()
 	}
 	d.Databases.Off()
 	d.dirs, _ = d.walk()

@@ -194,7 +194,12 @@ func (d *FS) PowerCut() *FS {
 
 // Kill turns d off permanently, and returns the disk that the next process would find after a kill:
 // nothing is lost, and unsynced data is still unsynced.
-func (d *FS) Kill() *FS {
+func (d *FS) Kill() *FS { return d.kill(slices.Clone) }
+
+// KillAndMove is [FS.Kill] without a copy of the files' contents. The caller must not inspect, damage or end d afterwards.
+func (d *FS) KillAndMove() *FS { return d.kill(func(b []byte) []byte { return b }) }
+
+func (d *FS) kill(pass func(contents []byte) []byte) *FS {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.off = true
@@ -205,7 +210,7 @@ func (d *FS) Kill() *FS {
 		c, ok := copies[i]
 		if !ok {
 			c = &inode{
-				cur: append([]byte(nil), i.cur...), stable: append([]byte(nil), i.stable...),
+				cur: pass(i.cur), stable: pass(i.stable),
 				pending: append([]change(nil), i.pending...),
 			}
 			copies[i] = c
