@@ -62,8 +62,6 @@ func (h *hub) open() {
 	}, h.now)
 }
 
-func (h *hub) stop() { enginetest.Stop(h.t, h.broker, h.engine) }
-
 // pass advances the simulated time by d in steps, and runs the tracker's scan after each step.
 func (h *hub) pass(d, step time.Duration) {
 	for end := h.now.Add(d); h.now.Before(end); {
