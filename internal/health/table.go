@@ -335,7 +335,7 @@ var (
 	})
 	SubjectsShared = define(Kind{
 		Code: "subjects_shared", Severity: Warning, Lasts: UntilAcknowledged,
-		Title: "`{n}` or `{name}` has given two edges the same prefix or filter", Remedy: "Give one of them another prefix or filter, for example with `{name}` in place of `{n}`.",
+		Title: "`{n}` or `{name}` has given two edges the same prefix or filter", Remedy: "Give one of them another prefix or filter, for example with `{name}` in place of `{n}`. For an import with `deliver`, that change needs `--force`.",
 	})
 	ExportFiltered = define(Kind{
 		Code: "export_filtered", Severity: Warning, Lasts: UntilAcknowledged,
