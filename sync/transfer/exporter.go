@@ -470,5 +470,9 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	}
 	x.sender.log.Log(context.Background(), level, "export resumes", "stream", x.conf.String(), "to", x.conf.To, "how", d.Action.String(),
 		"from", d.Next, "last", have.Last, "incarnation", frame.Generation(d.State.Incarnation), "verified", d.Verified, "reason", d.Reason)
-	return r.replay(src, &d)
+	progress, err = r.replay(src, &d)
+	if errors.Is(err, errGone) && !progress { // the lane may have ended before the hub saw it, and no new offer replaces this one
+		s.Send((&frame.Error{Code: frame.CodeNone, Offer: r.id, Text: "the export has left this stream"}).Append)
+	}
+	return progress, err
 }

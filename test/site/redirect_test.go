@@ -70,6 +70,13 @@ func TestKeepOutlastsARedirection(t *testing.T) {
 						if l := st.Hub.Exports[0].Ledger; l != (fleet.Ledger{Stored: n}) {
 							p.T.Errorf("after %d restores: %d stored, %d waiting, %d superseded, %v", restores, l.Stored, l.Waiting, l.Superseded, l.Details())
 						}
+						r, err := p.hub.Edges()
+						p.Must("list the edges", err)
+						for _, x := range r.Edges[0].Exports {
+							if x.Ledger == nil {
+								p.T.Errorf("after %d restores, the hub lists %s to %s without a ledger", restores, x.Stream, x.To)
+							}
+						}
 					}
 				})
 			})
