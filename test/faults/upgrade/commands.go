@@ -36,7 +36,7 @@ var oldScript = []struct {
 	{v03, "edges set shop-2 --remove --up none"},
 	{v03, "edges set " + shopName + " --export iotgateway=KEP"},
 	{v04, "edges set shop-3 --export t.>=T --reduce every=1h --expect 1h --monthly 1GiB"},
-	{v05, "edges set shop-3 --export u.>=U --except u.debug.> --duplicate-window 48h"},
+	{v05, "edges set shop-3 --export u.>=U --duplicate-window 48h"},
 	{v05, "edges set shop-2 --import CMD --deliver --protect"},
 	{v02, "edges replace " + shopName + " --export other.>=OTHER"},
 }
@@ -107,7 +107,7 @@ func keepsFields(old, now any) bool {
 	case map[string]any:
 		fields, _ := now.(map[string]any)
 		for key, value := range old {
-			varies := slices.Contains([]string{"token", "expires", "urls", "warnings", "notes", "changes"}, key)
+			varies := slices.Contains([]string{"token", "expires", "time", "urls", "warnings", "notes", "changes"}, key)
 			if reflect.TypeOf(value) != reflect.TypeOf(fields[key]) || !varies && !keepsFields(value, fields[key]) {
 				return false
 			}
