@@ -34,7 +34,7 @@ func TestFallbackKnowsAllSettings(t *testing.T) {
 // isBeyond reports whether a value in that field of an export or import makes a plan too new for 0.4.
 func isBeyond(typ reflect.Type, field reflect.StructField) bool {
 	if typ == reflect.TypeFor[rule.Rule]() {
-		word := map[string]string{"Read": "read=json", "Layout": "read=list:a,b,c", "Shifts": "shifts=06:00", "Hold": "hold=1h"}[field.Name]
+		word := map[string]string{"Read": "read=json", "Layout": "read=list:a,b,c", "Shifts": "shifts=06:00", "Wrap": "stats=increase wrap=256", "Hold": "hold=1h"}[field.Name]
 		text, _ := ParseRule("every=1d " + word)
 		return (&Plan{Exports: []Export{{ExportSettings: ExportSettings{Reduce: text}}}}).Beyond(Version04) == "read"
 	}

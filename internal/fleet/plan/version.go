@@ -88,7 +88,11 @@ func (p *Plan) Beyond(v Version) (key string) {
 // syntaxBeyond is [Plan.Beyond] for the export's subjects and the words of its rule.
 func (x Export) syntaxBeyond(v Version) string {
 	switch {
-	case v >= Version05:
+	case v >= Version06:
+	case v == Version05:
+		if r, err := rule.Parse(x.Reduce); err == nil {
+			return r.Beyond05()
+		}
 	case !rule.IsStrict(x.Reduce):
 		return "read"
 	case len(x.Except) > 0:

@@ -47,6 +47,20 @@ func TestReleasedOptions(t *testing.T) {
 	}
 }
 
+func TestVersionOfARule(t *testing.T) {
+	for text, want := range map[string]Version{
+		"":                                  Version04,
+		"every=1h fields=wrap":              Version04,
+		"every=1h read=json stats=increase": Version05,
+		"every=1h read=json stats=increase wrap=256": Version06,
+	} {
+		p := Plan{Exports: []Export{{ExportSettings: ExportSettings{Reduce: text}}}}
+		if got := p.Needs(); got != want {
+			t.Errorf("%q needs %s", text, got.Release().Name)
+		}
+	}
+}
+
 func TestEveryOptionHasARow(t *testing.T) {
 	for kind, c := range map[Kinds]struct {
 		entry  any

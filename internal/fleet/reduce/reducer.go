@@ -151,7 +151,7 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 		r.unpack(holding[i])
 	}
 	r.emptied = 0
-	r.rule, r.ruleText, r.dirty = next, next.String(), true
+	r.rule, r.ruleText, r.dirty = next, storedRule(next), true
 	r.matched, r.spoilt = 0, 0
 	r.publishers, r.unseen = publishers{}, map[string]bool{}
 	if next.Read.HasTags() {

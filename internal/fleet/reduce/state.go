@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/varint"
@@ -15,6 +16,9 @@ import (
 const (
 	// stateVersion begins a head. The head's rule selects the encoding of the entries.
 	stateVersion = 1
+	// newSyntax precedes a stored rule that version 0.5 would take for damage. That version then finds an unknown
+	// word, and leaves the state alone.
+	newSyntax = "v2 "
 
 	// What [Reducer.Size] allows for a number, and for the driver's framing.
 	maxVarint     = binary.MaxVarintLen64
@@ -121,7 +125,7 @@ func Load(storedHead []byte, state iter.Seq2[string, []byte]) (*Reducer, error) 
 	if err != nil {
 		return nil, err
 	}
-	parsed, err := rule.Parse(h.ruleText)
+	parsed, err := rule.Parse(strings.TrimPrefix(h.ruleText, newSyntax))
 	if errors.Is(err, rule.ErrTooNew) {
 		return nil, err
 	} else if err != nil {
@@ -147,7 +151,14 @@ func Load(storedHead []byte, state iter.Seq2[string, []byte]) (*Reducer, error) 
 // ReadHead returns the rule and the counts of a stored head.
 func ReadHead(storedHead []byte) (ruleText string, c Counts, err error) {
 	h, err := decodeHead(storedHead)
-	return h.ruleText, h.counts, err
+	return strings.TrimPrefix(h.ruleText, newSyntax), h.counts, err
+}
+
+func storedRule(r *rule.Rule) string {
+	if r.Beyond05() != "" {
+		return newSyntax + r.String()
+	}
+	return r.String()
 }
 
 // head is the part of the state that every batch stores.

@@ -30,6 +30,14 @@ func (r *Rule) needsRead() bool {
 		r.Shifts != nil || r.Stats&Increase != 0 || r.Hold > 0
 }
 
+// Beyond05 names syntax of the rule that version 0.5 lacks, or returns "".
+func (r *Rule) Beyond05() string {
+	if r.Wrap != nil {
+		return "wrap"
+	}
+	return ""
+}
+
 func checkNeeds(seen map[string]bool) error {
 	for _, w := range words {
 		for _, name := range w.needs {
@@ -78,6 +86,8 @@ func (r *Rule) checkWindows() error {
 	switch {
 	case r.Shifts != nil && r.Every != Day:
 		return errors.New(`"shifts" divides a day; leave out "every"`)
+	case r.Wrap != nil && r.Stats&Increase == 0:
+		return errors.New(`"wrap" is for counters; add stats=increase`)
 	case r.Changes && r.Tokens != nil:
 		return errors.New(`"tokens" does not work with "changes", because a change keeps its subject; leave one of them out`)
 	case r.Hold > 0 && r.Time != nil:

@@ -11,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/input/spelling"
 	"petiole/internal/jetstream/cron"
 )
@@ -19,6 +20,7 @@ const (
 	maxText   = 1024 // bytes
 	maxToken  = 32
 	maxShifts = 12
+	maxListed = 8 // values of one word
 )
 
 // ErrTooNew reports a word that this version does not know. In a rule that a user typed it is a
@@ -42,6 +44,7 @@ var words = []word{
 	{"hold", "2h", []string{"every"}, (*Rule).setHold},
 	{"fields", "temp,motor.rpm", nil, (*Rule).setFields},
 	{"stats", "min,max,sum", []string{"every"}, (*Rule).setStats},
+	{"wrap", "65536", []string{"every"}, (*Rule).setWrap},
 	{"time", "timestamp", []string{"every"}, func(r *Rule, v string) error { return setPath(&r.Time, v) }},
 	{"wait", "5m", []string{"every", "time"}, (*Rule).setWait},
 	{"by", "country", nil, func(r *Rule, v string) error { return setPath(&r.By, v) }},
@@ -55,7 +58,7 @@ var synonyms = map[string]string{
 	"window": "every", "period": "every", "interval": "every", "group": "by", "groupby": "by", "group_by": "by",
 	"tz": "zone", "timezone": "zone", "timestamp": "time", "grace": "wait", "delay": "wait",
 	"threshold": "deadband", "delta": "deadband", "tolerance": "deadband", "dedup": "changes",
-	"format": "read", "counter": "increase",
+	"format": "read", "counter": "increase", "rollover": "wrap", "modulus": "wrap",
 }
 
 func (w word) usage() string { return strings.TrimSuffix(w.name+"="+w.example, "=") }
@@ -241,6 +244,18 @@ func (r *Rule) setStats(value string) error {
 			return unknown(name, statNames)
 		}
 		r.Stats |= 1 << i
+	}
+	return nil
+}
+
+func (r *Rule) setWrap(value string) error {
+	for _, item := range items(value) {
+		n, ok := decimal.Parse([]byte(item))
+		at, listed := slices.BinarySearchFunc(r.Wrap, n, decimal.Number.Compare)
+		if !ok || n.Compare(decimal.Number{}) <= 0 || listed || len(r.Wrap) == maxListed {
+			return fmt.Errorf("accepted: up to %d positive numbers at which counters return to 0, each once, such as wrap=65536,4294967296", maxListed)
+		}
+		r.Wrap = slices.Insert(r.Wrap, at, n)
 	}
 	return nil
 }

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"petiole/internal/fleet/reduce/decimal"
 )
 
 const (
@@ -37,10 +39,11 @@ type Rule struct {
 	Every  time.Duration
 	Shifts []time.Duration // the local times that divide a day, in order
 	Stats  Stats
-	Time   Path          // nil: a reading's time is its arrival. With tags, any path means their own time
-	Wait   time.Duration // 0 without Time
-	Hold   time.Duration // 0: none
-	Tokens []int         // counted from 1
+	Wrap   []decimal.Number // the moduli of counters, in rising order
+	Time   Path             // nil: a reading's time is its arrival. With tags, any path means their own time
+	Wait   time.Duration    // 0 without Time
+	Hold   time.Duration    // 0: none
+	Tokens []int            // counted from 1
 	Zone   *time.Location
 }
 
@@ -89,6 +92,7 @@ func (r *Rule) String() string {
 	add(r.Shifts != nil, "shifts="+join(r.Shifts, func(d time.Duration) string { return time.Time{}.Add(d).Format(shiftLayout) }, ","))
 	add(r.Fields != nil, "fields="+join(r.Fields, Path.String, ","))
 	add(r.Stats != defaultStats, "stats="+r.Stats.String())
+	add(r.Wrap != nil, "wrap="+join(r.Wrap, decimal.Number.String, ","))
 	add(r.Hold > 0, "hold="+formatDuration(r.Hold))
 	add(r.Time != nil, "time="+r.Time.String())
 	add(r.Time != nil && r.Wait != defaultWait, "wait="+formatDuration(r.Wait))

@@ -28,6 +28,8 @@ var canonical = map[string]string{
 	"shifts=22:00,6:00,00:00":                          "every=1d read=json shifts=00:00,06:00,22:00",
 	"every=1h stats=increase,min":                      "every=1h read=json stats=min,increase",
 	"every=1s hold=1000s":                              "every=1s read=json hold=1000s",
+
+	"wrap=4294967296,6553.60 every=1h stats=increase": "every=1h read=json stats=increase wrap=6553.6,4294967296",
 }
 
 var refused = map[string]string{
@@ -86,6 +88,10 @@ var refused = map[string]string{
 	"every=1h shifts=06:00":             "divides a day",
 	"shifts=24:00":                      "to 23:59",
 	"shifts=06:00,6:00":                 "each once",
+
+	"every=1h wrap=65536":                "add stats=increase",
+	"every=1h stats=increase wrap=0":     "positive numbers",
+	"every=1h stats=increase wrap=8,8.0": "each once",
 
 	"shifts=1:00,2:00,3:00,4:00,5:00,6:00,7:00,8:00,9:00,10:00,11:00,12:00,13:00": "up to 12",
 }
