@@ -23,6 +23,9 @@ const (
 	maxGrowth        = 16 << 20
 )
 
+// nul has the length of any escaped code unit.
+const nul = `\u0000`
+
 // fitsJSONB reports whether jsonb accepts b, and prints it at a reasonable length.
 func fitsJSONB(b []byte) bool {
 	growth, ok := scanJSONB(b)
@@ -55,9 +58,9 @@ func scanJSONB(b []byte) (growth int64, ok bool) {
 	return growth, ok
 }
 
-// skipString checks the escapes of a well-formed string. b begins after its opening quote.
+// skipString checks the escapes of a well-formed string. b begins after its opening quote. If jsonb refuses an
+// escape, rest begins with that.
 func skipString(b []byte) (rest []byte, ok bool) {
-	const escape = len(`\u0000`)
 	for b[0] != '"' {
 		switch {
 		case b[0] != '\\':
@@ -65,16 +68,57 @@ func skipString(b []byte) (rest []byte, ok bool) {
 		case b[1] != 'u':
 			b = b[2:]
 		case codeUnit(b) == 0:
-			return nil, false
+			return b, false
 		case !utf16.IsSurrogate(codeUnit(b)):
-			b = b[escape:]
-		case utf16.DecodeRune(codeUnit(b), codeUnit(b[escape:])) == utf8.RuneError:
-			return nil, false
+			b = b[len(nul):]
+		case utf16.DecodeRune(codeUnit(b), codeUnit(b[len(nul):])) == utf8.RuneError:
+			return b, false
 		default:
-			b = b[2*escape:]
+			b = b[2*len(nul):]
 		}
 	}
 	return b[1:], true
+}
+
+// repairJSONB returns a form of the payload that jsonb accepts, or nil.
+func repairJSONB(payload []byte) []byte {
+	text := reduce.Repair(payload)
+	if !reduce.IsCompound(text) && !bytes.Equal(text, payload) { // repaired binary data may look like a number
+		return nil
+	}
+	if !json.Valid(text) {
+		return nil
+	}
+	if text = replaceRefused(text); !fitsJSONB(text) {
+		return nil
+	}
+	return text
+}
+
+// replaceRefused replaces the escapes that jsonb refuses in valid JSON. Half a surrogate pair becomes U+FFFD. NULs
+// are treated as in a rule's keys: those that pad a string are dropped, and others become U+2400.
+func replaceRefused(b []byte) []byte {
+	out := make([]byte, 0, len(b))
+	for {
+		start := bytes.IndexByte(b, '"')
+		if start < 0 {
+			return append(out, b...)
+		}
+		rest, ok := skipString(b[start+1:])
+		for ; !ok; rest, ok = skipString(b) {
+			out, b = append(out, b[:len(b)-len(rest)]...), rest
+			nuls := 0
+			for ; bytes.HasPrefix(b, []byte(nul)); b = b[len(nul):] {
+				nuls++
+			}
+			if nuls == 0 {
+				out, b = utf8.AppendRune(out, utf8.RuneError), b[len(nul):]
+			} else if b[0] != '"' {
+				out = append(out, bytes.Repeat([]byte("\u2400"), nuls)...)
+			}
+		}
+		out, b = append(out, b[:len(b)-len(rest)]...), rest
+	}
 }
 
 // codeUnit returns the value of the \u escape that begins b, or 0 if there is none.

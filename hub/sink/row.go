@@ -37,9 +37,7 @@ func NewRow(m *storage.Message) Row {
 		summary: reduce.IsSummary(m.Header),
 	}
 	if !r.JSON {
-		if text := reduce.Repair(r.Payload); reduce.IsCompound(text) && fitsJSONB(text) { // binary data may look like a number
-			r.Repaired = text
-		}
+		r.Repaired = repairJSONB(r.Payload)
 	}
 	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
 	if t, err := time.Parse(time.RFC3339Nano, string(from.time)); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {

@@ -148,9 +148,12 @@ func BenchmarkNewRow(b *testing.B) {
 	}
 }
 
-func TestOnlyObjectsAndArraysAreRepaired(t *testing.T) {
+func TestRepairedPayloads(t *testing.T) {
 	for payload, want := range map[string]string{
-		"{\"a\":2}\x00": `{"a":2}`, "\ufeff[NaN,\"\xb0\"]": `[null,"°"]`, " {} ": "", "1\x00": "", "nan": "", `[nan,"\u0000"]`: "", "{nan": "",
+		"{\"a\":2}\x00": `{"a":2}`, "\ufeff[NaN,\"\xb0\"]": `[null,"°"]`, " {} ": "", "1\x00": "", "nan": "", `[nan,"\u0000"]`: `[null,""]`, "{nan": "",
+		`{"a\u0000":"tea\u0000\u0000","b":"\u0000\u0000\"\\u0000"}`: `{"a":"tea","b":"␀␀\"\\u0000"}`,
+		`["\ud83d\ud83d\ude00\uDE00","\ud83d\u0000"]`:               "[\"\ufffd\\ud83d\\ude00\ufffd\",\"\ufffd\"]",
+		`"tea\u0000"`: `"tea"`, "\"\xb0\"": "", `["\u0000",1e999999]`: "", `["\u0000`: "",
 	} {
 		if r := NewRow(&storage.Message{Data: []byte(payload)}); string(r.Repaired) != want || string(r.Payload) != payload {
 			t.Errorf("%q gives %q and %q, want %q", payload, r.Payload, r.Repaired, want)
