@@ -53,6 +53,12 @@ func TestVersionOfARule(t *testing.T) {
 		"every=1h fields=wrap":              Version04,
 		"every=1h read=json stats=increase": Version05,
 		"every=1h read=json stats=increase wrap=256": Version06,
+		`changes fields="a[0]"`:                      Version04,
+		"changes read=json fields=a[0]":              Version06,
+		"changes read=list:a[0].b,n,v":               Version06,
+		"changes read=json by=id":                    Version05,
+		"changes read=senml by=u":                    Version06,
+		"changes read=kepware good=192":              Version06,
 	} {
 		p := Plan{Exports: []Export{{ExportSettings: ExportSettings{Reduce: text}}}}
 		if got := p.Needs(); got != want {

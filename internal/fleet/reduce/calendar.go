@@ -90,13 +90,33 @@ func resolve(wall time.Time, zone *time.Location) time.Time {
 	return wall.Add(-before)
 }
 
+// resolveNear is like resolve, but takes the second instant of a repeated time if that is close to the arrival.
+// A backlog from the first one arrives at any time, so it is not enough that the second one is closer.
+func resolveNear(wall time.Time, zone *time.Location, arrival int64) time.Time {
+	const near = 30 * time.Minute
+	first := resolve(wall, zone)
+	delay := time.Duration(arrival - first.UnixNano())
+	if delay <= near/2 || zone == time.UTC { // no zone repeats less than half an hour
+		return first
+	}
+	after := offset(first.Add(rule.Day), zone)
+	second := wall.Add(-after)
+	if distance := time.Unix(0, arrival).Sub(second).Abs(); distance <= near && distance < delay && offset(second, zone) == after {
+		return second
+	}
+	return first
+}
+
 // ParseTime reads a time between 1970 and 2199: Unix time, or a date such as 2010-12-01 that a time
 // and an offset may follow. Without an offset it is in the given zone.
-func ParseTime(text []byte, zone *time.Location) (int64, bool) {
+func ParseTime(text []byte, zone *time.Location) (int64, bool) { return ParseTimeNear(text, zone, 0) }
+
+// ParseTimeNear is like [ParseTime]. The arrival decides about a local time that occurs twice, when summer time ends.
+func ParseTimeNear(text []byte, zone *time.Location, arrival int64) (int64, bool) {
 	if n, ok := decimal.Parse(text); ok {
 		return unixTime(n)
 	}
-	t, ok := isoTime(text, zone)
+	t, ok := isoTime(text, zone, arrival)
 	return t.UnixNano(), ok && t.Unix() >= 0 && t.Unix() < year2200
 }
 
@@ -117,7 +137,7 @@ var (
 	offsetLayouts = [...]string{3: "-07", 5: "-0700", 6: "-07:00"}
 )
 
-func isoTime(text []byte, zone *time.Location) (time.Time, bool) {
+func isoTime(text []byte, zone *time.Location, arrival int64) (time.Time, bool) {
 	const date = len(time.DateOnly)
 	var buf [48]byte
 	if len(text) < date || len(text) > len(buf) {
@@ -137,7 +157,7 @@ func isoTime(text []byte, zone *time.Location) (time.Time, bool) {
 	}
 	switch string(suffix) {
 	case "":
-		return resolve(t, zone), true
+		return resolveNear(t, zone, arrival), true
 	case "Z", "z", "UTC":
 		return t, true
 	}

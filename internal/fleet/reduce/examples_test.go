@@ -21,7 +21,7 @@ const exampleDate = "2027-02-09T"
 //	edit, forget                       the rule closes its windows early, or forgets its last values
 //	rule RULE                          the rule is replaced
 func examples(t testing.TB) (list [][]string) {
-	for _, name := range []string{"changes", "summaries", "tags"} {
+	for _, name := range []string{"changes", "summaries", "tags", "formats"} {
 		file, err := os.ReadFile("testdata/" + name + ".txt")
 		if err != nil {
 			t.Fatal(err)

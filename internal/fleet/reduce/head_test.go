@@ -13,6 +13,8 @@ func TestNewSyntaxIsStoredAsTooNew(t *testing.T) {
 	for text, want := range map[string]error{
 		"every=1h read=json stats=increase":          nil,
 		"every=1h read=json stats=increase wrap=256": rule.ErrTooNew,
+		"changes read=senml by=u":                    rule.ErrTooNew,
+		"changes read=json fields=a[0]":              rule.ErrTooNew,
 	} {
 		parsed, err := rule.Parse(text)
 		if err != nil {

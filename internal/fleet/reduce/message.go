@@ -107,18 +107,24 @@ func (r *Reducer) addJSON(m *Reading, out *outcome) {
 
 // addTags applies a rule whose format has tags.
 func (r *Reducer) addTags(m *Reading, out *outcome) {
-	reader := tagReader{arrival: m.Arrival, zone: r.rule.Zone, tags: r.tags[:0]}
-	out.unreadable = reader.read(r.rule, m.Data)
+	reader := tagReader{arrival: m.Arrival, rule: r.rule, tags: r.tags[:0]}
+	out.unreadable = reader.read(m.Data)
 	r.noteTags(m.Subject, &reader)
+	r.reduceTags(m, reader.tags, out)
+}
+
+// reduceTags gives the tags of one subject to both halves of the rule. It keeps their slice as scratch space.
+func (r *Reducer) reduceTags(m *Reading, tags []tag, out *outcome) {
 	var changed []byte
-	for _, t := range reader.tags {
+	for i := range tags {
+		t := &tags[i]
 		o := observation{groupKey{byText, t.name}, m.Arrival, []field{r.fieldOf(0, t.value)}}
 		if r.rule.Time != nil {
 			o.time = t.time
 		}
 		switch {
 		case !r.rule.Changes:
-		case r.isNews(m, &o, []rule.Band{r.rule.Deadband.For(t.name)}):
+		case r.isNews(m, &o, []rule.Band{r.rule.Deadband.For(t.name, t.ownName())}):
 			changed = t.appendTo(changed)
 		default:
 			out.unchanged = true
@@ -130,7 +136,7 @@ func (r *Reducer) addTags(m *Reading, out *outcome) {
 	if changed != nil {
 		r.send(m, append(changed, tagsEnd...), out)
 	}
-	r.tags = reader.tags
+	r.tags = tags
 	clear(r.tags) // they refer to the message
 }
 
@@ -146,7 +152,7 @@ func (r *Reducer) fieldOf(slot int, value []byte) field {
 
 // timeOf reads the rule's time field, or says why the message is unreadable.
 func (r *Reducer) timeOf(value []byte) (t int64, reason string) {
-	t, ok := ParseTime(unquote(value), r.rule.Zone)
+	t, ok := ParseTimeNear(unquote(value), r.rule.Zone, r.lastArrival)
 	switch {
 	case value == nil:
 		return 0, noTime

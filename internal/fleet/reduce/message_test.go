@@ -173,7 +173,10 @@ func FuzzReaders(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, read := range []string{"json hold=2h", "json fields=v,a.b by=k time=t", "kepware hold=2h", "list:.,n,d.v,t time=tag", "opcua time=tag", "senml time=tag"} {
+		for _, read := range []string{
+			"json hold=2h", "json fields=v,a.b by=k time=t", "kepware hold=2h", "list:.,n,d.v,t time=tag", "opcua time=tag", "senml time=tag",
+			"json fields=p[0],q[1].a", "list:a.b,n,v,t,q good=192 by=id", "opcua by=PublisherId", "senml by=u",
+		} {
 			d, data := newDriver(t, "changes deadband=1% every=1h stats=mean,last,increase read="+read), []byte(text)
 			d.maxKeys = 2
 			for seq := range uint64(2) {

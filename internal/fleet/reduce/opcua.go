@@ -1,24 +1,16 @@
 package reduce
 
-import (
-	"slices"
+import "slices"
 
-	"petiole/internal/fleet/reduce/decimal"
-	"petiole/internal/fleet/reduce/rule"
-)
-
-// firstUncertain is the lowest status code of OPC UA that is not good.
-const firstUncertain = 1 << 30
-
-// uaObject has what matters of any object in the JSON encoding of OPC UA PubSub. A missing member is nil.
-type uaObject struct {
-	publisher                                []byte // of a network message or a data set
+// uaMessage has what matters of a network message or a data set, in the JSON encoding of OPC UA PubSub
+// (OPC 10000-14). A missing member is nil.
+type uaMessage struct {
+	publisher, by                            []byte
 	payload, writerID, writerName, timestamp []byte // of a data set
-	value, sourceTimestamp                   []byte // of a data value
 	bad                                      bool   // its status is uncertain or bad
 }
 
-func (o *uaObject) take(name, value []byte) {
+func (o *uaMessage) take(name, value []byte) {
 	switch string(name) {
 	case "PublisherId":
 		o.publisher = value
@@ -30,22 +22,9 @@ func (o *uaObject) take(name, value []byte) {
 		o.writerName = value
 	case "Timestamp":
 		o.timestamp = value
-	case "Value":
-		o.value = value
-	case "SourceTimestamp":
-		o.sourceTimestamp = value
 	case "Status", "StatusCode":
-		code, ok := number(unwrap(value, "Code"))
-		o.bad = o.bad || ok && code.Compare(decimal.Whole(firstUncertain)) >= 0
+		o.bad = o.bad || isBadStatus(value)
 	}
-}
-
-// unwrap returns the named member of a value, or the value itself if it has none.
-func unwrap(value []byte, name string) []byte {
-	if member := descend(value, rule.Path{name}); member != nil {
-		return member
-	}
-	return value
 }
 
 // readOPCUA reads a network message, a data set, or an array of either.
@@ -56,27 +35,29 @@ func (t *tagReader) readOPCUA(s *scanner) bool {
 	if s.peek() != '{' {
 		return s.value()
 	}
-	var o uaObject
+	var o uaMessage
 	first := len(t.tags)
 	ok := s.members(func(name []byte) bool {
 		if string(name) == "Messages" {
 			return t.readOPCUA(s)
 		}
 		start := s.at
-		ok := s.value()
+		if !s.value() {
+			return false
+		}
 		o.take(name, s.text[start:s.at])
-		return ok
+		t.takeBy(&o.by, name, s.text[start:s.at])
+		return true
 	})
 	if ok && o.payload != nil {
 		t.readDataSet(&o)
 	}
-	if o.publisher != nil && len(t.tags) > first {
-		t.published = append(t.published, publication{o.publisher, t.tags[first].name})
-	}
+	t.setBy(first, o.by)
+	t.setLabel(first, labelOf(o.publisher))
 	return ok
 }
 
-func (t *tagReader) readDataSet(set *uaObject) {
+func (t *tagReader) readDataSet(set *uaMessage) {
 	writer := set.writerID
 	if isNull(writer) {
 		writer = set.writerName
@@ -88,20 +69,27 @@ func (t *tagReader) readDataSet(set *uaObject) {
 	if len(prefix) > 0 {
 		prefix = append(slices.Clip(prefix), '.')
 	}
-	common := t.timeOr(set.timestamp, t.arrival)
+	common, first, explained := t.timeOr(set.timestamp, undated), len(t.tags), false
+	var by []byte
 	s := scanner{text: set.payload} // it is valid
 	s.members(func(name []byte) bool {
-		var member uaObject
-		start := s.at
-		ok := s.object(member.take) || s.value()
-		value := s.text[start:s.at]
-		switch {
-		case set.bad || member.bad:
-			value = nil
-		case member.value != nil:
-			value = member.value
+		var f uaField
+		start, own := s.at, len(t.tags)
+		if f.read(&s, true, 0); f.bad {
+			f.value, explained = nil, true
 		}
-		t.add(prefix, withoutNUL(name), unwrap(value, "Body"), t.timeOr(member.sourceTimestamp, common))
-		return ok
+		t.add(prefix, withoutNUL(name), f.value, t.timeOr(f.sourceTimestamp, common))
+		if t.rule.By != nil {
+			t.setBy(own, descend(s.text[start:s.at], t.rule.By))
+			t.takeBy(&by, name, f.value)
+		}
+		return true
 	})
+	// Unless a field explains the header's status, any of them may have failed. A failed raw field looks like 0.
+	for i := first; set.bad && !explained && i < len(t.tags); i++ {
+		if t.tags[i].value != nil {
+			t.tags[i].value = []byte(null)
+		}
+	}
+	t.setBy(first, by)
 }

@@ -107,6 +107,10 @@ func (p picker) take(found *picked, name, value []byte) {
 // descend follows a path into a valid JSON value.
 func descend(value []byte, path rule.Path) []byte {
 	for _, wanted := range path {
+		if n, ok := rule.Index(wanted); ok {
+			value = element(value, n)
+			continue
+		}
 		object := value
 		value = nil
 		scanObject(object, func(name, member []byte) {
@@ -116,4 +120,18 @@ func descend(value []byte, path rule.Path) []byte {
 		})
 	}
 	return value
+}
+
+// element returns the element n of a valid JSON value, or nil if it has none.
+func element(array []byte, n int) (found []byte) {
+	s := scanner{text: array}
+	s.list('[', ']', func() bool {
+		start := s.at
+		ok := s.value()
+		if n--; ok && n < 0 {
+			found = array[start:s.at]
+		}
+		return ok && found == nil
+	})
+	return found
 }

@@ -93,8 +93,8 @@ type Reducer struct {
 	maxKeys                  int // of each table
 
 	// These only find mistakes, and are not stored.
-	publishers publishers
-	unseen     map[string]bool // see UnseenTags
+	mixtures mixtures
+	unseen   map[string]bool // see UnseenTags
 
 	// What the next batch holds, besides the tables' changes.
 	results     []Result
@@ -153,7 +153,7 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	r.emptied = 0
 	r.rule, r.ruleText, r.dirty = next, storedRule(next), true
 	r.matched, r.spoilt = 0, 0
-	r.publishers, r.unseen = publishers{}, map[string]bool{}
+	r.mixtures, r.unseen = newMixtures(), map[string]bool{}
 	if next.Read.HasTags() {
 		for _, name := range next.Deadband.Names() {
 			r.unseen[name] = true

@@ -1,18 +1,33 @@
 package reduce
 
-import "petiole/internal/fleet/reduce/decimal"
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"petiole/internal/fleet/reduce/decimal"
+)
+
+// sumSuffix names the sum of a record that also has a value. No valid name has its sign.
+const sumSuffix = "#sum"
+
+const newerSenML = `it needs an unknown extension of SenML: "bver" is above 10 and not 26, or a label ends in "_"`
 
 // firstAbsolute is the lowest time of SenML, in seconds, that is not relative to the present (RFC 8428).
 const firstAbsolute = 1 << 28
 
 // senmlRecord has the JSON of a record's own members. A missing one is nil.
-type senmlRecord struct{ n, t, v, vb, vs, vd, s []byte }
+type senmlRecord struct{ n, t, u, v, vb, vs, vd, s, by []byte }
 
 // senmlBases apply to their record and to the later ones of the message.
 type senmlBases struct {
 	name             []byte
 	badName          bool
 	time, value, sum addend
+	resolved         int64 // the time of a record without its own, or 0
+	unit             label
+	by               groupKey // the base unit, if the rule has by=u
+	tooNew           bool     // RFC 8428 forbids the use of the whole message
 }
 
 // addend is a base for numbers. The zero value adds nothing.
@@ -40,28 +55,76 @@ func (a addend) plus(value []byte) []byte {
 
 func (t *tagReader) readSenML(payload []byte) bool {
 	var bases senmlBases
-	var next senmlRecord
-	return scanRecords(payload, func(name, value []byte) { t.takeLabel(&next, &bases, name, value) }, func() {
-		r := next
-		next = senmlRecord{}
-		value, hasValue := r.value(&bases)
-		if !hasValue || bases.badName {
-			return
-		}
-		if name, ok := t.nameOf(r.n); ok {
-			t.add(bases.name, name, value, senmlTime(bases.time, addendOf(r.t), t.arrival))
-		}
+	var r senmlRecord
+	ok := scanRecords(payload, func(name, value []byte) { t.takeLabel(&r, &bases, name, value) }, func() {
+		t.addRecord(&r, &bases)
+		r = senmlRecord{}
 	})
+	if bases.tooNew {
+		t.tags, t.flaw = nil, newerSenML
+	}
+	return ok
+}
+
+func (t *tagReader) addRecord(r *senmlRecord, bases *senmlBases) {
+	value, hasValue := r.value(bases)
+	if !hasValue && r.s == nil || bases.badName {
+		return
+	}
+	name, ok := t.nameOf(r.n)
+	if !ok {
+		return
+	}
+	first, at := len(t.tags), bases.timeOf(r.t, t.arrival)
+	if hasValue {
+		t.add(bases.name, name, value, at)
+	}
+	if r.s != nil {
+		if hasValue {
+			name = append(slices.Clip(name), sumSuffix...)
+		}
+		t.add(bases.name, name, bases.sum.plus(r.s), at)
+	}
+	t.setLabel(first, cmp.Or(labelOf(r.u), bases.unit))
+	t.setBy(first, r.by)
+	t.setKey(first, bases.by)
+}
+
+// timeOf returns the time of a record whose "t" may be missing.
+func (b *senmlBases) timeOf(own []byte, arrival int64) int64 {
+	if own != nil {
+		return senmlTime(b.time, addendOf(own), arrival)
+	}
+	if b.resolved == 0 {
+		b.resolved = senmlTime(b.time, addend{}, arrival)
+	}
+	return b.resolved
+}
+
+// knowsVersion accepts RFC 8428 and its drafts, and the secondary units of RFC 9100.
+func knowsVersion(bver []byte) bool {
+	n, _ := number(bver)
+	return n.Compare(decimal.Whole(10)) <= 0 || n.Compare(decimal.Whole(26)) == 0
 }
 
 // takeLabel puts one member of a record into r or into the bases.
 func (t *tagReader) takeLabel(r *senmlRecord, bases *senmlBases, name, value []byte) {
+	t.takeBy(&r.by, name, value)
 	switch string(name) {
+	case "bver":
+		bases.tooNew = bases.tooNew || !knowsVersion(value)
+	case "bu":
+		bases.unit = labelOf(value)
+		if t.rule.By.Name() == "u" {
+			bases.by = keyOf(value)
+		}
+	case "u":
+		r.u = value
 	case "bn":
 		base, ok := t.nameOf(value)
 		bases.name, bases.badName = base, !ok
 	case "bt":
-		bases.time = addendOf(value)
+		bases.time, bases.resolved = addendOf(value), 0
 	case "bv":
 		bases.value = addendOf(value)
 	case "bs":
@@ -80,6 +143,8 @@ func (t *tagReader) takeLabel(r *senmlRecord, bases *senmlBases, name, value []b
 		r.vd = value
 	case "s":
 		r.s = value
+	default:
+		bases.tooNew = bases.tooNew || bytes.HasSuffix(name, []byte("_"))
 	}
 }
 
@@ -94,7 +159,7 @@ func (r *senmlRecord) value(bases *senmlBases) (value []byte, ok bool) {
 	case r.vd != nil:
 		return r.vd, true
 	}
-	return bases.sum.plus(r.s), r.s != nil
+	return nil, false
 }
 
 // senmlTime returns a record's time, or its arrival if that would not lie between 1970 and 2199.

@@ -77,6 +77,16 @@ func (t *table) reorder(e *entry, order uint64) {
 	heap.Fix(&t.queue, e.index)
 }
 
+func (t *table) reschedule(e *entry, due int64) {
+	latest := max(e.due, due)
+	e.due = due
+	heap.Fix(&t.queue, e.index)
+	if latest >= t.lastDue {
+		t.findLastDue(latest)
+	}
+	t.touch(e)
+}
+
 // touch puts e into the next batch.
 func (t *table) touch(e *entry) {
 	if !e.changed {

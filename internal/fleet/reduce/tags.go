@@ -2,6 +2,7 @@ package reduce
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"time"
 
@@ -11,24 +12,31 @@ import (
 // MaxTags is the most tags of one message.
 const MaxTags = 10_000
 
+// undated is the time of a tag that has none, until [tagReader.finish].
+const undated = -1
+
 // tag is one of the named readings in a message.
 type tag struct {
 	name  []byte // as text
 	value []byte // as JSON
 	time  int64
+	label label
+	byLen int // the bytes at the name's start that are the value of the rule's "by" and a slash
 }
+
+// ownName returns the name without the value of the rule's "by".
+func (t *tag) ownName() []byte { return t.name[t.byLen:] }
 
 // tagReader collects the tags of one message. They share the payload's memory.
 type tagReader struct {
 	arrival int64
-	zone    *time.Location
+	rule    *rule.Rule
 
-	tags    []tag
-	badName bool // a tag was left out for its name
+	tags []tag
+	flaw string // why tags were left out
 
 	// These are for [Reducer.noteTags].
-	hasValue, hasTime, oddQuality bool
-	published                     []publication
+	hasValue, hasTime, hasBy, hasListedQuality, oddQuality bool
 
 	lastTime struct { // the tags of one poll mostly share their time
 		text []byte
@@ -39,26 +47,37 @@ type tagReader struct {
 
 // read finds the tags in the [Repair] of a payload. It returns why the message is unreadable, or "". A bad
 // name costs only its own tag, because a gateway would repeat it in every message.
-func (t *tagReader) read(r *rule.Rule, payload []byte) (reason string) {
-	if payload = tidy(payload); !t.scan(r, payload) {
+func (t *tagReader) read(payload []byte) (reason string) {
+	if payload = tidy(payload); !t.scan(payload) {
 		payload = nullNonFinite(payload)
-		if !t.scan(r, payload) && isBroken(payload) {
+		if !t.scan(payload) && isBroken(payload) {
 			return brokenJSON
 		}
 	}
-	switch {
-	case len(t.tags) > MaxTags:
+	return t.finish()
+}
+
+// finish orders and dates the collected tags. It returns why the message is unreadable, or "".
+func (t *tagReader) finish() (reason string) {
+	if len(t.tags) > MaxTags {
 		t.tags = nil
 		return manyTags
-	case t.badName:
-		return badName
 	}
-	return ""
+	if t.flaw != "" {
+		t.tags = slices.DeleteFunc(t.tags, func(t tag) bool { return t.value == nil })
+	}
+	orderByTime(t.tags)
+	for i := range t.tags {
+		if t.tags[i].time == undated {
+			t.tags[i].time = t.arrival
+		}
+	}
+	return t.flaw
 }
 
 // scan collects no tag, and returns false, unless the payload is JSON of the format's type.
-func (t *tagReader) scan(r *rule.Rule, payload []byte) (ok bool) {
-	switch r.Read {
+func (t *tagReader) scan(payload []byte) (ok bool) {
+	switch t.rule.Read {
 	case rule.OPCUA:
 		s := scanner{text: payload}
 		ok = t.readOPCUA(&s) && s.at == len(payload)
@@ -66,10 +85,10 @@ func (t *tagReader) scan(r *rule.Rule, payload []byte) (ok bool) {
 		t.hasTime = true // a record without one means the present
 		ok = t.readSenML(payload)
 	default:
-		ok = t.readList(payload, &r.Layout)
+		ok = t.readList(payload)
 	}
 	if !ok {
-		*t = tagReader{arrival: t.arrival, zone: t.zone}
+		*t = tagReader{arrival: t.arrival, rule: t.rule}
 	}
 	return ok
 }
@@ -80,7 +99,7 @@ func (t *tagReader) add(prefix, name, value []byte, at int64) {
 	case len(t.tags) > MaxTags:
 		return
 	case len(prefix)+len(name) > maxGroup:
-		t.badName = true
+		t.flaw = badName
 		return
 	case len(prefix) > 0:
 		name = slices.Concat(prefix, name)
@@ -88,13 +107,56 @@ func (t *tagReader) add(prefix, name, value []byte, at int64) {
 	if value == nil {
 		value = []byte(null)
 	}
-	t.tags = append(t.tags, tag{name, value, at})
+	t.tags = append(t.tags, tag{name: name, value: value, time: at})
+}
+
+// setBy puts a value of the rule's "by", which may be missing, before the names of the tags from first on.
+// The first call for a tag counts. If the value is unusable, [tagReader.finish] removes the tag.
+func (t *tagReader) setBy(first int, value []byte) {
+	if value != nil {
+		t.setKey(first, keyOf(value))
+	}
+}
+
+func (t *tagReader) setKey(first int, key groupKey) {
+	if key.kind == byNull {
+		return
+	}
+	t.hasBy = true
+	for i := first; i < len(t.tags); i++ {
+		switch tag := &t.tags[i]; {
+		case tag.byLen > 0:
+		case key.kind == byInvalid:
+			tag.value, t.flaw = nil, badKey
+		case len(key.text) == 0:
+		case len(key.text)+1+len(tag.name) > maxGroup:
+			tag.value, t.flaw = nil, badName
+		default:
+			tag.name, tag.byLen = slices.Concat(key.text, []byte("/"), tag.name), len(key.text)+1
+		}
+	}
+}
+
+// takeBy sets by if the rule's "by" leads into a member.
+func (t *tagReader) takeBy(by *[]byte, name, value []byte) {
+	if path := t.rule.By; path != nil && path[0] == string(name) {
+		*by = descend(value, path[1:])
+	}
+}
+
+// setLabel labels the tags from first on. The first call for a tag counts.
+func (t *tagReader) setLabel(first int, l label) {
+	for i := first; l != 0 && i < len(t.tags); i++ {
+		t.tags[i].label = cmp.Or(t.tags[i].label, l)
+	}
 }
 
 // nameOf returns the text of a JSON value that is part of a name. It is empty for a missing one.
 func (t *tagReader) nameOf(value []byte) (text []byte, ok bool) {
 	key := keyOf(value)
-	t.badName = t.badName || key.kind == byInvalid
+	if key.kind == byInvalid {
+		t.flaw = badName
+	}
 	return key.text, key.kind != byInvalid
 }
 
@@ -103,46 +165,13 @@ func (t *tagReader) timeOr(value []byte, fallback int64) int64 {
 	last := &t.lastTime
 	if !bytes.Equal(value, last.text) {
 		last.text = value
-		last.at, last.ok = ParseTime(unquote(value), t.zone)
+		last.at, last.ok = ParseTimeNear(unquote(value), t.rule.Zone, t.arrival)
 	}
 	if last.ok {
 		t.hasTime = true
 		return last.at
 	}
 	return fallback
-}
-
-// readList reads an array that has an object for each tag.
-func (t *tagReader) readList(payload []byte, l *rule.Layout) bool {
-	const array, name, value, stamp, good = 0, 1, 2, 3, 4 // slots
-	outer, _ := pickerOf(target{l.Array, array}, target{l.Time, stamp}).pick(payload)
-	if l.Array == nil {
-		outer[array] = payload
-	}
-	common := t.timeOr(outer[stamp], t.arrival)
-	parts := pickerOf(target{l.Name, name}, target{l.Value, value}, target{l.Time, stamp}, target{l.Good, good})
-	var next picked
-	return scanRecords(outer[array], func(name, value []byte) { parts.take(&next, name, value) }, func() {
-		p := next
-		next = picked{}
-		text, ok := t.nameOf(p[name])
-		if !ok || isNull(p[name]) {
-			return
-		}
-		t.hasValue = t.hasValue || p[value] != nil
-		switch string(p[good]) {
-		case "", null, "true":
-		case "false":
-			p[value] = nil
-		default:
-			t.oddQuality = true
-		}
-		at := common
-		if !isNull(p[stamp]) {
-			at = t.timeOr(p[stamp], t.arrival)
-		}
-		t.add(nil, text, p[value], at)
-	})
 }
 
 // appendTo adds the tag to the payload of a change. The caller ends that with tagsEnd.

@@ -11,12 +11,12 @@ import (
 
 // These bits of the head's matched and spoilt follow those of the slots.
 const (
-	anySlot       = slots + iota // matched: the rule has searched a message
-	tagSlot                      // matched: the format has given a tag
-	counterSlot                  // spoilt: there was no room for a counter's base
-	valueSlot                    // matched: an element of a list has had the path of its value
-	goodSlot                     // spoilt: the quality of such an element was no boolean
-	publisherSlot                // spoilt: see [publishers]
+	anySlot     = slots + iota // matched: the rule has searched a message
+	tagSlot                    // matched: the format has given a tag
+	counterSlot                // spoilt: there was no room for a counter's base
+	valueSlot                  // matched: an element of a list has had the path of its value
+	goodSlot                   // spoilt: the quality of such an element was no boolean; matched: "good" has let one pass
+	mixtureSlot                // spoilt: see [mixtures]
 )
 
 // match notes whether a reading has had the field in a slot.
@@ -57,10 +57,15 @@ func (r *Reducer) Unmatched() string {
 		names = append(names, "the time of their tags")
 	}
 	if spoilt(goodSlot) {
-		names = append(names, strconv.Quote(r.rule.Layout.Good.Name())+", which must be true or false")
+		names = append(names, strconv.Quote(r.rule.Layout.Good.Name())+", which must be true or false unless good= lists its good values")
 	}
-	if spoilt(publisherSlot) {
-		names = append(names, `"DataSetWriterId", which two publishers of one topic share`)
+	if r.rule.Layout.GoodValues != nil && lacks(goodSlot) {
+		names = append(names, strconv.Quote(r.rule.Layout.Good.Name())+", which has had none of the values in good=")
+	}
+	if spoilt(mixtureSlot) && r.rule.Read == rule.SenML {
+		names = append(names, `"n", which records of several units share (by=u keeps them apart)`)
+	} else if spoilt(mixtureSlot) {
+		names = append(names, `"DataSetWriterId", which two publishers of one topic share (by=PublisherId keeps them apart)`)
 	}
 	if spoilt(counterSlot) {
 		names = append(names, "the counters beyond a rule's limit of 10,000")
@@ -77,17 +82,17 @@ func (r *Reducer) noteTags(subj string, t *tagReader) {
 	r.match(tagSlot, true)
 	r.match(valueSlot, t.hasValue)
 	r.match(timeSlot, t.hasTime)
+	r.match(bySlot, t.hasBy)
+	r.match(goodSlot, t.hasListedQuality)
 	if t.oddQuality {
 		r.noteSpoilt(1 << goodSlot)
 	}
-	for _, p := range t.published {
-		r.key = sourceKey(r.key, subj, groupKey{byText, p.firstTag})
-		if r.publishers.takeTurns(r.key, p.publisher) {
-			r.noteSpoilt(1 << publisherSlot)
-		}
+	if r.mixtures.takeTurns(subj, t.tags) {
+		r.noteSpoilt(1 << mixtureSlot)
 	}
 	for i := 0; i < len(t.tags) && len(r.unseen) > 0; i++ {
 		delete(r.unseen, string(t.tags[i].name))
+		delete(r.unseen, string(t.tags[i].ownName()))
 	}
 }
 

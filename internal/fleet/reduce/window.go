@@ -76,6 +76,8 @@ func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 	}
 	if e == nil {
 		e = r.openWindow(r.identify(m), end, r.closingTime(m.Arrival, o.time, end, late))
+	} else if r.rule.Read == rule.Strict && e.due > end+wait {
+		r.hasten(e, m.Arrival, r.closingTime(m.Arrival, o.time, end, late))
 	}
 	r.unpack(e)
 	r.windows.touch(e)
@@ -111,7 +113,7 @@ func (w *window) add(seq uint64, o *observation, start int64, late bool) {
 	}
 }
 
-// closingTime returns when a window closes, given its first reading. The time is set once, so a device's
+// closingTime returns when a window closes, given its first reading. The time is never put off, so a device's
 // stopped clock cannot keep the window open.
 func (r *Reducer) closingTime(arrival, dated, end int64, late bool) int64 {
 	switch wait := int64(r.rule.Wait); {
@@ -121,6 +123,15 @@ func (r *Reducer) closingTime(arrival, dated, end int64, late bool) int64 {
 		return arrival + max(wait, int64(minLateWait))
 	default:
 		return end + wait
+	}
+}
+
+// hasten ends a window's long wait for a wrong clock, if a further reading has a much earlier closing time.
+// A backlog catches up in this way, and a wrong clock does not.
+func (r *Reducer) hasten(e *entry, arrival, closing int64) {
+	due := max(arrival+int64(max(r.rule.Wait, minLateWait)), e.end+int64(r.rule.Wait))
+	if closing < e.due-int64(time.Minute) && due < e.due {
+		r.windows.reschedule(e, due)
 	}
 }
 

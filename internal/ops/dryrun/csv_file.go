@@ -101,7 +101,7 @@ func (f *file) addRow(line int, cells []string) error {
 	}
 	if f.Time != "" {
 		cell := cells[f.column[f.Time]]
-		t, ok := reduce.ParseTime([]byte(cell), f.zone)
+		t, ok := reduce.ParseTimeNear([]byte(cell), f.zone, f.clock)
 		if !ok { // such as a row of units or of totals
 			f.untimed.add(line, cell)
 			return nil

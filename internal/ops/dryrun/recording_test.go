@@ -48,7 +48,7 @@ var recordings = []struct {
 	{"every=1h fields=v", "", `{"subject":"a","time":1e9,"payload":"{}"}`, "add read=json"},
 	{"changes read=list:.,n,w", "", messages(`[{"n":"A","v":1}]`), `[readings lack a usable value in "w"]`},
 	{"every=1h read=list:.,n,v,ts time=tag", "", messages(`[{"n":"A","v":1,"t":1e9}]`), `[readings lack a usable value in the time of their tags]`},
-	{"changes read=list:.,n,v,t,q", "", messages(`[{"n":"A","v":1,"q":0}]`), `[readings lack a usable value in "q", which must be true or false]`},
+	{"changes read=list:.,n,v,t,q", "", messages(`[{"n":"A","v":1,"q":0}]`), `[readings lack a usable value in "q", which must be true or false unless good= lists its good values]`},
 	{"changes read=list:.,n,v deadband=A:1,Cod:0", "", messages(`[{"n":"A","v":1},{"n":"Code","v":1}]`), `[no message has the tags ["Cod"],`},
 	{"changes read=opcua", "", messages(plc("a", 1), plc("b", 1), plc("a", 1)), "which two publishers of one topic share"},
 	{"changes read=opcua", "", messages(plc("a", 1), plc("b", 2), plc("a", 1), plc("new", 1), plc("new", 1)), "] []}"},

@@ -27,13 +27,20 @@ func (r *Rule) combine(seen map[string]bool) error {
 // needsRead reports whether the rule has syntax that version 0.4 lacks.
 func (r *Rule) needsRead() bool {
 	return r.Changes && (r.By != nil || r.Every > 0) || r.Deadband.Default.Percent || r.Deadband.names != nil ||
-		r.Shifts != nil || r.Stats&Increase != 0 || r.Hold > 0
+		r.Shifts != nil || r.Stats&Increase != 0 || r.Hold > 0 || r.Beyond05() != ""
 }
 
 // Beyond05 names syntax of the rule that version 0.5 lacks, or returns "".
 func (r *Rule) Beyond05() string {
-	if r.Wrap != nil {
+	switch l := &r.Layout; {
+	case r.Wrap != nil:
 		return "wrap"
+	case l.GoodValues != nil:
+		return "good"
+	case r.By != nil && r.Read.HasTags():
+		return "by with tags"
+	case slices.ContainsFunc(append([]Path{r.By, r.Time, l.Array, l.Name, l.Value, l.Time, l.Good}, r.Fields...), Path.hasIndex):
+		return "array indexes"
 	}
 	return ""
 }
@@ -63,8 +70,12 @@ func errNeeds(name, other string) error {
 // checkFields checks the words that name parts of a payload.
 func (r *Rule) checkFields() error {
 	switch tags := r.Read.HasTags(); {
-	case tags && (r.Fields != nil || r.By != nil):
-		return fmt.Errorf(`with read=%s, a tag's name is its key, and its one field is "value"; leave out "fields" and "by"`, r.Read)
+	case r.Layout.GoodValues != nil && r.Layout.Good == nil:
+		return errors.New(`"good" works only with a list that has the part GOOD, such as read=list:values,id,v,t,q`)
+	case tags && r.Fields != nil:
+		return fmt.Errorf(`with read=%s, a tag's name is its key, and its one field is "value"; leave out "fields"`, r.Read)
+	case r.Read == SenML && (r.By.Name() == "bu" || r.By.Name() == "bn"):
+		return errors.New(`with read=senml, a tag's name already has "bn"; write by=u for its unit, which defaults to "bu"`)
 	case tags && r.Time != nil && r.Time.Name() != "tag":
 		return fmt.Errorf(`with read=%s, write time=tag for the time of each tag, or leave out "time" for its arrival`, r.Read)
 	case tags:

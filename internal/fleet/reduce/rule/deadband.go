@@ -47,10 +47,12 @@ func (d *Deadband) IsZero() bool { return d.Default.IsZero() && d.names == nil }
 // Names returns the fields or tags that have their own band.
 func (d *Deadband) Names() []string { return slices.Clone(d.names) }
 
-// For returns the band of a field or a tag.
-func (d *Deadband) For(name []byte) Band {
-	if b, ok := d.byName[string(name)]; ok {
-		return b
+// For returns the band of a field or a tag. The first of its names that has one counts.
+func (d *Deadband) For(names ...[]byte) Band {
+	for i := 0; i < len(names) && d.names != nil; i++ {
+		if b, ok := d.byName[string(names[i])]; ok {
+			return b
+		}
 	}
 	return d.Default
 }
@@ -61,11 +63,7 @@ func (d *Deadband) String() string {
 		entries = append(entries, d.Default.String())
 	}
 	for _, name := range d.names {
-		band := d.byName[name]
-		if strings.Contains(name, ",") || strings.ContainsFunc(name, unicode.IsSpace) {
-			name = `"` + name + `"`
-		}
-		entries = append(entries, name+":"+band.String())
+		entries = append(entries, quoteItem(name)+":"+d.byName[name].String())
 	}
 	return strings.Join(entries, ",")
 }

@@ -2,8 +2,10 @@ package rule
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 )
 
 // Format says how a message becomes readings. It is the value of the word "read".
@@ -42,6 +44,8 @@ type Layout struct {
 	Array       Path // nil: the payload itself
 	Name, Value Path // within an element
 	Time, Good  Path // likewise; may be nil
+
+	GoodValues []string // what Good has for a valid value, as the text of a key; nil: it is a boolean
 }
 
 func (r *Rule) setRead(value string) error {
@@ -74,6 +78,26 @@ func (l *Layout) parse(text string) error {
 		}
 	}
 	return nil
+}
+
+func (r *Rule) setGood(value string) error {
+	l := &r.Layout
+	for _, item := range items(value) {
+		text := strings.ReplaceAll(item, `"`, "")
+		if text == "" || strings.ContainsFunc(text, unicode.IsControl) || slices.Contains(l.GoodValues, text) || len(l.GoodValues) == maxListed {
+			return fmt.Errorf("accepted: up to %d numbers or words that mean good quality, each once, such as good=192 or good=2,3", maxListed)
+		}
+		l.GoodValues = append(l.GoodValues, text)
+	}
+	return nil
+}
+
+// quoteItem returns text as an item of a word's list.
+func quoteItem(text string) string {
+	if strings.Contains(text, ",") || strings.ContainsFunc(text, unicode.IsSpace) {
+		return `"` + text + `"`
+	}
+	return text
 }
 
 // readText returns the value of the word "read".

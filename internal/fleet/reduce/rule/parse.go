@@ -40,6 +40,7 @@ var words = []word{
 	{"heartbeat", "1h", []string{"changes"}, (*Rule).setHeartbeat},
 	{"every", "1h", nil, (*Rule).setEvery},
 	{"read", "json", nil, (*Rule).setRead},
+	{"good", "192", nil, (*Rule).setGood},
 	{"shifts", "06:00,14:00,22:00", nil, (*Rule).setShifts},
 	{"hold", "2h", []string{"every"}, (*Rule).setHold},
 	{"fields", "temp,motor.rpm", nil, (*Rule).setFields},
@@ -58,7 +59,7 @@ var synonyms = map[string]string{
 	"window": "every", "period": "every", "interval": "every", "group": "by", "groupby": "by", "group_by": "by",
 	"tz": "zone", "timezone": "zone", "timestamp": "time", "grace": "wait", "delay": "wait",
 	"threshold": "deadband", "delta": "deadband", "tolerance": "deadband", "dedup": "changes",
-	"format": "read", "counter": "increase", "rollover": "wrap", "modulus": "wrap",
+	"format": "read", "quality": "good", "counter": "increase", "rollover": "wrap", "modulus": "wrap",
 }
 
 func (w word) usage() string { return strings.TrimSuffix(w.name+"="+w.example, "=") }

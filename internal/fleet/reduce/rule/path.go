@@ -3,26 +3,58 @@ package rule
 import (
 	"errors"
 	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 )
 
 const maxPath = 128 // bytes
 
-// Path names a field of a JSON object, from the outermost object inwards.
+// indexMark begins the step of a path that is an index. No name has it.
+const indexMark = `\`
+
+// lastIndex matches a name that ends with an index.
+var lastIndex = regexp.MustCompile(`^(.+)\[(0|[1-9][0-9]{0,5})\]$`)
+
+// Path names a field of a JSON object, from the outermost object inwards. Each step is a member's name, or an [Index].
 type Path []string
 
-// Name returns the field's name in a summary.
-func (p Path) Name() string { return strings.Join(p, ".") }
+// Index returns the element of an array that a step of a path selects, if it does.
+func Index(step string) (int, bool) {
+	digits, ok := strings.CutPrefix(step, indexMark)
+	if !ok {
+		return 0, false
+	}
+	n, err := strconv.Atoi(digits)
+	return n, err == nil
+}
 
-// String returns the path as a rule has it: a.b, or "Unit Price".
-func (p Path) String() string {
-	return join(p, func(name string) string {
-		if strings.ContainsFunc(name, needsQuotes) {
-			return `"` + name + `"`
+func (p Path) hasIndex() bool {
+	return slices.ContainsFunc(p, func(step string) bool { return strings.HasPrefix(step, indexMark) })
+}
+
+// Name returns the field's name in a summary.
+func (p Path) Name() string { return p.format(false) }
+
+// String returns the path as a rule has it: a.b, a[0], or "Unit Price".
+func (p Path) String() string { return p.format(true) }
+
+func (p Path) format(quotes bool) (text string) {
+	dot := ""
+	for _, step := range p {
+		switch digits, isIndex := strings.CutPrefix(step, indexMark); {
+		case isIndex:
+			text += "[" + digits + "]"
+		case quotes && strings.ContainsFunc(step, needsQuotes):
+			text += dot + `"` + step + `"`
+		default:
+			text += dot + step
 		}
-		return name
-	}, ".")
+		dot = "."
+	}
+	return text
 }
 
 // needsQuotes matches the rule's own punctuation and that of expressions. Otherwise "price*count"
@@ -34,6 +66,10 @@ func needsQuotes(c rune) bool {
 func parsePath(text string) (Path, error) {
 	var path Path
 	for _, name := range split(text, func(c rune) bool { return c == '.' }) {
+		var indexes Path
+		for m := lastIndex.FindStringSubmatch(name); m != nil; m = lastIndex.FindStringSubmatch(name) {
+			name, indexes = m[1], slices.Insert(indexes, 0, indexMark+m[2])
+		}
 		quoted := len(name) >= 2 && name[0] == '"' && name[len(name)-1] == '"'
 		if quoted {
 			name = name[1 : len(name)-1]
@@ -44,9 +80,9 @@ func parsePath(text string) (Path, error) {
 		case strings.ContainsAny(name, `"\`) || strings.ContainsFunc(name, unicode.IsControl):
 			return nil, errors.New("a field's name cannot contain a double quote, a backslash or a control character")
 		case !quoted && strings.ContainsFunc(name, needsQuotes):
-			return nil, fmt.Errorf("a rule takes names such as temp or motor.temp, and no expressions, wildcards or indexes; if the field has just this name, write it in double quotes: %q", name)
+			return nil, fmt.Errorf("a rule takes names such as temp, motor.temp or phases[0], and no expressions or wildcards; if the field has just this name, write it in double quotes: %q", name)
 		}
-		path = append(path, name)
+		path = append(append(path, name), indexes...)
 	}
 	if len(path.Name()) > maxPath {
 		return nil, fmt.Errorf("a field's name may have at most %d bytes", maxPath)

@@ -86,6 +86,7 @@ func (r *Rule) String() string {
 	add(r.Changes, "changes")
 	add(!r.Changes, "every="+formatDuration(r.Every))
 	add(r.Read != Strict, "read="+r.readText())
+	add(r.Layout.GoodValues != nil, "good="+join(r.Layout.GoodValues, quoteItem, ","))
 	add(!r.Deadband.IsZero(), "deadband="+r.Deadband.String())
 	add(r.Heartbeat > 0, "heartbeat="+formatDuration(r.Heartbeat))
 	add(r.Changes && r.Every > 0, "every="+formatDuration(r.Every))

@@ -29,7 +29,10 @@ var canonical = map[string]string{
 	"every=1h stats=increase,min":                      "every=1h read=json stats=min,increase",
 	"every=1s hold=1000s":                              "every=1s read=json hold=1000s",
 
-	"wrap=4294967296,6553.60 every=1h stats=increase": "every=1h read=json stats=increase wrap=6553.6,4294967296",
+	`changes fields=a[0],"b c"[2][10].d deadband=a[0]:1`: `changes read=json deadband=a[0]:1 fields=a[0],"b c"[2][10].d`,
+	`changes fields="a[0]"`:                              "",
+	`good=192,"no fault" changes read=kepware by=node`:   `changes read=kepware good=192,"no fault" by=node`,
+	"wrap=4294967296,6553.60 every=1h stats=increase":    "every=1h read=json stats=increase wrap=6553.6,4294967296",
 }
 
 var refused = map[string]string{
@@ -72,7 +75,6 @@ var refused = map[string]string{
 	"changes read=list:a,b":             "ARRAY,NAME,VALUE",
 	"changes read=json:a":               "only list",
 	"changes read=senml fields=value":   "leave out",
-	"changes read=opcua by=id":          "leave out",
 	"every=1h read=kepware time=t":      "time=tag",
 	"every=1h by=k":                     `"by" works only with "fields"`,
 	"changes deadband=0,5":              "decimals with a point",
@@ -89,9 +91,17 @@ var refused = map[string]string{
 	"shifts=24:00":                      "to 23:59",
 	"shifts=06:00,6:00":                 "each once",
 
-	"every=1h wrap=65536":                "add stats=increase",
-	"every=1h stats=increase wrap=0":     "positive numbers",
-	"every=1h stats=increase wrap=8,8.0": "each once",
+	"changes read=list:a,b,c good=1":              "the part GOOD",
+	"changes read=kepware good=1,1":               "each once",
+	"changes read=kepware good=1,2,3,4,5,6,7,8,9": "up to 8",
+	"changes read=senml by=bu":                    "write by=u",
+	"changes fields=a[-1]":                        "phases[0]",
+	"changes fields=a[*]":                         "phases[0]",
+	"changes fields=[0]":                          "phases[0]",
+	`changes fields=a[0],"a[0]"`:                  "twice",
+	"every=1h wrap=65536":                         "add stats=increase",
+	"every=1h stats=increase wrap=0":              "positive numbers",
+	"every=1h stats=increase wrap=8,8.0":          "each once",
 
 	"shifts=1:00,2:00,3:00,4:00,5:00,6:00,7:00,8:00,9:00,10:00,11:00,12:00,13:00": "up to 12",
 }
