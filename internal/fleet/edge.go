@@ -78,6 +78,8 @@ type Edge struct {
 	Exports []Export `json:"exports"`
 	// Former has the removed exports that need no attention. Only the hub's tracker gets them.
 	Former []Export `json:"former_exports,omitempty"`
+	// Books says how far each target stream is complete. Only a hub sets it.
+	Books []Completeness `json:"books,omitempty"`
 	// Expect holds the hub's expectations, by the stream that an export fills. The key "" is for the
 	// edge as a whole.
 	Expect map[string]plan.Expect `json:"expect,omitempty"`
@@ -114,6 +116,8 @@ type EdgeReport struct {
 	SharesLog bool `json:"shares_log,omitempty"`
 	// Reported is the edge's own list of conditions. It is nil for an edge before 0.5.
 	Reported *Reported `json:"reported,omitempty"`
+	// Marking goes only to the hub's books.
+	Marking Marking `json:"marking,omitzero"`
 }
 
 // EdgeRecord is what the hub remembers about an edge. It outlasts each report and connection.

@@ -50,6 +50,10 @@ type ExportReport struct {
 	// Retired says that the export is no longer configured. It is listed while its messages
 	// wait, and for a day after a loss.
 	Retired bool `json:"retired,omitempty"`
+	// Mark is zero until the export has answered a [MarkNotice]. It goes only to the hub's books.
+	Mark Mark `json:"mark,omitzero"`
+	// Uncounted is the time of the latest loss that no count shows, by the edge's clock. It does not expire.
+	Uncounted time.Time `json:"uncounted_loss,omitzero"`
 
 	Activity
 	// Slack is how much later than LastMessage a paused export may have had a message that its edge

@@ -1,0 +1,182 @@
+// Package book says for which times all messages of an edge have reached a stream of the hub. It has no clock
+// and does no I/O. The README has the rules.
+package book
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet/plan"
+)
+
+// Name identifies a book. It belongs to the edge's name, so it outlasts each computer.
+type Name struct {
+	Account string `json:"account"`
+	Stream  string `json:"stream"`
+	Edge    string `json:"edge"`
+}
+
+// Compare orders names by account, stream and edge.
+func (n Name) Compare(o Name) int {
+	return cmp.Or(cmp.Compare(n.Account, o.Account), cmp.Compare(n.Stream, o.Stream), cmp.Compare(n.Edge, o.Edge))
+}
+
+// Book is stored as one JSON record, so that a mark never outruns its gap. Change it only through its methods.
+type Book struct {
+	Name
+	Began    time.Time `json:"began,omitzero"` // earlier time is unknown
+	Lines    []*Line   `json:"lines"`          // one for each computer, the oldest first
+	Gaps     []gap     `json:"gaps,omitempty"` // in the order in which they were found
+	Closures []Closure `json:"closures,omitempty"`
+
+	Intent intent   `json:"intent,omitempty"`
+	Takes  []string `json:"takes,omitempty"` // the subjects and streams that the plan has last sent here
+	// Damaged is [Stream.Damaged] at the last check, or nil before the first.
+	Damaged *uint64 `json:"damaged,omitempty"`
+
+	epoch      uint64   // of the last check
+	divertedTo []string // see [Plan]
+	change     Change
+}
+
+// intent says what the edge's plan has last done with the export. It is empty if the edge configures that itself.
+type intent string
+
+const (
+	planned intent = "planned"
+	removed intent = "removed" // on purpose
+	dropped intent = "dropped" // perhaps by mistake
+)
+
+// Change says how soon a book must be saved.
+type Change int
+
+// The kinds of change.
+const (
+	Unchanged Change = iota
+	Progress         // losing it makes time wait, or a later gap wider
+	Event            // losing it may lose a gap or a signature, or cause a false gap
+)
+
+// Change returns the most urgent change since [Book.Saved].
+func (b *Book) Change() Change { return b.change }
+
+// Touch records a change.
+func (b *Book) Touch(c Change) { b.change = max(b.change, c) }
+
+// Saved records that the book is being saved as it is now.
+func (b *Book) Saved() { b.change = Unchanged }
+
+// Line returns the line of a computer, or nil.
+func (b *Book) Line(device string) *Line {
+	if i := slices.IndexFunc(b.Lines, func(l *Line) bool { return l.Device == device }); i >= 0 {
+		return b.Lines[i]
+	}
+	return nil
+}
+
+// Admit returns the line of a computer, and begins one if necessary. joined is zero for an edge without invitation.
+func (b *Book) Admit(device string, joined time.Time) *Line {
+	if l := b.Line(device); l != nil {
+		return l
+	}
+	l := &Line{Device: device, Since: b.Began}
+	if n := len(b.Lines); n == 0 {
+		l.Joined = Stamp(joined)
+	} else if l.Since = b.Lines[n-1].through(); !joined.IsZero() { // a restored hub may have forgotten an earlier join
+		l.Since = earlier(l.Since, Stamp(joined))
+	}
+	l.Reached = l.Since
+	b.Lines = append(b.Lines, l)
+	b.Touch(Event)
+	return l
+}
+
+// Plan is what the hub's registry says about an invited edge that is not revoked.
+type Plan struct {
+	Device  string
+	Joined  time.Time
+	Exports []plan.Export
+	// Doubted says that a change which nobody has confirmed has taken messages from the book's stream.
+	// DivertedTo has the streams to which it sends them.
+	Doubted    bool
+	DivertedTo []string
+}
+
+// Follow takes the edge's present plan.
+func (b *Book) Follow(now time.Time, p *Plan) {
+	var here, elsewhere []string
+	for i := range p.Exports {
+		if x := &p.Exports[i]; x.To == b.Stream {
+			here = appendSources(here, x)
+		} else {
+			elsewhere = appendSources(elsewhere, x)
+		}
+	}
+	next := b.Intent
+	switch {
+	case len(here) > 0:
+		next = planned
+	case b.Intent != planned:
+	case p.Doubted, slices.ContainsFunc(b.Takes, func(s string) bool { return slices.Contains(elsewhere, s) }):
+		next = dropped
+	default:
+		next = removed
+	}
+	if next != b.Intent || !slices.Equal(here, b.Takes) {
+		b.Intent, b.Takes = next, here
+		b.Touch(Event)
+	}
+	b.divertedTo = p.DivertedTo
+
+	switch n := len(b.Lines); {
+	case b.Intent == planned:
+		if l := b.Admit(p.Device, p.Joined); l.End != "" {
+			b.reopen(Stamp(now), l)
+		}
+	case n > 0 && b.Lines[n-1].End != unexported: // a successor is expected to go on
+		b.Admit(p.Device, p.Joined)
+	}
+}
+
+func appendSources(list []string, x *plan.Export) []string {
+	if x.Stream != "" {
+		return append(list, "stream "+x.Stream)
+	}
+	return append(list, x.Subjects...)
+}
+
+// Empty reports whether the book may be deleted: its export has ended before any computer ran it.
+func (b *Book) Empty() bool {
+	return b.Intent != planned && len(b.Gaps)+len(b.Closures) == 0 &&
+		!slices.ContainsFunc(b.Lines, func(l *Line) bool { return l.End != unexported || l.ran() })
+}
+
+// Close adds a closure. It ends the lines of old computers whose time it accepts.
+func (b *Book) Close(c Closure) {
+	for _, l := range b.Lines {
+		switch waits := c.Waiting && l.End == "" && c.endsAfter(l.through()); {
+		case l.Doubt != nil && c.accepts(&l.Doubt.Finding) && c.Overlaps(l.Doubt.Interval):
+			l.sign(c.Signature, l.Doubt.Cause)
+		case waits && l.Doubt == nil && !l.Out.IsZero() && !l.link.online:
+			l.sign(c.Signature, Returned)
+		case waits && b.Intent == "" && l.link.lacksExport:
+			l.sign(c.Signature, ExportEnded)
+			l.End = unexported
+		}
+	}
+	b.Closures = append(b.Closures, c)
+	b.bound()
+	b.Touch(Event)
+}
+
+// Acknowledge ends the alarms of the gaps. They stay open.
+func (b *Book) Acknowledge() {
+	for _, g := range b.openGaps() {
+		if !g.Acked {
+			g.Acked = true
+			b.Touch(Event)
+		}
+	}
+}

@@ -1,0 +1,52 @@
+package book
+
+import "petiole/internal/fleet"
+
+// Cause says why a period is, or was, not complete. Each name of a [fleet.Cause] is one too.
+type Cause string
+
+// The causes that no ledger counts.
+const (
+	Replaced    Cause = "edge_replaced"
+	Revoked     Cause = "edge_revoked"
+	ExportEnded Cause = "export_ended"
+	Uncounted   Cause = "uncounted"
+	Clock       Cause = "clock"
+	SinkGap     Cause = "sink_gap"
+	SinkMissing Cause = "sink_missing"
+
+	Returned Cause = "returned" // of waiting time
+	Ended    Cause = "ended"    // of the complete time after the last computer or export
+)
+
+var causeTexts = map[Cause]string{
+	Replaced:    "replaced without a last report",
+	Revoked:     "revoked or forgotten without a last report",
+	ExportEnded: "the export has ended, or has another target",
+	Uncounted:   "a loss that the edge cannot count",
+	Clock:       "stored with a wrong clock",
+	SinkGap:     "removed from the stream before the sink wrote them",
+	SinkMissing: "the destination has lost rows",
+	Returned:    "a computer or export has returned after its end",
+	Ended:       "nothing is exported any more",
+}
+
+func causeOf(c fleet.Cause) Cause { return Cause(c.String()) }
+
+// Text describes the cause for display.
+func (c Cause) Text() string {
+	if text, ok := causeTexts[c]; ok {
+		return text
+	}
+	for counted := range fleet.Cause(fleet.NumCauses) {
+		if causeOf(counted) == c {
+			return counted.Text()
+		}
+	}
+	return string(c)
+}
+
+// alarms reports whether a gap needs an alarm of its own. The others have one already.
+func (c Cause) alarms() bool {
+	return c != Clock && c != ExportEnded && c != Uncounted && c != causeOf(fleet.HubDamaged)
+}

@@ -1,0 +1,125 @@
+package book
+
+import (
+	"slices"
+	"time"
+)
+
+// gap is a finding in the state [Gap], or [Complete] once it is filled.
+type gap struct {
+	Finding
+	Acked bool `json:"acked,omitempty"`
+}
+
+// maxEntries bounds the gaps and closures of a book, because it must fit into a message.
+const maxEntries = 1000
+
+// newGap returns a gap of a line from its last mark until now.
+func (b *Book) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap {
+	since := l.through()
+	p := Period{Interval: Interval{since, later(now, since.Add(time.Microsecond))}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
+	if n := len(b.Closures); n > 0 { // no earlier closure covers it, whatever the clock has done
+		now = later(now, b.Closures[n-1].At.Add(time.Microsecond))
+	}
+	b.Touch(Event)
+	return gap{Finding: Finding{Period: p, Found: now, Device: l.Device}}
+}
+
+// add records a gap. It merges with an adjacent one of its kind that is not closed.
+func (b *Book) add(g gap) {
+	for i := range b.Gaps {
+		old := &b.Gaps[i]
+		adjacent := old.Overlaps(g.Interval) || !g.Since.IsZero() && old.Until.Equal(g.Since)
+		if adjacent && old.State == g.State && old.Cause == g.Cause && old.Device == g.Device && !b.closed(old) {
+			g.Interval, g.Missing, g.Reopens = g.join(old.Interval), sum(g.Missing, old.Missing), g.Reopens || old.Reopens
+			b.Gaps = slices.Delete(b.Gaps, i, i+1)
+			break
+		}
+	}
+	b.Gaps = append(b.Gaps, g)
+	b.bound()
+	b.Touch(Event)
+}
+
+// fill ends a line's gap, and keeps its cause.
+func (b *Book) fill(g **gap) {
+	if *g != nil {
+		(*g).fill()
+		b.add(**g)
+		*g = nil
+	}
+}
+
+func (g *gap) fill() { g.State, g.Missing, g.Reopens = Complete, nil, false }
+
+// takeBack shrinks the counted gaps of a cause by n messages, and returns the start of the first. Nothing says
+// which messages have returned, so each gap may still lack all that are left.
+func (b *Book) takeBack(device string, cause Cause, n uint64) (since time.Time, any bool) {
+	var gaps []*gap
+	var total uint64
+	for i := range b.Gaps {
+		if g := &b.Gaps[i]; g.Device == device && g.Cause == cause && g.State == Gap && g.Missing != nil {
+			if !any || g.Since.Before(since) {
+				since, any = g.Since, true
+			}
+			gaps, total = append(gaps, g), total+*g.Missing
+		}
+	}
+	for _, g := range gaps {
+		if total <= n {
+			g.fill()
+		} else {
+			g.Missing = new(min(*g.Missing, total-n))
+		}
+		b.Touch(Event)
+	}
+	return since, any
+}
+
+// closed reports whether a closure covers all of a gap.
+func (b *Book) closed(g *gap) bool {
+	var own []Closure
+	for i := range b.Closures {
+		if c := &b.Closures[i]; c.Overlaps(g.Interval) && c.accepts(&g.Finding) {
+			own = append(own, *c)
+		}
+	}
+	return len(own) > 0 && !slices.ContainsFunc(applyClosures([]Finding{g.Finding}, own), func(f Finding) bool { return f.State == Gap })
+}
+
+// openGaps returns the gaps that are neither filled nor closed.
+func (b *Book) openGaps() (open []*gap) {
+	for i := range b.Gaps {
+		open = append(open, &b.Gaps[i])
+	}
+	for _, l := range b.Lines {
+		open = append(open, l.gaps()...)
+	}
+	return slices.DeleteFunc(open, func(g *gap) bool { return g.State != Gap || b.closed(g) })
+}
+
+// endless returns the gap of an export that has ended and not returned, or nil.
+func (b *Book) endless() *gap {
+	if i := slices.IndexFunc(b.Gaps, func(g gap) bool { return g.Until.IsZero() }); i >= 0 {
+		return &b.Gaps[i]
+	}
+	return nil
+}
+
+// bound drops the oldest tenth of a full book. That time becomes unknown.
+func (b *Book) bound() {
+	if len(b.Gaps)+len(b.Closures) <= maxEntries {
+		return
+	}
+	var ends []time.Time
+	for i := range b.Gaps {
+		ends = append(ends, b.Gaps[i].Until)
+	}
+	for i := range b.Closures {
+		ends = append(ends, b.Closures[i].Until)
+	}
+	slices.SortFunc(ends, time.Time.Compare)
+	b.Began = later(b.Began, ends[maxEntries/10])
+	b.Gaps = slices.DeleteFunc(b.Gaps, func(g gap) bool { return !g.endsAfter(b.Began) })
+	b.Closures = slices.DeleteFunc(b.Closures, func(c Closure) bool { return !c.endsAfter(b.Began) })
+}

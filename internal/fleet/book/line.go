@@ -1,0 +1,199 @@
+package book
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// Line is one computer's part of a book.
+type Line struct {
+	Device string    `json:"device"`
+	Since  time.Time `json:"since,omitzero"`  // it answers for the time from here
+	Joined time.Time `json:"joined,omitzero"` // set in a book's first line
+
+	// Marks has the first mark of each recent day, and the newest.
+	Marks []mark `json:"marks,omitempty"`
+	// Reached is the latest time for which the computer has answered. Marks fall behind it if the stream goes back.
+	Reached time.Time `json:"reached,omitzero"`
+	Proven  time.Time `json:"proven,omitzero"` // later marks are assumed
+	Mute    bool      `json:"mute,omitempty"`  // the edge is too old even for that
+	tally
+
+	Connected time.Time `json:"connected,omitzero"` // the start of its latest link
+	Seen      time.Time `json:"seen,omitzero"`
+	// Stopped is the time of its last report, if that link has ended by a clean stop with nothing left.
+	Stopped time.Time `json:"stopped,omitzero"`
+	// Out and Invited are those of its first [Standing] with an Out.
+	Out     time.Time `json:"out,omitzero"`
+	Invited time.Time `json:"invited,omitzero"`
+
+	End      end       `json:"end,omitempty"`
+	Signed   *Period   `json:"signed,omitempty"`  // the time from its last mark to the signature that has ended it
+	Returned time.Time `json:"returned,omitzero"` // when it was last reopened
+
+	// Doubt is the gap of a computer that is out without a farewell or a link.
+	Doubt *gap `json:"doubt,omitempty"`
+	// Lack is the gap of messages that the stream has lost, and that the computer will not notice.
+	Lack *gap `json:"lack,omitempty"`
+
+	link link
+}
+
+// end says why a line has ended.
+type end string
+
+const (
+	farewell   end = "farewell"
+	signed     end = "signed"
+	moved      end = "moved" // its store has delivered under another name
+	unexported end = "unexported"
+)
+
+// mark ties an answer to a place in the stream: the messages up to Through are among those up to Seq.
+type mark struct {
+	Through time.Time `json:"t"`
+	Epoch   uint64    `json:"e,omitempty"`
+	Seq     uint64    `json:"s,omitempty"`
+}
+
+const (
+	day = 24 * time.Hour
+	// keptDays is how many daily marks a line keeps. A stream that goes back further takes all of its time along.
+	keptDays = 31
+	// relinkGrace is how long a collected computer may lack a link without a gap. Its new plan restarts the link.
+	relinkGrace = 30 * time.Second
+)
+
+// through returns the time up to which the stream has the computer's messages, apart from gaps.
+func (l *Line) through() time.Time {
+	if n := len(l.Marks); n > 0 {
+		return l.Marks[n-1].Through
+	}
+	return l.Since
+}
+
+// Awaits reports whether the line needs a mark for a time.
+func (l *Line) Awaits(t time.Time) bool { return l.End == "" && l.through().Before(t) }
+
+// over reports whether no further answer is expected.
+func (l *Line) over() bool { return l.End != "" || l.Doubt != nil }
+
+func (l *Line) reopened() bool { return l.End == "" && l.through().Before(l.Returned) }
+
+func (l *Line) gaps() (list []*gap) {
+	for _, g := range [...]*gap{l.Doubt, l.Lack} {
+		if g != nil {
+			list = append(list, g)
+		}
+	}
+	return list
+}
+
+func (l *Line) addMark(m mark) {
+	if n := len(l.Marks); n > 1 && l.Marks[n-1].Through.Truncate(day).Equal(l.Marks[n-2].Through.Truncate(day)) {
+		l.Marks = l.Marks[:n-1]
+	}
+	l.Marks = append(slices.Delete(l.Marks, 0, max(len(l.Marks)-keptDays, 0)), m)
+	l.Reached = later(l.Reached, m.Through)
+}
+
+// rewind takes back the marks after a time, and the answers to questions before now.
+func (l *Line) rewind(now, to time.Time) {
+	if i := slices.IndexFunc(l.Marks, func(m mark) bool { return !m.Through.Before(to) }); i >= 0 {
+		l.Marks = l.Marks[:i+1]
+		l.Marks[i].Through = to
+	}
+	if l.End == "" {
+		l.Reached = l.through()
+	}
+	l.link.void, l.link.answer = now, answer{}
+}
+
+func (l *Line) sign(s Signature, cause Cause) {
+	until := later(s.At, l.Reached.Add(time.Microsecond))
+	l.Signed = &Period{Interval: Interval{l.Reached, until}, State: Closed, Cause: cause, Signature: s, Reopens: l.reopened()}
+	l.End, l.Doubt = signed, nil
+}
+
+func (b *Book) finish(l *Line, how end, at time.Time) {
+	b.fill(&l.Doubt)
+	l.End, l.Reached = how, later(l.Reached, at)
+	b.Touch(Event)
+}
+
+// reopen makes an ended line wait again. A signature still covers its time, until marks prove that.
+func (b *Book) reopen(now time.Time, l *Line) {
+	if s := l.Signed; s != nil {
+		b.Closures = append(b.Closures, Closure{Interval: s.Interval, Signature: s.Signature, Waiting: true})
+		b.add(gap{Finding: Finding{Period: Period{Interval: s.Interval, State: Complete, Cause: s.Cause}, Device: l.Device}})
+	}
+	l.End, l.Signed, l.Stopped, l.Returned = "", nil, time.Time{}, now
+	b.Touch(Event)
+}
+
+// Standing is what the hub knows about a computer apart from its link.
+type Standing struct {
+	// Out is when it was replaced, revoked or forgotten, or zero. Cause says which.
+	Out   time.Time
+	Cause Cause
+	// Invited is when the successor that has replaced it was invited.
+	Invited time.Time
+	// Collected says that it may deliver although it is out. Watched is since when the hub could have seen its link.
+	Collected bool
+	Watched   time.Time
+	Dialed    time.Time // its latest refused dial
+	Excused   bool      // its gap needs no alarm: it is forgotten, or has joined another cluster
+	// Others has the books of the same stream in which it has a line under another name or account.
+	Others []*Book
+}
+
+// Judge ends, doubts or reopens a line, by the standing of its computer.
+func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
+	now = Stamp(now)
+	if l.Out.IsZero() != s.Out.IsZero() {
+		l.Out, l.Invited = Stamp(s.Out), Stamp(s.Invited)
+		b.Touch(Event)
+	}
+	ended := l.Reached
+	if l.Signed != nil {
+		ended = l.Signed.At
+	}
+	switch {
+	case l.End == unexported:
+	case l.End != "":
+		if l.Out.IsZero() || s.Dialed.After(ended) {
+			b.reopen(now, l)
+		}
+	case l.Out.IsZero(), l.link.online:
+		b.fill(&l.Doubt)
+	case !l.Stopped.Before(cmp.Or(l.Invited, l.Out)) && !s.Dialed.After(l.Stopped):
+		b.finish(l, farewell, l.Stopped)
+	case l.Returned.After(l.Out) && l.reopened(): // it waits for a collection or a signature
+	case !s.Dialed.After(l.Out) && slices.ContainsFunc(s.Others, l.deliveredIn):
+		l.Proven = now
+		b.finish(l, moved, now)
+	case l.Doubt == nil && s.Collected && now.Sub(later(l.Seen, s.Watched)) < relinkGrace:
+	default:
+		b.doubt(now, l, s)
+	}
+}
+
+// deliveredIn reports whether the computer has delivered all of its backlog under the name of another book.
+func (l *Line) deliveredIn(other *Book) bool {
+	there := other.Line(l.Device)
+	return len(there.Marks) > 0 && there.through().After(l.Out) && l.tally.sameLosses(&there.tally)
+}
+
+// doubt opens or extends the gap of a computer that has left no last report.
+func (b *Book) doubt(now time.Time, l *Line, s *Standing) {
+	until := later(later(l.Out, Stamp(s.Dialed)), later(l.Seen, l.Reached.Add(time.Microsecond)))
+	if l.Doubt == nil {
+		l.Doubt = new(b.newGap(now, l, s.Cause, nil))
+		l.Doubt.Interval = Interval{l.Reached, until}
+	}
+	if until.After(l.Doubt.Until) || s.Excused && !l.Doubt.Acked {
+		l.Doubt.Until, l.Doubt.Acked = later(until, l.Doubt.Until), l.Doubt.Acked || s.Excused
+		b.Touch(Event)
+	}
+}

@@ -1,0 +1,255 @@
+package book
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/reduce/rule"
+)
+
+// link is what a line knows of its computer's latest connection. It is not saved.
+type link struct {
+	online, ended bool
+	lacksExport   bool
+	answer        answer    // zero unless it waits for a check of the stream
+	void          time.Time // answers to earlier questions do not count
+	calm          time.Time // since when an older edge has shown no reason to wait
+	delay         Delay
+}
+
+// answer joins the marks of a computer's exports to one stream.
+type answer struct {
+	asked, through time.Time
+	final          bool // it comes from a last report
+	// offered says that the stream has accepted an offer. The edge then sends again, or counts, what the stream lacks.
+	offered bool
+}
+
+const (
+	// calmFor is how long the link of an older edge must show no backlog beyond a time, for an assumed mark.
+	calmFor = time.Minute
+	// staleFor is how long another node may still list a connection that the edge has left.
+	staleFor = time.Minute
+)
+
+// Void returns the time before which questions to the computer no longer count.
+func (l *Line) Void() time.Time { return l.link.void }
+
+// Observe takes the state of a computer's link, or the last state of one that has ended. Its exports must have the
+// edge's own ledgers. asked is the time of the latest question on that link.
+func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
+	now = Stamp(now)
+	if !b.connect(now, l, e) {
+		return
+	}
+	rows := b.rows(e)
+	whole := e.Marking.Whole
+	if !e.Marking.Offered {
+		whole = (e.Stopped || e.Seen.Sub(e.Connected) >= calmFor) && !slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.Inferred })
+	}
+	if runs := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return !x.Retired }); runs && l.End == unexported {
+		b.reopen(now, l)
+	}
+	if slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.Ledger != nil }) {
+		b.count(now, l, e, rows)
+	}
+	l.link.answer, l.link.delay = answer{}, delayOf(e, rows)
+	if whole && l.End == "" && b.followExport(now, l, e, rows) && !l.Mute {
+		b.takeAnswer(l, e, rows, asked)
+	}
+}
+
+// Unlink records that the computer has no link.
+func (b *Book) Unlink(l *Line) {
+	if l.link.online {
+		l.link.online, l.link.calm = false, time.Time{}
+		b.Touch(Event)
+	}
+}
+
+// connect follows the computer's connections. It reports false if e is older than what the line has seen.
+func (b *Book) connect(now time.Time, l *Line, e *fleet.Edge) bool {
+	switch connected := Stamp(e.Connected); {
+	case connected.Equal(l.Connected):
+		if l.link.ended {
+			return false
+		}
+	case connected.Before(l.Connected) && (!e.Online || now.Sub(l.Seen).Abs() < staleFor):
+		return false
+	default:
+		if l.End != "" && l.End != unexported {
+			b.reopen(now, l)
+		}
+		if !l.Stopped.IsZero() {
+			b.Touch(Event)
+		}
+		l.Connected, l.Stopped, l.link = connected, time.Time{}, link{}
+	}
+	if l.Mute && e.KnowsRules && len(l.Marks) == 0 { // its ledger may have begun with the upgrade
+		b.Began, l.Since, l.Reached = now, now, now
+	}
+	l.Seen, l.Mute, l.link.online, l.link.ended = Stamp(e.Seen), !e.KnowsRules, e.Online, !e.Online
+	if !e.Online && l.End == "" {
+		b.Touch(Event)
+	}
+	return true
+}
+
+// rows returns the edge's present and former exports to the book's stream.
+func (b *Book) rows(e *fleet.Edge) (rows []*fleet.Export) {
+	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
+		for i := range list {
+			if list[i].Target() == b.Stream {
+				rows = append(rows, &list[i])
+			}
+		}
+	}
+	return rows
+}
+
+// followExport notices the end and the return of the export. It reports whether the computer runs it.
+func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) bool {
+	runs := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return !x.Retired })
+	diverts := slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return !x.Retired && slices.Contains(b.divertedTo, x.To) })
+	collected := !l.Out.IsZero()
+	l.link.lacksExport = !runs
+	if !runs && !collected && (b.Intent == planned || b.Intent == "" && !l.ran()) { // it is still to come
+		if diverts || b.takenElsewhere(e) { // under a plan that the hub has undone or forgotten
+			b.add(b.newGap(now, l, ExportEnded, nil))
+		}
+		return false
+	}
+	intended := b.Intent == removed || b.Intent == planned || !slices.ContainsFunc(b.Lines, (*Line).ran)
+	switch g, lacks := b.endless(), diverts || !runs && !intended; {
+	case lacks && g == nil:
+		g := b.newGap(now, l, ExportEnded, nil)
+		g.Until = time.Time{}
+		b.add(g)
+	case !lacks && runs && !collected && g != nil:
+		g.Until = later(now, g.Since.Add(time.Microsecond))
+		b.Touch(Event)
+	}
+	if !runs && !slices.ContainsFunc(rows, holdsMessages) {
+		l.prove(e, l.Seen)
+		b.finish(l, unexported, l.Seen)
+	}
+	return runs
+}
+
+// takenElsewhere reports whether an edge that has filled the book's stream has delivered its subjects to another.
+func (b *Book) takenElsewhere(e *fleet.Edge) bool {
+	l := b.Line(e.ID)
+	return l.ran() && !l.reopened() && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool {
+		takes := func(s string) bool { return slices.Contains(x.Subjects, s) || s == "stream "+x.Stream }
+		return !x.Retired && x.Accepted && slices.ContainsFunc(b.Takes, takes)
+	})
+}
+
+// holdsMessages reports whether an export may have messages that have neither arrived nor count as lost.
+func holdsMessages(x *fleet.Export) bool {
+	return x.Waiting > 0 || x.Ledger == nil || x.Ledger.Readings.Open > 0 || x.Provisional && !x.Retired
+}
+
+func (l *Line) prove(e *fleet.Edge, through time.Time) {
+	if e.Marking.Offered {
+		l.Proven = later(l.Proven, through)
+	}
+}
+
+// takeAnswer joins the marks of the exports.
+func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked time.Time) {
+	final, markOf := e.Marking.Final, func(x *fleet.Export) fleet.Mark { return x.Mark }
+	if !e.Marking.Offered {
+		if e.Stopped {
+			final = e.Seen
+		}
+		assumed := l.assume(e, rows, asked)
+		markOf = func(x *fleet.Export) fleet.Mark {
+			return fleet.Mark{Asked: assumed, Through: assumed.Add(-longestWindow(x))}
+		}
+	}
+	a := answer{asked: l.Seen, through: l.Seen}
+	for _, x := range rows {
+		if x.Retired && !holdsMessages(x) {
+			continue
+		}
+		m := markOf(x)
+		if x.Provisional || m.Asked.IsZero() {
+			return
+		}
+		a.asked, a.through, a.offered = earlier(a.asked, Stamp(m.Asked)), earlier(a.through, Stamp(m.Through)), a.offered || x.Accepted
+	}
+	a.final = !final.IsZero() && !a.asked.Before(earlier(Stamp(final), l.Seen))
+	if a.final && !slices.ContainsFunc(rows, holdsMessages) {
+		l.Stopped = a.asked
+		l.prove(e, l.Stopped)
+		b.Touch(Event)
+	}
+	if a.through.After(l.through()) && (a.final || !a.asked.Before(l.link.void)) {
+		l.link.answer = a
+		l.prove(e, a.through)
+	}
+}
+
+// assume returns a time by which an edge without marks seems to have delivered everything, or zero.
+func (l *Line) assume(e *fleet.Edge, rows []*fleet.Export, asked time.Time) time.Time {
+	troubled := func(x *fleet.Export) bool {
+		return x.Waiting > 0 || !e.Stopped && (x.Paused != "" || x.Error != "" && x.Occurred.IsZero())
+	}
+	switch {
+	case slices.ContainsFunc(rows, troubled):
+	case e.Stopped:
+		return l.Seen
+	case e.Online && !e.Budget.StopsBulk():
+		l.link.calm = cmp.Or(l.link.calm, l.Seen)
+		if t := l.Seen.Add(-calmFor); !t.Before(l.link.calm) && l.through().Before(asked) {
+			return t
+		}
+		return time.Time{}
+	}
+	l.link.calm = time.Time{}
+	return time.Time{}
+}
+
+// longestWindow returns how long a reading may stay in an open window of an export's rule.
+func longestWindow(x *fleet.Export) time.Duration {
+	if !x.Raw() {
+		return 0
+	}
+	r, err := rule.Parse(x.Reduce)
+	switch {
+	case err != nil: // a report may shorten it
+		return 2 * day
+	case r.Every == rule.Day:
+		return r.Every + time.Hour + r.Wait
+	case r.Time != nil:
+		return 2*r.Every + r.Wait
+	}
+	return r.Every
+}
+
+// delayOf says what a linked computer's next mark waits for.
+func delayOf(e *fleet.Edge, rows []*fleet.Export) Delay {
+	has := func(f func(*fleet.Export) bool) bool { return slices.ContainsFunc(rows, f) }
+	switch {
+	case !e.KnowsRules:
+		return Delay{Text: "the edge is older than 0.4"}
+	case has(func(x *fleet.Export) bool { return x.Error != "" && x.Occurred.IsZero() }):
+		return Delay{Text: "the export fails"}
+	case has(func(x *fleet.Export) bool { return x.Paused != "" }), e.Budget.StopsBulk():
+		return Delay{Text: "a schedule or budget pauses the export"}
+	case has(func(x *fleet.Export) bool { return x.Waiting > 0 }):
+		return Delay{Text: "messages wait at the edge"}
+	case e.Marking.Whole && !has(func(x *fleet.Export) bool { return !x.Retired }):
+		return Delay{Text: "the edge does not run the export"}
+	case e.Clock < -time.Minute:
+		return Delay{Text: "the edge's clock is slow"}
+	case has(func(x *fleet.Export) bool { return x.Raw() && x.Mark.Through.Before(x.Mark.Asked) }):
+		return Delay{Text: "a window of the rule is open", Brief: true}
+	case !e.Marking.Offered:
+		return Delay{Text: "an edge before 0.6 needs two minutes"}
+	}
+	return Delay{Text: "the edge has not answered yet", Brief: true}
+}

@@ -1,0 +1,95 @@
+package book
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// Query selects books, or the periods that follow from them.
+type Query struct {
+	Account string `json:"account,omitempty"` // empty: all accounts
+	Stream  string `json:"stream,omitempty"`  // empty: all streams
+	Pattern string `json:"pattern,omitempty"` // an edge's name, in which "*" is any text; empty: all edges
+	// Fresh makes the hub ask those linked edges for a mark that have none for this time. It does not wait for them.
+	Fresh time.Time `json:"fresh,omitzero"`
+	// Unless has the [Answer.Versions] of an earlier answer, whose statements the caller has kept.
+	Unless map[string]string `json:"unless,omitempty"`
+}
+
+// Answer is what the clusters say to a [Query]. A hub without gateways is the cluster "".
+type Answer struct {
+	// Statements omits a cluster whose version equals that in [Query.Unless].
+	Statements map[string][]Statement `json:"statements,omitempty"`
+	Versions   map[string]string      `json:"versions,omitempty"`
+	// Silent says why a cluster has given no books, and what to do.
+	Silent map[string]string `json:"silent,omitempty"`
+}
+
+// ByName groups the statements of all clusters. The groups are sorted by account, stream and edge.
+func ByName(statements map[string][]Statement) (groups [][]Statement) {
+	var all []Statement
+	for cluster, list := range statements {
+		for _, s := range list {
+			s.Cluster = cluster
+			all = append(all, s)
+		}
+	}
+	slices.SortFunc(all, func(a, b Statement) int { return cmp.Or(a.Compare(b.Name), cmp.Compare(a.Cluster, b.Cluster)) })
+	for len(all) > 0 {
+		n := 1
+		for n < len(all) && all[n].Name == all[0].Name {
+			n++
+		}
+		groups, all = append(groups, all[:n:n]), all[n:]
+	}
+	return groups
+}
+
+// Block has the periods of one sink, or of a stream at the hub.
+type Block struct {
+	Account string `json:"account"`
+	Stream  string `json:"stream"`
+	Sink    string `json:"sink,omitempty"` // its name
+	Label   string `json:"label"`          // such as "table sales" or "stream SALES"
+	// Problem says why the sink's periods do not advance or cannot be read, and what to do.
+	Problem string `json:"problem,omitempty"`
+	Shops   []Shop `json:"edges"` // sorted by name
+}
+
+// Shop has the periods of one edge.
+type Shop struct {
+	Edge    string   `json:"edge"`
+	Periods []Period `json:"periods"`
+	Delay   Delay    `json:"delay,omitzero"`
+}
+
+// Delay says what an edge's waiting time waits for.
+type Delay struct {
+	Text  string    `json:"text"`
+	Since time.Time `json:"since,omitzero"`  // if it is not zero, "since" and this time complete the text
+	Brief bool      `json:"brief,omitempty"` // it should end within seconds
+}
+
+// ReportCommand is the hub's admin command that takes a [Request], and returns a [Report].
+const ReportCommand = "reconcile"
+
+// Request asks for the periods that overlap an interval.
+type Request struct {
+	Pattern string `json:"pattern,omitempty"`
+	Stream  string `json:"stream,omitempty"`
+	Sink    string `json:"sink,omitempty"`
+	AtHub   bool   `json:"at_hub,omitempty"` // ignore sinks
+	// Interval ends at the hub's present time if Until is zero.
+	Interval
+	// Fresh asks linked edges for a mark, and gives them and the sinks some seconds.
+	Fresh bool `json:"fresh,omitempty"`
+}
+
+// Report answers a [Request]. Its periods are whole, so they may reach beyond the interval.
+type Report struct {
+	Time time.Time `json:"time"`
+	Interval
+	Blocks []Block           `json:"blocks"`
+	Silent map[string]string `json:"silent,omitempty"` // as in [Answer]
+}

@@ -1,0 +1,183 @@
+package book
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/health"
+)
+
+// Statement is what a book says, without the figures that it needs to go on.
+type Statement struct {
+	Name
+	Cluster string `json:"-"` // set by [ByName]
+	// Epoch is the epoch of the stream against which the marks were last checked, or 0.
+	Epoch uint64    `json:"epoch,omitempty"`
+	Began time.Time `json:"began,omitzero"` // earlier time is unknown
+	// Marks has each computer's latest mark.
+	Marks map[string]time.Time `json:"marks,omitempty"`
+	// Pending has the findings that a later mark of their computer ends, and Findings the others.
+	Pending  []Finding `json:"pending,omitempty"`
+	Findings []Finding `json:"findings,omitempty"`
+	Closures []Closure `json:"closures,omitempty"`
+	Delay    Delay     `json:"delay,omitzero"`
+}
+
+// Statement returns the book's statement. It shares no changing memory with the book.
+func (b *Book) Statement() Statement {
+	s := Statement{Name: b.Name, Epoch: b.epoch, Began: b.Began, Marks: map[string]time.Time{}, Closures: slices.Clone(b.Closures)}
+	for i := range b.Gaps {
+		s.Findings = append(s.Findings, b.Gaps[i].Finding)
+	}
+	for _, l := range b.Lines {
+		l.describe(&s)
+	}
+	if l := b.slowest(); l != nil {
+		s.Delay = l.delay()
+	} else if len(b.Lines) > 0 {
+		last := slices.MaxFunc(b.Lines, func(a, b *Line) int { return a.Reached.Compare(b.Reached) })
+		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{Since: last.Reached}, State: Complete, Cause: Ended}})
+	}
+	return s
+}
+
+// slowest returns the line from whose mark the edge waits, or nil.
+func (b *Book) slowest() (slowest *Line) {
+	for _, l := range b.Lines {
+		if l.End == "" && (slowest == nil || l.through().Before(slowest.through())) {
+			slowest = l
+		}
+	}
+	return slowest
+}
+
+// describe adds the line's findings to a statement.
+func (l *Line) describe(s *Statement) {
+	through := l.through()
+	if len(l.Marks) > 0 {
+		s.Marks[l.Device] = through
+	}
+	if proven := later(l.Proven, l.Since); proven.Before(through) {
+		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{proven, through}, State: Assumed}})
+	}
+	if l.Signed != nil {
+		s.Findings = append(s.Findings, Finding{Period: *l.Signed})
+	}
+	for _, g := range l.gaps() {
+		s.Pending = append(s.Pending, g.Finding)
+	}
+	rest := Finding{Period: Period{Interval: Interval{Since: through}, State: Waiting, Reopens: l.reopened()}, Device: l.Device}
+	if l.Lack != nil && l.over() {
+		rest.Since = l.Reached
+	}
+	if l.End != "" {
+		rest.Until = l.Reached
+	}
+	switch {
+	case l.End != "" && !rest.Since.Before(l.Reached):
+		return
+	case l.Mute:
+		rest.State = Unknown
+	case rest.Reopens:
+		rest.Cause = Returned
+	}
+	s.Pending = append(s.Pending, rest)
+}
+
+func (l *Line) delay() Delay {
+	switch {
+	case l.Doubt != nil:
+		return Delay{Text: "the old computer may still take messages"}
+	case l.link.online:
+		return l.link.delay
+	case l.reopened() && !l.Out.IsZero():
+		return Delay{Text: "the old computer runs again"}
+	case l.Seen.IsZero():
+		return Delay{Text: "no link yet"}
+	case !l.Out.IsZero():
+		return Delay{Text: "the old computer has had no link", Since: l.Seen}
+	}
+	return Delay{Text: "no link", Since: l.Seen}
+}
+
+// mergeFindings joins the statements of one name. Where a computer has moved, its later mark in one cluster ends
+// what another still expects of it.
+func mergeFindings(statements []Statement) (all []Finding) {
+	if len(statements) == 0 {
+		return []Finding{{Period: Period{State: Unknown}}}
+	}
+	unknown := func(since, until time.Time) {
+		if since.Before(until) {
+			all = append(all, Finding{Period: Period{Interval: Interval{since, until}, State: Unknown}})
+		}
+	}
+	for i := range statements {
+		s := &statements[i]
+		all = append(all, s.Findings...)
+		for _, f := range s.Pending {
+			if !slices.ContainsFunc(statements, func(o Statement) bool { return o.Marks[f.Device].After(s.Marks[f.Device]) }) {
+				all = append(all, f)
+			}
+		}
+		unknown(s.knownElsewhere(statements), s.Began)
+	}
+	return all
+}
+
+// knownElsewhere returns up to when the book from which a computer has come speaks for the time before s began.
+func (s *Statement) knownElsewhere(statements []Statement) (known time.Time) {
+	for i := range statements {
+		for device, mark := range statements[i].Marks {
+			if s.Marks[device].After(mark) {
+				known = later(known, mark)
+			}
+		}
+	}
+	return known
+}
+
+// Summary returns the book's figures for the list of edges.
+func (b *Book) Summary() fleet.Completeness {
+	c := fleet.Completeness{Stream: b.Stream, Ended: true}
+	if l := b.slowest(); l != nil {
+		c.Through, c.Ended = l.through(), false
+	}
+	var open []Finding
+	var latest *gap
+	for _, g := range b.openGaps() {
+		open = append(open, g.Finding)
+		if !g.Acked && g.Cause.alarms() && (latest == nil || g.Found.After(latest.Found)) {
+			latest = g
+		}
+	}
+	if c.OpenGaps = len(joinGaps(open)); latest != nil {
+		c.Alarm = new(b.alarm(latest))
+	}
+	return c
+}
+
+func (b *Book) alarm(g *gap) health.Condition {
+	const days = "--from " + time.DateOnly
+	since, lacks, count := later(g.Since, g.Found.AddDate(0, 0, -31)), "may lack messages", uint64(0)
+	if g.Missing != nil {
+		lacks, count = "lacks up to "+fleet.Number(*g.Missing)+" of its messages", *g.Missing
+	}
+	if !g.Until.IsZero() {
+		since = earlier(since, g.Until)
+	}
+	return health.ExportLost.New("Run `hub reconcile '%s' --at-hub %s`, and fill or close the gap: %s %s (%s).",
+		b.Edge, since.AddDate(0, 0, -1).Format(days), b.Stream, lacks, g.Cause.Text()).
+		Of(health.Object{Type: "export", Name: b.Stream}).Occurred(count, g.Found)
+}
+
+// Exact reports whether each computer that the edge has replaced has given a last report. replaced has their keys.
+func (b *Book) Exact(replaced []string) bool {
+	return !slices.ContainsFunc(replaced, func(device string) bool {
+		l := b.Line(device)
+		if l == nil {
+			return !b.Began.IsZero() // it has never had the export, unless it precedes the book
+		}
+		return l.End == "" && l.Doubt != nil || l.End == signed || l.reopened()
+	})
+}

@@ -1,0 +1,145 @@
+package book
+
+import (
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+// Stream describes the hub's stream. It must have been read after the links that the book has observed.
+type Stream struct {
+	// Epoch is the present one, or 0 if the stream does not exist. Ends has the last sequence of each epoch.
+	Epoch uint64
+	Ends  map[uint64]uint64
+	// Since is when the caller first saw this epoch. An answer to an earlier question may concern another history.
+	Since time.Time
+	// Settled says that each offer to an earlier history has ended by now.
+	Settled bool
+	// Shares has the messages that the stream has stored of each device for which [Line.NeedsShare] held.
+	Shares map[string]uint64
+	// Damaged counts the messages that the hub's disk has lost, and that no edge notices.
+	Damaged uint64
+}
+
+// NeedsShare reports whether the next check needs the computer's share of the stream.
+func (l *Line) NeedsShare() bool {
+	if l.over() {
+		return l.through().Before(l.Reached)
+	}
+	return !l.link.answer.asked.IsZero()
+}
+
+// Check drops the marks that the stream no longer has, and turns answers into marks.
+func (b *Book) Check(now time.Time, s *Stream) {
+	now = Stamp(now)
+	for _, l := range b.Lines {
+		if s.Epoch != 0 { // deleting a stream does not undo the arrival of its messages
+			b.dropMarks(l, s)
+		}
+		switch share, known := s.Shares[l.Device]; {
+		case !known || !l.NeedsShare():
+		case l.over():
+			b.recheck(now, l, s, share)
+		default:
+			b.accept(now, l, s, share)
+		}
+	}
+	if s.Epoch != 0 {
+		b.checkDamage(now, s.Damaged)
+	}
+	b.epoch = s.Epoch
+}
+
+// dropMarks takes a line back to its last mark within the stream's history.
+func (b *Book) dropMarks(l *Line, s *Stream) {
+	before, n := l.through(), len(l.Marks)
+	for n > 0 && l.Marks[n-1].Seq > s.Ends[l.Marks[n-1].Epoch] {
+		n--
+	}
+	if n == len(l.Marks) {
+		return
+	}
+	l.Marks = l.Marks[:n]
+	for i := range b.Gaps { // the edge may have reported its loss before this check
+		if g := &b.Gaps[i]; g.Device == l.Device && g.State == Gap && g.endsAfter(before) && g.Cause != Clock && g.Cause != ExportEnded {
+			g.Since = earlier(g.Since, l.through())
+		}
+	}
+	b.Touch(Event)
+}
+
+// lacks returns how many of the computer's messages a stream with this share has lost. A computer with an
+// accepted offer has corrected its ledger. For another, the earlier share counts too.
+func (t *tally) lacks(share uint64, offered bool) uint64 {
+	owed := t.Stored - min(t.Stored, t.Foreign)
+	if !offered {
+		owed = max(owed, t.Held)
+	}
+	return owed - min(owed, share)
+}
+
+func lackCause(share uint64) Cause {
+	if share == 0 {
+		return causeOf(fleet.HubDeleted)
+	}
+	return causeOf(fleet.HubRestored)
+}
+
+// recheck decides by the share alone, for a computer that will not answer again.
+func (b *Book) recheck(now time.Time, l *Line, s *Stream, share uint64) {
+	switch lacks := l.lacks(share, false); {
+	case lacks == 0:
+		b.mark(l, l.Reached, s, share)
+		b.Touch(Event)
+	case s.Epoch == 0:
+	case l.Lack == nil || lacks > *l.Lack.Missing || l.through().Before(l.Lack.Since) || !l.Lack.Until.Equal(l.Reached):
+		l.Lack = new(b.newGap(now, l, lackCause(share), &lacks))
+		l.Lack.Until = l.Reached
+	case lacks < *l.Lack.Missing:
+		l.Lack.Missing = &lacks
+		b.Touch(Event)
+	}
+}
+
+// accept turns the answer of a computer into a mark, if the stream bears it out.
+func (b *Book) accept(now time.Time, l *Line, s *Stream, share uint64) {
+	a := l.link.answer
+	lacks := l.lacks(share, a.offered)
+	if a.asked.Before(s.Since) && !a.final || lacks > 0 && (s.Epoch == 0 || !s.Settled || !l.link.online) {
+		l.link.answer = answer{} // a linked computer repeats it
+		return
+	}
+	if lacks > 0 && !a.offered {
+		b.add(b.newGap(now, l, lackCause(share), &lacks))
+	}
+	if lacks > 0 || len(l.Marks) == 0 || share >= l.Stored {
+		l.Foreign = l.Stored - min(l.Stored, share)
+	}
+	if len(l.Marks) == 0 || !l.link.online {
+		b.Touch(Event)
+	}
+	b.mark(l, a.through, s, share)
+}
+
+func (b *Book) mark(l *Line, through time.Time, s *Stream, share uint64) {
+	l.addMark(mark{through, s.Epoch, s.Ends[s.Epoch]})
+	l.Held, l.link.answer = share, answer{}
+	b.fill(&l.Lack)
+	b.Touch(Progress)
+}
+
+// checkDamage gives damage at the hub a gap over all earlier time. Nobody knows whose messages it has taken.
+func (b *Book) checkDamage(now time.Time, damaged uint64) {
+	cause := causeOf(fleet.HubDamaged)
+	switch {
+	case b.Damaged == nil:
+		b.Touch(Progress)
+	case damaged > *b.Damaged:
+		b.add(b.newGap(now, &Line{Since: b.Began}, cause, new(damaged-*b.Damaged)))
+	case damaged < *b.Damaged: // the stream was restored
+		b.takeBack("", cause, *b.Damaged-damaged)
+	default:
+		return
+	}
+	b.Damaged = &damaged
+}

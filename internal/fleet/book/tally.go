@@ -1,0 +1,152 @@
+package book
+
+import (
+	"maps"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+// tally has the last figures of a computer's ledgers. A book uses only their changes.
+type tally struct {
+	Losses   map[string]losses `json:"losses,omitempty"` // by [fleet.Export.Key]
+	Mistimed time.Time         `json:"mistimed,omitzero"`
+
+	Stored uint64 `json:"stored,omitempty"`
+	// Foreign is the part of Stored that the stream has not counted for this computer, as after a change of hub.
+	Foreign uint64 `json:"foreign,omitempty"`
+	Held    uint64 `json:"held,omitempty"` // what the stream has counted at the newest mark
+}
+
+// losses is what one ledger says about lost messages.
+type losses struct {
+	Epoch     uint32           `json:"epoch"`
+	Counts    map[Cause]uint64 `json:"counts,omitempty"`
+	Uncounted time.Time        `json:"uncounted,omitzero"`
+	Unknown   bool             `json:"unknown,omitempty"` // a count is only a lower bound
+}
+
+// ran reports whether the computer has ever reported the export.
+func (t *tally) ran() bool { return t.Losses != nil }
+
+func (t *tally) sameLosses(o *tally) bool { return maps.EqualFunc(t.Losses, o.Losses, losses.equal) }
+
+func (a losses) equal(b losses) bool {
+	return a.Epoch == b.Epoch && a.Unknown == b.Unknown && a.Uncounted.Equal(b.Uncounted) && maps.Equal(a.Counts, b.Counts)
+}
+
+// lossesOf returns a ledger's losses. Unless before is zero, it takes only those that precede it.
+func lossesOf(x *fleet.Export, before time.Time) losses {
+	s := losses{Epoch: x.Epoch}
+	takes := func(t time.Time) bool { return before.IsZero() || t.Before(fleet.Second(before)) }
+	for cause := range x.Ledger.Lost {
+		n := &x.Ledger.Lost[cause]
+		s.Unknown = s.Unknown || n.Unknown
+		if n.Msgs > 0 && takes(n.Last) {
+			if s.Counts == nil {
+				s.Counts = map[Cause]uint64{}
+			}
+			s.Counts[causeOf(fleet.Cause(cause))] = n.Msgs
+		}
+	}
+	if takes(x.Uncounted) {
+		s.Uncounted = x.Uncounted
+	}
+	return s
+}
+
+// Adopt takes the figures that the hub had of an export before the book began.
+func (l *Line) Adopt(x *fleet.Export, seen time.Time) {
+	if l.Losses == nil {
+		l.Losses = map[string]losses{}
+	}
+	if l.Seen = Stamp(seen); x.Key != "" && x.Ledger != nil {
+		s := lossesOf(x, time.Time{})
+		s.Unknown = true // the hub's record does not tell whose doubt it shows
+		l.Losses[x.Key] = s
+	}
+}
+
+// count opens and shrinks gaps by the changes in the computer's ledgers.
+func (b *Book) count(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) {
+	var stored uint64
+	for _, x := range rows {
+		if x.Ledger == nil {
+			continue
+		}
+		if !x.Raw() {
+			stored += x.Ledger.Stored - min(x.Ledger.Stored, x.Ledger.Surplus.Msgs)
+		}
+		if len(l.Marks) == 0 && !x.Oldest.IsZero() && x.Oldest.Before(l.Since) && l != b.Lines[0] {
+			l.Since, l.Reached = Stamp(x.Oldest), Stamp(x.Oldest)
+		}
+		if x.Key != "" && !x.Provisional {
+			b.compare(now, l, x, e.Marking.Offered)
+		}
+		if x.Mark.Mistimed.After(l.Mistimed) {
+			l.Mistimed = x.Mark.Mistimed
+			b.add(b.newGap(now, l, Clock, new(uint64(0))))
+		}
+	}
+	if l.Stored == 0 && len(l.Marks) == 0 { // the first mark will tell
+		l.Foreign = stored
+	}
+	l.Stored = stored
+}
+
+// compare handles the changes of one ledger. dated says that the edge sets [fleet.Export.Uncounted].
+func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
+	was, known := l.Losses[x.Key]
+	if !known {
+		was = b.inherited(l, x)
+	}
+	is := lossesOf(x, time.Time{})
+	if !dated {
+		is.Uncounted = later(was.Uncounted, x.Occurred)
+	}
+	if known && is.equal(was) {
+		return
+	}
+	if l.Losses == nil {
+		l.Losses = map[string]losses{}
+	}
+	l.Losses[x.Key] = is
+	b.Touch(Event)
+	if is.Epoch != was.Epoch {
+		b.add(b.newGap(now, l, causeOf(fleet.EdgeRestored), nil))
+		return
+	}
+
+	// The messages of a fall may only wait again, or count under another cause. So their time needs a new mark.
+	for cause, n := range was.Counts {
+		if fall := n - min(n, is.Counts[cause]); fall > 0 {
+			if since, any := b.takeBack(l.Device, cause, fall); any {
+				l.rewind(now, since)
+			}
+		}
+	}
+	for c := range fleet.Cause(fleet.NumCauses) {
+		if cause := causeOf(c); is.Counts[cause] > was.Counts[cause] {
+			b.add(b.newGap(now, l, cause, new(is.Counts[cause]-was.Counts[cause])))
+		}
+	}
+	recurred := !is.Uncounted.IsZero() && !is.Uncounted.Equal(was.Uncounted)
+	upgraded := dated && was.Unknown && was.Uncounted.IsZero() && is.Uncounted.Before(l.through()) // it dates an old loss
+	if recurred && !upgraded || is.Unknown && !was.Unknown {
+		b.add(b.newGap(now, l, Uncounted, nil))
+	}
+}
+
+// inherited returns the losses that a ledger brings from its life before the line, as in a copied store. A first
+// line would complete that time, so it becomes unknown.
+func (b *Book) inherited(l *Line, x *fleet.Export) losses {
+	began := later(l.Since, l.Joined)
+	if began.IsZero() || len(l.Marks) > 0 {
+		return losses{Epoch: x.Epoch}
+	}
+	s := lossesOf(x, began)
+	if l == b.Lines[0] && !s.equal(losses{Epoch: x.Epoch}) {
+		b.Began, l.Since, l.Reached = began, began, began
+	}
+	return s
+}

@@ -1,0 +1,62 @@
+package fleet
+
+import (
+	"time"
+
+	"petiole/internal/health"
+)
+
+// The hub asks its edges whether they have delivered all that they had acknowledged by a time. A yes is a mark.
+// Package book turns marks into complete periods. All times here are the hub's.
+
+// MarkNotice is that question.
+type MarkNotice struct {
+	Time  time.Time `json:"time"`
+	Links []Link    `json:"links"` // whom to ask; Connected does not matter
+}
+
+// Mark is an export's latest answer on a connection.
+type Mark struct {
+	// Asked is the time of the question, or [Marking.Final].
+	Asked time.Time `json:"asked"`
+	// Through is at most Asked. Each message that was acknowledged before it is at the hub, or counts as lost in
+	// the same report. For a rule's readings, that holds for their results.
+	Through time.Time `json:"through"`
+	// Mistimed is the latest question before which a message was stored with a time that is over a minute off.
+	Mistimed time.Time `json:"mistimed,omitzero"`
+}
+
+// Marking is what a connection says about its marks as a whole. It is zero for an edge before 0.6.
+type Marking struct {
+	Offered bool `json:"offered,omitempty"`
+	// Whole says that the reports of all exports have arrived. So the edge has nothing for any other stream.
+	Whole bool `json:"whole,omitempty"`
+	// Final is when the last report of a clean stop arrived. The edge has acknowledged nothing after that report.
+	Final time.Time `json:"final,omitzero"`
+}
+
+// Completeness summarizes an edge's book for one stream of the hub.
+type Completeness struct {
+	Stream string `json:"stream"`
+	// Through is the time from which the edge waits. It is zero before the first mark, and if Ended is true.
+	Through  time.Time `json:"complete_through,omitzero"`
+	Ended    bool      `json:"ended,omitempty"` // no computer exports to the stream any more
+	OpenGaps int       `json:"open_gaps"`
+	// Alarm describes the latest open gap that nobody has acknowledged.
+	Alarm *health.Condition `json:"alarm,omitempty"`
+	// SharedWith is another name under which one of the edge's stores has run. The ledgers of both count its messages.
+	SharedWith string `json:"shared_with,omitempty"`
+}
+
+// withGaps adds the alarms of gaps to the losses in the ledgers. A recent loss speaks for the gaps of its stream.
+func (e *Edge) withGaps(losses health.List) health.List {
+	for _, b := range e.Books {
+		covers := func(c health.Condition) bool {
+			return (c.Code == health.ExportLost || c.Code == health.ExportDamaged) && c.Object.Name == b.Stream && !e.Acks.Cover(c)
+		}
+		if b.Alarm != nil && len(losses.Filter(covers)) == 0 {
+			losses.Add(*b.Alarm)
+		}
+	}
+	return losses
+}
