@@ -168,7 +168,15 @@ func (x Export) owns(stream string) bool {
 	return x.Reduce != "" && (stream == ReducedStream(x.To) || x.Stream == "" && stream == RawStream(x.To))
 }
 
+// errOwned refuses the export of a stream that belongs to the rule of x.
 func errOwned(x Export, stream string) error {
+	if stream == RawStream(x.To) {
+		return fmt.Errorf("the rule of %q needs the edge's stream %s for itself; to recompute results from its readings, run `edge export try 'RULE' --stream %[2]s --show 100000 --json` at the edge", x, stream)
+	}
+	return errNameTaken(x, stream)
+}
+
+func errNameTaken(x Export, stream string) error {
 	return fmt.Errorf("the rule of %q needs the edge's stream %s for itself; send its results to a stream of another name", x, stream)
 }
 
@@ -180,7 +188,7 @@ func (p *Plan) validateRules() error {
 		}
 		for _, i := range p.Imports {
 			if x.owns(i.Stream) {
-				return errOwned(x, i.Stream)
+				return errNameTaken(x, i.Stream)
 			}
 		}
 	}
