@@ -131,7 +131,8 @@ var direct = []string{
 	"golang.org/x/term",
 	"golang.org/x/text", // NFKC for PostgreSQL's passwords; pgconn links it anyway
 	"golang.org/x/time",
-	"pgregory.net/rapid", // used only by tests
+	"google.golang.org/protobuf", // protowire for Sparkplug; the metrics link it anyway
+	"pgregory.net/rapid",         // used only by tests
 }
 
 type pkg struct {

@@ -16,6 +16,7 @@ func TestManualTriesRules(t *testing.T) {
 	}
 	tryExamples(t, "summaries.md")
 	tryExamples(t, "readings.md")
+	tryExamples(t, "sparkplug.md")
 }
 
 func tryExamples(t *testing.T, name string) {

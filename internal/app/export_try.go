@@ -15,6 +15,7 @@ import (
 	"petiole/internal/ops/dryrun"
 	"petiole/internal/subject"
 	"petiole/storage"
+	"petiole/sync/export"
 )
 
 // tryRule runs [dryrun.Command] on the messages that a stream holds now. It changes nothing.
@@ -36,6 +37,7 @@ func (n *Node) tryRule(ctx context.Context, request []byte) (any, error) {
 		return nil, Exit(ExitData, err)
 	}
 	run, last := dryrun.New(r, q.Show), s.State().Last
+	run.UseCertificates(export.CertificatesOf(n.Engine, s.Account()))
 	err = s.RangeApplied(1, func(m storage.Message) bool {
 		control := stream.IsControl(m.Header, m.Data)
 		if subject.Matches(filter, m.Subject) && (r.Changes || !control) { // as the export does

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"time"
 
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/protocol/wire"
 )
 
@@ -16,7 +17,7 @@ const (
 	// sparkplugPrefix begins the subjects of Sparkplug's topics.
 	sparkplugPrefix = "spBv1//0."
 	// certificates begins the subjects on which the server retains births.
-	certificates = "$sparkplug.certificates."
+	certificates = mqttsession.Certificates
 )
 
 // sparkplugType returns the message type in a Sparkplug subject, and the number of levels after it.

@@ -93,7 +93,7 @@ func checkRegrouped(st *jetstream.Stream, own *plan.Local) error {
 	return nil
 }
 
-// regrouped names the readings of a rule with tokens, because its summaries do not show their subjects.
+// regrouped names the readings of a rule with tokens or read=sparkplug, because its results do not show their subjects.
 type regrouped struct {
 	Pattern string `json:"pattern"`
 	Through uint64 `json:"through"` // the last of these summaries; stillRuns while the rule does
@@ -101,8 +101,8 @@ type regrouped struct {
 
 const stillRuns = math.MaxUint64
 
-// regroup returns list for a rule that begins to run. pattern is that of its readings, or "" if it has no
-// tokens. have is the state of the derived stream.
+// regroup returns list for a rule that begins to run. pattern is that of its readings, or "" if it keeps
+// their subjects. have is the state of the derived stream.
 func regroup(list []regrouped, pattern string, have storage.State) (next []regrouped) {
 	for _, s := range list {
 		if s.Through == stillRuns {
@@ -119,11 +119,11 @@ func regroup(list []regrouped, pattern string, have storage.State) (next []regro
 }
 
 // noteRegrouping updates r.Regrouped for the configured rule.
-func (r *Reduction) noteRegrouping(conf *Rule, hasTokens bool) {
+func (r *Reduction) noteRegrouping(conf *Rule, renames bool) {
 	pattern := ""
-	if hasTokens && len(conf.Readings.Subjects) > 0 {
+	if renames && len(conf.Readings.Subjects) > 0 {
 		pattern = conf.Readings.Subjects[0]
-	} else if hasTokens {
+	} else if renames {
 		pattern = ">"
 	}
 	next := regroup(r.Regrouped, pattern, r.derived.State())

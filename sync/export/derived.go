@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -33,6 +34,8 @@ type Rule struct {
 type Deriver interface {
 	// Derive returns the rule's derived stream, which it creates if necessary.
 	Derive(*Rule) (*jetstream.Stream, error)
+	// Certificates finds the births of Sparkplug in the rule's account.
+	Certificates(*Rule) reduce.Certificates
 	// DeleteEnded deletes the derived streams whose rules have ended, and in which no result waits or is kept.
 	// It calls count before each deletion, so that the ledgers see the stream's last state.
 	DeleteEnded(rules []Rule, count func()) error

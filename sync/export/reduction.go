@@ -88,7 +88,7 @@ type progress struct {
 	// since. Mixed is when such a store last proved to be an old copy, in Unix seconds.
 	Unchecked bool  `json:"unchecked,omitempty"`
 	Mixed     int64 `json:"mixed,omitempty"`
-	// Regrouped lists the rules with tokens whose summaries the derived stream may have.
+	// Regrouped lists the rules that change subjects, and whose results the derived stream may have.
 	Regrouped []regrouped `json:"regrouped,omitempty"`
 }
 
@@ -168,7 +168,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 		return nil, err
 	}
 	r.ledger, r.small, r.audience, r.opened = ledger, small, conf.Audience, time.Now()
-	r.noteRegrouping(conf, wanted.Tokens != nil)
+	r.noteRegrouping(conf, wanted.Tokens != nil || wanted.Read == rule.Sparkplug)
 	known, restore := ledger.reduction(wanted.Every == 0)
 	wentBack := known.Step > r.Step && r.BackupEnds == nil // a backup may have a later ledger
 	if r.core != nil && !wentBack {

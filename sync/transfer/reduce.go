@@ -71,6 +71,7 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 		_, _ = x.load() // the readings must be held and counted meanwhile; err is the error to report
 		return err
 	}
+	r.UseCertificates(r.deriver.Certificates(x.conf.rule()))
 	for {
 		stopping := ctx.Err() != nil
 		select {

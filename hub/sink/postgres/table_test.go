@@ -45,6 +45,7 @@ func TestServer(t *testing.T) {
 		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"repairs", testRepairs},
+		{"sparkplug", testSparkplug},
 		{"recipes", testRecipes},
 		{"jsonb", testJSONB},
 		{"manual", testManual},

@@ -57,6 +57,7 @@ func TestVersionOfARule(t *testing.T) {
 		"changes read=json fields=a[0]":              Version06,
 		"changes read=list:a[0].b,n,v":               Version06,
 		"changes read=json by=id":                    Version05,
+		"changes read=sparkplug":                     Version06,
 		"changes read=senml by=u":                    Version06,
 		"changes read=kepware good=192":              Version06,
 	} {

@@ -124,12 +124,12 @@ func (r *Reducer) reduceTags(m *Reading, tags []tag, out *outcome) {
 		}
 		switch {
 		case !r.rule.Changes:
-		case r.isNews(m, &o, []rule.Band{r.rule.Deadband.For(t.name, t.ownName())}):
+		case t.historical || r.isNews(m, &o, []rule.Band{r.rule.Deadband.For(t.name, t.ownName())}):
 			changed = t.appendTo(changed)
 		default:
 			out.unchanged = true
 		}
-		if r.summarises(m) {
+		if r.summarises(m) && (!t.historical || r.rule.Time != nil) {
 			r.summarise(m, &o, out)
 		}
 	}

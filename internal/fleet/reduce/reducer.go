@@ -90,6 +90,7 @@ type Reducer struct {
 	bands    []rule.Band // one for each field
 
 	windows, lasts, counters table
+	births                   birthTable
 	maxKeys                  int // of each table
 
 	// These only find mistakes, and are not stored.
@@ -134,7 +135,7 @@ func (r *Reducer) Counts() Counts { return r.counts }
 // windows stay open, and have nothing else.
 func (r *Reducer) PrepareEdit(next *rule.Rule) bool {
 	if r.rule == nil || r.rule.KeptHolds(next) == nil {
-		return r.CloseEarly()
+		return r.CloseEarly() || r.dropBirth(next)
 	}
 	return r.emptyWindow() || r.ForgetLast() || r.forget(&r.counters)
 }
@@ -204,6 +205,8 @@ func (r *Reducer) Add(m Reading) {
 	}
 	var out outcome
 	switch {
+	case r.rule.Read == rule.Sparkplug:
+		r.addSparkplug(&m, &out)
 	case r.rule.Read.HasTags():
 		r.addTags(&m, &out)
 	case r.rule.Read == rule.JSON:
@@ -270,11 +273,13 @@ func (r *Reducer) forget(t *table) bool {
 // Windows returns the number of open windows.
 func (r *Reducer) Windows() int { return len(r.windows.queue) }
 
-// Keys returns the number of open windows, last values and bases.
-func (r *Reducer) Keys() int { return r.Windows() + len(r.lasts.queue) + len(r.counters.queue) }
+// Keys returns the number of open windows, last values, bases and births.
+func (r *Reducer) Keys() int {
+	return r.Windows() + len(r.lasts.queue) + len(r.counters.queue) + len(r.births.queue)
+}
 
-func (r *Reducer) tables() [3]*table {
-	return [...]*table{windowEntry: &r.windows, lastEntry: &r.lasts, counterEntry: &r.counters}
+func (r *Reducer) tables() [4]*table {
+	return [...]*table{windowEntry: &r.windows, lastEntry: &r.lasts, counterEntry: &r.counters, birthEntry: &r.births.table}
 }
 
 func (r *Reducer) isFull(t *table) bool { return len(t.queue) >= r.maxKeys }

@@ -48,7 +48,7 @@ func (r *Reducer) Results() int { return len(r.results) }
 
 // Size returns an upper bound of the next batch's bytes.
 func (r *Reducer) Size() int {
-	return r.maxEncoded() + r.resultBytes + r.windows.changedBytes + r.lasts.changedBytes + r.counters.changedBytes
+	return r.maxEncoded() + r.resultBytes + r.windows.changedBytes + r.lasts.changedBytes + r.counters.changedBytes + r.births.changedBytes
 }
 
 // Dirty reports whether anything has changed since the previous batch.

@@ -18,6 +18,9 @@ func (t *table) maxEncoded(e *entry) int {
 	if e.removed {
 		return key
 	}
+	if e.birth != nil {
+		return key + len(e.key) + t.maxValue + e.birth.MaxEncoded()
+	}
 	return key + len(e.key) + t.maxValue
 }
 
@@ -45,6 +48,8 @@ func (e *entry) encode(b []byte, kind entryKind, r *rule.Rule) []byte {
 		b = append(b, byte(kind))
 	}
 	switch kind {
+	case birthEntry:
+		return e.encodeBirth(b)
 	case lastEntry:
 		return e.lastSent.encode(b)
 	case counterEntry:
@@ -73,6 +78,8 @@ func (r *Reducer) decodeEntry(key string, value []byte) (e *entry, kind entryKin
 		kind = lastEntry
 	}
 	switch {
+	case kind == birthEntry && r.rule.Read == rule.Sparkplug:
+		r.births.decode(e, &in)
 	case kind == windowEntry && r.rule.Every > 0:
 		r.decodeWindow(e, &in)
 	case kind == lastEntry && r.rule.Changes:

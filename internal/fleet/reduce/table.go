@@ -2,7 +2,7 @@ package reduce
 
 import "container/heap"
 
-// entry is an open window, or the last values or the bases of a subject and key. Its table says which.
+// entry is an open window, a birth, or the last values or the bases of a subject and key. Its table says which.
 type entry struct {
 	key string
 	id  uint64 // its name in the stored state; short, so that a deletion is small
@@ -14,6 +14,7 @@ type entry struct {
 	window          // with "every"
 	lastSent        // with "changes"
 	bases    []base // with stats=increase; one for each field
+	birth    *birth // with read=sparkplug
 
 	index                    int // in the queue
 	changed, stored, removed bool
@@ -26,7 +27,7 @@ func (e *entry) leavesBefore(o *entry) bool {
 // entryKind says what a table holds. The values are stored.
 type entryKind byte
 
-const windowEntry, lastEntry, counterEntry entryKind = 0, 1, 2
+const windowEntry, lastEntry, counterEntry, birthEntry entryKind = 0, 1, 2, 3
 
 // table holds the entries of one kind, and tracks which of them the next batch must store.
 type table struct {

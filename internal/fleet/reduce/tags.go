@@ -22,6 +22,8 @@ type tag struct {
 	time  int64
 	label label
 	byLen int // the bytes at the name's start that are the value of the rule's "by" and a slash
+
+	historical bool // it says nothing about the present
 }
 
 // ownName returns the name without the value of the rule's "by".

@@ -57,6 +57,9 @@ type RetainedQuery struct {
 	Since  RetainedMark
 }
 
+// Certificates precedes the subject of a Sparkplug birth in that of the server's retained copy.
+const Certificates = "$sparkplug.certificates."
+
 // RetainedMark is a point in the history of an account's retained messages.
 type RetainedMark struct {
 	Epoch, Place uint64
@@ -79,6 +82,8 @@ type RetainedPage struct {
 type RetainedMessage struct {
 	Message
 	Place uint64
+	// Stored is when the stream stored the message, in Unix nanoseconds. A node before 0.6 leaves it 0.
+	Stored int64
 	// Waited is how long the message has been stored. It is set only if the message expires.
 	Waited time.Duration
 }

@@ -95,6 +95,9 @@ func New(r *rule.Rule, show uint) *Run {
 	return &Run{reducer: reduce.New(r), report: Report{Rule: r.String(), First: []Result{}}, digest: sha256.New(), show: show}
 }
 
+// UseCertificates lets the rule look up the births of Sparkplug that precede the messages.
+func (r *Run) UseCertificates(c reduce.Certificates) { r.reducer.UseCertificates(c) }
+
 // Add takes a stream's message, which arrives at its timestamp.
 func (r *Run) Add(m reduce.Reading) { r.add(m, "sequence", m.Seq) }
 
@@ -124,7 +127,7 @@ func (r *Run) closeDue(now int64) {
 
 // collectMany collects the results once they take much memory.
 func (r *Run) collectMany() {
-	if r.reducer.Results() > 0 && r.reducer.Size() >= 1<<20 {
+	if size := r.reducer.Size(); size >= 1<<20 && r.reducer.Results() > 0 || size >= 32<<20 { // replaced births give no result
 		r.collect()
 	}
 }

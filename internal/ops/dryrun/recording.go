@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +24,8 @@ const (
 	maxLine = 8 << 20
 
 	lineForms = `write each message on one line, as {"subject":"plant.m1","time":"2027-02-09T09:00:00Z","payload":"21.5"}, or record them with mosquitto_sub -F %j`
+	// mosquitto_sub -F %j cuts a payload at its first NUL.
+	binaryForm = `record binary messages with mosquitto_sub -F '{"topic":"%t","tst":"%I","hex":"%x"}'`
 )
 
 // Recording is a dry run on files that have a message in each line of JSON. They may have any length.
@@ -53,7 +56,7 @@ func (r *Recording) Read(name string, in io.Reader) error {
 		}
 		m, err := r.parse(text)
 		if err != nil {
-			return fmt.Errorf("line %d: %w; %s", line, err, lineForms)
+			return fmt.Errorf("line %d: %w; %s", line, err, r.forms())
 		}
 		if !subject.Matches(r.filter, m.Subject) {
 			continue
@@ -66,12 +69,20 @@ func (r *Recording) Read(name string, in io.Reader) error {
 		r.add(m, name+", line", uint64(line))
 	}
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return fmt.Errorf("line %d has more than %d MiB; %s", line, maxLine>>20, lineForms)
+		return fmt.Errorf("line %d has more than %d MiB; %s", line, maxLine>>20, r.forms())
 	}
 	if early.count > 0 {
 		r.note("%s: messages out of order, which arrive at the latest time before them: %d, first %s", name, early.count, early.first)
 	}
 	return lines.Err()
+}
+
+// forms says how to record messages for the rule.
+func (r *Recording) forms() string {
+	if r.reducer.Rule().Read == rule.Sparkplug {
+		return binaryForm
+	}
+	return lineForms
 }
 
 // recorded is a line. mosquitto_sub writes Topic and Stamp in place of Subject and Time.
@@ -81,6 +92,7 @@ type recorded struct {
 	Time    literal `json:"time"`
 	Stamp   literal `json:"tst"`
 	Payload literal `json:"payload"`
+	Hex     literal `json:"hex"` // in place of a binary Payload
 }
 
 // literal is the content of a JSON string, or the JSON of another value. It is empty for null.
@@ -106,18 +118,26 @@ func (r *Recording) parse(line []byte) (m reduce.Reading, err error) {
 	if rec.Subject == "" && topic.ValidName([]byte(rec.Topic)) {
 		rec.Subject = string(topic.AppendSubject(nil, rec.Topic))
 	}
+	data := []byte(rec.Payload.text)
+	if rec.Hex.given {
+		data, err = hex.DecodeString(rec.Hex.text)
+	}
 	// Some versions of mosquitto_sub write a Z between the local time and its offset.
 	stamp := cmp.Or(rec.Time.text, strings.Replace(strings.Replace(rec.Stamp.text, "Z+", "+", 1), "Z-", "-", 1))
 	at, timed := reduce.ParseTime([]byte(stamp), time.UTC)
 	switch {
 	case !subject.ValidLiteral(rec.Subject):
 		return m, errors.New(`it has no valid "subject" or "topic"`)
-	case !rec.Payload.given && rec.Topic == "":
+	case err != nil || rec.Hex.given && rec.Payload.given:
+		return m, errors.New(`"hex" must have two digits for each byte, and replaces "payload"`)
+	case !rec.Payload.given && !rec.Hex.given && rec.Topic == "":
 		return m, errors.New(`it has no "payload"`)
+	case !rec.Hex.given && r.reducer.Rule().Read == rule.Sparkplug:
+		return m, errors.New(`it has no "hex"`)
 	case stamp == "" && !needsArrivals(r.reducer.Rule()):
 		at = r.clock
 	case !timed:
 		return m, errors.New(`it has no "time" in RFC 3339 from 1970 to 2199, or in Unix time from 1991 on`)
 	}
-	return reduce.Reading{Time: at, Subject: rec.Subject, Data: []byte(rec.Payload.text)}, nil
+	return reduce.Reading{Time: at, Subject: rec.Subject, Data: data}, nil
 }

@@ -55,6 +55,9 @@ var recordings = []struct {
 	{"every=1h", "", `{"subject":"a","payload":"1"}`, `line 1: it has no "time"`},
 	{"changes", "", `{"subject":"a b","payload":"1"}`, `no valid "subject"`},
 	{"changes", "", `{"subject":"a","data":"1"}`, `no "payload"`},
+	{"changes", "", `{"subject":"a","hex":"41004a"}`, "[{a A\x00J}]"},
+	{"changes", "", `{"subject":"a","hex":"410"}`, "two digits"},
+	{"changes read=sparkplug", "", messages("x"), `no "hex"; record binary messages with`},
 	{"changes", "", "\n[", "line 2: it is not the JSON object"},
 }
 

@@ -35,6 +35,8 @@ func (r *Rule) Beyond05() string {
 	switch l := &r.Layout; {
 	case r.Wrap != nil:
 		return "wrap"
+	case r.Read == Sparkplug:
+		return "read=sparkplug"
 	case l.GoodValues != nil:
 		return "good"
 	case r.By != nil && r.Read.HasTags():
@@ -74,6 +76,8 @@ func (r *Rule) checkFields() error {
 		return errors.New(`"good" works only with a list that has the part GOOD, such as read=list:values,id,v,t,q`)
 	case tags && r.Fields != nil:
 		return fmt.Errorf(`with read=%s, a tag's name is its key, and its one field is "value"; leave out "fields"`, r.Read)
+	case r.Read == Sparkplug && r.By != nil:
+		return errors.New(`with read=sparkplug, the subject names the node and the device; leave out "by"`)
 	case r.Read == SenML && (r.By.Name() == "bu" || r.By.Name() == "bn"):
 		return errors.New(`with read=senml, a tag's name already has "bn"; write by=u for its unit, which defaults to "bu"`)
 	case tags && r.Time != nil && r.Time.Name() != "tag":

@@ -15,12 +15,13 @@ type Format string
 const (
 	// Strict is the format of a rule without "read", which expects its fields in every message. Its
 	// results and its stored state must stay those of version 0.4.
-	Strict  Format = ""
-	JSON    Format = "json"
-	List    Format = "list"
-	Kepware Format = "kepware" // a List with a fixed layout
-	OPCUA   Format = "opcua"
-	SenML   Format = "senml"
+	Strict    Format = ""
+	JSON      Format = "json"
+	List      Format = "list"
+	Kepware   Format = "kepware" // a List with a fixed layout
+	OPCUA     Format = "opcua"
+	SenML     Format = "senml"
+	Sparkplug Format = "sparkplug"
 )
 
 // HasTags reports whether a message has any number of named readings.
@@ -51,7 +52,7 @@ type Layout struct {
 func (r *Rule) setRead(value string) error {
 	name, paths, hasPaths := strings.Cut(value, ":")
 	r.Read = Format(strings.ToLower(name))
-	switch known := []string{string(JSON), string(Kepware), string(OPCUA), string(SenML), string(List)}; {
+	switch known := []string{string(JSON), string(Kepware), string(OPCUA), string(SenML), string(Sparkplug), string(List)}; {
 	case !slices.Contains(known, string(r.Read)):
 		return unknown(name, known)
 	case r.Read == List:

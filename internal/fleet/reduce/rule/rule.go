@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/sparkplug"
+	"petiole/internal/subject"
 )
 
 const (
@@ -139,9 +141,12 @@ func (r *Rule) KeptHolds(next *Rule) (indexes []int) {
 	return indexes
 }
 
-// CheckSubject fails if the rule names a token that no subject of the pattern has.
+// CheckSubject fails if the rule names a token that no subject of the pattern has, or needs other subjects.
 func (r *Rule) CheckSubject(pattern string) error {
 	tokens := strings.Split(pattern, ".")
+	if r.Read == Sparkplug && (!subject.Overlaps(pattern, sparkplug.Namespace+".*.*.>") || len(tokens) > 2 && !subject.HasWildcard(tokens[2])) {
+		return fmt.Errorf("read=sparkplug needs births, data and deaths, and %q lacks some; leave the message type open, as in 'topic spBv1.0/#' or 'topic spBv1.0/hall/#'", pattern)
+	}
 	for _, n := range r.Tokens {
 		if n > len(tokens) && tokens[len(tokens)-1] != ">" {
 			return fmt.Errorf("the rule names token %d, but %q has only %d; count its tokens from 1", n, pattern, len(tokens))

@@ -95,6 +95,7 @@ var refused = map[string]string{
 	"changes read=kepware good=1,1":               "each once",
 	"changes read=kepware good=1,2,3,4,5,6,7,8,9": "up to 8",
 	"changes read=senml by=bu":                    "write by=u",
+	"changes read=sparkplug by=id":                "leave out",
 	"changes fields=a[-1]":                        "phases[0]",
 	"changes fields=a[*]":                         "phases[0]",
 	"changes fields=[0]":                          "phases[0]",
@@ -132,6 +133,17 @@ func TestTokensAndPatterns(t *testing.T) {
 	}
 	if r.CheckSubject("pos.*") == nil {
 		t.Error("token 3 of 2 is accepted")
+	}
+}
+
+func TestSparkplugNeedsAllMessageTypes(t *testing.T) {
+	for pattern, fits := range map[string]bool{
+		"spBv1//0.>": true, "spBv1//0.hall.>": true, "spBv1//0.*.*.line1": true, "*.hall.*.line1.>": true,
+		"spBv1//0.*.DDATA.>": false, "spBv1//0.*.*": false, "spBv1.0.>": false,
+	} {
+		if err := (&Rule{Read: Sparkplug}).CheckSubject(pattern); (err == nil) != fits {
+			t.Errorf("%q gives %v", pattern, err)
+		}
 	}
 }
 

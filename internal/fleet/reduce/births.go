@@ -1,0 +1,141 @@
+package reduce
+
+import (
+	"encoding/binary"
+	"iter"
+	"slices"
+	"strings"
+
+	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/reduce/sparkplug"
+	"petiole/internal/varint"
+)
+
+const manyMetrics = "the rule's Sparkplug nodes have more than 10,000 metrics; divide them among several rules"
+
+// birth is the latest birth of a Sparkplug source. Its entry's key is the subject of the source's tags.
+type birth struct {
+	*sparkplug.Birth
+	stamp int64 // when the edge stored it
+}
+
+// birthTable has the births of a rule's sources.
+type birthTable struct {
+	table
+	metrics      int          // the sum of their weights
+	certificates Certificates // may be nil
+}
+
+// weight is what a birth counts towards the limit.
+func (b *birth) weight() int { return max(1, b.Metrics()) }
+
+// A birth's entry has one of these as its due, so that the dead leave a full table first. They stay until then,
+// because a late will can precede more data.
+const dead, alive = 0, 1
+
+// Certificate is the server's copy of a source's latest birth.
+type Certificate struct {
+	Subject string // of the birth
+	Time    int64  // when the server stored it
+	Data    []byte
+}
+
+// Certificates yields the certificates whose births match a subject pattern, oldest first.
+type Certificates func(pattern string) iter.Seq[Certificate]
+
+// UseCertificates lets the reducer look up the births that it has not read.
+func (r *Reducer) UseCertificates(c Certificates) { r.births.certificates = c }
+
+// recall adds the missing births of a source and its node from their certificates. The device may be "*". It
+// returns why one of the source's certificates is unusable, or "".
+func (r *Reducer) recall(source sparkplug.Source, stamp int64) (reason string) {
+	if r.births.certificates == nil {
+		return ""
+	}
+	var oldest int64
+	if node := source.WithDevice(""); source != node {
+		r.recall(node, stamp)
+		if e := r.births.byKey[node.TagSubject()]; e != nil {
+			oldest = e.birth.stamp // a node's birth ends those of its devices
+		}
+	}
+	if r.births.byKey[source.TagSubject()] != nil {
+		return ""
+	}
+	for c := range r.births.certificates(source.BirthSubject()) {
+		born, _ := sparkplug.ParseSubject(c.Subject)
+		if key := born.TagSubject(); c.Time < oldest || c.Time > stamp || len(key) > maxGroup || r.births.byKey[key] != nil {
+			continue
+		}
+		if defined, err := sparkplug.Define(c.Data); err != nil {
+			reason = "its birth is unreadable: " + err.Error()
+		} else {
+			reason = r.keepBirth(born, &birth{defined, c.Time})
+		}
+	}
+	return reason
+}
+
+// birthsOf returns the birth of a device, or those of a node and its devices, in the order of their subjects.
+func (r *Reducer) birthsOf(source sparkplug.Source) (found []*entry) {
+	key := source.TagSubject()
+	if e := r.births.byKey[key]; e != nil {
+		found = append(found, e)
+	}
+	if source.Device != "" {
+		return found
+	}
+	key += "."
+	for _, e := range r.births.queue {
+		if strings.HasPrefix(e.key, key) {
+			found = append(found, e)
+		}
+	}
+	slices.SortFunc(found, func(a, b *entry) int { return strings.Compare(a.key, b.key) })
+	return found
+}
+
+// keepBirth adds the birth of a source that has none, or says why it cannot.
+func (r *Reducer) keepBirth(source sparkplug.Source, b *birth) (reason string) {
+	t := &r.births
+	for t.metrics+b.weight() > r.maxKeys {
+		if len(t.queue) == 0 || t.first().due == alive {
+			return manyMetrics
+		}
+		r.forgetBirth(t.first())
+	}
+	e := &entry{due: alive, birth: b}
+	r.key = append(r.key[:0], source.TagSubject()...)
+	r.insert(&t.table, e)
+	t.touch(e)
+	t.metrics += b.weight()
+	return ""
+}
+
+func (r *Reducer) forgetBirth(e *entry) {
+	r.births.remove(e)
+	r.births.metrics -= e.birth.weight()
+	e.birth, r.dirty = nil, true
+}
+
+// dropBirth forgets a birth if the rule next needs none, and reports whether it did.
+func (r *Reducer) dropBirth(next *rule.Rule) bool {
+	if next.Read == rule.Sparkplug || len(r.births.queue) == 0 {
+		return false
+	}
+	r.forgetBirth(r.births.first())
+	return true
+}
+
+func (e *entry) encodeBirth(b []byte) []byte {
+	return e.birth.Encode(binary.AppendVarint(append(b, byte(e.due)), e.birth.stamp))
+}
+
+// decode reads an entry that the caller adds to the table.
+func (t *birthTable) decode(e *entry, in *varint.Reader) {
+	e.due = int64(in.Byte())
+	e.birth = &birth{stamp: in.Int(), Birth: sparkplug.DecodeBirth(in)}
+	if t.metrics += e.birth.weight(); e.due > alive || t.metrics > MaxKeys {
+		in.Fail()
+	}
+}

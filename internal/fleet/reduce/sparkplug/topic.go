@@ -1,0 +1,57 @@
+// Package sparkplug reads the subjects and payloads of Sparkplug B. It keeps no state: the caller remembers
+// each [Birth], because later messages leave out the names and types of their metrics.
+package sparkplug
+
+import "strings"
+
+// Namespace is the first token of Sparkplug's subjects, for the topic level spBv1.0.
+const Namespace = "spBv1//0"
+
+// Kind is a message type, without the letter for a node or a device.
+type Kind string
+
+// The kinds that have readings.
+const (
+	KindBirth Kind = "BIRTH"
+	KindData  Kind = "DATA"
+	KindDeath Kind = "DEATH"
+)
+
+// Source is a node, or one of its devices.
+type Source struct {
+	Group, Node string
+	Device      string // "" for the node itself
+}
+
+// ParseSubject reads the subject of a birth, of data or of a death. For any other, the kind is "".
+func ParseSubject(subject string) (Source, Kind) {
+	tokens := strings.SplitN(subject, ".", 6)
+	if len(tokens) < 4 || len(tokens) > 5 || tokens[0] != Namespace {
+		return Source{}, ""
+	}
+	s, letter := Source{Group: tokens[1], Node: tokens[3]}, "N"
+	if len(tokens) == 5 {
+		s.Device, letter = tokens[4], "D"
+	}
+	rest, ok := strings.CutPrefix(tokens[2], letter)
+	if kind := Kind(rest); ok && (kind == KindBirth || kind == KindData || kind == KindDeath) {
+		return s, kind
+	}
+	return Source{}, ""
+}
+
+// WithDevice returns a device of the same node, or the node for "".
+func (s Source) WithDevice(device string) Source { return Source{s.Group, s.Node, device} }
+
+// TagSubject returns the subject of the source's tags. No host application takes it for one of protobuf.
+func (s Source) TagSubject() string { return s.subject("TAGS", "TAGS") }
+
+// BirthSubject returns the subject of the source's births.
+func (s Source) BirthSubject() string { return s.subject("NBIRTH", "DBIRTH") }
+
+func (s Source) subject(ofNode, ofDevice string) string {
+	if s.Device == "" {
+		return Namespace + "." + s.Group + "." + ofNode + "." + s.Node
+	}
+	return Namespace + "." + s.Group + "." + ofDevice + "." + s.Node + "." + s.Device
+}

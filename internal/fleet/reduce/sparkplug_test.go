@@ -1,0 +1,274 @@
+package reduce
+
+import (
+	"encoding/json"
+	"fmt"
+	"iter"
+	"math"
+	"math/rand/v2"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"petiole/internal/fleet/reduce/sparkplug"
+	"petiole/internal/subject"
+)
+
+func pbNumber(field protowire.Number, n int64) string {
+	return string(protowire.AppendVarint(protowire.AppendTag(nil, field, protowire.VarintType), uint64(n)))
+}
+
+func pbBytes(field protowire.Number, parts ...string) string {
+	return string(protowire.AppendString(protowire.AppendTag(nil, field, protowire.BytesType), strings.Join(parts, "")))
+}
+
+// spData returns a metric with only an alias, a value and the given fields.
+func spData(alias, value int64, more ...string) string {
+	return pbBytes(2, pbNumber(2, alias), pbNumber(10, value), strings.Join(more, ""))
+}
+
+// spBorn returns a birth's metric of the type Int16.
+func spBorn(name string, alias, value int64, more ...string) string {
+	return spData(alias, value, pbBytes(1, name), pbNumber(4, 2), strings.Join(more, ""))
+}
+
+func spTemplate(name string, content ...string) string {
+	return pbBytes(2, pbBytes(1, name), pbNumber(4, 19), pbBytes(18, content...))
+}
+
+func spNested(depth int) string {
+	metric := spBorn("a", 1, 1)
+	for range depth {
+		metric = spTemplate("t", metric)
+	}
+	return metric
+}
+
+func spSession(n int64) string { return spBorn("bdSeq", 99, n) }
+
+func spAt(minute int64) string { return pbNumber(3, epoch/1e6+minute*60_000) }
+
+var spHistorical, spTransient, spNull = pbNumber(5, 1), pbNumber(6, 1), pbNumber(7, 1)
+
+const spGroup = "spBv1//0.g."
+
+// spStep is a message, or with the topic "rule" an edit. Step n happens in minute n. want has each change as its
+// source and its tags, with the minute of any other time. It then has the reason if the message is unreadable.
+type spStep struct{ topic, data, want string }
+
+var undefined = sparkplug.ErrUndefined.Error()
+
+var spScripts = []struct {
+	name, rule   string
+	certificates []Certificate
+	steps        []spStep
+	summary      string // part of the last result
+}{
+	{name: "births, data and deaths", rule: "changes", steps: []spStep{
+		{"NCMD.n", spBorn("a", 1, 1), ""},
+		{"NBIRTH.n2", spSession(1), ""},
+		{"DBIRTH.n2.d", spBorn("a", 2, 1), "n2.d a=1;"},
+		{"NBIRTH.n", spSession(4) + spBorn("Node Control/Rate", 7, 1) + spBorn("a", 1, 1) + spBorn("t", 8, 1, spTransient), "n a=1;"},
+		{"DBIRTH.n.d", spBorn("b", 2, 3) + spBorn("Device Control/Rate", 3, 1), "n.d b=3;"},
+		{"NDATA.n", spData(7, 2) + spData(8, 2) + spData(1, 1), ""},
+		{"NDEATH.n", spSession(3), ""},
+		{"DBIRTH.n.d", "", ""},
+		{"DDATA.n.d", spData(2, 4294967278), "n.d b=-18;"},
+		{"DDEATH.n.d", pbNumber(1, epoch/1e6), "n.d b=null;"},
+		{"DDATA.n.d", spData(2, 5) + spData(1, 5), "n.d b=5;" + undefined},
+		{"NDEATH.n", spSession(4), "n a=null;n.d b=null;"},
+	}},
+	{name: "a birth replaces definitions", rule: "changes", steps: []spStep{
+		{"DBIRTH.n.d", spBorn("a", 1, 1), "n.d a=1;"},
+		{"DBIRTH.n.d", spBorn("b", 1, 1) + spBorn("c", 2, 1) + spBorn("d", 2, 1), "n.d b=1 c=1 d=1;"},
+		{"DDATA.n.d", spData(1, 2) + spData(2, 2), "n.d b=2;" + undefined},
+		{"NBIRTH.n", spBorn("a", 1, 1), "n a=1;"},
+		{"DDATA.n.d", spData(1, 3) + spBorn("e", 5, 1), "n.d e=1;" + undefined},
+		{"NBIRTH.n", spBorn("b", 1, 1) + "\x12\x05", sparkplug.ErrMalformed.Error()},
+		{"NDATA.n", spData(1, 3), undefined},
+		{"NBIRTH.n", pbBytes(4, "SPBV1.0_COMPRESSED"), sparkplug.ErrCompressed.Error()},
+	}},
+	{name: "edits", rule: "changes", steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1), "n a=1;"},
+		{"rule", "changes read=sparkplug deadband=1", ""},
+		{"NDEATH.n", "", "n a=null;"},
+		{"NDATA.n", spData(1, 2), "n a=2;"},
+		{"rule", "changes", ""},
+		{"rule", "changes read=sparkplug", ""},
+		{"NDATA.n", spData(1, 3), undefined},
+	}},
+	{name: "templates", rule: "changes", steps: []spStep{
+		{"NBIRTH.n", spTemplate("Drive", spBorn("x", 1, 0), pbNumber(5, 1)) + spBorn("fa", 1, 1) + spTemplate("f", spBorn("x", 1, 2), spBorn("y", 2, 3)), "n fa=1 f/x=2 f/y=3;"},
+		{"NDATA.n", spData(1, 4) + spTemplate("f", spData(1, 5)) + spData(2, 6), "n fa=4 f/x=5 f/y=6;"},
+		{"NDATA.n", pbBytes(2, pbBytes(1, "f"), spNull), "n f/x=null f/y=null;"},
+		{"NBIRTH.n", spNested(8), "n t/t/t/t/t/t/t/t/a=1;"},
+		{"NBIRTH.n", spNested(9) + spBorn("b", 2, 1), "n b=1;" + sparkplug.ErrTooDeep.Error()},
+	}},
+	{name: "history and deaths with hold", rule: "changes every=1h hold=1h stats=increase", summary: `{"count":3,"increase":4,"starts":1,"seconds":180,"integral":180}`, steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1, pbNumber(3, 5000)), "n a=1;"},
+		{"NDATA.n", spData(1, 9, spHistorical, spAt(-5)) + spData(1, 1, spHistorical, spAt(-6)), "n a=1@-6 a=9@-5;"},
+		{"NDATA.n", spData(1, 1), ""},
+		{"NDEATH.n", "", "n a=null;"},
+		{"NBIRTH.n", spBorn("a", 1, 5) + spData(1, 0, spNull), "n a=5 a=null;"},
+	}},
+	{name: "history with time=tag", rule: "every=1h time=tag stats=sum", summary: `{"count":2,"sum":10}`, steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1, spAt(0)), ""},
+		{"NDATA.n", spData(1, 9, spHistorical, spAt(0)), ""},
+	}},
+	{name: "missed births", rule: "changes", certificates: []Certificate{
+		{spGroup + "DBIRTH.n.former", epoch - 3, []byte(spBorn("x", 1, 1))},
+		{spGroup + "NBIRTH.n", epoch - 2, []byte(spSession(4) + spBorn("a", 1, 1))},
+		{spGroup + "DBIRTH.n.d", epoch - 1, []byte(spBorn("b", 2, 1) + spBorn("c", 3, 1))},
+		{spGroup + "DBIRTH.n.silent", epoch, []byte(spBorn("d", 4, 1))},
+		{spGroup + "DBIRTH.n.later", epoch + int64(time.Hour), []byte(spBorn("y", 1, 1))},
+	}, steps: []spStep{
+		{"DDATA.n.d", spData(2, 5), "n.d b=5;"},
+		{"DDATA.n.former", spData(1, 5), undefined},
+		{"DDATA.n.later", spData(1, 5), undefined},
+		{"NDEATH.n", spSession(3), ""},
+		{"NDEATH.n", spSession(4), "n a=null;n.d b=null c=null;n.silent d=null;"},
+	}},
+}
+
+// Each script runs with and without a reload after every step.
+func TestSparkplug(t *testing.T) {
+	for _, s := range spScripts {
+		lookup := func(pattern string) iter.Seq[Certificate] {
+			return slices.Values(slices.DeleteFunc(slices.Clone(s.certificates), func(c Certificate) bool { return !subject.Matches(pattern, c.Subject) }))
+		}
+		for _, reloads := range []bool{false, true} {
+			d := newDriver(t, s.rule+" read=sparkplug")
+			for i, step := range s.steps {
+				d.UseCertificates(lookup)
+				if got := d.spPlay(i, step); got != step.want || d.Unmatched() != "" {
+					t.Errorf("%s, step %d: got %q, want %q; lacks %s", s.name, i, got, step.want, d.Unmatched())
+				}
+				if reloads {
+					d.restart()
+				}
+			}
+			if d.finish(); s.summary != "" && !strings.Contains(string(d.sent[len(d.sent)-1].Data), s.summary) {
+				t.Errorf("%s: got %s", s.name, d.sent[len(d.sent)-1].Data)
+			}
+		}
+	}
+}
+
+func (d *driver) spPlay(minute int, step spStep) (got string) {
+	d.sent, d.counts.LastUnreadable = nil, Unreadable{}
+	if step.topic == "rule" {
+		d.SetRule(parse(d.t, step.data))
+	} else {
+		d.add(time.Duration(minute)*time.Minute, spGroup+step.topic, step.data)
+	}
+	d.commit()
+	for _, m := range d.sent {
+		var change struct {
+			Tags []struct {
+				Name  string
+				Value json.RawMessage
+				Time  time.Time
+			}
+		}
+		if err := json.Unmarshal(m.Data, &change); err != nil {
+			d.t.Fatalf("%s: %v", m.Data, err)
+		}
+		got += strings.TrimPrefix(m.Subject, spGroup+"TAGS.")
+		for _, tag := range change.Tags {
+			got += fmt.Sprintf(" %s=%s", tag.Name, tag.Value)
+			if at := tag.Time.UnixNano(); at != m.Time {
+				got += fmt.Sprint("@", time.Duration(at-epoch).Minutes())
+			}
+		}
+		got += ";"
+	}
+	return got + d.counts.LastUnreadable.Reason
+}
+
+func TestLimitsOfSparkplug(t *testing.T) {
+	var full strings.Builder
+	for i := range int64(MaxKeys) {
+		full.WriteString(spBorn(fmt.Sprint(i), i, 1))
+	}
+	one, tooMany := spBorn("a", 1, 1), sparkplug.ErrTooMany.Error()
+	d := newDriver(t, "every=1h read=sparkplug")
+	for i, step := range []spStep{
+		{"NBIRTH.n", full.String() + one, tooMany},
+		{"NBIRTH.n", strings.Repeat(pbBytes(2), 1<<20), tooMany},
+		{"NBIRTH.n", spNested(2000), sparkplug.ErrTooDeep.Error()},
+		{"NBIRTH.n", spTemplate(strings.Repeat("x", 1<<20), strings.Repeat(one, 5000)), badName},
+		{"NDATA.n", spData(1, 1), badName},
+		{"NDATA.n", strings.Repeat(pbBytes(2, pbBytes(1, strings.Repeat("x", 300)), spNull), 5000), tooMany},
+		{"NBIRTH." + strings.Repeat("n", maxGroup), one, longGroup},
+		{"NBIRTH.n", full.String(), ""},
+		{"NBIRTH.m", spSession(1), manyMetrics},
+		{"NDATA.n", spData(MaxKeys-1, 1), ""},
+		{"NDEATH.n", "", ""},
+		{"NBIRTH.m", spSession(1), ""}, // the dead give way
+		{"NDATA.n", spData(1, 1), undefined},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		got := d.spPlay(i, step)
+		runtime.ReadMemStats(&after)
+		if used := after.TotalAlloc - before.TotalAlloc; got != step.want || got != "" && used > 32<<20 {
+			t.Errorf("step %d: got %q, want %q; it has allocated %d bytes", i, got, step.want, used)
+		}
+		d.restart()
+	}
+}
+
+func TestCrashesChangeNoResultOfSparkplug(t *testing.T) {
+	var steps []spStep
+	for _, s := range spScripts {
+		steps = append(steps, s.steps...)
+	}
+	for seed := range uint64(12) {
+		const text = "changes read=sparkplug every=5m hold=7m stats=increase"
+		rng, calm, rough := rand.New(rand.NewPCG(seed, 0)), newDriver(t, text), newDriver(t, text)
+		calm.maxKeys, rough.maxKeys = 2+int(seed), 2+int(seed)
+		picks := rng.Perm(300)
+		next := func(d *driver) {
+			i := d.Counts().Reduced()
+			step := steps[picks[i]%len(steps)]
+			d.add(time.Duration(i)*time.Minute, spGroup+step.topic, step.data)
+		}
+		for range picks {
+			next(calm)
+		}
+		for rough.commit(); rough.Counts().Reduced() < uint64(len(picks)); {
+			[]func(*driver){next, next, next, (*driver).commit, (*driver).restart}[rng.IntN(5)](rough)
+		}
+		calm.finish()
+		rough.finish()
+		if len(calm.sent) < 100 || calm.Counts() != rough.Counts() || !reflect.DeepEqual(calm.sent, rough.sent) {
+			t.Errorf("seed %d: the results differ: %+v and %+v", seed, calm.Counts(), rough.Counts())
+		}
+	}
+}
+
+// Any payloads count once, and give valid results and state.
+func FuzzSparkplug(f *testing.F) {
+	for _, s := range spScripts {
+		for i := 1; i < len(s.steps); i++ {
+			f.Add(s.steps[i-1].data, s.steps[i].data)
+		}
+	}
+	f.Add(spBorn("\xff\x00", 1, 1), spData(1, 1, pbBytes(15, "\xff\"\x00"), pbNumber(3, math.MaxInt64)))
+	f.Fuzz(func(t *testing.T, birth, data string) {
+		d := newDriver(t, "changes read=sparkplug every=1h time=tag stats=last,increase")
+		for _, step := range []spStep{{"NBIRTH.n", birth, ""}, {"NDATA.n", data, ""}, {"NDEATH.n", data, ""}} {
+			d.spPlay(0, step)
+			d.restart()
+		}
+		d.spPlay(0, spStep{"rule", "changes", ""})
+		if c := d.Counts(); c.Reduced() != 3 || c.Open != 0 || len(d.state) > 0 {
+			t.Errorf("%+v, and %d keys remain", c, len(d.state))
+		}
+	})
+}
