@@ -3,11 +3,12 @@ package rule
 import (
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
+
+	"petiole/internal/input/lazyregexp"
 )
 
 const maxPath = 128 // bytes
@@ -16,7 +17,7 @@ const maxPath = 128 // bytes
 const indexMark = `\`
 
 // lastIndex matches a name that ends with an index.
-var lastIndex = regexp.MustCompile(`^(.+)\[(0|[1-9][0-9]{0,5})\]$`)
+var lastIndex = lazyregexp.New(`^(.+)\[(0|[1-9][0-9]{0,5})\]$`)
 
 // Path names a field of a JSON object, from the outermost object inwards. Each step is a member's name, or an [Index].
 type Path []string
@@ -67,7 +68,7 @@ func parsePath(text string) (Path, error) {
 	var path Path
 	for _, name := range split(text, func(c rune) bool { return c == '.' }) {
 		var indexes Path
-		for m := lastIndex.FindStringSubmatch(name); m != nil; m = lastIndex.FindStringSubmatch(name) {
+		for m := lastIndex().FindStringSubmatch(name); m != nil; m = lastIndex().FindStringSubmatch(name) {
 			name, indexes = m[1], slices.Insert(indexes, 0, indexMark+m[2])
 		}
 		quoted := len(name) >= 2 && name[0] == '"' && name[len(name)-1] == '"'
