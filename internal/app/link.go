@@ -96,8 +96,8 @@ func (n *Node) closeForRestart(link *Link, next *config.Config) error {
 // stopLink closes the link at the end of the program.
 func (n *Node) stopLink(link *Link) error {
 	n.sendWills(link)
-	if link.Exports {
-		n.stopPubAcks()
+	if !link.Exports || n.stopPubAcks() {
+		call(link.AcksEnded)
 	}
 	if link.BeforeFinish != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout/2)
@@ -115,12 +115,14 @@ func (n *Node) stopLink(link *Link) error {
 }
 
 // stopPubAcks ends the streams' acknowledgements, and waits until the last messages and wills are durable.
-func (n *Node) stopPubAcks() {
+func (n *Node) stopPubAcks() (ok bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
 	defer cancel()
 	if err := CloseWithin(ctx, "streams", func() error { return n.Engine.StopAcknowledging(ctx) }); err != nil {
 		n.Log.Warn("the last messages were not stored in time, so the hub may not know that they wait; start this edge again to deliver them", "error", err)
+		return false
 	}
+	return true
 }
 
 // Edges returns the edges that the link accepts, or nil if it accepts none.

@@ -101,6 +101,8 @@ type Link struct {
 
 	// Exports says that the link delivers what streams acknowledge. A stop then ends their acknowledgements first.
 	Exports bool
+	// AcksEnded runs at a stop before Close, if no further message can be acknowledged for an export.
+	AcksEnded func()
 
 	// AwaitInterest waits until the link knows the subscriptions at its other end. Stored wills
 	// wait for it.

@@ -296,6 +296,9 @@ func (e *Engine) StopAcknowledging(ctx context.Context) error {
 	return errors.Join(e.order.Commit(), e.Drain(ctx), e.admin.awaitStored())
 }
 
+// Now reads the clock that gives messages their timestamps.
+func (e *Engine) Now() time.Time { return e.clock.Now() }
+
 // Drain waits until the messages that the server itself has published are proposed, or ctx ends. Close would drop them.
 func (e *Engine) Drain(ctx context.Context) error { return e.async.Drain(ctx) }
 

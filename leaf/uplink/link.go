@@ -194,8 +194,9 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Problems: func() health.List {
 			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems(), l.rivals(), l.heldRetained(), u.waitingSessions())
 		},
-		Exports: len(exports) > 0,
-		Review:  live.Refresh, // a reload may have changed max_payload
+		Exports:   len(exports) > 0,
+		AcksEnded: l.AcksEnded,
+		Review:    live.Refresh, // a reload may have changed max_payload
 	}, nil
 }
 

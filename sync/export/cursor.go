@@ -52,6 +52,7 @@ type Batch struct {
 	Damaged []uint64         // sequences that are missing because of damage
 
 	Withheld uint64 // number of messages that are left out because of [State.OnlySummaries]
+	Latest   int64  // the greatest time of a message
 }
 
 var batches = sync.Pool{New: func() any { return new(Batch) }}
@@ -148,6 +149,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 	gaps := false
 	var damaged []uint64
 	var repeats, withheld uint64
+	var latest int64
 	emit := func() {
 		if c.b.Empty() {
 			return
@@ -159,6 +161,7 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		b.Damaged, damaged = append(damaged, c.lost...), nil
 		b.Repeats, repeats = repeats, 0
 		b.Withheld, withheld = withheld, 0
+		b.Latest, latest = latest, 0
 		if c.points.Add(b.End.Chain); c.sent != nil {
 			c.sent.Add(b.First, b.End, c.points)
 		}
@@ -217,7 +220,9 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			withheld++
 		default:
 			c.points.Add(c.b.End().Chain)
-			c.b.Msg(exportTime(&m), m.Subject, m.Header, m.Data)
+			at := exportTime(&m)
+			latest = max(latest, at)
+			c.b.Msg(at, m.Subject, m.Header, m.Data)
 			c.points.Add(c.b.End().Chain)
 		}
 		return true

@@ -26,12 +26,14 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ls.Changed()
+	before := x.current
 	if x.current = r.find(src); x.current == nil || x.current.Ended {
 		x.current = ls.begin(r, src, stream, through, now)
 	} else {
 		ls.attach(r, x.current, src, now)
 	}
 	x.current.Memory = InMemory(src)
+	r.urgent = r.urgent || x.current.Memory && x.current != before     // after a power cut, only the ledger knows of that stream
 	if l := x.current; !l.Ended && !l.sending && through > l.Through { // count the messages that the hub has acknowledged as stored now, before the stream removes them and they look lost
 		if t := tally(src, r.To, through, false); !t.Stopped && slices.Equal(t.Hold.Subjects, l.Only) {
 			ls.catchUp(r, l, through, &t)
@@ -80,7 +82,7 @@ func (x *Ledger) Resume(account string, hub *frame.Position, known bool, d *Deci
 			r.doubt(l, hub.Incarnation, d.Doubtful, now)
 		}
 		if d.Action == Renew { // the edge went back to an older state; how many unsent messages it lost cannot be known
-			r.Rest.Lost[fleet.EdgeRestored].Unknown, r.Epoch = true, newEpoch()
+			r.Rest.Lost[fleet.EdgeRestored].Unknown, r.Epoch, r.urgent = true, newEpoch(), true
 			r.countDiverged(l, hub, d, now)
 		}
 		if hub.Others != nil {
@@ -206,6 +208,8 @@ type View struct {
 	// InMemory says that it was a memory stream.
 	Vanished time.Time
 	InMemory bool
+	// Uncounted is as in [fleet.Export].
+	Uncounted time.Time
 
 	backlogs []backlog
 }
@@ -288,6 +292,9 @@ func (x *Ledger) view() View {
 		}
 		if r.Repeated != 0 {
 			v.Repeated = time.Unix(r.Repeated, 0)
+		}
+		if at := r.lastUncounted(); at != 0 {
+			v.Uncounted = time.Unix(at, 0).UTC()
 		}
 		v.KnownDamage = r.HubDamage.Msgs
 		v.Charged = v.Counts.ChargeDamage(r.HubDamage)

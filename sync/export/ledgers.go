@@ -214,6 +214,7 @@ func (ls *Ledgers) locate(now time.Time) {
 					}
 				} else if r.crashed { // the stream may have accepted more messages after the ledger was saved
 					l.Counts.Lost[fleet.Deleted].Unknown = true
+					r.loseUncounted(now)
 					if l.Deleting || plan.IsRawRow(r.To) {
 						l.Vanished = now.Unix()
 					}
@@ -292,7 +293,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 		gone = max(gone, t.Taken-min(t.Taken, t.Pending))
 	}
 	l.rebase(t.Pending + gone)
-	l.seen = Tally{}
+	l.seen, l.grew = Tally{}, t.Pending > 0
 	l.compare(&t, hintsOf(src, l.Through, true), now)
 	return l
 }

@@ -23,3 +23,21 @@ func TestCrashDuringAClientsDeletionIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestEachUncountedLossGetsItsOwnTime(t *testing.T) {
+	r, now := &record{Spec: Spec{To: "OUT"}}, time.Now()
+	var last time.Time
+	for _, loses := range []bool{false, true, false, true} {
+		r = r.clone()
+		if r.crashed = true; loses {
+			r.Streams = append(r.Streams, &streamLedger{balance: balance{Memory: true}})
+		}
+		ls := &Ledgers{sources: noStreams{}, records: []*record{r}}
+		ls.locate(now)
+		at := (&Ledger{all: ls, record: r, first: true}).View().Uncounted
+		if at.Equal(last) == loses || r.urgent != loses {
+			t.Errorf("a loss is %v: got %v after %v", loses, at, last)
+		}
+		last = at
+	}
+}

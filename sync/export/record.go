@@ -29,6 +29,8 @@ type record struct {
 	Reducer reducerTotals   `json:"reducer,omitzero"` // only for the readings of a rule
 	// Repeated is when the export took over results that a former target may have too, in Unix seconds.
 	Repeated int64 `json:"repeated,omitempty"`
+	// Uncounted is when a crash last hid how many messages were deleted with their stream, in Unix seconds.
+	Uncounted int64 `json:"uncounted,omitempty"`
 	// HubDamage counts the stored messages that the hub has since lost to damage, as it last said.
 	// The other counts include them as stored, like the hub's positions.
 	HubDamage fleet.Count `json:"hub_damage,omitzero"`
@@ -98,7 +100,7 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Restore: r.Restore, Reducer: r.Reducer, Repeated: r.Repeated, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, HubAccount: r.HubAccount, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Restore: r.Restore, Reducer: r.Reducer, Repeated: r.Repeated, Uncounted: r.Uncounted, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, HubAccount: r.HubAccount, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -107,7 +109,7 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Restore == o.Restore && r.Reducer == o.Reducer && r.Repeated == o.Repeated && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.HubAccount == o.HubAccount && r.Closed == o.Closed && r.Unreported == o.Unreported &&
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Restore == o.Restore && r.Reducer == o.Reducer && r.Repeated == o.Repeated && r.Uncounted == o.Uncounted && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.HubAccount == o.HubAccount && r.Closed == o.Closed && r.Unreported == o.Unreported &&
 		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
 		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
 	})

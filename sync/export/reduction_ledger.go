@@ -28,6 +28,9 @@ type reducerTotals struct {
 	Rule string `json:"rule,omitempty"`
 	// SkipsSince is when a rule with "read" began to skip every message, in Unix seconds, or 0.
 	SkipsSince int64 `json:"skips_since,omitempty"`
+
+	running   bool  // the totals come from a reducer of this link
+	openSince int64 // its [reduce.Reducer.OpenSince]
 }
 
 func (r *Reduction) totals() reducerTotals {
@@ -43,6 +46,7 @@ func (r *Reduction) totals() reducerTotals {
 	if r.core != nil && !r.Ended {
 		t.Readings.Unmatched = display.Shorten(r.core.Unmatched(), 200) // it must fit a report
 		t.Rule = r.core.Rule().String()
+		t.running, t.openSince = true, r.core.OpenSince()
 	}
 	return t
 }

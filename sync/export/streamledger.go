@@ -33,6 +33,7 @@ type streamLedger struct {
 	read     uint64 // while sending: the cursor's position
 	looked   uint64 // the export's position at the last complete comparison with the stream; messages that have gone missing since then come after it
 	inFlight uint64 // number of messages that were read for sending and are not acknowledged yet
+	grew     bool   // the stream has accepted messages since [Ledger.TakeStored]
 	recount  bool   // the next comparison with the stream must count its waiting messages again, even if it has removed nothing
 	skipped  uint64 // damaged messages that the cursor has passed since the last comparison
 	// staleKeys and deleted are the parts of seen.Keys and seen.Deleted that have explained a loss.
@@ -135,7 +136,7 @@ func (l *streamLedger) take(taken uint64) (wentBack bool) {
 		l.Agreed = incarnations{}
 	}
 	l.Acked += taken - min(taken, l.Taken)
-	l.Taken = taken
+	l.Taken, l.grew = taken, l.grew || taken > l.Taken
 	return wentBack
 }
 

@@ -28,6 +28,19 @@ func (h *Hub) NotifyAcks(n fleet.AckNotice) bool {
 	return h.notifyEdge(login{n.Account, n.Edge}, report.AckTopic, n.Acks)
 }
 
+// NotifyMarks asks for marks, of those edges that are connected here and give any.
+func (h *Hub) NotifyMarks(n fleet.MarkNotice) {
+	for _, l := range n.Links {
+		h.mu.Lock()
+		c := h.edges[login{l.Account, l.Edge}]
+		welcomed := c != nil && c.welcomed
+		h.mu.Unlock()
+		if welcomed {
+			c.reports.AskMark(n.Time)
+		}
+	}
+}
+
 func (h *Hub) notifyEdge(edge login, topic string, document any) bool {
 	data, _ := json.Marshal(document) // strings and numbers always encode
 	h.mu.Lock()

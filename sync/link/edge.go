@@ -127,6 +127,7 @@ type Edge struct {
 	cancel     context.CancelFunc
 	done       chan struct{}
 	restarting atomic.Bool // see Restarting
+	final      atomic.Bool // see AcksEnded
 
 	mu         sync.Mutex
 	up         chan struct{} // closed, and replaced, when a hub has welcomed the edge
@@ -214,6 +215,9 @@ func (e *Edge) Start() {
 // Restarting makes Close tell the hub that another link follows.
 func (e *Edge) Restarting() { e.restarting.Store(true) }
 
+// AcksEnded says that the program stops, and acknowledges no more messages. The last report then counts as a mark.
+func (e *Edge) AcksEnded() { e.final.Store(true) }
+
 // goodbye tells the other end why the program closes its link.
 func goodbye(program string, restarting bool) *frame.Error {
 	if restarting {
@@ -251,7 +255,7 @@ func (e *Edge) Shutdown(ctx context.Context) error {
 	}
 	e.sender.Drain(time.Until(deadline) - wait/3) // the last report needs a round trip too
 	if !e.restarting.Load() {
-		e.observer.Finish(deadline)
+		e.observer.Finish(deadline, e.final.Load())
 	}
 	e.cancel()
 	<-e.done

@@ -14,13 +14,14 @@ import (
 	"petiole/sync/transfer"
 )
 
-// Reports are for display, and for warning an operator of a backlog. Delivery does not depend on them.
+// Reports are for display, for warning an operator of a backlog, and for the books. Delivery does not depend on them.
 
 // Collector holds the latest reports that an edge has sent on one connection.
 type Collector struct {
 	session *session.Session // nil before Attach
 
 	mu         sync.Mutex
+	answers    answers
 	conditions *fleet.Reported
 	wire       frame.ReportDecoder
 	edge       *fleet.EdgeReport // what needs no conversion to the hub's clock; nil before the first report
@@ -37,7 +38,7 @@ type Collector struct {
 func (t *Collector) Attach(s *session.Session) {
 	t.session = s
 	s.Register(session.Service{
-		Feature: frame.FeatureReport, Options: frame.FeatureRules | frame.FeatureConditions, Prompt: []string{AckTopic},
+		Feature: frame.FeatureReport, Options: frame.FeatureRules | frame.FeatureConditions | frame.FeatureMarks, Prompt: []string{AckTopic},
 		Frames:   map[frame.Type]func([]byte) error{frame.TypeReport: t.onReport},
 		Requests: map[string]session.Responder{topicFinish: func(context.Context, string, []byte) ([]byte, error) { return nil, nil }},
 	})
@@ -60,6 +61,10 @@ func (t *Collector) onReport(rest []byte) error {
 		t.conditions = acceptConditions(r.Conditions)
 		return nil
 	}
+	if r.Export == aboutMarks {
+		t.answers.accept(r.Marks, time.Now())
+		return nil
+	}
 	if r.Export < 0 || r.Export > frame.MaxOffers {
 		return &frame.Error{Code: frame.CodeProtocol, Text: fmt.Sprintf("a report about export %d", r.Export)}
 	}
@@ -73,6 +78,7 @@ func (t *Collector) onReport(rest []byte) error {
 		}
 		t.edge.Disk.Limit = display.Printable(t.edge.Disk.Limit)
 		t.errors, t.clock, t.at = r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
+		t.answers.rows = r.Rows
 		t.live, t.imports, t.mqtt = acceptLive(r.Live), acceptImports(r.Imports), r.MQTTLoss
 		return nil
 	}
@@ -82,6 +88,9 @@ func (t *Collector) onReport(rest []byte) error {
 	}
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
 	x.Paused, x.Reduce, x.Key = display.Readable(x.Paused), display.Readable(x.Reduce), display.Readable(x.Key)
+	if !plausible(x.Uncounted) {
+		x.Uncounted = time.Time{}
+	}
 	if x.Ledger != nil {
 		last := &x.Ledger.Readings.LastUnreadable
 		last.Reason = display.Readable(last.Reason)
@@ -120,7 +129,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	if t.edge != nil {
 		e.EdgeReport = *t.edge
 	}
-	e.Clock, e.Reported = t.ahead(now, e.RTT), t.conditions
+	e.Clock, e.Reported, e.Marking = t.ahead(now, e.RTT), t.conditions, t.marking()
 	if e.Reported == nil && t.session != nil && t.session.Has(frame.FeatureConditions) {
 		e.Reported = &fleet.Reported{Pending: true}
 	}
@@ -142,7 +151,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 			continue
 		}
 		x := *r.Status
-		x.Oldest = here(x.Oldest)
+		x.Oldest, x.Mark = here(x.Oldest), t.answers.markOf(r, c)
 		if !x.Occurred.IsZero() { // rounded like the ledger's times
 			x.Occurred = x.Occurred.Add(-e.Clock.Round(time.Minute))
 		}

@@ -86,6 +86,7 @@ type Options struct {
 type Observer struct {
 	opts    Options
 	session atomic.Pointer[session.Session] // the latest session
+	marker  atomic.Pointer[transfer.Marker] // its marker
 	acked   atomic.Bool                     // an acknowledgement has come since the last look at the conditions
 
 	sending sync.Mutex       // guards the next four fields
@@ -110,7 +111,14 @@ func (o *Observer) Attach(s *session.Session) {
 	if o.opts.Conditions != nil {
 		s.Register(session.Service{Feature: frame.FeatureConditions, Notices: map[string]func([]byte){AckTopic: o.onAck}})
 	}
+	marker := o.opts.Sender.NewMarker()
+	s.Register(session.Service{Feature: frame.FeatureMarks, Notices: map[string]func([]byte){topicMark: func(data []byte) {
+		if asked, clock, ok := decodeQuestion(data); ok {
+			marker.Ask(asked, clock)
+		}
+	}}})
 	o.session.Store(s)
+	o.marker.Store(marker)
 }
 
 // Run observes until ctx ends.
@@ -160,23 +168,37 @@ func (o *Observer) Run(ctx context.Context) {
 		// negligible. A link with sparse traffic is never busy and needs no pings.
 		ping := o.opts.Ping()
 		o.send(s, func(rep *reporter) []*document {
-			if o.session.Load() != s { // Finish has begun
+			marker := o.marker.Load()
+			if o.session.Load() != s { // Finish or another session has begun
 				return nil
 			}
 			along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
-			return o.withConditions(rep.next(now, o.stateFor(s, now, false), along), now, along)
+			answers := markDocuments(marker.Answers(), false)
+			if len(answers) > 0 { // each change of a ledger must precede them
+				along, rep.last = true, time.Time{}
+			}
+			return append(o.withConditions(rep.next(now, o.stateFor(s, now, false), along), now, along), answers...)
 		})
 	}
 }
 
 // Finish sends the exact counts before the edge stops, and waits until the hub has them or the deadline
 // passes. If the edge never returns, they are all that the hub knows, so no budget postpones them. No report follows.
-func (o *Observer) Finish(deadline time.Time) {
+// final says that the edge acknowledges no more messages.
+func (o *Observer) Finish(deadline time.Time, final bool) {
 	s := o.session.Swap(nil)
 	if s == nil || s.Context().Err() != nil || !s.Has(frame.FeatureReport) {
 		return
 	}
-	if !o.send(s, func(rep *reporter) []*document { return rep.final(o.stateFor(s, time.Now(), true)) }) {
+	last := func(rep *reporter) []*document {
+		marker := o.marker.Load()
+		answers := markDocuments(marker.Answers(), false)
+		if final && s.Has(frame.FeatureMarks) {
+			answers = append(answers, markDocuments(marker.LastAnswers(), true)...)
+		}
+		return append(rep.final(o.stateFor(s, time.Now(), true)), answers...)
+	}
+	if !o.send(s, last) {
 		return
 	}
 	ctx, cancel := context.WithDeadline(session.Prompt(s.Context()), deadline)
@@ -245,6 +267,7 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 	exports, disk := o.opts.Sender.Status(now), o.disk()
 	list := []*document{{Disk: &disk, Clock: now, Errors: Errors(o.opts.LinkError(), exports)}}
 	_, list[0].Zone = now.Zone()
+	list[0].Rows = new(max(o.opts.Exports, min(len(exports), frame.MaxOffers)))
 	if o.opts.Live != nil {
 		list[0].Live = troubled(o.opts.Live())
 	}
@@ -315,7 +338,7 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 	x.SetLedger(s.Ledger)
 	if v := s.View(); v != nil {
 		x.Key, x.Epoch, x.Provisional, x.Charged = v.Key, v.Epoch, v.Provisional, v.Charged
-		x.Restore = v.Restore
+		x.Restore, x.Uncounted = v.Restore, v.Uncounted
 	}
 	if s.LagMsgs > 0 && s.LagAge > 0 {
 		x.Oldest = now.Add(-s.LagAge).Round(time.Millisecond)

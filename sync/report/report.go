@@ -19,7 +19,7 @@ import (
 
 // document is a report about the edge itself or about one of its exports. A later one replaces it.
 type document struct {
-	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself. See also aboutConditions.
+	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself. See also aboutConditions and aboutMarks.
 	Export int           `json:"n"`
 	Status *fleet.Export `json:"-"` // see wireDocument
 	// Sending is how many of the export's messages stored at the hub came from the stream that is
@@ -41,6 +41,9 @@ type document struct {
 	SharesLog   bool            `json:"logs,omitempty"`
 
 	Conditions []condition `json:"conditions,omitempty"`
+
+	Rows  *int   `json:"rows,omitempty"` // how many exports the edge reports
+	Marks *marks `json:"marks,omitempty"`
 
 	at time.Time // when the edge observed the export or the conditions
 }
@@ -132,7 +135,7 @@ func (r *document) changeSince(r0 *document) int {
 func exportChange(a, b *fleet.Export) int {
 	switch {
 	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, !a.Occurred.Equal(b.Occurred), a.Paused != b.Paused, a.KnownDamage != b.KnownDamage, !a.Set().Equal(b.Set()),
-		(a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
+		!a.Uncounted.Equal(b.Uncounted), (a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
 		return urgent
 	case b.Paused != "" && a.Slack > 0 && b.LastMessage.Sub(a.LastMessage) > a.Slack:
 		return urgent

@@ -28,6 +28,7 @@ type exporter struct {
 	sender *Sender
 	conf   Export
 	ledger *export.Ledger
+	dest   *destination
 	after  []*exporter // see [Sender.orderLeftovers]
 
 	saveMu lifecycle.Lock // orders writes of the state

@@ -22,11 +22,16 @@ func (s *Sender) Flush(limit time.Duration) {
 	for time.Now().Before(deadline) {
 		copying := slices.ContainsFunc(s.exports, (*exporter).copying)
 		s.ledgers.Update(time.Now())
-		if !copying && !slices.ContainsFunc(s.exports, func(x *exporter) bool { return x.proceeds() && x.ledger.View().Counts.Waiting > 0 }) {
+		if !copying && !slices.ContainsFunc(s.exports, (*exporter).delivers) {
 			return
 		}
 		time.Sleep(flushPoll)
 	}
+}
+
+// delivers reports whether the export proceeds, and the hub may still lack messages.
+func (x *exporter) delivers() bool {
+	return x.proceeds() && (x.ledger.View().Counts.Waiting > 0 || !x.inStep())
 }
 
 // proceeds reports whether the export has a connection to the hub, and may send.

@@ -37,6 +37,7 @@ func (s *Sender) Ledgers() int { return len(s.ledgers.Rows()) }
 // UpdateLedgers compares the ledgers with the streams, and stores those that have changed.
 func (s *Sender) UpdateLedgers(now time.Time) {
 	s.ledgers.Update(now)
+	s.auditClock()
 	s.saveLedgers(now)
 }
 

@@ -86,6 +86,7 @@ func (s *outbound) offer(r *run, o frame.Offer) error {
 	s.nextID++
 	r.id, o.ID = s.nextID, s.nextID
 	s.runs[r.id] = r
+	r.x.dest.offer.Store(r.id)
 	s.Send(o.Append)
 	return nil
 }

@@ -266,6 +266,7 @@ func (r *run) send(stream *priority.Lane, win *inflight.Window, in <-chan []*exp
 				case <-r.room:
 				}
 			}
+			r.x.dest.times.observe(time.Unix(0, b.Latest), false)
 			r.s.Wrote()
 			if n, err := stream.Write(frames); err != nil {
 				r.cut = n >= minCutBytes && frame.Continued(frames) && r.broke(err)

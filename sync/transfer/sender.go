@@ -41,6 +41,7 @@ type Sender struct {
 	opts    SenderOptions
 	log     *slog.Logger
 	exports []*exporter
+	dests   []*destination
 	ledgers *export.Ledgers
 	unsaved atomic.Bool // the last attempt to save the ledgers failed
 
@@ -75,6 +76,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 	}
 	s.openLedgers()
 	s.orderLeftovers()
+	s.groupExports()
 	return s, nil
 }
 

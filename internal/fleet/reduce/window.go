@@ -17,6 +17,7 @@ type window struct {
 	seq, lastSeq uint64
 	count, late  uint64 // readings
 	msgs         uint64 // the messages that count as open until it closes
+	opened       int64  // the arrival of its first reading; not stored, so 0 after Load
 
 	// A window has its statistics in one of two forms; see [Reducer.Share].
 	fields []aggregate
@@ -76,6 +77,7 @@ func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 	}
 	if e == nil {
 		e = r.openWindow(r.identify(m), end, r.closingTime(m.Arrival, o.time, end, late))
+		e.opened = m.Arrival
 	} else if r.rule.Read == rule.Strict && e.due > end+wait {
 		r.hasten(e, m.Arrival, r.closingTime(m.Arrival, o.time, end, late))
 	}

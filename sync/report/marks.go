@@ -1,0 +1,136 @@
+package report
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/sync/frame"
+	"petiole/sync/transfer"
+)
+
+// topicMark is the hub's question. Its data is the question's time and then the sending node's clock, each as
+// 8 bytes of big-endian Unix microseconds.
+const topicMark = "mark"
+
+// aboutMarks is the number of the documents that carry marks. They follow the documents of the ledgers.
+const aboutMarks = -2
+
+// marks gives some exports the same mark.
+type marks struct {
+	fleet.Mark
+	Offers map[int]uint32 `json:"offers,omitempty"` // [transfer.Answer.Offer], by export number
+	// Last says that the mark belongs to the last report of a clean stop. One without exports ends that report.
+	Last bool `json:"last,omitempty"`
+}
+
+// marksAtOnce is how many exports fit a document.
+const marksAtOnce = 128
+
+func markDocuments(answers []transfer.Answer, last bool) (list []*document) {
+	for _, a := range answers {
+		for _, row := range a.Rows {
+			i := slices.IndexFunc(list, func(r *document) bool { return r.Marks.Mark == a.Mark && len(r.Marks.Offers) < marksAtOnce })
+			if i < 0 {
+				i, list = len(list), append(list, &document{Export: aboutMarks, Marks: &marks{a.Mark, map[int]uint32{}, last}})
+			}
+			list[i].Marks.Offers[row+1] = a.Offer
+		}
+	}
+	if last {
+		list = append(list, &document{Export: aboutMarks, Marks: &marks{Last: true}})
+	}
+	return list
+}
+
+func encodeQuestion(asked, clock time.Time) []byte {
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(asked.UnixMicro())), uint64(clock.UnixMicro()))
+}
+
+func decodeQuestion(data []byte) (asked, clock time.Time, ok bool) {
+	if len(data) < 16 {
+		return asked, clock, false
+	}
+	at := func(i int) time.Time { return time.UnixMicro(int64(binary.BigEndian.Uint64(data[i:]))).UTC() }
+	return at(0), at(8), plausible(at(0)) && plausible(at(8))
+}
+
+func plausible(t time.Time) bool { return t.Year() >= 1970 && t.Year() < 2200 }
+
+// AskMark asks the edge whether it has delivered all that it had acknowledged by a time, unless it is too old.
+func (t *Collector) AskMark(asked time.Time) {
+	if !t.session.Has(frame.FeatureMarks) {
+		return
+	}
+	t.mu.Lock()
+	if asked = asked.Round(0); asked.After(t.answers.asked) {
+		t.answers.asked = asked
+	}
+	t.mu.Unlock()
+	t.session.NotifyNow(topicMark, encodeQuestion(asked, time.Now()))
+}
+
+// answers holds the marks that an edge has sent on one connection.
+type answers struct {
+	asked    time.Time // the latest question
+	stopping time.Time // when the first mark of the last report arrived
+	final    time.Time // the same, once that report is whole
+	rows     *int      // as in document
+	byExport map[int]answer
+}
+
+type answer struct {
+	fleet.Mark
+	offer uint32
+}
+
+// accept takes marks that have arrived at now. No edge can answer for a time that the hub has not reached.
+func (a *answers) accept(m *marks, now time.Time) {
+	if m == nil || !a.final.IsZero() {
+		return
+	}
+	switch {
+	case m.Last:
+		if a.stopping.IsZero() {
+			a.stopping = now.Round(0).UTC()
+		}
+		if m.Asked = a.stopping; len(m.Offers) == 0 {
+			a.final = a.stopping
+		}
+	case m.Asked.After(a.asked), !plausible(m.Asked):
+		return
+	}
+	for _, t := range []*time.Time{&m.Through, &m.Mistimed} {
+		if *t = t.UTC(); t.After(m.Asked) {
+			*t = m.Asked
+		} else if !plausible(*t) {
+			*t = time.Time{}
+		}
+	}
+	if a.byExport == nil {
+		a.byExport = map[int]answer{}
+	}
+	for n, offer := range m.Offers {
+		if n > 0 && n <= frame.MaxOffers {
+			a.byExport[n] = answer{m.Mark, offer}
+		}
+	}
+}
+
+// markOf returns an export's mark, unless a new offer has voided it.
+func (a *answers) markOf(r *document, c *transfer.Receiver) fleet.Mark {
+	if m, ok := a.byExport[r.Export]; ok && !c.OfferedAfter(m.offer, r.Status.Target()) {
+		return m.Mark
+	}
+	return fleet.Mark{}
+}
+
+// marking describes the connection. The caller holds t.mu.
+func (t *Collector) marking() fleet.Marking {
+	if t.session == nil || !t.session.Has(frame.FeatureMarks) {
+		return fleet.Marking{}
+	}
+	rows := t.answers.rows
+	return fleet.Marking{Offered: true, Whole: rows != nil && *rows == len(t.exports) && !slices.Contains(t.exports, nil), Final: t.answers.final}
+}

@@ -1,0 +1,262 @@
+package transfer
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/sync/export"
+	"petiole/sync/internal/display"
+)
+
+// destination groups the exports that fill one stream of the hub. They answer together.
+type destination struct {
+	to             string
+	rows           []int // indexes of the sender's exports
+	readings, sent []*export.Ledger
+	offer          atomic.Uint32 // the ID of the connection's latest offer to that stream
+	times          timeAudit
+}
+
+// groupExports gives each exporter its destination.
+func (s *Sender) groupExports() {
+	for row, x := range s.exports {
+		to, raw := plan.CutRawRow(x.conf.To)
+		i := slices.IndexFunc(s.dests, func(d *destination) bool { return d.to == to })
+		if i < 0 {
+			i, s.dests = len(s.dests), append(s.dests, &destination{to: to})
+		}
+		d := s.dests[i]
+		x.dest, d.rows = d, append(d.rows, row)
+		if raw {
+			d.readings = append(d.readings, x.ledger)
+		} else {
+			d.sent = append(d.sent, x.ledger)
+		}
+	}
+}
+
+// inStep reports whether the hub or the rule has accepted the stream that takes the export's new messages, or no
+// such stream exists. Only then does the ledger know what is still to be delivered.
+func (x *exporter) inStep() bool {
+	sources, name := x.sender.opts.Sources, x.stream()
+	src, exists := sources.Stream(x.conf.Account, name)
+	if !exists {
+		r, repairs := sources.(export.Repairer)
+		return x.conf.Stream != "" && (!repairs || !r.Repairing(x.conf.Account, name))
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.active && x.src == src && !x.found.Draining && len(x.found.Overlaps) == 0
+}
+
+// Answer is the mark of the exports to one stream of the hub.
+type Answer struct {
+	fleet.Mark
+	Rows  []int  // indexes of those exports
+	Offer uint32 // a later offer to that stream voids the mark
+}
+
+// question is a mark that still waits for something.
+type question struct {
+	fleet.Mark
+	arrived time.Time
+	tails   export.Tails
+}
+
+// questions keeps the oldest and the newest question, so that marks advance behind a lasting backlog.
+type questions []question
+
+func (l *questions) push(q question) { *l = append((*l)[:min(len(*l), 1)], q) }
+
+// pop removes the newest question that is done, and any older one.
+func (l *questions) pop(done func(question) bool) (question, bool) {
+	for i, q := range slices.Backward(*l) {
+		if done(q) {
+			*l = slices.Delete(*l, 0, i+1)
+			return q, true
+		}
+	}
+	return question{}, false
+}
+
+// Marker answers the hub's questions on one connection. It stores nothing. Only Ask may be called concurrently.
+type Marker struct {
+	sender *Sender
+	queues []markQueue
+
+	mu    sync.Mutex
+	early questions     // they wait for the edge's clock
+	ahead time.Duration // how far that clock is fast, if by more than maxSkew
+	last  time.Time     // the latest question
+}
+
+// NewMarker returns the marker of a connection that has not made an offer yet.
+func (s *Sender) NewMarker() *Marker {
+	m := &Marker{sender: s}
+	for _, d := range s.dests {
+		d.offer.Store(0)
+		m.queues = append(m.queues, markQueue{destination: d, sender: s})
+	}
+	return m
+}
+
+// Ask takes a question, and the hub's clock. It does not block.
+func (m *Marker) Ask(asked, hubClock time.Time) {
+	for _, d := range m.sender.dests {
+		d.times.setHub(hubClock)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.early.push(question{Mark: fleet.Mark{Asked: asked}, arrived: time.Now()})
+	if m.last, m.ahead = asked, m.sender.ledgers.Clock().Sub(hubClock); m.ahead <= maxSkew {
+		m.ahead = 0
+	}
+}
+
+// Answers returns the new marks. A later [Sender.Status] has all losses up to them.
+func (m *Marker) Answers() (list []Answer) {
+	clock := m.sender.ledgers.Clock().Round(0).UTC()
+	m.mu.Lock()
+	next, due := m.early.pop(func(q question) bool { return !clock.Before(q.Asked) || time.Since(q.arrived) >= maxSkew })
+	ahead := m.ahead
+	m.mu.Unlock()
+	if due {
+		m.sender.recount()
+	}
+	for i := range m.queues {
+		q := &m.queues[i]
+		if due {
+			q.due = fleet.Mark{Asked: next.Asked, Through: earlier(next.Asked, clock)}
+		}
+		if a, ok := q.advance(ahead); ok {
+			a.Mistimed = q.times.judge(a.Asked)
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// endOfTime is the question that a last report answers.
+var endOfTime = time.Date(2200, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// LastAnswers returns marks for the exports that have delivered everything. The edge must acknowledge nothing
+// any more. The hub lowers their times to its own.
+func (m *Marker) LastAnswers() (list []Answer) {
+	m.mu.Lock()
+	ahead, last := m.ahead, m.last
+	m.mu.Unlock()
+	m.sender.recount()
+	for _, d := range m.sender.dests {
+		q := markQueue{destination: d, sender: m.sender, due: fleet.Mark{Asked: endOfTime, Through: endOfTime}}
+		if a, ok := q.advance(ahead); ok {
+			if !last.IsZero() {
+				a.Mistimed = d.times.judge(last.Add(time.Microsecond))
+			}
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// recount makes the ledgers know each stream and message that exists now.
+func (s *Sender) recount() {
+	s.ledgers.Changed()
+	s.ledgers.Update(time.Now())
+	s.auditClock()
+}
+
+// markQueue has the open questions of a destination. They pass through its fields in this order.
+type markQueue struct {
+	*destination
+	sender *Sender
+
+	due      fleet.Mark // its readings are not noted yet
+	reducing questions
+	reduced  fleet.Mark // the newest whose readings the rule has taken
+	closed   fleet.Mark // the same, lowered to the rule's open windows
+	sending  questions
+	answered question
+	under    uint32 // the offer for which that answer holds
+}
+
+// advance moves the questions on, and returns a new answer if there is one.
+func (q *markQueue) advance(ahead time.Duration) (Answer, bool) {
+	offer := q.offer.Load() // first, so that it is no newer than the ledgers
+	if offer != q.under && len(q.sending) == 0 && !q.answered.Asked.IsZero() {
+		q.sending.push(q.answered)
+	}
+	idle := q.due.Asked.IsZero() && len(q.reducing)+len(q.sending) == 0 && q.closed == q.reduced
+	if idle || slices.ContainsFunc(q.rows, func(i int) bool { return !q.sender.exports[i].inStep() }) {
+		return Answer{}, false
+	}
+	q.reduce()
+	q.noteResults(ahead)
+	done, ok := q.sending.pop(func(c question) bool { return q.sender.ledgers.Reached(q.sent, c.tails) })
+	if ok {
+		q.answered, q.under = done, offer
+	}
+	return Answer{done.Mark, q.rows, offer}, ok
+}
+
+// reduce lets questions wait until the rule has taken their readings. Without a rule they pass at once.
+func (q *markQueue) reduce() {
+	ledgers := q.sender.ledgers
+	if !q.due.Asked.IsZero() {
+		if tails, ok := ledgers.Tails(q.readings); ok {
+			q.reducing.push(question{Mark: q.due, tails: tails})
+			q.due = fleet.Mark{}
+		}
+	}
+	if done, ok := q.reducing.pop(func(c question) bool { return ledgers.Reached(q.readings, c.tails) }); ok {
+		q.reduced = done.Mark
+	}
+	for _, i := range q.rows {
+		if x := q.sender.exports[i]; x.conf.Reduce != "" && len(q.reducing) > 0 {
+			x.pressed.Store(true)
+			x.wake.Wake()
+		}
+	}
+}
+
+// noteResults notes what the hub must get, for a new question or after windows have closed.
+func (q *markQueue) noteResults(ahead time.Duration) {
+	next := q.reduced
+	for _, l := range q.readings {
+		since, known := l.OpenSince()
+		if !known {
+			return
+		}
+		next.Through = earlier(next.Through, since.Add(-ahead).UTC())
+	}
+	if next.Asked.Equal(q.closed.Asked) && !next.Through.After(q.closed.Through) {
+		return
+	}
+	if tails, ok := q.sender.ledgers.Tails(q.sent); ok {
+		q.closed = next
+		q.sending.push(question{Mark: next, tails: tails})
+	}
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+// OfferedAfter reports whether the edge has made a later offer than id to a stream of the hub.
+func (c *Receiver) OfferedAfter(id uint32, to string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	later := func(in *intake) bool { return in.o.ID > id && display.Printable(in.o.To) == to }
+	for _, in := range c.offers {
+		if later(in) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(c.ended, later)
+}
