@@ -28,8 +28,9 @@ func (h *Hub) NotifyAcks(n fleet.AckNotice) bool {
 	return h.notifyEdge(login{n.Account, n.Edge}, report.AckTopic, n.Acks)
 }
 
-// NotifyMarks asks for marks, of those edges that are connected here and give any.
-func (h *Hub) NotifyMarks(n fleet.MarkNotice) {
+// NotifyMarks asks the notice's edges for a mark, and returns those that are connected here. The question
+// must go through the collector, which ignores answers that it has not asked for.
+func (h *Hub) NotifyMarks(n fleet.MarkNotice) (reached []fleet.Link) {
 	for _, l := range n.Links {
 		h.mu.Lock()
 		c := h.edges[login{l.Account, l.Edge}]
@@ -37,8 +38,10 @@ func (h *Hub) NotifyMarks(n fleet.MarkNotice) {
 		h.mu.Unlock()
 		if welcomed {
 			c.reports.AskMark(n.Time)
+			reached = append(reached, l)
 		}
 	}
+	return reached
 }
 
 func (h *Hub) notifyEdge(edge login, topic string, document any) bool {
