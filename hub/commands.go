@@ -10,8 +10,10 @@ import (
 	"petiole/hub/commands/explain"
 	"petiole/hub/commands/overview"
 	"petiole/hub/commands/planning"
+	"petiole/hub/commands/reconcile"
 	"petiole/hub/commands/upkeep"
 	"petiole/internal/app"
+	"petiole/internal/fleet/book"
 	"petiole/internal/ops/admin"
 )
 
@@ -22,6 +24,7 @@ type edgeCommands struct {
 	upkeep    upkeep.Service
 	overview  overview.Builder
 	explainer explain.Explainer
+	periods   reconcile.Service
 }
 
 func newEdgeCommands(e edgeServer) *edgeCommands {
@@ -39,6 +42,7 @@ func newEdgeCommands(e edgeServer) *edgeCommands {
 			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Rollout: e.rollout, Names: n.Names, Gateway: gatewayOf(n),
 		},
 		explainer: explain.Explainer{Node: n, Scope: e.scope, Streams: streamsOf(n), Deliverers: n.Deliverers},
+		periods:   newReconciler(n, e.scope),
 	}
 }
 
@@ -50,6 +54,7 @@ func (c *edgeCommands) table() commands.Table {
 	}
 	maps.Copy(t, c.planner.Commands())
 	maps.Copy(t, c.upkeep.Commands())
+	maps.Copy(t, c.periods.Commands())
 	return t
 }
 
@@ -97,6 +102,10 @@ func commandWithoutEdges(ctx context.Context, n *app.Node, name string, request 
 	if name == admin.WhyCommand {
 		e := explain.Explainer{Node: n, Streams: streamsOf(n)}
 		return whyCommand(e.WithoutEdges)(ctx, name, request)
+	}
+	if name == book.ReportCommand && clusterNode(n) != nil { // other nodes or clusters may accept edges
+		s := newReconciler(n, nil)
+		return s.Commands()[name].Run(ctx, name, request)
 	}
 	if name == overview.EdgesCommand {
 		if list, ok := overview.List(ctx, n, gatewayOf(n)); ok { // other nodes accept edges

@@ -6,6 +6,7 @@ import (
 	"petiole/hub/commands/explain"
 	"petiole/hub/commands/overview"
 	"petiole/hub/commands/planning"
+	"petiole/hub/commands/reconcile"
 	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/edgepool"
@@ -62,6 +63,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 		return singleScope{edges.Open(edges.Options{
 			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
 			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles, RecordEvent: n.RecordEvent,
+			Books: &edges.BookOptions{Registry: e.invited, Ask: e.Hub.NotifyMarks},
 		}), n.Engine, e.Hub, local.Why}, nil
 	}
 	urls, _, err := e.urls(nil)
@@ -82,6 +84,7 @@ type edgeScope interface {
 	overview.Scope
 	explain.Scope
 	impact.Scope
+	reconcile.Scope
 	MostUsed(edges.Hardware) fleet.Use
 	Close()
 }

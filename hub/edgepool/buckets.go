@@ -18,15 +18,23 @@ type bucketWrite struct {
 	Records []edges.Record `json:"records"`
 }
 
-func (m *Member) serveBuckets() {
+// bucketKind names the stream of one of the tracker's buckets, and its services.
+type bucketKind struct{ stream, read, write string }
+
+var (
+	edgesBucket = bucketKind{edges.Stream, "edges.bucket.read", "edges.bucket.write"}
+	booksBucket = bucketKind{edges.BooksStream, "edges.books.read", "edges.books.write"}
+)
+
+func (m *Member) serveBuckets(kind bucketKind) {
 	led := func(ctx context.Context, account string) (*jetstream.Stream, error) {
-		st, ok := m.o.Engine.StreamOf(account, edges.Stream)
+		st, ok := m.o.Engine.StreamOf(account, kind.stream)
 		if !ok {
 			return nil, api.ErrClusterNotAvail
 		}
 		return st, ingest.Confirm(ctx, st)
 	}
-	serve(m.o.Mesh, serviceReadBucket, func(ctx context.Context, account string) ([]edges.Record, error) {
+	serve(m.o.Mesh, kind.read, func(ctx context.Context, account string) ([]edges.Record, error) {
 		st, err := led(ctx, account)
 		if err != nil {
 			return nil, err
@@ -38,7 +46,7 @@ func (m *Member) serveBuckets() {
 		}
 		return records, err
 	})
-	serve(m.o.Mesh, serviceWriteBucket, func(ctx context.Context, w bucketWrite) (struct{}, error) {
+	serve(m.o.Mesh, kind.write, func(ctx context.Context, w bucketWrite) (struct{}, error) {
 		st, err := led(ctx, w.Account)
 		if err == nil {
 			err = edges.WriteBucket(m.o.Engine, st, w.Records)
@@ -54,6 +62,7 @@ func (m *Member) serveBuckets() {
 // buckets. It needs no lock, because the tracker makes one call at a time.
 type buckets struct {
 	leaders
+	bucketKind
 	l       *Listener
 	claim   string // the claim under which the buckets were read
 	fetched map[string][]edges.Record
@@ -65,10 +74,10 @@ type buckets struct {
 // histories in it.
 var errUnread = errors.New("it had no leader, so the list lacks its offline edges")
 
-// fetchBuckets claims the tracker's role, and reads the key-value buckets of edge health from their leaders.
-func (l *Listener) fetchBuckets(ctx context.Context) (*buckets, error) {
+// fetchBuckets claims the tracker's role, and reads the key-value buckets of one kind from their leaders.
+func (l *Listener) fetchBuckets(ctx context.Context, kind bucketKind) (*buckets, error) {
 	o := l.m.o
-	b := &buckets{leaders: leaders{Options: o}, l: l, fetched: map[string][]edges.Record{}, exists: map[string]bool{}}
+	b := &buckets{leaders: leaders{Options: o}, bucketKind: kind, l: l, fetched: map[string][]edges.Record{}, exists: map[string]bool{}}
 	if b.Isolated() {
 		return nil, api.ErrClusterNotAvail
 	}
@@ -82,7 +91,7 @@ func (l *Listener) fetchBuckets(ctx context.Context) (*buckets, error) {
 		return nil, err
 	}
 	for s := range o.Cluster.State().All() {
-		if !edges.IsBucket(&s.Config) {
+		if s.Config.Name != kind.stream || !edges.IsBucket(&s.Config) {
 			continue
 		}
 		if records, err := b.fetch(ctx, s.Account); err != nil {
@@ -95,11 +104,11 @@ func (l *Listener) fetchBuckets(ctx context.Context) (*buckets, error) {
 }
 
 func (b *buckets) fetch(ctx context.Context, account string) ([]edges.Record, error) {
-	node := b.Leader(account, edges.Stream)
+	node := b.Leader(account, b.stream)
 	if node == "" {
 		return nil, api.ErrClusterNotAvail
 	}
-	return call[[]edges.Record](ctx, b.Mesh, node, serviceReadBucket, account)
+	return call[[]edges.Record](ctx, b.Mesh, node, b.read, account)
 }
 
 // canReadMore reports whether an unread bucket can be read now, or is gone.
@@ -113,7 +122,7 @@ func (b *buckets) canReadMore(ctx context.Context) bool {
 }
 
 func (b *buckets) isGone(account string) bool {
-	return b.Cluster.State().Stream(account, edges.Stream) == nil
+	return b.Cluster.State().Stream(account, b.stream) == nil
 }
 
 // Deleted implements [edges.Buckets].
@@ -138,7 +147,7 @@ func (b *buckets) Write(account string, records []edges.Record) error {
 	if b.Isolated() || b.Cluster.Sync(ctx) != nil || !b.l.holds(b.claim) {
 		return api.ErrClusterNotAvail
 	}
-	_, exists := b.Cluster.Leader(account, edges.Stream)
+	_, exists := b.Cluster.Leader(account, b.stream)
 	switch {
 	case slices.Contains(b.unread, account):
 		return errUnread
@@ -146,17 +155,17 @@ func (b *buckets) Write(account string, records []edges.Record) error {
 		delete(b.exists, account)
 		return api.ErrStreamNotFound
 	case !exists:
-		if _, err := b.Create(ctx, account, edges.BucketConfig()); err != nil {
+		if _, err := b.Create(ctx, account, edges.BucketConfig(b.stream)); err != nil {
 			return err
 		}
 	}
-	node := b.Leader(account, edges.Stream)
+	node := b.Leader(account, b.stream)
 	if node == "" {
 		return api.ErrClusterNotAvail
 	}
 	b.exists[account] = true
-	_, err := call[struct{}](ctx, b.Mesh, node, serviceWriteBucket, bucketWrite{account, records})
-	if err != nil && (ctx.Err() != nil || b.Leader(account, edges.Stream) != node) {
+	_, err := call[struct{}](ctx, b.Mesh, node, b.write, bucketWrite{account, records})
+	if err != nil && (ctx.Err() != nil || b.Leader(account, b.stream) != node) {
 		return errors.Join(api.ErrClusterNotAvail, err)
 	}
 	return err

@@ -23,7 +23,7 @@ import (
 
 // ServeClusters lets other clusters ask about this cluster's streams. The node needs no JetStream.
 func ServeClusters(m *mesh.Mesh, g *gateway.Gateway) {
-	for _, service := range []string{serviceShares, serviceBacklogs, serviceStreams, serviceReaders, serviceOutlines} {
+	for _, service := range []string{serviceShares, serviceBacklogs, serviceStreams, serviceReaders, serviceOutlines, serviceInspect} {
 		g.Serve(service, func(_ context.Context, _ string, questions []byte) ([]byte, error) {
 			nodes := append([]mesh.Peer{{Name: m.Name()}}, m.Peers()...)
 			return json.Marshal(joined(callEach[[]json.RawMessage](m, nodes, service, json.RawMessage(questions))))

@@ -6,6 +6,7 @@
 //	invited edges    are values in the meta state                   devices.go, hub/devices
 //	URLs, keyring    are too; each node adds its own                listener.go, sync/link
 //	the fleet        is tracked by one node, which polls the rest   owner.go, fleet.go, hub/edges
+//	books            are kept by the same node                      books.go, hub/edges
 //	releases         are files that each node copies                releases.go, hub/rollout
 //	nodes            poll each other, and balance their edges       nodes.go, spread.go
 //
@@ -57,8 +58,6 @@ const (
 	serviceNode        = "edges.node"
 	serviceOlder       = "edges.older"
 	serviceMove        = "edges.move"
-	serviceReadBucket  = "edges.bucket.read"
-	serviceWriteBucket = "edges.bucket.write"
 )
 
 const (
@@ -129,7 +128,9 @@ func NewMember(o Options) (*Member, error) {
 	m.serveFleet()
 	m.serveWhy()
 	m.serveLogs()
-	m.serveBuckets()
+	m.serveBuckets(edgesBucket)
+	m.serveBuckets(booksBucket)
+	m.serveBooks()
 	m.serveNodes()
 	m.serveReleases()
 	return m, nil

@@ -38,9 +38,10 @@ type trackerOwner struct {
 	name atomic.Pointer[string] // the name of the node that ran the tracker when this node last checked
 	hung atomic.Pointer[timeout]
 
-	lock    chan struct{} // guards the next three fields
+	lock    chan struct{} // guards the next four fields
 	tracker *edges.Tracker
-	buckets *buckets  // those of the tracker
+	buckets *buckets // those of the tracker
+	books   *buckets
 	waiting time.Time // since when the tracker waits for a bucket
 
 	mu    sync.Mutex // guards the fields below; never held during I/O
@@ -157,9 +158,9 @@ func (l *Listener) runTracker() {
 func (l *Listener) bucketHasReturned() bool {
 	k := &l.owner
 	k.lock <- struct{}{}
-	b := k.buckets
+	b, books := k.buckets, k.books
 	<-k.lock
-	return b != nil && b.canReadMore(l.work.ctx)
+	return b != nil && (b.canReadMore(l.work.ctx) || books.canReadMore(l.work.ctx))
 }
 
 // openTracker returns the tracker of edge health. If it is not open yet and this node should run it,
@@ -184,17 +185,24 @@ func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
 	if l.ownerName() != l.m.o.Mesh.Name() {
 		return nil, errNotOwner
 	}
-	b, err := l.fetchBuckets(ctx)
+	b, err := l.fetchBuckets(ctx, edgesBucket)
 	if err != nil {
 		return nil, err
 	}
-	if len(b.unread) > 0 && k.waiting.IsZero() {
+	books, err := l.fetchBuckets(ctx, booksBucket)
+	if err != nil {
+		return nil, err
+	}
+	unread := len(b.unread)+len(books.unread) > 0
+	if unread && k.waiting.IsZero() {
 		k.waiting = time.Now()
 	}
-	if len(b.unread) > 0 && time.Since(k.waiting) < bucketPatience {
+	if unread && time.Since(k.waiting) < bucketPatience {
 		return nil, errUnread
 	}
-	k.tracker, k.buckets, k.waiting = edges.Open(l.trackerOptions(b)), b, time.Time{}
+	o := l.trackerOptions(b)
+	o.Books.Buckets, o.Books.Ready = books, func() error { return l.booksReady(books) }
+	k.tracker, k.buckets, k.books, k.waiting = edges.Open(o), b, books, time.Time{}
 	return k.tracker, nil
 }
 

@@ -11,14 +11,22 @@ import (
 	"petiole/internal/fleet"
 )
 
+// findOwner returns the one of the nodes that runs the tracker, or "".
+func findOwner(m *mesh.Mesh, nodes []mesh.Peer) string {
+	since := callEach[time.Time](m, nodes, serviceSince, nil)
+	if len(since) == 0 {
+		return ""
+	}
+	return slices.MinFunc(slices.Sorted(maps.Keys(since)), func(a, b string) int { return since[a].Compare(since[b]) })
+}
+
 // RemoteReport returns the tracker's report to a node that accepts no edges, and may lack JetStream. It
 // returns false if no node tracks edges.
 func RemoteReport(m *mesh.Mesh) (fleet.Report, bool) {
-	since := callEach[time.Time](m, m.Peers(), serviceSince, nil)
-	if len(since) == 0 {
+	owner := findOwner(m, m.Peers())
+	if owner == "" {
 		return fleet.Report{}, false
 	}
-	owner := slices.MinFunc(slices.Sorted(maps.Keys(since)), func(a, b string) int { return since[a].Compare(since[b]) })
 	ctx, cancel := context.WithTimeout(context.Background(), 2*callTimeout)
 	defer cancel()
 	r, err := call[fleet.Report](ctx, m, owner, serviceReport, nil)

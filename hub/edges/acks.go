@@ -26,25 +26,22 @@ type AckResult struct {
 	Unsaved bool `json:"unsaved,omitempty"`
 }
 
-// ackCall passes a request to the tracker's goroutine, so that no write follows the tracker's end.
-type ackCall struct {
-	AckRequest
-	result chan AckResult
-}
-
 // Acknowledge ends the alarms of the reported events, and saves that.
-func (t *Tracker) Acknowledge(req AckRequest) (AckResult, error) {
-	call := ackCall{req, make(chan AckResult, 1)}
-	select {
-	case t.ackCalls <- call:
-		return <-call.result, nil
-	case <-t.done:
-		return AckResult{}, devices.ErrClosed
-	}
+func (t *Tracker) Acknowledge(req AckRequest) (result AckResult, err error) {
+	err = t.do(func() { result = t.acknowledge(time.Now(), req) })
+	return result, err
 }
 
 func (t *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
-	result, changed := t.addAcks(now, req, t.report(now).Edges)
+	if t.books.kept() { // a loss that the operator has just seen may have no gap yet
+		t.scan(now, minWriteInterval)
+	}
+	edges := t.report(now).Edges
+	matches := devices.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
+	result, changed := t.addAcks(now, matches, req.Code, edges)
+	if req.Code == "" || req.Code == health.ExportLost {
+		t.books.acknowledge(matches)
+	}
 	if len(changed) > 0 {
 		t.flush(now)
 	}
@@ -55,9 +52,8 @@ func (t *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
 }
 
 // addAcks changes the entries in memory.
-func (t *Tracker) addAcks(now time.Time, req AckRequest, edges []fleet.Edge) (result AckResult, changed []*entry) {
+func (t *Tracker) addAcks(now time.Time, matches func(name string) bool, code health.Code, edges []fleet.Edge) (result AckResult, changed []*entry) {
 	result.Events, result.Left = health.List{}, health.List{}
-	matches := devices.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range edges {
@@ -67,7 +63,7 @@ func (t *Tracker) addAcks(now time.Time, req AckRequest, edges []fleet.Edge) (re
 			continue
 		}
 		result.Edges++
-		acks, added := nextAcks(now, is, req.Code)
+		acks, added := nextAcks(now, is, code)
 		if added {
 			e.edge.Acks, e.wrote, changed = acks, time.Time{}, append(changed, e)
 		}

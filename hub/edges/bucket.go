@@ -17,14 +17,14 @@ import (
 	"petiole/sync/frame"
 )
 
-// Record is one key and its value in the key-value bucket that stores the edges' health.
+// Record is one key and its value in one of the tracker's key-value buckets.
 type Record struct {
 	Key   string    `json:"key"`
 	Time  time.Time `json:"time"`
 	Value []byte    `json:"value"` // nil deletes the key
 }
 
-// Buckets gives a [Tracker] access to the key-value buckets in which it stores its data.
+// Buckets gives a [Tracker] access to the key-value buckets of one name.
 type Buckets interface {
 	// Read returns the records of each account's bucket. If it returns an error, it still returns
 	// the records that it could read.
@@ -39,6 +39,7 @@ type Buckets interface {
 // localBuckets implements Buckets on the local engine.
 type localBuckets struct {
 	engine  *jetstream.Engine
+	stream  string                       // [Stream] or [BooksStream]
 	written map[string]*jetstream.Stream // the stream of the bucket that was last read or written, by account
 }
 
@@ -47,7 +48,7 @@ func (l localBuckets) Read() (map[string][]Record, error) {
 	all := map[string][]Record{}
 	var errs []error
 	for _, st := range l.engine.Streams() {
-		if cfg := st.Config(); IsBucket(&cfg) {
+		if cfg := st.Config(); cfg.Name == l.stream && IsBucket(&cfg) {
 			records, err := ReadBucket(st)
 			all[st.Account()], errs = records, append(errs, err)
 			l.written[st.Account()] = st
@@ -60,7 +61,7 @@ func (l localBuckets) Read() (map[string][]Record, error) {
 func (l localBuckets) Deleted() bool {
 	before := len(l.written)
 	maps.DeleteFunc(l.written, func(account string, st *jetstream.Stream) bool {
-		now, _ := l.engine.StreamOf(account, Stream)
+		now, _ := l.engine.StreamOf(account, l.stream)
 		return now != st
 	})
 	return len(l.written) < before
@@ -68,11 +69,11 @@ func (l localBuckets) Deleted() bool {
 
 // Write implements Buckets.
 func (l localBuckets) Write(account string, records []Record) error {
-	if now, _ := l.engine.StreamOf(account, Stream); l.written[account] != nil && l.written[account] != now {
+	if now, _ := l.engine.StreamOf(account, l.stream); l.written[account] != nil && l.written[account] != now {
 		delete(l.written, account)
 		return api.ErrStreamNotFound
 	}
-	st, err := l.engine.EnsureStreamOf(account, BucketConfig())
+	st, err := l.engine.EnsureStreamOf(account, BucketConfig(l.stream))
 	if err != nil {
 		return err
 	}
@@ -80,40 +81,47 @@ func (l localBuckets) Write(account string, records []Record) error {
 	return WriteBucket(l.engine, st, records)
 }
 
-// BucketConfig returns the configuration of the stream behind the key-value bucket for the edges'
-// health.
-func BucketConfig() api.StreamConfig {
+// BucketConfig returns the configuration of [Stream] or [BooksStream].
+func BucketConfig(stream string) api.StreamConfig {
+	about := "How the edges fare."
+	if stream == BooksStream {
+		about = "Which periods are complete."
+	}
 	return api.StreamConfig{
-		Name: Stream, Description: "How the edges fare. Written by the hub.",
+		Name: stream, Description: about + " Written by the hub.",
 		MaxMsgsPer: 1, Discard: api.DiscardNew, AllowDirect: true, DenyDelete: true, DenyPurge: true, Replicas: 1,
 		Metadata: map[string]string{jetstream.MetaIngest: "true", markerKey: "true"},
 	}
 }
 
-// IsBucket reports whether a stream is the hub's key-value bucket for the edges' health, and not a
+// IsBucket reports whether a stream is one of the tracker's key-value buckets, and not a
 // user's stream of the same name.
 func IsBucket(cfg *api.StreamConfig) bool {
-	return cfg.Name == Stream && cfg.Metadata[markerKey] == "true"
+	return api.IsFleetStream(cfg.Name) && cfg.Metadata[markerKey] == "true"
 }
 
 // ErrForged means that a bucket is marked as the hub's own in its metadata, but holds records that
 // a client has written. That can happen because clients can set the marker themselves, and can add
 // subjects to the hub's bucket.
-var ErrForged = errors.New("a client has written to it, so the hub ignores and replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream)
+var ErrForged = errors.New("a client has written to it, so the hub ignores and replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream + " and " + BooksStream)
+
+func bucketOf(st *jetstream.Stream) string { return strings.TrimPrefix(st.Name(), "KV_") }
+
+func subjectPrefix(st *jetstream.Stream) string { return "$KV." + bucketOf(st) + "." }
 
 // ReadBucket returns the records of all keys that are not deleted, or [ErrForged].
 func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 	// While this loop reads, the hub may overwrite a key. That removes a message that the loop may
 	// not have reached yet, and appends one that it may miss. So the loop repeats until no new
 	// messages have arrived.
-	values := map[string]Record{}
+	values, prefix := map[string]Record{}, subjectPrefix(st)
 	for read := uint64(0); err == nil; {
 		last := st.State().Last
 		if last <= read {
 			break
 		}
 		err = st.RangeApplied(read+1, func(m storage.Message) bool {
-			key, ok := strings.CutPrefix(m.Subject, subjectPrefix)
+			key, ok := strings.CutPrefix(m.Subject, prefix)
 			if delete(values, key); ok && len(m.Header) == 0 {
 				key = strings.Clone(key)
 				values[key] = Record{key, time.Unix(0, m.Time), append([]byte{}, m.Data...)}
@@ -127,7 +135,7 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 		records, err = nil, ErrForged
 	}
 	if err != nil {
-		err = fmt.Errorf("bucket %s: %w", accounts.Label(st.Account(), Bucket), err)
+		err = fmt.Errorf("bucket %s: %w", accounts.Label(st.Account(), bucketOf(st)), err)
 	}
 	return records, err
 }
@@ -167,7 +175,7 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 	var links frame.Chainer
 	for _, r := range records {
 		in.Through++
-		m := command.IngestMsg{Seq: in.Through, Time: r.Time.UnixNano(), Subject: subjectPrefix + r.Key, Data: r.Value}
+		m := command.IngestMsg{Seq: in.Through, Time: r.Time.UnixNano(), Subject: subjectPrefix(st) + r.Key, Data: r.Value}
 		if r.Value == nil {
 			m.Header = deleted
 		}

@@ -18,9 +18,9 @@ func TestForgedBucket(t *testing.T) {
 			if hubFirst {
 				h.pass(10*time.Second, scanInterval)
 			}
-			st, err := h.engine.EnsureStream(BucketConfig())
+			st, err := h.engine.EnsureStream(BucketConfig(Stream))
 			if err == nil {
-				err = st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{subjectPrefix + ">"} })
+				err = st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{"$KV." + Bucket + ".>"} })
 			}
 			if err == nil {
 				_, err = h.bucket(t).Put(t.Context(), "forged.UX", []byte(`{"edge_id":"UX","name":"forged"}`))
@@ -56,7 +56,7 @@ func TestStopRefillsTheBucket(t *testing.T) {
 		h.edges = nil
 		h.pass(10*time.Minute, time.Minute)
 		st, _ := h.engine.Stream(Stream)
-		err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{subjectPrefix + ">"} })
+		err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{"$KV." + Bucket + ".>"} })
 		if err == nil {
 			_, err = h.bucket(t).Put(t.Context(), "note", nil)
 		}

@@ -260,7 +260,7 @@ func TestTwoExportsOfReplacedHardware(t *testing.T) {
 // ReadBucket finds every key of the key-value bucket, even while the hub overwrites the keys.
 func TestReadBucketWhileWritten(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon)
-	st, err := h.engine.EnsureStream(BucketConfig())
+	st, err := h.engine.EnsureStream(BucketConfig(Stream))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 )
 
@@ -23,16 +23,20 @@ type outage struct {
 // electionGrace is how long a bucket may lack a leader before that is reported.
 const electionGrace = 30 * time.Second
 
-// noteWrite records the outcome of a write to an account's bucket. An error is passing if an election
-// or a restart ends it.
-func (t *Tracker) noteWrite(account string, now time.Time, err error, passing bool) {
+// isPassing reports whether an election or a restart ends the error of a write.
+func isPassing(err error) bool {
+	return errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
+}
+
+// noteWrite records the outcome of a write to the bucket with that label.
+func (t *Tracker) noteWrite(bucket string, now time.Time, err error, passing bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err == nil || errors.Is(err, api.ErrStreamNotFound) { // the next write creates a deleted bucket
-		delete(t.unsaved, account)
+		delete(t.unsaved, bucket)
 		return
 	}
-	o, lasts := t.unsaved[account]
+	o, lasts := t.unsaved[bucket]
 	if !lasts {
 		o.first = now
 	}
@@ -40,7 +44,7 @@ func (t *Tracker) noteWrite(account string, now time.Time, err error, passing bo
 	if age := now.Sub(o.first); age >= electionGrace || age > 0 && !passing {
 		o.cause = err
 	}
-	t.unsaved[account] = o
+	t.unsaved[bucket] = o
 }
 
 // endOutages forgets the outages of buckets for which no write is due any more.
@@ -52,10 +56,10 @@ func (t *Tracker) endOutages(now time.Time) {
 
 // unsavedAdvice returns [fleet.Report.Unsaved]. The caller holds t.mu.
 func (t *Tracker) unsavedAdvice() string {
-	for _, account := range slices.Sorted(maps.Keys(t.unsaved)) {
-		if cause := t.unsaved[account].cause; cause != nil {
+	for _, bucket := range slices.Backward(slices.Sorted(maps.Keys(t.unsaved))) {
+		if cause := t.unsaved[bucket].cause; cause != nil {
 			return fmt.Sprintf("Give the bucket %s room and a leader: the hub cannot save its list of edges (%v), so a restart forgets silent edges and their losses.",
-				accounts.Label(account, Bucket), cause)
+				bucket, cause)
 		}
 	}
 	return ""

@@ -10,7 +10,6 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
-	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -25,12 +24,8 @@ const Bucket = api.EdgesBucket
 // Stream is the name of the bucket's stream.
 const Stream = "KV_" + Bucket
 
-const (
-	subjectPrefix = "$KV." + Bucket + "."
-	// markerKey is the metadata key that distinguishes the hub's bucket from a user's bucket of the
-	// same name.
-	markerKey = "petiole.edges"
-)
+// markerKey is the metadata key that distinguishes the hub's bucket from a user's bucket of the same name.
+const markerKey = "petiole.edges"
 
 // logInterval is the least time between two warnings about the same bucket.
 const logInterval = time.Hour
@@ -61,8 +56,8 @@ func (t *Tracker) put(account string, now time.Time, list []change) error {
 		records[i] = Record{behind + c.key, now, c.value}
 	}
 	err := t.o.Buckets.Write(home, records)
-	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
-	t.noteWrite(home, now, err, passing)
+	passing := isPassing(err)
+	t.noteWrite(accounts.Label(home, Bucket), now, err, passing)
 	if err == nil {
 		return nil
 	}
@@ -164,16 +159,15 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Guard wraps targets so that edges cannot export to the stream of the key-value bucket that stores
-// the edges' health.
+// Guard wraps targets so that edges cannot export to the tracker's key-value buckets.
 func Guard(s transfer.Targets) transfer.Targets { return guard{s} }
 
 type guard struct{ transfer.Targets }
 
 // Open implements [transfer.Targets].
 func (g guard) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
-	if o.To == Stream {
-		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf("stream %q is written by the hub alone: export to another one", Stream)}
+	if api.IsFleetStream(o.To) {
+		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf("stream %q is written by the hub alone: export to another one", o.To)}
 	}
 	return g.Targets.Open(ctx, id, o)
 }

@@ -67,6 +67,8 @@ type Options struct {
 	RecordEvent func(health.Condition)
 	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
 	Buckets Buckets
+	// Books is nil if the tracker keeps none.
+	Books *BookOptions
 	// Started is when the hub began to accept edges. Zero means now.
 	Started time.Time
 	Log     *slog.Logger
@@ -97,13 +99,14 @@ func objectOf(e *fleet.Edge, name string) health.Object {
 
 // Tracker holds the last known state of a hub's edges. It is safe for concurrent use.
 type Tracker struct {
-	o        Options
-	log      *slog.Logger
-	started  time.Time
-	budget   *rate.Limiter
-	cancel   context.CancelFunc
-	done     chan struct{}
-	ackCalls chan ackCall
+	o       Options
+	log     *slog.Logger
+	started time.Time
+	budget  *rate.Limiter
+	cancel  context.CancelFunc
+	done    chan struct{}
+	calls   chan func() // run on the tracker's goroutine, so that no write follows its end
+	books   *books
 
 	writing       sync.Mutex           // held while the key-value buckets are written
 	failed        map[string]time.Time // when a write error was last logged, by account
@@ -119,7 +122,7 @@ type Tracker struct {
 	edges   map[id]*entry
 	damaged map[fleet.Stream]fleet.Stream // the measured streams, by streamKey
 	saved   []fleet.Link                  // the ended links of the latest poll that the tracker no longer needs
-	unsaved map[string]outage             // the buckets that take no writes, by account
+	unsaved map[string]outage             // the buckets that take no writes, by label
 	curve   fleet.Curve                   // the history of the number of silent or lagging edges
 }
 
@@ -140,8 +143,8 @@ func Open(o Options) *Tracker {
 				return
 			case now := <-tick.C:
 				t.scan(now, minWriteInterval)
-			case call := <-t.ackCalls:
-				call.result <- t.acknowledge(time.Now(), call.AckRequest)
+			case call := <-t.calls:
+				call()
 			}
 		}
 	}()
@@ -150,7 +153,7 @@ func Open(o Options) *Tracker {
 
 func newTracker(o Options, now time.Time) *Tracker {
 	t := &Tracker{
-		o: o, log: o.Log, started: now, done: make(chan struct{}), ackCalls: make(chan ackCall), budget: rate.NewLimiter(writeRate, writeBurst),
+		o: o, log: o.Log, started: now, done: make(chan struct{}), calls: make(chan func()), budget: rate.NewLimiter(writeRate, writeBurst),
 		failed: map[string]time.Time{}, unsaved: map[string]outage{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
 	}
 	if t.log == nil {
@@ -160,7 +163,7 @@ func newTracker(o Options, now time.Time) *Tracker {
 		t.o.RecordEvent = func(health.Condition) {}
 	}
 	if o.Buckets == nil {
-		t.o.Buckets = localBuckets{o.Engine, map[string]*jetstream.Stream{}}
+		t.o.Buckets = localBuckets{o.Engine, Stream, map[string]*jetstream.Stream{}}
 	}
 	if o.Count == nil {
 		t.o.Count = func(list []Position) []Backlog { return Count(o.Engine, list) }
@@ -172,6 +175,7 @@ func newTracker(o Options, now time.Time) *Tracker {
 		t.o.Shares = func(list []Sender) []Share { return Shares(o.Engine, list) }
 	}
 	t.load()
+	t.books = newBooks(t, now)
 	if !o.Started.IsZero() {
 		t.started = o.Started
 	}
@@ -179,6 +183,18 @@ func newTracker(o Options, now time.Time) *Tracker {
 		t.stopped = time.Time{}
 	}
 	return t
+}
+
+// do runs a function on the tracker's goroutine.
+func (t *Tracker) do(f func()) error {
+	done := make(chan struct{})
+	select {
+	case t.calls <- func() { defer close(done); f() }:
+		<-done
+		return nil
+	case <-t.done:
+		return devices.ErrClosed
+	}
 }
 
 // Peek reads the key-value buckets and returns a report on the edges' health, without writing
@@ -229,9 +245,12 @@ func (t *Tracker) Report() fleet.Report {
 }
 
 // report is like Report, but leaves out the backlog histories.
-func (t *Tracker) report(now time.Time) fleet.Report {
+func (t *Tracker) report(now time.Time) fleet.Report { return t.reportOn(now, t.o.Links(now)) }
+
+// reportOn is report for the result of [Options.Links], which it changes.
+func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	r := fleet.Report{Time: now, Hub: t.o.Hub()}
-	links := t.o.Links(now)
+	dropMarks(links)
 	invited, replaced := t.devices(now)
 	joined := joinedByKey(invited, replaced)
 	t.mu.Lock()
@@ -262,6 +281,7 @@ func (t *Tracker) report(now time.Time) fleet.Report {
 			e.Refused = t.o.Refused(e.ID)
 		}
 	}
+	t.books.describe(r.Edges)
 	r.Judge()
 	return r
 }

@@ -10,7 +10,6 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 )
@@ -25,7 +24,7 @@ func (n *Node) warnOfStrandedStreams() (warnings []string) {
 	seen := map[string]bool{cfg.SystemAccount: true}
 	for _, s := range n.Engine.Streams() {
 		account := s.Account()
-		if seen[account] || strings.HasPrefix(s.Name(), "$") || s.Name() == plan.BucketPrefix+api.EdgesBucket { // the server's own streams need no client
+		if seen[account] || strings.HasPrefix(s.Name(), "$") || api.IsFleetStream(s.Name()) { // the server's own streams need no client
 			continue
 		}
 		seen[account] = true

@@ -88,9 +88,26 @@ func (b *Book) Admit(device string, joined time.Time) *Line {
 		l.Since = earlier(l.Since, Stamp(joined))
 	}
 	l.Reached = l.Since
+	b.makeRoom()
 	b.Lines = append(b.Lines, l)
 	b.Touch(Event)
 	return l
+}
+
+// maxLines bounds the computers of a book. Without invitations, any number of them can share a name.
+const maxLines = 64
+
+// makeRoom drops the oldest line of a full book. The time for which it has answered becomes unknown.
+func (b *Book) makeRoom() {
+	if len(b.Lines) < maxLines {
+		return
+	}
+	oldest := b.Lines[0]
+	b.Began = later(b.Began, oldest.Reached)
+	if oldest.End == "" || oldest.End == signed {
+		b.Began = later(b.Began, b.Lines[maxLines-1].Seen)
+	}
+	b.Lines = slices.Delete(b.Lines, 0, 1)
 }
 
 // Plan is what the hub's registry says about an invited edge that is not revoked.

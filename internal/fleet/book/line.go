@@ -37,7 +37,8 @@ type Line struct {
 	// Lack is the gap of messages that the stream has lost, and that the computer will not notice.
 	Lack *gap `json:"lack,omitempty"`
 
-	link link
+	link      link
+	collected bool // as in its last [Standing]
 }
 
 // end says why a line has ended.
@@ -150,7 +151,7 @@ type Standing struct {
 
 // Judge ends, doubts or reopens a line, by the standing of its computer.
 func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
-	now = Stamp(now)
+	now, l.collected = Stamp(now), s.Collected
 	if l.Out.IsZero() != s.Out.IsZero() {
 		l.Out, l.Invited = Stamp(s.Out), Stamp(s.Invited)
 		b.Touch(Event)

@@ -103,11 +103,7 @@ type Finding struct {
 // Periods returns the periods of one edge and stream. They are in order, and cover all time. An edge has several
 // statements if it has been in several clusters. more has further findings, such as those of a sink.
 func Periods(statements []Statement, more ...Finding) []Period {
-	var closures []Closure
-	for i := range statements {
-		closures = append(closures, statements[i].Closures...)
-	}
-	return layOut(append(mergeFindings(statements), more...), closures)
+	return layOut(append(mergeFindings(statements), more...), closuresOf(statements))
 }
 
 // layOut gives each time the state of its worst finding.

@@ -17,13 +17,19 @@ type Query struct {
 	Unless map[string]string `json:"unless,omitempty"`
 }
 
-// Answer is what the clusters say to a [Query]. A hub without gateways is the cluster "".
+// Answer is what the clusters say to a [Query]. The cluster that asks is "".
 type Answer struct {
 	// Statements omits a cluster whose version equals that in [Query.Unless].
 	Statements map[string][]Statement `json:"statements,omitempty"`
 	Versions   map[string]string      `json:"versions,omitempty"`
 	// Silent says why a cluster has given no books, and what to do.
 	Silent map[string]string `json:"silent,omitempty"`
+}
+
+// Closing is a closure for one book.
+type Closing struct {
+	Name
+	Closure
 }
 
 // ByName groups the statements of all clusters. The groups are sorted by account, stream and edge.
@@ -64,11 +70,17 @@ type Shop struct {
 	Delay   Delay    `json:"delay,omitzero"`
 }
 
+// Waits reports whether one of the periods is waiting.
+func (s *Shop) Waits() bool {
+	return slices.ContainsFunc(s.Periods, func(p Period) bool { return p.State == Waiting })
+}
+
 // Delay says what an edge's waiting time waits for.
 type Delay struct {
 	Text  string    `json:"text"`
 	Since time.Time `json:"since,omitzero"`  // if it is not zero, "since" and this time complete the text
 	Brief bool      `json:"brief,omitempty"` // it should end within seconds
+	Stuck bool      `json:"stuck,omitempty"` // it lasts until someone collects an old computer, or signs for it
 }
 
 // ReportCommand is the hub's admin command that takes a [Request], and returns a [Report].

@@ -36,6 +36,7 @@ func (b *Book) Statement() Statement {
 	if l := b.slowest(); l != nil {
 		s.Delay = l.delay()
 	} else if len(b.Lines) > 0 {
+		s.Delay = Delay{Text: "the stream does not show the last messages", Brief: b.epoch != 0}
 		last := slices.MaxFunc(b.Lines, func(a, b *Line) int { return a.Reached.Compare(b.Reached) })
 		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{Since: last.Reached}, State: Complete, Cause: Ended}})
 	}
@@ -88,13 +89,13 @@ func (l *Line) describe(s *Statement) {
 func (l *Line) delay() Delay {
 	switch {
 	case l.Doubt != nil:
-		return Delay{Text: "the old computer may still take messages"}
+		return Delay{Text: "the old computer has an open gap", Since: l.Doubt.Since, Stuck: !l.collected}
 	case l.link.online:
 		return l.link.delay
 	case l.reopened() && !l.Out.IsZero():
-		return Delay{Text: "the old computer runs again"}
+		return Delay{Text: "the old computer runs again", Stuck: !l.collected}
 	case l.Seen.IsZero():
-		return Delay{Text: "no link yet"}
+		return Delay{Text: "no link yet", Brief: true}
 	case !l.Out.IsZero():
 		return Delay{Text: "the old computer has had no link", Since: l.Seen}
 	}
@@ -104,7 +105,7 @@ func (l *Line) delay() Delay {
 // mergeFindings joins the statements of one name. Where a computer has moved, its later mark in one cluster ends
 // what another still expects of it.
 func mergeFindings(statements []Statement) (all []Finding) {
-	if len(statements) == 0 {
+	if !slices.ContainsFunc(statements, func(s Statement) bool { return len(s.Marks)+len(s.Pending)+len(s.Findings) > 0 }) {
 		return []Finding{{Period: Period{State: Unknown}}}
 	}
 	unknown := func(since, until time.Time) {
@@ -116,11 +117,44 @@ func mergeFindings(statements []Statement) (all []Finding) {
 		s := &statements[i]
 		all = append(all, s.Findings...)
 		for _, f := range s.Pending {
-			if !slices.ContainsFunc(statements, func(o Statement) bool { return o.Marks[f.Device].After(s.Marks[f.Device]) }) {
+			if !s.overtaken(f.Device, statements) {
 				all = append(all, f)
 			}
 		}
 		unknown(s.knownElsewhere(statements), s.Began)
+	}
+	return all
+}
+
+// overtaken reports whether another statement has a later mark of a computer.
+func (s *Statement) overtaken(device string, statements []Statement) bool {
+	return slices.ContainsFunc(statements, func(o Statement) bool { return o.Marks[device].After(s.Marks[device]) })
+}
+
+// DelayOf returns the delay of the statement from which an edge waits.
+func DelayOf(statements []Statement) Delay {
+	for i := range statements {
+		if s := &statements[i]; slices.ContainsFunc(s.Pending, func(f Finding) bool { return !s.overtaken(f.Device, statements) }) {
+			return s.Delay
+		}
+	}
+	return Delay{}
+}
+
+// Awaited reports whether some time of an interval would still wait if its gaps were closed.
+func Awaited(statements []Statement, within Interval) bool {
+	findings := applyClosures(mergeFindings(statements), closuresOf(statements))
+	return slices.ContainsFunc(findings, func(f Finding) bool {
+		ends := func(g Finding) bool { // a signature for this gap ends the computer's line
+			return g.State == Gap && g.Device == f.Device && (g.Cause == Replaced || g.Cause == Revoked) && g.Overlaps(within)
+		}
+		return f.State == Waiting && f.Overlaps(within) && !slices.ContainsFunc(findings, ends)
+	})
+}
+
+func closuresOf(statements []Statement) (all []Closure) {
+	for i := range statements {
+		all = append(all, statements[i].Closures...)
 	}
 	return all
 }

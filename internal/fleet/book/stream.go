@@ -105,7 +105,8 @@ func (b *Book) recheck(now time.Time, l *Line, s *Stream, share uint64) {
 func (b *Book) accept(now time.Time, l *Line, s *Stream, share uint64) {
 	a := l.link.answer
 	lacks := l.lacks(share, a.offered)
-	if a.asked.Before(s.Since) && !a.final || lacks > 0 && (s.Epoch == 0 || !s.Settled || !l.link.online) {
+	stale := a.asked.Before(s.Since) && !a.final || a.offered && s.Epoch == 0
+	if stale || lacks > 0 && (s.Epoch == 0 || !s.Settled || !l.link.online) {
 		l.link.answer = answer{} // a linked computer repeats it
 		return
 	}

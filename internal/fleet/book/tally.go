@@ -18,6 +18,10 @@ type tally struct {
 	Held    uint64 `json:"held,omitempty"` // what the stream has counted at the newest mark
 }
 
+// maxLedgers is the most exports that a link carries. A line that has seen more starts again, and so finds old
+// losses once more.
+const maxLedgers = 512
+
 // losses is what one ledger says about lost messages.
 type losses struct {
 	Epoch     uint32           `json:"epoch"`
@@ -107,7 +111,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
 	if known && is.equal(was) {
 		return
 	}
-	if l.Losses == nil {
+	if l.Losses == nil || !known && len(l.Losses) >= maxLedgers {
 		l.Losses = map[string]losses{}
 	}
 	l.Losses[x.Key] = is

@@ -66,3 +66,9 @@ const MetaIngest = "petiole.ingest"
 
 // EdgesBucket is the key-value bucket in which a hub stores the edges' health.
 const EdgesBucket = "petiole-edges"
+
+// BooksBucket is the key-value bucket in which a hub stores which periods are complete.
+const BooksBucket = "petiole-books"
+
+// IsFleetStream reports whether a stream has the name of [EdgesBucket] or [BooksBucket].
+func IsFleetStream(name string) bool { return name == "KV_"+EdgesBucket || name == "KV_"+BooksBucket }

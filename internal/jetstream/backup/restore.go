@@ -98,7 +98,7 @@ func (r *Restore) Load(ctx context.Context, from natsformat.Reader) error {
 			"stream", r.name(), "messages", n)
 	}
 	saved := from.Stream()
-	if r.cfg.Name != "KV_"+api.EdgesBucket { // positions would make the hub take the client's records for its own
+	if !api.IsFleetStream(r.cfg.Name) { // positions would make the hub take the client's records for its own
 		err := decodePositions(saved.Extra(natsformat.ExtraExports), func(x command.LoadedExport) error { return loader.AddExport(ctx, x) })
 		if err != nil {
 			return err

@@ -65,13 +65,13 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	}
 }
 
-// edgesReserve is the size up to which a hub's list of edges passes the storage limits. It is the only
-// record of silent edges and their losses, so a full hub must not stop writing it.
+// edgesReserve is the size up to which a hub's list of edges, or its books, pass the storage limits. They are
+// the only record of silent edges and their losses, so a full hub must not stop writing them.
 const edgesReserve = 64 << 20
 
 // checkIngestSpace is checkSpace for a batch. The list of edges gets batches only from the hub itself.
 func (in *Intake) checkIngestSpace() *api.Error {
-	if in.r.ID.Name == "KV_"+api.EdgesBucket && !in.r.CountsAsMemory && in.bytes() < edgesReserve {
+	if api.IsFleetStream(in.r.ID.Name) && !in.r.CountsAsMemory && in.bytes() < edgesReserve {
 		return in.checkDisk(0)
 	}
 	return in.checkSpace(0)

@@ -1,0 +1,128 @@
+package hub
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/hub/commands/reconcile"
+	"petiole/hub/edgepool"
+	"petiole/hub/edges"
+	"petiole/hub/gateway"
+	"petiole/hub/internal/peering"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/fleet/book"
+)
+
+// Each cluster keeps the books of its own edges. Sinks and `hub reconcile` need those of all clusters.
+
+const (
+	booksService = "fleet.books"
+	booksTimeout = 4 * time.Second
+)
+
+// clusterQuery and clusterBooks are one cluster's part of a [book.Query] and its [book.Answer].
+type clusterQuery struct {
+	book.Query
+	Known string `json:"known,omitempty"` // a version
+}
+
+type clusterBooks struct {
+	Statements []book.Statement `json:"statements,omitempty"`
+	Version    string           `json:"version,omitempty"`
+	Silent     string           `json:"silent,omitempty"`
+}
+
+// newReconciler returns the service behind `hub reconcile`. scope is nil at a node that accepts no edges.
+func newReconciler(n *app.Node, scope reconcile.Scope) reconcile.Service {
+	return reconcile.Service{
+		Scope: scope, Log: n.Log,
+		Books: func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
+	}
+}
+
+// serveBooks answers the other clusters. It must run before the gateway starts.
+func serveBooks(n *app.Node, g *gateway.Gateway) {
+	g.Serve(booksService, func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+		var q clusterQuery
+		if err := json.Unmarshal(request, &q); err != nil {
+			return nil, err
+		}
+		return json.Marshal(ownBooks(ctx, n, q))
+	})
+}
+
+// askBooks asks all clusters.
+func askBooks(ctx context.Context, n *app.Node, q book.Query) book.Answer {
+	ctx, cancel := context.WithTimeout(ctx, booksTimeout)
+	defer cancel()
+	clusters, g := []string{""}, gatewayOf(n)
+	if g != nil {
+		clusters = append(clusters, g.Known()...)
+	}
+	parts := make([]clusterBooks, len(clusters))
+	var asking sync.WaitGroup
+	for i, cluster := range clusters[1:] {
+		asking.Go(func() { parts[i+1] = farBooks(ctx, g, cluster, clusterQuery{q, q.Unless[cluster]}) })
+	}
+	parts[0] = ownBooks(ctx, n, clusterQuery{q, q.Unless[""]})
+	asking.Wait()
+
+	a := book.Answer{Statements: map[string][]book.Statement{}, Versions: map[string]string{}, Silent: map[string]string{}}
+	for i, cluster := range clusters {
+		if part := parts[i]; part.Silent != "" {
+			a.Silent[cluster] = part.Silent
+		} else if a.Versions[cluster] = part.Version; part.Version != q.Unless[cluster] {
+			a.Statements[cluster] = part.Statements
+		}
+	}
+	return a
+}
+
+func farBooks(ctx context.Context, g *gateway.Gateway, cluster string, q clusterQuery) (b clusterBooks) {
+	request, _ := json.Marshal(q) // the other cluster refuses an empty request
+	switch doc, err := g.Call(ctx, cluster, booksService, request); {
+	case errors.Is(err, peering.ErrNoService):
+		b.Silent = "it runs a version before 0.6: upgrade it"
+	case errors.Is(err, peering.ErrNotSent):
+		b.Silent = "it is not connected: see `hub status`"
+	case err != nil || json.Unmarshal(doc, &b) != nil:
+		b.Silent = "it does not answer: try again, or see `hub status` there"
+	}
+	return b
+}
+
+func ownBooks(ctx context.Context, n *app.Node, q clusterQuery) clusterBooks {
+	list, err := ownStatements(ctx, n, q.Query)
+	if err != nil {
+		return clusterBooks{Silent: err.Error()}
+	}
+	hash := sha256.New()
+	if err := json.NewEncoder(hash).Encode(list); err != nil {
+		return clusterBooks{Silent: err.Error()}
+	}
+	b := clusterBooks{Version: fmt.Sprintf("%.12x", hash.Sum(nil))}
+	if b.Version != q.Known {
+		b.Statements = list
+	}
+	return b
+}
+
+// ownStatements asks this cluster's tracker. A cluster that has never had an edge needs none.
+func ownStatements(ctx context.Context, n *app.Node, q book.Query) (list []book.Statement, err error) {
+	err = edgepool.ErrNoTracker
+	if member := clusterNode(n); member != nil {
+		list, err = edgepool.Statements(ctx, member.Mesh, q)
+	} else if e, ok := n.Edges().(edgeServer); ok {
+		list, err = e.scope.(singleScope).Statements(q)
+	}
+	if errors.Is(err, edgepool.ErrNoTracker) && n.Config().Edges == nil && (n.Engine == nil || streamsOf(n).Config(accounts.Global, edges.BooksStream) == nil) {
+		return nil, nil
+	}
+	return list, err
+}

@@ -1,0 +1,155 @@
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"petiole/hub/commands"
+	"petiole/internal/fleet/book"
+	"petiole/internal/ops/admin"
+)
+
+// CloseCommand takes a [CloseRequest], and returns a [CloseResult].
+const CloseCommand = "reconcile-close"
+
+// CloseRequest closes the gaps that its request lists. If the pattern is a name, it also closes waiting time.
+type CloseRequest struct {
+	book.Request
+	Reason string `json:"reason"`
+}
+
+// CloseResult says what a [CloseRequest] has done.
+type CloseResult struct {
+	Gaps    int `json:"closed_gaps"`
+	Waiting int `json:"closed_waiting"`
+	// Elsewhere names the other clusters that have further periods to close, or have not answered.
+	Elsewhere []string `json:"other_clusters,omitempty"`
+}
+
+// ErrNoMatch says that a request selects no edge.
+var ErrNoMatch = errors.New("no export matches: `hub edges` lists the edges, and `hub reconcile` alone their streams and sinks")
+
+// CheckReason returns an error if a closure cannot have that reason.
+func CheckReason(reason string) error {
+	if strings.TrimSpace(reason) == "" || len(reason) > book.MaxReason || !utf8.ValidString(reason) || strings.ContainsRune(reason, 0) {
+		return commands.Usage("--close needs a reason of up to %d bytes in UTF-8, such as 'keyed in from the till roll'", book.MaxReason)
+	}
+	return nil
+}
+
+func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, error) {
+	if err := CheckReason(req.Reason); err != nil {
+		return nil, err
+	}
+	req.Fresh = true
+	r, groups, err := s.gather(ctx, req.Request)
+	switch {
+	case err != nil:
+		return nil, err
+	case r.Silent[""] != "":
+		return nil, fmt.Errorf("nothing is closed, because the books do not answer: %s", r.Silent[""])
+	case len(r.Blocks)+len(r.Silent) == 0:
+		return nil, ErrNoMatch
+	}
+	c := closer{
+		signature: book.Signature{By: login(admin.CallerOf(ctx)), At: r.Time, Reason: req.Reason},
+		books:     map[book.Name][]book.Statement{}, gaps: map[book.Name][]book.Interval{}, elsewhere: map[string]bool{},
+	}
+	for _, statements := range groups {
+		c.books[statements[0].Name] = statements
+	}
+	for cluster := range r.Silent {
+		c.elsewhere[cluster] = true
+	}
+	for _, b := range r.Blocks {
+		for _, shop := range b.Shops {
+			c.add(book.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}, shop.Periods, r, shop.Edge == req.Pattern)
+		}
+	}
+	c.Elsewhere = slices.Sorted(maps.Keys(c.elsewhere))
+	if len(c.closings) == 0 {
+		return &c.CloseResult, nil
+	}
+	if err := s.Scope.ClosePeriods(c.closings); err != nil {
+		return nil, err
+	}
+	s.Log.Info("periods closed", "edges", cmp.Or(req.Pattern, "*"), "gaps", c.Gaps, "waiting", c.Waiting, "by", c.signature.By, "reason", req.Reason)
+	if req.Interval = r.Interval; s.Sinks != nil {
+		s.Sinks(ctx, req.Request) // so that SQL shows the closures now
+	}
+	return &c.CloseResult, nil
+}
+
+// closer collects the closures of one request.
+type closer struct {
+	CloseResult
+	signature book.Signature
+	books     map[book.Name][]book.Statement
+	gaps      map[book.Name][]book.Interval // those that are counted; several sinks may list one
+	closings  []book.Closing
+	elsewhere map[string]bool
+}
+
+// add closes the listed gaps of one edge and stream, and its waiting time if it is named.
+func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, named bool) {
+	statements := c.books[name]
+	atHub := book.Periods(statements)
+	var closures []book.Closure
+	for _, p := range listed {
+		if p.State != book.Gap {
+			continue
+		}
+		closures = append(closures, book.Closure{Interval: p.Interval})
+		for _, whole := range atHub { // a sink lists only the part that its rows lack
+			if whole.State == book.Gap && whole.Overlaps(p.Interval) && whole.Interval != p.Interval {
+				closures = append(closures, book.Closure{Interval: whole.Interval})
+			}
+		}
+	}
+	if past := (book.Interval{Until: r.Time}); named && r.Overlaps(past) && book.Awaited(statements, r.Within(past)) {
+		closures = append(closures, book.Closure{Interval: r.Within(past), Waiting: true})
+	}
+	switch {
+	case len(closures) == 0:
+	case len(statements) > 0 && statements[0].Cluster != "":
+		c.elsewhere[statements[0].Cluster] = true
+	case len(statements) > 0 || len(r.Silent) == 0:
+		for _, closure := range closures {
+			c.take(name, closure)
+		}
+	}
+}
+
+func (c *closer) take(name book.Name, closure book.Closure) {
+	closure.Signature = c.signature
+	closing := book.Closing{Name: name, Closure: closure}
+	switch {
+	case closure.Waiting && slices.Contains(c.closings, closing), !closure.Waiting && slices.Contains(c.gaps[name], closure.Interval):
+		return
+	case closure.Waiting:
+		c.Waiting++
+	case !slices.ContainsFunc(c.gaps[name], closure.Overlaps):
+		c.Gaps++
+	}
+	if c.closings = append(c.closings, closing); !closure.Waiting {
+		c.gaps[name] = append(c.gaps[name], closure.Interval)
+	}
+}
+
+// login names the caller in a signature.
+func login(by admin.Caller) string {
+	name := by.User
+	if name == "" && by.UID != "" {
+		name = "uid " + by.UID
+	}
+	if by.Sudo != "" {
+		name += fmt.Sprintf(" (sudo by %.64s)", strings.ToValidUTF8(by.Sudo, "?"))
+	}
+	return cmp.Or(name, "unknown")
+}

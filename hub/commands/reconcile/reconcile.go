@@ -1,0 +1,151 @@
+// Package reconcile serves `hub reconcile`. It joins the books of all clusters with the periods that the sinks
+// have written.
+package reconcile
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/hub/commands"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/book"
+	"petiole/internal/ops/admin"
+	"petiole/internal/retry"
+)
+
+// Service runs the commands.
+type Service struct {
+	Scope Scope
+	// Books asks all clusters.
+	Books func(context.Context, book.Query) book.Answer
+	// Sinks returns a block for each matching sink that has periods, and why clusters have not answered. It may be nil.
+	Sinks func(ctx context.Context, req book.Request) (blocks []book.Block, silent map[string]string)
+	Log   *slog.Logger
+}
+
+// Scope reaches this cluster's books.
+type Scope interface {
+	ClosePeriods([]book.Closing) error
+}
+
+// Commands lists the package's admin commands.
+func (s *Service) Commands() commands.Table {
+	t := commands.Table{}
+	t.Add(admin.Viewer, commands.Typed(s.report), book.ReportCommand)
+	t.Add(admin.Admin, commands.Typed(s.close), CloseCommand)
+	return t
+}
+
+const (
+	// freshWait covers a scan that sees a new link, the edge's report, and the scan that accepts its mark.
+	freshWait = 6 * time.Second
+	freshPoll = time.Second / 2
+)
+
+func (s *Service) report(ctx context.Context, req book.Request) (*book.Report, error) {
+	r, _, err := s.gather(ctx, req)
+	return r, err
+}
+
+// gather returns the report, and the statements behind it by name.
+func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [][]book.Statement, error) {
+	now := book.Stamp(time.Now())
+	req.Since, req.Until = book.Stamp(req.Since), cmp.Or(book.Stamp(req.Until), now)
+	if !req.Since.Before(req.Until) {
+		return nil, nil, commands.Usage("the range is empty: it must begin before %s", req.Until.Format(time.RFC3339))
+	}
+	r := &book.Report{Interval: req.Interval}
+	q := book.Query{Stream: req.Stream, Pattern: req.Pattern}
+	if req.Fresh {
+		q.Fresh = req.Until
+	}
+	var groups [][]book.Statement
+	for {
+		r.Time = book.Stamp(time.Now())
+		answer := s.Books(ctx, q)
+		groups, r.Silent = book.ByName(answer.Statements), answer.Silent
+		r.Blocks = streamBlocks(groups, req.Interval)
+		if !req.Fresh || !expectsMarks(r.Blocks, now) || time.Since(now) >= freshWait || !retry.Sleep(ctx, freshPoll) {
+			break
+		}
+	}
+	if !req.AtHub && s.Sinks != nil {
+		sinks, silent := s.Sinks(ctx, req)
+		r.Blocks = withSinks(r.Blocks, sinks, req.Interval)
+		if len(silent) > 0 {
+			maps.Copy(silent, r.Silent)
+			r.Silent = silent
+		}
+	}
+	r.Blocks = slices.DeleteFunc(r.Blocks, func(b book.Block) bool { return len(b.Shops) == 0 || cmp.Or(req.Sink, b.Sink) != b.Sink })
+	return r, groups, ctx.Err()
+}
+
+// streamBlocks returns a block for each stream, with the periods at the hub that overlap an interval.
+func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []book.Block) {
+	for _, statements := range groups {
+		name := statements[0].Name
+		if n := len(blocks); n == 0 || blocks[n-1].Account != name.Account || blocks[n-1].Stream != name.Stream {
+			blocks = append(blocks, book.Block{Account: name.Account, Stream: name.Stream, Label: "stream " + accounts.Label(name.Account, name.Stream)})
+		}
+		shop := book.Shop{Edge: name.Edge}
+		shop.Periods = slices.DeleteFunc(book.Periods(statements), func(p book.Period) bool { return !p.Overlaps(within) })
+		if shop.Waits() {
+			shop.Delay = book.DelayOf(statements)
+		}
+		b := &blocks[len(blocks)-1]
+		b.Shops = append(b.Shops, shop)
+	}
+	return blocks
+}
+
+// expectsMarks reports whether a linked edge should soon answer for an earlier time.
+func expectsMarks(blocks []book.Block, asked time.Time) bool {
+	return slices.ContainsFunc(blocks, func(b book.Block) bool {
+		return slices.ContainsFunc(b.Shops, func(s book.Shop) bool {
+			return s.Delay.Brief && slices.ContainsFunc(s.Periods, func(p book.Period) bool { return p.State == book.Waiting && p.Since.Before(asked) })
+		})
+	})
+}
+
+// withSinks puts the blocks of sinks in the place of their streams.
+func withSinks(streams, sinks []book.Block, within book.Interval) []book.Block {
+	for _, stream := range streams {
+		sunk := false
+		for i := range sinks {
+			if b := &sinks[i]; b.Account == stream.Account && b.Stream == stream.Stream {
+				b.Shops, sunk = completeShops(b.Shops, stream.Shops, within), true
+			}
+		}
+		if !sunk {
+			sinks = append(sinks, stream)
+		}
+	}
+	slices.SortFunc(sinks, func(a, b book.Block) int {
+		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Sink, b.Sink))
+	})
+	return sinks
+}
+
+// completeShops adds the edges that a sink has not written yet, and says what each waits for.
+func completeShops(written, atHub []book.Shop, within book.Interval) []book.Shop {
+	byName := make(map[string]book.Shop, len(atHub))
+	for _, s := range written {
+		byName[s.Edge] = s
+	}
+	for _, hub := range atHub {
+		s, known := byName[hub.Edge]
+		if !known {
+			s = book.Shop{Edge: hub.Edge, Periods: []book.Period{{Interval: book.Interval{Since: within.Since}, State: book.Waiting}}}
+		}
+		if s.Waits() {
+			s.Delay = cmp.Or(hub.Delay, book.Delay{Text: "the sink has not written it yet"})
+		}
+		byName[hub.Edge] = s
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b book.Shop) int { return cmp.Compare(a.Edge, b.Edge) })
+}

@@ -1,0 +1,119 @@
+package edges
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet/book"
+	"petiole/internal/health"
+)
+
+// whyClosed returns nil if the books are kept.
+func (bs *books) whyClosed() (err error) {
+	if bs.kept() {
+		return nil
+	}
+	if bs.o != nil && bs.o.Ready != nil {
+		err = bs.o.Ready()
+	}
+	return cmp.Or(err, errors.New("the books are being opened: try again in a moment"))
+}
+
+// Statements returns those of the books that a query selects, sorted by name.
+func (t *Tracker) Statements(q book.Query) ([]book.Statement, error) {
+	if err := t.books.whyClosed(); err != nil {
+		return nil, err
+	}
+	return t.books.statements(time.Now(), q), nil
+}
+
+func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement) {
+	bs.mu.Lock()
+	bs.followPlans(now) // an edge that has just joined must not be missing
+	selects := bs.selector(q)
+	for b := range bs.all {
+		if !selects(b) || b.Empty() {
+			continue
+		}
+		s := b.Statement()
+		if w := bs.streams[streamOf(b)]; w != nil && !w.answered && s.Delay.Brief {
+			s.Delay.Text = "the stream has no leader, or its cluster is cut off or older than 0.6"
+		}
+		s.Delay.Brief = s.Delay.Brief || now.Sub(bs.opened) < 2*scanInterval // no scan has seen its link yet
+		list = append(list, s)
+	}
+	bs.mu.Unlock()
+	if !q.Fresh.IsZero() {
+		bs.ask(now, func(now, asked time.Time, b *book.Book, l *book.Line) bool {
+			return l.Awaits(q.Fresh) && selects(b) && (asked.Before(q.Fresh) && !q.Fresh.After(now) || now.Sub(asked) >= askAgain)
+		})
+	}
+	slices.SortFunc(list, func(a, b book.Statement) int { return a.Compare(b.Name) })
+	return list
+}
+
+// selector returns whether a query selects a book. The caller holds bs.mu.
+func (bs *books) selector(q book.Query) func(*book.Book) bool {
+	isName := false
+	for s := range bs.byShop {
+		isName = isName || s.name == q.Pattern
+	}
+	matches := devices.Matcher(q.Pattern, isName)
+	return func(b *book.Book) bool {
+		return cmp.Or(q.Account, b.Account) == b.Account && cmp.Or(q.Stream, b.Stream) == b.Stream && (q.Pattern == "" || matches(b.Edge))
+	}
+}
+
+// ClosePeriods adds closures to books, and saves them. It also ends the alarm of an edge's counted losses once
+// no gap is left.
+func (t *Tracker) ClosePeriods(list []book.Closing) error {
+	err := t.books.whyClosed()
+	if err != nil {
+		return err
+	}
+	stopped := t.do(func() { err = t.closePeriods(time.Now(), list) })
+	return cmp.Or(stopped, err)
+}
+
+func (t *Tracker) closePeriods(now time.Time, list []book.Closing) error {
+	edges := t.report(now).Edges
+	t.scan(now, minWriteInterval) // each loss in that report now has its gap
+	settled := t.books.close(list)
+	t.addAcks(now, func(name string) bool { return settled[name] }, health.ExportLost, edges)
+	t.writing.Lock()
+	defer t.writing.Unlock()
+	if !t.books.save(now, true) {
+		return errors.New("the closure holds, but is not saved yet, so a restart would undo it: see `hub status`")
+	}
+	return nil
+}
+
+// close returns the names of the edges whose last open gaps it has closed.
+func (bs *books) close(list []book.Closing) map[string]bool {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	for _, c := range list {
+		bs.add(shopOf(c.Name), c.Stream).Close(c.Closure) // after a restore, only a sink may know the edge
+	}
+	settled := map[string]bool{}
+	for _, c := range list {
+		if !c.Waiting {
+			settled[c.Edge] = !slices.ContainsFunc(bs.byShop[shopOf(c.Name)], func(b *book.Book) bool { return b.Summary().OpenGaps > 0 })
+		}
+	}
+	return settled
+}
+
+// acknowledge ends the alarms of the gaps of the matching edges.
+func (bs *books) acknowledge(matches func(name string) bool) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	for b := range bs.all {
+		if matches(b.Edge) {
+			b.Acknowledge()
+		}
+	}
+}
