@@ -27,6 +27,7 @@ each message once, in the edge's order, across outages of either side.
   hub -c hub.conf                         serve as configured
   hub invite store-42 --streams SALES     print the command with which an edge joins
   hub edges                               show the health of all edges, worst first
+  hub reconcile                           say whether all of yesterday has arrived
   hub status -c hub.conf                  show the status of the running server
   hub demo                                run a demo in which a leader is killed`,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
@@ -36,7 +37,7 @@ each message once, in the edge's order, across outages of either side.
 				}
 			}
 			root.AddCommand(withRemote(f, inviteCommand(f)), withRemote(f, edgesCommand(f)), withRemote(f, fleetCommand(f)), exportCommand(f), demoCommand())
-			root.AddCommand(verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
+			root.AddCommand(withRemote(f, reconcileCommand(f)), verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
 		},
 	}
 }

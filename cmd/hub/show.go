@@ -111,6 +111,9 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 		} else if e.Budget.StopsLive() {
 			fmt.Fprintln(&text, "Its used-up budget delays its reports. More messages may wait than are shown.")
 		}
+		if j := slices.IndexFunc(e.Books, func(b fleet.Completeness) bool { return b.SharedWith != "" }); j >= 0 {
+			fmt.Fprintf(&text, "The totals are not exact: one of its stores has also run as %q, and they may count those messages too.\n", e.Books[j].SharedWith)
+		}
 		if view != nil {
 			writePlan(&text, view, e.Plan)
 		}

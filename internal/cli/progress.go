@@ -75,6 +75,17 @@ func describeStep(s storagetool.Step, took time.Duration) string {
 	return fmt.Sprintf("%s: %s of %s, about %v left", name, Bytes(s.Done), Bytes(s.Total), left.Round(time.Second))
 }
 
+// ShowStatus returns a function that shows one line on a terminal, in place of the previous one. Call it with ""
+// before other output.
+func ShowStatus(cmd *cobra.Command) func(text string) {
+	line := showProgress(cmd)
+	return func(text string) {
+		if text != "" || line.width > 0 {
+			line.draw(fmt.Sprintf("%.79s", escape.Line(text)))
+		}
+	}
+}
+
 // ShowWaiting shows on a terminal how long a step of the running program has taken, until stop is called.
 func ShowWaiting(cmd *cobra.Command, step string) (stop func()) {
 	line, began := showProgress(cmd), time.Now()

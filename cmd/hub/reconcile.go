@@ -1,0 +1,235 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"petiole/hub/commands/reconcile"
+	"petiole/internal/app"
+	"petiole/internal/cli"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+	"petiole/internal/input"
+	"petiole/internal/retry"
+)
+
+// reconcileFlags are the flags of `hub reconcile`.
+type reconcileFlags struct {
+	book.Request
+	rangeFlags
+	wait       input.DurationFlag
+	by, reason string
+	json, csv  bool
+}
+
+// reconcileCommand returns `hub reconcile`.
+func reconcileCommand(f *cli.Flags) *cobra.Command {
+	var o reconcileFlags
+	c := &cobra.Command{
+		Use:   "reconcile [PATTERN]",
+		Short: "Say whether all messages of a day have arrived, edge by edge",
+		Long: `Say whether every message that the edges acknowledged in a period has reached its sink,
+or its stream if that has no sink. The period is yesterday, unless flags name another. In
+PATTERN, * is any text. The command lists the edges that are not complete.
+
+A time is a date such as 2027-01-02, a time such as 2027-01-02T08:00:00Z, or now. A date means
+the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is January.
+
+The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, a cluster
+does not answer, or nothing matches. Otherwise it is 0.
+
+--close accepts the listed gaps, and records who did so, when and why. If PATTERN is an
+edge's name, it also accepts that edge's waiting time up to now.`,
+		Args: optionalArg(&o.Pattern, "pattern"),
+		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd, f) },
+	}
+	flags := c.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&o.day, "day", "", "ask about this `date`, today or yesterday (default yesterday)")
+	flags.StringVar(&o.from, "from", "", "ask about the period from this `time`")
+	flags.StringVar(&o.to, "to", "", "up to this `time` (default now)")
+	flags.StringVar(&o.zone, "zone", "", "the time zone of dates, by a `name` such as Europe/London (default: this machine's)")
+	flags.StringVar(&o.Stream, "stream", "", "only the stream of this `name`")
+	flags.StringVar(&o.Sink, "sink", "", "only the sink of this `name`")
+	flags.BoolVar(&o.AtHub, "at-hub", false, "ask about the hub's streams, and ignore sinks")
+	flags.Var(&o.wait, "wait", "ask again until nothing waits, for at most this `duration`")
+	flags.StringVar(&o.reason, "close", "", "close the listed gaps with this `reason`")
+	flags.BoolVar(&o.json, "json", false, "print all periods as JSON")
+	flags.BoolVar(&o.csv, "csv", false, "print all periods as CSV")
+	flags.StringVar(&o.by, "by", "", "split the periods at midnight; the only `unit` is day")
+	return c
+}
+
+func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
+	err := o.check(cmd)
+	if err != nil {
+		return err
+	}
+	view := periodView{byDay: o.by != "", all: o.Stream+o.Sink != "", now: time.Now()}
+	if o.Interval, view.zone, err = o.resolve(view.now); err != nil {
+		return err
+	}
+	if view.byDay && view.now.Sub(o.Since) > maxSplit && (o.Until.IsZero() || o.Until.Sub(o.Since) > maxSplit) {
+		return usage("--by day takes at most %s: ask for each year separately", fleet.Span(maxSplit))
+	}
+	if cmd.Flags().Changed("close") {
+		return o.close(cmd, f)
+	}
+	if view.Report, err = o.await(cmd, f, time.Duration(o.wait)); err != nil {
+		return err
+	}
+	switch out := cmd.OutOrStdout(); {
+	case o.json:
+		err = view.writeJSON(verbatim(out))
+	case o.csv:
+		view.writeProblems(cmd.ErrOrStderr())
+		err = view.writeCSV(verbatim(out))
+	default:
+		err = view.writeText(out)
+	}
+	if err != nil {
+		return err
+	}
+	return verdict(view.Report)
+}
+
+// verbatim returns a writer that leaves the names of commands in users' text as they are.
+func verbatim(out io.Writer) io.Writer {
+	if w, ok := out.(app.AdviceWriter); ok {
+		return w.Writer
+	}
+	return out
+}
+
+// check refuses flags that do not fit together.
+func (o *reconcileFlags) check(cmd *cobra.Command) error {
+	given := cmd.Flags().Changed
+	for _, name := range []string{"day", "from", "to", "zone", "stream", "sink"} {
+		if given(name) && cmd.Flag(name).Value.String() == "" { // as from a script's unset variable
+			return usage("--%s is empty: give it a value, or leave it out", name)
+		}
+	}
+	for _, pair := range [][2]string{{"day", "from"}, {"day", "to"}, {"json", "csv"}, {"sink", "at-hub"}, {"close", "wait"}, {"close", "csv"}, {"close", "by"}} {
+		if given(pair[0]) && given(pair[1]) {
+			return usage("give --%s or --%s, not both", pair[0], pair[1])
+		}
+	}
+	switch {
+	case cmd.Flags().NArg() > 0 && o.Pattern == "":
+		return usage("the pattern is empty: give an edge's name, or leave it out for all edges")
+	case given("by") && o.by != "day":
+		return usage("--by %q: the only unit is day", o.by)
+	case given("close"):
+		return reconcile.CheckReason(o.reason)
+	case o.wait < 0:
+		return usage("--wait is negative: write it like 30s or 2h")
+	}
+	return nil
+}
+
+// askHub sends a command that waits for edges, other clusters and sinks.
+func askHub(cmd *cobra.Command, f *cli.Flags, name string, request, answer any) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Minute)
+	defer cancel()
+	return f.DoContext(ctx, cmd, name, request, answer)
+}
+
+// await asks until nothing waits, or the time is over. Once the hub has answered, it may restart meanwhile.
+func (o *reconcileFlags) await(cmd *cobra.Command, f *cli.Flags, wait time.Duration) (*book.Report, error) {
+	show, began, answered := cli.ShowStatus(cmd), time.Now(), false
+	defer show("")
+	o.Fresh = true
+	for {
+		r := &book.Report{}
+		err := askHub(cmd, f, book.ReportCommand, o.Request, r)
+		left, progress := wait-time.Since(began), "the hub does not answer"
+		if err == nil {
+			o.Until, answered, progress = r.Until, true, awaited(r)
+		}
+		if left <= 0 || progress == "" || err != nil && (!answered || app.ExitCode(err) != app.ExitUnavailable) {
+			return r, err
+		}
+		show(fmt.Sprintf("%s left: %s", fleet.Span(left), progress))
+		if !retry.Sleep(cmd.Context(), min(left, time.Second+time.Since(began)/20, 15*time.Second)) {
+			return nil, cmd.Context().Err()
+		}
+	}
+}
+
+// awaited says what a report still waits for, or returns "".
+func awaited(r *book.Report) string {
+	var first string
+	waiting := map[string]bool{}
+	for _, b := range r.Blocks {
+		for i := range b.Shops {
+			if s := &b.Shops[i]; s.Waits() && !(s.Delay.Stuck && book.Worst(s.Periods, r.Interval) == book.Gap) {
+				if waiting[s.Edge] = true; first == "" {
+					first = s.Edge
+				}
+			}
+		}
+	}
+	switch {
+	case len(waiting) > 1:
+		return fmt.Sprintf("waiting for %s edges, such as %s", fleet.Number(uint64(len(waiting))), first)
+	case len(waiting) == 1:
+		return "waiting for " + first
+	case len(r.Silent) > 0:
+		return "waiting for a cluster to answer"
+	}
+	return ""
+}
+
+// verdict returns the error with a report's exit code. The output has named the cause.
+func verdict(r *book.Report) error {
+	worst := book.Complete
+	for _, b := range r.Blocks {
+		for _, s := range b.Shops {
+			if state := book.Worst(s.Periods, r.Interval); state.Worse(worst) {
+				worst = state
+			}
+		}
+	}
+	switch {
+	case worst == book.Gap:
+		return app.Exit(app.ExitNotWell, errors.New(""))
+	case !worst.Final(), len(r.Silent) > 0:
+		return app.Exit(app.ExitFailure, errors.New(""))
+	case len(r.Blocks) == 0:
+		return app.Exit(app.ExitFailure, reconcile.ErrNoMatch)
+	}
+	return nil
+}
+
+func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags) error {
+	var done reconcile.CloseResult
+	if err := askHub(cmd, f, reconcile.CloseCommand, reconcile.CloseRequest{Request: o.Request, Reason: o.reason}, &done); err != nil {
+		return err
+	}
+	if len(done.Elsewhere) > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "hub: each cluster closes the periods of its own edges, so run this command also in: %s\n", strings.Join(done.Elsewhere, ", "))
+	}
+	if o.json {
+		return cli.WriteJSON(cmd.OutOrStdout(), done)
+	}
+	text := fmt.Sprintf("closed %s gaps", fleet.Number(uint64(done.Gaps)))
+	if done.Gaps == 1 {
+		text = "closed 1 gap"
+	}
+	switch {
+	case done.Waiting > 0 && done.Gaps == 0:
+		text = "closed the waiting time"
+	case done.Waiting > 0:
+		text += ", and the waiting time"
+	case done.Gaps == 0 && len(done.Elsewhere) == 0:
+		text += ": this period has none. --day or --from names another"
+	}
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), text)
+	return err
+}

@@ -1,0 +1,128 @@
+package main
+
+import (
+	"cmp"
+	"encoding/csv"
+	"io"
+	"iter"
+	"strconv"
+	"strings"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/cli"
+	"petiole/internal/fleet/book"
+)
+
+// periodRow has the columns of the table petiole_periods. nil is NULL, or an open end.
+type periodRow struct {
+	Name     string      `json:"name"` // of the sink, or of a stream without one
+	Edge     string      `json:"edge"`
+	Since    *time.Time  `json:"since"`
+	Until    *time.Time  `json:"until"`
+	State    book.State  `json:"state"`
+	Cause    *book.Cause `json:"cause"`
+	Missing  *uint64     `json:"missing"`
+	ClosedBy *string     `json:"closed_by"`
+	ClosedAt *time.Time  `json:"closed_at"`
+	Reason   *string     `json:"reason"`
+}
+
+// periods yields an edge's periods, whole or by the days of the range.
+func (v *periodView) periods(s *book.Shop) iter.Seq[book.Period] {
+	return func(yield func(book.Period) bool) {
+		for _, p := range s.Periods {
+			if v.byDay {
+				p.Interval = p.Within(v.Interval)
+			}
+			for v.byDay {
+				day := p
+				if day.Until = midnight(p.Since.In(v.zone), 1); !day.Until.Before(p.Until) {
+					break
+				}
+				if !yield(day) {
+					return
+				}
+				p.Since = day.Until
+			}
+			if !yield(p) {
+				return
+			}
+		}
+	}
+}
+
+func (v *periodView) rows(yield func(periodRow) bool) {
+	local := func(t time.Time) *time.Time {
+		if t.IsZero() {
+			return nil
+		}
+		return new(t.In(v.zone))
+	}
+	for _, b := range v.Blocks {
+		name := cmp.Or(b.Sink, accounts.Label(b.Account, b.Stream))
+		for i := range b.Shops {
+			for p := range v.periods(&b.Shops[i]) {
+				if !yield(periodRow{name, b.Shops[i].Edge, local(p.Since), local(p.Until), p.State, orNull(p.Cause), p.Missing, orNull(p.By), local(p.At), orNull(p.Reason)}) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func orNull[T ~string](text T) *T {
+	if text == "" {
+		return nil
+	}
+	return &text
+}
+
+func (v *periodView) writeJSON(out io.Writer) error {
+	var problems strings.Builder
+	v.writeProblems(&problems)
+	doc := struct {
+		From     time.Time   `json:"from"`
+		To       time.Time   `json:"to"`
+		Periods  []periodRow `json:"periods"`
+		Problems []string    `json:"problems,omitempty"`
+	}{v.Since.In(v.zone), v.Until.In(v.zone), []periodRow{}, strings.FieldsFunc(problems.String(), func(r rune) bool { return r == '\n' })}
+	for row := range v.rows {
+		doc.Periods = append(doc.Periods, row)
+	}
+	return cli.WriteJSON(out, doc)
+}
+
+func (v *periodView) writeCSV(out io.Writer) error {
+	w := csv.NewWriter(out)
+	stamp := func(t *time.Time) string {
+		if t == nil {
+			return ""
+		}
+		return t.Format(time.RFC3339Nano)
+	}
+	_ = w.Write([]string{"name", "edge", "since", "until", "state", "cause", "missing", "closed_by", "closed_at", "reason"}) // w keeps the error
+	for r := range v.rows {
+		var missing string
+		if r.Missing != nil {
+			missing = strconv.FormatUint(*r.Missing, 10)
+		}
+		_ = w.Write([]string{cell(&r.Name), cell(&r.Edge), stamp(r.Since), stamp(r.Until), string(r.State), cell(r.Cause), missing, cell(r.ClosedBy), stamp(r.ClosedAt), cell(r.Reason)})
+	}
+	w.Flush()
+	return w.Error()
+}
+
+// cell returns text that a spreadsheet does not take for a formula, also if it splits fields at semicolons.
+func cell[T ~string](text *T) string {
+	if text == nil {
+		return ""
+	}
+	parts := strings.Split(string(*text), ";")
+	for i, part := range parts {
+		if strings.IndexAny(strings.TrimLeft(part, ` "`), "=+-@") == 0 {
+			parts[i] = "'" + part
+		}
+	}
+	return strings.Join(parts, ";")
+}

@@ -1,0 +1,218 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"petiole/internal/escape"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+)
+
+const minuteLayout = "2006-01-02 15:04"
+
+// maxPeriods is how many periods of one state a block lists. Open gaps have no limit, because --close takes them all.
+const maxPeriods = 12
+
+// periodView prints the answer of `hub reconcile`.
+type periodView struct {
+	*book.Report
+	zone  *time.Location
+	now   time.Time
+	byDay bool
+	all   bool // it also shows the blocks whose exports have ended before the range
+}
+
+// exception is a period that a block lists.
+type exception struct {
+	shop *book.Shop
+	book.Period
+}
+
+func (v *periodView) writeText(out io.Writer) error {
+	blocks := v.Blocks
+	if current := slices.DeleteFunc(slices.Clone(blocks), hasEnded); !v.all && len(current) > 0 {
+		blocks = current
+	}
+	for i := range blocks {
+		if i > 0 {
+			fmt.Fprintln(out)
+		}
+		if err := v.writeBlock(out, &blocks[i]); err != nil {
+			return err
+		}
+	}
+	v.writeProblems(out)
+	return nil
+}
+
+// hasEnded reports whether no edge has exported to a block in its range, and nothing is left to do.
+func hasEnded(b book.Block) bool {
+	return !slices.ContainsFunc(b.Shops, func(s book.Shop) bool {
+		return len(s.Periods) != 1 || !s.Periods[0].Until.IsZero() || !s.Periods[0].State.Final()
+	})
+}
+
+// writeProblems names the sinks and clusters that hold the answer up.
+func (v *periodView) writeProblems(out io.Writer) {
+	for _, b := range v.Blocks {
+		if b.Problem != "" {
+			fmt.Fprintln(out, escape.Line(b.Label+": "+b.Problem))
+		}
+	}
+	for _, cluster := range slices.Sorted(maps.Keys(v.Silent)) {
+		whose := "this hub"
+		if cluster != "" {
+			whose = "cluster " + cluster
+		}
+		fmt.Fprintln(out, escape.Line("the answer lacks the present state of "+whose+", because "+v.Silent[cluster]))
+	}
+}
+
+func (v *periodView) writeBlock(out io.Writer, b *book.Block) error {
+	shops, exceptions := map[book.State]uint64{}, map[book.State][]exception{}
+	for i := range b.Shops {
+		s := &b.Shops[i]
+		worst := book.Worst(s.Periods, v.Interval)
+		shops[worst]++
+		for p := range v.periods(s) {
+			followsGap := p.State == book.Waiting && worst == book.Gap && s.Delay.Stuck
+			if p.State != book.Complete && p.State != book.Assumed && !followsGap {
+				exceptions[p.State] = append(exceptions[p.State], exception{s, p})
+			}
+		}
+	}
+	var counts []string
+	for _, state := range book.States {
+		if n := shops[state]; n > 1 && state == book.Gap {
+			counts = append(counts, fleet.Number(n)+" gaps")
+		} else if n > 0 {
+			counts = append(counts, fleet.Number(n)+" "+string(state))
+		}
+	}
+	since, until := v.Since.In(v.zone), v.Until.In(v.zone)
+	fmt.Fprintf(out, "%s, %s to %s %s: %s\n", b.Label, since.Format(minuteLayout), until.Format(minuteLayout), v.zoneName(), strings.Join(counts, ", "))
+	if len(exceptions) == 0 {
+		return nil
+	}
+
+	var notes []string
+	table := tabwriter.NewWriter(verbatim(out), 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "EDGE\tSTATE\tFROM\tTO\tMISSING\tWHY")
+	for _, state := range slices.Backward(book.States) {
+		list := exceptions[state]
+		if more := len(list) - maxPeriods; more > 0 && state != book.Gap && len(b.Shops) > 1 {
+			slices.SortStableFunc(list, func(a, b exception) int { return a.Since.Compare(b.Since) })
+			list, notes = list[:maxPeriods], append(notes, fmt.Sprintf("%s more periods are %s: --csv lists all.", fleet.Number(uint64(more)), state))
+		}
+		for _, x := range list {
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", x.shop.Edge, x.State, v.short(x.Since), v.short(x.Until), missingText(&x.Period), v.why(&x))
+		}
+	}
+	err := table.Flush()
+	for _, note := range append(notes, v.advice(slices.Concat(exceptions[book.Gap], exceptions[book.Waiting]))...) {
+		fmt.Fprintln(out, note)
+	}
+	return err
+}
+
+func (v *periodView) zoneName() string {
+	if v.zone == time.Local {
+		return v.Until.In(v.zone).Format("MST")
+	}
+	return v.zone.String()
+}
+
+// short formats a time, with its year only if the range does not tell that.
+func (v *periodView) short(t time.Time) string {
+	switch {
+	case t.IsZero():
+		return "-"
+	case t.Sub(v.Until).Abs() > 180*24*time.Hour:
+		return t.In(v.zone).Format(minuteLayout)
+	}
+	return t.In(v.zone).Format("01-02 15:04")
+}
+
+func missingText(p *book.Period) string {
+	switch {
+	case p.Missing != nil:
+		return fleet.Number(*p.Missing)
+	case p.State == book.Gap, p.State == book.Closed && p.Cause != "":
+		return "unknown"
+	}
+	return "-"
+}
+
+func (v *periodView) why(x *exception) string {
+	switch d := x.shop.Delay; {
+	case x.State == book.Closed:
+		return x.By + `: "` + x.Reason + `"`
+	case x.State == book.Gap:
+		return x.Cause.Text()
+	case x.State == book.Unknown && x.Until.IsZero():
+		return "the edge is older than 0.4, or has no records"
+	case x.State == book.Unknown:
+		return "before the records began"
+	case v.Until.After(v.Time) && v.Time.Sub(x.Since) < time.Minute && d.Brief:
+		return "the period has not ended"
+	case !d.Since.IsZero():
+		return d.Text + " since " + v.short(d.Since)
+	default:
+		return cmp.Or(d.Text, "the hub has no present record of the edge")
+	}
+}
+
+// advice returns one line for each remedy, with the first edge that needs it.
+func (v *periodView) advice(list []exception) (lines []string) {
+	edges := map[string][]string{}
+	var order []string
+	for i := range list {
+		x := &list[i]
+		text := v.remedy(x)
+		if known := edges[text]; text != "" && (known == nil || known[len(known)-1] != x.shop.Edge) {
+			if known == nil {
+				order = append(order, text)
+			}
+			edges[text] = append(known, x.shop.Edge)
+		}
+	}
+	for _, text := range order {
+		who := edges[text][0]
+		if more := len(edges[text]) - 1; more > 0 {
+			who += fmt.Sprintf(" and %s more", fleet.Number(uint64(more)))
+		}
+		lines = append(lines, who+": "+strings.ReplaceAll(text, "NAME", shellWord(edges[text][0])))
+	}
+	return lines
+}
+
+// remedy says what to do about a period. NAME stands for its edge.
+func (v *periodView) remedy(x *exception) string {
+	const orClose = "close the gap with --close REASON."
+	switch d := x.shop.Delay; {
+	case x.State == book.Waiting && d.Stuck && x.Cause == book.Returned:
+		return "run `hub edges collect NAME`, and stop the old computer once it has delivered. If it has taken nothing, name the edge with --close REASON."
+	case x.State == book.Waiting && d.Stuck:
+		return "fill or close its gap, which `hub reconcile NAME --from " + cmp.Or(d.Since, x.Since.AddDate(0, 0, -1)).In(v.zone).Format(time.DateOnly) + "` shows."
+	case x.State == book.Waiting:
+		return ""
+	case x.Cause == book.Replaced:
+		return "run `hub edges collect NAME`, start the old computer, and stop it once it has delivered. If it is dead, " + orClose
+	case x.Cause == book.Revoked:
+		return "if the computer is still yours, run `hub edges collect NAME`, start it, and stop it once it has delivered. Otherwise " + orClose
+	case x.Cause == book.ExportEnded:
+		return "`hub edges history NAME` shows the change. Undo it if it is a mistake, look for the messages in the other stream, and " + orClose
+	case x.Cause == book.Clock:
+		return "nothing is missing, but rows may have the wrong time. Correct the clock and those rows, and " + orClose
+	case x.Cause == book.SinkGap, x.Cause == book.SinkMissing:
+		return "`hub status` describes the sink's loss. Enter the missing data from another record, and " + orClose
+	}
+	return "`hub edges show NAME` counts the losses. Enter the missing data from another record, and " + orClose
+}
