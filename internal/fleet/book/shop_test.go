@@ -1,0 +1,179 @@
+package book
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+)
+
+var start = time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)
+
+// shop drives a book as a hub does. Each step takes an hour, and periods are written in hours.
+type shop struct {
+	*Book
+	t         *testing.T
+	now       time.Time
+	plan      Plan
+	stream    Stream
+	computers []*computer
+	reload    bool // the hub restarts after each step
+}
+
+type computer struct {
+	fleet.Edge
+	Standing
+	shop   *shop
+	ledger fleet.Ledger
+	row    fleet.ExportReport
+	ended  bool // the hub has yet to see the end of its link
+}
+
+// scenario runs a test on a book that stays in memory, and on one that is read from its record after each step.
+func scenario(t *testing.T, name string, run func(s *shop, pc *computer)) {
+	for _, reload := range []bool{false, true} {
+		t.Run(fmt.Sprint(name, "/reload=", reload), func(t *testing.T) {
+			s := newShop(t)
+			s.reload = reload
+			run(s, s.join("old"))
+		})
+	}
+}
+
+func newShop(t *testing.T) *shop {
+	return &shop{
+		Book: &Book{Name: Name{"$G", "SALES", "leeds"}}, t: t, now: start, plan: Plan{Exports: exportTo("SALES")},
+		stream: Stream{Epoch: 1, Ends: map[uint64]uint64{1: 0}, Settled: true, Shares: map[string]uint64{}},
+	}
+}
+
+func exportTo(stream string) []plan.Export {
+	return []plan.Export{{Subjects: []string{"pos.>"}, To: stream}}
+}
+
+func (s *shop) join(device string) *computer {
+	pc := &computer{shop: s, Edge: fleet.Edge{ID: device, KnowsRules: true}, row: fleet.ExportReport{Subjects: []string{"pos.>"}, To: "SALES", Key: ">SALES", Epoch: 1}}
+	pc.Marking = fleet.Marking{Offered: true, Whole: true}
+	s.plan.Device, s.plan.Joined, s.stream.Shares[device] = device, s.now, 0
+	s.computers = append(s.computers, pc)
+	pc.link()
+	return pc
+}
+
+// replace lets a successor join, which was invited so many hours ago.
+func (pc *computer) replace(invited time.Duration) *computer {
+	pc.Out, pc.Cause, pc.Invited = pc.shop.now, Replaced, pc.shop.now.Add(-invited*time.Hour)
+	return pc.shop.join("new")
+}
+
+func (pc *computer) link() {
+	pc.Online, pc.Stopped, pc.Connected, pc.Marking.Final, pc.row.Mark = true, false, pc.shop.now, time.Time{}, fleet.Mark{}
+}
+
+func (pc *computer) cut() { pc.Online, pc.ended, pc.Seen = false, true, pc.shop.now }
+
+func (pc *computer) stop() {
+	pc.cut()
+	if pc.Stopped = true; pc.Marking.Offered {
+		pc.Marking.Final = pc.Seen
+	}
+	pc.answer()
+}
+
+func (pc *computer) answer() {
+	if pc.ledger.Waiting == 0 && pc.Marking.Offered {
+		pc.row.Mark.Asked, pc.row.Mark.Through = pc.Seen, pc.Seen
+	}
+}
+
+func (pc *computer) deliver(n uint64) {
+	pc.ledger.Stored += n
+	pc.shop.stream.Shares[pc.ID] += n
+	pc.shop.stream.Ends[pc.shop.stream.Epoch] += n
+}
+
+func (pc *computer) lose(c fleet.Cause, n uint64) { pc.ledger.Lost[c].Add(n, pc.shop.now) }
+
+// restore gives the stream a history that ends after the first n messages, which are all of one computer.
+func (s *shop) restore(pc *computer, n uint64) {
+	s.stream.Epoch++
+	s.stream.Ends, s.stream.Shares[pc.ID], s.stream.Since = map[uint64]uint64{1: n, s.stream.Epoch: n}, n, s.now
+}
+
+func (s *shop) scan() {
+	s.Follow(s.now, &s.plan)
+	for _, pc := range s.computers {
+		l := s.Line(pc.ID)
+		if pc.Online {
+			pc.Seen = s.now
+			pc.answer()
+		}
+		if pc.Online || pc.ended {
+			x := fleet.Export{ExportReport: pc.row, ExportRecord: fleet.ExportRecord{Accepted: !pc.row.Retired}}
+			x.SetLedger(pc.ledger)
+			pc.Exports, pc.ended = []fleet.Export{x}, false
+			s.Observe(s.now, l, &pc.Edge, s.now)
+		}
+		s.Judge(s.now, l, &pc.Standing)
+	}
+	s.Check(s.now, &s.stream)
+}
+
+// step lets an hour pass, and compares the periods.
+func (s *shop) step(want string) {
+	s.t.Helper()
+	s.now = s.now.Add(time.Hour)
+	s.scan()
+	if s.reload {
+		record := s.record()
+		s.Book = &Book{}
+		if err := json.Unmarshal(record, s.Book); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	if got := format(Periods([]Statement{s.Statement()})); got != want {
+		s.t.Fatalf("at %v:\n got %s\nwant %s", s.now.Sub(start), got, want)
+	}
+}
+
+func (s *shop) record() []byte {
+	record, err := json.Marshal(s.Book)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return record
+}
+
+func (s *shop) closeGaps() {
+	for _, p := range Periods([]Statement{s.Statement()}) {
+		if p.State == Gap {
+			s.Close(Closure{Interval: p.Interval, Signature: Signature{"ann", s.now, "keyed in"}})
+		}
+	}
+}
+
+func (s *shop) wantAlarm(want bool) {
+	s.t.Helper()
+	if got := s.Summary().Alarm; (got != nil) != want {
+		s.t.Fatalf("the alarm is %v", got)
+	}
+}
+
+// format writes the states of periods, with the hours between them.
+func format(periods []Period) string {
+	var words []string
+	for _, p := range periods {
+		word := strings.TrimSuffix(string(p.State)+":"+string(p.Cause), ":")
+		if p.Missing != nil {
+			word += fmt.Sprint(":", *p.Missing)
+		}
+		if words = append(words, word); !p.Until.IsZero() {
+			words = append(words, fmt.Sprintf("%.3g", p.Until.Sub(start).Hours()))
+		}
+	}
+	return strings.Join(words, " ")
+}
