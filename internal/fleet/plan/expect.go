@@ -72,3 +72,27 @@ func (e Expect) Missed(since, now time.Time) bool {
 	}
 	return true // it never closes
 }
+
+// ParseExpect parses a duration, which hours may follow: "1h", or "1h 08:00-20:00". "none" gives the zero
+// value.
+func ParseExpect(text string) (e Expect, err error) {
+	if text = strings.TrimSpace(text); strings.EqualFold(text, "none") {
+		return e, nil
+	}
+	within, rest, _ := strings.Cut(text, " ")
+	if e.Within, err = ParseDuration(strings.TrimSuffix(within, ",")); err != nil {
+		return e, errors.New(`it does not begin with a duration and its unit; write "1h", "1h 08:00-20:00" or "none"`)
+	}
+	hours := strings.TrimLeftFunc(rest, func(r rune) bool { return r < '0' || r > '9' })
+	if days := strings.Trim(strings.TrimSuffix(rest, hours), " ,"); days != "" && !strings.EqualFold(days, "none") {
+		if e.Days, err = ParseDays(days); err != nil {
+			return e, err
+		}
+	}
+	if hours != "" {
+		if e.Hours, err = ParseSchedule(hours); err != nil {
+			return e, err
+		}
+	}
+	return e, e.Validate()
+}
