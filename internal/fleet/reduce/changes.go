@@ -17,7 +17,6 @@ const admitEvery = 16
 type lastSent struct {
 	arrival int64
 	samples []sample // one for each field
-	shape   shape
 }
 
 // sample is a number, or the digest of any other value. So its size does not depend on the payload.

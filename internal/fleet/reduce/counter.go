@@ -2,12 +2,26 @@ package reduce
 
 import (
 	"strconv"
+	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
 )
 
-// noisePercent is how far a counter may fall below its base without being reset.
-const noisePercent = 10
+// A counter corrects what its readings disprove, and marks other odd steps as doubtful. The README has the table.
+const (
+	noisePercent = 10   // how far a counter may fall below its base without being reset
+	leapFactor   = 10   // a rise above so many usual ones is a leap
+	absurdFactor = 1000 // a rise above so many usual ones is always doubtful
+	wrapShare    = 100  // a step of up to this fraction of a modulus is always a wrap
+	setBackRises = 3    // so many rises in a row below the base show that the counter was set back
+	fallCost     = 20   // the rises that make up for one fall; see history.credit
+	minPause     = time.Second
+)
+
+var (
+	one       = decimal.Whole(1).Sum()
+	firstLeap = decimal.Whole(1000).Sum() // the limit of a counter that has never risen
+)
 
 // base is what a counter's next reading is measured from. It outlasts windows.
 type base struct {
@@ -16,6 +30,30 @@ type base struct {
 	// With "time", readings from before this are ignored. It is no later than an arrival, so one
 	// reading from 2099 cannot stop the counter.
 	since int64
+	history
+}
+
+// history is what a counter has learnt. Its zero value is valid, because version 0.5 stores none.
+type history struct {
+	usual     decimal.Sum // the largest rise so far
+	at, pause int64       // the time of the last reading, and the time before that; 0 if unknown
+	// credit is negative while the value looks like a gauge. Its doubts then raise no event.
+	credit int64
+	mark   *mark // nil unless a leap may still prove false
+	dip    *dip  // nil unless the readings are a little below the base
+}
+
+// mark is the state before a leap, and what the counter has added since.
+type mark struct {
+	value        decimal.Number
+	usual, added decimal.Sum
+	doubt        doubt
+}
+
+// dip is a run of readings below the base that do not fall.
+type dip struct {
+	first, last decimal.Number
+	rises       uint8
 }
 
 // growth adds up the steps of counters within a window.
@@ -42,37 +80,167 @@ func (r *Reducer) countSteps(m *Reading, o *observation, w *window) {
 		if !f.isNumber || b.known && o.time < b.since {
 			continue
 		}
-		before := *b
-		b.step(f.number, &w.fields[i].growth)
+		s := step{base: b, growth: &w.fields[i].growth}
+		s.take(f.number, o.time, r.rule.Wrap)
+		w.addDoubt(i, &s.doubt)
 		if r.rule.Time != nil {
 			b.since = min(o.time, m.Arrival)
 		}
-		if *b != before {
-			r.counters.touch(e)
-		}
+		r.counters.touch(e)
 	}
 }
 
-// step takes the counter's next reading.
-func (b *base) step(n decimal.Number, g *growth) {
+// step applies one reading to a counter and its window.
+type step struct {
+	*base
+	*growth
+	doubt doubt
+}
+
+func (s *step) take(n decimal.Number, at int64, moduli []decimal.Number) {
+	paused, change := s.notePause(at), difference(n, s.value)
+	falls := s.known && n.Compare(s.value) < 0
 	switch {
-	case !b.known:
-		g.starts++
-	case n.Compare(b.value) >= 0:
-		g.increase = g.increase.Plus(n).Plus(b.value.Negated())
-	case n.WithinPercent(decimal.Whole(noisePercent), b.value):
+	case !s.known:
+		s.starts++
+	case s.returns(n):
+		s.takeBack(n)
+	case !falls:
+		s.rise(change, paused)
+	case s.wrap(change, moduli):
+		falls = false
+	case !n.WithinPercent(decimal.Whole(noisePercent), s.value):
+		s.reset(n)
+	case s.dip != nil && n == s.dip.last:
 		return
-	default:
-		g.resets++
-		if !n.Negative() {
-			g.increase = g.increase.Plus(n)
-		}
+	case !s.setBack(n):
+		s.credit -= fallCost
+		return
 	}
-	b.known, b.value = true, n
+	if falls {
+		s.credit -= fallCost
+	}
+	s.known, s.value, s.dip = true, n, nil
 }
 
-func (g *growth) appendStats(b []byte) []byte {
+func difference(a, b decimal.Number) decimal.Sum { return a.Sum().Plus(b.Negated()) }
+
+// notePause reports whether a reading ends a pause that is far longer than the one before.
+func (h *history) notePause(at int64) (long bool) {
+	if h.at != 0 {
+		pause := max(at-h.at, 1)
+		long = h.pause > 0 && pause/leapFactor > h.pause && pause >= int64(minPause)
+		h.pause = pause
+	}
+	h.at = at
+	return long
+}
+
+// returns reports whether n continues from the mark, and lies far from the readings since.
+func (s *step) returns(n decimal.Number) bool {
+	if s.mark == nil || n.Compare(s.mark.value) < 0 {
+		return false
+	}
+	distance := difference(n, s.value).Max(difference(s.value, n))
+	return distance.Above(difference(n, s.mark.value).Max(s.mark.usual).Max(one).Times(leapFactor))
+}
+
+// takeBack replaces all steps since the mark by the rise from there to n.
+func (s *step) takeBack(n decimal.Number) {
+	rise := difference(n, s.mark.value)
+	s.increase = s.increase.Add(rise).Sub(s.mark.added)
+	for kind, part := range s.mark.doubt {
+		s.doubt[kind] = s.doubt[kind].Sub(part)
+	}
+	s.usual, s.mark = s.mark.usual.Max(rise), nil
+}
+
+func (s *step) rise(by decimal.Sum, paused bool) {
+	if !by.Positive() {
+		return
+	}
+	learnt, limit := s.usual.Positive(), firstLeap
+	if learnt {
+		limit = s.usual.Times(leapFactor)
+	}
+	kind := trusted
+	if by.Above(limit) {
+		switch dropped := s.mark != nil && s.value.Compare(s.mark.value) < 0; {
+		case !learnt && s.value == decimal.Number{}, learnt && (dropped || by.Above(s.usual.Times(absurdFactor))):
+			kind = odd
+		case learnt && paused:
+			kind = afterPause
+		}
+		s.leap(by, kind)
+	} else {
+		s.increase, s.mark = s.increase.Add(by), nil
+	}
+	if s.credit++; kind == trusted {
+		s.usual = s.usual.Max(by)
+	} else {
+		s.usual = s.usual.Times(leapFactor) // so a new rhythm is soon learnt
+	}
+}
+
+// wrap counts a fall that one of the moduli turns into a plausible rise, and reports whether one does.
+func (s *step) wrap(change decimal.Sum, moduli []decimal.Number) bool {
+	for _, modulus := range moduli {
+		by := change.Plus(modulus)
+		if by.Positive() && (!by.Times(wrapShare).Above(modulus.Sum()) || !by.Above(s.usual.Times(leapFactor))) {
+			s.leap(by, trusted)
+			return true
+		}
+	}
+	return false
+}
+
+// setBack follows the readings a little below the base. It reports whether the counter goes on from n.
+func (s *step) setBack(n decimal.Number) bool {
+	if s.dip == nil || n.Compare(s.dip.last) < 0 {
+		s.dip = &dip{first: n, last: n}
+		return false
+	}
+	s.dip.last = n
+	if s.dip.rises++; s.dip.rises < setBackRises {
+		return false
+	}
+	s.leap(difference(n, s.dip.first), unreported)
+	return true
+}
+
+func (s *step) reset(n decimal.Number) {
+	s.resets++
+	by, kind := n.Sum().Max(decimal.Sum{}), trusted
+	if s.usual.Positive() && by.Above(s.usual.Times(leapFactor)) {
+		kind = odd
+	}
+	s.leap(by, kind)
+}
+
+// leap adds a step that a later reading may take back.
+func (s *step) leap(by decimal.Sum, kind doubtKind) {
+	s.increase = s.increase.Add(by)
+	switch {
+	case kind == trusted:
+	case s.credit < 0:
+		s.doubt[unreported] = by
+	default:
+		s.doubt[kind] = by
+	}
+	if s.mark == nil && s.value.Sum().Positive() {
+		s.mark = &mark{value: s.value, usual: s.usual}
+	}
+	if s.mark != nil {
+		s.mark.added = s.mark.added.Add(by)
+		s.mark.doubt.add(&s.doubt)
+	}
+}
+
+func (g *growth) appendStats(b []byte, doubtful decimal.Sum) []byte {
 	b = g.increase.Format(append(b, `,"increase":`...))
+	if doubtful != (decimal.Sum{}) {
+		b = doubtful.Format(append(b, `,"doubtful":`...))
+	}
 	if g.resets > 0 {
 		b = strconv.AppendUint(append(b, `,"resets":`...), g.resets, 10)
 	}

@@ -88,6 +88,7 @@ func (r *Reducer) addJSON(m *Reading, out *outcome) {
 			o.fields[i] = r.fieldOf(i, p[i])
 		}
 	}
+	r.see(o.key, o.fields)
 	if r.rule.Changes && o.hasValue() {
 		out.unchanged = !r.isNews(m, &o, r.bands)
 		if !out.unchanged {
@@ -110,6 +111,9 @@ func (r *Reducer) addTags(m *Reading, out *outcome) {
 	reader := tagReader{arrival: m.Arrival, rule: r.rule, tags: r.tags[:0]}
 	out.unreadable = reader.read(m.Data)
 	r.noteTags(m.Subject, &reader)
+	if len(reader.tags) == 0 && out.unreadable == "" {
+		r.seeNoTag(m.Data)
+	}
 	r.reduceTags(m, reader.tags, out)
 }
 
@@ -119,6 +123,7 @@ func (r *Reducer) reduceTags(m *Reading, tags []tag, out *outcome) {
 	for i := range tags {
 		t := &tags[i]
 		o := observation{groupKey{byText, t.name}, m.Arrival, []field{r.fieldOf(0, t.value)}}
+		r.seeTag(t, o.fields)
 		if r.rule.Time != nil {
 			o.time = t.time
 		}
@@ -136,6 +141,7 @@ func (r *Reducer) reduceTags(m *Reading, tags []tag, out *outcome) {
 	if changed != nil {
 		r.send(m, append(changed, tagsEnd...), out)
 	}
+	r.watcher.report(m)
 	r.tags = tags
 	clear(r.tags) // they refer to the message
 }

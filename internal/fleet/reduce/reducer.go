@@ -96,10 +96,13 @@ type Reducer struct {
 	// These only find mistakes, and are not stored.
 	mixtures mixtures
 	unseen   map[string]bool // see UnseenTags
+	watcher  watcher
 
 	// What the next batch holds, besides the tables' changes.
 	results     []Result
 	resultBytes int
+	doubts      Doubts
+	orphans     []Change // see LoadExtras
 	dirty       bool
 
 	packed  []*entry // the windows of the last batch, until Share
@@ -217,6 +220,7 @@ func (r *Reducer) Add(m Reading) {
 		r.summariseStrictly(&m, &out)
 	}
 	r.count(&m, &out)
+	r.watcher.report(&m)
 }
 
 // Skip counts a message that is not this rule's to reduce.
@@ -241,6 +245,7 @@ func (r *Reducer) CloseDue(now int64) bool {
 	case open && due <= now:
 		r.closeWindow(r.windows.first(), due, false)
 	case open && r.windows.lastDue > now+int64(r.longestOpen()+time.Minute):
+		r.windows.first().clockBack = true
 		r.closeWindow(r.windows.first(), now, true)
 	default:
 		return false

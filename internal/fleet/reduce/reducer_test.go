@@ -33,6 +33,8 @@ type driver struct {
 	t       testing.TB
 	stored  []byte
 	state   map[string][]byte
+	extras  map[string][]byte
+	doubted Doubts
 	sent    []Result
 	through uint64
 }
@@ -55,6 +57,17 @@ func (d *driver) commit() {
 			delete(d.state, c.Key)
 		}
 	}
+	if d.extras == nil {
+		d.extras = map[string][]byte{}
+	}
+	for _, c := range b.Extras {
+		room -= len(c.Key) + len(c.Value) + changeFraming
+		d.extras[c.Key] = c.Value
+		if len(c.Value) == 0 {
+			delete(d.extras, c.Key)
+		}
+	}
+	d.doubted.Add(b.Doubts)
 	d.Share(func(key string) []byte { return d.state[key] })
 	for _, m := range b.Results {
 		room -= len(m.Subject) + len(m.Header) + len(m.Data) + resultFraming
@@ -70,6 +83,7 @@ func (d *driver) restart() {
 	if err != nil {
 		d.t.Fatal(err)
 	}
+	r.LoadExtras(maps.All(d.extras), func(key string) []byte { return d.state[key] })
 	r.maxKeys = d.maxKeys
 	d.Reducer = r
 }
@@ -278,12 +292,6 @@ func TestUnmatchedFields(t *testing.T) {
 		{"changes fields=a", `[{"a":1}]`, `"a"`},
 		{"changes fields=a", `{"A":1}`, `"a"`},
 		{"changes", `1`, ``},
-		{"changes fields=a,b", `{"a":1,"b":0} {"a":1,"B":1} {"a":1,"B":0}`, `"b"`},
-		{"changes fields=a,b", `{"a":1,"b":null} ERR {"a":1,"b":null} {"a":1,"B":1}`, `"b"`},
-		{"changes fields=a,b.c", `{"a":1,"b":{"c":0}} {"a":1,"b":{"C":1}} {"a":1,"b":{"C":0}}`, `"b.c"`},
-		{"changes fields=a,b.c", `{"a":1,"b":{"c":0,"d":0,"e":0}} {"a":1,"B":{"c":1}} {"a":1,"B":{"c":0}}`, `"b.c"`},
-		{"changes fields=a,b", `{"a":1,"b":0,"boot":1} {"a":1,"b":0} {"a":1,"B":1} {"a":1,"B":0}`, `"b"`},
-		{"changes fields=a,b", `{"a":1,"b":0,"boot":1,"t":1} {"a":1,"B":1,"t":2} {"a":1,"B":0,"t":3}`, `"b"`},
 		{"changes fields=a,b", `{"a":1,"b":0} {"a":1,"b":0,"text":0} {"a":1,"text":0} {"a":1,"text":0}`, ``},
 		{"changes fields=a,b", `{"a":1,"b":0,"text":0} {"a":1} {"a":1}`, ``},
 		{"changes fields=a,b", `{"a":1,"t":1} {"b":1,"t":2} {"b":1,"t":3}`, ``},
@@ -396,7 +404,7 @@ func TestCrashesAndTimersChangeNoByte(t *testing.T) {
 		}
 		calm.finish()
 		rough.finish()
-		if c := calm.Counts(); c != rough.Counts() || c.Reduced() != 500 || c.Open != 0 || !reflect.DeepEqual(calm.sent, rough.sent) {
+		if c := calm.Counts(); c != rough.Counts() || calm.doubted != rough.doubted || c.Reduced() != 500 || c.Open != 0 || !reflect.DeepEqual(calm.sent, rough.sent) {
 			t.Errorf("seed %d: the results differ: %+v and %+v", seed, c, rough.Counts())
 		}
 	}

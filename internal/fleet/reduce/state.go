@@ -34,7 +34,9 @@ var ErrDamaged = errors.New("the reducer's state is damaged")
 type Batch struct {
 	Results []Result
 	Changes []Change // each key at most once
+	Extras  []Change // likewise, but stored apart; see [Reducer.LoadExtras]
 	Head    []byte   // replaces the previous head
+	Doubts  Doubts   // among the results
 }
 
 // Change sets one key of the stored state. An empty value deletes the key.
@@ -48,7 +50,8 @@ func (r *Reducer) Results() int { return len(r.results) }
 
 // Size returns an upper bound of the next batch's bytes.
 func (r *Reducer) Size() int {
-	return r.maxEncoded() + r.resultBytes + r.windows.changedBytes + r.lasts.changedBytes + r.counters.changedBytes + r.births.changedBytes
+	orphans := min(len(r.orphans), maxOrphans) * (changeFraming + maxVarint)
+	return r.maxEncoded() + orphans + r.resultBytes + r.windows.changedBytes + r.lasts.changedBytes + r.counters.changedBytes + r.births.changedBytes
 }
 
 // Dirty reports whether anything has changed since the previous batch.
@@ -57,28 +60,29 @@ func (r *Reducer) Dirty() bool { return r.dirty }
 // Take returns the next batch, whose values the caller must not change.
 func (r *Reducer) Take() Batch {
 	r.entries = uint64(r.Keys())
-	b := Batch{Results: r.results, Head: r.encode()}
-	r.packed = nil
+	b := Batch{Results: r.results, Head: r.encode(), Extras: r.takeOrphans(), Doubts: r.doubts}
+	r.packed, r.doubts = nil, Doubts{}
 	for _, t := range r.tables() {
-		b.Changes = r.takeChanges(b.Changes, t)
+		r.takeChanges(&b, t)
 	}
 	r.results, r.resultBytes, r.dirty = nil, 0, false
 	return b
 }
 
-func (r *Reducer) takeChanges(changes []Change, t *table) []Change {
-	changes = slices.Grow(changes, len(t.changed))
+func (r *Reducer) takeChanges(b *Batch, t *table) {
+	b.Changes = slices.Grow(b.Changes, len(t.changed))
 	for _, e := range t.changed {
-		switch {
-		case !e.removed:
-			changes = append(changes, Change{storedKey(e.id), r.pack(e, t.kind)})
-		case e.stored:
-			changes = append(changes, Change{Key: storedKey(e.id)})
+		var value []byte
+		if !e.removed {
+			value = r.pack(e, t.kind)
 		}
+		if !e.removed || e.stored {
+			b.Changes = append(b.Changes, Change{storedKey(e.id), value})
+		}
+		r.takeExtra(b, e, value)
 		e.changed, e.stored = false, true
 	}
 	t.changed, t.changedBytes = nil, 0
-	return changes
 }
 
 // pack returns e's stored value. A window then has its statistics only in that form.

@@ -2,7 +2,6 @@ package reduce
 
 import (
 	"encoding/binary"
-	"math"
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
@@ -16,7 +15,7 @@ import (
 func (t *table) maxEncoded(e *entry) int {
 	const key = changeFraming + maxVarint
 	if e.removed {
-		return key
+		return 2 * key // with its extra
 	}
 	if e.birth != nil {
 		return key + len(e.key) + t.maxValue + e.birth.MaxEncoded()
@@ -38,7 +37,7 @@ func (r *Reducer) maxValue(kind entryKind) int {
 			perField += 3*maxVarint + 2*decimal.MaxEncoded
 		}
 	}
-	return len(summaryID{}) + 9*maxVarint + r.width()*perField
+	return len(summaryID{}) + 9*maxVarint + r.width()*perField + r.maxExtra(kind)
 }
 
 // encode appends all but a window's statistics.
@@ -119,23 +118,24 @@ func (r *Reducer) decodeFields(in *varint.Reader) []aggregate {
 	return fields
 }
 
+// encode writes zeros where versions up to 0.5 describe a reading's members.
 func (l *lastSent) encode(b []byte) []byte {
-	b = binary.AppendVarint(b, l.arrival)
-	b = binary.AppendUvarint(append(b, l.shape.present, l.shape.renamed, l.shape.optional), uint64(l.shape.others.count))
+	b = append(binary.AppendVarint(b, l.arrival), 0, 0, 0, 0)
 	for _, s := range l.samples {
 		b = s.encode(b)
 	}
-	return binary.AppendUvarint(b, l.shape.others.names)
+	return append(b, 0)
 }
 
 func (l *lastSent) decode(in *varint.Reader, width int) {
-	*l = lastSent{in.Int(), make([]sample, width), shape{in.Byte(), in.Byte(), in.Byte(), members{count: uint32(in.Uint())}}}
+	l.arrival, l.samples = in.Int(), make([]sample, width)
+	in.Take(3)
+	in.Uint()
 	for i := range l.samples {
 		l.samples[i].decode(in)
 	}
-	l.shape.others.names = math.MaxUint64 // an entry may lack them
 	if in.Len() > 0 {
-		l.shape.others.names = in.Uint()
+		in.Uint()
 	}
 }
 
@@ -148,7 +148,7 @@ func (b *base) encode(dst []byte) []byte {
 
 func (b *base) decode(in *varint.Reader) {
 	if in.Byte() == 1 {
-		*b = base{true, decodeNumber(in), in.Int()}
+		*b = base{known: true, value: decodeNumber(in), since: in.Int()}
 	}
 }
 

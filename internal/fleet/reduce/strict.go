@@ -18,50 +18,49 @@ func trim(payload []byte) []byte {
 func (r *Reducer) compareStrictly(m *Reading, out *outcome) {
 	var buf [rule.MaxFields]sample
 	samples, band := buf[:r.width()], r.rule.Deadband.Default
-	present, object := r.takeSamples(samples, m.Data)
+	present, isObject := r.takeSamples(samples, m.Data)
 
 	r.key = shorten(append(r.key[:0], m.Subject...), maxGroup)
 	e, isNew := r.findLast()
 	switch {
 	case e == nil:
 		r.send(m, m.Data, out)
-		return
 	case isNew || r.heartbeatDue(e.arrival, m.Arrival) || !slices.EqualFunc(e.samples, samples, func(last, next sample) bool { return last.covers(next, band) }):
 		r.remember(e, isNew, samples, m.Arrival)
 		r.send(m, m.Data, out)
-	case object != nil && present == 0:
+	case isObject && present == 0:
 		out.unreadable = noFields // a mistyped field must not look like a steady value
-		return
 	default:
 		out.unchanged = true
 	}
-	if object != nil {
-		r.noteShape(e, present, object)
-	}
-	if out.unchanged && e.shape.renamed != 0 {
-		r.noteSpoilt(uint64(e.shape.renamed))
-	}
 }
 
-// takeSamples fills samples. If it has compared fields, it returns a bit for each that is present, and the
-// repaired payload. A payload that is no JSON object is compared whole, so that a device's "ERR" gets through.
-func (r *Reducer) takeSamples(samples []sample, payload []byte) (present uint8, object []byte) {
+// takeSamples fills samples. If it has compared fields, it returns a bit for each that is present, and true.
+// A payload that is no JSON object is compared whole, so that a device's "ERR" gets through.
+func (r *Reducer) takeSamples(samples []sample, payload []byte) (present uint8, isObject bool) {
 	r.match(anySlot, true)
-	object, p, isObject := r.picker.pickRepaired(payload)
+	repaired, p, isObject := r.picker.pickRepaired(payload)
+	var fields [rule.MaxFields]field
 	if r.rule.Fields == nil || !isObject {
+		for i := range samples {
+			fields[i] = field{present: true, text: repaired}
+		}
 		samples[0] = sampleOfWhole(payload, r.rule.Deadband.Default)
-		return 0, nil
+		r.see(groupKey{}, fields[:len(samples)])
+		return 0, false
 	}
 	for i := range samples {
 		if p[i] != nil {
 			present |= 1 << i
+			fields[i] = field{present: true, text: p[i]}
 		}
 		if !isNull(p[i]) {
 			samples[i] = sampleOf(p[i], r.rule.Deadband.Default)
 		}
 	}
 	r.matched |= uint64(present)
-	return present, object
+	r.see(groupKey{}, fields[:len(samples)])
+	return present, true
 }
 
 // summariseStrictly applies a rule with "every". A message without a number is unreadable.
@@ -70,8 +69,9 @@ func (r *Reducer) summariseStrictly(m *Reading, out *outcome) {
 	o := observation{time: m.Arrival, fields: fields[:r.width()]}
 	var by []byte
 	by, out.unreadable = r.observe(m, &o)
+	o.key = keyOf(by)
+	r.see(o.key, o.fields)
 	if out.unreadable == "" {
-		o.key = keyOf(by)
 		r.summarise(m, &o, out)
 	}
 	if out.unreadable != "" {
@@ -95,9 +95,12 @@ func (r *Reducer) observe(m *Reading, o *observation) (by []byte, reason string)
 		}
 		return nil, ""
 	}
-	_, p, isObject := r.picker.pickRepaired(m.Data)
+	payload, p, isObject := r.picker.pickRepaired(m.Data)
 	for i := range o.fields {
 		o.fields[i] = strictField(p[i])
+		if !isObject {
+			o.fields[i] = field{present: true, text: payload}
+		}
 	}
 	switch {
 	case !isObject:

@@ -16,8 +16,8 @@ func TestStrictRulesEqualVersion04(t *testing.T) {
 	for text, want := range map[string]string{
 		"changes":              "338e71bb86790c5a",
 		"changes deadband=2":   "e0cd6fab940bbaaf",
-		"changes fields=v,a.b": "a4a67e81a62374cd",
-		"changes deadband=2 heartbeat=10m fields=v,k": "7ddd62716dd283c0",
+		"changes fields=v,a.b": "ca2530fb7a6e3830",
+		"changes deadband=2 heartbeat=10m fields=v,k": "34aceae0574bc809",
 		"every=5m":                         "84576a3be3a322d7",
 		"every=1s fields=v time=t wait=0s": "551bf5f93c0a0805",
 		"every=1d fields=v,a.b by=k zone=Europe/Berlin":                                 "4bd3eaf9001e020e",
@@ -45,7 +45,12 @@ func TestStrictRulesEqualVersion04(t *testing.T) {
 			if rng.IntN(3) == 0 {
 				d.commit()
 				d.restart()
-				fmt.Fprintf(digest, "%x %x %s", d.stored, d.state, d.Unmatched())
+				if r := d.Rule(); r.Changes && r.Fields != nil { // version 0.4 also stored a guess at renamed fields
+					c := d.Counts()
+					fmt.Fprint(digest, c.Sent, c.Unchanged, c.Unreadable, c.Untracked, len(d.state))
+				} else {
+					fmt.Fprintf(digest, "%x %x %s", d.stored, d.state, d.Unmatched())
+				}
 			}
 		}
 		d.finish()

@@ -31,10 +31,11 @@ func (r *Reducer) sendSummary(e *entry, now int64, partial bool) bool {
 	if r.rule.Hold > 0 {
 		r.settleHolds(e, g.start, partial)
 	}
-	if !slices.ContainsFunc(e.fields, aggregate.hasData) {
+	if !slices.ContainsFunc(e.fields, e.shows) {
 		return false
 	}
-	if partial {
+	r.doubts.count(g, e.doubts)
+	if partial = partial || e.clockBack; partial {
 		r.counts.Partial++
 	}
 	r.text = r.appendSummary(r.text[:0], g, &e.window, partial)
@@ -71,17 +72,20 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 		if r.rule.Fields != nil {
 			name = r.rule.Fields[i].Name()
 		}
-		if a := &w.fields[i]; a.hasData() {
+		if a := &w.fields[i]; w.shows(*a) {
 			b = append(AppendString(b, name), ':')
-			b = append(a.appendStats(b, r.rule, g.start), ',')
+			b = append(a.appendStats(b, r.rule, g.start, w.doubtful(i)), ',')
 		}
 	}
 	return append(bytes.TrimSuffix(b, []byte(",")), "}}"...)
 }
 
-func (a aggregate) hasData() bool { return a.count > 0 || a.held.covered > 0 }
+// shows reports whether the summary lists a field. It lists a held value whose time a wrong clock has taken.
+func (w *window) shows(a aggregate) bool {
+	return a.count > 0 || a.held.covered > 0 || w.clockBack && a.held.holds()
+}
 
-func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64) []byte {
+func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64, doubtful decimal.Sum) []byte {
 	stats := r.Stats
 	if a.count == 0 {
 		stats = 0
@@ -109,7 +113,7 @@ func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64) []byte {
 	exact(rule.Last, `,"last":`, a.last.Sum())
 	when(rule.Last, `,"last_at":"`, a.lastAt)
 	if stats&rule.Increase != 0 {
-		b = a.growth.appendStats(b)
+		b = a.growth.appendStats(b, doubtful)
 	}
 	if r.Hold > 0 {
 		b = a.held.appendStats(b)

@@ -18,6 +18,7 @@ type entry struct {
 
 	index                    int // in the queue
 	changed, stored, removed bool
+	hasExtra                 bool // in the stored state
 }
 
 func (e *entry) leavesBefore(o *entry) bool {

@@ -27,7 +27,7 @@ func (r *Reducer) match(slot int, found bool) {
 }
 
 // noteSpoilt records that the rule has passed over a value of these fields, which have a bit each: a
-// summarised reading had something other than a number there, or a withheld one had renamed it.
+// summarised reading had something other than a number there.
 func (r *Reducer) noteSpoilt(fields uint64) {
 	r.spoilt |= fields
 	r.spoiltAt = r.lastArrival

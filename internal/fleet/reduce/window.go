@@ -19,6 +19,9 @@ type window struct {
 	msgs         uint64 // the messages that count as open until it closes
 	opened       int64  // the arrival of its first reading; not stored, so 0 after Load
 
+	doubts    []doubt // one for each field, or nil
+	clockBack bool    // the clock has gone back, so that held time is missing or repeated
+
 	// A window has its statistics in one of two forms; see [Reducer.Share].
 	fields []aggregate
 	packed []byte // the end of its stored value

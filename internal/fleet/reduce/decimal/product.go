@@ -56,9 +56,39 @@ func (s Sum) PlusTimes(n Number, times uint64) Sum {
 	if n.Negative() {
 		term = term.negated()
 	}
-	lo, carry := bits.Add64(s.lo, term.lo, 0)
-	hi, carry := bits.Add64(s.hi, term.hi, carry)
-	return Sum{s.top + term.top + carry, hi, lo}
+	return s.Add(term)
+}
+
+// Add returns s + t.
+func (s Sum) Add(t Sum) Sum {
+	lo, carry := bits.Add64(s.lo, t.lo, 0)
+	hi, carry := bits.Add64(s.hi, t.hi, carry)
+	return Sum{s.top + t.top + carry, hi, lo}
+}
+
+// Sub returns s - t.
+func (s Sum) Sub(t Sum) Sum { return s.Add(t.negated()) }
+
+// Times returns s × factor.
+func (s Sum) Times(factor uint64) Sum {
+	hi, lo := bits.Mul64(s.lo, factor)
+	top, mid := bits.Mul64(s.hi, factor)
+	hi, carry := bits.Add64(hi, mid, 0)
+	return Sum{s.top*factor + top + carry, hi, lo}
+}
+
+// Above reports whether s > t.
+func (s Sum) Above(t Sum) bool { return int64(t.Sub(s).top) < 0 }
+
+// Positive reports whether s > 0.
+func (s Sum) Positive() bool { return int64(s.top) >= 0 && s != Sum{} }
+
+// Max returns the greater of s and t.
+func (s Sum) Max(t Sum) Sum {
+	if t.Above(s) {
+		return t
+	}
+	return s
 }
 
 // FormatThousandth is like [Sum.Format] for s / 1000. It moves the point, so it rounds nothing.

@@ -1,0 +1,150 @@
+package reduce
+
+import (
+	"bytes"
+	"encoding/binary"
+	"hash/crc32"
+	"iter"
+
+	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/varint"
+)
+
+// An entry's extra has the values that version 0.5 lacks, because that version takes a longer entry for damage.
+// It has the entry's key, and begins with the entry's checksum. So it lapses if 0.5 changes the entry.
+
+// maxOrphans is how many extras without an entry one batch deletes.
+const maxOrphans = 256
+
+// maxExtra bounds the [Change] of an entry's extra.
+func (r *Reducer) maxExtra(kind entryKind) int {
+	const fixed, ofDoubt = changeFraming + 2*maxVarint, len(doubt{}) * decimal.MaxEncoded
+	switch {
+	case kind == counterEntry:
+		return fixed + r.width()*(4*maxVarint+6*decimal.MaxEncoded+ofDoubt)
+	case kind == windowEntry && r.rule.Stats&rule.Increase != 0:
+		return fixed + r.width()*ofDoubt
+	case kind == windowEntry && r.rule.Hold > 0:
+		return fixed
+	}
+	return 0
+}
+
+// takeExtra adds the extra of a changed entry to the batch. value is nil if the entry was removed.
+func (r *Reducer) takeExtra(b *Batch, e *entry, value []byte) {
+	var extra []byte
+	if value != nil && (e.bases != nil || e.doubts != nil || e.clockBack) {
+		r.text = e.encodeExtra(binary.AppendUvarint(r.text[:0], uint64(crc32.ChecksumIEEE(value))))
+		extra = bytes.Clone(r.text)
+	}
+	if extra != nil || e.hasExtra {
+		b.Extras = append(b.Extras, Change{storedKey(e.id), extra})
+	}
+	e.hasExtra = extra != nil
+}
+
+func (r *Reducer) takeOrphans() (deletions []Change) {
+	n := min(len(r.orphans), maxOrphans)
+	deletions, r.orphans = r.orphans[:n:n], r.orphans[n:]
+	return deletions
+}
+
+// LoadExtras completes [Load] with the keys that the batches' extras leave. It ignores those that do not
+// fit their entries.
+func (r *Reducer) LoadExtras(extras iter.Seq2[string, []byte], entryOf func(key string) []byte) {
+	entries := map[string]*entry{}
+	for _, t := range []*table{&r.windows, &r.counters} {
+		for _, e := range t.queue {
+			entries[storedKey(e.id)] = e
+		}
+	}
+	for key, extra := range extras {
+		e, in := entries[key], varint.NewReader(extra)
+		if e == nil {
+			r.orphans = append(r.orphans, Change{Key: key})
+			continue
+		}
+		e.hasExtra = true
+		if in.Uint() == uint64(crc32.ChecksumIEEE(entryOf(key))) {
+			e.decodeExtra(&in, r.width())
+		}
+	}
+}
+
+func (e *entry) encodeExtra(b []byte) []byte {
+	for i := range e.bases {
+		b = e.bases[i].history.encode(b)
+	}
+	b = appendFlag(appendFlag(b, e.clockBack), e.doubts != nil)
+	for i := range e.doubts {
+		b = e.doubts[i].encode(b)
+	}
+	return b
+}
+
+// decodeExtra ignores further bytes, so that a later version can add some.
+func (e *entry) decodeExtra(in *varint.Reader, width int) {
+	histories := make([]history, len(e.bases))
+	for i := range histories {
+		histories[i].decode(in)
+	}
+	var doubts []doubt
+	clockBack := in.Byte() == 1
+	if in.Byte() == 1 {
+		for range width {
+			doubts = append(doubts, decodeDoubt(in))
+		}
+	}
+	if in.Failed() {
+		return
+	}
+	for i, h := range histories {
+		e.bases[i].history = h
+	}
+	e.clockBack, e.doubts = clockBack, doubts
+}
+
+func (h *history) encode(b []byte) []byte {
+	b = binary.AppendVarint(binary.AppendVarint(binary.AppendVarint(h.usual.Encode(b), h.at), h.pause), h.credit)
+	b = appendFlag(b, h.mark != nil)
+	if m := h.mark; m != nil {
+		b = m.doubt.encode(m.added.Encode(m.usual.Encode(m.value.Sum().Encode(b))))
+	}
+	b = appendFlag(b, h.dip != nil)
+	if d := h.dip; d != nil {
+		b = append(d.last.Sum().Encode(d.first.Sum().Encode(b)), d.rises)
+	}
+	return b
+}
+
+func (h *history) decode(in *varint.Reader) {
+	h.usual, h.at, h.pause, h.credit = decimal.Decode(in), in.Int(), in.Int(), in.Int()
+	if in.Byte() == 1 {
+		h.mark = &mark{decodeNumber(in), decimal.Decode(in), decimal.Decode(in), decodeDoubt(in)}
+	}
+	if in.Byte() == 1 {
+		h.dip = &dip{decodeNumber(in), decodeNumber(in), in.Byte()}
+	}
+}
+
+func (d *doubt) encode(b []byte) []byte {
+	for _, part := range d {
+		b = part.Encode(b)
+	}
+	return b
+}
+
+func decodeDoubt(in *varint.Reader) (d doubt) {
+	for kind := range d {
+		d[kind] = decimal.Decode(in)
+	}
+	return d
+}
+
+func appendFlag(b []byte, set bool) []byte {
+	if set {
+		return append(b, 1)
+	}
+	return append(b, 0)
+}
