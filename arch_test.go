@@ -65,6 +65,7 @@ var layers = [][]string{
 	{"sync/export", "sync/inflight", "sync/carrier", "sync/internal", "internal/testkit/simnet/simcarrier"},
 	{"sync/priority"},
 	{"sync/auth", "sync/session"},
+	{"sync/watch"},
 	{"sync/feed", "sync/transfer"},
 	{"sync/logs", "sync/report", "sync/plans", "sync/upgrade", "sync/budget"},
 	{"sync/link"},

@@ -104,6 +104,10 @@ func (s singleScope) Forget(name string) (int, error) { return s.Tracker.Forget(
 
 func (s singleScope) Why(q admin.WhyRequest) [][]admin.Path { return [][]admin.Path{s.explain(q)} }
 
+func (s singleScope) AskSources(ctx context.Context, _ string, c link.SourcesCall) ([]byte, error) {
+	return s.hub.AskSources(ctx, c)
+}
+
 func (s singleScope) Measure(streams []fleet.Stream) []fleet.Stream {
 	return edges.Measure(s.engine, streams)
 }

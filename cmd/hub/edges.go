@@ -72,7 +72,7 @@ of other clusters follow in tables of their own.
 	c.Flags().StringVar(&which.stream, "import", "", "show what each edge lacks of this `stream`, such as KV_PRICES")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	c.Flags().BoolVar(&watch, "watch", false, "refresh every two seconds until interrupted")
-	c.AddCommand(showCommand(f), ackCommand(f), acceptCommand(f), logsCommand(f), setCommand(f), upgradeCommand(f), revokeCommand(f), replaceCommand(f), collectCommand(f), forgetCommand(f), historyCommand(f))
+	c.AddCommand(showCommand(f), ackCommand(f), acceptCommand(f), logsCommand(f), sourcesCommand(f), setCommand(f), upgradeCommand(f), revokeCommand(f), replaceCommand(f), collectCommand(f), forgetCommand(f), historyCommand(f))
 	for _, sub := range c.Commands() {
 		nameOtherClusters(f, sub, firstArgument)
 	}

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
+	"petiole/internal/escape"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/input"
 )
@@ -216,7 +217,7 @@ func writeRevocation(out io.Writer, r upkeep.Revocation, name string) {
 		fmt.Fprintf(out, "revoked %q: the hub closes its link and refuses the device; the messages at the hub stay\n", name)
 	}
 	if r.Unsent > 0 {
-		fmt.Fprintf(out, "%d of its messages have not reached the hub, or await their summary. If the machine is still yours, run `hub edges collect %s`, and leave it on until they have arrived\n", r.Unsent, shellWord(name))
+		fmt.Fprintf(out, "%d of its messages have not reached the hub, or await their summary. If the machine is still yours, run `hub edges collect %s`, and leave it on until they have arrived\n", r.Unsent, escape.ShellWord(name))
 	}
 	if r.Invitation {
 		fmt.Fprintf(out, "withdrew the invitation for %q\n", name)

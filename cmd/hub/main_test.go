@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 		"hub": main,
 		"edge": func() {
 			cli.Main(cli.Program{Server: uplink.Edge(), Complete: uplinkcli.AddJoinedHub, Commands: func(root *cobra.Command, f *cli.Flags) {
-				root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.AllowCommand(f), uplinkcli.PlanCommand(f))
+				root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.AllowCommand(f), cli.SourcesCommand(f, 0), uplinkcli.PlanCommand(f))
 			}})
 		},
 		"client": client,

@@ -36,7 +36,7 @@ func sampleOf(t *testing.T, o plan.Option) (flag, file string) {
 		return "true", "true"
 	}
 	samples := map[string]string{ // by key, or by type
-		"prefix": "p", "keep": "7d", "on_full": "reject", "reduce": "changes",
+		"prefix": "p", "keep": "7d", "on_full": "reject", "reduce": "changes", "expect_each": "10m 06:00-22:00 tokens=1,2",
 		"Duration": "2d", "Priority": "low", "Schedule": "22:00-06:00", "Volume": "100MB",
 	}
 	flag = cmp.Or(samples[o.Key], samples[field.Type().Elem().Name()], "1")

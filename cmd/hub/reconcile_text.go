@@ -188,7 +188,7 @@ func (v *periodView) advice(list []exception) (lines []string) {
 		if more := len(edges[text]) - 1; more > 0 {
 			who += fmt.Sprintf(" and %s more", fleet.Number(uint64(more)))
 		}
-		lines = append(lines, who+": "+strings.ReplaceAll(text, "NAME", shellWord(edges[text][0])))
+		lines = append(lines, who+": "+strings.ReplaceAll(text, "NAME", escape.ShellWord(edges[text][0])))
 	}
 	return lines
 }

@@ -14,6 +14,7 @@ import (
 
 	"petiole/hub/commands/upkeep"
 	"petiole/internal/cli"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
 )
@@ -139,7 +140,7 @@ func failureText(r *fleet.Rollout, e fleet.RolloutEdge) string {
 	case r.Version:
 		outcome = "has failed, and runs " + e.Running + " until you send a higher version"
 	}
-	return fmt.Sprintf("%s %s: %s. See `hub edges logs %s --kept`.", e.Name, outcome, strings.TrimSuffix(e.Reason, "."), shellWord(e.Name))
+	return fmt.Sprintf("%s %s: %s. See `hub edges logs %s --kept`.", e.Name, outcome, strings.TrimSuffix(e.Reason, "."), escape.ShellWord(e.Name))
 }
 
 // groupLines has one line for the edges that share a state and a reason, unless they have a result.
@@ -173,12 +174,4 @@ func groupLines(edges []fleet.RolloutEdge) (lines []string) {
 		lines = append(lines, line+": "+group)
 	}
 	return lines
-}
-
-// shellWord quotes a name, if a shell needs that.
-func shellWord(name string) string {
-	if strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789-_.") == "" {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }

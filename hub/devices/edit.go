@@ -23,19 +23,20 @@ type Edit struct {
 	HubAPI *bool `json:"hub_api,omitempty"`
 
 	// Each row of [plan.Options] has a field here, which applies to the entries of its kinds.
-	Prefix          *string        `json:"prefix,omitempty"`
-	Origin          *bool          `json:"origin,omitempty"`
-	Keep            *string        `json:"keep,omitempty"`
-	OnFull          *string        `json:"on_full,omitempty"`
-	Outbox          *bool          `json:"outbox,omitempty"`
-	Reduce          *string        `json:"reduce,omitempty"`
-	DuplicateWindow *plan.Duration `json:"duplicate_window,omitempty"`
-	Priority        *plan.Priority `json:"priority,omitempty"`
-	NoRetain        *bool          `json:"no_retain,omitempty"`
-	Schedule        *plan.Schedule `json:"schedule,omitempty"`
-	MaxBytes        *plan.Volume   `json:"max_bytes,omitempty"`
-	Protect         *bool          `json:"protect,omitempty"`
-	Deliver         *bool          `json:"deliver,omitempty"`
+	Prefix          *string          `json:"prefix,omitempty"`
+	Origin          *bool            `json:"origin,omitempty"`
+	Keep            *string          `json:"keep,omitempty"`
+	OnFull          *string          `json:"on_full,omitempty"`
+	Outbox          *bool            `json:"outbox,omitempty"`
+	Reduce          *string          `json:"reduce,omitempty"`
+	DuplicateWindow *plan.Duration   `json:"duplicate_window,omitempty"`
+	ExpectEach      *plan.ExpectEach `json:"expect_each,omitempty"`
+	Priority        *plan.Priority   `json:"priority,omitempty"`
+	NoRetain        *bool            `json:"no_retain,omitempty"`
+	Schedule        *plan.Schedule   `json:"schedule,omitempty"`
+	MaxBytes        *plan.Volume     `json:"max_bytes,omitempty"`
+	Protect         *bool            `json:"protect,omitempty"`
+	Deliver         *bool            `json:"deliver,omitempty"`
 
 	Rate    *plan.Rate   `json:"rate,omitempty"`
 	Monthly *plan.Volume `json:"monthly,omitempty"`

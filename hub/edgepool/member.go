@@ -131,6 +131,7 @@ func NewMember(o Options) (*Member, error) {
 	m.serveBuckets(edgesBucket)
 	m.serveBuckets(booksBucket)
 	m.serveBooks()
+	m.serveSources()
 	m.serveNodes()
 	m.serveReleases()
 	return m, nil

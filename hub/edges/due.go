@@ -101,7 +101,7 @@ func alike(a, b fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch && a.Accepted == b.Accepted &&
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
 		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
-		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs &&
+		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs && a.Counts().Readings.Doubtful.Msgs == b.Counts().Readings.Doubtful.Msgs &&
 		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && a.Counts().Reused.Msgs == b.Counts().Reused.Msgs && a.Set().Equal(b.Set())
 }
 

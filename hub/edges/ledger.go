@@ -158,7 +158,8 @@ func own(x *fleet.Export) fleet.Ledger {
 	if x.Carried != nil {
 		l = without(l, x.Carried)
 	}
-	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused, Surplus: l.Surplus, Stale: l.Stale, Readings: fleet.Readings{Unreadable: l.Readings.Unreadable}}
+	readings := fleet.Readings{Unreadable: l.Readings.Unreadable, Doubtful: l.Readings.Doubtful, Resumed: l.Readings.Resumed}
+	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused, Surplus: l.Surplus, Stale: l.Stale, Readings: readings}
 }
 
 // without returns the message counts in l minus those in part.

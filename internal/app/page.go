@@ -14,6 +14,9 @@ import (
 	"petiole/internal/ops/page"
 )
 
+// maxPageSources bounds the sources on the page of an edge, which a browser fetches every few seconds.
+const maxPageSources = 200
+
 // page returns the handler of the web page, with the login that cfg requires.
 func (n *Node) page(cfg *config.Config) *page.Handler {
 	var login page.Login
@@ -36,6 +39,9 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 				r.Time, r.Hub = time.Now(), n.describeStandalone(&streams)
 			}
 			r.Hub.Sinks = s.status.Sinks
+			if link := n.link.Load(); link != nil && link.Sources != nil {
+				r.Sources = new(link.Sources().Limit(maxPageSources))
+			}
 			for i := range r.Edges {
 				r.Edges[i].DropDetails()
 			}

@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/sources"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/ops/admin"
@@ -92,6 +93,8 @@ type Link struct {
 	Problems func() health.List
 	// Fleet reports the health of edges. A hub reports all its edges, and an edge reports itself.
 	Fleet func() fleet.Report
+	// Sources lists the machines behind an edge.
+	Sources func() sources.Listing
 	// Orphans describes the consumers that these edges have left behind at a hub.
 	Orphans func([]fleet.Edge) []string
 	// Command takes the place of [Hooks.Command] while the link runs.

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
 )
 
 func rateKey(to *plan.Rate) key {
@@ -23,7 +22,7 @@ func scheduleKey(to *plan.Schedule) key {
 func expectKey(to *plan.Expect) key {
 	return key{names: []string{"expect"}, accepts: `a duration such as "1h", or "1h 08:00-20:00"`, set: func(d *decoder, v value, accepts string) {
 		if _, isText := v.raw.(string); isText {
-			parsedKey(to, input.Expect)(d, v, accepts)
+			parsedKey(to, plan.ParseExpect)(d, v, accepts)
 		} else {
 			ownDurationKey(&to.Within, time.Second)(d, v, accepts)
 		}

@@ -13,6 +13,9 @@ func reduceKey(to *string) key {
 
 // CheckRule returns an error if a rule of e, or of one of the others, forbids adding e to them.
 func (e *Export) CheckRule(others []Export) error {
+	if err := e.ExpectEach.Check(e.Reduce); err != nil {
+		return err
+	}
 	if e.Reduce == "" && !slices.ContainsFunc(others, func(o Export) bool { return o.Reduce != "" }) {
 		return nil
 	}

@@ -102,3 +102,11 @@ func escaped(v reflect.Value) reflect.Value {
 	walk(c)
 	return c
 }
+
+// ShellWord quotes a name, if a shell needs that.
+func ShellWord(name string) string {
+	if strings.Trim(strings.ToLower(name), "abcdefghijklmnopqrstuvwxyz0123456789-_.") == "" {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/sources"
 	"petiole/internal/health"
 )
 
@@ -17,12 +18,19 @@ type Activity struct {
 	LastMessage time.Time   `json:"last_message,omitzero"`
 	Began       time.Time   `json:"began,omitzero"`  // when the export began; set only if it has never had a message
 	Expect      plan.Expect `json:"expect,omitzero"` // from the edge's own configuration
+	// Sources is nil while no source of the export needs a look.
+	Sources *sources.Summary `json:"sources,omitempty"`
 }
 
 // Accept converts the activity that an edge has reported to the hub's clock, and drops impossible
 // values. ahead is how far the edge's clock is ahead.
 func (a *Activity) Accept(ahead time.Duration, now time.Time) {
-	for _, t := range []*time.Time{&a.LastMessage, &a.Began} {
+	times := []*time.Time{&a.LastMessage, &a.Began}
+	if a.Sources != nil {
+		a.Sources = new(*a.Sources)
+		times = append(times, &a.Sources.Quiet.Since)
+	}
+	for _, t := range times {
 		switch here := t.Add(-ahead.Round(time.Minute)); { // round, so that jitter does not change the time
 		case t.IsZero():
 		case here.Year() < 1970, here.After(now.Add(time.Minute)):

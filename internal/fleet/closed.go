@@ -46,7 +46,7 @@ func (e *Edge) Title() string {
 
 // excused reports whether the edge's pause covers a condition.
 func (e *Edge) excused(c health.Condition) bool {
-	return e.Paused && slices.Contains([]health.Code{health.ExportQuiet, health.ImportBehind, health.ScheduleMissed}, c.Code)
+	return e.Paused && slices.Contains([]health.Code{health.ExportQuiet, health.SourceQuiet, health.ImportBehind, health.ScheduleMissed}, c.Code)
 }
 
 // closure says why a hub need not hear from an edge that has no link, or returns "".

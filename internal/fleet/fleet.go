@@ -6,6 +6,7 @@ package fleet
 import (
 	"time"
 
+	"petiole/internal/fleet/sources"
 	"petiole/internal/health"
 )
 
@@ -33,6 +34,8 @@ type Report struct {
 	MoreStrangers int `json:"more_strangers,omitempty"`
 	// Rollout is the latest upgrade of edges that was ordered at the hub, or nil.
 	Rollout *Rollout `json:"rollout,omitempty"`
+	// Sources lists the first sources of an edge. Only its own page has them.
+	Sources *sources.Listing `json:"sources,omitempty"`
 }
 
 // Invitation is an unused invitation, open or expired.

@@ -137,12 +137,12 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) 
 		v = Verdict{State: Awaited, Rank: 5, Conditions: r.complete(e, losses)}
 	case !e.Online: // the missing link comes first, whatever else is wrong
 		v = Verdict{State: Silent, Since: e.Seen, Rank: 1}
-		v.Conditions = append(health.List{r.silence(e, neighbours, len(losses) > 0)}, r.complete(e, losses)...)
+		v.Conditions = append(health.List{r.silence(e, neighbours, len(losses) > 0)}, r.complete(e, losses, r.sourceConditions(e))...)
 	default:
 		b, blocks := r.backlogOf(e), e.blocks()
 		v = Verdict{State: InStep, Since: b.since, Rank: 6}
 		v.Conditions = r.complete(e, blocks, e.importFailures(), losses, b.conditions(e, r.Time, len(blocks) > 0), e.liveConditions(r.Time), e.copyConditions(),
-			r.planConditions(e), e.Upgrade.conditions(r.Time), e.crashConditions(r.Time), r.quietConditions(e), e.clockConditions(off))
+			r.planConditions(e), e.Upgrade.conditions(r.Time), e.crashConditions(r.Time), r.quietConditions(e), r.sourceConditions(e), e.clockConditions(off))
 		if len(b.exports) > 0 || !b.since.IsZero() {
 			v.State = Behind
 		}
@@ -153,7 +153,9 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) 
 
 // followWorst completes the verdict from its worst condition. Of the notes, only those about the link count.
 func (v *Verdict) followWorst() {
-	i := slices.IndexFunc(v.Conditions, func(c health.Condition) bool { return c.Fails() || c.Code.Has(health.Link) && !c.IsEvent() })
+	i := slices.IndexFunc(v.Conditions, func(c health.Condition) bool {
+		return c.Fails() || c.Code.Has(health.Link) && !c.IsEvent() && c.Code != health.SourceUnusable
+	})
 	if i < 0 {
 		return
 	}

@@ -114,12 +114,13 @@ func (l *Ledger) Acknowledged() uint64 {
 func (l *Ledger) Taken() uint64 { return l.Acknowledged() + l.Superseded }
 
 // Alarms returns the counts whose rise needs an operator's attention, always in the same order.
-func (l *Ledger) Alarms() (list [NumCauses + 5]*Count) {
+func (l *Ledger) Alarms() (list [NumCauses + 7]*Count) {
 	for c := range l.Lost {
 		list[c] = &l.Lost[c]
 	}
 	list[NumCauses], list[NumCauses+1], list[NumCauses+2] = &l.Refused, &l.Surplus, &l.Stale
 	list[NumCauses+3], list[NumCauses+4] = &l.Readings.Unreadable, &l.Reused
+	list[NumCauses+5], list[NumCauses+6] = &l.Readings.Doubtful, &l.Readings.Resumed
 	return list
 }
 

@@ -102,7 +102,7 @@ func (x *Export) losses(now time.Time) (list health.List) {
 	if fields := l.Readings.Unmatched; fields != "" && !x.Retired {
 		list.Add(health.RuleUnmatched.New("%s", x.unmatchedAdvice(fields)).Of(x.object()))
 	}
-	return list
+	return append(list, x.doubtConditions(&l.Readings, now)...)
 }
 
 // lossAdvice returns what to do about messages that the export has lost.

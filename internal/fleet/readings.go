@@ -36,6 +36,13 @@ type Readings struct {
 	Unmatched string `json:"unmatched_fields,omitempty"`
 
 	LastUnreadable Unreadable `json:"last_unreadable,omitzero"`
+
+	// Doubtful counts the summaries with a counter's step that may be false. Resumed counts those whose step is
+	// doubtful only because it has followed a pause. The texts have the subject and the key of the last one.
+	Doubtful     Count  `json:"doubtful_summaries,omitzero"`
+	Resumed      Count  `json:"resumed_summaries,omitzero"`
+	LastDoubtful string `json:"last_doubtful,omitempty"`
+	LastResumed  string `json:"last_resumed,omitempty"`
 }
 
 // Unreadable identifies a reading that a rule could not use.
@@ -51,12 +58,12 @@ func (r *Readings) Reduced() uint64 {
 	return r.Summarised + r.Open + r.Sent + r.Unchanged + r.Skipped + r.Unreadable.Msgs
 }
 
-// Counters returns the counts other than Unreadable, always in the same order.
+// Counters returns the counts that are no [Ledger.Alarms], always in the same order.
 func (r *Readings) Counters() [8]*uint64 {
 	return [...]*uint64{&r.Summarised, &r.Open, &r.Sent, &r.Unchanged, &r.Skipped, &r.Late, &r.Partial, &r.Untracked}
 }
 
-// add adds all counts but Unreadable, which is one of the [Ledger.Alarms].
+// add adds all counts but the [Ledger.Alarms].
 func (r *Readings) add(o *Readings) {
 	theirs := o.Counters()
 	for i, n := range r.Counters() {
@@ -64,6 +71,7 @@ func (r *Readings) add(o *Readings) {
 	}
 	r.LastUnreadable = cmp.Or(r.LastUnreadable, o.LastUnreadable)
 	r.Unmatched = cmp.Or(r.Unmatched, o.Unmatched)
+	r.LastDoubtful, r.LastResumed = cmp.Or(r.LastDoubtful, o.LastDoubtful), cmp.Or(r.LastResumed, o.LastResumed)
 }
 
 // Raw reports whether x counts the readings of an export with a rule. These stay at the edge.
@@ -148,7 +156,7 @@ func (x *Export) unreadableAdvice(r *Readings) string {
 // unmatchedAdvice returns what to do about [Readings.Unmatched].
 func (x *Export) unmatchedAdvice(fields string) string {
 	advice := fmt.Sprintf("Check the rule for %s, and the publishers of %s: readings lack a usable value in %s.", x.Target(), x.Label(), fields)
-	if strings.HasPrefix(x.Reduce, "changes") && rule.IsStrict(x.Reduce) { // it may take a partial update for a rename
+	if strings.HasPrefix(x.Reduce, "changes") && rule.IsStrict(x.Reduce) { // up to 0.5 it may take a partial update for a rename
 		advice += " " + rule.PartialUpdates
 	}
 	return advice

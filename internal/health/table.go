@@ -261,6 +261,10 @@ var (
 		Code: "clock_wrong", Severity: Warning, After: settle, Traits: Link | Minor,
 		Title: "The edge's clock is wrong", Remedy: "Switch on time synchronisation at the edge.",
 	})
+	ClockBehind = define(Kind{
+		Code: "clock_behind", Severity: Note,
+		Title: "The edge's clock is behind the times of readings that it has stored", Remedy: "If the clock is slow, switch on time synchronisation at the edge. If it was ahead and is right now, do nothing.",
+	})
 	HubClockWrong = define(Kind{
 		Code: "hub_clock_wrong", Severity: Warning, Traits: Link | Minor,
 		Title: "The hub's clock is wrong", Remedy: "Switch on time synchronisation at the hub.",
@@ -300,6 +304,14 @@ var (
 	ExportQuiet = define(Kind{
 		Code: "export_quiet", Severity: Warning, After: settle, Traits: Link | Minor,
 		Title: "An export has had no new message for longer than its setting `expect` allows", Remedy: "Check that the programs at the edge run, and that they publish on the right subjects.",
+	})
+	SourceQuiet = define(Kind{
+		Code: "source_quiet", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "A machine has sent nothing usable for longer than the setting `expect_each` allows", Remedy: "Check the machine that `edge sources` names. If it is gone, forget it with `--forget`.",
+	})
+	SourceUnusable = define(Kind{
+		Code: "source_unusable", Severity: Warning, After: settle, Traits: Link | Minor,
+		Title: "A machine no longer sends a usable value in a field that a rule reads", Remedy: "Correct the machine that `edge sources` names, or the rule. If the change is intended, forget the machine with `--forget`.",
 	})
 	ExportBehind = define(Kind{
 		Code: "export_behind", Severity: Note, Traits: Link,
@@ -356,6 +368,10 @@ var (
 	RuleUnmatched = define(Kind{
 		Code: "rule_unmatched", Severity: Warning, After: settle, Traits: Link,
 		Title: "An export's rule names a field that the readings do not have", Remedy: "Correct the rule, or the publishers.",
+	})
+	CounterDoubtful = define(Kind{
+		Code: "counter_doubtful", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "A counter has made a step that may be false", Remedy: "Review the summaries that have `doubtful` before you use their `increase`.",
 	})
 	ReadingsUnreadable = define(Kind{
 		Code: "readings_unreadable", Severity: Warning, Lasts: Day, Traits: Link,

@@ -123,17 +123,6 @@ func TestDenied(t *testing.T) {
 	}
 }
 
-func TestExpect(t *testing.T) {
-	for text, want := range map[string]string{
-		"1h": "1h", "90m": "1h30m", "10m": "10m", "2d": "48h", "30s": "30s", "1h 8:00 - 20:00": "1h 08:00-20:00", "1h 22:00-06:00": "1h 22:00-06:00",
-		"7": "", "0s": "", "1h soon": "", "12h 08:00-20:00": "",
-	} {
-		if got, err := Expect(text); (err != nil) != (want == "") || err == nil && got.String() != want {
-			t.Errorf("%q: %v, %v; want %q", text, got, err, want)
-		}
-	}
-}
-
 func TestPermissionSlips(t *testing.T) {
 	for typed, want := range map[string]string{
 		"hr.>, pay.>": "hr.> pay.>", "hr.> pay.>": "hr.> pay.>", "hr, pay": "hr pay", "hr/# q": "hr.>",

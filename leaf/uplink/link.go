@@ -192,11 +192,12 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	return &app.Link{
 		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: l.beforeBackup, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
 		Problems: func() health.List {
-			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems(), l.rivals(), l.heldRetained(), u.waitingSessions())
+			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems(), l.rivals(), l.heldRetained(), u.waitingSessions(), l.ClockConditions())
 		},
 		Exports:   len(exports) > 0,
 		AcksEnded: l.AcksEnded,
 		Review:    live.Refresh, // a reload may have changed max_payload
+		Sources:   l.Watches().List,
 	}, nil
 }
 

@@ -85,6 +85,8 @@ func (u *Uplink) command(ctx context.Context, name string, request []byte) (answ
 	switch name {
 	case admin.WhyCommand:
 		return u.why(request)
+	case admin.SourcesCommand, admin.ForgetSourcesCommand:
+		return u.sourcesCommand(name, request)
 	case AcceptUpgradeCommand:
 		return u.upgrades.accept(ctx, request)
 	case LinkCommand:

@@ -90,8 +90,9 @@ type Cursor struct {
 	packing     int64   // the factor by which the latest batch was compressed
 	maxBatch    int64   // see SetMaxBatch
 	b           frame.Builder
-	points      exports.Points // of the current batch
-	sent        *exports.Sent  // may be nil
+	points      exports.Points        // of the current batch
+	sent        *exports.Sent         // may be nil
+	observe     func(storage.Message) // may be nil
 }
 
 // firstBatch limits the message bytes in a connection's first batch, unless one message alone is
@@ -116,6 +117,9 @@ func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) 
 // SetBrief allows the compact frame format, which encodes a batch relative to the previous one. The
 // caller must then send all batches, in order.
 func (c *Cursor) SetBrief(on bool) { c.b.SetBrief(on) }
+
+// Observe makes the cursor call fn with each exported message that it reads. fn must keep no part of it.
+func (c *Cursor) Observe(fn func(storage.Message)) { c.observe = fn }
 
 // SetLiteral sets whether the cursor refuses messages whose subject has a "*" or ">" token.
 func (c *Cursor) SetLiteral(only bool) { c.literal = only }
@@ -188,6 +192,9 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 			c.pass(m.Seq-1, st.First)
 			c.filter.through = m.Seq
 			return true
+		}
+		if c.observe != nil {
+			c.observe(m)
 		}
 		size := len(m.Subject) + len(m.Header) + len(m.Data)
 		// As for a publish, the subject does not count toward the limit.

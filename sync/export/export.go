@@ -85,7 +85,7 @@ type Repairer interface {
 type StateStore interface {
 	// Get returns a copy of the value stored under key; nil if there is none.
 	Get(key string) ([]byte, error)
-	// Put stores value under key and returns when it is durable.
+	// Put stores value under key and returns when it is durable. A nil value deletes the key.
 	Put(key string, value []byte) error
 }
 

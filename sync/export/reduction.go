@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +26,7 @@ const (
 	keyProgress = "progress" // a progress, in JSON
 	keyHead     = "head"     // reduce.Batch.Head
 	prefixState = "k"        // followed by reduce.Change.Key
+	prefixExtra = "x"        // likewise, for reduce.Batch.Extras; version 0.5 ignores these
 )
 
 const (
@@ -90,6 +92,8 @@ type progress struct {
 	Mixed     int64 `json:"mixed,omitempty"`
 	// Regrouped lists the rules that change subjects, and whose results the derived stream may have.
 	Regrouped []regrouped `json:"regrouped,omitempty"`
+	// Doubtful counts the summaries with a doubtful increase.
+	Doubtful reduce.Doubts `json:"doubtful,omitzero"`
 }
 
 // position says how far one stream's readings are reduced.
@@ -140,20 +144,26 @@ func loadReduction(derived *jetstream.Stream) (*Reduction, error) {
 	if !intact || r.Ended {
 		return r, nil
 	}
-	core, err := reduce.Load(state.Values[keyHead], func(yield func(string, []byte) bool) {
-		for key, value := range state.Values {
-			if key, ok := strings.CutPrefix(key, prefixState); ok && !yield(key, value) {
-				return
-			}
-		}
-	})
+	core, err := reduce.Load(state.Values[keyHead], withPrefix(state.Values, prefixState))
 	if errors.Is(err, rule.ErrTooNew) {
 		return nil, fmt.Errorf("stream %s has the open windows of a newer version's rule: %w; upgrade the edge", derived.Name(), err)
 	}
 	if err == nil {
+		core.LoadExtras(withPrefix(state.Values, prefixExtra), func(key string) []byte { return state.Values[prefixState+key] })
 		r.core = core
 	}
 	return r, nil
+}
+
+// withPrefix yields the values whose keys have a prefix, and those keys without it.
+func withPrefix(values map[string][]byte, prefix string) iter.Seq2[string, []byte] {
+	return func(yield func(string, []byte) bool) {
+		for key, value := range values {
+			if key, ok := strings.CutPrefix(key, prefix); ok && !yield(key, value) {
+				return
+			}
+		}
+	}
 }
 
 // OpenReduction continues from the state in a derived stream. Without a usable one it continues from
@@ -181,7 +191,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	}
 	damaged := wentBack || !r.Ended && (r.Step > 0 || r.Ledger != "")
 	if wentBack || r.Ended || r.Ledger != conf.key() || r.stored == (reduce.Counts{}) {
-		r.progress, r.stored = progress{Step: max(r.Step, known.Step), Damaged: known.Damaged, Regrouped: r.Regrouped}, known.counts()
+		r.progress, r.stored = progress{Step: max(r.Step, known.Step), Damaged: known.Damaged, Doubtful: known.doubtful(), Regrouped: r.Regrouped}, known.counts()
 	}
 	if damaged {
 		r.loseWindows()
@@ -276,16 +286,23 @@ func (r *Reduction) resultsWait() bool {
 
 // take returns the next record.
 func (r *Reduction) take() *command.Reduced {
+	var b reduce.Batch
+	if r.core != nil {
+		b = r.core.Take()
+	}
+	r.Doubtful.Add(b.Doubts)
 	encoded, _ := json.Marshal(&r.progress) // strings and numbers always encode
 	c := &command.Reduced{Step: r.Step + 1, Reset: r.reset, State: []storage.KV{{Key: keyProgress, Value: encoded}}}
 	r.reset, r.changed = false, false
 	if r.core == nil {
 		return c
 	}
-	b := r.core.Take()
-	c.State = append(slices.Grow(c.State, 1+len(b.Changes)), storage.KV{Key: keyHead, Value: b.Head})
+	c.State = append(slices.Grow(c.State, 1+len(b.Changes)+len(b.Extras)), storage.KV{Key: keyHead, Value: b.Head})
 	for _, change := range b.Changes {
 		c.State = append(c.State, storage.KV{Key: prefixState + change.Key, Value: change.Value})
+	}
+	for _, change := range b.Extras {
+		c.State = append(c.State, storage.KV{Key: prefixExtra + change.Key, Value: change.Value})
 	}
 	for _, m := range b.Results {
 		c.Msgs = append(c.Msgs, storage.Message{Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})

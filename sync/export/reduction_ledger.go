@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/sources"
 	"petiole/sync/internal/display"
 )
 
@@ -41,6 +42,8 @@ func (r *Reduction) totals() reducerTotals {
 	t := reducerTotals{Step: r.Step, Damaged: r.Damaged, Mixed: r.Mixed, UnreadableAt: c.LastUnreadable.Time, Readings: fleet.Readings{
 		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: fleet.Count{Msgs: c.Unreadable},
+		Doubtful:   fleet.Count{Msgs: r.Doubtful.Odd.Summaries}, LastDoubtful: sources.Shorten(r.Doubtful.Odd.Source),
+		Resumed: fleet.Count{Msgs: r.Doubtful.AfterPause.Summaries}, LastResumed: sources.Shorten(r.Doubtful.AfterPause.Source),
 	}}
 	t.Readings.LastUnreadable.Seq, t.Readings.LastUnreadable.Reason = c.LastUnreadable.Seq, c.LastUnreadable.Reason
 	if r.core != nil && !r.Ended {
@@ -59,17 +62,31 @@ func (t *reducerTotals) counts() reduce.Counts {
 	}
 }
 
-// update replaces the totals. An unreadable reading is dated when it is found, so that one in an old
-// backlog gets its day of attention too.
+func (t *reducerTotals) doubtful() reduce.Doubts {
+	c := &t.Readings
+	return reduce.Doubts{
+		Odd:        reduce.DoubtCount{Summaries: c.Doubtful.Msgs, Source: c.LastDoubtful},
+		AfterPause: reduce.DoubtCount{Summaries: c.Resumed.Msgs, Source: c.LastResumed},
+	}
+}
+
+// dateRise dates a count when its rise is found, so that an event in an old backlog gets its day of attention too.
+// It reports whether the count has only earlier events.
+func dateRise(c *fleet.Count, had fleet.Count) (old bool) {
+	if c.Msgs > had.Msgs {
+		c.Last = fleet.Second(time.Now())
+	} else if old = c.Msgs > 0; old {
+		c.Last, c.Heard = had.Last, had.Heard
+	}
+	return old
+}
+
+// update replaces the totals.
 func (t *reducerTotals) update(next reducerTotals) {
-	unreadable := &next.Readings.Unreadable
-	if had := t.Readings.Unreadable; unreadable.Msgs > had.Msgs {
-		unreadable.Last = fleet.Second(time.Now())
-	} else if unreadable.Msgs > 0 {
-		unreadable.Last, unreadable.Heard = had.Last, had.Heard
-		if t.Readings.LastUnreadable.FormerRule || t.Rule != "" && t.Rule != next.Rule {
-			next.Readings.LastUnreadable.FormerRule = true
-		}
+	dateRise(&next.Readings.Doubtful, t.Readings.Doubtful)
+	dateRise(&next.Readings.Resumed, t.Readings.Resumed)
+	if dateRise(&next.Readings.Unreadable, t.Readings.Unreadable) && (t.Readings.LastUnreadable.FormerRule || t.Rule != "" && t.Rule != next.Rule) {
+		next.Readings.LastUnreadable.FormerRule = true
 	}
 	if was, is := &t.Readings, &next.Readings; !rule.IsStrict(next.Rule) && is.Reduced()-is.Skipped == was.Reduced()-was.Skipped {
 		next.SkipsSince = t.SkipsSince
@@ -81,7 +98,7 @@ func (t *reducerTotals) update(next reducerTotals) {
 }
 
 // withoutSkipped corrects the time of the export's last message. Skipped ones must not satisfy `expect`,
-// because nothing else shows that a device has renamed its fields.
+// because a device may have renamed all its fields.
 func (t *reducerTotals) withoutSkipped(l latest) latest {
 	if t.SkipsSince != 0 {
 		l.Time = min(l.Time, t.SkipsSince)
@@ -91,7 +108,7 @@ func (t *reducerTotals) withoutSkipped(l latest) latest {
 
 // review is [fleet.Ledger.Review].
 func (t *reducerTotals) review(now time.Time) {
-	if t.Readings.Unreadable.Msgs > 0 {
+	if r := &t.Readings; r.Unreadable.Msgs+r.Doubtful.Msgs+r.Resumed.Msgs > 0 {
 		l := fleet.Ledger{Readings: t.Readings}
 		l.Review(now)
 		t.Readings = l.Readings

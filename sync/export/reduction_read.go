@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/reduce"
+	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 )
@@ -37,6 +38,18 @@ func (r *Reduction) Uncommitted() (msgs, bytes uint64) { return r.msgs, r.bytes 
 
 // Through returns the sequence up to which the current stream's readings are durably reduced.
 func (r *Reduction) Through() uint64 { return r.committed }
+
+// Examined returns the sequence up to which the current stream, which must exist, has been read.
+func (r *Reduction) Examined() uint64 { return r.Positions[0].Through }
+
+// Watch is [reduce.Reducer.Watch] for the readings of the configured rule.
+func (r *Reduction) Watch(notify func(sources.Message)) {
+	r.core.Watch(func(m sources.Message) {
+		if r.wanted == nil {
+			notify(m)
+		}
+	})
+}
 
 // Follow makes the reduction read src, which may be nil. Everything must be committed, and the ledger
 // must follow src. only lists the subjects of the readings, or is nil.

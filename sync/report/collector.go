@@ -95,7 +95,12 @@ func (t *Collector) onReport(rest []byte) error {
 		last := &x.Ledger.Readings.LastUnreadable
 		last.Reason = display.Readable(last.Reason)
 		x.Ledger.Readings.Unmatched = display.Readable(x.Ledger.Readings.Unmatched)
+		x.Ledger.Readings.LastDoubtful = display.Printable(x.Ledger.Readings.LastDoubtful)
+		x.Ledger.Readings.LastResumed = display.Printable(x.Ledger.Readings.LastResumed)
 		x.SetLedger(*x.Ledger)
+	}
+	if x.Sources != nil {
+		x.Sources = x.Sources.MapTexts(display.Printable)
 	}
 	for i := range x.Except {
 		x.Except[i] = display.Printable(x.Except[i])

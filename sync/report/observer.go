@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -29,6 +30,7 @@ type gauge struct {
 	young   bool      // too few observations exist to tell whether the export is behind
 	moved   bool      // the hub acknowledged something since the previous observation
 	at      time.Time // when the hub's position last advanced
+	inStep  time.Time // when the export was last not behind
 }
 
 // step records one observation of the stream's last sequence and the hub's position. The export
@@ -41,6 +43,9 @@ func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 	}
 	g.young = len(g.lasts) < steps
 	g.behind = !g.young && through < g.lasts[len(g.lasts)-steps]
+	if !g.behind {
+		g.inStep = now
+	}
 	if len(g.lasts) == 0 {
 		g.outRate.Add(now, 0, 0)
 	} else if through > g.through {
@@ -302,6 +307,9 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 			x.Leaves = 0
 		}
 		x.Slack = slack(&x)
+		if x.Sources != nil && x.Sources.Private {
+			x.Sources = x.Sources.WithoutNames()
+		}
 		x.Stream, x.Error = accounts.Label(exports[i].Account, exports[i].Stream), bounded(x.Error)
 		list = append(list, &document{Export: i + 1, Status: &x, Sending: v.Sending, at: now})
 	}
@@ -347,6 +355,10 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 		x.Comes, _ = g.inRate.Rate(now)
 		if x.Raw() {
 			x.Leaves, _ = g.outRate.Rate(now)
+		}
+		// Once the clock has been set, timestamps do not tell how long messages have waited.
+		if s.LagMsgs > 0 && (s.LagAge == 0 || x.Raw() && g.keepsUp() && s.LagAge > 2*maxRuleDelay) {
+			x.Oldest = now.Add(-now.Sub(cmp.Or(g.inStep, now))).Round(time.Second)
 		}
 	}
 	// s.Failing is false between the attempts of an export that keeps failing. So also treat the

@@ -26,6 +26,7 @@ func readingsChange(r0, r *document) int {
 		doubled(was.Msgs, is.Msgs), is.Recent(r.at) && !was.Recent(r.at),
 		a.Readings.LastUnreadable.FormerRule != b.Readings.LastUnreadable.FormerRule,
 		a.Readings.Unmatched != b.Readings.Unmatched, closed && (b.Readings.Open == 0 || r.at.Sub(r0.at) >= maxRuleDelay),
+		a.Readings.Doubtful.Msgs != b.Readings.Doubtful.Msgs, a.Readings.Resumed.Msgs != b.Readings.Resumed.Msgs,
 		opened, progress && r.at.Sub(r0.at) >= fleet.ReadingsInterval:
 		return urgent
 	}

@@ -111,10 +111,10 @@ func (r *document) changeSince(r0 *document) int {
 		return urgent
 	}
 	if r.Status != nil && r.Status.Raw() {
-		return readingsChange(r0, r)
+		return max(readingsChange(r0, r), sourcesChange(r0, r))
 	}
 	if r.Status != nil {
-		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r))
+		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r), sourcesChange(r0, r))
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
@@ -264,6 +264,10 @@ func (r *document) encode() []byte {
 			} else {
 				x.Subjects = x.Subjects[:len(x.Subjects)/2]
 			}
+			short.Status = &x
+		case r.Status != nil && r.Status.Sources.HasNames():
+			x := *r.Status
+			x.Sources = x.Sources.WithoutNames()
 			short.Status = &x
 		case r.Status != nil && r.Status.Error != "":
 			x := *r.Status

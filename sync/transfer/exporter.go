@@ -21,6 +21,7 @@ import (
 	"petiole/sync/frame"
 	"petiole/sync/inflight"
 	"petiole/sync/internal/loglimit"
+	"petiole/sync/watch"
 )
 
 // exporter runs one configured export. It outlives connections.
@@ -29,6 +30,7 @@ type exporter struct {
 	conf   Export
 	ledger *export.Ledger
 	dest   *destination
+	feed   *watch.Feed // nil without a rule and expect_each
 	after  []*exporter // see [Sender.orderLeftovers]
 
 	saveMu lifecycle.Lock // orders writes of the state

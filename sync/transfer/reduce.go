@@ -72,6 +72,7 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 		return err
 	}
 	r.UseCertificates(r.deriver.Certificates(x.conf.rule()))
+	r.Watch(x.feed.Add)
 	for {
 		stopping := ctx.Err() != nil
 		select {
@@ -144,6 +145,9 @@ func (r *reducer) step(ctx context.Context) (idle bool, err error) {
 	}
 	done, err := r.Read(ctx.Err() == nil && !r.x.pressed.Load() && !r.x.limited())
 	r.atEnd = done
+	if r.src != nil {
+		r.x.feed.Advance(r.src.UID(), r.Examined())
+	}
 	switch {
 	case errors.Is(err, export.ErrAwaitsHub):
 		retry.Sleep(ctx, resultDelay)

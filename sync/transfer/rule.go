@@ -27,7 +27,7 @@ func (x Export) Split() (results, readings Export) {
 func (x Export) OfResults() Export {
 	x.To = cmp.Or(x.To, x.Stream)
 	x.Stream, x.Subjects, x.Except, x.Results = plan.ReducedStream(x.To), nil, nil, true
-	x.Outbox, x.Reduce, x.Expect = false, "", plan.Expect{} // these concern the readings
+	x.Outbox, x.Reduce, x.Expect, x.ExpectEach = false, "", plan.Expect{}, "" // these concern the readings
 	return x
 }
 

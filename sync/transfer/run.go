@@ -110,6 +110,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 	defer unwatch()
 	w := r.s.Welcome()
 	c := export.NewCursor(src, r.id, d, w.Features&frame.FeatureS2 != 0 && !r.x.sender.opts.NoCompression, int(min(w.MaxMessage, 1<<40)))
+	r.x.watchCursor(c, src)
 	c.SetBrief(w.Features&frame.FeatureBrief != 0)
 	c.SetLiteral(w.Features&frame.FeatureTokens == 0)
 	if h, ok := src.(export.Holder); ok {

@@ -21,6 +21,7 @@ import (
 	"petiole/sync/export"
 	"petiole/sync/inflight"
 	"petiole/sync/internal/loglimit"
+	"petiole/sync/watch"
 )
 
 // SenderOptions configure a [Sender]. All but Exports, Linger and NoCompression are required.
@@ -43,6 +44,7 @@ type Sender struct {
 	exports []*exporter
 	dests   []*destination
 	ledgers *export.Ledgers
+	watches *watch.Set
 	unsaved atomic.Bool // the last attempt to save the ledgers failed
 
 	stop    func()        // undoes Start
@@ -75,6 +77,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 		s.exports = append(s.exports, e)
 	}
 	s.openLedgers()
+	s.openWatches()
 	s.orderLeftovers()
 	s.groupExports()
 	return s, nil
@@ -97,6 +100,7 @@ func (s *Sender) Start(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.save(ctx) })
 	wg.Go(func() { s.countStreams(ctx) })
+	wg.Go(func() { s.watches.Run(ctx) })
 	deriver, derives := s.opts.Sources.(export.Deriver)
 	for _, x := range s.exports {
 		x.holdNamed()
@@ -153,6 +157,7 @@ func (s *Sender) Selecting(account, stream, subj string) (list []Export) {
 func (s *Sender) Close() error {
 	s.stop()
 	s.confirmAll()
+	s.watches.Close()
 	errs := []error{s.ledgers.Close()}
 	for _, x := range s.exports {
 		errs = append(errs, x.save(false))

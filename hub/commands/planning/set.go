@@ -83,6 +83,9 @@ func (p *Planner) set(ctx context.Context, req *SetRequest) ([]SetResult, error)
 			}
 			next.InheritExpect(t.Exports, t.Expect)
 			req.Edit.SetExpect(&next, req.Expect, targets(req.Edit.Entries.Exports, next.TokenOf(t.Name)))
+			if err := req.Edit.CheckInside(next.TokenOf(t.Name), &t.Rights, &next); err != nil {
+				return next, commands.Usage("%v; nothing is changed", err)
+			}
 			if err := p.checkNext(&t, &next); err != nil {
 				return next, fmt.Errorf("%w; nothing is changed", err)
 			}

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
+	"petiole/sync/link"
 )
 
 // Service runs the commands.
@@ -33,6 +34,7 @@ type Service struct {
 type Scope interface {
 	Report() fleet.Report
 	Sync(context.Context) error
+	AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error)
 	Forget(name string) (int, error)
 	Acknowledge(edges.AckRequest) (edges.AckResult, error)
 }
@@ -42,6 +44,8 @@ func (s *Service) Commands() commands.Table {
 	t := commands.Table{}
 	t.Add(admin.Viewer, commands.Typed(s.history), HistoryCommand)
 	t.Add(admin.Viewer, commands.Typed(s.logsOf), LogsCommand)
+	t.Add(admin.Viewer, commands.Typed(s.listSources), admin.SourcesCommand)
+	t.Add(admin.Admin, commands.Typed(s.forgetSources), admin.ForgetSourcesCommand)
 	t.Add(admin.Viewer, s.upgrade, UpgradeProgressCommand)
 	t.Add(admin.Admin, s.upgrade, upgradeCheckCommand, upgradeUploadCommand, upgradeCommand, UpgradeStopCommand, UpgradeResumeCommand)
 	t.Add(admin.Admin, s.editProfiles, LabelCommand, PauseCommand, ResumeCommand)

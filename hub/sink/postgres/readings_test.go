@@ -60,7 +60,7 @@ func testRecipes(f fixture) {
 09:00:00|plant-7|flow|3.5
 09:00:00|plant-7|room1:temp|21.5
 08:59:58|plant-7|7.Speed|1450`)
-	f.sql(session+"SELECT time::time, site, tag, round(value, 2), increase, integral FROM tag_windows ORDER BY subject, time",
+	f.sql(session+"SELECT time::time, site, tag, round(value, 2), increase - doubtful, integral FROM tag_windows ORDER BY subject, time",
 		`05:00:00|plant-7|value||39|
 08:00:00|plant-7|value|1.00||900
 09:00:00|plant-7|value|1.00||3600

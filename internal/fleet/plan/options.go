@@ -24,6 +24,7 @@ var Options = []Option{
 	{Key: "duplicate_window", Kinds: OfExport, Since: Version05},
 	{Key: "protect", Kinds: OfImport, Since: Version05},
 	{Key: "deliver", Kinds: OfImport, Since: Version05},
+	{Key: "expect_each", Kinds: OfExport, Since: Version06},
 }
 
 // Option describes an option of a plan's entries.
@@ -98,7 +99,8 @@ type ExportSettings struct {
 	Schedule Schedule `json:"schedule,omitempty"`
 	Reduce   string   `json:"reduce,omitempty"` // a rule, by which the edge sends only changes or summaries
 	// DuplicateWindow is how long the capture stream remembers a Nats-Msg-Id.
-	DuplicateWindow Duration `json:"duplicate_window,omitempty"`
+	DuplicateWindow Duration   `json:"duplicate_window,omitempty"`
+	ExpectEach      ExpectEach `json:"expect_each,omitempty"`
 }
 
 // OnFull says what a stream's limits do to messages that the hub does not have yet. The default is
@@ -114,7 +116,7 @@ const (
 // Validate checks that the settings are safe to store and to show. [Export.CheckRule] checks the rule,
 // and package config whether an edge can apply the values.
 func (s ExportSettings) Validate() error {
-	err := errors.Join(s.Priority.validate(), s.Schedule.validate())
+	err := errors.Join(s.Priority.validate(), s.Schedule.validate(), s.ExpectEach.Check(s.Reduce))
 	s.Priority, s.Schedule, s.Reduce = "", "", ""
 	for o, v := range OptionFields(&s) {
 		if v.Kind() == reflect.String && !printable(v.String()) {

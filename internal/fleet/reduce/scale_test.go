@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/sources"
 	"petiole/internal/testkit/effort"
 )
 
@@ -97,6 +99,13 @@ func TestWorkIsLinear(t *testing.T) {
 	}
 }
 
+// watched returns a reducer with a table of sources, as at an edge.
+func watched(t testing.TB, text string) *Reducer {
+	r := New(parse(t, text))
+	r.Watch(sources.New(plan.Each{}, r.Rule()).Add)
+	return r
+}
+
 // A reading is a till's line of about 200 bytes. The time for one must not grow with their number:
 // compare -benchtime 200000x with 2000000x.
 func BenchmarkJSON(b *testing.B) {
@@ -113,7 +122,7 @@ func BenchmarkJSON(b *testing.B) {
 			}
 			b.Run(fmt.Sprintf("%s/subjects=%d", strings.Fields(text)[0], n), func(b *testing.B) {
 				b.ReportAllocs()
-				r := New(parse(b, text))
+				r := watched(b, text)
 				for i := 0; b.Loop(); i++ {
 					now := epoch + int64(i)*int64(time.Millisecond)
 					r.Add(Reading{Seq: uint64(i), Time: now, Arrival: now, Subject: subjects[i%n], Data: payloads[i%len(payloads)]})
@@ -139,7 +148,7 @@ func BenchmarkTags(b *testing.B) {
 		for _, text := range []string{"changes deadband=1%", "every=1m", "changes deadband=1% every=1m stats=mean,increase hold=1h"} {
 			b.Run(format+"/"+text, func(b *testing.B) {
 				b.ReportAllocs()
-				r := New(parse(b, text+" read="+format))
+				r := watched(b, text+" read="+format)
 				for i := 0; b.Loop(); i++ {
 					now := epoch + int64(i)*int64(10*time.Millisecond)
 					r.Add(Reading{Seq: uint64(i), Time: now, Arrival: now, Subject: "iotgateway", Data: payloads[i%len(payloads)]})

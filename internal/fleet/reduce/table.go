@@ -16,7 +16,7 @@ type entry struct {
 	bases    []base // with stats=increase; one for each field
 	birth    *birth // with read=sparkplug
 
-	index                    int // in the queue
+	index                    int32 // in the queue; so narrow, an entry fits an allocation of 256 bytes
 	changed, stored, removed bool
 	hasExtra                 bool // in the stored state
 }
@@ -56,7 +56,7 @@ func (t *table) push(e *entry) {
 func (t *table) first() *entry { return t.queue[0] }
 
 func (t *table) remove(e *entry) {
-	heap.Remove(&t.queue, e.index)
+	heap.Remove(&t.queue, int(e.index))
 	if e.due == t.lastDue {
 		t.findLastDue(e.due)
 	}
@@ -76,13 +76,13 @@ func (t *table) findLastDue(limit int64) {
 
 func (t *table) reorder(e *entry, order uint64) {
 	e.order = order
-	heap.Fix(&t.queue, e.index)
+	heap.Fix(&t.queue, int(e.index))
 }
 
 func (t *table) reschedule(e *entry, due int64) {
 	latest := max(e.due, due)
 	e.due = due
-	heap.Fix(&t.queue, e.index)
+	heap.Fix(&t.queue, int(e.index))
 	if latest >= t.lastDue {
 		t.findLastDue(latest)
 	}
@@ -107,12 +107,12 @@ func (q queue) Less(i, j int) bool { return q[i].leavesBefore(q[j]) }
 
 func (q queue) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].index, q[j].index = i, j
+	q[i].index, q[j].index = int32(i), int32(j)
 }
 
 func (q *queue) Push(x any) {
 	e := x.(*entry)
-	e.index = len(*q)
+	e.index = int32(len(*q))
 	*q = append(*q, e)
 }
 

@@ -10,8 +10,10 @@ import (
 	"hash"
 	"math"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/sources"
 )
 
 // Command is the admin command that tries a rule on a stream. It takes a [Request], and returns a [Report].
@@ -84,6 +86,8 @@ func (r *Report) Saving() string {
 // Run is a dry run in progress.
 type Run struct {
 	reducer *reduce.Reducer
+	sources *sources.Table
+	doubts  reduce.Doubts
 	report  Report
 	digest  hash.Hash
 	show    uint
@@ -92,7 +96,9 @@ type Run struct {
 
 // New starts a dry run that keeps the first show results.
 func New(r *rule.Rule, show uint) *Run {
-	return &Run{reducer: reduce.New(r), report: Report{Rule: r.String(), First: []Result{}}, digest: sha256.New(), show: show}
+	run := &Run{reducer: reduce.New(r), sources: sources.New(plan.Each{}, r), report: Report{Rule: r.String(), First: []Result{}}, digest: sha256.New(), show: show}
+	run.reducer.Watch(run.sources.Add)
+	return run
 }
 
 // UseCertificates lets the rule look up the births of Sparkplug that precede the messages.
@@ -137,7 +143,9 @@ func (r *Run) note(format string, args ...any) {
 }
 
 func (r *Run) collect() {
-	for _, m := range r.reducer.Take().Results {
+	b := r.reducer.Take()
+	r.doubts.Add(b.Doubts)
+	for _, m := range b.Results {
 		if uint(len(r.report.First)) < r.show && r.report.Results.Bytes < maxShown {
 			r.report.First = append(r.report.First, Result{m.Subject, string(m.Data)})
 		}
@@ -156,6 +164,7 @@ func (r *Run) Finish() *Report {
 	if fields := r.reducer.Unmatched(); fields != "" {
 		r.note("readings lack a usable value in %s", fields)
 	}
+	r.noteSources()
 	if tags := r.reducer.UnseenTags(); len(tags) > 0 {
 		r.note("no message has the tags %q, which the deadband names; check their spelling", tags)
 	}
@@ -172,6 +181,16 @@ func (r *Run) Finish() *Report {
 		r.note("only the first %d MiB of results are shown", maxShown>>20)
 	}
 	return &r.report
+}
+
+// noteSources says what a running edge would report about single machines.
+func (r *Run) noteSources() {
+	if s := r.sources.Summary(); s != nil && s.Unusable.Count > 0 {
+		r.note("the source %q has stopped sending a usable value in %q (%d of %d sources)", s.Unusable.Names[0], s.Unusable.Field, s.Unusable.Count, s.Known)
+	}
+	if d := r.doubts.Odd; d.Summaries > 0 {
+		r.note("a counter of %q has made a step that may be false; see \"doubtful\" in its summary", d.Source)
+	}
 }
 
 // needsNumbers reports whether a rule does more with values than to compare their bytes.

@@ -106,6 +106,13 @@ function machine(edge) {
 
 const section = (title, ...content) => html('section', html(fleet.here ? 'h2.part' : 'h3.part', title), ...content);
 
+// sources lists the machines behind this edge. The server puts the failing ones first.
+function sources({ sources: rows = [], more } = {}) {
+  const row = s => html('li', html(s.quiet || s.lacks ? 'div.act' : 'div', pair(s.source, s.state)),
+    html('div.soft', pair(`To ${s.export}`, s.last_usable ? `Last usable: ${when(Date.parse(s.last_usable))}` : 'Nothing usable yet')));
+  return rows.length ? section('Sources', html('ul', ...rows.map(row)), more ? html('p.soft', ...prose(`And ${number(more)} more, which ` + '`edge sources` lists.')) : '') : '';
+}
+
 // Edges of one site share the part of their names before " / ".
 function neighbours(edge) {
   const [site, place] = edge.name.split(' / ');
@@ -158,5 +165,5 @@ export function drawHere(edge) {
   } else if (edge.state === 'step') announce(sign('step'), 'All is well', 'Messages from here reach the hub within a minute.');
   else announce(sign(edge.state, edge.act), headline(edge), edge.advice || '');
   const [history, conditions, exports, ...others] = sections(edge);
-  $('here').replaceChildren(html('div.about', history, conditions, exports), html('div.about', ...others));
+  $('here').replaceChildren(html('div.about', history, conditions, exports, sources(fleet.sources)), html('div.about', ...others));
 }

@@ -1,0 +1,84 @@
+package fleet
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"petiole/internal/escape"
+	"petiole/internal/fleet/sources"
+	"petiole/internal/health"
+)
+
+// sourceConditions lists the problems of the machines behind an edge. A hub knows them only while the edge is linked.
+func (r *Report) sourceConditions(e *Edge) (list health.List) {
+	for i := range e.Exports {
+		x := &e.Exports[i]
+		s := x.Sources
+		if s == nil || x.Retired || !e.Online && r.Here == "" {
+			continue
+		}
+		if s.Quiet.Count > 0 {
+			span := "too long"
+			if since := s.Quiet.Since; !since.IsZero() && since.Before(r.Time) {
+				span = Span(r.Time.Sub(since))
+			}
+			list.Add(r.sourceCondition(health.SourceQuiet, e, x, s.Quiet, "no usable message for "+span, "it is gone"))
+		}
+		if s.Unusable.Count > 0 {
+			list.Add(r.sourceCondition(health.SourceUnusable, e, x, s.Unusable, "no usable value in "+fieldOf(s.Unusable)+" any more", "that is intended"))
+		} else if s.Absent.Count > 0 {
+			list.Add(r.sourceCondition(health.SourceUnusable, e, x, s.Absent, "the last messages omit "+fieldOf(s.Absent)+", as partial updates may", "the field is gone").AsNote())
+		}
+		if s.Full {
+			list.Add(health.ConfigMistake.New("Group the sources of %s with tokens= in expect_each, or divide them among several exports: one export watches at most %s.",
+				x.Target(), Number(sources.Max)).Of(x.object()))
+		}
+	}
+	return list
+}
+
+func fieldOf(g sources.Group) string {
+	if g.Field == "" {
+		return "a field"
+	}
+	return fmt.Sprintf("%q", g.Field)
+}
+
+// sourceCondition describes the problem of a group's first source. harmless says when to forget that source.
+func (r *Report) sourceCondition(code health.Code, e *Edge, x *Export, g sources.Group, problem, harmless string) health.Condition {
+	share := fmt.Sprintf("%s of %s of %s", Number(uint64(g.Count)), plural(uint64(x.Sources.Known), "source", "sources"), x.Target())
+	if len(g.Names) == 0 {
+		return code.New("Check %s: %s. `edge sources` there has the names.", share, problem).Of(x.object())
+	}
+	if len(g.Names) > 1 {
+		share += ", also " + strings.Join(g.Names[1:], ", ")
+	}
+	command := "edge sources"
+	if r.Here == "" {
+		command = "hub edges sources " + escape.ShellWord(e.Name)
+	}
+	return code.New("Check %s: %s (%s). If %s, run `%s --forget %s`.", g.Names[0], problem, share, harmless, command, escape.ShellWord(g.Names[0])).Of(x.object())
+}
+
+// AfterPause is the [health.Object.Part] of a [health.CounterDoubtful] that is only a note.
+const AfterPause = "after a pause"
+
+// doubtConditions lists the recent summaries of the export's rule that have a doubtful increase.
+func (x *Export) doubtConditions(r *Readings, now time.Time) (list health.List) {
+	describe := func(n Count, source, cause string, object health.Object) health.Condition {
+		if source != "" {
+			source = ", the last from " + source
+		}
+		return health.CounterDoubtful.New("Review `doubtful` in %s before you use its totals: %s %s%s.",
+			x.Target(), plural(n.Msgs, "summary has", "summaries have"), cause, source).Of(object).Occurred(n.Msgs, n.Last)
+	}
+	object := x.object()
+	if r.Doubtful.Recent(now) {
+		list.Add(describe(r.Doubtful, r.LastDoubtful, "a counter's step that may be false", object))
+	}
+	if object.Part = AfterPause; r.Resumed.Recent(now) {
+		list.Add(describe(r.Resumed, r.LastResumed, "a counter's rise over a pause, which another gateway may have counted too", object).AsNote())
+	}
+	return list
+}
