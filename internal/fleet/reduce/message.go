@@ -68,7 +68,8 @@ func (r *Reducer) addJSON(m *Reading, out *outcome) {
 	r.match(anySlot, true)
 	payload, p, isObject := r.picker.pickRepaired(m.Data)
 	var fields [rule.MaxFields]field
-	o := observation{keyOf(p[bySlot]), m.Arrival, fields[:r.width()]}
+	key := keyOf(p[bySlot])
+	o := observation{key, m.Arrival, fields[:r.width()]}
 	switch {
 	case !isObject && len(r.picker) > 0 && isBroken(payload):
 		out.unreadable = brokenJSON
@@ -88,7 +89,7 @@ func (r *Reducer) addJSON(m *Reading, out *outcome) {
 			o.fields[i] = r.fieldOf(i, p[i])
 		}
 	}
-	r.see(o.key, o.fields)
+	r.see(key, o.fields)
 	if r.rule.Changes && o.hasValue() {
 		out.unchanged = !r.isNews(m, &o, r.bands)
 		if !out.unchanged {

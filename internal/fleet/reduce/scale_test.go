@@ -161,3 +161,12 @@ func BenchmarkTags(b *testing.B) {
 		}
 	}
 }
+
+func TestSteadyReadingsAllocateNothing(t *testing.T) {
+	for _, text := range []string{"every=1h fields=v by=k", "changes every=1h fields=v by=k"} {
+		r, m := watched(t, text), Reading{Time: epoch, Arrival: epoch, Subject: "s", Data: []byte(`{"v":1,"k":"a"}`)}
+		if n := testing.AllocsPerRun(100, func() { r.Add(m) }); n > 0 {
+			t.Errorf("%s: %v allocations for each reading", text, n)
+		}
+	}
+}

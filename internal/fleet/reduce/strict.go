@@ -69,8 +69,9 @@ func (r *Reducer) summariseStrictly(m *Reading, out *outcome) {
 	o := observation{time: m.Arrival, fields: fields[:r.width()]}
 	var by []byte
 	by, out.unreadable = r.observe(m, &o)
-	o.key = keyOf(by)
-	r.see(o.key, o.fields)
+	key := keyOf(by)
+	o.key = key
+	r.see(key, o.fields)
 	if out.unreadable == "" {
 		r.summarise(m, &o, out)
 	}

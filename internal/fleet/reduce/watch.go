@@ -24,7 +24,7 @@ func (w *watcher) report(m *Reading) {
 	w.readings = w.readings[:0]
 }
 
-// see describes a reading with fields.
+// see describes a reading with fields. A key taken from an observation would move its fields to the heap.
 func (r *Reducer) see(key groupKey, fields []field) {
 	if w := &r.watcher; w.notify != nil {
 		w.readings = append(w.readings, sources.Reading{Key: key.text, Values: r.valuesOf(fields)})
