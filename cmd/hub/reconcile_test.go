@@ -1,0 +1,123 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/app"
+	"petiole/internal/cli"
+	"petiole/internal/fleet/book"
+)
+
+func TestRanges(t *testing.T) {
+	now := time.Date(2027, 1, 2, 0, 30, 0, 0, time.UTC)
+	for f, want := range map[rangeFlags]string{
+		{zone: "UTC"}:                                       "01-01 00:00 24h0m0s",
+		{zone: "America/New_York"}:                          "12-31 05:00 24h0m0s",
+		{zone: "Asia/Kathmandu", day: "today"}:              "01-01 18:15 24h0m0s",
+		{zone: "Europe/London", day: "2026-10-25"}:          "10-24 23:00 25h0m0s",
+		{zone: "America/Santiago", day: "2026-09-06"}:       "09-06 04:00 23h0m0s", // it has no 00:00
+		{zone: "America/Havana", day: "2026-11-01"}:         "11-01 04:00 25h0m0s", // it has two
+		{zone: "UTC", from: "2026-12-01", to: "2027-01-01"}: "12-01 00:00 744h0m0s",
+	} {
+		v, _, err := f.resolve(now)
+		if got := fmt.Sprint(v.Since.UTC().Format("01-02 15:04 "), v.Until.Sub(v.Since)); err != nil || got != want {
+			t.Errorf("%+v: got %s, %v; want %s", f, got, err, want)
+		}
+	}
+}
+
+func TestReconcileRefusesBadFlags(t *testing.T) {
+	for args, want := range map[string]string{
+		"--day 2026-02-30":                    "is no date",
+		"--day 02.01.2026":                    "is no date",
+		"--day=":                              "--day is empty",
+		"--day 2999-01-01":                    "in the future",
+		"--zone London":                       "is no time zone",
+		"--zone ../../etc/passwd":             "is no time zone",
+		"--to now":                            "needs --from",
+		"--from 2020-01-02 --to 2020-01-02":   "must be later",
+		"--from 2020-01-02T08:00":             "is no time",
+		"--from 0001-01-01":                   "is no time",
+		"--from 2020-01-02 --to 2999-01-01":   "check the year",
+		"--from 1999-01-01 --by day":          "at most 400 days",
+		"--day today --from today":            "not both",
+		"--by week":                           "the only unit",
+		"--close=":                            "needs a reason",
+		"--close " + strings.Repeat("x", 501): "needs a reason",
+	} {
+		var out strings.Builder
+		if code := cli.Run(program(), strings.Fields("reconcile "+args), &out, &out); code != app.ExitUsage || !strings.Contains(out.String(), want) {
+			t.Errorf("%.40s: exit code %d, %s", args, code, &out)
+		}
+	}
+}
+
+// chainView returns the answer for 2,000 shops, of which three are not complete.
+func chainView() *periodView {
+	day := time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)
+	at := func(hour time.Duration) time.Time { return day.Add(hour * time.Hour) }
+	shops := []book.Shop{
+		{Edge: "ely", Periods: []book.Period{{
+			Interval: book.Interval{Since: at(-2), Until: at(26)}, State: book.Closed, Cause: "dropped", Missing: new(uint64(12)),
+			Signature: book.Signature{By: "admin", At: at(27), Reason: `=1+1, "x";@y`},
+		}}},
+		{Edge: "hull", Periods: []book.Period{{Interval: book.Interval{Since: at(17)}, State: book.Waiting}}, Delay: book.Delay{Text: "no link", Since: at(18)}},
+		{Edge: "leeds", Delay: book.Delay{Stuck: true}, Periods: []book.Period{
+			{Interval: book.Interval{Since: at(8), Until: at(12)}, State: book.Gap, Cause: book.Replaced},
+			{Interval: book.Interval{Since: at(12)}, State: book.Waiting},
+		}},
+	}
+	for i := range 1997 {
+		shops = append(shops, book.Shop{Edge: fmt.Sprint("shop-", i), Periods: []book.Period{{Interval: book.Interval{Until: at(30)}, State: book.Complete}}})
+	}
+	return &periodView{zone: time.UTC, Report: &book.Report{
+		Time: at(30), Interval: book.Interval{Since: day, Until: at(24)}, Blocks: []book.Block{{Sink: "sales", Label: "table sales", Shops: shops}},
+	}}
+}
+
+func TestReconcileListsOnlyExceptions(t *testing.T) {
+	const want = `table sales, 2027-01-02 00:00 to 2027-01-03 00:00 UTC: 1,997 complete, 1 closed, 1 waiting, 1 gap
+EDGE   STATE    FROM         TO           MISSING  WHY
+leeds  gap      01-02 08:00  01-02 12:00  unknown  replaced without a last report
+hull   waiting  01-02 17:00  -            -        no link since 01-02 18:00
+ely    closed   01-01 22:00  01-03 02:00  12       admin: "=1+1, "x";@y"
+leeds: run `
+	var out strings.Builder
+	if err := chainView().writeText(&out); err != nil || !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 6 {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+}
+
+func TestReconcileSplitsDays(t *testing.T) {
+	const signature = `,closed,dropped,12,admin,2027-01-03T03:00:00Z,"'=1+1, ""x"";'@y"` + "\n"
+	const want = "name,edge,since,until,state,cause,missing,closed_by,closed_at,reason\n" +
+		"sales,ely,2027-01-01T22:00:00Z,2027-01-02T00:00:00Z" + signature + "sales,ely,2027-01-02T00:00:00Z,2027-01-03T00:00:00Z" + signature
+	v := chainView()
+	v.byDay, v.Since, v.Blocks[0].Shops = true, v.Since.AddDate(0, 0, -1), v.Blocks[0].Shops[:1]
+	var out strings.Builder
+	if err := v.writeCSV(&out); err != nil || out.String() != want {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+}
+
+func TestReconcileExitCodes(t *testing.T) {
+	r := chainView().Report
+	want := func(code int, waits string) {
+		t.Helper()
+		if got := app.ExitCode(verdict(r)); got != code || awaited(r) != waits {
+			t.Errorf("exit code %d, %q", got, awaited(r))
+		}
+	}
+	want(2, "waiting for hull")
+	r.Blocks[0].Shops = r.Blocks[0].Shops[:2]
+	want(1, "waiting for hull")
+	r.Blocks[0].Shops = r.Blocks[0].Shops[:1]
+	want(0, "")
+	r.Silent = map[string]string{"south": "it is not connected"}
+	want(1, "waiting for a cluster to answer")
+	r.Blocks, r.Silent = nil, nil
+	want(1, "")
+}
