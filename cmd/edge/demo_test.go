@@ -51,6 +51,7 @@ func TestDemo(t *testing.T) {
 		`first replayed message \S+ after the hub was back; \d+ replayed`,
 		`sent the command demo-edge\.cmd\.stop; the edge's client answered "cmd\.stop: done for press 7"`,
 		`the rule "changes deadband=2" sent 60 of a simulated oven's 1000 readings, and saved 94 %`,
+		`(?m)^  stream PLANT_SALES, .*: 1 complete$`,
 	} {
 		if !regexp.MustCompile(want).Match(out) {
 			t.Errorf("the demonstration does not say %s", want)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os/exec"
 	"strconv"
 	"strings"
 	"time"
@@ -124,6 +125,19 @@ func (d *outage) show(ctx context.Context) error {
 		return err
 	}
 	d.say("took %s in all", time.Since(began).Round(100*time.Millisecond))
+	return d.reconcile(ctx)
+}
+
+// reconcile shows the hub's own answer to the question whether everything has arrived.
+func (d *outage) reconcile(ctx context.Context) error {
+	d.say("has everything arrived? `hub reconcile --from today` asks the edge:")
+	answer, err := exec.CommandContext(ctx, d.Hub, "reconcile", "--from", "today", "--wait", "1m", "--store_dir", d.store("hub")).CombinedOutput()
+	for line := range strings.Lines(strings.ReplaceAll(string(answer), "\n\n", "\n")) {
+		fmt.Fprint(d.Out, "  ", line)
+	}
+	if err != nil {
+		return fmt.Errorf("hub reconcile: %w", err)
+	}
 	return nil
 }
 
