@@ -39,9 +39,9 @@ type clusterBooks struct {
 }
 
 // newReconciler returns the service behind `hub reconcile`. scope is nil at a node that accepts no edges.
-func newReconciler(n *app.Node, scope reconcile.Scope) reconcile.Service {
+func newReconciler(n *app.Node, scope reconcile.Scope, sinks *sinks) reconcile.Service {
 	return reconcile.Service{
-		Scope: scope, Log: n.Log,
+		Scope: scope, Sinks: sinks.periods, Log: n.Log,
 		Books: func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
 	}
 }

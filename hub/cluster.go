@@ -26,6 +26,7 @@ import (
 // clusterMember makes a running hub, an [app.Node], part of its cluster. It implements [app.Cluster].
 type clusterMember struct {
 	interest *mesh.Interest
+	sinks    *sinks
 	app      *app.Node    // nil before Open
 	node     *node.Node   // nil before Open
 	idle     *idleReaders // nil without a gateway
@@ -35,11 +36,11 @@ type clusterMember struct {
 
 // newClusterMember returns the hub's implementation of [app.Cluster], or nil for a single server.
 // A hub that has a gateway but no cluster block runs as a cluster of one node.
-func newClusterMember(c *config.Config) app.Cluster {
+func newClusterMember(c *config.Config, sinks *sinks) app.Cluster {
 	if c.Cluster == nil && c.Gateway == nil {
 		return nil
 	}
-	return &clusterMember{interest: mesh.NewInterest()}
+	return &clusterMember{interest: mesh.NewInterest(), sinks: sinks}
 }
 
 // clusterNode returns the hub's cluster node, or nil if the hub is not part of a cluster.
@@ -72,6 +73,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 		return app.StoreError(c.JetStream.StoreDir, err)
 	}
 	serveRoom(n, m.node)
+	m.sinks.servePeriods(m.node)
 	if m.node.Gateway != nil {
 		overview.Serve(n, m.node.Gateway)
 		serveBooks(n, m.node.Gateway)

@@ -27,7 +27,7 @@ type edgeCommands struct {
 	periods   reconcile.Service
 }
 
-func newEdgeCommands(e edgeServer) *edgeCommands {
+func newEdgeCommands(e edgeServer, sinks *sinks) *edgeCommands {
 	n := e.node
 	return &edgeCommands{
 		node: n,
@@ -42,7 +42,7 @@ func newEdgeCommands(e edgeServer) *edgeCommands {
 			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Rollout: e.rollout, Names: n.Names, Gateway: gatewayOf(n),
 		},
 		explainer: explain.Explainer{Node: n, Scope: e.scope, Streams: streamsOf(n), Deliverers: n.Deliverers},
-		periods:   newReconciler(n, e.scope),
+		periods:   newReconciler(n, e.scope, sinks),
 	}
 }
 
@@ -98,13 +98,13 @@ func whyCommand(why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command 
 }
 
 // commandWithoutEdges runs an admin command at a hub that accepts no edges.
-func commandWithoutEdges(ctx context.Context, n *app.Node, name string, request []byte) (any, error) {
+func commandWithoutEdges(ctx context.Context, n *app.Node, sinks *sinks, name string, request []byte) (any, error) {
 	if name == admin.WhyCommand {
 		e := explain.Explainer{Node: n, Streams: streamsOf(n)}
 		return whyCommand(e.WithoutEdges)(ctx, name, request)
 	}
 	if name == book.ReportCommand && clusterNode(n) != nil { // other nodes or clusters may accept edges
-		s := newReconciler(n, nil)
+		s := newReconciler(n, nil, sinks)
 		return s.Commands()[name].Run(ctx, name, request)
 	}
 	if name == overview.EdgesCommand {

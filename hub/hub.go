@@ -21,10 +21,10 @@ func hooks(n *app.Node) app.Hooks {
 	warnOfEdgeStore(n)
 	sinks, deliveries, kept := &sinks{node: n}, &deliveries{node: n}, new(keptForRestart)
 	return app.Hooks{
-		Cluster:   newClusterMember(n.Config()),
-		StartLink: func() (*app.Link, error) { return startLink(n, kept) },
+		Cluster:   newClusterMember(n.Config(), sinks),
+		StartLink: func() (*app.Link, error) { return startLink(n, kept, sinks) },
 		Command: func(ctx context.Context, name string, request []byte) (any, error) {
-			return commandWithoutEdges(ctx, n, name, request)
+			return commandWithoutEdges(ctx, n, sinks, name, request)
 		},
 		SharedAcks:  func() app.AckStore { return sharedAcks(n) },
 		RemoteRoles: remoteRoles(),

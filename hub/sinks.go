@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/health"
 )
 
@@ -95,16 +97,19 @@ func (s *sinks) stopExcept(want []config.Sink) map[config.Sink]*sink.Sink {
 // status is [app.Hooks.Sinks].
 func (s *sinks) status() (list []fleet.Sink) {
 	for _, e := range s.list() {
-		if e.sink != nil {
-			list = append(list, e.sink.Status())
-			continue
-		}
-		c, text := &e.config, escape.Line(secret.MaskKeys(e.err.Error()))+"; then reload"
-		unstarted := fleet.Sink{Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: destinationLabel(c), Error: text, Summary: text}
-		unstarted.SetConditions(health.List{health.SinkFailing.New("%s", text)})
-		list = append(list, unstarted)
+		list = append(list, e.status())
 	}
 	return list
+}
+
+func (e *sinkEntry) status() fleet.Sink {
+	if e.sink != nil {
+		return e.sink.Status()
+	}
+	c, text := &e.config, escape.Line(secret.MaskKeys(e.err.Error()))+"; then reload"
+	unstarted := fleet.Sink{Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: destinationLabel(c), Error: text, Summary: text}
+	unstarted.SetConditions(health.List{health.SinkFailing.New("%s", text)})
+	return unstarted
 }
 
 func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
@@ -116,6 +121,7 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
 		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
 		Config: streamsOf(n).Config,
+		Books:  func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
 	}
 	if member := clusterNode(n); member != nil {
 		o.Cluster, o.Home = member.Cluster, func() string { return streamsOf(n).Home(c.Account, c.Stream) }

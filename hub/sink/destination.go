@@ -31,6 +31,11 @@ type Destination interface {
 	// and with b's rows added to the counts. After any other error, b may or may not be stored. It may
 	// add events to b.
 	Commit(ctx context.Context, b *Batch) (Position, error)
+	// ReadPeriods returns the stored periods, which are never nil. It follows Open, and creates what is missing.
+	ReadPeriods(ctx context.Context) (Periods, error)
+	// WritePeriods is like a Commit of p without rows, which also makes all the stored periods. These differ only in
+	// the edges that changed names, and p only in State and Exports.
+	WritePeriods(ctx context.Context, p Position, all Periods, changed []string) (Position, error)
 	// Close releases connections and files, and does not wait for a server.
 	Close()
 }
@@ -38,6 +43,9 @@ type Destination interface {
 // ErrConflict means that the stored position is not the one that the writer read. Another writer has
 // committed, or the destination was restored or deleted.
 var ErrConflict = errors.New("another writer or a restore has changed the sink's position there, so the sink reads it again; if this lasts, give each sink a table or a directory of its own")
+
+// ErrNoPeriods means that a destination has refused to read or write periods. It has changed nothing, and still takes rows.
+var ErrNoPeriods = errors.New("the sink writes rows, but no periods")
 
 // RowError means that a destination cannot store the row with the sequence Seq.
 type RowError struct {

@@ -26,6 +26,8 @@ const (
 type exportMarks struct {
 	Through uint64                `json:"through"` // the position's sequence when the marks were saved
 	Edges   map[string]*edgeMarks `json:"edges,omitempty"`
+	// Rosters belongs to the periods. It is here because it grows with the fleet too.
+	Rosters map[string]roster `json:"rosters,omitempty"`
 
 	size  int // about that of the JSON
 	saved time.Time
@@ -76,10 +78,14 @@ func (marks *exportMarks) note(b *Batch, now time.Time) {
 	p := &b.Position
 	unsaved := int(min(p.Sequence-marks.Through, maxUnsavedRows)) // after a rewind, the difference wraps around
 	if len(b.Events) > 0 || unsaved > 0 && (marks.size <= freeExportBytes+unsaved*exportBytesPerRow || now.Sub(marks.saved).Abs() >= heartbeat) {
-		marks.Through, marks.saved = p.Sequence, now
-		p.Exports, _ = json.Marshal(marks) // cannot fail for strings and numbers
-		marks.size = len(p.Exports)
+		marks.save(p, now)
 	}
+}
+
+func (marks *exportMarks) save(p *Position, now time.Time) {
+	marks.Through, marks.saved = p.Sequence, now
+	p.Exports, _ = json.Marshal(marks) // cannot fail for strings and numbers
+	marks.size = len(p.Exports)
 }
 
 // warn records w, and reports whether it is due.

@@ -41,6 +41,8 @@ type State struct {
 	Sources sourceMarks `json:"sources,omitempty"`
 	// Restored is when the writer's stream last came from a backup.
 	Restored time.Time `json:"restored,omitzero"`
+	// Periods names the periods that the position covers.
+	Periods coverage `json:"periods,omitzero"`
 
 	Control uint64 `json:"control,omitzero"` // schedules and delete markers, which become no rows
 	NoEdge  uint64 `json:"no_edge,omitzero"` // exported or copied messages without origin headers
@@ -69,6 +71,7 @@ type streamView struct {
 	restored        time.Time // when it, or this node's store, last came from a backup
 	hotRestored     time.Time // likewise, without the backups of a stopped hub
 	replicated      bool
+	exportsOnly     bool // it has no subjects, and copies no stream
 	memo            Memo
 	// storedAt returns the timestamp of the last message up to a sequence, or the zero time. It may be nil.
 	storedAt func(seq uint64) time.Time
@@ -194,6 +197,9 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 		b.Report(Event{Time: now, Kind: PossibleGap, Text: "a possible gap: the stream was restored from a backup, and any messages that it took after that backup have no rows; " + checkResent})
 	}
 	b.addPossibleGap(unread, cause+" before the sink had written", checkResent, now)
+	if h.exportsOnly && p.State.Periods.Whole && p.State.Identity == h.identity { // the periods say whether anything is missing
+		b.excuse(PossibleGap, p.recent(now))
+	}
 	if !common.Related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
 		next.State.Passed = min(p.Sequence, h.epochs[0].Last)
 	}
@@ -212,6 +218,12 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 	next.State.Identity, next.State.Epochs, next.State.Last = h.identity, command.AppendEpochs(nil, h.epochs), next.Sequence
 	next.State.Sink, next.State.Restored = text([]byte(h.memo.Name)), h.restored
 	return b
+}
+
+// excuse keeps the batch's events of a kind from failing the check. before has the events that failed it earlier.
+func (b *Batch) excuse(kind EventKind, before []Event) {
+	others := slices.DeleteFunc(slices.Clone(b.Position.State.Latest), func(e Event) bool { return e.Kind == kind })
+	b.Position.State.Latest = append(others, slices.DeleteFunc(before, func(e Event) bool { return e.Kind != kind })...)
 }
 
 // addAbandoned reports the rows that a restored destination has lost, and that the stream cannot refill.
@@ -338,6 +350,9 @@ func (b *Batch) addPossibleGap(g gap, what, remedy string, now time.Time) {
 // after a restart. There it includes the count of the event that it replaces.
 func (b *Batch) Report(e Event) {
 	b.Events = append(slices.Clip(b.Events), e)
+	if e.Kind == Gap || e.Kind == Missing {
+		b.Position.State.Periods.lose(loss{e.Time, e.Count, e.Kind == Missing})
+	}
 	var latest []Event
 	for _, old := range b.Position.recent(e.Time) {
 		if old.Kind != e.Kind {

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
@@ -43,7 +44,7 @@ type Cluster interface {
 	RequireArrivals() error
 }
 
-// Options configure a sink. Only Account, Cluster and Home may be zero.
+// Options configure a sink. Only Account, Cluster, Home and Books may be zero.
 type Options struct {
 	Name, Account, Stream string
 
@@ -57,6 +58,8 @@ type Options struct {
 	Cluster Cluster
 	// Home returns the other cluster that has the stream, or "".
 	Home func() string
+	// Books asks all clusters. Without it the sink writes no periods.
+	Books func(context.Context, book.Query) book.Answer
 	// Config returns the configuration of a stream on any node, or nil.
 	Config func(account, stream string) *api.StreamConfig
 	Now    func() time.Time
@@ -71,6 +74,7 @@ type Sink struct {
 	every    time.Duration // see [Limits]
 	started  time.Time
 	progress progress
+	board    *board
 
 	sampling  sync.Mutex       // keeps samples in order
 	wake      lifecycle.Signal // ends the pause between two attempts
@@ -95,7 +99,7 @@ func Start(o Options) *Sink {
 	s := &Sink{
 		o: o, account: cmp.Or(o.Account, accounts.Global), every: o.Destination.Limits().Every, started: o.Now(), progress: progress{now: o.Now},
 		wake: lifecycle.NewSignal(), stopping: make(chan struct{}), cancel: cancel, done: make(chan struct{}), timeout: minTimeout,
-		logged: map[EventKind]time.Time{},
+		logged: map[EventKind]time.Time{}, board: newBoard(),
 	}
 	s.progress.memo = s.loadMemo()
 	s.sample()
@@ -142,6 +146,9 @@ func (s *Sink) Status() fleet.Sink {
 		return st
 	}
 	s.progress.describe(&st, s.every)
+	if st.Writer {
+		st.SetConditions(append(st.Conditions, s.board.conditions()...))
+	}
 	return st
 }
 

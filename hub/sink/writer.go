@@ -88,6 +88,7 @@ type writer struct {
 	committed time.Time
 	pending   pending
 	exports   *exportMarks // may include a batch whose commit has failed, which ends the writer
+	keeper    *bookkeeper
 }
 
 // write runs a writer, and returns why it has ended.
@@ -121,6 +122,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	if err != nil {
 		return err
 	}
+	defer w.startBookkeeper(ctx)()
 	for err == nil {
 		err = w.step(ctx)
 	}
@@ -163,6 +165,7 @@ func (w *writer) open(ctx context.Context) error {
 	}
 	w.progress.setPosition(&pos)
 	b := resume(pos, h, w.o.Now().UTC())
+	b.Position.beginCoverage(pos.exists(), w.o.Now())
 	if w.limits.files() && pos.rows() < h.memo.Rows && pos.Time.Before(h.memo.Committed) {
 		events = append(events, Event{Kind: Refill, Text: fmt.Sprintf("the directory was restored or replaced, so the sink writes again from sequence %d, "+
 			"under other file names: in copies of the directory, take one row for each id, and keep the former files, whose rows the stream may lack", b.Position.Sequence+1)})
@@ -230,10 +233,12 @@ func (w *writer) history() (*streamView, error) {
 		return nil, err
 	}
 	w.sample()
+	cfg := w.stream.SharedConfig()
 	return &streamView{
 		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
 		last: w.stream.State().Last, replicated: w.stream.Replicated(), memo: w.progress.remembered(), storedAt: w.storedAt,
 		restored: w.restored(w.o.Engine.RestoredAt()), hotRestored: w.restored(w.o.Engine.HotRestoredAt()),
+		exportsOnly: len(cfg.Subjects)+len(cfg.Sources) == 0 && cfg.Mirror == nil,
 	}, w.stream.AwaitDurable()
 }
 
@@ -268,13 +273,16 @@ func (w *writer) step(ctx context.Context) error {
 	if err := w.read(&w.pending); err != nil {
 		return cmp.Or(w.flush(ctx), err) // the stream may no longer have the pending rows
 	}
+	if err := w.keeper.step(ctx); err != nil {
+		return err
+	}
 	if w.pending.recopy != nil {
 		return w.announceRecopy(ctx)
 	}
 	wait := heartbeat - w.o.Now().Sub(w.committed)
 	if w.pending.through > w.position.Sequence {
 		due := w.pending.patience(w.limits.Every, w.stream.SharedConfig(), w.stream.State()) - w.sample()
-		if due <= 0 || w.pending.full(w.limits) || w.hasNewGap() {
+		if due <= 0 || w.pending.full(w.limits) || w.hasNewGap() || w.keeper.hurries() {
 			return w.flush(ctx)
 		}
 		wait = min(wait, due)
@@ -368,6 +376,9 @@ func (w *writer) flush(ctx context.Context) error {
 	b.Position.State.Control += w.pending.control
 	b.Position.State.NoEdge += w.pending.noEdge
 	b.addPossibleGap(w.pending.possibleGap, "the sink has started over, and the stream no longer has", "check by the column seq whether the rows exist from before", w.o.Now().UTC())
+	if w.pending.possibleGap.count > 0 {
+		b.Position.State.Periods.doubt(w.o.Now())
+	}
 	if w.pending.gap.count > 0 {
 		b.addGap(w.pending.gap, "unless a purge, a deletion or damage was the cause, raise the stream's limits", w.o.Now().UTC())
 	}

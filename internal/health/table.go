@@ -529,6 +529,10 @@ var (
 		Code: "sink_refused", Severity: Warning, Lasts: Day,
 		Title: "A sink's table has refused values", Remedy: "Correct the table or the publishers. The refused payloads are in the table's column `raw`.",
 	})
+	SinkNoPeriods = define(Kind{
+		Code: "sink_no_periods", Severity: Note,
+		Title: "A sink writes its rows, but cannot record which periods are complete", Remedy: "Run the SQL, or mend the cause, that `hub status` names.",
+	})
 	SinkClock = define(Kind{
 		Code: "sink_clock", Severity: Warning, Lasts: Day,
 		Title: "A sink has written an edge's messages with a wrong time", Remedy: "Correct the edge's clock.",

@@ -15,7 +15,12 @@ import (
 )
 
 // Commit implements [sink.Destination].
-func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err error) {
+func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (sink.Position, error) {
+	return d.commit(ctx, b, nil)
+}
+
+// commit also replaces the periods, unless they are nil.
+func (d *Directory) commit(ctx context.Context, b *sink.Batch, periods []sink.PeriodRow) (p sink.Position, err error) {
 	defer explain(&err)
 	if d.head.Token == "" || d.head.Token != b.Position.Token {
 		return p, sink.ErrConflict
@@ -35,7 +40,7 @@ func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (p sink.Position,
 	if reportsMissing {
 		next.Missing = d.head.File.Number
 	}
-	if err := d.stage(ctx, &next, rows, b.Events); err != nil {
+	if err := d.stage(ctx, &next, rows, b.Events, periods); err != nil {
 		d.discard(next.Token)
 		return p, conflictIfGone(err)
 	}
@@ -84,7 +89,7 @@ func (r record) after(b *sink.Batch, rows []*sink.Row, now time.Time) record {
 }
 
 // stage writes the files of a commit durably, under private names.
-func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, events []sink.Event) error {
+func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, events []sink.Event, periods []sink.PeriodRow) error {
 	base := d.private(next.Token)
 	if len(rows) > 0 {
 		if err := d.write(base+rowsSuffix, func(w io.Writer) error { return encodeRows(ctx, w, rows) }); err != nil {
@@ -93,6 +98,11 @@ func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, e
 	}
 	if len(events) > 0 {
 		if err := d.write(base+eventsSuffix, func(w io.Writer) error { return encodeEvents(w, events) }); err != nil {
+			return err
+		}
+	}
+	if periods != nil {
+		if err := d.write(base+periodsSuffix, func(w io.Writer) error { return encodePeriods(w, periods) }); err != nil {
 			return err
 		}
 	}
@@ -118,7 +128,7 @@ func (d *Directory) touchHead() error {
 
 // discard removes the files of a failed commit, so that retries do not fill the disk.
 func (d *Directory) discard(token string) {
-	for _, suffix := range []string{positionSuffix, rowsSuffix, eventsSuffix} {
+	for _, suffix := range []string{positionSuffix, rowsSuffix, eventsSuffix, periodsSuffix} {
 		_ = d.disk.Remove(d.private(token + suffix)) // the next commit sweeps what stays
 	}
 }
@@ -133,6 +143,11 @@ func (d *Directory) complete(head record) error {
 	}
 	if err := d.publish(head.Token+eventsSuffix, head.Events.name()); err != nil {
 		return err
+	}
+	if staged := head.Token + periodsSuffix; !d.gone(d.private(staged)) {
+		if err := d.publish(staged, periodsFile); err != nil {
+			return err
+		}
 	}
 	d.head = head
 	return d.sweep()

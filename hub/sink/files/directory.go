@@ -5,6 +5,7 @@
 //	.sink/TOKEN.head                  its name says which position holds
 //	.sink/TOKEN.pos                   a position
 //	.sink/TOKEN.part, TOKEN.note      rows and events that are not public yet
+//	.sink/periods.json                the periods; TOKEN.periods until they are public
 //
 // A commit is the rename of the head from the old token to the new. Only one writer can succeed in
 // that, and a writer that stalls holds no lock. Files get their public names only afterwards, so

@@ -22,6 +22,7 @@ const (
 	positionSuffix = ".pos"
 	rowsSuffix     = ".part"
 	eventsSuffix   = ".note"
+	periodsSuffix  = ".periods"
 )
 
 const (

@@ -119,13 +119,7 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch)
 		p.Token, p.Account, p.Stream, strconv.FormatUint(p.Sequence, 10), p.Time.UTC().Format(time.RFC3339Nano),
 		strconv.FormatUint(p.Missed, 10), string(state),
 	))
-	var newest, exports []byte // NULL
-	if !bytes.Equal(p.Exports, t.exports) {
-		exports = p.Exports
-	}
-	if t.newest.NewestTime != "" {
-		newest = []byte(t.newest.NewestTime)
-	}
+	newest, exports := t.optionalParams(&p)
 	params = append(params, newest, exports)
 	formats := make([]int16, len(params))
 	for i := range arrays {
@@ -150,12 +144,26 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch)
 	return p, nil
 }
 
+// optionalParams returns the time of the newest row if there is one, and p's exports if they have changed. nil is NULL.
+func (t *Table) optionalParams(p *sink.Position) (newest, exports []byte) {
+	if !bytes.Equal(p.Exports, t.exports) {
+		exports = p.Exports
+	}
+	if t.newest.NewestTime != "" {
+		newest = []byte(t.newest.NewestTime)
+	}
+	return newest, exports
+}
+
 // readCommitted runs a statement in a transaction of its own. At a stricter level of isolation, sinks
 // that share the table of positions would fail each other. The statements travel together, so no lock
 // waits for this node.
-func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, formats []int16) (*pgconn.Result, error) {
+func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, formats []int16, settings ...string) (*pgconn.Result, error) {
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
+	for _, set := range settings {
+		batch.ExecParams(set, nil, nil, nil, nil)
+	}
 	batch.ExecParams(sql, params, nil, formats, nil)
 	batch.ExecParams("COMMIT", nil, nil, nil, nil)
 	results, err := t.conn.ExecBatch(ctx, &batch).ReadAll()
@@ -165,10 +173,10 @@ func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, 
 		return nil, err
 	case err != nil:
 		return nil, err
-	case len(results) != 3:
+	case len(results) != 3+len(settings):
 		return nil, errors.New("the server's answer is incomplete; see the database's log")
 	}
-	return results[1], nil
+	return results[1+len(settings)], nil
 }
 
 // findRefused gives the rows that the server refuses their next form. It fails at a row that no form

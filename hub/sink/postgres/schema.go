@@ -79,8 +79,8 @@ func (s shape) definition() string {
 	return " (" + strings.Join(parts, ", ") + ")"
 }
 
-// check demands exact types, because the server would silently round or cut values for similar ones.
-func (s shape) check(table string, found columnTypes) error {
+// lacks lists the missing columns. It demands exact types, because the server would silently round or cut values for similar ones.
+func (s shape) lacks(found columnTypes) string {
 	var wanted []string
 	for _, c := range s.columns {
 		switch got := strings.Replace(found[c.name], "timestamp(6)", "timestamp", 1); got {
@@ -91,13 +91,18 @@ func (s shape) check(table string, found columnTypes) error {
 			wanted = append(wanted, c.name+" "+c.sqlType+" (not "+got+")")
 		}
 	}
-	if wanted == nil {
-		return nil
-	}
-	return fmt.Errorf("table %s has another shape: it needs the columns %s; alter it, or name a new table, which the sink creates", table, strings.Join(wanted, ", "))
+	return strings.Join(wanted, ", ")
 }
 
-// inspect connects, resolves the schema, and describes those of the sink's three tables that exist.
+func (s shape) check(table string, found columnTypes) error {
+	wanted := s.lacks(found)
+	if wanted == "" {
+		return nil
+	}
+	return fmt.Errorf("table %s has another shape: it needs the columns %s; alter it, or name a new table, which the sink creates", table, wanted)
+}
+
+// inspect connects, resolves the schema, and describes the tables of rows, positions and events, if they exist.
 func (t *Table) inspect(ctx context.Context) (map[string]columnTypes, error) {
 	if err := t.connect(ctx); err != nil {
 		return nil, err

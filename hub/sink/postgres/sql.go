@@ -6,6 +6,7 @@ import "strings"
 const (
 	positionsTable = "petiole_sinks"
 	eventsTable    = "petiole_sink_events"
+	periodsTable   = "petiole_periods"
 )
 
 // describeTables finds the schema: $1, or that of the table $2, or the one in which a new table would
@@ -142,6 +143,7 @@ func (t *Table) expand(sql string) string {
 		"{table}", t.qualify(t.options.Table),
 		"{positions}", t.qualify(positionsTable),
 		"{events}", t.qualify(eventsTable),
+		"{periods}", t.qualify(periodsTable),
 	).Replace(sql)
 }
 

@@ -42,6 +42,8 @@ func TestServer(t *testing.T) {
 		{"quotes", testQuotes},
 		{"sessions", testSessions},
 		{"rights", testRights},
+		{"periods", testPeriods},
+		{"refused periods", testRefusedPeriods},
 		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"repairs", testRepairs},

@@ -14,6 +14,7 @@ const (
 	Clock       Cause = "clock"
 	SinkGap     Cause = "sink_gap"
 	SinkMissing Cause = "sink_missing"
+	Unrecorded  Cause = "unrecorded" // only a sink still knows the computer
 
 	Returned Cause = "returned" // of waiting time
 	Ended    Cause = "ended"    // of the complete time after the last computer or export
@@ -27,6 +28,7 @@ var causeTexts = map[Cause]string{
 	Clock:       "stored with a wrong clock",
 	SinkGap:     "removed from the stream before the sink wrote them",
 	SinkMissing: "the destination has lost rows",
+	Unrecorded:  "the hub has lost its record of this computer",
 	Returned:    "a computer or export has returned after its end",
 	Ended:       "nothing is exported any more",
 }

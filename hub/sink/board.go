@@ -1,0 +1,124 @@
+package sink
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"petiole/internal/escape"
+	"petiole/internal/fleet/book"
+	"petiole/internal/health"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+// DemandPatience is how long [Sink.Periods] waits for the writer.
+const DemandPatience = 4 * time.Second
+
+// board passes the stored periods from a sink's writers to commands, and the commands' demands back.
+type board struct {
+	demands lifecycle.Signal
+
+	mu     sync.Mutex
+	posted posting
+}
+
+type posting struct {
+	periods   Periods
+	confirmed time.Time // see [coverage]
+	current   bool      // a writer runs, and has compared the periods with the books
+	exported  bool      // the stream has books
+	refusal   error     // an [ErrNoPeriods], or nil
+
+	demanded, served uint64
+	replaced         chan struct{} // closed by the next update
+}
+
+func newBoard() *board {
+	return &board{demands: lifecycle.NewSignal(), posted: posting{replaced: make(chan struct{})}}
+}
+
+func (b *board) read() posting {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.posted
+}
+
+func (b *board) update(change func(*posting)) posting {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	change(&b.posted)
+	close(b.posted.replaced)
+	b.posted.replaced = make(chan struct{})
+	return b.posted
+}
+
+// demand reports whether the writer has brought the periods up to date in time.
+func (b *board) demand(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, DemandPatience)
+	defer cancel()
+	v := b.update(func(v *posting) { v.demanded++ })
+	b.demands.Wake()
+	for own := v.demanded; v.served < own; v = b.read() {
+		select {
+		case <-v.replaced:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// conditions has a note if edges export to the stream, and the destination refuses their periods.
+func (b *board) conditions() (list health.List) {
+	if v := b.read(); v.refusal != nil && v.exported {
+		list.Add(health.SinkNoPeriods.New("%s", escape.Line(v.refusal.Error())))
+	}
+	return list
+}
+
+// Periods returns the periods that this node has last seen in the destination, and [book.Block.Problem].
+// With fresh, the writer first fetches the books, and commits the rows that they need.
+func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem string) {
+	late := false
+	if fresh && s.led() != nil {
+		s.wake.Wake() // the destination may be back
+		late = !s.board.demand(ctx)
+	}
+	v := s.board.read()
+	switch st := s.Status(); {
+	case st.Error != "" && (late || !fresh || !v.current):
+		problem = st.Error
+	case st.Home != "":
+		problem = "the stream lives in cluster " + st.Home + ", where no such sink answers: see `hub status` there"
+	case !st.Writer:
+		problem = "the stream's leader does not answer for this sink: see `hub status`, and give all nodes the same `sinks`"
+	case v.refusal != nil:
+		return nil, escape.Line(v.refusal.Error())
+	case late:
+		problem = "the sink has not caught up yet: try again, or see `hub status`"
+	case v.current:
+		return v.periods, ""
+	}
+	known := make(Periods, len(v.periods))
+	for edge, list := range v.periods {
+		known[edge] = timeline(list).expire(v.confirmed)
+	}
+	return known, problem
+}
+
+// Shops returns the periods that overlap an interval, of the edges that match.
+func (all Periods) Shops(matches func(edge string) bool, within book.Interval) (shops []book.Shop) {
+	for _, edge := range all.Edges() {
+		if !matches(edge) {
+			continue
+		}
+		shop := book.Shop{Edge: edge}
+		for _, p := range all[edge] {
+			if p.Overlaps(within) {
+				shop.Periods = append(shop.Periods, p)
+			}
+		}
+		shops = append(shops, shop)
+	}
+	return shops
+}

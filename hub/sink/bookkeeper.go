@@ -1,0 +1,213 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"petiole/internal/fleet/book"
+)
+
+// demandedFetch is how long the clusters may take for their books while a command waits.
+const demandedFetch = DemandPatience - time.Second
+
+// fetched is an answer of the clusters.
+type fetched struct {
+	books
+	last   uint64 // the stream's last sequence after the answer
+	demand uint64 // the number of demands before the question
+}
+
+// bookkeeper copies the books into the destination, behind the rows of its writer.
+type bookkeeper struct {
+	w       *writer
+	answers chan *fetched
+
+	stored Periods   // nil while the destination refuses periods
+	read   time.Time // when they were last read
+	// waiting has the oldest and the newest answer that wait for their rows. So a lasting backlog still advances.
+	waiting []*fetched
+}
+
+// startBookkeeper fetches books until stop is called. A slow cluster thus never delays rows.
+func (w *writer) startBookkeeper(ctx context.Context) (stop func()) {
+	w.keeper = &bookkeeper{w: w, answers: make(chan *fetched, 1)}
+	ctx, cancel := context.WithCancel(ctx)
+	var fetching sync.WaitGroup
+	if w.o.Books != nil {
+		fetching.Go(func() { w.keeper.fetch(ctx) })
+	}
+	return func() {
+		cancel()
+		w.board.update(func(v *posting) { v.current = false })
+		fetching.Wait()
+	}
+}
+
+func (k *bookkeeper) fetch(ctx context.Context) {
+	w := k.w
+	var cache bookCache
+	for {
+		posted, timeout := w.board.read(), heartbeat
+		if posted.demanded > posted.served {
+			timeout = demandedFetch
+		}
+		now := book.Stamp(w.o.Now())
+		asking, cancel := context.WithTimeout(ctx, timeout)
+		a := w.o.Books(asking, book.Query{Account: w.account, Stream: w.o.Stream, Unless: cache.versions})
+		cancel()
+		select {
+		case k.answers <- &fetched{books{now, cache.add(a), a.Silent}, w.stream.State().Last, posted.demanded}:
+			w.changed.Wake()
+		case <-ctx.Done():
+			return
+		}
+		select {
+		case <-w.board.demands:
+		case <-time.After(heartbeat):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// bookCache has the statements of the clusters that have answered the last query.
+type bookCache struct {
+	versions  map[string]string
+	byCluster map[string][]book.Statement
+	byEdge    map[string][]book.Statement
+}
+
+// add takes an answer, and returns [books.edges].
+func (c *bookCache) add(a book.Answer) map[string][]book.Statement {
+	if len(a.Statements) == 0 && maps.Equal(a.Versions, c.versions) {
+		return c.byEdge
+	}
+	next := bookCache{a.Versions, map[string][]book.Statement{}, map[string][]book.Statement{}}
+	for cluster, version := range a.Versions {
+		if version == c.versions[cluster] {
+			next.byCluster[cluster] = c.byCluster[cluster]
+		}
+	}
+	maps.Copy(next.byCluster, a.Statements)
+	for edge := range c.byEdge {
+		next.byEdge[edge] = nil
+	}
+	for _, group := range book.ByName(next.byCluster) {
+		edge := text([]byte(group[0].Edge))
+		next.byEdge[edge] = append(next.byEdge[edge], group...)
+	}
+	*c = next
+	return c.byEdge
+}
+
+// hurries reports whether a command waits for the pending rows.
+func (k *bookkeeper) hurries() bool {
+	return len(k.waiting) > 0 && k.demanded(k.waiting[len(k.waiting)-1])
+}
+
+func (k *bookkeeper) demanded(f *fetched) bool { return f.demand > k.w.board.read().served }
+
+// step writes the periods that are due. A destination that refuses only them still gets its rows.
+func (k *bookkeeper) step(ctx context.Context) error {
+	if k.w.o.Books == nil || k.w.ended() {
+		return nil
+	}
+	err := k.advance(ctx)
+	if !errors.Is(err, ErrNoPeriods) {
+		return err
+	}
+	k.stored, k.waiting, k.w.position.State.Periods.Whole = nil, nil, false
+	k.w.board.update(func(v *posting) { v.refusal, v.current, v.served = err, false, v.demanded })
+	return nil
+}
+
+func (k *bookkeeper) advance(ctx context.Context) error {
+	var f *fetched
+	select {
+	case f = <-k.answers:
+		k.w.board.update(func(v *posting) { v.exported = len(f.edges) > 0 })
+	default:
+	}
+	if k.read.IsZero() || f != nil && (k.stored == nil || k.w.o.Now().Sub(k.read).Abs() >= heartbeat) {
+		if err := k.load(ctx); err != nil {
+			return err
+		}
+	}
+	if f != nil {
+		k.waiting = append(k.waiting[:min(len(k.waiting), 1)], f)
+	}
+	for i := len(k.waiting) - 1; i >= 0; i-- {
+		due := k.waiting[i]
+		written := due.last <= k.w.position.Sequence
+		if !written && due != f {
+			continue
+		}
+		next := k.sheet().after(&due.books, k.w.position.epoch())
+		if written || len(next.periods.changedSince(k.stored)) == 0 { // then no file has to come early
+			k.waiting = k.waiting[i+1:]
+			return k.settle(ctx, next, due)
+		}
+	}
+	return nil
+}
+
+func (k *bookkeeper) sheet() sheet {
+	return sheet{k.w.position.State.Periods, k.stored, k.w.exports.Rosters}
+}
+
+// load reads the periods, and takes back those that the position does not cover.
+func (k *bookkeeper) load(ctx context.Context) error {
+	k.read = k.w.o.Now()
+	err := k.w.call(ctx, func(ctx context.Context) (err error) {
+		k.stored, err = k.w.o.Destination.ReadPeriods(ctx)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return k.store(ctx, k.sheet().verified())
+}
+
+// settle stores the result of an answer, and ends the demands before it.
+func (k *bookkeeper) settle(ctx context.Context, next sheet, f *fetched) error {
+	w, token := k.w, k.w.position.Token
+	err := k.store(ctx, next)
+	if err == nil && k.demanded(f) && token == w.position.Token { // only a commit shows that the destination was not restored
+		err = w.commit(ctx, &Batch{Position: w.position})
+	}
+	if err == nil {
+		w.board.update(func(v *posting) { v.refusal, v.current, v.served = nil, true, max(v.served, f.demand) })
+	}
+	return err
+}
+
+// store writes what has changed. A change of the coverage alone waits for the next commit.
+func (k *bookkeeper) store(ctx context.Context, next sheet) error {
+	w := k.w
+	p, marks := w.position, *w.exports
+	p.State.Periods = next.coverage
+	changed, sameRosters := next.periods.changedSince(k.stored), maps.EqualFunc(next.rosters, marks.Rosters, roster.equal)
+	if !sameRosters {
+		marks.Rosters = next.rosters
+		marks.save(&p, w.o.Now().UTC())
+	}
+	if len(changed) > 0 || !sameRosters {
+		if w.ended() { // the noted sequence may belong to the next epoch
+			return nil
+		}
+		p.State.Periods.Digest = next.periods.digest()
+		err := w.call(ctx, func(ctx context.Context) (err error) {
+			p, err = w.o.Destination.WritePeriods(ctx, p, next.periods, changed)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	w.position, *w.exports, k.stored = p, marks, next.periods
+	w.board.update(func(v *posting) { v.periods, v.confirmed = next.periods, next.Confirmed })
+	return nil
+}

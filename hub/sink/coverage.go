@@ -1,0 +1,233 @@
+package sink
+
+import (
+	"hash/crc32"
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet/book"
+)
+
+// This file decides which periods a position covers, and which books count. It does no I/O.
+
+// bookLag is how long the books may take to notice a new computer or export.
+const bookLag = 10 * time.Second
+
+// The digests of a position that covers no periods yet.
+const (
+	newPosition = "new" // the sink fills the destination from the stream's start
+	oldPosition = "old" // a release without periods has written it
+)
+
+// coverage ties the periods to a position. Releases before 0.6 drop it.
+type coverage struct {
+	Digest    string    `json:"digest,omitempty"`
+	Began     time.Time `json:"began,omitzero"`     // earlier time is unknown, unless it is final already
+	Confirmed time.Time `json:"confirmed,omitzero"` // endless final periods are certain up to here
+	Whole     bool      `json:"whole,omitempty"`    // the periods would show the loss of any edge
+
+	Lost      time.Time `json:"lost,omitzero"`      // the time of the latest loss
+	Unwritten loss      `json:"unwritten,omitzero"` // the losses that the periods do not show yet
+	Unlisted  loss      `json:"unlisted,omitzero"`  // those that may concern edges which have no periods yet
+}
+
+// loss sums up events of the kinds [Gap] and [Missing].
+type loss struct {
+	Time  time.Time `json:"time"`
+	Count uint64    `json:"count,omitempty"`
+	Rows  bool      `json:"rows,omitempty"` // written rows are gone, so any time may lack some
+}
+
+func (c *coverage) lose(x loss) {
+	c.Lost = later(c.Lost, book.Stamp(x.Time))
+	for _, sum := range []*loss{&c.Unwritten, &c.Unlisted} {
+		*sum = loss{c.Lost, sum.Count + x.Count, sum.Rows || x.Rows}
+	}
+}
+
+// doubt makes the time before t unknown.
+func (c *coverage) doubt(t time.Time) { c.Began = later(c.Began, book.Stamp(t)) }
+
+// beginCoverage gives a position its first coverage. existed says that the destination had the position.
+func (p *Position) beginCoverage(existed bool, now time.Time) {
+	c := &p.State.Periods
+	if c.Digest != "" {
+		return
+	}
+	if c.Digest = newPosition; existed {
+		c.Digest = oldPosition
+	}
+	if p.Missed+p.State.Before.Count > 0 || hasKind(p.State.Latest, Missing) {
+		c.doubt(now)
+	}
+}
+
+// roster says on whom the periods of an edge depend. It shows what silent or restored books leave out.
+type roster struct {
+	Clusters []string `json:"c"`
+	// Awaited has a hash of each computer that has given a mark, and owes another. Lost has those that the books have lost.
+	Awaited []uint32 `json:"a,omitempty"`
+	Lost    []uint32 `json:"l,omitempty"`
+}
+
+func (r roster) equal(o roster) bool {
+	return slices.Equal(r.Clusters, o.Clusters) && slices.Equal(r.Awaited, o.Awaited) && slices.Equal(r.Lost, o.Lost)
+}
+
+// after returns the roster that follows from statements.
+func (r roster) after(statements []book.Statement) (next roster) {
+	hash := func(device string) uint32 { return crc32.ChecksumIEEE([]byte(device)) }
+	var named []uint32
+	for i := range statements {
+		s := &statements[i]
+		next.Clusters = append(next.Clusters, s.Cluster)
+		for device := range s.Marks {
+			named = append(named, hash(device))
+		}
+		for _, f := range s.Pending {
+			named = append(named, hash(f.Device))
+			if _, marked := s.Marks[f.Device]; marked && !slices.Contains(next.Awaited, hash(f.Device)) {
+				next.Awaited = append(next.Awaited, hash(f.Device))
+			}
+		}
+	}
+	next.Lost = slices.DeleteFunc(slices.Concat(r.Lost, r.Awaited), func(h uint32) bool { return slices.Contains(named, h) })
+	return next
+}
+
+// loses reports whether next lacks a computer that r awaits.
+func (r roster) loses(next roster) bool {
+	return slices.ContainsFunc(r.Awaited, func(h uint32) bool { return slices.Contains(next.Lost, h) })
+}
+
+// books has the statements of a sink's stream at one time.
+type books struct {
+	time   time.Time                   // before the clusters were asked
+	edges  map[string][]book.Statement // empty for an edge whose book has been deleted since an earlier answer
+	silent map[string]string
+}
+
+// sheet is all that a destination stores about periods. Methods return a new one.
+type sheet struct {
+	coverage
+	periods Periods
+	rosters map[string]roster
+}
+
+// verified takes back the final periods, unless the position covers exactly these. The books then prove them again.
+func (s sheet) verified() sheet {
+	covered := s.Digest == s.periods.digest()
+	if covered && !s.Unwritten.Rows {
+		return s
+	}
+	if !covered && s.Digest != newPosition {
+		s.doubt(s.Lost) // the periods may have lost the sink's gaps
+	}
+	s.periods = maps.Clone(s.periods)
+	for edge, list := range s.periods {
+		if s.Digest == newPosition {
+			list = timeline(list).withoutLosses()
+		}
+		s.periods[edge] = timeline(list).takeBack(time.Time{})
+	}
+	s.Digest = s.periods.digest()
+	return s
+}
+
+// after returns the sheet that holds once the destination has all messages that the stream had at the time of b.
+// It leaves the digest to the caller.
+func (s sheet) after(b *books, epoch uint64) sheet {
+	next := sheet{s.coverage, make(Periods, len(s.periods)), make(map[string]roster, len(s.rosters))}
+	next.Unwritten, next.Whole = loss{}, len(b.silent) == 0 && len(b.edges) > 0
+	update := func(edge string) {
+		list, r := s.edgeAfter(edge, b, epoch)
+		if list != nil {
+			next.periods[edge] = list
+		}
+		if !r.equal(roster{}) {
+			next.rosters[edge] = r
+		}
+		next.Whole = next.Whole && list.last().State != book.Unknown
+	}
+	for edge := range s.periods {
+		update(edge)
+	}
+	for edge := range b.edges {
+		if s.periods[edge] == nil {
+			update(edge)
+		}
+	}
+	if len(b.silent) == 0 {
+		if next.Confirmed = b.time.Add(-bookLag); next.Confirmed.After(s.Unlisted.Time) {
+			next.Unlisted = loss{}
+		}
+	}
+	return next
+}
+
+func (s sheet) edgeAfter(edge string, b *books, epoch uint64) (timeline, roster) {
+	list, r, lost := timeline(s.periods[edge]), s.rosters[edge], s.Unwritten
+	if list == nil {
+		lost = s.Unlisted
+	}
+	all, listed := b.edges[edge]
+	proofs := slices.DeleteFunc(slices.Clone(all), lacksLines)
+	silent := func(cluster string) bool { _, ok := b.silent[cluster]; return ok }
+	switch {
+	case len(b.silent) > 0 && (len(r.Clusters) == 0 || len(proofs) == 0 || r.loses(r.after(proofs))), slices.ContainsFunc(r.Clusters, silent),
+		slices.ContainsFunc(proofs, func(st book.Statement) bool { return st.Epoch != epoch }):
+		return list.expire(s.Confirmed).lose(lost), r
+	case listed && len(all)+len(r.Awaited) == 0 && len(list) <= 1 && list.last().State == book.Waiting:
+		return nil, roster{} // the export has ended before it ran
+	}
+
+	e := s.weigh(all, proofs, b.time)
+	if end := e.periods.last(); end.Cause == book.Ended && end.Since.Before(list.proven()) && len(r.Awaited)+len(r.Lost) > 0 {
+		proofs, e = nil, s.weigh(all, nil, b.time) // restored books do not know that the export has returned
+	}
+	next := r.after(proofs)
+	e.whole = len(proofs) > 0 && len(next.Lost) == 0
+	if !samePeriod(list.last(), storable(e.periods.last())) {
+		list = list.expire(s.Confirmed)
+	}
+	list = list.lose(lost)
+	if len(proofs) == 0 || r.loses(next) {
+		list = list.orphan()
+	}
+	list = list.follow(e, s.Lost)
+	if len(b.silent) > 0 { // the name may have returned there
+		list = list.expire(s.Confirmed)
+	}
+	return list, next
+}
+
+// weigh takes the closures of all statements, and the rest from proofs.
+func (c *coverage) weigh(all, proofs []book.Statement, now time.Time) *evidence {
+	e := &evidence{time: now}
+	var bare book.Statement
+	for i := range all {
+		if e.closures = append(e.closures, all[i].Closures...); lacksLines(all[i]) {
+			bare.Closures = append(bare.Closures, all[i].Closures...)
+		}
+	}
+	if len(proofs) == 0 {
+		return e
+	}
+	for i := range proofs {
+		for _, f := range slices.Concat(proofs[i].Findings, proofs[i].Pending) {
+			if f.Cause != "" && f.Cause != book.Ended && f.State != book.Waiting {
+				e.gaps = append(e.gaps, f)
+			}
+		}
+	}
+	slices.SortFunc(e.gaps, func(a, b book.Finding) int { return a.Since.Compare(b.Since) })
+	bare.Began = c.Began
+	e.periods = book.Periods(append(slices.Clip(proofs), bare))
+	return e
+}
+
+// lacksLines reports whether a book only holds closures.
+func lacksLines(s book.Statement) bool {
+	return len(s.Marks)+len(s.Pending) == 0 && !slices.ContainsFunc(s.Findings, func(f book.Finding) bool { return f.Cause == book.Ended })
+}

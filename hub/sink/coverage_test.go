@@ -1,0 +1,236 @@
+package sink
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/fleet/book"
+)
+
+// hour returns a time of one day. 0 is an open end.
+func hour(h int) time.Time {
+	if h == 0 {
+		return time.Time{}
+	}
+	return time.Date(2027, 1, 2, h, 0, 0, 0, time.UTC)
+}
+
+func hours(since, until int) book.Interval {
+	return book.Interval{Since: hour(since), Until: hour(until)}
+}
+
+func finding(since, until int, state book.State, cause book.Cause) book.Finding {
+	return book.Finding{Period: book.Period{Interval: hours(since, until), State: state, Cause: cause}, Found: hour(max(since, until))}
+}
+
+// marked returns the statement of a computer that has answered up to an hour.
+func marked(device string, through int, findings ...book.Finding) book.Statement {
+	rest := finding(through, 0, book.Waiting, "")
+	rest.Device = device
+	return book.Statement{Epoch: 1, Marks: map[string]time.Time{device: hour(through)}, Pending: []book.Finding{rest}, Findings: findings}
+}
+
+func endedAt(h int, findings ...book.Finding) book.Statement {
+	s := marked("pc", h, append(findings, finding(h, 0, book.Complete, book.Ended))...)
+	s.Pending = nil
+	return s
+}
+
+func signedAt(h int, s book.Statement, v book.Interval) book.Statement {
+	s.Closures = append(s.Closures, book.Closure{Interval: v, Signature: book.Signature{By: "ann", At: hour(h), Reason: "\x00"}})
+	return s
+}
+
+// oneShop follows the periods of the shop "ely".
+type oneShop struct {
+	*testing.T
+	sheet
+	silent map[string]string
+}
+
+// at applies the books twice, and reloads the rows each time. Neither may change the result.
+func (o *oneShop) at(h int, want string, statements ...book.Statement) {
+	o.Helper()
+	b := &books{time: hour(h).Add(bookLag), silent: o.silent}
+	if statements != nil {
+		b.edges = map[string][]book.Statement{"ely": statements}
+	}
+	for range 2 {
+		o.sheet = o.after(b, 1)
+		o.Digest = o.periods.digest()
+		o.want(want)
+		o.periods = PeriodsOf(o.periods.Rows(o.periods.Edges()))
+		o.sheet = o.verified()
+		o.want(want)
+	}
+}
+
+func (o *oneShop) want(want string) {
+	o.Helper()
+	var words []string
+	var end time.Time
+	for _, p := range o.periods["ely"] {
+		if !p.Since.Equal(end) {
+			o.Fatalf("a hole before %v", p)
+		}
+		word := strings.TrimSuffix(fmt.Sprint(p.State, ":", p.Cause), ":")
+		if p.Missing != nil {
+			word += fmt.Sprint("=", *p.Missing)
+		}
+		words, end = append(words, word, fmt.Sprint(p.Until.Hour())), p.Until
+	}
+	if got := strings.TrimSuffix(strings.Join(words, " "), " 0"); got != want {
+		o.Fatalf("\ngot  %s\nwant %s", got, want)
+	}
+}
+
+func TestPeriodsFollowTheBooks(t *testing.T) {
+	dead, filled := finding(2, 4, book.Gap, book.Replaced), finding(2, 4, book.Complete, book.Replaced)
+	for name, run := range map[string]func(o *oneShop){
+		"final time outlasts a restore of the hub": func(o *oneShop) {
+			o.at(5, "complete 5 waiting", marked("pc", 5))
+			o.at(6, "complete 5 waiting", marked("pc", 2))
+			o.at(7, "complete 5 gap:hub_restored 7 waiting", marked("pc", 7, finding(2, 7, book.Gap, "hub_restored")))
+		},
+		"another epoch proves nothing": func(o *oneShop) {
+			stale := marked("pc", 5)
+			stale.Epoch = 2
+			o.at(5, "waiting", stale)
+		},
+		"a closed gap is filled": func(o *oneShop) {
+			o.at(5, "complete 2 closed:edge_replaced 4 complete 5 waiting", signedAt(5, marked("pc", 5, dead), dead.Interval))
+			o.at(6, "complete 2 complete:edge_replaced 4 complete 6 waiting", marked("pc", 6, filled))
+		},
+		"only the destination knows a gap": func(o *oneShop) {
+			o.at(5, "complete 2 gap:edge_replaced 4 complete 5 waiting", marked("pc", 5, dead))
+			o.at(6, "complete 2 gap:edge_replaced 4 complete 6 waiting", marked("pc", 6))
+			o.at(7, "complete 2 closed:edge_replaced 4 complete 7 waiting", signedAt(7, marked("pc", 7), dead.Interval))
+			o.at(8, "complete 2 closed:edge_replaced 4 complete 8 waiting", marked("pc", 8))
+		},
+		"a forgotten computer returns": func(o *oneShop) {
+			o.at(2, "complete 2 waiting", marked("pc", 2))
+			o.at(3, "complete 2 gap:unrecorded")
+			o.at(4, "complete 4 waiting", marked("pc", 4))
+		},
+		"another computer does not answer for a forgotten one": func(o *oneShop) {
+			o.at(2, "complete 2 waiting", marked("pc", 2))
+			o.at(4, "complete 2 gap:unrecorded 4 waiting", marked("new", 4))
+			o.at(5, "complete 2 gap:unrecorded 4 complete 5 waiting", marked("new", 5))
+		},
+		"a forgotten shop is closed": func(o *oneShop) {
+			o.at(2, "complete 2 waiting", marked("pc", 2))
+			o.at(3, "complete 2 gap:unrecorded", book.Statement{})
+			o.at(4, "complete 2 closed:unrecorded", signedAt(4, book.Statement{}, hours(2, 0)))
+			o.at(5, "complete 2 closed:unrecorded")
+		},
+		"a book without a past is deleted": func(o *oneShop) {
+			o.at(2, "waiting", book.Statement{Epoch: 1, Pending: []book.Finding{finding(0, 0, book.Waiting, "")}})
+			o.at(3, "", []book.Statement{}...)
+		},
+		"a computer returns": func(o *oneShop) {
+			o.at(5, "complete 5 waiting", marked("pc", 5))
+			back := marked("pc", 2)
+			back.Pending[0].Reopens, back.Pending[0].Cause = true, book.Returned
+			o.at(6, "complete 2 waiting:returned", back)
+			o.at(7, "complete 7 waiting", marked("pc", 7))
+		},
+		"an end holds only as far as it was confirmed": func(o *oneShop) {
+			o.at(4, "complete 2 complete:ended", endedAt(2))
+			o.at(6, "complete 2 complete:ended 4 waiting", marked("pc", 2))
+			o.at(7, "complete 7 waiting", marked("pc", 7))
+			o.at(8, "complete 7 gap:unrecorded", endedAt(2)) // from a backup
+		},
+		"a diverted export returns": func(o *oneShop) {
+			o.at(3, "complete 2 gap:export_ended", endedAt(2, finding(2, 0, book.Gap, book.ExportEnded)))
+			o.at(4, "complete 2 closed:export_ended", signedAt(4, endedAt(2, finding(2, 0, book.Gap, book.ExportEnded)), hours(2, 0)))
+			o.at(7, "complete 2 closed:export_ended 5 complete 6 waiting", signedAt(5, marked("pc", 6, finding(2, 5, book.Gap, book.ExportEnded)), hours(2, 0)))
+		},
+		"a gap is found in accepted waiting time": func(o *oneShop) {
+			refit := signedAt(5, marked("pc", 2), hours(2, 5))
+			refit.Closures[0].Waiting = true
+			o.at(5, "complete 2 closed 5 waiting", refit)
+			o.at(6, "complete 2 gap:edge_replaced 4 complete 6 waiting", marked("pc", 6, dead))
+		},
+		"a cluster is silent": func(o *oneShop) {
+			far, cut := marked("old", 2), map[string]string{"us": "cut"}
+			far.Cluster, o.silent = "us", cut
+			o.at(2, "waiting", marked("pc", 2))
+			o.silent = nil
+			o.at(3, "complete 2 waiting", marked("pc", 3), far)
+			o.silent = cut
+			o.at(4, "complete 2 waiting", marked("pc", 4))
+			o.silent = map[string]string{"asia": "cut"}
+			far = marked("old", 5)
+			o.at(5, "complete 5 waiting", marked("pc", 5), far)
+		},
+		"the sink misses messages": func(o *oneShop) {
+			o.at(2, "complete 2 waiting", marked("pc", 2))
+			o.lose(loss{Time: hour(3), Count: 5})
+			o.at(3, "complete 2 gap:sink_gap=5 3 waiting", marked("pc", 2))
+			o.lose(loss{Time: hour(4), Count: 1})
+			o.at(4, "complete 2 gap:sink_gap=6 4 waiting", signedAt(3, marked("pc", 2), hours(2, 3)))
+			o.at(5, "complete 2 waiting:sink_gap=6 4 waiting", signedAt(5, marked("pc", 2), hours(2, 4)))
+			o.at(6, "complete 2 closed:sink_gap=6 4 complete 6 waiting", marked("pc", 6))
+			o.periods = Periods{} // the table is dropped
+			o.sheet = o.verified()
+			o.at(7, "unknown 4 complete 7 waiting", marked("pc", 7))
+		},
+		"the sink may have missed what fills a gap": func(o *oneShop) {
+			o.at(5, "complete 2 gap:edge_replaced 4 complete 5 waiting", marked("pc", 5, dead))
+			o.lose(loss{Time: hour(6), Count: 5})
+			o.at(7, "complete 2 gap:sink_gap 4 complete 5 gap:sink_gap=5 6 complete 7 waiting", marked("pc", 7, filled))
+		},
+		"a loss precedes the shop's first periods": func(o *oneShop) {
+			o.lose(loss{Time: hour(3), Count: 5})
+			o.at(4, "gap:sink_gap=5 3 complete 4 waiting", marked("pc", 4))
+		},
+		"a loss precedes the shop": func(o *oneShop) {
+			o.lose(loss{Time: hour(3), Count: 5})
+			o.at(4, "")
+			o.at(5, "complete 5 waiting", marked("pc", 5))
+		},
+		"rows are lost, and refilled": func(o *oneShop) {
+			o.at(2, "complete 2 waiting", marked("pc", 2))
+			o.lose(loss{Time: hour(3), Rows: true})
+			o.at(4, "gap:sink_missing 3 complete 4 waiting", marked("pc", 4))
+			o.coverage = coverage{Digest: newPosition}
+			o.sheet = o.verified()
+			o.want("waiting")
+			o.at(5, "complete 5 waiting", marked("pc", 5))
+		},
+		"the periods are ahead of the position": func(o *oneShop) {
+			o.at(1, "complete 1 waiting", marked("pc", 1))
+			backup := o.coverage
+			o.at(5, "complete 2 closed:edge_replaced 4 complete 5 waiting", signedAt(5, marked("pc", 5, dead), dead.Interval))
+			o.coverage = backup
+			o.sheet = o.verified()
+			o.want("waiting 2 waiting:edge_replaced 4 waiting")
+			o.at(6, "complete 2 closed:edge_replaced 4 complete 6 waiting", marked("pc", 6))
+		},
+		"0.5 has missed messages": func(o *oneShop) {
+			o.at(2, "complete 2 waiting", marked("pc", 2))
+			p := Position{Counts: Counts{Missed: 1}}
+			p.beginCoverage(true, hour(4))
+			o.coverage = p.State.Periods
+			o.sheet = o.verified()
+			o.at(5, "unknown 4 complete 5 waiting", marked("pc", 5))
+		},
+	} {
+		t.Run(name, func(t *testing.T) { run(&oneShop{T: t}) })
+	}
+}
+
+func TestOnlyChangedShopsAreRewritten(t *testing.T) {
+	b := &books{time: hour(3), edges: map[string][]book.Statement{}}
+	for i := range 2000 {
+		b.edges[fmt.Sprint(i)] = []book.Statement{marked("pc", 2)}
+	}
+	before := sheet{}.after(b, 1)
+	b.edges["7"] = []book.Statement{marked("pc", 3)}
+	if changed := before.after(b, 1).periods.changedSince(before.periods); !slices.Equal(changed, []string{"7"}) {
+		t.Errorf("changed: %v", changed)
+	}
+}

@@ -1,0 +1,165 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/hub/node"
+	"petiole/hub/sink"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/book"
+)
+
+// `hub reconcile` asks all nodes of all clusters for their sinks' periods, and prefers the answers of writers.
+
+const (
+	periodsService = "sinks.periods"
+	nodePatience   = sink.DemandPatience + time.Second
+)
+
+var errSinksOff = errors.New("the node is starting or stopping")
+
+// sinkBlock is one node's answer for a sink.
+type sinkBlock struct {
+	book.Block
+	Writer bool `json:"writer,omitempty"`
+	Idle   bool `json:"idle,omitempty"` // another cluster has the stream
+}
+
+func (b *sinkBlock) outranks(o *sinkBlock) bool {
+	switch {
+	case b.Writer != o.Writer:
+		return b.Writer
+	case b.Idle != o.Idle:
+		return o.Idle
+	}
+	return b.Problem == "" || o.Problem != "" && len(b.Shops) > len(o.Shops)
+}
+
+// servePeriods must run before the mesh and the gateway start.
+func (s *sinks) servePeriods(member *node.Node) {
+	serve := func(answer func(context.Context, book.Request) ([]sinkBlock, error)) func(context.Context, string, []byte) ([]byte, error) {
+		return func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+			var req book.Request
+			if err := json.Unmarshal(request, &req); err != nil {
+				return nil, err
+			}
+			blocks, err := answer(ctx, req)
+			if err != nil {
+				return nil, err
+			}
+			return json.Marshal(blocks)
+		}
+	}
+	member.Mesh.Serve(periodsService, serve(s.nodeBlocks))
+	if member.Gateway != nil {
+		member.Gateway.Serve(periodsService, serve(s.clusterBlocks))
+	}
+}
+
+// periods is the field Sinks of the service behind `hub reconcile`.
+func (s *sinks) periods(ctx context.Context, req book.Request) (blocks []book.Block, silent map[string]string) {
+	ctx, cancel := context.WithTimeout(ctx, nodePatience+time.Second)
+	defer cancel()
+	clusters, g := []string{""}, gatewayOf(s.node)
+	if g != nil {
+		clusters = append(clusters, g.Known()...)
+	}
+	best, failed := gatherBlocks(clusters, func(cluster string) ([]sinkBlock, error) {
+		if cluster == "" {
+			return s.clusterBlocks(ctx, req)
+		}
+		return callForBlocks(ctx, g.Call, cluster, req)
+	})
+	for _, b := range best {
+		blocks = append(blocks, b.Block)
+	}
+	silent = map[string]string{}
+	for _, cluster := range failed {
+		silent[cluster] = "its sinks do not answer: try again, or see `hub status`"
+	}
+	return blocks, silent
+}
+
+// clusterBlocks tolerates a silent node if others have answered for a sink, because all nodes should have the same.
+func (s *sinks) clusterBlocks(ctx context.Context, req book.Request) ([]sinkBlock, error) {
+	member := clusterNode(s.node)
+	if member == nil {
+		return s.nodeBlocks(ctx, req)
+	}
+	ctx, cancel := context.WithTimeout(ctx, nodePatience)
+	defer cancel()
+	nodes := []string{member.Mesh.Name()}
+	for _, p := range member.Mesh.Peers() {
+		nodes = append(nodes, p.Name)
+	}
+	best, failed := gatherBlocks(nodes, func(name string) ([]sinkBlock, error) { return callForBlocks(ctx, member.Mesh.Call, name, req) })
+	if len(best) == 0 && len(failed) > 0 {
+		return nil, errors.New("node " + failed[0] + " does not answer")
+	}
+	return best, nil
+}
+
+func (s *sinks) nodeBlocks(ctx context.Context, req book.Request) ([]sinkBlock, error) {
+	entries := s.list()
+	if entries == nil && len(s.node.Config().Sinks) > 0 {
+		return nil, errSinksOff
+	}
+	blocks, _ := gatherBlocks(entries, func(e sinkEntry) ([]sinkBlock, error) {
+		if c := &e.config; cmp.Or(req.Stream, c.Stream) != c.Stream || cmp.Or(req.Sink, c.Name) != c.Name {
+			return nil, nil
+		}
+		return []sinkBlock{e.block(ctx, req)}, nil
+	})
+	return blocks, nil
+}
+
+func (e *sinkEntry) block(ctx context.Context, req book.Request) sinkBlock {
+	c, st := &e.config, e.status()
+	b := book.Block{Account: cmp.Or(c.Account, accounts.Global), Stream: c.Stream, Sink: c.Name, Label: st.Destination, Problem: st.Error}
+	if e.sink != nil {
+		var all sink.Periods
+		all, b.Problem = e.sink.Periods(ctx, req.Fresh)
+		b.Shops = all.Shops(devices.Matcher(cmp.Or(req.Pattern, "*"), all[req.Pattern] != nil), req.Interval)
+	}
+	return sinkBlock{b, st.Writer, st.Home != ""}
+}
+
+// gatherBlocks asks all sources at once, and returns the best answer for each sink.
+func gatherBlocks[S any](sources []S, ask func(S) ([]sinkBlock, error)) (best []sinkBlock, failed []S) {
+	answers, errs := make([][]sinkBlock, len(sources)), make([]error, len(sources))
+	var asking sync.WaitGroup
+	for i, source := range sources {
+		asking.Go(func() { answers[i], errs[i] = ask(source) })
+	}
+	asking.Wait()
+	for i, err := range errs {
+		if err != nil {
+			answers[i], failed = nil, append(failed, sources[i])
+		}
+	}
+	for _, b := range slices.Concat(answers...) {
+		i := slices.IndexFunc(best, func(o sinkBlock) bool { return o.Account == b.Account && o.Stream == b.Stream && o.Sink == b.Sink })
+		if i < 0 {
+			best = append(best, b)
+		} else if b.outranks(&best[i]) {
+			best[i] = b
+		}
+	}
+	return best, failed
+}
+
+func callForBlocks(ctx context.Context, call func(context.Context, string, string, []byte) ([]byte, error), peer string, req book.Request) (blocks []sinkBlock, _ error) {
+	request, _ := json.Marshal(req) // the peer refuses an empty request
+	doc, err := call(ctx, peer, periodsService, request)
+	if err == nil {
+		err = json.Unmarshal(doc, &blocks)
+	}
+	return blocks, err
+}
