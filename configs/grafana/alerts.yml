@@ -159,6 +159,22 @@ groups:
         annotations:
           summary: "{{ or $labels.edge $labels.instance }} has lost messages"
           description: "hub edges show NAME and the page name the cause."
+      # Unlike the alert above, this one outlasts `hub ack`.
+      - alert: PetioleGapOpen
+        expr: petiole_export_open_gaps > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.to }} may lack messages of {{ $labels.edge }}"
+          description: "The page's calendar and `hub reconcile --at-hub --from DAY` show the gap. Fill it, or close it with --close."
+      # An edge that is switched off just waits. Two days leave room for a rule with daily windows.
+      - alert: PetiolePeriodsStuck
+        expr: (time() - petiole_export_complete_through_seconds > 2 * 86400 unless on (instance, job, edge, to) petiole_export_paused == 1) and on (instance, job, edge) petiole_edge_up == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.edge }} is linked, but has completed no period of {{ $labels.to }} for {{ $value | humanizeDuration }}"
+          description: "`hub reconcile` says what it waits for."
       - alert: PetioleMessagesRefused
         expr: petiole_condition{code="export_refused", severity!="note"}
         labels: { severity: critical }

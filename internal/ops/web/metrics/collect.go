@@ -186,8 +186,8 @@ func (s *scrape) fleet(r *fleet.Report) {
 	}
 	for i := range r.Edges[:min(len(r.Edges), maxEdges)] { // the edges are sorted worst first, so the limit omits the healthiest
 		e := &r.Edges[i]
-		if !e.Revoked.IsZero() || e.BadLogin {
-			continue // revoked edges and edges whose login failed get no time series
+		if !e.Revoked.IsZero() && len(e.Books) == 0 || e.BadLogin {
+			continue // edges whose login failed get no time series, and revoked edges only those of their books
 		}
 		name := e.Name
 		if e.Stranger { // the name of an edge that never logged in is untrusted, and must not become a label, because labels appear in alerts
@@ -197,7 +197,10 @@ func (s *scrape) fleet(r *fleet.Report) {
 		}
 		if !reported[name] { // no two series may have the same labels
 			reported[name] = true
-			s.edge(r, e, name)
+			s.books(e, name)
+			if e.Revoked.IsZero() {
+				s.edge(r, e, name)
+			}
 		}
 	}
 	s.put("omitted", float64(max(len(r.Edges)-maxEdges, 0)), "edge")

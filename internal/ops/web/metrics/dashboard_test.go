@@ -43,11 +43,6 @@ func TestDashboardMergesWhatSeveralNodesReport(t *testing.T) {
 }
 
 func TestDashboardCountsEachEdgeOnce(t *testing.T) {
-	promtool, err := exec.LookPath("promtool")
-	if err != nil {
-		t.Skip("needs promtool, which comes with Prometheus")
-	}
-	type object = map[string]any
 	var series, checks []object
 	for _, s := range []struct {
 		instance, program, cluster string
@@ -76,7 +71,19 @@ func TestDashboardCountsEachEdgeOnce(t *testing.T) {
 	for selected, want := range map[string]int{".+": 432, "n.": 2, "n1": 7, "s2": 30, "shop": 1} {
 		checks = append(checks, object{"expr": strings.ReplaceAll(query, "$instance", selected), "exp_samples": []object{{"labels": `{state="step"}`, "value": want}}})
 	}
-	text, _ := json.Marshal(object{"tests": []object{{"interval": "1m", "input_series": series, "promql_expr_test": checks}}})
+	runPromtool(t, series, checks)
+}
+
+type object = map[string]any
+
+// runPromtool checks queries against series that have a value for each minute.
+func runPromtool(t *testing.T, series, checks []object, ruleFiles ...string) {
+	t.Helper()
+	promtool, err := exec.LookPath("promtool")
+	if err != nil {
+		t.Skip("needs promtool, which comes with Prometheus")
+	}
+	text, _ := json.Marshal(object{"rule_files": ruleFiles, "tests": []object{{"interval": "1m", "input_series": series, "promql_expr_test": checks}}})
 	path := filepath.Join(t.TempDir(), "test.yml")
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)

@@ -124,6 +124,8 @@ var definitions = []definition{
 	{"export_readings", "edge stream to outcome", "Readings that the export's rule has processed. The label outcome is summarised, open (its summary is not finished), sent, unchanged, skipped or unreadable."},
 	{"export_late_readings_total", "edge stream to", "Readings that arrived outside the time window to which their timestamp belongs."},
 	{"export_partial_summaries_total", "edge stream to", "Summaries that cover only part of their time window, because the window was closed early."},
+	{"export_complete_through_seconds", "edge to", "The Unix time up to which the hub's stream has all messages of the edge, apart from gaps. A sink may be further behind. Only hubs report it, from the edge's first answer until the export ends."},
+	{"export_open_gaps", "edge to", "Gaps that are neither filled nor closed, as `hub reconcile --at-hub` lists them. Only hubs report it, also for a revoked edge."},
 	{"export_failing", "edge stream to", "1 if an error blocks the export."},
 	{"export_paused", "edge stream to", "1 while the export waits for the hours of its `schedule`, or because the monthly data budget is used up."},
 	{"import_paused", "edge stream", "1 while the import waits for the hours of its `schedule`, or because the monthly data budget is used up."},

@@ -1,0 +1,52 @@
+package metrics_test
+
+import (
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+func TestBooks(t *testing.T) {
+	src, through := source(t), time.Unix(900, 0)
+	src.Fleet = func() (fleet.Report, bool) {
+		return fleet.Report{Edges: []fleet.Edge{
+			{Name: "a", Books: []fleet.Completeness{{Stream: "A", Through: through, OpenGaps: 1}, {Stream: "B", Ended: true}}},
+			{Name: "b", Revoked: through, Books: []fleet.Completeness{{Stream: "A", Through: through, OpenGaps: 2}, {Stream: "B"}}},
+		}}, true
+	}
+	all := gather(t, src)
+	if got := fmt.Sprint(all["petiole_export_open_gaps"], all["petiole_export_complete_through_seconds"], all["petiole_edge_up"]); got != "[1 0 2] [900] [0]" {
+		t.Error(got)
+	}
+}
+
+// No shop has had a mark for three days. Only the one that is linked, and not paused, should have.
+func TestAlertsAboutPeriods(t *testing.T) {
+	var series, checks []object
+	for edge, values := range map[string][3]string{
+		"stuck": {"1x90", "0x90", "0x90"}, "off": {"0x90", "0x90", "0x90"}, "back": {"0x80 1x9", "0x90", "0x90"},
+		"paused": {"1x90", "1x90", "0x90"}, "dead": {"0x90", "0x90", "1x90"},
+	} {
+		put := func(name, labels, values string) {
+			series = append(series, object{"series": fmt.Sprintf(`petiole_%s{job="j",instance="hub",edge=%q,%s}`, name, edge, labels), "values": values})
+		}
+		put("edge_up", "", values[0])
+		put("export_paused", `stream="S",to="SALES"`, values[1])
+		put("export_open_gaps", `to="SALES"`, values[2])
+		put("export_complete_through_seconds", `to="SALES"`, "-259200x90")
+	}
+	for alert, edge := range map[string]string{"PetioleGapOpen": "dead", "PetiolePeriodsStuck": "stuck"} {
+		checks = append(checks, object{
+			"expr": fmt.Sprintf(`count by (edge) (ALERTS{alertname=%q,alertstate="firing"})`, alert), "eval_time": "90m",
+			"exp_samples": []object{{"labels": fmt.Sprintf("{edge=%q}", edge), "value": 1}},
+		})
+	}
+	rules, err := filepath.Abs("../../../../configs/grafana/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	runPromtool(t, series, checks, rules)
+}
