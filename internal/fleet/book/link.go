@@ -2,6 +2,7 @@ package book
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -121,6 +122,9 @@ func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet
 		}
 		return false
 	}
+	if runs {
+		b.findDetours(now, l, e)
+	}
 	intended := b.Intent == removed || b.Intent == planned || !slices.ContainsFunc(b.Lines, (*Line).ran)
 	switch g, lacks := b.endless(), diverts || !runs && !intended; {
 	case lacks && g == nil:
@@ -142,9 +146,42 @@ func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet
 func (b *Book) takenElsewhere(e *fleet.Edge) bool {
 	l := b.Line(e.ID)
 	return l.ran() && !l.reopened() && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool {
-		takes := func(s string) bool { return slices.Contains(x.Subjects, s) || s == "stream "+x.Stream }
-		return !x.Retired && x.Accepted && slices.ContainsFunc(b.Takes, takes)
+		return !x.Retired && x.Accepted && b.sharesSource(&x)
 	})
+}
+
+func (b *Book) sharesSource(x *fleet.Export) bool {
+	return slices.ContainsFunc(b.Takes, func(s string) bool { return slices.Contains(x.Subjects, s) || s == "stream "+x.Stream })
+}
+
+// findDetours opens a gap if a former export has taken the book's subjects to another stream, and no scan has seen
+// that. The change may have been brief, or a restored hub has forgotten it.
+func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
+	explained := b.endless() != nil || l.reopened() || l == b.Lines[0] && len(l.Marks) == 0
+	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
+		for i := range list {
+			x := &list[i]
+			if x.Target() == b.Stream || !b.sharesSource(x) {
+				continue
+			}
+			stored := x.Counts().Stored
+			if !x.Retired { // it runs beside the book's export, so it takes nothing away
+				stored = math.MaxUint64
+			}
+			was := l.Elsewhere[x.Key]
+			if x.Key == "" || stored == was {
+				continue
+			}
+			if l.Elsewhere == nil || len(l.Elsewhere) >= maxLedgers {
+				l.Elsewhere = map[string]uint64{}
+			}
+			l.Elsewhere[x.Key] = stored
+			b.Touch(Event)
+			if x.Retired && stored > was && !explained && !x.LastMessage.Before(fleet.Second(l.Since)) {
+				b.add(b.newGap(now, l, ExportEnded, nil))
+			}
+		}
+	}
 }
 
 // holdsMessages reports whether an export may have messages that have neither arrived nor count as lost.

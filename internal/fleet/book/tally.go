@@ -11,6 +11,8 @@ import (
 type tally struct {
 	Losses   map[string]losses `json:"losses,omitempty"` // by [fleet.Export.Key]
 	Mistimed time.Time         `json:"mistimed,omitzero"`
+	// Elsewhere has what other exports of the same subjects have stored, by their keys.
+	Elsewhere map[string]uint64 `json:"elsewhere,omitempty"`
 
 	Stored uint64 `json:"stored,omitempty"`
 	// Foreign is the part of Stored that the stream has not counted for this computer, as after a change of hub.
