@@ -66,6 +66,7 @@ test('each trouble is told in plain words, to its end', async t => {
     ['sinks/#view=hub', 'Sink SALES needs you', '1,450 waiting for 3 min', 'archive into directory /srv/sales: nothing waiting'],
     ['rollout/', 'The upgrade needs you', 'Upgrade to 1.5.0 for *: stopped; 0 done, 7 waiting, 1 failed', 'failed: it crashed: <b>index</b>', 'Version 1.4.2 on'],
     ['edge-blocked/', '2 messages cannot leave', 'blocked'],
+    ['edge-sources/', 'A machine has sent nothing usable for longer than the setting expect_each allows', 'Check plant.<m07>', 'quiet', 'Nothing usable yet', 'And 38 more'],
     ['edge-lost/', 'Messages were lost', 'the restored hub lacks 800 messages'],
     ['edge-refused/', 'Not linked to the hub for 5 h', 'use it here with edge join.'],
   ]) {

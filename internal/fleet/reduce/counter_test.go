@@ -2,7 +2,6 @@ package reduce
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"strconv"
@@ -199,7 +198,7 @@ func TestHeldTimeIsPartialAfterASlowClock(t *testing.T) {
 		var hour string
 		for _, m := range d.sent {
 			if strings.HasPrefix(string(m.Data), `{"start":"2026-01-01T09:`) {
-				hour += fmt.Sprintln(string(m.Data))
+				hour += string(m.Data)
 			}
 		}
 		if !strings.Contains(hour, `"partial":true,"fields":{"value":`) {

@@ -30,15 +30,16 @@ func (w *window) addDoubt(field int, d *doubt) {
 	if *d == (doubt{}) {
 		return
 	}
-	if w.doubts == nil {
-		w.doubts = make([]doubt, len(w.fields))
+	f := w.editFlaws()
+	if f.doubts == nil {
+		f.doubts = make([]doubt, len(w.fields))
 	}
-	w.doubts[field].add(d)
+	f.doubts[field].add(d)
 }
 
 func (w *window) doubtful(field int) (sum decimal.Sum) {
-	if w.doubts != nil {
-		for _, part := range w.doubts[field] {
+	if doubts := w.knownFlaws().doubts; doubts != nil {
+		for _, part := range doubts[field] {
 			sum = sum.Add(part)
 		}
 	}

@@ -42,7 +42,9 @@ func (r *Reducer) hold(o *observation, w *window, start int64) {
 			continue
 		}
 		h := &w.fields[i].held
-		w.clockBack = w.clockBack || h.from-now > TickLag.Milliseconds()
+		if h.from-now > TickLag.Milliseconds() {
+			w.editFlaws().clockBack = true
+		}
 		h.advance(now)
 		h.value, h.until = decimal.Number{}, now
 		if f.isNumber {
@@ -76,7 +78,7 @@ func (r *Reducer) carryHolds(closed *entry) {
 		id := sha256.Sum256(closed.summary[:])
 		next = r.openWindow(summaryID(id[:]), end, end)
 	} else {
-		closed.clockBack, next.clockBack = true, true
+		closed.editFlaws().clockBack, next.editFlaws().clockBack = true, true
 	}
 	r.unpack(next)
 	from := millis(closed.end - start) // not 0 only where a zone moves its clocks by half an hour

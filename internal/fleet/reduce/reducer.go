@@ -169,7 +169,7 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 		r.bands[i] = next.Deadband.For([]byte(path.Name()))
 	}
 	for _, t := range r.tables() {
-		t.maxValue = r.maxValue(t.kind)
+		t.maxValue, t.maxLeaps = r.maxValue(t.kind), r.width()*maxLeap
 	}
 	for _, e := range holding {
 		r.resumeHolds(e, former)
@@ -245,7 +245,7 @@ func (r *Reducer) CloseDue(now int64) bool {
 	case open && due <= now:
 		r.closeWindow(r.windows.first(), due, false)
 	case open && r.windows.lastDue > now+int64(r.longestOpen()+time.Minute):
-		r.windows.first().clockBack = true
+		r.windows.first().editFlaws().clockBack = true
 		r.closeWindow(r.windows.first(), now, true)
 	default:
 		return false

@@ -71,16 +71,19 @@ func (r *Reducer) Take() Batch {
 
 func (r *Reducer) takeChanges(b *Batch, t *table) {
 	b.Changes = slices.Grow(b.Changes, len(t.changed))
+	if t.kind == counterEntry {
+		b.Extras = slices.Grow(b.Extras, len(t.changed))
+	}
 	for _, e := range t.changed {
-		var value []byte
+		c := Change{Key: storedKey(e.id)}
 		if !e.removed {
-			value = r.pack(e, t.kind)
+			c.Value = r.pack(e, t.kind)
 		}
 		if !e.removed || e.stored {
-			b.Changes = append(b.Changes, Change{storedKey(e.id), value})
+			b.Changes = append(b.Changes, c)
 		}
-		r.takeExtra(b, e, value)
-		e.changed, e.stored = false, true
+		r.takeExtra(b, e, c)
+		e.changed, e.leapsCounted, e.stored = false, false, true
 	}
 	t.changed, t.changedBytes = nil, 0
 }

@@ -7,7 +7,6 @@ import (
 	"iter"
 
 	"petiole/internal/fleet/reduce/decimal"
-	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/varint"
 )
 
@@ -17,29 +16,40 @@ import (
 // maxOrphans is how many extras without an entry one batch deletes.
 const maxOrphans = 256
 
-// maxExtra bounds the [Change] of an entry's extra.
+// maxLeap bounds a field's mark and dip, and so its doubt too. Most entries have none. If they counted it, a
+// record would be full far sooner, and the edge would write more often.
+const maxLeap = (5+len(doubt{}))*decimal.MaxEncoded + 1
+
+func (e *entry) hasLeaps() bool {
+	for i := range e.bases {
+		if e.bases[i].mark != nil || e.bases[i].dip != nil {
+			return true
+		}
+	}
+	return e.flaws != nil
+}
+
+// maxExtra bounds the [Change] of an entry's extra, without its leaps.
 func (r *Reducer) maxExtra(kind entryKind) int {
-	const fixed, ofDoubt = changeFraming + 2*maxVarint, len(doubt{}) * decimal.MaxEncoded
+	const fixed = changeFraming + 2*maxVarint
 	switch {
 	case kind == counterEntry:
-		return fixed + r.width()*(4*maxVarint+6*decimal.MaxEncoded+ofDoubt)
-	case kind == windowEntry && r.rule.Stats&rule.Increase != 0:
-		return fixed + r.width()*ofDoubt
+		return fixed + r.width()*(3*maxVarint+decimal.MaxEncoded+2)
 	case kind == windowEntry && r.rule.Hold > 0:
 		return fixed
 	}
 	return 0
 }
 
-// takeExtra adds the extra of a changed entry to the batch. value is nil if the entry was removed.
-func (r *Reducer) takeExtra(b *Batch, e *entry, value []byte) {
+// takeExtra adds the extra of an entry to the batch, given the entry's own change.
+func (r *Reducer) takeExtra(b *Batch, e *entry, c Change) {
 	var extra []byte
-	if value != nil && (e.bases != nil || e.doubts != nil || e.clockBack) {
-		r.text = e.encodeExtra(binary.AppendUvarint(r.text[:0], uint64(crc32.ChecksumIEEE(value))))
+	if !e.removed && (e.bases != nil || e.flaws != nil) {
+		r.text = e.encodeExtra(binary.AppendUvarint(r.text[:0], uint64(crc32.ChecksumIEEE(c.Value))))
 		extra = bytes.Clone(r.text)
 	}
 	if extra != nil || e.hasExtra {
-		b.Extras = append(b.Extras, Change{storedKey(e.id), extra})
+		b.Extras = append(b.Extras, Change{c.Key, extra})
 	}
 	e.hasExtra = extra != nil
 }
@@ -76,9 +86,10 @@ func (e *entry) encodeExtra(b []byte) []byte {
 	for i := range e.bases {
 		b = e.bases[i].history.encode(b)
 	}
-	b = appendFlag(appendFlag(b, e.clockBack), e.doubts != nil)
-	for i := range e.doubts {
-		b = e.doubts[i].encode(b)
+	f := e.knownFlaws()
+	b = appendFlag(appendFlag(b, f.clockBack), f.doubts != nil)
+	for i := range f.doubts {
+		b = f.doubts[i].encode(b)
 	}
 	return b
 }
@@ -102,7 +113,9 @@ func (e *entry) decodeExtra(in *varint.Reader, width int) {
 	for i, h := range histories {
 		e.bases[i].history = h
 	}
-	e.clockBack, e.doubts = clockBack, doubts
+	if clockBack || doubts != nil {
+		e.flaws = &flaws{doubts, clockBack}
+	}
 }
 
 func (h *history) encode(b []byte) []byte {

@@ -34,8 +34,8 @@ func (r *Reducer) sendSummary(e *entry, now int64, partial bool) bool {
 	if !slices.ContainsFunc(e.fields, e.shows) {
 		return false
 	}
-	r.doubts.count(g, e.doubts)
-	if partial = partial || e.clockBack; partial {
+	r.doubts.count(g, e.knownFlaws().doubts)
+	if partial = partial || e.knownFlaws().clockBack; partial {
 		r.counts.Partial++
 	}
 	r.text = r.appendSummary(r.text[:0], g, &e.window, partial)
@@ -82,7 +82,7 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 
 // shows reports whether the summary lists a field. It lists a held value whose time a wrong clock has taken.
 func (w *window) shows(a aggregate) bool {
-	return a.count > 0 || a.held.covered > 0 || w.clockBack && a.held.holds()
+	return a.count > 0 || a.held.covered > 0 || w.knownFlaws().clockBack && a.held.holds()
 }
 
 func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64, doubtful decimal.Sum) []byte {

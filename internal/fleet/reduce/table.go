@@ -16,9 +16,10 @@ type entry struct {
 	bases    []base // with stats=increase; one for each field
 	birth    *birth // with read=sparkplug
 
-	index                    int32 // in the queue; so narrow, an entry fits an allocation of 256 bytes
+	index                    int32 // in the queue
 	changed, stored, removed bool
 	hasExtra                 bool // in the stored state
+	leapsCounted             bool // in changedBytes
 }
 
 func (e *entry) leavesBefore(o *entry) bool {
@@ -34,6 +35,7 @@ const windowEntry, lastEntry, counterEntry, birthEntry entryKind = 0, 1, 2, 3
 type table struct {
 	kind     entryKind
 	maxValue int // bounds the stored form of an entry, without its key
+	maxLeaps int // bounds what leaps add to that
 
 	byKey   map[string]*entry
 	queue   queue
@@ -95,6 +97,10 @@ func (t *table) touch(e *entry) {
 		e.changed = true
 		t.changed = append(t.changed, e)
 		t.changedBytes += t.maxEncoded(e)
+	}
+	if !e.leapsCounted && e.hasLeaps() {
+		e.leapsCounted = true
+		t.changedBytes += t.maxLeaps
 	}
 }
 

@@ -19,12 +19,31 @@ type window struct {
 	msgs         uint64 // the messages that count as open until it closes
 	opened       int64  // the arrival of its first reading; not stored, so 0 after Load
 
-	doubts    []doubt // one for each field, or nil
-	clockBack bool    // the clock has gone back, so that held time is missing or repeated
+	flaws *flaws // mostly nil
 
 	// A window has its statistics in one of two forms; see [Reducer.Share].
 	fields []aggregate
 	packed []byte // the end of its stored value
+}
+
+// flaws says why a window's summary may be wrong.
+type flaws struct {
+	doubts    []doubt // one for each field, or nil
+	clockBack bool    // the clock has gone back, so that held time is missing or repeated
+}
+
+func (w *window) knownFlaws() flaws {
+	if w.flaws == nil {
+		return flaws{}
+	}
+	return *w.flaws
+}
+
+func (w *window) editFlaws() *flaws {
+	if w.flaws == nil {
+		w.flaws = &flaws{}
+	}
+	return w.flaws
 }
 
 // aggregate has the statistics of one field.
@@ -95,6 +114,7 @@ func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 	e.add(m.Seq, o, start, late)
 	if r.rule.Stats&rule.Increase != 0 {
 		r.countSteps(m, o, &e.window)
+		r.windows.touch(e) // its extra may have grown
 	}
 	out.late = out.late || late
 	if out.window == nil || out.window.removed || out.window.leavesBefore(e) {

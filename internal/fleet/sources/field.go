@@ -15,6 +15,10 @@ type field struct {
 
 // add takes the field's bit of a message's values. It reports whether a restart must not forget the change.
 func (f *field) add(v Values, bit uint8, at int64) (news bool) {
+	if v.Usable&bit != 0 && f.usable == streak && f.missing+f.text == 0 { // the usual case
+		f.at = at
+		return false
+	}
 	before := *f
 	switch {
 	case v.Usable&bit != 0:

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/sources"
 )
 
 // Start is the time of a fleet's first report.
@@ -21,7 +22,7 @@ type Fleet struct {
 }
 
 // Fleets lists the names of the example fleets that [New] accepts.
-var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds"}
+var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds"}
 
 // New returns the named fleet, or nil if the name is not in [Fleets].
 func New(name string) *Fleet {
@@ -52,6 +53,15 @@ func New(name string) *Fleet {
 	case "edge-well":
 		r.Here = "Shop York Riverside"
 		r.Edges = []fleet.Edge{edge(r.Here, trouble{}, rand.New(rand.NewPCG(2, 2)))}
+	case "edge-sources":
+		r.Here = "Plant Derby"
+		r.Edges = []fleet.Edge{edge(r.Here, trouble{}, rand.New(rand.NewPCG(2, 2)))}
+		x, since := &r.Edges[0].Exports[0], Start.Add(-14*time.Minute)
+		x.Sources = &sources.Summary{Known: 40, Quiet: sources.Group{Count: 1, Names: []string{"plant.<m07>"}, Since: since}}
+		r.Sources = &sources.Listing{More: 38, Sources: []sources.Row{
+			{Export: x.To, Source: "plant.<m07>", LastMessage: since, LastUsable: since, State: "quiet", Quiet: true},
+			{Export: x.To, Source: "plant.m01", LastMessage: Start, State: "learning"},
+		}}
 	case "restored":
 		restored(&r)
 	case "nodes":
