@@ -97,7 +97,7 @@ function machine(edge) {
   const { disk } = edge;
   const room = disk.full ? 'full' : disk.free < 0 ? '' : `${size(disk.free)} free`;
   return html('dl', ...fact('Disk', room && room + (disk.size ? `${disk.full ? ':' : ' of'} ${size(disk.size)}` : ''), disk.full),
-    ...fact('Clock', (edge.online || edge.clock_ns) && clock(edge.clock_ns)),
+    ...fact('Clock', fleet.here && edge.conditions.some(c => c.code === 'clock_behind') ? 'behind its stored readings' : (edge.online || edge.clock_ns) && clock(edge.clock_ns)),
     ...fact('Line', edge.online ? `answers in ${Math.max(1, Math.round(edge.rtt_ns / 1e6))} ms` : edge.refused ? 'not let in' : edge.seen ? `no answer since ${when(edge.seen)}` : 'no answer', edge.act && !edge.online),
     ...fact('Carrier', edge.online && (edge.carrier_reason || edge.carrier?.toUpperCase())),
     ...limits(edge.budget || {}), ...fact('Address', edge.addr), ...fact('Account', edge.account), ...fact('Domain', edge.domain_refused ? 'refused' : edge.domain, edge.domain_refused), ...fact('Version', edge.version),
