@@ -106,7 +106,7 @@ func (bs *books) adopt(now time.Time) {
 			}
 			if b := begin(s, x.Target()); b.Began.Equal(now) {
 				x.Ledger = new(own(&x))
-				b.Admit(at.device, time.Time{}).Adopt(&x, e.edge.Seen)
+				b.Adopt(&e.edge, &x)
 			}
 		}
 	}

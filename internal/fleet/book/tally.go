@@ -1,7 +1,9 @@
 package book
 
 import (
+	"cmp"
 	"maps"
+	"slices"
 	"time"
 
 	"petiole/internal/fleet"
@@ -61,13 +63,19 @@ func lossesOf(x *fleet.Export, before time.Time) losses {
 	return s
 }
 
-// Adopt takes the figures that the hub had of an export before the book began.
-func (l *Line) Adopt(x *fleet.Export, seen time.Time) {
+// Adopt takes the hub's record of a computer, and of one of its exports, from before the book began.
+func (b *Book) Adopt(e *fleet.Edge, x *fleet.Export) {
+	l := b.Admit(e.ID, time.Time{})
+	l.Seen, l.Mute = Stamp(e.Seen), !e.KnowsRules
+	if e.Stopped && !e.Online && !slices.ContainsFunc(b.rows(e), holdsMessages) { // it may be a farewell
+		l.Stopped = l.Seen
+	}
 	if l.Losses == nil {
 		l.Losses = map[string]losses{}
 	}
-	if l.Seen = Stamp(seen); x.Key != "" && x.Ledger != nil {
+	if x.Key != "" && x.Ledger != nil {
 		s := lossesOf(x, time.Time{})
+		s.Uncounted = cmp.Or(s.Uncounted, x.Occurred)
 		s.Unknown = true // the hub's record does not tell whose doubt it shows
 		l.Losses[x.Key] = s
 	}
