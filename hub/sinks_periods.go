@@ -122,7 +122,7 @@ func (s *sinks) nodeBlocks(ctx context.Context, req book.Request) ([]sinkBlock, 
 
 func (e *sinkEntry) block(ctx context.Context, req book.Request) sinkBlock {
 	c, st := &e.config, e.status()
-	b := book.Block{Account: cmp.Or(c.Account, accounts.Global), Stream: c.Stream, Sink: c.Name, Label: st.Destination, Problem: st.Error}
+	b := book.Block{Account: cmp.Or(c.Account, accounts.Global), Stream: c.Stream, Sink: c.Name, Table: c.Table, Label: st.Destination, Problem: st.Error}
 	if e.sink != nil {
 		var all sink.Periods
 		all, b.Problem = e.sink.Periods(ctx, req.Fresh)

@@ -16,7 +16,7 @@ import (
 
 // periodRow has the columns of the table petiole_periods. nil is NULL, or an open end.
 type periodRow struct {
-	Name     string      `json:"name"` // of the sink, or of a stream without one
+	Name     string      `json:"name"` // of the table, or else of the sink, or else of the stream
 	Edge     string      `json:"edge"`
 	Since    *time.Time  `json:"since"`
 	Until    *time.Time  `json:"until"`
@@ -60,7 +60,7 @@ func (v *periodView) rows(yield func(periodRow) bool) {
 		return new(t.In(v.zone))
 	}
 	for _, b := range v.Blocks {
-		name := cmp.Or(b.Sink, accounts.Label(b.Account, b.Stream))
+		name := cmp.Or(b.Table, b.Sink, accounts.Label(b.Account, b.Stream))
 		for i := range b.Shops {
 			for p := range v.periods(&b.Shops[i]) {
 				if !yield(periodRow{name, b.Shops[i].Edge, local(p.Since), local(p.Until), p.State, orNull(p.Cause), p.Missing, orNull(p.By), local(p.At), orNull(p.Reason)}) {

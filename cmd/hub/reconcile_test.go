@@ -74,7 +74,7 @@ func chainView() *periodView {
 		shops = append(shops, book.Shop{Edge: fmt.Sprint("shop-", i), Periods: []book.Period{{Interval: book.Interval{Until: at(30)}, State: book.Complete}}})
 	}
 	return &periodView{zone: time.UTC, Report: &book.Report{
-		Time: at(30), Interval: book.Interval{Since: day, Until: at(24)}, Blocks: []book.Block{{Sink: "sales", Label: "table sales", Shops: shops}},
+		Time: at(30), Interval: book.Interval{Since: day, Until: at(24)}, Blocks: []book.Block{{Sink: "SALES", Table: "sales", Label: "table sales", Shops: shops}},
 	}}
 }
 

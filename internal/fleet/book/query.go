@@ -56,8 +56,9 @@ func ByName(statements map[string][]Statement) (groups [][]Statement) {
 type Block struct {
 	Account string `json:"account"`
 	Stream  string `json:"stream"`
-	Sink    string `json:"sink,omitempty"` // its name
-	Label   string `json:"label"`          // such as "table sales" or "stream SALES"
+	Sink    string `json:"sink,omitempty"`  // its name
+	Table   string `json:"table,omitempty"` // of a PostgreSQL sink
+	Label   string `json:"label"`           // such as "table sales" or "stream SALES"
 	// Problem says why the sink's periods do not advance or cannot be read, and what to do.
 	Problem string `json:"problem,omitempty"`
 	Shops   []Shop `json:"edges"` // sorted by name
