@@ -22,6 +22,7 @@ async function visit(t, path, options = {}) {
   });
   await page.goto(url + path);
   await page.waitForFunction(() => document.getElementById('headline').textContent);
+  if (path.includes('view=days')) await page.locator('.shop').first().waitFor();
   return page;
 }
 const text = (page, selector) => page.locator(selector).first().innerText();
@@ -171,9 +172,46 @@ test('a server that starts says so', async t => {
   await until(page, 'h1', '3 silent');
 });
 
+test('the calendar shows the exceptions first, and explains a day', async t => {
+  const page = await visit(t, 'small/#view=days', { timezoneId: 'UTC' });
+  assert.equal(await text(page, 'h1'), '1 edge with a gap, 1 waiting');
+  assert.deepEqual(await page.locator('.block h2').allInnerTexts(), ['table sales', 'directory /srv/sales']);
+  const worst = await page.locator('.block:first-child [tabindex="0"]').evaluateAll(all => all.map(b => [b.dataset.day, b.querySelector('use').href.baseVal]));
+  assert.deepEqual(worst.map(([state]) => state), ['gap', 'waiting', 'unknown', 'closed', 'assumed', 'complete', 'complete']);
+  assert.equal(new Set(worst.map(([, symbol]) => symbol)).size, 6);
+  await page.locator('[data-day=closed]').first().click();
+  assert.match(await text(page, '.periods'), /10:00 until .* 11:00.*up to 12.*Closed by ann .*“<b>training<\/b> `sales`”/s);
+  for (const key of ['ArrowUp', 'ArrowUp', 'ArrowUp', 'ArrowRight', 'Enter']) await page.keyboard.press(key);
+  assert.match(await text(page, '.periods'), /7 March.*replaced without a last report.*Missing: unknown/s);
+  await page.click('#earlier');
+  await until(page, '#rest', '8 Jan 2026 to 7 Feb 2026');
+  await until(page, '.block', '1 unknown, 6 complete');
+  await page.route('**/periods.json*', route => route.fulfill({ json: { silent: { south: 'it is not connected' } } }));
+  await page.click('#later');
+  await until(page, '#rest', 'cluster south is missing');
+  assert.equal(await text(page, 'h1'), 'The calendar may be out of date');
+});
+
+test("the calendar has the viewer's days", async t => {
+  for (const [timezoneId, days] of [['America/New_York', ['7']], ['Asia/Kolkata', ['7', '8']], ['Asia/Tokyo', ['8']]]) {
+    const page = await visit(t, 'small/#view=days&to=nonsense', { timezoneId });
+    assert.deepEqual(await page.locator('.block:first-child [data-day=gap]').evaluateAll(all => all.map(b => b.title.match(/\d+/)[0])), days);
+  }
+});
+
+test('the calendar of 2,000 shops stays small', async t => {
+  const page = await visit(t, 'big/#view=days'), rows = page.locator('.block:first-child .shop th');
+  assert.equal(await text(page, '.more'), 'Show more (1,985 left, all complete)');
+  await page.locator('.more').first().click();
+  assert.equal(await rows.count(), 115);
+  const name = await rows.last().innerText();
+  await page.fill('#day-search', name);
+  assert.ok((await page.locator('.block:last-child .shop th').allInnerTexts()).includes(name));
+});
+
 test('everybody can read it', async t => {
   const axe = createRequire(import.meta.url).resolve('axe-core/axe.min.js');
-  for (const path of ['usual/#state=behind', 'usual/#edge=Boutique+Nîmes+Gare&q=gare', 'usual/#view=hub', 'edge/', 'login/', 'none/', 'restored/', 'nodes/', 'rollout/']) {
+  for (const path of ['usual/#state=behind', 'usual/#edge=Boutique+Nîmes+Gare&q=gare', 'usual/#view=hub', 'edge/', 'login/', 'none/', 'restored/', 'nodes/', 'rollout/', 'small/#view=days']) {
     for (const colorScheme of path === 'usual/#state=behind' ? ['light', 'dark'] : ['light']) {
       const page = await visit(t, path, { colorScheme, bypassCSP: true });
       await page.addScriptTag({ path: axe });
@@ -185,7 +223,7 @@ test('everybody can read it', async t => {
 });
 
 test('a phone shows all of it', async t => {
-  for (const path of ['usual/', 'usual/#edge=Boutique+Nîmes+Gare', 'usual/#view=hub', 'edge/', 'alone/', 'none/', 'started/', 'login/', 'restored/', 'nodes/#view=hub', 'edge-refused/']) {
+  for (const path of ['usual/', 'usual/#edge=Boutique+Nîmes+Gare', 'usual/#view=hub', 'edge/', 'alone/', 'none/', 'started/', 'login/', 'restored/', 'nodes/#view=hub', 'edge-refused/', 'small/#view=days']) {
     const page = await visit(t, path, { viewport: { width: 360, height: 780 } });
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${path} is too wide`);
     await page.context().close();

@@ -53,6 +53,7 @@ type Handler struct {
 	Options
 	changes  *changeTracker
 	sessions *sessions
+	calendar calendarCache
 }
 
 //go:embed files
@@ -91,6 +92,9 @@ func New(o Options) *Handler {
 	h.changes.page = hex.EncodeToString(version.Sum(nil)[:8])
 	mux.HandleFunc("GET /fleet.json", h.ready(h.data))
 	mux.HandleFunc("GET /warnings.json", h.ready(h.warnings))
+	if o.Commands != nil {
+		mux.HandleFunc("GET /periods.json", h.ready(h.periods))
+	}
 	mux.HandleFunc("POST "+admin.CommandPath+"{name}", h.ready(h.command))
 	mux.HandleFunc("GET /login", h.ready(h.sessions.ways))
 	mux.HandleFunc("POST /login", h.ready(h.sessions.login))

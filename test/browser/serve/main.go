@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/page"
 	"petiole/internal/ops/page/sample"
@@ -60,6 +61,9 @@ func handler() http.Handler {
 	list := ""
 	show := func(name string, f *sample.Fleet, o page.Options) {
 		o.Report = func() (fleet.Report, bool) { return f.Report(now()) }
+		o.Commands = &page.Commands{
+			On: func() bool { return o.Public }, Roles: map[string]admin.Role{admin.LogsCommand: admin.Viewer}, Run: commands(f),
+		}
 		mux.Handle("/"+name+"/", http.StripPrefix("/"+name, page.New(o)))
 		list += fmt.Sprintf("<li><a href=%q>%s</a>\n", name+"/", html.EscapeString(name))
 	}
@@ -67,16 +71,25 @@ func handler() http.Handler {
 		show(name, sample.New(name), page.Options{})
 	}
 	show("login", sample.New("usual"), page.Options{Login: keeper{}})
-	show("staff", sample.New("rollout"), page.Options{Login: keeper{}, Public: true, Commands: &page.Commands{
-		On: func() bool { return true }, Roles: map[string]admin.Role{admin.LogsCommand: admin.Viewer}, Run: warnings,
-	}})
+	show("staff", sample.New("rollout"), page.Options{Login: keeper{}, Public: true})
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = fmt.Fprintf(w, "<!doctype html><title>Fleets</title><ul>%s</ul>", list)
 	})
 	return mux
 }
 
-func warnings(_ context.Context, _ string, request []byte) (any, error) {
+func commands(f *sample.Fleet) admin.Command {
+	return func(_ context.Context, name string, request []byte) (any, error) {
+		if name != book.ReportCommand {
+			return warnings(request)
+		}
+		var req book.Request
+		err := json.Unmarshal(request, &req)
+		return f.Periods(req.Interval), err
+	}
+}
+
+func warnings(request []byte) (any, error) {
 	var req fleet.LogRequest
 	err := json.Unmarshal(request, &req)
 	r, _ := sample.New("rollout").Report(sample.Start)

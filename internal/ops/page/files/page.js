@@ -1,5 +1,6 @@
 // The main module: it chooses the view, polls the server, and handles mouse and keyboard.
 import { address, chosen, link, nameEdges } from './address.js';
+import { drawCalendar, forgetCalendar } from './calendar.js';
 import { drawVersions, forgetWarnings } from './care.js';
 import { Locked, Unready, edges, fleet, forget, now, read } from './data.js';
 import { $, announce, figure, put, set, sign } from './draw.js';
@@ -57,14 +58,16 @@ function drawVerdict() {
 }
 
 function drawHead() {
-  const server = fleet.alone || address().get('view') === 'hub';
-  server ? drawServer() : drawVerdict();
+  const views = { edges: drawVerdict, days: drawCalendar, hub: drawServer }, wanted = fleet.alone ? 'hub' : address().get('view');
+  const view = Object.hasOwn(views, wanted) ? wanted : 'edges';
+  views[view]();
   drawIll();
-  if (server) $('invite').hidden = true;
-  $('invited').hidden = server || !fleet.invitations.length;
-  $('hub').hidden = !server;
-  $('edges').hidden = $('total').hidden = server || !edges.size;
-  for (const a of $('views').children) set(a, { 'aria-current': (a.hash === '#view=hub') === server ? 'page' : null });
+  if (view !== 'edges') $('invite').hidden = true;
+  $('invited').hidden = view !== 'edges' || !fleet.invitations.length;
+  $('hub').hidden = view !== 'hub';
+  $('days').hidden = view !== 'days';
+  $('edges').hidden = $('total').hidden = view !== 'edges' || !edges.size;
+  for (const a of $('views').children) set(a, { 'aria-current': a.hash === '#view=' + view ? 'page' : null });
 }
 
 function draw() {
@@ -77,7 +80,7 @@ function draw() {
   put($('place'), fleet.here || '');
   if (here) return drawHere(here);
   drawHead();
-  drawTable();
+  if ($('days').hidden) drawTable();
   drawPanel();
 }
 
@@ -95,7 +98,8 @@ function drawLost(error) {
 async function lock() {
   forget();
   forgetWarnings();
-  for (const id of ['views', 'edges', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill']) $(id).hidden = true;
+  forgetCalendar();
+  for (const id of ['views', 'edges', 'days', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill']) $(id).hidden = true;
   for (const part of document.querySelectorAll('header, main')) part.inert = false;
   document.body.classList.remove('open', 'at-edge');
   clearTable();
@@ -166,7 +170,7 @@ addEventListener('keydown', event => {
   if (event.key === 'Escape' && address().get('edge')) return close();
   if (event.target.matches('input') || event.ctrlKey || event.metaKey || event.altKey) return;
   const row = event.target.closest('#rows tr'), next = { ArrowDown: row?.nextSibling, ArrowUp: row?.previousSibling }[event.key];
-  const target = event.key === '/' ? $('search') : next?.querySelector('a');
+  const target = event.key === '/' ? $($('days').hidden ? 'search' : 'day-search') : next?.querySelector('a');
   if (target) { event.preventDefault(); target.focus(); }
 });
 $('rows').addEventListener('click', event => {
@@ -174,7 +178,7 @@ $('rows').addEventListener('click', event => {
 });
 $('close').addEventListener('click', close);
 $('resort').addEventListener('click', draw);
-$('search').addEventListener('input', event => go({ q: event.target.value }));
+for (const id of ['search', 'day-search']) $(id).addEventListener('input', event => go({ q: event.target.value }));
 for (const button of document.querySelectorAll('[data-sort]')) button.addEventListener('click', () => {
   const { sort } = button.dataset;
   go({ sort: (address().get('sort') || 'worst') === sort ? '-' + sort : sort });

@@ -22,7 +22,7 @@ type Fleet struct {
 }
 
 // Fleets lists the names of the example fleets that [New] accepts.
-var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds"}
+var Fleets = []string{"usual", "well", "small", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds"}
 
 // New returns the named fleet, or nil if the name is not in [Fleets].
 func New(name string) *Fleet {
@@ -33,6 +33,8 @@ func New(name string) *Fleet {
 		r.Edges = edges(400, troubles)
 	case "well":
 		r.Edges = edges(400, nil)
+	case "small":
+		r.Edges = edges(7, nil)
 	case "big":
 		r.Edges = edges(2000, troubles)
 	case "none":
