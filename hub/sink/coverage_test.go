@@ -154,6 +154,12 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.at(5, "complete 2 closed 5 waiting", refit)
 			o.at(6, "complete 2 gap:edge_replaced 4 complete 6 waiting", marked("pc", 6, dead))
 		},
+		"a computer is forgotten during accepted waiting time": func(o *oneShop) {
+			refit := signedAt(5, marked("pc", 2), hours(2, 5))
+			refit.Closures[0].Waiting = true
+			o.at(5, "complete 2 closed 5 waiting", refit)
+			o.at(6, "complete 2 gap:unrecorded 6 waiting", marked("new", 6))
+		},
 		"a cluster is silent": func(o *oneShop) {
 			far, cut := marked("old", 2), map[string]string{"us": "cut"}
 			far.Cluster, o.silent = "us", cut

@@ -133,10 +133,10 @@ func (l timeline) lose(x loss) timeline {
 	}, cutAt(x.Time))
 }
 
-// orphan turns waiting time into a gap, because the books no longer expect its marks.
+// orphan turns waiting time into a gap, even if it was accepted, because the books no longer expect its marks.
 func (l timeline) orphan() timeline {
 	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
-		if p.State == book.Waiting && !signedGap(p) {
+		if (p.State == book.Waiting || p.State == book.Closed) && !signedGap(p) {
 			return book.Period{State: book.Gap, Cause: book.Unrecorded}
 		}
 		return p
