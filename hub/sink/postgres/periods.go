@@ -35,12 +35,13 @@ const (
 
 // writePeriods gives the position of table $1 the token $3, the state $4 and, unless it is NULL, $8, if it has the
 // token $2. Only then does it replace the periods of the edges $5 with $6. $7 is the time for [intact].
+// IS TRUE makes the server hash the edges. With stale statistics, a join would parse them again for each row.
 var writePeriods = `
 WITH moved AS (
 	UPDATE {positions} p SET token = $3, state = $4, exports = coalesce($8::json, p.exports)
 	WHERE name = $1 AND token = $2 AND ` + strings.Replace(intact, "$21", "$7", 1) + ` RETURNING name
 ), deleted AS (
-	DELETE FROM {periods} WHERE name = $1 AND edge IN (SELECT json_array_elements_text($5)) AND EXISTS (SELECT FROM moved)
+	DELETE FROM {periods} WHERE name = $1 AND (edge IN (SELECT json_array_elements_text($5))) IS TRUE AND EXISTS (SELECT FROM moved)
 ), inserted AS (
 	INSERT INTO {periods} (name, ` + periodColumns + `)
 	SELECT moved.name, ` + periodColumns + ` FROM moved, json_populate_recordset(NULL::{periods}, $6)
