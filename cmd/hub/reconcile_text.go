@@ -211,6 +211,8 @@ func (v *periodView) remedy(x *exception) string {
 		return "`hub edges history NAME` shows the change. Undo it if it is a mistake, look for the messages in the other stream, and " + orClose
 	case x.Cause == book.Clock:
 		return "nothing is missing, but rows may have the wrong time. Correct the clock and those rows, and " + orClose
+	case x.Cause == book.Unrecorded:
+		return "the hub's backup is older than this computer. Invite it, and let it join again. If it is dead, " + orClose
 	case x.Cause == book.SinkGap, x.Cause == book.SinkMissing:
 		return "`hub status` describes the sink's loss. Enter the missing data from another record, and " + orClose
 	}
