@@ -61,8 +61,9 @@ func streamOf(b *book.Book) streamID { return streamID{b.Account, b.Stream} }
 // watched is what the books know of a stream.
 type watched struct {
 	book.Stream
-	forked   time.Time // when it last lost a part of the known history
-	answered bool      // at the last scan
+	forked   time.Time         // when it last lost a part of the known history
+	known    map[uint64]uint64 // its Ends when it last existed
+	answered bool              // at the last scan
 }
 
 // offersLast is how long an offer to a stream may outlive its history, as across a gateway.
@@ -70,6 +71,7 @@ const offersLast = time.Minute
 
 // take updates w from an answer. That of a stream that does not exist is empty.
 func (w *watched) take(now time.Time, h *History, exists bool) {
+	w.Exchanged = false
 	if epoch, end := w.Epoch, w.Ends[w.Epoch]; len(h.Epochs) > 0 || !exists && (epoch != 0 || w.Ends == nil) {
 		w.Stream = book.Stream{Ends: map[uint64]uint64{}, Since: now}
 		for _, m := range h.Epochs.Through(h.Last) {
@@ -78,12 +80,25 @@ func (w *watched) take(now time.Time, h *History, exists bool) {
 		if w.Ends[epoch] < end {
 			w.forked = now
 		}
+		if exists {
+			w.Exchanged, w.known = exceeds(w.known, w.Ends, 0) && exceeds(w.Ends, w.known, w.Epoch), w.Ends
+		}
 	}
 	if w.Since.After(now) { // the clock has gone back
 		w.Since = now
 	}
 	w.Ends[w.Epoch], w.Shares, w.Damaged = h.Last, h.Shares, h.Damaged
 	w.Settled, w.answered = now.Sub(w.forked).Abs() >= offersLast, true
+}
+
+// exceeds reports whether a history has messages that another lacks, apart from one epoch.
+func exceeds(ends, other map[uint64]uint64, except uint64) bool {
+	for epoch, end := range ends {
+		if epoch != except && end > other[epoch] {
+			return true
+		}
+	}
+	return false
 }
 
 // checkStreams compares the books with their streams.

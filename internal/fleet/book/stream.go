@@ -15,6 +15,8 @@ type Stream struct {
 	Since time.Time
 	// Settled says that each offer to an earlier history has ended by now.
 	Settled bool
+	// Exchanged says that the stream has lost one part of its history since the last check, and regained another.
+	Exchanged bool
 	// Shares has the messages that the stream has stored of each device for which [Line.NeedsShare] held.
 	Shares map[string]uint64
 	// Damaged counts the messages that the hub's disk has lost, and that no edge notices.
@@ -35,6 +37,9 @@ func (b *Book) Check(now time.Time, s *Stream) {
 	for _, l := range b.Lines {
 		if s.Epoch != 0 { // deleting a stream does not undo the arrival of its messages
 			b.dropMarks(l, s)
+		}
+		if s.Exchanged {
+			b.spreadLosses(now, l)
 		}
 		switch share, known := s.Shares[l.Device]; {
 		case !known || !l.NeedsShare():
@@ -66,6 +71,19 @@ func (b *Book) dropMarks(l *Line, s *Stream) {
 		}
 	}
 	b.Touch(Event)
+}
+
+// spreadLosses extends the gaps of what the hub has lost until now. A ledger shows only the balance of the messages
+// that have returned and those that have gone, so the missing ones may be others than before.
+func (b *Book) spreadLosses(now time.Time, l *Line) {
+	for i := range b.Gaps {
+		g := &b.Gaps[i]
+		if g.Device == l.Device && g.State == Gap && (g.Cause == causeOf(fleet.HubDeleted) || g.Cause == causeOf(fleet.HubRestored)) {
+			was := g.Interval
+			*g = b.newGap(now, l, g.Cause, g.Missing)
+			g.Interval = g.join(was)
+		}
+	}
 }
 
 // lacks returns how many of the computer's messages a stream with this share has lost. A computer with an
