@@ -97,7 +97,7 @@ func (n *node) messages(fn func(stream string, id int)) {
 		fn(stream, id)
 	}
 	for _, st := range n.streams() {
-		if st.Name() == edges.Stream {
+		if edges.IsBucket(st.SharedConfig()) {
 			continue
 		}
 		check(st.Range(1, func(m storage.Message) bool {
