@@ -87,12 +87,23 @@ func (r *Region) Command(ctx context.Context, args ...string) (string, error) {
 
 // OpenShop invites an edge with the flags of `hub invite`, and starts it.
 func (r *Region) OpenShop(ctx context.Context, program, name string, flags ...string) (*Site, error) {
-	s := &Site{Dir: filepath.Join(r.Dir, name), Programs: Programs{Edge: program}}
+	return r.addShop(ctx, program, name, func(ctx context.Context) (string, error) {
+		return r.Command(ctx, append([]string{"invite", name}, flags...)...)
+	})
+}
+
+// JoinShop starts an edge in the directory dir, with the line that `hub edges replace` has printed.
+func (r *Region) JoinShop(ctx context.Context, program, dir, line string) (*Site, error) {
+	return r.addShop(ctx, program, dir, func(context.Context) (string, error) { return line, nil })
+}
+
+func (r *Region) addShop(ctx context.Context, program, dir string, invite func(context.Context) (string, error)) (*Site, error) {
+	s := &Site{Dir: filepath.Join(r.Dir, dir), Programs: Programs{Edge: program}}
 	if err := errors.Join(os.Mkdir(s.Dir, 0o755), s.Prepare()); err != nil {
 		return nil, err
 	}
 	err := Retry(ctx, func(ctx context.Context) error {
-		line, err := r.Command(ctx, append([]string{"invite", name}, flags...)...)
+		line, err := invite(ctx)
 		if _, token, _ := strings.Cut(strings.TrimSpace(line), " join "); err == nil {
 			_, err = Output(ctx, program, "join", token, "-sd", s.EdgeStore)
 		}

@@ -227,3 +227,62 @@ func addRivals(w *world) {
 	w.must(w.node().Signal(syscall.SIGHUP))
 	w.verify()
 }
+
+// auditPeriods goes through two outages, a swap, a dead computer and a restore. Nothing needs a signature.
+func auditPeriods(w *world) {
+	a := w.beginAudit()
+	leeds, hull := a.invite("leeds"), a.invite("hull")
+	a.sellAt("leeds", leeds)
+	a.sellAt("hull", hull)
+	a.expect(outcome{})
+
+	w.cutOff()
+	a.sellAt("leeds", leeds)
+	a.expect(outcome{edge: "*", states: "complete waiting", missing: 6, missingIn: "waiting", exitCode: 1})
+	w.admit(table, files)
+	a.strand("leeds", leeds)
+	a.expect(outcome{edge: "leeds", states: "complete waiting", missing: 3, missingIn: "waiting", exitCode: 1})
+	w.must(leeds.StartEdge())
+	a.expect(outcome{})
+
+	leeds, err := a.region.Swap(w.ctx, w.programs.Edge, "leeds", leeds, func(s *rig.Site) error { a.sellAt("leeds", s); return nil })
+	w.must(err)
+	w.succeed("edges", "collect", "leeds", "--end")
+	a.expect(outcome{})
+	w.must(rig.AwaitMatch(w.ctx, `lost +0\n`, a.region.Command, "edges", "show", "leeds"))
+	w.succeed("status", "--check")
+
+	dead := hull
+	a.strand("hull", dead)
+	w.succeed("edges")
+	invitation, err := w.command("edges", "replace", "hull")
+	w.must(err)
+	hull, err = a.region.JoinShop(w.ctx, w.programs.Edge, "hull-new", invitation)
+	w.must(err)
+	a.sellAt("hull", hull)
+	w.sold = len(a.receipts) - 3
+	w.settle(table) // no complete period will vouch for the new computer's rows
+	a.expect(outcome{edge: "hull", states: "complete gap waiting", missing: 3, missingIn: "gap", exitCode: 2})
+	if out, err := w.command("status", "--check"); err == nil {
+		w.must(fmt.Errorf("status --check passes despite a gap: %s", out))
+	}
+	w.succeed("edges", "collect", "hull")
+	w.must(dead.StartEdge())
+	w.must(a.region.SwitchOff(w.ctx, "hull", dead))
+	w.succeed("edges", "collect", "hull", "--end")
+	a.expect(outcome{})
+	w.succeed("status", "--check")
+
+	backup := filepath.Join(w.dir, "backup")
+	w.succeed("storage", "backup", backup)
+	a.sellAt("leeds", leeds)
+	a.expect(outcome{})
+	w.node().Kill()
+	a.sellAt("hull", hull)
+	w.must(os.RemoveAll(w.node().Store))
+	w.succeed("storage", "restore", backup)
+	w.must(w.hub.Start(w.node()))
+	a.expect(outcome{})
+	w.succeed(rig.ReconcileArgs(a.began, time.Now(), "--at-hub")...)
+	w.succeed(rig.ReconcileArgs(a.began, time.Now(), "--sink", files)...)
+}

@@ -3,6 +3,8 @@
 // Command sinks sends sales from five edges through a hub into a table and a directory, while it kills,
 // pauses and restores hubs and database. Both must then hold each acknowledged sale once, with its
 // shop's name and time, unless an event counts it as a gap. It starts PostgreSQL itself.
+//
+// The case "periods" compares `hub reconcile`, the table petiole_periods and the page with the tills' receipts.
 package main
 
 import (
@@ -29,6 +31,7 @@ type scenario struct {
 // The slowest come first.
 var scenarios = []scenario{
 	{"leaders", changeLeaders, 3, false},
+	{"periods", auditPeriods, 1, false},
 	{"hang", hangDatabase, 1, true},
 	{"kills", killAll, 1, true},
 	{"stream", restoreStream, 1, false},

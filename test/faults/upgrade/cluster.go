@@ -43,7 +43,8 @@ func runFilledCluster(ctx context.Context, s setup) error {
 				err = errors.Join(r.settle(ctx, step.name), c.Verify(ctx), awaitView(ctx, n.URL(), before))
 			}
 			if isNew[n] = step.program == s.now.Hub; err == nil && isNew[n] {
-				err = checkNewCommands(ctx, c, n, s.old.version < v05 && slices.ContainsFunc(c.Nodes, func(n *rig.Node) bool { return !isNew[n] }))
+				mixed := slices.ContainsFunc(c.Nodes, func(n *rig.Node) bool { return !isNew[n] })
+				err = errors.Join(checkReconcile(ctx, c, n, mixed), checkNewCommands(ctx, c, n, mixed && s.old.version < v05))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w\nthe node's log is in %s", step.name, err, c.Dir)

@@ -35,6 +35,8 @@
 //
 // The case "regions" upgrades three clusters of 0.4 node by node, while an edge of 0.4 uses another cluster's streams.
 //
+// The case "periods" asks `hub reconcile` about edges of 0.2 to 0.5, while hub and edges are upgraded, go back and return.
+//
 // The first two releases must refuse a store with a stream of MQTT, of schedules or of counters, and open it
 // once those are deleted.
 //
@@ -95,6 +97,7 @@ func allCases() (list []testCase) {
 		{"captures", v04.release(), runCaptures},
 		{"readings", v04.release(), runReadings},
 		{"regions", v04.release(), runRegions},
+		{"periods", v05.release(), runPeriods},
 	}...)
 	for _, r := range releases[1:] {
 		list = append(list, testCase{r.version.String() + " commands", r, runCommands})
@@ -162,13 +165,26 @@ func run(ctx context.Context, args []string) error {
 			}
 			return runTrials(ctx, o, old.Programs, dir)
 		}
-		return rig.Cases("upgrade", chosen, func(name string) error {
+		runCase := func(name string) error {
 			tc := cases[slices.Index(names, name)]
 			s := setup{o, cmp.Or(tc.from, old), now, filepath.Join(dir, strings.ReplaceAll(name, " ", "-"))}
 			if err := s.old.build(ctx, cache); err != nil {
 				return err
 			}
 			return tc.run(ctx, s)
-		})
+		}
+		if !slices.Contains(chosen, "periods") {
+			return rig.Cases("upgrade", chosen, runCase)
+		}
+		// That case waits two minutes for older edges, so it runs beside the others.
+		for _, v := range periodShops {
+			if err := v.release().build(ctx, cache); err != nil {
+				return err
+			}
+		}
+		beside := make(chan error)
+		go func() { beside <- rig.Cases("upgrade", []string{"periods"}, runCase) }()
+		err := rig.Cases("upgrade", slices.DeleteFunc(slices.Clone(chosen), func(name string) bool { return name == "periods" }), runCase)
+		return errors.Join(err, <-beside)
 	})
 }
