@@ -43,8 +43,14 @@ func (s *Service) Commands() commands.Table {
 const (
 	// freshWait covers a scan that sees a new link, the edge's report, and the scan that accepts its mark.
 	freshWait = 6 * time.Second
-	freshPoll = time.Second / 2
+	// maxFreshWait applies while marks keep arriving, as from a large fleet at a busy hub.
+	maxFreshWait = 20 * time.Second
 )
+
+// pollPause returns the pause between two readings of n books. Many cost much, so they are read once for each scan.
+func pollPause(n int) time.Duration {
+	return min(max(time.Duration(n)*time.Millisecond, time.Second/2), 2*time.Second)
+}
 
 func (s *Service) report(ctx context.Context, req book.Request) (*book.Report, error) {
 	r, _, err := s.gather(ctx, req)
@@ -61,15 +67,19 @@ func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [
 	r := &book.Report{Interval: req.Interval}
 	q := book.Query{Stream: req.Stream, Pattern: req.Pattern}
 	if req.Fresh {
-		q.Fresh = req.Until
+		q.Fresh = req.Within(book.Interval{Until: now}).Until
 	}
 	var groups [][]book.Statement
-	for {
+	for expected := 0; ; {
 		r.Time = book.Stamp(time.Now())
 		answer := s.Books(ctx, q)
 		groups, r.Silent = book.ByName(answer.Statements), answer.Silent
 		r.Blocks = streamBlocks(groups, req.Interval)
-		if !req.Fresh || !expectsMarks(r.Blocks, now) || time.Since(now) >= freshWait || !retry.Sleep(ctx, freshPoll) {
+		before, wait := expected, freshWait
+		if expected = expectedMarks(r.Blocks, now); expected < before {
+			wait = maxFreshWait
+		}
+		if !req.Fresh || expected == 0 || time.Since(now) >= wait || !retry.Sleep(ctx, pollPause(len(groups))) {
 			break
 		}
 	}
@@ -103,13 +113,16 @@ func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []boo
 	return blocks
 }
 
-// expectsMarks reports whether a linked edge should soon answer for an earlier time.
-func expectsMarks(blocks []book.Block, asked time.Time) bool {
-	return slices.ContainsFunc(blocks, func(b book.Block) bool {
-		return slices.ContainsFunc(b.Shops, func(s book.Shop) bool {
-			return s.Delay.Brief && slices.ContainsFunc(s.Periods, func(p book.Period) bool { return p.State == book.Waiting && p.Since.Before(asked) })
-		})
-	})
+// expectedMarks counts the linked edges that should soon answer for an earlier time.
+func expectedMarks(blocks []book.Block, asked time.Time) (n int) {
+	for _, b := range blocks {
+		for _, s := range b.Shops {
+			if s.Delay.Brief && slices.ContainsFunc(s.Periods, func(p book.Period) bool { return p.State == book.Waiting && p.Since.Before(asked) }) {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // withSinks puts the blocks of sinks in the place of their streams.
