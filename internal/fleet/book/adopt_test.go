@@ -50,3 +50,17 @@ func TestAdopt(t *testing.T) {
 		s.step("unknown 3 complete 4 waiting")
 	})
 }
+
+func TestSwapOfAnEdgeWithoutLedgers(t *testing.T) {
+	scenario(t, "its time stays unknown", func(s *shop, pc *computer) {
+		pc.KnowsRules, pc.Marking = false, fleet.Marking{}
+		s.step("unknown")
+		pc.stop()
+		pc.replace(1)
+		s.step("unknown 1 complete 2 waiting")
+		s.wantAlarm(false)
+		if s.Exact([]string{pc.ID}) {
+			s.t.Fatal("the ledger counts as exact")
+		}
+	})
+}

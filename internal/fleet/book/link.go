@@ -60,6 +60,9 @@ func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
 	if whole && l.End == "" && b.followExport(now, l, e, rows) && !l.Mute {
 		b.takeAnswer(l, e, rows, asked)
 	}
+	if l.Mute && b.stoppedEmpty(e) { // its time stays unknown, but a swap needs no signature
+		l.Stopped = l.Seen
+	}
 }
 
 // Unlink records that the computer has no link.
@@ -187,6 +190,12 @@ func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
 // holdsMessages reports whether an export may have messages that have neither arrived nor count as lost.
 func holdsMessages(x *fleet.Export) bool {
 	return x.Waiting > 0 || x.Ledger == nil || x.Ledger.Readings.Open > 0 || x.Provisional && !x.Retired
+}
+
+// stoppedEmpty reports whether a link has ended by a clean stop, and its last report shows nothing left.
+func (b *Book) stoppedEmpty(e *fleet.Edge) bool {
+	holds := func(x *fleet.Export) bool { return x.Waiting > 0 || e.KnowsRules && holdsMessages(x) }
+	return e.Stopped && !e.Online && !slices.ContainsFunc(b.rows(e), holds)
 }
 
 func (l *Line) prove(e *fleet.Edge, through time.Time) {

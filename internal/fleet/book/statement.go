@@ -212,6 +212,6 @@ func (b *Book) Exact(replaced []string) bool {
 		if l == nil {
 			return !b.Began.IsZero() // it has never had the export, unless it precedes the book
 		}
-		return l.End == "" && l.Doubt != nil || l.End == signed || l.reopened()
+		return l.End == "" && l.Doubt != nil || l.End == signed || l.reopened() || l.Mute
 	})
 }

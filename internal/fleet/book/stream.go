@@ -26,7 +26,7 @@ type Stream struct {
 // NeedsShare reports whether the next check needs the computer's share of the stream.
 func (l *Line) NeedsShare() bool {
 	if l.over() {
-		return l.through().Before(l.Reached)
+		return !l.Mute && l.through().Before(l.Reached)
 	}
 	return !l.link.answer.asked.IsZero()
 }

@@ -3,7 +3,6 @@ package book
 import (
 	"cmp"
 	"maps"
-	"slices"
 	"time"
 
 	"petiole/internal/fleet"
@@ -67,7 +66,7 @@ func lossesOf(x *fleet.Export, before time.Time) losses {
 func (b *Book) Adopt(e *fleet.Edge, x *fleet.Export) {
 	l := b.Admit(e.ID, time.Time{})
 	l.Seen, l.Mute = Stamp(e.Seen), !e.KnowsRules
-	if e.Stopped && !e.Online && !slices.ContainsFunc(b.rows(e), holdsMessages) { // it may be a farewell
+	if b.stoppedEmpty(e) { // it may be a farewell
 		l.Stopped = l.Seen
 	}
 	if l.Losses == nil {

@@ -25,6 +25,7 @@ var periodShops = map[string]version{
 	"swapped": v05, // has had another computer before that
 	"halfway": v05, // the same, but its collection has not ended
 	"leaving": v05, // gets another computer after it
+	"retired": v03, // the same
 	"rule":    v05,
 }
 
@@ -50,7 +51,7 @@ func runPeriods(ctx context.Context, s setup) error {
 		run  func(context.Context) error
 	}{
 		{"a hub without books", c.open},
-		{"the hub's upgrade, and a swap", c.upgradeHub},
+		{"the hub's upgrade, and two swaps", c.upgradeHub},
 		{"the edges' upgrades", c.upgradeEdges},
 		{"back and forth", c.goBack},
 	} {
@@ -85,13 +86,15 @@ func (c *chain) upgradeHub(ctx context.Context) error {
 	if err := errors.Join(c.stopHub(), c.startHub(ctx, c.now.Hub), c.sellEverywhere(ctx)); err != nil {
 		return err
 	}
-	if err := errors.Join(c.swap(ctx, "leaving", c.now.Edge), c.endCollection(ctx, "leaving")); err != nil {
-		return err
+	for _, name := range []string{"leaving", "retired"} {
+		if err := errors.Join(c.swap(ctx, name, c.now.Edge), c.endCollection(ctx, name)); err != nil {
+			return err
+		}
 	}
 	for name := range c.shops {
 		c.want[name] = "unknown assumed"
 	}
-	maps.Copy(c.want, map[string]string{"v2": "unknown", "v3": "unknown", "leaving": "unknown assumed complete"})
+	maps.Copy(c.want, map[string]string{"v2": "unknown", "v3": "unknown", "retired": "unknown complete", "leaving": "unknown assumed complete"})
 	return errors.Join(c.expect(ctx, "--wait", "5m"), c.awaitWell(ctx), c.awaitLost(ctx, "leaving", "0"), c.awaitLost(ctx, "swapped", "unknown"))
 }
 
