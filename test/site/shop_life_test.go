@@ -14,9 +14,11 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/commands/planning"
+	"petiole/hub/commands/reconcile"
 	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/ops/storagetool"
@@ -179,6 +181,29 @@ func (r *retailer) wantAlarm(code health.Code, advice string) {
 	}
 }
 
+// closeGaps demands a gap, and closes it. Unless cause is empty, it first waits for the alarm.
+func (r *retailer) closeGaps(shop, cause string) {
+	r.T.Helper()
+	if cause != "" {
+		r.wantAlarm(health.ExportLost, cause)
+	}
+	var done reconcile.CloseResult
+	r.Must("close", r.anyNode().Do(reconcile.CloseCommand, reconcile.CloseRequest{Request: book.Request{Pattern: shop, AtHub: true}, Reason: "checked"}, &done))
+	if done.Gaps == 0 {
+		r.T.Fatalf("%s had no gap", shop)
+	}
+}
+
+// closeGapOfCopy closes the gap that a shop has if the hub has seen two copies of its store diverge.
+func (r *retailer) closeGapOfCopy(shop string) {
+	r.archive.await("the rows", r.sold)
+	time.Sleep(10 * time.Second)
+	st, err := r.anyNode().Status()
+	if r.Must("status", err); st.Conditions.Failing().Has(health.ExportLost) {
+		r.closeGaps(shop, "missing since the edge was restored")
+	}
+}
+
 // wantList compares the hub's list of edges, with their states and their counts of stored and lost sales.
 func (r *retailer) wantList(want ...string) {
 	r.T.Helper()
@@ -221,6 +246,7 @@ func TestShop_CopyJoinsAsAnother(t *testing.T) {
 		token, err := r.anyNode().Invite("leeds", devices.Rights{})
 		r.Must("invite", err)
 		r.Must("join", leeds.Join(token))
+		r.closeGapOfCopy("leeds")
 		r.wantWell(leeds, ripon)
 	})
 }
@@ -245,6 +271,7 @@ func TestShop_CopyJoinsWhileTheOriginalRuns(t *testing.T) {
 		ripon.Start()
 		r.Must("join", ripon.Join(r.replacement("ripon")))
 		r.join(leeds, "leeds")
+		r.closeGapOfCopy("leeds")
 		r.wantWell(leeds, ripon)
 	})
 }
@@ -266,6 +293,7 @@ func TestShop_CopyRunsUnderTheSameName(t *testing.T) {
 		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "leeds (copied)", &struct{}{}))
 		r.sell(leeds, "leeds")
 		r.sell(ripon, "ripon")
+		r.closeGapOfCopy("leeds")
 		r.wantWell(leeds, ripon)
 	})
 }
@@ -289,6 +317,7 @@ func TestShop_IdleCopyRunsUnderTheSameName(t *testing.T) {
 
 		spare.Stop()
 		time.Sleep(5 * time.Minute)
+		r.closeGapOfCopy("leeds")
 		r.wantWell(leeds)
 	})
 }
@@ -496,7 +525,7 @@ func TestShop_PlannedSwap(t *testing.T) {
 			r.T.Errorf("a command that only the old computer answers: %v", err)
 		}
 
-		old.PowerCut()
+		old.Stop()
 		r.wantList("york (old): revoked 10/0", "york: step 5/0")
 		r.wantWell(next)
 		r.collect(devices.CollectRequest{Edge: "york", End: true})
@@ -535,7 +564,8 @@ func TestShop_ReplacedComputerStillSells(t *testing.T) {
 		r.collect(devices.CollectRequest{Edge: "york", End: true})
 		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges forget U")
 		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "york", &struct{}{}))
-		r.wantList("york: step 20/0")
+		r.wantList("york: check 20/0")
+		r.closeGaps("york", "replaced without a last report")
 		old.Stop()
 		old.Start()
 		r.wantWell(next)
@@ -549,8 +579,20 @@ func TestShop_DeadComputerIsReplaced(t *testing.T) {
 		old.PowerCut()
 		r.Must("join", next.Join(r.replacement("hull")))
 		r.sell(next, "hull")
+		r.closeGaps("hull", "replaced without a last report")
 		r.wantWell(next)
 		r.wantList("hull: step 10/0")
+	})
+}
+
+// A script closes the gap before any scan has seen the revocation.
+func TestShop_ClosesForGood(t *testing.T) {
+	runRetailers(t, func(r *retailer) {
+		r.open("hull").Stop()
+		time.Sleep(time.Minute)
+		r.Must("revoke", r.anyNode().Do(upkeep.RevokeCommand, "hull", &upkeep.Revocation{}))
+		r.closeGaps("hull", "")
+		r.wantWell()
 	})
 }
 

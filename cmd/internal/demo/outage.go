@@ -131,7 +131,11 @@ func (d *outage) show(ctx context.Context) error {
 // reconcile shows the hub's own answer to the question whether everything has arrived.
 func (d *outage) reconcile(ctx context.Context) error {
 	d.say("has everything arrived? `hub reconcile --from today` asks the edge:")
-	answer, err := exec.CommandContext(ctx, d.Hub, "reconcile", "--from", "today", "--wait", "1m", "--store_dir", d.store("hub")).CombinedOutput()
+	var answer []byte
+	err := retry(ctx, func() (err error) { // the restarted hub may not have listed the edge yet
+		answer, err = exec.CommandContext(ctx, d.Hub, "reconcile", "--from", "today", "--store_dir", d.store("hub")).CombinedOutput()
+		return err
+	})
 	for line := range strings.Lines(strings.ReplaceAll(string(answer), "\n\n", "\n")) {
 		fmt.Fprint(d.Out, "  ", line)
 	}

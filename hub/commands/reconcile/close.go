@@ -47,6 +47,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	if err := CheckReason(req.Reason); err != nil {
 		return nil, err
 	}
+	_ = s.Scope.ClosePeriods(nil) // the previous command may have caused a gap; an error recurs below
 	req.Fresh = true
 	r, groups, err := s.gather(ctx, req.Request)
 	switch {

@@ -29,6 +29,7 @@ type Service struct {
 
 // Scope reaches this cluster's books.
 type Scope interface {
+	// ClosePeriods first brings the books up to date, also for an empty list.
 	ClosePeriods([]book.Closing) error
 }
 
@@ -41,6 +42,8 @@ func (s *Service) Commands() commands.Table {
 }
 
 const (
+	// scanWait lets the books see an edge that has just linked, or a computer that has just been revoked.
+	scanWait = 2500 * time.Millisecond
 	// freshWait covers a scan that sees a new link, the edge's report, and the scan that accepts its mark.
 	freshWait = 6 * time.Second
 	// maxFreshWait applies while marks keep arriving, as from a large fleet at a busy hub.
@@ -79,7 +82,8 @@ func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [
 		if expected = expectedMarks(r.Blocks, now); expected < before {
 			wait = maxFreshWait
 		}
-		if !req.Fresh || expected == 0 || time.Since(now) >= wait || !retry.Sleep(ctx, pollPause(len(groups))) {
+		unscanned := time.Since(now) < scanWait && (len(groups) == 0 || slices.ContainsFunc(r.Blocks, waits))
+		if !req.Fresh || expected == 0 && !unscanned || time.Since(now) >= wait || !retry.Sleep(ctx, pollPause(len(groups))) {
 			break
 		}
 	}
@@ -111,6 +115,10 @@ func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []boo
 		b.Shops = append(b.Shops, shop)
 	}
 	return blocks
+}
+
+func waits(b book.Block) bool {
+	return slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Waits() })
 }
 
 // expectedMarks counts the linked edges that should soon answer for an earlier time.

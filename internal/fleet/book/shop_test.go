@@ -151,7 +151,7 @@ func (s *shop) record() []byte {
 func (s *shop) closeGaps() {
 	for _, p := range Periods([]Statement{s.Statement()}) {
 		if p.State == Gap {
-			s.Close(Closure{Interval: p.Interval, Signature: Signature{"ann", s.now, "keyed in"}})
+			s.Close(Closure{Interval: p.Interval, Signature: Signature{"admin", s.now, "keyed in"}})
 		}
 	}
 }

@@ -1,9 +1,11 @@
 package book
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/health"
 )
@@ -192,16 +194,16 @@ func (b *Book) Summary() fleet.Completeness {
 }
 
 func (b *Book) alarm(g *gap) health.Condition {
-	const days = "--from " + time.DateOnly
-	since, lacks, count := later(g.Since, g.Found.AddDate(0, 0, -31)), "may lack messages", uint64(0)
+	lacks, count, fill := "may lack messages", uint64(0), ""
 	if g.Missing != nil {
 		lacks, count = "lacks up to "+fleet.Number(*g.Missing)+" of its messages", *g.Missing
 	}
-	if !g.Until.IsZero() {
-		since = earlier(since, g.Until)
+	if g.Cause == Replaced {
+		fill = " If you still have the old computer, `hub edges collect` lets it deliver."
 	}
-	return health.ExportLost.New("Run `hub reconcile '%s' --at-hub %s`, and fill or close the gap: %s %s (%s).",
-		b.Edge, since.AddDate(0, 0, -1).Format(days), b.Stream, lacks, g.Cause.Text()).
+	from := cmp.Or(g.Until, g.Since).AddDate(0, 0, -1) // in any zone, that day begins before the gap ends
+	return health.ExportLost.New("Fill or close the gap that `hub reconcile %s --at-hub --from %s` shows: %s %s (%s).%s",
+		escape.ShellWord(b.Edge), from.Format(time.DateOnly), b.Stream, lacks, g.Cause.Text(), fill).
 		Of(health.Object{Type: "export", Name: b.Stream}).Occurred(count, g.Found)
 }
 

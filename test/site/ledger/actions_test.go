@@ -394,6 +394,7 @@ func (r *run) replace() bool {
 	before := sum(known)
 	orphaned := slices.DeleteFunc(known, func(x fleet.Export) bool { _, exists := r.hub.stream(x.To); return exists })
 	r.edge.Stop()
+	time.Sleep(time.Millisecond) // a stop before the invitation is no farewell
 	r.cut(false)
 	r.edge.ReplaceDisk(nil)
 	r.edgeBackup, r.hubBackup = nil, nil
