@@ -38,10 +38,10 @@ type clusterBooks struct {
 	Silent     string           `json:"silent,omitempty"`
 }
 
-// newReconciler returns the service behind `hub reconcile`. scope is nil at a node that accepts no edges.
-func newReconciler(n *app.Node, scope reconcile.Scope, sinks *sinks) reconcile.Service {
+// newReconciler returns the service behind `hub reconcile`. e is zero at a node that accepts no edges.
+func newReconciler(n *app.Node, e edgeServer, sinks *sinks) reconcile.Service {
 	return reconcile.Service{
-		Scope: scope, Sinks: sinks.periods, Log: n.Log,
+		Scope: e.scope, Registry: e.invited, Impact: e.impact, Sinks: sinks.periods, Log: n.Log,
 		Books: func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
 	}
 }

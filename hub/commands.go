@@ -42,7 +42,7 @@ func newEdgeCommands(e edgeServer, sinks *sinks) *edgeCommands {
 			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Rollout: e.rollout, Names: n.Names, Gateway: gatewayOf(n),
 		},
 		explainer: explain.Explainer{Node: n, Scope: e.scope, Streams: streamsOf(n), Deliverers: n.Deliverers},
-		periods:   newReconciler(n, e.scope, sinks),
+		periods:   newReconciler(n, e, sinks),
 	}
 }
 
@@ -104,7 +104,7 @@ func commandWithoutEdges(ctx context.Context, n *app.Node, sinks *sinks, name st
 		return whyCommand(e.WithoutEdges)(ctx, name, request)
 	}
 	if name == book.ReportCommand && clusterNode(n) != nil { // other nodes or clusters may accept edges
-		s := newReconciler(n, nil, sinks)
+		s := newReconciler(n, edgeServer{}, sinks)
 		return s.Commands()[name].Run(ctx, name, request)
 	}
 	if name == overview.EdgesCommand {

@@ -112,7 +112,7 @@ func (s *sinks) nodeBlocks(ctx context.Context, req book.Request) ([]sinkBlock, 
 		return nil, errSinksOff
 	}
 	blocks, _ := gatherBlocks(entries, func(e sinkEntry) ([]sinkBlock, error) {
-		if c := &e.config; cmp.Or(req.Stream, c.Stream) != c.Stream || cmp.Or(req.Sink, c.Name) != c.Name {
+		if c := &e.config; cmp.Or(req.Stream, c.Stream) != c.Stream || !(&book.Block{Sink: c.Name, Table: c.Table}).HasSink(req.Sink) {
 			return nil, nil
 		}
 		return []sinkBlock{e.block(ctx, req)}, nil

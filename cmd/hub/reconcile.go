@@ -56,7 +56,7 @@ edge's name, it also accepts that edge's waiting time up to now.`,
 	flags.StringVar(&o.to, "to", "", "up to this `time` (default now)")
 	flags.StringVar(&o.zone, "zone", "", "the time zone of dates, by a `name` such as Europe/London (default: this machine's)")
 	flags.StringVar(&o.Stream, "stream", "", "only the stream of this `name`")
-	flags.StringVar(&o.Sink, "sink", "", "only the sink of this `name`")
+	flags.StringVar(&o.Sink, "sink", "", "only the sink or table of this `name`")
 	flags.BoolVar(&o.AtHub, "at-hub", false, "ask about the hub's streams, and ignore sinks")
 	flags.Var(&o.wait, "wait", "ask again until nothing waits, for at most this `duration`")
 	flags.StringVar(&o.reason, "close", "", "close the listed gaps with this `reason`")
@@ -199,7 +199,7 @@ func verdict(r *book.Report) error {
 	switch {
 	case worst == book.Gap:
 		return app.Exit(app.ExitNotWell, errors.New(""))
-	case !worst.Final(), len(r.Silent) > 0:
+	case !worst.Final(), len(r.Silent)+len(r.Absent) > 0:
 		return app.Exit(app.ExitFailure, errors.New(""))
 	case len(r.Blocks) == 0:
 		return app.Exit(app.ExitFailure, reconcile.ErrNoMatch)
@@ -214,6 +214,9 @@ func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags) error {
 	}
 	if len(done.Elsewhere) > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: each cluster closes the periods of its own edges, so run this command also in: %s\n", strings.Join(done.Elsewhere, ", "))
+	}
+	if done.Endless {
+		fmt.Fprintln(cmd.ErrOrStderr(), "hub: a closed gap has no end, so all later time counts as closed until its export returns. If that has ended by mistake, restore it now")
 	}
 	if o.json {
 		return cli.WriteJSON(cmd.OutOrStdout(), done)

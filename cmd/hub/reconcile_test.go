@@ -116,6 +116,9 @@ func TestReconcileExitCodes(t *testing.T) {
 	want(1, "waiting for hull")
 	r.Blocks[0].Shops = r.Blocks[0].Shops[:1]
 	want(0, "")
+	r.Absent = map[string]string{"york": "the hub refuses it"}
+	want(1, "")
+	r.Absent = nil
 	r.Silent = map[string]string{"south": "it is not connected"}
 	want(1, "waiting for a cluster to answer")
 	r.Blocks, r.Silent = nil, nil

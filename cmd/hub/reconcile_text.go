@@ -52,19 +52,22 @@ func (v *periodView) writeText(out io.Writer) error {
 	return nil
 }
 
-// hasEnded reports whether no edge has exported to a block in its range, and nothing is left to do.
+// hasEnded reports whether no edge has exported to a stream without a sink in its range, and nothing is left to do.
 func hasEnded(b book.Block) bool {
-	return !slices.ContainsFunc(b.Shops, func(s book.Shop) bool {
+	return b.Sink == "" && !slices.ContainsFunc(b.Shops, func(s book.Shop) bool {
 		return len(s.Periods) != 1 || !s.Periods[0].Until.IsZero() || !s.Periods[0].State.Final()
 	})
 }
 
-// writeProblems names the sinks and clusters that hold the answer up.
+// writeProblems names the sinks, edges and clusters that hold the answer up.
 func (v *periodView) writeProblems(out io.Writer) {
 	for _, b := range v.Blocks {
 		if b.Problem != "" {
 			fmt.Fprintln(out, escape.Line(b.Label+": "+b.Problem))
 		}
+	}
+	for _, edge := range slices.Sorted(maps.Keys(v.Absent)) {
+		fmt.Fprintln(out, escape.Line(`the answer may lack "`+edge+`", because `+v.Absent[edge]))
 	}
 	for _, cluster := range slices.Sorted(maps.Keys(v.Silent)) {
 		whose := "this hub"
@@ -213,7 +216,9 @@ func (v *periodView) remedy(x *exception) string {
 		return "nothing is missing, but rows may have the wrong time. Correct the clock and those rows, and " + orClose
 	case x.Cause == book.Unrecorded:
 		return "the hub's backup is older than this computer. Invite it, and let it join again. If it is dead, " + orClose
-	case x.Cause == book.SinkGap, x.Cause == book.SinkMissing:
+	case x.Cause == book.SinkMissing:
+		return "`hub status` says how the sink writes the lost rows again. If the stream no longer has them, " + orClose
+	case x.Cause == book.SinkGap:
 		return "`hub status` describes the sink's loss. Enter the missing data from another record, and " + orClose
 	}
 	return "`hub edges show NAME` counts the losses. Enter the missing data from another record, and " + orClose

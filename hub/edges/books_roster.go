@@ -74,7 +74,9 @@ func (bs *books) followPlans(now time.Time) {
 		for _, b := range bs.byShop[s] {
 			p := book.Plan{Device: d.Key, Joined: d.Joined, Exports: d.Exports}
 			for _, h := range harms[s.name] {
-				if h.Code == health.ExportUnread && h.From == b.Stream && !h.Others && h.Export.To != b.Stream {
+				if diverts := h.Code == health.ExportUnread && h.From == b.Stream && h.Export.To != b.Stream; diverts && h.Others {
+					p.MistakenFor = append(p.MistakenFor, h.Export.To)
+				} else if diverts {
 					p.Doubted, p.DivertedTo = true, append(p.DivertedTo, h.Export.To)
 				}
 				p.Doubted = p.Doubted || h.Code == health.ExportEnded && h.Export.To == b.Stream

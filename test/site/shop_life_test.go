@@ -563,9 +563,9 @@ func TestShop_ReplacedComputerStillSells(t *testing.T) {
 
 		r.collect(devices.CollectRequest{Edge: "york", End: true})
 		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges forget U")
-		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "york", &struct{}{}))
-		r.wantList("york: check 20/0")
 		r.closeGaps("york", "replaced without a last report")
+		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "york", &struct{}{}))
+		r.wantList("york: step 20/0")
 		old.Stop()
 		old.Start()
 		r.wantWell(next)
@@ -582,6 +582,42 @@ func TestShop_DeadComputerIsReplaced(t *testing.T) {
 		r.closeGaps("hull", "replaced without a last report")
 		r.wantWell(next)
 		r.wantList("hull: step 10/0")
+	})
+}
+
+// wantAnswer compares the states of SALES up to now, and the names of the absent shops.
+func (r *retailer) wantAnswer(want string) {
+	r.T.Helper()
+	r.Await("the answer", func() error {
+		var report book.Report
+		r.Must("reconcile", r.anyNode().Do(book.ReportCommand, book.Request{Stream: "SALES", AtHub: true, Fresh: true}, &report))
+		var got string
+		for _, s := range report.Blocks[0].Shops {
+			got += fmt.Sprint(s.Edge, " ", book.Worst(s.Periods, report.Interval), ", ")
+		}
+		if got += fmt.Sprint(slices.Sorted(maps.Keys(report.Absent))); got != want {
+			return fmt.Errorf("got %s, want %s", got, want)
+		}
+		return nil
+	})
+}
+
+func TestShop_OpensWithAMistypedTargetAndIsForgotten(t *testing.T) {
+	runRetailer(t, []string{"hub"}, func(r *retailer) {
+		r.open("leeds")
+		restore, york := r.backUpHubs(), r.Edge("", "york")
+		to := func(stream string) devices.Rights {
+			return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: stream}}}}
+		}
+		token, err := r.hubs[0].Invite("york", to("SALE"))
+		r.Must("join", errors.Join(err, york.Join(token)))
+		r.sell(york, "york")
+		time.Sleep(10 * time.Second)
+		r.wantAnswer("leeds complete, [york]")
+		r.Must("correct", r.hubs[0].Set("york", devices.Edit{Entries: to("SALES")}))
+		r.wantAnswer("leeds complete, york gap, []")
+		restore()
+		r.wantAnswer("leeds complete, [york]")
 	})
 }
 

@@ -28,6 +28,8 @@ type CloseRequest struct {
 type CloseResult struct {
 	Gaps    int `json:"closed_gaps"`
 	Waiting int `json:"closed_waiting"`
+	// Endless says that a closed gap has no end yet.
+	Endless bool `json:"endless,omitempty"`
 	// Elsewhere names the other clusters that have further periods to close, or have not answered.
 	Elsewhere []string `json:"other_clusters,omitempty"`
 }
@@ -139,7 +141,7 @@ func (c *closer) take(name book.Name, closure book.Closure) {
 		c.Gaps++
 	}
 	if c.closings = append(c.closings, closing); !closure.Waiting {
-		c.gaps[name] = append(c.gaps[name], closure.Interval)
+		c.gaps[name], c.Endless = append(c.gaps[name], closure.Interval), c.Endless || closure.Until.IsZero()
 	}
 }
 

@@ -11,7 +11,10 @@ import (
 	"time"
 
 	"petiole/hub/commands"
+	"petiole/hub/devices"
+	"petiole/hub/impact"
 	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/ops/admin"
 	"petiole/internal/retry"
@@ -19,7 +22,10 @@ import (
 
 // Service runs the commands.
 type Service struct {
-	Scope Scope
+	// Scope, Registry and Impact are nil at a node that accepts no edges.
+	Scope    Scope
+	Registry *devices.Registry
+	Impact   *impact.Monitor
 	// Books asks all clusters.
 	Books func(context.Context, book.Query) book.Answer
 	// Sinks returns a block for each matching sink that has periods, and why clusters have not answered. It may be nil.
@@ -27,10 +33,11 @@ type Service struct {
 	Log   *slog.Logger
 }
 
-// Scope reaches this cluster's books.
+// Scope reaches this cluster's books and edges.
 type Scope interface {
 	// ClosePeriods first brings the books up to date, also for an empty list.
 	ClosePeriods([]book.Closing) error
+	RefusedEdges() []fleet.Edge
 }
 
 // Commands lists the package's admin commands.
@@ -95,7 +102,8 @@ func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [
 			r.Silent = silent
 		}
 	}
-	r.Blocks = slices.DeleteFunc(r.Blocks, func(b book.Block) bool { return len(b.Shops) == 0 || cmp.Or(req.Sink, b.Sink) != b.Sink })
+	r.Blocks = slices.DeleteFunc(r.Blocks, func(b book.Block) bool { return len(b.Shops) == 0 || !b.HasSink(req.Sink) })
+	r.Absent = s.absent(req, r.Blocks)
 	return r, groups, ctx.Err()
 }
 

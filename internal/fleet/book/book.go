@@ -35,9 +35,9 @@ type Book struct {
 	// Damaged is [Stream.Damaged] at the last check, or nil before the first.
 	Damaged *uint64 `json:"damaged,omitempty"`
 
-	epoch      uint64   // of the last check
-	divertedTo []string // see [Plan]
-	change     Change
+	epoch                   uint64   // of the last check
+	divertedTo, mistakenFor []string // see [Plan]
+	change                  Change
 }
 
 // intent says what the edge's plan has last done with the export. It is empty if the edge configures that itself.
@@ -119,6 +119,8 @@ type Plan struct {
 	// DivertedTo has the streams to which it sends them.
 	Doubted    bool
 	DivertedTo []string
+	// MistakenFor has the streams to which such a change has sent what other edges send here.
+	MistakenFor []string
 }
 
 // Follow takes the edge's present plan.
@@ -145,7 +147,7 @@ func (b *Book) Follow(now time.Time, p *Plan) {
 		b.Intent, b.Takes = next, here
 		b.Touch(Event)
 	}
-	b.divertedTo = p.DivertedTo
+	b.divertedTo, b.mistakenFor = p.DivertedTo, p.MistakenFor
 
 	switch n := len(b.Lines); {
 	case b.Intent == planned:

@@ -64,6 +64,9 @@ type Block struct {
 	Shops   []Shop `json:"edges"` // sorted by name
 }
 
+// HasSink reports whether name is empty, or that of the block's sink or table.
+func (b *Block) HasSink(name string) bool { return name == "" || name == b.Sink || name == b.Table }
+
 // Shop has the periods of one edge.
 type Shop struct {
 	Edge    string   `json:"edge"`
@@ -105,4 +108,6 @@ type Report struct {
 	Interval
 	Blocks []Block           `json:"blocks"`
 	Silent map[string]string `json:"silent,omitempty"` // as in [Answer]
+	// Absent says, by name, why edges that seem to belong into the blocks have no periods there.
+	Absent map[string]string `json:"absent,omitempty"`
 }

@@ -1,0 +1,49 @@
+package reconcile
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+	"petiole/internal/health"
+)
+
+// maxAbsent bounds [book.Report.Absent], because anyone can dial a hub.
+const maxAbsent = 5
+
+// absent returns [book.Report.Absent]. Without it, the other edges would make the answer look complete.
+func (s *Service) absent(req book.Request, blocks []book.Block) map[string]string {
+	if s.Scope == nil {
+		return nil
+	}
+	absent, matches := map[string]string{}, devices.Matcher(cmp.Or(req.Pattern, "*"), false)
+	add := func(name, why string) {
+		if len(absent) < maxAbsent && matches(name) {
+			absent[name] = why
+		}
+	}
+	for _, h := range s.Impact.Alarming(&fleet.Report{Time: time.Now()}) {
+		lacks := func(b book.Block) bool {
+			return b.Account == cmp.Or(h.Account, accounts.Global) && b.Stream == h.From && !lists(b, h.Edge)
+		}
+		if _, err := s.Registry.Device(h.Edge); err == nil && h.Code == health.ExportUnread && h.Time.Before(req.Until) && slices.ContainsFunc(blocks, lacks) {
+			add(h.Edge, fmt.Sprintf("it sends to %s what others send to %s: correct its plan, or confirm it with `hub ack export_unread`", h.Export.To, h.From))
+		}
+	}
+	for _, e := range s.Scope.RefusedEdges() {
+		if !e.BadLogin && s.Registry.NameOf(e.ID) == "" && !slices.ContainsFunc(blocks, func(b book.Block) bool { return lists(b, e.Name) }) {
+			add(e.Name, "the hub refuses it: see `hub edges`, and invite it again if the hub was restored")
+		}
+	}
+	return absent
+}
+
+func lists(b book.Block, edge string) bool {
+	_, found := slices.BinarySearchFunc(b.Shops, edge, func(s book.Shop, edge string) int { return cmp.Compare(s.Edge, edge) })
+	return found
+}
