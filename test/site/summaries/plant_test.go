@@ -198,7 +198,7 @@ func (p *plant) finish(n int) {
 	p.advance(72 * time.Hour)
 	p.await(counts{reduced: uint64(n)})
 	p.Await("the results' ledger", func() error {
-		if l, failure := p.ledger("OUT"); l.Acknowledged()+p.repeats != l.Stored || failure != "" {
+		if l, failure := p.ledger("OUT"); l.Waiting > 0 || l.Acknowledged()+p.repeats != l.Stored || failure != "" {
 			return fmt.Errorf("%d of %d are stored; %s", l.Stored, l.Acknowledged(), failure)
 		}
 		return nil

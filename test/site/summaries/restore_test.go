@@ -27,6 +27,7 @@ func TestBackupIsReducedByItsOwnRule(t *testing.T) {
 			p.expect("111/3 partial", "111/3 partial") // readers know this repeat
 			p.publish(1000)
 			if next != raw {
+				p.repeats = 1
 				p.finish(4)
 			}
 			p.expect("111/3 partial", "111/3 partial", last)
