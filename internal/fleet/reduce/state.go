@@ -61,7 +61,9 @@ func (r *Reducer) Dirty() bool { return r.dirty }
 func (r *Reducer) Take() Batch {
 	r.entries = uint64(r.Keys())
 	b := Batch{Results: r.results, Head: r.encode(), Extras: r.takeOrphans(), Doubts: r.doubts}
-	r.packed, r.doubts = nil, Doubts{}
+	r.packed, r.doubts = make([]*entry, 0, len(r.windows.changed)), Doubts{}
+	b.Changes = slices.Grow(b.Changes, len(r.windows.changed)+len(r.lasts.changed)+len(r.counters.changed))
+	b.Extras = slices.Grow(b.Extras, 2*len(r.counters.changed)) // their windows may have one too
 	for _, t := range r.tables() {
 		r.takeChanges(&b, t)
 	}
@@ -70,10 +72,6 @@ func (r *Reducer) Take() Batch {
 }
 
 func (r *Reducer) takeChanges(b *Batch, t *table) {
-	b.Changes = slices.Grow(b.Changes, len(t.changed))
-	if t.kind == counterEntry {
-		b.Extras = slices.Grow(b.Extras, len(t.changed))
-	}
 	for _, e := range t.changed {
 		c := Change{Key: storedKey(e.id)}
 		if !e.removed {
@@ -85,7 +83,8 @@ func (r *Reducer) takeChanges(b *Batch, t *table) {
 		r.takeExtra(b, e, c)
 		e.changed, e.leapsCounted, e.stored = false, false, true
 	}
-	t.changed, t.changedBytes = nil, 0
+	clear(t.changed)
+	t.changed, t.changedBytes = t.changed[:0], 0
 }
 
 // pack returns e's stored value. A window then has its statistics only in that form.

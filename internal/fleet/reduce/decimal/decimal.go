@@ -225,8 +225,15 @@ const MaxEncoded = 25
 
 // Encode appends the stored form: one byte with the length and the sign, and the magnitude.
 func (s Sum) Encode(dst []byte) []byte {
+	if s.top|s.hi|s.lo == 0 {
+		return append(dst, 0)
+	}
 	b, negative := s.magnitude()
-	digits := bytes.TrimLeft(b[:], "\x00")
+	digits := b[:]
+	for binary.BigEndian.Uint64(digits) == 0 {
+		digits = digits[8:]
+	}
+	digits = digits[bits.LeadingZeros64(binary.BigEndian.Uint64(digits))/8:]
 	first := byte(len(digits) << 1)
 	if negative {
 		first |= 1
