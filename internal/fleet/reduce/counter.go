@@ -155,16 +155,20 @@ func (s *step) takeBack(n decimal.Number) {
 	s.usual, s.mark = s.mark.usual.Max(rise), nil
 }
 
+// leapLimit returns the largest rise that is no leap.
+func (h *history) leapLimit() decimal.Sum {
+	if h.usual.Positive() {
+		return h.usual.Times(leapFactor)
+	}
+	return firstLeap
+}
+
 func (s *step) rise(by decimal.Sum, paused bool) {
 	if !by.Positive() {
 		return
 	}
-	learnt, limit := s.usual.Positive(), firstLeap
-	if learnt {
-		limit = s.usual.Times(leapFactor)
-	}
-	kind := trusted
-	if by.Above(limit) {
+	learnt, kind := s.usual.Positive(), trusted
+	if by.Above(s.leapLimit()) {
 		switch dropped := s.mark != nil && s.value.Compare(s.mark.value) < 0; {
 		case !learnt && s.value == decimal.Number{}, learnt && (dropped || by.Above(s.usual.Times(absurdFactor))):
 			kind = odd
@@ -211,7 +215,7 @@ func (s *step) setBack(n decimal.Number) bool {
 func (s *step) reset(n decimal.Number) {
 	s.resets++
 	by, kind := n.Sum().Max(decimal.Sum{}), trusted
-	if s.usual.Positive() && by.Above(s.usual.Times(leapFactor)) {
+	if by.Above(s.leapLimit()) {
 		kind = odd
 	}
 	s.leap(by, kind)

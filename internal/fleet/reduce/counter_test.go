@@ -60,6 +60,8 @@ func TestCounters(t *testing.T) {
 		{"", "0 100 0 105", 205, 0, 0, 0},
 		{"", "0 31200 31201", 31201, 31200, 1, 0},
 		{"", "100 100.5 9000 9000.5", 8900.5, 8899.5, 1, 0},
+		{"", "30000 30000 9000", 9000, 9000, 1, 0},
+		{"", "30000 30000 1000", 1000, 0, 0, 0},
 		{"", "9000 9001 700 701", 702, 700, 1, 0},
 		{"", "100 101 99 102 9000", 8900, 8898, 0, 0}, // it may be a gauge
 		{"", "-9e19 9e19 -9e19", 18e19, 0, 0, 0},
@@ -85,6 +87,36 @@ func TestCounters(t *testing.T) {
 					t.Errorf("%+v, every %s, reloads %t: %v, %v, %+v, %d extras", c, every, reloads, increase, doubtful, d.doubted, len(d.extras))
 				}
 			}
+		}
+	}
+}
+
+func TestBasesOutlastEditsThatKeepTheirMeaning(t *testing.T) {
+	const counts = daily + " fields=value"
+	for _, c := range []struct {
+		next    string
+		maxKeys int
+		want    float64
+	}{
+		{"changes every=1h fields=value stats=max,increase wrap=65536", 3, 20},
+		{counts + " hold=2h", 3, 20},
+		{counts, 2, 0},
+		{counts + ",t", 3, 0},
+		{counts + " by=k", 3, 0},
+		{counts + " time=t", 3, 0},
+	} {
+		d := newDriver(t, counts+" hold=1h")
+		d.maxKeys = c.maxKeys
+		for _, value := range []string{"100", "110"} {
+			for _, subject := range []string{"a", "b"} {
+				d.add(0, subject, `{"t":"2026-01-01T00:00:00Z","value":`+value+"}")
+			}
+			d.SetRule(parse(t, c.next))
+			d.commit()
+			d.restart()
+		}
+		if got, _ := d.totals(); got != c.want {
+			t.Errorf("%+v: the increase is %v", c, got)
 		}
 	}
 }

@@ -135,18 +135,25 @@ func (r *Reducer) Rule() *rule.Rule { return r.rule }
 func (r *Reducer) Counts() Counts { return r.counts }
 
 // PrepareEdit is [Reducer.CloseEarly] before a change to the rule next. If that keeps held values, their
-// windows stay open, and have nothing else.
+// windows stay open, and have nothing else. Bases stay if they keep their meaning.
 func (r *Reducer) PrepareEdit(next *rule.Rule) bool {
-	if r.rule == nil || r.rule.KeptHolds(next) == nil {
-		return r.CloseEarly() || r.dropBirth(next)
+	if r.rule == nil {
+		return false
 	}
-	return r.emptyWindow() || r.ForgetLast() || r.forget(&r.counters)
+	if r.Windows() > 0 && r.rule.KeptHolds(next) == nil {
+		return r.CloseEarly()
+	}
+	return r.emptyWindow() || r.ForgetLast() || !r.rule.KeepsCounters(next) && r.forget(&r.counters) || r.dropBirth(next)
 }
 
 // SetRule closes all windows early, and applies next from now on. Values go on holding if they keep their
 // meaning. To bound the size of a batch, call [Reducer.PrepareEdit] first.
 func (r *Reducer) SetRule(next *rule.Rule) {
 	for r.emptied = 0; r.PrepareEdit(next); {
+	}
+	if r.isFull(&r.counters) { // an edit is the way to get rid of former counters
+		for r.forget(&r.counters) {
+		}
 	}
 	former, holding := r.rule, make([]*entry, r.Windows())
 	for i := range holding {

@@ -434,7 +434,7 @@ func FuzzLoad(f *testing.F) {
 		}
 		d.add(0, "a", `{"v":2,"k":"x","t":1e9}`)
 		d.SetRule(d.Rule())
-		if d.Rule().Hold > 0 { // its values outlast that
+		if d.Rule().Hold > 0 || d.Rule().Stats&rule.Increase != 0 { // its values and bases outlast that
 			d.SetRule(parse(t, "every=1m"))
 		}
 		d.commit()

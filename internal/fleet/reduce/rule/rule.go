@@ -132,6 +132,25 @@ func (r *Rule) KeptHolds(next *Rule) (indexes []int) {
 	if r.Hold == 0 || next.Hold == 0 || r.readText() != next.readText() || !slices.Equal(r.By, next.By) {
 		return nil
 	}
+	return r.fieldsIn(next)
+}
+
+// KeptFields is like [Rule.KeptHolds] for the history of a field's usable values.
+func (r *Rule) KeptFields(next *Rule) (indexes []int) {
+	if (r.Every > 0) != (next.Every > 0) || (r.Read.HasTags() || next.Read.HasTags()) && r.readText() != next.readText() {
+		return nil
+	}
+	return r.fieldsIn(next)
+}
+
+// KeepsCounters reports whether next counts the same counters as r, and dates their readings alike.
+func (r *Rule) KeepsCounters(next *Rule) bool {
+	return r.Stats&next.Stats&Increase != 0 && r.readText() == next.readText() && slices.Equal(r.Layout.GoodValues, next.Layout.GoodValues) &&
+		slices.Equal(r.By, next.By) && slices.EqualFunc(r.Fields, next.Fields, slices.Equal) &&
+		slices.Equal(r.Time, next.Time) && (r.Time == nil || r.Zone.String() == next.Zone.String())
+}
+
+func (r *Rule) fieldsIn(next *Rule) (indexes []int) {
 	if r.Fields == nil && next.Fields == nil {
 		return []int{0}
 	}
