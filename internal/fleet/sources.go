@@ -25,9 +25,14 @@ func (r *Report) sourceConditions(e *Edge) (list health.List) {
 			}
 			list.Add(r.sourceCondition(health.SourceQuiet, e, x, s.Quiet, "no usable message for "+span, "it is gone"))
 		}
-		if s.Unusable.Count > 0 {
+		switch {
+		case s.Unusable.Never:
+			list.Add(r.sourceCondition(health.SourceUnusable, e, x, s.Unusable, "never a usable value in any of the rule's fields, unlike similar sources", "it is gone"))
+		case s.Unusable.Count > 0:
 			list.Add(r.sourceCondition(health.SourceUnusable, e, x, s.Unusable, "no usable value in "+fieldOf(s.Unusable)+" any more", "that is intended"))
-		} else if s.Absent.Count > 0 {
+		case s.Absent.Never:
+			list.Add(r.sourceCondition(health.SourceUnusable, e, x, s.Absent, "never a usable value in "+fieldOf(s.Absent)+", which other sources have", "it is gone").AsNote())
+		case s.Absent.Count > 0:
 			list.Add(r.sourceCondition(health.SourceUnusable, e, x, s.Absent, "the last messages omit "+fieldOf(s.Absent)+", as partial updates may", "the field is gone").AsNote())
 		}
 		if s.Full {
@@ -58,7 +63,11 @@ func (r *Report) sourceCondition(code health.Code, e *Edge, x *Export, g sources
 	if r.Here == "" {
 		command = "hub edges sources " + escape.ShellWord(e.Name)
 	}
-	return code.New("Check %s: %s (%s). If %s, run `%s --forget %s`.", g.Names[0], problem, share, harmless, command, escape.ShellWord(g.Names[0])).Of(x.object())
+	var remedy string
+	if g.Never { // it would return after being forgotten
+		remedy = " Compare its messages with the rule's fields=."
+	}
+	return code.New("Check %s: %s (%s).%s If %s, run `%s --forget %s`.", g.Names[0], problem, share, remedy, harmless, command, escape.ShellWord(g.Names[0])).Of(x.object())
 }
 
 // AfterPause is the [health.Object.Part] of a [health.CounterDoubtful] that is only a note.

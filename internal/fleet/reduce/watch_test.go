@@ -85,3 +85,18 @@ func TestSparkplugMessagesShareASource(t *testing.T) {
 		t.Errorf("got %+v", rows)
 	}
 }
+
+func TestBirthsAloneMakeNoSourceExpected(t *testing.T) {
+	d := newDriver(t, "changes read=sparkplug")
+	table := sources.New(plan.Each{}, d.Rule())
+	d.Watch(table.Add)
+	for range 6 {
+		d.add(0, spGroup+"NBIRTH.n", spBorn("version", 1, 1))
+		d.add(0, spGroup+"DBIRTH.n.d", spBorn("a", 2, 1))
+		d.add(0, spGroup+"DDATA.n.d", spData(2, 2))
+	}
+	rows := table.Rows("")
+	if sources.Sort(rows); len(rows) != 2 || rows[0].State != "learning" || rows[1].State != "well" {
+		t.Errorf("got %+v", rows)
+	}
+}

@@ -47,6 +47,8 @@ func (t *Table) Judge(now, horizon time.Time) {
 		for i := range s.fields {
 			if f := &s.fields[i]; f.absent() {
 				review(&f.overdue, f.at)
+			} else if f.overdue || f.blankFor(t.each.Within, s.usable) {
+				review(&f.overdue, f.blankSince)
 			}
 		}
 	}
@@ -58,7 +60,7 @@ type Summary struct {
 	Known    int   `json:"known"` // all sources
 	Quiet    Group `json:"quiet,omitzero"`
 	Unusable Group `json:"unusable,omitzero"`
-	Absent   Group `json:"absent,omitzero"`   // they omit a field that they have omitted before, which is only a note
+	Absent   Group `json:"absent,omitzero"`   // they omit a field that they have omitted before or never had, which is only a note
 	Full     bool  `json:"full,omitempty"`    // expect_each cannot watch all sources
 	Private  bool  `json:"private,omitempty"` // see [Table.Private]
 }
@@ -70,28 +72,33 @@ type Group struct {
 	// These describe the first source: the time of its last usable message, or the field that it lacks.
 	Since time.Time `json:"since,omitzero"`
 	Field string    `json:"field,omitempty"`
+	Never bool      `json:"never,omitempty"` // it has never had that field
 }
 
-func (g *Group) add(name string, since time.Time, field string) {
+func (g *Group) add(name string, since time.Time, field string, never bool) {
 	g.Count++
 	i, _ := slices.BinarySearch(g.Names, name)
 	g.Names = slices.Insert(g.Names, i, name)[:min(g.Count, maxNames)]
 	if i == 0 {
-		g.Since, g.Field = since, field
+		g.Since, g.Field, g.Never = since, field, never
 	}
 }
 
 // Summary returns the result of the last judgement, or nil if all is well.
 func (t *Table) Summary() *Summary {
 	sum := Summary{Known: len(t.byName), Full: t.each.Within > 0 && t.fullAt != 0 && t.now-t.fullAt < fullLasts, Private: t.Private()}
+	peers := t.peers()
 	for _, s := range t.byName {
 		if s.quiet {
-			sum.Quiet.add(s.name, timeOf(s.usable), "")
+			sum.Quiet.add(s.name, timeOf(s.usable), "", false)
 		}
-		if lacks, omits := t.gaps(s); lacks != nil {
-			sum.Unusable.add(s.name, time.Time{}, lacks[0])
-		} else if omits != nil {
-			sum.Absent.add(s.name, time.Time{}, omits[0])
+		switch lacks, omits, never := t.gaps(s, peers); {
+		case lacks != nil:
+			sum.Unusable.add(s.name, time.Time{}, lacks[0], s.hasNoField())
+		case omits != nil:
+			sum.Absent.add(s.name, time.Time{}, omits[0], false)
+		case never != nil:
+			sum.Absent.add(s.name, time.Time{}, never[0], true)
 		}
 	}
 	if sum.Quiet.Count+sum.Unusable.Count+sum.Absent.Count == 0 && !sum.Full {
@@ -100,16 +107,23 @@ func (t *Table) Summary() *Summary {
 	return sum.MapTexts(Shorten)
 }
 
-// gaps returns a source's absent fields: those that fail the check, and the others.
-func (t *Table) gaps(s *source) (lacks, omits []string) {
+// gaps returns a source's absent fields: those that fail the check, the others that it once had, and those that
+// only its peers have.
+func (t *Table) gaps(s *source, p peers) (lacks, omits, never []string) {
 	for i := range s.fields {
-		if f := &s.fields[i]; f.fails() {
+		switch f := &s.fields[i]; {
+		case f.fails():
 			lacks = append(lacks, t.fields[i])
-		} else if f.absent() {
+		case f.absent():
 			omits = append(omits, t.fields[i])
+		case f.never() && p.fields&(1<<i) != 0:
+			never = append(never, t.fields[i])
 		}
 	}
-	return lacks, omits
+	if s.hasNoField() && p.resemble(s) {
+		return never, nil, nil
+	}
+	return lacks, omits, never
 }
 
 func (s *Summary) groups() [3]*Group { return [...]*Group{&s.Quiet, &s.Unusable, &s.Absent} }
@@ -128,7 +142,7 @@ func (s Summary) MapTexts(change func(string) string) *Summary {
 // WithoutNames returns a copy that has only counts.
 func (s Summary) WithoutNames() *Summary {
 	for _, g := range s.groups() {
-		*g = Group{Count: g.Count}
+		*g = Group{Count: g.Count, Never: g.Never}
 	}
 	return &s
 }
@@ -144,6 +158,15 @@ func (s *Summary) Alarms() (kinds [3]bool) {
 		return kinds
 	}
 	return [...]bool{s.Quiet.Count > 0, s.Unusable.Count > 0, s.Full}
+}
+
+// Outdates reports whether several sources of a problem have recovered since the former summary, among them the
+// one that its advice names. A single unsteady source never causes that. Both summaries may be nil.
+func (s *Summary) Outdates(former *Summary) bool {
+	outdates := func(is, was Group) bool {
+		return is.Count+1 < was.Count && len(was.Names) > 0 && !slices.Contains(is.Names, was.Names[0])
+	}
+	return s != nil && former != nil && (outdates(s.Quiet, former.Quiet) || outdates(s.Unusable, former.Unusable))
 }
 
 func timeOf(nanos int64) time.Time {

@@ -31,16 +31,17 @@ type Row struct {
 	LastUsable  time.Time `json:"last_usable,omitzero"`
 	State       string    `json:"state"` // for display
 	Quiet       bool      `json:"quiet,omitempty"`
-	Lacks       []string  `json:"lacks,omitempty"` // the absent fields that fail the check
-	Omits       []string  `json:"omits,omitempty"` // the other absent fields
+	Lacks       []string  `json:"lacks,omitempty"`     // the absent fields that fail the check
+	Omits       []string  `json:"omits,omitempty"`     // the other fields that it once had
+	NeverHad    []string  `json:"never_had,omitempty"` // the other fields that only other sources have
 }
 
 // Rows describes the table's sources, in no order.
 func (t *Table) Rows(export string) []Row {
-	rows := make([]Row, 0, len(t.byName))
+	rows, peers := make([]Row, 0, len(t.byName)), t.peers()
 	for _, s := range t.byName {
 		r := Row{Export: export, Source: strings.ToValidUTF8(s.name, "*"), LastMessage: timeOf(s.last), LastUsable: timeOf(s.usable), Quiet: s.quiet}
-		r.Lacks, r.Omits = t.gaps(s)
+		r.Lacks, r.Omits, r.NeverHad = t.gaps(s, peers)
 		r.State = r.describe(s.learnt())
 		rows = append(rows, r)
 	}
@@ -58,7 +59,10 @@ func (r *Row) describe(learnt bool) string {
 	for _, name := range r.Omits {
 		words = append(words, "omits "+strconv.Quote(name))
 	}
-	if !learnt {
+	for _, name := range r.NeverHad {
+		words = append(words, "never had "+strconv.Quote(name))
+	}
+	if !learnt && words == nil {
 		words = append(words, "learning")
 	}
 	return cmp.Or(strings.Join(words, ", "), "well")
@@ -68,7 +72,7 @@ func (r *Row) rank() int {
 	switch {
 	case r.Quiet, len(r.Lacks) > 0:
 		return 0
-	case len(r.Omits) > 0:
+	case len(r.Omits)+len(r.NeverHad) > 0:
 		return 1
 	}
 	return 2

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/varint"
 )
 
-const stateVersion = 1
+const stateVersion = 2
 
 // Change says what a table has learnt since [Table.Encode].
 type Change int
@@ -32,19 +33,33 @@ func (t *Table) settings() (naming, ruleText string) {
 	return naming + t.rule.By.String(), t.rule.String()
 }
 
-// Encode returns the stored form of the learnt sources, and counts them as saved.
+// stores reports whether s is learnt, or may fail the check without that.
+func (t *Table) stores(s *source) bool {
+	return s.learnt() || t.each.Within > 0 && s.hasNoField() && t.rule.Fields != nil
+}
+
+// keptFields is [rule.Rule.KeptFields] from a stored rule to the table's.
+func (t *Table) keptFields(ruleText string) []int {
+	former, err := rule.Parse(ruleText)
+	if err != nil || t.rule == nil {
+		return nil
+	}
+	return former.KeptFields(t.rule)
+}
+
+// Encode returns the stored form of the sources, and counts them as saved.
 func (t *Table) Encode() []byte {
 	t.unsaved = None
 	naming, ruleText := t.settings()
 	b := appendText(appendText([]byte{stateVersion, byte(len(t.fields))}, naming), ruleText)
 	for _, name := range t.names() {
 		s := t.byName[name]
-		if !s.learnt() {
+		if !t.stores(s) {
 			continue
 		}
-		b = binary.AppendVarint(binary.AppendVarint(append(appendText(b, name), flag(s.quiet)), s.last), s.last-s.usable)
+		b = binary.AppendVarint(binary.AppendVarint(append(appendText(b, name), flag(s.quiet), s.messages), s.last), s.last-s.usable)
 		for _, f := range s.fields {
-			b = append(binary.AppendVarint(b, s.last-f.at), f.usable, f.missing, f.text, flag(f.optional), flag(f.overdue))
+			b = append(binary.AppendVarint(binary.AppendVarint(b, s.last-f.at), f.blankSince), f.usable, f.missing, f.text, flag(f.optional), flag(f.overdue))
 		}
 	}
 	return b
@@ -55,24 +70,28 @@ func (t *Table) Encode() []byte {
 func (t *Table) Load(stored []byte) error {
 	in := varint.NewReader(stored)
 	naming, ruleText := t.settings()
-	version, width, sameNames, sameRule := in.Byte(), int(in.Byte()), in.Text() == naming, in.Text() == ruleText
+	version, width, sameNames, formerRule := in.Byte(), int(in.Byte()), in.Text() == naming, in.Text()
+	kept := t.keptFields(formerRule)
 	for sameNames && in.Len() > 0 && len(t.byName) < Max {
-		s := &source{name: in.Text(), quiet: in.Byte() == 1, last: in.Int(), fields: make([]field, len(t.fields)), index: -1, messages: learnAfter}
+		s := t.addCandidate(in.Text())
+		s.quiet, s.messages, s.last = in.Byte() == 1, in.Byte(), in.Int()
 		s.usable = s.last - in.Int()
 		for i := range width {
-			f := field{s.last - in.Int(), in.Byte(), in.Byte(), in.Byte(), in.Byte() == 1, in.Byte() == 1}
-			if sameRule && i < len(s.fields) {
-				s.fields[i] = f
+			f := field{s.last - in.Int(), in.Int(), in.Byte(), in.Byte(), in.Byte(), in.Byte() == 1, in.Byte() == 1}
+			if i < len(kept) && kept[i] >= 0 {
+				s.fields[kept[i]] = f
 			}
 		}
-		t.byName[s.name] = s
+		if s.learnt() {
+			t.dropCandidate(s)
+		}
 	}
 	if version != stateVersion || in.Failed() {
 		clear(t.byName)
-		t.unsaved = News
+		t.candidates, t.unsaved = nil, News
 		return errors.New("they are damaged, or from a later version")
 	}
-	if !sameNames || !sameRule {
+	if !sameNames || formerRule != ruleText {
 		t.unsaved = News
 	}
 	return nil

@@ -30,6 +30,7 @@ type Message struct {
 	Subject  string
 	Time     int64
 	Readings []Reading // none without a rule
+	Birth    bool      // of Sparkplug, which promises no further messages
 }
 
 // Reading describes the fields of a message, or one of its tags.
@@ -119,7 +120,7 @@ func (t *Table) Add(m Message) {
 		if subject < len(m.Subject) && t.rule != nil && t.rule.Fields == nil {
 			s.pending.Text = 0 // another of the machine's subjects may always have text
 		}
-		t.count(s, m.Time)
+		t.count(s, m.Time, m.Birth)
 		s.pending, s.touched = Values{}, false
 	}
 	t.touched = t.touched[:0]
@@ -137,12 +138,16 @@ func (t *Table) touch(s *source, v Values) {
 }
 
 // count applies a source's pending values, unless a restart has repeated their message.
-func (t *Table) count(s *source, at int64) {
+func (t *Table) count(s *source, at int64, birth bool) {
 	if !t.isAhead(s.last) && (at < s.last || at == s.last && t.rule == nil) {
 		return
 	}
 	s.last = at
-	news := false
+	if birth && s.pending.Alive && s.messages > 0 && !s.learnt() { // only the first one counts
+		s.usable = at
+		return
+	}
+	stored, news := t.stores(s), false
 	for i := range s.fields {
 		news = s.fields[i].add(s.pending, 1<<i, at) || news
 	}
@@ -152,6 +157,8 @@ func (t *Table) count(s *source, at int64) {
 	}
 	if s.learnt() {
 		t.dropCandidate(s)
+	}
+	if stored || t.stores(s) {
 		t.unsaved = max(t.unsaved, Progress)
 		if news {
 			t.unsaved = News
@@ -171,7 +178,11 @@ func (t *Table) find() *source {
 	if len(t.byName) >= Max && !t.evict() {
 		return nil
 	}
-	s := &source{name: string(name), fields: make([]field, len(t.fields)), index: int32(len(t.candidates))}
+	return t.addCandidate(string(name))
+}
+
+func (t *Table) addCandidate(name string) *source {
+	s := &source{name: name, fields: make([]field, len(t.fields)), index: int32(len(t.candidates))}
 	t.byName[s.name], t.candidates = s, append(t.candidates, s)
 	return s
 }
@@ -195,7 +206,7 @@ func (t *Table) evict() bool {
 func (t *Table) remove(s *source) {
 	delete(t.byName, s.name)
 	t.dropCandidate(s)
-	if s.learnt() {
+	if t.stores(s) {
 		t.unsaved = News
 	}
 }

@@ -40,7 +40,7 @@ func (r *rig) run(minutes int, v Values, subjects ...string) {
 	for range minutes {
 		r.clock = r.clock.Add(time.Minute)
 		for _, s := range subjects {
-			r.Add(Message{s, r.clock.UnixNano(), []Reading{{Values: v}}})
+			r.Add(Message{s, r.clock.UnixNano(), []Reading{{Values: v}}, false})
 		}
 		r.Judge(r.clock, r.clock)
 	}
@@ -121,12 +121,116 @@ func TestOptionalFieldFailsOnlyWithExpectEach(t *testing.T) {
 	r.restart("10m", text)
 	r.want(`a lacks "v"|b lacks "v"`)
 	r.restart("", "changes fields=w,v")
+	r.want(`b lacks "v"|a omits "v"`)
+	r.restart("", "changes fields=w")
 	r.want("a well|b well")
 	r.clock = r.clock.AddDate(0, 0, 30)
 	r.run(1, usable, "a")
 	r.want("a well")
 	r.restart("", text+" by=id")
 	r.want("")
+}
+
+func TestHistoryOutlastsEditsThatKeepItsMeaning(t *testing.T) {
+	for text, want := range map[string]string{
+		"every=5m stats=max,increase": `a lacks "value"`,
+		"changes every=1h":            `a lacks "value"`,
+		"changes":                     "a well",
+		"every=1h read=kepware":       "a well",
+		"every=1h fields=value":       "a well",
+		"":                            "a well",
+	} {
+		r := newRig(t, "", "every=1h")
+		r.run(5, usable, "a")
+		r.run(5, missing, "a")
+		r.restart("", text)
+		r.want(want)
+	}
+}
+
+func TestBlankFieldBesideUsableOnes(t *testing.T) {
+	const each, text = "10m Mon-Fri 06:00-22:00", "changes fields=t,v"
+	both, half, off := Values{Usable: 3, Alive: true}, Values{Usable: 1, Blank: 2, Alive: true}, Values{Blank: 3, Alive: true}
+	r := newRig(t, "", text)
+	r.run(5, both, "a")
+	r.run(15, half, "a")
+	r.want("a well")
+	r.restart(each, text)
+	r.run(15, off, "a")
+	r.run(10, half, "a")
+	r.want("a well")
+	r.run(1, half, "a")
+	r.restart(each, text)
+	r.want(`a lacks "v"`)
+	r.run(1, both, "a")
+	r.run(1, half, "a")
+	r.run(15, half)
+	r.want("a quiet")
+	r.run(15, half, "a", "b")
+	r.want(`a lacks "v"|b well`)
+	r.run(45, half, "a", "b") // past 22:00
+	r.want("a well|b well")
+}
+
+func TestFieldThatASourceNeverHad(t *testing.T) {
+	const text = "every=1h fields=v,t"
+	const note, alarm = `never had "v", never had "t"`, `lacks "v", lacks "t"`
+	for _, c := range []struct {
+		each  plan.ExpectEach
+		name  string
+		sends Values
+		want  string
+	}{
+		{"", "c.data", Values{}, note},
+		{"1h", "c.data", Values{}, alarm},
+		{"1h", "meters 2", Values{}, alarm},
+		{"1h", "meters", Values{}, note},
+		{"1h", "a.status", Values{Text: 3}, note},
+		{"1h", "status.m1", Values{}, note},
+		{"1h", "c.data", Values{Usable: 2, Alive: true}, `never had "v"`},
+	} {
+		const others = "|a.data well|b.data well|data.m1 well|meters 1 well"
+		r, both := newRig(t, c.each, text), Values{Usable: 3, Alive: true}
+		r.run(5, both, "a.data", "b.data", "data.m1", "meters 1")
+		if r.run(4, c.sends, c.name); r.Summary() != nil {
+			t.Errorf("%+v is reported after four messages", c)
+		}
+		if r.run(1, c.sends, c.name); c.each != "" {
+			r.restart(c.each, text)
+		}
+		r.want(c.name + " " + c.want + others)
+		if s := r.Summary(); s.Unusable.Never != (c.want == alarm) || s.Absent.Never == s.Unusable.Never {
+			t.Errorf("%+v gives %+v", c, s)
+		}
+		r.restart(c.each, text+",own")
+		if r.run(1, Values{Usable: 4, Alive: true}, c.name); r.Summary().Alarms() != [3]bool{} {
+			t.Errorf("%+v fails with a field of its own", c)
+		}
+	}
+}
+
+func TestEachTagCanBeASource(t *testing.T) {
+	r := newRig(t, "10m parts=64", "changes read=kepware")
+	readings := []Reading{{Tag: []byte("l.p.kwh"), Values: usable}, {Tag: []byte("l.p/fan/rpm"), Values: usable}}
+	for i := range 15 {
+		if i == 3 {
+			readings[0].Values = Values{Blank: 1}
+		}
+		r.Add(Message{Subject: "g", Time: r.clock.UnixNano(), Readings: readings})
+		r.run(1, usable)
+	}
+	r.want("g l.p.kwh quiet|g l.p/fan/rpm well")
+}
+
+func TestRecoveriesOutdateTheAdvice(t *testing.T) {
+	quiet := func(names string) *Summary {
+		return &Summary{Quiet: Group{Count: len(names), Names: strings.Split(names, "")}}
+	}
+	for names, want := range map[string]bool{"e": true, "cde": true, "bcde": false, "a": false} {
+		if quiet(names).Outdates(quiet("abcde")) != want {
+			t.Errorf("%s: want %t", names, want)
+		}
+	}
 }
 
 func TestBounds(t *testing.T) {
@@ -167,7 +271,7 @@ func TestPatterns(t *testing.T) {
 
 func TestKnownSourceCostsNoAllocation(t *testing.T) {
 	r := newRig(t, "1h tokens=1,2", "changes")
-	m := Message{"a.b.c", 1, []Reading{{Key: []byte("k"), Values: usable}}}
+	m := Message{"a.b.c", 1, []Reading{{Key: []byte("k"), Values: usable}}, false}
 	if n := testing.AllocsPerRun(10, func() { r.Add(m) }); n > 0 {
 		t.Errorf("%v allocations", n)
 	}

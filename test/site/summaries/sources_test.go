@@ -99,6 +99,18 @@ func TestSilentMachine(t *testing.T) {
 	}
 }
 
+func TestNewMeterWithOtherFields(t *testing.T) {
+	runTicking(t, `expect_each: "1h", reduce: "every=1h fields=kwh,temp stats=increase"`, func(p *plant) {
+		p.poll(5, `{"kwh":1,"temp":1}`, "plant.a.data", "plant.b.data")
+		p.poll(6, `{"kWh":1,"temp":1}`, "plant.c.data")
+		p.reports(health.SourceUnusable, `Check plant.c.data: never a usable value in "kwh"`, p.edge)
+		p.reports(health.SourceUnusable, ". note", p.edge)
+		p.poll(14, `{"Energy":1}`, "plant.d.data")
+		p.reports(health.SourceUnusable, "Check plant.d.data: never a usable value in any", p.edge, p.hub)
+		p.reports(health.SourceUnusable, ". warning", p.edge, p.hub)
+	})
+}
+
 func TestSourcesEndWithTheirExport(t *testing.T) {
 	runTicking(t, `expect_each: "1h"`, func(p *plant) {
 		const narrow = `{subjects: "plant.a", to: OUT, expect_each: "1h"}`
