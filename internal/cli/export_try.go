@@ -61,10 +61,7 @@ A rule has changes, every, or both. docs/reference/summaries.md and docs/referen
 			} else {
 				writeDryRun(cmd.OutOrStdout(), report)
 			}
-			if report.Ledger.Unreadable == report.Readings.Msgs && report.Results.Msgs == 0 {
-				return app.Exit(app.ExitData, errors.New("the rule can read none of the readings, so it would send nothing"))
-			}
-			return err
+			return cmp.Or(t.judge(report, cmd.ErrOrStderr()), err)
 		},
 	}
 	flags := c.Flags()
@@ -123,6 +120,20 @@ func (t *tryFlags) run(cmd *cobra.Command, f *Flags, args []string) (*dryrun.Rep
 		return nil, app.Exit(app.ExitData, fmt.Errorf("the recording has no message on %q; record for longer, or check --subject", cmp.Or(t.csv.Subject, ">")))
 	}
 	return report, nil
+}
+
+// judge fails or warns if the results lack readings. A recording normally begins before its Sparkplug births, and
+// JSON normally goes to a file, where its notes stay unread.
+func (t *tryFlags) judge(r *dryrun.Report, stderr io.Writer) error {
+	switch {
+	case r.Undefined.Msgs > 0 && t.request.Stream != "":
+		return app.Exit(app.ExitData, errors.New(r.Undefined.String()))
+	case r.Ledger.Unreadable == r.Readings.Msgs && r.Results.Msgs == 0:
+		return app.Exit(app.ExitData, errors.New("the rule can read none of the readings, so it would send nothing"))
+	case t.asJSON && r.Ledger.Unreadable > 0:
+		fmt.Fprintf(stderr, "warning: the results are incomplete: the rule cannot read %d of %d readings; see \"notes\"\n", r.Ledger.Unreadable, r.Readings.Msgs)
+	}
+	return nil
 }
 
 func (t *tryFlags) check(args []string) error {

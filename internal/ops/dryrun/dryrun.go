@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"hash"
 	"math"
+	"time"
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/reduce/sparkplug"
 	"petiole/internal/fleet/sources"
 )
 
@@ -33,13 +35,26 @@ type Request struct {
 
 // Report is the outcome of a dry run.
 type Report struct {
-	Rule     string   `json:"rule"`
-	Readings Volume   `json:"readings"`
-	Results  Volume   `json:"results"`
-	Ledger   Ledger   `json:"ledger"`
-	SHA256   string   `json:"sha256"` // of all results, each as a line "SUBJECT PAYLOAD"
-	First    []Result `json:"first_results"`
-	Notes    []string `json:"notes,omitempty"`
+	Rule      string    `json:"rule"`
+	Readings  Volume    `json:"readings"`
+	Results   Volume    `json:"results"`
+	Ledger    Ledger    `json:"ledger"`
+	Undefined Undefined `json:"undefined,omitzero"`
+	SHA256    string    `json:"sha256"` // of all results, each as a line "SUBJECT PAYLOAD"
+	First     []Result  `json:"first_results"`
+	Notes     []string  `json:"notes,omitempty"`
+}
+
+// Undefined counts the readings of Sparkplug whose birth is missing. A later birth may have other aliases.
+type Undefined struct {
+	Msgs uint64    `json:"msgs"`
+	Last time.Time `json:"last"` // the latest arrival
+}
+
+// String says what the results lack.
+func (u Undefined) String() string {
+	return fmt.Sprintf("the results are incomplete: the Sparkplug birth is missing for %d of the readings, and a rebirth cannot bring it back; "+
+		"use only the changes and windows that begin at %s or later", u.Msgs, u.Last.Add(time.Second).Format(time.RFC3339))
 }
 
 // Volume counts messages, and the bytes of their subjects, headers and payloads.
@@ -113,7 +128,14 @@ func (r *Run) add(m reduce.Reading, unit string, number uint64) {
 	m.Arrival = m.Time
 	r.closeDue(m.Arrival)
 	r.reducer.Add(m)
-	if c := r.reducer.Counts(); before == 0 && c.Unreadable > 0 {
+	switch c, u := r.reducer.Counts(), &r.report.Undefined; {
+	case c.Unreadable == before:
+	case c.LastUnreadable.Reason == sparkplug.ErrUndefined.Error():
+		u.Msgs++
+		if at := time.Unix(0, m.Arrival).UTC(); at.After(u.Last) {
+			u.Last = at
+		}
+	case before == u.Msgs:
 		r.note("the first unreadable reading is at %s %d: %s", unit, number, c.LastUnreadable.Reason)
 		if c.LastUnreadable.Reason == rule.NoFields {
 			r.note("%s", rule.PartialUpdates)
@@ -161,6 +183,9 @@ func (r *Run) Finish() *Report {
 	c, applied := r.reducer.Counts(), r.reducer.Rule()
 	r.report.Ledger = Ledger{c.Summarised, c.Sent, c.Unchanged, c.Skipped, c.Unreadable, c.Late, c.Partial}
 	r.report.SHA256 = hex.EncodeToString(r.digest.Sum(nil))
+	if u := r.report.Undefined; u.Msgs > 0 {
+		r.note("%s", u)
+	}
 	if fields := r.reducer.Unmatched(); fields != "" {
 		r.note("readings lack a usable value in %s", fields)
 	}
@@ -187,6 +212,8 @@ func (r *Run) Finish() *Report {
 func (r *Run) noteSources() {
 	if s := r.sources.Summary(); s != nil && s.Unusable.Count > 0 {
 		r.note("the source %q has stopped sending a usable value in %q (%d of %d sources)", s.Unusable.Names[0], s.Unusable.Field, s.Unusable.Count, s.Known)
+	} else if s != nil && s.Absent.Never {
+		r.note("the source %q never has a usable value in %q, which other sources have", s.Absent.Names[0], s.Absent.Field)
 	}
 	if d := r.doubts.Odd; d.Summaries > 0 {
 		r.note("a counter of %q has made a step that may be false; see \"doubtful\" in its summary", d.Source)

@@ -57,6 +57,7 @@ var recordings = []struct {
 	{"changes", "", `{"subject":"a","data":"1"}`, `no "payload"`},
 	{"changes", "", `{"subject":"a","hex":"41004a"}`, "[{a A\x00J}]"},
 	{"changes", "", `{"subject":"a","hex":"410"}`, "two digits"},
+	{"changes read=sparkplug", "", `{"topic":"spBv1.0/g/NDATA/n","tst":"2027-02-09T09:00:00.5Z","hex":"120410025001"}`, "begin at 2027-02-09T09:00:01Z or later"},
 	{"changes read=sparkplug", "", messages("x"), `no "hex"; record binary messages with`},
 	{"changes", "", "\n[", "line 2: it is not the JSON object"},
 }
