@@ -86,6 +86,7 @@ type Sink struct {
 
 	// Only the goroutine of run uses these.
 	claim     claim
+	claimed   [16]byte   // the UID of the claim's stream
 	unwritten *unwritten // what the last writer has left, or nil
 	backoff   retry.Backoff
 	timeout   time.Duration

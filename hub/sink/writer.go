@@ -104,6 +104,9 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 			return fmt.Errorf("the cluster is not ready for sinks: %w", err)
 		}
 	}
+	if st.UID() != s.claimed { // a restored stream may lack the epochs in which other nodes of this hub have written
+		s.claim, s.claimed = claim{}, st.UID()
+	}
 	epochs, _ := st.Epochs() // they must begin even if the destination is down; history handles the error
 	w := &writer{Sink: s, stream: st, limits: s.o.Destination.Limits(), changed: lifecycle.NewSignal()}
 	depose := func() {
