@@ -167,6 +167,13 @@ var invented = []bug{
 	failing("delivernoreceipt", "test/site/deliver", "TestLaw"),
 	failing("delivernoproducer", "test/site/deliver", "TestLaw"),
 	failing("deliveroneproducer", "test/site/deliver", "TestLaw"),
+	incomplete("marknow", "backlog"),
+	incomplete("lateack", "selling-at-the-swap"),
+	incomplete("anystop", "dead-after-a-clean-stop"),
+	incomplete("newestline", "collection"),
+	incomplete("keepmarks", "ended-and-restored"),
+	incomplete("earlyperiods", "rows-before-periods"),
+	incomplete("openwindow", "open-window"),
 }
 
 // failing returns a mutant that must make the given Go test fail. The test is run repeatedly,
@@ -204,6 +211,15 @@ func unaccounted(name string) bug {
 	return bug{
 		name: name, rig: goTest, pkg: "test/site/ledger", args: []string{"-test.failfast", "-test.run", "^TestLedger$", "-seeds", "300"},
 		evidence: `^ +ledger_test.go:\d+: seed \d+`,
+	}
+}
+
+// incomplete returns a mutant that must call a period of the company's history complete, although it lacks a message.
+func incomplete(name, history string) bug {
+	return bug{
+		name: name, rig: goTest, pkg: "test/site/company",
+		args:     []string{"-test.run", "^TestReplay$", "-replay", "testdata/books-" + history + ".txt", "-shrink", "0"},
+		evidence: `BROKEN \[incomplete: books\]`,
 	}
 }
 

@@ -41,6 +41,7 @@ var kinds = []kind{
 	domainsKind,
 	rightsKind,
 	rulesKind,
+	booksKind, // the last; see generate
 }
 
 func kindNames() (names []string) {

@@ -356,7 +356,7 @@ func (r *rules) checkLosses(shop *machine, to string, o outcome) error {
 		return vanished("%s lacks %d readings of %s, but the ledgers say %v and %v", to, o.missing, shop.Name, readings.Details(), results.Details())
 	case !wentBack && (lost.Msgs > o.made-o.arrived || lostResults.Msgs > 0):
 		return doubled("%s has %+v of %s, but the ledgers say %v and %v", to, o, shop.Name, readings.Details(), results.Details())
-	case (lost.Msgs > 0 || o.unreadable > 0 && !wentBack && !corrected) && well(r.c.ends(shop)...):
+	case (lost.Msgs > 0 && !r.c.signed() || o.unreadable > 0 && !wentBack && !corrected) && well(r.c.ends(shop)...):
 		return hidden("each status is well, but %s has %+v of %s", to, o, shop.Name)
 	}
 	return nil

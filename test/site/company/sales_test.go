@@ -363,7 +363,7 @@ func (s *sales) checkShop(shop *machine, places map[*message]uint64) error {
 		return hidden("the hub knew of %d sales that the backup of %s lacked, but its ledger says %v", s.knownLost(shop, sold), shop.Name, ledger.Details())
 	case lost.Msgs > absent && !shopWentBack && !hubWentBack:
 		return doubled("%d sales of %s are missing, but its ledger says %v", absent, shop.Name, ledger.Details())
-	case lost.Msgs > 0 && well(s.c.ends(shop)...):
+	case lost.Msgs > 0 && !s.c.signed() && well(s.c.ends(shop)...):
 		return hidden("each status is well, but the ledger of %s says %v", shop.Name, ledger.Details())
 	}
 	return nil
