@@ -9,7 +9,7 @@ import (
 	"petiole/internal/varint"
 )
 
-const stateVersion = 2
+const stateVersion = 1
 
 // Change says what a table has learnt since [Table.Encode].
 type Change int
