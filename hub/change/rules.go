@@ -106,7 +106,7 @@ func (j *judge) ruleNotes(u *devices.Updated) []string {
 	notes := slices.DeleteFunc(u.RuleBypasses(), func(w string) bool { return slices.Contains(known, w) })
 	for _, x := range u.Exports {
 		if was := u.Before.RuleFor(x.To); u.Key != "" && x.Reduce != "" && x.Reduce != was {
-			notes = append(notes, forgottenNotes(was, x.Reduce, x.To)...)
+			notes = append(notes, forgottenNotes(was, x.Reduce, x.To, j.Reports[u.Key])...)
 		}
 		if !plan.Summarises(x.Reduce) || plan.Summarises(u.Before.RuleFor(x.To)) {
 			continue
@@ -125,20 +125,21 @@ func (j *judge) ruleNotes(u *devices.Updated) []string {
 	return notes
 }
 
-// forgottenNotes says which totals an edit of a rule makes too low.
-func forgottenNotes(former, edited, to string) (notes []string) {
+// forgottenNotes says which totals an edit of a rule makes too low. e may be nil.
+func forgottenNotes(former, edited, to string, e *fleet.Edge) (notes []string) {
 	r, err := rule.Parse(former)
 	if err != nil { // the export had no rule
 		return nil
 	}
 	var kept []int
+	var counts bool
 	if next, err := rule.Parse(edited); err == nil {
-		kept = r.KeptHolds(next)
+		kept, counts = r.KeptHolds(next), e != nil && e.PlanVersion >= plan.Version06 && r.KeepsCounters(next)
 	}
 	if r.Hold > 0 && (kept == nil || slices.Contains(kept, -1)) {
 		notes = append(notes, fmt.Sprintf("the edit ends the holds for %s, so run time does not count between the last message before it and each device's next value: let the devices repeat their state", to))
 	}
-	if r.Stats&rule.Increase != 0 {
+	if r.Stats&rule.Increase != 0 && !counts {
 		notes = append(notes, fmt.Sprintf("the edit forgets the counters for %s, so each loses the step to its next reading", to))
 	}
 	return notes
