@@ -38,7 +38,7 @@ func shopOfDevice(d *devices.Device) shop { return shop{cmp.Or(d.Account, accoun
 // shopOf returns whose books a link concerns, and that edge's record if it is invited.
 func (r *roster) shopOf(e *fleet.Edge) (shop, *devices.Device) {
 	s, d := shop{idOf(e).account, e.Name}, r.byKey[e.ID]
-	if d != nil && d.Collection.Key == e.ID { // its row has another name
+	if d != nil && (d.Collection.Key == e.ID || e.Name == d.Name+oldSuffix) { // its row has another name, and may outlast the collection
 		s.name = d.Name
 	}
 	if d != nil && shopOfDevice(d) != s { // the link precedes a rename

@@ -21,11 +21,14 @@ type collection struct {
 	succeeded bool // the successor has a row; until then this one stands for the shop
 }
 
+// oldSuffix ends the name under which a collected device is listed.
+const oldSuffix = " (old)"
+
 // collectedStanding returns the standing of the device that d collects. next is d's present device.
 func collectedStanding(d *devices.Device, next id) standing {
 	c := &collection{name: d.Name, successor: next, shop: d}
 	if d.Collection.Key != d.Key {
-		c.name += " (old)" // metrics and alerts keep the plain name for the new device
+		c.name += oldSuffix // metrics and alerts keep the plain name for the new device
 	}
 	return standing{revoked: cmp.Or(d.Revoked, d.Joined), imports: d.Imports, id: id{next.account, d.Collection.Key}, joined: d.Joined, collected: c}
 }
