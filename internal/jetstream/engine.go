@@ -296,6 +296,9 @@ func (e *Engine) StopAcknowledging(ctx context.Context) error {
 	return errors.Join(e.order.Commit(), e.Drain(ctx), e.admin.awaitStored())
 }
 
+// DefersSyncs reports whether messages are acknowledged before they are durable.
+func (e *Engine) DefersSyncs() bool { return e.o.SyncInterval > 0 }
+
 // Now reads the clock that gives messages their timestamps.
 func (e *Engine) Now() time.Time { return e.clock.Now() }
 

@@ -71,6 +71,7 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	_, _ = ls.store.get(historyKey, &ls.history)
 	inheritLatest(ls.records)
 	now := time.Now()
+	ls.doubtUnsynced(now)
 	ls.Changed()
 	ls.Update(now)
 	for _, r := range ls.records {

@@ -86,6 +86,21 @@ func (x *Ledger) TakeStored(since time.Time) (stored bool) {
 	return stored
 }
 
+func (s engine) defersSyncs() bool { return s.e.DefersSyncs() }
+
+// doubtUnsynced takes a crash under sync_interval for a loss, because a power cut leaves no trace of what it takes.
+func (ls *Ledgers) doubtUnsynced(now time.Time) {
+	if s, ok := ls.sources.(interface{ defersSyncs() bool }); !ok || !s.defersSyncs() {
+		return
+	}
+	for _, x := range ls.rows {
+		x.record.urgent = true // the next start must see that this run has begun
+		if x.first && x.record.crashed {
+			x.record.loseUncounted(now)
+		}
+	}
+}
+
 // lastUncounted returns the time of the latest loss that no count shows, in Unix seconds, or 0.
 func (r *record) lastUncounted() int64 {
 	return max(r.Uncounted, r.Reducer.Mixed, r.Reducer.Damaged.Last.Unix())

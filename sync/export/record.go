@@ -29,7 +29,7 @@ type record struct {
 	Reducer reducerTotals   `json:"reducer,omitzero"` // only for the readings of a rule
 	// Repeated is when the export took over results that a former target may have too, in Unix seconds.
 	Repeated int64 `json:"repeated,omitempty"`
-	// Uncounted is when a crash last hid how many messages were deleted with their stream, in Unix seconds.
+	// Uncounted is when a crash last hid how many messages were lost, in Unix seconds.
 	Uncounted int64 `json:"uncounted,omitempty"`
 	// HubDamage counts the stored messages that the hub has since lost to damage, as it last said.
 	// The other counts include them as stored, like the hub's positions.

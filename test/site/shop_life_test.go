@@ -602,6 +602,26 @@ func (r *retailer) wantAnswer(want string) {
 	})
 }
 
+func TestShop_DefersItsSyncs(t *testing.T) {
+	runRetailer(t, []string{"hub"}, func(r *retailer) {
+		pc := r.open("leeds")
+		pc.Configure("", `sync_interval: "2m"`)
+		pc.Stop()
+		pc.Start()
+		r.Must("edit", r.hubs[0].Set("leeds", devices.Edit{Keep: new("8d")}))
+		r.wantAnswer("leeds complete, []")
+		pc.Stop()
+		r.Cut(pc, r.hubs...)
+		pc.Start()
+		time.Sleep(2 * time.Second)
+		r.sell(pc, "leeds")
+		pc.PowerCut()
+		r.Net.Heal()
+		pc.Start()
+		r.wantAnswer("leeds gap, []")
+	})
+}
+
 func TestShop_OpensWithAMistypedTargetAndIsForgotten(t *testing.T) {
 	runRetailer(t, []string{"hub"}, func(r *retailer) {
 		r.open("leeds")
