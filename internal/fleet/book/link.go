@@ -164,7 +164,8 @@ func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
 	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
 		for i := range list {
 			x := &list[i]
-			if x.Target() == b.Stream || !b.sharesSource(x) {
+			suspect := slices.Contains(b.divertedTo, x.To) || slices.Contains(b.mistakenFor, x.To) // a rule's results name no source
+			if x.Target() == b.Stream || !suspect && !b.sharesSource(x) {
 				continue
 			}
 			stored := x.Counts().Stored
