@@ -58,7 +58,7 @@ func TestReconcileRefusesBadFlags(t *testing.T) {
 // chainView returns the answer for 2,000 shops, of which three are not complete.
 func chainView() *periodView {
 	day := time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)
-	at := func(hour time.Duration) time.Time { return day.Add(hour * time.Hour) }
+	at := func(hour int) time.Time { return day.Add(time.Duration(hour) * time.Hour) }
 	shops := []book.Shop{
 		{Edge: "ely", Periods: []book.Period{{
 			Interval: book.Interval{Since: at(-2), Until: at(26)}, State: book.Closed, Cause: "dropped", Missing: new(uint64(12)),

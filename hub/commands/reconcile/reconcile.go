@@ -89,7 +89,7 @@ func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [
 		if expected = expectedMarks(r.Blocks, now); expected < before {
 			wait = maxFreshWait
 		}
-		unscanned := time.Since(now) < scanWait && (len(groups) == 0 || slices.ContainsFunc(r.Blocks, waits))
+		unscanned := time.Since(now) < scanWait && (len(groups) == 0 || slices.ContainsFunc(r.Blocks, stalls))
 		if !req.Fresh || expected == 0 && !unscanned || time.Since(now) >= wait || !retry.Sleep(ctx, pollPause(len(groups))) {
 			break
 		}
@@ -125,8 +125,9 @@ func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []boo
 	return blocks
 }
 
-func waits(b book.Block) bool {
-	return slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Waits() })
+// stalls reports whether an edge waits for more than its next mark.
+func stalls(b book.Block) bool {
+	return slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Waits() && !s.Delay.Brief })
 }
 
 // expectedMarks counts the linked edges that should soon answer for an earlier time.

@@ -65,8 +65,8 @@ func (s *shop) join(device string) *computer {
 }
 
 // replace lets a successor join, which was invited so many hours ago.
-func (pc *computer) replace(invited time.Duration) *computer {
-	pc.Out, pc.Cause, pc.Invited = pc.shop.now, Replaced, pc.shop.now.Add(-invited*time.Hour)
+func (pc *computer) replace(invited int) *computer {
+	pc.Out, pc.Cause, pc.Invited = pc.shop.now, Replaced, pc.shop.now.Add(-time.Duration(invited)*time.Hour)
 	return pc.shop.join("new")
 }
 

@@ -100,8 +100,8 @@ func TestSetClockAndBacklogRaiseNoAlarm(t *testing.T) {
 		r.want("b quiet|a well")
 		r.run(1, usable, "a", "b")
 	}
-	for i := range time.Duration(20) {
-		r.Judge(r.clock.Add(i*time.Minute), r.clock)
+	for i := range 20 {
+		r.Judge(r.clock.Add(time.Duration(i)*time.Minute), r.clock)
 	}
 	r.want("a well|b well")
 }

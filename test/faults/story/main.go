@@ -115,7 +115,6 @@ func restore(c *chain) {
 	c.run(c.hub, "fleet", "apply", c.path("fleet.conf"))
 	c.awaitRows()
 	c.run(c.hub, "ack", "sink_restore")
-	c.run(c.hub, "ack", "sink_gap") // the sink cannot know that the shops have kept everything
 }
 
 func move(c *chain) {
