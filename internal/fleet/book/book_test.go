@@ -46,6 +46,12 @@ func TestMarks(t *testing.T) {
 		pc.lose(fleet.HubDeleted, 20)
 		s.step("complete 1 gap:hub_deleted:20 3 waiting")
 	})
+	scenario(t, "the hub's clock is ahead at a stop", func(s *shop, pc *computer) {
+		s.step("complete 1 waiting")
+		s.now, pc.Clock = s.now.Add(100*time.Hour), -99*time.Hour
+		pc.stop()
+		s.step("complete 2 waiting")
+	})
 	scenario(t, "a copied store brings totals", func(s *shop, pc *computer) {
 		pc.ledger.Stored = 50
 		pc.ledger.Lost[fleet.Dropped].Add(7, start.Add(-time.Hour))

@@ -54,13 +54,13 @@ func (g *gap) fill() { g.State, g.Missing, g.Reopens = Complete, nil, false }
 
 // takeBack shrinks the counted gaps of a cause by n messages, and returns the start of the first. Nothing says
 // which messages have returned, so each gap may still lack all that are left.
-func (b *Book) takeBack(device string, cause Cause, n uint64) (since time.Time, any bool) {
+func (b *Book) takeBack(device string, cause Cause, n uint64) (since time.Time, ok bool) {
 	var gaps []*gap
 	var total uint64
 	for i := range b.Gaps {
 		if g := &b.Gaps[i]; g.Device == device && g.Cause == cause && g.State == Gap && g.Missing != nil {
-			if !any || g.Since.Before(since) {
-				since, any = g.Since, true
+			if !ok || g.Since.Before(since) {
+				since, ok = g.Since, true
 			}
 			gaps, total = append(gaps, g), total+*g.Missing
 		}
@@ -73,7 +73,7 @@ func (b *Book) takeBack(device string, cause Cause, n uint64) (since time.Time, 
 		}
 		b.Touch(Event)
 	}
-	return since, any
+	return since, ok
 }
 
 // closed reports whether a closure covers all of a gap.

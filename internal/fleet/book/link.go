@@ -2,7 +2,6 @@ package book
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -113,86 +112,6 @@ func (b *Book) rows(e *fleet.Edge) (rows []*fleet.Export) {
 	return rows
 }
 
-// followExport notices the end and the return of the export. It reports whether the computer runs it.
-func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) bool {
-	runs := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return !x.Retired })
-	diverts := slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return !x.Retired && slices.Contains(b.divertedTo, x.To) })
-	collected := !l.Out.IsZero()
-	l.link.lacksExport = !runs
-	if !runs && !collected && (b.Intent == planned || b.Intent == "" && !l.ran()) { // it is still to come
-		if diverts || b.takenElsewhere(e) { // under a plan that the hub has undone or forgotten
-			b.add(b.newGap(now, l, ExportEnded, nil))
-		}
-		return false
-	}
-	if runs {
-		b.findDetours(now, l, e)
-	}
-	intended := b.Intent == removed || b.Intent == planned || !slices.ContainsFunc(b.Lines, (*Line).ran)
-	switch g, lacks := b.endless(), diverts || !runs && !intended; {
-	case lacks && g == nil:
-		g := b.newGap(now, l, ExportEnded, nil)
-		g.Until = time.Time{}
-		b.add(g)
-	case !lacks && runs && !collected && g != nil:
-		g.Until = later(now, g.Since.Add(time.Microsecond))
-		b.Touch(Event)
-	}
-	if !runs && !slices.ContainsFunc(rows, holdsMessages) {
-		l.prove(e, l.Seen)
-		b.finish(l, unexported, l.Seen)
-	}
-	return runs
-}
-
-// takenElsewhere reports whether an edge that has filled the book's stream has delivered its subjects to another.
-func (b *Book) takenElsewhere(e *fleet.Edge) bool {
-	l := b.Line(e.ID)
-	return l.ran() && !l.reopened() && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool {
-		return !x.Retired && x.Accepted && b.sharesSource(&x)
-	})
-}
-
-func (b *Book) sharesSource(x *fleet.Export) bool {
-	return slices.ContainsFunc(b.Takes, func(s string) bool { return slices.Contains(x.Subjects, s) || s == "stream "+x.Stream })
-}
-
-// findDetours opens a gap if a former export has taken the book's subjects to another stream, and no scan has seen
-// that. The change may have been brief, or a restored hub has forgotten it.
-func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
-	noticed, begins := b.endless() != nil || l.reopened(), l == b.Lines[0] && len(l.Marks) == 0
-	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
-		for i := range list {
-			x := &list[i]
-			suspect := slices.Contains(b.divertedTo, x.To) || slices.Contains(b.mistakenFor, x.To) // a rule's results name no source
-			if x.Target() == b.Stream || !suspect && !b.sharesSource(x) {
-				continue
-			}
-			stored := x.Counts().Stored
-			if !x.Retired { // it runs beside the book's export, so it takes nothing away
-				stored = math.MaxUint64
-			}
-			was := l.Elsewhere[x.Key]
-			if x.Key == "" || stored == was {
-				continue
-			}
-			if l.Elsewhere == nil || len(l.Elsewhere) >= maxLedgers {
-				l.Elsewhere = map[string]uint64{}
-			}
-			l.Elsewhere[x.Key] = stored
-			b.Touch(Event)
-			explained := noticed || begins && !slices.Contains(b.mistakenFor, x.Target())
-			if x.Retired && stored > was && !explained && !x.LastMessage.Before(fleet.Second(l.Since)) {
-				g := b.newGap(now, l, ExportEnded, nil)
-				if g.Since.IsZero() && len(x.Subjects) > 0 && l.Joined.Before(now) { // it has captured nothing before its join
-					g.Since = l.Joined
-				}
-				b.add(g)
-			}
-		}
-	}
-}
-
 // holdsMessages reports whether an export may have messages that have neither arrived nor count as lost.
 func holdsMessages(x *fleet.Export) bool {
 	return x.Waiting > 0 || x.Ledger == nil || x.Ledger.Readings.Open > 0 || x.Provisional && !x.Retired
@@ -223,6 +142,9 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 		}
 	}
 	a := answer{asked: l.Seen, through: l.Seen}
+	if e.Clock < -time.Minute { // the hub's clock may be the wrong one, and must not complete the future
+		a.through = a.through.Add(e.Clock)
+	}
 	for _, x := range rows {
 		if x.Retired && !holdsMessages(x) {
 			continue

@@ -133,7 +133,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
 	// The messages of a fall may only wait again, or count under another cause. So their time needs a new mark.
 	for cause, n := range was.Counts {
 		if fall := n - min(n, is.Counts[cause]); fall > 0 {
-			if since, any := b.takeBack(l.Device, cause, fall); any {
+			if since, ok := b.takeBack(l.Device, cause, fall); ok {
 				l.rewind(now, since)
 			}
 		}
