@@ -299,6 +299,8 @@ func TestSkippedShopNeedsAnotherApply(t *testing.T) {
 		p.fleet(planning.FleetApplyCommand, file)
 		shop.Stop()
 		p.Must("revoke", p.hub.Do(upkeep.RevokeCommand, shop.Name, &upkeep.Revocation{}))
+		wantAlarms(p.Site, "export_lost", hubs...)
+		p.Must("acknowledge the gap", p.hub.AckEdges(shop.Name, ""))
 		file.Groups[0].Exports[0].Keep = "7d"
 		p.fleet(planning.FleetApplyCommand, file)
 		wantAlarms(p.Site, "", hubs...)

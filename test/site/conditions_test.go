@@ -73,6 +73,8 @@ func TestAcknowledgingAnEdgesEvent(t *testing.T) {
 						shop.Stop()
 						shop.Restore(backup)
 						shop.Start()
+						time.Sleep(10 * time.Second)
+						s.Must("acknowledge the gap", office.AckEdges("shop", health.ExportLost))
 					}
 
 					happen(shop)
