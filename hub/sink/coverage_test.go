@@ -40,7 +40,7 @@ func endedAt(h int, findings ...book.Finding) book.Statement {
 }
 
 func signedAt(h int, s book.Statement, v book.Interval) book.Statement {
-	s.Closures = append(s.Closures, book.Closure{Interval: v, Signature: book.Signature{By: "ann", At: hour(h), Reason: "\x00"}})
+	s.Closures = append(s.Closures, book.Closure{Interval: v, Signature: book.Signature{By: "admin", At: hour(h), Reason: "\x00"}})
 	return s
 }
 

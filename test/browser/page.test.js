@@ -180,7 +180,7 @@ test('the calendar shows the exceptions first, and explains a day', async t => {
   assert.deepEqual(worst.map(([state]) => state), ['gap', 'waiting', 'unknown', 'closed', 'assumed', 'complete', 'complete']);
   assert.equal(new Set(worst.map(([, symbol]) => symbol)).size, 6);
   await page.locator('[data-day=closed]').first().click();
-  assert.match(await text(page, '.periods'), /10:00 until .* 11:00.*up to 12.*Closed by ann .*“<b>training<\/b> `sales`”/s);
+  assert.match(await text(page, '.periods'), /10:00 until .* 11:00.*up to 12.*Closed by admin .*“<b>training<\/b> `sales`”/s);
   for (const key of ['ArrowUp', 'ArrowUp', 'ArrowUp', 'ArrowRight', 'Enter']) await page.keyboard.press(key);
   assert.match(await text(page, '.periods'), /7 March.*replaced without a last report.*Missing: unknown/s);
   await page.click('#earlier');

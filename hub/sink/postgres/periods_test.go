@@ -27,7 +27,7 @@ func testPeriods(f fixture) {
 	const odd = `O'Hara "{periods}" \ $1`
 	at := morning.Add(time.Microsecond)
 	all := sink.Periods{"ely": {{State: book.Waiting}}, odd: {
-		{Interval: book.Interval{Until: at}, State: book.Closed, Cause: book.SinkGap, Missing: new(uint64(12)), Signature: book.Signature{By: "ann", At: at, Reason: "');--"}},
+		{Interval: book.Interval{Until: at}, State: book.Closed, Cause: book.SinkGap, Missing: new(uint64(12)), Signature: book.Signature{By: "admin", At: at, Reason: "');--"}},
 		{Interval: book.Interval{Since: at}, State: book.Waiting},
 	}}
 	w, other := f.writer(Options{Table: "days"}), f.writer(Options{Table: "other days"})
@@ -36,7 +36,7 @@ func testPeriods(f fixture) {
 		must(f, each.writePeriods(all, all.Edges()...))
 	}
 	f.sql("SELECT * FROM petiole_periods WHERE name = 'days' AND edge <> 'ely' ORDER BY since",
-		"days|"+odd+"|-infinity|2010-12-01 08:26:00.000001+00|closed|sink_gap|12|ann|2010-12-01 08:26:00.000001+00|');--\n"+
+		"days|"+odd+"|-infinity|2010-12-01 08:26:00.000001+00|closed|sink_gap|12|admin|2010-12-01 08:26:00.000001+00|');--\n"+
 			"days|"+odd+"|2010-12-01 08:26:00.000001+00|infinity|waiting|||||")
 
 	stale := w.position

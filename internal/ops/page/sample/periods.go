@@ -16,7 +16,7 @@ func (f *Fleet) Periods(within book.Interval) *book.Report {
 		{Interval: book.Interval{Since: at(-12, 3), Until: at(-8, 3)}, State: book.Assumed},
 		{
 			Interval: book.Interval{Since: at(-4, 10), Until: at(-4, 11)}, State: book.Closed, Cause: book.SinkGap, Missing: new(uint64(12)),
-			Signature: book.Signature{By: "ann", At: at(-3, 9), Reason: "<b>training</b> `sales`"},
+			Signature: book.Signature{By: "admin", At: at(-3, 9), Reason: "<b>training</b> `sales`"},
 		},
 		{Interval: book.Interval{Since: at(-2, 17)}, State: book.Waiting},
 		{Interval: book.Interval{Since: at(-3, 16), Until: at(-3, 20)}, State: book.Gap, Cause: book.Replaced},
