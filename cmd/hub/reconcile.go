@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,7 +43,7 @@ A time is a date such as 2027-01-02, a time such as 2027-01-02T08:00:00Z, or now
 the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is January.
 
 The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, a cluster
-does not answer, or nothing matches. Otherwise it is 0.
+or a sink does not answer, or nothing matches. Otherwise it is 0.
 
 --close accepts the listed gaps, and records who did so, when and why. If PATTERN is an
 edge's name, it also accepts that edge's waiting time up to now.`,
@@ -182,9 +183,14 @@ func awaited(r *book.Report) string {
 		return "waiting for " + first
 	case len(r.Silent) > 0:
 		return "waiting for a cluster to answer"
+	case slices.ContainsFunc(r.Blocks, unconfirmed):
+		return "waiting for a sink"
 	}
 	return ""
 }
+
+// unconfirmed reports whether a sink has answered from its memory. Its destination may have been restored since.
+func unconfirmed(b book.Block) bool { return b.Problem != "" }
 
 // verdict returns the error with a report's exit code. The output has named the cause.
 func verdict(r *book.Report) error {
@@ -199,7 +205,7 @@ func verdict(r *book.Report) error {
 	switch {
 	case worst == book.Gap:
 		return app.Exit(app.ExitNotWell, errors.New(""))
-	case !worst.Final(), len(r.Silent)+len(r.Absent) > 0:
+	case !worst.Final(), len(r.Silent)+len(r.Absent) > 0, slices.ContainsFunc(r.Blocks, unconfirmed):
 		return app.Exit(app.ExitFailure, errors.New(""))
 	case len(r.Blocks) == 0:
 		return app.Exit(app.ExitFailure, reconcile.ErrNoMatch)

@@ -118,7 +118,8 @@ func TestReconcileExitCodes(t *testing.T) {
 	want(0, "")
 	r.Absent = map[string]string{"york": "the hub refuses it"}
 	want(1, "")
-	r.Absent = nil
+	r.Absent, r.Blocks[0].Problem = nil, "connection refused"
+	want(1, "waiting for a sink")
 	r.Silent = map[string]string{"south": "it is not connected"}
 	want(1, "waiting for a cluster to answer")
 	r.Blocks, r.Silent = nil, nil
