@@ -34,10 +34,10 @@ func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement)
 	bs.mu.Lock()
 	bs.followPlans(now) // an edge that has just joined must not be missing
 	selects := bs.selector(q)
-	for b := range bs.all {
-		if !selects(b) || b.Empty() {
-			continue
-		}
+	selected := slices.DeleteFunc(slices.Collect(bs.all), func(b *book.Book) bool { return !selects(b) || b.Empty() })
+	slices.SortFunc(selected, func(a, b *book.Book) int { return a.Compare(b.Name) }) // statements are large
+	list = slices.Grow(list, len(selected))
+	for _, b := range selected {
 		s := b.Statement()
 		if w := bs.streams[streamOf(b)]; w != nil && !w.answered && s.Delay.Brief {
 			s.Delay.Text = "the stream has no leader, or its cluster is cut off or older than 0.6"
@@ -51,7 +51,6 @@ func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement)
 			return l.Awaits(q.Fresh) && selects(b) && (asked.Before(q.Fresh) && !q.Fresh.After(now) || now.Sub(asked) >= askAgain)
 		})
 	}
-	slices.SortFunc(list, func(a, b book.Statement) int { return a.Compare(b.Name) })
 	return list
 }
 

@@ -36,6 +36,7 @@ type Closing struct {
 func ByName(statements map[string][]Statement) (groups [][]Statement) {
 	var all []Statement
 	for cluster, list := range statements {
+		all = slices.Grow(all, len(list))
 		for _, s := range list {
 			s.Cluster = cluster
 			all = append(all, s)
