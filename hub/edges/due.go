@@ -62,7 +62,7 @@ type vitals struct {
 	state                               fleet.State
 	revoked                             time.Time
 	refused, pause, lastError           string
-	knowsRules, sharesLog               bool
+	site, knowsRules, sharesLog         bool
 	planVersion                         plan.Version
 	diskFull                            bool
 	diskLimit                           string
@@ -75,7 +75,7 @@ func vitalsOf(e *fleet.Edge) vitals {
 		name: e.Name, label: e.Label, node: e.Node, version: e.Version, carrier: e.Carrier,
 		online: e.Online, absent: e.Absent, stopped: e.Stopped, state: e.State, revoked: e.Revoked.Round(0).UTC(),
 		refused: e.Refused, pause: e.PauseText(), lastError: lastError(e),
-		knowsRules: e.KnowsRules, sharesLog: e.SharesLog, planVersion: e.PlanVersion,
+		site: e.Site, knowsRules: e.KnowsRules, sharesLog: e.SharesLog, planVersion: e.PlanVersion,
 		diskFull: e.Disk.Full, diskLimit: e.Disk.Limit, budgetPercent: e.Budget.Percent(),
 		domain: e.Domain, domainRefused: e.DomainRefused,
 	}

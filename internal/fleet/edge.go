@@ -19,6 +19,7 @@ type Edge struct {
 	Version string `json:"version,omitempty"`
 	Address string `json:"addr,omitempty"`
 	Node    string `json:"node,omitempty"` // the cluster node to which the edge is or was connected
+	Site    bool   `json:"site,omitempty"` // the edge is a hub that has joined this one
 
 	Profile // only a hub sets it
 

@@ -24,6 +24,7 @@ type Identity struct {
 	Account string   // hub account that it writes to; empty: the global account
 	Streams []string // patterns of the hub streams that it may write
 	Addr    string   // remote address at the login
+	Site    bool     // its hello says that it is a hub that has joined this one
 
 	invited bool   // its device key is in the hub's registry
 	welcome []byte // response for an edge that has just joined

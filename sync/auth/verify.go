@@ -148,7 +148,7 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 	if !nkeys.IsValidPublicUserKey(h.EdgeID) || !signed(h.EdgeID, in, h.DeviceSig) {
 		return refuse("the device key's proof does not hold", "device key proof does not hold")
 	}
-	id = &Identity{EdgeID: h.EdgeID, Name: h.Name, Addr: addr}
+	id = &Identity{EdgeID: h.EdgeID, Name: h.Name, Addr: addr, Site: h.Features&frame.FeatureSite != 0}
 	switch h.Auth {
 	case frame.AuthPassword:
 		u, ok := v.users[h.User]

@@ -169,10 +169,18 @@ type Offer struct {
 	// source. Both need FeatureAnnotate.
 	Prefix string
 	Origin bool
+	// Nested asks the hub to keep the origin headers that a site has added. Hubs before 0.6 ignore it.
+	Nested bool
 	// Kept is the last sequence that a hub has acknowledged, if the edge still has that message. A hub with an
 	// earlier position has gone back. Hubs before 0.5 ignore it.
 	Kept uint64
 }
+
+// The flags of an encoded offer.
+const (
+	offerOrigin = 1 << iota
+	offerNested
+)
 
 // MaxName is the longest name of a stream, in bytes.
 const MaxName = 255
@@ -190,7 +198,7 @@ func (o *Offer) Append(dst []byte) []byte {
 	c = binary.AppendUvarint(c, o.Base)
 	c = binary.AppendUvarint(c, o.First)
 	c = binary.AppendUvarint(c, o.Last)
-	marked := o.Prefix != "" || o.Origin || o.Kept > 0
+	marked := o.Prefix != "" || o.Origin || o.Nested || o.Kept > 0
 	if o.Account != "" || marked {
 		c = appendString(c, o.Account)
 	}
@@ -198,7 +206,10 @@ func (o *Offer) Append(dst []byte) []byte {
 		c = appendString(c, o.Prefix)
 		flags := byte(0)
 		if o.Origin {
-			flags = 1
+			flags |= offerOrigin
+		}
+		if o.Nested {
+			flags |= offerNested
 		}
 		c = append(c, flags)
 	}
@@ -219,7 +230,9 @@ func DecodeOffer(content []byte) (Offer, error) {
 		o.Account = in.Text()
 	}
 	if in.Len() > 0 {
-		o.Prefix, o.Origin = in.Text(), in.Byte()&1 != 0
+		o.Prefix = in.Text()
+		flags := in.Byte()
+		o.Origin, o.Nested = flags&offerOrigin != 0, flags&offerNested != 0
 	}
 	if in.Len() > 0 {
 		o.Kept = in.Uint()

@@ -141,6 +141,9 @@ const (
 	FeatureRules uint64 = 1 << 26
 	// FeatureConditions says that the edge reports its conditions, and takes the hub's acknowledgements.
 	FeatureConditions uint64 = 1 << 30
+	// FeatureSite says in a hello that the edge is a site: a hub that has joined this one. In a welcome it says
+	// that the hub knows sites.
+	FeatureSite uint64 = 1 << 42
 	// FeaturePlanVersions reserves bit 31 and bits 48 to 55. Each says that this end knows the settings that one
 	// release has added to plans. Package plan assigns them.
 	FeaturePlanVersions uint64 = 1<<31 | 0xff<<48

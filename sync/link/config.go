@@ -39,6 +39,7 @@ type EdgeConfig struct {
 	// Name is the name under which the edge has joined, or else its server name.
 	Name    string
 	JoinID  string // tells one join from another; may be empty
+	Site    bool   // this end is a hub that has joined another
 	Auth    auth.Login
 	TLS     auth.ClientTLS
 	Exports []transfer.Export

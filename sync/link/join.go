@@ -81,6 +81,7 @@ type JoinOptions struct {
 	TLS    auth.ClientTLS
 	Device nkeys.KeyPair // see auth.LoadDevice
 	Secret string        // the invitation's secret
+	Site   bool          // as in [EdgeConfig]
 	// Name and Software identify the edge in the hub's log if it is refused.
 	Name, Software string
 	Timing         Timing
@@ -99,7 +100,7 @@ type JoinOptions struct {
 func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 	welcome := make(chan []byte, 1)
 	e, err := NewEdge(EdgeOptions{
-		Config:  EdgeConfig{URLs: o.URLs, Name: o.Name, TLS: o.TLS, Auth: auth.Login{Invitation: o.Secret}, Timing: o.Timing, Carrier: o.Only, Proxy: o.Proxy},
+		Config:  EdgeConfig{URLs: o.URLs, Name: o.Name, Site: o.Site, TLS: o.TLS, Auth: auth.Login{Invitation: o.Secret}, Timing: o.Timing, Carrier: o.Only, Proxy: o.Proxy},
 		Device:  o.Device,
 		Sources: noExports{}, States: noExports{},
 		Software: o.Software, Network: o.Network, Carrier: o.Carrier, TCP: o.TCP,

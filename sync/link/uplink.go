@@ -46,6 +46,9 @@ func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 		Verify:   s.checkIdentity,
 		Welcomed: s.onWelcome,
 	})
+	if e.conf.Site {
+		s.Register(session.Service{Feature: frame.FeatureSite})
+	}
 	if carrier.Name(d.Conn) == carrier.TCP { // control frames would wait in the socket's buffer, behind all batches
 		s.EnableWindow()
 	}
