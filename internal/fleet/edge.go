@@ -117,6 +117,8 @@ type EdgeReport struct {
 	SharesLog bool `json:"shares_log,omitempty"`
 	// Reported is the edge's own list of conditions. It is nil for an edge before 0.5.
 	Reported *Reported `json:"reported,omitempty"`
+	// Below is nil unless the edge is a site. Only its head office sets it.
+	Below *Below `json:"below,omitempty"`
 	// Marking goes only to the hub's books.
 	Marking Marking `json:"marking,omitzero"`
 }
@@ -131,6 +133,8 @@ type EdgeRecord struct {
 	MostUsed Use `json:"most_used,omitzero"`
 	// Handovers describes the imports that the edge has recently lost with a former device, or by a removal.
 	Handovers []Handover `json:"handovers,omitempty"`
+	// LostBelow is [Below.Lost] at its latest rise. Heard is when this hub learned of that.
+	LostBelow Count `json:"lost_below,omitzero"`
 	// LiveQuiet is since when the hub has had no message on the edge's "up" entries.
 	LiveQuiet time.Time `json:"live_quiet_since,omitzero"`
 	// EarlierLive holds the part of the counts in Live that the hub made on earlier connections.

@@ -210,6 +210,22 @@ func (l *Ledger) Review(now time.Time) {
 // Second returns a time in the form that ledgers keep.
 func Second(t time.Time) time.Time { return t.Round(0).Truncate(time.Second).UTC() }
 
+// Later returns the later of two times.
+func Later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// Earlier returns the earlier of two times.
+func Earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
 // Total returns the sum over all causes.
 func (l *Losses) Total() (sum Count) {
 	for _, c := range l {

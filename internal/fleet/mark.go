@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"encoding/json"
 	"time"
 
 	"petiole/internal/health"
@@ -24,6 +25,24 @@ type Mark struct {
 	Through time.Time `json:"through"`
 	// Mistimed is the latest question before which a message was stored with a time that is over a minute off.
 	Mistimed time.Time `json:"mistimed,omitzero"`
+	// Basis is nil unless the edge is a site. Through then also holds for the site's edges, apart from its periods.
+	Basis *Basis `json:"basis,omitempty"`
+}
+
+// Basis is what a site's books said before the site noted the sequences for a mark. A value is never changed.
+type Basis struct {
+	Books int `json:"books,omitempty"` // one for each edge and exported stream
+	// Periods has the times that are not plainly complete, by the site's clock. Package book encodes them.
+	Periods []json.RawMessage `json:"periods,omitempty"`
+	// Reopens says that earlier marks no longer hold beyond this one, because an edge is new or has returned.
+	Reopens bool `json:"reopens,omitempty"`
+	// Trimmed says that a stream which edges fill has removed its first messages.
+	Trimmed bool `json:"trimmed,omitempty"`
+	// Delay says why the mark falls short of the question. Brief says that this should end within seconds.
+	Delay string `json:"delay,omitempty"`
+	Brief bool   `json:"brief,omitempty"`
+	// Void says that the site cannot use its books. Only Delay is then valid, and the mark proves nothing.
+	Void bool `json:"void,omitempty"`
 }
 
 // Marking is what a connection says about its marks as a whole. It is zero for an edge before 0.6.

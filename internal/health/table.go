@@ -539,6 +539,18 @@ var (
 	})
 )
 
+// The edges of a site, at its head office.
+var (
+	EdgesBelow = define(Kind{
+		Code: "edges_below", Severity: Warning, Traits: Link,
+		Title: "Edges of a site fail the site's check", Remedy: "Run `hub edges` at the site, and mend or acknowledge their problems there.",
+	})
+	LostBelow = define(Kind{
+		Code: "lost_below", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Edges of a site have lost messages", Remedy: "Run `hub edges` and `hub reconcile` at the site, which name the edges.",
+	})
+)
+
 // Clusters and gateways.
 var (
 	NoLeader = define(Kind{
