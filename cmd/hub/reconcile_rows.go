@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/hub/sink"
 	"petiole/internal/access/accounts"
 	"petiole/internal/cli"
 	"petiole/internal/fleet/book"
@@ -63,19 +64,12 @@ func (v *periodView) rows(yield func(periodRow) bool) {
 		name := cmp.Or(b.Table, b.Sink, accounts.Label(b.Account, b.Stream))
 		for i := range b.Shops {
 			for p := range v.periods(&b.Shops[i]) {
-				if !yield(periodRow{name, b.Shops[i].Edge, local(p.Since), local(p.Until), p.State, orNull(p.Cause), p.Missing, orNull(p.By), local(p.At), orNull(p.Reason)}) {
+				if !yield(periodRow{name, b.Shops[i].Edge, local(p.Since), local(p.Until), p.State, sink.OrNull(p.Cause), p.Missing, sink.OrNull(p.By), local(p.At), sink.OrNull(p.Reason)}) {
 					return
 				}
 			}
 		}
 	}
-}
-
-func orNull[T ~string](text T) *T {
-	if text == "" {
-		return nil
-	}
-	return &text
 }
 
 func (v *periodView) writeJSON(out io.Writer) error {

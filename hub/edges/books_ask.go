@@ -46,9 +46,9 @@ type wantsMark func(now, asked time.Time, b *book.Book, l *book.Line) bool
 
 // markDue is the [wantsMark] of each scan.
 func (bs *books) markDue(now, asked time.Time, b *book.Book, l *book.Line) bool {
-	due := later(now.Truncate(markEvery), l.Void())
+	due := fleet.Later(now.Truncate(markEvery), l.Void())
 	if w := bs.streams[streamOf(b)]; w != nil {
-		due = later(due, w.Since)
+		due = fleet.Later(due, w.Since)
 	}
 	setBack := asked.Sub(now) > time.Minute
 	return l.End == "" && (asked.Before(due) && !due.After(now) || setBack)

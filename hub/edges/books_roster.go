@@ -133,7 +133,7 @@ func (bs *books) refusedDials() map[[2]string]time.Time {
 	strays, _ := bs.o.Registry.Strays()
 	for _, m := range strays {
 		if at := [2]string{m.Name, m.Key}; !m.Forgotten && m.Code != health.StoreCopied {
-			dials[at] = later(dials[at], m.Last)
+			dials[at] = fleet.Later(dials[at], m.Last)
 		}
 	}
 	return dials

@@ -142,7 +142,7 @@ func (e *entry) markOffline(stopped time.Time) {
 	if !e.edge.Online {
 		return
 	}
-	for at := later(e.wrote, stopped.Add(-fleet.Slots*fleet.Step)); at.Before(stopped); at = at.Add(fleet.Step) {
+	for at := fleet.Later(e.wrote, stopped.Add(-fleet.Slots*fleet.Step)); at.Before(stopped); at = at.Add(fleet.Step) {
 		e.curve.Note(at, waiting(&e.stored))
 	}
 	if e.wrote.Before(stopped) {
@@ -150,13 +150,6 @@ func (e *entry) markOffline(stopped time.Time) {
 		e.edge.Seen = stopped
 	}
 	e.edge.Online = false
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // Guard wraps targets so that edges cannot export to the tracker's key-value buckets.

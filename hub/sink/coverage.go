@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 )
 
@@ -40,14 +41,14 @@ type loss struct {
 }
 
 func (c *coverage) lose(x loss) {
-	c.Lost = later(c.Lost, book.Stamp(x.Time))
+	c.Lost = fleet.Later(c.Lost, book.Stamp(x.Time))
 	for _, sum := range []*loss{&c.Unwritten, &c.Unlisted} {
 		*sum = loss{c.Lost, sum.Count + x.Count, sum.Rows || x.Rows}
 	}
 }
 
 // doubt makes the time before t unknown.
-func (c *coverage) doubt(t time.Time) { c.Began = later(c.Began, book.Stamp(t)) }
+func (c *coverage) doubt(t time.Time) { c.Began = fleet.Later(c.Began, book.Stamp(t)) }
 
 // beginCoverage gives a position its first coverage. existed says that the destination had the position.
 func (p *Position) beginCoverage(existed bool, now time.Time) {

@@ -38,7 +38,7 @@ func (all Periods) Rows(edges []string) []PeriodRow {
 		for _, p := range all[edge] {
 			r := PeriodRow{
 				Edge: edge, Since: formatTime(p.Since, "-infinity"), Until: formatTime(p.Until, "infinity"), State: p.State,
-				Cause: orNull(p.Cause), ClosedBy: orNull(p.By), ClosedAt: orNull(formatTime(p.At, "")), Reason: orNull(p.Reason),
+				Cause: OrNull(p.Cause), ClosedBy: OrNull(p.By), ClosedAt: OrNull(formatTime(p.At, "")), Reason: OrNull(p.Reason),
 			}
 			if p.Missing != nil {
 				r.Missing = new(int64(*p.Missing))
@@ -120,7 +120,8 @@ func parseTime(s string) time.Time {
 	return book.Stamp(t)
 }
 
-func orNull[T ~string](s T) *T {
+// OrNull returns nil for an empty text.
+func OrNull[T ~string](s T) *T {
 	if s == "" {
 		return nil
 	}

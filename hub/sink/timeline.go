@@ -91,7 +91,7 @@ func (l timeline) takeBack(since time.Time) timeline {
 // expire ends an endless final period at the time when the books last confirmed it.
 func (l timeline) expire(confirmed time.Time) timeline {
 	if p := l.last(); p.State.Final() || len(l) == 0 {
-		return l.takeBack(later(p.Since, confirmed))
+		return l.takeBack(fleet.Later(p.Since, confirmed))
 	}
 	return l
 }
@@ -208,16 +208,16 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
 		if p.State != book.Gap && !signedGap(p) || p.Cause == book.Unrecorded && e.whole {
 			continue
 		}
-		f := book.Finding{Period: p, Found: later(p.Since, p.Until)}
+		f := book.Finding{Period: p, Found: fleet.Later(p.Since, p.Until)}
 		if ofSink(p.Cause) {
-			f.Found = later(f.Found, lost)
+			f.Found = fleet.Later(f.Found, lost)
 		}
 		if p.State != book.Gap {
 			f.State = book.Closed
 		}
 		for _, f.Interval = range e.unexplained(p) {
 			if f.Until.IsZero() && e.periods != nil { // from now on the books answer
-				f.Until = later(e.time, f.Since.Add(time.Microsecond))
+				f.Until = fleet.Later(e.time, f.Since.Add(time.Microsecond))
 			}
 			gaps = append(gaps, f)
 		}
@@ -255,11 +255,4 @@ func family(c book.Cause) string {
 		return fleet.HubRestored.String()
 	}
 	return string(c)
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }

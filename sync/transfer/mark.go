@@ -130,7 +130,7 @@ func (m *Marker) Answers() (list []Answer) {
 	for i := range m.queues {
 		q := &m.queues[i]
 		if due {
-			q.due = fleet.Mark{Asked: next.Asked, Through: earlier(next.Asked, clock)}
+			q.due = fleet.Mark{Asked: next.Asked, Through: fleet.Earlier(next.Asked, clock)}
 		}
 		if a, ok := q.advance(ahead); ok {
 			a.Mistimed = q.times.judge(a.Asked)
@@ -230,7 +230,7 @@ func (q *markQueue) noteResults(ahead time.Duration) {
 		if !known {
 			return
 		}
-		next.Through = earlier(next.Through, since.Add(-ahead).UTC())
+		next.Through = fleet.Earlier(next.Through, since.Add(-ahead).UTC())
 	}
 	if next.Asked.Equal(q.closed.Asked) && !next.Through.After(q.closed.Through) {
 		return
@@ -239,13 +239,6 @@ func (q *markQueue) noteResults(ahead time.Duration) {
 		q.closed = next
 		q.sending.push(question{Mark: next, tails: tails})
 	}
-}
-
-func earlier(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // OfferedAfter reports whether the edge has made a later offer than id to a stream of the hub.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 )
 
@@ -85,7 +86,7 @@ func (b *Book) Admit(device string, joined time.Time) *Line {
 	if n := len(b.Lines); n == 0 {
 		l.Joined = Stamp(joined)
 	} else if l.Since = b.Lines[n-1].through(); !joined.IsZero() { // a restored hub may have forgotten an earlier join
-		l.Since = earlier(l.Since, Stamp(joined))
+		l.Since = fleet.Earlier(l.Since, Stamp(joined))
 	}
 	l.Reached = l.Since
 	b.makeRoom()
@@ -103,9 +104,9 @@ func (b *Book) makeRoom() {
 		return
 	}
 	oldest := b.Lines[0]
-	b.Began = later(b.Began, oldest.Reached)
+	b.Began = fleet.Later(b.Began, oldest.Reached)
 	if oldest.End == "" || oldest.End == signed {
-		b.Began = later(b.Began, b.Lines[maxLines-1].Seen)
+		b.Began = fleet.Later(b.Began, b.Lines[maxLines-1].Seen)
 	}
 	b.Lines = slices.Delete(b.Lines, 0, 1)
 }

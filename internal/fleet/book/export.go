@@ -30,7 +30,7 @@ func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet
 		g.Until = time.Time{}
 		b.add(g)
 	case !lacks && runs && !collected && g != nil:
-		g.Until = later(now, g.Since.Add(time.Microsecond))
+		g.Until = fleet.Later(now, g.Since.Add(time.Microsecond))
 		b.Touch(Event)
 	}
 	if !runs && !slices.ContainsFunc(rows, holdsMessages) {

@@ -3,6 +3,8 @@ package book
 import (
 	"slices"
 	"time"
+
+	"petiole/internal/fleet"
 )
 
 // gap is a finding in the state [Gap], or [Complete] once it is filled.
@@ -17,9 +19,9 @@ const maxEntries = 1000
 // newGap returns a gap of a line from its last mark until now.
 func (b *Book) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap {
 	since := l.through()
-	p := Period{Interval: Interval{since, later(now, since.Add(time.Microsecond))}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
+	p := Period{Interval: Interval{since, fleet.Later(now, since.Add(time.Microsecond))}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
 	if n := len(b.Closures); n > 0 { // no earlier closure covers it, whatever the clock has done
-		now = later(now, b.Closures[n-1].At.Add(time.Microsecond))
+		now = fleet.Later(now, b.Closures[n-1].At.Add(time.Microsecond))
 	}
 	b.Touch(Event)
 	return gap{Finding: Finding{Period: p, Found: now, Device: l.Device}}
@@ -119,7 +121,7 @@ func (b *Book) bound() {
 		ends = append(ends, b.Closures[i].Until)
 	}
 	slices.SortFunc(ends, time.Time.Compare)
-	b.Began = later(b.Began, ends[maxEntries/10])
+	b.Began = fleet.Later(b.Began, ends[maxEntries/10])
 	b.Gaps = slices.DeleteFunc(b.Gaps, func(g gap) bool { return !g.endsAfter(b.Began) })
 	b.Closures = slices.DeleteFunc(b.Closures, func(c Closure) bool { return !c.endsAfter(b.Began) })
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"petiole/internal/fleet"
 )
 
 // Line is one computer's part of a book.
@@ -96,7 +98,7 @@ func (l *Line) addMark(m mark) {
 		l.Marks = l.Marks[:n-1]
 	}
 	l.Marks = append(slices.Delete(l.Marks, 0, max(len(l.Marks)-keptDays, 0)), m)
-	l.Reached = later(l.Reached, m.Through)
+	l.Reached = fleet.Later(l.Reached, m.Through)
 }
 
 // rewind takes back the marks after a time, and the answers to questions before now.
@@ -112,14 +114,14 @@ func (l *Line) rewind(now, to time.Time) {
 }
 
 func (l *Line) sign(s Signature, cause Cause) {
-	until := later(s.At, l.Reached.Add(time.Microsecond))
+	until := fleet.Later(s.At, l.Reached.Add(time.Microsecond))
 	l.Signed = &Period{Interval: Interval{l.Reached, until}, State: Closed, Cause: cause, Signature: s, Reopens: l.reopened()}
 	l.End, l.Doubt = signed, nil
 }
 
 func (b *Book) finish(l *Line, how end, at time.Time) {
 	b.fill(&l.Doubt)
-	l.End, l.Reached = how, later(l.Reached, at)
+	l.End, l.Reached = how, fleet.Later(l.Reached, at)
 	b.Touch(Event)
 }
 
@@ -174,7 +176,7 @@ func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
 	case !s.Dialed.After(l.Out) && slices.ContainsFunc(s.Others, l.deliveredIn):
 		l.Proven = now
 		b.finish(l, moved, now)
-	case l.Doubt == nil && s.Collected && now.Sub(later(l.Seen, s.Watched)) < relinkGrace:
+	case l.Doubt == nil && s.Collected && now.Sub(fleet.Later(l.Seen, s.Watched)) < relinkGrace:
 	default:
 		b.doubt(now, l, s)
 	}
@@ -188,13 +190,13 @@ func (l *Line) deliveredIn(other *Book) bool {
 
 // doubt opens or extends the gap of a computer that has left no last report.
 func (b *Book) doubt(now time.Time, l *Line, s *Standing) {
-	until := later(later(l.Out, Stamp(s.Dialed)), later(l.Seen, l.Reached.Add(time.Microsecond)))
+	until := fleet.Later(fleet.Later(l.Out, Stamp(s.Dialed)), fleet.Later(l.Seen, l.Reached.Add(time.Microsecond)))
 	if l.Doubt == nil {
 		l.Doubt = new(b.newGap(now, l, s.Cause, nil))
 		l.Doubt.Interval = Interval{l.Reached, until}
 	}
 	if until.After(l.Doubt.Until) || s.Excused && !l.Doubt.Acked {
-		l.Doubt.Until, l.Doubt.Acked = later(until, l.Doubt.Until), l.Doubt.Acked || s.Excused
+		l.Doubt.Until, l.Doubt.Acked = fleet.Later(until, l.Doubt.Until), l.Doubt.Acked || s.Excused
 		b.Touch(Event)
 	}
 }

@@ -125,7 +125,7 @@ func (b *Book) stoppedEmpty(e *fleet.Edge) bool {
 
 func (l *Line) prove(e *fleet.Edge, through time.Time) {
 	if e.Marking.Offered {
-		l.Proven = later(l.Proven, through)
+		l.Proven = fleet.Later(l.Proven, through)
 	}
 }
 
@@ -153,9 +153,9 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 		if x.Provisional || m.Asked.IsZero() {
 			return
 		}
-		a.asked, a.through, a.offered = earlier(a.asked, Stamp(m.Asked)), earlier(a.through, Stamp(m.Through)), a.offered || x.Accepted
+		a.asked, a.through, a.offered = fleet.Earlier(a.asked, Stamp(m.Asked)), fleet.Earlier(a.through, Stamp(m.Through)), a.offered || x.Accepted
 	}
-	a.final = !final.IsZero() && !a.asked.Before(earlier(Stamp(final), l.Seen))
+	a.final = !final.IsZero() && !a.asked.Before(fleet.Earlier(Stamp(final), l.Seen))
 	if a.final && !slices.ContainsFunc(rows, holdsMessages) {
 		l.Stopped = a.asked
 		l.prove(e, l.Stopped)

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"petiole/internal/fleet"
 )
 
 // Interval is a time from Since up to Until. A zero value leaves that end open.
@@ -23,7 +25,7 @@ func (v Interval) Within(o Interval) Interval {
 	if !o.Until.IsZero() && v.endsAfter(o.Until) {
 		v.Until = o.Until
 	}
-	return Interval{later(v.Since, o.Since), v.Until}
+	return Interval{fleet.Later(v.Since, o.Since), v.Until}
 }
 
 func (v Interval) endsAfter(t time.Time) bool { return v.Until.IsZero() || v.Until.After(t) }
@@ -33,7 +35,7 @@ func (v Interval) join(o Interval) Interval {
 	if !v.Until.IsZero() && o.endsAfter(v.Until) {
 		v.Until = o.Until
 	}
-	return Interval{earlier(v.Since, o.Since), v.Until}
+	return Interval{fleet.Earlier(v.Since, o.Since), v.Until}
 }
 
 // State says whether the messages of a period have arrived.
@@ -214,20 +216,6 @@ func sum(a, b *uint64) *uint64 {
 		return nil
 	}
 	return new(*a + *b)
-}
-
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}
-
-func earlier(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return a
-	}
-	return b
 }
 
 // Stamp returns a time in the form that books keep. Every destination can store it exactly.

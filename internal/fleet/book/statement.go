@@ -61,7 +61,7 @@ func (l *Line) describe(s *Statement) {
 	if len(l.Marks) > 0 {
 		s.Marks[l.Device] = through
 	}
-	if proven := later(l.Proven, l.Since); proven.Before(through) {
+	if proven := fleet.Later(l.Proven, l.Since); proven.Before(through) {
 		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{proven, through}, State: Assumed}})
 	}
 	if l.Signed != nil {
@@ -166,7 +166,7 @@ func (s *Statement) knownElsewhere(statements []Statement) (known time.Time) {
 	for i := range statements {
 		for device, mark := range statements[i].Marks {
 			if s.Marks[device].After(mark) {
-				known = later(known, mark)
+				known = fleet.Later(known, mark)
 			}
 		}
 	}

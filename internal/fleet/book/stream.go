@@ -67,7 +67,7 @@ func (b *Book) dropMarks(l *Line, s *Stream) {
 	l.Marks = l.Marks[:n]
 	for i := range b.Gaps { // the edge may have reported its loss before this check
 		if g := &b.Gaps[i]; g.Device == l.Device && g.State == Gap && g.endsAfter(before) && g.Cause != Clock && g.Cause != ExportEnded {
-			g.Since = earlier(g.Since, l.through())
+			g.Since = fleet.Earlier(g.Since, l.through())
 		}
 	}
 	b.Touch(Event)

@@ -115,7 +115,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
 	}
 	is := lossesOf(x, time.Time{})
 	if !dated {
-		is.Uncounted = later(was.Uncounted, x.Occurred)
+		is.Uncounted = fleet.Later(was.Uncounted, x.Occurred)
 	}
 	if known && is.equal(was) {
 		return
@@ -153,7 +153,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
 // inherited returns the losses that a ledger brings from its life before the line, as in a copied store. A first
 // line would complete that time, so it becomes unknown.
 func (b *Book) inherited(l *Line, x *fleet.Export) losses {
-	began := later(l.Since, l.Joined)
+	began := fleet.Later(l.Since, l.Joined)
 	if began.IsZero() || len(l.Marks) > 0 {
 		return losses{Epoch: x.Epoch}
 	}
