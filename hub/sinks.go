@@ -131,7 +131,10 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 
 func newDestination(c *config.Sink, m app.Machine) (sink.Destination, error) {
 	if c.Postgres != "" {
-		return postgres.New(postgres.Options{URL: c.Postgres, Schema: c.Schema, Table: c.Table, Network: m.Network})
+		return postgres.New(postgres.Options{
+			URL: c.Postgres, Schema: c.Schema, Table: c.Table, Network: m.Network,
+			Deduplicate: c.Deduplicate, AcrossEdges: c.AcrossEdges,
+		})
 	}
 	return files.New(files.Options{Directory: c.Directory, Every: c.Every, Disk: m.Disk, Now: m.Now})
 }

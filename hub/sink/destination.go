@@ -95,7 +95,7 @@ type Position struct {
 type Counts struct {
 	Written  uint64 `json:"written"`  // rows with data
 	Raw      uint64 `json:"raw"`      // rows with raw in place of data
-	Repeated uint64 `json:"repeated"` // messages that the destination had already, or that a trigger dropped
+	Repeated uint64 `json:"repeated"` // messages that the destination had already, also as duplicates, or that a trigger dropped
 	Missed   uint64 `json:"missed"`   // messages that left the stream before the sink read them
 }
 
@@ -113,6 +113,8 @@ type Row struct {
 	Stored   time.Time // in UTC
 	Place    Place     // is not stored
 	summary  bool      // a rule has made the message from several readings
+
+	UnknownEdge bool // Edge is empty, although the message was exported or copied
 }
 
 // Place says where a message got its ID: in a stream of an edge, or, if Edge is empty, in the sink's.

@@ -46,6 +46,7 @@ func (p *pending) add(m *storage.Message, cfg *api.StreamConfig) {
 	row := NewRow(m)
 	if row.Edge == "" && (len(cfg.Subjects) == 0 || hasHeader(m, "Nats-Stream-Source") || hasHeader(m, "Nats-Stream")) {
 		p.noEdge++
+		row.UnknownEdge = true
 	}
 	p.rows, p.bytes = append(p.rows, row), p.bytes+row.Size()
 	p.noteRisk(m, cfg)

@@ -23,6 +23,9 @@ type Sink struct {
 	Schema   string // empty: the database chooses
 	Table    string
 
+	Deduplicate bool // the table gets one row for equal messages with a Nats-Msg-Id
+	AcrossEdges bool // also if they come from different edges
+
 	Directory string
 	Every     time.Duration
 }
@@ -48,6 +51,7 @@ func (c *Config) sinks(d *decoder, v value, _ string) {
 			{names: []string{"postgres"}, accepts: acceptsPostgres, hidden: true, set: postgresKey(&s.Postgres)},
 			{names: []string{"schema"}, accepts: acceptsIdentifier, set: nonEmpty(&s.Schema)},
 			{names: []string{"table"}, accepts: acceptsIdentifier, set: nonEmpty(&s.Table)},
+			{names: []string{"deduplicate"}, accepts: "true, false or across_edges", set: s.deduplicate},
 			{names: []string{"directory"}, accepts: "a directory that exists", set: nonEmpty(&s.Directory)},
 			{names: []string{"every"}, accepts: `a duration of at least "1s", such as "5m"`, set: ownDurationKey(&s.Every, time.Second)},
 		})
@@ -68,6 +72,14 @@ func (c *Config) sinks(d *decoder, v value, _ string) {
 	})
 }
 
+func (s *Sink) deduplicate(d *decoder, v value, accepts string) {
+	if v.raw == "across_edges" {
+		s.Deduplicate, s.AcrossEdges = true, true
+		return
+	}
+	boolKey(&s.Deduplicate)(d, v, accepts)
+}
+
 // checkSink validates one sink, without comparing it with the others.
 func (d *decoder) checkSink(item value, s *Sink) {
 	switch {
@@ -83,6 +95,8 @@ func (d *decoder) checkSink(item value, s *Sink) {
 		d.fail(item, "every applies only to a directory", "", "remove it: a table gets each message at once")
 	case s.Directory != "" && s.Schema+s.Table != "":
 		d.fail(item, "schema and table apply only to postgres", "", "remove them")
+	case s.Directory != "" && s.Deduplicate:
+		d.fail(item, "deduplicate applies only to postgres", "", "remove it, and let the files' readers skip repeated values of Nats-Msg-Id")
 	case strings.Contains(s.Directory, "://"):
 		d.fail(item, "directory is a URL", "", "name a directory of this machine, and copy its files with a tool such as rclone")
 	case s.Schema == "" && strings.Contains(s.Table, "."):

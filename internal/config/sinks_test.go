@@ -39,6 +39,18 @@ func TestSinks(t *testing.T) {
 	}
 }
 
+func TestSinksDeduplicate(t *testing.T) {
+	for value, want := range map[string][2]bool{"false": {}, "true": {true, false}, "across_edges": {true, true}} {
+		c, err := loadSinks(t, config.Hub, `{ stream: S, postgres: "postgres:///shop", deduplicate: `+value+` }`)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s := c.Sinks[0]; [2]bool{s.Deduplicate, s.AcrossEdges} != want {
+			t.Errorf("%s: %+v", value, s)
+		}
+	}
+}
+
 func TestMistakesInSinksHidePasswords(t *testing.T) {
 	const db = `postgres: "postgres://u:hush@db/shop"`
 	for _, x := range [][2]string{
@@ -48,6 +60,8 @@ func TestMistakesInSinksHidePasswords(t *testing.T) {
 		{`{ stream: S, directory: d, ` + db + ` }`, "exclude each other"},
 		{`{ stream: S, every: "1m", ` + db + ` }`, "only to a directory"},
 		{`{ stream: S, directory: d, table: t }`, "only to postgres"},
+		{`{ stream: S, directory: d, deduplicate: true }`, "deduplicate applies only to postgres"},
+		{`{ stream: S, deduplicate: [edges], ` + db + ` }`, "true, false or across_edges"},
 		{`{ stream: S, directory: d, every: 5m }`, "put it in quotes"},
 		{`{ stream: S, directory: "s3://u:hush@bucket" }`, "directory is a URL"},
 		{`{ stream: S, account: A, ` + db + ` }`, "there is no account"},

@@ -67,6 +67,38 @@ func (a *arrays) encode(rows []sink.Row, refused map[[16]byte]form, dataOID uint
 	return [][]byte{a.time, a.id, a.edge, a.subject, a.data, a.raw, a.headers, a.seq, a.stored}
 }
 
+// encodeIDs returns the arrays of [findSuspects].
+func (a *arrays) encodeIDs(rows []*sink.Row) [][]byte {
+	a.seq.reset(bigintOID, len(rows))
+	a.subject.reset(textOID, len(rows))
+	a.headers.reset(jsonbOID, len(rows))
+	for _, r := range rows {
+		a.seq.addBigint(r.Seq)
+		a.subject.addBytes([]byte(r.Subject))
+		a.headers.addJSONB(r.Headers)
+	}
+	return [][]byte{a.seq, a.subject, a.headers}
+}
+
+// encodeContents returns the further arrays of [findDuplicates].
+func (a *arrays) encodeContents(rows []*sink.Row, refused map[[16]byte]form) [][]byte {
+	a.edge.reset(textOID, len(rows))
+	a.data.reset(jsonbOID, len(rows))
+	a.raw.reset(byteaOID, len(rows))
+	a.id.reset(uuidOID, len(rows))
+	for _, r := range rows {
+		a.edge.addBytes([]byte(r.Edge))
+		if r.JSON && refused[r.ID] == plainForm {
+			a.data.addJSONB(r.Payload)
+		} else {
+			a.data.addNull()
+		}
+		a.raw.addBytes(r.Payload)
+		a.id.addBytes(r.ID[:])
+	}
+	return [][]byte{a.edge, a.data, a.raw, a.id}
+}
+
 // array is a one-dimensional array in PostgreSQL's binary format. Each element follows its length.
 type array []byte
 

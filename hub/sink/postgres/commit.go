@@ -33,24 +33,28 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	if large && t.draining {
 		statement = commitNewRows
 	}
-	err = t.reconnecting(ctx, func() (err error) {
-		p, err = t.commit(ctx, statement, b) // the token keeps a second attempt from storing b twice
+	rows := b.Rows
+	attempt := func(statement string) (err error) {
+		if rows, err = t.withoutDuplicates(ctx, rows); err == nil {
+			p, err = t.commit(ctx, statement, b, rows)
+		}
 		return err
-	})
+	}
+	err = t.reconnecting(ctx, func() error { return attempt(statement) }) // the token keeps a second attempt from storing b twice
 	if statement == commitNewRows && hasState(err, uniqueViolation) {
-		p, err = t.commit(ctx, commitBatch, b)
+		err = attempt(commitBatch)
 	}
 	// Each search moves the refused rows to their next form. The last finds a row that fails in all.
-	for search := plainForm; search <= wrappedForm && len(b.Rows) > 0 && blamesRow(err); search++ {
-		if err := t.findRefused(ctx, b.Rows, err); err != nil {
+	for search := plainForm; search <= wrappedForm && len(rows) > 0 && blamesRow(err); search++ {
+		if err := t.findRefused(ctx, rows, err); err != nil {
 			return p, err
 		}
-		p, err = t.commit(ctx, commitBatch, b)
+		err = attempt(commitBatch)
 	}
 	if len(b.Rows) > 0 && blamesRow(err) {
 		err = fmt.Errorf("the table refuses messages %d to %d together, so all later ones wait: %w", b.Rows[0].Seq, b.Rows[len(b.Rows)-1].Seq, err)
 	}
-	t.draining = err == nil && large && p.Repeated == b.Position.Repeated
+	t.draining = err == nil && large && p.Repeated == b.Position.Repeated+uint64(len(b.Rows)-len(rows))
 	return p, err
 }
 
@@ -68,9 +72,10 @@ func (t *Table) resize(rows int, err error) {
 	}
 }
 
-// withRefusals returns b, with an event if the server has refused some of its payloads. Only the first
+// withRefusals returns b with these rows, and an event if the server has refused some. Only the first
 // of each hour is stored. The position counts the others.
-func (t *Table) withRefusals(b sink.Batch) *sink.Batch {
+func (t *Table) withRefusals(b sink.Batch, rows []sink.Row) *sink.Batch {
+	b.Rows = rows
 	e := sink.Event{Time: b.Position.Time, Kind: sink.Refused}
 	wrapped := false
 	for i := range b.Rows {
@@ -103,8 +108,9 @@ func (t *Table) refusalText(e *sink.Event, wrapped bool) string {
 		"find the rows by `seq`, and correct their publisher, or the table's generated column, index or trigger", t.options.Table, e.Messages(), inPlainWords(t.refusal), where)
 }
 
-func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch) (sink.Position, error) {
-	b := t.withRefusals(*batch) // a copy, because this attempt may fail
+// commit stores batch, but only these of its rows. The others count as repeats.
+func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch, rows []sink.Row) (sink.Position, error) {
+	b := t.withRefusals(*batch, rows) // a copy, because this attempt may fail
 	p := b.Position
 	p.Token = rand.Text()
 	state, err1 := json.Marshal(p.State)
@@ -120,7 +126,7 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch)
 		strconv.FormatUint(p.Missed, 10), string(state),
 	))
 	newest, exports := t.optionalParams(&p)
-	params = append(params, newest, exports)
+	params = append(params, newest, exports, []byte(strconv.Itoa(len(batch.Rows))))
 	formats := make([]int16, len(params))
 	for i := range arrays {
 		formats[i] = binaryFormat

@@ -67,7 +67,7 @@ const skipRepeats = ` ON CONFLICT (time, id) DO NOTHING`
 
 // commitBatch locks the position of table $10 if it has the token $11. Only then does it store the rows,
 // the events $12 and the new position $14 to $20, with $22 unless that is NULL.
-// $13 says that an event reports the missing newest row.
+// $13 says that an event reports the missing newest row. $23 counts the batch's messages, with the duplicates.
 // If it inserts nothing, the batch's last row can become the newest, provided that the table has it.
 // latest_time stops at the commit's time, because users delete the rows of a clock that is far ahead.
 // It returns the new counts and the newest row, or nothing.
@@ -86,7 +86,7 @@ UPDATE {positions} p SET
 	token = $14, account = $15, stream = $16, sequence = $17, time = $18, missed = $19, state = $20, exports = coalesce($22::json, p.exports),
 	written = p.written + added.total - added.raw,
 	raw = p.raw + added.raw,
-	repeated = p.repeated + cardinality($2) - added.total,
+	repeated = p.repeated + $23::int - added.total,
 	latest_time = greatest(CASE WHEN NOT $13 THEN p.latest_time END, added.latest),
 	newest_time = coalesce(newest.time, known.time),
 	newest_id = coalesce(newest.id, known.id)

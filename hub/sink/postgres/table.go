@@ -33,6 +33,9 @@ type Options struct {
 	Schema  string // if empty, the user's search_path decides
 	Table   string
 	Network network.Network
+
+	Deduplicate bool // skip a message whose edge, subject, Nats-Msg-Id and payload equal those of a row
+	AcrossEdges bool // with Deduplicate: ignore the edge
 }
 
 // Table is a [sink.Destination].
@@ -44,6 +47,7 @@ type Table struct {
 	newest   newestRow      // of the position that Open or Commit last returned
 	exports  []byte         // of that position too
 	arrays   arrays
+	index    idIndex
 	draining bool // the last batch was large and had no repeats, so the next probably has none
 	// refused has the form of each row that the server has refused, by ID, during one call of Commit.
 	refused map[[16]byte]form
@@ -85,7 +89,7 @@ func (t *Table) Limits() sink.Limits { return sink.Limits{Rows: t.maxRows, Bytes
 // Open implements [sink.Destination].
 func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event, err error) {
 	defer t.finish(&err)
-	if err := t.prepare(ctx); err != nil {
+	if err := t.prepareIndexed(ctx); err != nil {
 		return p, nil, err
 	}
 	if _, err := t.query(ctx, nil, t.expand(addPosition), t.options.Table, rand.Text()); err != nil {
@@ -154,13 +158,21 @@ func (t *Table) Peek(ctx context.Context) (p sink.Position, err error) {
 
 // Close implements [sink.Destination].
 func (t *Table) Close() {
-	if t.conn == nil {
-		return
+	t.index.abandon()
+	t.disconnect()
+}
+
+func (t *Table) disconnect() {
+	if t.conn != nil {
+		hangUp(t.conn)
+		t.conn, t.arrays = nil, arrays{}
 	}
+}
+
+func hangUp(conn *pgconn.PgConn) {
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	_ = t.conn.Close(ctx) // the socket closes even if the server gets no goodbye
-	t.conn, t.arrays = nil, arrays{}
+	_ = conn.Close(ctx) // the socket closes even if the server gets no goodbye
 }
 
 // finish adds the remedy to a method's error. It also disconnects, because the next connection may
@@ -168,7 +180,7 @@ func (t *Table) Close() {
 func (t *Table) finish(err *error) {
 	if *err != nil && !errors.Is(*err, sink.ErrConflict) {
 		*err = t.explain(*err)
-		t.Close()
+		t.disconnect()
 	}
 }
 
@@ -180,7 +192,7 @@ func (t *Table) reconnecting(ctx context.Context, do func() error) error {
 	if err == nil || conn == nil || !conn.IsClosed() || ctx.Err() != nil {
 		return err
 	}
-	t.Close()
+	t.disconnect()
 	if err := t.connect(ctx); err != nil {
 		return err
 	}

@@ -39,6 +39,12 @@ func TestServer(t *testing.T) {
 		{"constraints", testConstraints},
 		{"shapes", testShapes},
 		{"partitions", testPartitions},
+		{"duplicates", testDuplicates},
+		{"late deduplication", testLateDeduplication},
+		{"refused duplicates", testRefusedDuplicates},
+		{"index remedies", testIndexRemedies},
+		{"index build", testIndexBuild},
+		{"search cost", testSearchCost},
 		{"quotes", testQuotes},
 		{"sessions", testSessions},
 		{"rights", testRights},
@@ -114,7 +120,11 @@ func (f fixture) writer(o Options) *writer {
 }
 
 func (w *writer) open() (err error) {
-	w.position, w.events, err = w.Open(w.ctx)
+	for range 200 {
+		if w.position, w.events, err = w.Open(w.ctx); !errors.Is(err, errBuilding) {
+			break
+		}
+	}
 	return err
 }
 
@@ -214,9 +224,9 @@ func testNames(f fixture) {
 	const schema = `S"; --{table}`
 	f.sql("CREATE SCHEMA "+quoteName(schema)+" AUTHORIZATION petiole", "")
 	for _, name := range []string{`a"; DROP TABLE b; --`, "{positions}", `it's $1 \`, "locked", "p", "A.b", strings.Repeat("€", 21)} {
-		w := f.writer(Options{Schema: schema, Table: name})
-		must(f, w.openAndWrite(row(1, "1")))
-		must(f, w.openAndWrite(row(2, "2")))
+		w := f.writer(Options{Schema: schema, Table: name, Deduplicate: true})
+		must(f, w.openAndWrite(sale(1, "a", "1")))
+		must(f, w.openAndWrite(row(2, "2"), sale(3, "a", "1")))
 		f.sql("SELECT count(*) FROM "+w.qualify(name), "2")
 	}
 }

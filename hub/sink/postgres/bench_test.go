@@ -1,0 +1,77 @@
+package postgres
+
+import (
+	"crypto/md5"
+	"flag"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"petiole/hub/sink"
+	"petiole/internal/testkit/pgtest"
+)
+
+var tableRows = flag.Uint64("rows", 100_000, "the rows that the table has before BenchmarkDeduplicate")
+
+// BenchmarkDeduplicate writes a backlog of 100 shops into a filled table: without deduplicate, with it, and once more
+// as duplicates. The server has its default settings. Run it with -benchtime 1x.
+func BenchmarkDeduplicate(b *testing.B) {
+	const payload = `{"InvoiceNo":"%s","StockCode":"85123A","Description":"WHITE HANGING HEART T-LIGHT HOLDER","Quantity":6,"UnitPrice":2.55,"CustomerID":17850,"Country":"United Kingdom"}`
+	for _, ids := range []struct {
+		name, sql string
+		of        func(n uint64) string
+	}{
+		{"ascending", `'till1-' || 1000000000 + n / 100`, func(n uint64) string { return fmt.Sprint("till1-", 1_000_000_000+n/100) }},
+		{"random", `md5(n::text)`, func(n uint64) string { return fmt.Sprintf("%x", md5.Sum(fmt.Append(nil, n))) }},
+	} {
+		b.Run(ids.name, func(b *testing.B) {
+			server, err := pgtest.New()
+			must(b, err)
+			defer server.Close()
+			must(b, server.CreateDatabase("shop"))
+			sql := func(script string) {
+				_, err := server.SQL("shop", script)
+				must(b, err)
+			}
+			open := func(deduplicate bool) *writer {
+				table, err := New(Options{URL: server.URL("shop"), Table: "sales", Deduplicate: deduplicate})
+				must(b, err)
+				b.Cleanup(table.Close)
+				w := &writer{Table: table, ctx: b.Context()}
+				must(b, w.open())
+				return w
+			}
+			last, backlog := *tableRows, min(*tableRows, 400_000)
+			drain := func(w *writer, name string, first uint64) {
+				var rows []sink.Row
+				for n := first; n < first+backlog; n++ {
+					last++
+					r := sale(last, ids.of(n), fmt.Sprintf(payload, fmt.Sprint(n)))
+					r.Edge = fmt.Sprint("shop", n%100)
+					r.Subject = r.Edge + ".pos.sale"
+					rows = append(rows, r)
+				}
+				sql("CHECKPOINT")
+				cpu, began := server.CPU(), time.Now()
+				for batch := range slices.Chunk(rows, batchRows) {
+					must(b, w.write(batch...))
+				}
+				b.ReportMetric(float64(backlog)/time.Since(began).Seconds(), name+"-rows/s")
+				b.ReportMetric(float64((server.CPU()-cpu).Microseconds())/float64(backlog), name+"-server-µs/row")
+			}
+			w := open(false)
+			sql(fmt.Sprintf(`INSERT INTO sales SELECT to_timestamp(n), md5(n::text)::uuid, 'shop' || n %% 100, 'shop' || n %% 100 || '.pos.sale',
+				format('%s', n)::jsonb, NULL, jsonb_build_object('Nats-Msg-Id', %s), n, now() FROM generate_series(1, %d) n; VACUUM ANALYZE sales`, payload, ids.sql, last))
+			drain(w, "off", last+1)
+			began := time.Now()
+			w = open(true)
+			b.ReportMetric(time.Since(began).Seconds(), "build-s")
+			drain(w, "on", last+1)
+			drain(w, "skipped", 1)
+			if w.position.Written != 2*backlog || w.position.Repeated != backlog {
+				b.Fatal(w.position.Counts)
+			}
+		})
+	}
+}

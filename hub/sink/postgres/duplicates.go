@@ -1,0 +1,117 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"petiole/hub/sink"
+)
+
+// This file finds the rows that the setting deduplicate skips. The search precedes the commit, whose token
+// proves that no writer has added rows in between.
+
+// The expressions of the index. Tables have them, so they must never change. Each has a bounded size.
+// A till's IDs usually ascend, so the ID's beginning keeps new entries on few pages.
+const (
+	messageID  = `(headers->>'Nats-Msg-Id')`
+	hasID      = messageID + ` <> ''`
+	subjectKey = `hashtext(subject COLLATE "C")`
+	idKey      = `left(` + messageID + `, 64) COLLATE "C"`
+	contentKey = `(hashtext` + messageID + ` # coalesce(hashtext(encode(raw, 'hex')), jsonb_hash(data)))`
+	edgeKey    = `hashtext(coalesce(edge, '') COLLATE "C")`
+)
+
+// byIndex makes the server probe the index for each message, whatever its statistics say.
+var byIndex = []string{"SET LOCAL enable_seqscan = off", "SET LOCAL enable_bitmapscan = off", "SET LOCAL jit = off"}
+
+// sameID begins a search for rows that may have the subject and the ID of the message m.
+const sameID = `SELECT true FROM {table} r WHERE ` + hasID + ` AND ` + subjectKey + ` = m.subject_key AND ` + idKey + ` = m.id_key`
+
+// findSuspects returns the sequences $1 of the messages that may share the subject $2 and the ID in the headers $3 with
+// a row, or with each other. Few do, so the server parses most payloads only once. Without the index $4 it returns nothing.
+const findSuspects = `
+SELECT to_json(ARRAY(
+	SELECT seq FROM (
+		SELECT seq, ` + subjectKey + ` AS subject_key, ` + idKey + ` AS id_key, count(*) OVER (PARTITION BY ` + subjectKey + `, ` + idKey + `) AS copies
+		FROM (SELECT unnest($1::bigint[]) AS seq, unnest($2::text[]) AS subject, unnest($3::jsonb[]) AS headers) batch WHERE ` + hasID + `) m
+	WHERE copies > 1 OR (` + sameID + ` LIMIT 1) ORDER BY seq))
+WHERE to_regclass($4) IS NOT NULL`
+
+// findDuplicates is like findSuspects, but also compares the edges $5 and the payloads, and spares the first of equal
+// messages. A row has either the JSON $6 or the bytes $7, so it looks for both. A message whose own row $8 exists is left to
+// [commitBatch], which may need it as the newest row. IS TRUE keeps the server from choosing a user's index.
+const findDuplicates = `
+SELECT to_json(ARRAY(
+	SELECT DISTINCT seq FROM (
+		SELECT *, ` + subjectKey + ` AS subject_key, ` + idKey + ` AS id_key, ` + contentKey + ` AS content_key, ` + edgeKey + ` AS edge_key,
+			` + messageID + ` AS message_id, min(seq) OVER (PARTITION BY edge, subject, ` + messageID + `, data, raw) AS first
+		FROM unnest($1::bigint[], $2::text[], $3::jsonb[], $5::text[], $6::jsonb[], $7::bytea[], $8::uuid[]) batch(seq, subject, headers, edge, parsed, bytes, id),
+			LATERAL (VALUES (parsed, NULL::bytea), (NULL, bytes)) payload(data, raw)
+		WHERE data IS NOT NULL OR raw IS NOT NULL) m
+	WHERE seq > first OR (` + sameID + ` AND ` + contentKey + ` = m.content_key` + sameEdge + `
+		AND (id <> m.id AND subject = m.subject AND ` + messageID + ` = m.message_id AND (raw = m.raw OR raw IS NULL AND data = m.data)) IS TRUE LIMIT 1)
+	ORDER BY seq))
+WHERE to_regclass($4) IS NOT NULL`
+
+const sameEdge = ` AND ` + edgeKey + ` = m.edge_key AND (coalesce(edge, '') = m.edge) IS TRUE`
+
+var findDuplicatesAcrossEdges = strings.NewReplacer(sameEdge, "", "BY edge,", "BY").Replace(findDuplicates)
+
+var errIndexGone = errors.New("the index for deduplicate is gone, so the sink creates it again")
+
+// withoutDuplicates returns the rows that the table should get. After an error it returns all. It does not modify rows.
+func (t *Table) withoutDuplicates(ctx context.Context, rows []sink.Row) (_ []sink.Row, err error) {
+	if !t.options.Deduplicate {
+		return rows, nil
+	}
+	var found []*sink.Row
+	for i := range rows {
+		// Two unknown edges may be two shops, and a repeat is better than a dropped sale.
+		if r := &rows[i]; bytes.Contains(r.Headers, []byte(`"Nats-Msg-Id"`)) && (!r.UnknownEdge || t.options.AcrossEdges) {
+			found = append(found, r)
+		}
+	}
+	if found, err = t.search(ctx, findSuspects, found); err != nil {
+		return rows, err
+	}
+	statement := findDuplicates
+	if t.options.AcrossEdges {
+		statement = findDuplicatesAcrossEdges
+	}
+	if found, err = t.search(ctx, statement, found, t.arrays.encodeContents(found, t.refused)...); len(found) == 0 {
+		return rows, err
+	}
+	kept := make([]sink.Row, 0, len(rows)-len(found))
+	for i := range rows {
+		if len(found) > 0 && found[0] == &rows[i] {
+			found = found[1:]
+		} else {
+			kept = append(kept, rows[i])
+		}
+	}
+	return kept, nil
+}
+
+// search reduces rows to those that a statement selects. more has its parameters from $5 on.
+func (t *Table) search(ctx context.Context, statement string, rows []*sink.Row, more ...[]byte) ([]*sink.Row, error) {
+	if len(rows) == 0 {
+		return nil, nil
+	}
+	params := slices.Concat(t.arrays.encodeIDs(rows), textParams(t.qualify(t.index.name)), more)
+	result, err := t.readCommitted(ctx, t.expand(statement), params, []int16{binaryFormat}, byIndex...) // text is the same in both formats
+	if err != nil {
+		return nil, withoutData(err)
+	}
+	var seqs []uint64
+	if found, err := decode(result, &seqs); !found {
+		return nil, cmp.Or(err, errIndexGone)
+	}
+	return slices.DeleteFunc(rows, func(r *sink.Row) bool {
+		_, selected := slices.BinarySearch(seqs, r.Seq)
+		return !selected
+	}), nil
+}

@@ -1,0 +1,128 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// indexDefinition serves both values of deduplicate. It is not unique, because a table may have duplicates
+// already, and a unique index of a partitioned table must include the time.
+const indexDefinition = ` ON {table} (` + subjectKey + `, ` + idKey + `, ` + contentKey + `, ` + edgeKey + `) WHERE ` + hasID
+
+// describeIndex finds the index of table $1 by its definition, because tables get renamed and copied. It also
+// returns a free name that begins with $2.
+const describeIndex = `
+SELECT json_build_object('name', found.relname, 'valid', found.indisvalid, 'indexable', t.relkind IN ('r', 'p'),
+	'allowed', pg_has_role(t.relowner, 'USAGE') AND has_schema_privilege(t.relnamespace, 'CREATE'),
+	'free', (SELECT name FROM generate_series(0, 999) n, concat($2::text, nullif(n, 0)) name
+		WHERE NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = t.relnamespace AND relname = name::name) ORDER BY n LIMIT 1))
+FROM pg_class t LEFT JOIN LATERAL (
+	SELECT relname, indisvalid FROM pg_index JOIN pg_class c ON c.oid = indexrelid
+	WHERE indrelid = t.oid AND pg_get_indexdef(indexrelid) LIKE '%hashtext%subject%Nats-Msg-Id%jsonb_hash%edge%'
+	ORDER BY indisvalid DESC LIMIT 1) found ON true
+WHERE t.oid = $1::regclass`
+
+// beforeBuild makes nodes take turns. Its lock does not block readers.
+const beforeBuild = `SET LOCAL statement_timeout = 0; LOCK {table} IN SHARE ROW EXCLUSIVE MODE; `
+
+// buildPatience is how long Open waits for a build, before it tells the operator.
+const buildPatience = 3 * time.Second
+
+var errBuilding = errors.New("the sink is building the index for deduplicate, and writes again when that is done; " +
+	"if this lasts, see pg_stat_progress_create_index, and look for locks in pg_stat_activity")
+
+// idIndex is the index by which the sink finds duplicates. Its build may outlast any call's timeout, so it runs in the background.
+type idIndex struct {
+	name   string
+	built  chan error // nil unless a build has an unread result
+	cancel context.CancelFunc
+}
+
+// build runs a script as one transaction, and then closes the connection.
+func (x *idIndex) build(conn *pgconn.PgConn, script string) {
+	ctx, cancel := context.WithCancel(context.Background())
+	built := make(chan error, 1)
+	x.built, x.cancel = built, cancel
+	go func() {
+		defer cancel()
+		err := conn.Exec(ctx, script).Close()
+		hangUp(conn)
+		built <- err
+	}()
+}
+
+// await returns the result of the build, if there is one, or [errBuilding].
+func (x *idIndex) await(ctx context.Context) error {
+	if x.built == nil {
+		return nil
+	}
+	select {
+	case err := <-x.built:
+		x.built = nil
+		if err != nil {
+			return fmt.Errorf("the sink cannot build the index for deduplicate: %w", err)
+		}
+		return nil
+	case <-time.After(buildPatience):
+	case <-ctx.Done():
+	}
+	return errBuilding
+}
+
+// abandon cancels the build, if there is one.
+func (x *idIndex) abandon() {
+	if x.built != nil {
+		x.cancel()
+		x.built = nil
+	}
+}
+
+// prepareIndexed is like [Table.prepare], and also provides the index if the sink needs it.
+func (t *Table) prepareIndexed(ctx context.Context) error {
+	for range 2 { // the second round finds what the first has built
+		if err := t.index.await(ctx); err != nil {
+			return err
+		}
+		if err := t.prepare(ctx); err != nil || !t.options.Deduplicate {
+			return err
+		}
+		if err := t.findIndex(ctx); err != nil || t.index.built == nil {
+			return err
+		}
+	}
+	return errBuilding
+}
+
+// findIndex records the index's name, or starts its build, which takes over the connection.
+func (t *Table) findIndex(ctx context.Context) error {
+	const suffix = "_deduplicate"
+	var found struct {
+		Name, Free                string
+		Valid, Indexable, Allowed bool
+	}
+	table := t.options.Table
+	stem := strings.ToValidUTF8(table[:min(len(table), maxName-len(suffix+"999"))], "")
+	if _, err := t.query(ctx, &found, describeIndex, t.qualify(table), stem+suffix); err != nil {
+		return err
+	}
+	create := "CREATE INDEX IF NOT EXISTS " + quoteName(found.Free) + t.expand(indexDefinition)
+	switch {
+	case found.Valid:
+		t.index.name = found.Name
+		return nil
+	case found.Name != "":
+		return fmt.Errorf("the index for deduplicate is unfinished; wait if you are building it, and otherwise run DROP INDEX %s", t.qualify(found.Name))
+	case !found.Indexable:
+		return fmt.Errorf("deduplicate needs an index, which a view or a foreign table such as %s cannot have; name a table, or remove the setting", t.qualify(table))
+	case !found.Allowed:
+		return fmt.Errorf("deduplicate needs an index, which the sink's user may not create; as an administrator, run %s", create)
+	}
+	t.index.build(t.conn, t.expand(beforeBuild)+create)
+	t.conn = nil
+	return nil
+}
