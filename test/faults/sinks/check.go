@@ -29,6 +29,7 @@ func (s sale) row(edge string, stored time.Time) row {
 	if !s.raw {
 		s.payload = canonical([]byte(s.payload))
 	}
+	s.twin = false // no row shows it
 	return row{edge, stored.UnixMicro(), s}
 }
 
@@ -47,14 +48,17 @@ type line struct {
 	Edge, Subject string
 	Data          json.RawMessage
 	Raw           []byte
-	Headers       struct{ Note string }
+	Headers       struct {
+		Note string
+		ID   string `json:"Nats-Msg-Id"`
+	}
 
 	Kind  string
 	Count int
 }
 
 func (l line) row() row {
-	s := sale{subject: l.Subject, note: l.Headers.Note, payload: string(l.Raw), raw: l.Raw != nil}
+	s := sale{subject: l.Subject, note: l.Headers.Note, id: l.Headers.ID, payload: string(l.Raw), raw: l.Raw != nil}
 	if !s.raw {
 		s.payload = canonical(l.Data)
 	}
@@ -126,6 +130,9 @@ func (w *world) verify() map[string]int {
 			if l.Kind == "gap" {
 				missed += l.Count
 			}
+		}
+		if sink == table {
+			w.excuseTwins(owed)
 		}
 		maps.DeleteFunc(owed, func(_ row, n int) bool { return n == 0 })
 		for r, n := range owed {

@@ -5,6 +5,7 @@
 // shop's name and time, unless an event counts it as a gap. It starts PostgreSQL itself.
 //
 // The case "periods" compares `hub reconcile`, the table petiole_periods and the page with the tills' receipts.
+// The cases "twins-*" send sales twice, to a table with the setting deduplicate.
 package main
 
 import (
@@ -37,6 +38,9 @@ var scenarios = []scenario{
 	{"stream", restoreStream, 1, false},
 	{"hub", restoreHub, 1, false},
 	{"database", restoreDestinations, 1, false},
+	{"twins-kills", deduplicating(killAll), 1, true},
+	{"twins-hub", deduplicating(restoreHub), 1, false},
+	{"twins-database", deduplicating(restoreDestinations), 1, false},
 	{"deletions", deleteDestinations, 1, false},
 	{"gaps", loseMessages, 1, false},
 	{"rivals", addRivals, 1, false},

@@ -19,10 +19,12 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// sale is a message. It carries no number, so that only the sink can tell equal ones apart.
+// sale is a message. It usually carries no number, so that only the sink can tell equal ones apart.
 type sale struct {
 	subject, note, payload string // note is the value of a header
 	raw                    bool   // jsonb refuses the payload
+	id                     string // its Nats-Msg-Id, if any
+	twin                   bool   // it repeats an earlier sale at another shop
 }
 
 // oddSales must stay data. The edge refuses NUL in a subject.
@@ -115,8 +117,14 @@ exports: [{ subjects: "pos.>", to: %s, keep: "7d" }]
 	w.shops = append(w.shops, s)
 }
 
-// shopOf gives equal sales to the same shop.
-func (w *world) shopOf(s sale) *shop { return w.shops[crc32.ChecksumIEEE([]byte(s.payload))%shops] }
+// shopOf gives equal sales to the same shop, and a twin to the next.
+func (w *world) shopOf(s sale) *shop {
+	i := crc32.ChecksumIEEE([]byte(s.payload)) % shops
+	if s.twin {
+		i = (i + 1) % shops
+	}
+	return w.shops[i]
+}
 
 // publish returns the sequences under which the shops have acknowledged the sales.
 func (w *world) publish(sales []sale) (seqs []uint64) {
@@ -127,7 +135,7 @@ func (w *world) publish(sales []sale) (seqs []uint64) {
 			if s.note != "" {
 				m.Header = nats.Header{"Note": {s.note}}
 			}
-			future, err := w.shopOf(s).js.PublishMsgAsync(m)
+			future, err := w.shopOf(s).js.PublishMsgAsync(m, jetstream.WithMsgID(s.id))
 			w.must(err)
 			pending = append(pending, future)
 		}

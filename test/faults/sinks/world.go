@@ -41,6 +41,7 @@ type world struct {
 	dir, out, database string
 	hub                *rig.Cluster
 	edgesBlocks        []string // for each node
+	tableOptions       string   // further keys of the sink
 	shops              []*shop
 
 	sold   int         // how many of the sales
@@ -49,7 +50,7 @@ type world struct {
 }
 
 func play(ctx context.Context, dir string, set settings, s scenario) error {
-	w := &world{settings: set, ctx: ctx, dir: dir, out: filepath.Join(dir, "out"), database: "case_" + s.name, want: map[row]int{}}
+	w := &world{settings: set, ctx: ctx, dir: dir, out: filepath.Join(dir, "out"), database: "case_" + strings.ReplaceAll(s.name, "-", "_"), want: map[row]int{}}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -118,8 +119,8 @@ func (w *world) newHub(name string, nodes int) *rig.Cluster {
 }
 
 func (w *world) sinksBlock(stream string) string {
-	return fmt.Sprintf(`sinks: [{ stream: %s, name: %s, postgres: %q, table: sales }, { stream: %[1]s, name: %[4]s, directory: %q, every: "1s" }]`,
-		stream, table, w.server.URL(w.database), files, w.out)
+	return fmt.Sprintf(`sinks: [{ stream: %s, name: %s, postgres: %q, table: sales%s }, { stream: %[1]s, name: %[5]s, directory: %q, every: "1s" }]`,
+		stream, table, w.server.URL(w.database), w.tableOptions, files, w.out)
 }
 
 // node returns the only node of the hub.
