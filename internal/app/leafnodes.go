@@ -20,7 +20,7 @@ import (
 	"petiole/internal/subject"
 )
 
-// This file wires the connections to nats-servers: a hub's leaf nodes, and an edge's remotes.
+// This file wires the connections to nats-servers: a hub's leaf nodes, and the remotes of an edge or a single hub.
 
 // LeafCluster makes the nodes of a cluster act as one hub for leaf nodes.
 type LeafCluster interface {

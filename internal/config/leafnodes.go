@@ -170,11 +170,6 @@ func compressionKey(to *Compression) key {
 // checkLeafNodes validates the leafnodes block against the program and the other settings.
 func (d *decoder) checkLeafNodes(c *Config, at func(string) value) {
 	l := &c.LeafNodes
-	if l.Port != 0 && len(l.Remotes) > 0 {
-		d.fail(at("leafnodes"), "has both a port and remotes, so neither edge nor hub runs this file: a hub only accepts leaf nodes, and an edge only joins remotes", "",
-			"remove one of them, or keep nats-server at this place")
-		return
-	}
 	if d.program == Edge && l.Port != 0 {
 		key := "leafnodes.port"
 		if _, set := d.where[key]; !set {
@@ -183,8 +178,9 @@ func (d *decoder) checkLeafNodes(c *Config, at func(string) value) {
 		d.fail(at(key), "an edge accepts no leaf nodes", "", "run this file with `hub`, or remove the port")
 		return
 	}
-	if d.program == Hub && len(l.Remotes) > 0 {
-		d.fail(at("leafnodes.remotes"), "a hub joins no other server as a leaf node", "", "run this file with `edge`, or let the other server join this hub")
+	if d.program == Hub && len(l.Remotes) > 0 && (c.Cluster != nil || c.Gateway != nil) {
+		d.fail(at("leafnodes.remotes"), "a hub with `cluster` or `gateway` joins no other server as a leaf node", "",
+			"remove the remotes, open `leafnodes { port }`, and give the other server a remote to that port")
 		return
 	}
 	d.checkRemotes(c, at("leafnodes.remotes"))
@@ -245,7 +241,7 @@ func (d *decoder) warnAccountsOverRemote(c *Config, v value) {
 		return
 	}
 	if slices.ContainsFunc(c.LeafNodes.Remotes, func(r LeafRemote) bool { return r.Account == c.SystemAccount }) {
-		d.warn(v, "an edge fetches no account JWTs over a remote, so only users of the accounts that it has can log in",
+		d.warn(v, "this server fetches no account JWTs over a remote, so only users of the accounts that it has can log in",
 			"push the accounts while it is connected, list them in resolver_preload, or link it to a hub")
 	}
 }

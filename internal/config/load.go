@@ -119,7 +119,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file, ... }", set: serverTLSKey(&c.TLS, clientTLSKeys)},
 		{names: []string{"websocket", "ws"}, accepts: "a block { port, tls, no_tls, allowed_origins, ... }", set: c.webSocket},
 		{names: []string{"mqtt"}, accepts: "a block { port, tls, ... }", set: c.mqtt},
-		{names: []string{"leafnodes", "leaf"}, accepts: "a block { listen, authorization, tls } at a hub, or { remotes } at an edge", set: c.leafNodes},
+		{names: []string{"leafnodes", "leaf"}, accepts: "a block { listen, authorization, tls, remotes } at a hub, or { remotes } at an edge", set: c.leafNodes},
 		{names: []string{"allow_non_tls"}, accepts: "true or false", set: boolKey(&c.AllowNonTLS)},
 		{names: []string{"client_advertise"}, accepts: `"host:port"`, set: func(d *decoder, v value, accepts string) {
 			s, _ := v.raw.(string)

@@ -36,6 +36,7 @@ type inbound struct {
 	batch  *broker.LeafBatch
 	msg    broker.LeafMsg
 	groups []string
+	chain  chain
 }
 
 func (c *conn) readLoop() error {
@@ -231,7 +232,7 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		c.dropInbound(causeDenied, ev.Subject, refusedDenied)
 		return err
 	}
-	if hasPrefix(plain, guard.OwnHubPrefix) && !c.about.Solicited {
+	if hasPrefix(plain, guard.OwnHubPrefix) && !c.passesOn(string(plain)) {
 		c.onSample(ev.Data)
 		return nil
 	}
@@ -243,7 +244,7 @@ func (c *conn) onMessage(ev *wire.LeafEvent) error {
 		case c.origins && string(group) == notRequest:
 			request = false
 		case c.origins && hasPrefix(group, exportedGroup):
-			exported = exported || c.streamTakes(string(group[len(exportedGroup):]), target)
+			exported = exported || c.onExportMark(string(group[len(exportedGroup):]), target)
 		case c.origins && hasPrefix(group, escapedGroup):
 			state.groups = append(state.groups, string(group[len(escapedGroup):]))
 		default:

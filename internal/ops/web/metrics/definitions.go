@@ -32,7 +32,7 @@ var definitions = []definition{
 	{"mqtt_refused_total", "", "Messages from MQTT clients that a stream refused on the first attempt to store them."},
 	{"mqtt_dropped_total", "cause", "Messages from or to MQTT clients that were dropped."},
 
-	{"leafnode_connections", "", "Open leaf node connections to nats-servers: at a hub, from its leaf nodes, and at an edge, to its remotes."},
+	{"leafnode_connections", "", "Open leaf node connections to nats-servers: from a hub's leaf nodes, and to remotes."},
 	{"leafnode_connections_total", "", "Leaf node connections that have been established."},
 	{"leafnode_remotes_down", "", "Servers listed in `leafnodes { remotes }` that are not connected. `status` says why."},
 	{"leafnode_messages_total", "direction", "Messages received (in) and sent (out) over leaf node connections."},
