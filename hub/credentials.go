@@ -100,9 +100,13 @@ func grant(adm *broker.Admission) *auth.Grant {
 	return g
 }
 
-// admitEdge returns a check that refuses edges whose account is not valid, or has no JetStream.
+// admitEdge returns a check that refuses edges whose account is not valid, or has no JetStream. It also
+// refuses a fourth tier.
 func admitEdge(n *app.Node) func(*auth.Identity) error {
 	return func(id *auth.Identity) error {
+		if err := admitTier(n, id.Site); err != nil {
+			return err
+		}
 		account := cmp.Or(id.Account, accounts.Global)
 		if err := n.CheckAccount(id.Account); err != nil {
 			return namingDeletion(n, id.Account, fmt.Errorf("%w: %w", &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(

@@ -112,7 +112,7 @@ func startLink(n *app.Node, kept *keptForRestart, sinks *sinks) (*app.Link, erro
 		Targets:    answerableTargets{edges.Guard(targets), n, liveHub},
 		Login:      credentials,
 		Rights:     edgeRights(n.Config, invitedToken(invited, n.Names)),
-		Devices:    invited.Edges(),
+		Devices:    tieredDevices{invited.Edges(), n},
 		Admit:      admitEdge(n),
 		Describe:   describe,
 		Limits:     n.EdgeLimits,

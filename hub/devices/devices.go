@@ -281,6 +281,10 @@ func (r *Registry) Unused() (list []Invitation) {
 // Join redeems the invitation with this secret for the device with this key. The same device may
 // repeat the call, because the response may have been lost.
 func (r *Registry) Join(key, secret string) (*invite.Welcome, error) {
+	return r.join(key, secret, false)
+}
+
+func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) {
 	hash := invite.Hash(secret)
 	var w *invite.Welcome
 	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
@@ -299,7 +303,7 @@ func (r *Registry) Join(key, secret string) (*invite.Welcome, error) {
 		if again {
 			return nil, nil
 		}
-		return s.join(hash, key, r.keepsNamed(), now), nil
+		return s.join(hash, key, r.keepsNamed(), site, now), nil
 	})
 	if err != nil {
 		return nil, err

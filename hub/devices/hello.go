@@ -49,8 +49,10 @@ func (r *Registry) learn(s *state, h auth.Hello, now time.Time) []Entry {
 		return nil
 	}
 	changes := s.dropStrays(func(m Stray) bool { return m.id() == refused.id() || m.id() == conflict.id() })
-	if !d.Named && d.Key == h.Key && h.TakesPlans && h.Name == d.Name && r.keepsNamed() {
-		d.Named = true
+	named := d.Named || h.TakesPlans && h.Name == d.Name && r.keepsNamed()
+	site := d.Site || h.Site // an older hub or node has not kept that
+	if d.Key == h.Key && (named != d.Named || site != d.Site) {
+		d.Named, d.Site = named, site
 		changes = append(changes, entry(deviceKey+d.Name, d))
 	}
 	return changes

@@ -49,8 +49,8 @@ func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 }
 
 // Join implements [auth.Devices].
-func (e edges) Join(key, secret string) ([]byte, error) {
-	w, err := e.b.Join(key, secret)
+func (e edges) Join(key, secret string, site bool) ([]byte, error) {
+	w, err := e.b.join(key, secret, site)
 	if err != nil {
 		return nil, err
 	}

@@ -27,6 +27,7 @@ type Device struct {
 	// Named says that the device knows itself by Name, so a hello with another name comes from another store.
 	Named      bool       `json:"named,omitempty"`
 	Renamed    bool       `json:"renamed,omitempty"` // its key had another name before it joined
+	Site       bool       `json:"site,omitempty"`    // it is a hub that has joined this one
 	Collection Collection `json:"collection,omitzero"`
 }
 
@@ -184,12 +185,12 @@ func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
 	return changes
 }
 
-// join returns the changes that record a device's use of a valid invitation. named is [Device.Named].
-func (s *state) join(hash, key string, named bool, now time.Time) []Entry {
+// join returns the changes that record a device's use of a valid invitation. named and site are as in [Device].
+func (s *state) join(hash, key string, named, site bool, now time.Time) []Entry {
 	i := s.invitations[hash]
 	i.Used, i.Key = now, key
 	before := s.devices[i.Name]
-	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former, Named: named, Collection: before.collectionAfter(key, now)}
+	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former, Named: named, Site: site, Collection: before.collectionAfter(key, now)}
 	if before.Key != "" && before.Key != key {
 		d.Former = append([]string{before.Key}, d.Former...)
 	}

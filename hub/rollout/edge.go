@@ -24,9 +24,9 @@ const (
 	writePause = time.Second
 )
 
-// Attach registers the upgrade service with the session of an invited edge. Other edges take no upgrades.
+// Attach registers the upgrade service with the session of an invited edge. Sites and other edges take no upgrades.
 func (d *Driver) Attach(s *session.Session, id *auth.Identity) {
-	if !id.Invited() {
+	if !id.Invited() || id.Site {
 		return
 	}
 	e := &linkedEdge{d: d, name: id.Name, key: id.EdgeID}

@@ -103,7 +103,7 @@ func (d *Driver) Progress(seen []fleet.Edge) *fleet.Rollout {
 		case e != nil && e.Name == device.Name:
 			edges = append(edges, e)
 		default:
-			edges = append(edges, &fleet.Edge{Name: device.Name, ID: device.Key})
+			edges = append(edges, &fleet.Edge{Name: device.Name, ID: device.Key, Site: device.Site})
 		}
 	}
 	edges = append(edges, withLogins(seen, edges)...)

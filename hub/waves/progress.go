@@ -104,6 +104,8 @@ func (r *Rollout) stateOf(e *fleet.Edge) (_ fleet.UpgradeState, reason string) {
 		return fleet.UpgradeRefused, "it runs another program of this version; sign a higher version"
 	case settled:
 		return fleet.UpgradeDone, ""
+	case e.Site:
+		return fleet.UpgradeImpossible, "it is a site; install the hub's package there, and upgrade its edges with its own `hub edges upgrade`"
 	case running(e) == "" && e.Upgrade == nil:
 		return fleet.UpgradeWaiting, "it has never linked, or was forgotten; revoke it if it is gone"
 	case st.State == fleet.UpgradeOff:

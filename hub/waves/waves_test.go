@@ -241,3 +241,13 @@ func TestSuccessOutlastsItsEdge(t *testing.T) {
 		}
 	}
 }
+
+func TestSiteIsLeftOut(t *testing.T) {
+	r := started()
+	r.Pattern = "*"
+	p := r.Progress([]*fleet.Edge{{Name: "new", Site: true}, {Name: "plant", Site: true, Online: true, Version: "0.0.1"}})
+	p.DropDetails()
+	if p.Unable != 2 || !strings.Contains(p.Edges[1].Reason, "install the hub's package") {
+		t.Errorf("%+v", p)
+	}
+}

@@ -57,6 +57,7 @@ type Hello struct {
 	Key, Name     string // only the key is verified
 	Addr, Version string
 	TakesPlans    bool // then Name is the one under which the edge has joined
+	Site          bool // see [Identity.Site]
 }
 
 // Devices is a hub's registry of invited edges.
@@ -70,7 +71,7 @@ type Devices interface {
 	Admit(Hello) (*Invited, error)
 	// Join redeems the invitation with that secret for the edge, and returns the response for the
 	// edge. The registration is durable when Join returns.
-	Join(edge, secret string) (welcome []byte, err error)
+	Join(edge, secret string, site bool) (welcome []byte, err error)
 }
 
 // ErrNoOperator is sent to an edge that presents a JWT to a hub without an operator.
@@ -282,6 +283,7 @@ func (v *Verifier) admit(h *frame.Hello, addr string) (*Grant, error) {
 	}
 	i, err := v.devices.Admit(Hello{
 		Key: h.EdgeID, Name: h.Name, Addr: addr, Version: display.Printable(h.Software), TakesPlans: h.Features&frame.FeaturePlan != 0,
+		Site: h.Features&frame.FeatureSite != 0,
 	})
 	return v.grantOf(h.EdgeID, i, err)
 }
@@ -308,7 +310,7 @@ func (v *Verifier) join(id *Identity, secret string) error {
 	if v.devices == nil {
 		return &frame.Error{Code: frame.CodeAuth, Text: "this hub takes no invitations"}
 	}
-	welcome, err := v.devices.Join(id.EdgeID, secret)
+	welcome, err := v.devices.Join(id.EdgeID, secret, id.Site)
 	if err != nil {
 		return err
 	}

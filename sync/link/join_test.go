@@ -42,7 +42,7 @@ func (b *book) Find(edge string) (*auth.Invited, error) {
 
 func (b *book) Admit(h auth.Hello) (*auth.Invited, error) { return b.Find(h.Key) }
 
-func (b *book) Join(edge, secret string) ([]byte, error) {
+func (b *book) Join(edge, secret string, _ bool) ([]byte, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if secret != b.secret || b.edge != "" && b.edge != edge {

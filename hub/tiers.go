@@ -1,0 +1,74 @@
+package hub
+
+import (
+	"errors"
+	"fmt"
+
+	"petiole/hub/devices"
+	"petiole/internal/app"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+)
+
+// There are at most three tiers: edges, sites and head office. A hub that has joined admits no site, and a hub that
+// has sites joins no other. So links cannot form a loop.
+
+// admitTier returns an error if a site asks a hub that is itself one.
+func admitTier(n *app.Node, site bool) error {
+	if !site || n.Config().Uplink == nil {
+		return nil
+	}
+	return &frame.Error{Code: frame.CodeDenied, Text: "that hub has joined a head office, so it admits only edges: " +
+		"get an invitation from its head office, or run `hub leave` at that hub"}
+}
+
+// tieredDevices keeps a refused site from using up its invitation, and from counting as a site of this hub.
+type tieredDevices struct {
+	auth.Devices
+	node *app.Node
+}
+
+// Join implements [auth.Devices].
+func (d tieredDevices) Join(edge, secret string, site bool) ([]byte, error) {
+	if err := admitTier(d.node, site); err != nil {
+		return nil, err
+	}
+	return d.Devices.Join(edge, secret, site)
+}
+
+// Admit implements [auth.Devices]. It leaves the refusal to admitEdge, which also reviews open links.
+func (d tieredDevices) Admit(h auth.Hello) (*auth.Invited, error) {
+	h.Site = h.Site && admitTier(d.node, true) == nil
+	return d.Devices.Admit(h)
+}
+
+// checkNoSites returns an error if another hub has joined this one.
+func checkNoSites(n *app.Node) error {
+	invited, err := readRegistry(n)
+	if invited == nil {
+		return err
+	}
+	if sites := invited.Sites(); len(sites) > 0 {
+		return fmt.Errorf("this hub has sites, so it cannot join another: there are at most three tiers. "+
+			"Join its sites, such as %q, to the other hub, and shut them out here with `hub edges revoke`", sites[0])
+	}
+	return nil
+}
+
+// checkNotOwnToken returns an error if this hub has made the invitation.
+func checkNotOwnToken(n *app.Node, secret string) error {
+	invited, err := readRegistry(n)
+	if invited != nil && invited.Issued(secret) {
+		return errors.New("this hub has made that invitation, and cannot join itself: run the command at the site, where the token is still valid")
+	}
+	return err
+}
+
+// readRegistry is like registryOf, but also reads the registry of a hub that does not listen for edges now. The caller
+// must not change it.
+func readRegistry(n *app.Node) (*devices.Registry, error) {
+	if invited := registryOf(n); invited != nil || n.Engine == nil {
+		return invited, nil
+	}
+	return devices.Open(devices.Meta(n.Engine.Meta(), n.Log))
+}
