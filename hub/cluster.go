@@ -81,7 +81,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	}
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
-		n.Engine.RequireOrigin(feedsSink(n, nil))
+		n.Engine.RequireOrigin(needsOrigin(n, nil))
 	}
 	return nil
 }

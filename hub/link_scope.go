@@ -37,7 +37,7 @@ func openStores(n *app.Node, invited *devices.Registry) (*ingest.Targets, *devic
 		_, err := invited.Find(edge)
 		return err != nil
 	}
-	n.Engine.RequireOrigin(feedsSink(n, nil))
+	n.Engine.RequireOrigin(needsOrigin(n, nil))
 	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Refilled: n.Deliverers.Refilled, Log: n.Log}), invited, nil
 }
 

@@ -55,7 +55,7 @@ func (s *sinks) apply() {
 	}
 	s.entries.Store(&next)
 	if s.node.Engine != nil {
-		s.node.Engine.RequireOrigin(feedsSink(s.node, next))
+		s.node.Engine.RequireOrigin(needsOrigin(s.node, next))
 	}
 }
 

@@ -10,6 +10,13 @@ import (
 	"petiole/internal/jetstream"
 )
 
+// needsOrigin returns the function that reports whether exports to a stream get origin headers. At a site all do, because
+// any stream may come to feed a sink of head office.
+func needsOrigin(n *app.Node, running []sinkEntry) func(*jetstream.Stream) bool {
+	feeds := feedsSink(n, running)
+	return func(st *jetstream.Stream) bool { return n.Config().Uplink != nil || feeds(st) }
+}
+
 // feedsSink returns the function that reports whether a stream's messages reach a sink of n, or have
 // ever done so: sinks, mirrors and sources may come back. running are the sinks whose memos still change.
 func feedsSink(n *app.Node, running []sinkEntry) func(*jetstream.Stream) bool {

@@ -44,6 +44,12 @@ const tiersVersion = 4
 // recoveryVersion is the version of the cluster protocol that introduced [command.Recovery].
 const recoveryVersion = 4
 
+// nestedVersion is the version of the cluster protocol that introduced [command.KindNested].
+const nestedVersion = 6
+
+// RequireNested returns an error until all nodes can apply a record with nested origins.
+func (n *Node) RequireNested() error { return n.State().Require(nestedVersion) }
+
 // protocol holds the highest version of the cluster protocol that a program supports, and a
 // function that returns the version that a stream command needs.
 type protocol struct {
@@ -67,6 +73,8 @@ func commandVersion(head []byte) int {
 		return scheduleVersion
 	case k == command.KindArrived:
 		return arrivalVersion
+	case k == command.KindNested:
+		return nestedVersion
 	case k == command.KindMove:
 		return meta.MoveVersion
 	case k == command.KindLoad:

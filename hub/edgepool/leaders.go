@@ -48,6 +48,8 @@ func (l leaders) Create(ctx context.Context, account string, cfg api.StreamConfi
 
 func (l leaders) RequireArrivals() error { return l.Cluster.RequireArrivals() }
 
+func (l leaders) RequireNested() error { return l.Cluster.RequireNested() }
+
 func (l leaders) Isolated() bool { return l.Cluster.MetaLeader() == "" }
 
 func (l leaders) Dial(ctx context.Context, node string) (net.Conn, error) {

@@ -32,6 +32,8 @@ type Cluster interface {
 	Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error)
 	// RequireArrivals returns an error until all nodes can apply a record with a [command.Arrival].
 	RequireArrivals() error
+	// RequireNested returns an error until all nodes can apply a record with nested origins.
+	RequireNested() error
 	// Isolated reports whether this node reaches no majority.
 	Isolated() bool
 	// Dial connects to another node, which passes its end of the connection to [Targets.Serve]. The

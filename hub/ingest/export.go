@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -31,10 +32,11 @@ type request struct {
 	Invited bool   `json:"invited,omitempty"`
 	// IfOwn is the error text to return if the stream holds messages of the hub's own clients. It
 	// is empty if the edge may write to such a stream.
-	IfOwn string `json:"if_own,omitempty"`
-	First uint64 `json:"first,omitempty"` // the first sequence that the edge's stream holds
-	Kept  uint64 `json:"kept,omitempty"`  // see [frame.Offer.Kept]
-	Far   bool   `json:"far,omitempty"`   // the edge belongs to another cluster than the stream
+	IfOwn  string `json:"if_own,omitempty"`
+	First  uint64 `json:"first,omitempty"`  // the first sequence that the edge's stream holds
+	Kept   uint64 `json:"kept,omitempty"`   // see [frame.Offer.Kept]
+	Far    bool   `json:"far,omitempty"`    // the edge belongs to another cluster than the stream
+	Nested bool   `json:"nested,omitempty"` // see [frame.Offer.Nested]
 
 	// Only the edge's node has these.
 	id      *auth.Identity
@@ -43,7 +45,7 @@ type request struct {
 
 func newRequest(id *auth.Identity, o *frame.Offer) *request {
 	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, From: o.Stream, Invited: id.Invited(), First: o.First, Kept: o.Kept}
-	r.id, r.started = id, o.Incarnation > 1
+	r.id, r.started, r.Nested = id, o.Incarnation > 1, o.Nested && id.Site
 	if !id.MayWriteByName(o.To) {
 		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",
 			o.To, id.User, id.Remedy(o.To))
@@ -97,6 +99,7 @@ type export struct {
 	writer
 	req        *request
 	annotation command.Annotation
+	site       string // the name below which origins nest, or ""
 	objects    naming
 	log        *slog.Logger
 	ahead      bool // the warning that the edge's clock is ahead has already been logged
@@ -133,6 +136,9 @@ func (x *export) commandOf(b *frame.Batch) *command.Ingest {
 	in := &command.Ingest{
 		Edge: x.req.Edge, UID: x.req.UID, Incarnation: b.Incarnation, Base: b.Base, First: b.First, Through: b.Through,
 		PrevChain: b.Prev, Chain: b.Chain, Msgs: b.Msgs, Annotation: x.annotation,
+	}
+	if x.site != "" && slices.ContainsFunc(b.Msgs, x.keepsOrigin) { // other batches need no new store format
+		in.Annotation.Site = x.site
 	}
 	for _, g := range b.Gaps {
 		in.Gaps = append(in.Gaps, command.Gap{First: g.First, Last: g.Last, Reason: uint8(g.Reason)})

@@ -138,7 +138,7 @@ func (ts *Targets) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) 
 	if err != nil {
 		return nil, failure(r.label(), err)
 	}
-	return &export{writer: w, req: r, annotation: mark, objects: namingOf(o), log: ts.log}, nil
+	return &export{writer: w, req: r, annotation: mark, site: siteOf(r, w), objects: namingOf(o), log: ts.log}, nil
 }
 
 // openSingle opens an export on a hub without a cluster. The argument from is the name of the

@@ -13,7 +13,7 @@ import (
 // or -1.
 func (x *export) firstRewritten(msgs []command.IngestMsg) int {
 	for i := range msgs {
-		if m := &msgs[i]; m.Header != nil && reserved.In(m.Header) || x.objects.changes(m.Subject) || x.rejects(m) {
+		if m := &msgs[i]; m.Header != nil && x.split(m).hasReserved() || x.objects.changes(m.Subject) || x.rejects(m) {
 			return i
 		}
 	}
@@ -25,10 +25,10 @@ func (x *export) rejects(m *command.IngestMsg) bool {
 	return x.onlySummaries && !reduce.IsSummary(m.Header)
 }
 
-// rewrite removes a message's reserved headers. If the message describes an object of an object
-// store, it also gives the object the name that it has at the hub.
+// rewrite removes a message's reserved headers, except for an origin that nests. If the message
+// describes an object of an object store, it also gives the object the name that it has at the hub.
 func (x *export) rewrite(m *command.IngestMsg) {
-	m.Header = reserved.Strip(m.Header)
+	m.Header = x.split(m).withoutReserved()
 	if x.objects.changes(m.Subject) {
 		m.Subject, m.Data = x.objects.apply(m.Subject, m.Data)
 	}

@@ -1,7 +1,6 @@
 package jetstream
 
 import (
-	"errors"
 	"strings"
 
 	"petiole/internal/jetstream/api"
@@ -70,31 +69,4 @@ func (res *resources) mayCompress(rec *catalog.Record) bool {
 // hasCompressed reports whether the file of the stream with group ID g may have compressed chunks.
 func (res *resources) hasCompressed(g storage.GroupID) bool {
 	return catalog.Compressed(res.meta, g)
-}
-
-// unmarkCompressed removes the mark of a stream whose files are gone. It returns only fatal errors:
-// after any other, the next start tries again.
-func (res *resources) unmarkCompressed(g storage.GroupID) error {
-	if _, err := res.meta.Get(catalog.CompressedBucket, catalog.GroupDir(g)); errors.Is(err, storage.ErrNotFound) {
-		return nil
-	}
-	err := res.meta.Put(catalog.CompressedBucket, metadb.KV{Key: catalog.GroupDir(g)})
-	if errors.Is(err, storage.ErrFailed) {
-		return err
-	}
-	return nil
-}
-
-// unmarkDeleted removes the marks of streams that no longer exist. It returns only fatal errors.
-func (res *resources) unmarkDeleted() error {
-	err := res.meta.ForEachIntact(catalog.CompressedBucket, "", func(dir string, _ []byte) error {
-		if g := catalog.ParseGroupDir(dir); !res.catalog.Knows(uint64(g)) {
-			return res.unmarkCompressed(g)
-		}
-		return nil
-	}, func(string, error) {}) // the stream's next checkpoint replaces a damaged mark
-	if errors.Is(err, storage.ErrFailed) {
-		return err
-	}
-	return nil
 }

@@ -213,7 +213,7 @@ func (env *replicatedEnv) discard(g *generation) error {
 	if err == nil {
 		env.catalog.Removed(g.record.Group)
 		env.housekeeping.Wake() // the housekeeper saves the catalog; otherwise each failed snapshot would leave a deleted-directory entry in it
-		err = env.unmarkCompressed(storage.GroupID(g.record.Group))
+		err = env.unmark(storage.GroupID(g.record.Group))
 	}
 	return env.fatal(expendable(err))
 }

@@ -226,7 +226,7 @@ func (st *stores) removeDeleted() error {
 			continue
 		}
 		if err == nil {
-			err = errors.Join(st.dropPositions(storage.GroupID(g)), st.unmarkCompressed(storage.GroupID(g)))
+			err = errors.Join(st.dropPositions(storage.GroupID(g)), st.unmark(storage.GroupID(g)))
 		}
 		if errors.Is(err, storage.ErrFailed) {
 			return err

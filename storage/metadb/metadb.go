@@ -34,7 +34,7 @@ import (
 
 const (
 	version  = 1
-	newest   = VersionCapture // the highest version of a value; see KV.Version
+	newest   = VersionSite // the highest version of a value; see KV.Version
 	overhead = 5
 )
 
@@ -51,6 +51,10 @@ const VersionCompress = 7
 // VersionCapture is the version of capture streams with exceptions or a bounded duplicate window. An older
 // program would store messages twice, or keep IDs without a bound.
 const VersionCapture = 8
+
+// VersionSite is the version of the values that mark a site's store, and streams with nested origins. An older
+// program would run a site without its link, and cannot replay the records of such a stream.
+const VersionSite = 9
 
 // KV is one entry to put. A nil Value deletes the key; an empty one does not.
 type KV struct {

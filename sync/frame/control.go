@@ -265,6 +265,8 @@ type Position struct {
 	// Unclaimed counts the messages of the hub's stream that belong to no position, as in a former mirror.
 	// Only an Accept without a position carries it.
 	Unclaimed uint64
+	// Nested says that the hub agrees to [Offer.Nested]. Only an Accept carries it.
+	Nested bool
 }
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
@@ -372,11 +374,14 @@ func (a *Accept) Append(dst []byte) []byte {
 		for _, o := range others {
 			c = binary.AppendUvarint(c, o.Through)
 		}
-		if p := &a.Position; p.Damaged > 0 || len(p.Marks) > 0 || p.Unclaimed > 0 {
+		if p := &a.Position; p.Damaged > 0 || len(p.Marks) > 0 || p.Unclaimed > 0 || p.Nested {
 			c = AppendMarks(binary.AppendUvarint(c, p.Damaged), p.Marks)
 		}
-		if n := a.Position.Unclaimed; n > 0 {
+		if n := a.Position.Unclaimed; n > 0 || a.Position.Nested {
 			c = binary.AppendUvarint(c, n)
+		}
+		if a.Position.Nested {
+			c = appendBool(c, true)
 		}
 	}
 	return Append(dst, TypeAccept, c, false)
@@ -403,6 +408,9 @@ func DecodeAccept(content []byte) (Accept, error) {
 	}
 	if in.Len() > 0 {
 		a.Position.Unclaimed = in.Uint()
+	}
+	if in.Len() > 0 {
+		a.Position.Nested = in.Byte() != 0
 	}
 	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)

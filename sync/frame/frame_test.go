@@ -304,7 +304,7 @@ func TestControlRoundTrips(t *testing.T) {
 		gw, err := DecodeWelcome(next(t, w.Append(nil), TypeWelcome))
 		same(t, gw, w, err)
 
-		o := Offer{ID: rapid.Uint32Range(1, math.MaxUint32).Draw(t, "oid"), Stream: genString(t, "st"), To: "T" + genString(t, "to"), UID: UID{1, 2}, Incarnation: 3, Base: 4, First: 5, Last: 6, Account: genString(t, "oa"), Kept: rapid.Uint64().Draw(t, "kept")}
+		o := Offer{ID: rapid.Uint32Range(1, math.MaxUint32).Draw(t, "oid"), Stream: genString(t, "st"), To: "T" + genString(t, "to"), UID: UID{1, 2}, Incarnation: 3, Base: 4, First: 5, Last: 6, Account: genString(t, "oa"), Kept: rapid.Uint64().Draw(t, "kept"), Nested: rapid.Bool().Draw(t, "nested")}
 		g, err := DecodeOffer(next(t, o.Append(nil), TypeOffer))
 		same(t, g, o, err)
 

@@ -254,7 +254,7 @@ func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused str
 		m.Header = traffic.WithoutHubProperties(m.Header)
 	}
 	if l.id != nil && !m.Answer {
-		m.Header = domain.WithoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime)
+		m.Header = domain.WithoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime, command.HeaderSite)
 	}
 	c.badHeader = l.js.RefusesHeaders(m)
 	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers

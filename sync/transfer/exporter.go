@@ -44,6 +44,8 @@ type exporter struct {
 	pressed atomic.Bool
 	records chan chan struct{} // see recordReadings; nil without a reducer
 
+	flattened atomic.Bool // see [Sender.Flattened]
+
 	mu          sync.Mutex
 	src         export.Source
 	found       export.Location // set for an export by subject
@@ -413,7 +415,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	if err := s.offer(r, frame.Offer{
 		Account: x.conf.Account, Stream: x.stream(), To: x.conf.To, UID: st.UID,
 		Incarnation: st.Incarnation, Base: st.Base, First: have.First, Last: have.Last,
-		Prefix: x.conf.Prefix, Origin: x.conf.Origin, Kept: st.Kept(have.First),
+		Prefix: x.conf.Prefix, Origin: x.conf.Origin, Nested: s.isSite(), Kept: st.Kept(have.First),
 	}); err != nil {
 		return false, err
 	}
@@ -435,6 +437,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	if a.Error.Code != frame.CodeNone {
 		return false, &a.Error
 	}
+	x.flattened.Store(s.isSite() && !a.Position.Nested)
 	d, err := r.resume(st, src, &a)
 	if len(d.Runs) > 0 && (err == nil || errors.Is(err, export.ErrCopied)) {
 		err = errors.Join(err, src.NoteRuns(d.Runs...))

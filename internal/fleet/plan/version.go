@@ -23,7 +23,7 @@ const (
 var releases = [...]Release{
 	Version04: {Name: "0.4", Protocol: 4, Store: 7},
 	Version05: {Name: "0.5", Feature: 1 << 31, Protocol: 5, Store: 8},
-	Version06: {Name: "0.6", Feature: 1 << 48, Protocol: 6, Store: 8},
+	Version06: {Name: "0.6", Feature: 1 << 48, Protocol: 6, Store: 9},
 }
 
 // Release says how other programs recognize a [Version].

@@ -18,6 +18,21 @@ const (
 	HeaderTime     = "Petiole-Time"     // when the edge stored the message, RFC 3339
 )
 
+// HeaderSite names the site through which a message has come from an edge. [HeaderEdge] then has both names, but
+// cannot be split, because any name may contain the separator.
+const HeaderSite = "Petiole-Site"
+
+// Exporter returns the name of the edge or site that has exported a message to this hub.
+func Exporter(header []byte) (name []byte, ok bool) {
+	if name, ok = wire.HeaderValue(header, HeaderEdge); !ok {
+		return nil, false
+	}
+	if site, nested := wire.HeaderValue(header, HeaderSite); nested {
+		return site, true
+	}
+	return name, true
+}
+
 // Headers that say whether a message with [HeaderSequence] is still the exported one.
 const (
 	// HeaderCopied follows origin headers that a client has published. It may have put them on many messages.
@@ -33,12 +48,21 @@ type Annotation struct {
 	Prefix string // prepended to each subject with a dot; empty: none
 	Edge   string // name of the edge; empty: no headers
 	Stream string // name of the edge's stream
+	// Site is the edge's name if origins nest. A message with origin headers then keeps them, below that name.
+	// The proposer must have removed the invalid ones.
+	Site string
 }
 
 // Apply returns the annotated message. If it adds headers, it allocates a new header block.
 func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
 	out := *m
 	out.Subject = k.subject(m.Subject)
+	if k.Site != "" {
+		if below, ok := wire.HeaderValue(m.Header, HeaderEdge); ok {
+			out.Header = k.nest(m.Header, below)
+			return out
+		}
+	}
 	if k.Edge == "" {
 		return out
 	}
@@ -52,7 +76,23 @@ func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
 	return out
 }
 
-// IsOriginHeader reports whether key names a header that [Annotation.Apply] adds.
+// nest leaves the origin headers in their place. Sinks tell by it which other headers the edge has sent.
+func (k *Annotation) nest(header, below []byte) []byte {
+	var renamed, block [384]byte
+	header = wire.ReplaceHeader(renamed[:0], header, HeaderEdge, k.Site+" / "+string(below))
+	return bytes.Clone(wire.WithHeader(block[:0], header, HeaderSite, k.Site))
+}
+
+// OwnSize returns the size of a message's header and data, without what a site has added.
+func (k *Annotation) OwnSize(m *IngestMsg) int {
+	if k.Site == "" {
+		return len(m.Header) + len(m.Data)
+	}
+	var own [384]byte
+	return len(wire.WithoutHeaders(own[:0], m.Header, IsOriginHeader)) + len(m.Data)
+}
+
+// IsOriginHeader reports whether key names one of the four headers that record an origin.
 func IsOriginHeader(key []byte) bool {
 	switch string(key) {
 	case HeaderEdge, HeaderStream, HeaderSequence, HeaderTime:

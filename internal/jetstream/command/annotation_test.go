@@ -36,6 +36,12 @@ func TestAnnotatedRecord(t *testing.T) {
 	if b := c.AppendTo(nil); got.Decode(b) != nil || !reflect.DeepEqual(got, c) || Messages(b) != 1 || KindOf(b) != KindArrived {
 		t.Errorf("%+v", got)
 	}
+	c.Annotation.Site = "plant"
+	for _, c.Arrival = range []Arrival{c.Arrival, {}} {
+		if b := c.AppendTo(nil); got.Decode(b) != nil || !reflect.DeepEqual(got, c) || Messages(b) != 1 || KindOf(b) != KindNested {
+			t.Errorf("%+v", got)
+		}
+	}
 	c.Annotation, c.Arrival = Annotation{}, Arrival{}
 	if b := c.AppendTo(nil); got.Decode(b) != nil || !reflect.DeepEqual(got, c) || KindOf(b) != KindIngest {
 		t.Errorf("%+v", got)

@@ -41,7 +41,8 @@ const (
 	KindEpoch     Kind = 17 // stream: a node has started to serve the stream; see Epoch
 	KindProduced  Kind = 18 // stream: store a message whose publisher waits for a receipt; see Produced
 	KindArrived   Kind = 19 // stream: like KindAnnotated, with an Arrival
-	kindStreamEnd Kind = 20
+	KindNested    Kind = 20 // stream: like KindArrived, with Annotation.Site
+	kindStreamEnd Kind = 21
 
 	KindStreamCreate Kind = 32 // meta: create a stream
 	KindStreamDelete Kind = 33 // meta: delete a stream
@@ -73,7 +74,7 @@ func Messages(b []byte) int {
 	case KindBatch, KindCopy, KindLoad, KindReduced:
 		r := newReader(b, KindOf(b))
 		return int(r.Uint())
-	case KindIngest, KindAnnotated, KindArrived:
+	case KindIngest, KindAnnotated, KindArrived, KindNested:
 		return ingested(b)
 	}
 	return 0

@@ -188,6 +188,8 @@ func (c *Ingest) ChainAt(through uint64) [16]byte {
 // AppendTo appends the record to dst.
 func (c *Ingest) AppendTo(dst []byte) []byte {
 	switch {
+	case c.Annotation.Site != "": // it lacks its arrival while a node relays it to the leader
+		dst = appendBytes(c.Annotation.appendTo(c.Arrival.appendTo(append(dst, byte(KindNested)))), c.Annotation.Site)
 	case c.Arrival.Time != 0:
 		dst = c.Annotation.appendTo(c.Arrival.appendTo(append(dst, byte(KindArrived))))
 	case c.Annotation != Annotation{}:
@@ -234,21 +236,26 @@ func (a *Arrival) appendTo(dst []byte) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(dst, a.Offered.Incarnation), a.Offered.Through)
 }
 
-// open starts decoding a KindIngest, KindAnnotated or KindArrived record.
+// open starts decoding a KindIngest, KindAnnotated, KindArrived or KindNested record.
 func (c *Ingest) open(b []byte) varint.Reader {
 	c.Annotation, c.Arrival = Annotation{}, Arrival{}
 	kind := KindOf(b)
-	if kind != KindAnnotated && kind != KindArrived {
+	if kind != KindAnnotated && kind != KindArrived && kind != KindNested {
 		return newReader(b, KindIngest)
 	}
 	r := newReader(b, kind)
-	if kind == KindArrived {
+	if kind != KindAnnotated {
 		c.Arrival = Arrival{Time: r.Int(), Shared: r.Byte() != 0, Offered: IncarnationEnd{Incarnation: r.Uint(), Through: r.Uint()}}
-		if c.Arrival.Time == 0 {
+		if c.Arrival.Time == 0 && kind == KindArrived {
 			r.Fail()
 		}
 	}
 	c.Annotation.Prefix, c.Annotation.Edge, c.Annotation.Stream = r.Text(), r.Text(), r.Text()
+	if kind == KindNested {
+		if c.Annotation.Site = r.Text(); c.Annotation.Site == "" {
+			r.Fail()
+		}
+	}
 	return r
 }
 

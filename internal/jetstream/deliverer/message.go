@@ -23,7 +23,7 @@ func (s *Spec) selects(m *storage.Message) (local string, from broker.LinkEnd, o
 	if !slices.ContainsFunc(s.Subjects, func(pattern string) bool { return subject.Matches(pattern, m.Subject) }) {
 		return "", from, false
 	}
-	edge, _ := wire.HeaderValue(m.Header, command.HeaderEdge)
+	edge, _ := command.Exporter(m.Header)
 	if _, copied := wire.HeaderValue(m.Header, command.HeaderCopied); copied {
 		edge = nil
 	}

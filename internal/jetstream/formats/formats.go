@@ -82,6 +82,8 @@ func (l *Limit) isLifted() bool {
 // Kinds that are older than trials, and that any stream may have, count as format 1.
 func OfKind(k command.Kind) int {
 	switch {
+	case k == command.KindNested:
+		return 9
 	case k == command.KindMove:
 		return 8
 	case k == command.KindReduced:

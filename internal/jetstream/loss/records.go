@@ -63,7 +63,7 @@ const (
 // StoresMessages reports whether a record may store messages.
 func StoresMessages(k command.Kind) bool {
 	switch k {
-	case command.KindPublish, command.KindFast, command.KindProduced, command.KindBatch, command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindCopy, command.KindFire, command.KindReduced:
+	case command.KindPublish, command.KindFast, command.KindProduced, command.KindBatch, command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindNested, command.KindCopy, command.KindFire, command.KindReduced:
 		return true
 	}
 	return false
@@ -96,7 +96,7 @@ func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 		return n
 	case kind == command.KindBatch:
 		return n * batch.MaxMessages
-	case kind == command.KindIngest, kind == command.KindAnnotated, kind == command.KindArrived:
+	case kind == command.KindIngest, kind == command.KindAnnotated, kind == command.KindArrived, kind == command.KindNested:
 		return n * maxIngest
 	case kind == command.KindCopy:
 		return n * command.MaxCopyMsgs

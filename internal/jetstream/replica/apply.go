@@ -96,7 +96,7 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 		if res.Seq != 0 && !res.Duplicate && r.Consumers.dropsAfterStore() {
 			return r.Consumers.dropUnwanted(res.Seq-res.Before, res.Seq)
 		}
-	case command.KindIngest, command.KindAnnotated, command.KindArrived:
+	case command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindNested:
 		if res.Seq != 0 && r.Consumers.dropsAfterStore() {
 			return r.Consumers.dropUnwanted(res.Seq, r.Store.State().Last)
 		}

@@ -78,7 +78,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		if annotates {
 			msg = new(c.Annotation.Apply(msg))
 		}
-		stored, err := m.ingestMsg(c, msg, len(c.Msgs[i].Header)+len(c.Msgs[i].Data), r)
+		stored, err := m.ingestMsg(c, msg, c.Annotation.OwnSize(&c.Msgs[i]), r)
 		if err != nil {
 			return err
 		}

@@ -389,7 +389,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			err = m.raise(&c)
 		}
-	case command.KindIngest, command.KindAnnotated, command.KindArrived:
+	case command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindNested:
 		c := command.NewIngest()
 		if err = c.Decode(record); err == nil {
 			for i := range c.Msgs {

@@ -165,7 +165,7 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 		var c command.Hold
 		err = c.Decode(b)
 		return "hold", fmt.Sprintf("of %s the hub has all up to %d, rules %d subjects %q", c.To, c.Through, c.Rules, c.Subjects), err
-	case command.KindIngest, command.KindAnnotated, command.KindArrived:
+	case command.KindIngest, command.KindAnnotated, command.KindArrived, command.KindNested:
 		var c command.Ingest
 		err = c.Decode(b)
 		return "ingest", fmt.Sprintf("edge %s incarnation %d seq %d to %d messages %d gaps %d", c.Edge, c.Incarnation, c.First, c.Through, len(c.Msgs), len(c.Gaps)), err

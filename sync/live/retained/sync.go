@@ -311,7 +311,7 @@ func (r *Sync) each(subjects []string, fn func(m *mqttsession.RetainedMessage) e
 // Such a value never goes back.
 func (r *Sync) isFromPeer(m *mqttsession.RetainedMessage) bool {
 	if r.known == nil {
-		edge, exported := wire.HeaderValue(m.Header, command.HeaderEdge)
+		edge, exported := command.Exporter(m.Header)
 		return exported && string(edge) == r.edgeName
 	}
 	_, marked := wire.HeaderValue(m.Header, broker.HeaderFromHub)
