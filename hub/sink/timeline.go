@@ -227,7 +227,7 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
 
 // unexplained returns the parts of a stored gap that the books do not have. It may join gaps of several causes.
 func (e *evidence) unexplained(p book.Period) (parts []book.Interval) {
-	if !slices.ContainsFunc(e.gaps, func(g book.Finding) bool { return family(g.Cause) == family(p.Cause) && g.Overlaps(p.Interval) }) {
+	if !slices.ContainsFunc(e.gaps, func(g book.Finding) bool { return g.Cause.Family() == p.Cause.Family() && g.Overlaps(p.Interval) }) {
 		return []book.Interval{p.Interval}
 	}
 	rest := p.Interval
@@ -247,12 +247,4 @@ func (e *evidence) unexplained(p book.Period) (parts []book.Interval) {
 		return parts
 	}
 	return append(parts, rest)
-}
-
-// family gives one name to the causes between which a gap can change.
-func family(c book.Cause) string {
-	if string(c) == fleet.HubDeleted.String() {
-		return fleet.HubRestored.String()
-	}
-	return string(c)
 }

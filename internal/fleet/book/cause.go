@@ -16,21 +16,28 @@ const (
 	SinkMissing Cause = "sink_missing"
 	Unrecorded  Cause = "unrecorded" // only a sink still knows the computer
 
+	EdgesMissing Cause = "edges_missing" // a site answers for fewer edges than before
+	Indirect     Cause = "indirect"      // of unknown time; see [Supply]
+	Trimmed      Cause = "trimmed"       // of unknown time; see [fleet.Basis]
+
 	Returned Cause = "returned" // of waiting time
 	Ended    Cause = "ended"    // of the complete time after the last computer or export
 )
 
 var causeTexts = map[Cause]string{
-	Replaced:    "replaced without a last report",
-	Revoked:     "revoked or forgotten without a last report",
-	ExportEnded: "the export has ended, or has another target",
-	Uncounted:   "a loss that the edge cannot count",
-	Clock:       "stored with a wrong clock",
-	SinkGap:     "removed from the stream before the sink wrote them",
-	SinkMissing: "the destination has lost rows",
-	Unrecorded:  "the hub has lost its record of this computer",
-	Returned:    "a computer or export has returned after its end",
-	Ended:       "nothing is exported any more",
+	Replaced:     "replaced without a last report",
+	Revoked:      "revoked or forgotten without a last report",
+	ExportEnded:  "the export has ended, or has another target",
+	Uncounted:    "a loss that the edge cannot count",
+	Clock:        "stored with a wrong clock",
+	SinkGap:      "removed from the stream before the sink wrote them",
+	SinkMissing:  "the destination has lost rows",
+	Unrecorded:   "the hub has lost its record of this computer",
+	EdgesMissing: "the site no longer answers for some of its edges",
+	Indirect:     "the site's edges fill another stream than it exports",
+	Trimmed:      "the site's stream had removed messages before its export began",
+	Returned:     "a computer or export has returned after its end",
+	Ended:        "nothing is exported any more",
 }
 
 func causeOf(c fleet.Cause) Cause { return Cause(c.String()) }
@@ -46,6 +53,14 @@ func (c Cause) Text() string {
 		}
 	}
 	return string(c)
+}
+
+// Family gives one name to the causes between which a gap can change.
+func (c Cause) Family() Cause {
+	if c == causeOf(fleet.HubDeleted) {
+		return causeOf(fleet.HubRestored)
+	}
+	return c
 }
 
 // alarms reports whether a gap needs an alarm of its own. The others have one already.

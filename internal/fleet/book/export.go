@@ -34,6 +34,9 @@ func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet
 		b.Touch(Event)
 	}
 	if !runs && !slices.ContainsFunc(rows, holdsMessages) {
+		if l.hasEdges(e) { // what they have acknowledged since the last mark may never arrive
+			b.add(b.newGap(now, l, ExportEnded, nil))
+		}
 		l.prove(e, l.Seen)
 		b.finish(l, unexported, l.Seen)
 	}

@@ -20,11 +20,16 @@ const maxEntries = 1000
 func (b *Book) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap {
 	since := l.through()
 	p := Period{Interval: Interval{since, fleet.Later(now, since.Add(time.Microsecond))}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
-	if n := len(b.Closures); n > 0 { // no earlier closure covers it, whatever the clock has done
-		now = fleet.Later(now, b.Closures[n-1].At.Add(time.Microsecond))
-	}
 	b.Touch(Event)
-	return gap{Finding: Finding{Period: p, Found: now, Device: l.Device}}
+	return gap{Finding: Finding{Period: p, Found: b.foundAt(now), Device: l.Device}}
+}
+
+// foundAt dates a new gap. No earlier closure covers it, whatever the clock has done.
+func (b *Book) foundAt(now time.Time) time.Time {
+	if n := len(b.Closures); n > 0 {
+		return fleet.Later(now, b.Closures[n-1].At.Add(time.Microsecond))
+	}
+	return now
 }
 
 // add records a gap. It merges with an adjacent one of its kind that is not closed.
@@ -96,6 +101,9 @@ func (b *Book) openGaps() (open []*gap) {
 	}
 	for _, l := range b.Lines {
 		open = append(open, l.gaps()...)
+		for _, f := range l.findingsBelow() {
+			open = append(open, &gap{Finding: f, Acked: true}) // the site raises their alarms
+		}
 	}
 	return slices.DeleteFunc(open, func(g *gap) bool { return g.State != Gap || b.closed(g) })
 }

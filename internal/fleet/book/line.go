@@ -38,6 +38,8 @@ type Line struct {
 	Doubt *gap `json:"doubt,omitempty"`
 	// Lack is the gap of messages that the stream has lost, and that the computer will not notice.
 	Lack *gap `json:"lack,omitempty"`
+	// Below is nil unless the computer is a site that has answered.
+	Below *below `json:"below,omitempty"`
 
 	link      link
 	collected bool // as in its last [Standing]

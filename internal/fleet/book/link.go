@@ -12,6 +12,7 @@ import (
 // link is what a line knows of its computer's latest connection. It is not saved.
 type link struct {
 	online, ended bool
+	site          bool
 	lacksExport   bool
 	answer        answer    // zero unless it waits for a check of the stream
 	void          time.Time // answers to earlier questions do not count
@@ -25,6 +26,8 @@ type answer struct {
 	final          bool // it comes from a last report
 	// offered says that the stream has accepted an offer. The edge then sends again, or counts, what the stream lacks.
 	offered bool
+	basis   *fleet.Basis  // nil unless the computer is a site
+	ahead   time.Duration // how far its clock is fast, in whole seconds
 }
 
 const (
@@ -55,7 +58,7 @@ func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
 	if slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.Ledger != nil }) {
 		b.count(now, l, e, rows)
 	}
-	l.link.answer, l.link.delay = answer{}, delayOf(e, rows)
+	l.link.answer, l.link.delay, l.link.site = answer{}, delayOf(e, rows), e.Site
 	if whole && l.End == "" && b.followExport(now, l, e, rows) && !l.Mute {
 		b.takeAnswer(l, e, rows, asked)
 	}
@@ -120,7 +123,7 @@ func holdsMessages(x *fleet.Export) bool {
 // stoppedEmpty reports whether a link has ended by a clean stop, and its last report shows nothing left.
 func (b *Book) stoppedEmpty(e *fleet.Edge) bool {
 	holds := func(x *fleet.Export) bool { return x.Waiting > 0 || e.KnowsRules && holdsMessages(x) }
-	return e.Stopped && !e.Online && !slices.ContainsFunc(b.rows(e), holds)
+	return e.Stopped && !e.Online && !e.Site && !slices.ContainsFunc(b.rows(e), holds)
 }
 
 func (l *Line) prove(e *fleet.Edge, through time.Time) {
@@ -141,7 +144,7 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 			return fleet.Mark{Asked: assumed, Through: assumed.Add(-longestWindow(x))}
 		}
 	}
-	a := answer{asked: l.Seen, through: l.Seen}
+	a := answer{asked: l.Seen, through: l.Seen, ahead: min(max(e.Clock, -time.Minute), time.Minute).Truncate(time.Second)}
 	if e.Clock < -time.Minute { // the hub's clock may be the wrong one, and must not complete the future
 		a.through = a.through.Add(e.Clock)
 	}
@@ -150,8 +153,14 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 			continue
 		}
 		m := markOf(x)
-		if x.Provisional || m.Asked.IsZero() {
+		if x.Provisional || m.Asked.IsZero() || e.Site && (m.Basis == nil || m.Basis.Void) {
 			return
+		}
+		if e.Site {
+			if a.basis != nil && digestOf(a.basis) != digestOf(m.Basis) { // only a part of the answer has arrived
+				return
+			}
+			a.basis = m.Basis
 		}
 		a.asked, a.through, a.offered = fleet.Earlier(a.asked, Stamp(m.Asked)), fleet.Earlier(a.through, Stamp(m.Through)), a.offered || x.Accepted
 	}
@@ -161,7 +170,7 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 		l.prove(e, l.Stopped)
 		b.Touch(Event)
 	}
-	if a.through.After(l.through()) && (a.final || !a.asked.Before(l.link.void)) {
+	if (a.through.After(l.through()) || l.revises(&a)) && (a.final || !a.asked.Before(l.link.void)) {
 		l.link.answer = a
 		l.prove(e, a.through)
 	}
@@ -218,9 +227,13 @@ func delayOf(e *fleet.Edge, rows []*fleet.Export) Delay {
 		return Delay{Text: "messages wait at the edge"}
 	case e.Marking.Whole && !has(func(x *fleet.Export) bool { return !x.Retired }):
 		return Delay{Text: "the edge does not run the export"}
+	case delayBelow(rows) != Delay{}:
+		return delayBelow(rows)
 	case e.Clock < -time.Minute:
 		return Delay{Text: "the edge's clock is slow"}
-	case has(func(x *fleet.Export) bool { return x.Raw() && x.Mark.Through.Before(x.Mark.Asked) }):
+	case has(func(x *fleet.Export) bool {
+		return x.Raw() && (x.Mark.Through.Before(x.Mark.Asked) || e.Site && x.Counts().Readings.Open > 0)
+	}):
 		return Delay{Text: "a window of the rule is open", Brief: true}
 	case !e.Marking.Offered:
 		return Delay{Text: "an edge before 0.6 needs two minutes"}

@@ -73,6 +73,7 @@ type Shop struct {
 	Edge    string   `json:"edge"`
 	Periods []Period `json:"periods"`
 	Delay   Delay    `json:"delay,omitzero"`
+	Site    bool     `json:"site,omitempty"` // as in [Statement]
 }
 
 // Waits reports whether one of the periods is waiting.

@@ -30,7 +30,8 @@ type computer struct {
 	shop   *shop
 	ledger fleet.Ledger
 	row    fleet.ExportReport
-	ended  bool // the hub has yet to see the end of its link
+	supply *Supply // of a site
+	ended  bool    // the hub has yet to see the end of its link
 }
 
 // scenario runs a test on a book that stays in memory, and on one that is read from its record after each step.
@@ -87,6 +88,9 @@ func (pc *computer) stop() {
 func (pc *computer) answer() {
 	if pc.ledger.Waiting == 0 && pc.Marking.Offered {
 		pc.row.Mark.Asked, pc.row.Mark.Through = pc.Seen, pc.Seen
+		if pc.Site {
+			pc.row.Mark.Through, pc.row.Mark.Basis = pc.supply.Basis(pc.Seen)
+		}
 	}
 }
 

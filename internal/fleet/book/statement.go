@@ -24,6 +24,7 @@ type Statement struct {
 	Findings []Finding `json:"findings,omitempty"`
 	Closures []Closure `json:"closures,omitempty"`
 	Delay    Delay     `json:"delay,omitzero"`
+	Site     bool      `json:"site,omitempty"` // the edge is a hub that answers for its own edges
 }
 
 // Statement returns the book's statement. It shares no changing memory with the book.
@@ -64,6 +65,7 @@ func (l *Line) describe(s *Statement) {
 	if proven := fleet.Later(l.Proven, l.Since); proven.Before(through) {
 		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{proven, through}, State: Assumed}})
 	}
+	s.Findings, s.Site = append(s.Findings, l.findingsBelow()...), s.Site || l.Below != nil || l.link.site
 	if l.Signed != nil {
 		s.Findings = append(s.Findings, Finding{Period: *l.Signed})
 	}

@@ -137,6 +137,13 @@ func (b *Book) accept(now time.Time, l *Line, s *Stream, share uint64) {
 	if len(l.Marks) == 0 || !l.link.online {
 		b.Touch(Event)
 	}
+	if a.basis != nil {
+		b.takeBasis(now, l, &a)
+		if !a.through.After(l.through()) {
+			l.Held, l.link.answer = share, answer{}
+			return
+		}
+	}
 	b.mark(l, a.through, s, share)
 }
 

@@ -1,0 +1,125 @@
+package book
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+// This file turns a site's books into the basis of its marks. below.go takes that into head office's book.
+
+// Source is a stream that a site exports. Subjects is set for an export by subject.
+type Source struct {
+	Account, Stream string
+	Subjects        []string
+}
+
+// Supply describes the edges behind a site's exports to one stream of its head office.
+type Supply struct {
+	Statements []Statement
+	// Indirect says that an edge fills another stream than the exported ones. Its marks then prove nothing.
+	Indirect bool
+	Trimmed  bool // as in [fleet.Basis]
+}
+
+// maxBasis is how many periods a basis has before neighbours merge. Each pair of state and cause keeps one.
+const maxBasis = 32
+
+// Basis returns the time up to which no edge waits, but at most limit, and the exceptions. Times are the site's.
+func (s *Supply) Basis(limit time.Time) (through time.Time, _ *fleet.Basis) {
+	through, basis := limit, &fleet.Basis{Trimmed: s.Trimmed}
+	var findings []Finding
+	if s.Indirect {
+		findings = append(findings, Finding{Period: Period{State: Unknown, Cause: Indirect}})
+	}
+	for i := range s.Statements {
+		st := &s.Statements[i]
+		basis.Books++
+		for _, f := range applyClosures(mergeFindings(s.Statements[i:i+1]), st.Closures) {
+			if f.State != Waiting {
+				if f.Cause != Ended {
+					findings = append(findings, Finding{Period: f.Period})
+				}
+				continue
+			}
+			_, marked := st.Marks[f.Device]
+			basis.Reopens = basis.Reopens || f.Reopens || !marked
+			if f.Since.Before(through) {
+				through, basis.Delay, basis.Brief = f.Since, "its edge "+st.Edge+": "+st.Delay.Text, st.Delay.Brief
+			}
+		}
+	}
+	for i := range findings {
+		if f := &findings[i]; f.State == Assumed && !f.Until.Before(through) { // so it need not be sent with each mark
+			f.Until = time.Time{}
+		}
+	}
+	for _, f := range condense(findings, maxBasis) {
+		basis.Periods = append(basis.Periods, encodePeriod(f.Period))
+	}
+	return through, basis
+}
+
+// maxEncoded is the size in bytes of a period that fits a report.
+const maxEncoded = 2 << 10
+
+// atSite stands for signatures that head office does not get.
+func atSite(at time.Time) Signature {
+	return Signature{By: "the site", At: at, Reason: "the site has the reasons"}
+}
+
+func encodePeriod(p Period) json.RawMessage {
+	doc, _ := json.Marshal(p) // an impossible time gives null, which head office takes for unknown
+	if len(doc) > maxEncoded {
+		p.Signature = atSite(p.At)
+		doc, _ = json.Marshal(p)
+	}
+	return doc
+}
+
+// condense merges findings of one state and cause: those that overlap, and then the nearest until n are left.
+// Open gaps merge last. No time gets a better state. It reuses its argument.
+func condense(list []Finding, n int) []Finding {
+	slices.SortStableFunc(list, func(a, b Finding) int {
+		return cmp.Or(cmp.Compare(a.State, b.State), cmp.Compare(a.Cause, b.Cause), a.Since.Compare(b.Since))
+	})
+	list = mergeWhere(list, func(_ int, a, b *Finding) bool { return a.Overlaps(b.Interval) })
+	var joints []int // the findings that can merge into their predecessors
+	for i := 1; i < len(list); i++ {
+		if sameKind(&list[i-1], &list[i]) {
+			joints = append(joints, i)
+		}
+	}
+	distance := func(i int) time.Duration { return list[i].Since.Sub(list[i-1].Until) }
+	slices.SortStableFunc(joints, func(i, j int) int {
+		return cmp.Or(slices.Index(States, list[i].State)-slices.Index(States, list[j].State), cmp.Compare(distance(i), distance(j)))
+	})
+	chosen := make([]bool, len(list))
+	for _, i := range joints[:min(len(joints), max(len(list)-n, 0))] {
+		chosen[i] = true
+	}
+	return mergeWhere(list, func(i int, _, _ *Finding) bool { return chosen[i] })
+}
+
+func sameKind(a, b *Finding) bool { return a.State == b.State && a.Cause == b.Cause }
+
+// mergeWhere merges the selected findings into their predecessors of the same kind.
+func mergeWhere(list []Finding, selects func(i int, previous, f *Finding) bool) []Finding {
+	merged := list[:0]
+	for i, f := range list {
+		n := len(merged)
+		if n == 0 || !sameKind(&merged[n-1], &f) || !selects(i, &merged[n-1], &f) {
+			merged = append(merged, f)
+			continue
+		}
+		m := &merged[n-1]
+		m.Interval, m.Missing, m.Reopens, m.Found = m.join(f.Interval), sum(m.Missing, f.Missing), m.Reopens || f.Reopens, fleet.Later(m.Found, f.Found)
+		if m.Signature != f.Signature {
+			m.Signature = atSite(fleet.Later(m.At, f.At))
+		}
+	}
+	return merged
+}
