@@ -68,6 +68,8 @@ type EdgeOptions struct {
 	// Conditions and Acknowledge are as in [report.Options].
 	Conditions  func() (health.List, bool)
 	Acknowledge func(health.Acks)
+	// Below is nil unless the edge is a site.
+	Below *report.Below
 	// Budget describes the link's budget, for the status and for reports. It may be nil.
 	Budget func() *fleet.Budget
 	// Urgent reports whether a live entry or an import has high priority. It may be nil.
@@ -192,7 +194,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
 		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger, Copies: o.Copies, SharesLog: o.SharesLog,
-		Conditions: o.Conditions, Acknowledge: o.Acknowledge,
+		Conditions: o.Conditions, Acknowledge: o.Acknowledge, Below: o.Below,
 	})
 	return e, nil
 }

@@ -43,21 +43,27 @@ func TestKeepAlive(t *testing.T) {
 	}
 }
 
+// monthlyWithMarks is monthly with a mark in each quarter of an hour.
+func (s *site) monthlyWithMarks() (mb float64) {
+	const quarters = 8
+	m := &markRig{rig: s.rig, t: s.t}
+	for range quarters {
+		asked := make(chan time.Time, 1)
+		time.AfterFunc(1234567*time.Microsecond, func() { asked <- m.ask(0) })
+		mb += s.monthly(15*time.Minute+54321*time.Microsecond) / quarters
+		if mark := m.seen().Exports[0].Mark; !mark.Through.Equal(<-asked) {
+			s.t.Fatalf("got the mark %v", mark)
+		}
+	}
+	return mb
+}
+
 func TestIdleLinkWithMarks(t *testing.T) {
-	for name, most := range map[string]float64{carrier.QUIC: 15, carrier.TCP: 25} {
+	for name, most := range map[string]float64{carrier.QUIC: 15, carrier.TCP: 15} {
 		simulateSite(t, 40*time.Millisecond, func(s *site) {
 			s.runEdge(func(o *EdgeConfig) { o.Carrier = name })
 			time.Sleep(2 * time.Minute)
-			const quarters = 8
-			m, without, with := &markRig{rig: s.rig, t: s.t}, s.monthly(15*time.Minute), 0.0
-			for range quarters {
-				asked := make(chan time.Time, 1)
-				time.AfterFunc(1234567*time.Microsecond, func() { asked <- m.ask(0) })
-				with += s.monthly(15*time.Minute+54321*time.Microsecond) / quarters
-				if mark := m.seen().Exports[0].Mark; !mark.Through.Equal(<-asked) {
-					s.t.Fatalf("got the mark %v", mark)
-				}
-			}
+			without, with := s.monthly(15*time.Minute), s.monthlyWithMarks()
 			s.t.Logf("%s: %.1f MB a month with marks, and %.1f without", name, with, without)
 			if with > min(most, without+2) {
 				s.t.Fail()

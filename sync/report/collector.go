@@ -23,6 +23,7 @@ type Collector struct {
 	mu         sync.Mutex
 	answers    answers
 	conditions *fleet.Reported
+	below      *fleet.Below
 	wire       frame.ReportDecoder
 	edge       *fleet.EdgeReport // what needs no conversion to the hub's clock; nil before the first report
 	errors     []fleet.Error
@@ -63,6 +64,14 @@ func (t *Collector) onReport(rest []byte) error {
 	}
 	if r.Export == aboutMarks {
 		t.answers.accept(r.Marks, time.Now())
+		return nil
+	}
+	if r.Export == aboutPeriod {
+		t.answers.periods.set(r.Entry)
+		return nil
+	}
+	if r.Export == aboutBelow && r.Below != nil {
+		t.below = cleanBelow(*r.Below)
 		return nil
 	}
 	if r.Export < 0 || r.Export > frame.MaxOffers {
@@ -135,6 +144,9 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 		e.EdgeReport = *t.edge
 	}
 	e.Clock, e.Reported, e.Marking = t.ahead(now, e.RTT), t.conditions, t.marking()
+	if e.Site {
+		e.Below = t.below
+	}
 	if e.Reported == nil && t.session != nil && t.session.Has(frame.FeatureConditions) {
 		e.Reported = &fleet.Reported{Pending: true}
 	}

@@ -23,17 +23,25 @@ type marks struct {
 	Offers map[int]uint32 `json:"offers,omitempty"` // [transfer.Answer.Offer], by export number
 	// Last says that the mark belongs to the last report of a clean stop. One without exports ends that report.
 	Last bool `json:"last,omitempty"`
+	// List and Entries stand for the periods of a site's basis. See [periodLists].
+	List    int `json:"list,omitempty"`
+	Entries int `json:"entries,omitempty"`
 }
 
 // marksAtOnce is how many exports fit a document.
 const marksAtOnce = 128
 
-func markDocuments(answers []transfer.Answer, last bool) (list []*document) {
+func markDocuments(answers []transfer.Answer, last bool, sent *periodLists) (list []*document) {
 	for _, a := range answers {
+		m := marks{Mark: a.Mark, Last: last}
+		list = append(list, sent.detach(&m, a.Rows[0]+1)...)
 		for _, row := range a.Rows {
-			i := slices.IndexFunc(list, func(r *document) bool { return r.Marks.Mark == a.Mark && len(r.Marks.Offers) < marksAtOnce })
+			i := slices.IndexFunc(list, func(r *document) bool {
+				return r.Marks != nil && r.Marks.Mark == m.Mark && len(r.Marks.Offers) < marksAtOnce
+			})
 			if i < 0 {
-				i, list = len(list), append(list, &document{Export: aboutMarks, Marks: &marks{a.Mark, map[int]uint32{}, last}})
+				m.Offers = map[int]uint32{}
+				i, list = len(list), append(list, &document{Export: aboutMarks, Marks: new(m)})
 			}
 			list[i].Marks.Offers[row+1] = a.Offer
 		}
@@ -78,6 +86,7 @@ type answers struct {
 	final    time.Time // the same, once that report is whole
 	rows     *int      // as in document
 	byExport map[int]answer
+	periods  periodLists
 }
 
 type answer struct {
@@ -108,6 +117,7 @@ func (a *answers) accept(m *marks, now time.Time) {
 			*t = time.Time{}
 		}
 	}
+	a.periods.attach(m)
 	if a.byExport == nil {
 		a.byExport = map[int]answer{}
 	}

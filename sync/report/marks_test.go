@@ -38,7 +38,7 @@ func TestMarksOfAllExportsFitReports(t *testing.T) {
 		all.Rows = append(all.Rows, row)
 	}
 	var a answers
-	for _, sent := range markDocuments([]transfer.Answer{all}, true) {
+	for _, sent := range markDocuments([]transfer.Answer{all}, true, &periodLists{}) {
 		var got document
 		if err := got.unmarshal(sent.encode()); err != nil {
 			t.Fatal(err)

@@ -85,6 +85,8 @@ type Options struct {
 	Conditions func() (health.List, bool)
 	// Acknowledge takes the hub's acknowledgements. It must not block, and is required with Conditions.
 	Acknowledge func(health.Acks)
+	// Below is nil unless the edge is a site.
+	Below *Below
 }
 
 // Observer watches the edge's exports, and keeps its hub informed.
@@ -93,12 +95,15 @@ type Observer struct {
 	session atomic.Pointer[session.Session] // the latest session
 	marker  atomic.Pointer[transfer.Marker] // its marker
 	acked   atomic.Bool                     // an acknowledgement has come since the last look at the conditions
+	below   atomic.Pointer[fleet.Below]     // the latest sums of a site's edges
 
-	sending sync.Mutex       // guards the next four fields
-	to      *session.Session // the session that has got the reports so far
-	rep     reporter
-	lookout lookout
-	wire    frame.Reporter
+	sending   sync.Mutex       // guards the fields up to mu
+	to        *session.Session // the session that has got the reports so far
+	rep       reporter
+	lookout   lookout
+	wire      frame.Reporter
+	sentBelow belowPacer
+	periods   periodLists
 
 	mu     sync.Mutex // guards what follows
 	gauges []gauge
@@ -116,7 +121,7 @@ func (o *Observer) Attach(s *session.Session) {
 	if o.opts.Conditions != nil {
 		s.Register(session.Service{Feature: frame.FeatureConditions, Notices: map[string]func([]byte){AckTopic: o.onAck}})
 	}
-	marker := o.opts.Sender.NewMarker()
+	marker := o.opts.Sender.NewMarker(cmp.Or(o.opts.Below, &Below{}).Books)
 	s.Register(session.Service{Feature: frame.FeatureMarks, Notices: map[string]func([]byte){topicMark: func(data []byte) {
 		if asked, clock, ok := decodeQuestion(data); ok {
 			marker.Ask(asked, clock)
@@ -132,6 +137,10 @@ func (o *Observer) Run(ctx context.Context) {
 	defer watching.Wait()
 	if o.opts.Conditions != nil {
 		watching.Go(func() { o.watchConditions(ctx) })
+	}
+	if o.opts.Below != nil {
+		watching.Go(func() { o.watchEdges(ctx) })
+		watching.Go(func() { o.watchBooks(ctx) })
 	}
 	step := o.opts.Step
 	tick := time.NewTicker(step)
@@ -178,11 +187,12 @@ func (o *Observer) Run(ctx context.Context) {
 				return nil
 			}
 			along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
-			answers := markDocuments(marker.Answers(), false)
+			answers := markDocuments(marker.Answers(), false, &o.periods)
 			if len(answers) > 0 { // each change of a ledger must precede them
 				along, rep.last = true, time.Time{}
 			}
-			return append(o.withConditions(rep.next(now, o.stateFor(s, now, false), along), now, along), answers...)
+			send := o.withConditions(rep.next(now, o.stateFor(s, now, false), along), now, along)
+			return append(o.withBelow(send, now, false), answers...)
 		})
 	}
 }
@@ -197,11 +207,11 @@ func (o *Observer) Finish(deadline time.Time, final bool) {
 	}
 	last := func(rep *reporter) []*document {
 		marker := o.marker.Load()
-		answers := markDocuments(marker.Answers(), false)
-		if final && s.Has(frame.FeatureMarks) {
-			answers = append(answers, markDocuments(marker.LastAnswers(), true)...)
+		answers := markDocuments(marker.Answers(), false, &o.periods)
+		if final && s.Has(frame.FeatureMarks) && o.opts.Below == nil { // a site's edges go on
+			answers = append(answers, markDocuments(marker.LastAnswers(), true, &o.periods)...)
 		}
-		return append(rep.final(o.stateFor(s, time.Now(), true)), answers...)
+		return append(o.withBelow(rep.final(o.stateFor(s, time.Now(), true)), time.Now(), true), answers...)
 	}
 	if !o.send(s, last) {
 		return
@@ -217,6 +227,7 @@ func (o *Observer) send(s *session.Session, choose func(*reporter) []*document) 
 	defer o.sending.Unlock()
 	if s != o.to {
 		o.to, o.rep, o.lookout, o.wire = s, reporter{}, lookout{}, frame.Reporter{}
+		o.sentBelow, o.periods = belowPacer{}, periodLists{}
 	}
 	list := choose(&o.rep)
 	o.write(list)

@@ -19,7 +19,7 @@ import (
 
 // document is a report about the edge itself or about one of its exports. A later one replaces it.
 type document struct {
-	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself. See also aboutConditions and aboutMarks.
+	// Export is the export's position in the edge's configuration, from 1; 0: the edge itself. Other documents have negative numbers.
 	Export int           `json:"n"`
 	Status *fleet.Export `json:"-"` // see wireDocument
 	// Sending is how many of the export's messages stored at the hub came from the stream that is
@@ -44,6 +44,9 @@ type document struct {
 
 	Rows  *int   `json:"rows,omitempty"` // how many exports the edge reports
 	Marks *marks `json:"marks,omitempty"`
+
+	Below *fleet.Below `json:"below,omitempty"`
+	Entry *periodEntry `json:"entry,omitempty"`
 
 	at time.Time // when the edge observed the export or the conditions
 }

@@ -53,6 +53,10 @@ func (x *exporter) inStep() bool {
 	return x.active && x.src == src && !x.found.Draining && len(x.found.Overlaps) == 0
 }
 
+func (s *Sender) inStep(d *destination) bool {
+	return !slices.ContainsFunc(d.rows, func(i int) bool { return !s.exports[i].inStep() })
+}
+
 // Answer is the mark of the exports to one stream of the hub.
 type Answer struct {
 	fleet.Mark
@@ -64,6 +68,8 @@ type Answer struct {
 type question struct {
 	fleet.Mark
 	arrived time.Time
+	skew    time.Duration // how far this machine's clock was ahead then, with the delay of the line
+	noted   time.Time     // when a rule had taken its readings, by the edge's clock
 	tails   export.Tails
 }
 
@@ -83,20 +89,24 @@ func (l *questions) pop(done func(question) bool) (question, bool) {
 	return question{}, false
 }
 
-// Marker answers the hub's questions on one connection. It stores nothing. Only Ask may be called concurrently.
+// Marker answers the hub's questions on one connection. It stores nothing. Only Ask and Survey may be called concurrently.
 type Marker struct {
 	sender *Sender
 	queues []markQueue
+	books  Books // nil unless the edge is a site
+	survey survey
 
 	mu    sync.Mutex
 	early questions     // they wait for the edge's clock
 	ahead time.Duration // how far that clock is fast, if by more than maxSkew
 	last  time.Time     // the latest question
+	// surveyed has the questions that have passed a site's books, by destination.
+	surveyed map[int]fleet.Mark
 }
 
-// NewMarker returns the marker of a connection that has not made an offer yet.
-func (s *Sender) NewMarker() *Marker {
-	m := &Marker{sender: s}
+// NewMarker returns the marker of a connection that has not made an offer yet. books is nil unless the edge is a site.
+func (s *Sender) NewMarker(books Books) *Marker {
+	m := &Marker{sender: s, books: books, survey: survey{readOut: make([]readMark, len(s.dests))}, surveyed: map[int]fleet.Mark{}}
 	for _, d := range s.dests {
 		d.offer.Store(0)
 		m.queues = append(m.queues, markQueue{destination: d, sender: s})
@@ -111,27 +121,46 @@ func (m *Marker) Ask(asked, hubClock time.Time) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.early.push(question{Mark: fleet.Mark{Asked: asked}, arrived: time.Now()})
+	m.early.push(question{Mark: fleet.Mark{Asked: asked}, arrived: time.Now(), skew: time.Since(hubClock)})
 	if m.last, m.ahead = asked, m.sender.ledgers.Clock().Sub(hubClock); m.ahead <= maxSkew {
 		m.ahead = 0
 	}
 }
 
-// Answers returns the new marks. A later [Sender.Status] has all losses up to them.
-func (m *Marker) Answers() (list []Answer) {
+// nextQuestion returns the newest question that no longer waits for the edge's clock.
+func (m *Marker) nextQuestion() (_ question, due bool) {
 	clock := m.sender.ledgers.Clock().Round(0).UTC()
 	m.mu.Lock()
+	defer m.mu.Unlock()
 	next, due := m.early.pop(func(q question) bool { return !clock.Before(q.Asked) || time.Since(q.arrived) >= maxSkew })
-	ahead := m.ahead
-	m.mu.Unlock()
+	next.Through = fleet.Earlier(next.Asked, clock)
+	return next, due
+}
+
+// enqueue gives the queues their new questions, and reports whether there were any.
+func (m *Marker) enqueue() bool {
+	if m.books != nil {
+		return m.enqueueSurveyed()
+	}
+	next, due := m.nextQuestion()
 	if due {
+		for i := range m.queues {
+			m.queues[i].due = next.Mark
+		}
+	}
+	return due
+}
+
+// Answers returns the new marks. A later [Sender.Status] has all losses up to them.
+func (m *Marker) Answers() (list []Answer) {
+	if m.enqueue() {
 		m.sender.recount()
 	}
+	m.mu.Lock()
+	ahead := m.ahead
+	m.mu.Unlock()
 	for i := range m.queues {
 		q := &m.queues[i]
-		if due {
-			q.due = fleet.Mark{Asked: next.Asked, Through: fleet.Earlier(next.Asked, clock)}
-		}
 		if a, ok := q.advance(ahead); ok {
 			a.Mistimed = q.times.judge(a.Asked)
 			list = append(list, a)
@@ -176,6 +205,7 @@ type markQueue struct {
 
 	due      fleet.Mark // its readings are not noted yet
 	reducing questions
+	closing  questions  // see [markQueue.summarized]
 	reduced  fleet.Mark // the newest whose readings the rule has taken
 	closed   fleet.Mark // the same, lowered to the rule's open windows
 	sending  questions
@@ -189,8 +219,8 @@ func (q *markQueue) advance(ahead time.Duration) (Answer, bool) {
 	if offer != q.under && len(q.sending) == 0 && !q.answered.Asked.IsZero() {
 		q.sending.push(q.answered)
 	}
-	idle := q.due.Asked.IsZero() && len(q.reducing)+len(q.sending) == 0 && q.closed == q.reduced
-	if idle || slices.ContainsFunc(q.rows, func(i int) bool { return !q.sender.exports[i].inStep() }) {
+	idle := q.due.Asked.IsZero() && len(q.reducing)+len(q.closing)+len(q.sending) == 0 && q.closed == q.reduced
+	if idle || !q.sender.inStep(q.destination) {
 		return Answer{}, false
 	}
 	q.reduce()
@@ -212,6 +242,10 @@ func (q *markQueue) reduce() {
 		}
 	}
 	if done, ok := q.reducing.pop(func(c question) bool { return ledgers.Reached(q.readings, c.tails) }); ok {
+		done.noted = ledgers.Clock()
+		q.closing.push(done)
+	}
+	if done, ok := q.closing.pop(q.summarized); ok {
 		q.reduced = done.Mark
 	}
 	for _, i := range q.rows {
@@ -232,7 +266,7 @@ func (q *markQueue) noteResults(ahead time.Duration) {
 		}
 		next.Through = fleet.Earlier(next.Through, since.Add(-ahead).UTC())
 	}
-	if next.Asked.Equal(q.closed.Asked) && !next.Through.After(q.closed.Through) {
+	if next.Asked.Equal(q.closed.Asked) && next.Basis == q.closed.Basis && !next.Through.After(q.closed.Through) {
 		return
 	}
 	if tails, ok := q.sender.ledgers.Tails(q.sent); ok {
