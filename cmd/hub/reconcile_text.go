@@ -157,8 +157,10 @@ func (v *periodView) why(x *exception) string {
 	switch d := x.shop.Delay; {
 	case x.State == book.Closed:
 		return x.By + `: "` + x.Reason + `"`
-	case x.State == book.Gap:
+	case x.State == book.Gap, x.State == book.Unknown && x.Cause != "":
 		return x.Cause.Text()
+	case x.State == book.Unknown && x.shop.Site:
+		return "before the records began, or an edge of the site is older than 0.4"
 	case x.State == book.Unknown && x.Until.IsZero():
 		return "the edge is older than 0.4, or has no records"
 	case x.State == book.Unknown:
@@ -206,6 +208,10 @@ func (v *periodView) remedy(x *exception) string {
 		return "fill or close its gap, which `hub reconcile NAME --from " + cmp.Or(d.Since, x.Since.AddDate(0, 0, -1)).In(v.zone).Format(time.DateOnly) + "` shows."
 	case x.State == book.Waiting:
 		return ""
+	case x.Cause == book.EdgesMissing:
+		return "the site was restored, or exports other streams now. Let the missing edges join it again if they still sell, and " + orClose
+	case x.shop.Site && x.Cause != book.SinkGap && x.Cause != book.SinkMissing && x.Cause != book.Unrecorded:
+		return "run this command at the site, where it names the edge, and fill or close the gap there. If the site has no such gap, see `hub edges show NAME`, and " + orClose
 	case x.Cause == book.Replaced:
 		return "run `hub edges collect NAME`, start the old computer, and stop it once it has delivered. If it is dead, " + orClose
 	case x.Cause == book.Revoked:

@@ -134,6 +134,7 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 		for j := range e.Exports {
 			writeLedger(&text, now, &e.Exports[j])
 		}
+		writeBelow(&text, e.Below)
 	}
 	for line := range strings.Lines(text.String()) {
 		if _, err := fmt.Fprintln(out, strings.TrimRight(line, " \n")); err != nil {
@@ -141,6 +142,13 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 		}
 	}
 	return nil
+}
+
+// writeBelow continues a site's ledgers downwards. b may be nil.
+func writeBelow(text *strings.Builder, b *fleet.Below) {
+	if b != nil && b.Edges > 0 {
+		fmt.Fprintf(text, "\n%-18s %s\n  waiting there    %s\n  lost there       %s\n", b.Label(), b.Text(), fleet.Number(b.Waiting), b.Lost)
+	}
 }
 
 func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {

@@ -57,3 +57,14 @@ OLD to OLD
 		t.Errorf("got:%s\nwant:%s", got, want)
 	}
 }
+
+func TestShowContinuesBelowASite(t *testing.T) {
+	var b strings.Builder
+	writeBelow(&b, &fleet.Below{
+		Edges: 12, States: map[fleet.State]int{fleet.InStep: 11, fleet.Silent: 1}, Waiting: 310, Lost: fleet.Count{Msgs: 37},
+		Worst: []fleet.EdgeBelow{{Name: "gw-7", State: fleet.Silent}},
+	})
+	if b.String() != "\nits 12 edges       11 in step, 1 silent (gw-7)\n  waiting there    310\n  lost there       37\n" {
+		t.Error(b.String())
+	}
+}

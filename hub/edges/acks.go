@@ -95,7 +95,7 @@ func nextAcks(now time.Time, e *fleet.Edge, code health.Code) (acks health.Acks,
 // ackUntil returns [health.Ack.Until]. It is zero where a late report is news: an absent edge may have had any
 // trouble, and the operator must see the ledger's full loss.
 func ackUntil(now time.Time, e *fleet.Edge, c health.Condition) time.Time {
-	if !e.Online || e.Reported != nil && e.Reported.Pending || c.Last.IsZero() || c.Code == health.ExportLost || c.Code == health.ExportDamaged {
+	if !e.Online || e.Reported != nil && e.Reported.Pending || c.Last.IsZero() || c.Code == health.ExportLost || c.Code == health.ExportDamaged || c.Code == health.LostBelow {
 		return time.Time{}
 	}
 	ahead := e.Clock

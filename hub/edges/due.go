@@ -49,6 +49,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 		return imports
 	case since >= pause && differs(waiting(had), waiting(is), 8),
 		(since >= countEvery || pause == 0) && !slices.EqualFunc(is.Exports, had.Exports, sameCounts),
+		(since >= countEvery || pause == 0) && is.Below != nil && !reflect.DeepEqual(is.Below, had.Below),
 		since >= restEvery && (e.stale || differs(had.Disk.Free, is.Disk.Free, 10) || (is.Clock-had.Clock).Abs() > time.Minute):
 		return sometime
 	}
@@ -85,6 +86,7 @@ func vitalsOf(e *fleet.Edge) vitals {
 func alikeDetails(had, is *fleet.Edge) bool {
 	return (is.Online || is.Connected.Equal(had.Connected)) &&
 		sameKinds(is, had) &&
+		is.LostBelow.Msgs == had.LostBelow.Msgs && is.LostBelow.Heard.Equal(had.LostBelow.Heard) &&
 		reflect.DeepEqual(is.Plan, had.Plan) &&
 		reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()) &&
 		had.Crashes.Later(is.Crashes) == had.Crashes &&

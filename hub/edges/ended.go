@@ -58,6 +58,9 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	}
 	rememberConditions(now, &e.edge, last)
 	e.edge.Reported = last.Reported
+	earlier := e.edge.Below
+	e.edge.Below = last.Below
+	e.edge.RememberBelow(now, earlier)
 	e.takeLastReads(last)
 	if e.edge.Online {
 		e.doubtLive()

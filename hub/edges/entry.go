@@ -126,6 +126,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	rememberRelease(is)
 	rememberCrashes(now, &e.edge, is)
 	rememberUse(now, is)
+	is.RememberBelow(now, e.edge.Below)
 	e.mergeLive(is)
 	e.noteLive(now, is)
 	e.edge = *is

@@ -88,6 +88,8 @@ func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [
 		before, wait := expected, freshWait
 		if expected = expectedMarks(r.Blocks, now); expected < before {
 			wait = maxFreshWait
+		} else if slices.ContainsFunc(r.Blocks, func(b book.Block) bool { return awaitsSite(b, now) }) {
+			wait = 2 * freshWait // the question crosses two links
 		}
 		unscanned := time.Since(now) < scanWait && (len(groups) == 0 || slices.ContainsFunc(r.Blocks, stalls))
 		if !req.Fresh || expected == 0 && !unscanned || time.Since(now) >= wait || !retry.Sleep(ctx, pollPause(len(groups))) {
@@ -114,7 +116,7 @@ func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []boo
 		if n := len(blocks); n == 0 || blocks[n-1].Account != name.Account || blocks[n-1].Stream != name.Stream {
 			blocks = append(blocks, book.Block{Account: name.Account, Stream: name.Stream, Label: "stream " + accounts.Label(name.Account, name.Stream)})
 		}
-		shop := book.Shop{Edge: name.Edge}
+		shop := book.Shop{Edge: name.Edge, Site: slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Site })}
 		shop.Periods = slices.DeleteFunc(book.Periods(statements), func(p book.Period) bool { return !p.Overlaps(within) })
 		if shop.Waits() {
 			shop.Delay = book.DelayOf(statements)
@@ -134,12 +136,20 @@ func stalls(b book.Block) bool {
 func expectedMarks(blocks []book.Block, asked time.Time) (n int) {
 	for _, b := range blocks {
 		for _, s := range b.Shops {
-			if s.Delay.Brief && slices.ContainsFunc(s.Periods, func(p book.Period) bool { return p.State == book.Waiting && p.Since.Before(asked) }) {
+			if answersSoon(s, asked) {
 				n++
 			}
 		}
 	}
 	return n
+}
+
+func answersSoon(s book.Shop, asked time.Time) bool {
+	return s.Delay.Brief && slices.ContainsFunc(s.Periods, func(p book.Period) bool { return p.State == book.Waiting && p.Since.Before(asked) })
+}
+
+func awaitsSite(b book.Block, asked time.Time) bool {
+	return slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Site && answersSoon(s, asked) })
 }
 
 // withSinks puts the blocks of sinks in the place of their streams.
@@ -172,7 +182,7 @@ func completeShops(written, atHub []book.Shop, within book.Interval) []book.Shop
 		if !known {
 			s = book.Shop{Edge: hub.Edge, Periods: []book.Period{{Interval: book.Interval{Since: within.Since}, State: book.Waiting}}}
 		}
-		if s.Waits() {
+		if s.Site = hub.Site; s.Waits() {
 			s.Delay = cmp.Or(hub.Delay, book.Delay{Text: "the sink has not written it yet"})
 		}
 		byName[hub.Edge] = s

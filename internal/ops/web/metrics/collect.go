@@ -200,6 +200,7 @@ func (s *scrape) fleet(r *fleet.Report) {
 			s.books(e, name)
 			if e.Revoked.IsZero() {
 				s.edge(r, e, name)
+				s.below(e.Below, name)
 			}
 		}
 	}

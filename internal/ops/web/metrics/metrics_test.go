@@ -72,6 +72,7 @@ func source(t *testing.T) *metrics.Source {
 		Fleet: func() (fleet.Report, bool) {
 			r, ok := edges.Report(sample.Start)
 			r.Edges[0].Budget, r.Edges[0].BytesSent = &fleet.Budget{Budget: plan.Budget{Monthly: 4e6}, Used: 1e6}, 600_000
+			r.Edges[0].Below = &fleet.Below{}
 			readings := fleet.Export{ExportReport: fleet.ExportReport{Stream: "RAW_T", To: "T/raw", Ledger: &fleet.Ledger{Stored: 9, Repeated: 1, Readings: fleet.Readings{Summarised: 9, Late: 3, Partial: 2}}}}
 			r.Edges[0].Exports = append([]fleet.Export{readings}, r.Edges[0].Exports...)
 			r.Edges[0].Books = []fleet.Completeness{{Stream: "SALES", Through: sample.Start}}
