@@ -133,11 +133,15 @@ func forgottenNotes(former, edited, to string, e *fleet.Edge) (notes []string) {
 	}
 	var kept []int
 	var counts bool
+	gapFrom := "the last message before it"
 	if next, err := rule.Parse(edited); err == nil {
-		kept, counts = r.KeptHolds(next), e != nil && e.PlanVersion >= plan.Version06 && r.KeepsCounters(next)
+		kept = r.KeptHolds(next)
+		if e != nil && e.PlanVersion >= plan.Version06 {
+			counts, gapFrom = r.KeepsCounters(next), "the edit"
+		}
 	}
 	if r.Hold > 0 && (kept == nil || slices.Contains(kept, -1)) {
-		notes = append(notes, fmt.Sprintf("the edit ends the holds for %s, so run time does not count between the last message before it and each device's next value: let the devices repeat their state", to))
+		notes = append(notes, fmt.Sprintf("the edit ends the holds for %s, so run time does not count between %s and each device's next value: let the devices repeat their state", to, gapFrom))
 	}
 	if r.Stats&rule.Increase != 0 && !counts {
 		notes = append(notes, fmt.Sprintf("the edit forgets the counters for %s, so each loses the step to its next reading", to))

@@ -46,12 +46,16 @@ func (d *Device) collectionAfter(key string, now time.Time) Collection {
 // the shop's requests, overwrite the keys of the new one, or count the run time of a device that has moved there.
 func (d *Device) collectedPlan() *plan.Plan {
 	exports := slices.DeleteFunc(slices.Clone(d.Exports), func(x plan.Export) bool { return plan.HasKeys(x.Stream) || plan.HasKeys(x.To) })
+	changed := d.Changed
 	if d.Collection.Key != d.Key { // a revoked edge has no second machine
 		for i := range exports {
+			if plan.Hold(exports[i].Reduce) > 0 && changed.Before(d.Joined) { // run time counts up to a plan's change
+				changed = d.Joined.UTC().Truncate(time.Millisecond)
+			}
 			exports[i].Reduce = plan.WithoutHold(exports[i].Reduce)
 		}
 	}
-	return &plan.Plan{Exports: exports, Imports: d.Imports, Budget: d.Budget, Changed: d.Changed}
+	return &plan.Plan{Exports: exports, Imports: d.Imports, Budget: d.Budget, Changed: changed}
 }
 
 // CollectRequest begins or ends a collection.

@@ -7,7 +7,8 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/health"
 )
 
@@ -75,14 +76,27 @@ func (t *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 				continue
 			}
 			e.absence = gap{} // the report has arrived
-			hold := plan.Hold(shop.RuleFor(x.Target()))
-			if overlap := min(absence.to.Sub(s.joined), x.LastMessage.Add(hold).Sub(s.joined)); hold > 0 && overlap > swapGrace {
+			if overlap := heldAfterJoin(shop, x, absence.to); overlap > swapGrace {
 				t.o.RecordEvent(health.ExportSurplus.New("the old computer of %q had no link at the swap, so both computers may have counted run time for %s after %s: "+
 					"correct the summaries of that time in %s, and run `hub ack`", shop.Name, fleet.Span(overlap), s.joined.UTC().Format(time.DateTime+" MST"), x.Target()).
 					Of(objectOf(&e.edge, shop.Name)).Occurred(1, now))
 			}
 		}
 	}
+}
+
+// heldAfterJoin returns for how long an old computer may have counted run time after its successor's join, if it had
+// no link until back. Its count ends at the join unless a reading, a summary or a change of the plan came in between.
+func heldAfterJoin(shop *devices.Device, x *fleet.Export, back time.Time) time.Duration {
+	r, err := rule.Parse(shop.RuleFor(x.Target()))
+	if err != nil || r.Hold == 0 {
+		return 0
+	}
+	stillOpen := reduce.PeriodEnd(r, shop.Joined.UnixNano()) > back.Add(swapGrace).UnixNano()
+	if stillOpen && !x.LastMessage.After(shop.Joined) && !shop.Changed.After(shop.Joined) {
+		return 0
+	}
+	return min(back.Sub(shop.Joined), x.LastMessage.Add(r.Hold).Sub(shop.Joined))
 }
 
 // disinherit undoes [entry.inherit] for a device that reports its counts itself again.

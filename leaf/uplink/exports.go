@@ -23,6 +23,9 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 		x := transfer.Export{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, Except: e.SetAmong(c.Exports).Except, To: e.To, Expect: e.Expect, ExportSettings: e.ExportSettings}
 		if e.Reduce != "" {
 			results, readings := x.Split()
+			if c.Plan != nil && !c.Plan.Changed.IsZero() {
+				readings.Edited = c.Plan.Changed.UnixNano()
+			}
 			list, x = append(list, results), readings
 		}
 		list = append(list, x)

@@ -28,6 +28,8 @@ type Rule struct {
 	Text     string
 	// Audience changes when the hub's readers may no longer have the values that the rule has sent.
 	Audience string
+	// Edited is when the hub has last changed the plan, in Unix nanoseconds, or 0. Run time counts up to then.
+	Edited int64
 }
 
 // Deriver is implemented by Sources that have derived streams.

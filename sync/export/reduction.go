@@ -47,6 +47,7 @@ type Reduction struct {
 	derived *jetstream.Stream
 	core    *reduce.Reducer // nil if the stream has no usable state
 	wanted  *rule.Rule      // replaces the core's rule once its windows are closed; nil if it has
+	edited  int64           // see [Rule.Edited]
 	stored  reduce.Counts   // the counts in the stream when it was loaded
 	ledger  *Ledger
 	reader
@@ -183,7 +184,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	wentBack := known.Step > r.Step && r.BackupEnds == nil // a backup may have a later ledger
 	if r.core != nil && !wentBack {
 		if r.core.Rule().String() != wanted.String() {
-			r.wanted = wanted
+			r.wanted, r.edited = wanted, conf.Edited
 		}
 		ledger.noteReduction(r.totals())
 		ledger.settleEnded(r.Positions)

@@ -145,12 +145,34 @@ func (r *Reduction) Read(mayWait bool) (done bool, err error) {
 
 // applyEdit switches to the configured rule. It reports false if the record became full first.
 func (r *Reduction) applyEdit() bool {
-	if r.wanted != nil && r.repeat(func() bool { return r.core.PrepareEdit(r.wanted) }) {
+	if r.wanted == nil {
+		return true
+	}
+	if at := r.editTime(); r.repeat(func() bool { return r.core.HoldUntil(at, r.wanted) || r.core.PrepareEdit(r.wanted) }) {
 		r.core.SetRule(r.wanted)
 		r.Doubts, _, _ = r.ledger.results()
 		r.wanted, r.changed = nil, true
 	}
 	return r.wanted == nil
+}
+
+// editTime returns until when the former rule's values have held, or 0 if that is unknown. A reading that
+// waits for the new rule may have ended one.
+func (r *Reduction) editTime() int64 {
+	at := min(r.edited, r.derived.Now().UnixNano())
+	if r.src == nil || r.core.Rule().Hold == 0 {
+		return at
+	}
+	err := r.src.Range(r.Examined()+1, func(m storage.Message) bool {
+		if r.filter.takes(m.Subject) {
+			at = min(at, m.Time)
+		}
+		return m.Time < at
+	})
+	if err != nil { // the next read reports it
+		return 0
+	}
+	return at
 }
 
 // forgetLost makes a rule of changes forget its last values if the hub may lack any of them. After a

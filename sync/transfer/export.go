@@ -25,6 +25,7 @@ type Export struct {
 	// derived stream. See [Export.Split].
 	Results  bool
 	Audience string // see export.Rule
+	Edited   int64  // likewise
 }
 
 // String returns the export's configured subjects or stream.

@@ -39,6 +39,7 @@ func (x *Export) rule() *export.Rule {
 		Results:  export.SubjectExport{Account: x.Account, To: to, ExportSettings: x.OfResults().ExportSettings, Results: true},
 		Text:     x.Reduce,
 		Audience: x.Audience,
+		Edited:   x.Edited,
 	}
 }
 

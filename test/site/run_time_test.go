@@ -30,7 +30,7 @@ func TestRunTimeOutlastsAnEdit(t *testing.T) {
 		"every=1m hold=1h stats=last,max": 20 * 60,
 		"every=5m hold=2h":                20 * 60,
 		"every=10s hold=10m":              10 * 60,
-		"every=1m read=json":              5 * 60,
+		"every=1m read=json":              330,
 	} {
 		t.Run(rule, func(t *testing.T) {
 			runGuardedPlant(t, "", plantExport("RUN", "every=1m hold=1h stats=last"), func(p *guardedPlant) {

@@ -1,7 +1,6 @@
 package site_test
 
 import (
-	"encoding/json"
 	"strings"
 	"testing"
 	"time"
@@ -41,28 +40,43 @@ func (p *guardedPlant) queueCommand() mqtttest.Connect {
 	return session
 }
 
+func TestSwapCountsRunTimeUpToTheJoin(t *testing.T) {
+	for name, linked := range map[string]bool{"linked": true, "back within the window": false} {
+		t.Run(name, func(t *testing.T) {
+			runGuardedPlant(t, "", plantExport("RUN", "every=1h hold=2h stats=last"), func(p *guardedPlant) {
+				began := time.Now()
+				p.measure(1, "true", 70*time.Minute)
+				if !linked {
+					p.edge.PowerCut()
+				}
+				want := int(time.Since(began).Seconds())
+				p.swap()
+				time.Sleep(10 * time.Minute)
+				if !linked {
+					p.edge.Start()
+				}
+				time.Sleep(2 * time.Minute)
+				if ran := int(p.runTime()); ran != want {
+					p.T.Errorf("the press has run for %d s, want %d", ran, want)
+				}
+				wantAlarms(p.Site, "", p.hub)
+			})
+		})
+	}
+}
+
 func TestSwapCountsNoRunTimeTwice(t *testing.T) {
 	runGuardedPlant(t, "", plantExport("RUN", "every=1m hold=1h stats=last"), func(p *guardedPlant) {
 		p.measure(1, "true", 5*time.Minute)
-		p.measure(1, "true", time.Second)
+		p.measure(1, "true", 20*time.Second)
 		var err error
 		p.sensor, err = p.Connect(p.swap()).JetStream()
 		p.Must("move the sensor", err)
 		p.measure(1, "true", 10*time.Minute)
 		p.measure(1, "false", 5*time.Minute)
 
-		sub, err := p.office.SubscribeSync("", nats.BindStream("RUN"), nats.OrderedConsumer())
-		p.Must("read", err)
-		var ran float64
-		for m, err := sub.NextMsg(time.Second); err == nil; m, err = sub.NextMsg(time.Second) {
-			var summary struct {
-				Fields map[string]struct{ Integral float64 }
-			}
-			p.Must("decode", json.Unmarshal(m.Data, &summary))
-			ran += summary.Fields["value"].Integral
-		}
-		if int(ran) != 15*60 {
-			p.T.Errorf("the press has run for %v s, want 900", ran)
+		if ran := int(p.runTime()); ran != 920 {
+			p.T.Errorf("the press has run for %v s, want 920", ran)
 		}
 		wantAlarms(p.Site, "", p.hub)
 	})

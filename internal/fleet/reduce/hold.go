@@ -53,8 +53,29 @@ func (r *Reducer) hold(o *observation, w *window, start int64) {
 	}
 }
 
-// settleHolds adds the remaining time of a closing window. A partial one ends at the last arrival,
-// because only that is the same when a restored edge closes it again.
+// HoldUntil counts the held values up to the time of a change to the rule next, if that ends any of them. The reducer
+// must have all earlier readings. Call it before [Reducer.PrepareEdit], until it returns false.
+func (r *Reducer) HoldUntil(edited int64, next *rule.Rule) bool {
+	kept := r.rule.KeptHolds(next)
+	if r.rule.Hold == 0 || kept != nil && !slices.Contains(kept, -1) || edited <= r.lastArrival {
+		return false
+	}
+	if due, open := r.NextDue(); open && due <= edited {
+		return r.CloseDue(edited)
+	}
+	r.lastArrival, r.dirty = edited, true
+	return false
+}
+
+// PeriodEnd returns the end of the window that a rule of summaries has at a time.
+func PeriodEnd(r *rule.Rule, at int64) int64 {
+	c := calendar{every: r.Every, shifts: r.Shifts, zone: r.Zone}
+	_, end := c.period(at)
+	return end
+}
+
+// settleHolds adds the remaining time of a closing window. A partial one ends at the last arrival, or at
+// the time of [Reducer.HoldUntil]. The clock would differ when a restored edge closes it again.
 func (r *Reducer) settleHolds(e *entry, start int64, partial bool) {
 	end := e.end
 	if partial {
