@@ -41,6 +41,9 @@ func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 		Name: d.Name, Token: d.Token, Account: d.Account, Streams: d.Streams, Exports: d.Exports,
 		Rights: d.Plan.Rights(d.Extra), Plan: new(d.Plan), Outdated: d.Outdated(),
 	}
+	if len(d.Former) > 0 {
+		i.Swap = auth.Swap{Joined: d.Joined, Old: d.Key != h.Key}
+	}
 	if !d.holds(h.Key) {
 		i.Plan, i.CollectUntil = d.collectedPlan(), d.Collection.Until
 		i.Rights, i.Outdated = i.Plan.Rights(plan.Rights{Read: d.Extra.Read}), false

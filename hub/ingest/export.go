@@ -104,7 +104,8 @@ type export struct {
 	log        *slog.Logger
 	ahead      bool // the warning that the edge's clock is ahead has already been logged
 
-	onlySummaries bool // as in the current batch
+	onlySummaries bool       // as in the current batch
+	swap          swapHeader // likewise
 }
 
 // Ingest implements transfer.Target. It ignores its context argument, and uses the context that was
@@ -112,6 +113,7 @@ type export struct {
 func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Position, error)) error {
 	in := x.commandOf(b)
 	x.onlySummaries = b.OnlySummaries
+	x.swap = swapHeaderOf(x.req.id.Grant())
 	if x.firstRewritten(in.Msgs) >= 0 {
 		return x.writeRewritten(*in, done)
 	}

@@ -82,6 +82,7 @@ func splitOrigin(header []byte) splitHeader {
 		}
 		after = rest
 	}
+	start -= swapLineLen(header[:start]) // it belongs to the origin
 	return splitHeader{header[:start], header[start : len(header)-len(after)], after}
 }
 

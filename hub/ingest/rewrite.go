@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/jetstream/command"
+	protocol "petiole/internal/protocol/wire"
 	"petiole/sync/frame"
 )
 
@@ -13,7 +14,7 @@ import (
 // or -1.
 func (x *export) firstRewritten(msgs []command.IngestMsg) int {
 	for i := range msgs {
-		if m := &msgs[i]; m.Header != nil && x.split(m).hasReserved() || x.objects.changes(m.Subject) || x.rejects(m) {
+		if m := &msgs[i]; m.Header != nil && x.split(m).hasReserved() || x.objects.changes(m.Subject) || x.rejects(m) || x.swap.appliesTo(m) {
 			return i
 		}
 	}
@@ -25,10 +26,13 @@ func (x *export) rejects(m *command.IngestMsg) bool {
 	return x.onlySummaries && !reduce.IsSummary(m.Header)
 }
 
-// rewrite removes a message's reserved headers, except for an origin that nests. If the message
+// rewrite removes a message's reserved headers, except for an origin that nests, and adds that of a swap. If the message
 // describes an object of an object store, it also gives the object the name that it has at the hub.
 func (x *export) rewrite(m *command.IngestMsg) {
 	m.Header = x.split(m).withoutReserved()
+	if x.swap.appliesTo(m) {
+		m.Header = protocol.WithHeader(nil, m.Header, x.swap.key, x.swap.value)
+	}
 	if x.objects.changes(m.Subject) {
 		m.Subject, m.Data = x.objects.apply(m.Subject, m.Data)
 	}

@@ -8,7 +8,8 @@ import (
 )
 
 func (n *Node) newDeliverers() *deliverer.Set {
-	return deliverer.NewSet(deliverer.Options{Broker: n.Broker, Engine: n.Engine, Now: n.Machine().Now, Log: n.Log, RecordEvent: func(c health.Condition) {
+	retained := func() deliverer.RetainedReader { return n.Retained() }
+	return deliverer.NewSet(deliverer.Options{Broker: n.Broker, Engine: n.Engine, Now: n.Machine().Now, Retained: retained, Log: n.Log, RecordEvent: func(c health.Condition) {
 		n.journal.record(c)
 		n.journal.flush()
 	}})

@@ -95,7 +95,7 @@ func (p *Publisher) setTakes(term uint64, anyQoS bool) bool {
 	case p.skipSlow && isStandbyTerm(term):
 		return false
 	case term == setRetainedTerm:
-		return asksToRetain(p.hdr) && p.isPublication() && !p.src.retainedElsewhere()
+		return AsksToRetain(p.hdr) && p.isPublication() && !p.src.retainedElsewhere()
 	}
 	return (anyQoS || p.src.receipt != nil && p.storedFrom() == nil || hasQoS(p.hdr)) && p.isPublication()
 }

@@ -155,10 +155,11 @@ func (a *Account) PublishToGroup(m *wire.Event, queue string) (taken bool) {
 
 // wantsRetain reports whether the server serves MQTT, and hdr has [HeaderRetain].
 func (s *Server) wantsRetain(hdr []byte) bool {
-	return len(hdr) > 0 && s.mqtt.Load() != nil && asksToRetain(hdr)
+	return len(hdr) > 0 && s.mqtt.Load() != nil && AsksToRetain(hdr)
 }
 
-func asksToRetain(hdr []byte) bool {
+// AsksToRetain reports whether a header has the flag RETAIN.
+func AsksToRetain(hdr []byte) bool {
 	if !bytes.Contains(hdr, []byte(HeaderRetain)) {
 		return false
 	}

@@ -134,6 +134,7 @@ type Grant struct {
 	// Plan and Outdated are as in [Invited]. Plan is nil for an edge that logs in with a JWT.
 	Plan     *plan.Plan
 	Outdated bool
+	Swap     Swap
 
 	exports   []invite.Export // the invitation's exports
 	collected bool            // see [Identity.Collected]
@@ -156,6 +157,7 @@ type Invited struct {
 	Outdated bool
 	// CollectUntil is set for a replaced or revoked device that may still deliver its messages.
 	CollectUntil time.Time
+	Swap         Swap
 }
 
 func (i *Invited) grant() *Grant {
@@ -163,7 +165,7 @@ func (i *Invited) grant() *Grant {
 	withheld := func(stream string) bool { return collected && plan.HasKeys(stream) }
 	return &Grant{
 		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Outdated: i.Outdated, Token: i.Token,
-		Expires: i.CollectUntil, collected: collected,
+		Expires: i.CollectUntil, collected: collected, Swap: i.Swap,
 		MayWrite: func(stream string) (bool, bool) {
 			return may.MayWrite(stream) && !withheld(stream), may.MayWriteByName(stream)
 		},

@@ -47,7 +47,8 @@ type item struct {
 	lost    string // the cause
 }
 
-func (d *deliverer) newBatch(spec *Spec, page service.Page) *batch {
+// newBatch selects the messages of a page. withOwn is as in [Spec.selects].
+func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch {
 	b := &batch{stored: page.Msgs, items: make([]item, 0, len(page.Msgs))}
 	if len(page.Epochs) == 0 {
 		page.Epochs = history.OfIdentity(d.stream.Identity())
@@ -58,7 +59,7 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page) *batch {
 	fmt.Fprint(id, d.id)
 	for i := range page.Msgs {
 		m := &page.Msgs[i]
-		local, from, ok := spec.selects(m)
+		local, from, ok := spec.selects(m, withOwn)
 		if !ok {
 			continue
 		}

@@ -45,7 +45,9 @@ type term struct {
 	tally, saved tally
 	awaitsReturn bool // the consumer is older than this process, and no subscriber was seen in this term
 	// unfinished is the batch whose messages subscribers may have had. It must not be published afresh.
-	unfinished *batch
+	unfinished  *batch
+	restoration restoration
+	takeovers   map[string]takeover // caches [deliverer.takenOver] by stored subject
 }
 
 // tally is a deliverer's part of its consumer's metadata. So it follows the stream to other leaders and into backups.
@@ -53,6 +55,7 @@ type tally struct {
 	Missing uint64 `json:"missing"` // the part of [service.Page.Missing] that precedes the start, or is reported
 	Expired uint64 `json:"expired,omitempty"`
 	Lost    uint64 `json:"lost,omitempty"`
+	Restore bool   `json:"restore,omitempty"` // the retained values from before the start are due
 }
 
 func tallyOf(info *api.ConsumerInfo) (t tally) {
@@ -127,11 +130,12 @@ func (d *deliverer) attach(spec *Spec) (*api.ConsumerInfo, error) {
 	}
 	info := st.DeliverInfo()
 	if info == nil && st.Leading() {
-		after, ok, err := d.set.starts.find(spec, st)
+		from, ok, err := d.set.starts.find(spec, st)
 		if err != nil || !ok {
 			return nil, err
 		}
-		if err := st.CreateDeliverConsumer(after, tally{Missing: after - min(after, st.Unused())}.String()); err != nil {
+		after := from.After
+		if err := st.CreateDeliverConsumer(after, tally{Missing: after - min(after, st.Unused()), Restore: from.Restore}.String()); err != nil {
 			return nil, err
 		}
 		d.set.o.Log.Info("a stream's messages reach subscribers from now on", "account", d.id.Account, "stream", d.id.Name, "after_seq", after)
@@ -154,14 +158,15 @@ func (d *deliverer) attach(spec *Spec) (*api.ConsumerInfo, error) {
 
 // step delivers at most one batch, and reports whether another may follow at once.
 func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error) {
-	if info, err := d.attach(spec); info == nil || err != nil || spec.Check(d.stream.SharedConfig()) != nil { // the status shows a refusal
+	info, err := d.attach(spec)
+	if info == nil || err != nil || spec.Check(d.stream.SharedConfig()) != nil { // the status shows a refusal
 		d.differs.set("")
 		return false, err
 	}
 	t := &d.term
 	defer d.saveTally()
 	if t.unfinished == nil {
-		if t.unfinished, more, err = d.next(ctx, spec); t.unfinished == nil {
+		if t.unfinished, more, err = d.next(ctx, spec, info.Delivered.Stream); t.unfinished == nil {
 			return more, err
 		}
 	}
@@ -170,23 +175,27 @@ func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error)
 		return false, err
 	}
 	d.count(b)
-	if err := t.cursor.Pass(b.stored); err != nil {
-		return false, err
+	if len(b.stored) > 0 {
+		if err := t.cursor.Pass(b.stored); err != nil {
+			return false, err
+		}
 	}
 	t.unfinished = nil
 	return true, nil
 }
 
-// next returns the next batch, if the subscribers have room for it. more says whether messages wait.
-func (d *deliverer) next(ctx context.Context, spec *Spec) (_ *batch, more bool, _ error) {
-	t, limits := &d.term, d.room
-	page, err := t.cursor.Peek(limits.Msgs, limits.Bytes)
+// next returns the batch after the sequence passed, if the subscribers have room for it. more says whether messages wait.
+func (d *deliverer) next(ctx context.Context, spec *Spec, passed uint64) (_ *batch, more bool, _ error) {
+	t := &d.term
+	page, err := t.cursor.Peek(d.room.Msgs, d.room.Bytes)
 	if err != nil {
 		return nil, false, err
 	}
 	if !spec.isImport() { // an import counts for all its consumers
 		d.lose(page.Missing-min(page.Missing, t.tally.Missing), lostToLimits)
 		t.tally.Missing = page.Missing
+	} else if d.restores() {
+		return d.nextRestored(ctx, spec, page, passed)
 	}
 	if len(page.Msgs) == 0 {
 		if d.differs.get().cause != "" {
@@ -194,12 +203,15 @@ func (d *deliverer) next(ctx context.Context, spec *Spec) (_ *batch, more bool, 
 		}
 		return nil, false, err
 	}
-	b := d.newBatch(spec, page)
+	b := d.newBatch(spec, page, false)
 	if err := d.mismatch(spec, b); err != nil {
 		return nil, false, err
 	}
-	if err := d.awaitRoom(ctx, spec, b.subjects()); err != nil || d.room.Slow != "" || d.room.Msgs < limits.Msgs || d.room.Bytes < limits.Bytes {
+	if fits, err := d.fits(ctx, spec, b); !fits {
 		return nil, true, err
+	}
+	if err := d.withholdSuperseded(b); err != nil {
+		return nil, false, err
 	}
 	return b, true, nil
 }

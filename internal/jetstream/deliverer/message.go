@@ -19,7 +19,8 @@ import (
 )
 
 // selects returns the subject of m without the prefix, and where m has come from. ok is false if m is not for subscribers.
-func (s *Spec) selects(m *storage.Message) (local string, from broker.LinkEnd, ok bool) {
+// withOwn includes an import's messages that have this edge's name, which a former computer may have sent.
+func (s *Spec) selects(m *storage.Message, withOwn bool) (local string, from broker.LinkEnd, ok bool) {
 	if !slices.ContainsFunc(s.Subjects, func(pattern string) bool { return subject.Matches(pattern, m.Subject) }) {
 		return "", from, false
 	}
@@ -30,7 +31,7 @@ func (s *Spec) selects(m *storage.Message) (local string, from broker.LinkEnd, o
 	if !s.isImport() {
 		return m.Subject, broker.LinkEnd{Edge: string(edge)}, true
 	}
-	return strings.TrimPrefix(m.Subject, s.Prefix+"."), broker.LinkEnd{Hub: true}, string(edge) != s.Edge
+	return strings.TrimPrefix(m.Subject, s.Prefix+"."), broker.LinkEnd{Hub: true}, withOwn || string(edge) != s.Edge
 }
 
 // epochOf returns the epoch in which the stream has stored a sequence, and that epoch's last sequence.

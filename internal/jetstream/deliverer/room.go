@@ -100,3 +100,10 @@ func (d *deliverer) awaitRoom(ctx context.Context, spec *Spec, subjects []string
 		}
 	}
 }
+
+// fits reports whether the subscribers have room for a batch that was cut to d.room.
+func (d *deliverer) fits(ctx context.Context, spec *Spec, b *batch) (bool, error) {
+	limits := d.room
+	err := d.awaitRoom(ctx, spec, b.subjects())
+	return err == nil && d.room.Slow == "" && d.room.Msgs >= limits.Msgs && d.room.Bytes >= limits.Bytes, err
+}

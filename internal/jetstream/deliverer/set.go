@@ -32,6 +32,8 @@ type Options struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine
 	Now    func() time.Time // the engine's clock
+	// Retained returns nil if MQTT is off.
+	Retained func() RetainedReader
 	// RecordEvent records a loss or a repeat. It returns when that is durable, if the disk allows.
 	RecordEvent func(health.Condition)
 	Log         *slog.Logger

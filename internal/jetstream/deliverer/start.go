@@ -23,6 +23,8 @@ type start struct {
 	Of    string `json:"of,omitempty"`
 	// Absent says that the hub has told this edge that it lacks the stream.
 	Absent bool `json:"absent,omitempty"`
+	// Restore says that the import was new, so the retained values through After are delivered too.
+	Restore bool `json:"restore,omitempty"`
 	// Used says that the stream has had the consumer. If that is deleted, the next one begins at the end.
 	Used bool `json:"used,omitempty"`
 }
@@ -105,26 +107,27 @@ func (ss *starts) keep(specs []Spec, e *jetstream.Engine) error {
 	})
 }
 
-// find returns the sequence after which a new consumer of st begins. ok is false while an import awaits its hub.
-func (ss *starts) find(spec *Spec, st *jetstream.Stream) (after uint64, ok bool, err error) {
-	var s start
+// find returns where a new consumer of st begins. ok is false while an import awaits its hub.
+func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err error) {
 	err = ss.edit(spec.Stream, func(saved *start) { s = *saved })
 	if !spec.isImport() {
-		return s.atHub(st), true, err
+		return start{After: s.atHub(st)}, true, err
 	}
 	if last, ok := ss.granted.Load(spec.Stream); ok && s.Used {
-		return max(last.(uint64), st.State().Last), true, err
+		return start{After: max(last.(uint64), st.State().Last)}, true, err
 	}
-	return s.After, s.Fixed && !s.Used, err
+	return s, s.Fixed && !s.Used, err
 }
 
 // Granted notes that the hub has answered an import that delivers, and that its stream ends at last. The import must
 // store no message before Granted has succeeded.
 func (s *Set) Granted(id broker.StreamID, last uint64, restored bool) error {
 	s.starts.granted.Store(id, last)
+	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
+	isNew := !exists || st.State().Msgs == 0
 	err := s.starts.edit(id, func(s *start) {
 		if !s.Fixed && (!s.Absent || restored) {
-			s.After = last
+			s.After, s.Restore = last, isNew
 		}
 		s.Fixed = true
 	})

@@ -1,0 +1,129 @@
+package deliverer
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
+	"petiole/storage"
+)
+
+// This file withholds a replaced computer's retained messages on the topics that its successor has set or cleared.
+// All evidence is in stored headers, so each leader and each import comes to the same result.
+
+// RetainedReader reads the retained MQTT messages, whichever node leads them.
+type RetainedReader interface {
+	ReadRetained(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error)
+}
+
+// retainedHeader returns the header of a subject's retained message, if it has one.
+func (d *deliverer) retainedHeader(subj string) (header []byte, found bool, _ error) {
+	store := d.set.o.Retained()
+	if store == nil {
+		return nil, false, nil
+	}
+	page, err := store.ReadRetained(d.id.Account, mqttsession.RetainedQuery{Subjects: []string{subj}, Max: 1})
+	if err != nil {
+		return nil, false, fmt.Errorf("the retained messages cannot be read: %w", err)
+	}
+	if len(page.Messages) == 0 {
+		return nil, false, nil
+	}
+	return page.Messages[0].Header, true, nil
+}
+
+func headerText(header []byte, key string) string {
+	value, _ := wire.HeaderValue(header, key)
+	return string(value)
+}
+
+// swap identifies the replacement of an edge's computer by the values of two headers.
+type swap struct{ edge, joined string }
+
+// swapOf returns the swap that has replaced a message's sender, if there is one.
+func swapOf(header []byte) (s swap, replaced bool) {
+	if s.joined = headerText(header, command.HeaderOldComputer); s.joined == "" || headerText(header, command.HeaderCopied) != "" {
+		return swap{}, false
+	}
+	s.edge = headerText(header, command.HeaderEdge)
+	return s, true
+}
+
+// whileInService reports whether a header is that of a retained message from the computer that then served the edge.
+func (s swap) whileInService(header []byte) bool {
+	return broker.AsksToRetain(header) && headerText(header, command.HeaderEdge) == s.edge && headerText(header, command.HeaderOldComputer) == ""
+}
+
+// fromSuccessor reports whether a header is that of a retained message from the new computer.
+func (s swap) fromSuccessor(header []byte) bool {
+	if !s.whileInService(header) {
+		return false
+	}
+	if joined := headerText(header, command.HeaderNewComputer); joined != "" {
+		return joined == s.joined
+	}
+	joined, _ := time.Parse(time.RFC3339Nano, s.joined)
+	stored, _ := time.Parse(time.RFC3339Nano, headerText(header, command.HeaderTime)) // zero without origin headers
+	return stored.Sub(joined) > command.NewComputerFor/2
+}
+
+// takeover says whether the new computer of a swap has set a topic.
+type takeover struct {
+	swap
+	done bool
+}
+
+// maxTakeovers limits the subjects in [term.takeovers].
+const maxTakeovers = 100_000
+
+// withholdSuperseded finishes the items of b that must not be published. It must see each batch once, in order.
+func (d *deliverer) withholdSuperseded(b *batch) (err error) {
+	t := &d.term
+	if t.takeovers == nil || len(t.takeovers) > maxTakeovers {
+		t.takeovers = map[string]takeover{}
+	}
+	for i := range b.items {
+		it := &b.items[i]
+		known, cached := t.takeovers[it.Subject]
+		s, replaced := swapOf(it.Header)
+		switch {
+		case replaced && known.swap != s:
+			known.swap = s
+			if known.done, err = d.takenOver(s, it); err != nil {
+				t.takeovers = nil // the batch comes again
+				return err
+			}
+			t.takeovers[it.Subject] = known
+		case cached && !known.done && known.fromSuccessor(it.Header):
+			t.takeovers[it.Subject] = takeover{known.swap, true}
+		}
+		it.done = it.done || replaced && known.done
+	}
+	return nil
+}
+
+// takenOver reports whether the new computer has set an item's topic before. The retained messages know a value
+// that the stream has removed. The stream knows one that is cleared, expired, overwritten or not delivered yet.
+func (d *deliverer) takenOver(s swap, it *item) (found bool, _ error) {
+	if header, _, err := d.retainedHeader(it.subject); err != nil || s.fromSuccessor(header) {
+		return err == nil, err
+	}
+	err := d.stream.View(func(store storage.Store, _ sync.Locker) (err error) {
+		for m := *it.Message; m.Seq > 1; {
+			if m, err = store.LoadLast(it.Subject, m.Seq-1); err != nil || s.whileInService(m.Header) {
+				found = err == nil && s.fromSuccessor(m.Header)
+				break
+			}
+		}
+		return err
+	})
+	if errors.Is(err, storage.ErrNotFound) {
+		return false, nil
+	}
+	return found, err
+}
