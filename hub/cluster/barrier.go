@@ -28,6 +28,20 @@ type readIndexes map[group.ID]uint64
 // returns the sorted names of the streams for which it gave up, after "(metadata)" if it gave up
 // for the meta state.
 func (n *Node) Barrier(ctx context.Context) (behind []string) {
+	return n.barrier(ctx, func() []*meta.Stream { return slices.Collect(n.State().All()) })
+}
+
+// StreamBarrier is like Barrier, for the meta state and one stream. It reports whether both have caught up.
+func (n *Node) StreamBarrier(ctx context.Context, k meta.Key) bool {
+	return len(n.barrier(ctx, func() []*meta.Stream {
+		if s := n.State().Stream(k.Account, k.Name); s != nil {
+			return []*meta.Stream{s}
+		}
+		return nil
+	})) == 0
+}
+
+func (n *Node) barrier(ctx context.Context, selected func() []*meta.Stream) (behind []string) {
 	if n.host == nil {
 		return nil
 	}
@@ -38,7 +52,7 @@ func (n *Node) Barrier(ctx context.Context) (behind []string) {
 	}
 	ctx, cancel = context.WithTimeout(ctx, barrierWait)
 	defer cancel()
-	streams, goals := slices.Collect(n.State().All()), readIndexes{}
+	streams, goals := selected(), readIndexes{}
 	for {
 		streams = n.laggingStreams(streams, goals)
 		if len(streams) == 0 || ctx.Err() != nil || n.ctx.Err() != nil {

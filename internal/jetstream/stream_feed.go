@@ -23,6 +23,13 @@ func (s *Stream) Epochs() (history.List, error) {
 	return svc.Epochs()
 }
 
+// AppliedEpochs returns the epochs that this replica has applied. Unlike Epochs, it works on a follower.
+func (s *Stream) AppliedEpochs() history.List {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.Copies().Epochs("")
+}
+
 // BeginEpoch starts a new epoch for the running one's sequences above after. A reader calls it when it finds
 // that the stream has forked without a start, as when a virtual machine is reverted with its memory.
 func (s *Stream) BeginEpoch(after uint64) error {

@@ -19,6 +19,9 @@ import (
 // DeviceFile is the name of the device key's file in a store directory.
 const DeviceFile = "device.nk"
 
+// SiteFile takes the place of DeviceFile in the store of a site, which is not an edge's.
+const SiteFile = "site.nk"
+
 // ErrDeviceKey says that neither the device key's file nor its copy can be used.
 var ErrDeviceKey = errors.New("the device key is damaged")
 
@@ -34,16 +37,20 @@ const copyKey = "/device key"
 // restored from the backup; without one LoadDevice fails with ErrDeviceKey. A missing file counts
 // as removed on purpose: the edge gets a new identity.
 func LoadDevice(dir string, kept export.StateStore, log *slog.Logger) (nkeys.KeyPair, error) {
+	return LoadKey(filepath.Join(dir, DeviceFile), kept, log)
+}
+
+// LoadKey is [LoadDevice] for the file with that path.
+func LoadKey(name string, kept export.StateStore, log *slog.Logger) (nkeys.KeyPair, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	name := filepath.Join(dir, DeviceFile)
 	seed, err := os.ReadFile(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		kp, err := createDevice(name)
 		if errors.Is(err, fs.ErrExist) { // a concurrent process created it first
-			return LoadDevice(dir, kept, log)
+			return LoadKey(name, kept, log)
 		}
 		if err != nil {
 			return nil, err

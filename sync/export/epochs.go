@@ -19,10 +19,18 @@ const forRules = ""
 // epochsKey names the record of [jetstream.Stream.Epochs].
 func epochsKey(uid frame.UID, to string) string { return "epochs/" + Key(uid, to) }
 
+// epochSource is a Source with the methods of a [jetstream.Stream] for epochs.
+type epochSource interface {
+	Epochs() (history.List, error)
+	BeginEpoch(after uint64) error
+}
+
+var _ epochSource = (*jetstream.Stream)(nil)
+
 // withEpochs returns src if its epochs matter. A mirror's sequences are its origin's, and a stream in
 // memory has no backups.
-func withEpochs(src Source) (*jetstream.Stream, bool) {
-	st, ok := src.(*jetstream.Stream)
+func withEpochs(src Source) (epochSource, bool) {
+	st, ok := src.(epochSource)
 	return st, ok && !isMirror(src) && !InMemory(src)
 }
 

@@ -81,6 +81,15 @@ type Repairer interface {
 	Repairing(account, name string) bool
 }
 
+// Replicas is implemented by Sources that are one node's replicas of a cluster's streams. They may lag behind their
+// leaders, and another node may continue the exports at any time.
+type Replicas interface {
+	// Check returns why a stream cannot be exported, or nil.
+	Check(account, name string) error
+	// CatchUp waits a short while until this node has all that the stream had committed before the call.
+	CatchUp(account, name string) error
+}
+
 // StateStore keeps export states across restarts.
 type StateStore interface {
 	// Get returns a copy of the value stored under key; nil if there is none.

@@ -213,7 +213,7 @@ func (ls *Ledgers) locate(now time.Time) {
 					if t := tally(l.src, r.To, 0, true); slices.Equal(t.Hold.Subjects, l.Only) {
 						l.take(t.Taken)
 					}
-				} else if r.crashed { // the stream may have accepted more messages after the ledger was saved
+				} else if r.crashed || ls.replicated() { // the stream may have accepted more messages after the ledger was saved
 					l.Counts.Lost[fleet.Deleted].Unknown = true
 					r.loseUncounted(now)
 					if l.Deleting || plan.IsRawRow(r.To) {
@@ -225,6 +225,11 @@ func (ls *Ledgers) locate(now time.Time) {
 			}
 		}
 	}
+}
+
+func (ls *Ledgers) replicated() bool {
+	_, ok := ls.sources.(Replicas)
+	return ok
 }
 
 // moved reports whether `storage move` has given l's stream to another account, and an export to the

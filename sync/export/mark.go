@@ -64,13 +64,13 @@ func (x *Ledger) OpenSince() (time.Time, bool) {
 
 // Clock reads the clock that gives messages their timestamps.
 func (ls *Ledgers) Clock() time.Time {
-	if c, ok := ls.sources.(interface{ now() time.Time }); ok {
-		return c.now()
+	if c, ok := ls.sources.(interface{ Now() time.Time }); ok {
+		return c.Now()
 	}
 	return time.Now()
 }
 
-func (s engine) now() time.Time { return s.e.Now() }
+func (s engine) Now() time.Time { return s.e.Now() }
 
 // TakeStored reports whether the export has had new messages since the last call, and a timestamp after since.
 func (x *Ledger) TakeStored(since time.Time) (stored bool) {

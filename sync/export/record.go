@@ -9,12 +9,12 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/sync/frame"
 )
 
@@ -303,9 +303,9 @@ type ledgerStore struct {
 	states StateStore
 	log    *slog.Logger
 
-	mu      sync.Mutex // orders the writes
-	closed  bool       // the records may belong to the next link's ledgers now
-	indexed []Spec     // the index as it is stored
+	mu      lifecycle.Lock // orders the writes
+	closed  bool           // the records may belong to the next link's ledgers now
+	indexed []Spec         // the index as it is stored
 }
 
 // get decodes the value of a key into v. It returns the raw value, or nil if it is missing or
@@ -393,7 +393,8 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	sum, epoch := r.sum(), r.Epoch
 	changed, important := !r.equal(r.saved), sum != r.durable || epoch != r.putEpoch
 	noter, notes := ls.store.states.(LazyStore)
-	put := r.urgent || important && (closing || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
+	atOnce := closing || ls.replicated() // a node's lazy writes die with it
+	put := r.urgent || important && (atOnce || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
 	if !put && !changed {
 		ls.mu.Unlock()
 		return nil

@@ -47,6 +47,8 @@ type EdgeOptions struct {
 	Respond session.Responder
 	// Refused gets the text with which the hub has refused the edge's login or account. It may be nil.
 	Refused func(text string)
+	// BeforeHello may forbid a connection, before that displaces another with the same key. It may be nil.
+	BeforeHello func(context.Context) error
 	// Pins gets the fingerprints of the hub's certificates whenever the hub announces them. It may be nil.
 	Pins func([]string)
 	// Services register further services with each session.
@@ -94,6 +96,7 @@ type Edge struct {
 	respond  session.Responder
 	refused  func(text string)
 	pins     func([]string)
+	mayGreet func(context.Context) error
 	services []func(*session.Session)
 	live     func() []fleet.Live
 	imports  func() []fleet.Import
@@ -147,7 +150,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, errors.New("link: no hub URL is set")
 	}
 	e := &Edge{
-		conf: c, states: o.States, software: o.Software, respond: o.Respond, refused: o.Refused, pins: o.Pins, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
+		conf: c, states: o.States, software: o.Software, respond: o.Respond, refused: o.Refused, pins: o.Pins, mayGreet: o.BeforeHello, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
 		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
 		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
 		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, urgent: o.Urgent, checks: newChecks(&c.Timing), network: network.Or(o.Network),

@@ -85,6 +85,11 @@ func (s *uplink) run(ctx context.Context) error {
 
 // start sends the hello and starts the goroutines.
 func (s *uplink) start() error {
+	if s.e.mayGreet != nil {
+		if err := s.e.mayGreet(s.Context()); err != nil {
+			return err
+		}
+	}
 	control, err := s.Conn().OpenControl()
 	if err != nil {
 		return fmt.Errorf("open control stream: %w", err)

@@ -138,7 +138,7 @@ func bounded(st plan.Status) plan.Status {
 	}
 	st.Refused = slices.Clone(st.Refused[:min(len(st.Refused), maxRefusals)])
 	for i, r := range st.Refused {
-		st.Refused[i] = plan.Refusal{Entry: text(r.Entry), Reason: text(r.Reason)}
+		st.Refused[i] = plan.Refusal{Entry: text(r.Entry), Reason: text(r.Reason), Unsupported: r.Unsupported}
 	}
 	return st
 }

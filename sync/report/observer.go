@@ -12,6 +12,7 @@ import (
 	secrets "petiole/internal/access/secret"
 	"petiole/internal/fleet"
 	"petiole/internal/health"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/sync/frame"
 	"petiole/sync/inflight"
 	"petiole/sync/internal/display"
@@ -97,7 +98,7 @@ type Observer struct {
 	acked   atomic.Bool                     // an acknowledgement has come since the last look at the conditions
 	below   atomic.Pointer[fleet.Below]     // the latest sums of a site's edges
 
-	sending   sync.Mutex       // guards the fields up to mu
+	sending   lifecycle.Lock   // guards the fields up to mu
 	to        *session.Session // the session that has got the reports so far
 	rep       reporter
 	lookout   lookout

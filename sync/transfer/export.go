@@ -70,6 +70,11 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	if name == "" {
 		return nil, false, nil
 	}
+	if replicas, is := x.sender.opts.Sources.(export.Replicas); is {
+		if err := replicas.Check(x.conf.Account, name); err != nil {
+			return nil, false, err
+		}
+	}
 	src, ok = x.sender.opts.Sources.Stream(x.conf.Account, name)
 	if export.IsImport(src) {
 		return nil, false, fmt.Errorf("stream %s is an import, whose messages the hub already has: remove the export", name)

@@ -205,9 +205,10 @@ type markQueue struct {
 
 	due      fleet.Mark // its readings are not noted yet
 	reducing questions
-	closing  questions  // see [markQueue.summarized]
-	reduced  fleet.Mark // the newest whose readings the rule has taken
-	closed   fleet.Mark // the same, lowered to the rule's open windows
+	closing  questions       // see [markQueue.summarized]
+	reduced  fleet.Mark      // the newest whose readings the rule has taken
+	closed   fleet.Mark      // the same, lowered to the rule's open windows
+	catching chan fleet.Mark // see catchUp
 	sending  questions
 	answered question
 	under    uint32 // the offer for which that answer holds
@@ -267,6 +268,10 @@ func (q *markQueue) noteResults(ahead time.Duration) {
 		next.Through = fleet.Earlier(next.Through, since.Add(-ahead).UTC())
 	}
 	if next.Asked.Equal(q.closed.Asked) && next.Basis == q.closed.Basis && !next.Through.After(q.closed.Through) {
+		return
+	}
+	next, current := q.catchUp(next)
+	if !current {
 		return
 	}
 	if tails, ok := q.sender.ledgers.Tails(q.sent); ok {

@@ -21,6 +21,12 @@ const refetchPatience = 30 * time.Second
 // [export.Refetcher] and [export.Recopier].
 func (r *run) resume(st export.State, src export.Source, a *frame.Accept) (export.Decision, error) {
 	x := r.x
+	// The hub's answer has fenced the node that had the link before. That one may have sent more than this replica has.
+	if replicas, ok := x.sender.opts.Sources.(export.Replicas); ok {
+		if err := replicas.CatchUp(x.conf.Account, x.stream()); err != nil {
+			return export.Decision{}, &frame.Error{Code: frame.CodeMoved, Text: err.Error()}
+		}
+	}
 	var err error
 	st.Repeats, err = export.LoadRepeats(x.sender.opts.States, st.UID, x.conf.To)
 	if err == nil {

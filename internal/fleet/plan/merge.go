@@ -40,6 +40,8 @@ type Local struct {
 	KeepAlive time.Duration
 	// HasRemote says that the account joins a nats-server as a leaf node. That excludes live entries.
 	HasRemote bool
+	// Cluster is nil unless the link is that of a clustered site.
+	Cluster *Cluster
 	// Logs and Upgrades are the owner's consent, which no plan can give. Upgrades lists the public
 	// keys whose releases the edge may run. Both are nil unless they are set.
 	Logs     *bool
@@ -87,6 +89,8 @@ type Settings struct {
 type Refusal struct {
 	Entry  string `json:"entry"` // such as "up hr.>", "import JOBS", "export pos.>=SALES" or "manage"
 	Reason string `json:"reason"`
+	// Unsupported says that a cluster cannot run the entry. Other refusals are the owner's choice.
+	Unsupported bool `json:"unsupported,omitempty"`
 }
 
 // Merge combines an edge's own configuration with a valid plan from the hub, which may be nil.
@@ -98,14 +102,13 @@ func Merge(own *Local, p *Plan) *Settings {
 	}
 	s.Budget = own.Budget.Within(p.Budget)
 	s.OwnMonthly = own.Budget.Monthly > 0 && own.Budget.Monthly == s.Budget.Monthly
-	s.Unrestricted = own.Plan == Accept && len(own.Deny) == 0 && !own.HasRemote
-	permitted := func(entry, reason string) bool {
-		if reason != "" {
-			s.Refused = append(s.Refused, Refusal{entry, reason})
-		}
-		return reason == ""
-	}
+	s.Unrestricted = own.Plan == Accept && len(own.Deny) == 0 && !own.HasRemote && own.Cluster == nil
+	permitted := func(entry, reason string) bool { return s.passes(Refusal{Entry: entry, Reason: reason}) }
+	supported := func(entry, reason string) bool { return s.passes(Refusal{entry, reason, true}) }
 	for _, l := range p.Live {
+		if !supported(l.String(), own.Cluster.refusesLive(l)) {
+			continue
+		}
 		if own.HasRemote {
 			permitted(l.String(), "the edge's account has a remote in `leafnodes`, so messages could circle or arrive twice")
 			continue
@@ -117,7 +120,7 @@ func Merge(own *Local, p *Plan) *Settings {
 	for _, i := range p.Imports {
 		name := "import " + i.String()
 		switch {
-		case slices.Contains(own.Imports, i):
+		case slices.Contains(own.Imports, i), !supported(name, own.Cluster.refusesImport(i)):
 		case !permitted(name, own.denies(i.Bound(), subject.Overlaps)):
 			s.denied = append(s.denied, i)
 		case permitted(name, conflict(i, own.Imports)):
@@ -131,13 +134,13 @@ func Merge(own *Local, p *Plan) *Settings {
 		s.denier = &Local{Deny: own.Deny, Imports: own.Imports}
 	}
 	for _, x := range p.Exports {
-		if permitted("export "+x.String(), own.deniesExport(x)) {
+		if name := "export " + x.String(); permitted(name, own.deniesExport(x)) && supported(name, own.Cluster.refusesExport(x)) {
 			s.Exports = append(s.Exports, x)
 		}
 	}
 	choose := func(key string, local *bool, planned bool) bool {
 		if local == nil {
-			return planned
+			return planned && supported(key, own.Cluster.refusesAPI(key))
 		}
 		if planned && !*local {
 			permitted(key, "the edge has `link { "+key+": false }`")
@@ -150,6 +153,14 @@ func Merge(own *Local, p *Plan) *Settings {
 	}
 	s.PlannedManage = s.Manage && own.Manage == nil
 	return s
+}
+
+// passes reports whether r has no reason. Otherwise it records the refusal.
+func (s *Settings) passes(r Refusal) bool {
+	if r.Reason != "" {
+		s.Refused = append(s.Refused, r)
+	}
+	return r.Reason == ""
 }
 
 // Denies returns why the import of a stream must not carry the subjects of pattern, or "". A stream's

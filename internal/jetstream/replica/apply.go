@@ -75,13 +75,7 @@ func (r *Replica) execute(cmd []byte, res *stream.Result) error {
 	if *res = r.Machine.Apply(cmd); res.Fatal != nil {
 		return res.Fatal
 	}
-	if res.Refused != nil {
-		r.refusedRecord(cmd, res)
-	} else if res.Duplicate && res.Seq != 0 { // a producer's repeat has no sequence, and no ID
-		for _, m := range published(cmd) {
-			r.RepeatedLocked(m.Subject, m.Header, m.Data)
-		}
-	}
+	r.countTurnedAway(cmd, res)
 	if err := r.propagate(cmd, res); err != nil || r.Sessions == nil {
 		return err
 	}

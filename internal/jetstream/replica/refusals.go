@@ -63,7 +63,7 @@ func (r *Replica) Refused(subject string, reason *api.Error) {
 // counts reports whether exports report a publish that was refused for this reason as a lost
 // message. They do not if a publish condition failed, such as an expected sequence.
 func (r *Replica) counts(reason *api.Error) bool {
-	if r.env.Refusals == nil || r.Replicated {
+	if r.env.Refusals == nil {
 		return false
 	}
 	switch reason.ErrCode {
@@ -74,6 +74,20 @@ func (r *Replica) counts(reason *api.Error) bool {
 		return !stream.SubjectFull(reason)
 	}
 	return false
+}
+
+// countTurnedAway counts the messages of an applied record that were refused or repeated. Of a stream's replicas,
+// only the leader does.
+func (r *Replica) countTurnedAway(cmd []byte, res *stream.Result) {
+	switch {
+	case r.Replicated && r.Consumers.observer == nil:
+	case res.Refused != nil:
+		r.refusedRecord(cmd, res)
+	case res.Duplicate && res.Seq != 0: // a producer's repeat has no sequence, and no ID
+		for _, m := range published(cmd) {
+			r.RepeatedLocked(m.Subject, m.Header, m.Data)
+		}
+	}
 }
 
 // refusedRecord counts the messages of a record that the machine has refused.
@@ -91,7 +105,7 @@ func (r *Replica) refusedRecord(cmd []byte, res *stream.Result) {
 
 // RepeatedLocked counts a publish that is not stored because the stream knows its ID.
 func (r *Replica) RepeatedLocked(subject string, header, data []byte) {
-	if r.env.Refusals != nil && !r.Replicated {
+	if r.env.Refusals != nil {
 		r.env.Refusals.add(Refusal{Stream: r.ID, Subject: subject, Repeat: true, Reused: r.Machine.Reuses(header, data)}, 1)
 	}
 }

@@ -37,7 +37,7 @@ type Env struct {
 	Dir    layout.Dir
 	Meta   *metadb.DB
 	Damage *repair.Counters
-	// Refusals counts the publishes that local streams refused. It may be nil.
+	// Refusals counts the publishes that streams refused. It may be nil.
 	Refusals *Refusals
 	// Catalog receives a copy of each stream and consumer configuration. CatalogChanged requests
 	// that the catalog be saved.
