@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,9 +35,15 @@ const reviewExportsEvery = 5 * time.Second
 // deliveries applies a node's `deliver`. The node's lock orders its calls.
 type deliveries struct {
 	node    *app.Node
+	imports []deliverer.Spec // those of a site's imports
 	stopped bool
 	cancel  context.CancelFunc // ends reviewExports; nil until that runs
 	running sync.WaitGroup
+}
+
+func (d *deliveries) setImports(specs []deliverer.Spec) {
+	d.imports = specs
+	d.apply()
 }
 
 func (d *deliveries) apply() {
@@ -44,9 +51,12 @@ func (d *deliveries) apply() {
 	if n.Engine == nil || d.stopped {
 		return
 	}
-	var specs []deliverer.Spec
+	specs := slices.Clone(d.imports)
 	for _, c := range n.Config().Deliver {
-		specs = append(specs, deliverSpec(n, c))
+		spec := deliverSpec(n, c)
+		if !slices.ContainsFunc(d.imports, func(s deliverer.Spec) bool { return s.Stream == spec.Stream }) { // a stream has one deliverer
+			specs = append(specs, spec)
+		}
 	}
 	n.Deliverers.Apply(specs)
 	if len(specs) > 0 && d.cancel == nil {

@@ -3,8 +3,8 @@
 package hub
 
 import (
+	"cmp"
 	"context"
-	"os"
 	"path/filepath"
 
 	"petiole/internal/app"
@@ -14,32 +14,34 @@ import (
 
 // Program returns the parts that make a node a hub.
 func Program() app.Program {
-	return app.Program{Program: config.Hub, Validate: checkSinks, Hooks: hooks}
+	return app.Program{Program: config.Hub, Validate: validate, Hooks: hooks}
 }
 
 func hooks(n *app.Node) app.Hooks {
 	warnOfEdgeStore(n)
 	sinks, deliveries, kept := &sinks{node: n}, &deliveries{node: n}, new(keptForRestart)
-	return app.Hooks{
-		Cluster:   newClusterMember(n.Config(), sinks),
-		StartLink: func() (*app.Link, error) { return startLink(n, kept, sinks) },
-		Command: func(ctx context.Context, name string, request []byte) (any, error) {
-			return commandWithoutEdges(ctx, n, sinks, name, request)
-		},
-		SharedAcks:  func() app.AckStore { return sharedAcks(n) },
-		RemoteRoles: remoteRoles(),
-		Started:     func() { deliveries.apply(); sinks.apply() },
-		Sinks:       sinks.status,
-		Reloaded:    func() { sinks.reloaded(); deliveries.apply() },
-		Stop:        func() { deliveries.stop(); sinks.stop() },
+	up := siteHooks(n, deliveries)
+	h := up
+	h.Cluster = newClusterMember(n.Config(), sinks)
+	h.StartListener = func() (*app.Link, error) { return startLink(n, kept, sinks) }
+	h.Command = func(ctx context.Context, name string, request []byte) (any, error) {
+		return commandWithoutEdges(ctx, n, sinks, name, request)
 	}
+	h.SharedAcks = func() app.AckStore { return sharedAcks(n) }
+	h.RemoteRoles, h.Sinks = remoteRoles(), sinks.status
+	h.Started = func() { up.Started(); sinks.apply() } // the uplink starts the deliveries, with those of its imports
+	h.Reloaded = func() { up.Reloaded(); sinks.reloaded(); deliveries.apply() }
+	h.Stop = func() { up.Stop(); deliveries.stop(); sinks.stop() }
+	return h
 }
+
+func validate(c *config.Config) error { return cmp.Or(checkSinks(c), checkSiteConfig(c)) }
 
 // warnOfEdgeStore logs a warning if the hub is about to open the store of an edge.
 func warnOfEdgeStore(n *app.Node) {
 	js := n.Config().JetStream
 	key := filepath.Join(js.StoreDir, auth.DeviceFile)
-	if _, err := os.Lstat(key); err == nil && js.Enabled {
+	if storeHas(n.Config(), auth.DeviceFile) {
 		n.Log.Warn("the store directory is that of an edge: the hub serves its streams as its own, although no edge exported them; if that is a mistake, stop the hub and name its own store directory with -c or -sd", "store_dir", js.StoreDir, "device_key", key)
 	}
 }

@@ -25,7 +25,7 @@ func TestReloadToATakenPort(t *testing.T) {
 	var links []edgeServer
 	p := Program()
 	p.Hooks = func(n *app.Node) app.Hooks {
-		return app.Hooks{StartLink: func() (*app.Link, error) {
+		return app.Hooks{StartListener: func() (*app.Link, error) {
 			l, err := startLink(n, new(keptForRestart), &sinks{node: n})
 			if l != nil {
 				links = append(links, l.Edges.(edgeServer))

@@ -8,8 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/cmd/edge/uplinkcli"
+	"petiole/cmd/internal/uplinkcli"
 	"petiole/internal/cli"
+	"petiole/internal/config"
 	"petiole/leaf/uplink"
 )
 
@@ -32,7 +33,7 @@ it exports to a hub, in order and exactly once, whenever the hub is reachable.
   edge demo                               run a demo in which the hub is killed`,
 		Complete: uplinkcli.AddJoinedHub,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
-			root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.AllowCommand(f), uplinkcli.PlanCommand(f), uplinkcli.UpgradeCommand(f), exportCommand(f), cli.SourcesCommand(f, 0), demoCommand())
+			root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.AllowCommand(f), uplinkcli.PlanCommand(f, config.Edge), uplinkcli.UpgradeCommand(f), exportCommand(f), cli.SourcesCommand(f, 0), demoCommand())
 		},
 	}
 }

@@ -25,8 +25,12 @@ func startWith(m *site.Machine, p app.Program, present *atomic.Value) {
 	hooksOf := p.Hooks
 	p.Hooks = func(n *app.Node) app.Hooks {
 		hooks := hooksOf(n)
-		start := hooks.StartLink
-		hooks.StartLink = func() (*app.Link, error) {
+		hook := &hooks.StartLink
+		if hooks.StartListener != nil {
+			hook = &hooks.StartListener
+		}
+		start := *hook
+		*hook = func() (*app.Link, error) {
 			link, err := start()
 			if link != nil {
 				link.Problems = func() health.List { return present.Load().(health.List) }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/uplinkcli"
 	"petiole/hub"
 	"petiole/internal/app"
 	"petiole/internal/cli"
@@ -37,6 +38,7 @@ each message once, in the edge's order, across outages of either side.
 				}
 			}
 			root.AddCommand(withRemote(f, inviteCommand(f)), withRemote(f, edgesCommand(f)), withRemote(f, fleetCommand(f)), exportCommand(f), demoCommand())
+			root.AddCommand(uplinkcli.SiteCommands(f)...)
 			root.AddCommand(withRemote(f, reconcileCommand(f)), verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
 		},
 	}

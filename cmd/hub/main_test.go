@@ -16,8 +16,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
-	"petiole/cmd/edge/uplinkcli"
+	"petiole/cmd/internal/uplinkcli"
 	"petiole/internal/cli"
+	"petiole/internal/config"
 	"petiole/internal/testkit/apptest"
 	"petiole/leaf/uplink"
 
@@ -31,7 +32,7 @@ func TestMain(m *testing.M) {
 		"hub": main,
 		"edge": func() {
 			cli.Main(cli.Program{Server: uplink.Edge(), Complete: uplinkcli.AddJoinedHub, Commands: func(root *cobra.Command, f *cli.Flags) {
-				root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.AllowCommand(f), cli.SourcesCommand(f, 0), uplinkcli.PlanCommand(f))
+				root.AddCommand(uplinkcli.JoinCommand(f), uplinkcli.AllowCommand(f), cli.SourcesCommand(f, 0), uplinkcli.PlanCommand(f, config.Edge))
 			}})
 		},
 		"client": client,

@@ -34,6 +34,9 @@ func (n *Node) acks() health.Acks {
 // AcceptAcks applies the acknowledgements that an edge's hub has sent. It does not block.
 func (n *Node) AcceptAcks(acks health.Acks) { n.journal.acknowledge(acks) }
 
+// AcceptedAcks returns the acknowledgements that only this node has.
+func (n *Node) AcceptedAcks() health.Acks { return n.journal.acks() }
+
 // CheckAckCode returns an error unless code is empty, or is that of an event. One that this version does not
 // know must be among those present.
 func CheckAckCode(code health.Code, present health.List) error {

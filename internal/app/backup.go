@@ -39,7 +39,7 @@ func (n *Node) sendImage(w io.Writer, damaged bool) error {
 			return fmt.Errorf("%w: stream %q is out of service: %s; repair it, or copy the store as it is with --damaged", storagetool.ErrDamaged, offline[0].Name, offline[0].Reason)
 		}
 	}
-	if link := n.link.Load(); link != nil && link.BeforeBackup != nil {
+	if link := n.uplink.Load(); link != nil && link.BeforeBackup != nil {
 		if err := link.BeforeBackup(context.Background()); err != nil {
 			n.Log.Warn("a backup lacks the link's latest state, so its restore may replace newer retained messages at the hub, or send messages twice; repeat the backup", "error", err)
 		}

@@ -42,15 +42,18 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 	case ReloadCommand:
 		return n.reloadCommand(request)
 	}
+	if command := n.hooks.Commands[name]; command != nil {
+		return command(ctx, name, request)
+	}
 	if n.cluster != nil {
 		if command := n.cluster.Command(name); command != nil {
 			return command(ctx, name, request)
 		}
 	}
-	link, _ := n.awaitLink()
+	link, _ := n.listener.await()
 	if link == nil && n.Config().Edges != nil { // a configuration reload is restarting the link to the edges, so wait until it has finished
 		n.changing.Lock()
-		link = n.link.Load()
+		link = n.listener.Load()
 		n.changing.Unlock()
 	}
 	switch {

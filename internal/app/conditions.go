@@ -23,15 +23,16 @@ type survey struct {
 
 // survey asks all components, with mqtt as the status's part about MQTT.
 func (n *Node) survey(mqtt *admin.MQTT) *survey {
-	link, settled := n.awaitLink()
-	return n.surveyWith(link, settled, mqtt, renewalProblems(n.Config()))
+	listener, listens := n.listener.await()
+	uplink, linked := n.uplink.await()
+	return n.surveyWith(present(listener, uplink), listens && linked, mqtt, renewalProblems(n.Config()))
 }
 
-// surveyWith is survey for a given link, which may be nil. settled is false while the link restarts.
-func (n *Node) surveyWith(link *Link, settled bool, mqtt *admin.MQTT, tlsFiles health.List) *survey {
-	s := &survey{status: n.describe(link, mqtt), acks: n.acks()}
+// surveyWith is survey for given links. settled is false while a link restarts.
+func (n *Node) surveyWith(links []*Link, settled bool, mqtt *admin.MQTT, tlsFiles health.List) *survey {
+	s := &survey{status: n.describe(links, mqtt), acks: n.acks()}
 	s.report, s.linked = n.Fleet()
-	problems := slices.Concat(n.problems(s.status.Expiries, tlsFiles), n.settingProblems(), n.journal.conditions(), fleetProblems(n.Config(), link, &s.report))
+	problems := slices.Concat(n.problems(s.status.Expiries, tlsFiles), n.settingProblems(), n.journal.conditions(), fleetProblems(n.Config(), n.listener.Load(), &s.report))
 	if !settled {
 		problems.Add(health.LinkRestarting.New("the link restarts to apply a change, so its state is unknown: if that lasts, check the disk"))
 	}
@@ -43,6 +44,7 @@ func (n *Node) surveyWith(link *Link, settled bool, mqtt *admin.MQTT, tlsFiles h
 	s.own.Sort()
 	st.Conditions = append(health.List{}, s.own...)
 	s.addEdges()
+	s.addUplink(n.siteReport())
 	st.Conditions.Sort()
 	return s
 }
@@ -96,6 +98,18 @@ func (s *survey) addEdges() {
 	addOwn(r, s.own)
 }
 
+// addUplink adds a site's report on its link to head office, which is nil elsewhere. The link's conditions count
+// as the site's own.
+func (s *survey) addUplink(r *fleet.Report) {
+	if r == nil {
+		return
+	}
+	list := r.Edges[0].Conditions.Filter(func(c health.Condition) bool { return c.Code.Has(health.Link) || !s.own.Has(c.Code) }).About("link to head office")
+	s.status.Conditions = append(s.status.Conditions, list...)
+	s.report.Uplink, s.report.Conditions = r, append(s.report.Conditions, list...)
+	s.report.Conditions.Sort()
+}
+
 // addOwn adds a node's own conditions to its report. At an edge they become a part of its verdict.
 func addOwn(r *fleet.Report, own health.List) {
 	own = shareable(own)
@@ -116,32 +130,29 @@ func (n *Node) Overview() (r fleet.Report, linked bool) {
 // How often an edge asks all its components on behalf of its hub, and how often it then parses its TLS files.
 const surveyEvery, tlsFilesEvery = 5 * time.Second, time.Minute
 
-// WatchConditions returns a function that lists an edge's conditions for its hub, or returns false while
-// the node or its link starts or stops. Those of the link are always current. Calls must not overlap.
+// WatchConditions returns a function that lists the conditions of an edge or a site for its hub, or returns false while
+// the node or its link starts or stops. Those of the link are always current, and those of a site's edges are left out.
+// Calls must not overlap.
 func (n *Node) WatchConditions() func() (health.List, bool) {
 	var (
 		own, tlsFiles health.List
 		asked, parsed time.Time
 	)
 	return func() (health.List, bool) {
-		link := n.link.Load() // a link that restarts waits for this call, which therefore must not wait for it
-		if link == nil || n.busy() != nil {
+		if n.uplink.Load() == nil || n.busy() != nil { // a link that restarts waits for this call, which therefore must not wait for it
 			return nil, false
 		}
 		if time.Since(parsed) >= tlsFilesEvery {
 			tlsFiles, parsed = renewalProblems(n.Config()), time.Now()
 		}
-		var r fleet.Report
 		if time.Since(asked) >= surveyEvery {
-			s := n.surveyWith(link, true, n.mqttTotals(), tlsFiles)
-			r, own, asked = s.report, s.own, time.Now()
-		} else {
-			r, _ = n.Fleet()
-			addOwn(&r, own)
+			own, asked = n.surveyWith(n.links(), true, n.mqttTotals(), tlsFiles).own, time.Now()
 		}
-		if r.Here == "" {
+		r, ok := n.UplinkReport()
+		if !ok {
 			return nil, false
 		}
+		addOwn(&r, own)
 		return r.Edges[0].Conditions, true
 	}
 }

@@ -88,7 +88,7 @@ func (n *Node) writePorts(dir string) error {
 	if n.web != nil {
 		doc.Monitoring = []string{n.web.URL()}
 	}
-	if link := n.link.Load(); link != nil {
+	if link := n.listener.Load(); link != nil {
 		var st admin.Status
 		if link.Describe(&st); st.Edges != nil {
 			doc.Edges = []string{"quic://" + st.Edges.Addr}

@@ -12,7 +12,10 @@ import (
 // returns false if neither the node's link nor another node of its cluster reports on edges.
 // It omits the node's own conditions; see [Node.Overview].
 func (n *Node) Fleet() (r fleet.Report, ok bool) {
-	if link := n.link.Load(); link != nil && link.Fleet != nil {
+	if !n.takesEdges() {
+		return n.UplinkReport()
+	}
+	if link := n.listener.Load(); link != nil && link.Fleet != nil {
 		r, ok = link.Fleet(), true
 	} else if n.cluster != nil && n.Config().Edges == nil {
 		r, ok = n.cluster.Fleet()
@@ -23,6 +26,29 @@ func (n *Node) Fleet() (r fleet.Report, ok bool) {
 	r.Acks = n.acks()
 	r.Judge()
 	return r, true
+}
+
+// UplinkReport returns the report in which an edge or a site describes its own link, or false if there is none.
+func (n *Node) UplinkReport() (r fleet.Report, ok bool) {
+	if link := n.uplink.Load(); link != nil && link.Fleet != nil {
+		r = link.Fleet()
+	}
+	if len(r.Edges) == 0 {
+		return fleet.Report{}, false
+	}
+	r.Acks = n.acks()
+	r.Judge()
+	return r, true
+}
+
+// siteReport returns [fleet.Report.Uplink].
+func (n *Node) siteReport() *fleet.Report {
+	if n.takesEdges() {
+		if r, ok := n.UplinkReport(); ok {
+			return &r
+		}
+	}
+	return nil
 }
 
 // Hub describes this server and the other nodes of its cluster. It leaves the result's streams and

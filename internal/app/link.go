@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/config"
@@ -22,55 +24,89 @@ func (n *Node) holdWrites() (release func()) {
 	return n.hooks.HoldWrites()
 }
 
-// RestartLink restarts the link with the current configuration, unless the node is stopping.
-func (n *Node) RestartLink() error {
-	return n.Reconfigure(func() error { return n.RelinkLocked(n.Config()) })
+// linkSlot holds one of a node's two links. Its value is nil if none is configured, and during a restart.
+type linkSlot struct {
+	atomic.Pointer[Link]
+	start     func() (*Link, error)         // nil if the program has no such link
+	restarted atomic.Pointer[chan struct{}] // is closed when the latest restart has ended
 }
 
-// RelinkLocked makes next the node's configuration and restarts the link with it. On failure it restores
-// the previous configuration and link. Call it within [Node.Reconfigure].
-func (n *Node) RelinkLocked(next *config.Config) error {
-	if n.hooks.StartLink == nil {
+// open starts the link.
+func (s *linkSlot) open() error {
+	if s.start == nil {
 		return nil
 	}
-	defer n.holdWrites()()
-	done := make(chan struct{})
-	n.relinked.Store(&done)
-	defer close(done)
-	cur := n.conf.Load()
-	old := n.link.Swap(nil)
-	if old != nil {
-		if err := n.closeForRestart(old, next); err != nil {
-			return err
-		}
-	}
-	n.conf.Store(next)
-	link, err := n.hooks.StartLink()
-	if err != nil {
-		n.conf.Store(cur)
-		var back error
-		if link, back = n.hooks.StartLink(); back != nil {
-			n.Log.Error("the link is down: the previous configuration no longer works either; correct the configuration and reload it", "error", back)
-		}
-	}
-	n.link.Store(link)
+	link, err := s.start()
+	s.Store(link)
 	return err
 }
 
-// awaitLink returns the link, or nil. It waits a moment for one that restarts, and ok is false if that
+// await returns the link, or nil. It waits a moment for one that restarts, and ok is false if that
 // was in vain.
-func (n *Node) awaitLink() (link *Link, ok bool) {
-	link = n.link.Load()
-	done := n.relinked.Load()
+func (s *linkSlot) await() (link *Link, ok bool) {
+	link = s.Load()
+	done := s.restarted.Load()
 	if link != nil || done == nil {
 		return link, true
 	}
 	select {
 	case <-*done:
-		return n.link.Load(), true
+		return s.Load(), true
 	case <-time.After(relinkPatience):
 		return nil, false
 	}
+}
+
+// links returns the running links. The listener comes first.
+func (n *Node) links() []*Link { return present(n.listener.Load(), n.uplink.Load()) }
+
+func present(links ...*Link) []*Link {
+	return slices.DeleteFunc(links, func(l *Link) bool { return l == nil })
+}
+
+// takesEdges reports whether the program can have edges. Its uplink is then that of a site.
+func (n *Node) takesEdges() bool { return n.listener.start != nil }
+
+// Uplink returns the link to the node's hub, or nil.
+func (n *Node) Uplink() *Link { return n.uplink.Load() }
+
+// RestartLink restarts the link to the node's hub, unless the node is stopping.
+func (n *Node) RestartLink() error {
+	return n.Reconfigure(func() error { return n.RelinkLocked(n.Config()) })
+}
+
+// RestartListener is like RestartLink, for the link to a hub's edges.
+func (n *Node) RestartListener() error {
+	return n.Reconfigure(func() error { return n.relink(&n.listener, n.Config()) })
+}
+
+// RelinkLocked makes next the node's configuration and restarts the link to its hub with it. On failure it restores
+// the previous configuration and link. Call it within [Node.Reconfigure].
+func (n *Node) RelinkLocked(next *config.Config) error { return n.relink(&n.uplink, next) }
+
+func (n *Node) relink(slot *linkSlot, next *config.Config) error {
+	if slot.start == nil {
+		return nil
+	}
+	defer n.holdWrites()()
+	done := make(chan struct{})
+	slot.restarted.Store(&done)
+	defer close(done)
+	cur := n.conf.Load()
+	if old := slot.Swap(nil); old != nil {
+		if err := n.closeForRestart(old, next); err != nil {
+			return err
+		}
+	}
+	n.conf.Store(next)
+	err := slot.open()
+	if err != nil {
+		n.conf.Store(cur)
+		if back := slot.open(); back != nil {
+			n.Log.Error("the link is down: the previous configuration no longer works either; correct the configuration and reload it", "error", back)
+		}
+	}
+	return err
 }
 
 // closeForRestart closes a link that another one follows. A slow disk delays that, so only a stop
@@ -91,6 +127,19 @@ func (n *Node) closeForRestart(link *Link, next *config.Config) error {
 		n.Log.Warn("the link restarts without having saved its state; check the disk", "error", err)
 	}
 	return nil
+}
+
+// stopLinks closes links at the end of the program. It returns those that have closed in time.
+func (n *Node) stopLinks(links ...*Link) (closed []*Link, failed error) {
+	for _, link := range present(links...) {
+		if err := n.stopLink(link); errors.Is(err, context.DeadlineExceeded) {
+			// Only warn: a slow disk or peer must not make Stop fail.
+			n.Log.Warn("the link did not close in time; unacknowledged messages will be sent again", "error", err)
+		} else {
+			closed, failed = append(closed, link), errors.Join(failed, err)
+		}
+	}
+	return closed, failed
 }
 
 // stopLink closes the link at the end of the program.
@@ -127,7 +176,7 @@ func (n *Node) stopPubAcks() (ok bool) {
 
 // Edges returns the edges that the link accepts, or nil if it accepts none.
 func (n *Node) Edges() Edges {
-	if link := n.link.Load(); link != nil {
+	if link := n.listener.Load(); link != nil {
 		return link.Edges
 	}
 	return nil

@@ -34,7 +34,7 @@ func (n *Node) releaseWills() {
 	if n.mqtt == nil {
 		return
 	}
-	link := n.link.Load()
+	link := n.uplink.Load()
 	if link == nil || link.AwaitInterest == nil {
 		close(n.mqtt.wills)
 		return

@@ -37,8 +37,9 @@ type Node struct {
 	log        *logger                       // nil if the caller of Start supplied the logger
 	supervisor *Supervisor                   // nil without a service manager, and in an embedded node
 	start      time.Time
-	ready      atomic.Int64         // how long the start took, as a time.Duration; 0 while starting
-	link       atomic.Pointer[Link] // nil if no link is configured, and while the link restarts
+	ready      atomic.Int64 // how long the start took, as a time.Duration; 0 while starting
+	listener   linkSlot     // accepts a hub's edges
+	uplink     linkSlot     // leads from an edge or a site to its hub
 	admin      *admin.Server
 	web        *web.Server                                    // nil: HTTP is off
 	leftovers  []storagetool.Leftover                         // found at the start
@@ -58,7 +59,6 @@ type Node struct {
 
 	relinking     context.Context // ends when Stop no longer waits for a restart of the link
 	abandonRelink context.CancelFunc
-	relinked      atomic.Pointer[chan struct{}] // is closed when the latest restart of the link has ended
 
 	backingUp atomic.Bool // set while an image of the store is sent to a backup
 

@@ -39,7 +39,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 				r.Time, r.Hub = time.Now(), n.describeStandalone(&streams)
 			}
 			r.Hub.Sinks = s.status.Sinks
-			if link := n.link.Load(); link != nil && link.Sources != nil {
+			if link := n.uplink.Load(); link != nil && link.Sources != nil {
 				r.Sources = new(link.Sources().Limit(maxPageSources))
 			}
 			for i := range r.Edges {

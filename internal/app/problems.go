@@ -24,8 +24,10 @@ func (n *Node) linkProblems() (list health.List) {
 			list.Add(health.LinkSetup.New("%s", w.String()))
 		}
 	}
-	if link := n.link.Load(); link != nil && link.Problems != nil {
-		list = append(list, link.Problems()...)
+	for _, link := range n.links() {
+		if link.Problems != nil {
+			list = append(list, link.Problems()...)
+		}
 	}
 	return list
 }

@@ -43,6 +43,8 @@ func (p *Program) validate(cfg *config.Config) error {
 // Run and Command may call [Node.Reconfigure]. Sinks and SharedAcks run at any time. The other functions run under
 // its lock already.
 type Hooks struct {
+	// Complete adds what the store says to a configuration, at the start and before each reload.
+	Complete func(*config.Config)
 	// Log returns a second handler for the node's log. Ended follows, even if the start fails.
 	Log func() slog.Handler
 	// Cluster makes the node a member of a cluster.
@@ -57,9 +59,11 @@ type Hooks struct {
 	// HoldWrites delays the messages that need a link. The node calls it before clients can connect
 	// and before a link restarts, and calls release after StartLink. At a stop it never calls release.
 	HoldWrites func() (release func())
-	// StartLink starts a link with the node's configuration, or returns nil if that has none. It
+	// StartLink starts the link to the node's hub with the node's configuration, or returns nil if that has none. It
 	// runs when clients can connect, and again for each restart of the link.
 	StartLink func() (*Link, error)
+	// StartListener is like StartLink, for the link to a hub's edges. It runs first. A site has both.
+	StartListener func() (*Link, error)
 	// Started runs when the start can no longer fail, so Stop will follow.
 	Started func()
 	// Sinks describes the node's sinks. It does not wait.
@@ -69,6 +73,8 @@ type Hooks struct {
 	SharedAcks func() AckStore
 	// Run runs in the background while [Serve] does.
 	Run func(context.Context)
+	// Commands has the admin commands that precede those of a link.
+	Commands map[string]admin.Command
 	// Command runs the admin commands that neither the node, its cluster nor its link takes.
 	Command admin.Command
 	// RemoteRoles lists the commands that the HTTP listener takes, each with the lowest role that may send it.
@@ -91,7 +97,7 @@ type Link struct {
 	Describe func(*admin.Status)
 	// Problems lists what is wrong with the link's set-up. It does not wait.
 	Problems func() health.List
-	// Fleet reports the health of edges. A hub reports all its edges, and an edge reports itself.
+	// Fleet reports the health of edges. A listener reports all its edges, and an uplink its own node.
 	Fleet func() fleet.Report
 	// Sources lists the machines behind an edge.
 	Sources func() sources.Listing
@@ -147,6 +153,13 @@ type Edges interface {
 
 // OwnsProcess reports whether the node is the main task of its process, and not embedded.
 func (n *Node) OwnsProcess() bool { return n.program.ownsProcess }
+
+// complete runs [Hooks.Complete].
+func (n *Node) complete(cfg *config.Config) {
+	if n.hooks.Complete != nil {
+		n.hooks.Complete(cfg)
+	}
+}
 
 // ended runs [Hooks.Ended], and returns err.
 func (n *Node) ended(err error) error {

@@ -30,9 +30,10 @@ var ErrStopping = errors.New("the program is stopping; its next start reads the 
 type reloading int
 
 const (
-	applied  reloading = iota
-	restarts           // the change needs a restart of the process
-	relinks            // the change restarts the link
+	applied   reloading = iota
+	restarts            // the change needs a restart of the process
+	relinks             // the change restarts the link to the hub
+	relistens           // the change restarts the link to the edges
 )
 
 // settings covers every field of the configuration. TestSettingsCoverTheConfiguration checks that.
@@ -105,7 +106,7 @@ var settings = []setting{
 		return l
 	}},
 	{"plan", applied, func(c *config.Config) any { return c.Plan }},
-	{"edges", relinks, func(c *config.Config) any {
+	{"edges", relistens, func(c *config.Config) any {
 		if c.Edges == nil {
 			return nil
 		}
@@ -348,6 +349,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 			return nil, Exit(ExitConfig, err)
 		}
 	}
+	n.complete(next)
 	if next.HubUnknown != "" && cur.Uplink != nil { // the saved description of the joined hub is unreadable, so refuse the reload and keep the link that is working
 		return nil, Exit(ExitConfig, errors.New(next.HubUnknown))
 	}
@@ -358,7 +360,8 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 		return nil, err
 	}
 	var refused []*config.Problem
-	relink, written := false, config.ChangedKeys(cur, next)
+	var relinked []*linkSlot
+	slots, written := map[reloading]*linkSlot{relinks: &n.uplink, relistens: &n.listener}, config.ChangedKeys(cur, next)
 	for _, s := range settings {
 		if reflect.DeepEqual(s.of(cur), s.of(next)) {
 			continue
@@ -375,7 +378,9 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 			continue
 		}
 		changed = append(changed, s.key)
-		relink = relink || s.how == relinks
+		if slot := slots[s.how]; slot != nil && !slices.Contains(relinked, slot) {
+			relinked = append(relinked, slot)
+		}
 	}
 	if len(refused) > 0 {
 		return nil, &config.Error{Problems: refused}
@@ -389,9 +394,11 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 		return nil, Exit(ExitConfig, err)
 	}
 
-	if link := n.link.Load(); relink && link != nil && link.Probe != nil {
-		if err := link.Probe(next); err != nil {
-			return nil, err
+	for _, slot := range relinked {
+		if link := slot.Load(); link != nil && link.Probe != nil {
+			if err := link.Probe(next); err != nil {
+				return nil, err
+			}
 		}
 	}
 
@@ -423,15 +430,16 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 		}
 		n.limitStreams(streamLimits(cur))
 	}
-	if relink {
-		if err := n.RelinkLocked(next); err != nil {
+	for _, slot := range relinked {
+		n.conf.Store(cur) // a failed restart goes back to it
+		if err := n.relink(slot, next); err != nil {
 			undo()
 			return nil, err
 		}
 		before := undo
 		undo = func() {
 			before()
-			if err := n.RelinkLocked(cur); err != nil {
+			if err := n.relink(slot, cur); err != nil {
 				n.Log.Error("cannot restart the link with the previous configuration", "error", err)
 			}
 		}
@@ -466,7 +474,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 		n.cluster.Reload(next)
 	}
 	call(n.hooks.Reloaded)
-	if link := n.link.Load(); link != nil {
+	for _, link := range n.links() {
 		call(link.Review)
 	}
 	if next.PIDFile != cur.PIDFile {
@@ -478,7 +486,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if !samePath(next.PortsDir, cur.PortsDir) {
 		n.removePorts(cur.PortsDir)
 	}
-	if relink {
+	if len(relinked) > 0 {
 		if err := n.writePorts(next.PortsDir); err != nil {
 			n.Log.Error("ports file not written", "error", err)
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/ops/admin"
 	"petiole/internal/testkit/testwait"
@@ -48,6 +49,7 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 			c.Cluster = &config.Cluster{Listener: config.Listener{TLS: &config.TLS{}}}
 			c.Gateway = &config.Gateway{Listener: config.Listener{TLS: &config.TLS{}}}
 			c.Link.Manage, c.Link.HubAPI, c.Link.Logs = new(false), new(false), new(false)
+			c.Link.Cluster = &plan.Cluster{}
 			c.Auth.Callout = &config.Callout{}
 			c.LeafNodes = config.LeafNodes{Port: 1, TLS: &config.TLS{}}
 			c.MQTT = &config.MQTT{ClientPort: config.ClientPort{TLS: &config.TLS{}}, Logins: config.MQTTLogins{ACL: &mosquitto.ACL{}}}
@@ -431,11 +433,11 @@ func TestReloadOfTheLink(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Reload(next); !errors.Is(err, ErrStopping) || n.link.Load() != nil {
-		t.Errorf("a reload during the stop: %v, link %v", err, n.link.Load())
+	if _, err := n.Reload(next); !errors.Is(err, ErrStopping) || n.uplink.Load() != nil {
+		t.Errorf("a reload during the stop: %v, link %v", err, n.uplink.Load())
 	}
-	if err := n.RestartLink(); !errors.Is(err, ErrStopping) || n.link.Load() != nil {
-		t.Errorf("a restart of the link during the stop: %v, link %v", err, n.link.Load())
+	if err := n.RestartLink(); !errors.Is(err, ErrStopping) || n.uplink.Load() != nil {
+		t.Errorf("a restart of the link during the stop: %v, link %v", err, n.uplink.Load())
 	}
 	if strings.Contains(log.String(), "link is down") {
 		t.Errorf("log: %s", log)

@@ -370,9 +370,10 @@ func (n *Node) announce() {
 	} else {
 		attrs = append(attrs, slog.String("jetstream", "off"))
 	}
-	if link := n.link.Load(); link == nil {
+	if len(n.links()) == 0 {
 		attrs = append(attrs, slog.String("link", "not configured"))
-	} else {
+	}
+	for _, link := range n.links() {
 		var st admin.Status
 		link.Describe(&st)
 		if st.Hub != nil {

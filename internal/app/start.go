@@ -40,11 +40,13 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 			return n, Exit(ExitConfig, err)
 		}
 	}
-	if err := p.validate(cfg); err != nil {
-		return n, err
-	}
 	if p.Hooks != nil {
 		n.hooks = p.Hooks(n)
+	}
+	n.listener.start, n.uplink.start = n.hooks.StartListener, n.hooks.StartLink
+	n.complete(cfg)
+	if err := p.validate(cfg); err != nil {
+		return n, err
 	}
 	if n.hooks.Log != nil {
 		second := n.hooks.Log()
@@ -56,7 +58,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	opts := brokerOptions(cfg)
 	renewCertificates(&opts, cfg, log)
 	n.tls.Store(opts.TLS)
-	if up := cfg.Uplink; opts.ServerName == "" && up != nil {
+	if up := cfg.Uplink; opts.ServerName == "" && up != nil && !n.takesEdges() {
 		opts.ServerName = strings.Join(strings.Fields(up.Name), "_") // the name that the hub gave this edge, without blanks
 	}
 	opts.Log, opts.Network = log, n.Machine().Network
@@ -134,12 +136,11 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if err := n.startLeafs(cfg); err != nil {
 		return n, err
 	}
-	if n.hooks.StartLink != nil {
-		link, err := n.hooks.StartLink()
-		if err != nil {
-			return n, err
-		}
-		n.link.Store(link)
+	if err := n.listener.open(); err != nil {
+		return n, err
+	}
+	if err := n.uplink.open(); err != nil {
+		return n, err
 	}
 	releaseWrites()
 	n.releaseWills()
@@ -202,7 +203,7 @@ func (n *Node) openStore() error {
 		return Exit(ExitCannotStore, err)
 	}
 	if cfg.Uplink != nil || cfg.HubUnknown != "" { // consumers deliver as soon as the engine is open, and the uplink judges them later
-		n.Broker.StopConsumers(func(_ string, c broker.PushConsumer) bool { return c.MadeByHub() })
+		n.Broker.StopHubsConsumers(func(string, broker.PushConsumer) bool { return true })
 	}
 	limits := cfg.JetStream.Limits
 	engine, err := jetstream.Open(jetstream.Options{

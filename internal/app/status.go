@@ -34,8 +34,8 @@ func (n *Node) adminStatus() (admin.Status, error) {
 // Status describes the node as it is now.
 func (n *Node) Status() admin.Status { return n.survey(n.describeMQTT()).status }
 
-// describe returns the facts of the status, with mqtt as the part about MQTT. link may be nil.
-func (n *Node) describe(link *Link, mqtt *admin.MQTT) admin.Status {
+// describe returns the facts of the status, with mqtt as the part about MQTT.
+func (n *Node) describe(links []*Link, mqtt *admin.MQTT) admin.Status {
 	st := admin.Status{
 		Program:    n.program.Program.String(),
 		Version:    Version,
@@ -63,7 +63,7 @@ func (n *Node) describe(link *Link, mqtt *admin.MQTT) admin.Status {
 	if n.Engine != nil {
 		st.JetStream = n.describeStore()
 	}
-	if link != nil {
+	for _, link := range links {
 		link.Describe(&st)
 	}
 	st.Sinks, st.NameConflicts = n.Sinks(), n.Names.Conflicts()

@@ -55,8 +55,8 @@ func TestStatusNamesCompressionAndDamage(t *testing.T) {
 		st := n.Status()
 		return strings.Contains(fmt.Sprint(st.Troubles()), "stream S: Check the disk: damage has taken 3 of")
 	})
-	n.link.Store(&Link{Describe: func(st *admin.Status) { st.Edges = &link.HubStatus{} }})
-	defer n.link.Store(nil)
+	n.listener.Store(&Link{Describe: func(st *admin.Status) { st.Edges = &link.HubStatus{} }})
+	defer n.listener.Store(nil)
 	if st := n.Status(); !strings.Contains(fmt.Sprint(st.Troubles()), "damage has taken 3 of") {
 		t.Fatalf("a hub with edges reports %v", st.Troubles())
 	}

@@ -21,26 +21,20 @@ func (n *Node) Stop() error {
 	began := time.Now()
 	n.leaving.Store(&began)
 	n.stopDeliverers()
-	n.handOver(context.Background()) // hand over the Raft leaderships first, while the node can still answer clients and edges
-	n.closeHTTP()                    // close HTTP before the components that it reports on
-	// Wait for any configuration reload or plan from the hub that is being applied, because either
-	// may start a link. Reloads and plans that arrive later are refused.
-	defer time.AfterFunc(linkTimeout, n.abandonRelink).Stop()
-	n.changing.Lock()
-	n.holdWrites() // for good: clients can publish after the link has closed
-	call(n.hooks.Stop)
-	link := n.link.Swap(nil)
-	n.changing.Unlock()
-	n.stopAcknowledging()
-	if link != nil {
-		err := n.stopLink(link)
-		if errors.Is(err, context.DeadlineExceeded) {
-			// Only warn: a slow disk or peer must not make Stop fail.
-			n.Log.Warn("the link did not close in time; unacknowledged messages will be sent again", "error", err)
-			link, err = nil, nil
-		}
+	if n.cluster != nil && n.Config().Uplink != nil { // the next leader takes the link over, and needs its state
+		_, err := n.stopLinks(n.takeUplink())
 		errs = append(errs, err)
 	}
+	n.handOver(context.Background()) // hand over the Raft leaderships first, while the node can still answer clients and edges
+	n.closeHTTP()                    // close HTTP before the components that it reports on
+	n.lockForStop()
+	n.holdWrites() // for good: clients can publish after the link has closed
+	call(n.hooks.Stop)
+	listener, uplink := n.listener.Swap(nil), n.uplink.Swap(nil)
+	n.changing.Unlock()
+	n.stopAcknowledging()
+	closed, err := n.stopLinks(listener, uplink) // a site passes on what its edges have delivered last
+	errs = append(errs, err)
 	if n.operator != nil {
 		n.operator.Close()
 	}
@@ -58,8 +52,10 @@ func (n *Node) Stop() error {
 		n.Log.Warn("some clients did not read all their queued messages before the stop", "error", err)
 	}
 	n.drainMQTT()
-	if link != nil && link.Recount != nil {
-		errs = append(errs, link.Recount())
+	for _, link := range closed {
+		if link.Recount != nil {
+			errs = append(errs, link.Recount())
+		}
 	}
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Close())
@@ -79,15 +75,28 @@ func (n *Node) Stop() error {
 	return n.ended(errors.Join(errs...))
 }
 
+// lockForStop waits for any configuration reload or plan from the hub that is being applied, because either
+// may start a link. Reloads and plans that arrive later are refused.
+func (n *Node) lockForStop() {
+	defer time.AfterFunc(linkTimeout, n.abandonRelink).Stop()
+	n.changing.Lock()
+}
+
+func (n *Node) takeUplink() *Link {
+	n.lockForStop()
+	defer n.changing.Unlock()
+	return n.uplink.Swap(nil)
+}
+
 // cleanUpStart releases what a failed Start has opened.
 func (n *Node) cleanUpStart() {
 	if n.operator != nil {
 		n.operator.Close()
 	}
-	if link := n.link.Swap(nil); link != nil {
+	for _, link := range present(n.listener.Swap(nil), n.uplink.Swap(nil)) {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
-		defer cancel()
 		_ = link.Close(ctx) // ignore the error: Start reports the error that made it fail
+		cancel()
 	}
 	if m := n.monitor.Swap(nil); m != nil {
 		m.Close()

@@ -34,7 +34,7 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 		Network: n.Machine().Network, BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
 		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
 		Private:      func() bool { return len(n.Config().Staff()) > 0 }, // their laptops reach this port from afar
-		LinkProblems: func() health.List { return n.acks().Apply(n.linkProblems()) },
+		LinkProblems: n.exportProblems,
 		Conditions:   func() health.List { return shareable(n.survey(n.mqttTotals()).status.Conditions) },
 		Documents: func() (*monitor.Documents, error) {
 			if err := n.unready(); err != nil {
@@ -65,6 +65,15 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 		n.Log.Warn("the status page, metrics and health checks are off", "err", n.webError)
 	}
 	return nil
+}
+
+// exportProblems lists what keeps messages from a hub, beside the conditions in [Node.Fleet].
+func (n *Node) exportProblems() health.List {
+	list := n.acks().Apply(n.linkProblems())
+	if r := n.siteReport(); r != nil {
+		list = append(list, r.Edges[0].Conditions.Filter(func(c health.Condition) bool { return c.Code.Has(health.Link) })...)
+	}
+	return list
 }
 
 // hasForeignHost reports whether a request may come from a page whose name was made to resolve to this

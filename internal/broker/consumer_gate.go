@@ -13,19 +13,28 @@ import (
 // before such a consumer delivers.
 
 type consumerGate struct {
-	stops         atomic.Pointer[func(account string, c PushConsumer) bool]
-	stopsSchedule atomic.Pointer[func(Schedule) bool]
+	ofEdges, ofHub atomic.Pointer[func(account string, c PushConsumer) bool]
+	stopsSchedule  atomic.Pointer[func(Schedule) bool]
 
 	mu       sync.Mutex
 	watchers map[*func()]struct{}
 }
 
 // StopConsumers sets the function that decides which push consumers keep their messages. It is asked
-// only about those that were created over a link, and do not deliver back over it. It runs under a
+// only about those that edges have created, and do not deliver back over it. It runs under a
 // stream's lock, and must not block. Call StopConsumers again when its answers may have changed.
 func (s *Server) StopConsumers(stops func(account string, c PushConsumer) bool) {
-	g := &s.consumerGate
-	g.stops.Store(&stops)
+	s.consumerGate.ofEdges.Store(&stops)
+	s.consumerGate.changed()
+}
+
+// StopHubsConsumers is like StopConsumers, for those that the node's hub has created. A site has both kinds.
+func (s *Server) StopHubsConsumers(stops func(account string, c PushConsumer) bool) {
+	s.consumerGate.ofHub.Store(&stops)
+	s.consumerGate.changed()
+}
+
+func (g *consumerGate) changed() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for changed := range g.watchers {
@@ -35,7 +44,10 @@ func (s *Server) StopConsumers(stops func(account string, c PushConsumer) bool) 
 
 // Stops reports whether the consumer must not deliver; see [Server.StopConsumers].
 func (a *Account) Stops(c PushConsumer) bool {
-	stops := a.srv.consumerGate.stops.Load()
+	stops := a.srv.consumerGate.ofEdges.Load()
+	if c.MadeByHub() {
+		stops = a.srv.consumerGate.ofHub.Load()
+	}
 	return stops != nil && c.isGated() && (*stops)(a.name, c)
 }
 

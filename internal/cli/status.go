@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
+	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -167,12 +168,19 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		}
 	}
 	if h := st.Hub; h != nil {
+		above := "hub"
+		if st.Program == config.Hub.String() {
+			above = "head office"
+		}
+		if st.LinkHolder != "" {
+			row("link", "node %s holds it", st.LinkHolder)
+		}
 		if h.ProxyError != "" {
 			row("proxy", "none is used: %s", h.ProxyError)
 		}
 		switch {
 		case h.Connected:
-			row("hub", "%s at %s, connected%s for %s, round trip %s", h.HubName, h.URL, toAccount(h.HubAccount), time.Since(h.Since).Round(time.Second), h.RTT.Round(10*time.Microsecond))
+			row(above, "%s at %s, connected%s for %s, round trip %s", h.HubName, h.URL, toAccount(h.HubAccount), time.Since(h.Since).Round(time.Second), h.RTT.Round(10*time.Microsecond))
 			if h.Carrier != "" {
 				row("carrier", "%s", CarrierText(h.Carrier, h.CarrierReason))
 			}
@@ -185,9 +193,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		case h.LastError != "":
 			// Show the age of the error, because the next connection attempt may take a while to
 			// fail.
-			row("hub", "not connected: %s, %s ago (%s)", h.LastError, time.Since(h.LastErrorTime).Round(time.Second), count(h.Attempts, "attempt"))
+			row(above, "not connected: %s, %s ago (%s)", h.LastError, time.Since(h.LastErrorTime).Round(time.Second), count(h.Attempts, "attempt"))
 		default:
-			row("hub", "not connected (%s), no answer yet", count(h.Attempts, "attempt"))
+			row(above, "not connected (%s), no answer yet", count(h.Attempts, "attempt"))
 		}
 		if h.Budget != nil {
 			row("budget", "%v", h.Budget)

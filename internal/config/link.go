@@ -23,7 +23,7 @@ func linkKeys(c *Config) []key {
 	return []key{
 		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: commaLists(&c.Link.Live, c.live), only: only(Edge)},
 		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: c.imports, only: only(Edge)},
-		{names: []string{"link"}, accepts: "a block { account, deny, plan, manage, hub_api, rate, monthly, carrier, proxy, logs, upgrades }", set: c.link, only: only(Edge)},
+		{names: []string{"link"}, accepts: "a block { account, deny, plan, manage, hub_api, rate, monthly, carrier, proxy, logs, upgrades }", set: c.link},
 	}
 }
 
@@ -115,7 +115,7 @@ func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
 	}
 }
 
-// link decodes an edge's link block.
+// link decodes the link block of an edge or a site.
 func (c *Config) link(d *decoder, v value, _ string) {
 	l := &c.Link
 	d.block(v, []key{
@@ -214,6 +214,15 @@ func (d *decoder) checkEntries(c *Config, at func(string) value) {
 		if c.Link.Plan == plan.Ask {
 			d.warn(at("link.plan"), "has no effect: "+noPlans, "remove it")
 		}
+	}
+	if d.program == Hub && len(c.Link.Upgrades) > 0 {
+		d.fail(at("link.upgrades"), "head office cannot upgrade a site", "", "remove it, and upgrade this hub's package")
+	}
+	if c.Cluster != nil && len(c.Link.Deny) > 0 {
+		d.fail(at("link.deny"), plan.ClusterDeniesNothing, "", "remove it, and approve each plan with `link { plan: ask }`")
+	}
+	if c.Cluster != nil && c.Link.UsesDomains() {
+		d.fail(at("link"), "a cluster's link does not carry manage or hub_api", "", "remove them")
 	}
 	if c.Edges != nil && c.Edges.JWTRights && c.Operator == nil {
 		d.warn(at("edges.jwt_rights"), "has no effect without an operator", "remove it, and use `permissions` and `read` in edges.users")

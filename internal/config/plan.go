@@ -146,8 +146,9 @@ type JoinedHub struct {
 	File    string // the path of [JoinedFile]
 	Uplink  *Uplink
 	Choices Choices
-	Plan    *plan.Plan // the plan that the edge has accepted from the hub; nil if its file is unreadable
-	Exports []Export   // the plan's exports; if the plan is unreadable, those in [JoinedFile]
+	Plan    *plan.Plan    // the plan that the edge has accepted from the hub; nil if its file is unreadable
+	Exports []Export      // the plan's exports; if the plan is unreadable, those in [JoinedFile]
+	Cluster *plan.Cluster // nil unless a cluster has joined
 }
 
 // joinedState holds the edge's own settings from before [Config.SetJoined], and the parts of the
@@ -169,6 +170,7 @@ func (c *Config) SetJoined(h *JoinedHub) {
 		own = *c.joined
 	}
 	c.Exports, c.Link, c.Plan = slices.Clone(own.exports), h.Choices.AddTo(own.link), h.Plan
+	c.Link.Cluster = h.Cluster
 	if own.consentLeft != nil {
 		c.limitConsent(*own.consentLeft)
 	}
@@ -206,6 +208,17 @@ func (c *Config) SetJoined(h *JoinedHub) {
 	}
 	own.refused = c.Join(h.File, h.Uplink, permitted)
 	c.joined = &own
+}
+
+// ClearJoined undoes [Config.SetJoined], and forgets what was wrong with the store's files. It is safe on a shallow copy too.
+func (c *Config) ClearJoined() {
+	if c.joined != nil {
+		c.Exports, c.Link, c.Uplink, c.Plan, c.joined = c.joined.exports, c.joined.link, nil, nil, nil
+	}
+	c.HubUnknown = ""
+	c.Warnings = slices.DeleteFunc(slices.Clone(c.Warnings), func(p *Problem) bool {
+		return slices.ContainsFunc([]string{JoinedFile, PlanFile, LinkFile}, func(name string) bool { return p.File == filepath.Join(c.JetStream.StoreDir, name) })
+	})
 }
 
 // warnOfPlan adds a warning for a slip in the hub's plan. slip may be nil.

@@ -34,6 +34,8 @@ type Report struct {
 	MoreStrangers int `json:"more_strangers,omitempty"`
 	// Rollout is the latest upgrade of edges that was ordered at the hub, or nil.
 	Rollout *Rollout `json:"rollout,omitempty"`
+	// Uplink is the report of a site on its own link to head office, as an edge makes it. It is nil elsewhere.
+	Uplink *Report `json:"uplink,omitempty"`
 	// Sources lists the first sources of an edge. Only its own page has them.
 	Sources *sources.Listing `json:"sources,omitempty"`
 }

@@ -99,7 +99,9 @@ func (r *Report) planConditions(e *Edge) (list health.List) {
 	if p.Warning != "" {
 		list.Add(health.PlanMistake.New("Correct its configuration: %s.", p.Warning))
 	}
-	if len(p.Refused) > 0 {
+	if i := slices.IndexFunc(p.Refused, func(r plan.Refusal) bool { return r.Unsupported }); i >= 0 {
+		list.Add(health.PlanUnapplied.New("Change or remove %q in its plan: %s.", p.Refused[i].Entry, p.Refused[i].Reason))
+	} else if len(p.Refused) > 0 {
 		list.Add(health.PlanDenied.New("Remove %q from its plan, or permit it there: %s.", p.Refused[0].Entry, p.Refused[0].Reason))
 	}
 	return list

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 	"strings"
 
@@ -43,7 +42,7 @@ func (u *Uplink) applyWithdrawal() {
 	if !c.Joined() {
 		return
 	}
-	if choices, _, err := storeOf(c, nil).readChoices(); err == nil {
+	if choices, _, err := u.store().readChoices(); err == nil {
 		u.node.SetConfigLocked(c.WithdrawConsent(c.ConsentWith(choices)))
 	}
 }
@@ -64,7 +63,7 @@ func (s joinedStore) hubOf(up *config.Uplink) logs.Hub {
 		return up.URLs
 	}
 	configured := logs.Hub(strings.Fields(up.Pinned))
-	text, _ := os.ReadFile(s.path(pinsFile)) // there is none before the first rotation
+	text, _ := s.readFile(pinsFile) // there is none before the first rotation
 	learned := logs.Hub(strings.Fields(string(text)))
 	if configured.Differs(learned) { // they are an earlier hub's
 		return configured
@@ -82,7 +81,7 @@ func (u *Uplink) notePins(up *config.Uplink, pins []string) {
 	if !c.Link.SharesLogs() && len(c.Link.Upgrades) == 0 {
 		return
 	}
-	store := storeOf(c, u.node.Machine().Disk)
+	store := u.store()
 	known := store.hubOf(up)
 	fresh := notIn(known, pins)
 	if len(fresh) == 0 {
@@ -90,16 +89,17 @@ func (u *Uplink) notePins(up *config.Uplink, pins []string) {
 	}
 	all := slices.Concat(fresh, known[:min(len(known), maxPins)])
 	all = append(all, notIn(all, strings.Fields(up.Pinned))...)
-	if err := store.disk.WriteFile(store.path(pinsFile), []byte(strings.Join(all, "\n")+"\n")); err != nil {
+	if err := store.writeFile(pinsFile, []byte(strings.Join(all, "\n")+"\n")); err != nil {
 		u.node.Log.Warn("cannot record the hub's new certificate; if the edge joins it again, repeat --logs and --upgrades", "error", err)
 	}
 }
 
 // LeavesHub reports whether the edge has joined a hub that is not known to be the token's. Joining then
 // ends the saved consent.
-func LeavesHub(cfg *config.Config, t *invite.Token) bool {
-	s := storeOf(cfg, nil)
-	text, err := os.ReadFile(s.path(config.JoinedFile))
+func LeavesHub(cfg *config.Config, t *invite.Token) bool { return storeOf(cfg, nil).leavesHub(t) }
+
+func (s joinedStore) leavesHub(t *invite.Token) bool {
+	text, err := s.readFile(config.JoinedFile)
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}

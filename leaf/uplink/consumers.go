@@ -33,8 +33,8 @@ func (u *Uplink) stopConsumers(c *config.Config) {
 		delete(exported, cmp.Or(c.Link.Account, accounts.Global))
 	}
 	unknown := c.HubUnknown != "" || u.checkOwnFile(c) != nil // and so are the exports
-	u.node.Broker.StopConsumers(func(account string, p broker.PushConsumer) bool {
-		return p.MadeByHub() && (unknown || slices.ContainsFunc(exported[account], subject.SetOf(p.To).Overlaps))
+	u.node.Broker.StopHubsConsumers(func(account string, p broker.PushConsumer) bool {
+		return unknown || slices.ContainsFunc(exported[account], subject.SetOf(p.To).Overlaps)
 	})
 }
 
@@ -47,7 +47,7 @@ func (u *Uplink) stoppedConsumers() (list health.List) {
 			continue
 		}
 		for _, p := range a.PushConsumers(">") {
-			if a.Stops(p) {
+			if p.MadeByHub() && a.Stops(p) {
 				texts = append(texts, fmt.Sprintf("push consumer %s of stream %s is stopped: the hub has created it, it delivers into an export, and `manage` is off; delete it, or switch `manage` on", p.Name, p.Stream))
 			}
 		}

@@ -20,6 +20,10 @@ func (u *Uplink) startDeliverers() {
 	if u.node.Engine == nil {
 		return
 	}
+	apply := u.node.Deliverers.Apply
+	if u.site != nil {
+		apply = u.site.Deliver
+	}
 	u.followSettings(func(s *plan.Settings) {
 		var specs []deliverer.Spec
 		for _, im := range s.Imports {
@@ -27,7 +31,7 @@ func (u *Uplink) startDeliverers() {
 				specs = append(specs, u.deliverSpec(s, im))
 			}
 		}
-		u.node.Deliverers.Apply(specs)
+		apply(specs)
 	})
 }
 

@@ -82,7 +82,7 @@ func byName(exports []transfer.Export) export.Named {
 // exports. It does nothing if the edge was started without a configuration, so that such a start
 // does not end existing exports.
 func (u *Uplink) settleExports(c *config.Config) {
-	if u.node.Engine != nil && c.HubUnknown == "" && u.checkOwnFile(c) == nil && (c.Path != "" || c.Uplink != nil) {
+	if u.shapesStreams() && c.HubUnknown == "" && u.checkOwnFile(c) == nil && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
 		export.SettleRules(u.node.Engine, transfer.Rules(exports), transfer.Heirs(exports), u.node.Log)
 		exports = withLeftovers(u.node.Engine, exports)

@@ -27,6 +27,7 @@ func (l brokenLink) report() fleet.Report {
 func (u *Uplink) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
 	e.MQTTLoss, e.Upgrade = u.node.MQTTLoss(), u.upgrades.status().WithoutDetail()
 	e.Name, e.Version, e.Plan = u.nameAtHub(st.EdgeID), app.Version, u.planStatus()
+	e.Site = u.site != nil
 	return fleet.Report{
 		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},
 		Hub: fleet.Hub{Name: st.HubName, Version: st.HubVersion, History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{}},
@@ -34,10 +35,14 @@ func (u *Uplink) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
 }
 
 // conditionsForHub returns [link.EdgeOptions.Conditions]. A text becomes the detail if the hub may see it.
-func (u *Uplink) conditionsForHub() func() (health.List, bool) {
+// home is nil outside a cluster.
+func (u *Uplink) conditionsForHub(home Home) func() (health.List, bool) {
 	conditions := u.node.WatchConditions()
 	return func() (health.List, bool) {
 		list, ok := conditions()
+		if home != nil {
+			list = home.WithOtherNodes(list)
+		}
 		// The hub finds this note in the figures. An acknowledged one would arrive there as an alarm.
 		list = list.Filter(func(c health.Condition) bool { return c.Object.Part != fleet.AfterPause })
 		for i, c := range list {

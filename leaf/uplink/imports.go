@@ -57,7 +57,7 @@ func (i importsEdge) problems() (list health.List) {
 // deleteImports deletes the edge's imports (its copies of the hub's streams). It is called when no
 // hub is configured, and does nothing if the edge runs without a configuration file.
 func (u *Uplink) deleteImports(c *config.Config) {
-	if u.node.Engine != nil && c.Path != "" {
+	if u.shapesStreams() && c.Path != "" {
 		feed.DeleteImports(feed.EdgeOptions{Engine: u.node.Engine, Log: u.node.Log})
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/storagetool"
+	"petiole/internal/protocol/network"
 	"petiole/sync/auth"
 	"petiole/sync/carrier/tcp"
 	"petiole/sync/frame"
@@ -43,34 +44,40 @@ func ReadToken(text string) (*invite.Token, error) {
 // repeat. Its errors carry exit codes.
 func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
 	m = m.WithDefaults()
-	dir, store := cfg.JetStream.StoreDir, storeOf(cfg, m.Disk)
+	dir := cfg.JetStream.StoreDir
 	if err := m.Disk.MkdirAll(dir); err != nil {
 		return nil, app.StoreError(dir, err)
 	}
 	if err := storagetool.CheckReset(dir); err != nil {
 		return nil, app.Exit(app.ExitCannotStore, err)
 	}
-	device, err := auth.LoadDevice(dir, nil, log)
+	return storeOf(cfg, m.Disk).join(ctx, m.Network, cfg, t, given, name, log)
+}
+
+// join is [JoinHub] for a store that exists.
+func (s joinedStore) join(ctx context.Context, via network.Network, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
+	device, err := s.key(nil, log)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("this user may not use the store: run the command as the user that runs the edge, or as root (%w)", err))
 	}
 	if err != nil {
 		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("device key: %w", err))
 	}
-	choices, chosen, err := store.readChoices()
+	choices, chosen, err := s.readChoices()
 	if err != nil {
 		return nil, app.Exit(app.ExitConfig, err)
 	}
+	_, own := cfg.Own()
 	answer, err := link.Join(ctx, link.JoinOptions{
 		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
-		Name: name, Software: app.Version, Network: m.Network,
-		TCP: &tcp.Carrier{Network: m.Network}, Only: cfg.Link.Carrier, Proxy: proxyOf(cmp.Or(given.Proxy, cfg.Link.Proxy, choices.Proxy), log),
+		Name: name, Site: s.site, Software: app.Version, Network: via,
+		TCP: &tcp.Carrier{Network: via}, Only: own.Carrier, Proxy: proxyOf(cmp.Or(given.Proxy, own.Proxy, choices.Proxy), log),
 	})
 	if err != nil {
 		return nil, joinError(err)
 	}
 	w := &invite.Welcome{}
-	file := store.path(config.JoinedFile)
+	file := s.path(config.JoinedFile)
 	err = json.Unmarshal(answer, w)
 	text := w.Config(t)
 	if err == nil {
@@ -79,7 +86,7 @@ func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.T
 	if err != nil {
 		return nil, fmt.Errorf("this edge cannot parse the configuration from the hub: update the edge, and join again with the same token (%w)", err)
 	}
-	if choices.HasConsent() && LeavesHub(cfg, t) { // consent is given to one hub
+	if choices.HasConsent() && s.leavesHub(t) { // consent is given to one hub
 		choices.Logs, choices.Upgrades, chosen = nil, nil, false
 	}
 	if !chosen || given.Plan != "" || len(given.Deny) > 0 || given.Proxy != "" || given.HasConsent() {
@@ -87,10 +94,10 @@ func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.T
 		choices.Proxy = cmp.Or(given.Proxy, choices.Proxy)
 		choices.Plan = cmp.Or(given.Plan, choices.Plan, plan.Accept)
 		choices.Deny = slices.Compact(slices.Sorted(slices.Values(append(choices.Deny, given.Deny...))))
-		err = store.writeChoices(choices)
+		err = s.writeChoices(choices)
 	}
 	if err == nil {
-		err = store.saveJoin(w, t, choices.AddTo(cfg.Link))
+		err = s.saveJoin(w, t, choices.AddTo(*own))
 	}
 	if err != nil {
 		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("the hub has admitted this edge, but the result cannot be saved: %w; free disk space, or let this user write there, and join again with the same token", err))
@@ -101,18 +108,17 @@ func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.T
 // saveJoin saves the joined hub's address and its plan (the settings that the hub gives this edge)
 // in the store. The plan replaces any saved one, even if its timestamp is older.
 func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local) error {
-	file := s.path(config.JoinedFile)
 	p, _, err := decodePlan([]byte(w.Plan))
 	if err != nil { // the hub sent no plan, or one too new for this edge: use only the exports
 		p = &plan.Plan{Exports: w.Exports}
 	}
 	// Remove the previous plan first. Otherwise a crash could leave the old hub's plan together
 	// with the new hub's address.
-	if err := s.disk.Remove(s.path(config.PlanFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.remove(config.PlanFile); err != nil {
 		return err
 	}
 	if _, _, err := decodePlan(p.Encode()); err != nil { // these exports would not be valid in a plan, so save them in the file format of releases that had no plans
-		return s.disk.WriteFile(file, w.Config(t))
+		return s.writeFile(config.JoinedFile, w.Config(t))
 	}
 	head := (&invite.Welcome{Name: w.Name, NameToken: w.NameToken}).Config(t)
 	own.Deny = config.ExpandDenials(own.Deny, w.Name, w.NameToken)
@@ -120,7 +126,7 @@ func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local
 	if err != nil {
 		return err
 	}
-	if err := s.disk.WriteFile(file, withPlan(string(head), choices, plan.Merge(&own, p).Exports)); err != nil {
+	if err := s.writeFile(config.JoinedFile, withPlan(string(head), choices, plan.Merge(&own, p).Exports)); err != nil {
 		return err
 	}
 	return s.writePlan(p)

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet/invite"
 	"petiole/internal/retry"
 )
 
@@ -20,9 +21,13 @@ func AddJoinedHub(cfg *config.Config) {
 	if cfg.Uplink != nil || !cfg.JetStream.Enabled || cfg.JetStream.StoreDir == "" {
 		return
 	}
-	h, err := storeOf(cfg, nil).read()
+	storeOf(cfg, nil).addTo(cfg)
+}
+
+func (s joinedStore) addTo(cfg *config.Config) {
+	h, err := s.read()
 	if h != nil {
-		cfg.SetJoined(h)
+		s.setJoined(cfg, h)
 	}
 	if p, ok := errors.AsType[*planFileError](err); ok {
 		cfg.Warnings = append(cfg.Warnings, (*config.Problem)(p))
@@ -48,6 +53,9 @@ const linkTime = 5 * time.Second
 // linkJoined reloads the edge's configuration, which then includes the joined hub, and waits for
 // the link.
 func (u *Uplink) linkJoined(ctx context.Context) (any, error) {
+	if u.site != nil {
+		return u.linkSite(ctx)
+	}
 	if !u.node.Reloadable() {
 		return nil, errors.New("it is embedded in another program, which must restart it")
 	}
@@ -86,6 +94,14 @@ func (u *Uplink) nameAtHub(device string) string {
 	return u.node.Broker.Name()
 }
 
+// join is [JoinHub] within the running node.
+func (u *Uplink) join(ctx context.Context, t *invite.Token, given config.Choices) (*invite.Welcome, error) {
+	if err := u.checkJoin(given); err != nil {
+		return nil, err
+	}
+	return u.store().join(ctx, u.node.Machine().Network, u.node.Config(), t, given, u.node.Broker.Name(), u.node.Log)
+}
+
 // joinPause is the delay between attempts to join a hub.
 const joinPause = 10 * time.Second
 
@@ -98,8 +114,11 @@ func (u *Uplink) joinAtStart(ctx context.Context) {
 	}
 	t, err := ReadToken(text)
 	for err == nil {
+		if u.awaitTurn(ctx); u.node.Config().Uplink != nil {
+			return
+		}
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)
-		w, failure := JoinHub(attempt, u.node.Machine(), u.node.Config(), t, config.Choices{}, u.node.Broker.Name(), u.node.Log)
+		w, failure := u.join(attempt, t, config.Choices{})
 		cancel()
 		switch {
 		case ctx.Err() != nil:

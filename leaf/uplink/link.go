@@ -73,7 +73,6 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		return brokenLink{u, incomplete, time.Now(), c.Exports}.hooks(), nil
 	}
 	exports, choices := exportsOf(c)
-	named := byName(exports)
 	for i := range choices {
 		choices[i].Denier = u.denierOf(&choices[i])
 	}
@@ -100,8 +99,28 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	if tz := plan.UnknownZone(); tz != "" {
 		u.node.Log.Warn("TZ names no time zone, so schedules follow UTC; set a name such as Europe/Berlin", "tz", tz)
 	}
-	states := export.Meta(u.node.Engine.Meta())
-	device, err := auth.LoadDevice(c.JetStream.StoreDir, states, u.node.Log)
+	if u.standsBy() {
+		u.endLive()
+		u.plans.offer.Store(nil) // the holder may get later ones
+		return u.cluster().Standby(), nil
+	}
+	return u.connect(c, exports, choices)
+}
+
+// connect starts the link to the hub that c names.
+func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []export.SubjectExport) (*app.Link, error) {
+	var (
+		home    Home
+		states  export.StateStore
+		sources export.Sources
+	)
+	if cluster := u.cluster(); cluster != nil {
+		home = cluster.Home()
+		states, sources = home.Open(c.Exports)
+	} else {
+		states, sources = export.Meta(u.node.Engine.Meta()), export.SubjectSources(u.node.Engine, choices, byName(exports))
+	}
+	device, err := u.store().key(states, u.node.Log)
 	if errors.Is(err, auth.ErrDeviceKey) {
 		u.node.Log.Error("cannot connect to the hub; clients of this edge are still served", "err", err)
 		return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
@@ -127,6 +146,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		Carrier: c.Link.Carrier,
 		Proxy:   proxyOf(c.Link.Proxy, u.node.Log),
 		Name:    u.nameAtHub(id),
+		Site:    u.site != nil,
 		JoinID:  c.Uplink.JoinID,
 		Auth:    auth.Login{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
 		TLS:     auth.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
@@ -147,7 +167,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config:   lc,
 		Device:   device,
-		Sources:  export.SubjectSources(u.node.Engine, choices, named),
+		Sources:  sources,
 		States:   states,
 		Software: app.Version,
 		Respond:  handleAccountUpdates(cache),
@@ -171,7 +191,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		TCP:      &tcp.Carrier{Network: via, Count: meter.Count},
 		Log:      u.node.Log,
 
-		Conditions: u.conditionsForHub(), Acknowledge: u.node.AcceptAcks,
+		Conditions: u.conditionsForHub(home), Acknowledge: u.node.AcceptAcks, BeforeHello: u.beforeHello(home),
 	})
 	if err != nil {
 		meter.Close()
@@ -189,7 +209,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		unfollow: followHub(cache, edge), unwatch: u.watchParts(exports, lc.Exports), unmeter: unmeter,
 	}
 	u.link.Store(l)
-	return &app.Link{
+	hooks := &app.Link{
 		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: l.beforeBackup, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
 		Problems: func() health.List {
 			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems(), l.rivals(), l.heldRetained(), u.waitingSessions(), l.ClockConditions())
@@ -198,7 +218,15 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		AcksEnded: l.AcksEnded,
 		Review:    live.Refresh, // a reload may have changed max_payload
 		Sources:   l.Watches().List,
-	}, nil
+	}
+	if u.site != nil { // its edges go on selling
+		hooks.AcksEnded = nil
+	}
+	if home != nil { // and so do the other nodes, so a stop only hands the link over
+		l.Restarting()
+		hooks.Exports, hooks.Flush, hooks.Recount = false, nil, nil
+	}
+	return hooks, nil
 }
 
 // proxyOf returns the configured proxy, or that of the environment, or nil. A variable that the edge

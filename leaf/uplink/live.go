@@ -21,7 +21,11 @@ func (u *Uplink) newLive(device nkeys.KeyPair) (liveEdge, error) {
 		return liveEdge{Edge: e}, nil
 	}
 	u.endLive()
-	e, err := live.NewEdge(live.EdgeOptions{Broker: u.node.Broker, Device: device, Log: u.node.Log, Serves: u.node.Engine.Serves, Retained: u.node.Retained(), Meta: u.node.Engine.Meta(), Unrecorded: u.unrecorded, Copies: &u.copies.current, MQTTLost: u.node.LostAtLink, MQTTUnsure: u.node.UnsureAtLink})
+	retained := u.node.Retained()
+	if u.cluster() != nil { // the next holder would not know which values have crossed
+		retained = nil
+	}
+	e, err := live.NewEdge(live.EdgeOptions{Broker: u.node.Broker, Device: device, Log: u.node.Log, Serves: u.node.Engine.Serves, Retained: retained, Meta: u.node.Engine.Meta(), Unrecorded: u.unrecorded, Copies: &u.copies.current, MQTTLost: u.node.LostAtLink, MQTTUnsure: u.node.UnsureAtLink})
 	u.liveService = e
 	return liveEdge{Edge: e}, err
 }

@@ -91,7 +91,7 @@ func (u *Uplink) recordLog() slog.Handler {
 func (u *Uplink) applyLogPolicy() {
 	c := u.node.Config()
 	p := logPolicy(c)
-	p.Hub = storeOf(c, nil).hubOf(c.Uplink)
+	p.Hub = u.store().hubOf(c.Uplink)
 	if err := u.logs.SetPolicy(p); err != nil && !errors.Is(err, vfs.ErrLocked) { // the store reports a second start
 		u.node.Log.Warn("warnings and crashes cannot be saved for the hub; remove the cause, and reload", "error", err)
 	}

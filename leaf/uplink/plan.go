@@ -123,12 +123,18 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 	if !c.Joined() {
 		return plan.Status{State: plan.Refused, Reason: app.ErrStopping.Error()}
 	}
+	if u.standsBy() {
+		return appliedStatus(c)
+	}
 	st, version := appliedStatus(c), u.upgrades.planVersion()
 	k.service.SetVersion(version)
 	var unsaved *plan.Plan
 	if data := u.currentOffer(c); data != nil {
 		var p *plan.Plan
 		p, st = judgePlan(c, data, accepted, version)
+		if st.State == plan.Pending && u.site != nil {
+			st.Reason = "it waits for `hub plan accept` at the site"
+		}
 		if p != nil && u.upgrades.onTrial() {
 			k.changedOnTrial.Store(true) // the plan cannot wait, because the hub has changed the edge's rights
 		}
@@ -149,7 +155,7 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 	}
 	u.setUnsavedPlan(unsaved)
 	if c.Plan != nil && u.sameHub(c) == nil { // rewrite the exports in joined.conf, because the `deny` setting may have changed or a crash may have left them stale
-		if err := storeOf(c, u.node.Machine().Disk).copyExports(c.LinkSettings().Exports, false); err != nil && unsaved == nil {
+		if err := u.store().copyExports(c.LinkSettings().Exports, false); err != nil && unsaved == nil {
 			u.node.Log.Warn("cannot copy the plan's exports to "+config.JoinedFile+"; only a downgrade needs them", "error", err)
 		}
 	}
@@ -188,14 +194,10 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 	return nil, st
 }
 
-func storeOf(c *config.Config, disk vfs.Disk) joinedStore {
-	return joinedStore{c.JetStream.StoreDir, disk}
-}
-
 // sameHub returns an error if the hub that is saved in the store is no longer the one in the
 // running configuration c.
 func (u *Uplink) sameHub(c *config.Config) error {
-	h, err := storeOf(c, nil).read()
+	h, err := u.store().read()
 	if h == nil || !reflect.DeepEqual(h.Uplink, c.Uplink) {
 		return cmp.Or(err, errors.New(config.JoinedFile+" has changed; reload the edge"))
 	}
@@ -207,7 +209,7 @@ func (u *Uplink) sameHub(c *config.Config) error {
 // clients.
 func (u *Uplink) applyPlan(p *plan.Plan) error {
 	cur := u.node.Config()
-	store := storeOf(cur, u.node.Machine().Disk)
+	store := u.store()
 	save := func(p *plan.Plan) error {
 		if err := store.writePlan(p); err != nil {
 			return err
@@ -235,7 +237,7 @@ func (u *Uplink) applyPlan(p *plan.Plan) error {
 // checkPlan returns an error if a valid plan does not fit the edge's streams.
 func (u *Uplink) checkPlan(p *plan.Plan) error {
 	next := *u.node.Config()
-	h, err := storeOf(&next, nil).read()
+	h, err := u.store().read()
 	if h == nil {
 		return err
 	}
@@ -243,7 +245,7 @@ func (u *Uplink) checkPlan(p *plan.Plan) error {
 	if h.Exports, err = config.ParseExports(p.Exports); err != nil {
 		return err
 	}
-	next.SetJoined(h)
+	u.store().setJoined(&next, h)
 	return u.checkExceptions(&next)
 }
 
@@ -251,15 +253,20 @@ func (u *Uplink) checkPlan(p *plan.Plan) error {
 // [app.Node.Reconfigure].
 func (u *Uplink) rereadStore() error {
 	cur := u.node.Config()
-	h, err := storeOf(cur, nil).read()
+	h, err := u.store().read()
 	if err != nil || h == nil {
 		return cmp.Or(err, errors.New(config.JoinedFile+" is missing; join again"))
 	}
 	next := *cur
-	next.SetJoined(h)
-	if reflect.DeepEqual(next.Exports, cur.Exports) && !cur.PlanUnknown() { // the link needs no restart, unless the exports have changed or the plan was unreadable before (see newImports)
-		u.node.SetConfigLocked(&next)
-	} else if err := u.node.RelinkLocked(&next); err != nil {
+	u.store().setJoined(&next, h)
+	return u.adopt(&next, false)
+}
+
+// adopt puts a configuration into effect that differs only in what comes from the store.
+func (u *Uplink) adopt(next *config.Config, restart bool) error {
+	if cur := u.node.Config(); !restart && reflect.DeepEqual(next.Exports, cur.Exports) && !cur.PlanUnknown() { // the link needs no restart, unless the exports have changed or the plan was unreadable before (see newImports)
+		u.node.SetConfigLocked(next)
+	} else if err := u.node.RelinkLocked(next); err != nil {
 		return err
 	}
 	u.publishSettings()
@@ -271,7 +278,9 @@ func (u *Uplink) logPlan(st plan.Status) {
 	case plan.Applied:
 		u.node.Log.Info("the hub's plan is applied", "plan", st.ID)
 	case plan.Pending:
-		if st.Reason != "" {
+		if st.Reason != "" && u.site != nil {
+			u.node.Log.Warn("head office has a new plan: `hub plan` shows it, and `hub plan accept ID` applies it", "plan", st.ID)
+		} else if st.Reason != "" {
 			u.node.Log.Warn("the hub has a new plan: `edge plan` shows it, and `edge plan accept ID` applies it", "plan", st.ID)
 		}
 	default:
@@ -330,6 +339,9 @@ func ReportPlan(c *config.Config) (*PlanReport, error) {
 
 // planCommand runs [PlanCommand] or [AcceptPlanCommand], within [app.Node.Reconfigure].
 func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
+	if u.site != nil && !u.hasJoined() {
+		return nil, errNoHeadOffice
+	}
 	if _, err := ReportPlan(u.node.Config()); err != nil {
 		return nil, err
 	}
@@ -337,7 +349,7 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 	if name == AcceptPlanCommand {
 		var id string
 		if err := json.Unmarshal(request, &id); err != nil || st.State != plan.Pending || st.ID == "" || !strings.EqualFold(id, st.ID) {
-			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, app.CommandName(config.Edge))
+			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, app.CommandName(u.program()))
 		}
 		if st = u.settlePlan(st.ID); st.State != plan.Applied {
 			return nil, errors.New("the plan is not applied: " + st.Reason)
@@ -369,7 +381,7 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 // creating link.conf, as a new join would. That file is missing only if the edge joined with a
 // release that had no plans. acceptLaterPlans returns the file's path if it has created it.
 func (u *Uplink) acceptLaterPlans() (string, error) {
-	store := storeOf(u.node.Config(), u.node.Machine().Disk)
+	store := u.store()
 	if _, exists, err := store.readChoices(); exists {
 		return "", err
 	}

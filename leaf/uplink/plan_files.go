@@ -6,16 +6,21 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/nats-io/nkeys"
+
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/storage/vfs"
+	"petiole/sync/auth"
+	"petiole/sync/export"
 )
 
 // Three files in an edge's store describe the hub that it has joined. joined.conf says how to reach
@@ -36,19 +41,73 @@ const needsChoices = "# link.conf denies subjects, so the edge has no link witho
 // and expand variables.
 const planHead = "# The hub's plan for this edge. Do not edit it: change it at the hub, with `hub edges set`.\n"
 
-// joinedStore is the store directory of an edge.
+// joinedStore has these files: in the store directory, or for a clustered site in its cluster.
 type joinedStore struct {
-	dir  string
-	disk vfs.Disk // may be nil for reading
+	dir     string
+	disk    vfs.Disk // may be nil for reading
+	site    bool
+	cluster Cluster // nil unless the site is one
+}
+
+func storeOf(c *config.Config, disk vfs.Disk) joinedStore {
+	return joinedStore{dir: c.JetStream.StoreDir, disk: disk}
+}
+
+func (u *Uplink) store() joinedStore {
+	return joinedStore{u.node.Config().JetStream.StoreDir, u.node.Machine().Disk, u.site != nil, u.cluster()}
 }
 
 func (s joinedStore) path(name string) string { return filepath.Join(s.dir, name) }
+
+func (s joinedStore) readFile(name string) ([]byte, error) {
+	if s.cluster != nil {
+		return s.cluster.ReadFile(name)
+	}
+	return os.ReadFile(s.path(name))
+}
+
+func (s joinedStore) writeFile(name string, text []byte) error {
+	if s.cluster != nil {
+		return s.cluster.WriteFile(name, text)
+	}
+	return s.disk.WriteFile(s.path(name), text)
+}
+
+// remove deletes a file, if it exists.
+func (s joinedStore) remove(name string) error {
+	if s.cluster != nil {
+		return s.cluster.WriteFile(name, nil)
+	}
+	if err := s.disk.Remove(s.path(name)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// key returns the device key, as [auth.LoadDevice] does.
+func (s joinedStore) key(kept export.StateStore, log *slog.Logger) (nkeys.KeyPair, error) {
+	switch {
+	case s.cluster != nil:
+		return s.cluster.Key()
+	case s.site:
+		return auth.LoadKey(s.path(auth.SiteFile), kept, log)
+	}
+	return auth.LoadDevice(s.dir, kept, log)
+}
+
+// setJoined is [config.Config.SetJoined], within the limits of a cluster.
+func (s joinedStore) setJoined(c *config.Config, h *config.JoinedHub) {
+	if s.cluster != nil {
+		h.Cluster = s.cluster.Limits(c, h.Exports)
+	}
+	c.SetJoined(h)
+}
 
 // read returns the hub that the edge has joined, or nil if there is none. If only the plan is
 // unreadable, it returns both the error and the hub, with a nil Plan.
 func (s joinedStore) read() (*config.JoinedHub, error) {
 	h := &config.JoinedHub{File: s.path(config.JoinedFile)}
-	text, err := os.ReadFile(h.File)
+	text, err := s.readFile(config.JoinedFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -69,7 +128,7 @@ func (s joinedStore) read() (*config.JoinedHub, error) {
 		return h, nil
 	}
 	file := s.path(config.PlanFile)
-	if text, err = os.ReadFile(file); err == nil {
+	if text, err = s.readFile(config.PlanFile); err == nil {
 		var exports []config.Export
 		if h.Plan, exports, err = decodePlan(bytes.TrimSpace(bytes.TrimPrefix(text, []byte(planHead)))); err == nil {
 			h.Exports = exports
@@ -105,10 +164,10 @@ func decodePlan(data []byte) (*plan.Plan, []config.Export, error) {
 // with a release that predates plans.
 func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
 	file := s.path(config.LinkFile)
-	text, err := os.ReadFile(file)
+	text, err := s.readFile(config.LinkFile)
 	missing := errors.Is(err, fs.ErrNotExist)
 	if missing || err == nil && len(bytes.TrimSpace(text)) == 0 {
-		joined, _ := os.ReadFile(s.path(config.JoinedFile)) // read reports a failure
+		joined, _ := s.readFile(config.JoinedFile) // read reports a failure
 		if bytes.Contains(joined, []byte(strings.TrimSpace(needsChoices))) {
 			return c, true, &planFileError{File: file, What: "the file is missing or empty, and it has denied subjects to the hub", Remedy: "restore it, or write `link { deny: [...] }` into a new one"}
 		}
@@ -126,11 +185,11 @@ func (s joinedStore) readChoices() (c config.Choices, exists bool, _ error) {
 }
 
 func (s joinedStore) writeChoices(c config.Choices) error {
-	return s.disk.WriteFile(s.path(config.LinkFile), c.Text())
+	return s.writeFile(config.LinkFile, c.Text())
 }
 
 func (s joinedStore) writePlan(p *plan.Plan) error {
-	return s.disk.WriteFile(s.path(config.PlanFile), fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
+	return s.writeFile(config.PlanFile, fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
 }
 
 // copyExports replaces the exports in joined.conf with the given ones, which come from the plan. An
@@ -138,7 +197,7 @@ func (s joinedStore) writePlan(p *plan.Plan) error {
 // copyExports changes it only if adopt is true.
 func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	file := s.path(config.JoinedFile)
-	old, err := os.ReadFile(file)
+	old, err := s.readFile(config.JoinedFile)
 	if err != nil || !adopt && !hasPlanFile(old) {
 		return err
 	}
@@ -162,7 +221,7 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	if bytes.Equal(text, old) {
 		return nil
 	}
-	return s.disk.WriteFile(file, text)
+	return s.writeFile(config.JoinedFile, text)
 }
 
 // withPlan returns the contents of joined.conf: head, the two comment lines, and a copy of the

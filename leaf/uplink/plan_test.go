@@ -49,7 +49,7 @@ func (e *plannedEdge) joinWithoutPlans() {
 func newPlannedEdge(t *testing.T, own string, upgraded bool) *plannedEdge {
 	disk := simdisk.New(t.TempDir(), 1, 1)
 	t.Cleanup(disk.Close)
-	e := &plannedEdge{t: t, store: joinedStore{disk.Dir, disk}, disk: disk, own: own}
+	e := &plannedEdge{t: t, store: joinedStore{dir: disk.Dir, disk: disk}, disk: disk, own: own}
 	e.check(disk.MkdirAll(disk.Dir))
 	if e.joinWithoutPlans(); !upgraded {
 		e.check(e.store.writeChoices(config.Choices{Plan: plan.Accept}))

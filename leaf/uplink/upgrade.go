@@ -103,7 +103,7 @@ func (g *upgrades) checkReload() error {
 // attach returns the link's service. It runs without consent too, because a reload may bring that.
 func (g *upgrades) attach(c *config.Config, budget func() *fleet.Budget) func(*session.Session) {
 	return func(s *session.Session) {
-		if c.Joined() {
+		if c.Joined() && g.upgrader != nil {
 			g.service.Attach(s, budget, g.upgrader.Order)
 		}
 	}

@@ -1,6 +1,5 @@
 // Package uplink links a node to a hub. It joins the hub, keeps the hub's plan, and runs exports,
-// imports and live subjects over the link. [Edge] makes the program edge of it. Nothing else here
-// depends on the kind of node.
+// imports and live subjects over the link. [Edge] makes the program edge of it, and [NewSite] lets a hub join another.
 //
 // The package is a part of Petiole's programs, and its API may change. To embed an edge, use
 // package leaf.
@@ -24,6 +23,7 @@ import (
 // reload or a plan may restart the link.
 type Uplink struct {
 	node *app.Node
+	site *Site // nil at an edge
 	logs *logs.Recorder
 	link atomic.Pointer[hubLink] // nil unless a link runs
 
@@ -72,8 +72,10 @@ func (u *Uplink) Hooks() app.Hooks {
 
 func (u *Uplink) prepare() {
 	if u.node.Engine != nil {
-		u.findUnrecorded()
-		u.prepareUpgrades()
+		if u.site == nil {
+			u.findUnrecorded()
+			u.prepareUpgrades()
+		}
 		u.watchCopies()
 	}
 	u.noteOwnFile()

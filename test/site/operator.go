@@ -84,8 +84,11 @@ func (m *Machine) invite(request *planning.InviteRequest) (token string, _ error
 	return response.Tokens[0].Token, nil
 }
 
-// Join does what `edge join` does beside a running edge.
+// Join does what `edge join` does beside a running edge, or `hub join`.
 func (m *Machine) Join(token string) error {
+	if m.program.Program == config.Hub {
+		return m.Do(uplink.JoinCommand, uplink.JoinRequest{Token: token, Timeout: Patience / 2}, &uplink.JoinResult{})
+	}
 	t, err := uplink.ReadToken(token)
 	if err != nil {
 		return err
@@ -100,4 +103,9 @@ func (m *Machine) Join(token string) error {
 		return err
 	}
 	return m.Do(uplink.LinkCommand, nil, &uplink.LinkResult{})
+}
+
+// Leave does what `hub leave` does.
+func (m *Machine) Leave(force bool) error {
+	return m.Do(uplink.LeaveCommand, uplink.LeaveRequest{Force: force}, new(string))
 }

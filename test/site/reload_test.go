@@ -39,7 +39,7 @@ func hubReloadLosesNothing(s *site.Site, hubs []*site.Machine) {
 		const each = 300
 		got.Store(0)
 		restarted := make(chan error, 1)
-		time.AfterFunc(100*time.Millisecond, func() { restarted <- hub.Node().RestartLink() })
+		time.AfterFunc(100*time.Millisecond, func() { restarted <- hub.Node().RestartListener() })
 		for range each {
 			s.Must("publish", atEdge.Publish("up", nil))
 			s.Must("publish", atHub.Publish("down", nil))

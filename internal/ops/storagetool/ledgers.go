@@ -26,7 +26,11 @@ func markMeta(store string) error {
 }
 
 func markLedgers(store string, db *metadb.DB) error {
-	if _, err := os.Stat(filepath.Join(store, auth.DeviceFile)); errors.Is(err, os.ErrNotExist) {
+	lacks := func(name string) bool {
+		_, err := os.Stat(filepath.Join(store, name))
+		return errors.Is(err, os.ErrNotExist)
+	}
+	if lacks(auth.DeviceFile) && lacks(auth.SiteFile) {
 		return nil // the store has never exported a stream
 	}
 	states := export.Meta(db)

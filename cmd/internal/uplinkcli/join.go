@@ -1,5 +1,4 @@
-// Package uplinkcli is the command line of the edge's link: `edge join`, `allow` and `plan`. It is not in
-// package main, because the scripts that test the hub run these commands too.
+// Package uplinkcli is the command line of the link to a hub: `join`, `plan` and their like, for edges and sites.
 package uplinkcli
 
 import (
@@ -33,10 +32,8 @@ import (
 
 // JoinCommand returns `edge join`.
 func JoinCommand(f *cli.Flags) *cobra.Command {
-	var file string
-	patience := 30 * time.Second
-	var choices config.Choices
-	var ask, ifNew bool
+	var flags joinFlags
+	var ifNew bool
 	var consent consentFlags
 	c := &cobra.Command{
 		Use:   "join [TOKEN]",
@@ -56,24 +53,12 @@ link.conf in the store, as are --proxy, --logs and --upgrades. "edge allow" chan
 last two later. Where UDP is blocked, the command uses TCP.`,
 		Args: cobra.ArbitraryArgs, // a mail program may have split the token into several words
 		RunE: func(cmd *cobra.Command, args []string) error {
-			for i, s := range choices.Deny {
-				choices.Deny[i] = strings.TrimSpace(s)
-				read, err := config.ParseChoices("", config.Choices{Plan: plan.Ask, Deny: choices.Deny[i : i+1]}.Text())
-				if err != nil {
-					return app.Exit(app.ExitUsage, fmt.Errorf("--deny %q: accepted: a subject such as 'hr.>'", s))
-				}
-				for _, w := range read.Warnings {
-					fmt.Fprintf(cmd.ErrOrStderr(), "edge: --deny: %s; %s\n", w.What, w.Remedy)
-				}
-			}
-			if _, err := httpproxy.Parse(choices.Proxy); err != nil && choices.Proxy != "" {
-				return app.Exit(app.ExitUsage, fmt.Errorf("--proxy %w", err))
+			choices, err := flags.read(cmd)
+			if err != nil {
+				return err
 			}
 			if err := consent.read(cmd, &choices); err != nil {
 				return err
-			}
-			if ask {
-				choices.Plan = plan.Ask
 			}
 			if ifNew {
 				cfg, err := f.Load(cmd)
@@ -84,41 +69,81 @@ last two later. Where UDP is blocked, the command uses TCP.`,
 					return skipJoin(cmd, cfg, choices)
 				}
 			}
-			t, err := givenToken(cmd, args, file)
+			text, err := givenToken(cmd, args, flags.file)
 			if err != nil {
 				return err
 			}
-			return join(f, cmd, t, choices, patience, consent.rollback)
+			t, err := uplink.ReadToken(text)
+			if err != nil {
+				return err
+			}
+			return join(f, cmd, t, choices, flags.patience, consent.rollback)
 		},
 	}
-	c.Flags().StringVar(&file, "token-file", "", "`file` that holds the token; - is standard input")
-	c.Flags().Var((*input.SubjectsFlag)(&choices.Deny), "deny", "`subjects` that no plan of the hub may touch, such as 'hr.>' or 'topic hr/#'")
+	flags.addTo(c, config.Edge)
 	c.Flags().BoolVar(&ifNew, "if-new", false, "if this edge has a hub already, only check that the other flags are in force; for scripts that run at each start")
-	c.Flags().BoolVar(&ask, "ask", false, "make later plans wait for \"edge plan accept\"")
-	c.Flags().StringVar(&choices.Proxy, "proxy", "", "`URL` of an HTTP or SOCKS5 proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
-	c.Flags().Var((*input.DurationFlag)(&patience), "timeout", "how long to try to reach the hub")
 	consent.addTo(c)
 	return c
 }
 
+// joinFlags are the flags that `edge join` and `hub join` share.
+type joinFlags struct {
+	program  config.Program
+	file     string
+	patience time.Duration
+	choices  config.Choices
+	ask      bool
+}
+
+func (f *joinFlags) addTo(c *cobra.Command, p config.Program) {
+	f.program, f.patience = p, 30*time.Second
+	c.Flags().StringVar(&f.file, "token-file", "", "`file` that holds the token; - is standard input")
+	c.Flags().Var((*input.SubjectsFlag)(&f.choices.Deny), "deny", "`subjects` that no plan of the hub may touch, such as 'hr.>' or 'topic hr/#'")
+	c.Flags().BoolVar(&f.ask, "ask", false, fmt.Sprintf(`make later plans wait for "%s plan accept"`, p))
+	c.Flags().StringVar(&f.choices.Proxy, "proxy", "", "`URL` of an HTTP or SOCKS5 proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
+	c.Flags().Var((*input.DurationFlag)(&f.patience), "timeout", "how long to try to reach the hub")
+}
+
+// read checks the flags, and returns the owner's choices.
+func (f *joinFlags) read(cmd *cobra.Command) (config.Choices, error) {
+	choices := f.choices
+	for i, s := range choices.Deny {
+		choices.Deny[i] = strings.TrimSpace(s)
+		read, err := config.ParseChoices("", config.Choices{Plan: plan.Ask, Deny: choices.Deny[i : i+1]}.Text())
+		if err != nil {
+			return choices, app.Exit(app.ExitUsage, fmt.Errorf("--deny %q: accepted: a subject such as 'hr.>'", s))
+		}
+		for _, w := range read.Warnings {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --deny: %s; %s\n", f.program, w.What, w.Remedy)
+		}
+	}
+	if _, err := httpproxy.Parse(choices.Proxy); err != nil && choices.Proxy != "" {
+		return choices, app.Exit(app.ExitUsage, fmt.Errorf("--proxy %w", err))
+	}
+	if f.ask {
+		choices.Plan = plan.Ask
+	}
+	return choices, nil
+}
+
 // givenToken reads the token from the arguments, the token file or the environment.
-func givenToken(cmd *cobra.Command, args []string, file string) (*invite.Token, error) {
+func givenToken(cmd *cobra.Command, args []string, file string) (string, error) {
 	text := strings.Join(args, " ")
 	switch {
 	case text != "" && file != "":
-		return nil, app.Exit(app.ExitUsage, errors.New("both a token and --token-file are given: leave one of them out"))
+		return "", app.Exit(app.ExitUsage, errors.New("both a token and --token-file are given: leave one of them out"))
 	case file != "":
 		b, err := readTokenFile(file, cmd.InOrStdin())
 		if err != nil {
-			return nil, app.Exit(app.ExitUsage, fmt.Errorf("--token-file: %w", err))
+			return "", app.Exit(app.ExitUsage, fmt.Errorf("--token-file: %w", err))
 		}
 		text = string(b)
 	case text == "":
 		if text = os.Getenv(uplink.JoinVariable); text == "" {
-			return nil, app.Exit(app.ExitUsage, errors.New("the token is missing: `hub invite NAME` prints the whole command at the hub"))
+			return "", app.Exit(app.ExitUsage, errors.New("the token is missing: `hub invite NAME` prints the whole command at the hub"))
 		}
 	}
-	return uplink.ReadToken(text)
+	return text, nil
 }
 
 // join makes an edge join the hub that issued the token t. The flags identify the edge.
@@ -182,7 +207,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 		}
 	}
 	if r, unreadable := uplink.ReportPlan(cfg); unreadable == nil {
-		writePlan(cmd.OutOrStdout(), r)
+		writePlan(cmd.OutOrStdout(), config.Edge, r)
 	}
 	if sameHub && !renamed && before.Plan != nil && cfg.Plan != nil {
 		warnOfEndedEntries(cmd, before.Plan, cfg.Plan)

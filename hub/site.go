@@ -1,0 +1,66 @@
+package hub
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+
+	"petiole/hub/node"
+	"petiole/hub/site"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/leaf/uplink"
+	"petiole/sync/auth"
+)
+
+// siteVersion is the version of the cluster protocol that introduced sites. An older leader would run no link.
+const siteVersion = 6
+
+// siteHooks returns the hooks with which a hub can join another.
+func siteHooks(n *app.Node, d *deliveries) app.Hooks {
+	s := uplink.Site{
+		Check:   func() error { return checkSite(n) },
+		Deliver: d.setImports,
+	}
+	if c := n.Config(); c.Cluster != nil && c.JetStream.Enabled {
+		return site.Hooks(n, s, func() *node.Node { return clusterNode(n) })
+	}
+	return uplink.NewSite(n, s).SiteHooks()
+}
+
+// checkSite is [uplink.Site.Check].
+func checkSite(n *app.Node) error {
+	c := n.Config()
+	switch {
+	case c.Gateway != nil:
+		return app.Exit(app.ExitConfig, errors.New("a hub with gateways is a region, and cannot join: reach head office through a gateway, or remove the `gateway` block and restart"))
+	case len(c.LeafNodes.Remotes) > 0:
+		return app.Exit(app.ExitConfig, errors.New("a hub with `leafnodes { remotes }` cannot join, because messages could circle: remove them, and reload"))
+	case storeHas(c, auth.DeviceFile):
+		return app.Exit(app.ExitConfig, errors.New("this store is an edge's, so head office would get its messages twice: give the hub a store directory of its own"))
+	}
+	if member := clusterNode(n); member != nil {
+		if err := member.Cluster.State().Require(siteVersion); err != nil {
+			return app.Exit(app.ExitUnavailable, forOperator(err))
+		}
+	}
+	return nil
+}
+
+// checkSiteConfig refuses settings under which a single site would silently lose its link.
+func checkSiteConfig(c *config.Config) error {
+	switch {
+	case !storeHas(c, auth.SiteFile) || !storeHas(c, config.JoinedFile):
+	case c.Gateway != nil:
+		return errors.New("this hub has joined another, and a hub with gateways is a region: start it without the `gateway` block, and run `hub leave` first")
+	case c.Cluster != nil:
+		return errors.New("this hub has joined another as a single server: start it without the `cluster` block, run `hub leave` first, and join again as a cluster")
+	}
+	return nil
+}
+
+// storeHas reports whether the store directory has a file.
+func storeHas(c *config.Config, name string) bool {
+	_, err := os.Lstat(filepath.Join(c.JetStream.StoreDir, name))
+	return err == nil && c.JetStream.Enabled && c.JetStream.StoreDir != ""
+}

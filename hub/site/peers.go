@@ -1,0 +1,90 @@
+package site
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/health"
+	"petiole/internal/jetstream"
+)
+
+// peers is what the holder has learned from heartbeats.
+type peers struct {
+	mu     sync.Mutex
+	byName map[string]peer
+}
+
+type peer struct {
+	heard      time.Time
+	ahead      time.Duration // of the holder's clock
+	conditions health.List
+}
+
+func (ps *peers) note(name string, p peer) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if ps.byName == nil {
+		ps.byName = map[string]peer{}
+	}
+	ps.byName[name] = p
+}
+
+// clockOffset returns how far a node's clock is ahead, or 0 if that is unknown.
+func (ps *peers) clockOffset(name string) time.Duration {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.byName[name].ahead
+}
+
+// addConditions returns list with the kinds of condition that fail only on other nodes.
+func (ps *peers) addConditions(list health.List) health.List {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(ps.byName)) {
+		if p, failing := ps.byName[name], list.Failing(); time.Since(p.heard) < staleAfter {
+			list = slices.Concat(list, p.conditions.Filter(func(c health.Condition) bool { return c.Fails() && !failing.Has(c.Code) }).About("node "+name))
+		}
+	}
+	return list
+}
+
+// refusals counts the publishes that streams have turned away, on their way from a leader to the holder's ledgers.
+type refusals struct {
+	mu     sync.Mutex
+	counts map[jetstream.Refusal]uint64
+}
+
+type refusal struct {
+	Why  jetstream.Refusal
+	Msgs uint64
+}
+
+func (rs *refusals) add(list []refusal) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	for _, r := range list {
+		rs.addLocked(r.Why, r.Msgs)
+	}
+}
+
+func (rs *refusals) addLocked(why jetstream.Refusal, n uint64) {
+	if rs.counts == nil {
+		rs.counts = map[jetstream.Refusal]uint64{}
+	}
+	why.Subject = "" // whole streams are exported, and this bounds the map
+	rs.counts[why] += n
+}
+
+// take returns and forgets the counts, with those of this node's engine.
+func (rs *refusals) take(e *jetstream.Engine) map[jetstream.Refusal]uint64 {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	for why, n := range e.TakeRefusals() {
+		rs.addLocked(why, n)
+	}
+	counts := rs.counts
+	rs.counts = nil
+	return counts
+}

@@ -1,0 +1,65 @@
+package site
+
+import (
+	"encoding/json"
+	"maps"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/sync/export"
+	"petiole/sync/frame"
+)
+
+// `hub recover` continues from one node's copy, which may be a backup. Messages that only the other nodes had leave
+// no trace, so the ledgers count an unknown loss, as after an edge's restore. Each recovery founds a new Raft group.
+
+// groups identifies the Raft groups that the ledgers have counted.
+type groups struct {
+	Meta    uint64              `json:"meta"`    // [meta.State.Recovered]
+	Streams map[string]group.ID `json:"streams"` // of the exported streams, by UID
+}
+
+// compareGroups returns the present groups. It reports whether they differ from the recorded ones, and whether
+// a recovery is the cause.
+func (t *tenure) compareGroups() (now groups, changed, recovered bool) {
+	state := t.node.Cluster.State()
+	var before groups
+	known := json.Unmarshal(state.Value(groupsKey).Data, &before) == nil
+	now = groups{Meta: state.Recovered, Streams: map[string]group.ID{}}
+	recovered = known && before.Meta != now.Meta
+	for _, x := range t.app.Config().Exports {
+		k := keyOf(x.Account, x.Stream)
+		if s := state.Stream(k.Account, k.Name); s != nil && s.Group != 0 {
+			uid := frame.UID(s.UID).String()
+			former, had := before.Streams[uid]
+			now.Streams[uid], recovered = s.Group, recovered || had && former != s.Group
+		}
+	}
+	return now, !known || recovered || !maps.Equal(now.Streams, before.Streams), recovered
+}
+
+func (t *tenure) saveGroups(g groups) error {
+	value, _ := json.Marshal(g) // strings and numbers always encode
+	return t.claim.put(meta.Change{Key: groupsKey, Value: value})
+}
+
+// countRecovery runs before the tenure's first link opens the ledgers.
+func (t *tenure) countRecovery() error {
+	now, _, recovered := t.compareGroups()
+	if recovered {
+		if err := export.MarkRestored(t.states); err != nil {
+			return err
+		}
+	}
+	return t.saveGroups(now)
+}
+
+// noteGroups records the groups of new exports, and ends the tenure after a recovery.
+func (t *tenure) noteGroups() {
+	switch now, changed, recovered := t.compareGroups(); {
+	case recovered:
+		t.recovered.Store(true)
+	case changed:
+		_ = t.saveGroups(now) // the next call tries again
+	}
+}

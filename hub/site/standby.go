@@ -1,0 +1,107 @@
+package site
+
+import (
+	"context"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/app"
+	"petiole/internal/fleet"
+	"petiole/internal/health"
+	"petiole/internal/ops/admin"
+	"petiole/internal/retry"
+)
+
+// staleAfter is how long a heartbeat and its answer hold. It outlasts a change of the holder.
+const staleAfter = 10 * time.Second
+
+// heartbeat tells the holder what only another node knows.
+type heartbeat struct {
+	Clock      time.Time
+	Conditions health.List
+	Refusals   []refusal
+}
+
+// view is the holder's answer: its link, as the other nodes show it.
+type view struct {
+	Status   admin.Status // has only the link's fields
+	Report   fleet.Report
+	Problems health.List
+	Acks     health.Acks // those from head office
+
+	heard time.Time
+}
+
+func (m *member) answerHeartbeat(_ context.Context, from string, h heartbeat) (any, error) {
+	t, l := m.tenure.Load(), m.app.Uplink()
+	if t == nil || l == nil {
+		return nil, errNoHolder
+	}
+	m.refusals.add(h.Refusals)
+	t.peers.note(from, peer{time.Now(), h.Clock.Sub(m.app.Engine.Now()), h.Conditions})
+	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks()}
+	l.Describe(&v.Status)
+	return v, nil
+}
+
+// Standby implements [uplink.Cluster].
+func (m *member) Standby() *app.Link {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { m.sendHeartbeats(ctx) })
+	return &app.Link{
+		Describe: func(st *admin.Status) {
+			v := &m.currentView().Status
+			st.Hub, st.LinkHolder, st.Live, st.Plan = v.Hub, v.LinkHolder, v.Live, v.Plan
+		},
+		Fleet: func() fleet.Report {
+			r := m.currentView().Report
+			r.Edges = slices.Clone(r.Edges) // the caller judges them
+			return r
+		},
+		Problems: func() health.List { return m.currentView().Problems },
+		Finish:   func(ctx context.Context) { m.sendHeartbeat(ctx, nil) },
+		Close: func(ctx context.Context) error {
+			cancel()
+			return app.CloseWithin(ctx, "heartbeats", func() error { running.Wait(); return nil })
+		},
+	}
+}
+
+func (m *member) currentView() *view {
+	if v := m.view.Load(); v != nil && time.Since(v.heard) < staleAfter {
+		return v
+	}
+	return &view{Problems: health.List{health.LinkRestarting.New("%v", errNoHolder)}}
+}
+
+func (m *member) sendHeartbeats(ctx context.Context) {
+	conditions := m.app.WatchConditions()
+	for {
+		list, _ := conditions()
+		m.sendHeartbeat(ctx, list.Filter(func(c health.Condition) bool { // the holder knows its link better
+			return !c.Code.Has(health.Link) && c.Code != health.LinkRestarting
+		}))
+		if !retry.Sleep(ctx, tick) {
+			return
+		}
+	}
+}
+
+func (m *member) sendHeartbeat(ctx context.Context, conditions health.List) {
+	h := heartbeat{Clock: m.app.Engine.Now(), Conditions: conditions}
+	for why, n := range m.refusals.take(m.app.Engine) {
+		h.Refusals = append(h.Refusals, refusal{why, n})
+	}
+	v, err := call[view](ctx, m.node().Mesh, holderOf(m.node().Cluster), heartbeatService, h)
+	if err != nil {
+		m.refusals.add(h.Refusals)
+		return
+	}
+	v.heard = time.Now()
+	if before := m.view.Swap(&v); len(v.Acks) > 0 && (before == nil || !reflect.DeepEqual(before.Acks, v.Acks)) {
+		m.app.AcceptAcks(v.Acks)
+	}
+}

@@ -1,0 +1,149 @@
+package site
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/meta"
+	"petiole/hub/node"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/health"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/ops/admin"
+	"petiole/internal/retry"
+	"petiole/sync/export"
+)
+
+// flushEvery is how often the holder saves mere progress. A successor learns the rest from head office.
+const flushEvery = time.Minute
+
+// tenure is the time in which one node holds the link. It outlasts restarts of the link, and implements [uplink.Home].
+type tenure struct {
+	app  *app.Node
+	node *node.Node
+	ctx  context.Context
+	end  context.CancelFunc
+
+	claim     *claim
+	states    *states
+	replicas  *replicas
+	peers     peers
+	recovered atomic.Bool // an exported stream was recovered, so a new tenure must begin
+}
+
+func beginTenure(ctx context.Context, a *app.Node, n *node.Node, r *refusals) (_ *tenure, err error) {
+	t := &tenure{app: a, node: n}
+	t.ctx, t.end = context.WithCancel(ctx)
+	t.replicas = &replicas{tenure: t, refusals: r, open: map[meta.Key]*source{}, awaited: map[meta.Key]bool{}}
+	if t.claim, err = newClaim(t.ctx, n.Cluster, n.Mesh.Name()); err == nil {
+		t.states = &states{claim: t.claim, lazy: map[string][]byte{}}
+		err = t.countRecovery()
+	}
+	if err != nil {
+		t.end()
+		return nil, err
+	}
+	return t, nil
+}
+
+// Open implements [uplink.Home]. It waits a moment for the replicas, so that the link begins with its holds.
+func (t *tenure) Open(exports []config.Export) (export.StateStore, export.Sources) {
+	var wg sync.WaitGroup
+	for i := range exports {
+		wg.Go(func() { t.replicas.admit(keyOf(exports[i].Account, exports[i].Stream)) })
+	}
+	wg.Wait()
+	return t.states, t.replicas
+}
+
+// Confirm implements [uplink.Home].
+func (t *tenure) Confirm(ctx context.Context) error { return t.claim.confirm(ctx) }
+
+// WithOtherNodes implements [uplink.Home].
+func (t *tenure) WithOtherNodes(own health.List) health.List { return t.peers.addConditions(own) }
+
+// extend adds the cluster's part to the holder's link.
+func (t *tenure) extend(l *app.Link) {
+	own := *l
+	l.Describe = func(st *admin.Status) {
+		own.Describe(st)
+		st.LinkHolder = t.node.Mesh.Name()
+	}
+	l.Problems = func() health.List {
+		if own.Problems == nil {
+			return nil
+		}
+		return append(own.Problems(), t.replicas.problems()...)
+	}
+	l.Close = func(ctx context.Context) error {
+		if err := errors.Join(own.Close(ctx), app.CloseWithin(ctx, "state of the link", t.states.flush)); err != nil {
+			t.app.Log.Info("the link to head office has not saved its last progress; the next holder asks head office for it", "error", err)
+		}
+		return ctx.Err()
+	}
+}
+
+// run does the holder's periodic work, until the tenure ends. It repeats what has failed.
+func (t *tenure) run() {
+	flushed, mirrors := time.Now(), mirrors{}
+	for retry.Sleep(t.ctx, tick) {
+		if time.Since(flushed) >= flushEvery && t.states.flush() == nil {
+			flushed = time.Now()
+		}
+		t.noteGroups()
+		if len(t.staleHolds()) > 0 {
+			_ = t.app.Reconfigure(t.endStaleHolds) // the lock lets a new export set its hold first
+		}
+		if t.app.Config().Joined() {
+			mirrors.pull(t)
+		}
+	}
+}
+
+// staleHolds returns the records that end the holds of removed exports.
+func (t *tenure) staleHolds() (list []holdRequest) {
+	c := t.app.Config()
+	if c.PlanUnknown() {
+		return nil
+	}
+	for _, st := range t.app.Engine.Streams() {
+		k := keyOf(st.Account(), st.Name())
+		for _, h := range st.Holds() {
+			if !slices.ContainsFunc(c.Exports, func(x config.Export) bool { return keyOf(x.Account, x.Stream) == k && x.To == h.To }) {
+				h.Rules = command.HoldEnds
+				list = append(list, holdRequest{k, st.UID(), h})
+			}
+		}
+	}
+	return list
+}
+
+func (t *tenure) endStaleHolds() error {
+	err := t.claim.confirm(t.ctx) // a successor may have a later plan
+	for _, q := range t.staleHolds() {
+		if err == nil {
+			err = t.hold(q)
+		}
+	}
+	return err
+}
+
+// hold passes a hold to the stream's leader. It carries only what head office has confirmed, so a late one is harmless.
+func (t *tenure) hold(q holdRequest) error {
+	ctx, cancel := context.WithTimeout(t.ctx, 2*callTimeout) // it outlasts an election
+	defer cancel()
+	for {
+		leader, err := t.node.Cluster.AwaitLeader(ctx, q.Stream.Account, q.Stream.Name)
+		if err != nil {
+			return err
+		}
+		if _, err = call[struct{}](ctx, t.node.Mesh, leader, holdService, q); err == nil || !retry.Sleep(ctx, tick/10) {
+			return err
+		}
+	}
+}

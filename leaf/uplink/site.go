@@ -1,0 +1,147 @@
+package uplink
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"reflect"
+
+	"github.com/nats-io/nkeys"
+
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/ops/admin"
+	"petiole/sync/auth"
+	"petiole/sync/export"
+)
+
+// Site is what a hub supplies to its uplink. A site is a hub that has joined another, its head office.
+type Site struct {
+	// Check returns why the hub may not be a site. It runs before each join and each connection.
+	Check func() error
+	// Deliver takes the deliverers of the imports, because the hub has its own too.
+	Deliver func([]deliverer.Spec)
+	// Cluster is nil at a single hub, which keeps everything where an edge does.
+	Cluster Cluster
+}
+
+// Cluster keeps a clustered site's files for all nodes, and lets one node hold the link.
+type Cluster interface {
+	// ReadFile returns [fs.ErrNotExist] for a missing file. WriteFile removes the file if text is nil.
+	ReadFile(name string) ([]byte, error)
+	WriteFile(name string, text []byte) error
+	// Key returns the key in [auth.SiteFile], and creates it at first use.
+	Key() (nkeys.KeyPair, error)
+	// Limits returns what the cluster refuses of a plan with these exports.
+	Limits(c *config.Config, exports []config.Export) *plan.Cluster
+	// AwaitTurn waits until this node leads the cluster or has a head office, or until ctx ends.
+	AwaitTurn(ctx context.Context)
+	// Home returns nil unless this node holds the link. That changes only within [app.Node.Reconfigure].
+	Home() Home
+	// Standby returns a link that only describes the holder's.
+	Standby() *app.Link
+}
+
+// Home gives the holder of a cluster's link what an edge has in its store.
+type Home interface {
+	// Open returns the states and streams for a link with these exports.
+	Open([]config.Export) (export.StateStore, export.Sources)
+	// Confirm returns an error unless a majority still regards this node as the holder.
+	Confirm(context.Context) error
+	// WithOtherNodes adds the conditions that only other nodes have.
+	WithOtherNodes(health.List) health.List
+}
+
+// NewSite returns the uplink of the hub n. It does nothing until the hub joins another.
+func NewSite(n *app.Node, s Site) *Uplink {
+	u := New(n)
+	u.site = &s
+	return u
+}
+
+// SiteHooks is [Uplink.Hooks] for a hub, which adds its own.
+func (u *Uplink) SiteHooks() app.Hooks {
+	h := u.Hooks()
+	h.Complete = u.complete
+	h.Commands = map[string]admin.Command{JoinCommand: u.joinCommand, LeaveCommand: u.leaveCommand, PlanCommand: u.command, AcceptPlanCommand: u.command}
+	return h
+}
+
+// complete is [app.Hooks.Complete].
+func (u *Uplink) complete(c *config.Config) {
+	if c.ClearJoined(); u.hasSiteKey() {
+		u.store().addTo(c)
+	}
+}
+
+// hasSiteKey reports whether this hub has ever tried to join. Without that key, joined.conf is an edge's.
+func (u *Uplink) hasSiteKey() bool {
+	if !u.node.Config().JetStream.Enabled {
+		return false
+	}
+	_, err := u.store().readFile(auth.SiteFile)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// FollowLocked applies a site's files. It restarts the link if restart is set, or if the change needs that.
+// Call it within [app.Node.Reconfigure].
+func (u *Uplink) FollowLocked(restart bool) error {
+	cur := u.node.Config()
+	next := *cur
+	u.complete(&next)
+	if !reflect.DeepEqual(cur.Uplink, next.Uplink) || cur.HubUnknown != next.HubUnknown {
+		restart = true
+		u.joinFailure.Store(nil)
+	}
+	if cur.Uplink == nil {
+		u.node.Engine.TakeRefusals() // those before the join concern no export
+	}
+	defer u.reviewPlan()
+	return u.adopt(&next, restart)
+}
+
+func (u *Uplink) program() config.Program {
+	if u.site != nil {
+		return config.Hub
+	}
+	return config.Edge
+}
+
+// cluster returns nil unless the node belongs to a cluster.
+func (u *Uplink) cluster() Cluster {
+	if u.site == nil {
+		return nil
+	}
+	return u.site.Cluster
+}
+
+// standsBy reports whether the link is another node's task.
+func (u *Uplink) standsBy() bool { return u.cluster() != nil && u.cluster().Home() == nil }
+
+// shapesStreams reports whether the uplink creates and deletes the streams of exports and imports.
+func (u *Uplink) shapesStreams() bool {
+	return u.node.Engine != nil && (u.site == nil || u.cluster() == nil && u.hasSiteKey())
+}
+
+// awaitTurn lets only one node of a cluster use the token that all have.
+func (u *Uplink) awaitTurn(ctx context.Context) {
+	if c := u.cluster(); c != nil {
+		c.AwaitTurn(ctx)
+	}
+}
+
+// beforeHello returns the link's check before each connection. home is nil outside a cluster.
+func (u *Uplink) beforeHello(home Home) func(context.Context) error {
+	if u.site == nil {
+		return nil
+	}
+	return func(ctx context.Context) error {
+		if err := u.site.Check(); err != nil || home == nil {
+			return err
+		}
+		return home.Confirm(ctx)
+	}
+}
