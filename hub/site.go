@@ -21,6 +21,7 @@ func siteHooks(n *app.Node, d *deliveries) app.Hooks {
 	s := uplink.Site{
 		Check:   func() error { return checkSite(n) },
 		Deliver: d.setImports,
+		Below:   belowOf(n),
 	}
 	if c := n.Config(); c.Cluster != nil && c.JetStream.Enabled {
 		return site.Hooks(n, s, func() *node.Node { return clusterNode(n) })

@@ -191,6 +191,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		TCP:      &tcp.Carrier{Network: via, Count: meter.Count},
 		Log:      u.node.Log,
 
+		Below:      cmp.Or(u.site, &Site{}).Below,
 		Conditions: u.conditionsForHub(home), Acknowledge: u.node.AcceptAcks, BeforeHello: u.beforeHello(home),
 	})
 	if err != nil {

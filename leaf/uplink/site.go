@@ -16,6 +16,7 @@ import (
 	"petiole/internal/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/export"
+	"petiole/sync/report"
 )
 
 // Site is what a hub supplies to its uplink. A site is a hub that has joined another, its head office.
@@ -24,6 +25,8 @@ type Site struct {
 	Check func() error
 	// Deliver takes the deliverers of the imports, because the hub has its own too.
 	Deliver func([]deliverer.Spec)
+	// Below describes the hub's own edges.
+	Below *report.Below
 	// Cluster is nil at a single hub, which keeps everything where an edge does.
 	Cluster Cluster
 }

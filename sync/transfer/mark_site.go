@@ -129,7 +129,7 @@ func (s *Sender) sources() [][]book.Source {
 }
 
 // summarized reports whether the rules have closed all windows that a question's readings may be in. The reading of
-// a site's edge joins a window at its arrival, which may be days after the edge has acknowledged it.
+// a site's edge may join the window of its arrival, days after the edge has acknowledged it.
 func (q *markQueue) summarized(c question) bool {
 	return c.Basis == nil || c.Basis.Books == 0 || !slices.ContainsFunc(q.readings, func(l *export.Ledger) bool {
 		since, known := l.OpenSince()

@@ -1,0 +1,123 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/subject"
+	"petiole/sync/report"
+)
+
+// belowOf returns what a site's link needs to know about the site's edges.
+func belowOf(n *app.Node) *report.Below {
+	return &report.Below{Edges: siteEdges{n}.sums, Books: siteEdges{n}.supplies}
+}
+
+// siteEdges reads the state of a site's edges. Their listener may restart, or run on another node.
+type siteEdges struct{ node *app.Node }
+
+func (s siteEdges) sums() *fleet.Below {
+	r, ok := s.node.Fleet()
+	if !ok && s.node.Config().Edges != nil {
+		return nil
+	}
+	return r.Below()
+}
+
+func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]book.Source) ([]book.Supply, error) {
+	ctx, cancel := context.WithTimeout(ctx, booksTimeout)
+	defer cancel()
+	statements, err := ownStatements(ctx, s.node, book.Query{Fresh: fresh})
+	if err != nil {
+		return nil, err
+	}
+	byStream := map[filledStream][]book.Statement{}
+	var streams []filledStream // in order, so that equal books give equal supplies
+	for _, st := range statements {
+		at := filledStream{st.Account, st.Stream}
+		if byStream[at] == nil {
+			streams = append(streams, at)
+		}
+		byStream[at] = append(byStream[at], st)
+	}
+	supplies, all := make([]book.Supply, len(exported)), slices.Concat(exported...)
+	for _, f := range streams {
+		unexported := !slices.ContainsFunc(all, f.is)
+		for i, sources := range exported {
+			direct := slices.ContainsFunc(sources, f.is)
+			indirect := slices.ContainsFunc(sources, func(x book.Source) bool { return s.copies(x, f) || unexported && s.passesBy(x, f) })
+			if supply := &supplies[i]; direct || indirect {
+				supply.Statements = append(supply.Statements, byStream[f]...)
+				supply.Indirect, supply.Trimmed = supply.Indirect || indirect, supply.Trimmed || s.trimmed(f)
+			}
+		}
+	}
+	return supplies, nil
+}
+
+// filledStream is a stream of the site to which its edges export.
+type filledStream struct{ account, name string }
+
+func (f filledStream) is(x book.Source) bool { return x.Account == f.account && x.Stream == f.name }
+
+func (s siteEdges) trimmed(f filledStream) bool {
+	st, ok := s.node.Engine.StreamOf(f.account, f.name)
+	return ok && st.State().First > 1
+}
+
+// copies reports whether x may get the messages of f through mirrors, sources or f's republish.
+func (s siteEdges) copies(x book.Source, f filledStream) bool {
+	streams := streamsOf(s.node)
+	var republished []string
+	if c := streams.Config(f.account, f.name); c != nil && c.RePublish != nil && x.Account == f.account {
+		to := c.RePublish.Destination
+		if i := strings.IndexAny(to, "{$"); i >= 0 { // a function can give any tokens
+			to = to[:strings.LastIndexByte(to[:i], '.')+1] + ">"
+		}
+		republished = []string{cmp.Or(to, ">")}
+	}
+	reads := func(src *api.StreamSource) bool {
+		return src != nil && src.Name == f.name && (src.External == nil) == (x.Account == f.account)
+	}
+	return !f.is(x) && slices.ContainsFunc(streams.Feeders(x.Account, x.Stream), func(name string) bool {
+		c := streams.Config(x.Account, name)
+		return c != nil && (reads(c.Mirror) || slices.ContainsFunc(c.Sources, reads) || subject.AnyOverlap(c.Subjects, republished))
+	})
+}
+
+// passesBy reports whether an export selects subjects that edges send to f. It does not get those messages, although
+// its owner probably expects that.
+func (s siteEdges) passesBy(x book.Source, f filledStream) bool {
+	registry := registryOf(s.node)
+	return len(x.Subjects) > 0 && x.Account == f.account && registry != nil && slices.ContainsFunc(registry.List(), func(d devices.Device) bool {
+		return cmp.Or(d.Account, accounts.Global) == f.account && subject.AnyOverlap(x.Subjects, storedSubjects(&d, f.name))
+	})
+}
+
+// storedSubjects returns the subjects that an edge's messages have in a stream, as far as its plan shows them.
+func storedSubjects(d *devices.Device, stream string) (list []string) {
+	for _, x := range d.Exports {
+		switch prefix := config.ExpandPrefix(x.Prefix, d.Name); {
+		case x.To != stream:
+		case prefix == "":
+			list = append(list, x.Subjects...)
+		case len(x.Subjects) == 0:
+			list = append(list, prefix+".>")
+		default:
+			for _, s := range x.Subjects {
+				list = append(list, prefix+"."+s)
+			}
+		}
+	}
+	return list
+}
