@@ -1,6 +1,7 @@
 package site
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sync"
@@ -20,13 +21,23 @@ type peer struct {
 	heard      time.Time
 	ahead      time.Duration // of the holder's clock
 	conditions health.List
+	since      map[health.Code]time.Time // when each kind began
 }
+
+func (p *peer) fresh() bool { return time.Since(p.heard) < staleAfter }
 
 func (ps *peers) note(name string, p peer) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.byName == nil {
 		ps.byName = map[string]peer{}
+	}
+	p.heard, p.since = time.Now(), map[health.Code]time.Time{}
+	before := ps.byName[name]
+	for _, c := range p.conditions {
+		if p.since[c.Code] = p.heard; before.fresh() {
+			p.since[c.Code] = cmp.Or(before.since[c.Code], p.heard)
+		}
 	}
 	ps.byName[name] = p
 }
@@ -38,13 +49,17 @@ func (ps *peers) clockOffset(name string) time.Duration {
 	return ps.byName[name].ahead
 }
 
-// addConditions returns list with the kinds of condition that fail only on other nodes.
+// addConditions returns list with the kinds of condition that fail only on other nodes. They must have lasted, because
+// those of a node's start would arrive after their end.
 func (ps *peers) addConditions(list health.List) health.List {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(ps.byName)) {
-		if p, failing := ps.byName[name], list.Failing(); time.Since(p.heard) < staleAfter {
-			list = slices.Concat(list, p.conditions.Filter(func(c health.Condition) bool { return c.Fails() && !failing.Has(c.Code) }).About("node "+name))
+		if p, failing := ps.byName[name], list.Failing(); p.fresh() {
+			news := func(c health.Condition) bool {
+				return !failing.Has(c.Code) && p.heard.Sub(p.since[c.Code]) >= staleAfter
+			}
+			list = slices.Concat(list, p.conditions.Filter(news).About("node "+name))
 		}
 	}
 	return list

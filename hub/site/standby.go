@@ -40,7 +40,7 @@ func (m *member) answerHeartbeat(_ context.Context, from string, h heartbeat) (a
 		return nil, errNoHolder
 	}
 	m.refusals.add(h.Refusals)
-	t.peers.note(from, peer{time.Now(), h.Clock.Sub(m.app.Engine.Now()), h.Conditions})
+	t.peers.note(from, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions})
 	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks()}
 	l.Describe(&v.Status)
 	return v, nil
@@ -82,7 +82,7 @@ func (m *member) sendHeartbeats(ctx context.Context) {
 	for {
 		list, _ := conditions()
 		m.sendHeartbeat(ctx, list.Filter(func(c health.Condition) bool { // the holder knows its link better
-			return !c.Code.Has(health.Link) && c.Code != health.LinkRestarting
+			return c.Fails() && !c.Code.Has(health.Link) && c.Code != health.LinkRestarting
 		}))
 		if !retry.Sleep(ctx, tick) {
 			return

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/internal/health"
@@ -58,9 +59,17 @@ func (r *Report) complete(e *Edge, parts ...health.List) health.List {
 		}
 	}
 	list = slices.DeleteFunc(list, e.excused)
+	if e.Site {
+		for i := range list {
+			list[i].Text = siteCommands.Replace(list[i].Text)
+		}
+	}
 	list.Sort()
 	return list
 }
+
+// siteCommands turns the advice for an edge into that for a site, which runs the program hub.
+var siteCommands = strings.NewReplacer("`edge status", "`hub status", "`edge plan", "`hub plan", "`edge join", "`hub join", "`edge ack", "`hub ack", "`edge why", "`hub why")
 
 // reported returns a copy of the edge's own conditions. Of an absent edge, only the losses still hold.
 func (r *Report) reported(e *Edge) health.List {

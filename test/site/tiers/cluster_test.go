@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -162,6 +163,7 @@ func TestHeadOfficeHearsOfEachNode(t *testing.T) {
 		second.Configure("no such key", "")
 		s.wantError(second.Reload(), "")
 		s.wantCheck(s.office, string(health.ReloadRefused))
+		s.wantCheck(s.office, "`hub status`")
 		third.PowerCut()
 		s.wantCheck(s.office, string(health.NodeOffline))
 	})
@@ -227,6 +229,55 @@ func TestLaggingNodeTakesOver(t *testing.T) {
 		s.handTo(lagging)
 		time.Sleep(20 * time.Second)
 		s.Net.Heal()
+		s.wantWhole()
+	})
+}
+
+// hang keeps a holder from giving its link up, as a slow reload does.
+func (s *shop) hang(m *site.Machine) (wake func()) {
+	woken := make(chan struct{})
+	go func() { _ = m.Node().Reconfigure(func() error { <-woken; return nil }) }()
+	return sync.OnceFunc(func() { close(woken) })
+}
+
+func TestDeposedHolderSendsOn(t *testing.T) {
+	runShop(t, nats.StreamConfig{}, func(s *shop) {
+		former, leader, next := s.roles()
+		s.lead(leader, "SALES")
+		s.sell(leader, 3)
+		s.wantWhole()
+		wake := s.hang(former)
+		defer wake()
+		s.Cut(next, s.office)
+		s.handTo(next)
+		s.Cut(next, leader)
+		s.sell(leader, 3)
+		s.wantSales()
+		s.Net.Heal()
+		s.Cut(next, leader)
+		time.Sleep(30 * time.Second) // head office answers with more than the new holder has
+		s.Net.Heal()
+		wake()
+		s.wantWhole()
+	})
+}
+
+func TestDeposedHolderStaysAway(t *testing.T) {
+	runShop(t, nats.StreamConfig{}, func(s *shop) {
+		former, next, _ := s.roles()
+		s.sell(next, 3)
+		s.wantWhole()
+		wake := s.hang(former)
+		defer wake()
+		s.handTo(next)
+		s.shows("the new link", "true", func() any { return next.Node().Status().Hub.Connected })
+		since := s.row().Connected
+		time.Sleep(3 * time.Minute)
+		if now := s.row().Connected; !now.Equal(since) {
+			t.Fatalf("the link of %v was displaced at %v", since, now)
+		}
+		wake()
+		s.sell(next, 3)
 		s.wantWhole()
 	})
 }
