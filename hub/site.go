@@ -9,6 +9,7 @@ import (
 	"petiole/hub/site"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet/invite"
 	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 )
@@ -19,9 +20,10 @@ const siteVersion = 6
 // siteHooks returns the hooks with which a hub can join another.
 func siteHooks(n *app.Node, d *deliveries) app.Hooks {
 	s := uplink.Site{
-		Check:   func() error { return checkSite(n) },
-		Deliver: d.setImports,
-		Below:   belowOf(n),
+		Check:      func() error { return checkSite(n) },
+		CheckToken: func(t *invite.Token) error { return checkNotOwnToken(n, t.Secret.String()) },
+		Deliver:    d.setImports,
+		Below:      belowOf(n),
 	}
 	if c := n.Config(); c.Cluster != nil && c.JetStream.Enabled {
 		return site.Hooks(n, s, func() *node.Node { return clusterNode(n) })
@@ -45,7 +47,7 @@ func checkSite(n *app.Node) error {
 			return app.Exit(app.ExitUnavailable, forOperator(err))
 		}
 	}
-	return nil
+	return checkNoSites(n)
 }
 
 // checkSiteConfig refuses settings under which a single site would silently lose its link.
@@ -56,6 +58,8 @@ func checkSiteConfig(c *config.Config) error {
 		return errors.New("this hub has joined another, and a hub with gateways is a region: start it without the `gateway` block, and run `hub leave` first")
 	case c.Cluster != nil:
 		return errors.New("this hub has joined another as a single server: start it without the `cluster` block, run `hub leave` first, and join again as a cluster")
+	case len(c.LeafNodes.Remotes) > 0:
+		return errors.New("this hub has joined another, so messages could circle through `leafnodes { remotes }`: remove them, and let the other server join this hub's port for leaf nodes, or run `hub leave` before you add them")
 	}
 	return nil
 }

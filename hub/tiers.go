@@ -18,8 +18,8 @@ func admitTier(n *app.Node, site bool) error {
 	if !site || n.Config().Uplink == nil {
 		return nil
 	}
-	return &frame.Error{Code: frame.CodeDenied, Text: "that hub has joined a head office, so it admits only edges: " +
-		"get an invitation from its head office, or run `hub leave` at that hub"}
+	return &frame.Error{Code: frame.CodeDenied, Text: "the inviting hub has joined a head office itself, so it admits only edges: " +
+		"get an invitation from its head office, or run `hub leave` at the inviting hub"}
 }
 
 // tieredDevices keeps a refused site from using up its invitation, and from counting as a site of this hub.
@@ -49,8 +49,8 @@ func checkNoSites(n *app.Node) error {
 		return err
 	}
 	if sites := invited.Sites(); len(sites) > 0 {
-		return fmt.Errorf("this hub has sites, so it cannot join another: there are at most three tiers. "+
-			"Join its sites, such as %q, to the other hub, and shut them out here with `hub edges revoke`", sites[0])
+		return app.Exit(app.ExitConfig, fmt.Errorf("this hub has sites, so it cannot join another: there are at most three tiers. "+
+			"Join its sites, such as %q, to the other hub, and shut them out here with `hub edges revoke`", sites[0]))
 	}
 	return nil
 }
@@ -59,7 +59,7 @@ func checkNoSites(n *app.Node) error {
 func checkNotOwnToken(n *app.Node, secret string) error {
 	invited, err := readRegistry(n)
 	if invited != nil && invited.Issued(secret) {
-		return errors.New("this hub has made that invitation, and cannot join itself: run the command at the site, where the token is still valid")
+		return app.Exit(app.ExitConfig, errors.New("this hub has made that invitation, and cannot join itself: run the command at the site, where the token is still valid"))
 	}
 	return err
 }

@@ -72,7 +72,7 @@ func TestNewerFormats(t *testing.T) {
 		if err := l.Replay(func(wal.Record) error { return nil }); err != nil {
 			return err
 		}
-		_, err = l.Append(group, nil, []byte{20, 1, 2, 3})
+		_, err = l.Append(group, nil, []byte{31, 1, 2, 3}) // no record has that kind yet
 		return errors.Join(err, l.Close())
 	}
 	streamFile := func(dir, name string) string { return filepath.Join(dir, "streams", catalog.GroupDir(2), name) }

@@ -96,7 +96,7 @@ func (u *Uplink) nameAtHub(device string) string {
 
 // join is [JoinHub] within the running node.
 func (u *Uplink) join(ctx context.Context, t *invite.Token, given config.Choices) (*invite.Welcome, error) {
-	if err := u.checkJoin(given); err != nil {
+	if err := u.checkJoin(t, given); err != nil {
 		return nil, err
 	}
 	return u.store().join(ctx, u.node.Machine().Network, u.node.Config(), t, given, u.node.Broker.Name(), u.node.Log)

@@ -10,12 +10,14 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/deliverer"
 	"petiole/internal/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/export"
+	"petiole/sync/frame"
 	"petiole/sync/report"
 )
 
@@ -23,6 +25,8 @@ import (
 type Site struct {
 	// Check returns why the hub may not be a site. It runs before each join and each connection.
 	Check func() error
+	// CheckToken returns why the hub may not use an invitation.
+	CheckToken func(*invite.Token) error
 	// Deliver takes the deliverers of the imports, because the hub has its own too.
 	Deliver func([]deliverer.Spec)
 	// Below describes the hub's own edges.
@@ -142,8 +146,11 @@ func (u *Uplink) beforeHello(home Home) func(context.Context) error {
 		return nil
 	}
 	return func(ctx context.Context) error {
-		if err := u.site.Check(); err != nil || home == nil {
-			return err
+		if err := u.site.Check(); err != nil {
+			return frame.ErrorOf(err, frame.CodeDenied) // the status shows the reason of a refusal
+		}
+		if home == nil {
+			return nil
 		}
 		return home.Confirm(ctx)
 	}

@@ -1,6 +1,7 @@
 package uplink
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 	"petiole/internal/retry"
@@ -47,8 +49,8 @@ func (u *Uplink) hasJoined() bool {
 	return c.Joined() || c.HubUnknown != ""
 }
 
-// checkJoin returns why a hub may not join with these choices.
-func (u *Uplink) checkJoin(given config.Choices) error {
+// checkJoin returns why a hub may not join with this token and these choices.
+func (u *Uplink) checkJoin(t *invite.Token, given config.Choices) error {
 	switch {
 	case u.site == nil:
 		return nil
@@ -57,7 +59,7 @@ func (u *Uplink) checkJoin(given config.Choices) error {
 	case u.cluster() != nil && len(given.Deny) > 0:
 		return app.Exit(app.ExitUsage, errors.New(plan.ClusterDeniesNothing+": join with --ask instead, and approve each plan"))
 	}
-	return u.site.Check()
+	return cmp.Or(u.site.CheckToken(t), u.site.Check())
 }
 
 func (u *Uplink) joinCommand(ctx context.Context, _ string, request []byte) (any, error) {

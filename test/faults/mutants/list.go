@@ -43,6 +43,8 @@ var regressions = []bug{
 	failing("silentrebuild", "sync/feed", "TestUnprocessedMessagesAreReported"),
 	failing("newidentity", "sync/feed", "TestCopiesContinueThroughRebuilds"),
 	failing("reexport", "test/site/ledger", "TestRestoredCopies"),
+	failing("flat", "test/site/tiers", "TestRowsSurviveThePlantsRestore"),
+	failing("fourtiers", "test/site/tiers", "TestAtMostThreeTiers"),
 	failing("ackwhensent", "sync/live", "TestMQTTWriteToImport"),
 	failing("absentasconnected", "internal/mqtt", "TestSharePrefersConnectedMember"),
 	failing("queuedeliveries", "internal/mqtt", "TestSessionQueuesOnlyPublications"),
