@@ -19,11 +19,14 @@ func linkCondition(code health.Code, reason string) health.Condition {
 // silence says why an edge has no link.
 func (r *Report) silence(e *Edge, neighbours, hasLost bool) health.Condition {
 	const unreachable = "Check that the hub runs, then the network cable and the router: the hub cannot be reached."
+	const moveLink = " If the site is a cluster, `nats server cluster step-down` there moves the link to another node."
 	switch here := r.Here != ""; {
 	case e.Refused != "":
 		return linkCondition(health.LinkRefused, e.Refused)
 	case here && e.Obstacle != "":
 		return linkCondition(health.LinkObstacle, e.Obstacle)
+	case e.Site && here:
+		return health.LinkDown.New("Check that head office runs, then the network: it cannot be reached." + moveLink)
 	case here && (hasLost || e.Disk.Full || e.Disk.Limit != ""):
 		return health.LinkDown.New(unreachable)
 	case here:
@@ -32,6 +35,8 @@ func (r *Report) silence(e *Edge, neighbours, hasLost bool) health.Condition {
 		return health.LinkNodeDown.New("Look at node %s of the hub: it is down or cut off, and the edge has reached no other.", e.Node)
 	case r.Rollout.onTrial(e.Name):
 		return health.LinkDown.New("Wait: it has restarted for an upgrade. If the new version does not link, the old one returns.")
+	case e.Site:
+		return health.LinkDown.New("Call the site: are the router and its computers switched on?" + moveLink)
 	case neighbours:
 		return health.LinkDown.New("Check its power and network cable: its neighbours are in touch.")
 	}

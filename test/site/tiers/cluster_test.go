@@ -163,9 +163,13 @@ func TestHeadOfficeHearsOfEachNode(t *testing.T) {
 		second.Configure("no such key", "")
 		s.wantError(second.Reload(), "")
 		s.wantCheck(s.office, string(health.ReloadRefused))
-		s.wantCheck(s.office, "`hub status`")
 		third.PowerCut()
 		s.wantCheck(s.office, string(health.NodeOffline))
+		s.Cut(holder, s.office)
+		s.wantCheck(s.office, "nats server cluster step-down")
+		s.handTo(second)
+		s.sell(second, 1)
+		s.wantSales()
 	})
 }
 

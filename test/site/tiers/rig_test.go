@@ -30,8 +30,10 @@ type world struct {
 	clients map[*app.Node]*nats.Conn
 }
 
-func run(t *testing.T, script func(*world)) {
-	site.Run(t, 1, func(s *site.Site) {
+func run(t *testing.T, script func(*world)) { runSeed(t, 1, script) }
+
+func runSeed(t *testing.T, seed uint64, script func(*world)) {
+	site.Run(t, seed, func(s *site.Site) {
 		script(&world{Site: s, office: s.Hubs("", "office")[0], clients: map[*app.Node]*nats.Conn{}})
 	})
 }
@@ -94,14 +96,17 @@ func (w *world) shows(what, want string, value func() any) {
 func (w *world) wantSales(lost ...string) {
 	w.T.Helper()
 	want := slices.DeleteFunc(slices.Sorted(slices.Values(w.sold)), func(s string) bool { return slices.Contains(lost, s) })
-	w.shows("the sales at head office", fmt.Sprint(want), func() any {
-		var got []string
-		if st, ok := w.office.Node().Engine.StreamOf("$G", "SALES"); ok {
-			w.Must("read", st.Range(1, func(m storage.Message) bool { got = append(got, string(m.Data)); return true }))
-		}
-		slices.Sort(got)
-		return got
-	})
+	w.shows("the sales at head office", fmt.Sprint(want), func() any { return w.stored() })
+}
+
+// stored returns the sorted payloads in head office's stream.
+func (w *world) stored() []string {
+	var got []string
+	if st, ok := w.office.Node().Engine.StreamOf("$G", "SALES"); ok {
+		w.Must("read", st.Range(1, func(m storage.Message) bool { got = append(got, string(m.Data)); return true }))
+	}
+	slices.Sort(got)
+	return got
 }
 
 // row returns what head office knows of its only site.
