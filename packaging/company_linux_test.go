@@ -28,6 +28,9 @@ var hosts = []host{
 	{"on the new hub", "new-hub"},
 	{"on node b", "b"},
 	{"on node c", "c"},
+	{"on node a", "a"},
+	{"at the plant", "plant"},
+	{"on the gateway", "gateway"},
 }
 
 // company is a network of machines with the packages. The hub's machine has the switch, and PostgreSQL.
