@@ -48,7 +48,7 @@ func (m *Member) serveBooks() {
 		}
 		return none, tracker.ClosePeriods(list)
 	})
-	serve(m.o.Mesh, serviceInspect, func(ctx context.Context, list []edges.Inquiry) ([]edges.History, error) {
+	mesh.ServeJSON(m.o.Mesh, serviceInspect, func(ctx context.Context, list []edges.Inquiry) ([]edges.History, error) {
 		// The history of a deposed leader would look like a restore.
 		return slices.DeleteFunc(edges.Inspect(m.o.Engine, list), func(h edges.History) bool {
 			st, ok := m.o.Engine.StreamOf(h.Account, h.Stream)
@@ -81,7 +81,7 @@ func Statements(ctx context.Context, m *mesh.Mesh, q book.Query) ([]book.Stateme
 	if owner == "" {
 		return nil, ErrNoTracker
 	}
-	list, err := call[[]book.Statement](ctx, m, owner, serviceStatements, q)
+	list, err := mesh.CallJSON[[]book.Statement](ctx, m, owner, serviceStatements, q)
 	if errors.Is(err, peering.ErrNoService) {
 		err = errOlderOwner
 	}
@@ -92,7 +92,7 @@ func Statements(ctx context.Context, m *mesh.Mesh, q book.Query) ([]book.Stateme
 func (l *Listener) ClosePeriods(list []book.Closing) error {
 	ctx, cancel := context.WithTimeout(l.work.ctx, 3*commitTimeout)
 	defer cancel()
-	if _, err := call[struct{}](ctx, l.m.o.Mesh, l.ownerName(), serviceClose, list); err != nil {
+	if _, err := mesh.CallJSON[struct{}](ctx, l.m.o.Mesh, l.ownerName(), serviceClose, list); err != nil {
 		return fmt.Errorf("the cluster has not confirmed the closure (%w): run the command again", err)
 	}
 	return nil

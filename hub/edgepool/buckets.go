@@ -8,6 +8,7 @@ import (
 
 	"petiole/hub/edges"
 	"petiole/hub/ingest"
+	"petiole/hub/mesh"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 )
@@ -34,7 +35,7 @@ func (m *Member) serveBuckets(kind bucketKind) {
 		}
 		return st, ingest.Confirm(ctx, st)
 	}
-	serve(m.o.Mesh, kind.read, func(ctx context.Context, account string) ([]edges.Record, error) {
+	mesh.ServeJSON(m.o.Mesh, kind.read, func(ctx context.Context, account string) ([]edges.Record, error) {
 		st, err := led(ctx, account)
 		if err != nil {
 			return nil, err
@@ -46,7 +47,7 @@ func (m *Member) serveBuckets(kind bucketKind) {
 		}
 		return records, err
 	})
-	serve(m.o.Mesh, kind.write, func(ctx context.Context, w bucketWrite) (struct{}, error) {
+	mesh.ServeJSON(m.o.Mesh, kind.write, func(ctx context.Context, w bucketWrite) (struct{}, error) {
 		st, err := led(ctx, w.Account)
 		if err == nil {
 			err = edges.WriteBucket(m.o.Engine, st, w.Records)
@@ -108,7 +109,7 @@ func (b *buckets) fetch(ctx context.Context, account string) ([]edges.Record, er
 	if node == "" {
 		return nil, api.ErrClusterNotAvail
 	}
-	return call[[]edges.Record](ctx, b.Mesh, node, b.read, account)
+	return mesh.CallJSON[[]edges.Record](ctx, b.Mesh, node, b.read, account)
 }
 
 // canReadMore reports whether an unread bucket can be read now, or is gone.
@@ -164,7 +165,7 @@ func (b *buckets) Write(account string, records []edges.Record) error {
 		return api.ErrClusterNotAvail
 	}
 	b.exists[account] = true
-	_, err := call[struct{}](ctx, b.Mesh, node, b.write, bucketWrite{account, records})
+	_, err := mesh.CallJSON[struct{}](ctx, b.Mesh, node, b.write, bucketWrite{account, records})
 	if err != nil && (ctx.Err() != nil || b.Leader(account, b.stream) != node) {
 		return errors.Join(api.ErrClusterNotAvail, err)
 	}

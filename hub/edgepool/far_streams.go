@@ -67,7 +67,7 @@ func askCluster[A any](m *Member, cluster, service string, questions any) (answe
 	}
 	ctx, cancel := context.WithTimeout(m.work.ctx, clusterTimeout)
 	defer cancel()
-	if answers, err = call[[]A](ctx, m.o.Regions, cluster, service, questions); ctx.Err() != nil {
+	if answers, err = mesh.CallJSON[[]A](ctx, m.o.Regions, cluster, service, questions); ctx.Err() != nil {
 		m.far.silent.Store(cluster, time.Now())
 	}
 	return answers, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/hub/edges"
+	"petiole/hub/mesh"
 	"petiole/internal/fleet"
 	"petiole/sync/frame"
 )
@@ -57,25 +58,25 @@ func (m *Member) serveFleet() {
 	serveListener(m, serviceUse, func(_ context.Context, l *Listener, n fleet.UseNotice) (bool, error) {
 		return l.Hub.NotifyUse(n), nil
 	})
-	serve(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
+	mesh.ServeJSON(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
 		return edges.Measure(m.o.Engine, list), nil
 	})
-	serve(m.o.Mesh, serviceReaders, func(_ context.Context, list []fleet.Stream) ([]edges.Reader, error) {
+	mesh.ServeJSON(m.o.Mesh, serviceReaders, func(_ context.Context, list []fleet.Stream) ([]edges.Reader, error) {
 		return edges.Readers(m.o.Engine, list), nil
 	})
-	serve(m.o.Mesh, serviceOutlines, func(_ context.Context, list []fleet.Stream) ([]edges.Outline, error) {
+	mesh.ServeJSON(m.o.Mesh, serviceOutlines, func(_ context.Context, list []fleet.Stream) ([]edges.Outline, error) {
 		return edges.Outlines(m.o.Engine, list), nil
 	})
-	serve(m.o.Mesh, serviceShares, func(_ context.Context, list []edges.Sender) ([]edges.Share, error) {
+	mesh.ServeJSON(m.o.Mesh, serviceShares, func(_ context.Context, list []edges.Sender) ([]edges.Share, error) {
 		return edges.Shares(m.o.Engine, list), nil
 	})
-	serve(m.o.Mesh, serviceBacklogs, func(_ context.Context, list []edges.Position) ([]edges.Backlog, error) {
+	mesh.ServeJSON(m.o.Mesh, serviceBacklogs, func(_ context.Context, list []edges.Position) ([]edges.Backlog, error) {
 		return edges.Count(m.o.Engine, list), nil
 	})
 }
 
 func serveListener[Q, A any](m *Member, service string, fn func(context.Context, *Listener, Q) (A, error)) {
-	serve(m.o.Mesh, service, func(ctx context.Context, req Q) (resp A, err error) {
+	mesh.ServeJSON(m.o.Mesh, service, func(ctx context.Context, req Q) (resp A, err error) {
 		if l := m.listener.Load(); l != nil {
 			return fn(ctx, l, req)
 		}
@@ -135,7 +136,7 @@ func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
 	}
 	for node, led := range byLeader {
 		ctx, cancel := context.WithTimeout(l.work.ctx, commitTimeout)
-		backlogs, _ := call[[]edges.Backlog](ctx, l.m.o.Mesh, node, serviceBacklogs, led) // after an error the tracker keeps its last counts
+		backlogs, _ := mesh.CallJSON[[]edges.Backlog](ctx, l.m.o.Mesh, node, serviceBacklogs, led) // after an error the tracker keeps its last counts
 		cancel()
 		list = append(list, backlogs...)
 	}

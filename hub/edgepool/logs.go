@@ -5,6 +5,7 @@ import (
 	"iter"
 
 	"petiole/hub/edgelogs"
+	"petiole/hub/mesh"
 )
 
 const serviceLogs = "edges.logs"
@@ -13,7 +14,7 @@ const serviceLogs = "edges.logs"
 func (m *Member) SetLogs(k *edgelogs.Keeper) { m.logs.Store(k) }
 
 func (m *Member) serveLogs() {
-	serve(m.o.Mesh, serviceLogs, func(ctx context.Context, c edgelogs.Call) (edgelogs.Answer, error) {
+	mesh.ServeJSON(m.o.Mesh, serviceLogs, func(ctx context.Context, c edgelogs.Call) (edgelogs.Answer, error) {
 		switch k := m.logs.Load(); {
 		case k != nil:
 			return k.Serve(ctx, c), nil
@@ -34,7 +35,7 @@ func (m *Member) CallLogs(ctx context.Context, c edgelogs.Call) iter.Seq[edgelog
 		answers := make(chan edgelogs.Answer, len(nodes))
 		for node := range nodes {
 			go func() {
-				a, err := call[edgelogs.Answer](ctx, m.o.Mesh, node, serviceLogs, c)
+				a, err := mesh.CallJSON[edgelogs.Answer](ctx, m.o.Mesh, node, serviceLogs, c)
 				if err != nil {
 					a.Error = err.Error()
 				}

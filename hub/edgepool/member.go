@@ -17,7 +17,6 @@ package edgepool
 
 import (
 	"context"
-	"encoding/json"
 	"log/slog"
 	"slices"
 	"sync"
@@ -222,38 +221,6 @@ func (w *workers) follow(fn func(context.Context) error) {
 	})
 }
 
-// serve registers a service whose request and response are JSON.
-func serve[Q, A any](m *mesh.Mesh, service string, fn func(context.Context, Q) (A, error)) {
-	m.Serve(service, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
-		var req Q
-		if err := json.Unmarshal(doc, &req); err != nil {
-			return nil, err
-		}
-		resp, err := fn(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(resp)
-	})
-}
-
-// caller reaches the nodes of this cluster, or other clusters.
-type caller interface {
-	Call(ctx context.Context, to, service string, req []byte) ([]byte, error)
-}
-
-// call calls a service whose request and response are JSON.
-func call[A any](ctx context.Context, via caller, to, service string, req any) (resp A, err error) {
-	doc, err := json.Marshal(req)
-	if err == nil {
-		doc, err = via.Call(ctx, to, service, doc)
-	}
-	if err == nil {
-		err = json.Unmarshal(doc, &resp)
-	}
-	return resp, err
-}
-
 // everyNode lists this node and all that are up.
 func (m *Member) everyNode() []mesh.Peer {
 	return append([]mesh.Peer{{Name: m.o.Mesh.Name()}}, m.o.Mesh.Peers()...)
@@ -281,7 +248,7 @@ func callEach[A any](m *mesh.Mesh, nodes []mesh.Peer, service string, req any) m
 	)
 	for _, p := range nodes {
 		wg.Go(func() {
-			if a, err := call[A](ctx, m, p.Name, service, req); err == nil {
+			if a, err := mesh.CallJSON[A](ctx, m, p.Name, service, req); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				responses[p.Name] = a

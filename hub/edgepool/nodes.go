@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
@@ -40,7 +41,7 @@ type survey map[string]nodeState
 func (m *Member) SetDescribe(fn func() fleet.Node) { m.describe.Store(&fn) }
 
 func (m *Member) serveNodes() {
-	serve(m.o.Mesh, serviceNode, func(context.Context, any) (s nodeState, _ error) {
+	mesh.ServeJSON(m.o.Mesh, serviceNode, func(context.Context, any) (s nodeState, _ error) {
 		s.Node = (*m.describe.Load())()
 		for _, p := range m.o.Mesh.Peers() {
 			s.Peers = append(s.Peers, p.Name)
@@ -70,7 +71,7 @@ func (m *Member) survey(ctx context.Context) survey {
 	)
 	for _, p := range m.everyNode() {
 		wg.Go(func() {
-			s, err := call[nodeState](ctx, m.o.Mesh, p.Name, serviceNode, nil)
+			s, err := mesh.CallJSON[nodeState](ctx, m.o.Mesh, p.Name, serviceNode, nil)
 			switch {
 			case errors.Is(err, context.DeadlineExceeded):
 				s.Node = fleet.Node{Free: -1, Trouble: "it is connected and does not answer: check its machine and its log"}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/hub/edges"
+	"petiole/hub/mesh"
 	"petiole/hub/meta"
 )
 
@@ -114,7 +115,7 @@ func callOwner[A any](l *Listener, service string, req any) (A, error) {
 	ctx, cancel := context.WithTimeout(l.work.ctx, 2*callTimeout)
 	defer cancel()
 	if name := l.owner.name.Load(); name != nil {
-		resp, err := call[A](ctx, l.m.o.Mesh, *name, service, req)
+		resp, err := mesh.CallJSON[A](ctx, l.m.o.Mesh, *name, service, req)
 		if ctx.Err() != nil {
 			l.owner.hung.Store(&timeout{*name, time.Now()})
 		}
@@ -122,7 +123,7 @@ func callOwner[A any](l *Listener, service string, req any) (A, error) {
 			return resp, err
 		}
 	}
-	return call[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
+	return mesh.CallJSON[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
 }
 
 // runTracker keeps the tracker of edge health open for as long as this node is the one that should

@@ -29,7 +29,7 @@ func RemoteReport(m *mesh.Mesh) (fleet.Report, bool) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*callTimeout)
 	defer cancel()
-	r, err := call[fleet.Report](ctx, m, owner, serviceReport, nil)
+	r, err := mesh.CallJSON[fleet.Report](ctx, m, owner, serviceReport, nil)
 	if err != nil {
 		return fleet.Report{}, false
 	}

@@ -3,6 +3,7 @@ package edgepool
 import (
 	"context"
 
+	"petiole/hub/mesh"
 	"petiole/sync/link"
 )
 
@@ -16,5 +17,5 @@ func (m *Member) serveSources() {
 
 // AskSources is [link.Hub.AskSources] at the node that has the edge's link.
 func (l *Listener) AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error) {
-	return call[[]byte](ctx, l.m.o.Mesh, node, serviceSources, c)
+	return mesh.CallJSON[[]byte](ctx, l.m.o.Mesh, node, serviceSources, c)
 }

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"petiole/hub/mesh"
 )
 
 const (
@@ -124,7 +126,7 @@ func (m *Member) Rebalance(ctx context.Context) (moved, left int) {
 	for round := 0; round < rebalanceRounds && ctx.Err() == nil; round++ {
 		asked := 0
 		for _, mv := range plan(loads) {
-			n, err := call[int](ctx, m.o.Mesh, mv.from, serviceMove, moveRequest{all[mv.to].URLs, mv.edges})
+			n, err := mesh.CallJSON[int](ctx, m.o.Mesh, mv.from, serviceMove, moveRequest{all[mv.to].URLs, mv.edges})
 			if err != nil {
 				m.o.Log.Warn("a node has not moved its edges", "node", mv.from, "error", err)
 			}

@@ -16,12 +16,6 @@ const (
 	serviceSettle   = "router.settle"
 )
 
-// caller calls services on other nodes (through the mesh) or in other clusters (through the
-// gateway).
-type caller interface {
-	Call(ctx context.Context, to, service string, req []byte) ([]byte, error)
-}
-
 // service wraps a typed function as a service with JSON requests and responses, for the mesh or the
 // gateway.
 func service[Req, Res any](fn func(context.Context, *Req) (Res, error)) func(context.Context, string, []byte) ([]byte, error) {
@@ -36,18 +30,6 @@ func service[Req, Res any](fn func(context.Context, *Req) (Res, error)) func(con
 		}
 		return json.Marshal(res)
 	}
-}
-
-// call calls a service.
-func call[Res any](ctx context.Context, via caller, to, service string, req any) (res Res, err error) {
-	body, err := json.Marshal(req)
-	if err == nil {
-		body, err = via.Call(ctx, to, service, body)
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &res)
-	}
-	return res, err
 }
 
 // survey calls the function ask concurrently for each of the names, and returns the results of the

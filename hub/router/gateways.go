@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"petiole/hub/gateway"
+	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
@@ -111,7 +112,7 @@ func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
 // describeForGateway returns the info of this cluster's streams that another cluster has asked for.
 func (r *Router) describeForGateway(ctx context.Context, q *query) (descriptions, error) {
 	if r.o.Engine == nil {
-		return call[descriptions](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceDescribe, q)
+		return mesh.CallJSON[descriptions](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceDescribe, q)
 	}
 	return r.describe(ctx, q), nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/hub/mesh"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
@@ -63,7 +64,7 @@ func (r *request) streamList(ctx context.Context) (any, error) {
 		if home == "" {
 			return r.describe(ctx, q), nil
 		}
-		return call[descriptions](ctx, r.o.Gateway, home, serviceDescribe, q)
+		return mesh.CallJSON[descriptions](ctx, r.o.Gateway, home, serviceDescribe, q)
 	})
 	res := &api.StreamListResponse{Paged: paged, Streams: []*api.StreamInfo{}, Offline: map[string]string{}}
 	for _, name := range names {
@@ -124,7 +125,7 @@ func (r *Router) describe(ctx context.Context, q *query) descriptions {
 		if node == "" {
 			return nil, errNoLeader
 		}
-		return call[descriptions](ctx, r.o.Mesh, node, serviceLed, &query{Account: q.Account, Streams: names, Wait: q.Wait / 2})
+		return mesh.CallJSON[descriptions](ctx, r.o.Mesh, node, serviceLed, &query{Account: q.Account, Streams: names, Wait: q.Wait / 2})
 	}
 	found, open := descriptions{}, slices.Clone(q.Streams)
 	for {

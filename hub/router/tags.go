@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"petiole/hub/internal/peering"
+	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
@@ -41,7 +42,7 @@ func (r *Router) clusterWithTags(ctx context.Context, tags []string, replicas in
 	var unasked []string
 	for _, cluster := range r.o.Gateway.Known() {
 		ctx, cancel := context.WithTimeout(ctx, surveyWait)
-		n, err := call[int](ctx, r.o.Gateway, cluster, serviceTagged, tags)
+		n, err := mesh.CallJSON[int](ctx, r.o.Gateway, cluster, serviceTagged, tags)
 		cancel()
 		switch {
 		case errors.Is(err, peering.ErrNoService):
@@ -62,7 +63,7 @@ func (r *Router) clusterWithTags(ctx context.Context, tags []string, replicas in
 func (r *Router) countTagged(ctx context.Context, tags *[]string) (n int, _ error) {
 	if r.o.Engine == nil {
 		if member := cmp.Or(r.o.Cluster.Members()...); member != "" {
-			return call[int](ctx, r.o.Mesh, member, serviceTagged, tags)
+			return mesh.CallJSON[int](ctx, r.o.Mesh, member, serviceTagged, tags)
 		}
 		return 0, nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"petiole/hub/mesh"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 )
@@ -19,7 +20,7 @@ func (r *request) accountInfo(ctx context.Context) (any, error) {
 	name := r.acc.Name()
 	info := r.usage(name)
 	for _, part := range survey(r.peers(), func(node string) (api.AccountInfo, error) {
-		return call[api.AccountInfo](ctx, r.o.Mesh, node, serviceUsage, name)
+		return mesh.CallJSON[api.AccountInfo](ctx, r.o.Mesh, node, serviceUsage, name)
 	}) {
 		info.AccountTier = info.Plus(part.AccountTier)
 		for tier, u := range info.Tiers {

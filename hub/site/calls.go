@@ -39,21 +39,21 @@ var errNoHolder = errors.New("no node holds the link to head office now: if that
 // serve registers the services. run runs a command of the link.
 func (m *member) serve(run admin.Command) {
 	routes := m.node().Mesh
-	serve(routes, heartbeatService, m.answerHeartbeat)
-	serve(routes, holdService, func(_ context.Context, _ string, q holdRequest) (any, error) {
+	mesh.ServeJSON(routes, heartbeatService, m.answerHeartbeat)
+	mesh.ServeJSON(routes, holdService, func(_ context.Context, q holdRequest) (any, error) {
 		st, ok := m.app.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
 		if !ok || st.UID() != q.UID {
 			return nil, api.ErrStreamNotFound
 		}
 		return struct{}{}, st.Hold(&q.Hold)
 	})
-	serve(routes, releaseService, func(ctx context.Context, _ string, _ struct{}) (any, error) {
+	mesh.ServeJSON(routes, releaseService, func(ctx context.Context, _ struct{}) (any, error) {
 		if t := m.last.Load(); t != nil {
 			retry.SleepOrWake(ctx, callTimeout, t.ctx.Done())
 		}
 		return struct{}{}, nil
 	})
-	serve(routes, commandService, func(ctx context.Context, _ string, q commandRequest) (any, error) {
+	mesh.ServeJSON(routes, commandService, func(ctx context.Context, q commandRequest) (any, error) {
 		if m.tenure.Load() == nil {
 			return nil, errNoHolder
 		}
@@ -67,38 +67,16 @@ func (m *member) atHolder(run admin.Command) admin.Command {
 		if m.tenure.Load() != nil || !m.app.Config().Joined() {
 			return run(ctx, name, request)
 		}
-		q, _ := json.Marshal(commandRequest{name, request}) // strings and bytes always encode
-		answer, err := m.node().Mesh.Call(ctx, holderOf(m.node().Cluster), commandService, q)
+		answer, err := mesh.CallJSON[json.RawMessage](ctx, m.node().Mesh, holderOf(m.node().Cluster), commandService, commandRequest{name, request})
 		if _, refused := errors.AsType[*mesh.RemoteError](err); err != nil && !refused {
 			return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("%w (%w)", errNoHolder, err))
 		}
-		return json.RawMessage(answer), err
+		return answer, err
 	}
 }
 
-func serve[Q any](m *mesh.Mesh, service string, fn func(ctx context.Context, from string, request Q) (any, error)) {
-	m.Serve(service, func(ctx context.Context, from string, request []byte) ([]byte, error) {
-		var q Q
-		if err := json.Unmarshal(request, &q); err != nil {
-			return nil, err
-		}
-		answer, err := fn(ctx, from, q)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(answer)
-	})
-}
-
-func call[A any](ctx context.Context, m *mesh.Mesh, node, service string, request any) (answer A, _ error) {
+func call[A any](ctx context.Context, m *mesh.Mesh, node, service string, request any) (A, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	b, err := json.Marshal(request)
-	if err == nil {
-		b, err = m.Call(ctx, node, service, b)
-	}
-	if err == nil {
-		err = json.Unmarshal(b, &answer)
-	}
-	return answer, err
+	return mesh.CallJSON[A](ctx, m, node, service, request)
 }

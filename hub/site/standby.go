@@ -19,6 +19,7 @@ const staleAfter = 10 * time.Second
 
 // heartbeat tells the holder what only another node knows.
 type heartbeat struct {
+	Node       string
 	Clock      time.Time
 	Conditions health.List
 	Refusals   []refusal
@@ -34,13 +35,13 @@ type view struct {
 	heard time.Time
 }
 
-func (m *member) answerHeartbeat(_ context.Context, from string, h heartbeat) (any, error) {
+func (m *member) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
 	t, l := m.tenure.Load(), m.app.Uplink()
 	if t == nil || l == nil {
 		return nil, errNoHolder
 	}
 	m.refusals.add(h.Refusals)
-	t.peers.note(from, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions})
+	t.peers.note(h.Node, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions})
 	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks()}
 	l.Describe(&v.Status)
 	return v, nil
@@ -91,7 +92,7 @@ func (m *member) sendHeartbeats(ctx context.Context) {
 }
 
 func (m *member) sendHeartbeat(ctx context.Context, conditions health.List) {
-	h := heartbeat{Clock: m.app.Engine.Now(), Conditions: conditions}
+	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions}
 	for why, n := range m.refusals.take(m.app.Engine) {
 		h.Refusals = append(h.Refusals, refusal{why, n})
 	}
