@@ -56,9 +56,10 @@ func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]b
 		for i, sources := range exported {
 			direct := slices.ContainsFunc(sources, f.is)
 			indirect := slices.ContainsFunc(sources, func(x book.Source) bool { return s.copies(x, f) || unexported && s.passesBy(x, f) })
+			trimmed := slices.ContainsFunc(sources, func(x book.Source) bool { return f.is(x) && x.Trimmed })
 			if supply := &supplies[i]; direct || indirect {
 				supply.Statements = append(supply.Statements, byStream[f]...)
-				supply.Indirect, supply.Trimmed = supply.Indirect || indirect, supply.Trimmed || s.trimmed(f)
+				supply.Indirect, supply.Trimmed = supply.Indirect || indirect, supply.Trimmed || trimmed
 			}
 		}
 	}
@@ -69,11 +70,6 @@ func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]b
 type filledStream struct{ account, name string }
 
 func (f filledStream) is(x book.Source) bool { return x.Account == f.account && x.Stream == f.name }
-
-func (s siteEdges) trimmed(f filledStream) bool {
-	st, ok := s.node.Engine.StreamOf(f.account, f.name)
-	return ok && st.State().First > 1
-}
 
 // copies reports whether x may get the messages of f through mirrors, sources or f's republish.
 func (s siteEdges) copies(x book.Source, f filledStream) bool {

@@ -36,7 +36,7 @@ type Basis struct {
 	Periods []json.RawMessage `json:"periods,omitempty"`
 	// Reopens says that earlier marks no longer hold beyond this one, because an edge is new or has returned.
 	Reopens bool `json:"reopens,omitempty"`
-	// Trimmed says that a stream which edges fill has removed its first messages.
+	// Trimmed says that a stream which edges fill had removed messages before its export began.
 	Trimmed bool `json:"trimmed,omitempty"`
 	// Delay says why the mark falls short of the question. Brief says that this should end within seconds.
 	Delay string `json:"delay,omitempty"`

@@ -122,7 +122,10 @@ func (s *Sender) sources() [][]book.Source {
 		}
 		for _, row := range d.rows {
 			x := s.exports[row]
-			all[i] = append(all[i], book.Source{Account: cmp.Or(x.conf.Account, accounts.Global), Stream: x.stream(), Subjects: x.conf.Subjects})
+			x.mu.Lock()
+			trimmed := x.state.Origin > 1
+			x.mu.Unlock()
+			all[i] = append(all[i], book.Source{Account: cmp.Or(x.conf.Account, accounts.Global), Stream: x.stream(), Subjects: x.conf.Subjects, Trimmed: trimmed})
 		}
 	}
 	return all

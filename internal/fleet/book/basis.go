@@ -15,6 +15,7 @@ import (
 type Source struct {
 	Account, Stream string
 	Subjects        []string
+	Trimmed         bool // its export began after its first sequence
 }
 
 // Supply describes the edges behind a site's exports to one stream of its head office.
