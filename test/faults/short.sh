@@ -56,6 +56,7 @@ rig bridge 400 -cases once "${programs[@]}"
 wait "$cluster"
 cat "$bin/cluster.out"
 
+rig sites 600 -cases plant,offline,nodes,variable "${programs[@]}"
 rig regions 400 -cases shops "${programs[@]}"
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs -edge "$bin/edge-small" -hub "$bin/hub" # checkpoints often
@@ -78,6 +79,8 @@ group=scale rig bridge 600 -cases backlog -backlog 100000 "${programs[@]}" # lar
 group=moves # with NATS_SERVER, that program is measured too
 rig regions 300 -cases pause -megabytes 10 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 rig regions 1500 -cases pause -megabytes 1000 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
+
+group=tiers rig sites 900 -cases pause,replay -rounds 5 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 
 group=large
 rig large 1500 -nats-server "${NATS_SERVER:-}" "${programs[@]}"

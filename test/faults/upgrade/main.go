@@ -37,6 +37,9 @@
 //
 // The case "periods" asks `hub reconcile` about edges of 0.2 to 0.5, while hub and edges are upgraded, go back and return.
 //
+// "0.4 sites" and "0.5 sites" put that release above and below a site. In "hub joins" and "cluster joins", a hub of 0.5
+// is upgraded and becomes a site. The releases must refuse the stores of format 9. These cases start PostgreSQL.
+//
 // The first two releases must refuse a store with a stream of MQTT, of schedules or of counters, and open it
 // once those are deleted.
 //
@@ -98,6 +101,8 @@ func allCases() (list []testCase) {
 		{"readings", v04.release(), runReadings},
 		{"regions", v04.release(), runRegions},
 		{"periods", v05.release(), runPeriods},
+		{"hub joins", v05.release(), withSites(joinUpgradedHub)},
+		{"cluster joins", v05.release(), withSites(joinUpgradedCluster)},
 	}...)
 	for _, r := range releases[1:] {
 		list = append(list, testCase{r.version.String() + " commands", r, runCommands})
@@ -114,7 +119,7 @@ func allCases() (list []testCase) {
 			for _, w := range ways {
 				list = append(list, testCase{r.version.String() + " " + w.name, r, w.run})
 			}
-			list = append(list, testCase{r.version.String() + " cluster", r, runFilledCluster})
+			list = append(list, testCase{r.version.String() + " cluster", r, runFilledCluster}, testCase{r.version.String() + " sites", r, withSites(surroundSite)})
 		}
 	}
 	return list
