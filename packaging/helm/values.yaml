@@ -23,6 +23,8 @@ hub:
   nodes: 3
   # false lets nodes share a machine. The loss of that machine may then lose messages.
   separateMachines: true
+  # true makes the hub a site: it joins the head office whose invitation is the Secret's key token.
+  join: false
   # The Service for edges.
   service:
     port: 7423

@@ -28,6 +28,11 @@ resources: {{ toJson .Values.resources }}
 env:
   - name: POD_NAME
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
+  {{- if and (eq .Values.role "hub") .Values.hub.join }}
+  # A cluster joins while it runs, so an init container cannot do that.
+  - name: PETIOLE_JOIN
+    valueFrom: {secretKeyRef: {name: {{ .Values.secret | default .Release.Name | quote }}, key: token}}
+  {{- end }}
   {{- range .Values.env }}
   - {{ toJson . }}
   {{- end }}

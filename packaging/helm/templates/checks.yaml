@@ -21,6 +21,15 @@
   {{- end }}
 {{- end }}
 
+{{- if and (eq .Values.role "hub") .Values.hub.join }}
+  {{- if .Values.config.gateway }}
+    {{- fail "a hub with gateways is a region, and cannot join: remove hub.join or config.gateway" }}
+  {{- end }}
+  {{- range .Values.env }}
+    {{- if eq .name "PETIOLE_JOIN" }}{{ fail "hub.join sets PETIOLE_JOIN from the Secret's key token: remove that variable from env" }}{{ end }}
+  {{- end }}
+{{- end }}
+
 {{- /* An unknown variable would stay in quotes, and its name would be the password. */}}
 {{- with regexFind `"(pass|password|token)": "\$[A-Za-z_]\w*"` (include "petiole.config" .) }}
   {{- fail (printf "config has %s, but env lacks that variable: add it, or write {file: /run/petiole/KEY}" .) }}

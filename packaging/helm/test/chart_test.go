@@ -66,6 +66,25 @@ func TestUpgrade(t *testing.T) {
 	}
 }
 
+func TestHubJoinsWithTheSecretsToken(t *testing.T) {
+	for _, tc := range []struct{ values, set, want string }{
+		{hubValues, "hub.join=true", "york/token"},
+		{hubValues, "hub.join=true,secret=keys", "keys/token"},
+		{hubValues, "secret=keys", ""},
+		{edgeValues, "hub.join=true", ""},
+	} {
+		got := ""
+		for _, v := range render(t, "york", tc.values, "--set="+tc.set).set.Spec.Template.Spec.Containers[0].Env {
+			if v.Name == "PETIOLE_JOIN" {
+				got = v.ValueFrom.SecretKeyRef.Name + "/" + v.ValueFrom.SecretKeyRef.Key
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s %s: the token comes from %q, want %q", tc.values, tc.set, got, tc.want)
+		}
+	}
+}
+
 func TestVersionOfImages(t *testing.T) {
 	_, tag, _ := strings.Cut(render(t, "hub", hubValues).set.Spec.Template.Spec.Containers[0].Image, ":")
 	file, err := os.ReadFile("../../Containerfile")
@@ -131,6 +150,10 @@ func TestMistakes(t *testing.T) {
 		"config.mqtt.authorization.token=$TOKEN": "env lacks that variable",
 		"hub.address=a.test:99999":               "1 to 65535",
 		"hub.address=a.test:0":                   "1 to 65535",
+
+		"hub.join=a-token":                       "join",
+		"hub.join=true,config.gateway.port=7222": "cannot join",
+		"hub.join=true,env[0].name=PETIOLE_JOIN": "remove that variable",
 
 		"config.authorization.users[0].password=null":      `empty value ("password": null)`,
 		"config.mqtt.authorization.token=12345":            `a boolean in "token"`,

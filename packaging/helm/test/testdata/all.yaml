@@ -3,6 +3,7 @@ image: {tag: "1.10", pullPolicy: Always, pullSecrets: [{name: pull}]}
 secret: "007"
 hub:
   nodes: 5
+  join: true
   separateMachines: false
   service:
     port: 443
