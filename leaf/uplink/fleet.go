@@ -1,6 +1,7 @@
 package uplink
 
 import (
+	"slices"
 	"time"
 
 	"petiole/internal/app"
@@ -51,6 +52,24 @@ func (u *Uplink) conditionsForHub(home Home) func() (health.List, bool) {
 				list[i].Detail = logPolicy(u.node.Config()).Detail(c.Text)
 			}
 		}
+		if home != nil {
+			list = withoutRepeats(list)
+		}
 		return list, ok
 	}
+}
+
+// withoutRepeats drops the states that head office could not tell from an earlier one, because it gets no text.
+// One dead node causes several.
+func withoutRepeats(list health.List) (kept health.List) {
+	for _, c := range list {
+		same := func(k health.Condition) bool {
+			k.Text = c.Text
+			return k == c
+		}
+		if c.IsEvent() || !slices.ContainsFunc(kept, same) {
+			kept = append(kept, c)
+		}
+	}
+	return kept
 }

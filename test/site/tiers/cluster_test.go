@@ -165,6 +165,10 @@ func TestHeadOfficeHearsOfEachNode(t *testing.T) {
 		s.wantCheck(s.office, string(health.ReloadRefused))
 		third.PowerCut()
 		s.wantCheck(s.office, string(health.NodeOffline))
+		time.Sleep(time.Minute) // the routes report the node too
+		if list := s.row().Conditions.Filter(func(c health.Condition) bool { return c.Code == health.NodeOffline }); len(list) != 1 {
+			s.T.Errorf("head office lists one dead node as %v", list)
+		}
 		s.Cut(holder, s.office)
 		s.wantCheck(s.office, "nats server cluster step-down")
 		s.handTo(second)
