@@ -224,7 +224,11 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 // warnOfEndedEntries names what a join has removed from the plan. A restored hub does not know these
 // entries, so only the edge can name them.
 func warnOfEndedEntries(cmd *cobra.Command, before, after *plan.Plan) {
-	kept := after.Lines()
+	collected := plan.Plan{Exports: slices.Clone(after.Exports)} // a collected computer had the rules without their holds
+	for i := range collected.Exports {
+		collected.Exports[i].Reduce = plan.WithoutHold(collected.Exports[i].Reduce)
+	}
+	kept := append(after.Lines(), collected.Lines()...)
 	ended := slices.DeleteFunc(before.Lines(), func(line string) bool { return slices.Contains(kept, line) })
 	if len(ended) > 0 {
 		fmt.Fprintln(cmd.ErrOrStderr(), "edge: the invitation ends or changes these entries of the former plan. If a restore of the hub has lost them, add them again with `hub edges set`:")
