@@ -155,7 +155,7 @@ var (
 	})
 	MQTTLeftBehind = define(Kind{
 		Code: "mqtt_left_behind", Severity: Warning, Lasts: Day,
-		Title: "A replaced computer still had messages for MQTT clients", Remedy: "Publish again what the clients have missed, and run `hub ack`.",
+		Title: "A replaced computer still had messages for MQTT clients", Remedy: "Publish again only what a client has missed before it moved to the new computer, and run `hub ack`.",
 	})
 	MQTTLost = define(Kind{
 		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link,
@@ -247,7 +247,7 @@ var (
 	})
 	StoreCopied = define(Kind{
 		Code: "store_copied", Severity: Warning, Traits: Link,
-		Title: "The same edge runs on two machines, because its store directory was copied", Remedy: "Run `edge storage reset` on the machine with the copy, and invite that machine under a new name.",
+		Title: "The same edge runs on two machines, because its store directory was copied", Remedy: "Stop the copy, or the old computer after a move. If no messages of its own wait there, run `edge storage reset` on it before you invite it under a new name.",
 	})
 	BudgetUsed = define(Kind{
 		Code: "budget_used", Severity: Warning, After: settle, Traits: Link,

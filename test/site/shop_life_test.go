@@ -286,6 +286,7 @@ func TestShop_CopyRunsUnderTheSameName(t *testing.T) {
 			r.archive.await("the rows", r.sold)
 		}
 		r.wantAlarm(health.StoreCopied, "`hub edges forget 'leeds (copied)'`")
+		r.wantAlarm(health.StoreCopied, "only if no messages of its own wait there")
 
 		r.Must("reset", resetStore(ripon, storagetool.ResetOptions{Delete: true}))
 		ripon.Start()

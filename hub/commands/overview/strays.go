@@ -37,8 +37,9 @@ func (b *Builder) strayCondition(m devices.Stray) health.Condition {
 	case m.Code == health.NameConflict:
 		return b.nameConflict(m)
 	case m.Code == health.StoreCopied:
-		return m.Code.New("Its store runs on two machines, and the one at %s has stopped exporting. Stop the copy, run `edge storage reset` there, and invite it under its own name. "+
-			"Then restart the original, and run `hub edges forget '%s'`.", m.Addr, m.DistinctName())
+		return m.Code.New("Its store runs on two machines, and the one at %s has stopped exporting. That may be the one to keep. "+
+			"Stop the copy, or the old computer after a move. Restart the other edge, and run `hub edges forget '%s'`. "+
+			"Run `edge storage reset` on the stopped one only if no messages of its own wait there.", m.Addr, m.DistinctName())
 	case m.Forgotten:
 		return health.RevokedDials.Plain()
 	case admitted != nil:
