@@ -44,10 +44,11 @@ func (f streamFinder) Feeders(account, stream string) []string {
 	return sink.Feeders(cmp.Or(account, accounts.Global), stream, f.Config)
 }
 
-// Outline returns the subjects and the storage of a stream in any cluster.
+// Outline describes a stream in any cluster.
 func (f streamFinder) Outline(account, stream string) (_ edges.Outline, known bool) {
 	if cfg := f.Config(account, stream); cfg != nil {
-		return edges.Outline{Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage}, true
+		st, _ := f.node.Engine.StreamOf(account, stream)
+		return edges.Outline{Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage, Trimmed: edges.Trimmed(cfg, st)}, true
 	}
 	if member := clusterNode(f.node); member != nil {
 		return member.Edges.FarOutline(account, stream)

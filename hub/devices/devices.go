@@ -136,6 +136,7 @@ type Request struct {
 	// the same subject token for the placeholder {name}. It also fails if the rights of either
 	// edge use that token.
 	UniqueToken bool
+	Unlinked    bool         // as in [Invitation]
 	By          admin.Caller // for the history
 	Review      Review       // the same for all requests of a call
 }

@@ -44,6 +44,9 @@ func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 	if len(d.Former) > 0 {
 		i.Swap = auth.Swap{Joined: d.Joined, Old: d.Key != h.Key}
 	}
+	if d.Key == h.Key {
+		i.Swap.Away = d.Away
+	}
 	if !d.holds(h.Key) {
 		i.Plan, i.CollectUntil = d.collectedPlan(), d.Collection.Until
 		i.Rights, i.Outdated = i.Plan.Rights(plan.Rights{Read: d.Extra.Read}), false

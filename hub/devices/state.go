@@ -11,6 +11,7 @@ import (
 	"petiole/hub/waves"
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
+	"petiole/sync/auth"
 )
 
 // Device is an edge that has joined by invitation.
@@ -29,6 +30,8 @@ type Device struct {
 	Renamed    bool       `json:"renamed,omitempty"` // its key had another name before it joined
 	Site       bool       `json:"site,omitempty"`    // it is a hub that has joined this one
 	Collection Collection `json:"collection,omitzero"`
+	// Away is set if the device was replaced, and has joined again.
+	Away auth.Absence `json:"away,omitzero"`
 }
 
 // maxFormer is how many public keys of replaced devices are kept for one edge, so that those
@@ -42,6 +45,8 @@ type Invitation struct {
 	Rights
 	Made    time.Time `json:"made"`
 	Expires time.Time `json:"expires"`
+	// Unlinked says that the device to be replaced has never had a link, so it has delivered nothing.
+	Unlinked bool `json:"unlinked,omitempty"`
 
 	Used      time.Time `json:"used,omitzero"`
 	Key       string    `json:"edge_id,omitempty"`  // the public key of the device that has used the invitation
@@ -191,6 +196,7 @@ func (s *state) join(hash, key string, named, site bool, now time.Time) []Entry 
 	i.Used, i.Key = now, key
 	before := s.devices[i.Name]
 	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former, Named: named, Site: site, Collection: before.collectionAfter(key, now)}
+	d.Away = before.absenceOf(key, i.Unlinked, now)
 	if before.Key != "" && before.Key != key {
 		d.Former = append([]string{before.Key}, d.Former...)
 	}

@@ -30,6 +30,12 @@ type Position struct {
 	Stream  string `json:"stream"`
 	Filter  string `json:"filter,omitempty"` // a subject; empty selects all messages
 	Through uint64 `json:"through"`
+	// Left, if set, counts only what a replaced computer at this position has left undelivered.
+	Left Leftover `json:"left,omitzero"`
+}
+
+func positionOf(account string, im *fleet.Import) Position {
+	return Position{Account: account, Stream: im.Stream, Filter: im.Selection().Subject(), Through: im.Through}
 }
 
 // Backlog describes the messages after a position.
@@ -48,7 +54,7 @@ func Count(e *jetstream.Engine, positions []Position) (led []Backlog) {
 			continue
 		}
 		b, from := Backlog{Position: p}, p.Through+1
-		if last := st.State().Last; p.Through == last { // do not open the files of an idle stream
+		if last := st.State().Last; p.Through == last && p.Left.Pending == 0 { // do not open the files of an idle stream
 			led = append(led, b)
 			continue
 		} else if p.Through > last { // the stream was restored, so the edge will read it again
@@ -58,7 +64,11 @@ func Count(e *jetstream.Engine, positions []Position) (led []Backlog) {
 		if p.Filter != "" {
 			filter.Patterns = []string{p.Filter}
 		}
-		if st.View(func(store storage.Store, _ sync.Locker) error {
+		if st.View(func(store storage.Store, _ sync.Locker) (err error) {
+			if p.Left.Until != 0 {
+				b.Msgs, err = p.Left.count(store, filter, from)
+				return err
+			}
 			if b.Msgs = store.NumPending(filter, from); b.Msgs == 0 {
 				return nil
 			}
@@ -78,6 +88,9 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 	omitted := map[string]time.Time{}
 	for _, had := range e.edge.Imports {
 		e.noteRewind(&had, is.Import(had.Stream))
+		if im := is.Import(had.Stream); im != nil {
+			im.Began = had.Began
+		}
 		switch im := is.Import(had.Stream); {
 		case im == nil && had.Removed: // see rememberLosses
 		case im == nil:
@@ -123,7 +136,7 @@ func (t *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 			if e.gone || im.Removed || e.edge.Online && im.Current {
 				continue
 			}
-			p := Position{id.account, im.Stream, im.Selection().Subject(), im.Through}
+			p := positionOf(id.account, im)
 			if !e.edge.Online {
 				if created, restored, exists := t.lifeOf(id.account, im.Stream); !exists {
 					im.Current = false
@@ -161,7 +174,7 @@ func (t *Tracker) countImports(now time.Time) {
 			return
 		}
 		if im.Filter != "" && delivers.has(e, im) {
-			e.loseRemoved(now, im, backlog)
+			e.loseRemoved(now, im, backlog, t.relievedAt(delivers[e.edge.ID], e, im.Stream))
 		}
 		// A newer value may have replaced the oldest message that the import lacks. So keep the
 		// earlier time until the import advances.
@@ -192,6 +205,7 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 		moved := a.Through != b.Through || a.Lacks != b.Lacks || a.Pending != b.Pending || a.Read != b.Read || a.Current != b.Current
 		switch {
 		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Removed != b.Removed, a.Building != b.Building, b.Through < a.Through, a.Read.First != b.Read.First,
+			!a.Began.Equal(b.Began),
 			a.Current != b.Current && !is.Online, moved && stopping: // a connected edge is behind for a moment at each change
 			return soon
 		case moved && since >= countEvery:

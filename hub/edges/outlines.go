@@ -22,6 +22,14 @@ type Outline struct {
 	Subjects []string  `json:"subjects,omitempty"`
 	Memory   bool      `json:"memory,omitempty"`
 	Stale    string    `json:"stale,omitempty"` // see [fleet.Import.Stale]
+	// Trimmed says that the stream's limits may have removed the last message of a subject.
+	Trimmed bool `json:"trimmed,omitempty"`
+}
+
+// Trimmed returns [Outline.Trimmed]. st is nil if this node has only the configuration.
+func Trimmed(cfg *api.StreamConfig, st *jetstream.Stream) bool {
+	limited := cfg.MaxAge > 0 || cfg.Discard != api.DiscardNew && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0)
+	return limited && (st == nil || st.State().First > max(cfg.FirstSeq, 1))
 }
 
 // Outlines describes the given streams. It omits those that the engine does not lead.
@@ -32,7 +40,7 @@ func Outlines(e *jetstream.Engine, streams []fleet.Stream) (led []Outline) {
 			continue
 		}
 		cfg := st.SharedConfig()
-		o := Outline{Account: s.Account, Name: s.Name, Created: st.Created(), Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage}
+		o := Outline{Account: s.Account, Name: s.Name, Created: st.Created(), Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage, Trimmed: Trimmed(cfg, st)}
 		for _, c := range st.Copies() {
 			if c.Error != nil {
 				o.Stale = escape.Line(fmt.Sprintf("the hub's stream does not copy %s: %s", c.Label(), c.Error.Description))

@@ -84,14 +84,14 @@ func (e *entry) show(x *fleet.Export) {
 
 // inheritReplaced transfers the message counts of each replaced device to its replacement, once the
 // replacement has connected.
-func (t *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replaced []replacement) {
+func (t *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replaced []replacement, left leftovers) {
 	for _, r := range replaced {
 		former, next := t.edges[r.former], t.edges[r.next]
 		if next == nil || next.gone {
 			continue
 		}
-		if former != nil && !former.gone && !former.edge.Online {
-			former.loseUndelivered(now, t.delivering())
+		if former.awaitsHeir() {
+			former.loseUndelivered(now, t.delivering(), left)
 			t.reportUnfetched(now, former)
 			t.reportSessions(now, &former.edge, next.edge.Name)
 			next.takeHandovers(handoversOf(now, &former.edge, invited[r.next].joined))
@@ -104,12 +104,15 @@ func (t *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replac
 	}
 }
 
+// awaitsHeir reports whether the counts of a replaced device are ready for its successor. e may be nil.
+func (e *entry) awaitsHeir() bool { return e != nil && !e.gone && !e.edge.Online }
+
 // reportSessions reports the messages in the MQTT sessions of replaced hardware. A client that has moved during
 // a collection may have got the same ones from the new hardware.
 func (t *Tracker) reportSessions(now time.Time, former *fleet.Edge, name string) {
 	if former.Reported.List().Has(health.MQTTWaiting) {
-		c := health.MQTTLeftBehind.New("the old computer of %q still had messages for MQTT clients, which may have missed them: `edge mqtt sessions` there lists the clients; "+
-			"publish again what they need, and run `hub ack`", name)
+		c := health.MQTTLeftBehind.New("the old computer of %q still had messages for MQTT clients, which `edge mqtt sessions` there lists. "+
+			"A client has got those that were sent after it had moved to the new computer: publish again only what it has missed before, and run `hub ack`", name)
 		t.o.RecordEvent(c.Of(objectOf(former, name)).Occurred(1, now))
 	}
 }

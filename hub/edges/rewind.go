@@ -20,7 +20,7 @@ func (e *entry) noteRewind(had, im *fleet.Import) {
 	case !im.Resumed.At.After(had.Resumed.At):
 		im.Resumed = had.Resumed // the import has no feed for a moment, or the observation is late
 	case im.Resumed.After < had.Through && im.Filter == had.Filter && !had.Building:
-		to := Position{idOf(&e.edge).account, had.Stream, had.Selection().Subject(), had.Through}
+		to := Position{Account: idOf(&e.edge).account, Stream: had.Stream, Filter: had.Selection().Subject(), Through: had.Through}
 		from := to
 		from.Through = im.Resumed.After
 		e.rewinds = append(e.rewinds, rewind{from, to})

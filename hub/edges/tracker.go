@@ -256,7 +256,8 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	t.mu.Lock()
 	t.observe(now, links, replaced)
 	r.Unsaved = t.unsavedAdvice()
-	t.inheritReplaced(now, invited, replaced)
+	t.noteBeginnings(now, invited)
+	t.inheritReplaced(now, invited, replaced, t.countLeftovers(now, replaced))
 	t.separateCollected(invited)
 	t.reportOverlaps(now, invited)
 	t.reportHandovers(now, invited)
@@ -340,6 +341,7 @@ type standing struct {
 	id      id
 	joined  time.Time
 
+	replaces  bool        // the edge has had another device
 	collected *collection // nil unless only a collection admits the device
 }
 
@@ -353,7 +355,7 @@ func (t *Tracker) devices(now time.Time) (invited map[id]standing, replaced []re
 	invited = map[id]standing{}
 	for _, d := range t.o.Devices() {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
-		invited[next] = standing{revoked: d.Revoked, expect: d.Expect, imports: d.Imports, id: next, joined: d.Joined}
+		invited[next] = standing{revoked: d.Revoked, expect: d.Expect, imports: d.Imports, id: next, joined: d.Joined, replaces: len(d.Former) > 0}
 		if d.Collecting(now) {
 			old := collectedStanding(&d, next)
 			invited[old.id] = old

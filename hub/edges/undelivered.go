@@ -4,14 +4,15 @@ import (
 	"slices"
 	"time"
 
+	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 )
 
 // This file counts the losses of delivering imports that only the hub can see.
 
-// delivering lists the imports that deliver, by device key. Replaced hardware has those of its successor.
-type delivering map[string][]plan.Import
+// delivering has the edges with an import that delivers, by the keys of their present and former devices.
+type delivering map[string]*devices.Device
 
 func (t *Tracker) delivering() delivering {
 	if t.o.Devices == nil {
@@ -19,11 +20,9 @@ func (t *Tracker) delivering() delivering {
 	}
 	all, invited := delivering{}, t.o.Devices()
 	for i := range invited {
-		for _, im := range invited[i].Imports {
-			if d := &invited[i]; im.Deliver && d.Revoked.IsZero() {
-				for _, key := range append(slices.Clip(d.Former), d.Key) {
-					all[key] = append(all[key], im)
-				}
+		if d := &invited[i]; d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, func(im plan.Import) bool { return im.Deliver }) {
+			for _, key := range append(slices.Clip(d.Former), d.Key) {
+				all[key] = d
 			}
 		}
 	}
@@ -31,7 +30,12 @@ func (t *Tracker) delivering() delivering {
 }
 
 func (d delivering) has(e *entry, im *fleet.Import) bool {
-	return slices.ContainsFunc(d[e.edge.ID], plan.Import{Stream: im.Stream}.Conflicts)
+	shop := d[e.edge.ID]
+	return shop != nil && isDelivered(shop.Imports, im)
+}
+
+func isDelivered(planned []plan.Import, im *fleet.Import) bool {
+	return slices.ContainsFunc(planned, func(p plan.Import) bool { return p.Deliver && p.Stream == im.Stream })
 }
 
 func addLost(now time.Time, im *fleet.Import, n uint64) {
@@ -42,7 +46,8 @@ func addLost(now time.Time, im *fleet.Import, n uint64) {
 
 // loseRemoved counts what the hub's stream has removed from a backlog since its last count, while the import stood still.
 // An edge with a filter cannot tell such messages from those of other edges. New messages may hide a part of the loss.
-func (e *entry) loseRemoved(now time.Time, im *fleet.Import, is Backlog) {
+// relieved is the result of [Tracker.relievedAt].
+func (e *entry) loseRemoved(now time.Time, im *fleet.Import, is Backlog, relieved time.Time) {
 	if e.edge.Online && im.Paused == "" {
 		delete(e.awaited, im.Stream)
 		return
@@ -53,15 +58,8 @@ func (e *entry) loseRemoved(now time.Time, im *fleet.Import, is Backlog) {
 	if e.awaited == nil {
 		e.awaited = map[string]Backlog{}
 	}
-	e.awaited[im.Stream] = is
-}
-
-// loseUndelivered counts what replaced hardware has left. Its successor begins at the stream's end.
-func (e *entry) loseUndelivered(now time.Time, d delivering) {
-	e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
-	for i := range e.edge.Imports {
-		if im := &e.edge.Imports[i]; d.has(e, im) {
-			addLost(now, im, im.Lacks+im.Pending)
-		}
+	if !relieved.IsZero() && is.Oldest.After(relieved) { // the whole backlog is the successor's
+		is.Msgs = 0
 	}
+	e.awaited[im.Stream] = is
 }

@@ -28,6 +28,8 @@ type Import struct {
 	Oldest time.Time `json:"oldest,omitzero"`
 	// Watched is when the hub first saw the import, while Through is 0. It is zero at an edge.
 	Watched time.Time `json:"watched,omitzero"`
+	// Began is when the hub first saw an import with `deliver` work on a computer that has replaced another.
+	Began time.Time `json:"began,omitzero"`
 	// Resumed is zero at an edge, and if the import has no durable consumer.
 	Resumed Resume `json:"resumed,omitzero"`
 	// Pending is the number of messages that the import's durable consumers had not processed at

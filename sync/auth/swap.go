@@ -6,4 +6,12 @@ import "time"
 type Swap struct {
 	Joined time.Time // of the new computer
 	Old    bool      // this device is the replaced one
+	Away   Absence   // of this device
+}
+
+// Absence is the time in which other computers stood for an edge, before a former one has joined again. It is in
+// Unix nanoseconds by the hub's clock, and zero for a computer that has never returned.
+type Absence struct {
+	From int64 `json:"from,omitempty"`
+	To   int64 `json:"to"`
 }

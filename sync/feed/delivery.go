@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/deliverer"
 )
 
 // noStream begins the hub's refusal of a stream that does not exist. No release has a code for that alone.
@@ -14,7 +15,7 @@ func (f *edgeFeed) noteGrant(g *grant) error {
 	if !f.delivers {
 		return nil
 	}
-	return f.edge.o.Deliverers.Granted(f.streamID(), g.Last, g.Restored)
+	return f.edge.o.Deliverers.Granted(f.streamID(), g.Last, g.Restored, deliverer.Absence(g.Away))
 }
 
 // noteRefusal tells it that the hub lacks the stream, if err says so. It returns err.

@@ -216,6 +216,9 @@ func (e *hubSession) onWant(content []byte) error {
 		w.Consumer = ""
 	}
 	req := &request{want: *w, Account: e.account(), Edge: e.id.Name, Pack: e.s.Has(frame.FeatureS2), id: e.id}
+	if g := e.id.Grant(); g != nil && w.Import {
+		req.Away = g.Swap.Away
+	}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())
 	f := &hubFeed{id: id, req: req, in: newInbox(), end: end, status: HubStatus{

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/subject"
 	"petiole/internal/varint"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
 
@@ -130,6 +131,8 @@ type grant struct {
 	Extent api.Extent `json:"extent,omitzero"`
 	// Lost tells an import which sequences the stream has lost to damage, as ranges from first to last.
 	Lost [][2]uint64 `json:"lost,omitempty"`
+	// Away tells an import which messages were for other computers of this edge.
+	Away auth.Absence `json:"away,omitzero"`
 }
 
 // decodeGrant decodes a grant frame, and also returns the hub's complete list of the stream's

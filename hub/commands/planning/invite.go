@@ -258,7 +258,10 @@ func (p *Planner) replace(i *InviteRequest, out *InviteResponse) ([]devices.Invi
 	if err := cmp.Or(p.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
 		return nil, err
 	}
-	out.Warnings = append(out.Warnings, p.oldDeviceWarnings(&d)...)
+	old := p.reportOf(&d)
+	request.Unlinked = old.Seen.IsZero()
+	out.Warnings = append(out.Warnings, p.oldDeviceWarnings(&d, old)...)
+	out.Warnings = append(out.Warnings, p.removedValueWarnings(&request)...)
 	made, err := p.Registry.Replace(request)
 	return []devices.Invited{made}, err
 }

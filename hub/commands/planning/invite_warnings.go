@@ -62,9 +62,27 @@ func changeWarnings(name string, before, next *devices.Rights) (warnings []strin
 	return warnings
 }
 
+// reportOf returns what the hub knows of a device. That is empty before its first link.
+func (p *Planner) reportOf(d *devices.Device) *fleet.Edge {
+	return cmp.Or(change.ReportsByKey(p.Scope.Report().Edges)[d.Key], &fleet.Edge{})
+}
+
+// removedValueWarnings names the imports whose retained values a new computer may be unable to restore.
+func (p *Planner) removedValueWarnings(r *devices.Request) (warnings []string) {
+	for _, im := range r.Imports {
+		if !im.Deliver {
+			continue
+		}
+		if o, _ := p.Streams.Outline(cmp.Or(r.Account, accounts.Global), im.Stream); o.Trimmed {
+			warnings = append(warnings, fmt.Sprintf("the limits of %s may have removed retained values, which the new computer of %q would lack: publish those of %s again",
+				im.Stream, r.Name, cmp.Or(im.Filter, "that stream")))
+		}
+	}
+	return warnings
+}
+
 // oldDeviceWarnings names what stays in the store of a replaced device: its messages, and what its owner has allowed.
-func (p *Planner) oldDeviceWarnings(d *devices.Device) (warnings []string) {
-	old := cmp.Or(change.ReportsByKey(p.Scope.Report().Edges)[d.Key], &fleet.Edge{})
+func (p *Planner) oldDeviceWarnings(d *devices.Device, old *fleet.Edge) (warnings []string) {
 	if old.Online {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, run `hub edges collect`", d.Name))
 	} else if !old.Seen.IsZero() && d.Revoked.IsZero() {

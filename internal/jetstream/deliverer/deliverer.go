@@ -207,6 +207,9 @@ func (d *deliverer) next(ctx context.Context, spec *Spec, passed uint64) (_ *bat
 	if err := d.mismatch(spec, b); err != nil {
 		return nil, false, err
 	}
+	if err := d.skipAbsence(spec, b); err != nil {
+		return nil, false, err
+	}
 	if fits, err := d.fits(ctx, spec, b); !fits {
 		return nil, true, err
 	}

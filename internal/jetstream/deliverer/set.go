@@ -7,6 +7,7 @@
 //
 //	set.go        starts and stops the deliverers of a node
 //	start.go      decides where a new one begins
+//	absence.go    skips what another computer has delivered
 //	deliverer.go  follows the stream, and counts what it loses
 //	room.go       waits for slow subscribers
 //	batch.go      publishes, and tries again

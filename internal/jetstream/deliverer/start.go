@@ -27,6 +27,9 @@ type start struct {
 	Restore bool `json:"restore,omitempty"`
 	// Used says that the stream has had the consumer. If that is deleted, the next one begins at the end.
 	Used bool `json:"used,omitempty"`
+	// Away is this computer's latest absence, and Back is where the hub's stream ended when the edge learned of it.
+	Away Absence `json:"away,omitzero"`
+	Back uint64  `json:"back,omitempty"`
 }
 
 // atHub returns the sequence after which a new consumer of a hub's stream begins.
@@ -121,13 +124,16 @@ func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err 
 
 // Granted notes that the hub has answered an import that delivers, and that its stream ends at last. The import must
 // store no message before Granted has succeeded.
-func (s *Set) Granted(id broker.StreamID, last uint64, restored bool) error {
+func (s *Set) Granted(id broker.StreamID, last uint64, restored bool, away Absence) error {
 	s.starts.granted.Store(id, last)
 	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
 	isNew := !exists || st.State().Msgs == 0
 	err := s.starts.edit(id, func(s *start) {
 		if !s.Fixed && (!s.Absent || restored) {
 			s.After, s.Restore = last, isNew
+		}
+		if away.To != 0 && away != s.Away {
+			s.Away, s.Back = away, last
 		}
 		s.Fixed = true
 	})

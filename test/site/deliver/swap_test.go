@@ -9,8 +9,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/hub/devices"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/test/site"
 )
@@ -19,9 +17,8 @@ import (
 func (w *world) swap(next *site.Machine) {
 	token, err := w.hub.Replace("plant")
 	w.Must("replace", err)
-	w.Must("collect", w.hub.Do(upkeep.CollectCommand, devices.CollectRequest{Edge: "plant"}, &devices.Collected{}))
-	w.Must("join", next.Join(token))
-	time.Sleep(10 * time.Second)
+	w.collect(false)
+	w.useToken(next, token)
 }
 
 // retain publishes pairs such as "a=1 b=" below a topic, and gives them time to cross the link.
