@@ -248,12 +248,16 @@ func (s *sender) grant(g *grant) error {
 		s.lost, s.unmatched = lostSpans(s.stream), s.filterMisses()
 	}
 	g.Unmatched, g.Mirrors = s.unmatched, s.mirrors()
-	g.Config, g.Lost, g.Gaps = *s.granted, s.lost, s.granted.Gaps()
+	g.Config, g.Lost, g.Gaps = s.granted.Shown(), s.lost, s.granted.Gaps()
+	if im := s.granted.Import; im != nil { // a site describes head office's stream
+		g.Config.Subjects = im.Subjects
+	}
+	bucket := g.Config.MirroredBucket()
 	// Remove the settings that name other streams, subjects or servers. An edge that may read the
 	// messages need not learn where they come from or go to.
 	g.Config.Mirror, g.Config.Sources, g.Config.RePublish, g.Config.Placement, g.Config.SubjectTransform = nil, nil, nil, nil, nil
-	if name := s.granted.MirroredBucket(); name != "" { // the subjects of the messages show this name anyway
-		g.Config.Mirror = &api.StreamSource{Name: name}
+	if bucket != "" { // the subjects of the messages show this name anyway
+		g.Config.Mirror = &api.StreamSource{Name: bucket}
 	}
 	return s.out(frame.Append(nil, typeGrant, mustJSON(g), s.req.Pack), s.progress())
 }
@@ -371,6 +375,9 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 	b, err := s.read(ctx, &s.query, s.req.Pack, s.version)
 	if err != nil {
 		return false, fmt.Errorf("reading stream %q: %w", s.req.Stream, err)
+	}
+	if im := s.stream.SharedConfig().Import; im != nil && (im.Local.GaveUp || im.Local.Partial) { // the edge would remove what is missing
+		return false, frame.Errorf(frame.CodeTarget, "the site's import %q is incomplete, so this copy waits: see `hub status` at the site", s.req.Stream)
 	}
 	// Check after reading, so that the edge learns of damage before the batch that lacks the messages.
 	if s.stream.SharedConfig() != s.granted || s.unmatched && !s.filterMisses() || s.req.Import && !slices.Equal(lostSpans(s.stream), s.lost) {

@@ -130,6 +130,8 @@ func (e *Edge) WhyNoWrite(im plan.Import, subj string) string {
 	switch _, st := e.streams(accountOf(settings), im.Stream); {
 	case st == nil || st.SharedConfig().Import == nil:
 		return "it takes no writes until clients can read it"
+	case st.SharedConfig().Import.Relayed:
+		return plan.RelayedWrite
 	case !subject.Matches(im.Bound(), subj):
 		return "its filter does not select " + subj
 	case !anyMatches(st.SharedConfig().Import.Subjects, subj):
@@ -198,6 +200,20 @@ func (e *Edge) writtenImport(subj, header []byte) *jetstream.Stream {
 	if !bytes.Contains(header, []byte("Nats-")) {
 		return nil
 	}
+	return e.importFor(subj)
+}
+
+// Relayed reports whether a write or a removal on subj is for an import that the edge's site imports itself.
+func (e *Edge) Relayed(subj []byte) bool {
+	st := e.importFor(bytes.TrimPrefix(subj, []byte(viaHub)))
+	if settings, _, _ := e.state(); st == nil && settings != nil && !plan.Writable(subj) { // a request ends with the stream's name
+		_, st = e.streams(accountOf(settings), string(subj[bytes.LastIndexByte(subj, '.')+1:]))
+	}
+	return st != nil && st.SharedConfig().Import != nil && st.SharedConfig().Import.Relayed
+}
+
+// importFor returns the import whose stream at the hub has subj, or nil.
+func (e *Edge) importFor(subj []byte) *jetstream.Stream {
 	settings, _, _ := e.state()
 	if settings == nil {
 		return nil

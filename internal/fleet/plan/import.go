@@ -74,6 +74,9 @@ func (i *Import) SetPrefix(prefix string) {
 	}
 }
 
+// RelayedWrite is the reason to refuse an edge's write to its site's import. Head office would see only the site's rights.
+const RelayedWrite = "the site imports the stream from head office, and passes on no writes of its edges: connect to head office, and write there"
+
 // Writable reports whether a publish to subj may go to the hub through an import. The subjects of
 // servers and inboxes may not, whatever subjects the hub's stream has.
 func Writable(subj []byte) bool {

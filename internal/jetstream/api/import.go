@@ -45,6 +45,8 @@ type Import struct {
 
 	// MirroredBucket is [StreamConfig.MirroredBucket] of the hub's stream.
 	MirroredBucket string `json:"mirrored_bucket,omitempty"`
+	// Relayed is set if the hub is a site, and its stream an import too.
+	Relayed bool `json:"relayed,omitempty"`
 
 	Local ImportState `json:"local,omitzero"`
 }
@@ -201,9 +203,14 @@ func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
 			Sealed: o.Sealed, DenyDelete: o.DenyDelete, DenyPurge: o.DenyPurge, AllowRollup: o.AllowRollup,
 			AllowMsgTTL: o.AllowMsgTTL, MarkerTTL: o.SubjectDeleteMarkerTTL,
 			Counter: o.AllowMsgCounter, Atomic: o.AllowAtomicPublish, Batched: o.AllowBatchPublish, Schedules: o.AllowMsgSchedules,
-			MirroredBucket: o.MirroredBucket(),
+			MirroredBucket: o.MirroredBucket(), Relayed: o.Metadata[MetaImport] != "",
 		},
 	}
+}
+
+// MirrorsHub reports whether the stream is an import, or another mirror of the domain hub.
+func (c *StreamConfig) MirrorsHub() bool {
+	return c.Mirror != nil && c.Mirror.External != nil && c.Mirror.External.APIPrefix == HubAPIPrefix
 }
 
 // MirroredBucket returns the stream of the key-value bucket whose subjects this bucket has, if it

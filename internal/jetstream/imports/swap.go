@@ -81,6 +81,9 @@ func (s *Import) Swap(c Continuity) error {
 	if err != nil {
 		return err
 	}
+	if err := s.takeEpochs(old, c); err != nil {
+		return err
+	}
 	if err := s.takeConsumers(old, c); err != nil {
 		return err
 	}
