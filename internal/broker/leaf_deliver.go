@@ -44,6 +44,8 @@ type LeafMsg struct {
 	// group.
 	Answer bool
 
+	// Onward tells [LeafBatch.Publish] at a site that the message leaves for head office as Exported.
+	Onward bool `json:"-"`
 	// Unstorable tells [LeafBatch.Publish] that no stream may take the message.
 	Unstorable bool
 	// Denies reports whether [LeafBatch.Publish] must refuse the subject to which a mapping has moved
@@ -128,6 +130,7 @@ type leafRouting struct {
 	echo        bool         // the message may be sent back to the leaf that published it, and to uplinks
 	noStream    bool         // no stream may take the message
 	viaExport   bool         // the streams of the leaf's account get the message through an export
+	onward      bool         // see LeafMsg.Onward
 	unstorable  bool         // see LeafMsg.Unstorable
 	declined    bool         // a stream would have taken the unstorable message
 	uncaptured  bool         // see Msg.ReportUncaptured
@@ -307,7 +310,7 @@ func (p *Publisher) sendToLeaves() {
 	}
 	for _, h := range r.held {
 		m := *h.msg
-		r.sendUp(h.leaf, &m)
+		p.sendUp(h.leaf, &m)
 	}
 	clear(r.held)
 	clear(r.refusers)
@@ -331,15 +334,29 @@ func (l *Leaf) hasPlain(e *subject.Entry[destination]) bool {
 
 // sendUp sends a message to the hub. If a local stream acknowledges the message, it is sent without
 // its reply subject, so that its publisher gets only that acknowledgement.
-func (r *leafRouting) sendUp(l *Leaf, m *LeafMsg) {
+func (p *Publisher) sendUp(l *Leaf, m *LeafMsg) {
+	r := p.leaves
 	if r.claimed {
 		return
 	}
-	m.Exported = r.exported
+	m.Exported = p.isExported()
 	if r.answered {
 		m.Reply = nil
 	}
 	l.o.Send(m)
+}
+
+// isExported reports whether an export takes the current message to the hub. At a site, an edge's export may
+// have brought it to the exported stream.
+func (p *Publisher) isExported() bool {
+	r, from := p.first().leaves, p.storedFrom()
+	return r != nil && (r.exported || r.onward) || from != nil && from.Exported
+}
+
+// FromEdge reports whether m has come from an edge of this node.
+func (m *Msg) FromEdge() bool {
+	r := m.pub.parent.first().leaves
+	return r != nil && r.from != nil && r.from.traits == &downlinkTraits
 }
 
 // skipsStreams reports whether a stream that has the current message's subject must not take it. It

@@ -72,7 +72,7 @@ func (Uplink) count(a *Account, delta int32) { a.srv.uplinks.Add(delta) }
 
 func (Uplink) send(p *Publisher, l *Leaf, m *LeafMsg) {
 	if p.outer == nil {
-		p.leaves.sendUp(l, m)
+		p.sendUp(l, m)
 		return
 	}
 	// The message came through an import, and a stream of another account may still store it.

@@ -107,6 +107,7 @@ const (
 func (b *LeafBatch) Retain(m *LeafMsg, reach Reach, done func([]Lack)) Verdict {
 	with := *m
 	with.AllGroups, with.Groups, with.Request = false, nil, false
+	with.Onward = reach != ReachStreams // head office's streams skip the copy as those of a site do
 	with.route = func(p *Publisher, msg *message) bool {
 		r := &Receipt{Done: done}
 		if p.acc.srv.wantsRetain(msg.hdr) && subject.ValidLiteral(msg.to) {
@@ -148,10 +149,7 @@ func (a *Account) NewAbsentLeaf(uplink bool, missed func(m *Msg, retained bool))
 }
 
 // Exported tells the handler of an [AbsentLeaf] whether a stream exports m to the hub.
-func (m *Msg) Exported() bool {
-	r := m.pub.parent.first().leaves
-	return r != nil && r.exported
-}
+func (m *Msg) Exported() bool { return m.pub.parent.isExported() }
 
 // Subscribe adds a subscription. It ignores an invalid subject.
 func (l *AbsentLeaf) Subscribe(in Interest) {

@@ -136,7 +136,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		}
 	}
 
-	msg.src.groupsOnly, r.served = m.GroupsOnly, served
+	msg.src.groupsOnly, r.served, r.onward = m.GroupsOnly, served, m.Onward
 	r.from, r.viaExport, r.limited, r.groups = l, m.Exported && !l.traits.toHub, !allGroups, m.Groups
 	// A request may have been passed back over the link that it came from, gaining a
 	// LinkReplyPrefix at each crossing. Its response must then cross the link twice too, and loses
@@ -157,7 +157,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		r.reportUnserved(p.acc)
 	}
 	r.from, r.limited, r.groups, r.served = nil, false, nil, nil
-	r.noStream, r.viaExport, r.unstorable = false, false, false
+	r.noStream, r.viaExport, r.unstorable, r.onward = false, false, false, false
 	switch live := m.route == nil; { // not a retained value
 	case r.declined:
 		return NotStored

@@ -30,6 +30,8 @@ type Position struct {
 type Stored struct {
 	LinkEnd
 	Position `json:"-"` // see withPosition
+	// Exported is set if a site exports the message to head office. Routes do not carry it.
+	Exported bool `json:"-"`
 }
 
 // is reports whether l leads to the end that has sent the message. e may be nil.

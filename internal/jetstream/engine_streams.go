@@ -78,6 +78,15 @@ func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel 
 	return func() { e.admin.wantedHolds.CompareAndSwap(&fn, nil) }
 }
 
+// Exports reports whether a stream's export sends its messages on subj to a hub. It does not block.
+func (e *Engine) Exports(account, stream string, subj []byte) bool {
+	_, sent := e.admin.isExported(catalog.ID{Account: account, Name: stream}, subj)
+	return sent
+}
+
+// HasExports reports whether [Engine.Exports] can be true.
+func (e *Engine) HasExports() bool { return e.admin.exportFilter.Load() != nil }
+
 // OnExport registers fn, until cancel is called. fn reports how a stream exports a subject to a
 // hub. While the broker has an uplink to a hub, the engine calls fn for each published message; see
 // [broker.Msg.Capture]. fn must not block.

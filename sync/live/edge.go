@@ -45,6 +45,8 @@ type EdgeOptions struct {
 	MQTTLost func()
 	// MQTTUnsure is like MQTTLost, for an unknown number of messages that may have been lost.
 	MQTTUnsure func()
+	// SessionLeader is nil except at a clustered site.
+	SessionLeader flight.SessionLeader
 
 	without uint64 // feature bits that this end does not offer, like an older version
 }
@@ -65,10 +67,12 @@ type Edge struct {
 	absence  *absent.Counter
 	retained *retained.Edge
 	flights  flight.Mark
+	leaders  *flight.Leaders // may be nil
 
 	interested   chan struct{} // see AwaitInterest
 	interestOnce sync.Once
 	running      atomic.Bool // see markRunning
+	saved        atomic.Bool // set by Save
 
 	mu       sync.Mutex // never call a Link's methods while holding mu
 	settings *plan.Settings
@@ -104,6 +108,9 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}})
 	e.restore()
 	e.flights.Restore(o.Meta, o.MQTTUnsure)
+	if o.Retained != nil && o.SessionLeader != nil {
+		e.leaders = flight.NewLeaders(o.SessionLeader, &e.flights, e.saved.Load)
+	}
 	e.memory.Limit.Store(lanes.EdgeMemory)
 	e.memory.Sets = func() []*lanes.Set {
 		if l := e.Link(); l != nil {
@@ -202,6 +209,7 @@ func (e *Edge) Attach(s *session.Session) {
 		}
 	}
 	s.Register(service)
+	l.mqtt.leaders = e.leaders
 	l.attachMQTT(e.absence, &e.flights)
 	l.mqtt.retained = e.retained.Attach(s, retainedLink{l})
 }

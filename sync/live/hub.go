@@ -68,6 +68,8 @@ type HubOptions struct {
 	RightsOf func(match func(key string) bool) *plan.Rights
 	// Delivers reports whether the hub delivers a subject of pattern from that stream. It may be nil.
 	Delivers func(account, stream, pattern string) bool
+	// Site may be nil.
+	Site SiteExports
 
 	without uint64 // feature bits that this end does not offer, like an older version
 }

@@ -80,6 +80,7 @@ type Link struct {
 
 	sizes    sizeLimits
 	mqtt     mqttLink
+	offers   offers // at a hub
 	restarts domain.Restarts
 
 	described atomic.Pointer[Status] // at a hub, what the fleet view has last got; may be nil

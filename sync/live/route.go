@@ -6,7 +6,6 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/jetstream/command"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/sync/carrier"
@@ -112,11 +111,11 @@ const noOthers = ""
 
 // codec converts between the broker's messages and frames. Each lane has its own.
 type codec struct {
-	l                     *Link
-	tags                  traffic.Tagger
-	js                    domain.Codec
-	subject, shown, reply []byte // buffers for the current message
-	badHeader             string // why no stream may obey the headers of the message that was decoded last, or ""
+	l                             *Link
+	tags                          traffic.Tagger
+	js                            domain.Codec
+	subject, shown, reply, stored []byte // buffers for the current message
+	badHeader                     string // why no stream may obey the headers of the message that was decoded last, or ""
 
 	table *table
 	last  *entry // the entry of table that the previous message has named; may be nil
@@ -229,7 +228,7 @@ func (c *codec) decodeEntry(e *entry, f *frame.Message, m *broker.LeafMsg) (refu
 	if c.l.leadsToDenied(e, m.Subject) {
 		return traffic.RefusedCopy
 	}
-	m.Denies = c.denies
+	m.Denies, m.Onward = c.denies, m.Exported && c.goesOnward(f.Subject)
 	return ""
 }
 
@@ -254,7 +253,7 @@ func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused str
 		m.Header = traffic.WithoutHubProperties(m.Header)
 	}
 	if l.id != nil && !m.Answer {
-		m.Header = domain.WithoutHeaders(m.Header, command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime, command.HeaderSite)
+		m.Header = traffic.WithoutOrigin(m.Header)
 	}
 	c.badHeader = l.js.RefusesHeaders(m)
 	isStored := m.Exported || len(f.Shown) > 0 // a stream at the peer has obeyed the headers
@@ -266,7 +265,7 @@ func (c *codec) confineHeaders(f *frame.Message, m *broker.LeafMsg) (refused str
 		m.Unstorable = true
 	case m.Answer, onEntry && (isStored || len(f.Reply) == 0):
 		// A hub's subscribers and requesters include edges and leaf nodes, whose streams would obey the headers.
-		m.Header, m.Unstorable = domain.WithoutHeaders(m.Header, "Nats-Rollup", "Nats-Schedule", "Nats-Expected-"), m.Answer || !isStored
+		m.Header, m.Unstorable = traffic.WithoutHeaders(m.Header, "Nats-Rollup", "Nats-Schedule", "Nats-Expected-"), m.Answer || !isStored
 		return l.js.RefusesHeaders(m)
 	default:
 		return c.badHeader

@@ -125,6 +125,7 @@ type savedFlow struct {
 
 // Save stores what the stop may have lost. The next run shows it. Call it after [Edge.Finish].
 func (e *Edge) Save() {
+	e.saved.Store(true)
 	e.flights.Flush()
 	if !e.running.Load() {
 		return

@@ -57,11 +57,15 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 	var epoch, through uint64
 	id := fnv.New64a()
 	fmt.Fprint(id, d.id)
+	engine, fromHub := d.set.o.Engine, spec.FromHub != nil && spec.FromHub(d.stream.SharedConfig())
 	for i := range page.Msgs {
 		m := &page.Msgs[i]
 		local, from, ok := spec.selects(m, withOwn)
 		if !ok {
 			continue
+		}
+		if fromHub {
+			from = broker.LinkEnd{Hub: true}
 		}
 		if m.Seq > through { // a restore uses sequences again, and those must not pass for repeats
 			epoch, through = epochOf(page.Epochs, m.Seq)
@@ -70,6 +74,7 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 		at := broker.Position{Stream: id.Sum64(), Epoch: epoch, Seq: m.Seq, Mixed: d.mixed}
 		d.mixed = d.mixed || mqttsession.QoS(m.Header) == 0
 		it := item{Message: m, subject: d.acc.Mapped(local), from: broker.Stored{LinkEnd: from, Position: at}}
+		it.from.Exported = engine.HasExports() && engine.Exports(d.id.Account, d.id.Name, []byte(m.Subject))
 		it.producer = broker.Producer{Name: name, Epoch: 1, Seq: m.Seq, FloorEpoch: 1, FloorSeq: page.Msgs[0].Seq}
 		switch {
 		case it.subject == "": // a mapping drops it

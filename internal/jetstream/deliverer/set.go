@@ -53,6 +53,8 @@ type Spec struct {
 	// Mismatch returns why Subjects seem to be a mistake, given a stored subject that they miss, or nil. The deliverer then
 	// passes no message until one matches. It may be nil.
 	Mismatch func(missed string) error
+	// FromHub reports whether a stream with that configuration copies one of a site's head office. It may be nil.
+	FromHub func(*api.StreamConfig) bool
 	// Denies reports whether the sender may not reach a subject. It may be nil.
 	Denies func(subj []byte) bool
 	// Confine returns the header with a mark if the sender may not use its Response Topic.

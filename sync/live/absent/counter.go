@@ -135,7 +135,7 @@ func (a *Counter) start(acc *broker.Account, peer Record, l Link) {
 			if l != nil && l.Holds() {
 				return
 			}
-			if from := m.StoredFrom(); from.Hub || edge != nil && from.Edge == edge.Name { // it would not return
+			if from := m.StoredFrom(); edge == nil && from.Hub || edge != nil && from.Edge == edge.Name { // it would not return
 				return
 			}
 			t := in.Tally

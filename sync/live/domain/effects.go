@@ -69,37 +69,6 @@ func (p *Peer) RefusesAnswer(m *broker.LeafMsg) string {
 	return ""
 }
 
-// WithoutHeaders returns hdr without the lines that begin with one of the prefixes. It keeps the first line.
-// Some clients ignore case and blanks in keys, or end lines at a bare CR, so this function does too.
-func WithoutHeaders(hdr []byte, prefixes ...string) []byte {
-	named := func(line []byte) bool {
-		for part := range bytes.SplitSeq(line, []byte("\r")) {
-			part = bytes.TrimSpace(part)
-			for _, p := range prefixes {
-				if len(part) >= len(p) && bytes.EqualFold(part[:len(p)], []byte(p)) {
-					return true
-				}
-			}
-		}
-		return false
-	}
-	var kept []byte // nil until a line is left out
-	at := 0
-	for line := range bytes.Lines(hdr) {
-		switch drop := at > 0 && named(line); {
-		case drop && kept == nil:
-			kept = bytes.Clone(hdr[:at])
-		case !drop && kept != nil:
-			kept = append(kept, line...)
-		}
-		at += len(line)
-	}
-	if kept == nil {
-		return hdr
-	}
-	return kept
-}
-
 // RefusesHeaders checks a message whose subject the peer may publish to. A rollup header can purge a stream,
 // and the headers of schedules and conditions name further subjects. It returns the reason to refuse the
 // message, or "".

@@ -32,7 +32,7 @@ func (p *Peer) SignSchedule(m *broker.LeafMsg) (refused string) {
 		return ""
 	}
 	id := traffic.ReplyID(p.id.EdgeID)
-	m.Header = wire.WithHeader(nil, WithoutHeaders(m.Header, command.HeaderScheduleCreator), command.HeaderScheduleCreator, id)
+	m.Header = wire.WithHeader(nil, traffic.WithoutHeaders(m.Header, command.HeaderScheduleCreator), command.HeaderScheduleCreator, id)
 	if got, _ := wire.HeaderValue(m.Header, command.HeaderScheduleCreator); string(got) != id {
 		return refusedCreator
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage/metadb"
 	"petiole/storage/vfs"
 	"petiole/sync/live/traffic"
@@ -28,7 +29,7 @@ type Mark struct {
 	meta   traffic.Meta // may be nil
 	unsure func()       // may be nil
 
-	saving sync.Mutex // orders the writes; taken before mu
+	saving lifecycle.Lock // orders the writes, which may wait for a cluster; taken before mu
 
 	mu       sync.Mutex // is taken last
 	open     int

@@ -298,7 +298,11 @@ func (r *Sync) each(subjects []string, fn func(m *mqttsession.RetainedMessage) e
 			return fmt.Errorf("read retained messages: %w", err)
 		}
 		for i := range page.Messages {
-			if err := fn(&page.Messages[i]); err != nil {
+			m := &page.Messages[i]
+			if r.known != nil && !r.isFromPeer(m) { // a site has delivered it; the hub's copy must have the same hash
+				m.Header = traffic.WithoutOrigin(m.Header)
+			}
+			if err := fn(m); err != nil {
 				return err
 			}
 		}
@@ -310,10 +314,10 @@ func (r *Sync) each(subjects []string, fn func(m *mqttsession.RetainedMessage) e
 // isFromPeer reports whether a value has come down to this edge, or the hub has delivered it from this edge's export.
 // Such a value never goes back.
 func (r *Sync) isFromPeer(m *mqttsession.RetainedMessage) bool {
+	_, marked := wire.HeaderValue(m.Header, broker.HeaderFromHub)
 	if r.known == nil {
 		edge, exported := command.Exporter(m.Header)
-		return exported && string(edge) == r.edgeName
+		return exported && !marked && string(edge) == r.edgeName // head office may have an edge of the same name
 	}
-	_, marked := wire.HeaderValue(m.Header, broker.HeaderFromHub)
 	return marked
 }

@@ -32,7 +32,8 @@ type EdgeOptions struct {
 // Edge takes the writes of an edge's clients. It outlives connections.
 type Edge struct {
 	o         EdgeOptions
-	guard     atomic.Pointer[Guard] // see GuardBuckets
+	guard     atomic.Pointer[Guard]                  // see GuardBuckets
+	relayed   atomic.Pointer[func(subj []byte) bool] // see RefuseRelayed
 	confirmed confirmedWrites
 
 	mu       sync.Mutex             // is taken last
@@ -73,7 +74,7 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 		m.Decline()
 		return
 	}
-	if e.refusesKey(m) {
+	if e.refusesKey(m) || e.refusesRelayed(m) {
 		return
 	}
 	c, reason := e.o.Conn(), RefusedUnreachable
@@ -106,6 +107,23 @@ func (e *Edge) refusesKey(m *broker.Msg) bool {
 	return denied
 }
 
+// RefuseRelayed sets the function that recognizes a write to an import of this edge's site.
+func (e *Edge) RefuseRelayed(relayed func(subj []byte) bool) { e.relayed.Store(&relayed) }
+
+// refusesRelayed refuses a write that would cross two links, and reports whether it has. The site enforces that. Its
+// edge checks too, because it would otherwise advise a right that does not help.
+func (e *Edge) refusesRelayed(m *broker.Msg) bool {
+	if relayed := e.relayed.Load(); !m.FromEdge() && (relayed == nil || !(*relayed)(m.Subject)) {
+		return false
+	}
+	if !m.HasReceipt() {
+		e.refuseWrite(m, plan.RelayedWrite)
+	} else if part, store := m.Join(broker.HubStream); store {
+		part.Fail(broker.Forbidden, plan.RelayedWrite)
+	}
+	return true
+}
+
 // refuseWrite tells the client that its write has not gone to the hub. A client that wants no reply
 // cannot be told why, so the edge's status shows the reason.
 func (e *Edge) refuseWrite(m *broker.Msg, reason string) {
@@ -126,7 +144,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	if GoesUpWithPrefix(e.o.Settings(), m.Subject) || !m.ClaimForHub() {
 		return false
 	}
-	if e.refusesKey(m) {
+	if e.refusesKey(m) || e.refusesRelayed(m) {
 		return true
 	}
 	c := e.o.Conn()
