@@ -48,7 +48,7 @@ func newEdgeCommands(e edgeServer, sinks *sinks) *edgeCommands {
 
 func (c *edgeCommands) table() commands.Table {
 	t := commands.Table{
-		admin.WhyCommand:              {Run: whyCommand(c.explainer.Why)},
+		admin.WhyCommand:              {Run: whyCommand(c.node, c.explainer.Why)},
 		overview.EdgesCommand:         {Role: admin.Viewer, Run: c.listEdges},
 		overview.OtherClustersCommand: {Role: admin.Viewer, Run: commands.Typed(c.overview.OtherClusters)},
 	}
@@ -83,8 +83,8 @@ func (c *edgeCommands) listEdges(ctx context.Context, _ string, _ []byte) (any, 
 	return list, nil
 }
 
-func whyCommand(why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command {
-	return func(_ context.Context, _ string, request []byte) (any, error) {
+func whyCommand(n *app.Node, why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command {
+	return func(ctx context.Context, _ string, request []byte) (any, error) {
 		q, err := app.ParseWhy(request)
 		if err != nil {
 			return nil, err
@@ -92,6 +92,9 @@ func whyCommand(why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command 
 		paths, err := why(q)
 		if _, unknown := errors.AsType[explain.UnknownEdgeError](err); unknown {
 			return nil, app.Exit(app.ExitUsage, err)
+		}
+		if err == nil && n.Config().Joined() {
+			paths = withHeadOffice(ctx, n, request, paths)
 		}
 		return paths, err
 	}
@@ -101,7 +104,7 @@ func whyCommand(why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command 
 func commandWithoutEdges(ctx context.Context, n *app.Node, sinks *sinks, name string, request []byte) (any, error) {
 	if name == admin.WhyCommand {
 		e := explain.Explainer{Node: n, Streams: streamsOf(n)}
-		return whyCommand(e.WithoutEdges)(ctx, name, request)
+		return whyCommand(n, e.WithoutEdges)(ctx, name, request)
 	}
 	if name == book.ReportCommand && clusterNode(n) != nil { // other nodes or clusters may accept edges
 		s := newReconciler(n, edgeServer{}, sinks)

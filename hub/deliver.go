@@ -54,9 +54,11 @@ func (d *deliveries) apply() {
 	specs := slices.Clone(d.imports)
 	for _, c := range n.Config().Deliver {
 		spec := deliverSpec(n, c)
-		if !slices.ContainsFunc(d.imports, func(s deliverer.Spec) bool { return s.Stream == spec.Stream }) { // a stream has one deliverer
-			specs = append(specs, spec)
+		if slices.ContainsFunc(d.imports, func(s deliverer.Spec) bool { return s.Stream == spec.Stream }) { // a stream has one deliverer
+			n.Log.Warn("head office's plan delivers this import, so its entry in `deliver` has no effect; remove that entry", "stream", c.Stream)
+			continue
 		}
+		specs = append(specs, spec)
 	}
 	n.Deliverers.Apply(specs)
 	if len(specs) > 0 && d.cancel == nil {
@@ -87,6 +89,7 @@ func deliverSpec(n *app.Node, c config.Delivery) deliverer.Spec {
 		Check: func(cfg *api.StreamConfig) error { return checkDelivery(n, c, cfg) },
 		// The right to export is no right to make the hub's clients publish.
 		Confine:  func(header []byte) []byte { return live.ConfineResponse(header, func([]byte) bool { return false }) },
+		FromHub:  func(cfg *api.StreamConfig) bool { return n.Config().Joined() && cfg.MirrorsHub() },
 		Misdated: (&edgeClocks{node: n, account: c.Account}).misdated,
 		Mismatch: (&subjectCheck{node: n, Delivery: c}).mismatch,
 	}
@@ -106,6 +109,12 @@ func checkDelivery(n *app.Node, c config.Delivery, cfg *api.StreamConfig) error 
 			strings.Join(cfg.Subjects, " "), strings.Join(c.Subjects, " "), twice)
 	case cfg.RePublish != nil && subject.AnyOverlap([]string{cfg.RePublish.Destination}, c.Subjects):
 		return fmt.Errorf("it republishes on the delivered subjects, %s: remove its republish", twice)
+	case cfg.MirrorsHub():
+		for _, l := range n.Config().LinkSettings().Live {
+			if !l.IsUp() && subject.AnyOverlap(subject.Intersection(c.Subjects, []string{l.Subject()}), []string{l.HubSubject()}) {
+				return fmt.Errorf("the live entry %q brings the same messages, %s: remove that entry at head office", l.String(), twice)
+			}
+		}
 	}
 	if member := clusterNode(n); member != nil {
 		return member.Cluster.State().Require(deliverVersion)
@@ -126,6 +135,7 @@ const answerableWithin = 3 * time.Second
 
 // Open implements [transfer.Targets].
 func (s answerableTargets) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
+	s.live.NoteOffer(id, o)
 	if s.node.Config().Deliver.Overlaps(id.Account, o.To, ">") {
 		ctx, cancel := context.WithTimeout(ctx, answerableWithin)
 		defer cancel()

@@ -31,7 +31,7 @@ const liveVersion = 2
 // and hub.
 func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
 	o := live.HubOptions{
-		Broker: n.Broker, Log: n.Log, Meta: n.Engine.Meta(), Names: n.Names,
+		Broker: n.Broker, Log: n.Log, Meta: n.Engine.Meta(), Names: n.Names, Site: n.Engine,
 		Retained: n.Retained(), MQTTLost: n.LostAtLink, MQTTUnsure: n.UnsureAtLink,
 		Invited: invitedToken(invited, n.Names), Replaced: invited.Replaced, SharesToken: invited.SharesToken, Key: invited.ReplyKey,
 		Delivers: func(account, stream, pattern string) bool {

@@ -23,6 +23,7 @@ const (
 	groupsKey   = "uplink/groups"
 	filesPrefix = "uplink/files/"
 	statePrefix = "uplink/state/"
+	livePrefix  = "uplink/live/"
 	runsPrefix  = "uplink/runs/"
 )
 
@@ -80,6 +81,7 @@ func (m *member) Limits(c *config.Config, exports []config.Export) *plan.Cluster
 		if s := m.node().Cluster.State().Stream(cmp.Or(c.Link.Account, accounts.Global), exports[i].Stream); s != nil {
 			limits.Exported = append(limits.Exported, s.Config.Subjects...)
 		}
+		limits.Relayed = append(limits.Relayed, m.relayedSubjects(c, keyOf(c.Link.Account, exports[i].Stream))...)
 	}
 	return limits
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
 )
@@ -21,6 +22,7 @@ type peer struct {
 	heard      time.Time
 	ahead      time.Duration // of the holder's clock
 	conditions health.List
+	mqttLoss   *fleet.MQTTLoss
 	since      map[health.Code]time.Time // when each kind began
 }
 
@@ -47,6 +49,18 @@ func (ps *peers) clockOffset(name string) time.Duration {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return ps.byName[name].ahead
+}
+
+// addMQTTLoss adds the losses of the other nodes, also of those that have died since.
+func (ps *peers) addMQTTLoss(sum *fleet.MQTTLoss) *fleet.MQTTLoss {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, p := range ps.byName {
+		if p.mqttLoss.Recent(time.Now()) {
+			sum = sum.Plus(p.mqttLoss)
+		}
+	}
+	return sum
 }
 
 // addConditions returns list with the kinds of condition that fail only on other nodes. They must have lasted, because

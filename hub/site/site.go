@@ -38,6 +38,7 @@ type member struct {
 	view     atomic.Pointer[view]   // the holder's latest answer to this node
 	refusals refusals               // those that no ledger has yet
 	applied  settings               // only run uses it
+	vacancy  vacancy                // only run uses it
 }
 
 // settings is what the link's configuration depends on, beside the node's own file.
@@ -70,7 +71,7 @@ func Hooks(n *app.Node, s uplink.Site, clusterNode func() *node.Node) app.Hooks 
 	}
 	h.Started = func() { up.Started(); go m.run(ctx) }
 	h.Stop = func() { cancel(); up.Stop() } // run may be waiting for the caller's lock
-	for _, name := range []string{uplink.PlanCommand, uplink.AcceptPlanCommand} {
+	for _, name := range []string{uplink.PlanCommand, uplink.AcceptPlanCommand, uplink.SiteWhyCommand} {
 		h.Commands[name] = m.atHolder(up.Command)
 	}
 	return h
@@ -112,6 +113,7 @@ func (m *member) step(ctx context.Context) error {
 	if err := m.follow(); err != nil {
 		return err
 	}
+	m.watchVacancy()
 	if m.tenure.Load() == nil && m.leads() {
 		return m.takeOver(ctx)
 	}
@@ -150,6 +152,7 @@ func (m *member) takeOver(ctx context.Context) error {
 		return errors.Join(err, m.release(t))
 	}
 	m.app.Log.Info("this node holds the link to head office")
+	m.reportVacancy(0) // the link counts from now on
 	go t.run()
 	return nil
 }
@@ -159,6 +162,7 @@ func (m *member) release(t *tenure) error {
 	defer t.end()
 	defer time.AfterFunc(callTimeout, t.end).Stop()
 	m.app.Log.Info("this node gives up the link to head office")
+	m.vacancy.since = time.Now()
 	return m.setTenure(nil)
 }
 

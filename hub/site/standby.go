@@ -22,6 +22,7 @@ type heartbeat struct {
 	Node       string
 	Clock      time.Time
 	Conditions health.List
+	MQTTLoss   *fleet.MQTTLoss
 	Refusals   []refusal
 }
 
@@ -37,11 +38,11 @@ type view struct {
 
 func (m *member) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
 	t, l := m.tenure.Load(), m.app.Uplink()
-	if t == nil || l == nil {
+	if t == nil || l == nil || h.Node == m.node().Mesh.Name() { // its own heartbeats end as it takes over
 		return nil, errNoHolder
 	}
 	m.refusals.add(h.Refusals)
-	t.peers.note(h.Node, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions})
+	t.peers.note(h.Node, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions, mqttLoss: h.MQTTLoss})
 	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks()}
 	l.Describe(&v.Status)
 	return v, nil
@@ -92,7 +93,7 @@ func (m *member) sendHeartbeats(ctx context.Context) {
 }
 
 func (m *member) sendHeartbeat(ctx context.Context, conditions health.List) {
-	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions}
+	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions, MQTTLoss: m.app.MQTTLoss()}
 	for why, n := range m.refusals.take(m.app.Engine) {
 		h.Refusals = append(h.Refusals, refusal{why, n})
 	}

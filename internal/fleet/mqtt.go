@@ -23,6 +23,17 @@ func (l *MQTTLoss) Recent(now time.Time) bool {
 	return l != nil && (l.Msgs > 0 || l.AtLeast) && now.Sub(l.Last) < health.Day
 }
 
+// Plus returns the sum, with the cause of the later loss. Both may be nil.
+func (l *MQTTLoss) Plus(other *MQTTLoss) *MQTTLoss {
+	if l == nil || other == nil {
+		return cmp.Or(l, other)
+	}
+	if other.Last.After(l.Last) {
+		l, other = other, l
+	}
+	return &MQTTLoss{Msgs: l.Msgs + other.Msgs, AtLeast: l.AtLeast || other.AtLeast, Last: l.Last, Cause: l.Cause}
+}
+
 // Alike reports whether next adds little to l. Both may be nil.
 func (l *MQTTLoss) Alike(next *MQTTLoss) bool {
 	if l == nil || next == nil {

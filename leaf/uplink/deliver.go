@@ -55,6 +55,9 @@ func (u *Uplink) deliverSpec(s *plan.Settings, im plan.Import) deliverer.Spec {
 // deliverSteps returns a step for each import that delivers subj, which may have the prefix or not.
 func (u *Uplink) deliverSteps(subj string) (steps []admin.Step) {
 	for _, d := range u.node.Deliverers.Status() {
+		if st, ok := u.node.Engine.StreamOf(cmp.Or(d.Account, accounts.Global), d.Stream); u.site != nil && (!ok || !st.SharedConfig().MirrorsHub()) {
+			continue // it delivers the exports of the site's edges
+		}
 		if prefixed := d.Prefix + "." + subj; d.Prefix != "" && !subject.Matches(d.Prefix+".>", subj) {
 			steps = append(steps, why.DeliverSteps(&d, prefixed)...)
 		} else {

@@ -38,7 +38,7 @@ type hubLink struct {
 	imports  importsEdge
 	meter    *budget.Meter
 	unmeter  func() // stops passing changes of the link settings to the meter
-	finished bool   // the node stops, so no link follows this one
+	finished bool   // the node stops or gives the link up, so no link follows this one
 }
 
 // checkUnlinked returns an error if an edge without a hub has entries that need one.
@@ -111,13 +111,15 @@ func (u *Uplink) startLink() (*app.Link, error) {
 // connect starts the link to the hub that c names.
 func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []export.SubjectExport) (*app.Link, error) {
 	var (
-		home    Home
-		states  export.StateStore
-		sources export.Sources
+		home     Home
+		states   export.StateStore
+		sources  export.Sources
+		mqttLoss = u.node.MQTTLoss
 	)
 	if cluster := u.cluster(); cluster != nil {
 		home = cluster.Home()
 		states, sources = home.Open(c.Exports)
+		mqttLoss = home.MQTTLoss
 	} else {
 		states, sources = export.Meta(u.node.Engine.Meta()), export.SubjectSources(u.node.Engine, choices, byName(exports))
 	}
@@ -157,12 +159,13 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Exports:   partsOf(u.node.Engine, exports),
 	}
 	cache := u.node.AccountCache()
-	live, err := u.newLive(device)
+	live, err := u.newLive(device, home)
 	if err != nil {
 		return nil, err
 	}
 	imports := u.newImports(c, live.Write, states, exports)
 	live.GuardBuckets(imports.GuardRemoval)
+	live.RefuseRelayed(imports.Relayed)
 	meter := budget.New(states, u.node.Log)
 	via := u.node.Machine().Network
 	edge, err := link.NewEdge(link.EdgeOptions{
@@ -188,7 +191,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Network:  via,
 		Carrier:  &quic.Carrier{Network: via, Log: u.node.Log, Count: meter.Count},
 		Disk:     u.node.Disk,
-		MQTTLoss: u.node.MQTTLoss,
+		MQTTLoss: mqttLoss,
 		TCP:      &tcp.Carrier{Network: via, Count: meter.Count},
 		Log:      u.node.Log,
 
@@ -259,10 +262,17 @@ func (l *hubLink) describe(st *admin.Status) {
 	st.Imports, st.Upgrade = l.imports.Status(), l.uplink.upgrades.status()
 }
 
+// handOverWithin is how long a holder that gives up the link waits for its last live messages.
+const handOverWithin = time.Second
+
 // suspend prepares a restart of the link. Live messages wait meanwhile, if next leads to the same hub.
 func (l *hubLink) suspend(ctx context.Context, next *config.Config) {
 	l.Restarting()
-	if cur := l.uplink.node.Config(); reflect.DeepEqual(cur.Uplink, next.Uplink) && cur.Link.Account == next.Link.Account {
+	if l.uplink.standsBy() { // they cannot wait for another node
+		ctx, cancel := context.WithTimeout(ctx, handOverWithin)
+		defer cancel()
+		l.finish(ctx)
+	} else if cur := l.uplink.node.Config(); reflect.DeepEqual(cur.Uplink, next.Uplink) && cur.Link.Account == next.Link.Account {
 		l.live.Suspend(ctx)
 	}
 }

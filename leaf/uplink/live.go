@@ -3,8 +3,10 @@ package uplink
 import (
 	"github.com/nats-io/nkeys"
 
+	"petiole/storage/metadb"
 	"petiole/sync/live"
 	"petiole/sync/live/domain"
+	"petiole/sync/live/traffic"
 )
 
 // liveEdge is the edge's service for live subjects, whose messages cross the link without being
@@ -15,17 +17,23 @@ type liveEdge struct {
 }
 
 // newLive returns the service for a new link. The links of one device share it, so that its counts
-// last until the program ends.
-func (u *Uplink) newLive(device nkeys.KeyPair) (liveEdge, error) {
+// last until the program ends, or the link moves to another node. home is nil outside a cluster.
+func (u *Uplink) newLive(device nkeys.KeyPair, home Home) (liveEdge, error) {
 	if e := u.liveService; e != nil && e.Serves(device) {
 		return liveEdge{Edge: e}, nil
 	}
 	u.endLive()
-	retained := u.node.Retained()
-	if u.cluster() != nil { // the next holder would not know which values have crossed
-		retained = nil
+	n := u.node
+	o := live.EdgeOptions{
+		Broker: n.Broker, Device: device, Log: n.Log, Serves: n.Engine.Serves, Retained: n.Retained(), Meta: n.Engine.Meta(),
+		Unrecorded: u.unrecorded, Copies: &u.copies.current, MQTTLost: n.LostAtLink, MQTTUnsure: n.UnsureAtLink,
 	}
-	e, err := live.NewEdge(live.EdgeOptions{Broker: u.node.Broker, Device: device, Log: u.node.Log, Serves: u.node.Engine.Serves, Retained: retained, Meta: u.node.Engine.Meta(), Unrecorded: u.unrecorded, Copies: &u.copies.current, MQTTLost: u.node.LostAtLink, MQTTUnsure: u.node.UnsureAtLink})
+	if home != nil {
+		o.Meta, o.SessionLeader = home.LiveRecords(), home.SessionLeader
+	} else if u.site != nil {
+		o.Meta = siteRecords{o.Meta}
+	}
+	e, err := live.NewEdge(o)
 	u.liveService = e
 	return liveEdge{Edge: e}, err
 }
@@ -34,6 +42,9 @@ func (u *Uplink) newLive(device nkeys.KeyPair) (liveEdge, error) {
 func (u *Uplink) endLive() {
 	if u.liveService != nil {
 		u.liveService.EndCounting()
+	}
+	if u.cluster() != nil { // other holders may follow, so the next service reads their records
+		u.liveService = nil
 	}
 }
 
@@ -52,4 +63,22 @@ func (e liveEdge) status() *live.Status {
 		return &st
 	}
 	return nil
+}
+
+// siteRecords keeps the single records of a site's uplink apart from those about its edges, which have the same keys.
+type siteRecords struct{ traffic.Meta }
+
+func uplinkBucket(bucket string) string {
+	if bucket == traffic.MetaBucket {
+		return "live-uplink"
+	}
+	return bucket
+}
+
+func (r siteRecords) ForEach(bucket, prefix string, fn func(string, []byte) error) error {
+	return r.Meta.ForEach(uplinkBucket(bucket), prefix, fn)
+}
+
+func (r siteRecords) Put(bucket string, kvs ...metadb.KV) error {
+	return r.Meta.Put(uplinkBucket(bucket), kvs...)
 }

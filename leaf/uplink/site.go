@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -18,6 +19,7 @@ import (
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/frame"
+	"petiole/sync/live/traffic"
 	"petiole/sync/report"
 )
 
@@ -56,6 +58,12 @@ type Cluster interface {
 type Home interface {
 	// Open returns the states and streams for a link with these exports.
 	Open([]config.Export) (export.StateStore, export.Sources)
+	// LiveRecords returns the place for what the next holder must know about live messages.
+	LiveRecords() traffic.Meta
+	// SessionLeader is a [petiole/sync/live/flight.SessionLeader].
+	SessionLeader(account string) (node string, exists bool)
+	// MQTTLoss is the sum of [app.Node.MQTTLoss] on all nodes.
+	MQTTLoss() *fleet.MQTTLoss
 	// Confirm returns an error unless a majority still regards this node as the holder.
 	Confirm(context.Context) error
 	// WithOtherNodes adds the conditions that only other nodes have.
@@ -73,7 +81,7 @@ func NewSite(n *app.Node, s Site) *Uplink {
 func (u *Uplink) SiteHooks() app.Hooks {
 	h := u.Hooks()
 	h.Complete = u.complete
-	h.Commands = map[string]admin.Command{JoinCommand: u.joinCommand, LeaveCommand: u.leaveCommand, PlanCommand: u.command, AcceptPlanCommand: u.command}
+	h.Commands = map[string]admin.Command{JoinCommand: u.joinCommand, LeaveCommand: u.leaveCommand, PlanCommand: u.command, AcceptPlanCommand: u.command, SiteWhyCommand: u.command}
 	return h
 }
 

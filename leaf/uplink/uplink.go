@@ -85,7 +85,7 @@ func (u *Uplink) prepare() {
 
 func (u *Uplink) command(ctx context.Context, name string, request []byte) (answer any, err error) {
 	switch name {
-	case admin.WhyCommand:
+	case admin.WhyCommand, SiteWhyCommand:
 		return u.why(request)
 	case admin.SourcesCommand, admin.ForgetSourcesCommand:
 		return u.sourcesCommand(name, request)

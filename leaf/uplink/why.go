@@ -20,6 +20,17 @@ import (
 	"petiole/sync/transfer"
 )
 
+// SiteWhyCommand is [admin.WhyCommand] for a site's link. The first path has only the steps towards head office.
+const SiteWhyCommand = "why-site"
+
+// peerNames returns what `why` calls the other end: in a step, and in a sentence.
+func (u *Uplink) peerNames() (step, text string) {
+	if u.site != nil {
+		return why.HeadOffice, why.HeadOffice
+	}
+	return "hub", "the hub"
+}
+
 // why runs [admin.WhyCommand].
 func (u *Uplink) why(request []byte) ([]admin.Path, error) {
 	q, err := app.ParseWhy(request)
@@ -39,12 +50,16 @@ func (u *Uplink) why(request []byte) ([]admin.Path, error) {
 // edge publishes, and one that comes from the hub.
 func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanation) []admin.Path {
 	var l *live.Link
+	peer, thePeer := u.peerNames()
 	off, connected := "this edge has no hub", false
+	if u.site != nil {
+		off = "the link does not run: see `hub status`"
+	}
 	hub := u.link.Load()
 	if hub != nil {
 		st := hub.live.Status()
 		connected = hub.live.Link() != nil
-		if off = cmp.Or(st.Reason, "the hub is not connected"); st.State != live.StateUpgrade {
+		if off = cmp.Or(st.Reason, thePeer+" is not connected"); st.State != live.StateUpgrade {
 			l = hub.live.Link()
 		}
 	}
@@ -57,10 +72,13 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 		paused, x.Exported = hub.pausedExports(x) // the broker knows of exports only beside live entries
 	}
 	here := admin.Path{From: "published at this edge", Steps: append(why.Steps(why.WithoutLeaves(x, s.Account)), paused...)}
+	if u.site != nil {
+		here.Steps = paused
+	}
 	if linked := cmp.Or(s.Account, accounts.Global); cmp.Or(q.Account, accounts.Global) != linked {
-		up := admin.Step{To: "hub", Detail: "the link belongs to account " + linked}
+		up := admin.Step{To: peer, Detail: "the link belongs to account " + linked}
 		if i := slices.IndexFunc(x.Receivers, func(r broker.Receiver) bool { return why.IsLink(&r, linked) }); i >= 0 && l != nil {
-			up = why.CrossingStep("hub", u.ifPermitted(l.Outgoing(x.Receivers[i].As, offered)))
+			up = why.CrossingStep(peer, u.ifPermitted(l.Outgoing(x.Receivers[i].As, offered)))
 		}
 		here.Steps = append(here.Steps, up)
 		return []admin.Path{here}
@@ -73,17 +91,19 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 	}
 	refusedInPlan(&up, s, mapped, "up")
 	refusedInPlan(&down, s, q.Subject, "down", "broadcast")
-	stored := slices.ContainsFunc(x.Receivers, func(r broker.Receiver) bool { return r.Kind == broker.KindStream && r.Refused != api.ReasonExcepted })
+	stored := slices.ContainsFunc(x.Receivers, func(r broker.Receiver) bool {
+		return (r.Kind == broker.KindStream || r.Kind == broker.KindNode && r.Leader != "") && r.Refused != api.ReasonExcepted
+	})
 	if up == live.Uncovered && !stored {
 		up.Stopped += ", and no export takes it"
 	} else if up == live.Uncovered && x.Exported {
-		up.Stopped += ", so the hub gets it only by the export"
+		up.Stopped += ", so " + thePeer + " gets it only by the export"
 	}
 	if x.Verdict != broker.DroppedByMapping {
-		here.Steps = append(here.Steps, why.CrossingStep("hub", up))
+		here.Steps = append(here.Steps, why.CrossingStep(peer, up))
 	}
 	if l != nil {
-		here.Steps = append(here.Steps, why.StoppedSteps("hub", l.Stopped(), x, mapped)...)
+		here.Steps = append(here.Steps, why.StoppedSteps(peer, l.Stopped(), x, mapped)...)
 	}
 	for _, im := range u.importsOf(s, mapped) {
 		stopped := off
@@ -91,9 +111,9 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 			stopped = l.WhyNoWrite(mapped)
 		}
 		stopped = cmp.Or(hub.imports.WhyNoWrite(im.Selection(), mapped), stopped)
-		here.Steps = append(here.Steps, admin.Step{To: "import " + im.Stream, Reached: stopped == "", Detail: cmp.Or(stopped, "passes it to the hub's stream")})
+		here.Steps = append(here.Steps, admin.Step{To: "import " + im.Stream, Reached: stopped == "", Detail: cmp.Or(stopped, "passes it to "+thePeer+"'s stream")})
 	}
-	there, imports := why.ArrivalPath("the hub", down, arrived), u.importsOf(s, q.Subject)
+	there, imports := why.ArrivalPath(thePeer, down, arrived), u.importsOf(s, q.Subject)
 	delivered := u.deliverSteps(q.Subject)
 	if len(imports)+len(delivered) > 0 && down == live.Uncovered {
 		there.Steps = nil
@@ -165,7 +185,11 @@ func (l *hubLink) pauseOf(e *transfer.Export) []admin.Step {
 	case now.Paused == fleet.TooLarge:
 		return []admin.Step{why.PausedExportStep(e.String(), e.To, fleet.TooLarge)}
 	case !st.Connected:
-		return []admin.Step{{To: "export to " + e.To, Detail: "the hub is not connected; the message waits at the edge"}}
+		detail := "the hub is not connected; the message waits at the edge"
+		if l.uplink.site != nil {
+			detail = "head office is not connected; the message waits at the site"
+		}
+		return []admin.Step{{To: "export to " + e.To, Detail: detail}}
 	case now.Failing && !now.Active:
 		return []admin.Step{why.FailingExportStep(e.String(), e.To, now.LastError)}
 	}

@@ -27,11 +27,11 @@ func (e *Explainer) sinkSteps(account, stream string) (steps []admin.Step) {
 	return steps
 }
 
-// sinksReached returns a step for each sink of the streams that store the message in the dry run x.
+// sinksReached returns the onward steps of the streams that store the message in the dry run x.
 func (e *Explainer) sinksReached(x broker.Explanation) (steps []admin.Step) {
 	for _, r := range x.Receivers {
 		if r.Refused == "" && (r.Kind == broker.KindStream || r.Kind == broker.KindNode && r.Leader != "") {
-			steps = append(steps, e.sinkSteps(r.Account, cmp.Or(r.Leader, r.Name))...)
+			steps = append(steps, e.onwardSteps(r.Account, cmp.Or(r.Leader, r.Name), r.As)...)
 		}
 	}
 	return steps

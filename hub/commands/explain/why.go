@@ -74,7 +74,7 @@ func (e *Explainer) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	if q.Edge != "" && len(arrivals) > 0 {
 		arrivals[0].Steps = slices.Concat(arrivals[0].Steps, pausedExports(&known[0], q.Subject), stoppedAtEdge(&known[0], q.Subject))
 	}
-	sinksOf := func(stream string) []admin.Step { return e.sinkSteps(q.Account, stream) }
+	sinksOf := func(stream string) []admin.Step { return e.onwardSteps(q.Account, stream, "") }
 	return slices.Concat([]admin.Path{here}, arrivals, exportPaths(known, sinksOf, e.Deliverers.Status(), q)), nil
 }
 

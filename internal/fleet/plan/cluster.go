@@ -11,6 +11,7 @@ import (
 type Cluster struct {
 	Retains  bool     // it serves MQTT, and so has retained messages
 	Exported []string // the subjects of its exported streams
+	Relayed  []string // the subjects that its edges export to those streams, if subscribers get them too
 }
 
 // ClusterDeniesNothing says why a clustered site has no `link { deny }`.
@@ -39,11 +40,15 @@ func (c *Cluster) refusesLive(l Live) string {
 		return ""
 	}
 	// Routes do not say that a message is exported, or comes from head office, so it would be stored twice.
-	if i := slices.IndexFunc(c.Exported, func(s string) bool { return Overlaps(l.Subject(), s) }); i >= 0 {
-		return fmt.Sprintf("a cluster's link does not carry live messages on %q, which it exports: use other subjects, or `deliver` at head office", c.Exported[i])
+	exported, remedy := c.Exported, "use other subjects"
+	if l.IsUp() {
+		exported, remedy = slices.Concat(exported, c.Relayed), remedy+", or replace the entry with `deliver` at head office"
+	}
+	if i := slices.IndexFunc(exported, func(s string) bool { return Overlaps(l.Subject(), s) }); i >= 0 {
+		return fmt.Sprintf("a cluster's link does not carry live messages on %q, which it exports: %s", exported[i], remedy)
 	}
 	if c.Retains && !l.NoRetain {
-		return "a cluster's link does not carry retained messages: set no_retain in the entry"
+		return "a cluster's link does not carry retained messages: set the entry with --no-retain, or with no_retain in the fleet file"
 	}
 	return ""
 }

@@ -108,6 +108,12 @@ func ArrivalPath(from string, c live.Crossing, x broker.Explanation) admin.Path 
 	return p
 }
 
+// HeadOffice is the name of the hub above a site.
+const HeadOffice = "head office"
+
+// AndExports ends the step of an exported stream.
+const AndExports = ", and its export sends it to the hub"
+
 // Steps converts the broker's dry run of a message into the steps that `why` prints.
 func Steps(x broker.Explanation) []admin.Step {
 	steps := []admin.Step{}
@@ -121,7 +127,7 @@ func Steps(x broker.Explanation) []admin.Step {
 		detail := "subscribes to " + r.Subject
 		switch {
 		case r.Kind == broker.KindStream && x.Exported:
-			detail = "stores it, and its export sends it to the hub"
+			detail = "stores it" + AndExports
 		case r.Kind == broker.KindStream:
 			detail = "stores it"
 		case r.Kind == broker.KindImport:

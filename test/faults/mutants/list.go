@@ -175,6 +175,7 @@ var invented = []bug{
 	failing("ownreplica", "test/site/tiers", "TestMarkWaitsForTheStreamsLeader"),
 	failing("localstate", "test/site/tiers", "TestLossesAndRefusalsOutliveTheHolder"),
 	failing("noclaim", "test/site/tiers", "TestDeposedHolderStaysAway"),
+	failing("nomark", "test/site/tiers", "TestHeadOfficeStoresLiveMessagesOnce"),
 	failing("notled", "test/site/tiers", "TestLaggingNodeTakesOver"),
 	incomplete("marknow", "backlog"),
 	incomplete("lateack", "selling-at-the-swap"),

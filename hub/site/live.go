@@ -1,0 +1,122 @@
+package site
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/meta"
+	"petiole/hub/node"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/subject"
+	"petiole/storage/metadb"
+	"petiole/sync/live/absent"
+	"petiole/sync/live/traffic"
+)
+
+// liveRecords keeps the records about live messages in the meta state. A change of the holder is then like an
+// edge's restart.
+type liveRecords struct {
+	node  *node.Node
+	claim *claim // only Put needs it
+}
+
+// LiveRecords implements [uplink.Home].
+func (t *tenure) LiveRecords() traffic.Meta { return liveRecords{t.node, t.claim} }
+
+func (r liveRecords) ForEach(bucket, prefix string, fn func(key string, value []byte) error) error {
+	bucket = livePrefix + bucket + "/"
+	for key, v := range r.node.Cluster.Values(bucket + prefix) {
+		if err := fn(strings.TrimPrefix(key, bucket), v.Data); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r liveRecords) Put(bucket string, kvs ...metadb.KV) error {
+	var changes []meta.Change
+	for _, kv := range kvs {
+		changes = append(changes, meta.Change{Key: livePrefix + bucket + "/" + kv.Key, Value: kv.Value})
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+	return r.claim.put(changes...)
+}
+
+// SessionLeader implements [uplink.Home].
+func (t *tenure) SessionLeader(account string) (string, bool) {
+	return t.node.Cluster.Leader(account, api.MQTTQueue)
+}
+
+// MQTTLoss implements [uplink.Home].
+func (t *tenure) MQTTLoss() *fleet.MQTTLoss { return t.peers.addMQTTLoss(t.app.MQTTLoss()) }
+
+// vacancy finds the acknowledged MQTT messages that head office has missed while this node had no holder.
+type vacancy struct {
+	absent.Watch
+	since time.Time // earlier messages were sent, counted or reported
+}
+
+// watchVacancy follows head office's subscriptions, and reports a vacancy that lasts.
+func (m *member) watchVacancy() {
+	c := m.app.Config()
+	if c.MQTT == nil || !slices.ContainsFunc(c.LinkSettings().Live, plan.Live.IsUp) {
+		m.vacancy.Stop()
+		return
+	}
+	_ = m.vacancy.Follow(m.app.Broker, liveRecords{node: m.node()}) // the holder logs a damaged record
+	if m.tenure.Load() == nil {
+		m.reportVacancy(staleAfter)
+	}
+}
+
+// reportVacancy reports the messages since a holder last answered, unless that was less than least ago.
+func (m *member) reportVacancy(least time.Duration) {
+	v := &m.vacancy
+	if answer := m.view.Load(); answer != nil && answer.heard.After(v.since) {
+		v.since = answer.heard
+	}
+	if now := time.Now(); now.Sub(v.since) >= least {
+		if v.SawSince(v.since) {
+			m.app.UnsureAtLink()
+		}
+		v.since = now
+	}
+}
+
+// relayedSubjects returns the subjects on which subscribers get what edges have exported to a stream.
+func (m *member) relayedSubjects(c *config.Config, stream meta.Key) (subjects []string) {
+	for _, d := range c.Deliver {
+		if keyOf(d.Account, d.Stream) == stream {
+			subjects = append(subjects, d.Subjects...)
+		}
+	}
+	if m.node().Edges == nil {
+		return subjects
+	}
+	for _, edge := range m.node().Edges.Devices.Targets() {
+		for _, x := range edge.Exports {
+			if keyOf(edge.Account, x.To) == stream && !plan.Summarises(x.Reduce) {
+				subjects = append(subjects, alsoLive(x.Set(), edge.Live)...)
+			}
+		}
+	}
+	return subjects
+}
+
+// alsoLive returns the exported subjects that an entry takes up too, as the site sees them.
+func alsoLive(exported subject.Set, entries []plan.Live) (subjects []string) {
+	for _, l := range entries {
+		for _, both := range subject.Intersection(exported.Subjects, []string{l.Subject()}) {
+			if l.IsUp() && !subject.Within(both, exported.Except) {
+				subjects = append(subjects, l.ToHub(both))
+			}
+		}
+	}
+	return subjects
+}

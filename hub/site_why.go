@@ -1,0 +1,45 @@
+package hub
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+
+	"petiole/internal/app"
+	"petiole/internal/ops/admin"
+	"petiole/internal/ops/why"
+	"petiole/leaf/uplink"
+)
+
+// withHeadOffice adds the ways to and from head office to a site's paths. The first path begins at the site.
+func withHeadOffice(ctx context.Context, n *app.Node, request []byte, paths []admin.Path) []admin.Path {
+	above, err := pathsAbove(ctx, n, request)
+	if err != nil {
+		above = []admin.Path{{Steps: []admin.Step{{To: why.HeadOffice, Detail: err.Error()}}}}
+	}
+	paths[0].Steps = append(paths[0].Steps, above[0].Steps...)
+	paths = append(paths, above[1:]...)
+	for _, p := range paths { // the broker's dry run names the uplink as at an edge
+		for i := range p.Steps {
+			s := &p.Steps[i]
+			if s.To == "edge hub" {
+				s.To = why.HeadOffice
+			}
+			s.Detail = strings.TrimSuffix(s.Detail, why.AndExports) // the export has a step of its own
+		}
+	}
+	return paths
+}
+
+// pathsAbove asks the node that holds the link.
+func pathsAbove(ctx context.Context, n *app.Node, request []byte) (paths []admin.Path, _ error) {
+	answer, err := n.Command(ctx, uplink.SiteWhyCommand, request)
+	if err != nil {
+		return nil, err
+	}
+	doc, err := json.Marshal(answer) // another node's answer is JSON already
+	if err == nil {
+		err = json.Unmarshal(doc, &paths)
+	}
+	return paths, err
+}
