@@ -20,6 +20,7 @@ func TestOptionsFollowTheirEntries(t *testing.T) {
 		"--down d,e --priority low --up u --priority high":                      "up u (priority high)|down d (priority low)|down e (priority low)",
 		"--export a.>=A --prefix p --down d --prefix q":                         "export a.>=A (prefix p)|down d (prefix q)",
 		"--import KV_A --protect --import B --protect=false":                    "import KV_A (protect)|import B",
+		"--import KV_N --as P --import J --as K":                                "import KV_N (as KV_P)|import J (as K)",
 		"--export a.>=A --export a.b=B --inside":                                "export a.>=A (except a.b)|export a.b=B",
 	} {
 		var flags rightsFlags

@@ -35,6 +35,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	fl.Var((*input.SubjectsFlag)(&r.broadcast), "broadcast", "like --down, for `subjects` that have no prefix and reach every edge")
 	boolOption(fl, &r.last.NoRetain, "no-retain", "do not keep the retained MQTT messages of this command's live subjects current at the other end")
 	fl.StringArrayVar(&r.imports, "import", nil, "`stream[:filter]` of the hub that the edge keeps a copy of, such as KV_CONFIG; may be repeated")
+	textOption(fl, &r.last.As, "as", "`name` that the imported stream or bucket has at the edge, such as PRICES")
 	parsedOption(fl, &r.last.MaxBytes, "max-bytes", plan.ParseSize, "`size` at which each of this command's imports stops growing at the edge, such as 100MB; or none")
 	boolOption(fl, &r.last.Protect, "protect", "keep the edge's copies of this command's imports when the hub's stream goes back, or the edge is full")
 	boolOption(fl, &r.last.Deliver, "deliver", "publish the messages of this command's imports to the edge's subscribers, without the prefix")

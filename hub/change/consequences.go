@@ -73,7 +73,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), risk(u, report)
 		}
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u)
-		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
+		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
 		e.Harms, e.Doubts, e.Clashes = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes), doubts, notes
@@ -159,10 +159,10 @@ func narrowedDelivery(u *devices.Updated) error {
 // one.
 func endedImport(u *devices.Updated) error {
 	for _, before := range u.Before.Imports {
-		i := slices.IndexFunc(u.Imports, before.Conflicts)
+		i := slices.IndexFunc(u.Imports, plan.ImportNamed(before.Name()))
 		switch {
 		case u.Key == "":
-		case before.Protect && (i < 0 || !subject.Subset(before.Bound(), u.Imports[i].Bound())):
+		case before.Protect && (i < 0 || !subject.Subset(before.AtEdge().Bound(), u.Imports[i].AtEdge().Bound())):
 			return fmt.Errorf("it would delete its protected copy of %s, or part of it: keep the import in the file, or add --force", before.String())
 		case before.Deliver && (i < 0 || !u.Imports[i].Deliver):
 			return fmt.Errorf("its subscribers would no longer get %s: keep the import and its `deliver` in the file, or add --force", before.String())
@@ -194,14 +194,21 @@ func (j *judge) undoNotes(u *devices.Updated) (notes []string) {
 
 // abandoned returns a note for each import of edge e that has unprocessed messages or has been read,
 // and that the edge's next plan lacks. e may be nil.
-func abandoned(e *fleet.Edge, next []plan.Import) (notes []string) {
+func abandoned(e *fleet.Edge, before, next []plan.Import) (notes []string) {
 	if e == nil {
 		return nil
 	}
 	for _, im := range e.Imports {
 		deleted := fmt.Sprintf("unless its own file names the import %s, the edge deletes it with its consumers; ", im.Stream)
-		switch {
-		case slices.ContainsFunc(next, im.Selection().Conflicts):
+		name := im.Stream
+		if i := slices.IndexFunc(before, func(b plan.Import) bool { return b.Stream == im.Stream }); i >= 0 {
+			name = before[i].Name()
+		}
+		switch i := slices.IndexFunc(next, plan.ImportNamed(name)); {
+		case i >= 0 && next[i].Stream != im.Stream && (im.Pending > 0 || im.Read.Reached() > 0):
+			notes = append(notes, fmt.Sprintf("the consumers of %s get the messages of %s, old ones too; messages of %s still pending for them: %s",
+				name, next[i].Stream, im.Stream, fleet.Number(im.Pending)))
+		case i >= 0:
 		case im.Pending > 0:
 			notes = append(notes, deleted+"messages still pending for them: "+fleet.Number(im.Pending))
 		case im.Read.Reached() > 0:

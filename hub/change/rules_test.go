@@ -11,7 +11,7 @@ import (
 // A change of plan names the imports that it deletes while their consumers have work left, or would repeat some.
 func TestAbandonedImports(t *testing.T) {
 	e := &fleet.Edge{Imports: []fleet.Import{{Stream: "JOBS", Pending: 5}, {Stream: "DONE"}, {Stream: "STAYS", Pending: 1}, {Stream: "READ", Read: fleet.ReadProgress{Last: 3}}}}
-	notes := abandoned(e, []plan.Import{{Stream: "STAYS", Filter: "a"}})
+	notes := abandoned(e, nil, []plan.Import{{Stream: "STAYS", Filter: "a"}})
 	if len(notes) != 2 || !strings.Contains(notes[0], "JOBS") || !strings.HasSuffix(notes[0], ": 5") ||
 		!strings.Contains(notes[1], "READ") || !strings.Contains(notes[1], "repeat") {
 		t.Errorf("got %q", notes)

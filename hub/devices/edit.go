@@ -37,6 +37,7 @@ type Edit struct {
 	MaxBytes        *plan.Volume     `json:"max_bytes,omitempty"`
 	Protect         *bool            `json:"protect,omitempty"`
 	Deliver         *bool            `json:"deliver,omitempty"`
+	As              *string          `json:"as,omitempty"`
 
 	Rate    *plan.Rate   `json:"rate,omitempty"`
 	Monthly *plan.Volume `json:"monthly,omitempty"`

@@ -16,12 +16,17 @@ func (e *Edit) of(own []Edit, i int) *Edit {
 	return e
 }
 
-// withPrefixes returns a copy of the entries in which exports and live subjects have their prefixes.
+// withPrefixes returns a copy of the entries in which exports and live subjects have their prefixes, and imports their names.
 func (e *Edit) withPrefixes(r Rights) Rights {
 	r.Plan = *r.Clone()
 	override(&r.Prefix, e.Prefix)
 	for i := range r.Exports {
 		override(&r.Exports[i].Prefix, e.of(e.PerExport, i).Prefix)
+	}
+	for i := range r.Imports {
+		if name := e.of(e.PerImport, i).As; name != nil {
+			r.Imports[i].SetName(*name)
+		}
 	}
 	for i := range r.Live {
 		SetPrefix(r.Live[i:i+1], *cmp.Or(e.of(e.PerLive, i).Prefix, &r.Prefix))
@@ -98,9 +103,11 @@ func setOptions[E plan.ExportSettings | plan.Import | plan.Live](e *Edit, entry 
 
 // setImportOptions takes the prefix of the command, or else of the edge.
 func (e *Edit) setImportOptions(im *plan.Import, former plan.Import, prefix string) {
+	name := im.As                  // unlike the flag, it has its placeholders expanded
 	if setOptions(e, im, former) { // setting an option must not grant the whole stream
 		im.Filter = cmp.Or(im.Filter, former.Filter)
 	}
+	im.SetName(cmp.Or(name, im.As))
 	if e.Prefix == nil && former.Deliver {
 		prefix = former.Prefix
 	}

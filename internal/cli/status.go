@@ -204,7 +204,11 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			row("export "+ShortLabel(e.Label()), "%s", exportText(&e, time.Now()))
 		}
 		for _, im := range h.Imports {
-			row("import "+im.Label(), "%s", ImportText(&im, time.Now()))
+			label := im.Label()
+			if im.As != "" {
+				label += " as " + im.As
+			}
+			row("import "+label, "%s", ImportText(&im, time.Now()))
 		}
 		if st.SharesLog {
 			row("log", "the hub may read it")

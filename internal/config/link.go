@@ -80,6 +80,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 			{names: []string{"protect"}, accepts: "true or false", set: boolKey(&i.Protect)},
 			{names: []string{"deliver"}, accepts: "true or false", set: boolKey(&i.Deliver)},
 			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&i.Prefix)},
+			{names: []string{"as"}, accepts: "the name of the stream or bucket at the edge", set: nonEmpty(&i.As)},
 		}) {
 			return
 		}
@@ -90,6 +91,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 		if bucket != "" {
 			i.Stream = plan.BucketPrefix + bucket
 		}
+		i.SetName(i.As)
 		d.warnSlip(item, cmp.Or(input.CheckStreams(i.Stream), FilterSlip(i)), "")
 		addEntry(d, item, &c.Link.Imports, i)
 	})
@@ -109,7 +111,7 @@ func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
 		what, remedy, _ := strings.Cut(err.Error(), "; ")
 		d.fail(item, what, "", remedy)
 	} else if i := slices.IndexFunc(*list, e.Conflicts); i >= 0 {
-		d.fail(item, fmt.Sprintf("%s overlaps %s", show(e.String()), show((*list)[i].String())), "", "keep one of them")
+		d.fail(item, fmt.Sprintf("%s overlaps %s", show(e.String()), show((*list)[i].String()))+plan.ConflictCause(e, (*list)[i]), "", "keep one of them")
 	} else if *list = append(*list, e); len(*list) == plan.MaxEntries+1 {
 		d.fail(item, fmt.Sprintf("there are more than %d entries", plan.MaxEntries), "", "use fewer")
 	}
@@ -181,6 +183,7 @@ func rightsKeys(r *plan.Rights) []key {
 					return
 				}
 				i := plan.ParseImport(text)
+				i.SetName(i.As)
 				d.warnSlip(item, cmp.Or(input.CheckStreams(i.Stream), FilterSlip(i)), "")
 				r.Read = append(r.Read, i)
 			})
@@ -202,8 +205,8 @@ func (d *decoder) checkEntries(c *Config, at func(string) value) {
 		d.fail(at("jetstream"), "the link to a hub needs JetStream, which is off", "", "turn `jetstream` on")
 	}
 	for _, i := range c.Link.Imports {
-		if slices.ContainsFunc(c.Exports, func(e Export) bool { return e.Account == c.Link.Account && e.Stream == i.Stream }) {
-			d.fail(at("imports"), fmt.Sprintf("stream %q is both imported and exported", i.Stream), "", "keep one of them: an import cannot be exported")
+		if slices.ContainsFunc(c.Exports, func(e Export) bool { return e.Account == c.Link.Account && e.Stream == i.Name() }) {
+			d.fail(at("imports"), fmt.Sprintf("stream %q is both imported and exported", i.Name()), "", "keep one of them: an import cannot be exported")
 		}
 	}
 	if c.Uplink != nil { // a joined hub is added later, so this is a `hub` block

@@ -13,6 +13,7 @@ import (
 type Import struct {
 	Stream string `json:"stream"`
 	Filter string `json:"filter,omitempty"` // as in [plan.Import]
+	As     string `json:"as,omitempty"`     // likewise; only the edge sets it
 
 	// Current is true if the edge has all messages of the hub's stream that match the filter.
 	Current bool `json:"current"`
@@ -90,8 +91,10 @@ type Handover struct {
 	Repeated uint64    `json:"repeated,omitempty"` // repeats up to this sequence are reported
 }
 
-// Selection returns the stream and the filter.
-func (i *Import) Selection() plan.Import { return plan.Import{Stream: i.Stream, Filter: i.Filter} }
+// Selection returns the stream's names and the filter.
+func (i *Import) Selection() plan.Import {
+	return plan.Import{Stream: i.Stream, Filter: i.Filter, As: i.As}
+}
 
 // Label returns the stream and the filter, such as "JOBS:jobs.store-42.>".
 func (i *Import) Label() string { return i.Selection().String() }

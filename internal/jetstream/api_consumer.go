@@ -68,6 +68,7 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	if err := r.admitCopy(s, cfg); err != nil {
 		return nil, err
 	}
+	imports.RestartWatcher(s.replica.Config(), cfg)
 	name = cfg.Name
 	change, created := consumerChange(s, req)
 	same, err := change.Resolve()

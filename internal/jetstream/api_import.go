@@ -47,6 +47,9 @@ func (r *request) changesImport(typ string) bool {
 
 // removeAtHub passes a purge of the import s, or the deletion of a message, on to the hub.
 func (r *request) removeAtHub(s *Stream, purge bool) (err error) {
+	if cfg := s.replica.Config(); cfg.RenamedImport() {
+		return api.ErrStreamOfflineReason.With("err", api.RenamedWrite(cfg.NameAtHub()))
+	}
 	m, toHub := *r.msg, r.front.toHub.Load()
 	if purge {
 		m.Header, m.Data, err = s.Import().GuardPurge(m.Header, m.Data)

@@ -165,7 +165,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 	}
 	imports := u.newImports(c, live.Write, states, exports)
 	live.GuardBuckets(imports.GuardRemoval)
-	live.RefuseRelayed(imports.Relayed)
+	live.RefuseReadOnly(imports.ReadOnly)
 	meter := budget.New(states, u.node.Log)
 	via := u.node.Machine().Network
 	edge, err := link.NewEdge(link.EdgeOptions{

@@ -53,7 +53,7 @@ func knownWords(c *config.Config) []string {
 	}
 	link := c.LinkSettings()
 	for _, im := range link.Imports {
-		names = append(names, im.Stream)
+		names = append(names, im.Stream, im.Name())
 	}
 	for _, entry := range link.Live {
 		names = append(names, entry.Subject())

@@ -67,7 +67,7 @@ func (f *settingsFeed) update(c *config.Config) {
 	}
 	if f.unsaved != nil {
 		s.Imports = slices.DeleteFunc(slices.Clone(plan.Merge(&c.Link, f.unsaved).Imports), func(im plan.Import) bool {
-			return !slices.ContainsFunc(s.Imports, func(had plan.Import) bool { return had.Stream == im.Stream })
+			return !slices.ContainsFunc(s.Imports, plan.ImportNamed(im.Name()))
 		})
 	}
 	if reflect.DeepEqual(s, f.current) {

@@ -234,7 +234,7 @@ func (u *Uplink) importsOf(s *plan.Settings, subj string) (list []fleet.Import) 
 		if bucket, ok := strings.CutPrefix(im.Stream, plan.BucketPrefix); ok {
 			subjects = append(subjects, "$KV."+bucket+".>")
 		}
-		if st, ok := u.node.Engine.StreamOf(cmp.Or(s.Account, accounts.Global), im.Stream); ok && st.SharedConfig().Import != nil {
+		if st, ok := u.node.Engine.StreamOf(cmp.Or(s.Account, accounts.Global), im.Selection().Name()); ok && st.SharedConfig().Import != nil {
 			subjects = append(subjects, st.SharedConfig().Import.Subjects...)
 		}
 		if slices.ContainsFunc(subjects, func(pattern string) bool { return pattern != "" && subject.Matches(pattern, subj) }) {

@@ -47,7 +47,11 @@ func (e *Edge) returns(account string, src *api.StreamSource, x Export) bool {
 		if !ok {
 			return false
 		}
-		src = st.SharedConfig().Mirror
+		cfg := st.SharedConfig()
+		if src = cfg.Mirror; cfg.RenamedImport() {
+			src = new(*src)
+			src.Name = cfg.NameAtHub()
+		}
 	}
 	return false
 }

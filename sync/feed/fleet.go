@@ -62,7 +62,7 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 	settings, _, _ := e.state()
 	for _, st := range e.Status() {
 		im := fleet.Import{
-			Stream: st.Stream, Filter: st.Filter, Current: st.State == Current, Building: st.State == Building,
+			Stream: st.Stream, Filter: st.Filter, As: st.As, Current: st.State == Current, Building: st.State == Building,
 			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept, Held: st.Held, Emptied: st.Emptied,
 			Withheld: st.Withheld, Repeats: st.Repeats, Removed: st.State == Removed, LostAt: st.LostAt, RepeatsAt: st.RepeatsAt,
 		}
@@ -72,7 +72,7 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 		if !errors.Is(st.Cause, session.ErrNoLink) { // the fleet view shows a missing link once, for the whole edge
 			im.Error = escape.Line(st.Error)
 		}
-		if s, ok := e.o.Engine.StreamOf(accountOf(settings), st.Stream); ok && st.Readable {
+		if s, ok := e.o.Engine.StreamOf(accountOf(settings), im.Selection().Name()); ok && copies(s, st.Stream) {
 			im.Pending, im.Read = pending(s), readProgress(s)
 		}
 		list = append(list, im)

@@ -315,7 +315,7 @@ func (e *hubSession) authorize(f *hubFeed) {
 			} else if e.id.Grant() != nil {
 				remedy = "let the user's JWT publish to " + plan.ReadSubject(f.req.Stream, filter) + ", and set `edges { jwt_rights: true }` at the hub"
 			}
-			if f.req.Import && e.id.Invited() && slices.ContainsFunc(e.id.Rights().Read, plan.Import{Stream: f.req.Stream}.Conflicts) {
+			if f.req.Import && e.id.Invited() && slices.ContainsFunc(e.id.Rights().Read, func(im plan.Import) bool { return im.Stream == f.req.Stream }) {
 				remedy = "the hub permits another filter now; if the edge has refused or not accepted that plan, see `edge plan`, or " + remedy
 			}
 			f.end(frame.Errorf(frame.CodeDenied, "this edge may not read %s of the hub's stream %q: %s", cmp.Or(filter, "all"), f.req.Stream, remedy))

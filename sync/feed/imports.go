@@ -39,7 +39,7 @@ type importState struct {
 	echoAt    time.Time // when a write last returned through a remote
 }
 
-// importOf returns the state of the import of a stream. The caller holds mu.
+// importOf returns the state of the import with that name at the edge. The caller holds mu.
 func (e *Edge) importOf(name string) *importState {
 	if e.imports[name] == nil {
 		e.imports[name] = &importState{}
@@ -50,7 +50,7 @@ func (e *Edge) importOf(name string) *importState {
 // listed returns the configured import that the local stream st belongs to, or false if the
 // settings have none.
 func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
-	i := slices.IndexFunc(s.Imports, func(im plan.Import) bool { return im.Stream == st.SharedConfig().Name })
+	i := slices.IndexFunc(s.Imports, plan.ImportNamed(st.SharedConfig().Name))
 	if i < 0 || st.Account() != accountOf(s) {
 		return plan.Import{}, false
 	}
@@ -63,7 +63,7 @@ func retaining(s *plan.Settings, st *jetstream.Stream) *plan.Settings {
 	if cfg.Import == nil || st.Hidden() || st.Account() != accountOf(s) {
 		return s
 	}
-	im, ok := s.Retained(cfg.Name, cfg.Mirror.FilterSubject)
+	im, ok := s.Retained(cfg.Name, cfg.NameAtHub(), cfg.Mirror.FilterSubject)
 	if !ok {
 		return s
 	}
@@ -80,20 +80,25 @@ func denied(s *plan.Settings, st *jetstream.Stream) bool {
 }
 
 // usable reports whether the local stream st can keep serving as the import im: it must be an
-// import with the same filter, and must neither have given up or lost messages nor be marked for a rebuild.
+// import with the same origin and filter, and must neither have given up or lost messages nor be marked for a rebuild.
 // The caller holds mu.
 func (e *Edge) usable(st *jetstream.Stream, im plan.Import) bool {
 	cfg := st.SharedConfig()
 	if cfg.Import != nil && cfg.Import.Local.Damaged {
 		return false
 	}
-	return cfg.Import != nil && !cfg.GaveUp() && cfg.Mirror.FilterSubject == im.Subject() && e.importOf(im.Stream).invalid != st.UID()
+	return copies(st, im.Stream) && !cfg.GaveUp() && cfg.Mirror.FilterSubject == im.AtEdge().Subject() && e.importOf(im.Name()).invalid != st.UID()
+}
+
+// copies reports whether st, which may be nil, is an import of the hub's stream of that name.
+func copies(st *jetstream.Stream, origin string) bool {
+	return st != nil && st.SharedConfig().Import != nil && st.SharedConfig().NameAtHub() == origin
 }
 
 // MaxBytes returns the max_bytes of an import, or 0.
 func (e *Edge) MaxBytes(stream string) int64 {
 	settings, _, _ := e.state()
-	if i := slices.IndexFunc(settings.Imports, func(im plan.Import) bool { return im.Stream == stream }); i >= 0 {
+	if i := slices.IndexFunc(settings.Imports, plan.ImportNamed(stream)); i >= 0 {
 		return int64(settings.Imports[i].MaxBytes)
 	}
 	return 0
@@ -158,7 +163,7 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for name, state := range e.imports {
-		i := slices.IndexFunc(s.Imports, func(im plan.Import) bool { return im.Stream == name })
+		i := slices.IndexFunc(s.Imports, plan.ImportNamed(name))
 		if i < 0 {
 			delete(e.imports, name)
 		}
@@ -187,7 +192,7 @@ func (e *Edge) streams(account, name string) (hidden, visible *jetstream.Stream)
 func (e *Edge) provide(account string, im plan.Import) bool {
 	e.swapping <- struct{}{}
 	defer func() { <-e.swapping }()
-	hidden, visible := e.streams(account, im.Stream)
+	hidden, visible := e.streams(account, im.Name())
 	checked := true
 	for _, st := range []*jetstream.Stream{hidden, visible} {
 		if st == nil || st.SharedConfig().Import == nil {
@@ -208,13 +213,13 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	switch {
 	case building:
 	case !following:
-		err = e.o.Engine.Importer().Build(account, api.ImportConfig(im.Stream, im.Subject(), &api.StreamConfig{}))
-	case hidden != nil: // the visible stream is usable again because the filter was changed back, so its replacement is not needed
+		err = e.o.Engine.Importer().Build(account, api.ImportConfig(im.Name(), im.AtEdge().Subject(), &api.StreamConfig{}).CopyOf(im.Stream))
+	case hidden != nil: // the visible stream is usable again because the import was changed back, so its replacement is not needed
 		err = hidden.Delete()
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	state := e.importOf(im.Stream)
+	state := e.importOf(im.Name())
 	if err != nil && (state.waits == nil || state.waits.Error() != err.Error()) {
 		e.o.Log.Warn("cannot create an import", "stream", im.Stream, "err", err)
 	}
@@ -228,12 +233,12 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 // stream is outdated, a replacement is being built or the import's schedule is closed, admit
 // instead waits until that may have changed, and returns errAgain.
 func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
-	hidden, visible := e.streams(f.stream.Account(), w.Stream)
-	shown := shownPosition(visible)
+	hidden, visible := e.streams(f.stream.Account(), f.req.Config.Name)
+	shown := shownPosition(visible, w.Stream)
 	e.mu.Lock()
 	im, ok := listed(e.settings, f.stream)
 	if ok = ok && e.usable(f.stream, im) && (hidden == nil || hidden == f.stream) && im.Schedule.Open(time.Now()); ok {
-		e.importOf(w.Stream).feed, f.priority, w.Priority = f, im.Priority, im.Priority
+		e.importOf(im.Name()).feed, f.priority, w.Priority = f, im.Priority, im.Priority
 		f.delivers = im.Deliver
 		if f.protect = im.Protect; f.protect {
 			w.Protected = shown
@@ -341,6 +346,12 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c imports.Continuity, err 
 		}
 		return nil
 	}))
+	if !copies(old, f.hubStream()) { // the operator has chosen another stream, so nothing has gone back
+		c.Restored, c.Refills = false, false
+		if old.SharedConfig().ImportsBucket() { // readers need all values again, also those of a bucket that returns
+			c.Former = nil
+		}
+	}
 	if shared.Related {
 		f.noteExpired(&c, old, c.Shared)
 	} else { // the histories may be the same beyond the messages that both streams have
@@ -393,6 +404,7 @@ const (
 type Status struct {
 	Stream string `json:"stream"`
 	Filter string `json:"filter,omitempty"` // as in [plan.Import]
+	As     string `json:"as,omitempty"`     // likewise
 	State  State  `json:"state"`
 	// Readable is set if clients see the import. Messages, Bytes and Through describe what they see.
 	Readable bool   `json:"readable"`
@@ -447,9 +459,10 @@ func (e *Edge) Status() (list []Status) {
 	}
 	for _, st := range e.o.Engine.Streams() {
 		if denied(settings, st) {
-			has := st.State()
+			has, im := st.State(), plan.Import{Stream: st.SharedConfig().NameAtHub()}
+			im.SetName(st.Name())
 			list = append(list, Status{
-				Stream: st.Name(), State: Offline, Readable: true, Messages: has.Msgs, Bytes: has.Bytes, Through: has.Last, Lost: recentLoss(st),
+				Stream: im.Stream, As: im.As, State: Offline, Readable: true, Messages: has.Msgs, Bytes: has.Bytes, Through: has.Last, Lost: recentLoss(st),
 				LostAt: time.Unix(st.SharedConfig().Import.Local.LostAt, 0),
 				Error:  "the edge's `link { deny }` refuses it, so it gets nothing new: filter the import at the hub, or remove it there",
 			})
@@ -465,7 +478,7 @@ func (e *Edge) paused(im plan.Import) string {
 		return fleet.Exhausted
 	}
 	e.mu.Lock()
-	feed := e.importOf(im.Stream).feed
+	feed := e.importOf(im.Name()).feed
 	e.mu.Unlock()
 	if feed.tooLarge() {
 		return fleet.TooLarge
@@ -490,14 +503,14 @@ func incomplete(st *jetstream.Stream, cause string) string {
 }
 
 func (e *Edge) statusOf(account string, im plan.Import) Status {
-	s := Status{Stream: im.Stream, Filter: im.Filter, State: Waiting, Paused: e.paused(im)}
-	hidden, visible := e.streams(account, im.Stream)
+	s := Status{Stream: im.Stream, Filter: im.Filter, As: im.As, State: Waiting, Paused: e.paused(im)}
+	hidden, visible := e.streams(account, im.Name())
 	if visible != nil && visible.SharedConfig().Import == nil {
 		visible = nil
 	}
 	s.SubjectsUnknown = visible == nil && len(expectedSubjects(im, hidden)) == 0
 	e.mu.Lock()
-	state := *e.importOf(im.Stream)
+	state := *e.importOf(im.Name())
 	usable := visible != nil && e.usable(visible, im)
 	e.mu.Unlock()
 	if visible != nil {

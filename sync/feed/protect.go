@@ -18,9 +18,10 @@ import (
 // errHeld begins the error of a protected import whose stream has gone back at the hub.
 var errHeld = errors.New("the hub's stream was restored or recreated, so the protected copy stays as it is, and gets no changes")
 
-// shownPosition returns the position of the import that clients see, or nil if there is none. visible may be nil.
-func shownPosition(visible *jetstream.Stream) *position {
-	if visible == nil || visible.SharedConfig().Import == nil {
+// shownPosition returns the position of the import that clients see, or nil unless it copies the hub's
+// stream origin. visible may be nil.
+func shownPosition(visible *jetstream.Stream, origin string) *position {
+	if !copies(visible, origin) {
 		return nil
 	}
 	return new(positionOf(visible.CopyPosition(visible.SharedConfig().Mirror)))

@@ -66,6 +66,7 @@ type edgeFeed struct {
 	unmatched atomic.Bool            // see grant.Unmatched
 	lane      *frame.Reader
 	origin    string
+	keys      api.KeyMapping   // from the hub's subjects to those of a renamed bucket
 	created   int64            // see grant.Created
 	restored  bool             // see grant.Restored
 	refills   bool             // see grant.Refills
@@ -93,8 +94,11 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	}
 	src, pos := req.Source, req.Position
 	w := &want{
-		Stream: src.Name, Filters: src.Filters(), Import: f.isImport, Building: f.stream.Hidden() || !pos.Started(),
+		Stream: f.hubStream(), Filters: src.Filters(), Import: f.isImport, Building: f.stream.Hidden() || !pos.Started(),
 		position: positionOf(pos), RemovalsOnly: req.RemovalsOnly,
+	}
+	if req.Config.RenamedImport() && src.FilterSubject != "" {
+		w.Filters = []string{api.MapKeys(src.Name, w.Stream).Apply(src.FilterSubject)}
 	}
 	f.newest, f.through = pos.Newest, pos.Through
 	if f.isImport {
@@ -177,6 +181,14 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	return f.configure(g)
 }
 
+// hubStream returns the name of the stream that the feed reads.
+func (f *edgeFeed) hubStream() string {
+	if f.isImport {
+		return f.req.Config.NameAtHub()
+	}
+	return f.req.Source.Name
+}
+
 // streamOf returns the local stream that req is for, or nil if that stream no longer exists.
 func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
 	for _, find := range []func(string, string) (*jetstream.Stream, bool){e.o.Engine.StreamOf, e.o.Engine.HiddenImport} {
@@ -191,7 +203,7 @@ func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
 // import it also updates the local stream's configuration from g.
 func (f *edgeFeed) configure(g *grant) error {
 	cfg := &g.Config
-	f.edge.noteMirrored(f.req.Source.Name, g.Mirrors)
+	f.edge.noteMirrored(f.hubStream(), g.Mirrors)
 	switch limits := cfg.Retention == api.LimitsPolicy; {
 	case !f.isImport && limits:
 		f.req.Report(nil) // no batch follows until the hub has reached the start sequence
@@ -199,21 +211,25 @@ func (f *edgeFeed) configure(g *grant) error {
 	case !f.isImport:
 		return origin.ErrNotServed
 	case !limits:
-		return unsuitable("the hub's stream %q is a work queue or an interest stream, which cannot be imported: import a limits stream, or read this one as a source", f.req.Source.Name)
+		return unsuitable("the hub's stream %q is a work queue or an interest stream, which cannot be imported: import a limits stream, or read this one as a source", f.hubStream())
 	case cfg.MirroredBucket() != "" && f.req.Source.FilterSubject != "":
 		return unsuitable("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or a bucket made with `nats kv add NAME --source %s`",
-			f.req.Source.Name, cfg.MirroredBucket(), strings.TrimPrefix(cfg.MirroredBucket(), plan.BucketPrefix))
+			f.hubStream(), cfg.MirroredBucket(), strings.TrimPrefix(cfg.MirroredBucket(), plan.BucketPrefix))
 	}
 	for _, subj := range cfg.Subjects {
 		if err := f.checkDeny(subj); err != nil {
 			return err
 		}
 	}
+	if f.req.Config.RenamedImport() {
+		f.keys = api.MapKeys(cmp.Or(cfg.MirroredBucket(), f.hubStream()), f.req.Config.Name)
+	}
 	f.unmatched.Store(g.Unmatched)
 	defer f.edge.wake.Wake() // the subjects that take writes may change
 	settings, _, _ := f.edge.state()
 	im, _ := listed(settings, f.stream)
-	if err := f.stream.Import().SetConfig(api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg), needsApproval(settings, im)); err != nil || !f.stream.Hidden() {
+	own := api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg).CopyOf(f.hubStream())
+	if err := f.stream.Import().SetConfig(own, needsApproval(settings, im)); err != nil || !f.stream.Hidden() {
 		return err
 	}
 	return f.stream.Import().Check() // before the messages cross the line
@@ -226,7 +242,7 @@ func (f *edgeFeed) checkDeny(pattern string) error {
 		return nil
 	}
 	settings, _, _ := f.edge.state()
-	if reason := settings.Denies(f.req.Source.Name, pattern); reason != "" {
+	if reason := settings.Denies(f.req.Config.Name, pattern); reason != "" {
 		return unsuitable("the edge refuses the hub's stream: %s; filter the import", reason)
 	}
 	return nil
@@ -263,6 +279,7 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 			c, err = decodeChanges(content)
 			for i := 0; err == nil && i < len(c.msgs); i++ {
 				err = f.checkDeny(c.msgs[i].Subject)
+				c.msgs[i].Subject = f.keys.Apply(c.msgs[i].Subject)
 			}
 			if err != nil {
 				break

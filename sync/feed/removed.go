@@ -67,7 +67,7 @@ func (e *Edge) loadRemovals() {
 // does not stop the deletion, which may be the remedy for a full disk.
 func (e *Edge) noteRemoval(st *jetstream.Stream, lost uint64) {
 	now := time.Now()
-	r := removal{Stream: st.Name(), UID: fmt.Sprintf("%x", st.UID()), Lost: lost, At: fleet.Second(now), Unheard: true}
+	r := removal{Stream: st.SharedConfig().NameAtHub(), UID: fmt.Sprintf("%x", st.UID()), Lost: lost, At: fleet.Second(now), Unheard: true}
 	e.mu.Lock()
 	e.removals = append(slices.DeleteFunc(e.removals, func(o removal) bool { return o.UID == r.UID || !o.shown(now) }), r)
 	e.unsaved = true

@@ -64,7 +64,7 @@ func writeBounds(s *plan.Settings, im plan.Import, st *jetstream.Stream) []strin
 	if approved := st.SharedConfig().Import.Local.Approved; approved != nil && needsApproval(s, im) {
 		return approved
 	}
-	return []string{im.Bound()}
+	return []string{im.AtEdge().Bound()}
 }
 
 // writeRoutes returns the handlers that the visible imports need.
@@ -75,7 +75,7 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 			continue
 		}
 		if keys := mirroredKeys(st); keys != "" {
-			routes = append(routes, writeRoute{st.Account(), im.Stream, viaHub + keys, keys})
+			routes = append(routes, writeRoute{st.Account(), im.Name(), viaHub + keys, keys})
 		}
 		for _, bound := range writeBounds(s, im, st) {
 			for _, subj := range st.SharedConfig().Import.Subjects {
@@ -83,7 +83,7 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 					subj = bound
 				}
 				if subject.Overlaps(subj, bound) {
-					routes = append(routes, writeRoute{st.Account(), im.Stream, subj, bound})
+					routes = append(routes, writeRoute{st.Account(), im.Name(), subj, bound})
 				}
 			}
 		}
@@ -95,8 +95,8 @@ func writeRoutes(s *plan.Settings, streams []*jetstream.Stream) (routes []writeR
 // live entry with a prefix takes, and those that only the hub knows; see [Status.SubjectsUnknown].
 func NewImportSubjects(s *plan.Settings, engine *jetstream.Engine) (account string, subjects []string) {
 	for _, im := range s.Imports {
-		hidden, _ := engine.HiddenImport(accountOf(s), im.Stream) // first, because it may become the visible one
-		if st, ok := engine.StreamOf(accountOf(s), im.Stream); ok && st.SharedConfig().Import != nil {
+		hidden, _ := engine.HiddenImport(accountOf(s), im.Name()) // first, because it may become the visible one
+		if st, ok := engine.StreamOf(accountOf(s), im.Name()); ok && st.SharedConfig().Import != nil {
 			continue
 		}
 		for _, subj := range expectedSubjects(im, hidden) {
@@ -114,7 +114,7 @@ func NewImportSubjects(s *plan.Settings, engine *jetstream.Engine) (account stri
 // expectedSubjects returns the subjects of a new import, as far as the edge knows them. Those of a whole stream come
 // with the hub's first answer, and are kept in hidden, which may be nil.
 func expectedSubjects(im plan.Import, hidden *jetstream.Stream) []string {
-	if bound := im.Bound(); bound != ">" {
+	if bound := im.AtEdge().Bound(); bound != ">" {
 		return []string{bound}
 	}
 	if hidden == nil {
@@ -127,11 +127,12 @@ func expectedSubjects(im plan.Import, hidden *jetstream.Stream) []string {
 // pass the message to the link.
 func (e *Edge) WhyNoWrite(im plan.Import, subj string) string {
 	settings, _, _ := e.state()
-	switch _, st := e.streams(accountOf(settings), im.Stream); {
+	if reason := e.readOnly(settings, im.Name()); reason != "" {
+		return reason
+	}
+	switch _, st := e.streams(accountOf(settings), im.Name()); {
 	case st == nil || st.SharedConfig().Import == nil:
 		return "it takes no writes until clients can read it"
-	case st.SharedConfig().Import.Relayed:
-		return plan.RelayedWrite
 	case !subject.Matches(im.Bound(), subj):
 		return "its filter does not select " + subj
 	case !anyMatches(st.SharedConfig().Import.Subjects, subj):
@@ -203,13 +204,38 @@ func (e *Edge) writtenImport(subj, header []byte) *jetstream.Stream {
 	return e.importFor(subj)
 }
 
-// Relayed reports whether a write or a removal on subj is for an import that the edge's site imports itself.
-func (e *Edge) Relayed(subj []byte) bool {
-	st := e.importFor(bytes.TrimPrefix(subj, []byte(viaHub)))
-	if settings, _, _ := e.state(); st == nil && settings != nil && !plan.Writable(subj) { // a request ends with the stream's name
-		_, st = e.streams(accountOf(settings), string(subj[bytes.LastIndexByte(subj, '.')+1:]))
+// ReadOnly returns why the import that a write or a removal on subj is for takes none, or "".
+func (e *Edge) ReadOnly(subj []byte) string {
+	settings, _, _ := e.state()
+	if settings == nil {
+		return ""
 	}
-	return st != nil && st.SharedConfig().Import != nil && st.SharedConfig().Import.Relayed
+	var name string
+	subj = bytes.TrimPrefix(subj, []byte(viaHub))
+	switch st := e.importFor(subj); {
+	case st != nil:
+		name = st.Name()
+	case subject.Matches("$KV.*.>", subj): // the bucket may not have arrived yet
+		name = plan.BucketPrefix + subject.Token(string(subj), 1)
+	case !plan.Writable(subj): // a request ends with the stream's name
+		name = string(subj[bytes.LastIndexByte(subj, '.')+1:])
+	}
+	return e.readOnly(settings, name)
+}
+
+// readOnly is like ReadOnly for the import of that name. While it changes its origin, both the old and the new one count.
+func (e *Edge) readOnly(s *plan.Settings, name string) string {
+	if i := slices.IndexFunc(s.Imports, plan.ImportNamed(name)); i >= 0 && s.Imports[i].Renamed() {
+		return api.RenamedWrite(s.Imports[i].Stream)
+	}
+	switch _, st := e.streams(accountOf(s), name); {
+	case st == nil || st.SharedConfig().Import == nil:
+	case st.SharedConfig().Import.Relayed:
+		return plan.RelayedWrite
+	case st.SharedConfig().RenamedImport():
+		return api.RenamedWrite(name)
+	}
+	return ""
 }
 
 // importFor returns the import whose stream at the hub has subj, or nil.
@@ -219,7 +245,7 @@ func (e *Edge) importFor(subj []byte) *jetstream.Stream {
 		return nil
 	}
 	for _, im := range settings.Imports {
-		_, st := e.streams(accountOf(settings), im.Stream)
+		_, st := e.streams(accountOf(settings), im.Name())
 		if st == nil || st.SharedConfig().Import == nil {
 			continue
 		}

@@ -68,5 +68,5 @@ func (e *Edge) GuardBuckets(guard writes.Guard) { e.writes.GuardBuckets(guard) }
 // Close removes the edge's handlers from the broker, until the next call of [Edge.Set]. It does not end a connection.
 func (e *Edge) Close() { e.writes.HandleBuckets(&plan.Settings{}) }
 
-// RefuseRelayed is [writes.Edge.RefuseRelayed].
-func (e *Edge) RefuseRelayed(relayed func(subj []byte) bool) { e.writes.RefuseRelayed(relayed) }
+// RefuseReadOnly is [writes.Edge.RefuseReadOnly].
+func (e *Edge) RefuseReadOnly(why func(subj []byte) string) { e.writes.RefuseReadOnly(why) }

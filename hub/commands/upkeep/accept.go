@@ -68,7 +68,7 @@ func (s *Service) importers(pattern, stream string) map[string][]string {
 		note(edge.Account, edge.Name, edge.Revoked.IsZero() && edge.Import(stream) != nil)
 	}
 	for _, d := range s.Registry.List() {
-		note(d.Account, d.Name, d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, plan.Import{Stream: stream}.Conflicts))
+		note(d.Account, d.Name, d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, func(im plan.Import) bool { return im.Stream == stream }))
 	}
 	matches := devices.Matcher(pattern, isName)
 	for account, names := range byAccount {

@@ -20,7 +20,7 @@ func HasKeys(stream string) bool {
 	return strings.HasPrefix(stream, BucketPrefix) || strings.HasPrefix(stream, objectPrefix)
 }
 
-// Import is a stream of the hub that the edge keeps a copy of, under the same name.
+// Import is a stream of the hub that the edge keeps a copy of.
 type Import struct {
 	Stream string `json:"stream"` // "KV_CONFIG" for the bucket CONFIG
 	// Filter selects subjects, or keys if the stream is a bucket. Empty selects all.
@@ -31,6 +31,7 @@ type Import struct {
 	Protect  bool     `json:"protect,omitempty"`   // the copy does not follow a stream that has gone back, and is never given up
 	Deliver  bool     `json:"deliver,omitempty"`   // its messages also reach the edge's subscribers
 	Prefix   string   `json:"prefix,omitempty"`    // delivery removes it from the subjects that have it
+	As       string   `json:"as,omitempty"`        // the copy's name, if it is not Stream; see [Import.SetName]
 }
 
 // ParseImport splits "STREAM" or "STREAM:FILTER". It does not validate the parts, because they may
@@ -103,8 +104,10 @@ func (i Import) Validate() error {
 			return err
 		}
 	}
-	return errors.Join(i.Priority.validate(), i.Schedule.validate(), i.validateDelivery())
+	return errors.Join(i.Priority.validate(), i.Schedule.validate(), i.validateDelivery(), i.validateName())
 }
 
-// Conflicts reports whether both imports name the same stream.
-func (i Import) Conflicts(other Import) bool { return i.Stream == other.Stream }
+// Conflicts reports whether both imports name the same stream, at the hub or at the edge.
+func (i Import) Conflicts(other Import) bool {
+	return i.Stream == other.Stream || i.Name() == other.Name()
+}

@@ -121,7 +121,7 @@ func Merge(own *Local, p *Plan) *Settings {
 		name := "import " + i.String()
 		switch {
 		case slices.Contains(own.Imports, i), !supported(name, own.Cluster.refusesImport(i)):
-		case !permitted(name, own.denies(i.Bound(), subject.Overlaps)):
+		case !permitted(name, own.deniesImport(i)):
 			s.denied = append(s.denied, i)
 		case permitted(name, conflict(i, own.Imports)):
 			s.Imports = append(s.Imports, i)
@@ -163,10 +163,10 @@ func (s *Settings) passes(r Refusal) bool {
 	return r.Reason == ""
 }
 
-// Denies returns why the import of a stream must not carry the subjects of pattern, or "". A stream's
+// Denies returns why the edge's import of that name must not carry the subjects of pattern, or "". A stream's
 // name does not bind the hub, so the edge checks the subjects that it really has.
 func (s *Settings) Denies(stream, pattern string) string {
-	if s.denier == nil || slices.ContainsFunc(s.denier.Imports, Import{Stream: stream}.Conflicts) {
+	if s.denier == nil || slices.ContainsFunc(s.denier.Imports, ImportNamed(stream)) {
 		return ""
 	}
 	return s.denier.denies(pattern, subject.Overlaps)
@@ -199,25 +199,26 @@ func (own *Local) Withholds(stored ...[]byte) bool {
 // Overrules reports whether the edge's own live entry l carries subjects of Deny, which limits only plans.
 func (own *Local) Overrules(l Live) bool { return own.denies(l.Subject(), Overlaps) != "" }
 
-// Refuses reports whether the plan has an import of the stream that the edge's owner denies.
+// Refuses reports whether the plan has an import of that name that the edge's owner denies.
 func (s *Settings) Refuses(stream string) bool {
-	return slices.ContainsFunc(s.denied, Import{Stream: stream}.Conflicts)
+	return slices.ContainsFunc(s.denied, ImportNamed(stream))
 }
 
 // Retained returns the entry by which an existing import continues, if the edge has refused the plan's
-// edit of it. filter is the import's [Import.Subject].
-func (s *Settings) Retained(stream, filter string) (Import, bool) {
-	named := Import{Stream: stream}.Conflicts
+// edit of it. The edge's stream copies the hub's stream origin, and filter selects its subjects.
+func (s *Settings) Retained(stream, origin, filter string) (Import, bool) {
+	named := ImportNamed(stream)
 	i := slices.IndexFunc(s.denied, named)
 	if i < 0 || slices.ContainsFunc(s.Imports, named) {
 		return Import{}, false
 	}
 	im := s.denied[i]
-	im.Filter = filter
+	im.Stream, im.Filter = origin, filter
+	im.SetName(stream)
 	if bucket, ok := strings.CutPrefix(stream, BucketPrefix); ok {
 		im.Filter = strings.TrimPrefix(filter, "$KV."+bucket+".")
 	}
-	return im, s.Denies(stream, im.Bound()) == ""
+	return im, s.denier.deniesImport(im) == ""
 }
 
 // conflict returns a text that names the edge's own entry with which the plan's entry e conflicts,
@@ -245,6 +246,11 @@ func readings(item, pattern string) []string {
 		return globReadings(item, pattern)
 	}
 	return []string{item}
+}
+
+// deniesImport returns the reason why Deny forbids the import's subjects at either end, or "".
+func (own *Local) deniesImport(i Import) string {
+	return cmp.Or(own.denies(i.Bound(), subject.Overlaps), own.denies(i.AtEdge().Bound(), subject.Overlaps))
 }
 
 // deniesExport returns the reason why Deny forbids the export, or "". If Deny has any entry, it

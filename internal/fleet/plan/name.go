@@ -68,7 +68,7 @@ func (p *Plan) Rewrite(f func(string) (string, error)) (*Plan, error) {
 		}
 	}
 	for i := range out.Imports {
-		texts = append(texts, &out.Imports[i].Stream, &out.Imports[i].Filter, &out.Imports[i].Prefix)
+		texts = append(texts, &out.Imports[i].Stream, &out.Imports[i].Filter, &out.Imports[i].Prefix, &out.Imports[i].As)
 	}
 	for i := range out.Live {
 		l := &out.Live[i]

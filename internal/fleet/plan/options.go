@@ -25,6 +25,7 @@ var Options = []Option{
 	{Key: "protect", Kinds: OfImport, Since: Version05},
 	{Key: "deliver", Kinds: OfImport, Since: Version05},
 	{Key: "expect_each", Kinds: OfExport, Since: Version06},
+	{Key: "as", Kinds: OfImport, Since: Version06},
 }
 
 // Option describes an option of a plan's entries.

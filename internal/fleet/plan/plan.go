@@ -121,8 +121,8 @@ func (p *Plan) Validate() error {
 	}
 	for _, i := range p.Imports {
 		for _, x := range p.Exports {
-			if x.Stream == i.Stream {
-				return fmt.Errorf("stream %q is both imported and exported; an import cannot be exported", i.Stream)
+			if x.Stream == i.Name() {
+				return fmt.Errorf("stream %q is both imported and exported; an import cannot be exported", i.Name())
 			}
 		}
 	}
@@ -153,7 +153,7 @@ func validate[E Entry[E]](kind string, list []E) error {
 		}
 		for _, earlier := range list[:i] {
 			if e.Conflicts(earlier) {
-				return fmt.Errorf("%s %q overlaps %q; keep one of them", kind, e.String(), earlier.String())
+				return fmt.Errorf("%s %q overlaps %q%s; keep one of them", kind, e.String(), earlier.String(), ConflictCause(e, earlier))
 			}
 		}
 	}

@@ -187,8 +187,8 @@ func (p *Plan) validateRules() error {
 			return fmt.Errorf("export %.300q: %w", x, err)
 		}
 		for _, i := range p.Imports {
-			if x.owns(i.Stream) {
-				return errNameTaken(x, i.Stream)
+			if x.owns(i.Name()) {
+				return errNameTaken(x, i.Name())
 			}
 		}
 	}

@@ -47,6 +47,8 @@ type Import struct {
 	MirroredBucket string `json:"mirrored_bucket,omitempty"`
 	// Relayed is set if the hub is a site, and its stream an import too.
 	Relayed bool `json:"relayed,omitempty"`
+	// RenamedFrom is the name of the hub's stream, if the import has another.
+	RenamedFrom string `json:"renamed_from,omitempty"`
 
 	Local ImportState `json:"local,omitzero"`
 }
@@ -82,6 +84,10 @@ type ImportState struct {
 	Withheld uint64 `json:"withheld,omitempty"`
 	// SwitchedAt is the time of the last rebuild, in Unix seconds, if it has withheld messages and its filter was not just wider.
 	SwitchedAt int64 `json:"switched_at,omitempty"`
+	// LeftAt is when a bucket last changed to another bucket of the hub, in Unix seconds. LeftThrough is the highest
+	// sequence that it had before.
+	LeftAt      int64  `json:"left_at,omitempty"`
+	LeftThrough uint64 `json:"left_through,omitempty"`
 	// ReadElsewhere is set once a mirror or a source on another server has read the import. Readers has
 	// the names of their consumers, and is empty if they are too many or unknown.
 	ReadElsewhere bool     `json:"read_elsewhere,omitempty"`
@@ -187,7 +193,7 @@ func (c *StreamConfig) MayReturn(consumer string, seq uint64, timestamp int64) b
 }
 
 // ImportConfig returns the configuration that an edge stores for its import of a hub's stream. name
-// and o are that stream's name and its configuration at the hub. filter selects the subjects to
+// is the import's, and o is the stream's configuration at the hub. filter selects the subjects to
 // import, and may be empty.
 func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
 	metadata := WithoutVersions(o.Metadata)
@@ -238,6 +244,9 @@ func (c *StreamConfig) Shown() StreamConfig {
 	s.Sealed, s.DenyDelete, s.DenyPurge, s.AllowRollup = o.Sealed, o.DenyDelete, o.DenyPurge, o.AllowRollup
 	s.AllowMsgTTL, s.SubjectDeleteMarkerTTL = o.AllowMsgTTL, o.MarkerTTL
 	s.AllowMsgCounter, s.AllowAtomicPublish, s.AllowBatchPublish, s.AllowMsgSchedules = o.Counter, o.Atomic, o.Batched, o.Schedules
+	if o.RenamedFrom != "" {
+		s.Metadata[metaRenamedFrom] = o.RenamedFrom
+	}
 	if o.MirroredBucket != "" { // clients derive the subjects of keys from this name
 		s.Mirror = new(*c.Mirror)
 		s.Mirror.Name, s.Metadata[metaImportOf] = o.MirroredBucket, c.Name
@@ -246,16 +255,21 @@ func (c *StreamConfig) Shown() StreamConfig {
 }
 
 // ImportToMirror turns what [StreamConfig.Shown] returns for an import into an ordinary mirror of the
-// hub's stream. It leaves other configurations alone.
+// hub's stream. A renamed bucket becomes an ordinary bucket, because the hub's keys have other subjects.
+// It leaves other configurations alone.
 func (c *StreamConfig) ImportToMirror() {
 	if c.Metadata[MetaImport] != "" && c.Mirror != nil {
 		c.Mirror = new(*c.Mirror) // the running stream may share it
-		c.Mirror.Name = cmp.Or(c.Metadata[metaImportOf], c.Mirror.Name)
+		c.Mirror.Name = cmp.Or(c.Metadata[metaRenamedFrom], c.Metadata[metaImportOf], c.Mirror.Name)
 		c.AllowMsgCounter, c.AllowAtomicPublish, c.AllowBatchPublish, c.AllowMsgSchedules = false, false, false, false
 		c.SubjectDeleteMarkerTTL = 0
+		if keys := keyPrefix(c.Name); keys != "" && c.Metadata[metaRenamedFrom] != "" {
+			c.Mirror, c.Subjects = nil, []string{keys + ">"}
+		}
 	}
 	delete(c.Metadata, MetaImport)
 	delete(c.Metadata, metaImportOf)
+	delete(c.Metadata, metaRenamedFrom)
 }
 
 // ImportedSubjects returns the subjects that an import holds, or nil for any other stream.

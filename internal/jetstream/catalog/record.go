@@ -50,6 +50,7 @@ type Record struct {
 //
 //   - A program without exceptions and bounded windows would capture messages twice, and keep too many IDs.
 //     With a leading wildcard it would capture requests to the server.
+//   - A program without `as` would replace a renamed import by the hub's stream of its name, or delete it.
 //   - A program without rules would send the readings that a derived stream replaces.
 //   - A program without schedules and counters would not fire the former, and would break the latter.
 //   - A program that cannot restore backups would keep the stream of an unfinished restore.
@@ -60,6 +61,8 @@ type Record struct {
 //   - A program without replication would serve a replica as if it were the only one.
 func (r *Record) version() byte {
 	switch {
+	case r.Config.RenamedImport():
+		return metadb.VersionSite
 	case len(r.Config.Intake().Except) > 0, r.Config.Intake().Yields(), r.Config.BoundedWindow() > 0:
 		return metadb.VersionCapture
 	case r.Config.IsDerived():

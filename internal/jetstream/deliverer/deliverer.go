@@ -118,6 +118,8 @@ func unsuitable(spec *Spec, cfg *api.StreamConfig) error {
 		return errors.New("delivery would take the messages of a work queue from its workers: create it with limits retention")
 	case spec.isImport() && cfg.Import == nil:
 		return errors.New("this edge has a stream of its own with that name: delete it")
+	case spec.isImport() && cfg.RenamedImport():
+		return errors.New("the import still has the messages of the stream that it copied with `as`: wait until it is current")
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func (s *Import) Swap(c Continuity) error {
 		s.stream.Tenant().StreamAction(api.StreamCreatedSubject, s.replica.Config().Name, api.ActionCreated)
 	}
 	if lost > 0 {
-		o.Log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them, its limits or damage took them, or the filter no longer selects them; publish them again at the hub",
+		o.Log.Error("an import has lost unprocessed messages, because the hub's stream was restored or recreated without them, its limits or damage took them, or the import no longer selects them; publish them again at the hub",
 			"stream", old.replica.ID.String(), "messages", lost, "after_seq", c.Shared)
 	}
 	return nil
@@ -140,6 +140,11 @@ func (s *Import) inherit(old *Import, c Continuity) (lost uint64, err error) {
 		}
 		if repeats > 0 {
 			local.Repeats, local.RepeatsAt = repeats, time.Now().Unix()
+		}
+	}
+	if was := old.replica.Config(); was.NameAtHub() != s.replica.Config().NameAtHub() {
+		if local.Approved = nil; was.ImportsBucket() {
+			local.LeftThrough, local.LeftAt = max(staleThrough(&local), old.replica.Store.State().Last), time.Now().Unix()
 		}
 	}
 	local.HadMessages = local.Protected && (local.HadMessages || old.replica.Store.State().Msgs > 0)

@@ -159,6 +159,8 @@ var receiverNames = map[broker.ReceiverKind]string{
 func ImportStep(to string, im *fleet.Import, subj string, online bool) admin.Step {
 	step := admin.Step{To: to, Detail: fmt.Sprintf("import %q: ", im.Label())}
 	switch filter := im.Selection().Subject(); {
+	case im.As != "" && plan.HasKeys(im.As) && subject.Matches(plan.Import{Stream: im.As}.Bound(), subj):
+		step.Detail += "its keys have this subject only at the edge"
 	case filter != "" && !subject.Matches(filter, subj):
 		step.Detail += "its filter does not select " + subj
 	case im.Error != "":

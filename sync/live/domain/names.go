@@ -309,7 +309,7 @@ func (p *Peer) verdict() *domainNotice {
 // BucketWrites returns the subject prefixes on which clients write to the imported buckets.
 func BucketWrites(s *plan.Settings) (prefixes []string) {
 	for _, im := range s.Imports {
-		if bucket, ok := strings.CutPrefix(im.Stream, plan.BucketPrefix); ok {
+		if bucket, ok := strings.CutPrefix(im.Name(), plan.BucketPrefix); ok {
 			prefixes = append(prefixes, api.HubAPIPrefix+".$KV."+bucket+".")
 		}
 	}

@@ -32,8 +32,8 @@ type EdgeOptions struct {
 // Edge takes the writes of an edge's clients. It outlives connections.
 type Edge struct {
 	o         EdgeOptions
-	guard     atomic.Pointer[Guard]                  // see GuardBuckets
-	relayed   atomic.Pointer[func(subj []byte) bool] // see RefuseRelayed
+	guard     atomic.Pointer[Guard]                    // see GuardBuckets
+	readOnly  atomic.Pointer[func(subj []byte) string] // see RefuseReadOnly
 	confirmed confirmedWrites
 
 	mu       sync.Mutex             // is taken last
@@ -74,7 +74,7 @@ func (e *Edge) writeBucket(m *broker.Msg) {
 		m.Decline()
 		return
 	}
-	if e.refusesKey(m) || e.refusesRelayed(m) {
+	if e.refusesKey(m) || e.refusesReadOnly(m) {
 		return
 	}
 	c, reason := e.o.Conn(), RefusedUnreachable
@@ -107,19 +107,25 @@ func (e *Edge) refusesKey(m *broker.Msg) bool {
 	return denied
 }
 
-// RefuseRelayed sets the function that recognizes a write to an import of this edge's site.
-func (e *Edge) RefuseRelayed(relayed func(subj []byte) bool) { e.relayed.Store(&relayed) }
+// RefuseReadOnly sets the function that says why the import with a subject takes no writes, or returns "".
+func (e *Edge) RefuseReadOnly(why func(subj []byte) string) { e.readOnly.Store(&why) }
 
-// refusesRelayed refuses a write that would cross two links, and reports whether it has. The site enforces that. Its
-// edge checks too, because it would otherwise advise a right that does not help.
-func (e *Edge) refusesRelayed(m *broker.Msg) bool {
-	if relayed := e.relayed.Load(); !m.FromEdge() && (relayed == nil || !(*relayed)(m.Subject)) {
+// refusesReadOnly refuses a write to a renamed import, or one that would cross two links, and reports whether it has.
+// The site enforces the latter. Its edge checks too, because it would otherwise advise a right that does not help.
+func (e *Edge) refusesReadOnly(m *broker.Msg) bool {
+	var reason string
+	if m.FromEdge() {
+		reason = plan.RelayedWrite
+	} else if why := e.readOnly.Load(); why != nil {
+		reason = (*why)(m.Subject)
+	}
+	if reason == "" {
 		return false
 	}
 	if !m.HasReceipt() {
-		e.refuseWrite(m, plan.RelayedWrite)
+		e.refuseWrite(m, reason)
 	} else if part, store := m.Join(broker.HubStream); store {
-		part.Fail(broker.Forbidden, plan.RelayedWrite)
+		part.Fail(broker.Forbidden, reason)
 	}
 	return true
 }
@@ -144,7 +150,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 	if GoesUpWithPrefix(e.o.Settings(), m.Subject) || !m.ClaimForHub() {
 		return false
 	}
-	if e.refusesKey(m) || e.refusesRelayed(m) {
+	if e.refusesKey(m) || e.refusesReadOnly(m) {
 		return true
 	}
 	c := e.o.Conn()
