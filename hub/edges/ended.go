@@ -61,6 +61,9 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 	earlier := e.edge.Below
 	e.edge.Below = last.Below
 	e.edge.RememberBelow(now, earlier)
+	if last.Plan != nil && (last.Plan.ID != "" || !e.edge.Plan.HasNewer()) { // a status without an ID is no response
+		e.edge.Plan = last.Plan
+	}
 	e.takeLastReads(last)
 	if e.edge.Online {
 		e.doubtLive()
