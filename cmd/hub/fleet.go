@@ -24,13 +24,14 @@ func fleetCommand(f *cli.Flags) *cobra.Command {
 		Long: `Keep the plans of all invited edges in one file, and undo changes.
 
   hub fleet show > fleet.conf    start the file from what the edges have
+  hub fleet check fleet.conf     find its mistakes, also without a hub
   hub fleet diff fleet.conf      say what the edited file would change
   hub fleet apply fleet.conf     change it
   hub fleet undo                 take back the last "apply" or "hub edges set"`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cli.NeedsCommand(cmd) },
 	}
 	c.PersistentFlags().Bool("json", false, "print JSON")
-	c.AddCommand(fleetShowCommand(f), fleetDiffCommand(f), nameOtherClusters(f, fleetApplyCommand(f), allEdges), fleetUndoCommand(f))
+	c.AddCommand(fleetShowCommand(f), fleetCheckCommand(f), fleetDiffCommand(f), nameOtherClusters(f, fleetApplyCommand(f), allEdges), fleetUndoCommand(f))
 	return c
 }
 
@@ -69,7 +70,7 @@ type fleetCall struct {
 
 func fleetDiffCommand(f *cli.Flags) *cobra.Command {
 	call := &fleetCall{Flags: f}
-	return &cobra.Command{
+	c := &cobra.Command{
 		Use:   "diff FILE",
 		Short: "Say what a fleet file would change; exit with 1 if anything",
 		Args:  call.readFile,
@@ -80,6 +81,8 @@ func fleetDiffCommand(f *cli.Flags) *cobra.Command {
 			return app.Exit(app.ExitFailure, errors.New(""))
 		},
 	}
+	call.defineSkip(c)
+	return c
 }
 
 func fleetApplyCommand(f *cli.Flags) *cobra.Command {
@@ -121,6 +124,11 @@ another way. It moves no messages.`,
 func (c *fleetCall) define(cmd *cobra.Command) {
 	defineIntent(cmd, &c.req.Intent)
 	cmd.Flags().BoolVar(&c.req.Force, "force", false, "end rules, and exports whose messages may still wait")
+	c.defineSkip(cmd)
+}
+
+func (c *fleetCall) defineSkip(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&c.req.SkipUnready, "skip-unready", false, "leave out the edges that might lose unsent messages, such as offline ones")
 }
 
 // readFile reads the command's only argument. "-" is standard input.
@@ -142,7 +150,11 @@ func (c *fleetCall) readFile(cmd *cobra.Command, args []string) error {
 
 // send runs a command, and prints its result.
 func (c *fleetCall) send(cmd *cobra.Command, command string) error {
-	if err := c.Do(cmd, c.req.Command(command), &c.req, &c.result); err != nil {
+	name := c.req.Command(command)
+	if err := c.Do(cmd, name, &c.req, &c.result); err != nil {
+		if release, ok := strings.CutPrefix(name, command+"-"); ok && strings.Contains(err.Error(), name) {
+			return fmt.Errorf("%w; if the hub is older than %s, upgrade it, or leave out --skip-unready and the settings of that release", err, release)
+		}
 		return err
 	}
 	if wantsJSON(cmd) {

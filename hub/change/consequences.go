@@ -30,6 +30,7 @@ type Use struct {
 // Facts are what a judgement needs beyond the registry.
 type Facts struct {
 	Reports map[string]*fleet.Edge // by device key
+	Running map[string]*plan.Plan  // from [OfflinePlans.Known]
 	Streams map[Stream]Use         // those that [StreamsOf] lists
 	Given   devices.Rights         // what the command's flags name, with placeholders
 }
@@ -38,6 +39,8 @@ type Facts struct {
 type Effect struct {
 	Unable error // why the edge cannot take the change
 	Risk   error // why the change needs --force
+	// Unready says why the change needs --force until the edge has delivered its backlog.
+	Unready *Unready
 	// Omission says why the change needs --force if a file makes it, which ends an import by leaving it out.
 	Omission error
 	Notes    []string
@@ -70,7 +73,8 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		u, e := &p.Updates[i], &effects[i]
 		report := f.Reports[u.Key]
 		if u.Key != "" {
-			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), risk(u, report)
+			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), checkRules(&u.Before.Plan, &u.Plan, report)
+			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
 		}
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
@@ -125,19 +129,6 @@ func CheckVersion(before, next *plan.Plan, report *fleet.Edge) error {
 			implied = "; every rule with new syntax, such as shifts or a deadband in percent, has `read`"
 		}
 		return fmt.Errorf("its version did not know `%s` when it last linked, and would reject the whole plan: upgrade it to %s first%s", setting, next.Needs().Release().Name, implied)
-	}
-	return nil
-}
-
-// risk returns why the change of a joined edge needs --force, or nil.
-func risk(u *devices.Updated, report *fleet.Edge) error {
-	if err := checkRules(&u.Before.Plan, &u.Plan, report); err != nil {
-		return err
-	}
-	for _, x := range devices.Ended(u.Before.Exports, u.Exports) {
-		if why := backlog(report, x); why != "" {
-			return fmt.Errorf("the export %q would end or lose subjects, but %s; nothing is changed: wait, or add --force, and the hub may not get those messages", x, why)
-		}
 	}
 	return nil
 }

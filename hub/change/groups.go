@@ -59,15 +59,16 @@ func templatesOf(t *devices.Target) (groups []devices.Group) {
 }
 
 // Skipped returns a condition if some of the laggards could now take their group's plan.
-func Skipped(laggards []devices.Target, reports map[string]*fleet.Edge) (list health.List) {
+func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge) (list health.List) {
 	var names []string
 	for i := range laggards {
-		if t := &laggards[i]; reports[t.Key] != nil && CheckVersion(&plan.Plan{}, &t.Plan, reports[t.Key]) == nil {
+		t, report := &laggards[i], reports[laggards[i].Key]
+		if report != nil && CheckVersion(&plan.Plan{}, &t.Plan, report) == nil && CheckReady(&t.Before.Plan, &t.Plan, report, nil) == nil {
 			names = append(names, t.Name)
 		}
 	}
 	if len(names) > 0 {
-		list.Add(health.PlanSkipped.New("Run `hub fleet apply` again: it has skipped %s, then revoked or too old.", Names(names)))
+		list.Add(health.PlanSkipped.New("Run `hub fleet apply` again: it has skipped %s, then revoked, too old, offline or with a backlog.", Names(names)))
 	}
 	return list
 }

@@ -19,15 +19,6 @@ func checkRules(before, next *plan.Plan, report *fleet.Edge) error {
 	if x, ok := endedRule(before, next); ok {
 		return fmt.Errorf("the rule of the export %q would end, and %s; nothing is changed: add --force if you mean that", x, afterEnd(x, next))
 	}
-	for _, x := range next.Exports {
-		why := backlog(report, x)
-		if why == "" && report != nil && report.Plan != nil && report.Plan.Asks {
-			why = "it selects changes until its owner accepts the plan"
-		}
-		if why != "" && endsChanges(before, x) {
-			return fmt.Errorf("the hub would reject the unsent changes of the export %q, and %s; nothing is changed: add --force, and they count as lost, or wait for a backlog to end", x, why)
-		}
-	}
 	if report == nil {
 		return nil
 	}

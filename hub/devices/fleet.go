@@ -34,13 +34,14 @@ type storedGroups struct {
 }
 
 // laggards are the devices that differ from their group only because it has changed without them: they were
-// revoked, or too old. Each name has the digest of its rights.
+// revoked, or skipped. Each name has the digest of its rights.
 type laggards map[string]string
 
 func (l laggards) has(name string, r *Rights) bool { return l[name] != "" && l[name] == termsDigest(r) }
 
 // Laggards returns the laggards that are not revoked, each with the rights that its group would give it.
-func (r *Registry) Laggards() (list []Target) {
+func (r *Registry) Laggards() (updates []Updated) {
+	var list []Target
 	s := r.state.Load()
 	for _, name := range slices.Sorted(maps.Keys(s.fleet.laggards)) {
 		if d, ok := s.devices[name]; ok && d.Revoked.IsZero() && s.fleet.laggards.has(name, &d.Rights) {
@@ -48,12 +49,14 @@ func (r *Registry) Laggards() (list []Target) {
 		}
 	}
 	groupOf := GroupFinder(s.fleet.groups, list)
-	for i := range list {
-		if t, k := &list[i], groupOf(list[i].Name); k >= 0 {
-			t.Rights, _ = s.fleet.groups[k].For(t, t.Word()) // the next apply reports an error
+	for _, t := range list {
+		u := Updated{Target: t, Before: t.Rights}
+		if k := groupOf(t.Name); k >= 0 {
+			u.Rights, _ = s.fleet.groups[k].For(&t, t.Word()) // the next apply reports an error
 		}
+		updates = append(updates, u)
 	}
-	return list
+	return updates
 }
 
 // termsDigest leaves out what only an invitation says.

@@ -106,8 +106,22 @@ func (r *Registry) Undo(u Update) error {
 		chosen := slices.DeleteFunc(slices.Clone(p.Targets), func(t Target) bool { return step.Edges[t.Name] == nil })
 		u.Edit, u.SpelledPrefix = step.former, true
 		changes, err := r.update(s, &u, p, chosen, Event{By: u.By, Command: "undo", Pattern: step.Pattern}, groups)
-		return append(changes, Entry{Key: last.Key}), err
+		return append(changes, Entry{last.Key, step.remainder(p.Updates)}), err
 	})
+}
+
+// remainder returns the encoded step for the edges that an undo has skipped, or nil if there are none.
+func (s *savedStep) remainder(updates []Updated) []byte {
+	rest := savedStep{Step: s.Step, Edges: map[string][]formerRights{}}
+	for i := range updates {
+		if u := &updates[i]; u.Skipped {
+			rest.Edges[u.Name] = s.Edges[u.Name]
+		}
+	}
+	if len(rest.Edges) == 0 {
+		return nil
+	}
+	return pack(rest)
 }
 
 // former returns the rights that a target had before the step. Its invitation may have been used since.

@@ -22,6 +22,9 @@ type Update struct {
 	Pattern string
 	// Edit returns an edge's new rights. It is called again if another node has changed the registry.
 	Edit func(Target) (Rights, error)
+	// Skip reports whether an edge keeps its rights instead of getting the next ones. The invitation for its
+	// replacement then keeps them too. Skip may be nil.
+	Skip func(t Target, next *Rights) bool
 	// Renew updates the modification time of the edges' plans (their configurations) even if the
 	// plans are unchanged. That makes an edge accept its plan from a hub that was restored from a
 	// backup.
@@ -54,6 +57,7 @@ type Updated struct {
 	Target         // the edge or invitation, with its new rights
 	Before  Rights // the previous rights
 	Changed bool
+	Skipped bool // see [Update.Skip]
 }
 
 // Update changes all matching edges and open invitations, or none. It returns them sorted by name.
@@ -92,7 +96,7 @@ func (r *Registry) Apply(groups []Group, u Update) error {
 // update edits the chosen targets, and adds them to p. It returns the changes that store them and the
 // groups, with their event, their harms and the step that undoes them.
 func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, event Event, groups []Group) (changes []Entry, _ error) {
-	tokens, neighbors := tokensOf(p.Targets), r.neighbors(p.Targets)
+	tokens, neighbors, skipped := tokensOf(p.Targets), r.neighbors(p.Targets), map[string]bool{}
 	for _, t := range chosen {
 		next, err := u.Edit(t)
 		if err == nil {
@@ -100,6 +104,10 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 		}
 		if err != nil {
 			return nil, fmt.Errorf("edge %q: %w", t.Name, err)
+		}
+		if skipped[t.Name] || u.Skip != nil && u.Skip(t, &next) {
+			p.Updates, skipped[t.Name] = append(p.Updates, Updated{Target: t, Before: t.Rights, Skipped: true}), true
+			continue
 		}
 		if u.Renew || !next.Same(&t.Plan) && (u.Behind == nil || !u.Behind(t)) {
 			if joined := s.devices[t.Name].Joined; t.Key != "" && next.Changed.Before(joined) { // Device.Outdated compares the two

@@ -52,6 +52,15 @@ func (l *Listener) connected() connected {
 	return c
 }
 
+// Starts returns since when each node that responds has accepted edges.
+func (l *Listener) Starts() map[string]time.Time {
+	starts := map[string]time.Time{}
+	for node, c := range callAll[connected](l, serviceConnected, nil) {
+		starts[node] = time.Now().Add(-c.Uptime)
+	}
+	return starts
+}
+
 // responseTTL is how long a node's last list of connected edges is still used when its next
 // response is late.
 const responseTTL = 6 * time.Second

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -38,13 +39,19 @@ type FleetRequest struct {
 	Intent
 	Force     bool `json:"force,omitempty"`     // accepts [change.Effect.Risk]
 	Overwrite bool `json:"overwrite,omitempty"` // erases the edges' differences from their groups
+	// SkipUnready leaves out the edges with a [change.Effect.Unready], even with Force.
+	SkipUnready bool `json:"skip_unready,omitempty"`
 	// Step is the change that an undo must concern, or nil for the latest.
 	Step *devices.Step `json:"step,omitempty"`
 }
 
 // Command returns the name under which r goes to one of the commands above.
 func (r *FleetRequest) Command(name string) string {
-	return versioned(name, devices.GroupsNeed(r.Groups))
+	v := devices.GroupsNeed(r.Groups)
+	if r.SkipUnready {
+		v = max(v, plan.Version06)
+	}
+	return versioned(name, v)
 }
 
 // FleetResult says what a [FleetRequest] does, or would do.
@@ -55,12 +62,21 @@ type FleetResult struct {
 	Regroups  bool             `json:"groups_change"`
 	Unchanged int              `json:"unchanged"`
 	Unmatched []string         `json:"unmatched"` // the edges that no group matches
-	Skipped   []change.Summary `json:"skipped"`   // the edges that are too old for their group
+	Skipped   []change.Summary `json:"skipped"`   // the edges that are too old for their group, or not ready
 	Notes     []change.Summary `json:"notes"`
 	Warnings  []string         `json:"warnings,omitempty"` // about the file
 	Harms     []change.Summary `json:"harms"`
 	Refusals  []change.Summary `json:"refusals"`
+	Needs     []string         `json:"needs"` // the flags that the request lacks; nil from a hub before 0.6
 }
+
+// The values of [FleetResult.Needs].
+const (
+	NeedsYes       = "--yes"
+	NeedsOverwrite = "--overwrite"
+	NeedsSkip      = "--skip-unready" // --force would do too
+	NeedsForce     = "--force"
+)
 
 func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte) (any, error) {
 	req := &FleetRequest{}
@@ -72,8 +88,8 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 		return FleetView{append([]devices.Group{}, groups...), own}, nil
 	}
 	req.DryRun = name != FleetApplyCommand && name != FleetUndoCommand
-	c := &fleetChange{req: req, review: review{Planner: p, reports: change.ReportsByKey(p.Scope.Report().Edges), Intent: req.Intent}}
-	update := devices.Update{By: admin.CallerOf(ctx), Behind: c.behind, Review: c.judge(c.decide)}
+	c := &fleetChange{req: req, review: p.newReview(req.Intent), skipped: map[string]string{}}
+	update := devices.Update{By: admin.CallerOf(ctx), Behind: c.behind, Skip: c.skip, Review: c.judge(c.decide)}
 	var err error
 	if name == FleetUndoCommand || name == FleetUndoDryRunCommand {
 		err = p.Registry.Undo(update)
@@ -95,7 +111,8 @@ type fleetChange struct {
 	review
 	req      *FleetRequest
 	groupOf  func(name string) int // in the file; nil for an undo
-	skipped  map[string]error      // by name
+	skipped  map[string]string     // the reasons, by name
+	needs    map[string]bool
 	refusals []change.Summary
 }
 
@@ -106,32 +123,24 @@ func about(u *devices.Updated, lines ...string) change.Summary {
 // maxPatterns limits the patterns of a file, because each is tried on each edge.
 const maxPatterns = 1000
 
-// checkFile checks each group by itself, also one that matches no edge yet.
-func (c *fleetChange) checkFile(all []devices.Target) error {
-	patterns, braced, inUse := 0, false, map[string]bool{}
-	for i := range all {
-		braced, inUse[all[i].Account] = braced || checkPlaceholders(all[i].Rights, false) != nil, true
-	}
+// checkGroups checks each group by itself, also one that matches no edge yet. braced allows other words in braces
+// than placeholders, as an old invitation may have. more is a further check.
+func (c *fleetChange) checkGroups(braced bool, more func(g *devices.Group, sample *devices.Rights) error) (mistakes []error) {
+	patterns := 0
 	for i := range c.req.Groups {
 		g := &c.req.Groups[i]
 		for _, edge := range g.Edges {
 			patterns += min(strings.Count(edge, "*"), 1)
 		}
-		sample, err := g.Expand("edge1")
-		if err = cmp.Or(err, CheckRights(&sample)); err == nil && !inUse[g.Account] {
-			err = c.checkAccount(g.Account)
-		}
-		if err == nil { // an old invitation may have other words in braces
-			err = checkPlaceholders(g.Rights, braced)
-		}
 		if patterns > maxPatterns {
-			err = fmt.Errorf("the file has more than %d patterns with *: use wider ones, or names", maxPatterns)
+			return append(mistakes, c.mistake(i, fmt.Errorf("the file has more than %d patterns with *: use wider ones, or names", maxPatterns)))
 		}
-		if err != nil {
-			return c.mistake(i, err)
+		sample, err := g.Expand("edge1")
+		if err = cmp.Or(err, CheckRights(&sample), checkPlaceholders(g.Rights, braced), more(g, &sample)); err != nil {
+			mistakes = append(mistakes, c.mistake(i, err))
 		}
 	}
-	return nil
+	return mistakes
 }
 
 func (c *fleetChange) mistake(group int, err error) error {
@@ -140,13 +149,28 @@ func (c *fleetChange) mistake(group int, err error) error {
 
 func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
 	all := c.Registry.Targets()
-	if err := c.checkFile(all); err != nil {
-		return err
+	braced, accountErrors := false, map[string]error{}
+	for i := range all {
+		braced, accountErrors[all[i].Account] = braced || checkPlaceholders(all[i].Rights, false) != nil, nil
 	}
-	c.groupOf, c.skipped = devices.GroupFinder(c.req.Groups, all), map[string]error{}
+	mistakes := c.checkGroups(braced, func(g *devices.Group, _ *devices.Rights) error {
+		if _, known := accountErrors[g.Account]; !known {
+			accountErrors[g.Account] = c.checkAccount(g.Account)
+		}
+		return accountErrors[g.Account]
+	})
+	if len(mistakes) > 0 {
+		return mistakes[0]
+	}
+	c.groupOf, u.Edit = devices.GroupFinder(c.req.Groups, all), c.editor(ctx)
+	return c.Registry.Apply(c.req.Groups, u)
+}
+
+// editor returns the [devices.Update.Edit] for the file.
+func (c *fleetChange) editor(ctx context.Context) func(devices.Target) (devices.Rights, error) {
 	tokens := c.newTokenChooser(false, false, "", nil)
 	fits := map[string]bool{}
-	u.Edit = func(t devices.Target) (devices.Rights, error) {
+	return func(t devices.Target) (devices.Rights, error) {
 		i := c.groupOf(t.Name)
 		if i < 0 || t.Key == "" && fits[t.Name] { // a replacement follows only a change of its device
 			return t.Rights, nil
@@ -160,11 +184,22 @@ func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
 			return next, c.mistake(i, err)
 		}
 		if err := change.CheckVersion(&plan.Plan{}, &next.Plan, c.reports[t.Key]); err != nil {
-			c.skipped[t.Name], next = err, t.Rights
+			c.skipped[t.Name], next = err.Error(), t.Rights
 		}
 		return next, ctx.Err()
 	}
-	return c.Registry.Apply(c.req.Groups, u)
+}
+
+// skip is [devices.Update.Skip].
+func (c *fleetChange) skip(t devices.Target, next *devices.Rights) bool {
+	if !c.req.SkipUnready || t.Key == "" {
+		return false
+	}
+	unready := change.CheckReady(&t.Plan, &next.Plan, c.reports[t.Key], c.running[t.Key])
+	if unready != nil {
+		c.skipped[t.Name] = unready.Cause + "; it keeps its plan: repeat the command once it is linked and has no backlog"
+	}
+	return unready != nil
 }
 
 // rightsFrom returns the rights that a group gives a target.
@@ -184,7 +219,7 @@ func (c *fleetChange) decide() error {
 	if c.req.Step != nil && c.Undoes != nil && !c.req.Step.Time.Equal(c.Undoes.Time) {
 		return fmt.Errorf("the last change is now the %v, so nothing is undone: repeat the command", c.Undoes)
 	}
-	c.refusals = nil
+	c.refusals, c.needs = nil, map[string]bool{}
 	storedGroupOf := devices.GroupFinder(c.Groups, c.Targets)
 	for i := range c.Updates {
 		u, e := &c.Updates[i], &c.effects[i]
@@ -196,21 +231,39 @@ func (c *fleetChange) decide() error {
 			continue
 		case e.Unable != nil:
 			c.refusals = append(c.refusals, about(u, e.Unable.Error()))
-		case e.Risk != nil && !c.req.Force:
-			c.refusals = append(c.refusals, about(u, e.Risk.Error()))
+		case !c.req.Force:
+			c.refuseRisks(u, e)
 		}
 		if k := storedGroupOf(u.Name); c.Undoes == nil && !c.req.Overwrite && k >= 0 && !c.Lags(u) && change.ErasesDifference(u, &c.Groups[k]) {
-			c.refusals = append(c.refusals, about(u, "it differs from its group, and the file would erase that: take its plan from `hub fleet show`, or add --overwrite"))
+			c.refuse(u, NeedsOverwrite, "it differs from its group, and the file would erase that: take its plan from `hub fleet show`, or add --overwrite")
 		}
 	}
-	if len(c.refusals) > 0 || len(c.harms()) > 0 && !c.Yes {
+	if len(c.harms()) > 0 && !c.Yes {
+		c.needs[NeedsYes] = true
+	}
+	if len(c.refusals)+len(c.needs) > 0 {
 		return errWithheld
 	}
 	return nil
 }
 
+// refuseRisks names both kinds of risk, because --force for one would accept the other too.
+func (c *fleetChange) refuseRisks(u *devices.Updated, e *change.Effect) {
+	if e.Unready != nil {
+		c.refuse(u, NeedsSkip, e.Unready.Cause+"; nothing is changed: wait, or add --skip-unready to change only the other edges, or add --force, and "+e.Unready.Loss)
+	}
+	if e.Risk != nil {
+		c.refuse(u, NeedsForce, e.Risk.Error())
+	}
+}
+
+func (c *fleetChange) refuse(u *devices.Updated, flag, reason string) {
+	c.refusals, c.needs[flag] = append(c.refusals, about(u, reason)), true
+}
+
 func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r := &FleetResult{Undoes: c.Undoes, Unmatched: []string{}, Harms: change.Warnings(c.harms()), Refusals: change.Summarise(c.refusals)}
+	r.Needs = append([]string{}, slices.Sorted(maps.Keys(c.needs))...)
 	var changes, skipped, notes []change.Summary
 	targetNotes := c.targetNotes(ctx)
 	for i := range c.Updates {
@@ -221,8 +274,8 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 			for _, note := range append(targetNotes(&u.Rights, &u.Before), c.effects[i].Notes...) {
 				notes = append(notes, about(u, note))
 			}
-		case c.skipped[u.Name] != nil:
-			skipped = append(skipped, about(u, c.skipped[u.Name].Error()))
+		case c.skipped[u.Name] != "":
+			skipped = append(skipped, about(u, c.skipped[u.Name]))
 		case c.groupOf != nil && c.groupOf(u.Name) < 0:
 			r.Unmatched = append(r.Unmatched, u.Name)
 		case i == 0 || c.Updates[i-1].Name != u.Name:
@@ -237,7 +290,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	}
 	r.Changes, r.Skipped, r.Notes, r.Unmatched = change.Summarise(changes), change.Summarise(skipped), change.Summarise(notes), slices.Compact(r.Unmatched)
 	if c.groupOf != nil {
-		r.Regroups, r.Warnings = c.regroups(len(changes) > 0), c.idleNames()
+		r.Regroups, r.Warnings = c.regroups(len(changes) > 0), c.idleNames(c.Targets, "not invited yet, or taken by an earlier group")
 	}
 	return r
 }
@@ -255,11 +308,11 @@ func (c *fleetChange) regroups(plansChange bool) bool {
 }
 
 // idleNames warns of the file's names and groups that give no edge its plan. They may be mistyped, or follow "*".
-func (c *fleetChange) idleNames() (warnings []string) {
+func (c *fleetChange) idleNames(targets []devices.Target, why string) (warnings []string) {
 	served, used := map[string]int{}, map[int]bool{}
-	for i := range c.Targets {
-		k := c.groupOf(c.Targets[i].Name)
-		served[c.Targets[i].Name], used[k] = k, true
+	for i := range targets {
+		k := c.groupOf(targets[i].Name)
+		served[targets[i].Name], used[k] = k, true
 	}
 	for i := range c.req.Groups {
 		idle := slices.DeleteFunc(slices.Clone(c.req.Groups[i].Edges), func(edge string) bool {
@@ -267,7 +320,7 @@ func (c *fleetChange) idleNames() (warnings []string) {
 			return known && k == i || edge == "*" || used[i] && strings.Contains(edge, "*")
 		})
 		if len(idle) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s: not invited yet, or taken by an earlier group: %s", c.req.Position(i), change.Names(idle)))
+			warnings = append(warnings, fmt.Sprintf("%s: %s: %s", c.req.Position(i), why, change.Names(idle)))
 		}
 	}
 	return warnings

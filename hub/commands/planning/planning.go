@@ -5,6 +5,7 @@ import (
 	"context"
 	"log/slog"
 
+	"petiole/hub/change"
 	"petiole/hub/commands"
 	"petiole/hub/devices"
 	"petiole/hub/edgelogs"
@@ -29,6 +30,8 @@ type Planner struct {
 	Impact   *impact.Monitor
 	Logs     *edgelogs.Keeper
 	Log      *slog.Logger
+
+	offline change.OfflinePlans
 }
 
 // Node is the running hub.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"petiole/hub/change"
 	"petiole/hub/devices"
@@ -17,11 +18,22 @@ import (
 type review struct {
 	*Planner
 	reports map[string]*fleet.Edge // by device key; nil for an invitation, which concerns no running edge
+	running map[string]*plan.Plan  // see [change.Facts.Running]
 	given   devices.Rights         // see [change.Facts.Given]
 	Intent
 
 	*devices.Proposal // nil until the registry has called judge
 	effects           []change.Effect
+}
+
+// newReview begins the review of a change that concerns joined edges.
+func (p *Planner) newReview(intent Intent) review {
+	report := p.Scope.Report()
+	var starts map[string]time.Time
+	if cluster, ok := p.Scope.(interface{ Starts() map[string]time.Time }); ok {
+		starts = cluster.Starts()
+	}
+	return review{Planner: p, reports: change.ReportsByKey(report.Edges), running: p.offline.Known(&report, starts, p.Registry.Targets()), Intent: intent}
 }
 
 // errWithheld cancels a change whose review is the command's result.
@@ -38,7 +50,7 @@ func withheldIsDone(err error) error {
 func (r *review) judge(decide func() error) devices.Review {
 	return func(p *devices.Proposal) ([]devices.Harm, error) {
 		after := p.After()
-		facts := change.Facts{Reports: r.reports, Given: r.given, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
+		facts := change.Facts{Reports: r.reports, Running: r.running, Given: r.given, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
 		r.Impact.Measure(facts.Streams, after)
 		r.Proposal, r.effects = p, change.Consequences(p, facts)
 		if err := decide(); err != nil || r.DryRun {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/hub/change"
 	"petiole/hub/commands"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
@@ -69,7 +68,8 @@ func (p *Planner) set(ctx context.Context, req *SetRequest) ([]SetResult, error)
 	if err := checkPlaceholders(req.Edit, false); err != nil && !req.Edit.Remove {
 		return nil, err
 	}
-	r := &review{Planner: p, reports: change.ReportsByKey(p.Scope.Report().Edges), given: req.Edit.Prefixed(), Intent: req.Intent}
+	r := new(p.newReview(req.Intent))
+	r.given = req.Edit.Prefixed()
 	adds := !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage)
 	tokens := p.newTokenChooser(adds, false, "", nil)
 	_, err := p.Registry.Update(devices.Update{
@@ -108,6 +108,8 @@ func (r *SetRequest) decide(v *review) error {
 			return fmt.Errorf("edge %q: %w; nothing is changed", name, e.Unable)
 		case e.Risk != nil && !r.Force:
 			return fmt.Errorf("edge %q: %w", name, e.Risk)
+		case e.Unready != nil && !r.Force:
+			return fmt.Errorf("edge %q: %s; nothing is changed: wait, or add --force, and %s", name, e.Unready.Cause, e.Unready.Loss)
 		case r.Edit.Remove: // it ends only what it names
 			e.Harms = slices.DeleteFunc(e.Harms, func(h devices.Harm) bool { return h.Code == health.ExportEnded })
 		}

@@ -25,14 +25,16 @@ const (
 	setReduceCommand    = "set-reduce"
 )
 
-// plainUpTo lists the commands whose requests carry plans, each with the last version that its plain name serves.
+// plainUpTo lists the commands whose requests may have newer settings, each with the last version that its plain name serves.
 var plainUpTo = map[string]plan.Version{
-	inviteCommand:       plan.Version04,
-	setCommand:          plan.Version04,
-	inviteDryRunCommand: plan.Version05,
-	setDryRunCommand:    plan.Version05,
-	FleetDiffCommand:    plan.Version05,
-	FleetApplyCommand:   plan.Version05,
+	inviteCommand:          plan.Version04,
+	setCommand:             plan.Version04,
+	inviteDryRunCommand:    plan.Version05,
+	setDryRunCommand:       plan.Version05,
+	FleetDiffCommand:       plan.Version05,
+	FleetUndoCommand:       plan.Version05,
+	FleetUndoDryRunCommand: plan.Version05,
+	FleetApplyCommand:      plan.Version05,
 }
 
 // versioned returns the name of a command whose request needs version v.
