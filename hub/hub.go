@@ -28,7 +28,7 @@ func hooks(n *app.Node) app.Hooks {
 		return commandWithoutEdges(ctx, n, sinks, name, request)
 	}
 	h.SharedAcks = func() app.AckStore { return sharedAcks(n) }
-	h.RemoteRoles, h.Sinks = remoteRoles(), sinks.status
+	h.RemoteRoles, h.Sinks, h.Inventory = remoteRoles(), sinks.status, inventory(n)
 	h.Started = func() { up.Started(); sinks.apply() } // the uplink starts the deliveries, with those of its imports
 	h.Reloaded = func() { up.Reloaded(); sinks.reloaded(); deliveries.apply() }
 	h.Stop = func() { up.Stop(); deliveries.stop(); sinks.stop() }

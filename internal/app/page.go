@@ -32,6 +32,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 	}
 	return page.New(page.Options{
 		Unready: n.unready, Login: login, Reloads: n.reloads.Load, Public: public, Local: local, Commands: commands, Rename: rename, Log: n.Log,
+		Inventory: n.hooks.Inventory,
 		Report: func() (fleet.Report, bool) {
 			s := n.survey(n.mqttTotals())
 			r := s.report
@@ -44,6 +45,11 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 			}
 			for i := range r.Edges {
 				r.Edges[i].DropDetails()
+			}
+			if r.Uplink != nil {
+				link := &r.Uplink.Edges[0]
+				link.DropDetails()
+				link.Node, r.Conditions = s.status.LinkHolder, r.Conditions.WithoutDetails()
 			}
 			return r, s.linked
 		},

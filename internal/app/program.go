@@ -11,6 +11,7 @@ import (
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
+	"petiole/internal/ops/page"
 )
 
 // Program makes a [Node] an edge or a hub. Packages leaf/uplink and hub construct the two.
@@ -68,6 +69,8 @@ type Hooks struct {
 	Started func()
 	// Sinks describes the node's sinks. It does not wait.
 	Sinks func() []fleet.Sink
+	// Inventory is [page.Options.Inventory].
+	Inventory func(ctx context.Context, region string) page.Inventory
 	// SharedAcks returns where a hub keeps acknowledgements with their history. If it returns nil, the node's
 	// journal keeps them. It does not wait.
 	SharedAcks func() AckStore

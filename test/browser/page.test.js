@@ -28,14 +28,16 @@ async function visit(t, path, options = {}) {
 const text = (page, selector) => page.locator(selector).first().innerText();
 const names = async page => {
   await page.locator('#rows:not([aria-busy])').waitFor();
-  return page.locator('#rows th').allInnerTexts();
+  return page.locator('#rows th a').allInnerTexts();
 };
 const until = (page, selector, wanted) => page.waitForFunction(
   ([selector, wanted]) => document.querySelector(selector)?.textContent.includes(wanted), [selector, wanted]);
 
 test('the verdict comes first, then the worst edge', async t => {
   const page = await visit(t, 'usual/');
-  assert.equal(await text(page, 'h1'), '3 silent, 12 behind');
+  assert.equal(await text(page, 'h1'), 'New messages are refused, because the disk is full');
+  assert.equal(await text(page, '#place'), 'At Usine Saint-Étienne / Atelier 3');
+  assert.equal(await text(page, '#rest'), 'Edges: 3 silent, 12 behind, 1 to check, 384 in step.');
   assert.equal(await text(page, '#summary'), '8 need you, worst first.');
   const { edges } = await (await fetch(url + 'usual/fleet.json')).json();
   const shown = await names(page);
@@ -51,7 +53,7 @@ test('the verdict comes first, then the worst edge', async t => {
 test('both pages show every kind of condition', async t => {
   const { edges: [{ conditions }] } = await (await fetch(url + 'kinds/fleet.json')).json();
   assert.ok(conditions.length > 50);
-  for (const [path, headline] of [['kinds/#edge=Shop+Bath', '1 to check'], ['edge-kinds/', conditions[0].title]]) {
+  for (const [path, headline] of [['kinds/#edge=Shop+Bath', conditions[0].title], ['edge-kinds/', conditions[0].title]]) {
     const page = await visit(t, path), all = await text(page, 'body');
     assert.equal(await text(page, 'h1'), headline);
     for (const { code, title } of conditions) assert.ok(all.includes(`${code}: ${title.replaceAll('`', '')}`), `${path} lacks ${code}`);
@@ -63,9 +65,14 @@ test('each trouble is told in plain words, to its end', async t => {
     ['restored/', '1 silent, 1 behind', '1 more to check. 2 of 5 edges are in step.', 'All 5', 'Revoked 1', 'invite it with hub invite', 'not joined yet: 2'],
     ['restored/#edge=Shop+Leeds', '1 silent, 1 behind', '800 lost: missing since the hub was restored', '21,500 of 22,300', '37 refused', 'An unknown number lost'],
     ['nodes/', '2 of 3 nodes need you', 'zurich-3: it is not connected', 'zurich-2: its streams have reached max_file'],
-    ['sinks/', 'Sink SALES needs you', 'table <sales> has been failing for 3 min'],
-    ['sinks/#view=hub', 'Sink SALES needs you', '1,450 waiting for 3 min', 'archive into directory /srv/sales: nothing waiting'],
-    ['rollout/', 'The upgrade needs you', 'Upgrade to 1.5.0 for *: stopped; 0 done, 7 waiting, 1 failed', 'failed: it crashed: <b>index</b>', 'Version 1.4.2 on'],
+    ['sinks/', 'Sink SALES cannot write', '1,450 messages are not written yet.', 'Edges: 1 silent, 6 in step.', 'Site with 12 edges: 1 behind, 11 in step'],
+    ['sinks/#edge=Shop+Hull', 'Sink SALES cannot write', 'to SALES\nnothing waiting ', 'min ago. More messages may be waiting'],
+    ['sinks/#edge=Plant+Derby', 'Sink SALES cannot write', 'gw-7\nBehind', 'Waiting at its edges\n90'],
+    ['site/', 'No line to head office for 5 h', '6 of 6 edges are in step.'],
+    ['site/#view=link', 'No line to head office for 5 h', '2,310 messages waiting here.', 'Link held by\nzurich-2'],
+    ['site-alone/', 'The link is in step', 'Everything is at head office'],
+    ['sinks/#view=hub', 'Sink SALES cannot write', '3 min\n1,450', 'archive\nIn step', 'directory /srv/sales'],
+    ['rollout/', 'The upgrade of the edges cannot continue', 'Upgrade to 1.5.0 for *: stopped; 0 done, 7 waiting, 1 failed', 'failed: it crashed: <b>index</b>', 'Version 1.4.2 on'],
     ['edge-blocked/', '2 messages cannot leave', 'blocked'],
     ['edge-sources/', 'A machine has sent nothing usable for longer than the setting expect_each allows', 'Check plant.<m07>', 'quiet', 'Nothing usable yet', 'And 38 more'],
     ['edge-lost/', 'Messages were lost', 'the restored hub lacks 800 messages'],
@@ -79,6 +86,99 @@ test('each trouble is told in plain words, to its end', async t => {
     if (path === 'restored/') assert.equal((await names(page)).length, 5);
     await page.context().close();
   }
+});
+
+// rewrite reloads the page, and lets edit change each report before the page gets it.
+async function rewrite(page, edit) {
+  const report = await (await fetch(new URL('fleet.json', page.url()))).json();
+  edit(report);
+  await page.route('**/fleet.json*', route => route.fulfill({ json: report }));
+  await page.reload();
+  await page.locator('#headline:not(:empty)').waitFor();
+}
+
+test('a sink has a row, with its error behind it', async t => {
+  const page = await visit(t, 'sinks/');
+  assert.doesNotMatch(await text(page, 'body'), /connection refused/);
+  assert.match(await text(page, '#sinks'), /Check that PostgreSQL runs/);
+  await page.getByRole('link', { name: 'Show the error' }).click();
+  await until(page, '#details samp', 'database=<shop>`: connection refused');
+  await page.keyboard.press('Escape');
+  await page.locator('#panel').waitFor({ state: 'hidden' });
+  await rewrite(page, ({ hub: { sinks }, conditions }) => {
+    sinks[1] = { ...sinks[0], name: 'copy' };
+    conditions.push({ ...conditions[0], object: { type: 'sink', name: 'copy' }, text: conditions[0].text + '; 9 have left the stream' });
+  });
+  assert.deepEqual([await text(page, 'h1'), await text(page, '#summary')], ['2 sinks cannot write', '1,450 messages are not written yet.']);
+  assert.match(await text(page, '#sinks'), /9 have left the stream/);
+  await rewrite(page, ({ conditions }) => { conditions[0] = { code: 'certificate_expiring', severity: 'warning', title: 'Soon', text: 'Renew it.' }; });
+  assert.equal(await text(page, 'h1'), '1 silent');
+});
+
+test('a good day has no empty column', async t => {
+  const page = await visit(t, 'small/');
+  assert.deepEqual(await page.locator('#edges thead th:visible:not(.unseen)').allInnerTexts(), ['Edge', 'State', 'Last message', 'Version', 'Address']);
+  assert.match(await text(page, '#rows tr'), /In step\n\d+ min ago\n1\.4\.2\n10\./);
+});
+
+test('groups and regions filter the list', async t => {
+  const page = await visit(t, 'sinks/');
+  await page.selectOption('#group', 'Shop *');
+  await page.reload();
+  await until(page, '#filters', 'All 6');
+  assert.deepEqual((await names(page)).map(name => name.split(' ')[0]), Array(6).fill('Shop'));
+  await page.selectOption('#region', 'west');
+  await until(page, '#far', 'are missing, because it is not connected');
+  assert.equal(await page.locator('#rows tr').count(), 0);
+  await page.selectOption('#region', 'south');
+  await page.getByRole('link', { name: 'Negozio Roma' }).click();
+  await until(page, '#details', 'Regionsouth');
+  assert.deepEqual(await names(page), ['Negozio Roma', 'Negozio Bari']);
+  await page.selectOption('#region', '');
+  assert.equal((await names(page)).length, 7);
+});
+
+test('a public page lists buckets and readers only after a login', async t => {
+  const page = await visit(t, 'staff/#view=hub');
+  assert.doesNotMatch(await text(page, '#hub'), /PRICES|billing/);
+  await page.getByRole('link', { name: 'Log in to see all' }).click();
+  await page.getByLabel('User').fill('ada');
+  await page.getByLabel('Password').fill('correct horse');
+  await page.keyboard.press('Enter');
+  await until(page, '#hub', 'the sink SALES, the consumer billing');
+  assert.match(await text(page, '#hub'), /Buckets.*PRICES\s+18,204.*8 edges/s);
+  await page.getByRole('button', { name: 'Log out ada' }).click();
+  await until(page, '#hub', 'This page is public');
+  assert.doesNotMatch(await text(page, '#hub'), /PRICES|billing/);
+});
+
+test('a click copies a command, also without the clipboard of HTTPS', async t => {
+  const page = await visit(t, 'sinks/');
+  const pasted = async () => {
+    await page.fill('#search', '');
+    await page.keyboard.press('ControlOrMeta+V');
+    return page.inputValue('#search');
+  };
+  await page.click('#sinks .copy');
+  await until(page, '#copied', 'Copied: hub reload');
+  assert.ok(await page.isHidden('#panel'));
+  assert.equal(await pasted(), 'hub reload');
+  await page.evaluate(() => { delete Navigator.prototype.clipboard; location.hash = "edge=Shop King's Lynn"; });
+  await page.press('#details .copy', 'Enter');
+  await until(page, '#copied', 'Copied: hub edges logs');
+  assert.equal(await pasted(), String.raw`hub edges logs 'Shop King'\''s Lynn' --kept`);
+});
+
+test("an edge's name or error cannot plant a command", async t => {
+  const page = await visit(t, 'sinks/'), quoted = list => list.map(command => '`' + command + '`').join(' ');
+  const unsafe = ['echo x', 'hub status; echo x', 'hub status\n', 'hub why $(id)', 'hub status >x', "hub why 'a", "hub why 'a\u202eb'", 'hub why *', "hub edges '--hub' x"];
+  const planted = ['hub fleet undo', "petiole-hub edges revoke '*'", 'edge join TOKEN'], own = ['hub status', "petiole-hub edges accept '*' --import KV_P"];
+  await rewrite(page, ({ edges: [edge] }) => {
+    edge.name = '$(id) `hub leave';
+    edge.exports[0].error = quoted([...planted, 'hub status']);
+    edge.advice = quoted([...unsafe, ...planted, 'hub leave', ...own, 'hub edges logs NAME --kept']);
+  });
+  assert.deepEqual(await page.locator('#rows .copy').allTextContents(), [...own, 'hub edges logs NAME --kept']);
 });
 
 test('the address says what is shown', async t => {
@@ -121,7 +221,7 @@ test('who has to log in sees nothing before', async t => {
   await until(page, '#refused', 'not right');
   await page.getByLabel('Password').fill('correct horse');
   await page.keyboard.press('Enter');
-  await until(page, 'h1', '3 silent');
+  await until(page, '#rest', '3 silent');
   assert.equal(await page.locator('#rows tr').count(), 3);
   await page.getByRole('button', { name: 'Log out ada' }).click();
   await until(page, 'h1', 'Log in');
@@ -129,7 +229,7 @@ test('who has to log in sees nothing before', async t => {
   const seed = 'SU' + 'A'.repeat(56);  // the key of 32 zeros
   await page.getByLabel('credentials file').setInputFiles({ name: 'ada.nk', mimeType: 'text/plain', buffer: Buffer.from(seed) });
   await page.getByRole('button', { name: 'Log in' }).click();
-  await until(page, 'h1', '3 silent');
+  await until(page, '#rest', '3 silent');
 });
 
 test('only admins and viewers read kept warnings, and as text', async t => {
@@ -169,7 +269,7 @@ test('a server that starts says so', async t => {
   await page.goto(url + 'usual/');
   await until(page, '#lost', 'The hub is starting: it is recovering its store. Trying again.');
   await page.unroute('**/fleet.json*');
-  await until(page, 'h1', '3 silent');
+  await until(page, '#rest', '3 silent');
 });
 
 test('the calendar shows the exceptions first, and explains a day', async t => {
@@ -211,7 +311,7 @@ test('the calendar of 2,000 shops stays small', async t => {
 
 test('everybody can read it', async t => {
   const axe = createRequire(import.meta.url).resolve('axe-core/axe.min.js');
-  for (const path of ['usual/#state=behind', 'usual/#edge=Boutique+Nîmes+Gare&q=gare', 'usual/#view=hub', 'edge/', 'login/', 'none/', 'restored/', 'nodes/', 'rollout/', 'small/#view=days']) {
+  for (const path of ['usual/#state=behind', 'usual/#edge=Boutique+Nîmes+Gare&q=gare', 'usual/#view=hub', 'edge/', 'login/', 'none/', 'restored/', 'nodes/', 'rollout/', 'small/#view=days', 'sinks/', 'sinks/#sink=SALES', 'site/#view=link']) {
     for (const colorScheme of path === 'usual/#state=behind' ? ['light', 'dark'] : ['light']) {
       const page = await visit(t, path, { colorScheme, bypassCSP: true });
       await page.addScriptTag({ path: axe });
@@ -223,7 +323,7 @@ test('everybody can read it', async t => {
 });
 
 test('a phone shows all of it', async t => {
-  for (const path of ['usual/', 'usual/#edge=Boutique+Nîmes+Gare', 'usual/#view=hub', 'edge/', 'alone/', 'none/', 'started/', 'login/', 'restored/', 'nodes/#view=hub', 'edge-refused/', 'small/#view=days']) {
+  for (const path of ['usual/', 'usual/#edge=Boutique+Nîmes+Gare', 'usual/#view=hub', 'edge/', 'alone/', 'none/', 'started/', 'login/', 'restored/', 'nodes/#view=hub', 'edge-refused/', 'small/#view=days', 'sinks/', 'sinks/#sink=SALES', 'site/#view=link']) {
     const page = await visit(t, path, { viewport: { width: 360, height: 780 } });
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${path} is too wide`);
     await page.context().close();

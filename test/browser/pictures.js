@@ -10,6 +10,7 @@ const wide = { width: 1440, height: 900 }, phone = { width: 360, height: 780 };
 const views = [['fleet', 'usual/'], ['open', 'usual/#edge=Boutique Nîmes Gare'], ['hub', 'usual/#view=hub'], ['well', 'well/'], ['none', 'none/'],
   ['started', 'started/'], ['edge', 'edge/'], ['edge-well', 'edge-well/'], ['alone', 'alone/'], ['login', 'login/'],
   ['restored', 'restored/'], ['lost', 'restored/#edge=Shop Leeds'], ['unknown', 'restored/#edge=Shop Derby'], ['nodes', 'nodes/'], ['nodes-hub', 'nodes/#view=hub'],
+  ['small', 'small/'], ['big', 'big/'], ['sinks', 'sinks/'], ['sink', 'sinks/#sink=SALES'], ['below', 'sinks/#edge=Plant Derby'], ['site', 'site/#view=link'],
   ['edge-blocked', 'edge-blocked/'], ['edge-lost', 'edge-lost/'], ['edge-refused', 'edge-refused/']];
 for (const [size, viewport] of Object.entries({ wide, phone })) {
   for (const colorScheme of ['light', 'dark']) {
@@ -18,7 +19,7 @@ for (const [size, viewport] of Object.entries({ wide, phone })) {
       const file = `${name}-${size}-${colorScheme}.png`;
       if (!file.includes(only)) continue;
       const page = await context.newPage();
-      await page.goto(url + path);
+      await page.goto(url + path, { waitUntil: 'networkidle' });
       await page.waitForFunction(() => document.getElementById('headline').textContent);
       await page.screenshot({ path: join(dir, file) });
       await page.close();

@@ -68,7 +68,7 @@ func List(ctx context.Context, n Node, g *gateway.Gateway) (list EdgeList, ok bo
 		known := g.Known()
 		list.Cluster, list.Others = n.Config().ClusterName(), make([]ClusterEdges, len(known))
 		for i, cluster := range known {
-			asking.Go(func() { list.Others[i] = askForEdges(ctx, g, cluster) })
+			asking.Go(func() { list.Others[i] = AskForEdges(ctx, g, cluster) })
 		}
 	}
 	list.Report, ok = n.Overview()
@@ -76,7 +76,8 @@ func List(ctx context.Context, n Node, g *gateway.Gateway) (list EdgeList, ok bo
 	return list, ok || slices.ContainsFunc(list.Others, func(c ClusterEdges) bool { return c.Report != nil && len(c.Edges) > 0 })
 }
 
-func askForEdges(ctx context.Context, g *gateway.Gateway, cluster string) ClusterEdges {
+// AskForEdges returns the edges of another cluster.
+func AskForEdges(ctx context.Context, g *gateway.Gateway, cluster string) ClusterEdges {
 	ctx, cancel := context.WithTimeout(ctx, fleetTimeout)
 	defer cancel()
 	c, report := ClusterEdges{Cluster: cluster}, &fleet.Report{}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 )
 
 // document is the content of fleet.json: a report, and the cursor for the next request.
@@ -28,6 +29,10 @@ type document struct {
 	Gone []string `json:"gone,omitempty"`
 	// Causes maps the causes of message loss to their display texts. It is omitted if Part is true.
 	Causes map[string]string `json:"causes,omitempty"`
+	// Minor lists the kinds of warnings that come after the others. It is omitted if Part is true.
+	Minor []health.Code `json:"minor,omitempty"`
+	// Inventory says that the user may read inventory.json.
+	Inventory bool `json:"inventory,omitempty"`
 }
 
 // freshness is how long a report is cached. All viewers share it.
@@ -83,6 +88,11 @@ func (j *changeTracker) since(next string) *document {
 		d.Causes = map[string]string{}
 		for c := range fleet.Cause(fleet.NumCauses) {
 			d.Causes[c.String()] = c.Text()
+		}
+		for _, k := range health.Kinds() {
+			if k.Code.Has(health.Minor) {
+				d.Minor = append(d.Minor, k.Code)
+			}
 		}
 		return d
 	}

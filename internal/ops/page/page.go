@@ -4,6 +4,7 @@ package page
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"embed"
 	"encoding/hex"
@@ -28,13 +29,15 @@ type Options struct {
 	// only Report.Hub is then meaningful. It is called once a second while the page is being
 	// viewed. A returned report must not be modified later.
 	Report func() (fleet.Report, bool)
+	// Inventory is nil unless the server is a hub. region is the visitor's text, and may name another cluster.
+	Inventory func(ctx context.Context, region string) Inventory
 	// Unready returns an error while the server starts or stops. It may be nil.
 	Unready func() error
 	// Login decides who may view the page. Nil admits everyone.
 	Login Login
 	// Reloads counts the changes of the configuration. After each, sessions are rechecked. It may be nil.
 	Reloads func() uint64
-	// Public lets everyone view the page. Login then serves only Commands and the logs of edges.
+	// Public lets everyone view the page. Login then serves only Commands, Inventory and the logs of edges.
 	Public bool
 	// Commands is nil unless the server is a hub. It needs Login.
 	Commands *Commands
@@ -94,6 +97,9 @@ func New(o Options) *Handler {
 	mux.HandleFunc("GET /warnings.json", h.ready(h.warnings))
 	if o.Commands != nil {
 		mux.HandleFunc("GET /periods.json", h.ready(h.periods))
+	}
+	if o.Inventory != nil {
+		mux.HandleFunc("GET /inventory.json", h.ready(h.inventory))
 	}
 	mux.HandleFunc("POST "+admin.CommandPath+"{name}", h.ready(h.command))
 	mux.HandleFunc("GET /login", h.ready(h.sessions.ways))
@@ -186,6 +192,12 @@ func (h *Handler) data(w http.ResponseWriter, r *http.Request) {
 		d.User = v.Name
 	}
 	d.Staff, d.Logs = h.Commands.on() && confidential(r), h.readsLogs(r, v)
+	d.Inventory = h.readsInventory(v)
+	h.writeRenamed(w, d)
+}
+
+// writeRenamed sends d as JSON, after [Options.Rename].
+func (h *Handler) writeRenamed(w http.ResponseWriter, d any) {
 	if h.Rename != nil {
 		if text, err := json.Marshal(d); err == nil {
 			writeJSON(w, http.StatusOK, json.RawMessage(h.Rename(text)))

@@ -61,6 +61,9 @@ func handler() http.Handler {
 	list := ""
 	show := func(name string, f *sample.Fleet, o page.Options) {
 		o.Report = func() (fleet.Report, bool) { return f.Report(now()) }
+		if r, _ := f.Report(sample.Start); r.Here == "" {
+			o.Inventory = f.Inventory
+		}
 		o.Commands = &page.Commands{
 			On: func() bool { return o.Public }, Roles: map[string]admin.Role{admin.LogsCommand: admin.Viewer}, Run: commands(f),
 		}

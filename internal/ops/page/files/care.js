@@ -1,7 +1,7 @@
 // Versions, the rollout of a release, and the warnings that the hub keeps of an edge.
 import { link, named } from './address.js';
 import { edges, fleet } from './data.js';
-import { $, html, prose, set } from './draw.js';
+import { $, html, prose, renew, set } from './draw.js';
 import { minute, number, plural, when } from './words.js';
 
 const most = 5;  // versions, and failed edges, that the overview names
@@ -15,7 +15,7 @@ const members = () => [...edges.values()].filter(edge => edge.state !== 'revoked
 // upgradeOf returns an edge's step as text, and whether it has failed. The hub's view wins: it also knows
 // of trials that never ended.
 export function upgradeOf(edge) {
-  const ordered = fleet.rollout?.edges?.find(({ name }) => name === edge.name);
+  const ordered = !edge.here && !edge.region && fleet.rollout?.edges?.find(({ name }) => name === edge.name);
   const part = ordered ? { ...ordered, version: fleet.rollout.version } : edge.upgrade;
   return part ? [(part.version ? part.version + ' ' : '') + step(part), failed(part)] : [];
 }
@@ -32,7 +32,7 @@ function rollout(r) {
   const others = Object.keys(counts).filter(key => r[key]).map(key => `, ${number(r[key])} ${counts[key]}`).join('');
   const line = part => {
     const edge = members().find(({ name }) => name === part.name);
-    return html('p', edge ? anchor(part.name, { edge: named(edge) }) : part.name, ' ', step(part));
+    return html('p', edge ? anchor(part.name, { edge: named(edge), region: '' }) : part.name, ' ', step(part));
   };
   return [html('p', html(r.trouble ? 'strong.act' : 'strong', `Upgrade to ${r.version} for ${r.pattern}: ${r.state}`), `; ${number(r.done)} done${others}`),
     set(html('progress'), { value: r.done, max: all.length || 1, 'aria-label': 'Upgraded edges' }),
@@ -40,8 +40,7 @@ function rollout(r) {
 }
 
 export function drawVersions() {
-  const next = html('div', ...fleet.rollout ? rollout(fleet.rollout) : [], versions());
-  if (!next.isEqualNode($('versions').firstChild)) $('versions').replaceChildren(next);  // an unchanged text keeps focus and selection
+  renew($('versions'), ...fleet.rollout ? rollout(fleet.rollout) : [], versions());
 }
 
 // A log is a shop's text. It does not pass through prose, so it cannot pose as a command of the manual.
@@ -69,7 +68,7 @@ export function warnings(edge) {
   const id = edge.edge_id || edge.name;  // two edges may have one name
   if (!fleet.logs) {
     forgetWarnings();
-    return html('p.soft', ...fleet.staff ? [anchor('Log in as an admin or viewer', { login: 'staff' }), ' to read them.'] : prose('`hub edges logs NAME --kept` shows them.'));
+    return html('p.soft', ...fleet.staff ? [anchor('Log in as an admin or viewer', { login: 'staff' }), ' to read them.'] : prose('`hub edges logs NAME --kept` shows them.', edge));
   }
   if (shown?.id !== id) shown = { id, node: html('div', html('p.soft', 'Loading')), asked: -Infinity };
   if (performance.now() - shown.asked > minute / 2) {

@@ -1,5 +1,6 @@
 // Helpers that build DOM elements. Untrusted text only ever becomes a text node.
 import { day, inWeek, number, untagged, when } from './words.js';
+import { copyable, withName } from './copy.js';
 import { now } from './data.js';
 
 export const $ = id => document.getElementById(id);
@@ -18,11 +19,22 @@ const svg = (tag, attributes) => set(document.createElementNS('http://www.w3.org
 export const pair = (left, right) => html('div.pair', html('span', left), html('span', right));
 export function put(node, text) { if (node.textContent !== text) node.textContent = text; }
 
-// prose converts a sentence from the server into nodes. Text between backticks is a command.
-export const prose = text => untagged(text).split(/`([^`]*)`/).map((part, i) => i % 2 ? html('code', part) : part);
+// renew replaces a node's children if they differ. Unchanged ones keep focus and selection.
+export function renew(node, ...children) {
+  const next = node.cloneNode();
+  next.append(...children);
+  if (!next.isEqualNode(node)) node.replaceChildren(...next.childNodes);
+}
+
+export const fact = (name, value, bad) => value ? [html('dt', name), html(bad ? 'dd.act' : 'dd', value)] : [];
+
+const code = text => copyable(text) ? set(html('code.copy', text), { role: 'button', tabindex: 0, title: 'Copy this command' }) : html('code', text);
+
+// prose converts a sentence from the server into nodes. Text between backticks is code. edge is optional.
+export const prose = (text, edge) => untagged(text).split(/`([^`]*)`/).map((part, i) => i % 2 ? code(withName(part, edge?.name)) : part);
 const said = new WeakMap();
-export function say(node, text) {
-  if (said.get(node) !== text) node.replaceChildren(...prose(text));
+export function say(node, text, edge) {
+  if (said.get(node) !== text) node.replaceChildren(...prose(text, edge));
   said.set(node, text);
 }
 
@@ -62,6 +74,7 @@ export function figure(title, values, floor) {
 export function announce(mark, headline, summary, ...rest) {
   $('mark').replaceChildren(mark);
   put($('headline'), headline);
+  $('headline').parentNode.classList.toggle('long', headline.length > 36);
   say($('summary'), summary);
   say($('rest'), rest.filter(Boolean).join(' '));
   if (document.title !== headline + ' · Petiole') document.title = headline + ' · Petiole';

@@ -1,10 +1,14 @@
 // One edge: the same sections serve the panel at the hub and the page at the edge.
-import { chosen, link, named } from './address.js';
+import { chosen, link, listed, named } from './address.js';
 import { upgradeOf, warnings } from './care.js';
-import { causes, edges, fails, fleet, now } from './data.js';
-import { $, announce, figure, html, pair, prose, set, sign } from './draw.js';
+import { causes, fails, fleet, now } from './data.js';
+import { $, announce, fact, figure, html, pair, prose, renew, set, sign } from './draw.js';
 import { conditionList } from './server.js';
-import { day, fullName, number, plural, size, span, states, when } from './words.js';
+import { chosenSink, sinkDetails } from './sinks.js';
+import { day, fullName, number, plural, siteText, size, span, states, titleOf, when } from './words.js';
+
+// age says how old the figures of an unlinked edge are. They come from its last report.
+const age = edge => edge.online || edge.here ? '' : edge.seen ? ` ${span(now - edge.seen)} ago` : ' when last heard';
 
 // pace describes how the backlog of an export is changing.
 function pace(e, online) {
@@ -49,20 +53,21 @@ function exported(e, edge) {
   const { online } = edge, raw = e.to.endsWith('/raw');
   const { waiting_msgs: waiting, ledger } = e, whole = !e.lost_msgs && !ledger?.lost;
   const state = waiting ? `${number(waiting)} waiting` : e.error ? 'blocked' : online && whole ? 'in step' : 'nothing waiting';
-  const reach = waiting ? e.oldest ? `Waiting since ${when(e.oldest)}` : '' : online && whole && !e.error && !raw ? 'Everything is at the hub' : '';
-  return html('li', pair(`${e.subjects?.join(', ') || e.stream} to ${e.to}${e.retired ? ' (no longer exported)' : ''}`, state),
+  const reach = waiting ? e.oldest ? `Waiting since ${when(e.oldest)}` : '' : online && whole && !e.error && !raw ? `Everything is at ${edge.here ? above() : 'the hub'}` : '';
+  return html('li', pair(`${e.subjects?.join(', ') || e.stream} to ${e.to}${e.retired ? ' (no longer exported)' : ''}`, state + age(edge)),
     html('div.soft', pair(reach, raw ? '' : pace(e, online))),
     e.reduce ? html('div.soft', 'Rule: ', html('code', e.reduce)) : '',
-    ledger ? html('div.soft', raw ? reduced(ledger) : `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached the hub`) : '',
+    ledger ? html('div.soft', raw ? reduced(ledger) : `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached ${edge.here ? above() : 'the hub'}`) : '',
     e.last_message ? html('div.soft', `Last message: ${when(Date.parse(e.last_message))}`) : e.began ? html('div', 'It has never had a message') : '',
     paused(e), e.error ? html('div', ...prose(e.error)) : '', ...losses(e, edge));
 }
 
-function imported(i, online) {
+function imported(i, edge) {
+  const { online } = edge;
   const state = i.removed ? 'removed' : i.held ? 'held' : i.error ? 'failing' : i.lacks_msgs ? `lacks ${plural(i.lacks_msgs, 'message')}` : i.paused ? 'paused' : i.current ? (i.stale ? 'stale' : 'current') : i.building ? 'building' : online ? 'catching up' : 'no line';
-  return html('li', pair(i.filter ? `${i.stream}:${i.filter}` : i.stream, state),
+  return html('li', pair(i.filter ? `${i.stream}:${i.filter}` : i.stream, state === 'current' ? state + age(edge) : state),
     !i.current && i.oldest ? html('div.soft', `Last current: ${when(Date.parse(i.oldest))}`) : '',
-    i.pending_msgs ? html('div.soft', `${number(i.pending_msgs)} pending for its consumers${online || fleet.here ? '' : ' when last heard'}`) : '',
+    i.pending_msgs ? html('div.soft', `${number(i.pending_msgs)} pending for its consumers${age(edge)}`) : '',
     paused(i), i.error || i.stale ? html('div.act', ...prose(i.error || i.stale)) : '');
 }
 
@@ -86,8 +91,6 @@ function clock(ns) {
   return ms < 1000 ? 'right' : `${span(ms)} ${ns > 0 ? 'ahead' : 'slow'}`;
 }
 
-const fact = (name, value, bad) => value ? [html('dt', name), html(bad ? 'dd.act' : 'dd', value)] : [];
-
 function limits({ rate_bits: rate, monthly_bytes: monthly, used_bytes: used = 0, stops_bulk: spent }) {
   return [...fact('Rate', rate && `at most ${number(Math.round(rate / 1e3))} kbit/s`),
     ...fact('This month', monthly && `${Math.floor(100 * used / monthly)} % of ${number(Math.round(monthly / 1e6))} MB`, spent)];
@@ -97,14 +100,15 @@ function machine(edge) {
   const { disk } = edge;
   const room = disk.full ? 'full' : disk.free < 0 ? '' : `${size(disk.free)} free`;
   return html('dl', ...fact('Disk', room && room + (disk.size ? `${disk.full ? ':' : ' of'} ${size(disk.size)}` : ''), disk.full),
-    ...fact('Clock', fleet.here && edge.conditions.some(c => c.code === 'clock_behind') ? 'behind its stored readings' : (edge.online || edge.clock_ns) && clock(edge.clock_ns)),
+    ...fact('Clock', edge.here && edge.conditions.some(c => c.code === 'clock_behind') ? 'behind its stored readings' : (edge.online || edge.clock_ns) && clock(edge.clock_ns)),
     ...fact('Line', edge.online ? `answers in ${Math.max(1, Math.round(edge.rtt_ns / 1e6))} ms` : edge.refused ? 'not let in' : edge.seen ? `no answer since ${when(edge.seen)}` : 'no answer', edge.act && !edge.online),
+    ...fact('Link held by', edge.here && edge.node), ...fact('Region', edge.region),
     ...fact('Carrier', edge.online && (edge.carrier_reason || edge.carrier?.toUpperCase())),
     ...limits(edge.budget || {}), ...fact('Address', edge.addr), ...fact('Account', edge.account), ...fact('Domain', edge.domain_refused ? 'refused' : edge.domain, edge.domain_refused), ...fact('Version', edge.version),
     ...fact('Upgrade', ...upgradeOf(edge)));
 }
 
-const section = (title, ...content) => html('section', html(fleet.here ? 'h2.part' : 'h3.part', title), ...content);
+const section = (title, ...content) => html('section', html($('here').hidden ? 'h3.part' : 'h2.part', title), ...content);
 
 // sources lists the machines behind this edge. The server puts the failing ones first.
 function sources({ sources: rows = [], more } = {}) {
@@ -116,54 +120,71 @@ function sources({ sources: rows = [], more } = {}) {
 // Edges of one site share the part of their names before " / ".
 function neighbours(edge) {
   const [site, place] = edge.name.split(' / ');
-  return place ? [...edges.values()].filter(other => other !== edge && other.name.startsWith(site + ' / ')) : [];
+  return place && !edge.here ? [...listed().values()].filter(other => other !== edge && other.name.startsWith(site + ' / ')) : [];
+}
+
+// below sums up the edges of a site.
+function below(edge) {
+  const { worst = [], waiting_msgs: waiting, lost, states: counts } = edge.below;
+  const backlog = !counts?.silent ? number(waiting) : waiting ? '≥ ' + number(waiting) : 'unknown';
+  return section('Its edges', html('ul', ...worst.map(e => html(e.code ? 'li.act' : 'li', pair(e.name, states[e.state] || e.state))),
+    html('li', pair('Waiting at its edges', backlog + age(edge))),
+    lost?.msgs || lost?.unknown ? html('li', pair('Lost at its edges', !lost.msgs ? 'an unknown number' : (lost.unknown ? 'at least ' : '') + number(lost.msgs))) : ''),
+  html('p.soft', ...prose('`hub edges` at the site lists them all.')));
 }
 
 function sections(edge) {
   const errors = edge.errors.map(error => html('li', html('span.soft', when(error.time)), ' ', ...prose(error.text)));
   const near = neighbours(edge).map(other =>
     html('li', pair(set(html('a', other.name.slice(other.name.indexOf(' / ') + 3)), { href: link({ edge: named(other) }) }), states[other.state])));
-  if (!fleet.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // the hub knows nothing else about it
+  if (!edge.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // the hub knows nothing else about it
   return [
-    figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${edge.online || fleet.here ? '' : ' when last heard'}`, edge.history),
-    edge.conditions.length ? section('Problems and notes', conditionList(edge.conditions)) : '',
+    figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${age(edge)}`, edge.history),
+    edge.conditions.length ? section('Problems and notes', conditionList(edge.conditions, edge)) : '',
+    edge.below?.edges ? below(edge) : '',
     section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge))) : html('p.soft', 'None')),
-    edge.imports ? section('Imports', html('ul', ...edge.imports.map(i => imported(i, edge.online)))) : '',
+    edge.imports ? section('Imports', html('ul', ...edge.imports.map(i => imported(i, edge)))) : '',
     edge.live ? section('Live subjects', html('ul', ...edge.live.map(l => live(l, edge)))) : '',
     section('Machine', machine(edge)),
     section('Last errors', errors.length ? html('ul', ...errors) : html('p.soft', 'None')),
-    fleet.here ? '' : section('Kept warnings', warnings(edge)),
+    edge.here || edge.region ? '' : section('Kept warnings', warnings(edge)),
     near.length ? section('Same site', html('ul', ...near)) : '',
   ];
 }
 
 export function drawPanel() {
-  const edge = chosen(), open = Boolean(edge);
+  const edge = chosen(), sink = chosenSink(), open = Boolean(edge || sink) && $('here').hidden;
   const covered = open && !matchMedia('(min-width: 84em)').matches;
   for (const part of document.querySelectorAll('header, main')) part.inert = covered;
   document.body.classList.toggle('open', open);
   $('panel').hidden = !open;
   if (!open) return;
+  if (sink) return renew($('details'), ...sinkDetails(sink));
   const since = edge.since ? ` for ${span(now - edge.since)}, since ${when(edge.since)}` : '';
-  $('details').replaceChildren(html('div', set(html('h2', fullName(edge)), { id: 'chosen' }),
-    html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.'))), ...sections(edge));
+  $('details').replaceChildren(html('div', set(html('h2', fullName(edge)), { id: 'chosen' }), html('p.soft', siteText(edge)),
+    html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.', edge)),
+    age(edge) && edge.exports.length ? html('p.aged', `It reported these figures${age(edge)}. More messages may be waiting there now.`) : ''), ...sections(edge));
 }
 
-// headline names the worst condition of an edge that is connected.
-function headline({ conditions: [{ code, title }], exports, waiting }) {
+const above = () => fleet.uplink ? 'head office' : 'the hub';
+
+// linkHeadline names the worst condition of the server's own link.
+export function linkHeadline({ conditions: [worst], exports, waiting, online, refused, seen }) {
+  if (!online) return `${refused ? 'Not linked' : 'No line'} to ${above()}${seen ? ` for ${span(now - seen)}` : ''}`;
+  const { code } = worst;
   const stuck = exports.reduce((sum, e) => sum + (e.error ? e.waiting_msgs : 0), 0);
   if (code === 'export_failing' && stuck) return `${plural(stuck, 'message')} cannot leave`;
-  return code === 'export_behind' ? `${plural(waiting, 'message')} on the way` : title.replaceAll('`', '');
+  return code === 'export_behind' ? `${plural(waiting, 'message')} on the way` : titleOf(worst);
 }
 
 // The page at an edge addresses the person in front of the machine.
 export function drawHere(edge) {
   const waiting = plural(edge.waiting, 'message'), room = lasts(edge);
   if (!edge.online) {
-    announce(sign('silent', edge.act), (edge.refused ? 'Not linked to the hub' : 'No line to the hub') + (edge.seen ? ` for ${span(now - edge.seen)}` : ''), edge.advice || '',
+    announce(sign('silent', edge.act), linkHeadline(edge), edge.advice || '',
       edge.waiting ? `${waiting} waiting here.` : '', room && !edge.disk.full ? `There is room for ${room > 365 * day ? 'more than a year' : span(room) + ' more'}.` : '');
-  } else if (edge.state === 'step') announce(sign('step'), 'All is well', 'Messages from here reach the hub within a minute.');
-  else announce(sign(edge.state, edge.act), headline(edge), edge.advice || '');
-  const [history, conditions, exports, ...others] = sections(edge);
-  $('here').replaceChildren(html('div.about', history, conditions, exports, sources(fleet.sources)), html('div.about', ...others));
+  } else if (edge.state === 'step') announce(sign('step'), fleet.uplink ? 'The link is in step' : 'All is well', `Messages from here reach ${above()} within a minute.`);
+  else announce(sign(edge.state, edge.act), linkHeadline(edge), edge.advice || '');
+  const [history, conditions, , exports, ...others] = sections(edge);
+  renew($('here'), html('div.about', history, conditions, exports, sources(fleet.sources)), html('div.about', ...others));
 }

@@ -1,87 +1,89 @@
 // The main module: it chooses the view, polls the server, and handles mouse and keyboard.
-import { address, chosen, link, nameEdges } from './address.js';
+import { address, chosen, link, listed, nameEdges, otherRegion } from './address.js';
 import { drawCalendar, forgetCalendar } from './calendar.js';
 import { drawVersions, forgetWarnings } from './care.js';
-import { Locked, Unready, edges, fleet, forget, now, read } from './data.js';
-import { $, announce, figure, put, set, sign } from './draw.js';
+import { Locked, Unready, edges, fleet, forget, inventory, now, read, readInventory } from './data.js';
+import { $, announce, figure, put, set } from './draw.js';
 import { drawHere, drawPanel } from './edge.js';
+import { drawFilters } from './filters.js';
 import * as login from './login.js';
-import { announceHub, drawIll, drawInvitations, drawServer, hubIsIll } from './server.js';
+import { drawIll, drawInvitations, drawServer, illNodes, ofLink, problems } from './server.js';
+import { chosenSink, drawSinks } from './sinks.js';
 import { clearTable, drawTable, rowOf, updateRows } from './table.js';
-import { minute, number, plural, states, toSecond } from './words.js';
+import { announceFleet, announceServer } from './verdict.js';
+import { minute, states, toSecond } from './words.js';
 
 function go(changes) {
   history.replaceState(null, '', link(changes));
   draw();
 }
 
-// --- The verdict about all edges.
-function drawVerdict() {
-  const all = [...edges.values()], count = state => all.filter(edge => edge.state === state).length;
-  const [silent, behind, check, awaited, step, closed, revoked] = Object.keys(states).map(count), members = all.length - revoked;
-  const act = all.filter(edge => edge.act).length, alone = all.filter(edge => edge.state === 'behind' && !edge.act).length;
-  const inStep = `${number(step)} of ${plural(members, 'edge')} ${step === 1 || members === 1 ? 'is' : 'are'} in step.`;
-  const need = act ? `${number(act)} ${act === 1 ? 'needs' : 'need'} you, worst first.` : hubIsIll() ? '' : 'Nothing to do.';
-  const invited = fleet.invitations.length;
+const views = {
+  edges() {
+    announceFleet();
+    drawInvitations();
+    drawVersions();
+    drawFilters();
+    if (edges.size) $('total').replaceChildren(figure('Edges silent or behind, last 24 h', fleet.hub.history, Math.min(20, edges.size)));
+  },
+  days: drawCalendar,
+  hub() {
+    announceServer();
+    drawServer();
+  },
+  link() {
+    put($('place'), fleet.here || fleet.uplink.name);
+    drawHere(fleet.uplink || edges.values().next().value);
+  },
+};
 
-  if (hubIsIll() && !act) {
-    announceHub(members && inStep, awaited && `${number(awaited)} ${awaited === 1 ? 'is' : 'are'} reconnecting.`);
-  } else if (!members && invited) {
-    announce('', 'No edge yet', `${plural(invited, 'invitation')} ${invited === 1 ? 'is' : 'are'} unused.`, 'An edge appears here as soon as it has linked.');
-  } else if (!members) {
-    announce('', 'No edge yet', 'Invite the first one:', 'This prints one line to run on the machine in the shop. The edge appears here as soon as it has joined.');
-  } else if (awaited) {
-    announce(sign('awaited'), all.some(edge => edge.node) ? 'Edges are reconnecting' : 'The hub has just started',
-      `${number(members - awaited - silent)} of ${number(members)} edges are back, ${number(awaited)} more should follow within two minutes.`, 'Until then they keep their messages.', act && need);
-  } else if (silent || behind) {
-    announce(sign(silent ? 'silent' : 'behind', act), [silent && `${number(silent)} silent`, behind && `${number(behind)} behind`].filter(Boolean).join(', '), need,
-      alone && `${number(alone)} ${alone === 1 ? 'catches up on its' : 'catch up on their'} own.`, check && `${number(check)} more to check.`, inStep);
-  } else if (check) {
-    announce(sign('check', act), `${number(check)} to check`, need, inStep);
-  } else if (closed) {
-    announce(sign(act ? 'check' : 'step', act), `${number(step)} in step, ${number(closed)} closed`, need);
-  } else {
-    announce(sign('step'), members === 1 ? 'The edge is in step' : `All ${number(members)} edges are in step`, 'No message waits longer than a minute.');
-  }
-  $('invite').hidden = members + invited > 0 || hubIsIll();
-  drawInvitations();
-  drawVersions();
-  if (all.length) $('total').replaceChildren(figure('Edges silent or behind, last 24 h', fleet.hub.history, 20));
-
-  const current = address().get('state') || '';
-  for (const a of $('filters').children) {
-    const { state } = a.dataset, n = state ? count(state) : members;
-    put(a, `${states[state] || 'All'} ${number(n)}`);
-    set(a, { href: link({ state }), 'aria-current': state === current ? 'true' : null });
-    a.hidden = !n && state !== current;
-  }
+// A site without edges opens on its link, unless the trouble is elsewhere.
+function usualView() {
+  if (!fleet.uplink || edges.size || fleet.invitations.length) return '';
+  return illNodes().length || !problems().every(ofLink) ? 'hub' : 'link';
 }
 
 function drawHead() {
-  const views = { edges: drawVerdict, days: drawCalendar, hub: drawServer }, wanted = fleet.alone ? 'hub' : address().get('view');
-  const view = Object.hasOwn(views, wanted) ? wanted : 'edges';
-  views[view]();
-  drawIll();
+  const offered = fleet.here ? ['link'] : [...fleet.alone ? [] : ['edges', 'days'], 'hub', ...fleet.uplink ? ['link'] : []];
+  const wanted = address().get('view'), view = offered.includes(wanted) ? wanted : usualView() || offered[0];
   if (view !== 'edges') $('invite').hidden = true;
   $('invited').hidden = view !== 'edges' || !fleet.invitations.length;
   $('hub').hidden = view !== 'hub';
   $('days').hidden = view !== 'days';
-  $('edges').hidden = $('total').hidden = view !== 'edges' || !edges.size;
-  for (const a of $('views').children) set(a, { 'aria-current': a.hash === '#view=' + view ? 'page' : null });
+  $('here').hidden = $('place').hidden = view !== 'link';
+  $('total').hidden = view !== 'edges' || !edges.size;
+  $('edges').hidden = view !== 'edges' || !edges.size && !(inventory.regions?.length > 1);
+  $('views').hidden = offered.length < 2;
+  document.body.classList.toggle('at-edge', Boolean(fleet.here));
+  views[view]();
+  drawSinks(view);
+  if (!fleet.here) drawIll();
+  for (const a of $('views').children) {
+    const name = a.hash.replace('#view=', '');
+    set(a, { 'aria-current': name === view ? 'page' : null, hidden: offered.includes(name) ? null : '' });
+  }
 }
 
 function draw() {
   if (!fleet) return;
-  const [here] = fleet.here ? edges.values() : [];
-  $('here').hidden = $('place').hidden = !here;
-  if (here) $('total').hidden = true;
-  $('views').hidden = Boolean(here || fleet.alone);
-  document.body.classList.toggle('at-edge', Boolean(here));
-  put($('place'), fleet.here || '');
-  if (here) return drawHere(here);
+  nameEdges();
   drawHead();
+  if (fleet.here) return;
   if ($('days').hidden) drawTable();
   drawPanel();
+  refreshInventory();
+}
+
+// refreshInventory asks every 20 seconds, and at once for another region. The page does not wait for it.
+let asked = null;
+async function refreshInventory() {
+  const region = address().get('region') || '';
+  if (!fleet.inventory || asked?.region === region && performance.now() - asked.time < 20e3) return;
+  asked = { region, time: performance.now() };
+  const shape = () => JSON.stringify([inventory.region, inventory.silent, inventory.groups]), before = shape();
+  await readInventory(region);
+  if (otherRegion()) updateRows(listed().values());
+  if (shape() !== before) draw();
 }
 
 // --- Live: figures change in place. Rows are sorted again only on request, or after a minute without user input.
@@ -97,13 +99,14 @@ function drawLost(error) {
 
 async function lock() {
   forget();
+  asked = null;
   forgetWarnings();
   forgetCalendar();
-  for (const id of ['views', 'edges', 'days', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill']) $(id).hidden = true;
+  for (const id of ['views', 'edges', 'days', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill', 'sinks']) $(id).hidden = true;
   for (const part of document.querySelectorAll('header, main')) part.inert = false;
   document.body.classList.remove('open', 'at-edge');
   clearTable();
-  for (const id of ['details', 'here', 'hub', 'invited', 'ill', 'versions']) $(id).replaceChildren();
+  for (const id of ['details', 'here', 'hub', 'invited', 'ill', 'versions', 'sink-rows', 'group', 'region', 'place']) $(id).replaceChildren();
   put($('clock'), '');
   if ($('login').hidden) await login.show();
 }
@@ -132,6 +135,7 @@ async function refresh() {
   put($('clock'), `Live, ${toSecond(now)}`);
 
   if (first || fleet.here || fleet.alone) return draw();
+  refreshInventory();
   const moved = updateRows(changed), idle = performance.now() - touched > minute && !address().get('edge');
   if (moved && idle) return draw();
   drawHead();
@@ -155,27 +159,29 @@ addEventListener('visibilitychange', () => { if (!document.hidden) live(); });
 
 // --- Mouse and keyboard.
 function close() {
-  const row = rowOf(chosen());
+  const row = rowOf(chosen()) || $('sink-rows').querySelector('.chosen');
   go({ edge: '' });
   row?.querySelector('a').focus({ preventScroll: true });
 }
 addEventListener('hashchange', () => {
   $('search').value = address().get('q') || '';
   draw();
-  if (chosen()) $('panel').focus();
+  if (chosen() || chosenSink()) $('panel').focus();
   if (address().get('login') || !fleet) live();
 });
 addEventListener('click', event => { if ($('main').inert && !$('panel').contains(event.target)) close(); });
 addEventListener('keydown', event => {
-  if (event.key === 'Escape' && address().get('edge')) return close();
-  if (event.target.matches('input') || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (event.key === 'Escape' && !$('panel').hidden) return close();
+  if (event.target.matches('input, select') || event.ctrlKey || event.metaKey || event.altKey) return;
   const row = event.target.closest('#rows tr'), next = { ArrowDown: row?.nextSibling, ArrowUp: row?.previousSibling }[event.key];
   const target = event.key === '/' ? $($('days').hidden ? 'search' : 'day-search') : next?.querySelector('a');
   if (target) { event.preventDefault(); target.focus(); }
 });
-$('rows').addEventListener('click', event => {
-  if (!event.target.closest('a') && getSelection().isCollapsed) event.target.closest('tr').querySelector('a').click();
+for (const id of ['rows', 'sink-rows']) $(id).addEventListener('click', event => {
+  if (!event.target.closest('a, .copy') && getSelection().isCollapsed) event.target.closest('tr').querySelector('a').click();
 });
+$('group').addEventListener('change', event => go({ group: event.target.value }));
+$('region').addEventListener('change', event => go({ region: event.target.value, group: '', edge: '' }));
 $('close').addEventListener('click', close);
 $('resort').addEventListener('click', draw);
 for (const id of ['search', 'day-search']) $(id).addEventListener('input', event => go({ q: event.target.value }));

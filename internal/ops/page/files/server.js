@@ -1,36 +1,33 @@
 // The server itself: a hub with its nodes and streams, or a server without a link.
-import { edges, fails, fleet, now } from './data.js';
-import { $, announce, html, prose, set, sign } from './draw.js';
-import { number, plural, size, span, when } from './words.js';
+import { link } from './address.js';
+import { edges, fails, fleet, inventory, now } from './data.js';
+import { $, html, prose, renew, set } from './draw.js';
+import { label, number, plural, size, span, when } from './words.js';
 
 function table(title, heads, lines) {
-  const line = (tag, [name, ...values]) => html('tr', set(html('th', name), { scope: tag === 'th' ? 'col' : 'row' }), ...values.map(value => html(tag + '.number', value)));
+  const line = (tag, [name, ...values]) => html('tr', set(html('th', name), { scope: tag === 'th' ? 'col' : 'row' }), ...values.map((value, i) => html(tag + (heads[i + 1] === 'Read by' ? '.readers' : '.number'), value)));
   return html('section', html('h2.part', title), lines.length ? html('table', html('thead', line('th', heads)), html('tbody', ...lines.map(values => line('td', values))))
     : html('p.soft', 'None'));
 }
 
-const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well);
-const problems = () => fleet.conditions.filter(fails);
-const label = ({ account, name }) => account ? `${account}: ${name}` : name;
+export const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well);
+export const problems = () => fleet.conditions.filter(fails);
 
-export const hubIsIll = () => illNodes().length + problems().length > 0;
+const conditionLine = (c, edge) => html('li', html(fails(c) ? 'strong.act' : 'strong', c.code), c.acknowledged ? ' (acknowledged): ' : ': ', ...prose(c.text, edge));
+export const conditionList = (list, edge) => html('ul', ...list.map(c => conditionLine(c, edge)));
 
-export function announceHub(...rest) {
-  const ill = illNodes(), [worst] = problems();
-  if (ill.length) announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
-  else announce(sign('check', true), `${worst.object?.type === 'sink' ? `Sink ${label(worst.object)}` : worst.code === 'rollout_stopped' ? 'The upgrade' : fleet.hub.name} needs you`, '', ...rest);
-}
-
-const conditionLine = c => html('li', html(fails(c) ? 'strong.act' : 'strong', c.code), c.acknowledged ? ' (acknowledged): ' : ': ', ...prose(c.text));
-export const conditionList = list => html('ul', ...list.map(conditionLine));
+// ofLink reports whether a condition of a site repeats one of its link to head office.
+export const ofLink = c => fleet.uplink?.conditions.some(own => own.code === c.code && c.text.endsWith(own.text));
 
 const dialing = () => [...edges.values()].filter(edge => edge.state === 'revoked' && edge.refused).length;
 
-// drawIll lists the nodes in trouble and the server's own problems, below the verdict of any view.
+// drawIll lists the nodes in trouble and the server's own problems, below the verdict of any view. It omits
+// those that the view itself shows.
 export function drawIll() {
   const nodes = illNodes().filter(node => node.name !== fleet.hub.name || !problems().some(c => c.severity === 'severe'));
-  $('ill').replaceChildren(...nodes.map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
-    ...problems().map(conditionLine),
+  const shown = c => c.object?.type === 'sink' ? !$('sinks').hidden : !$('here').hidden && ofLink(c);
+  renew($('ill'), ...nodes.map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
+    ...problems().filter(c => !shown(c)).map(c => conditionLine(c)),
     dialing() ? html('li', `${plural(dialing(), 'revoked device')} still ${dialing() === 1 ? 'dials' : 'dial'}.`) : '');
   $('ill').hidden = !$('ill').children.length;
 }
@@ -40,23 +37,37 @@ export function drawInvitations() {
     ? `Run its \`edge join\` command in the shop, by ${when(expires)}.` : `The invitation ended ${span(now - expires)} ago. Invite it again, or withdraw it with \`hub edges revoke\`.`)));
   const most = 50, all = fleet.invitations, node = $('invited');
   if (!getSelection().isCollapsed && node.contains(getSelection().anchorNode)) return;
-  node.replaceChildren(html('section', html('h2.part', `Invited, and not joined yet: ${number(all.length)}`),
+  renew(node, html('section', html('h2.part', `Invited, and not joined yet: ${number(all.length)}`),
     html('ul', ...all.slice(0, most).map(line), all.length > most ? html('li', ...prose('`hub edges` lists the others.')) : '')));
 }
 
-const sinkLine = sink => html('p', html(sink.problems ? 'strong.act' : 'strong', label(sink)), ` into ${sink.destination}: `, ...prose(sink.summary));
+const mostReaders = 8;
+function readersOf({ name, readers: known = [], unknown }) {
+  const readers = name.startsWith('KV_petiole-') ? ['the hub itself', ...known] : known;
+  const more = readers.length - mostReaders;
+  return readers.slice(0, mostReaders).join(', ') + (more > 0 ? `, and ${number(more)} more` : '') || html('span.soft', unknown ? 'unknown' : 'no lasting reader');
+}
+
+// streamTables lists the streams by kind. The report has fresher figures, but only of the streams that edges fill.
+function streamTables() {
+  const all = new Map();
+  for (const s of inventory.streams || []) all.set(label(s), s);
+  for (const s of fleet.hub.streams || []) all.set(label(s), { ...all.get(label(s)), ...s, unknown: false, rate: number(s.msgs_per_second) + '/s' });
+  const sorted = [...all.keys()].sort().map(key => all.get(key)), prefix = /^(KV_|OBJ_)?/;
+  const count = s => s.damaged ? html('span.act', `${number(s.msgs)}, and ${number(s.damaged.msgs)} lost to damage`) : number(s.msgs);
+  const line = s => [label({ ...s, name: s.name.replace(prefix, '') }), ...s.unknown ? ['unknown', ''] : [count(s), size(s.bytes)], s.rate || '', ...inventory.streams ? [readersOf(s)] : []];
+  return Object.entries({ '': 'Streams', KV_: 'Buckets', OBJ_: 'Object stores' }).map(([kind, title]) => {
+    const some = sorted.filter(s => s.name.match(prefix)[0] === kind);
+    return some.length || !kind ? table(title, ['Name', 'Messages', 'Size', some.some(s => s.rate) ? 'Rate' : html('span.unseen', 'Rate'), ...inventory.streams ? ['Read by'] : []], some.map(line)) : '';
+  });
+}
 
 export function drawServer() {
-  const { name, started } = fleet.hub, nodes = fleet.hub.nodes || [], streams = fleet.hub.streams || [];
-  const runs = started ? `It has been running for ${span(now - started)}.` : '';
-  if (hubIsIll()) announceHub(runs);
-  else if (nodes.length > 1) announce(sign('step'), `All ${nodes.length} nodes are in step`, `The hub has been running for ${span(now - started)}.`);
-  else announce(sign('step'), `${name} is well`, runs, fleet.alone ? 'It has no link: neither to a hub, nor for edges.' : '');
-  const notes = fleet.conditions.filter(c => !fails(c));
-  $('hub').replaceChildren(
+  const nodes = fleet.hub.nodes || [], notes = fleet.conditions.filter(c => !fails(c));
+  renew($('hub'),
     table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [n.name, n.version || 'unknown', size(n.free), n.well ? 'In step' : html('span.act', 'Needs you')])),
-    table('Streams', ['Name', 'Messages', 'Size', 'Rate'],
-      streams.map(s => [label(s), s.damaged ? html('span.act', `${number(s.msgs)}, and ${number(s.damaged.msgs)} lost to damage`) : number(s.msgs), size(s.bytes), number(s.msgs_per_second) + '/s'])),
-    fleet.hub.sinks ? html('section', html('h2.part', 'Sinks'), ...fleet.hub.sinks.map(sinkLine)) : '',
+    ...streamTables(),
+    fleet.inventory || fleet.alone ? '' : html('p.soft', 'This page is public, so it lists only the streams that edges fill. ',
+      fleet.staff ? set(html('a', 'Log in to see all'), { href: link({ login: 'staff' }) }) : ''),
     notes.length ? html('section', html('h2.part', 'Notes'), conditionList(notes)) : '');
 }

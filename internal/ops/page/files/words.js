@@ -30,8 +30,20 @@ export function span(ms) {
   return ms < 2 * day ? Math.round(ms / hour) + ' h' : Math.round(ms / day) + ' days';
 }
 
+export const ago = time => now - time < minute ? 'just now' : span(now - time) + ' ago';
+
 // Errors of the link end with their code, which is for logs.
 const codes = / \((?:none|protocol|too-large|version|auth|denied|superseded|shutdown|stale|order|diverged|storage|busy|internal|target|timeout|moved)\)(?=[.;,]|$)/g;
 export const untagged = text => text.replace(codes, '');
+
+export const label = ({ account, name }) => account ? `${account}: ${name}` : name;
+export const titleOf = condition => condition.title.replaceAll('`', '');
+
+// siteText counts the edges of a site, as in "Site with 12 edges: 1 silent, 11 in step".
+export function siteText({ site, below, online }) {
+  if (!below?.edges) return site ? 'Site' : '';
+  const counts = Object.keys(states).filter(state => below.states?.[state]).map(state => `${number(below.states[state])} ${states[state].toLowerCase()}`);
+  return `Site with ${plural(below.edges, 'edge')}${online ? '' : ' when last heard'}: ${counts.join(', ')}`;
+}
 
 export const fullName = edge => edge.label ? `${edge.name} (${edge.label})` : edge.name;

@@ -22,7 +22,7 @@ type Fleet struct {
 }
 
 // Fleets lists the names of the example fleets that [New] accepts.
-var Fleets = []string{"usual", "well", "small", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds"}
+var Fleets = []string{"usual", "well", "small", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds", "site", "site-alone"}
 
 // New returns the named fleet, or nil if the name is not in [Fleets].
 func New(name string) *Fleet {
@@ -73,7 +73,11 @@ func New(name string) *Fleet {
 		r.Edges = edges(8, nil)
 		r.Rollout = Rollout(r.Edges)
 	case "sinks":
-		r.Edges, r.Hub.Sinks = edges(8, nil), sinks()
+		r.Edges, r.Hub.Sinks = chain(), sinks()
+	case "site":
+		r.Edges, r.Uplink = chain()[1:], uplink(false)
+	case "site-alone":
+		r.Uplink, f.alone = uplink(true), true
 	case "edge-blocked", "edge-lost", "edge-refused", "edge-kinds":
 		r.Here = "Shop Bath"
 		r.Edges = []fleet.Edge{rare(r.Here, strings.NewReplacer("edge-", "", "refused", "shut out").Replace(name))}
@@ -121,6 +125,9 @@ func (f *Fleet) Report(now time.Time) (fleet.Report, bool) {
 	r.Judge()
 	for i := range r.Hub.Sinks {
 		r.Conditions = append(r.Conditions, r.Hub.Sinks[i].Conditions.About("sink "+r.Hub.Sinks[i].Name)...)
+	}
+	if r.Uplink != nil {
+		r.Conditions = append(r.Conditions, r.Uplink.Edges[0].Conditions.About("link to head office")...)
 	}
 	return r, !f.alone
 }
@@ -199,6 +206,7 @@ func edge(name string, t trouble, random *rand.Rand) fleet.Edge {
 		Stream: "POS", Subjects: []string{"pos.>"}, To: "SALES", Waiting: t.waiting, WaitingBytes: t.waiting * 800,
 		Comes: t.comes, Leaves: t.leaves, Lost: t.lost,
 	}}
+	main.LastMessage = Start.Add(-t.silent - e.RTT*3000)
 	since := max(t.silent, t.behind)
 	if t.waiting > 0 {
 		main.Oldest = Start.Add(-since)

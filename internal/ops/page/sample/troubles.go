@@ -61,7 +61,37 @@ func breakNodes(h *fleet.Hub) {
 
 // sinks returns a sink that fails, and one that works.
 func sinks() []fleet.Sink {
-	failing := fleet.Sink{Name: "SALES", Destination: "table <sales>", Summary: "1,450 waiting for 3 min; connection refused"}
-	failing.SetConditions(health.List{health.SinkFailing.New("table <sales> has been failing for 3 min: connection refused")})
-	return []fleet.Sink{failing, {Name: "archive", Destination: "directory /srv/sales", Summary: "nothing waiting, 52,000 written"}}
+	const refused = "failed to connect to `user=petiole database=<shop>`: connection refused; check that PostgreSQL runs at the URL's host and port"
+	failing := fleet.Sink{
+		Name: "SALES", Stream: "SALES", Destination: "table sales", Committed: Start.Add(-3 * time.Minute), Written: 50_550,
+		Waiting: 1450, Lag: 180, Error: refused,
+	}
+	failing.SetConditions(health.List{health.SinkFailing.New("table sales has been failing for 3 min: %s", refused)})
+	return []fleet.Sink{failing, {Name: "archive", Stream: "SALES", Destination: "directory /srv/sales", Committed: Start.Add(-8 * time.Second), Written: 52_000}}
+}
+
+// chain returns seven edges. The first is silent, and the second is a site.
+func chain() []fleet.Edge {
+	random := rand.New(rand.NewPCG(3, 3))
+	all := []fleet.Edge{edge("Shop Hull", trouble{silent: 24 * time.Minute}, random)}
+	for _, name := range []string{"Plant Derby", "Shop Bath", "Shop Exeter", "Shop King's Lynn", "Shop Leeds", "Shop York"} {
+		all = append(all, edge(name, trouble{}, random))
+	}
+	all[1].Site, all[1].Below = true, &fleet.Below{
+		Edges: 12, States: map[fleet.State]int{fleet.InStep: 11, fleet.Behind: 1}, Waiting: 90, Worst: []fleet.EdgeBelow{{Name: "gw-7", State: fleet.Behind}},
+	}
+	return all
+}
+
+// uplink returns a site's report on its link to head office.
+func uplink(online bool) *fleet.Report {
+	var t trouble
+	if !online {
+		t = trouble{silent: 5 * time.Hour, waiting: 2310, comes: 0.12}
+	}
+	r := &fleet.Report{Time: Start, Here: "Plant Zürich"}
+	r.Edges = []fleet.Edge{edge(r.Here, t, rand.New(rand.NewPCG(4, 4)))}
+	r.Edges[0].Node = "zurich-2"
+	r.Judge()
+	return r
 }

@@ -1,0 +1,133 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"petiole/hub/commands/overview"
+	"petiole/hub/devices"
+	"petiole/hub/edges"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/fleet"
+	"petiole/internal/ops/page"
+)
+
+// inventory returns [app.Hooks.Inventory].
+func inventory(n *app.Node) func(context.Context, string) page.Inventory {
+	return func(ctx context.Context, region string) (inv page.Inventory) {
+		var targets []devices.Target
+		if registry := registryOf(n); registry != nil {
+			var groups []devices.Group
+			groups, targets = registry.Fleet()
+			inv.Groups = groupMembers(groups, targets)
+		}
+		if n.Engine != nil {
+			inv.Streams = listStreams(n, plannedReaders(n, targets))
+		}
+		if g := gatewayOf(n); g != nil {
+			inv.Regions = append([]string{n.Config().ClusterName()}, g.Known()...)
+			if slices.Contains(inv.Regions[1:], region) {
+				other := overview.AskForEdges(ctx, g, region)
+				if inv.Silent = other.Silent; other.Report != nil {
+					inv.Edges = other.Edges
+				}
+			}
+		}
+		return inv
+	}
+}
+
+func groupMembers(groups []devices.Group, targets []devices.Target) []page.Group {
+	list, groupOf := make([]page.Group, len(groups)), devices.GroupFinder(groups, targets)
+	for i := range groups {
+		list[i].Patterns = groups[i].Edges
+	}
+	for i := range targets {
+		if k := groupOf(targets[i].Name); k >= 0 {
+			list[k].Edges = append(list[k].Edges, targets[i].Name)
+		}
+	}
+	return list
+}
+
+// plannedReaders lists the readers that the configuration and the edges' plans name.
+func plannedReaders(n *app.Node, targets []devices.Target) (list []edges.Reader) {
+	for _, c := range configuredReaders(n.Config()) {
+		text := "the subscribers of its delivery"
+		if c.Sink != "" {
+			text = "the sink " + c.Sink
+		}
+		list = append(list, edges.Reader{Account: c.Stream.Account, Stream: c.Stream.Name, Text: text})
+	}
+	if r, ok := n.UplinkReport(); ok {
+		for _, x := range r.Edges[0].Exports {
+			list = append(list, edges.Reader{Account: n.Config().Link.Account, Stream: x.Stream, Text: "the export to " + x.To})
+		}
+	}
+	importers := map[fleet.Stream]uint64{}
+	for i := range targets {
+		if t := &targets[i]; t.Key != "" {
+			for _, im := range t.Imports {
+				importers[namedStream(t.Account, im.Stream)]++
+			}
+		}
+	}
+	for s, count := range importers {
+		text := fleet.Number(count) + " edges"
+		if count == 1 {
+			text = "1 edge"
+		}
+		list = append(list, edges.Reader{Account: s.Account, Stream: s.Name, Text: text})
+	}
+	return list
+}
+
+// listStreams describes all streams of this cluster. A node that accepts no edges measures only those that it leads.
+func listStreams(n *app.Node, planned []edges.Reader) []page.Stream {
+	names := streamNames(n)
+	var sizes []fleet.Stream
+	var readers []edges.Reader
+	if e, ok := n.Edges().(edgeServer); ok {
+		sizes, readers = e.scope.Measure(names), e.scope.Readers(names)
+	} else {
+		sizes, readers = edges.Measure(n.Engine, names), edges.Readers(n.Engine, names)
+	}
+	list, byName := make([]page.Stream, len(names)), map[fleet.Stream]*page.Stream{}
+	for i, name := range names {
+		list[i], byName[name] = page.Stream{Stream: name, Unknown: true}, &list[i]
+	}
+	for _, size := range sizes {
+		if s := byName[namedStream(size.Account, size.Name)]; s != nil {
+			s.Stream, s.Unknown = size, false
+		}
+	}
+	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })
+	for _, r := range slices.Concat(planned, readers) {
+		if s := byName[namedStream(r.Account, r.Stream)]; s != nil {
+			s.Readers = append(s.Readers, r.Text)
+		}
+	}
+	return list
+}
+
+func streamNames(n *app.Node) (names []fleet.Stream) {
+	if member := clusterNode(n); member != nil {
+		for s := range member.Cluster.State().All() {
+			names = append(names, namedStream(s.Account, s.Config.Name))
+		}
+		return names
+	}
+	for _, s := range n.Engine.Streams() {
+		names = append(names, namedStream(s.Account(), s.Name()))
+	}
+	return names
+}
+
+func namedStream(account, name string) fleet.Stream {
+	if account == accounts.Global {
+		account = ""
+	}
+	return fleet.Stream{Account: account, Name: name}
+}
