@@ -280,7 +280,7 @@ func TestDeposedHolderStaysAway(t *testing.T) {
 		s.handTo(next)
 		s.shows("the new link", "true", func() any { return next.Node().Status().Hub.Connected })
 		since := s.row().Connected
-		time.Sleep(3 * time.Minute)
+		time.Sleep(6 * time.Minute) // a superseded link dials again after minutes
 		if now := s.row().Connected; !now.Equal(since) {
 			t.Fatalf("the link of %v was displaced at %v", since, now)
 		}
