@@ -79,6 +79,9 @@ func (r *Report) reported(e *Edge) health.List {
 	list := e.Reported.List().Filter(func(c health.Condition) bool { return e.Online || Outlasts(c, r.Time) })
 	for i := range list {
 		list[i].Acknowledged = false
+		if c := &list[i]; e.Site && !c.Code.Has(health.Link) { // a hub's remedy would read as one for head office
+			c.Text += " Do that at the site."
+		}
 	}
 	if e.FailingCopy != "" { // it describes one copy of the first of these kinds, and needs no consent
 		for _, code := range []health.Code{health.CopyFailing, health.CopyMissed, health.CopyRepeats} {

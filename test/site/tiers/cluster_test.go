@@ -163,6 +163,7 @@ func TestHeadOfficeHearsOfEachNode(t *testing.T) {
 		second.Configure("no such key", "")
 		s.wantError(second.Reload(), "")
 		s.wantCheck(s.office, string(health.ReloadRefused))
+		s.wantCheck(s.office, "Do that at the site.")
 		third.PowerCut()
 		s.wantCheck(s.office, string(health.NodeOffline))
 		time.Sleep(time.Minute) // the routes report the node too
