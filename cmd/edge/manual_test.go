@@ -24,7 +24,7 @@ func tryExamples(t *testing.T, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	examples := regexp.MustCompile(`(?m)^    \$ (edge export try .*)\n((?:    [^$].*\n)+)`).FindAllStringSubmatch(string(page), -1)
+	examples := regexp.MustCompile(`(?m)^    \$ petiole-(edge export try .*)\n((?:    [^$].*\n)+)`).FindAllStringSubmatch(string(page), -1)
 	if len(examples) == 0 {
 		t.Fatal("the page has no example")
 	}

@@ -33,7 +33,7 @@ func testRepairs(f fixture) {
 func testRecipes(f fixture) {
 	page := f.file("docs/reference/readings.md")
 	var rows []sink.Row
-	for _, try := range regexp.MustCompile(`\$ edge export try '(.*)' --jsonl (\S+) --subject (\S+)`).FindAllSubmatch(page, -1) {
+	for _, try := range regexp.MustCompile(`\$ petiole-edge export try '(.*)' --jsonl (\S+) --subject (\S+)`).FindAllSubmatch(page, -1) {
 		for _, m := range f.results(string(try[1]), string(try[2]), string(try[3])) {
 			for range 1 + bytes.Count(m.Header, []byte(reduce.IDHeader)) { // a restore repeats summaries
 				r := sink.NewRow(&storage.Message{Seq: uint64(len(rows) + 1), Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
