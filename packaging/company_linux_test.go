@@ -31,6 +31,7 @@ var hosts = []host{
 	{"on node a", "a"},
 	{"at the plant", "plant"},
 	{"on the gateway", "gateway"},
+	{"in north", "north"},
 }
 
 // company is a network of machines with the packages. The hub's machine has the switch, and PostgreSQL.

@@ -13,13 +13,14 @@ import (
 	"petiole/test/site"
 )
 
-// The read-only user of docs/reference/access.md reads its stream, and changes nothing but its consumer.
+// The read-only user of docs/tasks/give-access.md reads its stream, and changes nothing but its consumer.
 func TestManualsReadOnlyUser(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/reference/access.md")
+	manual, err := os.ReadFile("../../docs/tasks/give-access.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, accounts, _ := strings.Cut(string(manual), "```conf")
+	_, section, _ := strings.Cut(string(manual), "## Let a program read a stream")
+	_, accounts, _ := strings.Cut(section, "```conf")
 	accounts, _, _ = strings.Cut(accounts, "```")
 
 	site.Run(t, 1, func(s *site.Site) {
