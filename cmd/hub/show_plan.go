@@ -32,6 +32,9 @@ func writePlan(out io.Writer, v *planning.PlanView, st *plan.Status) {
 	}
 	fmt.Fprintf(out, "\nplan %s\n", state)
 	cli.WriteLines(out, "  ", v.Plan.Lines())
+	if v.Skipped {
+		fmt.Fprintln(out, "warning: this is not its group's plan, because `hub fleet apply` has skipped the edge; `hub fleet diff FILE` shows why, or what it lacks")
+	}
 	if st != nil && st.Warning != "" {
 		fmt.Fprintln(out, "warning:", st.Warning)
 	}

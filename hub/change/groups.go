@@ -1,7 +1,9 @@
 package change
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
@@ -58,17 +60,28 @@ func templatesOf(t *devices.Target) (groups []devices.Group) {
 	return append(groups, devices.Group{Rights: essence})
 }
 
-// Skipped returns a condition if some of the laggards could now take their group's plan.
+// Skipped returns a condition if some of the laggards need an operator: they are too old for their group's plan,
+// or could now take it. An unready edge only needs time.
 func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge) (list health.List) {
-	var names []string
+	var ready, old, advice []string
+	var needs plan.Version
 	for i := range laggards {
-		t, report := &laggards[i], reports[laggards[i].Key]
-		if report != nil && CheckVersion(&plan.Plan{}, &t.Plan, report) == nil && CheckReady(&t.Before.Plan, &t.Plan, report, nil) == nil {
-			names = append(names, t.Name)
+		switch t, report := &laggards[i], reports[laggards[i].Key]; {
+		case report == nil:
+		case CheckVersion(&plan.Plan{}, &t.Plan, report) != nil:
+			old, needs = append(old, t.Name), max(needs, t.Plan.Needs())
+		case CheckReady(&t.Before.Plan, &t.Plan, report, nil) == nil:
+			ready = append(ready, t.Name)
 		}
 	}
-	if len(names) > 0 {
-		list.Add(health.PlanSkipped.New("Run `hub fleet apply` again: it has skipped %s, then revoked, too old, offline or with a backlog.", Names(names)))
+	if len(ready) > 0 {
+		advice = append(advice, fmt.Sprintf("Run `hub fleet apply` again: it has skipped %s, which can now take the change. If the change needed --yes or --force, repeat that flag.", Names(ready)))
+	}
+	if len(old) > 0 {
+		advice = append(advice, fmt.Sprintf("Upgrade %s to %s, and then run `hub fleet apply` again: an edge that is too old for its group keeps its former plan. Or give it a group without the newer settings.", Names(old), needs.Release().Name))
+	}
+	if len(advice) > 0 {
+		list.Add(health.PlanSkipped.New("%s", strings.Join(advice, " ")))
 	}
 	return list
 }

@@ -92,6 +92,11 @@ func TestOfflineShopIsSkipped(t *testing.T) {
 				if len(r.Skipped) != skipped || len(has["leeds"].Exports) != 1+skipped || len(has["york"].Exports) != 1 {
 					p.T.Fatalf("%s: %+v leaves %+v", command, r, has)
 				}
+				var view planning.PlanView
+				p.Must("show the plan", p.hub.Do(planning.PlanCommand, shop.Name, &view))
+				if view.Skipped != (skipped > 0) {
+					p.T.Fatalf("%s has skipped %d, and the plan is %+v", command, skipped, view)
+				}
 			}
 			run(1)
 			run(1)

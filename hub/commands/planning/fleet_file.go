@@ -197,7 +197,7 @@ func (c *fleetChange) skip(t devices.Target, next *devices.Rights) bool {
 	}
 	unready := change.CheckReady(&t.Plan, &next.Plan, c.reports[t.Key], c.running[t.Key])
 	if unready != nil {
-		c.skipped[t.Name] = unready.Cause + "; it keeps its plan: repeat the command once it is linked and has no backlog"
+		c.skipped[t.Name] = unready.Cause + "; it keeps its plan: repeat the command, with the same flags, once it is linked and has no backlog"
 	}
 	return unready != nil
 }

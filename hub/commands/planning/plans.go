@@ -2,6 +2,7 @@ package planning
 
 import (
 	"context"
+	"slices"
 
 	"petiole/hub/devices"
 )
@@ -13,6 +14,8 @@ const PlanCommand = "edge-plan"
 type PlanView struct {
 	devices.Target
 	Domain string `json:"domain"` // the JetStream domain under which the hub's clients reach the edge's API; the edge answers there only if its plan or its own configuration enables `manage`
+	// Skipped is true while the edge lacks a change of its group in the fleet file.
+	Skipped bool `json:"skipped,omitempty"`
 }
 
 // planOf returns the plan of the named edge, or nil if it is not invited.
@@ -21,5 +24,6 @@ func (p *Planner) planOf(_ context.Context, name string) (*PlanView, error) {
 	if !ok {
 		return nil, nil
 	}
-	return &PlanView{Target: t, Domain: t.TokenOf(name)}, nil
+	skipped := slices.ContainsFunc(p.Registry.Laggards(), func(u devices.Updated) bool { return u.Name == t.Name })
+	return &PlanView{Target: t, Domain: t.TokenOf(name), Skipped: skipped}, nil
 }
