@@ -36,6 +36,7 @@ type entry struct {
 	firstLink time.Time
 	// newestLink is the latest start of a connection whose counts of live messages were added to another's.
 	newestLink time.Time
+	withdrawn  withdrawals
 
 	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
 	key    string     // the key of that record in the key-value bucket
