@@ -31,7 +31,7 @@ type Use struct {
 type Facts struct {
 	Reports map[string]*fleet.Edge // by device key
 	Running map[string]*plan.Plan  // from [OfflinePlans.Known]
-	Streams map[Stream]Use         // those that [StreamsOf] lists
+	Streams map[Stream]Use         // those that [StreamsOf] and [AddNewBuckets] list
 	Given   devices.Rights         // what the command's flags name, with placeholders
 }
 
@@ -77,7 +77,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
 		}
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u)
-		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.undoNotes(u))
+		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u), j.undoNotes(u))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
 		e.Harms, e.Doubts, e.Clashes = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes), doubts, notes

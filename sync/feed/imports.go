@@ -303,6 +303,13 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 	}
 	var common imports.Continuity
 	if old != nil && old.SharedConfig().Import != nil {
+		switch empties, err := f.wouldEmpty(old); {
+		case err != nil:
+			return err
+		case empties:
+			f.req.Report(errNoValues)
+			return nil
+		}
 		var err error
 		if common, err = f.continuity(old); err != nil {
 			return err

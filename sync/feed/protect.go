@@ -47,6 +47,23 @@ func (f *edgeFeed) awaitAcceptance(w *want, g *grant) error {
 	return context.Cause(f.ctx)
 }
 
+// errNoValues is reported while [edgeFeed.wouldEmpty] holds.
+var errNoValues = errors.New("the hub's bucket has no values for this edge, so the protected copy keeps those of the former bucket: fill the bucket, import another, or switch `protect` off")
+
+// wouldEmpty reports whether the hidden import of f would leave the protected copy of another bucket without values.
+func (f *edgeFeed) wouldEmpty(old *jetstream.Stream) (empties bool, err error) {
+	if !f.protect || !old.SharedConfig().ImportsBucket() || copies(old, f.hubStream()) {
+		return false, nil
+	}
+	err = old.View(func(was storage.Store, _ sync.Locker) error {
+		return f.local(func(is storage.Store) error {
+			empties = lacksValues(is) && !lacksValues(was)
+			return nil
+		})
+	})
+	return empties, err
+}
+
 // emptiness is the result of [lacksValues] for one state of a stream.
 type emptiness struct {
 	uid     [16]byte

@@ -135,6 +135,37 @@ func TestRenamedBucketIsProtected(t *testing.T) {
 	})
 }
 
+func TestEmptyBucketReplacesNoProtectedCopy(t *testing.T) {
+	for want, release := range map[string]func(*rig){
+		"tea=m2":    func(r *rig) { r.publish("$KV.MISSING.tea=m2") },
+		northPrices: func(r *rig) { r.importAs("KV_NORTH", "P") },
+		"": func(r *rig) {
+			r.edgeFeeds.Set(plan.Merge(&plan.Local{}, &plan.Plan{Imports: []plan.Import{{Stream: "KV_MISSING", As: "KV_P"}}}))
+		},
+	} {
+		simulateRegions(t, func(t *testing.T, r *rig) {
+			held := func(when string) {
+				r.await(Building, "has no values")
+				equal(t, when, r.values(r.shopBucket()), northPrices)
+			}
+			r.importAs("KV_SOUTH:pie", "P")
+			held("no key matches")
+			r.importAs("KV_MISSING", "P")
+			r.await(Building, "has no stream")
+			kv := must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "MISSING"}))
+			held("a new bucket")
+			r.disconnect()
+			r.killEdge()
+			check(kv.Delete(r.ctx, "tea"))
+			r.connect()
+			held("only a deleted key, after a crash")
+			release(r)
+			r.await(Current, "")
+			equal(t, "released", watchedValues(must(r.shopBucket().WatchAll(r.ctx, natsjs.IgnoreDeletes()))), want)
+		})
+	}
+}
+
 func TestRenamedStreamKeepsItsConsumer(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream(natsjs.StreamConfig{})

@@ -51,6 +51,7 @@ func (r *review) judge(decide func() error) devices.Review {
 	return func(p *devices.Proposal) ([]devices.Harm, error) {
 		after := p.After()
 		facts := change.Facts{Reports: r.reports, Running: r.running, Given: r.given, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
+		change.AddNewBuckets(facts.Streams, p.Updates)
 		r.Impact.Measure(facts.Streams, after)
 		r.Proposal, r.effects = p, change.Consequences(p, facts)
 		if err := decide(); err != nil || r.DryRun {
