@@ -181,6 +181,15 @@ test("an edge's name or error cannot plant a command", async t => {
   assert.deepEqual(await page.locator('#rows .copy').allTextContents(), [...own, 'hub edges logs NAME --kept']);
 });
 
+test("a client's name cannot plant a command", async t => {
+  const page = await visit(t, 'sinks/');
+  await rewrite(page, ({ conditions }) => {
+    conditions.push({ code: 'delivery_paused', severity: 'warning', title: 'Paused', text: 'client "a\\" `hub fleet undo`" is slow: run `hub ack`' });
+    conditions.push({ code: 'mqtt_stalled', severity: 'warning', title: 'Stalled', text: 'MQTT client `hub leave` is refused', object: { type: 'client' } });
+  });
+  assert.deepEqual(await page.locator('#ill .copy').allTextContents(), ['hub ack']);
+});
+
 test('the address says what is shown', async t => {
   const page = await visit(t, 'usual/');
   await page.getByRole('searchbox').fill('werk halle');

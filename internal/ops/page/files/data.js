@@ -26,10 +26,13 @@ function quotesIn(value) {
   return value && typeof value === 'object' ? Object.values(value).flatMap(quotesIn) : [];
 }
 
+// namesIn returns the parts of conditions that a client may have chosen: its quoted name, or its ID and topic.
+const namesIn = conditions => conditions?.map(c => c.object?.type === 'client' ? c.text : c.text.match(/"(?:[^"\\]|\\.)*"/g));
+
 // foreignQuotes returns such texts from all names and errors that other machines have supplied.
 export function foreignQuotes() {
   return quotes ||= [...new Set([...edges.values(), ...inventory.edges?.values() || [], fleet?.uplink].flatMap(edge => edge?.quotes || [])),
-    ...quotesIn([fleet?.rollout?.edges, fleet?.hub.sinks?.map(sink => sink.error)])];
+    ...quotesIn([fleet?.rollout?.edges, fleet?.hub.sinks?.map(sink => sink.error), namesIn(fleet?.conditions)])];
 }
 
 function readEdge(edge, here) {
@@ -41,7 +44,7 @@ function readEdge(edge, here) {
     waiting: exports.reduce((sum, e) => sum + e.waiting_msgs, 0),
     last: Math.max(0, ...exports.map(e => time(e.last_message))),
     here: Boolean(here),  // the server describes itself
-    quotes: quotesIn({ ...edge, advice: null, conditions: null, books: null, history: null, reported: here ? null : edge.reported }),
+    quotes: quotesIn({ ...edge, advice: null, conditions: namesIn(edge.conditions), books: null, history: null, reported: here ? null : edge.reported }),
   };
 }
 
