@@ -8,6 +8,7 @@ import (
 
 	"petiole/hub/ingest"
 	"petiole/internal/access/accounts"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 )
 
@@ -46,7 +47,7 @@ func (m *Member) CheckMove(ctx context.Context, account, stream string) error {
 	}
 	remedy := "name the stream in the `streams` or the JWT of its login, and let it link; `hub edges forget` removes an edge that is gone"
 	if d, _ := m.Devices.Find(cut[0].ID); d != nil {
-		remedy = fmt.Sprintf("name the stream with `hub edges set '%s' --streams '%s'`", d.Name, stream)
+		remedy = fmt.Sprintf("name the stream with `hub edges set %s --streams %s`", escape.ShellWord(d.Name), escape.ShellWord(stream))
 	}
 	return fmt.Errorf("%s stream %s by a wildcard right, which reaches no other cluster: %s", who, stream, remedy)
 }

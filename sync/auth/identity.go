@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/escape"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
@@ -173,7 +174,7 @@ func (i *Invited) grant() *Grant {
 			if withheld(stream) {
 				return "an old computer exports no buckets, so put its keys at the new one"
 			}
-			return fmt.Sprintf("permit it at the hub with `hub edges set '%s' --streams '%s'`", i.Name, stream)
+			return fmt.Sprintf("permit it at the hub with `hub edges set %s --streams %s`", escape.ShellWord(i.Name), escape.ShellWord(stream))
 		},
 	}
 }

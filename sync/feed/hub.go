@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -311,7 +312,7 @@ func (e *hubSession) authorize(f *hubFeed) {
 		if !e.id.Rights().MayRead(f.req.Stream, filter) {
 			remedy := "permit it there with `hub edges set --read`, or in the login's read list"
 			if e.id.Invited() {
-				remedy = fmt.Sprintf("permit it there with `hub edges set '%s'` and `--import` or `--read`", e.id.Name)
+				remedy = fmt.Sprintf("permit it there with `hub edges set %s` and `--import` or `--read`", escape.ShellWord(e.id.Name))
 			} else if e.id.Grant() != nil {
 				remedy = "let the user's JWT publish to " + plan.ReadSubject(f.req.Stream, filter) + ", and set `edges { jwt_rights: true }` at the hub"
 			}

@@ -111,7 +111,7 @@ func TestJoin(t *testing.T) {
 		testwait.Until(t, "export refused", func() bool {
 			// Look for the reason in the log, because the next refusal soon replaces it in the
 			// status.
-			return e.Status().Exports[0].Failing && log.Count("hub edges set 'store-1' --streams 'PLANT'") > 0
+			return e.Status().Exports[0].Failing && log.Count("hub edges set store-1 --streams PLANT") > 0
 		})
 		b.set(func() { b.why = errors.New("shut out") })
 		r.hub.Review()

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
+	"petiole/internal/escape"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/retry"
@@ -352,9 +353,9 @@ func (l *Link) remedy(e *entry) string {
 	case e.planned:
 		return domain.ApplyPlan
 	case e.IsUp():
-		return fmt.Sprintf("permit it with `hub edges set '%s' --publish '%s'`", l.id.Name, e.HubSubject())
+		return fmt.Sprintf("permit it with `hub edges set %s --publish %s`", escape.ShellWord(l.id.Name), escape.ShellWord(e.HubSubject()))
 	}
-	return fmt.Sprintf("permit it with `hub edges set '%s' --subscribe '%s'`", l.id.Name, e.HubSubject())
+	return fmt.Sprintf("permit it with `hub edges set %s --subscribe %s`", escape.ShellWord(l.id.Name), escape.ShellWord(e.HubSubject()))
 }
 
 // NodeLost tells the edges that use the hub's JetStream that another node has gone. Their mirrors

@@ -547,13 +547,13 @@ func TestShop_ReplacedComputerStillSells(t *testing.T) {
 		r.sell(old, "york")
 		time.Sleep(30 * time.Second) // the hub hears of this backlog, and will count it as lost
 		r.Must("join", next.Join(r.replacement("york")))
-		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges collect 'york'`")
+		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges collect york`")
 		limit(-1)
 		r.sell(old, "york")
 		r.sell(next, "york")
 		r.wantList("york (revoked): revoked 0/0", "york: check 10/5")
 		r.restartHubs(func(int, *site.Machine) {})
-		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges collect 'york'`")
+		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges collect york`")
 
 		r.collect(devices.CollectRequest{Edge: "york"})
 		r.wantAlarm(health.RefusedDeviceRuns, "restart its edge")

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petiole/hub/devices"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/health"
 )
@@ -38,15 +39,15 @@ func (b *Builder) strayCondition(m devices.Stray) health.Condition {
 		return b.nameConflict(m)
 	case m.Code == health.StoreCopied:
 		return m.Code.New("Its store runs on two machines, and the one at %s has stopped exporting. That may be the one to keep. "+
-			"Stop the copy, or the old computer after a move. Restart the other edge, and run `hub edges forget '%s'`. "+
-			"Run `edge storage reset` on the stopped one only if no messages of its own wait there.", m.Addr, m.DistinctName())
+			"Stop the copy, or the old computer after a move. Restart the other edge, and run `hub edges forget %s`. "+
+			"Run `edge storage reset` on the stopped one only if no messages of its own wait there.", m.Addr, escape.ShellWord(m.DistinctName()))
 	case m.Forgotten:
 		return health.RevokedDials.Plain()
 	case admitted != nil:
 		return m.Code.New("The old computer may deliver now, but may dial only once an hour. Wait for that, or restart its edge.")
 	}
-	return m.Code.New("A revoked device still dials, and the messages that it takes do not arrive. If it is yours, run `hub edges collect '%s'`, and switch it off once it has delivered. "+
-		"Otherwise run `hub edges forget %s`.", b.Registry.CollectAs(m.Key), m.Key)
+	return m.Code.New("A revoked device still dials, and the messages that it takes do not arrive. If it is yours, run `hub edges collect %s`, and switch it off once it has delivered. "+
+		"Otherwise run `hub edges forget %s`.", escape.ShellWord(b.Registry.CollectAs(m.Key)), m.Key)
 }
 
 // nameConflict names the steps that are left. A restore is the likely cause if the hub has never had the name.

@@ -146,7 +146,7 @@ func TestMoveStrandsNoEdgeAndNoReader(t *testing.T) {
 		w.wantWell(oslo)
 		oslo.Stop()
 		w.wantRefusal(edges.Stream, "each cluster keeps its own")
-		w.wantRefusal("SALES", "`hub edges set 'oslo' --streams 'SALES'`")
+		w.wantRefusal("SALES", "`hub edges set oslo --streams SALES`")
 		w.Must("name the stream", w.north.Set("oslo", devices.Edit{Entries: devices.Rights{Streams: []string{"SALES"}}}))
 
 		const deliver = `deliver: [{ stream: SALES, subjects: "pos.>" }]`

@@ -83,7 +83,7 @@ func TestCutAndRestartCreateNoSecondStream(t *testing.T) {
 func TestOnlyANamedRightCrosses(t *testing.T) {
 	run(t, 1, func(w *world) {
 		rome := w.open(w.south, "rome", `exports: [{ subjects: "pos.>", to: SALES }]`, devices.Rights{Streams: []string{"*"}})
-		const refusal = "without a wildcard reaches another cluster: permit it at the hub with `hub edges set 'rome' --streams 'SALES'`"
+		const refusal = "without a wildcard reaches another cluster: permit it at the hub with `hub edges set rome --streams SALES`"
 		name := devices.Edit{Entries: devices.Rights{Streams: []string{"SALES"}}}
 		w.sell(1, rome)
 		w.wantRow(w.south, refusal, exportError)
