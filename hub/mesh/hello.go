@@ -130,6 +130,7 @@ func (m *Mesh) register(n *node) error {
 			return peering.Refuse("a node called %q is connected already, from %s: give each node a `server_name` of its own", n.hello.Name, old.control.Remote())
 		}
 	}
+	n.process = m.running.enter(m.ctx, n.hello.Name, n.hello.ID)
 	m.nodes[n.hello.ID] = n
 	return nil
 }

@@ -115,6 +115,7 @@ type Mesh struct {
 	closed  bool
 	routes  []Route
 	nodes   map[string]*node // the nodes whose control lane is connected, by id
+	running processes
 	events  []event
 	dialled map[string]chan struct{} // addresses that have a dialling goroutine; the channel signals another call of connect
 	reached map[string]string        // the name of the node that was reached at each address
@@ -137,8 +138,8 @@ func New(o Options) *Mesh {
 	}
 	m := &Mesh{
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
-		lasting: map[string]bool{},
-		nodes:   map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
+		lasting: map[string]bool{}, running: processes{},
+		nodes: map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
 		unrouted: map[string]time.Time{},
 	}
 	o.Broker.PaceInterest(o.Interest.await)

@@ -43,6 +43,7 @@ type node struct {
 	since   time.Time
 	ctx     context.Context // ends with the session
 	cancel  context.CancelCauseFunc
+	process context.Context // ends when the node has restarted; set by Mesh.register
 	leaving atomic.Bool
 
 	presence atomic.Pointer[presence] // the current period in which the node counts as up; while it is down, the next such period

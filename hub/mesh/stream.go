@@ -25,15 +25,16 @@ type ticket struct {
 func (m *Mesh) Accept(service string, fn func(from string, c net.Conn)) { m.acceptors[service] = fn }
 
 // AcceptLasting is like Accept, but the service's connections stay open while the other node counts as
-// down. So they outlast a pause, and both ends must notice a dead node themselves.
+// down. So they outlast a pause, and both ends must notice a dead node themselves. They are closed when
+// that node returns as a new process.
 func (m *Mesh) AcceptLasting(service string, fn func(from string, c net.Conn)) {
 	m.acceptors[service], m.lasting[service] = fn, true
 }
 
 // stream turns c into a byte stream of a service. up ends when the other node goes down.
-func (m *Mesh) stream(up context.Context, c *peering.Conn, service string) net.Conn {
-	if m.lasting[service] {
-		return c.Stream(m.ctx)
+func (n *node) stream(up context.Context, c *peering.Conn, service string) net.Conn {
+	if n.m.lasting[service] {
+		return c.Stream(n.process)
 	}
 	return c.Stream(up)
 }
@@ -101,7 +102,7 @@ func (n *node) dialStream(ctx, up context.Context, service, ticket string) (net.
 	if err != nil {
 		return nil, fmt.Errorf("connect to node %q: %w", n.hello.Name, err)
 	}
-	return n.m.stream(up, c, service), nil
+	return n.stream(up, c, service), nil
 }
 
 // dialBack dials the byte-stream connection that the other node has requested through dialService.
@@ -129,7 +130,7 @@ func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err
 	if h.Ticket == "" {
 		accept, err := n.m.acceptor(h.Service)
 		return func() {
-			if conn := n.m.stream(p.ctx, c, h.Service); n.await(p.reported) {
+			if conn := n.stream(p.ctx, c, h.Service); n.await(p.reported) {
 				accept(n.hello.Name, conn)
 			}
 		}, err
@@ -139,7 +140,7 @@ func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err
 		return nil, n.m.refusal(codeGone, "the request for the stream has ended")
 	}
 	return func() {
-		t, conn := v.(*ticket), n.m.stream(p.ctx, c, h.Service)
+		t, conn := v.(*ticket), n.stream(p.ctx, c, h.Service)
 		select {
 		case t.conn <- conn:
 		case <-t.done:

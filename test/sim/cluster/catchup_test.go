@@ -151,3 +151,17 @@ func TestPausedSourceContinuesItsCopy(t *testing.T) {
 		}
 	})
 }
+
+// The source of a snapshot loses power, which closes no connection. It returns before the receiver gives it up for
+// its silence.
+func TestRebootedSourceEndsItsCopy(t *testing.T) {
+	bulkScenario(t, func(w *world, leader, _, absent *machine) {
+		absent.stop()
+		w.publishBulk(3 * bulkLimit / 2)
+		absent.returnSlowly(512<<10, 0)
+		time.Sleep(2 * time.Second) // the receiver now only reads, so it provokes no reset
+		leader.powerCut()
+		leader.heal()
+		w.awaitBulk()
+	})
+}
