@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"github.com/klauspost/compress/zstd"
+	"go.etcd.io/bbolt"
 
 	engine "petiole/internal/jetstream"
 	"petiole/storage/metadb"
@@ -37,8 +38,9 @@ func kept(t *testing.T, dir string) map[string][]byte {
 	return files
 }
 
-// marked returns the files of a store as a restore must leave them: with its mark in the meta database.
-func marked(t *testing.T, files map[string][]byte) map[string][]byte {
+// isRestored reports whether dir has the files of a store as a restore must leave them: with its mark in the
+// meta database. That file is compared by its entries, because bbolt puts the mark on a random free page.
+func isRestored(t *testing.T, files map[string][]byte, dir string) bool {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "meta.db")
 	if err := os.WriteFile(path, files["meta.db"], 0o600); err != nil {
@@ -48,9 +50,34 @@ func marked(t *testing.T, files map[string][]byte) map[string][]byte {
 	if err := errors.Join(engine.MarkRestored(db), db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	files = maps.Clone(files)
-	files["meta.db"] = must(os.ReadFile(path))
-	return files
+	want, got := maps.Clone(files), kept(t, dir)
+	want["meta.db"], got["meta.db"] = listMeta(t, path), listMeta(t, filepath.Join(dir, "meta.db"))
+	for name := range want {
+		if !bytes.Equal(want[name], got[name]) {
+			t.Logf("%s differs", name)
+		}
+	}
+	return maps.EqualFunc(want, got, bytes.Equal)
+}
+
+// listMeta returns the last transaction's number, and all buckets, keys and raw values of a meta database.
+func listMeta(t *testing.T, path string) (list []byte) {
+	t.Helper()
+	db := must(bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true}))
+	err := db.View(func(tx *bbolt.Tx) error {
+		list = fmt.Appendln(list, tx.ID())
+		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
+			list = fmt.Appendf(list, "%q\n", name)
+			return b.ForEach(func(k, v []byte) error {
+				list = fmt.Appendf(list, "%q %q\n", k, v)
+				return nil
+			})
+		})
+	})
+	if err := errors.Join(err, db.Close()); err != nil {
+		t.Fatal(err)
+	}
+	return list
 }
 
 // TestBackupAndRestore backs up and restores a store, in both forms.
@@ -92,7 +119,7 @@ func TestBackupAndRestore(t *testing.T) {
 			if got.FileCount != len(m.Files) || got.FileBytes != m.Bytes() {
 				t.Errorf("restored %+v of %+v", got, m.Files)
 			}
-			if !maps.EqualFunc(marked(t, want), kept(t, target), bytes.Equal) {
+			if !isRestored(t, want, target) {
 				t.Errorf("restored are %v", slices.Sorted(maps.Keys(kept(t, target))))
 			}
 			if r := must(open(t, target).Verify()); len(r.Damage) > 0 || r.Messages != perStream-1 {
@@ -241,7 +268,7 @@ func TestBadBackups(t *testing.T) {
 		parent := t.TempDir()
 		to := filepath.Join(parent, "store")
 		_, err := Restore(t.Context(), c.path, to, RestoreOptions{})
-		if err == nil && strings.HasPrefix(c.name, "a flipped bit") && maps.EqualFunc(kept(t, to), marked(t, kept(t, s.dir)), bytes.Equal) {
+		if err == nil && strings.HasPrefix(c.name, "a flipped bit") && isRestored(t, kept(t, s.dir), to) {
 			continue // this flipped bit did not change the unpacked content, so no error is expected
 		}
 		if !errors.Is(err, c.want) {
@@ -327,7 +354,7 @@ func TestBackupOfLinks(t *testing.T) {
 		if _, err := Restore(t.Context(), to, through, RestoreOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if !maps.EqualFunc(marked(t, want), kept(t, target), bytes.Equal) {
+		if !isRestored(t, want, target) {
 			t.Errorf("restored are %v", slices.Sorted(maps.Keys(kept(t, target))))
 		}
 	}
