@@ -81,6 +81,7 @@ func (bs *books) tryOpen(now time.Time) bool {
 	defer bs.mu.Unlock()
 	bs.opened, bs.roster = now, readRoster(bs.o.Registry)
 	bs.load(now)
+	bs.followMoves(now)
 	bs.adopt(book.Stamp(now))
 	bs.open.Store(true)
 	return true

@@ -49,6 +49,10 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 	var moving, there []Record
 	for _, r := range c.Records {
 		switch account := r.ID().Account; {
+		case account == from && r.hasBooks():
+			if r.Name == stream {
+				return nil, nil, fmt.Errorf("%w: the hub keeps %s in %s for all accounts; its records follow the streams that you move", ErrNotMoved, stream, from)
+			}
 		case account == from && (stream == "" || r.Name == stream):
 			moving = append(moving, r)
 		case account == to:
@@ -89,6 +93,11 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 	}
 	steps = append(unsay, func() error { return meta.Put(Bucket, records...) })
 	return names, append(steps, say...), nil
+}
+
+// hasBooks reports whether the stream is the hub's [api.BooksBucket], which serves all accounts.
+func (r *Record) hasBooks() bool {
+	return r.ID().Account == accounts.Global && r.Name == "KV_"+api.BooksBucket && r.Config.Metadata[api.MetaIngest] == "true"
 }
 
 // conflict returns why the two streams cannot be in one account, or "" if they can.
