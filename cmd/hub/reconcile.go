@@ -46,7 +46,8 @@ The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, 
 or a sink does not answer, or nothing matches. Otherwise it is 0.
 
 --close accepts the listed gaps, and records who did so, when and why. If PATTERN is an
-edge's name, it also accepts that edge's waiting time up to now.`,
+edge's name, it also accepts that edge's waiting time up to now, and the time that a site
+reports as unknown.`,
 		Args: optionalArg(&o.Pattern, "pattern"),
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd, f) },
 	}

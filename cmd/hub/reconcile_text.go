@@ -119,7 +119,7 @@ func (v *periodView) writeBlock(out io.Writer, b *book.Block) error {
 		}
 	}
 	err := table.Flush()
-	for _, note := range append(notes, v.advice(slices.Concat(exceptions[book.Gap], exceptions[book.Waiting]))...) {
+	for _, note := range append(notes, v.advice(slices.Concat(exceptions[book.Gap], exceptions[book.Waiting], exceptions[book.Unknown]))...) {
 		fmt.Fprintln(out, note)
 	}
 	return err
@@ -206,12 +206,16 @@ func (v *periodView) remedy(x *exception) string {
 		return "run `hub edges collect NAME`, and stop the old computer once it has delivered. If it has taken nothing, name the edge with --close REASON."
 	case x.State == book.Waiting && d.Stuck:
 		return "fill or close its gap, which `hub reconcile NAME --from " + cmp.Or(d.Since, x.Since.AddDate(0, 0, -1)).In(v.zone).Format(time.DateOnly) + "` shows."
-	case x.State == book.Waiting:
+	case x.Cause == book.Trimmed:
+		return "compare that time with the site's records, and name the site with --close REASON."
+	case x.Cause == book.Indirect:
+		return "export the stream that the site's edges fill, by its name. For the time until then, name the site with --close REASON."
+	case x.State == book.Waiting, x.State == book.Unknown:
 		return ""
 	case x.Cause == book.EdgesMissing:
 		return "the site was restored, or exports other streams now. Let the missing edges join it again if they still sell, and " + orClose
 	case x.shop.Site && x.Cause != book.SinkGap && x.Cause != book.SinkMissing && x.Cause != book.Unrecorded:
-		return "run this command at the site, where it names the edge, and fill or close the gap there. If the site has no such gap, see `hub edges show NAME`, and " + orClose
+		return "if the site has edges and this command lists the gap there too, fill or close it there. Otherwise see `hub edges show NAME` here, and " + orClose
 	case x.Cause == book.Replaced:
 		return "run `hub edges collect NAME`, start the old computer, and stop it once it has delivered. If it is dead, " + orClose
 	case x.Cause == book.Revoked:

@@ -16,7 +16,7 @@ type below struct {
 	Findings []Finding `json:"findings,omitempty"` // by the hub's clock
 	Digest   uint64    `json:"digest"`             // of [fleet.Basis.Periods]
 	Books    int       `json:"books,omitempty"`
-	// Short is since when the site has had fewer books than that, or zero.
+	// Short is when the site first had fewer books than that. It is zero again after a signature.
 	Short time.Time `json:"short,omitzero"`
 }
 
@@ -44,7 +44,7 @@ func (b *Book) takeBasis(now time.Time, l *Line, a *answer) {
 	if l.Below == nil {
 		l.Below = &below{}
 		if a.basis.Trimmed && l.Since.Before(a.asked) { // no ledger has counted what was gone before the export began
-			l.Below.Findings = []Finding{{Period: Period{Interval: Interval{l.Since, a.asked}, State: Unknown, Cause: Trimmed}}}
+			l.Below.Findings = []Finding{{Period: Period{Interval: Interval{l.Since, a.asked}, State: Unknown, Cause: Trimmed}, Found: b.foundAt(now)}}
 		}
 	}
 	if l.withdraws(a) {
@@ -77,12 +77,13 @@ func (b *Book) expectFrom(now time.Time, l *Line, since, arrived time.Time) {
 	b.Touch(Event)
 }
 
-// countBooks opens a gap while the site answers for fewer edges than before. A signature accepts the lower number.
+// countBooks opens a gap when the site answers for fewer edges than before. The gap grows until a signature
+// accepts the present number, because a new edge may have taken the place of a forgotten one.
 func (b *Book) countBooks(now time.Time, l *Line, n int) {
 	s := l.Below
 	signed := func(g gap) bool { return g.Cause == EdgesMissing && !g.Found.Before(s.Short) && b.closed(&g) }
 	switch {
-	case n < s.Books && (s.Short.IsZero() || !slices.ContainsFunc(b.Gaps, signed)):
+	case s.Short.IsZero() && n < s.Books, !s.Short.IsZero() && !slices.ContainsFunc(b.Gaps, signed):
 		if s.Short.IsZero() {
 			s.Short = now
 		}

@@ -92,6 +92,39 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 		x.office.closeGaps()
 		x.step("complete 1 closed:deleted:1 2 closed:edges_missing 4 complete 5 waiting")
 	})
+	tierScenario(t, "a new edge does not stand in for a forgotten one", func(x *tiers) {
+		x.more.Statements = []Statement{{Marks: map[string]time.Time{"forgotten": start.Add(day)}}}
+		x.step("complete 1 waiting")
+		x.more = Supply{}
+		x.step("complete 1 gap:edges_missing 2 waiting")
+		x.more.Statements = []Statement{{Marks: map[string]time.Time{"new": start.Add(day)}}}
+		x.step("complete 1 gap:edges_missing 3 waiting")
+		x.office.closeGaps()
+		x.step("complete 1 closed:edges_missing 3 complete 4 waiting")
+	})
+	for cause, more := range map[string]Supply{
+		":trimmed":  {Trimmed: true},
+		":indirect": {Indirect: true},
+		"":          {Statements: []Statement{{Began: start.Add(time.Hour), Marks: map[string]time.Time{"upgraded": start.Add(day)}}}},
+	} {
+		tierScenario(t, "only a later signature closes unknown"+cause, func(x *tiers) {
+			sign := func() {
+				x.office.Close(Closure{Interval{Until: x.office.now}, Signature{"admin", x.office.now, "compared"}, true})
+			}
+			sign()
+			x.more = more
+			x.step("unknown" + cause + " 1 waiting")
+			if !Awaited([]Statement{x.office.Statement()}, Interval{Until: start}) {
+				x.office.t.Error("nothing is left to sign")
+			}
+			sign()
+			if more.Indirect {
+				x.step("closed:indirect 1 unknown:indirect 2 waiting")
+			} else {
+				x.step("closed" + cause + " 1 complete 2 waiting")
+			}
+		})
+	}
 	tierScenario(t, "lost marks take nothing back, but a new edge does", func(x *tiers) {
 		x.step("complete 1 waiting")
 		x.step("complete 2 waiting")

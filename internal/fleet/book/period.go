@@ -85,12 +85,12 @@ const MaxReason = 500
 type Closure struct {
 	Interval
 	Signature
-	Waiting bool `json:"waiting,omitempty"` // it accepts waiting time instead
+	Waiting bool `json:"waiting,omitempty"` // it accepts waiting time instead, and what a site had reported as unknown
 }
 
 func (c *Closure) accepts(f *Finding) bool {
 	if c.Waiting {
-		return f.State == Waiting
+		return f.State == Waiting || f.unknownAtSite() && !f.Found.After(c.At)
 	}
 	return f.State == Gap && !f.Found.After(c.At)
 }
@@ -101,6 +101,10 @@ type Finding struct {
 	Found  time.Time `json:"found,omitzero"`   // when a gap was found, or last grew
 	Device string    `json:"device,omitempty"` // the computer that it concerns
 }
+
+// unknownAtSite reports whether a site cannot answer for that time. No mark ends that, so a signature must.
+// Other unknown time has no date, by which a closure could leave out what was found later.
+func (f *Finding) unknownAtSite() bool { return f.State == Unknown && !f.Found.IsZero() }
 
 // Periods returns the periods of one edge and stream. They are in order, and cover all time. An edge has several
 // statements if it has been in several clusters. more has further findings, such as those of a sink.
@@ -165,7 +169,7 @@ func applyClosures(findings []Finding, closures []Closure) []Finding {
 			}
 			f, before, after := &findings[i], findings[i], findings[i]
 			f.Interval, f.State, f.Signature = f.Within(c.Interval), Closed, c.Signature
-			if c.Waiting {
+			if before.State == Waiting {
 				f.Cause = ""
 			}
 			if before.Until = c.Since; before.Since.Before(c.Since) {

@@ -145,14 +145,14 @@ func DelayOf(statements []Statement) Delay {
 	return Delay{}
 }
 
-// Awaited reports whether some time of an interval would still wait if its gaps were closed.
+// Awaited reports whether some time of an interval would still wait, or be unknown at a site, if its gaps were closed.
 func Awaited(statements []Statement, within Interval) bool {
 	findings := applyClosures(mergeFindings(statements), closuresOf(statements))
 	return slices.ContainsFunc(findings, func(f Finding) bool {
 		ends := func(g Finding) bool { // a signature for this gap ends the computer's line
 			return g.State == Gap && g.Device == f.Device && (g.Cause == Replaced || g.Cause == Revoked) && g.Overlaps(within)
 		}
-		return f.State == Waiting && f.Overlaps(within) && !slices.ContainsFunc(findings, ends)
+		return f.Overlaps(within) && (f.unknownAtSite() || f.State == Waiting && !slices.ContainsFunc(findings, ends))
 	})
 }
 
@@ -200,7 +200,7 @@ func (b *Book) alarm(g *gap) health.Condition {
 	if g.Missing != nil {
 		lacks, count = "lacks up to "+fleet.Number(*g.Missing)+" of its messages", *g.Missing
 	}
-	if g.Cause == Replaced {
+	if l := b.Line(g.Device); g.Cause == Replaced && (l == nil || l.Below == nil) { // a site gives no farewell
 		fill = " If you still have the old computer, `hub edges collect` lets it deliver."
 	}
 	from := cmp.Or(g.Until, g.Since).AddDate(0, 0, -1) // in any zone, that day begins before the gap ends
