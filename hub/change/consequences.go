@@ -76,7 +76,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), checkRules(&u.Before.Plan, &u.Plan, report)
 			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
 		}
-		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u)
+		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u, report)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u), j.undoNotes(u))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
@@ -147,12 +147,12 @@ func narrowedDelivery(u *devices.Updated) error {
 }
 
 // endedImport returns an error if a joined edge loses an import that it depends on, or part of a protected
-// one.
-func endedImport(u *devices.Updated) error {
+// one. report may be nil.
+func endedImport(u *devices.Updated, report *fleet.Edge) error {
 	for _, before := range u.Before.Imports {
 		i := slices.IndexFunc(u.Imports, plan.ImportNamed(before.Name()))
 		switch {
-		case u.Key == "":
+		case u.Key == "", unsupported(report, "import "+before.String()):
 		case before.Protect && (i < 0 || !subject.Subset(before.AtEdge().Bound(), u.Imports[i].AtEdge().Bound())):
 			return fmt.Errorf("it would delete its protected copy of %s, or part of it: keep the import in the file, or add --force", before.String())
 		case before.Deliver && (i < 0 || !u.Imports[i].Deliver):

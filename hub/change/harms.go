@@ -25,6 +25,9 @@ func (j *judge) harm(code health.Code, u *devices.Updated, x plan.Export) device
 // ended finds the subjects and streams that lose their export.
 func (j *judge) ended(u *devices.Updated) (harms []devices.Harm) {
 	for _, x := range u.Before.Exports {
+		if unsupported(j.Reports[u.Key], "export "+x.String()) && len(exportsTo(u.Exports, x.To)) > 0 { // it is corrected
+			continue
+		}
 		if u.RuleFor(x.To) != "" && x.Parent() != "" { // the command has said that the new rule omits it
 			x.Subjects = []string{x.Parent() + ".>"}
 		}
@@ -102,18 +105,25 @@ func (j *judge) readAmong(account string, exports []plan.Export, x plan.Export) 
 }
 
 // unsourced finds the new exports of streams that the edge has never reported. An invited edge has reported
-// nothing, so only a name that looks like a topic is a harm at once.
+// nothing, so only a name that looks like a topic is a harm at once. So it is at a cluster that has refused an
+// export, and asked for a stream instead.
 func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
+	asked := slices.ContainsFunc(u.Before.Exports, func(x plan.Export) bool { return unsupported(j.Reports[u.Key], "export "+x.String()) })
 	for _, x := range u.Exports {
 		switch h := j.harm(health.ExportNoSource, u, x); {
 		case x.Stream == "", j.Undoes != nil, covered(x, u.Before.Exports), hasStream(j.Reports[u.Key], x.Stream):
-		case u.Key != "", !plan.HasKeys(x.Stream) && strings.ContainsFunc(x.Stream, unicode.IsLower):
+		case u.Key != "" && !asked, !plan.HasKeys(x.Stream) && strings.ContainsFunc(x.Stream, unicode.IsLower):
 			harms = append(harms, h)
 		default:
 			doubts = append(doubts, h)
 		}
 	}
 	return harms, doubts
+}
+
+// unsupported reports whether a clustered site has said that it cannot run an entry of its plan. e may be nil.
+func unsupported(e *fleet.Edge, entry string) bool {
+	return e != nil && e.Plan != nil && slices.ContainsFunc(e.Plan.Refused, func(r plan.Refusal) bool { return r.Unsupported && r.Entry == entry })
 }
 
 // hasStream reports whether the edge has shown that it has a stream. e may be nil.
