@@ -57,7 +57,7 @@ func checkSiteConfig(c *config.Config) error {
 	case c.Gateway != nil:
 		return errors.New("this hub has joined another, and a hub with gateways is a region: start it without the `gateway` block, and run `hub leave` first")
 	case c.Cluster != nil:
-		return errors.New("this hub has joined another as a single server: start it without the `cluster` block, run `hub leave` first, and join again as a cluster")
+		return errors.New("this hub has joined another as a single server: start it without the `cluster` block, run `hub leave` first, and join again as a cluster; a cluster runs no imports, rules or exports by subject, so check `hub plan` before you leave")
 	case len(c.LeafNodes.Remotes) > 0:
 		return errors.New("this hub has joined another, so messages could circle through `leafnodes { remotes }`: remove them, and let the other server join this hub's port for leaf nodes, or run `hub leave` before you add them")
 	}

@@ -63,7 +63,30 @@ func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]b
 			}
 		}
 	}
+	for f, edge := range s.diverted(byStream) {
+		for i, sources := range exported {
+			if slices.ContainsFunc(sources, f.is) {
+				supplies[i].Diverted = max(supplies[i].Diverted, edge) // the same in any order
+			}
+		}
+	}
 	return supplies, nil
+}
+
+// diverted names, by stream, an edge that has no book there because its target seems mistyped.
+func (s siteEdges) diverted(books map[filledStream][]book.Statement) map[filledStream]string {
+	e, ok := s.node.Edges().(edgeServer)
+	if !ok {
+		return nil
+	}
+	names := map[filledStream]string{}
+	for _, h := range e.impact.Diversions() {
+		meant := filledStream{cmp.Or(h.Account, accounts.Global), h.From}
+		if !slices.ContainsFunc(books[meant], func(st book.Statement) bool { return st.Edge == h.Edge }) {
+			names[meant] = h.Edge
+		}
+	}
+	return names
 }
 
 // filledStream is a stream of the site to which its edges export.

@@ -75,6 +75,9 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 	for _, d := range m.Node.Config().Deliver {
 		add(change.Stream{Account: d.Account, Name: d.Stream}, "`deliver`", false)
 	}
+	for _, x := range m.Node.Config().Exports { // only a site has any
+		add(change.Stream{Account: x.Account, Name: x.Stream}, "head office", false)
+	}
 	readers := m.Scope.Readers(list)
 	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })
 	for _, r := range readers {
@@ -114,6 +117,14 @@ func (m *Monitor) Alarming(r *fleet.Report) []devices.Harm {
 	m.Measure(facts.Streams, targets)
 	_, alarming := change.Open(harms, targets, facts, r.Time)
 	return alarming
+}
+
+// Diversions returns the alarming harms of joined edges that send to a stream without readers.
+func (m *Monitor) Diversions() []devices.Harm {
+	return slices.DeleteFunc(m.Alarming(&fleet.Report{Time: time.Now()}), func(h devices.Harm) bool {
+		_, err := m.Registry.Device(h.Edge)
+		return err != nil || h.Code != health.ExportUnread
+	})
 }
 
 // Acknowledge ends the alarms of the harms at the edges that a request selects, and returns them.

@@ -4,13 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
-	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
-	"petiole/internal/health"
 )
 
 // maxAbsent bounds [book.Report.Absent], because anyone can dial a hub.
@@ -27,11 +24,11 @@ func (s *Service) absent(req book.Request, blocks []book.Block) map[string]strin
 			absent[name] = why
 		}
 	}
-	for _, h := range s.Impact.Alarming(&fleet.Report{Time: time.Now()}) {
+	for _, h := range s.Impact.Diversions() {
 		lacks := func(b book.Block) bool {
 			return b.Account == cmp.Or(h.Account, accounts.Global) && b.Stream == h.From && !lists(b, h.Edge)
 		}
-		if _, err := s.Registry.Device(h.Edge); err == nil && h.Code == health.ExportUnread && h.Time.Before(req.Until) && slices.ContainsFunc(blocks, lacks) {
+		if h.Time.Before(req.Until) && slices.ContainsFunc(blocks, lacks) {
 			add(h.Edge, fmt.Sprintf("it sends to %s what others send to %s: correct its plan, or confirm it with `hub ack export_unread`", h.Export.To, h.From))
 		}
 	}

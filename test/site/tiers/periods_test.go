@@ -1,0 +1,64 @@
+package tiers
+
+import (
+	"testing"
+	"time"
+
+	"petiole/hub/commands/reconcile"
+	"petiole/hub/devices"
+	"petiole/internal/fleet/book"
+	"petiole/internal/health"
+	"petiole/test/site"
+)
+
+func TestPlantBecomesACluster(t *testing.T) {
+	run(t, func(w *world) {
+		plant, gateway := w.addPlant()
+		w.sell(gateway, 2)
+		w.wantPeriod("complete")
+		w.Must("age out", w.js(plant).PurgeStream("SALES"))
+		w.Must("leave", plant.Leave(false))
+		plant.Stop()
+		for _, m := range []*site.Machine{plant, w.AddHubs("", "b")[0], w.AddHubs("", "c")[0]} {
+			m.Configure(`cluster { name: hull, port: 6222, nodes: [plant, b, c], routes: ["plant:6222", "b:6222", "c:6222"] }`, "")
+			m.Start()
+		}
+		w.sell(gateway, 2)
+		w.wantCheck(plant, "[]")
+		token, err := w.office.Replace("plant")
+		w.Must("invite again", err)
+		w.Must("join again", plant.Join(token))
+		w.wantSales()
+		w.wantCheck(w.office, "(replaced without a last report).]") // there is no computer to collect
+		time.Sleep(time.Minute)
+		request := reconcile.CloseRequest{Request: book.Request{Pattern: "plant"}, Reason: "clustered"}
+		w.Must("close", w.office.Do(reconcile.CloseCommand, request, &reconcile.CloseResult{}))
+		w.wantPeriod("closed")
+		w.wantCheck(w.office, "[]")
+	})
+}
+
+func TestGatewayHasAMistypedTarget(t *testing.T) {
+	for want, remedy := range map[string]func(plant *site.Machine) error{
+		"gap":      func(m *site.Machine) error { return m.Set("new", devices.Edit{Entries: exporting("", "pos.>")}) },
+		"complete": func(m *site.Machine) error { return m.AckEdges("new", health.ExportUnread) },
+	} {
+		run(t, func(w *world) {
+			plant, gateway := w.addPlant()
+			w.sell(gateway, 1)
+			w.wantPeriod("complete")
+			added, rights := w.Edge("", "new"), exporting("", "pos.>")
+			rights.Exports[0].To = "SALE"
+			w.join(added, plant, "new", rights)
+			w.sell(added, 1)
+			sold := time.Now()
+			time.Sleep(time.Minute)
+			if got := w.period(sold); got != "waiting" {
+				w.T.Fatalf("the period is %s without the new gateway's sale", got)
+			}
+			w.wantCheck(w.office, string(health.ExportUnread))
+			w.Must("the remedy", remedy(plant))
+			w.wantPeriod(want)
+		})
+	}
+}
