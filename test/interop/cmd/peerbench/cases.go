@@ -65,6 +65,7 @@ func cases() []benchCase {
 		{name: "gateway-128B", hop: hopGateway, run: benchRaw(shape{pubs: 1, subs: 1, size: 128})},
 		{name: "gateway-16KiB", hop: hopGateway, run: benchRaw(shape{pubs: 1, subs: 1, size: 16 << 10})},
 		{name: "link-request", hop: hopDown, run: benchRequest},
+		{name: "link-request-tcp", hop: hopDown, tcp: true, run: benchRequest},
 		{name: caseEdges, hop: hopCrowd, most: 2},
 		// Also measure nats-server without compression. By default it compresses leaf node
 		// connections, as Petiole's link does, and that costs it about 2 MB for each connection.

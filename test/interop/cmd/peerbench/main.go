@@ -1,7 +1,7 @@
 // Peerbench compares the performance of Petiole's edge and nats-server v2.15.2. Both get the same
 // client (nats.go) and the same cases, on the same machine and disk. They run one at a time in
 // alternating order, each in its own process with an empty store. Peerbench prints one table with
-// the medians of both and their ratio.
+// the medians of both and their ratio. For a replay's rate it takes nats-server's best run, because some stall.
 //
 //	go run ./cmd/peerbench -count 5 -check
 //	go run ./cmd/peerbench -run 'js-sync|request' -json result.json

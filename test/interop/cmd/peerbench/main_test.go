@@ -158,3 +158,17 @@ func TestJudgeWaits(t *testing.T) {
 		}
 	}
 }
+
+func TestAStalledPeerDoesNotFlatterAReplay(t *testing.T) {
+	for name, want := range map[string]float64{prefixReplay + "quic": 5, "js-mirror": 15} {
+		var r report
+		for peer, rates := range map[string][]float64{peerNATS: {20, 60, 20}, peerPetiole: {200, 300, 900}} {
+			for _, v := range rates {
+				r.Samples = append(r.Samples, sample{name, peer, []metric{{"rate", "msg/s", "more", v}}})
+			}
+		}
+		if got, _ := r.medians()[key{name, "rate"}].ratio(); got != want {
+			t.Errorf("%s: ratio %v, want %v", name, got, want)
+		}
+	}
+}

@@ -28,6 +28,7 @@ type replay struct {
 	carrier string // Petiole's carrier; a leaf node always uses TCP
 	cluster bool   // the hub has three nodes, and its stream three replicas
 	rows    bool   // the messages are the lines of -csv
+	origin  bool   // Petiole's hub adds a prefix and origin headers, as in the guide
 	line    rig.Shape
 }
 
@@ -42,6 +43,7 @@ func replayBenches() (all []benchCase) {
 		add("", replay{})
 		add("-r3", replay{cluster: true})
 		add("-rows", replay{rows: true})
+		add("-origin", replay{rows: true, origin: true})
 		add("-long", replay{line: longLine})
 		add("-long-rows", replay{line: longLine, rows: true})
 	}
@@ -134,8 +136,12 @@ func (r *replay) edgeConf(peer, dir, name string, l linkEnd) string {
 		return fmt.Sprintf("jetstream { store_dir: %q, domain: %s }\nleafnodes { remotes: [{ url: \"nats-leaf://%s:%s@%s\", tls { insecure: true } }] }\n",
 			filepath.Join(dir, name, "js"), name, linkUser, linkPassword, l.addr)
 	}
-	return fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nlink { carrier: %s }\nexports: [{ stream: BENCH, to: COPY }]\n",
-		l.addr, linkUser, linkPassword, l.pin, r.carrier)
+	annotation := ""
+	if r.origin {
+		annotation = ", origin: true, prefix: " + name
+	}
+	return fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nlink { carrier: %s }\nexports: [{ stream: BENCH, to: COPY%s }]\n",
+		l.addr, linkUser, linkPassword, l.pin, r.carrier, annotation)
 }
 
 // runReplay is like runOnce, but runs a replay case.

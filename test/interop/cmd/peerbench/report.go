@@ -82,30 +82,41 @@ type key struct{ name, metric string }
 type figures struct {
 	metric
 	peers map[string][]float64
+	// stalls says that some runs of nats-server stall, as in a replay. Its best run then counts.
+	stalls bool
 }
 
-// ratio returns Petiole's median divided by nats-server's, or by mosquitto's if that is better. ok is
+// of returns one server's figure. It must have samples.
+func (f *figures) of(peer string) float64 {
+	if f.stalls && peer == peerNATS {
+		return slices.Max(f.peers[peer])
+	}
+	return median(f.peers[peer])
+}
+
+// ratio returns Petiole's figure divided by nats-server's, or by mosquitto's if that is better. ok is
 // false unless both were measured.
 func (f *figures) ratio() (ratio float64, ok bool) {
 	if f == nil {
 		return 0, false
 	}
-	n, p := f.peers[peerNATS], f.peers[peerPetiole]
-	if m := f.peers[peerMosquitto]; len(m) > 0 && (len(n) == 0 || (median(m) > median(n)) == (f.Better == "more")) {
-		n = m
+	has := func(peer string) bool { return len(f.peers[peer]) > 0 }
+	other := peerNATS
+	if has(peerMosquitto) && (!has(peerNATS) || (f.of(peerMosquitto) > f.of(peerNATS)) == (f.Better == "more")) {
+		other = peerMosquitto
 	}
-	if len(n) == 0 || len(p) == 0 || median(n) == 0 {
+	if !has(other) || !has(peerPetiole) || f.of(other) == 0 {
 		return 0, false
 	}
-	return median(p) / median(n), true
+	return f.of(peerPetiole) / f.of(other), true
 }
 
-// cell formats the median of one server's samples for the table.
+// cell formats one server's figure for the table.
 func (f *figures) cell(peer string) string {
 	if f == nil || len(f.peers[peer]) == 0 {
 		return "-"
 	}
-	return figure(median(f.peers[peer]))
+	return figure(f.of(peer))
 }
 
 // medians groups the measured values by case and metric, so that their medians can be computed.
@@ -115,7 +126,7 @@ func (r *report) medians() map[key]*figures {
 		for _, m := range s.Metrics {
 			k := key{s.Case, m.Name}
 			if out[k] == nil {
-				out[k] = &figures{m, map[string][]float64{}}
+				out[k] = &figures{m, map[string][]float64{}, strings.HasPrefix(s.Case, prefixReplay) && m.Better == "more"}
 			}
 			out[k].peers[s.Peer] = append(out[k].peers[s.Peer], m.Value)
 		}

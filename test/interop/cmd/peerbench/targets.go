@@ -23,7 +23,7 @@ func targets() []target {
 	ts := []target{
 		{name: "js-sync-always", metric: "rate", min: 1.2},
 		{name: "js-sync-always", metric: "p99", max: slack},
-		{name: "js-async-default", metric: "rate", min: 1.5},
+		{name: "js-async-default", metric: metricCPU, max: 0.5}, // the rate mostly measures the client
 		{name: "js-consume", metric: "rate", min: 1.1},
 		{name: "js-mirror", metric: "rate", min: 2},
 		{name: "js-backup", metric: "rate", min: 1},
@@ -38,16 +38,17 @@ func targets() []target {
 		{name: prefixReplay + "quic", metric: "rate", min: 10},
 		{name: prefixReplay + "quic-rows", metric: "rate", min: 10},
 		{name: prefixReplay + "tcp-rows", metric: "rate", min: 10},
-		{name: caseDrain, metric: "rate", min: 5},
+		{name: caseDrain, metric: metricHubCPU, max: 0.2}, // the rate also measures the edges
 		{name: caseBridge, metric: "rate", min: 2},
 		{name: prefixReplay + "tcp", metric: "rate", min: 10},
 		{name: "link-request", metric: "p50", max: 1.3},
+		{name: "link-request-tcp", metric: "p50", max: slack},
 		{name: caseEdges, metric: metricAnon, max: 0.5},
 	}
 	for _, c := range append(mqttBenches(), webSocketBenches()...) {
 		ts = append(ts, target{name: c.name, metric: "rate", min: 1.5})
 	}
-	for _, c := range []string{"js-sync-always", "js-async-default", "js-consume"} {
+	for _, c := range []string{"js-sync-always", "js-consume"} {
 		ts = append(ts, target{name: c, metric: metricCPU, max: slack})
 	}
 	for _, c := range []string{"core-pubonly", "core-1x1", "core-4x4"} {
