@@ -1,10 +1,7 @@
 package command
 
 import (
-	"bytes"
-	"strconv"
 	"strings"
-	"time"
 
 	"petiole/internal/protocol/wire"
 )
@@ -53,34 +50,10 @@ type Annotation struct {
 	Site string
 }
 
-// Apply returns the annotated message. If it adds headers, it allocates a new header block.
+// Apply returns one annotated message. If it adds headers, it allocates a new header block.
 func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
-	out := *m
-	out.Subject = k.subject(m.Subject)
-	if k.Site != "" {
-		if below, ok := wire.HeaderValue(m.Header, HeaderEdge); ok {
-			out.Header = k.nest(m.Header, below)
-			return out
-		}
-	}
-	if k.Edge == "" {
-		return out
-	}
-	// The store keeps the block, so build it on the stack and allocate its exact size.
-	var own, block [384]byte
-	header := wire.WithoutHeaders(own[:0], m.Header, IsOriginHeader) // a publisher must not forge these
-	var seq, at [len(time.RFC3339Nano)]byte
-	out.Header = bytes.Clone(wire.WithHeader(block[:0], header,
-		HeaderEdge, k.Edge, HeaderStream, k.Stream, HeaderSequence, string(strconv.AppendUint(seq[:0], m.Seq, 10)),
-		HeaderTime, string(time.Unix(0, m.Time).UTC().AppendFormat(at[:0], time.RFC3339Nano))))
-	return out
-}
-
-// nest leaves the origin headers in their place. Sinks tell by it which other headers the edge has sent.
-func (k *Annotation) nest(header, below []byte) []byte {
-	var renamed, block [384]byte
-	header = wire.ReplaceHeader(renamed[:0], header, HeaderEdge, k.Site+" / "+string(below))
-	return bytes.Clone(wire.WithHeader(block[:0], header, HeaderSite, k.Site))
+	a := Annotator{Annotation: k}
+	return a.Apply(m, 1)
 }
 
 // OwnSize returns the size of a message's header and data, without what a site has added.

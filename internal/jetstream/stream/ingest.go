@@ -73,12 +73,17 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		}
 	}
 	annotates := c.Annotation != command.Annotation{}
+	annotator := command.Annotator{Annotation: &c.Annotation}
 	for i := range c.Msgs {
 		msg := &c.Msgs[i]
 		if annotates {
-			msg = new(c.Annotation.Apply(msg))
+			share := len(c.Msgs) - i
+			if m.cfg.Storage == api.MemoryStorage { // it may keep one message long after the others
+				share = 1
+			}
+			msg = new(annotator.Apply(msg, share))
 		}
-		stored, err := m.ingestMsg(c, msg, c.Annotation.OwnSize(&c.Msgs[i]), r)
+		stored, err := m.ingestMsg(c, msg, &c.Msgs[i], r)
 		if err != nil {
 			return err
 		}
@@ -125,15 +130,15 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 }
 
 // ingestMsg stores one message from an edge, subject to the stream's settings. It returns false if
-// the settings reject the message, and also sets r.Err if the stream is full. sent is the message's
-// size as the edge sent it, so that the subject prefix and headers that the hub adds never make a
+// the settings reject the message, and also sets r.Err if the stream is full. sent is the message
+// as the edge sent it, so that the subject prefix and headers that the hub adds never make a
 // message too large.
-func (m *Machine) ingestMsg(c *command.Ingest, in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
+func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, r *Result) (stored bool, err error) {
 	var p prepared // a literal would be built elsewhere, and then copied
 	p.msg.Time = max(c.Arrival.Timestamp(in.Time), m.lastTime)
 	p.msg.Subject, p.msg.Header, p.msg.Data = in.Subject, in.Header, in.Data
 	if !m.firstRules() {
-		if m.cfg.MaxMsgSize >= 0 && sent > int(m.cfg.MaxMsgSize) {
+		if m.cfg.MaxMsgSize >= 0 && c.Annotation.OwnSize(sent) > int(m.cfg.MaxMsgSize) {
 			return false, nil
 		}
 		p.msg.Subject = m.cfg.RebaseSubject(m.mapped(in.Subject, in.Time, 1))

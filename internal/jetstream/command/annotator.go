@@ -1,0 +1,91 @@
+package command
+
+import (
+	"bytes"
+	"strconv"
+	"time"
+
+	"petiole/internal/protocol/wire"
+)
+
+// Annotator annotates the messages of one batch. It formats what they have in common only once.
+type Annotator struct {
+	*Annotation
+
+	sent, stored string // the previous message's subject, without and with the prefix
+	second       int64  // of the previous message's time
+	clock        string // that second as text, without a zone
+	slab         []byte // unused memory for header blocks
+}
+
+// maxSlab bounds the memory that header blocks share, in bytes.
+const maxSlab = 8 << 10
+
+// Apply returns the annotated message. Up to share header blocks, from this one on, may share an allocation.
+// Each of them then keeps the others in memory.
+func (a *Annotator) Apply(m *IngestMsg, share int) IngestMsg {
+	if m.Subject != a.sent || a.stored == "" {
+		a.sent, a.stored = m.Subject, a.subject(m.Subject)
+	}
+	out := *m
+	out.Subject = a.stored
+	var block [384]byte
+	if header := a.appendHeader(block[:0], m); len(header) > 0 {
+		out.Header = a.keep(header, share)
+	}
+	return out
+}
+
+// appendHeader appends the message's new header block, or nothing if it keeps its own.
+func (a *Annotator) appendHeader(dst []byte, m *IngestMsg) []byte {
+	if a.Site != "" {
+		if below, ok := wire.HeaderValue(m.Header, HeaderEdge); ok {
+			// The origin headers stay in their place. Sinks tell by it which other headers the edge has sent.
+			dst = reopen(wire.ReplaceHeader(dst, m.Header, HeaderEdge, a.Site+" / "+string(below)))
+			return append(append(append(dst, HeaderSite+": "...), a.Site...), "\r\n\r\n"...)
+		}
+	}
+	if a.Edge == "" {
+		return dst
+	}
+	if len(m.Header) > 0 {
+		dst = wire.WithoutHeaders(dst, m.Header, IsOriginHeader) // a publisher must not forge these
+	}
+	if len(dst) == 0 {
+		dst = wire.AppendHeader(dst)
+	}
+	dst = append(append(reopen(dst), HeaderEdge+": "...), a.Edge...)
+	dst = append(append(dst, "\r\n"+HeaderStream+": "...), a.Stream...)
+	dst = strconv.AppendUint(append(dst, "\r\n"+HeaderSequence+": "...), m.Seq, 10)
+	dst = a.appendTime(append(dst, "\r\n"+HeaderTime+": "...), time.Unix(0, m.Time))
+	return append(dst, "\r\n\r\n"...)
+}
+
+// reopen removes the empty line that ends a header block.
+func reopen(header []byte) []byte { return bytes.TrimSuffix(header, []byte("\r\n")) }
+
+// appendTime appends t in UTC, as [time.RFC3339Nano] does.
+func (a *Annotator) appendTime(dst []byte, t time.Time) []byte {
+	if t.Unix() != a.second || a.clock == "" {
+		var text [len(time.RFC3339)]byte
+		a.second, a.clock = t.Unix(), string(bytes.TrimSuffix(t.UTC().AppendFormat(text[:0], time.RFC3339), []byte("Z")))
+	}
+	dst = append(dst, a.clock...)
+	if ns := t.Nanosecond(); ns != 0 {
+		point := len(dst)
+		dst = bytes.TrimRight(strconv.AppendInt(dst, 1e9+int64(ns), 10), "0")
+		dst[point] = '.' // in place of the 1 that has kept the leading zeros
+	}
+	return append(dst, 'Z')
+}
+
+// keep copies a header block to the heap.
+func (a *Annotator) keep(header []byte, share int) []byte {
+	n := len(header)
+	if len(a.slab) < n {
+		a.slab = make([]byte, n*max(min(share, maxSlab/n), 1))
+	}
+	kept := a.slab[:n:n]
+	a.slab = a.slab[copy(kept, header):]
+	return kept
+}
