@@ -50,6 +50,12 @@ const nestedVersion = 6
 // RequireNested returns an error until all nodes can apply a record with nested origins.
 func (n *Node) RequireNested() error { return n.State().Require(nestedVersion) }
 
+// xxh64Version is the version of the cluster protocol that introduced exports' chains with xxHash.
+const xxh64Version = 6
+
+// RequireXXH64 returns an error until all nodes can compute such a chain.
+func (n *Node) RequireXXH64() error { return n.State().Require(xxh64Version) }
+
 // protocol holds the highest version of the cluster protocol that a program supports, and a
 // function that returns the version that a stream command needs.
 type protocol struct {

@@ -66,7 +66,7 @@ func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.E
 	}
 	e, err := link.NewEdge(link.EdgeOptions{
 		Carrier: network,
-		Device:  device, Sources: sources, States: export.Meta(n.engine.Meta()),
+		Device:  device, Sources: sources, States: statesOf(n),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: user, Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,

@@ -34,6 +34,8 @@ type Cluster interface {
 	RequireArrivals() error
 	// RequireNested returns an error until all nodes can apply a record with nested origins.
 	RequireNested() error
+	// RequireXXH64 returns an error until all nodes can compute a chain with that hash.
+	RequireXXH64() error
 	// Isolated reports whether this node reaches no majority.
 	Isolated() bool
 	// Dial connects to another node, which passes its end of the connection to [Targets.Serve]. The

@@ -156,6 +156,8 @@ func (*ledByB) Home(_, _ string) string                               { return "
 func (*ledByB) Locate(_ context.Context, _, _ string) (string, error) { return "b", nil }
 func (*ledByB) RequireArrivals() error                                { return nil }
 
+func (c *ledByB) RequireXXH64() error { return c.RequireNested() }
+
 func (c *ledByB) RequireNested() error {
 	if c.old.Load() {
 		return api.ErrClusterNotAvail

@@ -60,7 +60,7 @@ func (t *target) start() error {
 		return err
 	}
 	t.pos, t.known = position(p), known
-	t.pos.Nested = t.mayNest()
+	t.pos.Nested, t.pos.XXH64 = t.mayNest(), t.offersXXH64()
 	if err := t.stillFull(); err != nil {
 		return err
 	}

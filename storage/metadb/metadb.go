@@ -56,6 +56,10 @@ const VersionCapture = 8
 // program would run a site without its link, and cannot replay the records of such a stream.
 const VersionSite = 9
 
+// VersionChain is the version of the value that marks an edge's store while a hub may have unacknowledged batches
+// with the chain of xxHash. An older program could not verify them, and would send them again.
+const VersionChain = 9
+
 // KV is one entry to put. A nil Value deletes the key; an empty one does not.
 type KV struct {
 	Key   string

@@ -107,11 +107,13 @@ const maxLost = 1 << 16
 // offer's ID. The cursor refuses messages whose header and data exceed limit bytes. A limit of 0
 // means none.
 func NewCursor(src Source, offer uint32, d *Decision, compress bool, limit int) *Cursor {
-	return &Cursor{
+	c := &Cursor{
 		src: src, offer: offer, incarnation: d.State.Incarnation, base: d.State.Base,
 		next: d.Next, chain: d.Chain, compress: compress, limit: limit, soft: firstBatch, sent: d.Sent,
 		filter: subjectFilter{only: d.State.Only}, repeats: d.State.Repeats, reduced: d.State.Reduced, summaries: d.State.OnlySummaries,
 	}
+	c.b.SetHash(d.State.Hash)
+	return c
 }
 
 // SetBrief allows the compact frame format, which encodes a batch relative to the previous one. The
@@ -337,7 +339,8 @@ func Chain(src Source, only []string) Recompute {
 	if only != nil {
 		return filteredChain(src, only)
 	}
-	return func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error) {
+	return func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error) {
+		ch.Hash = h
 		at, chain := from.Through, from.Chain
 		err := src.Range(at+1, func(m storage.Message) bool {
 			if m.Seq != at+1 || m.Seq > through {
@@ -360,7 +363,7 @@ func (s *State) recompute(src Source) Recompute {
 	if !s.OnlySummaries {
 		return re
 	}
-	return func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error) {
+	return func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error) {
 		changes := false
 		err := storage.RangeIntact(src, from.Through+1, func(m storage.Message) bool {
 			changes = m.Seq <= through && !reduce.IsSummary(m.Header)
@@ -369,6 +372,6 @@ func (s *State) recompute(src Source) Recompute {
 		if err != nil || changes {
 			return frame.Chain{}, false, err
 		}
-		return re(from, through)
+		return re(from, through, h)
 	}
 }

@@ -105,6 +105,12 @@ type LazyStore interface {
 	PutLazy(key string, value []byte) error
 }
 
+// VersionedStore is a StateStore that older programs may open.
+type VersionedStore interface {
+	// PutVersion is like Put. While the value exists, programs that do not know the store format refuse the store.
+	PutVersion(key string, value []byte, format byte) error
+}
+
 // State is the edge's stored progress of one export: from one stream instance to one hub stream.
 type State struct {
 	UID         frame.UID
@@ -126,6 +132,8 @@ type State struct {
 	Only []string
 	// OnlySummaries makes the export withhold the changes of an earlier rule. It is not encoded.
 	OnlySummaries bool
+	// Hash is the function with which the export is going to continue the chain. It is not encoded.
+	Hash frame.Hash
 	// Repeats lists messages that are left out. It is stored under a key of its own.
 	Repeats Repeats
 	// Reduced lists the ceded ranges that a rule has read. It is stored under a key of its own too.

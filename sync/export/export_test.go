@@ -515,7 +515,7 @@ func TestCursorPassesDamaged(t *testing.T) {
 	if fmt.Sprint(seqs) != "[2 5 6 7 10 11]" || !reflect.DeepEqual(gaps, want) {
 		t.Errorf("messages %v, gaps %v", seqs, gaps)
 	}
-	if _, whole, err := Chain(src, nil)(frame.ChainPoint{Through: 1}, 5); whole || err != nil {
+	if _, whole, err := Chain(src, nil)(frame.ChainPoint{Through: 1}, 5, frame.SHA256); whole || err != nil {
 		t.Errorf("a chain over damage: %v, %v", whole, err)
 	}
 }

@@ -75,7 +75,8 @@ func (c *Cursor) Ahead() uint64 { return max(c.next, c.filter.through+1) }
 func filteredChain(src Source, only []string) Recompute {
 	var ch frame.Chainer
 	s := subjectFilter{only: only}
-	return func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error) {
+	return func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error) {
+		ch.Hash = h
 		at, passed, chain := from.Through, from.Through, from.Chain
 		flush := func() {
 			if passed > at {

@@ -16,6 +16,7 @@ func TestSubjectFilter(t *testing.T) {
 		src, hub := newFake(), new(model)
 		st := Begin(src.uid, src.DurableState())
 		st.Only = []string{"pos.>", "stock"}
+		st.Hash = rapid.SampledFrom(hashes).Draw(t, "hash")
 		d, err := Resume(st, src, frame.Position{}, false)
 		if err != nil || src.NoteRuns(d.Runs...) != nil {
 			t.Fatal(err)
@@ -53,7 +54,7 @@ func TestSubjectFilter(t *testing.T) {
 				for _, m := range b.Msgs {
 					got = append(got, m.Seq)
 				}
-				chain, whole, err := Chain(src, st.Only)(frame.ChainPoint{Through: b.First - 1, Chain: b.Prev}, b.Through)
+				chain, whole, err := Chain(src, st.Only)(frame.ChainPoint{Through: b.First - 1, Chain: b.Prev}, b.Through, st.Hash)
 				if err != nil || whole && chain != b.Chain {
 					t.Fatalf("batch %d to %d: what is stored gives another chain (%v)", b.First, b.Through, err)
 				}

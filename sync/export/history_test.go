@@ -21,6 +21,8 @@ type model struct {
 
 var errRefused = errors.New("refused")
 
+var hashes = []frame.Hash{frame.SHA256, frame.XXH64}
+
 func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 	n := frame.Position{Incarnation: b.Incarnation, Through: b.Through, Chain: b.Chain, Past: h.pos.Past, Gaps: h.pos.Gaps}
 	n.Msgs = h.pos.Msgs + uint64(len(b.Msgs))
@@ -34,7 +36,7 @@ func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 		if b.Through <= h.pos.Through {
 			return nil
 		}
-		if b.First != h.pos.Through+1 || b.Prev != h.pos.Chain {
+		if b.First != h.pos.Through+1 || b.Prev != h.pos.Chain || b.Chain.Hash() != b.Prev.Hash() {
 			return errRefused
 		}
 		n.History = append(n.History, h.pos.History[max(0, len(h.pos.History)-7):]...)
@@ -119,6 +121,7 @@ func (s *store) open() {
 type world struct {
 	t      *rapid.T
 	stamp  int
+	hash   frame.Hash // of the next connection
 	hubs   [2]*model
 	olds   [2]*model // backups of the hubs
 	stores [2]*store // the edge, and a running clone or nil
@@ -164,6 +167,7 @@ func (w *world) replay(s *store, to, batches int, ackLost bool) {
 	if s == nil || s.stopped {
 		return
 	}
+	s.state.Hash = w.hash
 	d, err := Resume(s.state, s.src, hub.accept(), hub.known)
 	if errors.Is(err, ErrCopied) {
 		if !s.rival {
@@ -246,7 +250,7 @@ func (w *world) arrived(s *store, to int) {
 }
 
 // TestHistory plays random sequences of events on edges and hubs: publishes, removals, outages,
-// crashes, loss of the newest messages, restores, reverted machines, running clones, and moves to another
+// crashes, loss of the newest messages, restores, reverted machines, running clones, changes of the hash, and moves to another
 // hub and back. A hub must get every message that the edge holds. It may get a message twice only if that
 // was unacknowledged when the store was copied, and is counted. Two running clones must stop displacing each other.
 func TestHistory(t *testing.T) {
@@ -255,6 +259,7 @@ func TestHistory(t *testing.T) {
 		for i := range w.hubs {
 			w.hubs[i] = &model{}
 		}
+		w.hash = rapid.SampledFrom(hashes).Draw(t, "hash")
 		src := newFake()
 		state := Begin(src.uid, src.DurableState())
 		w.stores[0] = &store{src: src, state: state, saved: state.clone()}
@@ -324,6 +329,7 @@ func TestHistory(t *testing.T) {
 				w.replay(s, to, 1000, false)
 				w.arrived(s, to)
 			},
+			"hash": func(t *rapid.T) { w.hash = rapid.SampledFrom(hashes).Draw(t, "hash") },
 			"save": func(t *rapid.T) { any(t).save() },
 			"crash": func(t *rapid.T) {
 				s := any(t)

@@ -90,7 +90,7 @@ func refetched(st *State, src Source, hub frame.Position, agreed uint64) (same b
 		return false, nil
 	}
 	for i := len(points) - 1; i > 0 && points[i].Through > agreed; i-- {
-		chain, msgs, err := rechain(src, have.First, points[i-1], points[i].Through)
+		chain, msgs, err := rechain(src, have.First, points[i-1], points[i].Through, points[i].Chain.Hash())
 		if _, damaged := storage.Damaged(err); err != nil && !damaged {
 			return false, err
 		}
@@ -119,8 +119,8 @@ func refetchedFrom(src Source, first, agreed uint64) uint64 {
 
 // rechain continues the hash chain over one batch as a cursor would, with gaps for the sequences
 // that have no message. first is the stream's first sequence.
-func rechain(src Source, first uint64, from frame.ChainPoint, through uint64) (chain frame.Chain, msgs int, err error) {
-	var links frame.Chainer
+func rechain(src Source, first uint64, from frame.ChainPoint, through uint64, h frame.Hash) (chain frame.Chain, msgs int, err error) {
+	links := frame.Chainer{Hash: h}
 	at, chain := from.Through, from.Chain
 	gap := func(last uint64, reason frame.GapReason) {
 		if last > at {

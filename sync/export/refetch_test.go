@@ -14,6 +14,12 @@ import (
 // A restored copy has fetched messages again. The export skips them only if they are those that the
 // hub has.
 func TestAdoptRefetched(t *testing.T) {
+	for _, h := range hashes {
+		testAdoptRefetched(t, h)
+	}
+}
+
+func testAdoptRefetched(t *testing.T, h frame.Hash) {
 	for _, c := range []struct {
 		name   string
 		change func(*fake)
@@ -30,7 +36,7 @@ func TestAdoptRefetched(t *testing.T) {
 		f := newFake()
 		hub := frame.Position{Incarnation: frame.NextIncarnation(1, false), Past: []frame.IncarnationEnd{}}
 		st := Begin(f.uid, f.DurableState())
-		d := Decision{Next: 1, Chain: frame.Seed(f.uid, hub.Incarnation, 1), State: State{Incarnation: hub.Incarnation, Base: 1}}
+		d := Decision{Next: 1, Chain: frame.Seed(f.uid, hub.Incarnation, 1), State: State{Incarnation: hub.Incarnation, Base: 1, Hash: h}}
 		cursor := NewCursor(f, 1, &d, false, 0)
 		for range 4 {
 			for range 3 {

@@ -335,10 +335,10 @@ func (r *Recopier) each(next uint64, only []string, fn func(seq uint64, s *recop
 
 // avoiding makes re give up on the batches that had repeats as gaps.
 func (r *Repeats) avoiding(re Recompute) Recompute {
-	return func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error) {
+	return func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error) {
 		if r.within(from.Through+1, through) {
 			return frame.Chain{}, false, nil
 		}
-		return re(from, through)
+		return re(from, through, h)
 	}
 }

@@ -150,7 +150,8 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 		d.Next, d.Reason = next, fmt.Sprintf("other exports have sent %d to %d", d.Next, next-1)
 		return own.begin(st, hub, d), nil
 	}
-	if own[hub.Incarnation].Last != Running {
+	// A comparison may span many batches, so another hash needs a new incarnation.
+	if own[hub.Incarnation].Last != Running || hub.Chain.Hash() != st.Hash {
 		return own.begin(st, hub, d), nil
 	}
 	if st.Incarnation != hub.Incarnation {
@@ -409,7 +410,7 @@ func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 
 // Recompute continues the hash chain from the point from over the stored messages up to the
 // sequence through. It returns false if some of these messages are no longer stored.
-type Recompute func(from frame.ChainPoint, through uint64) (frame.Chain, bool, error)
+type Recompute func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error)
 
 // maxRecompute bounds the messages hashed for one comparison with the hub. It exceeds the size of a
 // batch, so a comparison is abandoned only if the nearest known hash is more than one batch away.
@@ -421,7 +422,7 @@ func same(from, to frame.ChainPoint, re Recompute) (yes, no bool, err error) {
 	if to.Through <= from.Through || to.Through-from.Through > maxRecompute {
 		return false, false, nil
 	}
-	c, whole, err := re(from, to.Through)
+	c, whole, err := re(from, to.Through, to.Chain.Hash())
 	if err != nil {
 		return false, false, fmt.Errorf("recompute the chain of %d to %d: %w", from.Through+1, to.Through, err)
 	}

@@ -104,7 +104,7 @@ type Builder struct {
 	time    int64
 	content []byte
 	chainer Chainer
-	plain   uint // the large batches in a row that were not compressed
+	plain   backoff
 
 	brief  bool
 	before batchEnd // end of the previous batch
@@ -122,6 +122,9 @@ func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev Chai
 	b.count, b.msgs, b.gaps, b.missing, b.raw = 0, 0, 0, 0, 0
 	b.subject, b.time = b.subject[:0], 0
 }
+
+// SetHash chooses the function of the chain. Call it before the first batch.
+func (b *Builder) SetHash(h Hash) { b.chainer.Hash = h }
 
 // Empty reports whether nothing has been added.
 func (b *Builder) Empty() bool { return b.count == 0 }
@@ -185,13 +188,6 @@ func (b *Builder) Counts() (msgs, gaps, missing uint64, bytes int64) {
 	return b.msgs, b.gaps, b.missing, b.raw
 }
 
-// Encrypted or compressed messages do not shrink, and trying takes a tenth of an edge's time. After
-// tryEvery large batches in a row that did not shrink, only one in tryEvery is tried.
-const (
-	largeBatch = MaxPayload / 2 // bytes
-	tryEvery   = 8
-)
-
 // AppendFrames appends the batch as frames, ready to be written.
 func (b *Builder) AppendFrames(dst []byte, compress bool) []byte {
 	if dst, ok := b.appendBrief(dst); ok {
@@ -203,10 +199,9 @@ func (b *Builder) AppendFrames(dst []byte, compress bool) []byte {
 		return Append(dst, TypeBatch, b.content, compress)
 	}
 	at := len(dst)
-	dst = Append(dst, TypeBatch, b.content, compress && (b.plain < tryEvery || b.plain%tryEvery == 0))
-	b.plain++
+	dst = Append(dst, TypeBatch, b.content, compress && b.plain.try())
 	if len(dst)-at < len(b.content) {
-		b.plain = 0
+		b.plain.shrunk()
 	}
 	return dst
 }
@@ -266,6 +261,7 @@ func (d *Decoder) Batch(content []byte, b *Batch) error {
 		through < b.First, through == 1<<64-1, count > MaxRecords:
 		return fmt.Errorf("batch head: %w", ErrMalformed)
 	}
+	d.chainer.Hash = last.Hash() // also for the brief batches that follow
 	left, err := d.records(&in, b, through, count)
 	if err != nil {
 		return err

@@ -267,6 +267,9 @@ type Position struct {
 	Unclaimed uint64
 	// Nested says that the hub agrees to [Offer.Nested]. Only an Accept carries it.
 	Nested bool
+	// XXH64 says that every node on the way to the stream, and each replica, knows that [Hash]. Only an Accept carries
+	// it. An older node drops it from an Accept that it relays.
+	XXH64 bool
 }
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
@@ -353,6 +356,22 @@ type Accept struct {
 	Error    Error // Code is CodeNone if accepted
 }
 
+// Flags at the end of an Accept.
+const (
+	acceptNested = 1 << iota
+	acceptXXH64
+)
+
+func (p *Position) flags() (flags byte) {
+	if p.Nested {
+		flags |= acceptNested
+	}
+	if p.XXH64 {
+		flags |= acceptXXH64
+	}
+	return flags
+}
+
 // Append appends a as a frame.
 func (a *Accept) Append(dst []byte) []byte {
 	c := binary.AppendUvarint(nil, uint64(a.Offer))
@@ -374,14 +393,15 @@ func (a *Accept) Append(dst []byte) []byte {
 		for _, o := range others {
 			c = binary.AppendUvarint(c, o.Through)
 		}
-		if p := &a.Position; p.Damaged > 0 || len(p.Marks) > 0 || p.Unclaimed > 0 || p.Nested {
+		p, flags := &a.Position, a.Position.flags()
+		if p.Damaged > 0 || len(p.Marks) > 0 || p.Unclaimed > 0 || flags != 0 {
 			c = AppendMarks(binary.AppendUvarint(c, p.Damaged), p.Marks)
 		}
-		if n := a.Position.Unclaimed; n > 0 || a.Position.Nested {
-			c = binary.AppendUvarint(c, n)
+		if p.Unclaimed > 0 || flags != 0 {
+			c = binary.AppendUvarint(c, p.Unclaimed)
 		}
-		if a.Position.Nested {
-			c = appendBool(c, true)
+		if flags != 0 {
+			c = append(c, flags)
 		}
 	}
 	return Append(dst, TypeAccept, c, false)
@@ -410,7 +430,8 @@ func DecodeAccept(content []byte) (Accept, error) {
 		a.Position.Unclaimed = in.Uint()
 	}
 	if in.Len() > 0 {
-		a.Position.Nested = in.Byte() != 0
+		flags := in.Byte()
+		a.Position.Nested, a.Position.XXH64 = flags&acceptNested != 0, flags&acceptXXH64 != 0
 	}
 	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)

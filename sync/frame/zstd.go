@@ -17,6 +17,8 @@ const (
 	// Batches outside these sizes are sent as they are.
 	minRepack = 256
 	maxRepack = 2 << 20
+	// A batch counts as shrunk if it loses one byte in minSaving. The records around random payloads save less.
+	minSaving = 16
 	// minBlock is the size from which a column repays entropy tables of its own.
 	minBlock = 128
 )
@@ -39,9 +41,12 @@ func (h *history) add(payload []byte) {
 // Forget is a whole frame that only ends the lane's history. A [Reader] does not return it.
 var Forget = Append(nil, typeForget, nil, false)
 
-// Packer compresses the batches of one lane with zstd. Between calls it holds only the history. The
+// Packer compresses the batches of one lane with zstd. Between calls it holds no buffer but the history. The
 // zero value is ready to use. It is not safe for concurrent use.
-type Packer struct{ history history }
+type Packer struct {
+	history history
+	plain   backoff
+}
 
 // Holds reports whether there is a history.
 func (p *Packer) Holds() bool { return p.history != nil }
@@ -63,6 +68,9 @@ func (p *Packer) Repack(frames []byte, l *Layout, keep func(batch []byte) bool) 
 	if len(frames) > maxRepack || len(frames) < minRepack && !repeats {
 		return frames
 	}
+	if !repeats && len(frames) >= largeBatch && !p.plain.try() {
+		return frames
+	}
 	e := encoders.Get().(*encoder)
 	defer encoders.Put(e)
 	if !e.load(frames, l) {
@@ -72,6 +80,9 @@ func (p *Packer) Repack(frames []byte, l *Layout, keep func(batch []byte) bool) 
 	packed, err := e.encode(l.Type, &h, kept)
 	if err != nil || len(packed) >= len(frames) {
 		return frames
+	}
+	if len(frames)-len(packed) >= len(frames)/minSaving {
+		p.plain.shrunk()
 	}
 	if kept {
 		p.history = h

@@ -171,3 +171,30 @@ func BenchmarkZstd(b *testing.B) {
 		_, buf, _ = r.Next(buf)
 	}
 }
+
+// Random payloads shrink only by their records. Text of 64 letters shrinks with zstd, though not with S2.
+func TestZstdBacksOff(t *testing.T) {
+	var p Packer
+	random := rand.NewChaCha8([32]byte{})
+	packed := func(batches int, mask byte) (n int) {
+		for range batches {
+			var b Builder
+			b.Reset(1, 1, 1, 1, Chain{})
+			for data := make([]byte, 128); b.Fits(len(data) + 1); b.Msg(0, "s", nil, data) {
+				for i := range data {
+					data[i] = byte(random.Uint64()) & mask
+				}
+			}
+			if frames := b.AppendFrames(nil, false); len(p.Repack(frames, BatchLayout, never)) < len(frames) {
+				n++
+			}
+		}
+		return n
+	}
+	if n := packed(3*tryEvery, 0xff); n != tryEvery+2 {
+		t.Errorf("%d random batches were packed, want %d", n, tryEvery+2)
+	}
+	if n := packed(tryEvery, 0x3f); n != tryEvery {
+		t.Errorf("%d batches of text were packed, want %d", n, tryEvery)
+	}
+}

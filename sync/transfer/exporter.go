@@ -70,6 +70,7 @@ type exporter struct {
 	// damaged counts the sequences in gaps whose messages are damaged.
 	damaged    uint64
 	through    uint64 // the hub's last known position
+	sentXXH64  uint64 // how far the hub may have batches with that hash; see [chainFormat]
 	recalled   bool   // through comes from the disk, and no hub has answered since
 	err        string // the last failure
 	errTime    time.Time
@@ -115,6 +116,7 @@ func (x *exporter) load() (export.Source, error) {
 	if !ok {
 		x.mu.Lock()
 		x.src, x.loaded, x.failing = nil, false, false // clear the failure here: without a stream, no accepted offer would ever clear it
+		x.sentXXH64 = 0
 		x.mu.Unlock()
 		return nil, nil
 	}
@@ -148,8 +150,9 @@ func (x *exporter) load() (export.Source, error) {
 	if err := export.Adopt(&st, src); err != nil {
 		return nil, err
 	}
+	sent := x.sender.format.sentEarlier(src)
 	x.mu.Lock()
-	x.state, x.loaded, x.held = st, true, holdState{}
+	x.state, x.loaded, x.held, x.sentXXH64 = st, true, holdState{}, sent
 	x.through, x.recalled = st.Skip(st.Acknowledged()+1)-1, !fresh
 	x.dirty = fresh || adopted
 	if x.dirty {
@@ -438,6 +441,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 		return false, &a.Error
 	}
 	x.flattened.Store(s.isSite() && !a.Position.Nested)
+	st.Hash = x.sender.format.choose(&a.Position)
 	d, err := r.resume(st, src, &a)
 	if len(d.Runs) > 0 && (err == nil || errors.Is(err, export.ErrCopied)) {
 		err = errors.Join(err, src.NoteRuns(d.Runs...))
@@ -453,7 +457,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 	if len(d.Runs) > 0 {
 		x.need++
 	}
-	x.through, x.recalled = d.Next-1, false
+	x.through, x.recalled, x.sentXXH64 = d.Next-1, false, 0
 	told := x.errLogged
 	x.mu.Unlock()
 	x.ledger.Resume(cmp.Or(s.Welcome().Account, accounts.Global), &a.Position, a.Known, &d)

@@ -256,6 +256,9 @@ func (r *run) send(stream *priority.Lane, win *inflight.Window, in <-chan []*exp
 				if room {
 					it.Sent = time.Now()
 					win.Sent(it)
+					if b.End.Chain.Hash() == frame.XXH64 {
+						r.x.sentXXH64 = b.End.Through
+					}
 				}
 				r.x.mu.Unlock()
 				if room {

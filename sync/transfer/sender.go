@@ -45,6 +45,7 @@ type Sender struct {
 	dests   []*destination
 	ledgers *export.Ledgers
 	watches *watch.Set
+	format  *chainFormat
 	unsaved atomic.Bool // the last attempt to save the ledgers failed
 
 	stop    func()        // undoes Start
@@ -61,6 +62,7 @@ type Sender struct {
 // NewSender checks the exports and opens their ledgers.
 func NewSender(o SenderOptions) (*Sender, error) {
 	s := &Sender{opts: o, log: o.Log, saver: make(chan struct{}, 1), acked: make(chan struct{}, 1), hurry: make(chan struct{}), streams: make(chan struct{})}
+	s.format = openChainFormat(o.States)
 	for _, x := range o.Exports {
 		x.To = cmp.Or(x.To, x.Stream)
 		twice := slices.ContainsFunc(s.exports, func(o *exporter) bool { return o.conf.same(&x) })
@@ -71,6 +73,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 			return nil, fmt.Errorf("these sources cannot store the results of a rule for %q", x.String())
 		}
 		e := &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), wake: lifecycle.NewSignal(), logLimiter: loglimit.Limiter{}}
+		e.sentXXH64 = s.format.sentEarlier(nil)
 		if x.Reduce != "" {
 			e.records = make(chan chan struct{}, 1)
 		}
@@ -162,7 +165,10 @@ func (s *Sender) Close() error {
 	for _, x := range s.exports {
 		errs = append(errs, x.save(false))
 	}
-	return errors.Join(errs...)
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	return s.lowerFormat()
 }
 
 // toHub returns the exports that go to the hub, and not to a reducer.

@@ -166,7 +166,7 @@ type ChainPoint struct {
 // ChainAt returns the running hash of the export's history up to and including the sequence
 // through. That sequence must belong to a message of the batch, or be the last of one of its gaps.
 func (c *Ingest) ChainAt(through uint64) [16]byte {
-	var links frame.Chainer
+	links := frame.Chainer{Hash: frame.Chain(c.Chain).Hash()}
 	chain, gaps := frame.Chain(c.PrevChain), c.Gaps
 	gapsBefore := func(seq uint64) {
 		for ; len(gaps) > 0 && gaps[0].First < seq; gaps = gaps[1:] {

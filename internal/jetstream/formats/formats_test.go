@@ -37,7 +37,7 @@ var releasedVersions = strings.Fields(`
 	metadb.VersionCompress=7 msgstore.compressedVersion=3`)
 
 // newVersions gives the store format of each version of stored state that is newer than released.
-var newVersions = map[string]int{"metadb.VersionCapture=8": 8, "metadb.VersionSite=9": 9}
+var newVersions = map[string]int{"metadb.VersionCapture=8": 8, "metadb.VersionSite=9": 9, "metadb.VersionChain=9": 9}
 
 const remedy = "give it a new store format, and write it only if Limit.Allows that: the fallback of a trial cannot read it"
 

@@ -37,6 +37,8 @@
 //
 // The case "periods" asks `hub reconcile` about edges of 0.2 to 0.5, while hub and edges are upgraded, go back and return.
 //
+// In the case "chain", 0.5 must refuse an edge's store only while batches with xxHash are unacknowledged.
+//
 // "0.4 sites" and "0.5 sites" put that release above and below a site. In "hub joins" and "cluster joins", a hub of 0.5
 // is upgraded and becomes a site. The releases must refuse the stores of format 9. These cases start PostgreSQL.
 //
@@ -101,6 +103,7 @@ func allCases() (list []testCase) {
 		{"readings", v04.release(), runReadings},
 		{"regions", v04.release(), runRegions},
 		{"periods", v05.release(), runPeriods},
+		{"chain", v05.release(), runChain},
 		{"hub joins", v05.release(), withSites(joinUpgradedHub)},
 		{"cluster joins", v05.release(), withSites(joinUpgradedCluster)},
 	}...)
