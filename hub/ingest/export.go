@@ -99,7 +99,8 @@ type export struct {
 	writer
 	req        *request
 	annotation command.Annotation
-	site       string // the name below which origins nest, or ""
+	site       string        // the name below which origins nest, or ""
+	passed     headerPattern // of the latest message that has kept its origin
 	objects    naming
 	log        *slog.Logger
 	ahead      bool // the warning that the edge's clock is ahead has already been logged

@@ -39,10 +39,15 @@ func siteOf(r *request, w writer) string {
 // splitHeader is a header block around the lines of a valid origin. Without one, before is the whole block.
 type splitHeader struct{ before, origin, after []byte }
 
-// split finds the origin that a message keeps. The chunks of an object keep none, because the stream recognizes
+// nests reports whether a message may keep its origin. The chunks of an object keep none, because the stream recognizes
 // their repeats by the export's own sequences.
+func (x *export) nests(m *command.IngestMsg) bool {
+	return x.site != "" && !subject.Matches("$O.*.C.>", m.Subject)
+}
+
+// split finds the origin that a message keeps.
 func (x *export) split(m *command.IngestMsg) splitHeader {
-	if x.site == "" || subject.Matches("$O.*.C.>", m.Subject) {
+	if !x.nests(m) {
 		return splitHeader{before: m.Header}
 	}
 	return splitOrigin(m.Header)
@@ -50,11 +55,46 @@ func (x *export) split(m *command.IngestMsg) splitHeader {
 
 func (x *export) keepsOrigin(m command.IngestMsg) bool { return x.split(&m).origin != nil }
 
-// originLines describes the lines that [command.Annotation.Apply] writes, in their order.
-var originLines = [...]struct {
+// hasReserved reports whether a message has reserved headers, beside an origin that it keeps.
+func (x *export) hasReserved(m *command.IngestMsg) bool {
+	if x.nests(m) && x.passed.matches(m.Header) {
+		return false
+	}
+	h := x.split(m)
+	if reserved.In(h.before) || reserved.In(h.after) {
+		return true
+	}
+	if h.origin != nil {
+		x.passed.set(h)
+	}
+	return false
+}
+
+// headerPattern is a valid header block without its origin's sequence and time. An edge's messages often differ
+// in nothing else, and checking each in full takes a quarter of the hub's time.
+type headerPattern struct{ head, tail []byte }
+
+func (p *headerPattern) set(h splitHeader) {
+	names := bytes.Index(h.origin, []byte("\n"+command.HeaderSequence+":")) + 1
+	p.head, p.tail = append(append(p.head[:0], h.before...), h.origin[:names]...), append(p.tail[:0], h.after...)
+}
+
+func (p *headerPattern) matches(header []byte) bool {
+	rest, ok := bytes.CutPrefix(header, p.head)
+	if !ok || p.head == nil {
+		return false
+	}
+	rest, ok = cutLines(rest, originLines[2:])
+	return ok && bytes.Equal(rest, p.tail)
+}
+
+type originLine struct {
 	start string
 	valid func(value []byte) bool
-}{
+}
+
+// originLines describes the lines that [command.Annotation.Apply] writes, in their order.
+var originLines = []originLine{
 	{command.HeaderEdge + ": ", func(v []byte) bool { return len(bytes.TrimSpace(v)) > 0 && isName(v) }},
 	{command.HeaderStream + ": ", isName},
 	{command.HeaderSequence + ": ", func(v []byte) bool {
@@ -74,16 +114,24 @@ func splitOrigin(header []byte) splitHeader {
 	if start == 0 || !hasOwnOrigin(header) {
 		return none
 	}
-	after := header[start:]
-	for _, want := range originLines {
-		line, rest, ended := bytes.Cut(after, []byte("\r\n"))
-		if value, ok := bytes.CutPrefix(line, []byte(want.start)); !ok || !ended || !want.valid(value) {
-			return none
-		}
-		after = rest
+	after, ok := cutLines(header[start:], originLines)
+	if !ok {
+		return none
 	}
 	start -= swapLineLen(header[:start]) // it belongs to the origin
 	return splitHeader{header[:start], header[start : len(header)-len(after)], after}
+}
+
+// cutLines returns what follows the lines, or false unless b begins with them.
+func cutLines(b []byte, lines []originLine) (after []byte, ok bool) {
+	for _, want := range lines {
+		line, rest, ended := bytes.Cut(b, []byte("\r\n"))
+		if value, ok := bytes.CutPrefix(line, []byte(want.start)); !ok || !ended || !want.valid(value) {
+			return nil, false
+		}
+		b = rest
+	}
+	return b, true
 }
 
 // hasOwnOrigin reports whether a message has one set of origin headers, and has not taken it from another message.
@@ -99,8 +147,6 @@ func hasOwnOrigin(header []byte) bool {
 	}
 	return n == len(originLines)
 }
-
-func (h splitHeader) hasReserved() bool { return reserved.In(h.before) || reserved.In(h.after) }
 
 // withoutReserved returns the block with no reserved lines but the origin's.
 func (h splitHeader) withoutReserved() []byte {

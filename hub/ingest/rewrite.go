@@ -14,7 +14,7 @@ import (
 // or -1.
 func (x *export) firstRewritten(msgs []command.IngestMsg) int {
 	for i := range msgs {
-		if m := &msgs[i]; m.Header != nil && x.split(m).hasReserved() || x.objects.changes(m.Subject) || x.rejects(m) || x.swap.appliesTo(m) {
+		if m := &msgs[i]; m.Header != nil && x.hasReserved(m) || x.objects.changes(m.Subject) || x.rejects(m) || x.swap.appliesTo(m) {
 			return i
 		}
 	}
