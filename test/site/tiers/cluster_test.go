@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -306,9 +307,14 @@ func TestRecoveryFromAnOlderReplica(t *testing.T) {
 		holder.PowerCut()
 		leader.PowerCut()
 		s.Cut(survivor, s.office)
-		s.shows("recover", "SALES", func() any {
+		s.Await("the recovery", func() error { // it is refused until both nodes count as gone
 			var done []hub.Recovery
-			return fmt.Sprint(survivor.Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &done), &done)
+			err := survivor.Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &done)
+			recovered := func(r hub.Recovery) bool { return strings.Contains(r.Label, "SALES") && r.Problem == "" }
+			if err == nil && !slices.ContainsFunc(done, recovered) {
+				return fmt.Errorf("got %+v", done)
+			}
+			return err
 		})
 		s.sell(survivor, 5)
 		s.Net.Heal()
