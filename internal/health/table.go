@@ -279,7 +279,7 @@ var (
 	})
 	PlanSkipped = define(Kind{
 		Code: "plan_skipped", Severity: Warning, Traits: Minor,
-		Title: "An edge has missed a change of the fleet file, because it was revoked, too old or not ready", Remedy: "Run `hub fleet apply` again.",
+		Title: "An edge has missed a change of the fleet file, because it was revoked, too old or not ready", Remedy: "Upgrade the edge if it is too old for its group, and run `hub fleet apply` again.",
 	})
 	PlanMistake = define(Kind{
 		Code: "plan_mistake", Severity: Warning, After: settle, Traits: Link | Minor,

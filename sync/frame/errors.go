@@ -44,7 +44,7 @@ func Errorf(code Code, format string, args ...any) *Error {
 // code makes the clone wait, or the two would displace each other in a tight loop.
 var ErrExportTakenOver = &Error{
 	Code: CodeBusy,
-	Text: ExportTakenOver + "; if this edge has been cloned, run `edge storage reset` on each clone",
+	Text: ExportTakenOver + "; if this edge has been cloned, run `edge storage reset` on each clone that has no waiting messages",
 }
 
 // ExportTakenOver is the cause without the advice. It must not change: it tells this error from others with its code.

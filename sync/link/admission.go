@@ -192,7 +192,7 @@ func (c *edgeConn) close() {
 		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
 	}
 	if byEdge && frame.CodeOf(explained) == frame.CodeSuperseded {
-		h.log.Warn("an edge runs twice, from copies of one store, and one copy has stopped exporting: run `edge storage reset` on the copy",
+		h.log.Warn("an edge runs twice, from copies of one store, and one copy has stopped exporting: run `edge storage reset` on the copy, unless messages of its own wait there",
 			"edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
 		if h.opts.Copied != nil {
 			defer h.opts.Copied(c.id) // last, because it may wait for the cluster

@@ -393,7 +393,7 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 	}
 	if code == frame.CodeSuperseded {
 		e.takeovers.note()
-		err = fmt.Errorf("%w; if this edge has been cloned, run `edge storage reset` on each clone, and invite it under its own name", err)
+		err = fmt.Errorf("%w; if this edge has been cloned, run `edge storage reset` on each clone that has no waiting messages, and invite it under its own name", err)
 	}
 	if e.refused != nil && (code == frame.CodeAuth || code == frame.CodeDenied) {
 		e.refused(fe.Text)
