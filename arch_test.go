@@ -112,6 +112,7 @@ var never = []struct{ from, to, why string }{
 // decision: it belongs here and in the commit message.
 var direct = []string{
 	"github.com/anishathalye/porcupine", // used only by tests
+	"github.com/cespare/xxhash/v2",      // the exports' hash chain
 	"github.com/jackc/pgx/v5",           // only its pgconn, for the hub's sinks
 	"github.com/klauspost/compress",
 	"github.com/minio/highwayhash", // the checksum in nats-server's files
