@@ -56,7 +56,7 @@ func wantHash(t *testing.T, h *hub, edge *node, want frame.Hash, raised bool) {
 			t.Errorf("the hub has hash %d, want %d", got, want)
 		}
 	}
-	if mark, err := export.Meta(edge.engine.Meta()).Get("xxh64"); err != nil || (mark != nil) != raised {
+	if mark, err := export.Meta(edge.engine.Meta()).Get("xxh64"); err != nil || (len(mark) > 0) != raised {
 		t.Errorf("the format's mark is %v, want one: %v (%v)", mark, raised, err)
 	}
 }

@@ -13,6 +13,9 @@ import (
 // chainFormatKey is the key of the value in the StateStore that raises the store's format.
 const chainFormatKey = "xxh64"
 
+// settledFormat remains, with an empty value, once all batches are acknowledged. Release 0.1 verifies those too.
+const settledFormat = 2
+
 // chainFormat keeps older programs from the store while the hub may have unacknowledged batches with [frame.XXH64].
 // The format rises before the first such batch, and falls when the sender closes with none outstanding.
 type chainFormat struct {
@@ -29,13 +32,14 @@ func openChainFormat(states export.StateStore) *chainFormat {
 		return new(chainFormat)
 	}
 	value, err := states.Get(chainFormatKey)
-	return &chainFormat{store: store, inherited: value != nil || err != nil}
+	return &chainFormat{store: store, inherited: len(value) > 0 || err != nil}
 }
 
 // choose returns the hash for an accepted export. SHA-256 remains while the format cannot rise, as during
-// the trial of an upgrade, or on a full disk.
-func (f *chainFormat) choose(hub *frame.Position) frame.Hash {
-	if hub.XXH64 && (f.store == nil || f.raise()) {
+// the trial of an upgrade, or on a full disk. A stream that 0.1 has exported keeps it too, so that its edge can go back.
+func (f *chainFormat) choose(src export.Source, hub *frame.Position) frame.Hash {
+	legacy := func(r export.Run) bool { return frame.IsLegacy(r.Incarnation) }
+	if hub.XXH64 && !slices.ContainsFunc(src.Runs(), legacy) && (f.store == nil || f.raise()) {
 		return frame.XXH64
 	}
 	return frame.SHA256
@@ -69,7 +73,7 @@ func (s *Sender) lowerFormat() error {
 		s.log.Info("versions before 0.6 will refuse this store, because the hub has not acknowledged all that was sent; to go back, stop the edge while it is linked")
 		return nil
 	}
-	return s.opts.States.Put(chainFormatKey, nil)
+	return s.format.store.PutVersion(chainFormatKey, []byte{}, settledFormat)
 }
 
 func (x *exporter) needsFormat() bool {

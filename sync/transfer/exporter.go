@@ -441,7 +441,7 @@ func (x *exporter) offerOnce(s *outbound, src export.Source) (progress bool, err
 		return false, &a.Error
 	}
 	x.flattened.Store(s.isSite() && !a.Position.Nested)
-	st.Hash = x.sender.format.choose(&a.Position)
+	st.Hash = x.sender.format.choose(src, &a.Position)
 	d, err := r.resume(st, src, &a)
 	if len(d.Runs) > 0 && (err == nil || errors.Is(err, export.ErrCopied)) {
 		err = errors.Join(err, src.NoteRuns(d.Runs...))

@@ -55,3 +55,25 @@ func (r *roll) killInReplay(ctx context.Context) error {
 	s.Edge.Kill()
 	return errors.Join(s.Hub.Signal(syscall.SIGCONT), s.WaitHub(ctx, arrived, had+1))
 }
+
+// runSettledChain goes back after a clean stop, with a store that this checkout has begun. 0.1 must refuse it, because
+// it verifies acknowledged batches too.
+func runSettledChain(ctx context.Context, with setup) error {
+	return runRoll(with, func(r *roll) error {
+		s := r.site
+		s.Programs = r.now
+		if err := errors.Join(s.StartHub(), s.StartEdge(), s.CreateStream(ctx, exported, "plant.>")); err != nil {
+			return err
+		}
+		if err := errors.Join(r.settle(ctx, "with xxHash"), s.Edge.Stop(rig.StopTimeout)); err != nil {
+			return err
+		}
+		if s.Programs.Edge = r.old.Edge; r.old.version == v01 {
+			return refused("edge", "acknowledged batches", s.StartEdge)
+		}
+		if err := s.StartEdge(); err != nil {
+			return err
+		}
+		return r.settle(ctx, "after going back")
+	})
+}

@@ -38,6 +38,7 @@
 // The case "periods" asks `hub reconcile` about edges of 0.2 to 0.5, while hub and edges are upgraded, go back and return.
 //
 // In the case "chain", 0.5 must refuse an edge's store only while batches with xxHash are unacknowledged.
+// "0.1 chain" to "0.5 chain" go back to that release once all are acknowledged.
 //
 // "0.4 sites" and "0.5 sites" put that release above and below a site. In "hub joins" and "cluster joins", a hub of 0.5
 // is upgraded and becomes a site. The releases must refuse the stores of format 9. These cases start PostgreSQL.
@@ -112,6 +113,7 @@ func allCases() (list []testCase) {
 	}
 	for _, r := range releases {
 		list = append(list, testCase{r.version.String() + " restores", r, runRestores}, testCase{r.version.String() + " deliver", r, runDeliver})
+		list = append(list, testCase{r.version.String() + " chain", r, runSettledChain})
 		if r.version >= v02 {
 			list = append(list, testCase{r.version.String() + " names", r, runNames})
 		}
