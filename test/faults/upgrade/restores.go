@@ -37,13 +37,17 @@ type restoreRound struct {
 func restoreRounds(s setup) []restoreRound {
 	type turns = []rig.Programs
 	old, now := s.old.Programs, s.now
+	var first turns           // before a program that goes back
+	if s.old.version == v01 { // it refuses an export that has begun with xxHash; see runSettledChain
+		first = turns{old}
+	}
 	rounds := []restoreRound{
 		{"old, beside a new peer", now, turns{old}, turns{old}, turns{old}, false},
 		{"new, beside an old peer", old, turns{now}, turns{now}, turns{now}, false},
 		{"from a backup before the upgrade", now, turns{old}, turns{old, now}, turns{now}, false},
-		{"from a backup before going back", now, turns{now}, turns{old, now}, turns{now}, false},
-		{"from a backup after going back", now, turns{now, old}, turns{old, now}, turns{now}, false},
-		{"while it has gone back", now, turns{now, old}, turns{old}, turns{old, now}, false},
+		{"from a backup before going back", now, append(first, now), turns{old, now}, turns{now}, false},
+		{"from a backup after going back", now, append(first, now, old), turns{old, now}, turns{now}, false},
+		{"while it has gone back", now, append(first, now, old), turns{old}, turns{old, now}, false},
 	}
 	if s.old.version >= v04 { // a snapshot of 0.3 restores as another stream
 		rounds = append(rounds, restoreRound{"from a snapshot before the upgrade", now, turns{old}, turns{old, now}, turns{now}, true})
