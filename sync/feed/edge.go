@@ -120,6 +120,7 @@ type Edge struct {
 // reads.
 type copyKey struct {
 	account, stream, origin string
+	uid                     [16]byte // an import and its hidden replacement have the same name
 }
 
 // copyState holds the retry state of an import, mirror or source from one feed to the next. Only
@@ -200,7 +201,7 @@ func (e *Edge) state() (*plan.Settings, *edgeSession, <-chan struct{}) {
 func accountOf(s *plan.Settings) string { return cmp.Or(s.Account, accounts.Global) }
 
 func keyOf(req *origin.Request) copyKey {
-	return copyKey{req.Account.Name(), req.Config.Name, req.Source.Key()}
+	return copyKey{req.Account.Name(), req.Config.Name, req.Source.Key(), req.UID}
 }
 
 // Open implements [origin.Provider].

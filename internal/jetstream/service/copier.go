@@ -160,6 +160,9 @@ func (c *Copier) start(key string, src *api.StreamSource, resumed <-chan struct{
 // stop cancels all drivers and releases, and does not wait for them. cause is errDeleted or nil. The
 // caller holds the lock.
 func (c *Copier) stop(cause error) {
+	if c.r.Config().Import != nil { // a replacement may end it, and the hub keeps nothing for it but its last error
+		cause = errDeleted
+	}
 	for _, d := range c.drivers {
 		if cause != nil && d.ctx.Err() == nil {
 			c.retire(d)
