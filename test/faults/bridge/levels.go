@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/nats-io/nats.go/jetstream"
 )
 
 // needs are a program's use of the resources.
@@ -23,7 +25,7 @@ type needs [len(resources)]int64
 var resources = [...]struct {
 	name  string
 	slack int64
-}{{"MiB of memory", 8}, {"goroutines", 20}, {"descriptors", 10}, {"MiB of disk", 16}}
+}{{"MiB of memory", 8}, {"goroutines", 20}, {"descriptors", 10}, {"MiB of disk", 16}, {"KiB of books", 2}}
 
 // levels has the needs in each quarter of a run, by the program's store.
 type levels map[string][4][len(resources)]level
@@ -70,7 +72,22 @@ func (s *server) needs(ctx context.Context) (needs, error) {
 	page, err2 := s.metrics(ctx)
 	goroutines, err3 := metric(page, "go_goroutines")
 	descriptors, err4 := metric(page, "process_open_fds")
-	return needs{usage.Anon >> 20, goroutines, descriptors, sizeOf(s.store) >> 20}, errors.Join(err1, err2, err3, err4)
+	books, err5 := s.books(ctx)
+	return needs{usage.Anon >> 20, goroutines, descriptors, sizeOf(s.store) >> 20, books >> 10}, errors.Join(err1, err2, err3, err4, err5)
+}
+
+// books returns the size of a hub's records of periods. An edge has none.
+func (s *server) books(ctx context.Context) (size int64, err error) {
+	err = s.ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
+		bucket, err := js.Stream(ctx, "KV_petiole-books")
+		if err == nil {
+			size = int64(bucket.CachedInfo().State.Bytes)
+		} else if !errors.Is(err, jetstream.ErrStreamNotFound) {
+			return err
+		}
+		return nil
+	})
+	return size, err
 }
 
 func (s *server) metrics(ctx context.Context) (string, error) {

@@ -4,8 +4,8 @@
 //
 // The case "once" sends messages at QoS 2 in both directions, cuts the link, and kills edge and hub while they
 // deliver. Each must arrive once and in order. In the case "backlog" a slow subscriber must get a whole backlog,
-// and the hub must need little more memory for it than for half of it. With -soak, three nodes and twenty edges
-// also run a rule and sinks, through cuts. Their memory, goroutines, descriptors and disk must level off.
+// and the hub must need little more memory for it than for half of it. With -soak, three nodes, a site and twenty edges
+// also run a rule, sinks and `hub reconcile`, through cuts. Their memory, goroutines, descriptors, disk and books must level off.
 //
 //	go run ./test/faults/bridge
 //	PETIOLE_FULL=1 go run ./test/faults/bridge   # 20,000 messages, and a backlog of 200,000
@@ -42,7 +42,7 @@ func main() {
 			return rig.Cases("bridge", cases, func(name string) error {
 				ctx, cancel := context.WithCancel(ctx)
 				defer cancel()
-				s := new(site)
+				s := new(pair)
 				defer s.close()
 				if err := s.open(ctx, filepath.Join(dir, name), p, max(*waiting/10, 100)); err != nil {
 					return err
@@ -56,7 +56,7 @@ func main() {
 	})
 }
 
-func (s *site) once(ctx context.Context, messages int) error {
+func (s *pair) once(ctx context.Context, messages int) error {
 	up := &flow{from: s.edge, to: s.hub, topic: "data/a", filter: "+/data/#", qos: "2"}
 	down := &flow{from: s.hub, to: s.edge, topic: "plant/cmd/a", filter: "cmd/#", qos: "2"}
 	if err := errors.Join(up.subscribe(ctx), down.subscribe(ctx)); err != nil {
@@ -97,7 +97,7 @@ func (s *site) once(ctx context.Context, messages int) error {
 	return nil
 }
 
-func (s *site) backlog(ctx context.Context, messages int) error {
+func (s *pair) backlog(ctx context.Context, messages int) error {
 	f := &flow{from: s.edge, to: s.hub, topic: "data/a", filter: "+/data/#", qos: "1", size: 500, slow: true}
 	if err := f.subscribe(ctx); err != nil {
 		return err

@@ -24,22 +24,25 @@ const (
 	keep      = 10 * time.Minute // in each stream
 	cutEvery  = 24               // rounds
 	cutRounds = 5
+	askEvery  = 5 // rounds
 )
 
 // sizes are those of the plants' messages. An edge trims its log at 64 MiB, which only the largest reaches in an hour.
 var sizes = []int{10_000, 500, 500, 500, 500}
 
-// company is a hub of three nodes with its plants and its database.
+// company is a hub of three nodes with a site, its plants and its database.
 type company struct {
 	nodes    []*server
-	lines    []*udprelay.Relay // to each node
+	site     *server
+	lines    []*udprelay.Relay // to each node, and to the site
 	plants   []plant
 	postgres *pgtest.Server
+	closing  closing
 }
 
 // plant is an edge with its traffic. A rule sums up the readings, so they have no subscriber.
 type plant struct {
-	name                     string
+	origin                   string // its name in the tables
 	data, commands, readings *flow
 }
 
@@ -52,15 +55,28 @@ func soak(ctx context.Context, dir string, p rig.Programs, d time.Duration) erro
 	if err := c.startHub(ctx, dir, p.Hub); err != nil {
 		return err
 	}
+	if err := c.startSite(ctx, dir, p.Hub); err != nil {
+		return err
+	}
 	for i := range plants {
-		if err := c.openPlant(ctx, dir, p.Edge, fmt.Sprint("plant", i), c.nodes[i%len(c.nodes)], sizes[i%len(sizes)]); err != nil {
+		if err := c.openPlant(ctx, dir, p.Edge, i); err != nil {
 			return err
 		}
 	}
+	c.closing.began = time.Now()
+	if err := c.publish(ctx); err != nil {
+		return err
+	}
+	c.extend()
 	peaks := levels{}
 	for n, began := 0, time.Now(); time.Since(began) < d; n++ {
 		quarter, next := min(int(4*time.Since(began)/d), 3), time.Now().Add(round)
 		c.cut(n)
+		if n%askEvery == 0 {
+			if _, err := c.reconcile(ctx); err != nil {
+				return err
+			}
+		}
 		if err := errors.Join(c.publish(ctx), peaks.sample(ctx, quarter, c.servers()), rig.Pause(ctx, time.Until(next))); err != nil {
 			return err
 		}
@@ -97,22 +113,17 @@ func (c *company) startHub(ctx context.Context, dir, program string) error {
 }
 
 func (c *company) startNode(cluster *rig.Cluster, n *rig.Node) error {
-	port, err := rig.FreeUDPPort()
+	edges, err := c.addLine()
 	if err != nil {
 		return err
 	}
-	line, err := udprelay.New(rig.Addr(port))
-	if err != nil {
-		return err
-	}
-	c.lines = append(c.lines, line)
 	others := cluster.Others(n)
 	node, err := newServer(cluster.Dir, n.Name, cluster.Program, 1000, fmt.Sprintf(`server_name: %s
 cluster { name: soak, listen: %q, routes: [%q, %q] }
-edges { listen: %q, advertise: %q }
+%s
 deliver: [{ stream: DATA, subjects: "*.data.>" }]
-sinks: [{ stream: DATA, postgres: %[7]q, table: data }, { stream: SUMS, postgres: %[7]q, table: sums }]`,
-		n.Name, n.RouteAddr, others[0].RouteAddr, others[1].RouteAddr, rig.Addr(port), line.Addr(), c.postgres.URL(database)))
+sinks: [{ stream: DATA, postgres: %[6]q, table: data }, { stream: SUMS, postgres: %[6]q, table: sums }]`,
+		n.Name, n.RouteAddr, others[0].RouteAddr, others[1].RouteAddr, edges, c.postgres.URL(database)))
 	if err != nil {
 		return err
 	}
@@ -120,20 +131,25 @@ sinks: [{ stream: DATA, postgres: %[7]q, table: data }, { stream: SUMS, postgres
 	return node.start()
 }
 
-// openPlant starts an edge whose clients at the hub use node.
-func (c *company) openPlant(ctx context.Context, dir, program, name string, node *server, size int) error {
+// openPlant starts the i-th edge, and its clients at one of the nodes.
+func (c *company) openPlant(ctx context.Context, dir, program string, i int) error {
+	name, node, size := fmt.Sprint("plant", i), c.nodes[i%len(c.nodes)], sizes[i%len(sizes)]
+	hub, origin := node, name
+	if i < belowSite {
+		hub, origin = c.site, siteName+" / "+name
+	}
 	edge, err := newServer(dir, name, program, 1000, "link { carrier: quic }")
 	if err != nil {
 		return err
 	}
 	p := plant{
-		name:     name,
+		origin:   origin,
 		data:     &flow{from: edge, to: node, topic: "data/a", filter: name + "/data/#", qos: "2", size: size},
 		commands: &flow{from: node, to: edge, topic: name + "/cmd/a", filter: "cmd/#", qos: "2"},
 		readings: &flow{from: edge, topic: "temp/a", qos: "1"},
 	}
 	c.plants = append(c.plants, p)
-	token, err := node.command(ctx, `edge join (\S+)`, "invite", name, "--prefix", "{name}", "--keep", keep.String(),
+	token, err := hub.command(ctx, `edge join (\S+)`, "invite", name, "--prefix", "{name}", "--keep", keep.String(),
 		"--export", "data.>=DATA", "--import", "CMD:{name}.cmd.>", "--deliver")
 	if err != nil {
 		return err
@@ -141,14 +157,14 @@ func (c *company) openPlant(ctx context.Context, dir, program, name string, node
 	if err := edge.join(ctx, token); err != nil {
 		return err
 	}
-	if _, err := node.command(ctx, "", "edges", "set", name, "--keep", keep.String(), "--export", "temp.>=SUMS", "--reduce", "every=10s stats=sum"); err != nil {
+	if _, err := hub.command(ctx, "", "edges", "set", name, "--keep", keep.String(), "--export", "temp.>=SUMS", "--reduce", "every=10s stats=sum"); err != nil {
 		return err
 	}
 	_, err = edge.command(ctx, "has reduced", "status")
 	return errors.Join(err, p.data.subscribe(ctx), p.commands.subscribe(ctx))
 }
 
-// cut sets the lines for round n. The cuts take each node's line in turn, and then all at once.
+// cut sets the lines for round n. The cuts take each line in turn, and then all at once.
 func (c *company) cut(n int) {
 	turn := n / cutEvery % (len(c.lines) + 1)
 	for i, line := range c.lines {
@@ -170,8 +186,12 @@ func (c *company) publish(ctx context.Context) error {
 	return err
 }
 
-// verify waits for the subscribers, the tables and all checks.
+// verify waits for the periods, the subscribers, the tables and all checks.
 func (c *company) verify(ctx context.Context) error {
+	if err := c.awaitComplete(ctx); err != nil {
+		return err
+	}
+	fmt.Printf("bridge: reconcile has said complete %d times, and waiting %d times\n", c.closing.complete, c.closing.waiting)
 	for _, p := range c.plants {
 		for _, f := range []*flow{p.data, p.commands} {
 			if err := f.await(ctx, f.sent, func() {}); err != nil {
@@ -180,8 +200,8 @@ func (c *company) verify(ctx context.Context) error {
 		}
 		rows, n := p.data.sent, p.readings.sent
 		err := errors.Join(
-			c.awaitTotals(ctx, "count(*), count(DISTINCT raw)", "data", p.name, rows, rows),
-			c.awaitTotals(ctx, "sum((data->>'count')::numeric), sum((data#>>'{fields,value,sum}')::numeric)", "sums", p.name, n, n*(n+1)/2))
+			c.awaitTotals(ctx, "count(*), count(DISTINCT raw)", "data", p.origin, rows, rows),
+			c.awaitTotals(ctx, "sum((data->>'count')::numeric), sum((data#>>'{fields,value,sum}')::numeric)", "sums", p.origin, n, n*(n+1)/2))
 		if err != nil {
 			return err
 		}
@@ -208,7 +228,7 @@ func (c *company) awaitTotals(ctx context.Context, totals, table, edge string, w
 }
 
 func (c *company) servers() []*server {
-	all := slices.Clone(c.nodes)
+	all := append(slices.Clone(c.nodes), c.site)
 	for _, p := range c.plants {
 		all = append(all, p.data.from)
 	}

@@ -75,13 +75,34 @@ func (s *server) command(ctx context.Context, pattern string, args ...string) (f
 	return found, err
 }
 
-// site is a hub, an invited edge and the line between them.
-type site struct {
+// ask repeats a request until it succeeds.
+func (s *server) ask(ctx context.Context, request func(context.Context, jetstream.JetStream) error) error {
+	nc, err := nats.Connect(s.addr, nats.Timeout(rig.StartTimeout))
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	if err != nil {
+		return err
+	}
+	return rig.Retry(ctx, func(ctx context.Context) error { return request(ctx, js) })
+}
+
+func (s *server) createStream(ctx context.Context, cfg jetstream.StreamConfig) error {
+	return s.ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
+		_, err := js.CreateStream(ctx, cfg)
+		return err
+	})
+}
+
+// pair is a hub, an invited edge and the line between them.
+type pair struct {
 	hub, edge *server
 	line      *udprelay.Relay
 }
 
-func (s *site) open(ctx context.Context, dir string, p rig.Programs, maxQueued int) error {
+func (s *pair) open(ctx context.Context, dir string, p rig.Programs, maxQueued int) error {
 	port, err := rig.FreeUDPPort()
 	if err := errors.Join(err, os.MkdirAll(dir, 0o755)); err != nil {
 		return err
@@ -93,7 +114,8 @@ func (s *site) open(ctx context.Context, dir string, p rig.Programs, maxQueued i
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}
-	if err := errors.Join(s.hub.start(), s.createCommands(ctx)); err != nil {
+	commands := jetstream.StreamConfig{Name: "CMD", Subjects: []string{"*.cmd.>"}, NoAck: true, MaxAge: 7 * 24 * time.Hour}
+	if err := errors.Join(s.hub.start(), s.hub.createStream(ctx, commands)); err != nil {
 		return err
 	}
 	token, err := s.hub.command(ctx, `edge join (\S+)`, "invite", "plant", "--url", s.line.Addr(),
@@ -104,20 +126,7 @@ func (s *site) open(ctx context.Context, dir string, p rig.Programs, maxQueued i
 	return s.edge.join(ctx, token)
 }
 
-func (s *site) createCommands(ctx context.Context) error {
-	nc, err := nats.Connect(s.hub.addr, nats.Timeout(rig.StartTimeout))
-	if err != nil {
-		return err
-	}
-	defer nc.Close()
-	js, err := jetstream.New(nc)
-	if err == nil {
-		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "CMD", Subjects: []string{"*.cmd.>"}, NoAck: true, MaxAge: 7 * 24 * time.Hour})
-	}
-	return err
-}
-
-func (s *site) close() {
+func (s *pair) close() {
 	s.edge.close()
 	s.hub.close()
 	if s.line != nil {
