@@ -148,6 +148,15 @@ func (x *exporter) stream() string {
 	return cmp.Or(x.conf.Stream, x.found.Stream)
 }
 
+// repairing reports whether the export's stream is offline.
+func (x *exporter) repairing() bool {
+	r, repairs := x.sender.opts.Sources.(export.Repairer)
+	return repairs && r.Repairing(x.conf.Account, x.stream())
+}
+
+// deleted reports whether a stream that was not found cannot return. An export by subject cannot tell.
+func (x *exporter) deleted() bool { return x.conf.Stream != "" && !x.repairing() }
+
 // draining reports whether the export moves to another stream once the hub has this one's messages.
 func (x *exporter) draining() bool {
 	x.mu.Lock()

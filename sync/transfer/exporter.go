@@ -114,9 +114,12 @@ func (x *exporter) load() (export.Source, error) {
 		return nil, err
 	}
 	if !ok {
+		deleted := x.deleted()
 		x.mu.Lock()
 		x.src, x.loaded, x.failing = nil, false, false // clear the failure here: without a stream, no accepted offer would ever clear it
-		x.sentXXH64 = 0
+		if deleted {
+			x.sentXXH64 = 0
+		}
 		x.mu.Unlock()
 		return nil, nil
 	}
@@ -152,7 +155,10 @@ func (x *exporter) load() (export.Source, error) {
 	}
 	sent := x.sender.format.sentEarlier(src)
 	x.mu.Lock()
-	x.state, x.loaded, x.held, x.sentXXH64 = st, true, holdState{}, sent
+	if x.state.UID != uid { // otherwise the stream returns from a repair
+		x.sentXXH64 = sent
+	}
+	x.state, x.loaded, x.held = st, true, holdState{}
 	x.through, x.recalled = st.Skip(st.Acknowledged()+1)-1, !fresh
 	x.dirty = fresh || adopted
 	if x.dirty {

@@ -42,11 +42,9 @@ func (s *Sender) groupExports() {
 // inStep reports whether the hub or the rule has accepted the stream that takes the export's new messages, or no
 // such stream exists. Only then does the ledger know what is still to be delivered.
 func (x *exporter) inStep() bool {
-	sources, name := x.sender.opts.Sources, x.stream()
-	src, exists := sources.Stream(x.conf.Account, name)
+	src, exists := x.sender.opts.Sources.Stream(x.conf.Account, x.stream())
 	if !exists {
-		r, repairs := sources.(export.Repairer)
-		return x.conf.Stream != "" && (!repairs || !r.Repairing(x.conf.Account, name))
+		return x.deleted()
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()

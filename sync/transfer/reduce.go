@@ -188,7 +188,7 @@ func (r *reducer) locate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if repairer, ok := x.sender.opts.Sources.(export.Repairer); ok && src == nil && repairer.Repairing(x.conf.Account, x.stream()) {
+	if src == nil && x.repairing() {
 		return errors.New("the readings' stream " + x.stream() + " is offline, so its windows stay open until it is repaired or deleted")
 	}
 	if x.draining() { // its last readings must be durable before the reducer looks for its end
