@@ -1,6 +1,7 @@
 package hub
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
+	"petiole/internal/ops/admin"
 	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 )
@@ -29,6 +31,17 @@ func siteHooks(n *app.Node, d *deliveries) app.Hooks {
 		return site.Hooks(n, s, func() *node.Node { return clusterNode(n) })
 	}
 	return uplink.NewSite(n, s).SiteHooks()
+}
+
+// judgingPlans makes a join look for mistyped targets in the plans of the site's edges.
+func judgingPlans(n *app.Node, join admin.Command) admin.Command {
+	return func(ctx context.Context, name string, request []byte) (any, error) {
+		answer, err := join(ctx, name, request)
+		if e, ok := n.Edges().(edgeServer); ok && err == nil {
+			e.impact.NoteJoin()
+		}
+		return answer, err
+	}
 }
 
 // checkSite is [uplink.Site.Check].

@@ -63,27 +63,27 @@ func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]b
 			}
 		}
 	}
-	for f, edge := range s.diverted(byStream) {
+	for f, edge := range s.mistyped(byStream) {
 		for i, sources := range exported {
 			if slices.ContainsFunc(sources, f.is) {
-				supplies[i].Diverted = max(supplies[i].Diverted, edge) // the same in any order
+				supplies[i].Mistyped = max(supplies[i].Mistyped, edge) // the same in any order
 			}
 		}
 	}
 	return supplies, nil
 }
 
-// diverted names, by stream, an edge that has no book there because its target seems mistyped.
-func (s siteEdges) diverted(books map[filledStream][]book.Statement) map[filledStream]string {
+// mistyped names, by stream, an edge whose export seems mistyped, although no book there shows it.
+func (s siteEdges) mistyped(books map[filledStream][]book.Statement) map[filledStream]string {
 	e, ok := s.node.Edges().(edgeServer)
 	if !ok {
 		return nil
 	}
 	names := map[filledStream]string{}
-	for _, h := range e.impact.Diversions() {
-		meant := filledStream{cmp.Or(h.Account, accounts.Global), h.From}
-		if !slices.ContainsFunc(books[meant], func(st book.Statement) bool { return st.Edge == h.Edge }) {
-			names[meant] = h.Edge
+	for _, t := range e.impact.Typos() {
+		meant := filledStream{t.Account, t.Stream}
+		if !t.Diverted || !slices.ContainsFunc(books[meant], func(st book.Statement) bool { return st.Edge == t.Edge }) {
+			names[meant] = t.Edge
 		}
 	}
 	return names

@@ -68,6 +68,15 @@ func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
 	return harms
 }
 
+// Unread returns the harms of streams without readers that the targets would get if they were invited now.
+func Unread(targets []devices.Target, f Facts, now time.Time) (harms []devices.Harm) {
+	j := newJudge(&devices.Proposal{Time: now, Targets: targets}, f)
+	for _, t := range targets {
+		harms = append(harms, j.unread(&devices.Updated{Target: t})...)
+	}
+	return harms
+}
+
 // findCrossing narrows h to the subjects that it takes from a leading wildcard with readers, if there are any.
 // So "hall.>" takes "hall.door" from "*.door".
 func (j *judge) findCrossing(h *devices.Harm, before *devices.Rights) {

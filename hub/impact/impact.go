@@ -19,6 +19,9 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
+// headOffice is the reader of the streams that a site exports.
+const headOffice = "head office"
+
 // Monitor gathers the facts about the stored harms, and about those of a proposed change.
 type Monitor struct {
 	Node      Node
@@ -76,7 +79,7 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 		add(change.Stream{Account: d.Account, Name: d.Stream}, "`deliver`", false)
 	}
 	for _, x := range m.Node.Config().Exports { // only a site has any
-		add(change.Stream{Account: x.Account, Name: x.Stream}, "head office", false)
+		add(change.Stream{Account: x.Account, Name: x.Stream}, headOffice, false)
 	}
 	readers := m.Scope.Readers(list)
 	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })
@@ -119,12 +122,34 @@ func (m *Monitor) Alarming(r *fleet.Report) []devices.Harm {
 	return alarming
 }
 
-// Diversions returns the alarming harms of joined edges that send to a stream without readers.
-func (m *Monitor) Diversions() []devices.Harm {
-	return slices.DeleteFunc(m.Alarming(&fleet.Report{Time: time.Now()}), func(h devices.Harm) bool {
-		_, err := m.Registry.Device(h.Edge)
-		return err != nil || h.Code != health.ExportUnread
-	})
+// Typo is an export of a joined edge that seems mistyped, so that a stream may lack its messages.
+type Typo struct {
+	Edge, Account, Stream string
+	Time                  time.Time
+	Diverted              bool   // the target seems mistyped, and not the source. A book of the edge then has the gap
+	Advice                string // says why, and what to do
+}
+
+// Typos returns those whose alarms are open.
+func (m *Monitor) Typos() (list []Typo) {
+	r := fleet.Report{Time: time.Now()}
+	if slices.ContainsFunc(m.Registry.Harms(), func(h devices.Harm) bool { return h.Code == health.ExportNoSource }) {
+		r = m.Scope.Report()
+	}
+	for _, h := range m.Alarming(&r) {
+		t := Typo{Edge: h.Edge, Account: cmp.Or(h.Account, accounts.Global), Time: h.Time}
+		switch _, err := m.Registry.Device(h.Edge); {
+		case err == nil && h.Code == health.ExportUnread:
+			t.Stream, t.Diverted, t.Advice = h.From, true, "it sends to "+h.Export.To+" what others send to "+h.From
+		case err == nil && h.Code == health.ExportNoSource:
+			t.Stream, t.Advice = h.Export.To, "it exports the stream "+h.Export.Stream+", which it has never had"
+		default:
+			continue
+		}
+		t.Advice += ": correct its plan, or confirm it with `hub ack " + string(h.Code) + "`"
+		list = append(list, t)
+	}
+	return list
 }
 
 // Acknowledge ends the alarms of the harms at the edges that a request selects, and returns them.
@@ -164,7 +189,24 @@ func (m *Monitor) NoteEndedSinks(before []config.Sink) {
 			harms = append(harms, devices.Harm{Code: health.ExportUnread, Account: s.Account, Export: plan.Export{To: s.Name}, Time: time.Now(), Reader: had[s], Had: use.Msgs})
 		}
 	}
-	if m.Registry.EditHarms(func(all []devices.Harm) []devices.Harm { return append(all, harms...) }) != nil {
+	m.store(harms)
+}
+
+// NoteJoin stores a harm for each edge whose messages will miss head office, although those of others reach it.
+// No plan could be judged by that reader before this hub joined.
+func (m *Monitor) NoteJoin() {
+	targets := m.Registry.Targets()
+	facts := change.Facts{Streams: change.StreamsOf(nil, targets...)}
+	m.Measure(facts.Streams, targets)
+	harms := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h devices.Harm) bool { return h.Reader != headOffice })
+	for i := range harms {
+		harms[i].Had = 0 // the stream's earlier messages have gone astray too
+	}
+	m.store(harms)
+}
+
+func (m *Monitor) store(harms []devices.Harm) {
+	if len(harms) > 0 && m.Registry.EditHarms(func(all []devices.Harm) []devices.Harm { return append(all, harms...) }) != nil {
 		for _, c := range change.Conditions(harms) { // this node keeps them, until they are acknowledged
 			m.Node.RecordEvent(c)
 		}

@@ -2,11 +2,9 @@ package reconcile
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"petiole/hub/devices"
-	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/book"
 )
 
@@ -24,12 +22,12 @@ func (s *Service) absent(req book.Request, blocks []book.Block) map[string]strin
 			absent[name] = why
 		}
 	}
-	for _, h := range s.Impact.Diversions() {
+	for _, t := range s.Impact.Typos() {
 		lacks := func(b book.Block) bool {
-			return b.Account == cmp.Or(h.Account, accounts.Global) && b.Stream == h.From && !lists(b, h.Edge)
+			return b.Account == t.Account && b.Stream == t.Stream && (!t.Diverted || !lists(b, t.Edge))
 		}
-		if h.Time.Before(req.Until) && slices.ContainsFunc(blocks, lacks) {
-			add(h.Edge, fmt.Sprintf("it sends to %s what others send to %s: correct its plan, or confirm it with `hub ack export_unread`", h.Export.To, h.From))
+		if t.Time.Before(req.Until) && slices.ContainsFunc(blocks, lacks) {
+			add(t.Edge, t.Advice)
 		}
 	}
 	for _, e := range s.Scope.RefusedEdges() {

@@ -24,8 +24,8 @@ type Supply struct {
 	// Indirect says that an edge fills another stream than the exported ones. Its marks then prove nothing.
 	Indirect bool
 	Trimmed  bool // as in [fleet.Basis]
-	// Diverted names an edge whose target seems mistyped, so that it has no statement here.
-	Diverted string
+	// Mistyped names an edge whose export seems mistyped, so that no statement here covers its messages.
+	Mistyped string
 }
 
 // maxBasis is how many periods a basis has before neighbours merge. Each pair of state and cause keeps one.

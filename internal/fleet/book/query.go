@@ -110,6 +110,6 @@ type Report struct {
 	Interval
 	Blocks []Block           `json:"blocks"`
 	Silent map[string]string `json:"silent,omitempty"` // as in [Answer]
-	// Absent says, by name, why edges that seem to belong into the blocks have no periods there.
+	// Absent says, by name, why the blocks may omit messages of edges that seem to belong there.
 	Absent map[string]string `json:"absent,omitempty"`
 }

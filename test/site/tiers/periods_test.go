@@ -62,3 +62,39 @@ func TestGatewayHasAMistypedTarget(t *testing.T) {
 		})
 	}
 }
+
+func TestTargetWasMistypedBeforeTheJoin(t *testing.T) {
+	run(t, func(w *world) {
+		plant, stray, rights := w.Hubs("", "plant")[0], w.Edge("", "stray"), exporting("", "pos.>")
+		w.join(w.Edge("", "gw"), plant, "gw", exporting("", "pos.>"))
+		rights.Exports[0].To = "SALE"
+		w.join(stray, plant, "stray", rights)
+		w.sell(stray, 1)
+		w.join(plant, w.office, "plant", exporting("SALES"))
+		w.wantCheck(w.office, string(health.ExportUnread))
+		sold := time.Now()
+		time.Sleep(time.Minute)
+		if got := w.period(sold); got != "waiting" {
+			w.T.Fatalf("the period is %s without the stray sale", got)
+		}
+		w.Must("confirm", plant.AckEdges("stray", health.ExportUnread))
+		w.wantPeriod("complete")
+	})
+}
+
+func TestExportedStreamIsMistyped(t *testing.T) {
+	run(t, func(w *world) {
+		plant, gateway := w.Hubs("", "plant")[0], w.Edge("", "gw")
+		w.join(gateway, plant, "gw", exporting("", "pos.>"))
+		w.join(plant, w.office, "plant", exporting("SALE"))
+		w.sell(gateway, 1)
+		doubted := func() any {
+			var r book.Report
+			w.Must("hub reconcile", w.office.Do(book.ReportCommand, book.Request{Fresh: true, Interval: book.Interval{Until: time.Now()}}, &r))
+			return r.Absent
+		}
+		w.shows("the doubts", "map[plant:it exports the stream SALE,", doubted)
+		w.Must("confirm", w.office.AckEdges("plant", health.ExportNoSource))
+		w.shows("the doubts", "map[]", doubted)
+	})
+}
