@@ -58,7 +58,7 @@ func (b *Book) sharesSource(x *fleet.Export) bool {
 // findDetours opens a gap if a former export has taken the book's subjects to another stream, and no scan has seen
 // that. The change may have been brief, or a restored hub has forgotten it.
 func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
-	noticed, begins := b.endless() != nil || l.reopened(), l == b.Lines[0] && len(l.Marks) == 0
+	noticed, begins := b.endless() != nil, l == b.Lines[0] && len(l.Marks) == 0
 	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
 		for i := range list {
 			x := &list[i]
@@ -79,7 +79,8 @@ func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
 			}
 			l.Elsewhere[x.Key] = stored
 			b.Touch(Event)
-			explained := noticed || begins && !slices.Contains(b.mistakenFor, x.Target())
+			paused := l.reopened() && !x.LastMessage.IsZero() && !x.LastMessage.After(l.Returned) // the line had ended then
+			explained := noticed || paused || begins && !slices.Contains(b.mistakenFor, x.Target())
 			if x.Retired && stored > was && !explained && !x.LastMessage.Before(fleet.Second(l.Since)) {
 				g := b.newGap(now, l, ExportEnded, nil)
 				if g.Since.IsZero() && len(x.Subjects) > 0 && l.Joined.Before(now) { // it has captured nothing before its join
