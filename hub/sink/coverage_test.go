@@ -104,6 +104,14 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.at(5, "complete 2 closed:edge_replaced 4 complete 5 waiting", signedAt(5, marked("pc", 5, dead), dead.Interval))
 			o.at(6, "complete 2 complete:edge_replaced 4 complete 6 waiting", marked("pc", 6, filled))
 		},
+		"a restored hub's signature leaves the first": func(o *oneShop) {
+			wider := finding(2, 7, book.Gap, book.Replaced)
+			o.at(5, "complete 2 closed:edge_replaced 4 complete 5 waiting", signedAt(5, marked("pc", 5, dead), dead.Interval))
+			o.at(8, "complete 2 closed:edge_replaced 4 complete 5 closed:edge_replaced 7 waiting", signedAt(8, marked("pc", 7, wider), wider.Interval))
+			if got := o.periods["ely"][1].At; !got.Equal(hour(5)) {
+				o.Errorf("it was signed at %v", got)
+			}
+		},
 		"only the destination knows a gap": func(o *oneShop) {
 			o.at(5, "complete 2 gap:edge_replaced 4 complete 5 waiting", marked("pc", 5, dead))
 			o.at(6, "complete 2 gap:edge_replaced 4 complete 6 waiting", marked("pc", 6))
@@ -146,7 +154,7 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 		"a diverted export returns": func(o *oneShop) {
 			o.at(3, "complete 2 gap:export_ended", endedAt(2, finding(2, 0, book.Gap, book.ExportEnded)))
 			o.at(4, "complete 2 closed:export_ended", signedAt(4, endedAt(2, finding(2, 0, book.Gap, book.ExportEnded)), hours(2, 0)))
-			o.at(7, "complete 2 closed:export_ended 5 complete 6 waiting", signedAt(5, marked("pc", 6, finding(2, 5, book.Gap, book.ExportEnded)), hours(2, 0)))
+			o.at(7, "complete 2 closed:export_ended 4 closed:export_ended 5 complete 6 waiting", signedAt(5, marked("pc", 6, finding(2, 5, book.Gap, book.ExportEnded)), hours(2, 0)))
 		},
 		"a gap is found in accepted waiting time": func(o *oneShop) {
 			refit := signedAt(5, marked("pc", 2), hours(2, 5))

@@ -196,6 +196,8 @@ func stays(old, next book.Period) bool {
 	switch {
 	case !old.State.Final(), old.State == book.Closed && old.Cause == "" && next.State == book.Gap:
 		return false
+	case old.State == next.State && signedGap(old) && !next.At.Equal(old.At): // a restored hub asks for a second signature
+		return true
 	case old.State == next.State:
 		return next.Cause == "" && old.Cause != "" && old.Cause != book.Ended
 	}
