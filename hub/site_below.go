@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/hub/commands/reconcile"
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
@@ -66,11 +67,24 @@ func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]b
 	for f, edge := range s.mistyped(byStream) {
 		for i, sources := range exported {
 			if slices.ContainsFunc(sources, f.is) {
-				supplies[i].Mistyped = max(supplies[i].Mistyped, edge) // the same in any order
+				supplies[i].Doubt = max(supplies[i].Doubt, "an export of its edge "+edge+" seems mistyped") // the same in any order
 			}
 		}
 	}
+	if s.refusesStranger(statements) {
+		for i := range supplies {
+			supplies[i].Doubt = "it refuses an edge that it does not know, as after a restore"
+		}
+	}
 	return supplies, nil
+}
+
+// refusesStranger reports whether an unknown edge without a book dials the site.
+func (s siteEdges) refusesStranger(statements []book.Statement) bool {
+	e, ok := s.node.Edges().(edgeServer)
+	return ok && slices.ContainsFunc(reconcile.Strangers(e.scope, e.invited), func(name string) bool {
+		return !slices.ContainsFunc(statements, func(st book.Statement) bool { return st.Edge == name })
+	})
 }
 
 // mistyped names, by stream, an edge whose export seems mistyped, although no book there shows it.

@@ -105,8 +105,8 @@ func (q *question) markOf(supply *book.Supply) fleet.Mark {
 	if len(supply.Statements) > 0 && q.skew.Abs() > maxSkew {
 		return q.void("the site's clock is over a minute off")
 	}
-	if supply.Mistyped != "" {
-		return q.void("an export of its edge " + supply.Mistyped + " seems mistyped: run `hub reconcile` there")
+	if supply.Doubt != "" {
+		return q.void(supply.Doubt + ": run `hub reconcile` there")
 	}
 	ahead := max(q.skew, 0).Truncate(time.Second) // the line's delay must not keep a window that ends at midnight from completing its day
 	through, basis := supply.Basis(q.Through.Add(ahead))

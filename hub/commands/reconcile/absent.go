@@ -30,12 +30,22 @@ func (s *Service) absent(req book.Request, blocks []book.Block) map[string]strin
 			add(t.Edge, t.Advice)
 		}
 	}
-	for _, e := range s.Scope.RefusedEdges() {
-		if !e.BadLogin && s.Registry.NameOf(e.ID) == "" && !slices.ContainsFunc(blocks, func(b book.Block) bool { return lists(b, e.Name) }) {
-			add(e.Name, "the hub refuses it: see `hub edges`, and invite it again if the hub was restored")
+	for _, name := range Strangers(s.Scope, s.Registry) {
+		if !slices.ContainsFunc(blocks, func(b book.Block) bool { return lists(b, name) }) {
+			add(name, "the hub refuses it: see `hub edges`, and invite it again if the hub was restored")
 		}
 	}
 	return absent
+}
+
+// Strangers returns the unverified names of the edges that the hub refuses because it does not know them.
+func Strangers(scope Scope, registry *devices.Registry) (names []string) {
+	for _, e := range scope.RefusedEdges() {
+		if !e.BadLogin && registry.NameOf(e.ID) == "" {
+			names = append(names, e.Name)
+		}
+	}
+	return names
 }
 
 func lists(b book.Block, edge string) bool {

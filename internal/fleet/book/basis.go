@@ -24,8 +24,8 @@ type Supply struct {
 	// Indirect says that an edge fills another stream than the exported ones. Its marks then prove nothing.
 	Indirect bool
 	Trimmed  bool // as in [fleet.Basis]
-	// Mistyped names an edge whose export seems mistyped, so that no statement here covers its messages.
-	Mistyped string
+	// Doubt says why the statements may omit an edge's messages. The site then gives no mark.
+	Doubt string
 }
 
 // maxBasis is how many periods a basis has before neighbours merge. Each pair of state and cause keeps one.
@@ -50,8 +50,11 @@ func (s *Supply) Basis(limit time.Time) (through time.Time, _ *fleet.Basis) {
 			}
 			_, marked := st.Marks[f.Device]
 			basis.Reopens = basis.Reopens || f.Reopens || !marked
-			if f.Since.Before(through) {
+			switch tied := basis.Brief && f.Since.Equal(through); {
+			case f.Since.Before(through), tied && !st.Delay.Brief:
 				through, basis.Delay, basis.Brief = f.Since, "its edge "+st.Edge+": "+st.Delay.Text, st.Delay.Brief
+			case tied: // nobody knows yet which is the slow one
+				basis.Delay = "some of its edges: " + st.Delay.Text
 			}
 		}
 	}

@@ -96,11 +96,12 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 		x.more.Statements = []Statement{{Marks: map[string]time.Time{"forgotten": start.Add(day)}}}
 		x.step("complete 1 waiting")
 		x.more = Supply{}
+		x.site.row.Epoch++ // the restore's own gap must not hide that cause
 		x.step("complete 1 gap:edges_missing 2 waiting")
 		x.more.Statements = []Statement{{Marks: map[string]time.Time{"new": start.Add(day)}}}
 		x.step("complete 1 gap:edges_missing 3 waiting")
 		x.office.closeGaps()
-		x.step("complete 1 closed:edges_missing 3 complete 4 waiting")
+		x.step("complete 1 closed:edge_restored 2 closed:edges_missing 3 complete 4 waiting")
 	})
 	for cause, more := range map[string]Supply{
 		":trimmed":  {Trimmed: true},
@@ -192,6 +193,21 @@ func TestSenselessPeriodsAreUnknown(t *testing.T) {
 	for _, doc := range []string{``, `null`, `{"state":"fine"}`, `{"state":"gap","until":"9999-12-31T23:59:59-23:00"}`} {
 		if p := decodePeriod(json.RawMessage(doc)); p != (Period{State: Unknown}) {
 			t.Errorf("%s gives %+v", doc, p)
+		}
+	}
+}
+
+func TestSiteBlamesOnlyAnEdgeThatIsSlow(t *testing.T) {
+	waits := func(edge string, d Delay) Statement {
+		s := Statement{Delay: d, Pending: []Finding{{Period: Period{Interval: Interval{Since: start}, State: Waiting}}}}
+		s.Edge = edge
+		return s
+	}
+	asked := Delay{Text: "asked", Brief: true}
+	for want, second := range map[string]Delay{"some of its edges: asked": asked, "its edge b: no link": {Text: "no link"}} {
+		s := Supply{Statements: []Statement{waits("a", asked), waits("b", second), waits("c", asked)}}
+		if _, basis := s.Basis(start.Add(day)); basis.Delay != want {
+			t.Errorf("got %q, want %q", basis.Delay, want)
 		}
 	}
 }

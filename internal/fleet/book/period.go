@@ -191,7 +191,7 @@ func joinGaps(findings []Finding) []Finding {
 		if f.State == Gap && last >= 0 && joined[last].Overlaps(f.Interval) {
 			g := &joined[last]
 			g.Interval, g.Missing, g.Reopens = g.join(f.Interval), sum(g.Missing, f.Missing), g.Reopens || f.Reopens
-			if g.Cause == Clock { // it must not hide a loss
+			if g.Cause == Clock || f.Cause == EdgesMissing { // the first must not hide a loss, and the second needs more than a signature
 				g.Cause = f.Cause
 			}
 			continue

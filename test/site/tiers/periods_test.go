@@ -98,3 +98,35 @@ func TestExportedStreamIsMistyped(t *testing.T) {
 		w.shows("the doubts", "map[]", doubted)
 	})
 }
+
+func TestRestoredPlantRefusesAGateway(t *testing.T) {
+	run(t, func(w *world) {
+		plant, _ := w.addPlant()
+		w.wantPeriod("complete")
+		backup, err := plant.Backup()
+		w.Must("back up", err)
+		late := w.Edge("", "late")
+		w.join(late, plant, "late", exporting("", "pos.>"))
+		w.wantPeriod("complete")
+		plant.PowerCut()
+		plant.Restore(backup)
+		plant.Start()
+		sign := func() {
+			time.Sleep(2 * time.Minute)
+			request := reconcile.CloseRequest{Request: book.Request{Pattern: "plant"}, Reason: "restored"}
+			w.Must("close", w.office.Do(reconcile.CloseCommand, request, &reconcile.CloseResult{}))
+		}
+		sign()
+		time.Sleep(time.Second)
+		w.sell(late, 1)
+		for sold := time.Now(); time.Since(sold) < 20*time.Minute; time.Sleep(time.Minute) {
+			if got := w.period(sold); got != "waiting" {
+				w.T.Fatalf("the period is %s without the refused gateway's sale", got)
+			}
+		}
+		w.join(late, plant, "late", exporting("", "pos.>"))
+		w.wantSales()
+		sign()
+		w.wantPeriod("closed")
+	})
+}
