@@ -60,7 +60,7 @@ func (v *periodView) rows(yield func(periodRow) bool) {
 		}
 		return new(t.In(v.zone))
 	}
-	for _, b := range v.Blocks {
+	for _, b := range v.shown() {
 		name := cmp.Or(b.Table, b.Sink, accounts.Label(b.Account, b.Stream))
 		for i := range b.Shops {
 			for p := range v.periods(&b.Shops[i]) {

@@ -125,3 +125,15 @@ func TestReconcileExitCodes(t *testing.T) {
 	r.Blocks, r.Silent = nil, nil
 	want(1, "")
 }
+
+func TestReconcileOmitsEndedStreamsFromRows(t *testing.T) {
+	v := chainView()
+	closed := book.Period{Interval: book.Interval{Since: v.Since.Add(-time.Hour)}, State: book.Closed, Cause: book.ExportEnded}
+	v.Blocks = append(v.Blocks, book.Block{Stream: "SALSE", Shops: []book.Shop{{Edge: "ely", Periods: []book.Period{closed}}}})
+	for _, v.all = range []bool{false, true} {
+		var out strings.Builder
+		if err := v.writeCSV(&out); err != nil || strings.Contains(out.String(), "SALSE") != v.all {
+			t.Errorf("all=%t: the wrong streams are listed, or %v", v.all, err)
+		}
+	}
+}

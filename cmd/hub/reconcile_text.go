@@ -35,11 +35,16 @@ type exception struct {
 	book.Period
 }
 
-func (v *periodView) writeText(out io.Writer) error {
-	blocks := v.Blocks
-	if current := slices.DeleteFunc(slices.Clone(blocks), hasEnded); !v.all && len(current) > 0 {
-		blocks = current
+// shown returns the blocks that the command prints, in any format.
+func (v *periodView) shown() []book.Block {
+	if current := slices.DeleteFunc(slices.Clone(v.Blocks), hasEnded); !v.all && len(current) > 0 {
+		return current
 	}
+	return v.Blocks
+}
+
+func (v *periodView) writeText(out io.Writer) error {
+	blocks := v.shown()
 	for i := range blocks {
 		if i > 0 {
 			fmt.Fprintln(out)

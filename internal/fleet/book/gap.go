@@ -24,6 +24,22 @@ func (b *Book) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap 
 	return gap{Finding: Finding{Period: p, Found: b.foundAt(now), Device: l.Device}}
 }
 
+// suspect opens a gap for an accident of the whole computer. An export that had ended before had nothing to lose.
+func (b *Book) suspect(now time.Time, l *Line, cause Cause, missing *uint64) {
+	if l.End != unexported {
+		b.add(b.newGap(now, l, cause, missing))
+	}
+}
+
+// lostAtHub returns a gap for messages that the stream has lost. It ends with the last export, or else now.
+func (b *Book) lostAtHub(now time.Time, l *Line, cause Cause, missing *uint64) gap {
+	g := b.newGap(now, l, cause, missing)
+	if last := b.lastEnded(); last != nil && last.End == unexported {
+		g.Until = fleet.Later(last.Reached, g.Since.Add(time.Microsecond))
+	}
+	return g
+}
+
 // foundAt dates a new gap. No earlier closure covers it, whatever the clock has done.
 func (b *Book) foundAt(now time.Time) time.Time {
 	if n := len(b.Closures); n > 0 {

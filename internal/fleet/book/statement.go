@@ -38,9 +38,8 @@ func (b *Book) Statement() Statement {
 	}
 	if l := b.slowest(); l != nil {
 		s.Delay = l.delay()
-	} else if len(b.Lines) > 0 {
+	} else if last := b.lastEnded(); last != nil {
 		s.Delay = Delay{Text: "the stream does not show the last messages", Brief: b.epoch != 0}
-		last := slices.MaxFunc(b.Lines, func(a, b *Line) int { return a.Reached.Compare(b.Reached) })
 		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{Since: last.Reached}, State: Complete, Cause: Ended}})
 	}
 	return s
@@ -54,6 +53,14 @@ func (b *Book) slowest() (slowest *Line) {
 		}
 	}
 	return slowest
+}
+
+// lastEnded returns the line that has ended last, or nil unless all have ended.
+func (b *Book) lastEnded() *Line {
+	if len(b.Lines) == 0 || b.slowest() != nil {
+		return nil
+	}
+	return slices.MaxFunc(b.Lines, func(a, b *Line) int { return a.Reached.Compare(b.Reached) })
 }
 
 // describe adds the line's findings to a statement.

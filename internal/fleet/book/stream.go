@@ -80,7 +80,7 @@ func (b *Book) spreadLosses(now time.Time, l *Line) {
 		g := &b.Gaps[i]
 		if g.Device == l.Device && g.State == Gap && (g.Cause == causeOf(fleet.HubDeleted) || g.Cause == causeOf(fleet.HubRestored)) {
 			was := g.Interval
-			*g = b.newGap(now, l, g.Cause, g.Missing)
+			*g = b.lostAtHub(now, l, g.Cause, g.Missing)
 			g.Interval = g.join(was)
 		}
 	}
@@ -161,7 +161,7 @@ func (b *Book) checkDamage(now time.Time, damaged uint64) {
 	case b.Damaged == nil:
 		b.Touch(Progress)
 	case damaged > *b.Damaged:
-		b.add(b.newGap(now, &Line{Since: b.Began}, cause, new(damaged-*b.Damaged)))
+		b.add(b.lostAtHub(now, &Line{Since: b.Began}, cause, new(damaged-*b.Damaged)))
 	case damaged < *b.Damaged: // the stream was restored
 		b.takeBack("", cause, *b.Damaged-damaged)
 	default:

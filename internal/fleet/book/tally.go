@@ -98,7 +98,7 @@ func (b *Book) count(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export
 		}
 		if x.Mark.Mistimed.After(l.Mistimed) {
 			l.Mistimed = x.Mark.Mistimed
-			b.add(b.newGap(now, l, Clock, new(uint64(0))))
+			b.suspect(now, l, Clock, new(uint64(0)))
 		}
 	}
 	if l.Stored == 0 && len(l.Marks) == 0 { // the first mark will tell
@@ -126,7 +126,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
 	l.Losses[x.Key] = is
 	b.Touch(Event)
 	if is.Epoch != was.Epoch {
-		b.add(b.newGap(now, l, causeOf(fleet.EdgeRestored), nil))
+		b.suspect(now, l, causeOf(fleet.EdgeRestored), nil)
 		return
 	}
 
@@ -146,7 +146,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
 	recurred := !is.Uncounted.IsZero() && !is.Uncounted.Equal(was.Uncounted)
 	upgraded := dated && was.Unknown && was.Uncounted.IsZero() && is.Uncounted.Before(l.through()) // it dates an old loss
 	if recurred && !upgraded || is.Unknown && !was.Unknown {
-		b.add(b.newGap(now, l, Uncounted, nil))
+		b.suspect(now, l, Uncounted, nil)
 	}
 }
 
