@@ -137,3 +137,20 @@ func TestReconcileOmitsEndedStreamsFromRows(t *testing.T) {
 		}
 	}
 }
+
+func TestReconcileNamesRemovedExports(t *testing.T) {
+	v := chainView()
+	ended := func(hour time.Duration) []book.Period {
+		return []book.Period{{Interval: book.Interval{Since: v.Since.Add(hour * time.Hour)}, State: book.Complete, Cause: book.Ended}}
+	}
+	v.Blocks[0].Shops = []book.Shop{
+		{Edge: "ely", Periods: ended(-2), Unexported: true},
+		{Edge: "later", Periods: []book.Period{{Interval: v.Interval, State: book.Complete}}, Unexported: true},
+		{Edge: "revoked", Periods: ended(-1)},
+		{Edge: "york", Periods: ended(-1), Unexported: true},
+	}
+	var out strings.Builder
+	if err := v.writeText(&out); err != nil || !strings.Contains(out.String(), "4 complete\nno longer exported: york since 01-01 23:00, ely since 01-01 22:00. ") {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"petiole/hub/change"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
@@ -52,9 +53,29 @@ func (v *periodView) writeText(out io.Writer) error {
 		if err := v.writeBlock(out, &blocks[i]); err != nil {
 			return err
 		}
+		v.writeUnexported(out, &blocks[i])
 	}
 	v.writeProblems(out)
 	return nil
+}
+
+// writeUnexported names the edges that count as complete because their exports were removed, the latest first.
+func (v *periodView) writeUnexported(out io.Writer, b *book.Block) {
+	var list []exception
+	for i := range b.Shops {
+		if s, n := &b.Shops[i], len(b.Shops[i].Periods); s.Unexported && n > 0 && s.Periods[n-1].Cause == book.Ended {
+			list = append(list, exception{s, s.Periods[n-1]})
+		}
+	}
+	if len(list) == 0 {
+		return
+	}
+	slices.SortStableFunc(list, func(a, b exception) int { return b.Since.Compare(a.Since) })
+	names := make([]string, len(list))
+	for i := range list {
+		names[i] = list[i].shop.Edge + " since " + v.short(list[i].Since)
+	}
+	fmt.Fprintf(out, "no longer exported: %s. The answer omits later messages. If that is a mistake, put the export back.\n", escape.Line(change.Names(names)))
 }
 
 // hasEnded reports whether no edge has exported to a stream without a sink in its range, and nothing is left to do.

@@ -77,7 +77,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
 		}
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u, report)
-		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u), j.undoNotes(u))
+		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u), j.undoNotes(u), unexportedNotes(u, report))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
 		e.Harms, e.Doubts, e.Clashes = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes), doubts, notes
@@ -168,6 +168,16 @@ func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 		had := slices.ContainsFunc(u.Before.Imports, func(b plan.Import) bool { return b.Stream == im.Stream && b.Deliver })
 		if im.Deliver && !had && u.Key != "" && (report == nil || !report.Online) {
 			notes = append(notes, fmt.Sprintf("it is offline, so its subscribers will miss what %s gets before it has linked again", im.Stream))
+		}
+	}
+	return notes
+}
+
+// unexportedNotes warns that publishers will not notice the end of a stream's export. report may be nil.
+func unexportedNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
+	for _, x := range u.Before.Exports {
+		if x.Stream != "" && !covered(x, u.Exports) && hasStream(report, x.Stream) {
+			notes = append(notes, fmt.Sprintf("its stream %s goes on acknowledging messages; they stay there, and `hub reconcile` does not wait for them", x.Stream))
 		}
 	}
 	return notes

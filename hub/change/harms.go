@@ -121,6 +121,8 @@ func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
 	for _, x := range u.Exports {
 		switch h := j.harm(health.ExportNoSource, u, x); {
 		case x.Stream == "", j.Undoes != nil, covered(x, u.Before.Exports), hasStream(j.Reports[u.Key], x.Stream):
+		case hadStream(j.Reports[u.Key], x.Stream): // it may have been deleted since
+			doubts = append(doubts, h)
 		case u.Key != "" && !asked, !plan.HasKeys(x.Stream) && strings.ContainsFunc(x.Stream, unicode.IsLower):
 			harms = append(harms, h)
 		default:
@@ -143,10 +145,15 @@ func hasStream(e *fleet.Edge, name string) bool {
 	})
 }
 
-// reads reports whether an export reads the named stream, in any account of its edge.
-func reads(x *fleet.Export, stream string) bool {
-	return x.Stream[strings.LastIndexByte(x.Stream, '/')+1:] == stream
+// hadStream reports whether a removed export has read a stream. e may be nil.
+func hadStream(e *fleet.Edge, name string) bool {
+	return e != nil && slices.ContainsFunc(e.FormerStreams, func(label string) bool { return withoutAccount(label) == name })
 }
+
+// reads reports whether an export reads the named stream, in any account of its edge.
+func reads(x *fleet.Export, stream string) bool { return withoutAccount(x.Stream) == stream }
+
+func withoutAccount(label string) string { return label[strings.LastIndexByte(label, '/')+1:] }
 
 // lacksSource reports whether the edge runs the export of a stream, but has shown no such stream. e may be nil.
 func lacksSource(e *fleet.Edge, x plan.Export) bool {

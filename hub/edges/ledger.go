@@ -28,6 +28,9 @@ func indexOf(list []fleet.Export, x *fleet.Export) int {
 func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	e.noteOffers(now, is.Exports)
 	e.reopenRemoved(now, is.Former)
+	if len(is.Former) > 0 { // a new link has not reported them yet
+		is.FormerStreams = usedStreams(is.Former)
+	}
 	is.Former = nil
 	reported := make([]bool, len(e.exports))
 	for i := range is.Exports {
@@ -63,6 +66,17 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		}
 	}
 	e.exports = kept
+}
+
+// usedStreams returns the streams from which exports by name have taken messages.
+func usedStreams(exports []fleet.Export) (names []string) {
+	for i := range exports {
+		if x := &exports[i]; len(x.Subjects) == 0 && new(x.Counts()).Acknowledged() > 0 {
+			names = append(names, x.Stream)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // lastReport is what the tracker still needs of an export's last report. It is not saved.

@@ -131,6 +131,8 @@ type EdgeRecord struct {
 	Confirmed string `json:"confirmed_version,omitempty"`
 	// MostUsed is the highest count that the edge has reported in its latest month.
 	MostUsed Use `json:"most_used,omitzero"`
+	// FormerStreams names the edge's own streams from which removed exports have taken messages.
+	FormerStreams []string `json:"former_streams,omitempty"`
 	// Handovers describes the imports that the edge has recently lost with a former device, or by a removal.
 	Handovers []Handover `json:"handovers,omitempty"`
 	// LostBelow is [Below.Lost] at its latest rise. Heard is when this hub learned of that.

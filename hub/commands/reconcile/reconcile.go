@@ -117,6 +117,7 @@ func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []boo
 			blocks = append(blocks, book.Block{Account: name.Account, Stream: name.Stream, Label: "stream " + accounts.Label(name.Account, name.Stream)})
 		}
 		shop := book.Shop{Edge: name.Edge, Site: slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Site })}
+		shop.Unexported = slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Unexported })
 		shop.Periods = slices.DeleteFunc(book.Periods(statements), func(p book.Period) bool { return !p.Overlaps(within) })
 		if shop.Waits() {
 			shop.Delay = book.DelayOf(statements)
@@ -182,7 +183,7 @@ func completeShops(written, atHub []book.Shop, within book.Interval) []book.Shop
 		if !known {
 			s = book.Shop{Edge: hub.Edge, Periods: []book.Period{{Interval: book.Interval{Since: within.Since}, State: book.Waiting}}}
 		}
-		if s.Site = hub.Site; s.Waits() {
+		if s.Site, s.Unexported = hub.Site, hub.Unexported; s.Waits() {
 			s.Delay = cmp.Or(hub.Delay, book.Delay{Text: "the sink has not written it yet"})
 		}
 		byName[hub.Edge] = s

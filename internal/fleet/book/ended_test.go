@@ -44,3 +44,16 @@ func TestAnExportEndsWithABacklog(t *testing.T) {
 		s.wantAlarm(true)
 	})
 }
+
+func TestOnlyARemainingEdgeIsUnexported(t *testing.T) {
+	scenario(t, "until it is revoked", func(s *shop, pc *computer) {
+		s.step("complete 1 waiting")
+		s.plan.Exports, pc.row.Retired = nil, true
+		for _, want := range []bool{true, false} {
+			if s.step("complete 2 complete:ended"); s.Statement().Unexported != want {
+				s.t.Fatalf("Unexported is not %t", want)
+			}
+			pc.Out, pc.Cause = s.now, Revoked
+		}
+	})
+}

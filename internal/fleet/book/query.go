@@ -73,7 +73,9 @@ type Shop struct {
 	Edge    string   `json:"edge"`
 	Periods []Period `json:"periods"`
 	Delay   Delay    `json:"delay,omitzero"`
-	Site    bool     `json:"site,omitempty"` // as in [Statement]
+	// Site and Unexported are as in [Statement].
+	Site       bool `json:"site,omitempty"`
+	Unexported bool `json:"unexported,omitempty"`
 }
 
 // Waits reports whether one of the periods is waiting.

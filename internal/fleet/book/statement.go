@@ -25,6 +25,8 @@ type Statement struct {
 	Closures []Closure `json:"closures,omitempty"`
 	Delay    Delay     `json:"delay,omitzero"`
 	Site     bool      `json:"site,omitempty"` // the edge is a hub that answers for its own edges
+	// Unexported says that the export has ended, but the edge remains. So it may still acknowledge messages.
+	Unexported bool `json:"unexported,omitempty"`
 }
 
 // Statement returns the book's statement. It shares no changing memory with the book.
@@ -40,6 +42,7 @@ func (b *Book) Statement() Statement {
 		s.Delay = l.delay()
 	} else if last := b.lastEnded(); last != nil {
 		s.Delay = Delay{Text: "the stream does not show the last messages", Brief: b.epoch != 0}
+		s.Unexported = last.End == unexported && (last.Out.IsZero() || !last.Invited.IsZero())
 		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{Since: last.Reached}, State: Complete, Cause: Ended}})
 	}
 	return s
