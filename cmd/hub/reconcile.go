@@ -45,9 +45,9 @@ the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is January
 The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, a cluster
 or a sink does not answer, or nothing matches. Otherwise it is 0.
 
---close accepts the listed gaps, and records who did so, when and why. If PATTERN is an
-edge's name, it also accepts that edge's waiting time up to now, and the time that a site
-reports as unknown.`,
+--close accepts the listed gaps, and records who did so, when and why. With a PATTERN, such
+as '*', it also accepts the period's unknown time. If PATTERN is an edge's name, it accepts
+that edge's waiting time up to now as well.`,
 		Args: optionalArg(&o.Pattern, "pattern"),
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd, f) },
 	}
@@ -232,11 +232,18 @@ func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags) error {
 	if done.Gaps == 1 {
 		text = "closed 1 gap"
 	}
-	switch {
-	case done.Waiting > 0 && done.Gaps == 0:
-		text = "closed the waiting time"
-	case done.Waiting > 0:
-		text += ", and the waiting time"
+	var states []string
+	if done.Waiting > 0 {
+		states = append(states, "waiting")
+	}
+	if done.Unknown > 0 {
+		states = append(states, "unknown")
+	}
+	switch rest := "the " + strings.Join(states, " and ") + " time"; {
+	case len(states) > 0 && done.Gaps == 0:
+		text = "closed " + rest
+	case len(states) > 0:
+		text += ", and " + rest
 	case done.Gaps == 0 && len(done.Elsewhere) == 0:
 		text += ": this period has none. --day or --from names another"
 	}

@@ -141,7 +141,7 @@ func (v *periodView) writeBlock(out io.Writer, b *book.Block) error {
 			list, notes = list[:maxPeriods], append(notes, fmt.Sprintf("%s more periods are %s: --csv lists all.", fleet.Number(uint64(more)), state))
 		}
 		for _, x := range list {
-			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", x.shop.Edge, x.State, v.short(x.Since), v.short(x.Until), missingText(&x.Period), v.why(&x))
+			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", x.shop.Edge, x.State, v.short(x.Since), v.short(x.Until), missingText(&x.Period), v.why(b, &x))
 		}
 	}
 	err := table.Flush()
@@ -179,12 +179,14 @@ func missingText(p *book.Period) string {
 	return "-"
 }
 
-func (v *periodView) why(x *exception) string {
+func (v *periodView) why(b *book.Block, x *exception) string {
 	switch d := x.shop.Delay; {
 	case x.State == book.Closed:
 		return x.By + `: "` + x.Reason + `"`
 	case x.State == book.Gap, x.State == book.Unknown && x.Cause != "":
 		return x.Cause.Text()
+	case x.State == book.Unknown && b.Sink != "" && !x.Until.IsZero():
+		return "before the records began, or the sink has started without the stream's older messages"
 	case x.State == book.Unknown && x.shop.Site:
 		return "before the records began, or an edge of the site is older than 0.4"
 	case x.State == book.Unknown && x.Until.IsZero():
@@ -236,6 +238,8 @@ func (v *periodView) remedy(x *exception) string {
 		return "compare that time with the site's records, and name the site with --close REASON."
 	case x.Cause == book.Indirect:
 		return "export the stream that the site's edges fill, by its name. For the time until then, name the site with --close REASON."
+	case x.State == book.Unknown && !x.Until.IsZero():
+		return "check the unknown time against another record. To accept it, give the edge's name, or '*' for all, with --close REASON."
 	case x.State == book.Waiting, x.State == book.Unknown:
 		return ""
 	case x.Cause == book.EdgesMissing:

@@ -215,6 +215,21 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.want("waiting")
 			o.at(5, "complete 5 waiting", marked("pc", 5))
 		},
+		"a signature for unknown time lasts until the next refill": func(o *oneShop) {
+			signed := func(through int) book.Statement {
+				s := signedAt(4, marked("pc", through), hours(1, 3))
+				s.Closures[0].Unknown = true
+				return s
+			}
+			o.doubt(hour(3))
+			o.at(4, "unknown 3 complete 4 waiting", marked("pc", 4))
+			o.at(5, "unknown 1 closed:unproven 3 complete 5 waiting", signed(5))
+			o.lose(loss{Time: hour(6), Count: 5})
+			o.at(6, "unknown 1 closed:unproven 3 complete 5 gap:sink_gap=5 6 waiting", marked("pc", 6)) // a restored hub
+			o.coverage = coverage{Digest: newPosition, Began: hour(7)}
+			o.sheet = o.verified()
+			o.at(8, "unknown 7 complete 8 waiting", signed(8))
+		},
 		"the periods are ahead of the position": func(o *oneShop) {
 			o.at(1, "complete 1 waiting", marked("pc", 1))
 			backup := o.coverage

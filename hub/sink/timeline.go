@@ -96,10 +96,10 @@ func (l timeline) expire(confirmed time.Time) timeline {
 	return l
 }
 
-// withoutLosses drops the sink's own gaps.
+// withoutLosses drops the sink's own gaps, and the signatures for unknown time. The books keep those that still hold.
 func (l timeline) withoutLosses() timeline {
 	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
-		if ofSink(p.Cause) {
+		if ofSink(p.Cause) || p.Cause == book.Unproven {
 			return book.Period{State: book.Waiting}
 		}
 		return p

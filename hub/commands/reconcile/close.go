@@ -18,7 +18,8 @@ import (
 // CloseCommand takes a [CloseRequest], and returns a [CloseResult].
 const CloseCommand = "reconcile-close"
 
-// CloseRequest closes the gaps that its request lists. If the pattern is a name, it also closes waiting time.
+// CloseRequest closes the gaps that its request lists. With a pattern it also closes unknown time, and with a name
+// waiting time.
 type CloseRequest struct {
 	book.Request
 	Reason string `json:"reason"`
@@ -28,6 +29,7 @@ type CloseRequest struct {
 type CloseResult struct {
 	Gaps    int `json:"closed_gaps"`
 	Waiting int `json:"closed_waiting"`
+	Unknown int `json:"closed_unknown,omitempty"`
 	// Endless says that a closed gap has no end yet.
 	Endless bool `json:"endless,omitempty"`
 	// Elsewhere names the other clusters that have further periods to close, or have not answered.
@@ -72,7 +74,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	}
 	for _, b := range r.Blocks {
 		for _, shop := range b.Shops {
-			c.add(book.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}, shop.Periods, r, shop.Edge == req.Pattern)
+			c.add(book.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}, shop.Periods, r, req.Pattern)
 		}
 	}
 	c.Elsewhere = slices.Sorted(maps.Keys(c.elsewhere))
@@ -82,7 +84,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	if err := s.Scope.ClosePeriods(c.closings); err != nil {
 		return nil, err
 	}
-	s.Log.Info("periods closed", "edges", cmp.Or(req.Pattern, "*"), "gaps", c.Gaps, "waiting", c.Waiting, "by", c.signature.By, "reason", req.Reason)
+	s.Log.Info("periods closed", "edges", cmp.Or(req.Pattern, "*"), "gaps", c.Gaps, "waiting", c.Waiting, "unknown", c.Unknown, "by", c.signature.By, "reason", req.Reason)
 	if req.Interval = r.Interval; s.Sinks != nil {
 		s.Sinks(ctx, req.Request) // so that SQL shows the closures now
 	}
@@ -99,12 +101,15 @@ type closer struct {
 	elsewhere map[string]bool
 }
 
-// add closes the listed gaps of one edge and stream, and its waiting time if it is named.
-func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, named bool) {
+// add closes the listed periods of one edge and stream, as [CloseRequest] says.
+func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, pattern string) {
 	statements := c.books[name]
 	atHub := book.Periods(statements)
 	var closures []book.Closure
 	for _, p := range listed {
+		if p.State == book.Unknown && pattern != "" && !p.Until.IsZero() && p.Overlaps(r.Interval) {
+			closures = append(closures, book.Closure{Interval: p.Within(r.Interval), Unknown: true})
+		}
 		if p.State != book.Gap {
 			continue
 		}
@@ -115,7 +120,7 @@ func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, named
 			}
 		}
 	}
-	if past := (book.Interval{Until: r.Time}); named && r.Overlaps(past) && book.Awaited(statements, r.Within(past)) {
+	if past := (book.Interval{Until: r.Time}); pattern == name.Edge && r.Overlaps(past) && book.Awaited(statements, r.Within(past)) {
 		closures = append(closures, book.Closure{Interval: r.Within(past), Waiting: true})
 	}
 	switch {
@@ -132,15 +137,18 @@ func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, named
 func (c *closer) take(name book.Name, closure book.Closure) {
 	closure.Signature = c.signature
 	closing := book.Closing{Name: name, Closure: closure}
+	gap := !closure.Waiting && !closure.Unknown
 	switch {
-	case closure.Waiting && slices.Contains(c.closings, closing), !closure.Waiting && slices.Contains(c.gaps[name], closure.Interval):
+	case !gap && slices.Contains(c.closings, closing), gap && slices.Contains(c.gaps[name], closure.Interval):
 		return
 	case closure.Waiting:
 		c.Waiting++
+	case closure.Unknown:
+		c.Unknown++
 	case !slices.ContainsFunc(c.gaps[name], closure.Overlaps):
 		c.Gaps++
 	}
-	if c.closings = append(c.closings, closing); !closure.Waiting {
+	if c.closings = append(c.closings, closing); gap {
 		c.gaps[name], c.Endless = append(c.gaps[name], closure.Interval), c.Endless || closure.Until.IsZero()
 	}
 }

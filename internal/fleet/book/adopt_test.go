@@ -24,6 +24,13 @@ func TestAdopt(t *testing.T) {
 		s.step("unknown 1 complete 2 waiting")
 		s.wantAlarm(false)
 	})
+	scenario(t, "a signature for the past accepts nothing else", func(s *shop, pc *computer) {
+		s.adopt(pc)
+		pc.lose(fleet.Dropped, 1)
+		s.step("unknown 1 gap:dropped:1 2 waiting")
+		s.Close(Closure{Interval: Interval{Since: start}, Signature: Signature{"admin", s.now, "compared"}, Unknown: true})
+		s.step("unknown 0 closed:unproven 1 gap:dropped:1 2 complete 3 waiting")
+	})
 	scenario(t, "a swap has left a backlog", func(s *shop, pc *computer) {
 		pc.replace(0)
 		pc.ledger.Waiting = 1

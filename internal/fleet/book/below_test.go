@@ -110,7 +110,7 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 	} {
 		tierScenario(t, "only a later signature closes unknown"+cause, func(x *tiers) {
 			sign := func() {
-				x.office.Close(Closure{Interval{Until: x.office.now}, Signature{"admin", x.office.now, "compared"}, true})
+				x.office.Close(Closure{Interval: Interval{Until: x.office.now}, Signature: Signature{"admin", x.office.now, "compared"}, Waiting: true})
 			}
 			sign()
 			x.more = more

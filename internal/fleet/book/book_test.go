@@ -140,7 +140,7 @@ func TestLosses(t *testing.T) {
 		s.step("complete 1 waiting")
 		pc.cut()
 		s.step("complete 1 waiting")
-		s.Close(Closure{Interval{start, s.now}, Signature{"admin", s.now, "refit"}, true})
+		s.Close(Closure{Interval: Interval{start, s.now}, Signature: Signature{"admin", s.now, "refit"}, Waiting: true})
 		s.step("complete 1 closed 2 waiting")
 		pc.link()
 		pc.lose(fleet.Dropped, 1)

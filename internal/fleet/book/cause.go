@@ -20,6 +20,7 @@ const (
 	Indirect     Cause = "indirect"      // of unknown time; see [Supply]
 	Trimmed      Cause = "trimmed"       // of unknown time; see [fleet.Basis]
 
+	Unproven Cause = "unproven" // of closed time that was unknown
 	Returned Cause = "returned" // of waiting time
 	Ended    Cause = "ended"    // of the complete time after the last computer or export
 )
@@ -36,6 +37,7 @@ var causeTexts = map[Cause]string{
 	EdgesMissing: "the site no longer answers for some of its edges",
 	Indirect:     "the site's edges fill another stream than it exports",
 	Trimmed:      "the site's stream had removed messages before its export began",
+	Unproven:     "no record covers this time",
 	Returned:     "a computer or export has returned after its end",
 	Ended:        "nothing is exported any more",
 }

@@ -86,9 +86,14 @@ type Closure struct {
 	Interval
 	Signature
 	Waiting bool `json:"waiting,omitempty"` // it accepts waiting time instead, and what a site had reported as unknown
+	Unknown bool `json:"unknown,omitempty"` // it accepts unknown time instead
 }
 
 func (c *Closure) accepts(f *Finding) bool {
+	if c.Unknown {
+		found := cmp.Or(f.Found, f.Until) // records that begin again move that end
+		return f.State == Unknown && !found.IsZero() && !found.After(c.At)
+	}
 	if c.Waiting {
 		return f.State == Waiting || f.unknownAtSite() && !f.Found.After(c.At)
 	}
@@ -103,7 +108,6 @@ type Finding struct {
 }
 
 // unknownAtSite reports whether a site cannot answer for that time. No mark ends that, so a signature must.
-// Other unknown time has no date, by which a closure could leave out what was found later.
 func (f *Finding) unknownAtSite() bool { return f.State == Unknown && !f.Found.IsZero() }
 
 // Periods returns the periods of one edge and stream. They are in order, and cover all time. An edge has several
@@ -171,6 +175,8 @@ func applyClosures(findings []Finding, closures []Closure) []Finding {
 			f.Interval, f.State, f.Signature = f.Within(c.Interval), Closed, c.Signature
 			if before.State == Waiting {
 				f.Cause = ""
+			} else if c.Unknown { // without a cause, a sink would still expect its messages
+				f.Cause = cmp.Or(f.Cause, Unproven)
 			}
 			if before.Until = c.Since; before.Since.Before(c.Since) {
 				findings = append(findings, before)
