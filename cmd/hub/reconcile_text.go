@@ -259,7 +259,7 @@ func (v *periodView) remedy(x *exception) string {
 	case x.Cause == book.SinkMissing:
 		return "`hub status` says how the sink writes the lost rows again. If the stream no longer has them, " + orClose
 	case x.Cause == book.SinkGap:
-		return "`hub status` describes the sink's loss. Enter the missing data from another record, and " + orClose
+		return "`hub status` describes the sink's loss. Let the edges send what they have kept, as the manual's task \"Close a day or a month\" shows, or enter it from another record. Then " + orClose
 	}
 	return "`hub edges show NAME` counts the losses. Enter the missing data from another record, and " + orClose
 }
