@@ -33,7 +33,7 @@ func TestAnEditSaysWhatItsRuleForgets(t *testing.T) {
 
 func TestOnlyOlderEdgesForgetUnchangedCounters(t *testing.T) {
 	for version, want := range map[plan.Version]int{plan.Version05: 1, plan.Version06: 0} {
-		if notes := forgottenNotes("every=1h stats=increase", "every=1h stats=max,increase", "A", &fleet.Edge{PlanVersion: version}); len(notes) != want {
+		if notes := forgottenNotes("every=1h fields=kwh stats=increase", "every=1h fields=temp,kwh stats=max,increase", "A", &fleet.Edge{PlanVersion: version}); len(notes) != want {
 			t.Errorf("%s: %q", version.Release().Name, notes)
 		}
 	}

@@ -128,7 +128,7 @@ func forgottenNotes(former, edited, to string, e *fleet.Edge) (notes []string) {
 	if next, err := rule.Parse(edited); err == nil {
 		kept = r.KeptHolds(next)
 		if e != nil && e.PlanVersion >= plan.Version06 {
-			counts, gapFrom = r.KeepsCounters(next), "the edit"
+			counts, gapFrom = r.KeptCounters(next) != nil, "the edit"
 		}
 	}
 	if r.Hold > 0 && (kept == nil || slices.Contains(kept, -1)) {

@@ -1,10 +1,12 @@
 package reduce
 
 import (
+	"slices"
 	"strconv"
 	"time"
 
 	"petiole/internal/fleet/reduce/decimal"
+	"petiole/internal/fleet/reduce/rule"
 )
 
 // A counter corrects what its readings disprove, and marks other odd steps as doubtful. The README has the table.
@@ -87,6 +89,26 @@ func (r *Reducer) countSteps(m *Reading, o *observation, w *window) {
 			b.since = min(o.time, m.Arrival)
 		}
 		r.counters.touch(e)
+	}
+}
+
+// moveBases gives the bases of the former rule's fields their places under the present rule.
+func (r *Reducer) moveBases(former *rule.Rule) {
+	t := &r.counters
+	if len(t.queue) == 0 || slices.EqualFunc(former.Fields, r.rule.Fields, slices.Equal) {
+		return
+	}
+	kept := former.KeptCounters(r.rule)
+	t.changedBytes += len(t.changed) * (t.maxValue + t.maxLeaps) // these were counted with the former width
+	for _, e := range t.queue {
+		bases := make([]base, r.width())
+		for i, j := range kept {
+			if j >= 0 {
+				bases[j] = e.bases[i]
+			}
+		}
+		e.bases = bases
+		t.touch(e)
 	}
 }
 

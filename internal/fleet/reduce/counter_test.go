@@ -101,7 +101,8 @@ func TestBasesOutlastEditsThatKeepTheirMeaning(t *testing.T) {
 		{"changes every=1h fields=value stats=max,increase wrap=65536", 3, 20},
 		{counts + " hold=2h", 3, 20},
 		{counts, 2, 0},
-		{counts + ",t", 3, 0},
+		{counts + ",t", 3, 20},
+		{daily + " fields=a,b,c,d,e,f,g,value", 3, 20},
 		{counts + " by=k", 3, 0},
 		{counts + " time=t", 3, 0},
 	} {
@@ -118,6 +119,19 @@ func TestBasesOutlastEditsThatKeepTheirMeaning(t *testing.T) {
 		if got, _ := d.totals(); got != c.want {
 			t.Errorf("%+v: the increase is %v", c, got)
 		}
+	}
+}
+
+func TestCountersFollowTheirFields(t *testing.T) {
+	d := newDriver(t, daily+" fields=value")
+	for _, step := range [][2]string{{"5000", "other,value"}, {"5010", "value,other"}, {"0", "other,third,value"}, {"5020", "value"}, {"5030", "other"}, {"5040", "value"}, {"5050", "value"}} {
+		d.add(0, "s", `{"other":7,"value":`+step[0]+"}")
+		d.SetRule(parse(t, daily+" fields="+step[1]))
+		d.commit()
+		d.restart()
+	}
+	if increase, doubtful := d.totals(); increase != 30 || doubtful != 0 {
+		t.Errorf("the increase is %v, of which %v is doubtful", increase, doubtful)
 	}
 }
 

@@ -143,7 +143,7 @@ func (r *Reducer) PrepareEdit(next *rule.Rule) bool {
 	if r.Windows() > 0 && r.rule.KeptHolds(next) == nil {
 		return r.CloseEarly()
 	}
-	return r.emptyWindow() || r.ForgetLast() || !r.rule.KeepsCounters(next) && r.forget(&r.counters) || r.dropBirth(next)
+	return r.emptyWindow() || r.ForgetLast() || r.rule.KeptCounters(next) == nil && r.forget(&r.counters) || r.dropBirth(next)
 }
 
 // SetRule closes all windows early, and applies next from now on. Values go on holding if they keep their
@@ -181,6 +181,7 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	for _, e := range holding {
 		r.resumeHolds(e, former)
 	}
+	r.moveBases(former)
 }
 
 // MarkRestored gives all later windows new IDs. A restored stream uses sequences again, and even

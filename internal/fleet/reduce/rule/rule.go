@@ -143,11 +143,15 @@ func (r *Rule) KeptFields(next *Rule) (indexes []int) {
 	return r.fieldsIn(next)
 }
 
-// KeepsCounters reports whether next counts the same counters as r, and dates their readings alike.
-func (r *Rule) KeepsCounters(next *Rule) bool {
-	return r.Stats&next.Stats&Increase != 0 && r.readText() == next.readText() && slices.Equal(r.Layout.GoodValues, next.Layout.GoodValues) &&
-		slices.Equal(r.By, next.By) && slices.EqualFunc(r.Fields, next.Fields, slices.Equal) &&
-		slices.Equal(r.Time, next.Time) && (r.Time == nil || r.Zone.String() == next.Zone.String())
+// KeptCounters is like [Rule.KeptHolds] for counters, whose readings both rules must also date alike.
+// It returns nil if no counter stays.
+func (r *Rule) KeptCounters(next *Rule) (indexes []int) {
+	alike := r.Stats&next.Stats&Increase != 0 && r.readText() == next.readText() && slices.Equal(r.Layout.GoodValues, next.Layout.GoodValues) &&
+		slices.Equal(r.By, next.By) && slices.Equal(r.Time, next.Time) && (r.Time == nil || r.Zone.String() == next.Zone.String())
+	if indexes = r.fieldsIn(next); !alike || indexes == nil || slices.Max(indexes) < 0 {
+		return nil
+	}
+	return indexes
 }
 
 func (r *Rule) fieldsIn(next *Rule) (indexes []int) {
