@@ -79,11 +79,15 @@ func (r *Reducer) countSteps(m *Reading, o *observation, w *window) {
 	}
 	for i, f := range o.fields {
 		b := &e.bases[i]
-		if !f.isNumber || b.known && o.time < b.since {
+		if !f.isNumber || b.known && (o.time < b.since || o.historical && o.time < b.at) {
 			continue
 		}
 		s := step{base: b, growth: &w.fields[i].growth}
-		s.take(f.number, o.time, r.rule.Wrap)
+		if r.takesHistory() {
+			r.takeNotingOutage(e, &s, point{o.time, f.number}, m.birth)
+		} else {
+			s.take(f.number, o.time, r.rule.Wrap)
+		}
 		w.addDoubt(i, &s.doubt)
 		if r.rule.Time != nil {
 			b.since = min(o.time, m.Arrival)
@@ -171,9 +175,7 @@ func (s *step) returns(n decimal.Number) bool {
 func (s *step) takeBack(n decimal.Number) {
 	rise := difference(n, s.mark.value)
 	s.increase = s.increase.Add(rise).Sub(s.mark.added)
-	for kind, part := range s.mark.doubt {
-		s.doubt[kind] = s.doubt[kind].Sub(part)
-	}
+	s.doubt.sub(&s.mark.doubt)
 	s.usual, s.mark = s.mark.usual.Max(rise), nil
 }
 

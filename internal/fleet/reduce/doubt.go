@@ -26,6 +26,12 @@ func (d *doubt) add(other *doubt) {
 	}
 }
 
+func (d *doubt) sub(other *doubt) {
+	for kind, part := range other {
+		d[kind] = d[kind].Sub(part)
+	}
+}
+
 func (w *window) addDoubt(field int, d *doubt) {
 	if *d == (doubt{}) {
 		return

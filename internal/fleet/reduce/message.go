@@ -12,6 +12,8 @@ type observation struct {
 	key    groupKey
 	time   int64 // selects the window
 	fields []field
+
+	historical bool // a Sparkplug node has buffered it
 }
 
 // field is the value of one of the rule's fields.
@@ -69,7 +71,7 @@ func (r *Reducer) addJSON(m *Reading, out *outcome) {
 	payload, p, isObject := r.picker.pickRepaired(m.Data)
 	var fields [rule.MaxFields]field
 	key := keyOf(p[bySlot])
-	o := observation{key, m.Arrival, fields[:r.width()]}
+	o := observation{key: key, time: m.Arrival, fields: fields[:r.width()]}
 	switch {
 	case !isObject && len(r.picker) > 0 && isBroken(payload):
 		out.unreadable = brokenJSON
@@ -123,7 +125,7 @@ func (r *Reducer) reduceTags(m *Reading, tags []tag, out *outcome) {
 	var changed []byte
 	for i := range tags {
 		t := &tags[i]
-		o := observation{groupKey{byText, t.name}, m.Arrival, []field{r.fieldOf(0, t.value)}}
+		o := observation{groupKey{byText, t.name}, m.Arrival, []field{r.fieldOf(0, t.value)}, t.historical}
 		r.seeTag(t, o.fields)
 		if r.rule.Time != nil {
 			o.time = t.time

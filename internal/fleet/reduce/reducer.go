@@ -34,6 +34,8 @@ type Reading struct {
 	Subject      string
 	Header, Data []byte
 	Control      bool // it is an order to the server, which a rule of both kinds must not summarise
+
+	birth bool // of Sparkplug
 }
 
 // Result is a message to send: a copy of a reading, its changed tags, or a summary.
@@ -177,6 +179,9 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 	}
 	for _, t := range r.tables() {
 		t.maxValue, t.maxLeaps = r.maxValue(t.kind), r.width()*maxLeap
+	}
+	if r.takesHistory() {
+		r.counters.maxLeaps += 1 + maxOutages*maxEncodedOutage
 	}
 	for _, e := range holding {
 		r.resumeHolds(e, former)

@@ -41,7 +41,7 @@ func (r *Reducer) addBirth(m *Reading, source sparkplug.Source, out *outcome) {
 		return
 	}
 	out.unreadable = r.keepBirth(source, &birth{defined, m.Time})
-	r.watcher.birth = true
+	m.birth = true
 	r.addMetrics(m, defined, out)
 }
 

@@ -26,7 +26,7 @@ func (e *entry) hasLeaps() bool {
 			return true
 		}
 	}
-	return e.flaws != nil
+	return e.flaws != nil || len(e.outages) > 0
 }
 
 // maxExtra bounds the [Change] of an entry's extra, without its leaps.
@@ -91,7 +91,7 @@ func (e *entry) encodeExtra(b []byte) []byte {
 	for i := range f.doubts {
 		b = f.doubts[i].encode(b)
 	}
-	return b
+	return encodeOutages(b, e.outages)
 }
 
 // decodeExtra ignores further bytes, so that a later version can add some.
@@ -107,9 +107,11 @@ func (e *entry) decodeExtra(in *varint.Reader, width int) {
 			doubts = append(doubts, decodeDoubt(in))
 		}
 	}
+	outages := decodeOutages(in)
 	if in.Failed() {
 		return
 	}
+	e.outages = outages
 	for i, h := range histories {
 		e.bases[i].history = h
 	}

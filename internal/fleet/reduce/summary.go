@@ -82,7 +82,7 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 
 // shows reports whether the summary lists a field. It lists a held value whose time a wrong clock has taken.
 func (w *window) shows(a aggregate) bool {
-	return a.count > 0 || a.held.covered > 0 || w.knownFlaws().clockBack && a.held.holds()
+	return a.count > 0 || a.growth != (growth{}) || a.held.covered > 0 || w.knownFlaws().clockBack && a.held.holds()
 }
 
 func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64, doubtful decimal.Sum) []byte {
@@ -112,7 +112,7 @@ func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64, doubtful de
 	when(rule.First, `,"first_at":"`, a.firstAt)
 	exact(rule.Last, `,"last":`, a.last.Sum())
 	when(rule.Last, `,"last_at":"`, a.lastAt)
-	if stats&rule.Increase != 0 {
+	if stats&rule.Increase != 0 || a.growth != (growth{}) { // a correction has no reading
 		b = a.growth.appendStats(b, doubtful)
 	}
 	if r.Hold > 0 {

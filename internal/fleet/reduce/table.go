@@ -16,6 +16,8 @@ type entry struct {
 	bases    []base // with stats=increase; one for each field
 	birth    *birth // with read=sparkplug
 
+	outages []outage // of a counter that may get history, the oldest first
+
 	index                    int32 // in the queue
 	changed, stored, removed bool
 	hasExtra                 bool // in the stored state

@@ -11,7 +11,6 @@ import (
 type watcher struct {
 	notify   func(sources.Message) // may be nil
 	readings []sources.Reading
-	birth    bool
 }
 
 // Watch makes the reducer describe each message to notify, which must keep no part of its argument.
@@ -19,10 +18,10 @@ func (r *Reducer) Watch(notify func(sources.Message)) { r.watcher.notify = notif
 
 func (w *watcher) report(m *Reading) {
 	if len(w.readings) > 0 && !m.Control {
-		w.notify(sources.Message{Subject: m.Subject, Time: m.Arrival, Readings: w.readings, Birth: w.birth})
+		w.notify(sources.Message{Subject: m.Subject, Time: m.Arrival, Readings: w.readings, Birth: m.birth})
 	}
 	clear(w.readings) // they refer to the message
-	w.readings, w.birth = w.readings[:0], false
+	w.readings = w.readings[:0]
 }
 
 // see describes a reading with fields. A key taken from an observation would move its fields to the heap.

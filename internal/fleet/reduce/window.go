@@ -91,8 +91,11 @@ func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 		}
 		return
 	}
-	wait := int64(r.rule.Wait)
-	late := m.Arrival < start-wait || m.Arrival >= end+wait
+	if o.historical && o.hasNumber() {
+		r.placeHistory(m, o)
+		r.key, _ = r.windowKey(r.key, start, m.Subject, o.key)
+	}
+	wait, late := int64(r.rule.Wait), r.isLate(m, start, end)
 	e := r.windows.byKey[string(r.key)]
 	if !o.hasNumber() && (e == nil || r.rule.Hold == 0) {
 		return
@@ -120,6 +123,10 @@ func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 	if out.window == nil || out.window.removed || out.window.leavesBefore(e) {
 		out.window = e
 	}
+}
+
+func (r *Reducer) isLate(m *Reading, start, end int64) bool {
+	return m.Arrival < start-int64(r.rule.Wait) || m.Arrival >= end+int64(r.rule.Wait)
 }
 
 func (w *window) add(seq uint64, o *observation, start int64, late bool) {
