@@ -206,12 +206,23 @@ func (r *Reduction) forgetLost() bool {
 // hub may have fuller summaries of these windows, so no new reading may join them. It reports false if
 // the record became full first.
 func (r *Reduction) LeaveBackup() bool {
-	if r.BackupEnds != nil && r.closeEarly() {
+	if r.BackupEnds != nil && r.closeEarly() && r.dropBirths() {
 		r.noteRepeated()
 		r.core.MarkRestored(r.derived.Now().UnixNano())
 		r.BackupEnds, r.changed = nil, true
 	}
 	return r.BackupEnds == nil
+}
+
+// dropBirths forgets a backup's Sparkplug births, because the aliases may have changed since. It keeps them if the
+// rule has read on, as after an image that it noticed late: the nodes would not repeat their new births.
+// It reports false if the record became full first.
+func (r *Reduction) dropBirths() bool {
+	readOn := slices.ContainsFunc(r.Positions, func(p position) bool {
+		end, restored := r.BackupEnds[p.UID]
+		return restored && p.Through > end
+	})
+	return readOn || r.repeat(r.core.DropBirth)
 }
 
 // readThrough calls reduceThrough, and tells the ledger.

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/fleet/reduce/sparkplug"
 	"petiole/internal/varint"
 )
@@ -52,11 +51,11 @@ func (r *Reducer) recall(source sparkplug.Source, stamp int64) (reason string) {
 	if r.births.certificates == nil {
 		return ""
 	}
-	var oldest int64
+	oldest := r.restored // a backup's certificates may be outdated
 	if node := source.WithDevice(""); source != node {
 		r.recall(node, stamp)
 		if e := r.births.byKey[node.TagSubject()]; e != nil {
-			oldest = e.birth.stamp // a node's birth ends those of its devices
+			oldest = max(oldest, e.birth.stamp) // a node's birth ends those of its devices
 		}
 	}
 	if r.births.byKey[source.TagSubject()] != nil {
@@ -118,9 +117,9 @@ func (r *Reducer) forgetBirth(e *entry) {
 	e.birth, r.dirty = nil, true
 }
 
-// dropBirth forgets a birth if the rule next needs none, and reports whether it did.
-func (r *Reducer) dropBirth(next *rule.Rule) bool {
-	if next.Read == rule.Sparkplug || len(r.births.queue) == 0 {
+// DropBirth forgets one birth. It returns false if none is left.
+func (r *Reducer) DropBirth() bool {
+	if len(r.births.queue) == 0 {
 		return false
 	}
 	r.forgetBirth(r.births.first())

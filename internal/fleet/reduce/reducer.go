@@ -145,7 +145,8 @@ func (r *Reducer) PrepareEdit(next *rule.Rule) bool {
 	if r.Windows() > 0 && r.rule.KeptHolds(next) == nil {
 		return r.CloseEarly()
 	}
-	return r.emptyWindow() || r.ForgetLast() || r.rule.KeptCounters(next) == nil && r.forget(&r.counters) || r.dropBirth(next)
+	return r.emptyWindow() || r.ForgetLast() || r.rule.KeptCounters(next) == nil && r.forget(&r.counters) ||
+		next.Read != rule.Sparkplug && r.DropBirth()
 }
 
 // SetRule closes all windows early, and applies next from now on. Values go on holding if they keep their
@@ -191,6 +192,7 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 
 // MarkRestored gives all later windows new IDs. A restored stream uses sequences again, and even
 // timestamps if the clock is behind. The caller must first close the windows of the backup.
+// The reducer ignores earlier certificates from then on.
 func (r *Reducer) MarkRestored(now int64) {
 	r.restored, r.dirty = max(now, r.restored+1), true
 }

@@ -5,14 +5,17 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/testkit/effort"
+	"petiole/storage"
 )
 
 // sparkplugSample returns the births of a node and its device, the device's data, and the node's death.
@@ -61,4 +64,40 @@ func TestNewRuleFindsEarlierBirths(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The backup has the births twice: in the rule's state, and as certificates.
+func TestRestoredRuleWaitsForNewBirths(t *testing.T) {
+	sample := sparkplugSample(t)
+	for _, rule := range []string{"changes", "changes every=1h"} {
+		run(t, `{subjects: "spBv1//0.>", to: OUT, reduce: "`+rule+` read=sparkplug"}`, func(p *plant) {
+			send := func(list ...mqtttest.Message) (decoded bool) {
+				node := mqtttest.Dial(p.T, must(p.edge.Dial(1883)), packet.V311, mqtttest.Connect{ClientID: "bridge"})
+				for _, m := range list {
+					node.Publish(m)
+				}
+				node.Ping()
+				node.Disconnect()
+				p.advance(time.Minute)
+				time.Sleep(2 * time.Minute)
+				return slices.ContainsFunc(p.stored(), func(m storage.Message) bool { return bytes.Contains(m.Data, []byte(`"value":-18`)) })
+			}
+			send(sample[:2]...)
+			backup := must(p.edge.Backup())
+			restore := func() {
+				p.edge.PowerCut()
+				p.edge.Restore(backup)
+				p.start()
+			}
+			restore()
+			decoded := send(sample[2])
+			if l, _ := p.ledger(plan.RawRow("OUT")); decoded || l.Readings.Unreadable.Msgs != 1 {
+				p.T.Errorf("%s: the rule has used the backup's aliases: %+v", rule, l.Readings)
+			}
+			restore()
+			if send(sample[:2]...); !send(sample[2]) {
+				p.T.Errorf("%s: the rule has dropped the new births", rule)
+			}
+		})
+	}
 }
