@@ -52,7 +52,7 @@ func (d *Device) collectedPlan() *plan.Plan {
 			if plan.Hold(exports[i].Reduce) > 0 && changed.Before(d.Joined) { // run time counts up to a plan's change
 				changed = d.Joined.UTC().Truncate(time.Millisecond)
 			}
-			exports[i].Reduce = plan.WithoutHold(exports[i].Reduce)
+			exports[i].ExportSettings = exports[i].Collected()
 		}
 	}
 	return &plan.Plan{Exports: exports, Imports: d.Imports, Budget: d.Budget, Changed: changed}

@@ -43,7 +43,8 @@ func (s standing) revokedAt(e *fleet.Edge) time.Time {
 }
 
 // separateCollected names the rows of collected devices, and takes their counts out of their successors'.
-func (t *Tracker) separateCollected(invited map[id]standing) {
+// The successors must watch their sources from now on.
+func (t *Tracker) separateCollected(now time.Time, invited map[id]standing) {
 	for at, s := range invited {
 		e := t.edges[at]
 		if s.collected == nil || e == nil || e.gone {
@@ -54,6 +55,9 @@ func (t *Tracker) separateCollected(invited map[id]standing) {
 		reported := slices.ContainsFunc(e.exports, func(x fleet.Export) bool { return !x.Inferred })
 		if next != nil && reported {
 			next.disinherit(at.device)
+		}
+		if next != nil && next != e {
+			next.edge.AwaitSources(now, &e.edge)
 		}
 	}
 }

@@ -87,6 +87,7 @@ func alikeDetails(had, is *fleet.Edge) bool {
 	return (is.Online || is.Connected.Equal(had.Connected)) &&
 		sameKinds(is, had) &&
 		is.LostBelow.Msgs == had.LostBelow.Msgs && is.LostBelow.Heard.Equal(had.LostBelow.Heard) &&
+		reflect.DeepEqual(is.FormerSources, had.FormerSources) &&
 		reflect.DeepEqual(is.Plan, had.Plan) &&
 		reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()) &&
 		had.Crashes.Later(is.Crashes) == had.Crashes &&
@@ -102,7 +103,7 @@ func alikeDetails(had, is *fleet.Edge) bool {
 func alike(a, b fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch && a.Accepted == b.Accepted &&
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
-		a.Reduce == b.Reduce && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
+		a.Reduce == b.Reduce && a.Census == b.Census && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
 		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs && a.Counts().Readings.Doubtful.Msgs == b.Counts().Readings.Doubtful.Msgs &&
 		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && a.Counts().Reused.Msgs == b.Counts().Reused.Msgs && a.Set().Equal(b.Set())
 }

@@ -124,6 +124,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.mergeReads(now, is)
 	rememberConditions(now, &e.edge, is)
 	rememberAcks(&e.edge, is)
+	is.SettleSources()
 	rememberRelease(is)
 	rememberCrashes(now, &e.edge, is)
 	rememberUse(now, is)

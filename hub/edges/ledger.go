@@ -135,6 +135,9 @@ func mergeActivity(now, connected time.Time, was, x *fleet.Export) {
 	if unknown || x.Epoch == was.Epoch && was.LastMessage.After(x.LastMessage) && !was.LastMessage.After(now) {
 		x.LastMessage = was.LastMessage
 	}
+	if x.Inferred {
+		x.Census = was.Census
+	}
 	x.Watched = time.Time{}
 	if x.LastMessage.IsZero() && x.Began.IsZero() {
 		x.Watched = cmp.Or(was.Watched, was.Began, connected)

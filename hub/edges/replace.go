@@ -53,6 +53,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		addCarried(x, l)
 		e.show(x)
 	}
+	e.edge.AwaitSources(now, &former.edge)
 	rememberLosses(now, &former.edge, &e.edge)
 	rememberConditions(now, &former.edge, &e.edge)
 	e.edge.Acks = former.edge.Acks.Add(e.edge.Acks)

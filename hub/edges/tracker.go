@@ -258,7 +258,7 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	r.Unsaved = t.unsavedAdvice()
 	t.noteBeginnings(now, invited)
 	t.inheritReplaced(now, invited, replaced, t.countLeftovers(now, replaced))
-	t.separateCollected(invited)
+	t.separateCollected(now, invited)
 	t.reportOverlaps(now, invited)
 	t.reportHandovers(now, invited)
 	t.forgetVisitors(invited)

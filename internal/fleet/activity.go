@@ -20,6 +20,7 @@ type Activity struct {
 	Expect      plan.Expect `json:"expect,omitzero"` // from the edge's own configuration
 	// Sources is nil while no source of the export needs a look.
 	Sources *sources.Summary `json:"sources,omitempty"`
+	Census  sources.Census   `json:"source_census,omitzero"`
 }
 
 // Accept converts the activity that an edge has reported to the hub's clock, and drops impossible
@@ -38,6 +39,9 @@ func (a *Activity) Accept(ahead time.Duration, now time.Time) {
 		default:
 			*t = here
 		}
+	}
+	if c := a.Census; c != (sources.Census{}) && (c.Learnt < 0 || c.Learnt > sources.Max || c.Expect.Validate() != nil) {
+		a.Census = sources.Census{}
 	}
 	if a.Expect.Validate() != nil {
 		a.Expect = plan.Expect{}

@@ -135,6 +135,8 @@ type EdgeRecord struct {
 	FormerStreams []string `json:"former_streams,omitempty"`
 	// Handovers describes the imports that the edge has recently lost with a former device, or by a removal.
 	Handovers []Handover `json:"handovers,omitempty"`
+	// FormerSources is nil unless the edge has replaced a computer that watched sources.
+	FormerSources *FormerSources `json:"former_sources,omitempty"`
 	// LostBelow is [Below.Lost] at its latest rise. Heard is when this hub learned of that.
 	LostBelow Count `json:"lost_below,omitzero"`
 	// LiveQuiet is since when the hub has had no message on the edge's "up" entries.

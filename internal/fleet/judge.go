@@ -142,7 +142,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) 
 		b, blocks := r.backlogOf(e), e.blocks()
 		v = Verdict{State: InStep, Since: b.since, Rank: 6}
 		v.Conditions = r.complete(e, blocks, e.importFailures(), losses, b.conditions(e, r.Time, len(blocks) > 0), e.liveConditions(r.Time), e.copyConditions(),
-			r.planConditions(e), e.Upgrade.conditions(r.Time), e.crashConditions(r.Time), r.quietConditions(e), r.sourceConditions(e), e.clockConditions(off), e.Below.Conditions())
+			r.planConditions(e), e.Upgrade.conditions(r.Time), e.crashConditions(r.Time), r.quietConditions(e), r.sourceConditions(e), r.unmovedSources(e),
+			e.clockConditions(off), e.Below.Conditions())
 		if len(b.exports) > 0 || !b.since.IsZero() {
 			v.State = Behind
 		}

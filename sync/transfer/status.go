@@ -96,7 +96,7 @@ func (x *exporter) status(now time.Time, counted uint64) ExportStatus {
 	st.Expect, st.Reduce = x.conf.Expect, x.conf.Reduce
 	st.MsgRate, st.ByteRate = x.meter.Rate(now)
 	x.mu.Unlock()
-	st.Sources = x.feed.Summary()
+	st.Sources, st.Census = x.feed.Summary()
 	if o := x.awaited(); o != nil {
 		o.mu.Lock()
 		st.Paused = o.paused

@@ -74,14 +74,15 @@ func (f *Feed) Observe(uid [16]byte, m storage.Message) {
 	}
 }
 
-// Summary describes the table's failing sources. Only the first feed of a table has it. f may be nil.
-func (f *Feed) Summary() *sources.Summary {
+// Summary describes the table's failing sources, and counts its watched ones. Only the first feed of a table does.
+// f may be nil.
+func (f *Feed) Summary() (*sources.Summary, sources.Census) {
 	if f == nil || f != f.table.feeds[0] {
-		return nil
+		return nil, sources.Census{}
 	}
 	f.table.mu.Lock()
 	defer f.table.mu.Unlock()
-	return f.table.summary
+	return f.table.summary, f.table.core.Census()
 }
 
 // catchUp reads the messages that wait for the hub. It returns the time before which the table has had all

@@ -224,9 +224,9 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 // warnOfEndedEntries names what a join has removed from the plan. A restored hub does not know these
 // entries, so only the edge can name them.
 func warnOfEndedEntries(cmd *cobra.Command, before, after *plan.Plan) {
-	collected := plan.Plan{Exports: slices.Clone(after.Exports)} // a collected computer had the rules without their holds
+	collected := plan.Plan{Exports: slices.Clone(after.Exports)} // a collected computer had other settings
 	for i := range collected.Exports {
-		collected.Exports[i].Reduce = plan.WithoutHold(collected.Exports[i].Reduce)
+		collected.Exports[i].ExportSettings = collected.Exports[i].Collected()
 	}
 	kept := append(after.Lines(), collected.Lines()...)
 	ended := slices.DeleteFunc(before.Lines(), func(line string) bool { return slices.Contains(kept, line) })

@@ -28,6 +28,10 @@ func ParseExpectEach(text string) (ExpectEach, error) {
 	if err != nil || e.Within == 0 {
 		return "", err
 	}
+	return e.canonical(), nil
+}
+
+func (e Each) canonical() ExpectEach {
 	text, separator := e.String(), " tokens="
 	for i := range maxPosition {
 		if e.Tokens&(1<<i) != 0 {
@@ -37,7 +41,17 @@ func ParseExpectEach(text string) (ExpectEach, error) {
 	if e.Parts > 0 {
 		text += " parts=" + strconv.Itoa(e.Parts)
 	}
-	return ExpectEach(text), nil
+	return ExpectEach(text)
+}
+
+// Suspended returns a setting that keeps the same list of sources, but lets them be silent for a year.
+func (x ExpectEach) Suspended() ExpectEach {
+	if x == "" {
+		return ""
+	}
+	e := x.Value()
+	e.Expect = Expect{Within: 365 * rule.Day}
+	return e.canonical()
 }
 
 // Value returns the parsed form, which is zero for an empty or invalid text.

@@ -228,3 +228,10 @@ func (p *Plan) RuleStates(refused []Refusal) map[string]RuleState {
 	}
 	return states
 }
+
+// Collected returns the settings for a replaced computer that still delivers. Its machines move to the new one, so
+// it must neither count their run time nor miss them.
+func (s ExportSettings) Collected() ExportSettings {
+	s.Reduce, s.ExpectEach = WithoutHold(s.Reduce), s.ExpectEach.Suspended()
+	return s
+}
