@@ -60,7 +60,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	o.Broker, o.Engine, o.Names, o.RecordEvent = n.Broker, n.Engine, n.Names, n.RecordEvent
 	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = n.Machine().Disk, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
 	o.Mesh.Network, o.Mesh.Interest, o.Mesh.Software = n.Machine().Network, m.interest, app.Version
-	o.Readers, o.Refilled = streamReaders{n}, n.Deliverers.Refilled
+	o.Readers, o.Refilled = streamReaders{n}, reportRefill(n)
 	o.Mesh.Find = func(account string) {
 		if nkeys.IsValidPublicAccountKey(account) { // only an operator's accounts are named by a public key; all others come from the configuration
 			n.FindAccount(account)

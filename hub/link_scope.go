@@ -38,7 +38,7 @@ func openStores(n *app.Node, invited *devices.Registry) (*ingest.Targets, *devic
 		return err != nil
 	}
 	n.Engine.RequireOrigin(needsOrigin(n, nil))
-	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Refilled: n.Deliverers.Refilled, Log: n.Log}), invited, nil
+	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Refilled: reportRefill(n), Log: n.Log}), invited, nil
 }
 
 // registryOf returns the registry of invited edges, or nil. A single hub has one only while it accepts edges.

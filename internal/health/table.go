@@ -553,6 +553,10 @@ var (
 		Code: "lost_below", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "Edges of a site have lost messages", Remedy: "Run `hub edges` and `hub reconcile` at the site, which name the edges.",
 	})
+	SiteRepeats = define(Kind{
+		Code: "site_repeats", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "Edges have refilled a site's stream, so head office may store their messages twice", Remedy: "Check whether the readers of head office's stream have done any work twice. To see which stream was refilled, run `hub status`.",
+	})
 )
 
 // Clusters and gateways.

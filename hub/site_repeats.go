@@ -1,0 +1,28 @@
+package hub
+
+import (
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/health"
+)
+
+// reportRefill returns the function that raises the alarms when an edge sends messages to a stream again.
+//
+// A site exports those messages under new sequences, so its ledger takes them for new ones. It reports each stream,
+// because a restored plan may lack an export, and because other streams may copy this one.
+func reportRefill(n *app.Node) func(account, stream string) {
+	return func(account, stream string) {
+		n.Deliverers.Refilled(account, stream)
+		if n.Config().Uplink == nil {
+			return
+		}
+		c := health.SiteRepeats.New("edges resend messages to stream %s, as after a restore or a deletion: if the site passes them on, look for duplicates at head office, and run `hub edges ack` there",
+			accounts.Label(account, stream))
+		if account == accounts.Global {
+			account = ""
+		}
+		n.RecordEvent(c.Of(health.Object{Type: "stream", Account: account, Name: stream}).Occurred(1, time.Now()))
+	}
+}
