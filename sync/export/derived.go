@@ -82,6 +82,12 @@ func HasOrigins(src Source) bool {
 	return ok && len(st.SharedConfig().Origins()) > 0
 }
 
+// FilledByEdges reports whether edges export to src.
+func FilledByEdges(src Source) bool {
+	st, ok := src.(interface{ Ingests() bool })
+	return ok && st.Ingests()
+}
+
 // InMemory reports whether src is a memory stream.
 func InMemory(src Source) bool {
 	st, ok := src.(*jetstream.Stream)

@@ -188,7 +188,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, err
 	}
 	if e.sender, err = transfer.NewSender(transfer.SenderOptions{
-		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger,
+		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger, Site: c.Site,
 		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, TakenOver: e.takeovers.note, Log: e.log,
 	}); err != nil {
 		return nil, fmt.Errorf("link: %w", err)

@@ -82,13 +82,25 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	if x.conf.Stream != "" && export.HasReadings(src) {
 		return nil, false, fmt.Errorf("stream %s has the readings of a rule, which stay at the edge: remove the export", name)
 	}
-	if x.conf.Reduce != "" && export.HasOrigins(src) {
-		return nil, false, fmt.Errorf("stream %s is a mirror or has sources, so a rule would count its readings twice after a restore: set the rule where they are published", name)
+	if err := x.checkReadings(src); err != nil {
+		return nil, false, err
 	}
 	if x.conf.Results {
 		err = export.CheckResults(x.sender.opts.Sources, src, x.conf.To)
 	}
 	return src, ok, err
+}
+
+// checkReadings refuses a rule on a stream that may get the same readings again under new sequences. src may be nil.
+func (x *exporter) checkReadings(src export.Source) error {
+	switch {
+	case x.conf.Reduce == "":
+	case export.HasOrigins(src):
+		return fmt.Errorf("stream %s is a mirror or has sources, so a rule would count its readings twice after a restore: set the rule where they are published", x.stream())
+	case x.sender.opts.Site && export.FilledByEdges(src):
+		return fmt.Errorf("edges fill stream %s, so a rule would count their readings twice after a restore: move the rule to the exports of those edges", x.stream())
+	}
+	return nil
 }
 
 // unchecked implements [export.SubjectExport.Unchecked]. It makes the edge offer each stream that

@@ -67,7 +67,6 @@ type question struct {
 	fleet.Mark
 	arrived time.Time
 	skew    time.Duration // how far this machine's clock was ahead then, with the delay of the line
-	noted   time.Time     // when a rule had taken its readings, by the edge's clock
 	tails   export.Tails
 }
 
@@ -203,7 +202,6 @@ type markQueue struct {
 
 	due      fleet.Mark // its readings are not noted yet
 	reducing questions
-	closing  questions       // see [markQueue.summarized]
 	reduced  fleet.Mark      // the newest whose readings the rule has taken
 	closed   fleet.Mark      // the same, lowered to the rule's open windows
 	catching chan fleet.Mark // see catchUp
@@ -218,7 +216,7 @@ func (q *markQueue) advance(ahead time.Duration) (Answer, bool) {
 	if offer != q.under && len(q.sending) == 0 && !q.answered.Asked.IsZero() {
 		q.sending.push(q.answered)
 	}
-	idle := q.due.Asked.IsZero() && len(q.reducing)+len(q.closing)+len(q.sending) == 0 && q.closed == q.reduced
+	idle := q.due.Asked.IsZero() && len(q.reducing)+len(q.sending) == 0 && q.closed == q.reduced
 	if idle || !q.sender.inStep(q.destination) {
 		return Answer{}, false
 	}
@@ -241,10 +239,6 @@ func (q *markQueue) reduce() {
 		}
 	}
 	if done, ok := q.reducing.pop(func(c question) bool { return ledgers.Reached(q.readings, c.tails) }); ok {
-		done.noted = ledgers.Clock()
-		q.closing.push(done)
-	}
-	if done, ok := q.closing.pop(q.summarized); ok {
 		q.reduced = done.Mark
 	}
 	for _, i := range q.rows {

@@ -10,7 +10,6 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
-	"petiole/sync/export"
 )
 
 // A site answers for its edges too. So a question first waits for the site's books, and is answered again
@@ -132,13 +131,4 @@ func (s *Sender) sources() [][]book.Source {
 		}
 	}
 	return all
-}
-
-// summarized reports whether the rules have closed all windows that a question's readings may be in. The reading of
-// a site's edge may join the window of its arrival, days after the edge has acknowledged it.
-func (q *markQueue) summarized(c question) bool {
-	return c.Basis == nil || c.Basis.Books == 0 || !slices.ContainsFunc(q.readings, func(l *export.Ledger) bool {
-		since, known := l.OpenSince()
-		return !known || !since.After(c.noted)
-	})
 }

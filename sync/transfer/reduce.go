@@ -144,6 +144,9 @@ func (r *reducer) step(ctx context.Context) (idle bool, err error) {
 		return false, err
 	}
 	done, err := r.Read(ctx.Err() == nil && !r.x.pressed.Load() && !r.x.limited())
+	if err := r.x.checkReadings(r.src); err != nil { // a first edge may have arrived, and no record must have its readings
+		return false, err
+	}
 	r.atEnd = done
 	if r.src != nil {
 		r.x.feed.Advance(r.src.UID(), r.Examined())

@@ -24,7 +24,7 @@ import (
 	"petiole/sync/watch"
 )
 
-// SenderOptions configure a [Sender]. All but Exports, Linger and NoCompression are required.
+// SenderOptions configure a [Sender]. All but Exports, Linger, NoCompression and Site are required.
 type SenderOptions struct {
 	Exports            []Export
 	Sources            export.Sources
@@ -32,6 +32,7 @@ type SenderOptions struct {
 	Limiter            func() inflight.Limiter // returns the limiter of the bytes in flight, for each attempt to send an export
 	Linger             time.Duration           // how long a message waits for others to share its batch
 	NoCompression      bool
+	Site               bool          // this end is a hub
 	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal
 	TakenOver          func()        // called when another connection with the edge's key has taken an export; may be nil
 	Log                *slog.Logger

@@ -163,27 +163,6 @@ func TestSiteExportsItsEdgesStreamBySubject(t *testing.T) {
 	})
 }
 
-// A late reading keeps its time, and so its window closes at once, unless several edges fill the stream.
-func TestSiteWaitsForTheWindowOfALateReading(t *testing.T) {
-	for _, shared := range []bool{false, true} {
-		runAuditedPlant(t, []string{"plant"}, func(s *site.Site, p *auditedPlant) {
-			p.export(plan.Export{Stream: "SALES", ExportSettings: plan.ExportSettings{Reduce: "every=5m"}})
-			if shared {
-				p.sell(p.plant.join(s.Edge("", "other")))
-			}
-			s.Cut(p.gateway, p.plant.hubs...)
-			day := p.sell(p.gateway)
-			time.Sleep(5 * time.Minute)
-			s.Net.Heal()
-			if time.Sleep(2 * time.Minute); shared {
-				p.wantAtOnce(day, "plant waiting")
-				time.Sleep(3 * time.Minute)
-			}
-			p.want(day, "plant complete", p.sold)
-		})
-	}
-}
-
 func TestPeriodsOfARestoredSite(t *testing.T) {
 	runAuditedPlant(t, []string{"plant"}, func(s *site.Site, p *auditedPlant) {
 		plant := p.plant.hubs[0]
