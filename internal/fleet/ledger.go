@@ -22,7 +22,7 @@ type Ledger struct {
 	Refused Count `json:"refused,omitzero"`
 	// Repeated counts the publishes that the edge did not store because it knew their Nats-Msg-Id.
 	Repeated uint64 `json:"repeated_msgs,omitempty"`
-	// Reused counts those of them whose payload differed from the first. Only capture streams compare payloads.
+	// Reused counts those of them whose payload differed from the first.
 	Reused Count `json:"reused,omitzero"`
 	// Superseded counts messages that were removed before they were sent, by a newer message on the
 	// same subject (as in a key-value bucket) or by their own TTL. The application intended that,

@@ -94,14 +94,10 @@ func TestReusedIDsAreCounted(t *testing.T) {
 				p.edge.Stop() // the ID now comes from a checkpoint
 				p.edge.Start()
 				p.reboot(0)
-				if captured {
-					sell("milk", 2, 1)
-					p.awaitTrouble(p.edge, "another payload")
-					p.awaitTrouble(p.hub, "another payload")
-					p.Must("acknowledge", p.hub.AckEdges("plant", health.ExportReusedID))
-				} else {
-					sell("milk", 2, 0)
-				}
+				sell("milk", 2, 1)
+				p.awaitTrouble(p.edge, "another payload")
+				p.awaitTrouble(p.hub, "another payload")
+				p.Must("acknowledge", p.hub.AckEdges("plant", health.ExportReusedID))
 				p.awaitDelivery()
 			})
 		})

@@ -42,7 +42,7 @@ type ddEntry struct {
 	sum  uint32 // see payloadSum; 0 if unknown
 }
 
-// payloadSum returns a checksum that is never 0. A capture stream remembers it with each ID, because it may remove
+// payloadSum returns a checksum that is never 0. A stream remembers it with each ID, because it may remove
 // the message long before the ID.
 func payloadSum(data []byte) uint32 { return max(crc32.ChecksumIEEE(data), 1) }
 
@@ -180,9 +180,9 @@ func (m *Machine) Known(header []byte, steady int64) (uint64, bool) {
 	return m.ids.queue[i].seq, true
 }
 
-// Reuses reports whether a capture stream knows the ID in header from a message with another payload.
+// Reuses reports whether the stream knows the ID in header from a message with another payload.
 func (m *Machine) Reuses(header, data []byte) bool {
-	if !m.cfg.IsCapture() {
+	if m.cfg.AllowMsgCounter { // it writes the payloads itself
 		return false
 	}
 	i, ok := m.ids.index(dedupID(parseHeaders(header).msgID))

@@ -84,3 +84,12 @@ func TestBoundSparesBurstsAndOtherStreams(t *testing.T) {
 		wantRepeat(t, m, 121*sec, 1, m == other)
 	}
 }
+
+func TestRepeatedIncrementReusesNoID(t *testing.T) {
+	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgCounter = true })
+	increment := []string{HeaderIncr, "1", HeaderMsgID, "i"}
+	apply(t, m, pub(1, "a", "", increment...))
+	if r := apply(t, m, pub(2, "a", "", increment...)); !r.Duplicate || m.Reuses(header(increment...), nil) {
+		t.Errorf("the repeat is no plain duplicate: %+v", r)
+	}
+}

@@ -472,11 +472,7 @@ func (m *Machine) put(p *prepared, r *Result) error {
 	}
 	r.Seq = p.msg.Seq
 	if p.h.msgID != "" && m.cfg.Duplicates > 0 { // a stream with sources may have no duplicate window
-		var sum uint32
-		if m.cfg.IsCapture() {
-			sum = payloadSum(p.msg.Data)
-		}
-		m.ids.add(dedupID(p.h.msgID), p.msg.Seq, m.ids.at, sum)
+		m.ids.add(dedupID(p.h.msgID), p.msg.Seq, m.ids.at, payloadSum(p.msg.Data))
 	}
 	if m.lastID != p.h.msgID {
 		m.lastID, m.dirtyLastID = p.h.msgID, true
