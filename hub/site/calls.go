@@ -20,6 +20,8 @@ const (
 	holdService      = "site.hold"      // from the holder to a stream's leader
 	releaseService   = "site.release"   // from the next holder; it returns when the link is closed
 	heartbeatService = "site.heartbeat" // to the holder
+	refusalsService  = "site.refusals"  // to the holder
+	collectService   = "site.collect"   // from the holder; it returns when that has the node's refusals
 	commandService   = "site.command"   // to the holder
 )
 
@@ -40,6 +42,10 @@ var errNoHolder = errors.New("no node holds the link to head office now: if that
 func (m *member) serve(run admin.Command) {
 	routes := m.node().Mesh
 	mesh.ServeJSON(routes, heartbeatService, m.answerHeartbeat)
+	mesh.ServeJSON(routes, refusalsService, m.acceptRefusals)
+	mesh.ServeJSON(routes, collectService, func(ctx context.Context, holder string) (any, error) {
+		return struct{}{}, m.forwardRefusals(ctx, holder)
+	})
 	mesh.ServeJSON(routes, holdService, func(_ context.Context, q holdRequest) (any, error) {
 		st, ok := m.app.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
 		if !ok || st.UID() != q.UID {

@@ -9,7 +9,6 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/health"
-	"petiole/internal/jetstream"
 )
 
 // peers is what the holder has learned from heartbeats.
@@ -77,43 +76,4 @@ func (ps *peers) addConditions(list health.List) health.List {
 		}
 	}
 	return list
-}
-
-// refusals counts the publishes that streams have turned away, on their way from a leader to the holder's ledgers.
-type refusals struct {
-	mu     sync.Mutex
-	counts map[jetstream.Refusal]uint64
-}
-
-type refusal struct {
-	Why  jetstream.Refusal
-	Msgs uint64
-}
-
-func (rs *refusals) add(list []refusal) {
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	for _, r := range list {
-		rs.addLocked(r.Why, r.Msgs)
-	}
-}
-
-func (rs *refusals) addLocked(why jetstream.Refusal, n uint64) {
-	if rs.counts == nil {
-		rs.counts = map[jetstream.Refusal]uint64{}
-	}
-	why.Subject = "" // whole streams are exported, and this bounds the map
-	rs.counts[why] += n
-}
-
-// take returns and forgets the counts, with those of this node's engine.
-func (rs *refusals) take(e *jetstream.Engine) map[jetstream.Refusal]uint64 {
-	rs.mu.Lock()
-	defer rs.mu.Unlock()
-	for why, n := range e.TakeRefusals() {
-		rs.addLocked(why, n)
-	}
-	counts := rs.counts
-	rs.counts = nil
-	return counts
 }

@@ -23,7 +23,6 @@ type heartbeat struct {
 	Clock      time.Time
 	Conditions health.List
 	MQTTLoss   *fleet.MQTTLoss
-	Refusals   []refusal
 }
 
 // view is the holder's answer: its link, as the other nodes show it.
@@ -41,7 +40,6 @@ func (m *member) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
 	if t == nil || l == nil || h.Node == m.node().Mesh.Name() { // its own heartbeats end as it takes over
 		return nil, errNoHolder
 	}
-	m.refusals.add(h.Refusals)
 	t.peers.note(h.Node, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions, mqttLoss: h.MQTTLoss})
 	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks()}
 	l.Describe(&v.Status)
@@ -93,13 +91,12 @@ func (m *member) sendHeartbeats(ctx context.Context) {
 }
 
 func (m *member) sendHeartbeat(ctx context.Context, conditions health.List) {
-	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions, MQTTLoss: m.app.MQTTLoss()}
-	for why, n := range m.refusals.take(m.app.Engine) {
-		h.Refusals = append(h.Refusals, refusal{why, n})
+	if m.forwardRefusals(ctx, holderOf(m.node().Cluster)) != nil {
+		return
 	}
+	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions, MQTTLoss: m.app.MQTTLoss()}
 	v, err := call[view](ctx, m.node().Mesh, holderOf(m.node().Cluster), heartbeatService, h)
 	if err != nil {
-		m.refusals.add(h.Refusals)
 		return
 	}
 	v.heard = time.Now()

@@ -88,6 +88,8 @@ type Replicas interface {
 	Check(account, name string) error
 	// CatchUp waits a short while until this node has all that the stream had committed before the call.
 	CatchUp(account, name string) error
+	// CollectRefusals waits a short while until [Auditor.TakeRefusals] has what other nodes have counted for the stream.
+	CollectRefusals(account, name string) error
 }
 
 // StateStore keeps export states across restarts.

@@ -5,7 +5,8 @@ import (
 	"petiole/sync/export"
 )
 
-// catchUp holds a question back until a cluster's node has all that the streams' leaders had after it was due.
+// catchUp holds a question back until a cluster's node has all that the streams' leaders had after it was due,
+// including their counts of reused IDs.
 // It does not wait. It returns a question for which that is so, which may be an earlier one than next.
 func (q *markQueue) catchUp(next fleet.Mark) (passed fleet.Mark, ok bool) {
 	replicas, lag := q.sender.opts.Sources.(export.Replicas)
@@ -18,7 +19,8 @@ func (q *markQueue) catchUp(next fleet.Mark) (passed fleet.Mark, ok bool) {
 		go func() {
 			defer close(done)
 			for _, i := range q.rows {
-				if x := &q.sender.exports[i].conf; replicas.CatchUp(x.Account, x.Stream) != nil {
+				x := &q.sender.exports[i].conf
+				if replicas.CatchUp(x.Account, x.Stream) != nil || replicas.CollectRefusals(x.Account, x.Stream) != nil {
 					return
 				}
 			}
