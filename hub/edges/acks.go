@@ -66,6 +66,7 @@ func (t *Tracker) addAcks(now time.Time, matches func(name string) bool, code he
 		acks, added := nextAcks(now, is, code)
 		if added {
 			e.edge.Acks, e.wrote, changed = acks, time.Time{}, append(changed, e)
+			is.Acks = acks // a call for another code must keep them
 		}
 		for _, c := range is.Conditions.Failing() {
 			c.Edge = is.Name

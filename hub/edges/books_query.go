@@ -81,7 +81,9 @@ func (t *Tracker) closePeriods(now time.Time, list []book.Closing) error {
 	edges := t.report(now).Edges
 	t.scan(now, minWriteInterval) // each loss in that report now has its gap
 	settled := t.books.close(list)
-	t.addAcks(now, func(name string) bool { return settled[name] }, health.ExportLost, edges)
+	for _, code := range []health.Code{health.ExportLost, health.ExportReusedID} {
+		t.addAcks(now, func(name string) bool { return settled[name] }, code, edges)
+	}
 	t.writing.Lock()
 	defer t.writing.Unlock()
 	if !t.books.save(now, true) {

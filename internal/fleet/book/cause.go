@@ -5,12 +5,13 @@ import "petiole/internal/fleet"
 // Cause says why a period is, or was, not complete. Each name of a [fleet.Cause] is one too.
 type Cause string
 
-// The causes that no ledger counts.
+// The causes that no ledger counts as lost.
 const (
 	Replaced    Cause = "edge_replaced"
 	Revoked     Cause = "edge_revoked"
 	ExportEnded Cause = "export_ended"
 	Uncounted   Cause = "uncounted"
+	ReusedID    Cause = "reused_id"
 	Clock       Cause = "clock"
 	SinkGap     Cause = "sink_gap"
 	SinkMissing Cause = "sink_missing"
@@ -30,6 +31,7 @@ var causeTexts = map[Cause]string{
 	Revoked:      "revoked or forgotten without a last report",
 	ExportEnded:  "the export has ended, or has another target",
 	Uncounted:    "a loss that the edge cannot count",
+	ReusedID:     "not stored: a known ID with another payload",
 	Clock:        "stored with a wrong clock",
 	SinkGap:      "removed from the stream before the sink wrote them",
 	SinkMissing:  "the destination has lost rows",
@@ -67,5 +69,5 @@ func (c Cause) Family() Cause {
 
 // alarms reports whether a gap needs an alarm of its own. The others have one already.
 func (c Cause) alarms() bool {
-	return c != Clock && c != ExportEnded && c != Uncounted && c != causeOf(fleet.HubDamaged)
+	return c != Clock && c != ExportEnded && c != Uncounted && c != ReusedID && c != causeOf(fleet.HubDamaged)
 }

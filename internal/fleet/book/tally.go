@@ -29,6 +29,7 @@ const maxLedgers = 512
 type losses struct {
 	Epoch     uint32           `json:"epoch"`
 	Counts    map[Cause]uint64 `json:"counts,omitempty"`
+	Reused    uint64           `json:"reused,omitempty"`
 	Uncounted time.Time        `json:"uncounted,omitzero"`
 	Unknown   bool             `json:"unknown,omitempty"` // a count is only a lower bound
 }
@@ -39,7 +40,7 @@ func (t *tally) ran() bool { return t.Losses != nil }
 func (t *tally) sameLosses(o *tally) bool { return maps.EqualFunc(t.Losses, o.Losses, losses.equal) }
 
 func (a losses) equal(b losses) bool {
-	return a.Epoch == b.Epoch && a.Unknown == b.Unknown && a.Uncounted.Equal(b.Uncounted) && maps.Equal(a.Counts, b.Counts)
+	return a.Epoch == b.Epoch && a.Reused == b.Reused && a.Unknown == b.Unknown && a.Uncounted.Equal(b.Uncounted) && maps.Equal(a.Counts, b.Counts)
 }
 
 // lossesOf returns a ledger's losses. Unless before is zero, it takes only those that precede it.
@@ -55,6 +56,9 @@ func lossesOf(x *fleet.Export, before time.Time) losses {
 			}
 			s.Counts[causeOf(fleet.Cause(cause))] = n.Msgs
 		}
+	}
+	if n := &x.Ledger.Reused; takes(n.Last) {
+		s.Reused = n.Msgs
 	}
 	if takes(x.Uncounted) {
 		s.Uncounted = x.Uncounted
@@ -142,6 +146,11 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export, dated bool) {
 		if cause := causeOf(c); is.Counts[cause] > was.Counts[cause] {
 			b.add(b.newGap(now, l, cause, new(is.Counts[cause]-was.Counts[cause])))
 		}
+	}
+	// Messages with reused IDs never arrive, so a fall of their count fills no gap.
+	old := len(l.Marks) == 0 && x.Ledger.Reused.Last.Before(fleet.Second(b.Began)) // an older hub's record lacks the count
+	if is.Reused > was.Reused && !old {
+		b.add(b.newGap(now, l, ReusedID, new(is.Reused-was.Reused)))
 	}
 	recurred := !is.Uncounted.IsZero() && !is.Uncounted.Equal(was.Uncounted)
 	upgraded := dated && was.Unknown && was.Uncounted.IsZero() && is.Uncounted.Before(l.through()) // it dates an old loss
