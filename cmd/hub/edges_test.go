@@ -46,7 +46,7 @@ func TestTable(t *testing.T) {
 1 silent, 1 behind, 1 in step
 EDGE     STATE       EXPORT          BEHIND           OLDEST  RATE  LEFT   LOST   DISK FREE  CLOCK   LINK  ROUND TRIP  VERSION  ADDRESS         LAST MESSAGE  TO DO
 store-3  silent 9 h  SALES           7                -       -     -      1,000  -          -       -     -           -        -               -             Call the shop: are the router and the machine switched on?
-                                                                                                                                                              Raise the limit for SALES: 1,000 messages have been dropped.
+                                                                                                                                                              Raise the limit for SALES: 1,000 messages have been dropped. Resend only what is lost, with new IDs.
 store-2  behind 1 h  pos.> to SALES  1,200 (4.0 KiB)  1 h     11/s  2 min  -      1.0 GiB    +3 min  TCP   80ms        1.2      192.0.2.2:4711  -             Look at the export to SALES: it is sealed.
                      STOCK           -                -       -     -      -
                                                                                                                                                               Look at the export to STOCK: the hub's stream is full.

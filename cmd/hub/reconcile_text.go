@@ -229,6 +229,8 @@ func (v *periodView) advice(list []exception) (lines []string) {
 // remedy says what to do about a period. NAME stands for its edge.
 func (v *periodView) remedy(x *exception) string {
 	const orClose = "close the gap with --close REASON."
+	const reenter = "Enter only the missing data from another record. If you publish it, use new values of Nats-Msg-Id, " +
+		"because a stream skips the IDs of lost messages too. Check that it has arrived, and " + orClose
 	switch d := x.shop.Delay; {
 	case x.State == book.Waiting && d.Stuck && x.Cause == book.Returned:
 		return "run `hub edges collect NAME`, and stop the old computer once it has delivered. If it has taken nothing, name the edge with --close REASON."
@@ -245,13 +247,15 @@ func (v *periodView) remedy(x *exception) string {
 	case x.Cause == book.EdgesMissing:
 		return "the site was restored, or exports other streams now. Let the missing edges join it again if they still sell, and " + orClose
 	case x.shop.Site && x.Cause != book.SinkGap && x.Cause != book.SinkMissing && x.Cause != book.Unrecorded:
-		return "if the site has edges and this command lists the gap there too, fill or close it there. Otherwise see `hub edges show NAME` here, and " + orClose
+		return "if the site has edges and this command lists the gap there too, fill or close it there. Otherwise see `hub edges show NAME` here. " + reenter
 	case x.Cause == book.Replaced:
 		return "run `hub edges collect NAME`, start the old computer, and stop it once it has delivered. If it is dead, " + orClose
 	case x.Cause == book.Revoked:
 		return "if the computer is still yours, run `hub edges collect NAME`, start it, and stop it once it has delivered. Otherwise " + orClose
 	case x.Cause == book.ExportEnded:
 		return "`hub edges history NAME` shows the change. Undo it if it is a mistake, look for the messages in the other stream, and " + orClose
+	case x.Cause == book.ReusedID:
+		return "a publisher has reused values of Nats-Msg-Id. Correct it, let it send only the missing messages again with new IDs, and " + orClose
 	case x.Cause == book.Clock:
 		return "nothing is missing, but rows may have the wrong time. Correct the clock and those rows, and " + orClose
 	case x.Cause == book.Unrecorded:
@@ -259,7 +263,7 @@ func (v *periodView) remedy(x *exception) string {
 	case x.Cause == book.SinkMissing:
 		return "`hub status` says how the sink writes the lost rows again. If the stream no longer has them, " + orClose
 	case x.Cause == book.SinkGap:
-		return "`hub status` describes the sink's loss. Let the edges send what they have kept, as the manual's task \"Close a day or a month\" shows, or enter it from another record. Then " + orClose
+		return "`hub status` describes the sink's loss. Let the edges send what they have kept, as the manual's task \"Close a day or a month\" shows, or enter only the missing data from another record, with new IDs. Then " + orClose
 	}
-	return "`hub edges show NAME` counts the losses. Enter the missing data from another record, and " + orClose
+	return "`hub edges show NAME` counts the losses. " + reenter
 }

@@ -118,13 +118,14 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 	if msgs == 1 {
 		they, were = "it", "was"
 	}
+	const resend = " Resend only what is lost, with new IDs." // a stream remembers the IDs of removed messages
 	switch cause {
 	case Dropped:
-		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), plural(msgs, "message has", "messages have"))
+		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), plural(msgs, "message has", "messages have")) + resend
 	case Deleted:
-		return fmt.Sprintf("Find out who purged or deleted %s at the edge, unless a restart has emptied it as a memory stream: %s had not reached the hub.", x.Label(), n)
+		return fmt.Sprintf("Find out who purged or deleted %s at the edge, unless a restart has emptied it as a memory stream: %s had not reached the hub.", x.Label(), n) + resend
 	case Damaged:
-		return fmt.Sprintf("Check its disk: damage has taken %s of %s.", n, x.Label())
+		return fmt.Sprintf("Check its disk: damage has taken %s of %s.", n, x.Label()) + resend
 	case Unexported:
 		return fmt.Sprintf("Check its exports: %s had not reached %s when %s %s taken out of the export.", n, x.To, they, were)
 	case Rejected:

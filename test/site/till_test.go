@@ -103,3 +103,29 @@ func TestReusedIDsAreCounted(t *testing.T) {
 		})
 	}
 }
+
+// The manual's remedy for lost messages whose IDs the stream still knows.
+func TestShortWindowAdmitsAPurgedSale(t *testing.T) {
+	rights := plantExport("SALES", "")
+	rights.Exports[0].DuplicateWindow = "2d"
+	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
+		sell := func(repeat bool) {
+			p.T.Helper()
+			if ack, err := p.sensor.Publish("plant.sale", nil, nats.MsgId("till1-7")); err != nil || ack.Duplicate != repeat {
+				p.T.Fatalf("%+v, %v", ack, err)
+			}
+		}
+		p.hub.Stop()
+		sell(false)
+		p.Must("purge", p.sensor.PurgeStream("EXPORT_SALES"))
+		p.hub.Start()
+		p.awaitTrouble(p.hub, "with new IDs")
+		sell(true)
+		p.Must("shorten the window", p.hub.Set("plant", devices.Edit{Entries: plantExport("SALES", ""), DuplicateWindow: new(plan.Duration("1s"))}))
+		time.Sleep(time.Minute)
+		sell(false)
+		p.await("the sale", func(e fleet.Edge, _ fleet.Ledger) bool {
+			return len(e.Exports) > 0 && e.Exports[0].Counts().Stored == 1
+		})
+	})
+}

@@ -19,7 +19,7 @@ func testManual(f fixture) {
 		return r
 	}
 	must(f, f.writer(Options{Schema: "manual", Table: "sales"}).openAndWrite(
-		row(1, `{"Quantity":6,"UnitPrice":2.55}`), row(2, `{"Quantity":"-1","UnitPrice":"0.30"}`), row(3, `{"Quantity":"six"}`), row(4, "\xff"),
+		row(1, `{"Quantity":6,"UnitPrice":2.55,"sold_at":"2010-11-30T23:59:00Z"}`), row(2, `{"Quantity":"-1","UnitPrice":"0.30"}`), row(3, `{"Quantity":"six"}`), row(4, "\xff"),
 		withClock(5, 24*time.Hour, "2010-12-01T08:20:00.123456789Z"), withClock(6, 0, "1970-01-01T00:00:00Z"), withClock(7, time.Second, "noon"),
 	))
 	summary := func(seq uint64, id, rest string) sink.Row {
@@ -39,4 +39,5 @@ func testManual(f fixture) {
 		script += string(block[1])
 	}
 	f.sql(script+"SELECT readings, total, mean::float, lowest, highest FROM hourly_totals", "|2010-12-01 08:00:00+00|18.00|2\n4|16|4|1|10")
+	f.sql("SET search_path = manual; SELECT day, total FROM daily_totals WHERE day < '2010-12-01'", "2010-11-30|15.30")
 }
