@@ -114,16 +114,15 @@ func (j *judge) readAmong(account string, exports []plan.Export, x plan.Export) 
 }
 
 // unsourced finds the new exports of streams that the edge has never reported. An invited edge has reported
-// nothing, so only a name that looks like a topic is a harm at once. So it is at a cluster that has refused an
-// export, and asked for a stream instead.
+// nothing, so only a name that looks like a topic is a harm at once. So it is at a site, which usually exports by name.
 func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
-	asked := slices.ContainsFunc(u.Before.Exports, func(x plan.Export) bool { return unsupported(j.Reports[u.Key], "export "+x.String()) })
+	site := j.Reports[u.Key] != nil && j.Reports[u.Key].Site
 	for _, x := range u.Exports {
 		switch h := j.harm(health.ExportNoSource, u, x); {
 		case x.Stream == "", j.Undoes != nil, covered(x, u.Before.Exports), hasStream(j.Reports[u.Key], x.Stream):
 		case hadStream(j.Reports[u.Key], x.Stream): // it may have been deleted since
 			doubts = append(doubts, h)
-		case u.Key != "" && !asked, !plan.HasKeys(x.Stream) && strings.ContainsFunc(x.Stream, unicode.IsLower):
+		case u.Key != "" && !site, !plan.HasKeys(x.Stream) && strings.ContainsFunc(x.Stream, unicode.IsLower):
 			harms = append(harms, h)
 		default:
 			doubts = append(doubts, h)

@@ -29,4 +29,8 @@ func TestTheExportOfAStreamEndsAndReturns(t *testing.T) {
 	if e := effect(nil, []plan.Export{{Stream: "SALSE", To: "SALES"}}); len(e.Harms) != 1 {
 		t.Errorf("mistyped: %+v", e)
 	}
+	report.Site = true
+	if e := effect(nil, []plan.Export{{Stream: "LAB", To: "LAB"}}); len(e.Harms) != 0 || len(e.Doubts) != 1 {
+		t.Errorf("a further stream of a site: %+v", e)
+	}
 }
