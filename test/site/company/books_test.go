@@ -180,6 +180,9 @@ func (b *books) redirect(a args) {
 // restoreStream keeps the shops away from a cluster meanwhile. Their offers would create the stream first.
 func (b *books) restoreStream(a args) {
 	if len(b.c.hubs)+len(b.c.far) > 1 {
+		if b.c.during(time.Now(), time.Now(), b.c.shops, revoked) { // its join could fall due, and would wait for this step
+			return
+		}
 		for _, shop := range b.c.shops {
 			defer b.c.isolate(shop, "both")()
 		}
