@@ -1,6 +1,7 @@
 package link
 
 import (
+	"context"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -243,4 +244,33 @@ func TestLastReportIsAMark(t *testing.T) {
 			m.expect(at, at, never)
 		})
 	}
+}
+
+// unheardNodes is a cluster whose other nodes have not passed on their refusals.
+type unheardNodes struct {
+	export.Sources
+	heard atomic.Bool
+}
+
+func (*unheardNodes) Check(_, _ string) error   { return nil }
+func (*unheardNodes) CatchUp(_, _ string) error { return nil }
+
+func (n *unheardNodes) CollectRefusals(_, _ string) error {
+	if !n.heard.Load() {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+func TestMarkWaitsForTheRefusalsOfOtherNodes(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		nodes := &unheardNodes{Sources: r.sources}
+		m := &markRig{rig: r, t: t, Edge: r.edge(t, r.url(), func(o *EdgeOptions) { o.Sources = nodes })}
+		time.Sleep(time.Second)
+		asked := m.ask(5 * time.Second)
+		m.expect(never, never, never)
+		nodes.heard.Store(true)
+		time.Sleep(5 * time.Second)
+		m.expect(asked, asked, never)
+	})
 }
