@@ -140,8 +140,8 @@ func TestReconcileOmitsEndedStreamsFromRows(t *testing.T) {
 
 func TestReconcileNamesRemovedExports(t *testing.T) {
 	v := chainView()
-	ended := func(hour time.Duration) []book.Period {
-		return []book.Period{{Interval: book.Interval{Since: v.Since.Add(hour * time.Hour)}, State: book.Complete, Cause: book.Ended}}
+	ended := func(hour int) []book.Period {
+		return []book.Period{{Interval: book.Interval{Since: v.Since.Add(time.Duration(hour) * time.Hour)}, State: book.Complete, Cause: book.Ended}}
 	}
 	v.Blocks[0].Shops = []book.Shop{
 		{Edge: "ely", Periods: ended(-2), Unexported: true},
