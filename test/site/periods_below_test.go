@@ -180,6 +180,9 @@ func TestPeriodsOfARestoredSite(t *testing.T) {
 		p.wantAtOnce(before, "plant complete")
 
 		day := book.Interval{Since: time.Now(), Until: p.sell(newer).Until}
+		p.wantAtOnce(day, "plant waiting") // while the forgotten gateway dials
+		newer.Stop()
+		time.Sleep(5 * time.Minute)
 		p.wantAtOnce(day, "plant gap")
 		s.Must("close", p.hubs[0].Do(reconcile.CloseCommand, reconcile.CloseRequest{Reason: "it is scrapped"}, &reconcile.CloseResult{}))
 		p.wantAtOnce(book.Interval{Since: time.Now(), Until: p.sell(p.gateway).Until}, "plant complete")
