@@ -61,8 +61,8 @@ func (s *shop) upgrade(role string) scenario.Action {
 		s.runs(role, former),
 		s.sh("("+files+") >/run/before; "+install(role, current)+"; ("+files+") | diff /run/before -"),
 		s.runs(role, current),
-		// dpkg no longer manages the file, so a changed default would raise no question either.
-		s.prints("dpkg-query --show -f '${Conffiles}' petiole-"+role, `^\s*\S+ \S+ obsolete$`))
+		// dpkg does not manage the file, so a changed default would raise no question either.
+		s.prints("dpkg-query --show -f '${Conffiles}' petiole-"+role, `^\s*$`))
 }
 
 // upgradeFormer upgrades a shop with edited configurations and a backlog.
