@@ -161,6 +161,22 @@ func TestUnsavedStateSendsNothing(t *testing.T) {
 	})
 }
 
+func TestFailedSaveOfARunningExportEnds(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		e := r.edge(t, r.url(), nil)
+		for _, err := range []error{nil, errors.New("disk full"), nil} {
+			r.states.Lock()
+			r.states.PutError = err
+			r.states.Unlock()
+			r.stream.AddN(1, 20)
+			time.Sleep(time.Minute)
+			if x := e.Status().Exports[0]; !x.Active || x.Failing != (err != nil) {
+				t.Fatalf("with the error %v: %+v", err, x)
+			}
+		}
+	})
+}
+
 // An export starts tracking its stream as soon as the stream exists, even without a hub. The status
 // shows the backlog, and messages lost meanwhile are later reported to the hub as a gap.
 func TestExportBeginsWithoutHub(t *testing.T) {

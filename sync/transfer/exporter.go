@@ -106,6 +106,15 @@ func (x *exporter) fail(err error) {
 	x.sender.log.Log(context.Background(), level, "export does not proceed", "stream", x.conf.String(), "to", x.conf.To, "error", text)
 }
 
+// endFailure takes back a failure that has not stopped the export. No further offer would clear it.
+func (x *exporter) endFailure(err error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.active && x.err == err.Error() {
+		x.failing = false
+	}
+}
+
 // load finds the stream and loads the export's state. It returns nil if there is no such stream.
 // The caller holds busy.
 func (x *exporter) load() (export.Source, error) {

@@ -259,6 +259,7 @@ const (
 
 // save saves the exports' changed states until ctx ends. It combines many changes into one write.
 func (s *Sender) save(ctx context.Context) {
+	failures := make([]error, len(s.exports)) // of the last round
 	for {
 		select {
 		case <-ctx.Done():
@@ -278,8 +279,12 @@ func (s *Sender) save(ctx context.Context) {
 			quiet = true
 		}
 		s.saveLedgers(time.Now()) // save the ledgers first, before the streams remove the messages that the hub has
-		for _, x := range s.exports {
-			if err := errors.Join(x.confirm(), x.saveLazy()); err != nil {
+		for i, x := range s.exports {
+			err := errors.Join(x.confirm(), x.saveLazy())
+			if err == nil && failures[i] != nil {
+				x.endFailure(failures[i])
+			}
+			if failures[i] = err; err != nil {
 				x.fail(err)
 				// Retry on a timer: the stream may be full until this update succeeds, and then no
 				// further acknowledgement would come to trigger a retry.
