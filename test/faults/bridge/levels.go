@@ -112,10 +112,11 @@ func metric(page, name string) (n int64, _ error) {
 	return n, nil
 }
 
-// sizeOf adds up the files below dir, and skips those that vanish meanwhile.
+// sizeOf adds up the files below dir, and skips those that vanish meanwhile. It also skips a
+// compaction's copy: that lasts for seconds, so chance would decide which quarter counts it.
 func sizeOf(dir string) (size int64) {
-	_ = filepath.Walk(dir, func(_ string, info fs.FileInfo, _ error) error {
-		if info != nil {
+	_ = filepath.Walk(dir, func(path string, info fs.FileInfo, _ error) error {
+		if info != nil && filepath.Ext(path) != ".compact" {
 			size += info.Size()
 		}
 		return nil
