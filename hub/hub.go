@@ -9,7 +9,6 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
-	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 )
 
@@ -23,7 +22,6 @@ func hooks(n *app.Node) app.Hooks {
 	sinks, deliveries, kept := &sinks{node: n}, &deliveries{node: n}, new(keptForRestart)
 	up := siteHooks(n, deliveries)
 	h := up
-	h.Commands[uplink.JoinCommand] = judgingPlans(n, up.Commands[uplink.JoinCommand])
 	h.Cluster = newClusterMember(n.Config(), sinks)
 	h.StartListener = func() (*app.Link, error) { return startLink(n, kept, sinks) }
 	h.Command = func(ctx context.Context, name string, request []byte) (any, error) {

@@ -1,7 +1,6 @@
 package hub
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -11,7 +10,6 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
-	"petiole/internal/ops/admin"
 	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 )
@@ -25,23 +23,13 @@ func siteHooks(n *app.Node, d *deliveries) app.Hooks {
 		Check:      func() error { return checkSite(n) },
 		CheckToken: func(t *invite.Token) error { return checkNotOwnToken(n, t.Secret.String()) },
 		Deliver:    d.setImports,
+		Exporting:  siteEdges{n}.judgePlans,
 		Below:      belowOf(n),
 	}
 	if c := n.Config(); c.Cluster != nil && c.JetStream.Enabled {
 		return site.Hooks(n, s, func() *node.Node { return clusterNode(n) })
 	}
 	return uplink.NewSite(n, s).SiteHooks()
-}
-
-// judgingPlans makes a join look for mistyped targets in the plans of the site's edges.
-func judgingPlans(n *app.Node, join admin.Command) admin.Command {
-	return func(ctx context.Context, name string, request []byte) (any, error) {
-		answer, err := join(ctx, name, request)
-		if e, ok := n.Edges().(edgeServer); ok && err == nil {
-			e.impact.NoteJoin()
-		}
-		return answer, err
-	}
 }
 
 // checkSite is [uplink.Site.Check].

@@ -35,6 +35,13 @@ func (s siteEdges) sums() *fleet.Below {
 	return r.Below()
 }
 
+// judgePlans looks for mistyped targets beside the streams that the site begins to export.
+func (s siteEdges) judgePlans(added []config.Export) {
+	if e, ok := s.node.Edges().(edgeServer); ok {
+		e.impact.NoteSiteExports(added)
+	}
+}
+
 func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]book.Source) ([]book.Supply, error) {
 	ctx, cancel := context.WithTimeout(ctx, booksTimeout)
 	defer cancel()

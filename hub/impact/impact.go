@@ -192,13 +192,20 @@ func (m *Monitor) NoteEndedSinks(before []config.Sink) {
 	m.store(harms)
 }
 
-// NoteJoin stores a harm for each edge whose messages will miss head office, although those of others reach it.
-// No plan could be judged by that reader before this hub joined.
-func (m *Monitor) NoteJoin() {
+// NoteSiteExports stores a harm for each edge whose messages miss a site's new exports, although those of others
+// reach them. No plan could be judged by that reader before.
+func (m *Monitor) NoteSiteExports(added []config.Export) {
 	targets := m.Registry.Targets()
 	facts := change.Facts{Streams: change.StreamsOf(nil, targets...)}
 	m.Measure(facts.Streams, targets)
-	harms := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h devices.Harm) bool { return h.Reader != headOffice })
+	exported := map[change.Stream]bool{}
+	for _, x := range added {
+		s := change.Stream{Account: x.Account, Name: x.Stream}
+		facts.Streams[s], exported[s] = change.Use{Reader: headOffice}, true
+	}
+	harms := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h devices.Harm) bool {
+		return !exported[change.Stream{Account: h.Account, Name: h.From}]
+	})
 	for i := range harms {
 		harms[i].Had = 0 // the stream's earlier messages have gone astray too
 	}

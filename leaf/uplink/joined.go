@@ -99,7 +99,12 @@ func (u *Uplink) join(ctx context.Context, t *invite.Token, given config.Choices
 	if err := u.checkJoin(t, given); err != nil {
 		return nil, err
 	}
-	return u.store().join(ctx, u.node.Machine().Network, u.node.Config(), t, given, u.node.Broker.Name(), u.node.Log)
+	before := u.node.Config()
+	w, err := u.store().join(ctx, u.node.Machine().Network, before, t, given, u.node.Broker.Name(), u.node.Log)
+	if err == nil {
+		u.announceExports(before)
+	}
+	return w, err
 }
 
 // joinPause is the delay between attempts to join a hub.

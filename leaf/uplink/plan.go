@@ -226,6 +226,7 @@ func (u *Uplink) applyPlan(p *plan.Plan) error {
 		err = u.node.Engine.WithReserve(func() error { return save(p) })
 	}
 	if err == nil {
+		u.announceExports(cur)
 		err = u.rereadStore()
 	}
 	if err != nil && cur.Plan != nil {

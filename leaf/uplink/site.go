@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"reflect"
+	"slices"
 
 	"github.com/nats-io/nkeys"
 
@@ -31,6 +32,8 @@ type Site struct {
 	CheckToken func(*invite.Token) error
 	// Deliver takes the deliverers of the imports, because the hub has its own too.
 	Deliver func([]deliverer.Spec)
+	// Exporting takes the exports of streams that a join or a plan has added. A restart does not repeat the call.
+	Exporting func(added []config.Export)
 	// Below describes the hub's own edges.
 	Below *report.Below
 	// Cluster is nil at a single hub, which keeps everything where an edge does.
@@ -116,6 +119,21 @@ func (u *Uplink) FollowLocked(restart bool) error {
 	}
 	defer u.reviewPlan()
 	return u.adopt(&next, restart)
+}
+
+// announceExports calls [Site.Exporting] for the streams that the saved plan exports, and that before does not.
+func (u *Uplink) announceExports(before *config.Config) {
+	if u.site == nil {
+		return
+	}
+	saved := *before
+	u.complete(&saved)
+	added := slices.DeleteFunc(slices.Clone(saved.Exports), func(x config.Export) bool {
+		return x.Stream == "" || slices.ContainsFunc(before.Exports, func(y config.Export) bool { return x.Account == y.Account && x.Stream == y.Stream })
+	})
+	if len(added) > 0 {
+		u.site.Exporting(added)
+	}
 }
 
 func (u *Uplink) program() config.Program {

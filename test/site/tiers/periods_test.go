@@ -4,10 +4,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"petiole/hub/commands/reconcile"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/book"
 	"petiole/internal/health"
+	"petiole/leaf/uplink"
 	"petiole/test/site"
 )
 
@@ -63,23 +66,51 @@ func TestGatewayHasAMistypedTarget(t *testing.T) {
 	}
 }
 
-func TestTargetWasMistypedBeforeTheJoin(t *testing.T) {
-	run(t, func(w *world) {
-		plant, stray, rights := w.Hubs("", "plant")[0], w.Edge("", "stray"), exporting("", "pos.>")
-		w.join(w.Edge("", "gw"), plant, "gw", exporting("", "pos.>"))
-		rights.Exports[0].To = "SALE"
-		w.join(stray, plant, "stray", rights)
-		w.sell(stray, 1)
-		w.join(plant, w.office, "plant", exporting("SALES"))
-		w.wantCheck(w.office, string(health.ExportUnread))
-		sold := time.Now()
-		time.Sleep(time.Minute)
-		if got := w.period(sold); got != "waiting" {
-			w.T.Fatalf("the period is %s without the stray sale", got)
-		}
-		w.Must("confirm", plant.AckEdges("stray", health.ExportUnread))
-		w.wantPeriod("complete")
-	})
+func TestTargetWasMistypedBeforeTheSiteExports(t *testing.T) {
+	for name, export := range map[string]func(*world, *site.Machine){
+		"hub join": func(w *world, plant *site.Machine) { w.join(plant, w.office, "plant", exporting("SALES")) },
+		"beside another reader": func(w *world, plant *site.Machine) {
+			w.Must("add a consumer", errorOf(w.js(plant).AddConsumer("SALES", &nats.ConsumerConfig{Durable: "local"})))
+			w.join(plant, w.office, "plant", exporting("SALES"))
+		},
+		"variable": func(w *world, plant *site.Machine) {
+			token, err := w.office.Invite("plant", exporting("SALES"))
+			w.Must("invite", err)
+			w.T.Setenv(uplink.JoinVariable, token)
+			w.restartAsProcess(plant)
+		},
+		"later plan": func(w *world, plant *site.Machine) {
+			stock := exporting("", "stock.>")
+			stock.Exports[0].Prefix, stock.Exports[0].Origin = "", false
+			w.join(plant, w.office, "plant", stock)
+			w.Must("add the export", w.office.Set("plant", devices.Edit{Entries: exporting("SALES")}))
+		},
+	} {
+		t.Run(name, func(t *testing.T) { run(t, func(w *world) { w.mistypeBefore(export) }) })
+	}
+}
+
+// mistypeBefore gives one of a plant's gateways a wrong target, and then lets the plant export the right one.
+func (w *world) mistypeBefore(export func(*world, *site.Machine)) {
+	plant, gateway, stray, rights := w.Hubs("", "plant")[0], w.Edge("", "gw"), w.Edge("", "stray"), exporting("", "pos.>")
+	w.join(gateway, plant, "gw", exporting("", "pos.>"))
+	rights.Exports[0].To = "SALE"
+	w.join(stray, plant, "stray", rights)
+	w.sell(gateway, 1)
+	w.sell(stray, 1)
+	w.Await("the plant has SALES", func() error { return errorOf(w.js(plant).StreamInfo("SALES")) })
+	export(w, plant)
+	w.wantCheck(w.office, string(health.ExportUnread))
+	sold := time.Now()
+	time.Sleep(time.Minute)
+	if got := w.period(sold); got != "waiting" {
+		w.T.Fatalf("the period is %s without the stray sale", got)
+	}
+	w.Must("confirm", plant.AckEdges("stray", health.ExportUnread))
+	w.wantPeriod("complete")
+	plant.Stop()
+	plant.Start()
+	w.wantPeriod("complete") // the confirmation lasts
 }
 
 func TestExportedStreamIsMistyped(t *testing.T) {
