@@ -28,19 +28,9 @@ func (t *test) service() error {
 		fmt.Printf("wine: %s\n", strings.TrimSpace(string(out)))
 		return nil
 	}
-	// Keep another program running, because wine ends its services when none is left.
-	other := exec.CommandContext(t.ctx, t.wine, "cmd", "/c", "pause")
-	other.Dir, other.Env = t.dir, t.env()
-	enter, err := other.StdinPipe()
-	if err == nil {
-		err = other.Start()
-	}
+	end, err := t.keepRunning()
 	if err != nil {
 		return fmt.Errorf("cmd: %w", err)
-	}
-	end := func() {
-		enter.Close()
-		_ = other.Wait() // ignore how this helper program ends
 	}
 	defer end()
 	if err := do("install", "-c", "edge.conf"); err != nil {
@@ -76,4 +66,28 @@ func (t *test) service() error {
 	case <-ctx.Done():
 		return errors.New("the service is removed and still serves")
 	}
+}
+
+// keepRunning runs an idle program until end is called, because wine ends its services when no program is left.
+// It waits for that program's prompt. Otherwise the next command might start the services, which would keep its output open.
+func (t *test) keepRunning() (end func(), _ error) {
+	cmd := exec.CommandContext(t.ctx, t.wine, "cmd", "/c", "pause")
+	cmd.Dir, cmd.Env = t.dir, t.env()
+	enter, err1 := cmd.StdinPipe()
+	prompt, err2 := cmd.StdoutPipe()
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	end = func() {
+		enter.Close()
+		_ = cmd.Wait() // ignore how this helper program ends
+	}
+	if _, err := prompt.Read(make([]byte, 1)); err != nil {
+		end()
+		return nil, err
+	}
+	return end, nil
 }
