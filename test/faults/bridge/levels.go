@@ -14,8 +14,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/test/faults/rig"
 )
 
 // needs are a program's use of the resources.
@@ -34,6 +37,16 @@ type levels map[string][4][len(resources)]level
 type level struct{ least, peak int64 }
 
 func (l level) String() string { return fmt.Sprintf("%d-%d", l.least, l.peak) }
+
+// watch takes a sample now, and another after each pause, until end.
+func (l levels) watch(ctx context.Context, quarter int, servers []*server, pause time.Duration, end time.Time) error {
+	for {
+		err := errors.Join(l.sample(ctx, quarter, servers), rig.Pause(ctx, min(pause, time.Until(end))))
+		if err != nil || !time.Now().Before(end) {
+			return err
+		}
+	}
+}
 
 func (l levels) sample(ctx context.Context, quarter int, servers []*server) error {
 	for _, s := range servers {

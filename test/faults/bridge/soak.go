@@ -77,7 +77,7 @@ func soak(ctx context.Context, dir string, p rig.Programs, d time.Duration) erro
 				return err
 			}
 		}
-		if err := errors.Join(c.publish(ctx), peaks.sample(ctx, quarter, c.servers()), rig.Pause(ctx, time.Until(next))); err != nil {
+		if err := errors.Join(c.publish(ctx), peaks.watch(ctx, quarter, c.servers(), samplePause(n), next)); err != nil {
 			return err
 		}
 	}
@@ -164,11 +164,21 @@ func (c *company) openPlant(ctx context.Context, dir, program string, i int) err
 	return errors.Join(err, p.data.subscribe(ctx), p.commands.subscribe(ctx))
 }
 
+func hasCut(n int) bool { return n%cutEvery >= cutEvery-cutRounds }
+
+// samplePause returns the time between the samples of round n. In a cut, the edges' dials peak for less than a round.
+func samplePause(n int) time.Duration {
+	if hasCut(n) {
+		return time.Second
+	}
+	return round
+}
+
 // cut sets the lines for round n. The cuts take each line in turn, and then all at once.
 func (c *company) cut(n int) {
 	turn := n / cutEvery % (len(c.lines) + 1)
 	for i, line := range c.lines {
-		line.SetBlackhole(n%cutEvery >= cutEvery-cutRounds && (turn == i || turn == len(c.lines)))
+		line.SetBlackhole(hasCut(n) && (turn == i || turn == len(c.lines)))
 	}
 }
 
