@@ -82,7 +82,7 @@ func (r *Reducer) findLast() (e *entry, isNew bool) {
 		}
 		r.ForgetLast()
 	}
-	e = &entry{lastSent: lastSent{samples: make([]sample, r.width())}}
+	e = &entry{lastSent: &lastSent{samples: make([]sample, r.width())}}
 	r.insert(&r.lasts, e)
 	return e, true
 }

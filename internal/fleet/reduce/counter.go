@@ -25,6 +25,12 @@ var (
 	firstLeap = decimal.Whole(1000).Sum() // the limit of a counter that has never risen
 )
 
+// counter is what a rule with stats=increase remembers of a subject and key.
+type counter struct {
+	bases   []base   // one for each field
+	outages []outage // if it may get history; the oldest first
+}
+
 // base is what a counter's next reading is measured from. It outlasts windows.
 type base struct {
 	known bool
@@ -74,7 +80,7 @@ func (r *Reducer) countSteps(m *Reading, o *observation, w *window) {
 			r.noteSpoilt(1 << counterSlot)
 			return
 		}
-		e = &entry{bases: make([]base, len(o.fields))}
+		e = &entry{counter: &counter{bases: make([]base, len(o.fields))}}
 		r.insert(&r.counters, e)
 	}
 	for i, f := range o.fields {

@@ -82,9 +82,10 @@ func (r *Reducer) decodeEntry(key string, value []byte) (e *entry, kind entryKin
 	case kind == windowEntry && r.rule.Every > 0:
 		r.decodeWindow(e, &in)
 	case kind == lastEntry && r.rule.Changes:
+		e.lastSent = &lastSent{}
 		e.lastSent.decode(&in, r.width())
 	case kind == counterEntry && r.rule.Stats&rule.Increase != 0:
-		e.bases = make([]base, r.width())
+		e.counter = &counter{bases: make([]base, r.width())}
 		for i := range e.bases {
 			e.bases[i].decode(&in)
 		}

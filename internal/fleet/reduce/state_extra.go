@@ -20,13 +20,22 @@ const maxOrphans = 256
 // record would be full far sooner, and the edge would write more often.
 const maxLeap = (5+len(doubt{}))*decimal.MaxEncoded + 1
 
+// knownCounter is empty for an entry of another kind.
+func (e *entry) knownCounter() counter {
+	if e.counter == nil {
+		return counter{}
+	}
+	return *e.counter
+}
+
 func (e *entry) hasLeaps() bool {
-	for i := range e.bases {
-		if e.bases[i].mark != nil || e.bases[i].dip != nil {
+	c := e.knownCounter()
+	for i := range c.bases {
+		if c.bases[i].mark != nil || c.bases[i].dip != nil {
 			return true
 		}
 	}
-	return e.flaws != nil || len(e.outages) > 0
+	return e.flaws != nil || len(c.outages) > 0
 }
 
 // maxExtra bounds the [Change] of an entry's extra, without its leaps.
@@ -44,7 +53,7 @@ func (r *Reducer) maxExtra(kind entryKind) int {
 // takeExtra adds the extra of an entry to the batch, given the entry's own change.
 func (r *Reducer) takeExtra(b *Batch, e *entry, c Change) {
 	var extra []byte
-	if !e.removed && (e.bases != nil || e.flaws != nil) {
+	if !e.removed && (e.counter != nil || e.flaws != nil) {
 		r.text = e.encodeExtra(binary.AppendUvarint(r.text[:0], uint64(crc32.ChecksumIEEE(c.Value))))
 		extra = bytes.Clone(r.text)
 	}
@@ -83,20 +92,20 @@ func (r *Reducer) LoadExtras(extras iter.Seq2[string, []byte], entryOf func(key 
 }
 
 func (e *entry) encodeExtra(b []byte) []byte {
-	for i := range e.bases {
-		b = e.bases[i].history.encode(b)
+	c, f := e.knownCounter(), e.knownFlaws()
+	for i := range c.bases {
+		b = c.bases[i].history.encode(b)
 	}
-	f := e.knownFlaws()
 	b = appendFlag(appendFlag(b, f.clockBack), f.doubts != nil)
 	for i := range f.doubts {
 		b = f.doubts[i].encode(b)
 	}
-	return encodeOutages(b, e.outages)
+	return encodeOutages(b, c.outages)
 }
 
 // decodeExtra ignores further bytes, so that a later version can add some.
 func (e *entry) decodeExtra(in *varint.Reader, width int) {
-	histories := make([]history, len(e.bases))
+	histories := make([]history, len(e.knownCounter().bases))
 	for i := range histories {
 		histories[i].decode(in)
 	}
@@ -111,7 +120,9 @@ func (e *entry) decodeExtra(in *varint.Reader, width int) {
 	if in.Failed() {
 		return
 	}
-	e.outages = outages
+	if e.counter != nil {
+		e.outages = outages
+	}
 	for i, h := range histories {
 		e.bases[i].history = h
 	}

@@ -11,12 +11,11 @@ type entry struct {
 	due   int64
 	order uint64
 
-	window          // with "every"
-	lastSent        // with "changes"
-	bases    []base // with stats=increase; one for each field
-	birth    *birth // with read=sparkplug
-
-	outages []outage // of a counter that may get history, the oldest first
+	// Only the part of the entry's kind is set. The pointers keep the other kinds' entries small.
+	window           // with "every"
+	*lastSent        // with "changes"
+	*counter         // with stats=increase
+	birth     *birth // with read=sparkplug
 
 	index                    int32 // in the queue
 	changed, stored, removed bool
