@@ -34,6 +34,7 @@ func TestReleasedOptions(t *testing.T) {
 	for v, want := range map[Version]string{
 		Version04: "prefix origin keep on_full outbox reduce priority schedule max_bytes no_retain",
 		Version05: "duplicate_window protect deliver",
+		Version06: "expect_each as",
 	} {
 		var keys []string
 		for _, o := range Options {

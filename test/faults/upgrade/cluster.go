@@ -44,7 +44,7 @@ func runFilledCluster(ctx context.Context, s setup) error {
 			}
 			if isNew[n] = step.program == s.now.Hub; err == nil && isNew[n] {
 				mixed := slices.ContainsFunc(c.Nodes, func(n *rig.Node) bool { return !isNew[n] })
-				err = errors.Join(checkReconcile(ctx, c, n, mixed), checkNewCommands(ctx, c, n, mixed && s.old.version < v05))
+				err = errors.Join(checkReconcile(ctx, c, n, s.old.version, mixed), checkNewCommands(ctx, c, n, mixed && s.old.version < v05))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w\nthe node's log is in %s", step.name, err, c.Dir)

@@ -246,7 +246,13 @@ func sell(ctx context.Context, s *rig.Site, lose bool) error {
 }
 
 // checkReconcile asks a new node of a cluster. It must ask for the upgrade of the others, or else answer.
-func checkReconcile(ctx context.Context, c *rig.Cluster, n *rig.Node, mixed bool) error {
+func checkReconcile(ctx context.Context, c *rig.Cluster, n *rig.Node, old version, mixed bool) error {
+	if old >= v06 { // the old nodes have kept the books
+		return rig.Retry(ctx, func(ctx context.Context) error {
+			_, err := rig.Output(ctx, c.Program, "reconcile", "-c", c.Config(n))
+			return err
+		})
+	}
 	want := "before the records began"
 	if mixed {
 		want = "upgrade "

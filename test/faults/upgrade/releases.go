@@ -21,6 +21,7 @@ const (
 	v03         // adds plans, live subjects, mirrors, sources, snapshots, MQTT and schedules
 	v04         // adds rules, compression and upgrades from the hub
 	v05         // adds the fleet file, conditions, deliver, protect and moves between clusters
+	v06         // adds complete periods, sites and Sparkplug
 )
 
 func (v version) String() string { return fmt.Sprintf("0.%d", int(v)) }
@@ -39,6 +40,7 @@ var releases = []*released{
 	{version: v03, commit: "3560237"},
 	{version: v04, commit: "bb29d45a"},
 	{version: v05, commit: "07dda017"},
+	{version: v06, commit: "88d87039"},
 }
 
 func (v version) release() *released { return releases[v-v01] }

@@ -45,6 +45,10 @@ func surroundSite(s sites) {
 	plant := s.StartHub("hull", s.now.Hub, 1)
 	s.Run(plant, "join", s.Invite(plant))
 	gateway := s.AddGateway(plant, s.old.Edge, "press")
+	if s.old.version >= v06 {
+		upgradeOffice(s, plant, gateway.EdgeURL())
+		return
+	}
 	s.OpenTill(tiers.Origin{Edge: "hull", Prefix: "hull.press", Flat: true}, gateway.EdgeURL())
 	s.Sell()
 	s.AwaitRows()
@@ -60,6 +64,17 @@ func surroundSite(s sites) {
 	s.wantRefusal(s.Office, s.Office.Nodes[0], "nested origins")
 	s.Sell()
 	s.Audit(plant)
+}
+
+// upgradeOffice continues surroundSite for a release that knows sites.
+func upgradeOffice(s sites, plant *rig.Region, gateway string) {
+	s.OpenTill(tiers.Below(plant, "press"), gateway)
+	s.Sell()
+	s.AwaitRows()
+	s.restart(s.Office, s.Office.Nodes[0], s.now.Hub)
+	s.Sell()
+	s.Audit(plant)
+	s.AwaitComplete()
 }
 
 // joinUpgradedHub makes a site of a filled hub. After `hub leave`, the release serves it again.

@@ -10,8 +10,8 @@ import (
 
 // The last release, from which the tests upgrade. [rig.Unpack] gets its source.
 const (
-	FormerVersion = "0.5.0"
-	FormerCommit  = "07dda017"
+	FormerVersion = "0.6.0"
+	FormerCommit  = "88d87039"
 )
 
 // Go runs the go command in a directory.
