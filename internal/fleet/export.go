@@ -77,6 +77,13 @@ type ExportReport struct {
 }
 
 // ExportRecord is what the hub remembers about an export. It outlasts each report.
+//
+// The export's ledger is the edge's own plus Carried, and the ledgers in Replaced are a part of Carried. Who counts
+// what the hub's stream has lost depends on the device:
+//
+//	present, with an accepted offer  the edge does, in its own ledger
+//	present, without one             the hub does, by Held, in Missing
+//	replaced                         the hub does, in the same fields of its entry in Replaced
 type ExportRecord struct {
 	// Carried holds the counts in Ledger that the hub remembers but the edge does not. They date
 	// from hardware that was replaced, from an older version of the edge, or from before the edge

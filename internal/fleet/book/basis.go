@@ -101,7 +101,8 @@ func condense(list []Finding, n int) []Finding {
 	}
 	distance := func(i int) time.Duration { return list[i].Since.Sub(list[i-1].Until) }
 	slices.SortStableFunc(joints, func(i, j int) int {
-		return cmp.Or(slices.Index(States, list[i].State)-slices.Index(States, list[j].State), cmp.Compare(distance(i), distance(j)))
+		byState := slices.Index(States, list[i].State) - slices.Index(States, list[j].State)
+		return cmp.Or(byState, cmp.Compare(distance(i), distance(j)))
 	})
 	chosen := make([]bool, len(list))
 	for _, i := range joints[:min(len(joints), max(len(list)-n, 0))] {
@@ -122,7 +123,10 @@ func mergeWhere(list []Finding, selects func(i int, previous, f *Finding) bool) 
 			continue
 		}
 		m := &merged[n-1]
-		m.Interval, m.Missing, m.Reopens, m.Found = m.join(f.Interval), sum(m.Missing, f.Missing), m.Reopens || f.Reopens, fleet.Later(m.Found, f.Found)
+		m.Interval = m.join(f.Interval)
+		m.Missing = sum(m.Missing, f.Missing)
+		m.Reopens = m.Reopens || f.Reopens
+		m.Found = fleet.Later(m.Found, f.Found)
 		if m.Signature != f.Signature {
 			m.Signature = atSite(fleet.Later(m.At, f.At))
 		}

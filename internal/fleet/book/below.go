@@ -44,7 +44,8 @@ func (b *Book) takeBasis(now time.Time, l *Line, a *answer) {
 	if l.Below == nil {
 		l.Below = &below{}
 		if a.basis.Trimmed && l.Since.Before(a.asked) { // no ledger has counted what was gone before the export began
-			l.Below.Findings = []Finding{{Period: Period{Interval: Interval{l.Since, a.asked}, State: Unknown, Cause: Trimmed}, Found: b.foundAt(now)}}
+			trimmed := Period{Interval: Interval{l.Since, a.asked}, State: Unknown, Cause: Trimmed}
+			l.Below.Findings = []Finding{{Period: trimmed, Found: b.foundAt(now)}}
 		}
 	}
 	if l.withdraws(a) {
@@ -117,7 +118,10 @@ func (l *Line) decodeBasis(a *answer) (list []Finding) {
 // decodePeriod returns a period that is safe to store and to show. One that makes no sense leaves all time unknown.
 func decodePeriod(doc []byte) (p Period) {
 	plausible := func(t time.Time) bool { return t.IsZero() || t.Year() >= 1970 && t.Year() < 9000 }
-	if json.Unmarshal(doc, &p) != nil || !slices.Contains(States, p.State) || p.State == Waiting || !plausible(p.Since) || !plausible(p.Until) || !plausible(p.At) {
+	err := json.Unmarshal(doc, &p)
+	knownState := slices.Contains(States, p.State) && p.State != Waiting
+	dated := plausible(p.Since) && plausible(p.Until) && plausible(p.At)
+	if err != nil || !knownState || !dated {
 		return Period{State: Unknown}
 	}
 	if p.Cause == Ended || (p.Cause != "" || p.State == Gap) && p.Cause.Text() == string(p.Cause) { // unknown causes would never merge
@@ -129,7 +133,8 @@ func decodePeriod(doc []byte) (p Period) {
 		}
 		return r
 	}
-	p.Since, p.Until, p.At, p.By, p.Reason = Stamp(p.Since), Stamp(p.Until), Stamp(p.At), strings.Map(clean, p.By), strings.Map(clean, p.Reason)
+	p.Since, p.Until, p.At = Stamp(p.Since), Stamp(p.Until), Stamp(p.At)
+	p.By, p.Reason = strings.Map(clean, p.By), strings.Map(clean, p.Reason)
 	return p
 }
 
@@ -164,7 +169,9 @@ func revise(now time.Time, old, news []Finding) []Finding {
 
 // partOf reports whether f says nothing worse than old.
 func (f *Finding) partOf(old Finding) bool {
-	return sameKind(f, &old) && old.join(f.Interval) == old.Interval && (old.Missing == nil || f.Missing != nil && *f.Missing <= *old.Missing)
+	within := old.join(f.Interval) == old.Interval
+	lacksNoMore := old.Missing == nil || f.Missing != nil && *f.Missing <= *old.Missing
+	return sameKind(f, &old) && within && lacksNoMore
 }
 
 // firstFilled returns the earliest time that was a gap or closed, and whose messages have now reached the site.
@@ -172,7 +179,9 @@ func firstFilled(old, next []Finding) (since time.Time, ok bool) {
 	before := layOut(old, nil)
 	for _, p := range layOut(next, nil) {
 		for _, was := range before {
-			if (p.State == Complete || p.State == Assumed) && (was.State == Gap || was.State == Closed) && was.Overlaps(p.Interval) {
+			arrived := p.State == Complete || p.State == Assumed
+			lacked := was.State == Gap || was.State == Closed
+			if arrived && lacked && was.Overlaps(p.Interval) {
 				return fleet.Later(p.Since, was.Since), true
 			}
 		}
@@ -196,7 +205,9 @@ func (l *Line) findingsBelow() (list []Finding) {
 
 // hasEdges reports whether edges may hold messages for the export of a site.
 func (l *Line) hasEdges(e *fleet.Edge) bool {
-	return e.Site && l.ran() && (l.Below == nil || l.Below.Books > 0 || l.through().Equal(l.Since) || l.reopened())
+	mayHaveEdges := l.Below == nil || l.Below.Books > 0
+	unmarked := l.through().Equal(l.Since) || l.reopened()
+	return e.Site && l.ran() && (mayHaveEdges || unmarked)
 }
 
 // delayBelow returns what a site says about its delay, or zero.

@@ -85,8 +85,11 @@ func (b *Book) Admit(device string, joined time.Time) *Line {
 	l := &Line{Device: device, Since: b.Began}
 	if n := len(b.Lines); n == 0 {
 		l.Joined = Stamp(joined)
-	} else if l.Since = b.Lines[n-1].through(); !joined.IsZero() { // a restored hub may have forgotten an earlier join
-		l.Since = fleet.Earlier(l.Since, Stamp(joined))
+	} else {
+		l.Since = b.Lines[n-1].through()
+		if !joined.IsZero() { // a restored hub may have forgotten an earlier join
+			l.Since = fleet.Earlier(l.Since, Stamp(joined))
+		}
 	}
 	l.Reached = l.Since
 	b.makeRoom()

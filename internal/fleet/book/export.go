@@ -14,7 +14,8 @@ func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet
 	diverts := slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return !x.Retired && slices.Contains(b.divertedTo, x.To) })
 	collected := !l.Out.IsZero()
 	l.link.lacksExport = !runs
-	if !runs && !collected && (b.Intent == planned || b.Intent == "" && !l.ran()) { // it is still to come
+	expected := b.Intent == planned || b.Intent == "" && !l.ran()
+	if !runs && !collected && expected { // it is still to come
 		if diverts || b.takenElsewhere(e) { // under a plan that the hub has undone or forgotten
 			b.add(b.newGap(now, l, ExportEnded, nil))
 		}

@@ -19,7 +19,8 @@ const maxEntries = 1000
 // newGap returns a gap of a line from its last mark until now.
 func (b *Book) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap {
 	since := l.through()
-	p := Period{Interval: Interval{since, fleet.Later(now, since.Add(time.Microsecond))}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
+	until := fleet.Later(now, since.Add(time.Microsecond))
+	p := Period{Interval: Interval{since, until}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
 	b.Touch(Event)
 	return gap{Finding: Finding{Period: p, Found: b.foundAt(now), Device: l.Device}}
 }
@@ -107,7 +108,8 @@ func (b *Book) closed(g *gap) bool {
 			own = append(own, *c)
 		}
 	}
-	return len(own) > 0 && !slices.ContainsFunc(applyClosures([]Finding{g.Finding}, own), func(f Finding) bool { return f.State == Gap })
+	open := func(f Finding) bool { return f.State == Gap }
+	return len(own) > 0 && !slices.ContainsFunc(applyClosures([]Finding{g.Finding}, own), open)
 }
 
 // openGaps returns the gaps that are neither filled nor closed.

@@ -9,6 +9,23 @@ import (
 )
 
 // Line is one computer's part of a book.
+//
+// After [Book.Judge] it is in one of these states:
+//
+//	state       End                      Out   Doubt  its time after the last mark
+//	current     ""                       zero  nil    waits
+//	leaving     ""                       set   nil    waits: it is linked, is collected, or has returned
+//	doubted     ""                       set   set    is a gap, and then waits
+//	ended       farewell, signed, moved  set   nil    ends at Reached, or with Signed
+//	unexported  unexported               any   nil    likewise
+//
+// Two fields are independent of the state. Lack begins only in the last three states, and the next mark ends it.
+// Mute makes waiting time unknown.
+//
+// Invariants:
+//   - The marks ascend, and through() <= Reached.
+//   - Signed != nil if End == signed, and Signed == nil if End == "".
+//   - Doubt and Lack are in the state [Gap], and Lack has a count. A filled one moves to [Book.Gaps].
 type Line struct {
 	Device string    `json:"device"`
 	Since  time.Time `json:"since,omitzero"`  // it answers for the time from here
@@ -96,7 +113,8 @@ func (l *Line) gaps() (list []*gap) {
 }
 
 func (l *Line) addMark(m mark) {
-	if n := len(l.Marks); n > 1 && l.Marks[n-1].Through.Truncate(day).Equal(l.Marks[n-2].Through.Truncate(day)) {
+	dayOf := func(i int) time.Time { return l.Marks[i].Through.Truncate(day) }
+	if n := len(l.Marks); n > 1 && dayOf(n-1).Equal(dayOf(n-2)) {
 		l.Marks = l.Marks[:n-1]
 	}
 	l.Marks = append(slices.Delete(l.Marks, 0, max(len(l.Marks)-keptDays, 0)), m)
@@ -192,7 +210,8 @@ func (l *Line) deliveredIn(other *Book) bool {
 
 // doubt opens or extends the gap of a computer that has left no last report.
 func (b *Book) doubt(now time.Time, l *Line, s *Standing) {
-	until := fleet.Later(fleet.Later(l.Out, Stamp(s.Dialed)), fleet.Later(l.Seen, l.Reached.Add(time.Microsecond)))
+	lastAlive := fleet.Later(l.Seen, Stamp(s.Dialed))
+	until := fleet.Later(fleet.Later(l.Out, lastAlive), l.Reached.Add(time.Microsecond))
 	if l.Doubt == nil {
 		l.Doubt = new(b.newGap(now, l, s.Cause, nil))
 		l.Doubt.Interval = Interval{l.Reached, until}

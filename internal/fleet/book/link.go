@@ -50,7 +50,9 @@ func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
 	rows := b.rows(e)
 	whole := e.Marking.Whole
 	if !e.Marking.Offered {
-		whole = (e.Stopped || e.Seen.Sub(e.Connected) >= calmFor) && !slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.Inferred })
+		hadTime := e.Stopped || e.Seen.Sub(e.Connected) >= calmFor
+		unreported := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.Inferred })
+		whole = hadTime && !unreported
 	}
 	if runs := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return !x.Retired }); runs && l.End == unexported {
 		b.reopen(now, l)
@@ -117,7 +119,9 @@ func (b *Book) rows(e *fleet.Edge) (rows []*fleet.Export) {
 
 // holdsMessages reports whether an export may have messages that have neither arrived nor count as lost.
 func holdsMessages(x *fleet.Export) bool {
-	return x.Waiting > 0 || x.Ledger == nil || x.Ledger.Readings.Open > 0 || x.Provisional && !x.Retired
+	uncounted := x.Ledger == nil
+	inDoubt := x.Provisional && !x.Retired
+	return x.Waiting > 0 || uncounted || x.Ledger.Readings.Open > 0 || inDoubt
 }
 
 // stoppedEmpty reports whether a link has ended by a clean stop, and its last report shows nothing left.
@@ -144,7 +148,8 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 			return fleet.Mark{Asked: assumed, Through: assumed.Add(-longestWindow(x))}
 		}
 	}
-	a := answer{asked: l.Seen, through: l.Seen, ahead: min(max(e.Clock, -time.Minute), time.Minute).Truncate(time.Second)}
+	ahead := min(max(e.Clock, -time.Minute), time.Minute).Truncate(time.Second)
+	a := answer{asked: l.Seen, through: l.Seen, ahead: ahead}
 	if e.Clock < -time.Minute { // the hub's clock may be the wrong one, and must not complete the future
 		a.through = a.through.Add(e.Clock)
 	}
@@ -153,7 +158,8 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 			continue
 		}
 		m := markOf(x)
-		if x.Provisional || m.Asked.IsZero() || e.Site && (m.Basis == nil || m.Basis.Void) {
+		baseless := e.Site && (m.Basis == nil || m.Basis.Void)
+		if x.Provisional || m.Asked.IsZero() || baseless {
 			return
 		}
 		if e.Site {
@@ -162,7 +168,9 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 			}
 			a.basis = m.Basis
 		}
-		a.asked, a.through, a.offered = fleet.Earlier(a.asked, Stamp(m.Asked)), fleet.Earlier(a.through, Stamp(m.Through)), a.offered || x.Accepted
+		a.asked = fleet.Earlier(a.asked, Stamp(m.Asked))
+		a.through = fleet.Earlier(a.through, Stamp(m.Through))
+		a.offered = a.offered || x.Accepted
 	}
 	a.final = !final.IsZero() && !a.asked.Before(fleet.Earlier(Stamp(final), l.Seen))
 	if a.final && !slices.ContainsFunc(rows, holdsMessages) {
@@ -170,7 +178,9 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 		l.prove(e, l.Stopped)
 		b.Touch(Event)
 	}
-	if (a.through.After(l.through()) || l.revises(&a)) && (a.final || !a.asked.Before(l.link.void)) {
+	news := a.through.After(l.through()) || l.revises(&a)
+	valid := a.final || !a.asked.Before(l.link.void)
+	if news && valid {
 		l.link.answer = a
 		l.prove(e, a.through)
 	}
@@ -179,7 +189,8 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 // assume returns a time by which an edge without marks seems to have delivered everything, or zero.
 func (l *Line) assume(e *fleet.Edge, rows []*fleet.Export, asked time.Time) time.Time {
 	troubled := func(x *fleet.Export) bool {
-		return x.Waiting > 0 || !e.Stopped && (x.Paused != "" || x.Error != "" && x.Occurred.IsZero())
+		fails := x.Error != "" && x.Occurred.IsZero()
+		return x.Waiting > 0 || !e.Stopped && (x.Paused != "" || fails)
 	}
 	switch {
 	case slices.ContainsFunc(rows, troubled):

@@ -178,10 +178,12 @@ func applyClosures(findings []Finding, closures []Closure) []Finding {
 			} else if c.Unknown { // without a cause, a sink would still expect its messages
 				f.Cause = cmp.Or(f.Cause, Unproven)
 			}
-			if before.Until = c.Since; before.Since.Before(c.Since) {
+			before.Until = c.Since
+			if before.Since.Before(c.Since) {
 				findings = append(findings, before)
 			}
-			if after.Since = c.Until; !c.Until.IsZero() && after.endsAfter(c.Until) {
+			after.Since = c.Until
+			if !c.Until.IsZero() && after.endsAfter(c.Until) {
 				findings = append(findings, after)
 			}
 		}

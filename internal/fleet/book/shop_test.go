@@ -3,6 +3,7 @@ package book
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -125,6 +126,29 @@ func (s *shop) scan() {
 		s.Judge(s.now, l, &pc.Standing)
 	}
 	s.Check(s.now, &s.stream)
+	for _, l := range s.Lines {
+		s.checkInvariants(l)
+	}
+}
+
+// checkInvariants checks what the comment of [Line] says.
+func (s *shop) checkInvariants(l *Line) {
+	out, ended := !l.Out.IsZero(), l.End != ""
+	byTime := func(a, b mark) int { return a.Through.Compare(b.Through) }
+	for rule, holds := range map[string]bool{
+		"a doubted line is out, and has not ended": l.Doubt == nil || out && !ended,
+		"only an export's end ends a current line": !ended || out || l.End == unexported,
+		"the marks ascend":                         slices.IsSortedFunc(l.Marks, byTime),
+		"no mark passes Reached":                   !l.through().After(l.Reached),
+		"a signed line has its signature":          l.End != signed || l.Signed != nil,
+		"an open line has no signature":            ended || l.Signed == nil,
+		"its gaps are open":                        !slices.ContainsFunc(l.gaps(), func(g *gap) bool { return g.State != Gap }),
+		"a lack has a count":                       l.Lack == nil || l.Lack.Missing != nil,
+	} {
+		if !holds {
+			s.t.Fatalf("broken: %s: %s", rule, s.record())
+		}
+	}
 }
 
 // step lets an hour pass, and compares the periods.

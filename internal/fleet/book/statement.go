@@ -31,7 +31,10 @@ type Statement struct {
 
 // Statement returns the book's statement. It shares no changing memory with the book.
 func (b *Book) Statement() Statement {
-	s := Statement{Name: b.Name, Epoch: b.epoch, Began: b.Began, Marks: map[string]time.Time{}, Closures: slices.Clone(b.Closures)}
+	s := Statement{
+		Name: b.Name, Epoch: b.epoch, Began: b.Began,
+		Marks: map[string]time.Time{}, Closures: slices.Clone(b.Closures),
+	}
 	for i := range b.Gaps {
 		s.Findings = append(s.Findings, b.Gaps[i].Finding)
 	}
@@ -119,7 +122,8 @@ func (l *Line) delay() Delay {
 // mergeFindings joins the statements of one name. Where a computer has moved, its later mark in one cluster ends
 // what another still expects of it.
 func mergeFindings(statements []Statement) (all []Finding) {
-	if !slices.ContainsFunc(statements, func(s Statement) bool { return len(s.Marks)+len(s.Pending)+len(s.Findings) > 0 }) {
+	speaks := func(s Statement) bool { return len(s.Marks)+len(s.Pending)+len(s.Findings) > 0 }
+	if !slices.ContainsFunc(statements, speaks) {
 		return []Finding{{Period: Period{State: Unknown}}}
 	}
 	unknown := func(since, until time.Time) {
@@ -160,7 +164,8 @@ func Awaited(statements []Statement, within Interval) bool {
 	findings := applyClosures(mergeFindings(statements), closuresOf(statements))
 	return slices.ContainsFunc(findings, func(f Finding) bool {
 		ends := func(g Finding) bool { // a signature for this gap ends the computer's line
-			return g.State == Gap && g.Device == f.Device && (g.Cause == Replaced || g.Cause == Revoked) && g.Overlaps(within)
+			noFarewell := g.Cause == Replaced || g.Cause == Revoked
+			return g.State == Gap && g.Device == f.Device && noFarewell && g.Overlaps(within)
 		}
 		return f.Overlaps(within) && (f.unknownAtSite() || f.State == Waiting && !slices.ContainsFunc(findings, ends))
 	})
@@ -199,7 +204,8 @@ func (b *Book) Summary() fleet.Completeness {
 			latest = g
 		}
 	}
-	if c.OpenGaps = len(joinGaps(open)); latest != nil {
+	c.OpenGaps = len(joinGaps(open))
+	if latest != nil {
 		c.Alarm = new(b.alarm(latest))
 	}
 	return c
@@ -226,6 +232,7 @@ func (b *Book) Exact(replaced []string) bool {
 		if l == nil {
 			return !b.Began.IsZero() // it has never had the export, unless it precedes the book
 		}
-		return l.End == "" && l.Doubt != nil || l.End == signed || l.reopened() || l.Mute
+		doubted := l.End == "" && l.Doubt != nil
+		return doubted || l.End == signed || l.reopened() || l.Mute
 	})
 }

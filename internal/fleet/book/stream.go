@@ -66,7 +66,10 @@ func (b *Book) dropMarks(l *Line, s *Stream) {
 	}
 	l.Marks = l.Marks[:n]
 	for i := range b.Gaps { // the edge may have reported its loss before this check
-		if g := &b.Gaps[i]; g.Device == l.Device && g.State == Gap && g.endsAfter(before) && g.Cause != Clock && g.Cause != ExportEnded {
+		g := &b.Gaps[i]
+		ownGap := g.Device == l.Device && g.State == Gap
+		counted := g.Cause != Clock && g.Cause != ExportEnded
+		if ownGap && g.endsAfter(before) && counted {
 			g.Since = fleet.Earlier(g.Since, l.through())
 		}
 	}
@@ -110,7 +113,7 @@ func (b *Book) recheck(now time.Time, l *Line, s *Stream, share uint64) {
 		b.mark(l, l.Reached, s, share)
 		b.Touch(Event)
 	case s.Epoch == 0:
-	case l.Lack == nil || lacks > *l.Lack.Missing || l.through().Before(l.Lack.Since) || !l.Lack.Until.Equal(l.Reached):
+	case l.Lack == nil || l.outgrowsLack(lacks):
 		l.Lack = new(b.newGap(now, l, lackCause(share), &lacks))
 		l.Lack.Until = l.Reached
 	case lacks < *l.Lack.Missing:
@@ -119,12 +122,19 @@ func (b *Book) recheck(now time.Time, l *Line, s *Stream, share uint64) {
 	}
 }
 
+// outgrowsLack reports whether l.Lack no longer has the count or the time of what the stream lacks.
+func (l *Line) outgrowsLack(lacks uint64) bool {
+	sameTime := !l.through().Before(l.Lack.Since) && l.Lack.Until.Equal(l.Reached)
+	return lacks > *l.Lack.Missing || !sameTime
+}
+
 // accept turns the answer of a computer into a mark, if the stream bears it out.
 func (b *Book) accept(now time.Time, l *Line, s *Stream, share uint64) {
 	a := l.link.answer
 	lacks := l.lacks(share, a.offered)
 	stale := a.asked.Before(s.Since) && !a.final || a.offered && s.Epoch == 0
-	if stale || lacks > 0 && (s.Epoch == 0 || !s.Settled || !l.link.online) {
+	premature := s.Epoch == 0 || !s.Settled || !l.link.online
+	if stale || lacks > 0 && premature {
 		l.link.answer = answer{} // a linked computer repeats it
 		return
 	}

@@ -9,6 +9,10 @@ import (
 )
 
 // tally has the last figures of a computer's ledgers. A book uses only their changes.
+//
+// Losses is nil until the computer first reports the export, and never again. Each loss in it has had its gap, or
+// precedes the line. The stream owes the computer Stored - Foreign messages. Stored follows each report, and Foreign
+// and Held follow the marks, so Foreign may exceed Stored in between.
 type tally struct {
 	Losses   map[string]losses `json:"losses,omitempty"` // by [fleet.Export.Key]
 	Mistimed time.Time         `json:"mistimed,omitzero"`
@@ -40,7 +44,8 @@ func (t *tally) ran() bool { return t.Losses != nil }
 func (t *tally) sameLosses(o *tally) bool { return maps.EqualFunc(t.Losses, o.Losses, losses.equal) }
 
 func (a losses) equal(b losses) bool {
-	return a.Epoch == b.Epoch && a.Reused == b.Reused && a.Unknown == b.Unknown && a.Uncounted.Equal(b.Uncounted) && maps.Equal(a.Counts, b.Counts)
+	sameDoubts := a.Unknown == b.Unknown && a.Uncounted.Equal(b.Uncounted)
+	return a.Epoch == b.Epoch && a.Reused == b.Reused && sameDoubts && maps.Equal(a.Counts, b.Counts)
 }
 
 // lossesOf returns a ledger's losses. Unless before is zero, it takes only those that precede it.
