@@ -47,7 +47,9 @@ func (o *Observer) watchEdges(ctx context.Context) {
 // watchBooks passes the hub's questions down.
 func (o *Observer) watchBooks(ctx context.Context) {
 	for retry.Sleep(ctx, surveyStep) {
-		if s, m := o.session.Load(), o.marker.Load(); s != nil && m != nil && s.Context().Err() == nil {
+		s, m := o.session.Load(), o.marker.Load()
+		linked := s != nil && m != nil && s.Context().Err() == nil
+		if linked {
 			m.Survey(ctx)
 		}
 	}
@@ -103,14 +105,16 @@ func cleanBelow(b fleet.Below) *fleet.Below {
 	b.Edges, b.Failing, b.States = max(b.Edges, 0), max(b.Failing, 0), maps.Clone(b.States)
 	maps.DeleteFunc(b.States, func(s fleet.State, n int) bool { return n <= 0 || !slices.Contains(fleet.States, s) })
 	for _, t := range []*time.Time{&b.Lost.Last, &b.Lost.Heard} {
-		if *t = t.UTC(); !plausible(*t) {
+		*t = t.UTC()
+		if !plausible(*t) {
 			*t = time.Time{}
 		}
 	}
 	b.Worst = slices.Clone(b.Worst[:min(len(b.Worst), fleet.MaxWorst)])
 	for i := range b.Worst {
 		e := &b.Worst[i]
-		if e.Name = display.Shorten(display.Readable(e.Name), maxName); !slices.Contains(fleet.States, e.State) {
+		e.Name = display.Shorten(display.Readable(e.Name), maxName)
+		if !slices.Contains(fleet.States, e.State) {
 			e.State = fleet.Check
 		}
 		if !cmp.Or(e.Code, health.Other).Known() {

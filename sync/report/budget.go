@@ -8,7 +8,9 @@ func budgetChange(was, is *fleet.Budget) int {
 	switch {
 	case was == nil && is == nil:
 		return unchanged
-	case was == nil, is == nil, was.Budget != is.Budget, was.Own != is.Own, was.StopsBulk() != is.StopsBulk(), was.StopsLive() != is.StopsLive():
+	case was == nil, is == nil, was.Budget != is.Budget, was.Own != is.Own:
+		return urgent
+	case was.StopsBulk() != is.StopsBulk(), was.StopsLive() != is.StopsLive():
 		return urgent
 	case was.Percent() != is.Percent():
 		return minor

@@ -82,7 +82,9 @@ func (t *Collector) onReport(rest []byte) error {
 			r.Errors[i].Text = display.Readable(r.Errors[i].Text)
 		}
 		t.edge = &fleet.EdgeReport{
-			Disk: *cmp.Or(r.Disk, &fleet.Disk{Free: -1}), Zone: r.Zone % (24 * 60 * 60), Budget: acceptBudget(r.Budget),
+			Disk:        *cmp.Or(r.Disk, &fleet.Disk{Free: -1}),
+			Zone:        r.Zone % (24 * 60 * 60),
+			Budget:      acceptBudget(r.Budget),
 			FailingCopy: display.Readable(r.FailingCopy), SharesLog: r.SharesLog,
 		}
 		t.edge.Disk.Limit = display.Printable(t.edge.Disk.Limit)
@@ -183,7 +185,8 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 				l.Stored += stored - min(l.Stored, *r.Sending)
 				l.Waiting -= min(l.Waiting, x.SinceReport) // no later report will say that these have arrived
 			}
-			if x.SetLedger(l); x.Retired && l.Waiting == 0 && !l.Recent(now) && x.KnownDamage == 0 {
+			x.SetLedger(l)
+			if x.Retired && l.Waiting == 0 && !l.Recent(now) && x.KnownDamage == 0 {
 				e.Former = append(e.Former, x)
 				continue
 			}

@@ -67,7 +67,10 @@ func (l *lookout) see(now time.Time, list health.List) {
 		if now.Sub(since[key]) < c.Code.Kind().After || !c.Fails() && c.Code.Has(health.Link) { // the hub has its own notes on the link
 			continue
 		}
-		sent := condition{Code: c.Code, Severity: c.Severity, Count: c.Count, AtLeast: c.AtLeast, Acknowledged: c.Acknowledged, Detail: bounded(c.Detail)}
+		sent := condition{
+			Code: c.Code, Severity: c.Severity,
+			Count: c.Count, AtLeast: c.AtLeast, Acknowledged: c.Acknowledged, Detail: bounded(c.Detail),
+		}
 		if !c.Last.IsZero() {
 			sent.Last = c.Last.UnixMilli()
 		}
@@ -125,7 +128,8 @@ func conditionsChange(r0, r *document) int {
 
 // grown reports whether an event has occurred between two lists.
 func grown(r0, r *document) bool {
-	return !slices.EqualFunc(r0.Conditions, r.Conditions, func(a, b condition) bool { return a.Count == b.Count && a.Last == b.Last })
+	same := func(a, b condition) bool { return a.Count == b.Count && a.Last == b.Last }
+	return !slices.EqualFunc(r0.Conditions, r.Conditions, same)
 }
 
 // acceptConditions turns a received list into one that is safe to show.
@@ -169,7 +173,9 @@ func (o *Observer) onAck(data []byte) {
 func (o *Observer) watchConditions(ctx context.Context) {
 	for retry.Sleep(ctx, 2*lookEvery) {
 		o.sending.Lock()
-		if s := o.to; s != nil && s == o.session.Load() && s.Context().Err() == nil && !s.Window().Postponed(priority.Reports) {
+		s := o.to
+		linked := s != nil && s == o.session.Load() && s.Context().Err() == nil
+		if linked && !s.Window().Postponed(priority.Reports) {
 			o.write(o.withConditions(nil, time.Now(), false))
 		}
 		o.sending.Unlock()
@@ -202,7 +208,10 @@ func (l *lookout) due(exact, along bool) bool {
 	}
 	if l.sent != nil {
 		how := conditionsChange(l.sent, l.latest)
-		wanted := how == urgent || exact && grown(l.sent, l.latest) || how == minor && (along || l.latest.at.Sub(l.sent.at) >= growthPause+growthSlack)
+		recounted := exact && grown(l.sent, l.latest)
+		overdue := l.latest.at.Sub(l.sent.at) >= growthPause+growthSlack
+		minorDue := how == minor && (along || overdue)
+		wanted := how == urgent || recounted || minorDue
 		if !wanted {
 			return false
 		}

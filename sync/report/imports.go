@@ -42,7 +42,11 @@ func (r *importReport) stalled() bool {
 func reportImports(all []fleet.Import) []importReport {
 	var stalled, pending, read []importReport
 	for _, im := range all {
-		if r := (importReport{im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost, im.Removed, im.Kept, im.Withheld, im.Repeats, im.Held, im.Emptied, im.Read}); r.stalled() {
+		r := importReport{
+			im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost,
+			im.Removed, im.Kept, im.Withheld, im.Repeats, im.Held, im.Emptied, im.Read,
+		}
+		if r.stalled() {
 			stalled = append(stalled, r)
 		} else if r.Pending > 0 || r.Kept > 0 || r.Withheld > 0 {
 			pending = append(pending, r)
@@ -64,7 +68,8 @@ func importsChange(was, is []importReport) int {
 				streams = append(streams, fmt.Sprint(r.Stream, " from ", r.Read.First))
 			}
 			if r.stalled() {
-				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", bits.Len64(r.Lost), r.Removed, r.Repeats, r.Held, r.Emptied))
+				magnitude := bits.Len64(r.Lost)
+				streams = append(streams, fmt.Sprint(r.Stream, r.Paused, r.Error != "", magnitude, r.Removed, r.Repeats, r.Held, r.Emptied))
 			}
 		}
 		slices.Sort(streams) // an import with pending messages moves up in the list
@@ -83,7 +88,10 @@ func importsChange(was, is []importReport) int {
 // show.
 func acceptImports(list []importReport) (safe []importReport) {
 	for _, r := range list[:min(len(list), maxImports)] {
-		r.Stream, r.Filter, r.Error, r.Paused = display.Readable(r.Stream), display.Readable(r.Filter), display.Readable(r.Error), display.Readable(r.Paused)
+		r.Stream = display.Readable(r.Stream)
+		r.Filter = display.Readable(r.Filter)
+		r.Error = display.Readable(r.Error)
+		r.Paused = display.Readable(r.Paused)
 		safe = append(safe, r)
 	}
 	return safe
@@ -104,7 +112,8 @@ func addImports(e *fleet.Edge, reported []importReport) {
 			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
 		im.Kept, im.Withheld, im.Repeats, im.Emptied, im.Read = r.Kept, r.Withheld, r.Repeats, r.Emptied, r.Read
-		if im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost; im.Error == "" && r.Error != "" {
+		im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost
+		if im.Error == "" && r.Error != "" {
 			im.Error, im.Held, im.Current = r.Error, r.Held, false
 		}
 	}

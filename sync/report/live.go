@@ -21,7 +21,11 @@ const maxLive = 8
 func troubled(all []fleet.Live) (list []fleet.Live) {
 	for _, l := range all {
 		if l.Problem() != "" || l.Dropped > 0 || l.AtLeast {
-			l.Refused, l.Stopped, l.DropReason, l.Msgs, l.Waiting = bounded(l.Refused), bounded(l.Stopped), bounded(l.DropReason), 0, 0
+			l.Refused = bounded(l.Refused)
+			l.Stopped = bounded(l.Stopped)
+			l.DropReason = bounded(l.DropReason)
+			l.Msgs = 0
+			l.Waiting = 0
 			l.DroppedLast = l.DroppedLast.Truncate(time.Second).UTC()
 			list = append(list, l)
 		}
@@ -59,7 +63,8 @@ func acceptLive(list []fleet.Live) []fleet.Live {
 		list[i] = fleet.Live{
 			Direction: display.Printable(l.Direction), Subject: display.Readable(l.Subject), Prefix: display.Readable(l.Prefix),
 			Refused: display.Readable(l.Refused), Stopped: display.Readable(l.Stopped),
-			Dropped: l.Dropped, DroppedAtEdge: l.Dropped, AtLeast: l.AtLeast, AtLeastAtEdge: l.AtLeast, DroppedLast: l.DroppedLast, DropReason: display.Readable(l.DropReason),
+			Dropped: l.Dropped, DroppedAtEdge: l.Dropped, AtLeast: l.AtLeast, AtLeastAtEdge: l.AtLeast,
+			DroppedLast: l.DroppedLast, DropReason: display.Readable(l.DropReason),
 		}
 	}
 	return list

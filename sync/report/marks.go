@@ -72,7 +72,8 @@ func (t *Collector) AskMark(asked time.Time) {
 		return
 	}
 	t.mu.Lock()
-	if asked = asked.Round(0); asked.After(t.answers.asked) {
+	asked = asked.Round(0)
+	if asked.After(t.answers.asked) {
 		t.answers.asked = asked
 	}
 	t.mu.Unlock()
@@ -104,14 +105,16 @@ func (a *answers) accept(m *marks, now time.Time) {
 		if a.stopping.IsZero() {
 			a.stopping = now.Round(0).UTC()
 		}
-		if m.Asked = a.stopping; len(m.Offers) == 0 {
+		m.Asked = a.stopping
+		if len(m.Offers) == 0 {
 			a.final = a.stopping
 		}
 	case m.Asked.After(a.asked), !plausible(m.Asked):
 		return
 	}
 	for _, t := range []*time.Time{&m.Through, &m.Mistimed} {
-		if *t = t.UTC(); t.After(m.Asked) {
+		*t = t.UTC()
+		if t.After(m.Asked) {
 			*t = m.Asked
 		} else if !plausible(*t) {
 			*t = time.Time{}
@@ -142,5 +145,6 @@ func (t *Collector) marking() fleet.Marking {
 		return fleet.Marking{}
 	}
 	rows := t.answers.rows
-	return fleet.Marking{Offered: true, Whole: rows != nil && *rows == len(t.exports) && !slices.Contains(t.exports, nil), Final: t.answers.final}
+	whole := rows != nil && *rows == len(t.exports) && !slices.Contains(t.exports, nil)
+	return fleet.Marking{Offered: true, Whole: whole, Final: t.answers.final}
 }

@@ -23,7 +23,8 @@ func addMQTTLoss(e *fleet.Edge, reported *fleet.MQTTLoss, now time.Time) {
 	if reported == nil {
 		return
 	}
-	loss := fleet.MQTTLoss{Msgs: reported.Msgs, AtLeast: reported.AtLeast, Last: reported.Last.Add(-e.Clock.Round(time.Minute)), Cause: display.Printable(reported.Cause)}
+	last := reported.Last.Add(-e.Clock.Round(time.Minute))
+	loss := fleet.MQTTLoss{Msgs: reported.Msgs, AtLeast: reported.AtLeast, Last: last, Cause: display.Printable(reported.Cause)}
 	if loss.Recent(now) && loss.Last.Sub(now) < 24*time.Hour { // the time comes from the edge, and may be one that JSON cannot encode
 		e.MQTTLoss = &loss
 	}

@@ -52,7 +52,8 @@ func (g *gauge) step(now time.Time, last, through uint64, steps int) {
 	} else if through > g.through {
 		g.outRate.Add(now, through-g.through, 0)
 	}
-	if g.moved = through != g.through; g.moved {
+	g.moved = through != g.through
+	if g.moved {
 		g.through, g.at = through, now
 	}
 	if over := len(g.lasts) + 1 - steps; over > 0 {
@@ -187,7 +188,9 @@ func (o *Observer) Run(ctx context.Context) {
 			if o.session.Load() != s { // Finish or another session has begun
 				return nil
 			}
-			along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping || rep.overdue(now, ping)
+			pingDue := now.Sub(since) >= ping-2*step
+			amidTraffic := busy > busySteps && now.Sub(rep.last) >= ping
+			along := moved || pingDue || amidTraffic || rep.overdue(now, ping)
 			answers := markDocuments(marker.Answers(), false, &o.periods)
 			if len(answers) > 0 { // each change of a ledger must precede them
 				along, rep.last = true, time.Time{}
@@ -353,7 +356,10 @@ func Export(s *transfer.ExportStatus, now time.Time) fleet.Export { return descr
 
 // describe converts an export's status to the fleet view. g may be nil.
 func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
-	x := fleet.Export{ExportReport: fleet.ExportReport{Stream: s.Stream, Subjects: s.Subjects, Except: s.Except, To: s.To, WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired, Paused: s.Paused}}
+	x := fleet.Export{ExportReport: fleet.ExportReport{
+		Stream: s.Stream, Subjects: s.Subjects, Except: s.Except, To: s.To,
+		WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired, Paused: s.Paused,
+	}}
 	x.Activity, x.Reduce = s.Activity, s.Reduce
 	x.SetLedger(s.Ledger)
 	if v := s.View(); v != nil {
@@ -369,7 +375,8 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 			x.Leaves, _ = g.outRate.Rate(now)
 		}
 		// Once the clock has been set, timestamps do not tell how long messages have waited.
-		if s.LagMsgs > 0 && (s.LagAge == 0 || x.Raw() && g.keepsUp() && s.LagAge > 2*maxRuleDelay) {
+		tooOld := x.Raw() && g.keepsUp() && s.LagAge > 2*maxRuleDelay
+		if s.LagMsgs > 0 && (s.LagAge == 0 || tooOld) {
 			x.Oldest = now.Add(-now.Sub(cmp.Or(g.inStep, now))).Round(time.Second)
 		}
 	}

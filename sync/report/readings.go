@@ -16,7 +16,8 @@ const maxRuleDelay = 15 * time.Second
 func readingsChange(r0, r *document) int {
 	a, b := r0.Status.Counts(), r.Status.Counts()
 	doubled := func(from, to uint64) bool { return to > 2*from } // so a new rule shows its first counts soon
-	progress := a.Stored != b.Stored || a.Superseded != b.Superseded || a.Readings != b.Readings || !r0.Status.LastMessage.Equal(r.Status.LastMessage)
+	counted := a.Stored != b.Stored || a.Superseded != b.Superseded || a.Readings != b.Readings
+	progress := counted || !r0.Status.LastMessage.Equal(r.Status.LastMessage)
 	// If the edge dies, the hub counts the open readings as lost. So it must learn of their summaries.
 	closed := a.Readings.Open > 0 && b.Readings.Summarised != a.Readings.Summarised
 	// And it must know whether any are open, or their loss would fail no check.

@@ -70,7 +70,8 @@ func (r *document) unmarshal(b []byte) error {
 	if err := json.Unmarshal(b, &w); err != nil {
 		return err
 	}
-	if *r = w.document; w.Status != nil {
+	*r = w.document
+	if w.Status != nil {
 		r.Status = &fleet.Export{ExportReport: *w.Status}
 	}
 	return nil
@@ -121,30 +122,39 @@ func (r *document) changeSince(r0 *document) int {
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
-	entries := max(liveChange(r0.Live, r.Live), importsChange(r0.Imports, r.Imports), budgetChange(r0.Budget, r.Budget), mqttChange(r0.MQTTLoss, r.MQTTLoss))
+	entries := max(
+		liveChange(r0.Live, r.Live), importsChange(r0.Imports, r.Imports),
+		budgetChange(r0.Budget, r.Budget), mqttChange(r0.MQTTLoss, r.MQTTLoss))
 	if (r.FailingCopy == "") != (r0.FailingCopy == "") { // the text may contain a changing number
 		return urgent
 	}
+	sameText := func(a, b fleet.Error) bool { return a.Text == b.Text }
+	roomChanged := r.Disk.Full != r0.Disk.Full || r.Disk.Limit != r0.Disk.Limit
+	recurred := len(r.Errors) > 0 && len(r0.Errors) > 0 && !r.Errors[0].Time.Equal(r0.Errors[0].Time)
 	switch {
-	case r.SharesLog != r0.SharesLog, r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
+	case r.SharesLog != r0.SharesLog, roomChanged, !slices.EqualFunc(r.Errors, r0.Errors, sameText):
 		return urgent
 	case differs(float64(r0.Disk.Free), float64(r.Disk.Free), 20), r.Disk.Size != r0.Disk.Size,
-		len(r.Errors) > 0 && !r.Errors[0].Time.Equal(r0.Errors[0].Time), set > time.Second, r.Clock.Sub(r0.Clock) > clockRefresh:
+		recurred, set > time.Second, r.Clock.Sub(r0.Clock) > clockRefresh:
 		return max(minor, entries)
 	}
 	return entries
 }
 
 func exportChange(a, b *fleet.Export) int {
+	redefined := a.Stream != b.Stream || a.To != b.To || !a.Set().Equal(b.Set())
+	newTrouble := a.Error != b.Error || !a.Occurred.Equal(b.Occurred) || a.Paused != b.Paused
+	newLoss := (a.Lost == 0) != (b.Lost == 0) || !a.Uncounted.Equal(b.Uncounted)
+	newBacklog := (a.Waiting == 0) != (b.Waiting == 0) || differs(float64(a.Waiting), float64(b.Waiting), 8)
 	switch {
-	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, !a.Occurred.Equal(b.Occurred), a.Paused != b.Paused, a.KnownDamage != b.KnownDamage, !a.Set().Equal(b.Set()),
-		!a.Uncounted.Equal(b.Uncounted), (a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
+	case redefined, newTrouble, newLoss, newBacklog, a.KnownDamage != b.KnownDamage:
 		return urgent
 	case b.Paused != "" && a.Slack > 0 && b.LastMessage.Sub(a.LastMessage) > a.Slack:
 		return urgent
 	case b.Paused != "" && a.Lost == b.Lost: // its backlog grows all the time, and reports would spend the bytes that the pause saves
 		return unchanged
-	case a.Waiting != b.Waiting, a.Lost != b.Lost, !a.Oldest.Equal(b.Oldest), differs(a.Comes, b.Comes, 8):
+	case a.Waiting != b.Waiting, a.Lost != b.Lost, !a.Oldest.Equal(b.Oldest),
+		differs(a.Comes, b.Comes, 8):
 		return minor
 	}
 	return unchanged
@@ -156,7 +166,8 @@ func slack(x *fleet.Export) time.Duration {
 	if x.Paused == "" || x.LastMessage.IsZero() {
 		return 0
 	}
-	return min(max(x.LastMessage.Sub(cmp.Or(x.Oldest, x.LastMessage))/8, 5*time.Second), 15*time.Minute).Truncate(time.Second)
+	age := x.LastMessage.Sub(cmp.Or(x.Oldest, x.LastMessage))
+	return min(max(age/8, 5*time.Second), 15*time.Minute).Truncate(time.Second)
 }
 
 // ledgerChange returns how urgently a change of an export's message counts must be reported. New
@@ -167,17 +178,20 @@ func ledgerChange(r0, r *document) int {
 		a.Stored, b.Stored = a.Stored-*r0.Sending, b.Stored-*r.Sending
 	}
 	a.Waiting, b.Waiting = 0, 0
+	startedOrStopped := (r0.Sending == nil) != (r.Sending == nil)
+	repeatsOverdue := a.Repeated != b.Repeated && r.at.Sub(r0.at) > time.Minute
 	switch {
-	case (r0.Sending == nil) != (r.Sending == nil), r0.Status.Epoch != r.Status.Epoch, r0.Status.Restore != r.Status.Restore,
+	case startedOrStopped, r0.Status.Epoch != r.Status.Epoch, r0.Status.Restore != r.Status.Restore,
 		r0.Status.Provisional != r.Status.Provisional, a.Stored != b.Stored:
 		return urgent
-	case differs(float64(a.Repeated), float64(b.Repeated), 8), a.Repeated != b.Repeated && r.at.Sub(r0.at) > time.Minute:
+	case differs(float64(a.Repeated), float64(b.Repeated), 8), repeatsOverdue:
 		return urgent // a repeat causes no batch that a report could accompany
 	case a == b:
 		return unchanged
 	}
 	news := func(a, b fleet.Count) bool {
-		return differs(float64(a.Msgs), float64(b.Msgs), 8) || a.Unknown != b.Unknown || b.Last.Sub(a.Last) > time.Minute
+		afterPause := b.Last.Sub(a.Last) > time.Minute
+		return differs(float64(a.Msgs), float64(b.Msgs), 8) || a.Unknown != b.Unknown || afterPause
 	}
 	later := b.Alarms()
 	for i, c := range a.Alarms() {
@@ -219,7 +233,8 @@ func (t *reporter) next(now time.Time, state []*document, along bool) (send []*d
 		t.owed = now
 	}
 	pause := now.Sub(t.last)
-	if worst == unchanged || worst == minor && (!along || pause < minorPause) || pause < urgentPause {
+	canWait := worst == minor && (!along || pause < minorPause)
+	if worst == unchanged || canWait || pause < urgentPause {
 		return nil
 	}
 	if t.sent == nil {

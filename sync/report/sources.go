@@ -7,7 +7,8 @@ import "reflect"
 // machines cost little more than one. The census changes only when a source is learnt or forgotten.
 func sourcesChange(r0, r *document) int {
 	a, b := r0.Status.Sources, r.Status.Sources
-	if r0.Status.Census != r.Status.Census || a.Alarms() != b.Alarms() || b.Outdates(a) || r.at.Sub(r0.at) >= growthPause && !reflect.DeepEqual(a, b) {
+	prompt := r0.Status.Census != r.Status.Census || a.Alarms() != b.Alarms() || b.Outdates(a)
+	if prompt || r.at.Sub(r0.at) >= growthPause && !reflect.DeepEqual(a, b) {
 		return urgent
 	}
 	return unchanged
