@@ -186,7 +186,8 @@ func (c *SubjectExport) account() string { return cmp.Or(c.Account, accounts.Glo
 // earlier, while the hub may lack some of their messages.
 func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	first, unchecked := c.Subjects[0], c.Unchecked
-	if i := slices.IndexFunc(s.choices, func(o SubjectExport) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {
+	same := func(o SubjectExport) bool { return o.To == c.To && o.account() == c.account() }
+	if i := slices.IndexFunc(s.choices, same); i >= 0 {
 		c = &s.choices[i]
 	}
 	s.e.Place(func(p jetstream.Placer) {
@@ -220,9 +221,12 @@ func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte)
 		}
 		h, held := holdFor(st, c.To)
 		copies := closed(st) && h.Rules.Keep() > 0 && st.State().Msgs > 0 && unchecked != nil && unchecked(st.UID())
-		if held && !found.Draining && (s.unsent(st, &h) || copies && !s.named(st.Account(), st.Name(), c.To)) {
+		resends := copies && !s.named(st.Account(), st.Name(), c.To)
+		stillCaptures := of == c.To && captures
+		ours := held || of == c.To
+		if held && !found.Draining && (s.unsent(st, &h) || resends) {
 			*found = Location{Stream: st.Name(), Only: h.Subjects, Draining: true, Captured: of != ""}
-		} else if closed(st) && (of != c.To || !captures) && (held || of == c.To) {
+		} else if closed(st) && ours && !stillCaptures {
 			_, failed := tidy(st)
 			err = errors.Join(err, failed)
 		}
@@ -266,7 +270,8 @@ func (s locator) holdOn(st *jetstream.Stream, c *SubjectExport, found *Location)
 		return want, true
 	}
 	want.Through = have.Through
-	return want, (have.Rules != want.Rules || !slices.Equal(have.Subjects, want.Subjects)) && !s.named(st.Account(), st.Name(), c.To)
+	edited := have.Rules != want.Rules || !slices.Equal(have.Subjects, want.Subjects)
+	return want, edited && !s.named(st.Account(), st.Name(), c.To)
 }
 
 // holdFor returns the hold by which st keeps unsent messages for the export to the hub stream named
@@ -322,7 +327,8 @@ func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string
 	if at.own != nil {
 		found.Stream = at.own.name
 	}
-	if found.Overlaps = at.overlaps; len(at.overlaps) > 0 {
+	found.Overlaps = at.overlaps
+	if len(at.overlaps) > 0 {
 		return found, checkExceptions(set, streams) // leave the capture stream unchanged
 	}
 	fit := func(cfg *api.StreamConfig) {
@@ -370,14 +376,17 @@ func (s locator) online(account string, names []string) (list []*jetstream.Strea
 func (s locator) guard(account string, next local) error {
 	streams := locals(s.e, account)
 	for _, have := range streams {
-		if have.name == next.name && have.of != "" && !slices.Equal(slices.Sorted(slices.Values(have.subjects)), slices.Sorted(slices.Values(next.subjects))) {
+		editsCapture := have.name == next.name && have.of != ""
+		if editsCapture && !slices.Equal(slices.Sorted(slices.Values(have.subjects)), slices.Sorted(slices.Values(next.subjects))) {
 			return overlapError("%s captures %q for the hub; keep its subjects, or change the export", have.name, have.subjects)
 		}
 	}
 	for _, c := range s.choices {
 		for _, subj := range c.Subjects {
 			// An export that is blocked already says so, and its streams must stay editable.
-			if one := c.Set().Part(subj); c.account() == account && next.blocks(one) && !slices.ContainsFunc(streams, func(o local) bool { return o.blocks(one) }) {
+			one := c.Set().Part(subj)
+			blocks := func(o local) bool { return o.blocks(one) }
+			if c.account() == account && next.blocks(one) && !slices.ContainsFunc(streams, blocks) {
 				return partialError("the export to "+c.To, one)
 			}
 		}
@@ -439,7 +448,8 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 	}
 	st, exists := s.e.StreamOf(account, cfg.Name)
 	for _, c := range s.choices {
-		found := Location{Only: slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool { return !heir.covers(c.Set().Part(subj)) })}
+		leftBehind := func(subj string) bool { return !heir.covers(c.Set().Part(subj)) }
+		found := Location{Only: slices.DeleteFunc(slices.Clone(c.Subjects), leftBehind)}
 		if c.account() != account || len(found.Only) == 0 || s.named(account, cfg.Name, c.To) {
 			continue
 		}

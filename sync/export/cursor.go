@@ -168,7 +168,8 @@ func (c *Cursor) Read(out []*Batch, room int) ([]*Batch, error) {
 		b.Repeats, repeats = repeats, 0
 		b.Withheld, withheld = withheld, 0
 		b.Latest, latest = latest, 0
-		if c.points.Add(b.End.Chain); c.sent != nil {
+		c.points.Add(b.End.Chain)
+		if c.sent != nil {
 			c.sent.Add(b.First, b.End, c.points)
 		}
 		c.lost, c.points = nil, c.points[:0]

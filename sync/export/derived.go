@@ -124,7 +124,8 @@ func targetOf(st *jetstream.Stream) string { return st.SharedConfig().Metadata[a
 
 // ruleOf returns the rule that fills a derived stream, or nil.
 func ruleOf(st *jetstream.Stream, rules []Rule) *Rule {
-	if i := slices.IndexFunc(rules, func(r Rule) bool { return r.Results.account() == st.Account() && r.Results.To == targetOf(st) }); i >= 0 {
+	fills := func(r Rule) bool { return r.Results.account() == st.Account() && r.Results.To == targetOf(st) }
+	if i := slices.IndexFunc(rules, fills); i >= 0 {
 		return &rules[i]
 	}
 	return nil
@@ -173,9 +174,11 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 			r.BackupEnds[uidOf(raw)] = raw.Opened()
 		}
 	}
-	ends := !r.Ended && r.Step > 0 && (rule == nil || r.core != nil && r.Ledger != rule.key())
+	replaced := rule == nil || r.core != nil && r.Ledger != rule.key()
+	ends := !r.Ended && r.Step > 0 && replaced
 	givesUp := func(p position) bool {
-		return ends || r.Ended || p.Only != nil && rule != nil && !slices.Equal(p.Only, rule.Readings.Subjects)
+		reselected := p.Only != nil && rule != nil && !slices.Equal(p.Only, rule.Readings.Subjects)
+		return ends || r.Ended || reselected
 	}
 	if !ends && !restored && r.noteStart(streams, store) {
 		if err := r.writeNow(); err != nil {
@@ -194,7 +197,8 @@ func settleDerived(e *jetstream.Engine, st *jetstream.Stream, rule *Rule, heirOf
 	if err != nil {
 		return err
 	}
-	if err := store.remember(slices.DeleteFunc(slices.Clone(r.Positions), func(p position) bool { return !givesUp(p) })); err != nil {
+	keeps := func(p position) bool { return !givesUp(p) }
+	if err := store.remember(slices.DeleteFunc(slices.Clone(r.Positions), keeps)); err != nil {
 		store.log.Warn("the readings that a rule has reduced are not recorded; another rule may reduce them again; free some space and reload", "stream", label(st), "err", err)
 	}
 	for _, raw := range streams { // a crash may have left a hold behind, and an heir would then send reduced readings
@@ -281,7 +285,8 @@ func (r *Rule) key() string { return r.spec().key() }
 // with the last rule.
 func keepsResults(st *jetstream.Stream, rules []Rule) bool {
 	h, held := resultsHold(st)
-	reduces := slices.ContainsFunc(rules, func(r Rule) bool { return r.Results.account() == st.Account() && r.Results.To == h.To })
+	fills := func(r Rule) bool { return r.Results.account() == st.Account() && r.Results.To == h.To }
+	reduces := slices.ContainsFunc(rules, fills)
 	return held && st.State().Msgs > 0 && (reduces || h.Rules&command.HoldYields == 0)
 }
 

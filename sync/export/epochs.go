@@ -78,7 +78,8 @@ func restoresOf(src Source) []command.Restore {
 func inherited(src Source, uid frame.UID) uint64 {
 	last := uint64(math.MaxUint64)
 	for _, r := range slices.Backward(restoresOf(src)) {
-		if last = min(last, r.Last); r.UID == uid {
+		last = min(last, r.Last)
+		if r.UID == uid {
 			return last
 		}
 	}

@@ -44,7 +44,8 @@ func (c *SubjectExport) patternsIn(st *jetstream.Stream) []string {
 	if len(c.Except) == 0 && !c.Set().Yields() {
 		return c.Subjects
 	}
-	return slices.DeleteFunc(remainder(st, &Hold{Subjects: c.Subjects}, c.Except), func(p string) bool { return !c.Set().Names(p) })
+	foreign := func(p string) bool { return !c.Set().Names(p) }
+	return slices.DeleteFunc(remainder(st, &Hold{Subjects: c.Subjects}, c.Except), foreign)
 }
 
 // common returns the subjects that are in both sets.

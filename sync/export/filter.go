@@ -46,7 +46,9 @@ func (c *Cursor) pass(last, first uint64) {
 		c.pass(last, 0)
 		return
 	}
-	if l, ok := c.src.(LossReporter); from < first || ok && slices.ContainsFunc(l.Lost(from), func(s storage.Span) bool { return s.First <= last }) {
+	l, reports := c.src.(LossReporter)
+	reached := func(s storage.Span) bool { return s.First <= last }
+	if from < first || reports && slices.ContainsFunc(l.Lost(from), reached) {
 		c.gap(last, first)
 		return
 	}

@@ -90,10 +90,14 @@ func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
 func rejoin(states StateStore, st *jetstream.Stream, to string, through uint64, log *slog.Logger) {
 	state, known := formerState(states, st.UID(), to)
 	have := st.DurableState()
-	if _, held := holdFor(st, to); held || !known || through < have.First || !state.cede(deliveredBefore(states, st, to), min(through, have.Last)) {
+	if _, held := holdFor(st, to); held || !known || through < have.First {
 		return
 	}
-	if err := errors.Join(noteReduced(states, st, to, state.Ceded, log), states.Put(Key(st.UID(), to), state.Encode())); err != nil {
+	if !state.cede(deliveredBefore(states, st, to), min(through, have.Last)) {
+		return
+	}
+	noted := noteReduced(states, st, to, state.Ceded, log)
+	if err := errors.Join(noted, states.Put(Key(st.UID(), to), state.Encode())); err != nil {
 		log.Warn("messages that the hub has may be sent again", "stream", label(st), "to", to, "err", err)
 	}
 }
@@ -106,7 +110,8 @@ func (s locator) yields(st *jetstream.Stream, h *Hold) bool {
 		return s.gone(st, h)
 	}
 	whole := len(h.Subjects) == 0 && captureOf(st) == ""
-	return whole || slices.ContainsFunc(h.Subjects, func(subj string) bool { return !s.choices[i].Set().Covers(subject.SetOf(subj)) })
+	dropped := func(subj string) bool { return !s.choices[i].Set().Covers(subject.SetOf(subj)) }
+	return whole || slices.ContainsFunc(h.Subjects, dropped)
 }
 
 // catchUp updates the holds (the rules that keep unsent messages) of exports that have given up
@@ -250,7 +255,8 @@ func (s locator) passBacklog(st *jetstream.Stream, old *Hold, heirs []SubjectExp
 // whose hold is h.
 func (s locator) rulesIn(st *jetstream.Stream, h *Hold) (rules []SubjectExport) {
 	for _, c := range s.choices {
-		if !plan.IsRawRow(c.To) || c.To == h.To || c.account() != st.Account() || s.named(st.Account(), st.Name(), h.To) {
+		otherRule := plan.IsRawRow(c.To) && c.To != h.To && c.account() == st.Account()
+		if !otherRule || s.named(st.Account(), st.Name(), h.To) {
 			continue
 		}
 		if (selection{subjects: shareOf(&c, st, h)}).count(st, h.Through) > 0 {
@@ -304,21 +310,24 @@ func shareOf(c *SubjectExport, st *jetstream.Stream, h *Hold) []string {
 // removed export's hold, and the number of those messages.
 func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states StateStore) (heir Hold, n uint64) {
 	share := shareOf(c, st, old)
-	if c.account() != st.Account() || len(share) == 0 || s.named(st.Account(), st.Name(), c.To) {
+	unrelated := c.account() != st.Account() || len(share) == 0
+	if unrelated || s.named(st.Account(), st.Name(), c.To) {
 		return heir, 0
 	}
 	n, first := st.Pending(share, old.Through)
 	if n == 0 || acknowledged(states, st, c.To) >= first.Seq { // the hub accepts each sequence once per export, so c cannot send messages before its acknowledged position
 		return heir, 0
 	}
-	if ceded, _ := LoadReduced(states, st.UID(), c.To); wasHandedOver(st) && ceded.within(first.Seq, st.State().Last) { // c would send gaps for them
+	ceded, _ := LoadReduced(states, st.UID(), c.To)
+	if wasHandedOver(st) && ceded.within(first.Seq, st.State().Last) { // c would send gaps for them
 		return heir, 0
 	}
 	heir = c.Hold(&Location{Only: share, Captured: captureOf(st) != ""})
 	heir.Through = old.Through
 	if have, held := holdFor(st, c.To); held {
 		heir.Through = min(heir.Through, have.Through)
-		heir.Subjects = slices.Concat(have.Subjects, slices.DeleteFunc(slices.Clone(share), func(subj string) bool { return subject.Within(subj, have.Subjects) }))
+		known := func(subj string) bool { return subject.Within(subj, have.Subjects) }
+		heir.Subjects = slices.Concat(have.Subjects, slices.DeleteFunc(slices.Clone(share), known))
 	}
 	return heir, n
 }
@@ -353,7 +362,9 @@ func widen(subj string, bounds, avoid []string) string {
 		if r != '.' {
 			continue
 		}
-		if p := subj[:i+1] + ">"; !subject.AnyOverlap([]string{p}, avoid) && (len(bounds) == 0 || subject.Within(p, bounds)) {
+		p := subj[:i+1] + ">"
+		bounded := len(bounds) == 0 || subject.Within(p, bounds)
+		if !subject.AnyOverlap([]string{p}, avoid) && bounded {
 			return p
 		}
 	}

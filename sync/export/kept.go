@@ -55,7 +55,8 @@ func keepDelivered(st *jetstream.Stream, old *Hold, states StateStore) error {
 func (s locator) reclaim(st *jetstream.Stream, states StateStore, log *slog.Logger) error {
 	for i := range s.choices {
 		c := &s.choices[i]
-		if c.account() != st.Account() || c.Keep.Value() == 0 || plan.IsRawRow(c.To) || s.named(st.Account(), st.Name(), c.To) {
+		keepsNothing := c.Keep.Value() == 0 || plan.IsRawRow(c.To)
+		if c.account() != st.Account() || keepsNothing || s.named(st.Account(), st.Name(), c.To) {
 			continue
 		}
 		keeper, kept := holdFor(st, c.To+handedOver)
@@ -84,7 +85,8 @@ func holdDelivered(st *jetstream.Stream, c *SubjectExport, subjects []string, st
 	if !known || len(subjects) == 0 {
 		return nil
 	}
-	if n, first := st.Pending(subjects, 0); n == 0 || first.Seq > max(state.Acknowledged(), deliveredBefore(states, st, c.To)) {
+	n, first := st.Pending(subjects, 0)
+	if n == 0 || first.Seq > max(state.Acknowledged(), deliveredBefore(states, st, c.To)) {
 		return nil
 	}
 	h := c.Hold(&Location{Only: subjects, Captured: true})
@@ -103,7 +105,8 @@ func widenHold(st *jetstream.Stream, h *Hold, subjects []string, states StateSto
 	had, _ := LoadReduced(states, st.UID(), h.To) // a damaged list is replaced
 	var list Repeats
 	err := storage.RangeIntact(st, 1, func(m storage.Message) bool {
-		if had.within(m.Seq, m.Seq) || m.Seq > h.Through && subject.Within(m.Subject, added) && !subject.Within(m.Subject, h.Subjects) {
+		inherited := m.Seq > h.Through && subject.Within(m.Subject, added) && !subject.Within(m.Subject, h.Subjects)
+		if had.within(m.Seq, m.Seq) || inherited {
 			list.add(m.Seq)
 		}
 		return true

@@ -52,8 +52,10 @@ func (r *record) noteLatest(now time.Time) {
 func inheritLatest(records []*record) {
 	for _, r := range records {
 		for _, old := range records {
-			if r.retired || !old.retired || old.Latest.Time == 0 || r.Account != old.Account || r.Stream != old.Stream ||
-				r.Stream == "" && !subject.AnyOverlap(r.Subjects, old.Subjects) {
+			succeeds := !r.retired && old.retired && old.Latest.Time != 0
+			sameStream := r.Account == old.Account && r.Stream == old.Stream
+			sameMessages := sameStream && (r.Stream != "" || subject.AnyOverlap(r.Subjects, old.Subjects))
+			if !succeeds || !sameMessages {
 				continue
 			}
 			own, former := &r.Latest, old.Latest

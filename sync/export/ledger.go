@@ -27,7 +27,8 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	defer ls.mu.Unlock()
 	ls.Changed()
 	before := x.current
-	if x.current = r.find(src); x.current == nil || x.current.Ended {
+	x.current = r.find(src)
+	if x.current == nil || x.current.Ended {
 		x.current = ls.begin(r, src, stream, through, now)
 	} else {
 		ls.attach(r, x.current, src, now)

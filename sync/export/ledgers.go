@@ -59,7 +59,8 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 	for _, s := range specs {
 		s.Account = shortAccount(s.Account)
 		r := ls.record(&s)
-		ls.specs, ls.rows = append(ls.specs, s), append(ls.rows, &Ledger{all: ls, record: r, first: r.retired})
+		ls.specs = append(ls.specs, s)
+		ls.rows = append(ls.rows, &Ledger{all: ls, record: r, first: r.retired})
 		if r.retired {
 			r.Spec, r.retired = s, false
 		}
@@ -78,7 +79,8 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 		row := &Ledger{all: ls, record: r, first: true}
 		v := row.view()
 		former := r.retired && !plan.IsRawRow(r.To) && now.Sub(v.LastMessage) < reportFormer && v.KnownDamage == 0 // the hub would list one with damage
-		if r.retired && v.Relevant(now) || v.Counts.Stored > 0 && (former || slices.ContainsFunc(ls.records, r.precedes)) {
+		hubMayLose := v.Counts.Stored > 0 && (former || slices.ContainsFunc(ls.records, r.precedes))
+		if r.retired && v.Relevant(now) || hubMayLose {
 			ls.rows = append(ls.rows, row)
 		}
 	}
@@ -156,7 +158,8 @@ func (ls *Ledgers) SetHubDamage(exports map[string]uint64, now time.Time) {
 			continue
 		}
 		if n > r.HubDamage.Msgs {
-			ls.log.Warn("acknowledged messages are lost to the hub: "+fleet.HubDamaged.Text(), "to", r.To, "messages", n-r.HubDamage.Msgs, "cause", fleet.HubDamaged.String())
+			ls.log.Warn("acknowledged messages are lost to the hub: "+fleet.HubDamaged.Text(),
+				"to", r.To, "messages", n-r.HubDamage.Msgs, "cause", fleet.HubDamaged.String())
 			r.HubDamage.Last = fleet.Second(now)
 		}
 		r.HubDamage.Msgs = n
@@ -169,8 +172,8 @@ func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 	for refusal, n := range counts {
 		account, stream := shortAccount(refusal.Stream.Account), refusal.Stream.Name
 		takes := func(l *streamLedger) bool {
-			return !l.Ended && l.Stream == stream && (l.Only == nil || refusal.Subject == "" ||
-				slices.ContainsFunc(l.Only, func(p string) bool { return subject.Matches(p, refusal.Subject) }))
+			selected := l.Only == nil || refusal.Subject == "" || subject.MatchesAny(l.Only, refusal.Subject)
+			return !l.Ended && l.Stream == stream && selected
 		}
 		for _, r := range ls.records {
 			if !r.retired && r.Account == account && (r.Stream == stream || slices.ContainsFunc(r.Streams, takes)) {
@@ -239,11 +242,13 @@ func (ls *Ledgers) moved(r *record, l *streamLedger) bool {
 		src, ok := ls.sources.Stream(account, l.Stream)
 		return ok && uidOf(src) == l.UID
 	}
-	if slices.ContainsFunc(ls.specs, func(s Spec) bool { return s.Stream == l.Stream && s.To == r.To && in(s.Account) }) {
+	names := func(s Spec) bool { return s.Stream == l.Stream && s.To == r.To && in(s.Account) }
+	if slices.ContainsFunc(ls.specs, names) {
 		return true
 	}
 	auditor, audits := ls.sources.(Auditor)
-	return audits && slices.ContainsFunc(auditor.Holds(), func(h Held) bool { return h.Stream == l.Stream && h.To == r.To && in(h.Account) })
+	holds := func(h Held) bool { return h.Stream == l.Stream && h.To == r.To && in(h.Account) }
+	return audits && slices.ContainsFunc(auditor.Holds(), holds)
 }
 
 // discover starts counting for each stream that keeps messages for an export but is not being
@@ -268,7 +273,8 @@ func (ls *Ledgers) discover(holds []Held, now time.Time) {
 // configured reports whether a configured export names this stream and sends it to the hub stream
 // named to. If to is empty, any hub stream matches.
 func (ls *Ledgers) configured(account, stream, to string) bool {
-	return slices.ContainsFunc(ls.specs, func(s Spec) bool { return s.Account == account && s.Stream == stream && (to == "" || s.To == to) })
+	names := func(s Spec) bool { return s.Account == account && s.Stream == stream && (to == "" || s.To == to) }
+	return slices.ContainsFunc(ls.specs, names)
 }
 
 // begin starts counting an export's messages in one stream, from the hub's position through. If
@@ -312,7 +318,8 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 	}
 	l.src, l.seen, l.staleKeys, l.deleted, l.unmarked = src, Tally{}, 0, 0, 0
 	l.Deleting = false
-	if t := tally(src, r.To, 0, true); t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
+	t := tally(src, r.To, 0, true)
+	if t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
 		t = tally(src, r.To, t.Hold.Through, false)
 		ls.catchUp(r, l, t.Hold.Through, &t)
 	}
@@ -329,14 +336,17 @@ func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time
 		ls.Changed()
 		return
 	}
-	owned := r.Stream == "" && t.Held && !ls.configured(r.Account, l.Stream, r.To) || r.Stream != "" && !r.retired
+	bySubject := r.Stream == "" && t.Held && !ls.configured(r.Account, l.Stream, r.To)
+	byName := r.Stream != "" && !r.retired
+	owned := bySubject || byName
 	if !owned || !slices.Equal(t.Hold.Subjects, l.Only) {
 		ls.reselect(r, l, &t, owned, now)
 		return
 	}
 	r.countStale(l, &t, now)
 	removals := func(t *Tally) uint64 { return t.State.Last - t.State.Msgs }
-	if l.reading || filtered && !first && !l.recount && l.skipped == 0 && removals(&t) == removals(&l.seen) {
+	nothingRemoved := !first && !l.recount && l.skipped == 0 && removals(&t) == removals(&l.seen)
+	if l.reading || filtered && nothingRemoved {
 		if t.Taken > l.Taken {
 			l.take(t.Taken)
 		}
@@ -345,7 +355,8 @@ func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time
 		}
 		return
 	}
-	if l.recount = false; filtered {
+	l.recount = false
+	if filtered {
 		// The stream keeps changing while the subjects are counted. New messages may hide a loss
 		// until the next comparison, but cannot cause a false one.
 		t.Pending = selecting(l.Only).count(l.src.(Tallier), l.after())
@@ -373,7 +384,8 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 	}
 	after, old := l.after(), selecting(l.Only)
 	past := *t
-	if past.Pending = old.count(src, after); l.Only != nil || t.Hold.Subjects != nil {
+	past.Pending = old.count(src, after)
+	if l.Only != nil || t.Hold.Subjects != nil {
 		past.Taken = l.Taken // the old and new numbers of accepted messages cover different subjects, so their difference means nothing
 	}
 	l.compare(&past, hintsOf(l.src, after, true), now)

@@ -16,7 +16,8 @@ func (ls *Ledgers) Tails(rows []*Ledger) (Tails, bool) {
 			return false
 		}
 		t := tally(l.src, r.To, 0, true)
-		if tails[l] = t.State.Last; l.idle(r.To) { // the hub's position may never pass other subjects
+		tails[l] = t.State.Last
+		if l.idle(r.To) { // the hub's position may never pass other subjects
 			tails[l] = l.Through
 		}
 		return !t.Stopped

@@ -177,7 +177,8 @@ func disown(sources Sources, store *ledgerStore) error {
 				all.add(r, l, sources, store.states)
 			}
 		}
-		fresh = append(fresh, &record{Spec: r.Spec, Epoch: newEpoch(), Restore: fleet.Restore{ID: r.Restore.ID}, Puts: r.Puts, Closed: true})
+		restore := fleet.Restore{ID: r.Restore.ID}
+		fresh = append(fresh, &record{Spec: r.Spec, Epoch: newEpoch(), Restore: restore, Puts: r.Puts, Closed: true})
 	}
 	b, _ := json.Marshal(all) // strings and numbers always encode
 	if err := store.states.Put(foreignKey, b); err != nil {

@@ -100,7 +100,12 @@ func (r *record) add(src Source, stream string) *streamLedger {
 
 // clone returns a copy of the stored fields.
 func (r *record) clone() *record {
-	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Restore: r.Restore, Reducer: r.Reducer, Repeated: r.Repeated, Uncounted: r.Uncounted, Latest: r.Latest, HubDamage: r.HubDamage, HubReset: r.HubReset, HubAccount: r.HubAccount, Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts}
+	c := &record{
+		Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Restore: r.Restore, Reducer: r.Reducer,
+		Repeated: r.Repeated, Uncounted: r.Uncounted, Latest: r.Latest,
+		HubDamage: r.HubDamage, HubReset: r.HubReset, HubAccount: r.HubAccount,
+		Closed: r.Closed, Unreported: r.Unreported, Puts: r.Puts,
+	}
 	for _, l := range r.Streams {
 		c.Streams = append(c.Streams, &streamLedger{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
 	}
@@ -109,10 +114,18 @@ func (r *record) clone() *record {
 
 // equal reports whether r and o have the same stored fields.
 func (r *record) equal(o *record) bool {
-	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Restore == o.Restore && r.Reducer == o.Reducer && r.Repeated == o.Repeated && r.Uncounted == o.Uncounted && r.Latest == o.Latest && r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.HubAccount == o.HubAccount && r.Closed == o.Closed && r.Unreported == o.Unreported &&
-		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, func(a, b *streamLedger) bool {
+	if o == nil {
+		return false
+	}
+	sameRun := r.Epoch == o.Epoch && r.Restore == o.Restore && r.Closed == o.Closed
+	sameCounts := r.Rest == o.Rest && r.Reducer == o.Reducer && r.Latest == o.Latest
+	sameEvents := r.Repeated == o.Repeated && r.Uncounted == o.Uncounted && r.Unreported == o.Unreported
+	sameHub := r.HubDamage == o.HubDamage && r.HubReset == o.HubReset && r.HubAccount == o.HubAccount
+	sameStream := func(a, b *streamLedger) bool {
 		return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
-	})
+	}
+	return sameRun && sameCounts && sameEvents && sameHub &&
+		slices.Equal(r.Subjects, o.Subjects) && slices.EqualFunc(r.Streams, o.Streams, sameStream)
 }
 
 // sum returns the export's lost and refused messages, added up over all its streams.
@@ -201,7 +214,8 @@ func (r *record) reconcile(current *streamLedger, hub *frame.Position, known, da
 	if emptied {
 		r.Rest.Lost[cause].Add(r.Rest.Stored-min(r.Rest.Stored, r.Rest.Surplus.Msgs), now)
 		kept := min(r.Rest.Surplus.Msgs, hub.Unclaimed) // a copy of the former target has its duplicates too
-		if r.Rest.Stored, r.Rest.Surplus.Msgs = kept, kept; kept == 0 {
+		r.Rest.Stored, r.Rest.Surplus.Msgs = kept, kept
+		if kept == 0 {
 			r.Rest.Surplus = fleet.Count{}
 		}
 	}
@@ -222,7 +236,9 @@ func (r *record) reconcile(current *streamLedger, hub *frame.Position, known, da
 // lost r's messages.
 func (r *record) precedes(next *record) bool {
 	results := func(r *record) bool { return strings.HasPrefix(r.Stream, plan.ReducedPrefix) }
-	return r.retired && !next.retired && r.To == next.To && r.Account == next.Account && (results(r) || results(next))
+	sameTarget := r.To == next.To && r.Account == next.Account
+	ruleChanged := results(r) || results(next)
+	return r.retired && !next.retired && sameTarget && ruleChanged
 }
 
 // lateReport is how old a loss must be at its first report for its day of attention to begin again.
@@ -278,7 +294,8 @@ func (r *record) report(log *slog.Logger) {
 		if k := len(r.Streams); k > 0 {
 			stream = r.Streams[k-1].Stream
 		}
-		log.Warn(text, "stream", accounts.Label(r.Account, stream), "to", r.To, "messages", n.Msgs-r.logged.Lost[c].Msgs, "cause", fleet.Cause(c).String())
+		log.Warn(text, "stream", accounts.Label(r.Account, stream), "to", r.To,
+			"messages", n.Msgs-r.logged.Lost[c].Msgs, "cause", fleet.Cause(c).String())
 	}
 	r.logged = sum
 }
@@ -394,7 +411,9 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	changed, important := !r.equal(r.saved), sum != r.durable || epoch != r.putEpoch
 	noter, notes := ls.store.states.(LazyStore)
 	atOnce := closing || ls.replicated() // a node's lazy writes die with it
-	put := r.urgent || important && (atOnce || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
+	lossDue := important && (atOnce || now.Sub(r.put) >= putEvery)
+	progressDue := changed && (closing || !notes)
+	put := r.urgent || lossDue || progressDue
 	if !put && !changed {
 		ls.mu.Unlock()
 		return nil

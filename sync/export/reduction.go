@@ -116,7 +116,11 @@ type span struct {
 }
 
 func (s span) has(m *storage.Message) bool {
-	return m.Seq <= s.Through && (s.Only == nil || subject.Within(m.Subject, s.Only)) && (s.Except == nil || !subject.Within(m.Subject, s.Except))
+	if m.Seq > s.Through {
+		return false
+	}
+	selected := s.Only == nil || subject.Within(m.Subject, s.Only)
+	return selected && !subject.Within(m.Subject, s.Except)
 }
 
 func (s span) equal(o span) bool {
@@ -192,7 +196,8 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	}
 	damaged := wentBack || !r.Ended && (r.Step > 0 || r.Ledger != "")
 	if wentBack || r.Ended || r.Ledger != conf.key() || r.stored == (reduce.Counts{}) {
-		r.progress, r.stored = progress{Step: max(r.Step, known.Step), Damaged: known.Damaged, Doubtful: known.doubtful(), Regrouped: r.Regrouped}, known.counts()
+		r.progress = progress{Step: max(r.Step, known.Step), Damaged: known.Damaged, Doubtful: known.doubtful(), Regrouped: r.Regrouped}
+		r.stored = known.counts()
 	}
 	if damaged {
 		r.loseWindows()
@@ -298,7 +303,8 @@ func (r *Reduction) take() *command.Reduced {
 	if r.core == nil {
 		return c
 	}
-	c.State = append(slices.Grow(c.State, 1+len(b.Changes)+len(b.Extras)), storage.KV{Key: keyHead, Value: b.Head})
+	room := 1 + len(b.Changes) + len(b.Extras)
+	c.State = append(slices.Grow(c.State, room), storage.KV{Key: keyHead, Value: b.Head})
 	for _, change := range b.Changes {
 		c.State = append(c.State, storage.KV{Key: prefixState + change.Key, Value: change.Value})
 	}

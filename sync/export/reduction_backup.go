@@ -209,7 +209,8 @@ func (r *Reduction) identity() [16]byte {
 // x is the ledger of the rule's results; for other exports it does nothing.
 func (x *Ledger) AskForBacklogs(ask func(frame.UID) (frame.Position, error)) error {
 	r := x.record
-	if !slices.ContainsFunc(x.all.specs, func(s Spec) bool { return s.Account == r.Account && s.To == plan.RawRow(r.To) }) {
+	hasReadings := func(s Spec) bool { return s.Account == r.Account && s.To == plan.RawRow(r.To) }
+	if !slices.ContainsFunc(x.all.specs, hasReadings) {
 		return nil
 	}
 	for i, l := range x.all.restoredBacklogs() {

@@ -40,7 +40,8 @@ func (r *Reduction) totals() reducerTotals {
 		c = r.core.Counts()
 	}
 	t := reducerTotals{Step: r.Step, Damaged: r.Damaged, Mixed: r.Mixed, UnreadableAt: c.LastUnreadable.Time, Readings: fleet.Readings{
-		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged,
+		Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: fleet.Count{Msgs: c.Unreadable},
 		Doubtful:   fleet.Count{Msgs: r.Doubtful.Odd.Summaries}, LastDoubtful: sources.Shorten(r.Doubtful.Odd.Source),
 		Resumed: fleet.Count{Msgs: r.Doubtful.AfterPause.Summaries}, LastResumed: sources.Shorten(r.Doubtful.AfterPause.Source),
@@ -57,7 +58,8 @@ func (r *Reduction) totals() reducerTotals {
 func (t *reducerTotals) counts() reduce.Counts {
 	c := &t.Readings
 	return reduce.Counts{
-		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged, Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
+		Summarised: c.Summarised, Open: c.Open, Sent: c.Sent, Unchanged: c.Unchanged,
+		Skipped: c.Skipped, Late: c.Late, Partial: c.Partial, Untracked: c.Untracked,
 		Unreadable: c.Unreadable.Msgs, LastUnreadable: reduce.Unreadable{Seq: c.LastUnreadable.Seq, Time: t.UnreadableAt, Reason: c.LastUnreadable.Reason},
 	}
 }
@@ -75,7 +77,8 @@ func (t *reducerTotals) doubtful() reduce.Doubts {
 func dateRise(c *fleet.Count, had fleet.Count) (old bool) {
 	if c.Msgs > had.Msgs {
 		c.Last = fleet.Second(time.Now())
-	} else if old = c.Msgs > 0; old {
+	} else if c.Msgs > 0 {
+		old = true
 		c.Last, c.Heard = had.Last, had.Heard
 	}
 	return old
@@ -85,10 +88,14 @@ func dateRise(c *fleet.Count, had fleet.Count) (old bool) {
 func (t *reducerTotals) update(next reducerTotals) {
 	dateRise(&next.Readings.Doubtful, t.Readings.Doubtful)
 	dateRise(&next.Readings.Resumed, t.Readings.Resumed)
-	if dateRise(&next.Readings.Unreadable, t.Readings.Unreadable) && (t.Readings.LastUnreadable.FormerRule || t.Rule != "" && t.Rule != next.Rule) {
+	edited := t.Rule != "" && t.Rule != next.Rule
+	old := dateRise(&next.Readings.Unreadable, t.Readings.Unreadable)
+	if old && (t.Readings.LastUnreadable.FormerRule || edited) {
 		next.Readings.LastUnreadable.FormerRule = true
 	}
-	if was, is := &t.Readings, &next.Readings; !rule.IsStrict(next.Rule) && is.Reduced()-is.Skipped == was.Reduced()-was.Skipped {
+	was, is := &t.Readings, &next.Readings
+	noneRead := is.Reduced()-is.Skipped == was.Reduced()-was.Skipped
+	if !rule.IsStrict(next.Rule) && noneRead {
 		next.SkipsSince = t.SkipsSince
 		if is.Skipped > was.Skipped {
 			next.SkipsSince = cmp.Or(t.SkipsSince, time.Now().Unix())
@@ -214,7 +221,8 @@ func (x *Ledger) resumeReduction(positions []position, skips bool) {
 		}
 		var t Tally
 		if l.src != nil {
-			t = tally(l.src, r.To, max(positions[i].Through, tally(l.src, r.To, 0, true).Hold.Through), false)
+			released := tally(l.src, r.To, 0, true).Hold.Through
+			t = tally(l.src, r.To, max(positions[i].Through, released), false)
 		}
 		if t.Stopped || l.src == nil && !l.Ended {
 			continue
@@ -284,7 +292,9 @@ func (s *ledgerStore) lastRestore() (id uint32) {
 // must not be open.
 func (s *ledgerStore) endReduction(key string, t reducerTotals, last *progress) error {
 	var r record
-	if b, err := s.get(recordPrefix+key, &r); b == nil || r.Reducer.Step == 0 && r.Reducer.Readings.Reduced() >= t.Readings.Reduced() {
+	b, err := s.get(recordPrefix+key, &r)
+	ended := r.Reducer.Step == 0 && r.Reducer.Readings.Reduced() >= t.Readings.Reduced()
+	if b == nil || ended {
 		return err
 	}
 	t.Step = 0
@@ -314,7 +324,8 @@ func (s *ledgerStore) moveReduction(key string, to *Spec) error {
 // the ledger. Reduced readings would otherwise look lost. The ledgers must not be open.
 func (s *ledgerStore) catchUpReduction(t reducerTotals, p *progress) error {
 	var r record
-	if b, err := s.get(recordPrefix+p.Ledger, &r); b == nil || r.Reducer.Step > t.Step || !r.advance(p) {
+	b, err := s.get(recordPrefix+p.Ledger, &r)
+	if b == nil || r.Reducer.Step > t.Step || !r.advance(p) {
 		return err
 	}
 	r.Reducer.update(t)

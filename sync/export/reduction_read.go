@@ -148,7 +148,9 @@ func (r *Reduction) applyEdit() bool {
 	if r.wanted == nil {
 		return true
 	}
-	if at := r.editTime(); r.repeat(func() bool { return r.core.HoldUntil(at, r.wanted) || r.core.PrepareEdit(r.wanted) }) {
+	at := r.editTime()
+	prepare := func() bool { return r.core.HoldUntil(at, r.wanted) || r.core.PrepareEdit(r.wanted) }
+	if r.repeat(prepare) {
 		r.core.SetRule(r.wanted)
 		r.Doubts, _, _ = r.ledger.results()
 		r.wanted, r.changed = nil, true
@@ -251,7 +253,10 @@ func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 			if control := stream.IsControl(m.Header, m.Data); r.skips(&m, control) {
 				r.core.Skip()
 			} else {
-				r.core.Add(reduce.Reading{Stream: uid, Seq: m.Seq, Time: m.Time, Arrival: arrival, Subject: m.Subject, Header: m.Header, Data: m.Data, Control: control})
+				r.core.Add(reduce.Reading{
+					Stream: uid, Seq: m.Seq, Time: m.Time, Arrival: arrival,
+					Subject: m.Subject, Header: m.Header, Data: m.Data, Control: control,
+				})
 			}
 			p.Msgs++
 			r.msgs, r.bytes = r.msgs+1, r.bytes+m.Size()
@@ -292,7 +297,8 @@ func (r *Reduction) reduceThrough(last uint64) (*Batch, error) {
 // skips reports whether m must not count as a reading. A rule of changes passes the server's own
 // messages on, as any export does.
 func (r *Reduction) skips(m *storage.Message, control bool) bool {
-	return slices.ContainsFunc(r.Positions[0].Done, func(s span) bool { return s.has(m) }) || !r.core.Rule().Changes && control
+	done := slices.ContainsFunc(r.Positions[0].Done, func(s span) bool { return s.has(m) })
+	return done || !r.core.Rule().Changes && control
 }
 
 // Horizon returns a recent time before which every reading is durable. The caller passes it to

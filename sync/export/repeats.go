@@ -208,7 +208,8 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 		if s == nil || cfg.Mirror != nil { // a mirror's messages have the marks of its origin's sources
 			continue
 		}
-		s.marks = append(s.marks, &mark{SourceMark: k, last: last, proves: o.related(k.UID) && k.Time > s.stableAfter})
+		proves := o.related(k.UID) && k.Time > s.stableAfter
+		s.marks = append(s.marks, &mark{SourceMark: k, last: last, proves: proves})
 		if !slices.Contains(o.Former, k.UID) {
 			r.overlap.Msgs += last
 		}
@@ -309,11 +310,12 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 		}
 	}
 	err = r.each(next, only, func(seq uint64, s *recopied, m frame.Sourced) {
+		mayHave := func(k *mark) bool { return k.mayHave(m.Seq) || seq < s.from && m.Seq <= k.last }
 		switch {
 		case s.until > 0 && seq >= s.until: // the origin has gone back since the marks, so these are new
 		case seq >= s.from && m.Seq <= s.proven:
 			list.add(seq)
-		case slices.ContainsFunc(s.marks, func(k *mark) bool { return k.mayHave(m.Seq) || seq < s.from && m.Seq <= k.last }):
+		case slices.ContainsFunc(s.marks, mayHave):
 			doubtful++
 		}
 	})
@@ -326,7 +328,8 @@ func (r *Recopier) each(next uint64, only []string, fn func(seq uint64, s *recop
 	filter, last := subjectFilter{only: only}, r.stream.DurableState().Last
 	return storage.RangeIntact(r.stream, next, func(m storage.Message) bool {
 		value, _ := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
-		if id, sourced, ok := frame.ParseSourced(value, m.Data); ok && m.Seq <= last && r.sources[id] != nil && filter.takes(m.Subject) {
+		id, sourced, ok := frame.ParseSourced(value, m.Data)
+		if ok && m.Seq <= last && r.sources[id] != nil && filter.takes(m.Subject) {
 			fn(m.Seq, r.sources[id], sourced)
 		}
 		return m.Seq < last

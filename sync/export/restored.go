@@ -160,7 +160,8 @@ func FindSiblings(o *Overlap, src Source, next uint64, states StateStore, to str
 	}
 	for _, other := range others {
 		root, err := states.Get(rootKey(other.UID, to))
-		if err != nil || len(root) != len(frame.UID{}) || !slices.Contains(o.Former, frame.UID(root)) || o.related(other.UID) {
+		sameRoot := err == nil && len(root) == len(frame.UID{}) && slices.Contains(o.Former, frame.UID(root))
+		if !sameRoot || o.related(other.UID) {
 			continue // without the record, its messages are sent again
 		}
 		o.Siblings = append(o.Siblings, other.UID)

@@ -66,7 +66,11 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 		of, claimed := captureOf(st), s.claimed(st.Account())
 		for _, h := range st.Holds() {
 			captured := h.To == of || of != "" && h.Rules&command.HoldFrees != 0
-			if !captured && !chosen[[3]string{st.Account(), st.Name(), h.To}] && !s.named(st.Account(), st.Name(), h.To) && (!claimed(h.To) || !s.unsent(st, &h)) {
+			configured := chosen[[3]string{st.Account(), st.Name(), h.To}] || s.named(st.Account(), st.Name(), h.To)
+			if captured || configured {
+				continue
+			}
+			if drains := claimed(h.To) && s.unsent(st, &h); !drains {
 				s.releaseHold(st, h, log)
 			}
 		}
@@ -88,7 +92,8 @@ func (s locator) passSubjects(p jetstream.Placer, log *slog.Logger) {
 	}
 	err := p.Rearrange(func(p jetstream.Placer) {
 		for _, st := range donors {
-			if err := p.Reconfigure(st, func(cfg *api.StreamConfig) { cfg.SetIntake(s.ownSubjects(st)) }, jetstream.Plan{}); err != nil {
+			narrow := func(cfg *api.StreamConfig) { cfg.SetIntake(s.ownSubjects(st)) }
+			if err := p.Reconfigure(st, narrow, jetstream.Plan{}); err != nil {
 				log.Warn("a capture stream cannot release subjects that another export names", "stream", label(st), "err", err)
 			}
 		}

@@ -100,7 +100,9 @@ type incarnations struct {
 // precede reports whether next comes from the same hub, and no restore of the edge lies between the
 // two responses.
 func (a incarnations) precede(next incarnations) bool {
-	return a.Sent != 0 && (next.Hub == a.Hub || next.Hub == a.Sent) && frame.Generation(next.Sent) == frame.Generation(a.Sent)
+	sameHub := next.Hub == a.Hub || next.Hub == a.Sent
+	sameGeneration := frame.Generation(next.Sent) == frame.Generation(a.Sent)
+	return a.Sent != 0 && sameHub && sameGeneration
 }
 
 // hints holds facts about a stream that help to tell why messages are missing from it.
@@ -203,7 +205,8 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 	if wentBack {
 		l.lose(fleet.Damaged, share(left), now)
 	}
-	l.lose(fleet.Damaged, share(max(l.skipped, h.damaged-min(h.damaged, l.Counts.Lost[fleet.Damaged].Msgs))), now)
+	newDamage := h.damaged - min(h.damaged, l.Counts.Lost[fleet.Damaged].Msgs)
+	l.lose(fleet.Damaged, share(max(l.skipped, newDamage)), now)
 	if from := max(after, l.DroppedAt); t.DroppedAt > from {
 		removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-from)), t.DroppedAt)
 	}
@@ -235,8 +238,12 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 		removed(fleet.Deleted, left, t.State.Last)
 	}
 	l.Holes.add(after, lastRemoved(&t.State), l.Counts.Lost.Total().Msgs-lost)
-	if l.skipped = 0; !l.recount { // if the messages must be counted again, keep the old values, so that the next comparison can still tell why messages were removed
-		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
+	l.skipped = 0
+	if !l.recount { // if the messages must be counted again, keep the old values, so that the next comparison can still tell why messages were removed
+		l.seen = *t
+		l.looked = l.after()
+		l.DroppedAt = max(l.DroppedAt, t.DroppedAt)
+		l.PurgedAt = max(l.PurgedAt, t.PurgedAt)
 		l.DeletedAt, l.KeysAt = max(l.DeletedAt, t.DeletedAt), max(l.KeysAt, t.KeysAt)
 	}
 }
@@ -353,7 +360,8 @@ func (l *streamLedger) recover(n uint64, causes ...fleet.Cause) uint64 {
 	for _, c := range causes {
 		lost := &l.Counts.Lost[c]
 		k := min(n, lost.Msgs)
-		if n, lost.Msgs = n-k, lost.Msgs-k; lost.Msgs == 0 {
+		n, lost.Msgs = n-k, lost.Msgs-k
+		if lost.Msgs == 0 {
 			lost.Last = time.Time{}
 		}
 	}

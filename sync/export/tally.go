@@ -70,7 +70,8 @@ func tally(src Source, to string, after uint64, skip bool) Tally {
 		return t.Tally(to, after, skip)
 	}
 	st := src.DurableState()
-	return Tally{Taken: st.Last, State: st, Pending: st.Last - min(st.Last, max(after, max(st.First, 1)-1))}
+	passed := max(after, max(st.First, 1)-1)
+	return Tally{Taken: st.Last, State: st, Pending: st.Last - min(st.Last, passed)}
 }
 
 // hintsOf returns possible causes of missing messages after a sequence. first says that this is the
