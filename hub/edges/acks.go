@@ -84,10 +84,12 @@ func (t *Tracker) addAcks(now time.Time, matches func(name string) bool, code he
 // It drops those of events that have ended.
 func nextAcks(now time.Time, e *fleet.Edge, code health.Code) (acks health.Acks, added bool) {
 	events := slices.Concat(e.Conditions, e.Reported.List())
-	acks = slices.DeleteFunc(slices.Clone(e.Acks), func(a health.Ack) bool { return !slices.ContainsFunc(events, health.Acks{a}.Cover) })
+	spent := func(a health.Ack) bool { return !slices.ContainsFunc(events, health.Acks{a}.Cover) }
+	acks = slices.DeleteFunc(slices.Clone(e.Acks), spent)
 	for _, c := range events.Events(code) {
 		if !e.Acks.Cover(c) {
-			acks, added = append(acks, health.Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences, Until: ackUntil(now, e, c)}), true
+			acks = append(acks, health.Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences, Until: ackUntil(now, e, c)})
+			added = true
 		}
 	}
 	return acks, added
@@ -96,7 +98,9 @@ func nextAcks(now time.Time, e *fleet.Edge, code health.Code) (acks health.Acks,
 // ackUntil returns [health.Ack.Until]. It is zero where a late report is news: an absent edge may have had any
 // trouble, and the operator must see the ledger's full loss.
 func ackUntil(now time.Time, e *fleet.Edge, c health.Condition) time.Time {
-	if !e.Online || e.Reported != nil && e.Reported.Pending || c.Last.IsZero() || c.Code == health.ExportLost || c.Code == health.ExportDamaged || c.Code == health.LostBelow {
+	unheard := !e.Online || e.Reported != nil && e.Reported.Pending
+	isLoss := c.Code == health.ExportLost || c.Code == health.ExportDamaged || c.Code == health.LostBelow
+	if unheard || c.Last.IsZero() || isLoss {
 		return time.Time{}
 	}
 	ahead := e.Clock
@@ -127,7 +131,8 @@ func rememberConditions(now time.Time, had, is *fleet.Edge) {
 	kept := earlier.Filter(func(c health.Condition) bool {
 		return fleet.Outlasts(c, now) && !list.Has(c.Code) && !had.Acks.Cover(c)
 	})
-	if list = append(list, kept...); len(list) > 0 {
+	list = append(list, kept...)
+	if len(list) > 0 {
 		is.Reported = &fleet.Reported{Conditions: list[:min(len(list), maxReported)]}
 	}
 }
@@ -137,7 +142,8 @@ func rememberConditions(now time.Time, had, is *fleet.Edge) {
 func rememberAcks(had, is *fleet.Edge) {
 	for _, c := range is.Reported.List().With(health.Link) {
 		seen := func(a health.Ack) bool {
-			return health.Acks{a}.Cover(c.Of(a.Object).Occurred(c.Count, c.Last.Add(-is.Clock.Round(time.Minute))))
+			last := c.Last.Add(-is.Clock.Round(time.Minute))
+			return health.Acks{a}.Cover(c.Of(a.Object).Occurred(c.Count, last))
 		}
 		if !is.Acks.Cover(c) && slices.ContainsFunc(had.Acks, seen) {
 			is.Acks = is.Acks.Add(health.List{c}.Acks())
@@ -150,11 +156,13 @@ const maxReported = 64
 
 // sameKinds reports whether two descriptions of an edge have the same alarms.
 func sameKinds(a, b *fleet.Edge) bool {
-	return slices.EqualFunc(a.Conditions.Failing(), b.Conditions.Failing(), func(x, y health.Condition) bool { return x.Code == y.Code })
+	sameCode := func(x, y health.Condition) bool { return x.Code == y.Code }
+	return slices.EqualFunc(a.Conditions.Failing(), b.Conditions.Failing(), sameCode)
 }
 
 // ackNotice names the acknowledged events that still alarm at a linked edge.
 func ackNotice(e *fleet.Edge) (_ fleet.AckNotice, due bool) {
-	acks := e.Reported.List().Filter(func(c health.Condition) bool { return !c.Acknowledged && e.Acks.Cover(c) }).Acks()
+	owed := func(c health.Condition) bool { return !c.Acknowledged && e.Acks.Cover(c) }
+	acks := e.Reported.List().Filter(owed).Acks()
 	return fleet.AckNotice{Account: e.Account, Edge: e.ID, Acks: acks}, e.Online && len(acks) > 0
 }

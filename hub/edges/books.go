@@ -102,7 +102,9 @@ func (bs *books) adopt(now time.Time) {
 	for at, e := range bs.t.edges {
 		s, d := bs.roster.shopOf(&e.edge)
 		for _, x := range e.edge.Exports {
-			if e.gone || x.Retired || d != nil && !admits(d, at, now) || !e.hasFilled(x.Target()) && !wasOffered(&x) && !plans(d, x.Target()) {
+			ended := e.gone || x.Retired || d != nil && !admits(d, at, now)
+			known := e.hasFilled(x.Target()) || wasOffered(&x) || plans(d, x.Target())
+			if ended || !known {
 				continue
 			}
 			if b := begin(s, x.Target()); b.Began.Equal(now) {
@@ -183,7 +185,10 @@ func (bs *books) observeLink(now time.Time, e *fleet.Edge) {
 	for i := range e.Exports {
 		x := &e.Exports[i]
 		room := len(bs.store.written) < maxBooks && len(bs.byShop[s]) < frame.MaxOffers
-		if known := bs.find(s, x.Target()) != nil; !x.Retired && (known && d != nil || wasOffered(x) && (known || room)) {
+		known := bs.find(s, x.Target()) != nil
+		invited := known && d != nil
+		offered := wasOffered(x) && (known || room)
+		if !x.Retired && (invited || offered) {
 			bs.add(s, x.Target()).Admit(e.ID, joined)
 		}
 	}
@@ -224,7 +229,9 @@ func (bs *books) describe(edges []fleet.Edge) {
 			summary := b.Summary()
 			summary.SharedWith = bs.sharedWith(b)
 			e.Books = append(e.Books, summary)
-			if d := bs.roster.byShop[s]; d != nil && d.Key == e.ID && len(d.Former) > 0 && b.Exact(d.Former) {
+			d := bs.roster.byShop[s]
+			successor := d != nil && d.Key == e.ID && len(d.Former) > 0
+			if successor && b.Exact(d.Former) {
 				dispelDoubt(e, b.Stream)
 			}
 		}

@@ -48,7 +48,8 @@ func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement)
 	bs.mu.Unlock()
 	if !q.Fresh.IsZero() {
 		bs.ask(now, func(now, asked time.Time, b *book.Book, l *book.Line) bool {
-			return l.Awaits(q.Fresh) && selects(b) && (asked.Before(q.Fresh) && !q.Fresh.After(now) || now.Sub(asked) >= askAgain)
+			unasked := asked.Before(q.Fresh) && !q.Fresh.After(now)
+			return l.Awaits(q.Fresh) && selects(b) && (unasked || now.Sub(asked) >= askAgain)
 		})
 	}
 	return list
@@ -62,7 +63,8 @@ func (bs *books) selector(q book.Query) func(*book.Book) bool {
 	}
 	matches := devices.Matcher(q.Pattern, isName)
 	return func(b *book.Book) bool {
-		return cmp.Or(q.Account, b.Account) == b.Account && cmp.Or(q.Stream, b.Stream) == b.Stream && (q.Pattern == "" || matches(b.Edge))
+		inStream := cmp.Or(q.Account, b.Account) == b.Account && cmp.Or(q.Stream, b.Stream) == b.Stream
+		return inStream && (q.Pattern == "" || matches(b.Edge))
 	}
 }
 
@@ -102,7 +104,8 @@ func (bs *books) close(list []book.Closing) map[string]bool {
 	settled := map[string]bool{}
 	for _, c := range list {
 		if !c.Waiting {
-			settled[c.Edge] = !slices.ContainsFunc(bs.byShop[shopOf(c.Name)], func(b *book.Book) bool { return b.Summary().OpenGaps > 0 })
+			hasGaps := func(b *book.Book) bool { return b.Summary().OpenGaps > 0 }
+			settled[c.Edge] = !slices.ContainsFunc(bs.byShop[shopOf(c.Name)], hasGaps)
 		}
 	}
 	return settled

@@ -105,7 +105,8 @@ func (bs *books) judge(now time.Time, edges []fleet.Edge) {
 			s := bs.standing(now, b, at, listed[at])
 			s.Watched, s.Dialed = bs.opened, dials[[2]string{b.Edge, l.Device}]
 			s.Excused = s.Excused || !departures[l.Device].IsZero()
-			s.Others = slices.DeleteFunc(slices.Clone(bs.shared[lineID{l.Device, b.Stream}]), func(o *book.Book) bool { return o == b })
+			own := func(o *book.Book) bool { return o == b }
+			s.Others = slices.DeleteFunc(slices.Clone(bs.shared[lineID{l.Device, b.Stream}]), own)
 			b.Judge(now, l, &s)
 		}
 	}

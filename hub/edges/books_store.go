@@ -145,7 +145,8 @@ func (bs *books) dropEmpty(saved []*book.Book) {
 	for _, b := range saved {
 		if s := shopOf(b.Name); b.Empty() && b.Change() == book.Unchanged {
 			delete(bs.store.written, b)
-			if bs.byShop[s] = slices.DeleteFunc(bs.byShop[s], func(o *book.Book) bool { return o == b }); len(bs.byShop[s]) == 0 {
+			bs.byShop[s] = slices.DeleteFunc(bs.byShop[s], func(o *book.Book) bool { return o == b })
+			if len(bs.byShop[s]) == 0 {
 				delete(bs.byShop, s)
 			}
 		}

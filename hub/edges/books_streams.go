@@ -72,7 +72,9 @@ const offersLast = time.Minute
 // take updates w from an answer. That of a stream that does not exist is empty.
 func (w *watched) take(now time.Time, h *History, exists bool) {
 	w.Exchanged = false
-	if epoch, end := w.Epoch, w.Ends[w.Epoch]; len(h.Epochs) > 0 || !exists && (epoch != 0 || w.Ends == nil) {
+	epoch, end := w.Epoch, w.Ends[w.Epoch]
+	vanished := !exists && (epoch != 0 || w.Ends == nil)
+	if len(h.Epochs) > 0 || vanished {
 		w.Stream = book.Stream{Ends: map[uint64]uint64{}, Since: now}
 		for _, m := range h.Epochs.Through(h.Last) {
 			w.Epoch, w.Ends[m.Epoch] = m.Epoch, m.Through
@@ -124,7 +126,8 @@ func (bs *books) checkStreams(now time.Time) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	for at, w := range bs.streams {
-		if w.answered = false; len(answers[at]) == 1 { // two leaders answer during a change
+		w.answered = false
+		if len(answers[at]) == 1 { // two leaders answer during a change
 			w.take(book.Stamp(now), &answers[at][0], !absent[at])
 		}
 	}

@@ -122,7 +122,8 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 		}
 		err = st.RangeApplied(read+1, func(m storage.Message) bool {
 			key, ok := strings.CutPrefix(m.Subject, prefix)
-			if delete(values, key); ok && len(m.Header) == 0 {
+			delete(values, key)
+			if ok && len(m.Header) == 0 {
 				key = strings.Clone(key)
 				values[key] = Record{key, time.Unix(0, m.Time), append([]byte{}, m.Data...)}
 			}
@@ -130,7 +131,8 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 		})
 		read = last
 	}
-	records = slices.SortedFunc(maps.Values(values), func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Key, b.Key)) })
+	byAge := func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Key, b.Key)) }
+	records = slices.SortedFunc(maps.Values(values), byAge)
 	if st.Own() { // check for a client's messages only after reading, so that the check covers all records that were read
 		records, err = nil, ErrForged
 	}
@@ -179,7 +181,8 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 		if r.Value == nil {
 			m.Header = deleted
 		}
-		in.Msgs, in.Chain = append(in.Msgs, m), links.Msg(in.Chain, m.Seq, m.Subject, m.Header, m.Data)
+		in.Msgs = append(in.Msgs, m)
+		in.Chain = links.Msg(in.Chain, m.Seq, m.Subject, m.Header, m.Data)
 	}
 	done := make(chan error, 1)
 	st.Ingest(&in, func(at command.Position, err error) {

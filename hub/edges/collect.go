@@ -31,7 +31,8 @@ func collectedStanding(d *devices.Device, next id) standing {
 	if d.Collection.Key != d.Key {
 		c.name += oldSuffix // metrics and alerts keep the plain name for the new device
 	}
-	return standing{revoked: cmp.Or(d.Revoked, d.Joined), imports: d.Imports, id: id{next.account, d.Collection.Key}, joined: d.Joined, collected: c}
+	collected := id{next.account, d.Collection.Key}
+	return standing{revoked: cmp.Or(d.Revoked, d.Joined), imports: d.Imports, id: collected, joined: d.Joined, collected: c}
 }
 
 // revokedAt returns [fleet.Edge.Revoked]. A collected device may be switched off once it has delivered.
@@ -70,7 +71,10 @@ const swapGrace = time.Minute
 func (t *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 	for at, s := range invited {
 		e := t.edges[at]
-		if s.collected == nil || s.collected.successor == at || e == nil || e.absence.to.IsZero() || !e.absence.from.Before(s.joined) {
+		if s.collected == nil || s.collected.successor == at || e == nil {
+			continue
+		}
+		if awayAtSwap := !e.absence.to.IsZero() && e.absence.from.Before(s.joined); !awayAtSwap {
 			continue
 		}
 		absence, shop := e.absence, s.collected.shop

@@ -46,7 +46,8 @@ func (t *Tracker) soleFillers() map[fleet.Stream]*entry {
 		}
 		var fillers []*entry
 		for _, e := range t.edges {
-			if !e.gone && slices.ContainsFunc(e.edge.Exports, func(x fleet.Export) bool { return streamKey(e.edge.Account, x.To) == key }) {
+			fills := func(x fleet.Export) bool { return streamKey(e.edge.Account, x.To) == key }
+			if !e.gone && slices.ContainsFunc(e.edge.Exports, fills) {
 				fillers = append(fillers, e)
 			}
 		}
@@ -122,7 +123,9 @@ func (t *Tracker) damageNews(e *fleet.Edge) (news map[string]uint64) {
 	defer t.mu.Unlock()
 	for i := range e.Exports {
 		x := &e.Exports[i]
-		if _, measured := t.damaged[streamKey(e.Account, x.To)]; !measured || !e.Online || x.Key == "" || x.Ledger == nil {
+		_, measured := t.damaged[streamKey(e.Account, x.To)]
+		noLedger := x.Key == "" || x.Ledger == nil
+		if !measured || !e.Online || noLedger {
 			continue
 		}
 		n := x.Charged

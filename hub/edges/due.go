@@ -31,6 +31,7 @@ const (
 func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	had, since := &e.stored, now.Sub(e.wrote)
 	imports := importsDue(had, is, since, pause == 0)
+	drifted := differs(had.Disk.Free, is.Disk.Free, 10) || (is.Clock-had.Clock).Abs() > time.Minute
 	switch {
 	case e.wrote.IsZero():
 		return soon
@@ -50,7 +51,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	case since >= pause && differs(waiting(had), waiting(is), 8),
 		(since >= countEvery || pause == 0) && !slices.EqualFunc(is.Exports, had.Exports, sameCounts),
 		(since >= countEvery || pause == 0) && is.Below != nil && !reflect.DeepEqual(is.Below, had.Below),
-		since >= restEvery && (e.stale || differs(had.Disk.Free, is.Disk.Free, 10) || (is.Clock-had.Clock).Abs() > time.Minute):
+		since >= restEvery && (e.stale || drifted):
 		return sometime
 	}
 	return imports
@@ -84,7 +85,8 @@ func vitalsOf(e *fleet.Edge) vitals {
 
 // alikeDetails compares what must be saved soon and is no plain value.
 func alikeDetails(had, is *fleet.Edge) bool {
-	return (is.Online || is.Connected.Equal(had.Connected)) &&
+	sameLink := is.Online || is.Connected.Equal(had.Connected)
+	return sameLink &&
 		sameKinds(is, had) &&
 		is.LostBelow.Msgs == had.LostBelow.Msgs && is.LostBelow.Heard.Equal(had.LostBelow.Heard) &&
 		reflect.DeepEqual(is.FormerSources, had.FormerSources) &&
@@ -101,17 +103,22 @@ func alikeDetails(had, is *fleet.Edge) bool {
 // alike reports whether two descriptions of an export are equal except for their counts. The counts
 // of lost and refused messages must be equal too.
 func alike(a, b fleet.Export) bool {
-	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch && a.Accepted == b.Accepted &&
-		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && a.Counts().Surplus.Msgs == b.Counts().Surplus.Msgs &&
-		a.Reduce == b.Reduce && a.Census == b.Census && a.Counts().Readings.Unmatched == b.Counts().Readings.Unmatched &&
-		a.Counts().Readings.Unreadable.Msgs == b.Counts().Readings.Unreadable.Msgs && a.Counts().Readings.Doubtful.Msgs == b.Counts().Readings.Doubtful.Msgs &&
-		a.Counts().Stale.Msgs == b.Counts().Stale.Msgs && a.Counts().Reused.Msgs == b.Counts().Reused.Msgs && a.Set().Equal(b.Set())
+	sameExport := a.Stream == b.Stream && a.To == b.To && a.Reduce == b.Reduce && a.Set().Equal(b.Set())
+	sameState := a.Error == b.Error && a.Epoch == b.Epoch && a.Accepted == b.Accepted && a.Census == b.Census
+	x, y := a.Counts(), b.Counts()
+	sameLosses := a.Lost == b.Lost && x.Refused.Msgs == y.Refused.Msgs && x.Reused.Msgs == y.Reused.Msgs
+	sameExcess := x.Surplus.Msgs == y.Surplus.Msgs && x.Stale.Msgs == y.Stale.Msgs
+	sameReadings := x.Readings.Unmatched == y.Readings.Unmatched &&
+		x.Readings.Unreadable.Msgs == y.Readings.Unreadable.Msgs &&
+		x.Readings.Doubtful.Msgs == y.Readings.Doubtful.Msgs
+	return sameExport && sameState && sameLosses && sameExcess && sameReadings
 }
 
 // sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting,
 // lost and held messages.
 func sameCounts(a, b fleet.Export) bool {
-	return a.Counts().Stored == b.Counts().Stored && a.Counts().Repeated == b.Counts().Repeated && a.Waiting == b.Waiting && a.Lost == b.Lost && a.Held == b.Held
+	sameProgress := a.Counts().Stored == b.Counts().Stored && a.Counts().Repeated == b.Counts().Repeated
+	return sameProgress && a.Waiting == b.Waiting && a.Lost == b.Lost && a.Held == b.Held
 }
 
 // alikeLive reports whether two entries of live (forwarded, not stored) subjects differ only in

@@ -78,9 +78,13 @@ func (c *counter) add(reported uint64) (more uint64) {
 func (e *entry) loadLosses() {
 	e.exports = slices.Clone(e.edge.Exports)
 	for _, x := range e.exports {
-		if x.SetLedger(own(&x)); x.Lost > 0 && x.Epoch == 0 {
+		x.SetLedger(own(&x))
+		if x.Lost > 0 && x.Epoch == 0 {
 			l := e.loss(&x)
-			l.atEdge.total, l.damaged.total, l.rejected.total, l.last = x.Lost-x.Rejected, x.Damaged, x.Rejected, x.LostLast
+			l.atEdge.total = x.Lost - x.Rejected
+			l.damaged.total = x.Damaged
+			l.rejected.total = x.Rejected
+			l.last = x.LostLast
 		}
 	}
 }
@@ -111,7 +115,8 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	for i := range is.Exports {
 		x := &is.Exports[i]
 		if x.Inferred && x.Waiting > 0 && x.Oldest.IsZero() { // the age of the oldest waiting message is unknown, so keep the value from the edge's last report
-			if j := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return y.Stream == x.Stream && y.To == x.To }); j >= 0 {
+			same := func(y fleet.Export) bool { return y.Stream == x.Stream && y.To == x.To }
+			if j := slices.IndexFunc(e.edge.Exports, same); j >= 0 {
 				x.Oldest = e.edge.Exports[j].Oldest
 			}
 		}
@@ -150,7 +155,10 @@ func (e *entry) accumulateLosses(now time.Time, x *fleet.Export) {
 	if l.rejected.add(x.Rejected) > 0 {
 		l.last = now.Round(0)
 	}
-	x.Lost, x.Damaged, x.Rejected, x.LostLast = l.atEdge.total+l.rejected.total, l.damaged.total, l.rejected.total, l.last
+	x.Lost = l.atEdge.total + l.rejected.total
+	x.Damaged = l.damaged.total
+	x.Rejected = l.rejected.total
+	x.LostLast = l.last
 }
 
 // waiting returns an edge's backlog in messages, or fleet.Unknown if the edge is offline.

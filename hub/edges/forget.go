@@ -29,7 +29,8 @@ func (t *Tracker) forgetVisitors(invited map[id]standing) {
 	delivered := func(x fleet.Export) bool { return x.Accepted || x.Carried != nil || x.Held > 0 }
 	for at, e := range t.edges {
 		_, own := invited[at]
-		if !own && !e.gone && !e.edge.Online && !slices.ContainsFunc(e.exports, delivered) && t.o.Elsewhere(at.account, at.device) {
+		absentVisitor := !own && !e.gone && !e.edge.Online
+		if absentVisitor && !slices.ContainsFunc(e.exports, delivered) && t.o.Elsewhere(at.account, at.device) {
 			e.gone = true
 		}
 	}

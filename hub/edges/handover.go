@@ -64,7 +64,10 @@ func handoversOf(now time.Time, former *fleet.Edge, joined time.Time) []fleet.Ha
 
 // handoverOf describes the readers of one import. Unless their report is exact, they may have got all that it had.
 func handoverOf(now time.Time, of *fleet.Edge, im *fleet.Import, exact bool) fleet.Handover {
-	h := fleet.Handover{Stream: im.Stream, Device: of.ID, Seen: of.Seen.Round(0), Noted: now.Round(0), Finished: im.Read.Finished, Through: im.Read.Reached()}
+	h := fleet.Handover{
+		Stream: im.Stream, Device: of.ID, Seen: of.Seen.Round(0), Noted: now.Round(0),
+		Finished: im.Read.Finished, Through: im.Read.Reached(),
+	}
 	if !exact && !plan.HasKeys(im.Stream) {
 		h.Through = max(h.Through, im.Through)
 	}
@@ -76,7 +79,8 @@ func (e *entry) takeHandovers(list []fleet.Handover) {
 	own := slices.Clone(e.edge.Handovers) // earlier reports share the slice
 	for _, h := range list {
 		h.Repeated = 0
-		if i := slices.IndexFunc(own, func(x fleet.Handover) bool { return x.Stream == h.Stream && x.Device == h.Device }); i >= 0 {
+		same := func(x fleet.Handover) bool { return x.Stream == h.Stream && x.Device == h.Device }
+		if i := slices.IndexFunc(own, same); i >= 0 {
 			h.Repeated = own[i].Repeated
 			own[i] = h
 		} else if h.Device != e.edge.ID { // a device that returns has its consumers

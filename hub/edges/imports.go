@@ -69,7 +69,8 @@ func Count(e *jetstream.Engine, positions []Position) (led []Backlog) {
 				b.Msgs, err = p.Left.count(store, filter, from)
 				return err
 			}
-			if b.Msgs = store.NumPending(filter, from); b.Msgs == 0 {
+			b.Msgs = store.NumPending(filter, from)
+			if b.Msgs == 0 {
 				return nil
 			}
 			m, err := store.LoadNext(filter, from)
@@ -105,7 +106,8 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 			if im.Through == 0 && !im.Building { // only the edge's report lists this import, and that has no position
 				im.Through = had.Through
 			}
-			if im.Oldest = had.Oldest; im.Through == had.Through {
+			im.Oldest = had.Oldest
+			if im.Through == had.Through {
 				im.Lacks = max(im.Lacks, had.Lacks)
 			}
 		}
@@ -179,12 +181,15 @@ func (t *Tracker) countImports(now time.Time) {
 		// A newer value may have replaced the oldest message that the import lacks. So keep the
 		// earlier time until the import advances.
 		stuck := !e.edge.Online || e.counted[im.Stream] == p.Through
-		if im.Oldest.IsZero() || !stuck || backlog.Msgs == 0 && e.edge.Online || backlog.Msgs > 0 && backlog.Oldest.Before(im.Oldest) {
+		caughtUp := backlog.Msgs == 0 && e.edge.Online
+		older := backlog.Msgs > 0 && backlog.Oldest.Before(im.Oldest)
+		if im.Oldest.IsZero() || !stuck || caughtUp || older {
 			im.Oldest = backlog.Oldest
 		}
 		// Only the edge can confirm that it has caught up. The messages that it lacks may have been
 		// removed since, and one of them may have deleted a key.
-		if im.Lacks = backlog.Msgs; !e.edge.Online {
+		im.Lacks = backlog.Msgs
+		if !e.edge.Online {
 			im.Current = im.Current && im.Lacks == 0 && p.Through == im.Through && !im.Building && im.Error == ""
 		}
 		if e.counted == nil || len(e.counted) > len(e.edge.Imports) {
@@ -202,9 +207,12 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 	}
 	for i := range is.Imports {
 		a, b := &had.Imports[i], &is.Imports[i]
-		moved := a.Through != b.Through || a.Lacks != b.Lacks || a.Pending != b.Pending || a.Read != b.Read || a.Current != b.Current
+		consumed := a.Pending != b.Pending || a.Read != b.Read
+		moved := a.Through != b.Through || a.Lacks != b.Lacks || consumed || a.Current != b.Current
 		switch {
-		case a.Selection() != b.Selection(), a.Error != b.Error, a.Lost != b.Lost, a.Removed != b.Removed, a.Building != b.Building, b.Through < a.Through, a.Read.First != b.Read.First,
+		case a.Selection() != b.Selection(), a.Removed != b.Removed, a.Building != b.Building,
+			a.Error != b.Error, a.Lost != b.Lost,
+			b.Through < a.Through, a.Read.First != b.Read.First,
 			!a.Began.Equal(b.Began),
 			a.Current != b.Current && !is.Online, moved && stopping: // a connected edge is behind for a moment at each change
 			return soon
@@ -217,8 +225,10 @@ func importsDue(had, is *fleet.Edge, since time.Duration, stopping bool) (how in
 
 // lifeOf returns when a stream of any cluster was created and restored. An unknown time is zero.
 func (t *Tracker) lifeOf(account, stream string) (created, restored time.Time, exists bool) {
-	if created = t.created(account, stream); created.IsZero() && t.o.RemoteCreated != nil {
-		if created, exists = t.o.RemoteCreated(account, stream); exists {
+	created = t.created(account, stream)
+	if created.IsZero() && t.o.RemoteCreated != nil {
+		created, exists = t.o.RemoteCreated(account, stream)
+		if exists {
 			return created, time.Time{}, true
 		}
 		created = t.created(account, stream) // it may have moved here meanwhile

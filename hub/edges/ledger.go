@@ -176,7 +176,10 @@ func own(x *fleet.Export) fleet.Ledger {
 		l = without(l, x.Carried)
 	}
 	readings := fleet.Readings{Unreadable: l.Readings.Unreadable, Doubtful: l.Readings.Doubtful, Resumed: l.Readings.Resumed}
-	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused, Surplus: l.Surplus, Stale: l.Stale, Readings: readings}
+	return fleet.Ledger{
+		Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused,
+		Surplus: l.Surplus, Stale: l.Stale, Readings: readings,
+	}
 }
 
 // without returns the message counts in l minus those in part.
@@ -208,11 +211,13 @@ func above(a, b fleet.Count) fleet.Count {
 func heard(now time.Time, l, before *fleet.Ledger) {
 	earlier := before.Alarms()
 	for i, c := range l.Alarms() {
-		switch was := earlier[i]; {
+		was := earlier[i]
+		redated := c.Last.After(was.Heard) || was.Last.Sub(c.Last) > time.Hour
+		switch {
 		case c.Msgs == 0:
 		case c.Msgs > was.Msgs:
 			c.Heard = fleet.Second(now)
-		case c.Msgs == was.Msgs && !was.Heard.IsZero() && (c.Last.After(was.Heard) || was.Last.Sub(c.Last) > time.Hour):
+		case c.Msgs == was.Msgs && !was.Heard.IsZero() && redated:
 			c.Last, c.Heard = was.Last, was.Heard // nothing has happened, but a clock was set
 		default:
 			c.Heard = was.Heard
@@ -295,13 +300,17 @@ func carry(now time.Time, was, x *fleet.Export, last lastReport) {
 		// The edge no longer reports these losses, but it may be about to detect that it was
 		// restored, or to count them again after a power cut. So the hub keeps them, except for
 		// provisional counts and for messages that the edge can still deliver.
-		forgotten.Lost[fleet.Unexported], forgotten.Lost[fleet.HubRestored], forgotten.Lost[fleet.HubDeleted] = fleet.Count{}, fleet.Count{}, fleet.Count{}
+		forgotten.Lost[fleet.Unexported] = fleet.Count{}
+		forgotten.Lost[fleet.HubRestored] = fleet.Count{}
+		forgotten.Lost[fleet.HubDeleted] = fleet.Count{}
 		forgotten.Lost[fleet.HubDamaged] = fleet.Count{}
 		forgotten.Surplus = fleet.Count{} // the edge takes it back when the hub loses messages
 		// If the edge's total of acknowledged messages has not fallen, it has forgotten nothing: it
 		// has resent the messages in question, or now counts their loss under another cause.
 		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged()+was.SinceReport >= all.Acknowledged() {
-			forgotten.Lost[fleet.Rejected], forgotten.Lost[fleet.Damaged], forgotten.Lost[fleet.Other] = fleet.Count{}, fleet.Count{}, fleet.Count{}
+			forgotten.Lost[fleet.Rejected] = fleet.Count{}
+			forgotten.Lost[fleet.Damaged] = fleet.Count{}
+			forgotten.Lost[fleet.Other] = fleet.Count{}
 		}
 		l.Add(&forgotten)
 	}

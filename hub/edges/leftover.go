@@ -54,7 +54,9 @@ func (t *Tracker) noteBeginnings(now time.Time, invited map[id]standing) {
 			continue
 		}
 		for i := range e.edge.Imports {
-			if im := &e.edge.Imports[i]; im.Began.IsZero() && (im.Current || im.Through > 0) && isDelivered(s.imports, im) {
+			im := &e.edge.Imports[i]
+			running := im.Current || im.Through > 0
+			if im.Began.IsZero() && running && isDelivered(s.imports, im) {
 				e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
 				e.edge.Imports[i].Began = now.Round(0)
 			}
@@ -97,7 +99,8 @@ func (t *Tracker) countLeftovers(now time.Time, replaced []replacement) leftover
 			if im.Removed || !d.has(former, im) {
 				continue
 			}
-			p, until := positionOf(r.former.account, im), cmp.Or(t.relievedAt(d[former.edge.ID], former, im.Stream), now)
+			relieved := t.relievedAt(d[former.edge.ID], former, im.Stream)
+			p, until := positionOf(r.former.account, im), cmp.Or(relieved, now)
 			if created, _, _ := t.lifeOf(p.Account, p.Stream); created.After(former.edge.Seen) { // it has an earlier stream of that name
 				p.Through = 0
 			}

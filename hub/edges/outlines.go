@@ -40,7 +40,10 @@ func Outlines(e *jetstream.Engine, streams []fleet.Stream) (led []Outline) {
 			continue
 		}
 		cfg := st.SharedConfig()
-		o := Outline{Account: s.Account, Name: s.Name, Created: st.Created(), Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage, Trimmed: Trimmed(cfg, st)}
+		o := Outline{
+			Account: s.Account, Name: s.Name, Created: st.Created(), Subjects: cfg.Subjects,
+			Memory: cfg.Storage == api.MemoryStorage, Trimmed: Trimmed(cfg, st),
+		}
 		for _, c := range st.Copies() {
 			if c.Error != nil {
 				o.Stale = escape.Line(fmt.Sprintf("the hub's stream does not copy %s: %s", c.Label(), c.Error.Description))

@@ -142,7 +142,8 @@ func (e *entry) markOffline(stopped time.Time) {
 	if !e.edge.Online {
 		return
 	}
-	for at := fleet.Later(e.wrote, stopped.Add(-fleet.Slots*fleet.Step)); at.Before(stopped); at = at.Add(fleet.Step) {
+	first := fleet.Later(e.wrote, stopped.Add(-fleet.Slots*fleet.Step))
+	for at := first; at.Before(stopped); at = at.Add(fleet.Step) {
 		e.curve.Note(at, waiting(&e.stored))
 	}
 	if e.wrote.Before(stopped) {

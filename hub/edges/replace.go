@@ -26,7 +26,10 @@ func (e *entry) inherit(now time.Time, former *entry) {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
 			l.LoseOpen(fleet.EdgeReplaced, now)
 		}
-		machine := fleet.Replaced{ID: former.edge.ID, Seen: former.edge.Seen.Round(0), Ledger: l, Held: old.Held, Missing: old.Missing}
+		machine := fleet.Replaced{
+			ID: former.edge.ID, Seen: former.edge.Seen.Round(0),
+			Ledger: l, Held: old.Held, Missing: old.Missing,
+		}
 		var machines []fleet.Replaced
 		for _, m := range old.Replaced {
 			machine.Ledger = without(machine.Ledger, &m.Ledger)
@@ -44,7 +47,8 @@ func (e *entry) inherit(now time.Time, former *entry) {
 
 		j := indexOf(e.exports, &old)
 		if j < 0 {
-			j, e.exports = len(e.exports), append(e.exports, fleet.Export{ExportReport: fleet.ExportReport{Stream: old.Stream, Subjects: old.Subjects, To: old.To}})
+			row := fleet.ExportReport{Stream: old.Stream, Subjects: old.Subjects, To: old.To}
+			j, e.exports = len(e.exports), append(e.exports, fleet.Export{ExportReport: row})
 		}
 		x := &e.exports[j]
 		x.Key = cmp.Or(x.Key, old.Key)

@@ -53,7 +53,8 @@ func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
 // No ledger knows what it delivered after the backup. Books need no such event: a restored one has no farewell.
 func (t *Tracker) reportUnfetched(now time.Time, former *entry) {
 	e := &former.edge
-	if t.books.kept() || len(former.exports) == 0 || !e.Seen.Before(t.o.Engine.HotRestoredAt()) && !former.downtime.hides(e.Seen) {
+	unheard := e.Seen.Before(t.o.Engine.HotRestoredAt()) || former.downtime.hides(e.Seen)
+	if t.books.kept() || len(former.exports) == 0 || !unheard {
 		return
 	}
 	t.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored or down. A restored hub lacks what it sent after the backup: "+

@@ -68,7 +68,8 @@ func (e *entry) senders(to string) []Sender {
 func (e *entry) replacedSenders() (list []Sender) {
 	for i := range e.exports {
 		x := &e.exports[i]
-		if len(x.Replaced) > 0 && !x.Raw() && !slices.ContainsFunc(list, func(s Sender) bool { return s.Stream == x.To }) {
+		listed := func(s Sender) bool { return s.Stream == x.To }
+		if len(x.Replaced) > 0 && !x.Raw() && !slices.ContainsFunc(list, listed) {
 			list = append(list, e.senders(x.To)[1:]...)
 		}
 	}
@@ -156,7 +157,8 @@ func (t *Tracker) sharesOfDeleted(senders []Sender, found map[Sender]Share) (lis
 // deleted reports whether the hub no longer has a stream, not even offline.
 func (t *Tracker) deleted(account, name string) bool {
 	offline := func(s jetstream.OfflineStream) bool { return s.Name == name }
-	return t.created(account, name).IsZero() && t.o.Engine.Serves(account) && !slices.ContainsFunc(t.o.Engine.OfflineStreams(), offline)
+	absent := t.created(account, name).IsZero() && t.o.Engine.Serves(account)
+	return absent && !slices.ContainsFunc(t.o.Engine.OfflineStreams(), offline)
 }
 
 // sentAll reports whether a stream has messages of no other devices than these.
@@ -253,12 +255,16 @@ const offerGrace = 10 * time.Second
 // accepted offer for that stream. An edge that is awaited still has a record that says online, and will
 // soon count for itself.
 func (e *entry) unofferedSenders(now time.Time) (list []Sender) {
-	if e.gone || !e.edge.Online && e.stored.Online || e.edge.Online && len(e.unoffered) == 0 {
+	awaited := !e.edge.Online && e.stored.Online
+	allOffered := e.edge.Online && len(e.unoffered) == 0
+	if e.gone || awaited || allOffered {
 		return nil
 	}
 	own := idOf(&e.edge)
 	for x := range e.delivering() {
-		if since, ok := e.unoffered[x.To]; e.edge.Online && (!ok || now.Sub(since) < offerGrace || !e.hasFilled(x.To)) {
+		since, ok := e.unoffered[x.To]
+		mayOffer := !ok || now.Sub(since) < offerGrace
+		if e.edge.Online && (mayOffer || !e.hasFilled(x.To)) {
 			continue
 		}
 		if s := (Sender{own.account, x.To, own.device}); !slices.Contains(list, s) {
@@ -294,7 +300,14 @@ func (e *entry) noteOffers(now time.Time, exports []fleet.Export) {
 func (e *entry) hasFilled(to string) bool {
 	held := func(m fleet.Replaced) bool { return m.Held > 0 }
 	return slices.ContainsFunc(e.exports, func(x fleet.Export) bool {
-		return x.To == to && (x.Accepted || x.Held > 0 || x.Epoch != 0 && slices.ContainsFunc(x.Replaced, held) && indexOf(e.edge.Exports, &x) >= 0)
+		if x.To != to {
+			return false
+		}
+		if x.Accepted || x.Held > 0 {
+			return true
+		}
+		predecessorFilled := x.Epoch != 0 && slices.ContainsFunc(x.Replaced, held)
+		return predecessorFilled && indexOf(e.edge.Exports, &x) >= 0
 	})
 }
 
@@ -341,7 +354,8 @@ func (e *entry) removed() iter.Seq2[*fleet.Export, Sender] {
 		for j := range e.exports {
 			x := &e.exports[j]
 			fills := func(y fleet.Export) bool { return y.Target() == x.To }
-			if x.Accepted && !e.gone && !slices.ContainsFunc(e.edge.Exports, fills) && !yield(x, Sender{own.account, x.To, own.device}) {
+			ended := x.Accepted && !e.gone && !slices.ContainsFunc(e.edge.Exports, fills)
+			if ended && !yield(x, Sender{own.account, x.To, own.device}) {
 				return
 			}
 		}

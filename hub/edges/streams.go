@@ -54,7 +54,8 @@ func withDamaged(e *jetstream.Engine, streams []fleet.Stream) []fleet.Stream {
 		var damaged fleet.Count
 		damaged.Add(st.Damaged())
 		key := streamKey(st.Account(), st.Name())
-		if !damaged.Recent(time.Now()) || slices.ContainsFunc(streams, func(s fleet.Stream) bool { return streamKey(s.Account, s.Name) == key }) {
+		listed := func(s fleet.Stream) bool { return streamKey(s.Account, s.Name) == key }
+		if !damaged.Recent(time.Now()) || slices.ContainsFunc(streams, listed) {
 			continue
 		}
 		if st.Ingests() {

@@ -153,8 +153,10 @@ func Open(o Options) *Tracker {
 
 func newTracker(o Options, now time.Time) *Tracker {
 	t := &Tracker{
-		o: o, log: o.Log, started: now, done: make(chan struct{}), calls: make(chan func()), budget: rate.NewLimiter(writeRate, writeBurst),
-		failed: map[string]time.Time{}, unsaved: map[string]outage{}, edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
+		o: o, log: o.Log, started: now, done: make(chan struct{}), calls: make(chan func()),
+		budget: rate.NewLimiter(writeRate, writeBurst),
+		failed: map[string]time.Time{}, unsaved: map[string]outage{},
+		edges: map[id]*entry{}, damaged: map[fleet.Stream]fleet.Stream{},
 	}
 	if t.log == nil {
 		t.log = slog.New(slog.DiscardHandler)
@@ -356,7 +358,10 @@ func (t *Tracker) devices(now time.Time) (invited map[id]standing, replaced []re
 	invited = map[id]standing{}
 	for _, d := range t.o.Devices() {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
-		invited[next] = standing{revoked: d.Revoked, expect: d.Expect, imports: d.Imports, id: next, joined: d.Joined, replaces: len(d.Former) > 0}
+		invited[next] = standing{
+			revoked: d.Revoked, expect: d.Expect, imports: d.Imports,
+			id: next, joined: d.Joined, replaces: len(d.Former) > 0,
+		}
 		if d.Collecting(now) {
 			old := collectedStanding(&d, next)
 			invited[old.id] = old
@@ -399,7 +404,9 @@ func key(e *fleet.Edge) string { return strings.TrimPrefix(tokens(e.Name)+"."+e.
 // bucket.
 func tokens(name string) string {
 	name = strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_=/.", r) {
+		letter := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z'
+		digit := r >= '0' && r <= '9'
+		if letter || digit || strings.ContainsRune("-_=/.", r) {
 			return r
 		}
 		return '_'

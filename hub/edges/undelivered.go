@@ -20,7 +20,8 @@ func (t *Tracker) delivering() delivering {
 	}
 	all, invited := delivering{}, t.o.Devices()
 	for i := range invited {
-		if d := &invited[i]; d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, func(im plan.Import) bool { return im.Deliver }) {
+		delivers := func(im plan.Import) bool { return im.Deliver }
+		if d := &invited[i]; d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, delivers) {
 			for _, key := range append(slices.Clip(d.Former), d.Key) {
 				all[key] = d
 			}
@@ -52,7 +53,10 @@ func (e *entry) loseRemoved(now time.Time, im *fleet.Import, is Backlog, relieve
 		delete(e.awaited, im.Stream)
 		return
 	}
-	if was := e.awaited[im.Stream]; was.Position == is.Position && was.Msgs > 0 && (is.Msgs < was.Msgs || is.Oldest.After(was.Oldest)) {
+	was := e.awaited[im.Stream]
+	stoodStill := was.Position == is.Position && was.Msgs > 0
+	shrunk := is.Msgs < was.Msgs || is.Oldest.After(was.Oldest)
+	if stoodStill && shrunk {
 		addLost(now, im, max(was.Msgs-min(was.Msgs, is.Msgs), 1))
 	}
 	if e.awaited == nil {
