@@ -96,7 +96,10 @@ func (f *clashFinder) clashes(u *devices.Updated) (harms []devices.Harm, notes [
 			notes = append(notes, clashText(u.Name, a.label, other))
 		case had:
 		case plan.HasPlaceholder(spelling), !known && looksExpanded(a.text, u.Name, other):
-			harms = append(harms, devices.Harm{Code: health.SubjectsShared, Edge: u.Name, Account: u.Account, Time: f.Time, Shared: a.label, With: other})
+			harms = append(harms, devices.Harm{
+				Code: health.SubjectsShared, Edge: u.Name, Account: u.Account, Time: f.Time,
+				Shared: a.label, With: other,
+			})
 		}
 	}
 	return harms, notes

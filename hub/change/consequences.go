@@ -73,14 +73,19 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		u, e := &p.Updates[i], &effects[i]
 		report := f.Reports[u.Key]
 		if u.Key != "" {
-			e.Unable, e.Risk = CheckVersion(&u.Before.Plan, &u.Plan, report), checkRules(&u.Before.Plan, &u.Plan, report)
+			e.Unable = CheckVersion(&u.Before.Plan, &u.Plan, report)
+			e.Risk = checkRules(&u.Before.Plan, &u.Plan, report)
 			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
 		}
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u, report)
-		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports), j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u), j.undoNotes(u), unexportedNotes(u, report))
+		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports),
+			j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u),
+			j.undoNotes(u), unexportedNotes(u, report))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
-		e.Harms, e.Doubts, e.Clashes = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes), doubts, notes
+		e.Harms = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes)
+		e.Doubts = doubts
+		e.Clashes = notes
 	}
 	return effects
 }
@@ -151,9 +156,10 @@ func narrowedDelivery(u *devices.Updated) error {
 func endedImport(u *devices.Updated, report *fleet.Edge) error {
 	for _, before := range u.Before.Imports {
 		i := slices.IndexFunc(u.Imports, plan.ImportNamed(before.Name()))
+		narrowed := i < 0 || !subject.Subset(before.AtEdge().Bound(), u.Imports[i].AtEdge().Bound())
 		switch {
 		case u.Key == "", unsupported(report, "import "+before.String()):
-		case before.Protect && (i < 0 || !subject.Subset(before.AtEdge().Bound(), u.Imports[i].AtEdge().Bound())):
+		case before.Protect && narrowed:
 			return fmt.Errorf("it would delete its protected copy of %s, or part of it: keep the import in the file, or add --force", before.String())
 		case before.Deliver && (i < 0 || !u.Imports[i].Deliver):
 			return fmt.Errorf("its subscribers would no longer get %s: keep the import and its `deliver` in the file, or add --force", before.String())
@@ -166,7 +172,8 @@ func endedImport(u *devices.Updated, report *fleet.Edge) error {
 func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 	for _, im := range u.Imports {
 		had := slices.ContainsFunc(u.Before.Imports, func(b plan.Import) bool { return b.Stream == im.Stream && b.Deliver })
-		if im.Deliver && !had && u.Key != "" && (report == nil || !report.Online) {
+		offline := report == nil || !report.Online
+		if im.Deliver && !had && u.Key != "" && offline {
 			notes = append(notes, fmt.Sprintf("it is offline, so its subscribers will miss what %s gets before it has linked again", im.Stream))
 		}
 	}
@@ -232,7 +239,8 @@ func backlog(e *fleet.Edge, x plan.Export) string {
 			waiting, reported = waiting+y.Waiting, reported || !y.Inferred
 		}
 	}
-	refused := e.Plan != nil && slices.ContainsFunc(e.Plan.Refused, func(r plan.Refusal) bool { return r.Entry == "export "+x.String() })
+	names := func(r plan.Refusal) bool { return r.Entry == "export "+x.String() }
+	refused := e.Plan != nil && slices.ContainsFunc(e.Plan.Refused, names)
 	switch {
 	case waiting > 0:
 		return fmt.Sprintf("%s of its messages still wait", fleet.Number(waiting))

@@ -42,7 +42,8 @@ func afterPrefix(filter, prefix string) (string, bool) {
 // filtered finds the exports whose new prefix hides their messages from a reader.
 func (j *judge) filtered(u *devices.Updated) (harms []devices.Harm) {
 	for _, y := range u.Exports {
-		k := slices.IndexFunc(u.Before.Exports, func(x plan.Export) bool { return x.To == y.To && x.Prefix != y.Prefix && overlap(x, y) })
+		hadOtherPrefix := func(x plan.Export) bool { return x.To == y.To && x.Prefix != y.Prefix && overlap(x, y) }
+		k := slices.IndexFunc(u.Before.Exports, hadOtherPrefix)
 		if k < 0 || u.Account != u.Before.Account {
 			continue
 		}

@@ -41,7 +41,8 @@ func Groups(stored []devices.Group, all []devices.Target) (groups []devices.Grou
 	slices.Reverse(groups) // the largest comes last, where "*" may replace its names
 	own = len(groups)
 	for _, g := range stored {
-		if g.Edges = slices.DeleteFunc(slices.Clone(g.Edges), func(name string) bool { return isLoose[name] }); len(g.Edges) > 0 {
+		g.Edges = slices.DeleteFunc(slices.Clone(g.Edges), func(name string) bool { return isLoose[name] })
+		if len(g.Edges) > 0 {
 			groups = append(groups, g)
 		}
 	}

@@ -19,7 +19,8 @@ import (
 func (j *judge) harm(code health.Code, u *devices.Updated, x plan.Export) devices.Harm {
 	x.ExportSettings = plan.ExportSettings{}
 	report := j.Reports[u.Key]
-	return devices.Harm{Code: code, Edge: u.Name, Account: u.Account, Export: x, Time: j.Time, Offline: u.Key != "" && (report == nil || !report.Online)}
+	offline := u.Key != "" && (report == nil || !report.Online)
+	return devices.Harm{Code: code, Edge: u.Name, Account: u.Account, Export: x, Time: j.Time, Offline: offline}
 }
 
 // ended finds the subjects and streams that lose their export.
@@ -133,14 +134,17 @@ func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
 
 // unsupported reports whether a clustered site has said that it cannot run an entry of its plan. e may be nil.
 func unsupported(e *fleet.Edge, entry string) bool {
-	return e != nil && e.Plan != nil && slices.ContainsFunc(e.Plan.Refused, func(r plan.Refusal) bool { return r.Unsupported && r.Entry == entry })
+	names := func(r plan.Refusal) bool { return r.Unsupported && r.Entry == entry }
+	return e != nil && e.Plan != nil && slices.ContainsFunc(e.Plan.Refused, names)
 }
 
 // hasStream reports whether the edge has shown that it has a stream. e may be nil.
 func hasStream(e *fleet.Edge, name string) bool {
 	return e != nil && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool {
 		counts := x.Counts()
-		return reads(&x, name) && (x.Accepted || x.Inferred || !x.LastMessage.IsZero() || counts.Acknowledged() > 0)
+		offered := x.Accepted || x.Inferred
+		used := !x.LastMessage.IsZero() || counts.Acknowledged() > 0
+		return reads(&x, name) && (offered || used)
 	})
 }
 
@@ -185,7 +189,8 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 		case h.Code == health.ExportEnded:
 			lasts = some(func(t *devices.Target, _ *fleet.Edge) bool { return !covered(h.Export, t.Exports) })
 		case h.Code == health.ExportUnread:
-			lasts = use.Reader == "" && (use.Unknown || use.Msgs > h.Had || some(func(t *devices.Target, e *fleet.Edge) bool { return diverts(t, e, h.Export) }))
+			diverting := func(t *devices.Target, e *fleet.Edge) bool { return diverts(t, e, h.Export) }
+			lasts = use.Reader == "" && (use.Unknown || use.Msgs > h.Had || some(diverting))
 			alarms = !use.Unknown // it may have been mended long ago
 		case h.Code == health.ExportFiltered: // an undo does not rename the stored messages
 			lasts, alarms = use.Unknown || use.misses(&h), !use.Unknown
@@ -210,7 +215,9 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 // diverts reports whether the edge's plan sends messages of x to its target, or an earlier plan still does. e may be nil.
 func diverts(t *devices.Target, e *fleet.Edge, x plan.Export) bool {
 	planned := exportsTo(withYielded(t.Exports), x.To)
-	return slices.ContainsFunc(planned, func(y plan.Export) bool { return overlap(x, y) }) || len(planned) == 0 && e != nil && fills(e, x.To)
+	overlaps := func(y plan.Export) bool { return overlap(x, y) }
+	runsEarlierPlan := len(planned) == 0 && e != nil && fills(e, x.To)
+	return slices.ContainsFunc(planned, overlaps) || runsEarlierPlan
 }
 
 func fills(e *fleet.Edge, to string) bool {
@@ -220,11 +227,13 @@ func fills(e *fleet.Edge, to string) bool {
 // Filled reports whether any edge exports to a stream.
 func Filled(s Stream, targets []devices.Target, f Facts) bool {
 	for _, e := range f.Reports {
-		if cmp.Or(e.Account, accounts.Global) == cmp.Or(s.Account, accounts.Global) && e.Revoked.IsZero() && fills(e, s.Name) {
+		sameAccount := cmp.Or(e.Account, accounts.Global) == cmp.Or(s.Account, accounts.Global)
+		if sameAccount && e.Revoked.IsZero() && fills(e, s.Name) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(targets, func(t devices.Target) bool { return t.Account == s.Account && len(exportsTo(t.Exports, s.Name)) > 0 })
+	plans := func(t devices.Target) bool { return t.Account == s.Account && len(exportsTo(t.Exports, s.Name)) > 0 }
+	return slices.ContainsFunc(targets, plans)
 }
 
 func exportsTo(exports []plan.Export, to string) []plan.Export {
@@ -237,7 +246,8 @@ func overlap(x, y plan.Export) bool {
 	if x.Stream != "" || y.Stream != "" {
 		return x.Stream == y.Stream
 	}
-	return x.Set().Contests(y.Set()) || slices.ContainsFunc(x.Subjects, y.Set().Names) || slices.ContainsFunc(y.Subjects, x.Set().Names)
+	takenWhole := slices.ContainsFunc(x.Subjects, y.Set().Names) || slices.ContainsFunc(y.Subjects, x.Set().Names)
+	return x.Set().Contests(y.Set()) || takenWhole
 }
 
 // covered reports whether the exports together take all messages of x.

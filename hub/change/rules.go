@@ -46,7 +46,9 @@ func endedRule(before, next *plan.Plan) (plan.Export, bool) {
 		}
 		unreduced := func(y plan.Export) bool { return plan.Reveals(x.Reduce, y.Reduce) && y.Conflicts(x) }
 		moved := func(y plan.Export) bool {
-			return y.Reduce != "" && plan.Summarises(y.Reduce) == plan.Summarises(x.Reduce) && y.Stream == x.Stream && slices.Equal(y.Subjects, x.Subjects)
+			sameKind := y.Reduce != "" && plan.Summarises(y.Reduce) == plan.Summarises(x.Reduce)
+			sameSource := y.Stream == x.Stream && slices.Equal(y.Subjects, x.Subjects)
+			return sameKind && sameSource
 		}
 		stays := func(y plan.Export) bool { return y.To == x.To && !plan.Reveals(x.Reduce, y.Reduce) && takesAll(y, x) }
 		goesOn := slices.ContainsFunc(next.Exports, stays) || slices.ContainsFunc(next.Exports, moved)

@@ -88,7 +88,8 @@ type Summary struct {
 // Summarise merges the summaries of single edges that differ only in the edge's name.
 func Summarise(single []Summary) []Summary {
 	list := []Summary{}
-	for _, c := range classify(len(single), func(i int) []string { return textForms(strings.Join(single[i].Lines, "\n"), single[i].Edges[0]) }) {
+	forms := func(i int) []string { return textForms(strings.Join(single[i].Lines, "\n"), single[i].Edges[0]) }
+	for _, c := range classify(len(single), forms) {
 		s := Summary{Lines: strings.Split(c.form, "\n")}
 		for _, i := range c.items {
 			s.Edges = append(s.Edges, single[i].Edges...)
@@ -122,7 +123,8 @@ func classifyHarms(harms []devices.Harm) (list []harmClass) {
 	forms := func(i int) []string {
 		h := &harms[i]
 		source := cmp.Or(h.Shared, h.Export.Stream, h.Export.Set().String())
-		return textForms(strings.Join([]string{source, h.Export.To, h.From, h.Reader, fmt.Sprint(h.Code, h.Account, h.Others)}, "\x00"), h.Edge)
+		kind := fmt.Sprint(h.Code, h.Account, h.Others)
+		return textForms(strings.Join([]string{source, h.Export.To, h.From, h.Reader, kind}, "\x00"), h.Edge)
 	}
 	for _, c := range classify(len(harms), forms) {
 		parts := strings.Split(c.form, "\x00")
@@ -197,7 +199,8 @@ func Conditions(harms []devices.Harm) (list health.List) {
 		if h.Code == health.SubjectsShared {
 			object = health.Object{Type: "subjects", Account: h.Account, Name: h.source}
 		}
-		list.Add(h.Code.New("%s If that is right, run `hub ack %s`.", h.advice(), h.Code).Of(object).Occurred(uint64(len(h.edges)), h.Time))
+		alarm := h.Code.New("%s If that is right, run `hub ack %s`.", h.advice(), h.Code)
+		list.Add(alarm.Of(object).Occurred(uint64(len(h.edges)), h.Time))
 	}
 	return list
 }
