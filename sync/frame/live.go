@@ -22,16 +22,6 @@ const (
 	TypeRetained Type = 0x2f // on a lane of its own: a request about retained MQTT messages; the first one is empty
 )
 
-// FeatureLiveChanges says that an end changes its live entries, its max_payload and its connection
-// without loss, counts what a connection has lost, and reports the subscribers of pulls.
-const FeatureLiveChanges uint64 = 1 << 20
-
-// FeatureStandby says that an end understands [Interest.Standby] and [Interest.Access].
-const FeatureStandby uint64 = 1 << 29
-
-// FeatureSessions says that a hub also announces [Interest.Standby] for the persistent sessions that are connected.
-const FeatureSessions uint64 = 1 << 35
-
 // InterestOp says how an [Interest] changes the set of subscriptions that one end has announced.
 type InterestOp uint8
 

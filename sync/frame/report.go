@@ -10,9 +10,6 @@ import (
 //
 //	rest = crc32c of the document, uint32 | the document, encoded
 
-// FeatureMarks says that the edge answers the hub's questions for marks in its reports.
-const FeatureMarks uint64 = 1 << 37
-
 // MaxReport is the longest document, in bytes.
 const MaxReport = maxDelta
 

@@ -1,9 +1,5 @@
 package frame
 
-// FeatureUpgrade allows upgrades from the hub, and [TypeProgram]. The edge's status, not this bit, says
-// whether its owner consents.
-const FeatureUpgrade uint64 = 1 << 19
-
 // TypeProgram is the type of all frames on a lane that carries a release's program to an edge.
 const TypeProgram Type = 0x50
 

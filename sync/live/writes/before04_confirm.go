@@ -29,7 +29,7 @@ func (c *Conn) ackInbox() string {
 	return c.inbox
 }
 
-// askForPubAck prepares a write for an older hub. producer is the hash of the name in p.
+// askForPubAck prepares a write for a hub before 0.4. producer is the hash of the name in p.
 func (c *Conn) askForPubAck(m *broker.LeafMsg, number uint64, producer []byte, p *broker.Producer) {
 	m.Reply = strconv.AppendUint([]byte(c.ackInbox()), number, 10)
 	if p.Name != "" {
