@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petiole/hub/devices"
+	"petiole/hub/internal/introduced"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/broker"
@@ -24,10 +25,6 @@ import (
 	"petiole/sync/live"
 	"petiole/sync/transfer"
 )
-
-// deliverVersion is the version of the cluster protocol that introduced `deliver`. An older node would store a delivered
-// message in its streams, and send it back to its edge.
-const deliverVersion = 5
 
 // reviewExportsEvery is how often a hub with `deliver` compares the edges' live entries with their reported exports.
 const reviewExportsEvery = 5 * time.Second
@@ -117,7 +114,7 @@ func checkDelivery(n *app.Node, c config.Delivery, cfg *api.StreamConfig) error 
 		}
 	}
 	if member := clusterNode(n); member != nil {
-		return member.Cluster.State().Require(deliverVersion)
+		return member.Cluster.State().Require(introduced.Deliver)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/hub/edgelogs"
+	"petiole/hub/internal/introduced"
 	"petiole/hub/rollout"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
@@ -21,11 +22,6 @@ import (
 	"petiole/sync/live"
 	"petiole/sync/session"
 )
-
-// liveVersion is the version of the cluster protocol that live subjects (core NATS messages
-// forwarded between edge and hub) need. An older node would treat the edges in a queue group as a
-// separate group.
-const liveVersion = 2
 
 // newLive returns the hub's end of the live subjects, which forward core NATS messages between edges
 // and hub.
@@ -61,7 +57,7 @@ func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
 	o.Nodes = member.Mesh
 	o.SessionLeader = func(account string) (string, bool) { return member.Cluster.Leader(account, api.MQTTQueue) }
 	o.Key = func() ([]byte, error) {
-		if err := member.Cluster.State().Require(liveVersion); err != nil {
+		if err := member.Cluster.State().Require(introduced.Live); err != nil {
 			return nil, fmt.Errorf("the hub's cluster is not ready for live subjects: %w", err)
 		}
 		return invited.ReplyKey()

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"petiole/hub/internal/introduced"
 	"petiole/hub/node"
 	"petiole/hub/site"
 	"petiole/internal/app"
@@ -13,9 +14,6 @@ import (
 	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 )
-
-// siteVersion is the version of the cluster protocol that introduced sites. An older leader would run no link.
-const siteVersion = 6
 
 // siteHooks returns the hooks with which a hub can join another.
 func siteHooks(n *app.Node, d *deliveries) app.Hooks {
@@ -44,7 +42,7 @@ func checkSite(n *app.Node) error {
 		return app.Exit(app.ExitConfig, errors.New("this store is an edge's, so head office would get its messages twice: give the hub a store directory of its own"))
 	}
 	if member := clusterNode(n); member != nil {
-		if err := member.Cluster.State().Require(siteVersion); err != nil {
+		if err := member.Cluster.State().Require(introduced.Sites); err != nil {
 			return app.Exit(app.ExitUnavailable, forOperator(err))
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/hub/group"
+	"petiole/hub/internal/introduced"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
@@ -19,7 +20,7 @@ import (
 
 // StepMove commits a step of a move, and reports whether it was stale.
 func (n *Node) StepMove(ctx context.Context, c meta.MoveStep) (stale bool, err error) {
-	if err := n.State().Require(meta.MoveVersion); err != nil {
+	if err := n.State().Require(introduced.Moves); err != nil {
 		return false, err
 	}
 	if c.Stream != nil {
@@ -164,7 +165,7 @@ func (r *reconciler) fenceMove(s *observation) error {
 		return nil
 	}
 	r.engine.SetElsewhere(s.key.Account, s.key.Name, s.elsewhere || s.arriving)
-	if r.n.machine.saved.Load().Version < meta.MoveVersion {
+	if r.n.machine.saved.Load().Version < introduced.Moves {
 		return r.n.machine.Save()
 	}
 	return nil

@@ -5,21 +5,19 @@ import (
 	"errors"
 	"fmt"
 
+	"petiole/hub/internal/introduced"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 )
 
-// restoreVersion is the version of the cluster protocol whose nodes all serve STREAM.RESTORE.
-const restoreVersion = 2
-
 // PlaceRestore checks the normalized configuration of a stream that is to be restored from a
 // backup, and returns the node that should load it.
 func (n *Node) PlaceRestore(account string, cfg *api.StreamConfig) (string, error) {
 	limits, err := n.check(account, cfg)
 	if err == nil {
-		err = n.State().Require(restoreVersion)
+		err = n.State().Require(introduced.Restore)
 	}
 	if err != nil {
 		return "", err

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/hub/internal/introduced"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
 )
@@ -46,7 +47,7 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 		}
 	}
 	if cfg.AllowMsgSchedules || cfg.AllowMsgCounter { // an older replica would refuse the messages that the others store
-		if err := n.State().Require(scheduleVersion); err != nil {
+		if err := n.State().Require(introduced.Schedules); err != nil {
 			return meta.Limits{}, err
 		}
 	}
@@ -68,7 +69,7 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 	}
 	l := limits.For(next.Replicas)
 	shared := meta.Limits{MaxStreams: l.MaxStreams, MaxMemory: l.MaxMemory, MaxStore: l.MaxStore, Tiered: limits.Tiers != nil}
-	if n.State().Require(tiersVersion) == nil {
+	if n.State().Require(introduced.Tiers) == nil {
 		for replicas := range limits.Tiers {
 			shared.Tiers |= 1 << replicas
 		}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"petiole/hub/group"
+	"petiole/hub/internal/introduced"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
@@ -11,50 +12,23 @@ import (
 // oldestVersion is the lowest [meta.Version] that this program interoperates with.
 const oldestVersion = 1
 
-// copyVersion is the version of the cluster protocol that introduced mirrors and sources.
-const copyVersion = 2
-
 // RequireCopies returns an error until all nodes support mirrors and sources.
-func (n *Node) RequireCopies() error { return n.State().Require(copyVersion) }
-
-// mqttVersion is the version of the cluster protocol that introduced receipts and MQTT sessions.
-const mqttVersion = 2
+func (n *Node) RequireCopies() error { return n.State().Require(introduced.Copies) }
 
 // RequireMQTT returns an error until all nodes support MQTT.
-func (n *Node) RequireMQTT() error { return n.State().Require(mqttVersion) }
-
-// scheduleVersion is the version of the cluster protocol that introduced message schedules and counters.
-const scheduleVersion = 2
-
-// arrivalVersion is the version of the cluster protocol that introduced [command.Arrival].
-const arrivalVersion = 3
+func (n *Node) RequireMQTT() error { return n.State().Require(introduced.MQTT) }
 
 // RequireArrivals returns an error until all nodes can apply a record with a [command.Arrival].
-func (n *Node) RequireArrivals() error { return n.State().Require(arrivalVersion) }
-
-// compressionVersion is the version of the cluster protocol of the first release with compression on disk.
-const compressionVersion = 4
+func (n *Node) RequireArrivals() error { return n.State().Require(introduced.Arrival) }
 
 // RequireCompression returns an error while the nodes may go back to a version without compression.
-func (n *Node) RequireCompression() error { return n.State().Require(compressionVersion) }
-
-// tiersVersion is the version of the cluster protocol that introduced [meta.Limits.Tiers].
-const tiersVersion = 4
-
-// recoveryVersion is the version of the cluster protocol that introduced [command.Recovery].
-const recoveryVersion = 4
-
-// nestedVersion is the version of the cluster protocol that introduced [command.KindNested].
-const nestedVersion = 6
+func (n *Node) RequireCompression() error { return n.State().Require(introduced.Compression) }
 
 // RequireNested returns an error until all nodes can apply a record with nested origins.
-func (n *Node) RequireNested() error { return n.State().Require(nestedVersion) }
-
-// xxh64Version is the version of the cluster protocol that introduced exports' chains with xxHash.
-const xxh64Version = 6
+func (n *Node) RequireNested() error { return n.State().Require(introduced.Nested) }
 
 // RequireXXH64 returns an error until all nodes can compute such a chain.
-func (n *Node) RequireXXH64() error { return n.State().Require(xxh64Version) }
+func (n *Node) RequireXXH64() error { return n.State().Require(introduced.XXH64) }
 
 // protocol holds the highest version of the cluster protocol that a program supports, and a
 // function that returns the version that a stream command needs.
@@ -76,15 +50,15 @@ func commandVersion(head []byte) int {
 	case k == command.KindRules, k == command.KindCopy, k == command.KindEpoch, k == command.KindProduced, command.IsSession(k):
 		return 2
 	case k == command.KindFire:
-		return scheduleVersion
+		return introduced.Schedules
 	case k == command.KindArrived:
-		return arrivalVersion
+		return introduced.Arrival
 	case k == command.KindNested:
-		return nestedVersion
+		return introduced.Nested
 	case k == command.KindMove:
-		return meta.MoveVersion
+		return introduced.Moves
 	case k == command.KindLoad:
-		return recoveryVersion
+		return introduced.Recovery
 	default:
 		return meta.Version + 1
 	}

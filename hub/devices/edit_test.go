@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/hub/internal/introduced"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
@@ -377,7 +378,7 @@ func (n *oneNode) Swap(_ context.Context, _ uint64, changes []Entry) error {
 func TestPlansWaitForAllNodes(t *testing.T) {
 	older, reviews := errors.New("upgrade b"), 0
 	b, err := OpenShared(SharedOptions{
-		Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) { reviews++ }, Require: lacking(plansProtocol, &older),
+		Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) { reviews++ }, Require: lacking(introduced.Plans, &older),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -411,7 +412,7 @@ func TestNewFieldsWaitForAllNodes(t *testing.T) {
 	} {
 		older := errors.New("upgrade b")
 		b, err := OpenShared(SharedOptions{
-			Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) {}, Require: lacking(fieldsProtocol, &older),
+			Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) {}, Require: lacking(introduced.PlanFields, &older),
 		})
 		if err != nil {
 			t.Fatal(err)

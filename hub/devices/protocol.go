@@ -4,18 +4,12 @@ import (
 	"fmt"
 	"maps"
 
+	"petiole/hub/internal/introduced"
 	"petiole/internal/fleet/plan"
 )
 
 // An older node of a cluster ignores the fields that it does not know, and drops them when it rewrites an
 // entry. So the registry takes a field only when all nodes know it.
-
-// The versions of the cluster protocol that added fields before 0.5. [plan.Release] has the later ones.
-const (
-	plansProtocol  = 2 // plans with more than exports
-	fieldsProtocol = 3 // max_bytes of imports, and Token and Expect of [Rights]
-	rulesProtocol  = 4 // the rules of exports
-)
 
 // require is [SharedOptions.Require]. A single hub has no older nodes.
 func (r *Registry) require(protocol int) error {
@@ -50,11 +44,11 @@ func (r *Registry) fieldsReady(name string, before, next *Rights) error {
 	}
 	switch {
 	case next.Token != "" && next.Token != before.Token:
-		return r.requireFor(fmt.Sprintf("the token %s for the name %q", next.Token, name), fieldsProtocol)
+		return r.requireFor(fmt.Sprintf("the token %s for the name %q", next.Token, name), introduced.PlanFields)
 	case len(next.Expect) > 0 && !maps.Equal(next.Expect, before.Expect):
-		return r.requireFor("--expect", fieldsProtocol)
+		return r.requireFor("--expect", introduced.PlanFields)
 	case next.BoundsImports():
-		return r.requireFor("max_bytes of an import", fieldsProtocol)
+		return r.requireFor("max_bytes of an import", introduced.PlanFields)
 	}
 	return nil
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"petiole/hub/internal/introduced"
 )
 
 // An older hub ignores the rule of an export. It would send the plan without it, and the edge would
@@ -25,7 +27,7 @@ func (r *replica) checkRules(changes []Entry) error {
 	if r.Require == nil {
 		return nil
 	}
-	if err := r.Require(rulesProtocol); err != nil && slices.ContainsFunc(changes, Entry.hasRule) {
+	if err := r.Require(introduced.Rules); err != nil && slices.ContainsFunc(changes, Entry.hasRule) {
 		return fmt.Errorf("an export with a rule: %w", err)
 	}
 	return nil

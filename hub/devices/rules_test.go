@@ -4,6 +4,8 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"petiole/hub/internal/introduced"
 )
 
 func withRule() Rights {
@@ -48,7 +50,7 @@ func TestRulesWaitForAllNodes(t *testing.T) {
 		&memory{}: func(b *Registry) error { _, err := b.Invite(request); return err },
 	} {
 		older, shared := errors.New("upgrade b"), &oneNode{entries: map[string][]byte{}}
-		b, err := OpenShared(SharedOptions{Shared: shared, Former: former, Changed: func(string) {}, Require: lacking(rulesProtocol, &older)})
+		b, err := OpenShared(SharedOptions{Shared: shared, Former: former, Changed: func(string) {}, Require: lacking(introduced.Rules, &older)})
 		if err != nil {
 			t.Fatal(err)
 		}

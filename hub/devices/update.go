@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/hub/internal/introduced"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
@@ -64,7 +65,7 @@ type Updated struct {
 func (r *Registry) Update(u Update) ([]Updated, error) {
 	var p *Proposal
 	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
-		if err := r.require(plansProtocol); err != nil {
+		if err := r.require(introduced.Plans); err != nil {
 			return nil, err
 		}
 		p = &Proposal{Time: now, Targets: s.targets(now)}
@@ -240,7 +241,7 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 	for _, req := range requests {
 		former, claim := s.devices[req.Name], req.claim(req.Name)
 		if !req.ExportsOnly() {
-			err = r.require(plansProtocol)
+			err = r.require(introduced.Plans)
 		}
 		if err == nil {
 			err = r.fieldsReady(req.Name, &former.Rights, &req.Rights)

@@ -8,6 +8,7 @@ import (
 
 	"petiole/hub/edges"
 	"petiole/hub/ingest"
+	"petiole/hub/internal/introduced"
 	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
 	"petiole/internal/fleet"
@@ -21,9 +22,6 @@ const (
 	serviceStatements = "edges.statements"
 	serviceClose      = "edges.close"
 )
-
-// booksProtocol is the version of the cluster protocol that introduced books.
-const booksProtocol = 6
 
 // ErrNoTracker says that no reachable node of the cluster accepts edges.
 var ErrNoTracker = errors.New("no node that accepts edges answers: see `hub status`")
@@ -62,7 +60,7 @@ func (l *Listener) booksReady(b *buckets) error {
 	if len(b.unread) > 0 {
 		return fmt.Errorf("the bucket %s has no leader: see `hub status`", api.BooksBucket)
 	}
-	return l.m.o.Cluster.State().Require(booksProtocol)
+	return l.m.o.Cluster.State().Require(introduced.Books)
 }
 
 func (l *Listener) notifyMarks(n fleet.MarkNotice) []fleet.Link {

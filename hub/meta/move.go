@@ -12,9 +12,6 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// MoveVersion is the version of the cluster protocol that introduced moves between clusters.
-const MoveVersion = 5
-
 // MovePhase says how far a cluster has come with its part of a move.
 //
 //	source:  Preparing ─► Leaving ─► Left ─► Over        target:  Arriving ─► Over

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/hub/edges"
+	"petiole/hub/internal/introduced"
 	"petiole/hub/internal/peering"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
@@ -89,7 +90,7 @@ func (m *Mover) check(ctx context.Context, s *meta.Stream, cfg *api.StreamConfig
 	if missing := m.o.Gateway.Status().Missing; len(missing) > 0 {
 		return meta.NoPeers(fmt.Sprintf("cluster %q is not connected, and must learn of the move; connect it, or remove it from `gateways`", missing[0].Cluster))
 	}
-	if err := state.Require(meta.MoveVersion); err != nil {
+	if err := state.Require(introduced.Moves); err != nil {
 		return meta.NoPeers(refusalIn(err).Description)
 	}
 	if err := m.o.CheckEdges(ctx, k.Account, k.Name); err != nil {

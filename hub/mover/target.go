@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/hub/internal/introduced"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
 )
@@ -29,7 +30,7 @@ func (m *Mover) offer(ctx context.Context, req *request) (o offer, _ error) {
 		o.Obstacle = state.ArrivalObstacle(req.Key)
 		return o.Obstacle == ""
 	})
-	if err := state.Require(meta.MoveVersion); err != nil {
+	if err := state.Require(introduced.Moves); err != nil {
 		return o, err
 	}
 	o.Listed, o.Last = state.Stream(req.Account, req.Name) != nil, state.LastMove(req.Key)
