@@ -114,6 +114,9 @@ func (r *reconciler) removeCopy(s *observation) error {
 	family := meta.FamilyOf(t.UID)
 	named := s.kind != absent && s.uid == t.UID
 	led := named && s.served != nil && s.served.Leading()
+	if named && t.Deleted {
+		s.served.BeforeDelete()
+	}
 	if named && s.kind == replicated && t.Deleted {
 		s.copy.machine.Dismiss()
 	}

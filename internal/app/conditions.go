@@ -37,7 +37,7 @@ func (n *Node) surveyWith(links []*Link, settled bool, mqtt *admin.MQTT, tlsFile
 		problems.Add(health.LinkRestarting.New("the link restarts to apply a change, so its state is unknown: if that lasts, check the disk"))
 	}
 	st := &s.status
-	s.own = s.acks.Apply(slices.Concat(st.PartConditions(), problems, st.ClusterConditions()))
+	s.own = s.acks.Apply(slices.Concat(st.PartConditions(), problems, st.ClusterConditions(), n.unansweredConditions(st.Unstored)))
 	st.Problems = admin.TroublesOf(s.own.Filter(func(c health.Condition) bool { return problems.Has(c.Code) || c.Code == health.StoreGone }))
 	s.addSinks()
 	s.addFleet(recentDamage(n.Engine, s.report.Hub.Streams))

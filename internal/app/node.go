@@ -65,6 +65,7 @@ type Node struct {
 	callouts caller.Caller // sends requests to auth callout services
 	operator *operatorMode // nil unless in operator mode
 	journal  *journal      // nil if JetStream is off
+	unstored *unstoredList // likewise
 	mqtt     *mqttService  // nil if MQTT is off
 
 	leafs    *leafnode.Server            // the connections to nats-servers

@@ -67,6 +67,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		return n, err
 	}
 	opts.Admit = n.admit(cfg)
+	opts.Unanswered = n.noteUnanswered
 	opts.AfterRead = func() {
 		if n.Engine != nil {
 			n.Engine.AfterRead()
@@ -222,6 +223,7 @@ func (n *Node) openStore() error {
 		CompressExports: cfg.JetStream.CompressExports,
 		Clustered:       n.cluster != nil,
 		BeforeCopy:      n.hooks.BeforeCopy,
+		BeforeDelete:    n.noteDeletion,
 		Withholds: func(account string, to []byte, stored ...[]byte) bool {
 			c := n.Config()
 			renamed := func(subj []byte) bool { return string(subj) != string(to) && n.hooks.MayBeDenied(subj) }
@@ -242,6 +244,7 @@ func (n *Node) openStore() error {
 	}
 	n.Engine = engine
 	n.journal = openJournal(engine.Meta(), n.Machine().Disk, n.storeDir(), n.Log, n.Fail)
+	n.unstored = openUnstored(engine.Meta(), n.Log)
 	n.Deliverers = n.newDeliverers()
 	return n.refuseNodeStore()
 }

@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/escape"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream"
 	"petiole/internal/ops/admin"
 )
@@ -51,6 +52,7 @@ func (n *Node) describe(links []*Link, mqtt *admin.MQTT) admin.Status {
 		Refused:    n.refused.Load(),
 		Broker:     admin.FromBroker(n.Broker.Stats()),
 		Senders:    n.largestSenders(),
+		Unstored:   unstored.Shown(n.Unstored(), time.Now()),
 		MQTT:       mqtt,
 		Expiries:   n.expiries(),
 	}

@@ -63,6 +63,7 @@ func (n *Node) Stop() error {
 	n.Names.Close()
 	if n.Engine != nil {
 		n.journal.flush()
+		n.unstored.close()
 		if err := n.Engine.Close(); err != nil {
 			errs = append(errs, Exit(ExitStorage, fmt.Errorf("close store directory %s: %w", n.Config().JetStream.StoreDir, err)))
 		}

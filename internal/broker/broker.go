@@ -20,6 +20,7 @@ import (
 	"petiole/internal/broker/sender"
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/protocol/network"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject/transform"
 )
 
@@ -148,6 +149,9 @@ type Options struct {
 	// AfterRead, if set, is called on a client's read loop after the input from one read has been
 	// processed, if a handler ran for that input. It must not block.
 	AfterRead func()
+	// Unanswered, if set, is called on a client's read loop for each request with headers that has no receiver. It
+	// must not block, or keep m.
+	Unanswered func(c *ClientInfo, m *wire.Event)
 	// BeforeAccept, if set, is called before each client is accepted. It may block until a file
 	// descriptor is free.
 	BeforeAccept func()

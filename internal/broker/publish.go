@@ -124,8 +124,8 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 				delivered = c.pub.route(e, msg)
 			}
 		}
-		if !delivered && c.noResp && len(m.Reply) > 0 {
-			c.noResponders(m.Subject, m.Reply)
+		if !delivered && len(m.Reply) > 0 {
+			c.unanswered(m)
 		}
 	case droppedByMapping:
 		if c.noResp && len(m.Reply) > 0 {
@@ -184,6 +184,16 @@ func (s *Server) originalReply(subj []byte) []byte {
 		return InnerReply(subj)
 	}
 	return subj
+}
+
+// unanswered handles a request of the client that has found no receiver.
+func (c *client) unanswered(m *wire.Event) {
+	if report := c.srv.set.Load().Unanswered; report != nil && m.HasHdr {
+		report(c.info.Load(), m)
+	}
+	if c.noResp {
+		c.noResponders(m.Subject, m.Reply)
+	}
 }
 
 // noResponders sends the client a 503 status, if the client itself subscribes to the reply subject.

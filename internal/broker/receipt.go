@@ -107,6 +107,9 @@ type Lack struct {
 	assumed bool       // see Account.ExpectAtHub
 }
 
+// Internal reports whether the stream has joined by [Msg.JoinInternal].
+func (l *Lack) Internal() bool { return l.subject == "" }
+
 // target is a stream as the receiver of one message.
 type target struct {
 	stream StreamID
@@ -248,6 +251,15 @@ func (r *Receipt) Unclaimed() (list []Lack) {
 		}
 	}
 	return list
+}
+
+// Uncaptured reports whether this attempt has shown that no stream has the message's subject. Internal streams do
+// not count. awaited lists the streams for which the publisher holds the message. Call it only in Done.
+func (r *Receipt) Uncaptured(awaited []Lack) bool {
+	captures := func(p *Part) bool { return p.subject != "" && p.stream.Name != "" }
+	bySubject := func(l Lack) bool { return !l.Internal() }
+	asked := len(r.Only) == 0 || slices.ContainsFunc(r.Only, bySubject)
+	return asked && !slices.ContainsFunc(r.parts, captures) && !slices.ContainsFunc(awaited, bySubject)
 }
 
 // seal ends the routing of the message.

@@ -18,7 +18,7 @@ var ErrNeedsRestart = errors.New("needs a restart")
 
 // Reload replaces the options of a running server. If Host, Port, ServerName or JetStream is set to
 // another value, the error wraps [ErrNeedsRestart]. NoListen, Domain, Version, GitCommit, APILevel,
-// Network, Log and AfterRead keep their values. After an error nothing has changed.
+// Network, Log, AfterRead and Unanswered keep their values. After an error nothing has changed.
 //
 // Clients are treated as in nats-server. A client is disconnected if:
 //   - its user was removed or moved to another account;
@@ -51,6 +51,7 @@ func (s *Server) Reload(opts Options) error {
 	opts.Host, opts.Port, opts.ServerName, opts.JetStream = old.Host, old.Port, old.ServerName, old.JetStream
 	opts.NoListen, opts.Network, opts.Domain = old.NoListen, old.Network, old.Domain
 	opts.Version, opts.GitCommit, opts.APILevel, opts.Log, opts.AfterRead = old.Version, old.GitCommit, old.APILevel, old.Log, old.AfterRead
+	opts.Unanswered = old.Unanswered
 	set, err := newSettings(opts)
 	if err != nil {
 		return err

@@ -99,6 +99,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	for _, s := range st.Senders {
 		row("sender", "%s", senderText(s))
 	}
+	for _, line := range UnstoredLines(st.Unstored, time.Now()) {
+		row("not stored", "%s", line)
+	}
 	if st.Broker.SlowConsumers > 0 {
 		row("slow consumers", "%d disconnected", st.Broker.SlowConsumers)
 	}

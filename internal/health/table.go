@@ -57,6 +57,10 @@ var (
 		Code: "stream_unread", Severity: Warning,
 		Title: "A stream keeps messages for a mirror or source that no longer fetches them", Remedy: "If the mirror or source is gone, create it again, or delete the consumer that it has left on this stream.",
 	})
+	SubjectUnstored = define(Kind{
+		Code: "subject_unstored", Severity: Note,
+		Title: "A publisher keeps trying to store messages on a subject that no stream has", Remedy: "Export the subject that `status` names, or correct the publisher.",
+	})
 	CopyFailing = define(Kind{
 		Code: "copy_failing", Severity: Warning, After: settle, Traits: Trial,
 		Title: "A mirror or source has stopped copying", Remedy: "Mend the cause that `nats stream info` shows.",
@@ -360,6 +364,10 @@ var (
 	ExportNoSource = define(Kind{
 		Code: "export_no_source", Severity: Warning, Lasts: UntilAcknowledged,
 		Title: "An export names a stream that its edge does not have", Remedy: "Correct the export, or create the stream at the edge.",
+	})
+	StreamMissing = define(Kind{
+		Code: "export_stream_missing", Severity: Warning, Traits: Link,
+		Title: "An exported stream does not exist at the edge, so its messages are not stored", Remedy: "Create the stream, or export its subjects instead.",
 	})
 	StaleKeys = define(Kind{
 		Code: "stale_keys", Severity: Warning, Lasts: Day, Traits: Link,

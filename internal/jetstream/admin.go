@@ -411,6 +411,13 @@ func (e *Engine) AroundDelete(fn func(uid [16]byte) (done func())) (cancel func(
 	return func() { e.admin.aroundDelete.CompareAndSwap(&fn, nil) }
 }
 
+// BeforeDelete calls [Options.BeforeDelete]. s may be nil.
+func (s *Stream) BeforeDelete() {
+	if s != nil && s.env.o.BeforeDelete != nil {
+		s.env.o.BeforeDelete(s)
+	}
+}
+
 // removeNamed deletes the stream with the given name, even if it is offline and cannot be repaired.
 func (a *admin) removeNamed(acc *tenant.Account, name string, force bool) error {
 	s, _ := a.streams.lookup(catalog.ID{Account: acc.Name(), Name: name})
@@ -418,6 +425,7 @@ func (a *admin) removeNamed(acc *tenant.Account, name string, force bool) error 
 		done := (*fn)(s.UID())
 		defer done()
 	}
+	s.BeforeDelete()
 	err := a.removeLocal(acc.Name(), name, force)
 	if err == nil {
 		acc.StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)

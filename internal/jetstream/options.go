@@ -53,6 +53,8 @@ type Options struct {
 	Withholds func(account string, to []byte, stored ...[]byte) bool
 	// BeforeCopy is [service.Env.BeforeCopy].
 	BeforeCopy func(account, stream, source, target string)
+	// BeforeDelete, if set, is called before a stream of this node is deleted. It must not block.
+	BeforeDelete func(*Stream)
 
 	ServerName func() string
 	Version    string

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/protocol/wire"
 )
@@ -36,6 +37,8 @@ type publication struct {
 	held      bool            // the message is counted as held
 	unknown   bool            // the outcome is unknown, so the message is never acknowledged
 	releasing bool            // see awaitsRecord
+	unstored  unstored.Cause  // why no stream has the message, until listUnstored has passed that on
+	listing   bool            // the acknowledgement waits for that
 }
 
 // overhead is about the memory of a waiting message beside its bytes.
@@ -50,7 +53,7 @@ func (p *publication) size() int64 {
 
 // finished reports whether the message may be acknowledged.
 func (p *publication) finished() bool {
-	return p.routed && !p.open && !p.unknown && len(p.lacks) == 0
+	return p.routed && !p.open && !p.unknown && !p.listing && len(p.lacks) == 0
 }
 
 // ackQueue holds the client's unacknowledged messages. Acknowledgements leave in the order of the
@@ -145,7 +148,7 @@ func (q *ackQueue) publish(p *publication, m *wire.Event) {
 		q.endAttempt(p)
 	}
 	if denied(verdict) {
-		p.reason = packet.NotAuthorized
+		p.reason, p.unstored = packet.NotAuthorized, unstored.Denied
 		if !isBridgeState(m.Subject) {
 			p.dropped = DropDenied
 		}
@@ -226,6 +229,9 @@ func (q *ackQueue) attempt(p *publication, skip []broker.StreamID) *broker.Recei
 				p.progress.stored.Store(true) // also after the connection's end
 			}
 			if p.open {
+				if p.receipt.Uncaptured(lacks) {
+					p.unstored = unstored.NoStream
+				}
 				q.endAttempt(p)
 				if p.lacks = lacks; p.routed {
 					q.judge(p)
@@ -246,7 +252,11 @@ func (q *ackQueue) endAttempt(p *publication) {
 // keep finishes the read loop's work on p, the newest message. It copies m unless p is acknowledged
 // at once. The caller holds q.mu.
 func (q *ackQueue) keep(p *publication, m *wire.Event) {
-	if p.routed = true; len(q.list) == 1 && p.finished() && len(p.lacks) == 0 && !q.awaitsRecord(p) {
+	p.routed = true
+	if m != nil && p.finished() {
+		q.listUnstored(p, m.Subject)
+	}
+	if len(q.list) == 1 && p.finished() && len(p.lacks) == 0 && !q.awaitsRecord(p) {
 		q.list[0], q.list = nil, q.list[:0]
 		q.send(p)
 		return
@@ -296,6 +306,9 @@ func (q *ackQueue) judge(p *publication) {
 				q.c.srv.dropped(DropRejected, q.c.refusal(p.msg.Subject, l.Stream.Name, l.Reason)...)
 			}
 			p.reason, p.dropped = packet.ImplementationError, DropRejected
+			if !l.Internal() {
+				p.unstored = unstored.Rejected
+			}
 		case broker.Unavailable:
 			if q.c.version != packet.V5 { // it has no negative acknowledgement
 				later = append(later, l)
@@ -312,6 +325,9 @@ func (q *ackQueue) judge(p *publication) {
 		}
 	}
 	p.lacks = later
+	if p.msg != nil && p.finished() {
+		q.listUnstored(p, p.msg.Subject)
+	}
 	q.updateHeld(p)
 	q.sendDue()
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/mqttsession"
 )
 
@@ -53,6 +54,9 @@ type Options struct {
 	Settle func(ctx context.Context, account string, persistent bool)
 	// Lost, if set, is called for each message that was acknowledged and then dropped. It must not block.
 	Lost func(cause Drop)
+	// Unstored, if set, is called before the acknowledgement of a message that no stream has. It must not block. If
+	// it reports true, the acknowledgement waits until another goroutine calls saved.
+	Unstored func(e unstored.Entry, saved func()) (wait bool)
 	// Unsure, if set, is called when a cluster may have lost acknowledged messages. It must not block.
 	Unsure func()
 	// Lent, if set, is called with 1 when a client without a persistent session takes messages from the backlog of a

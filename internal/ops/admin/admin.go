@@ -25,6 +25,7 @@ import (
 	"petiole/internal/broker/sender"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/deliverer"
 	"petiole/internal/protocol/network"
@@ -67,6 +68,8 @@ type Status struct {
 	LeafNodes  *LeafNodes    `json:"leafnodes,omitempty"` // absent without a port for leaf nodes or remotes
 	// Senders lists the last minute's three largest senders, the largest first.
 	Senders []sender.Report `json:"senders,omitempty"`
+	// Unstored lists the subjects of the last week's messages that no stream has stored.
+	Unstored []unstored.Entry `json:"unstored,omitempty"`
 	// ConfigWarnings lists the settings in force that have no effect or may be mistakes.
 	ConfigWarnings []string `json:"config_warnings,omitempty"`
 	// Listen holds the address that each listener is bound to: clients, websocket, mqtt, leafnodes
