@@ -53,10 +53,24 @@ func (v *periodView) writeText(out io.Writer) error {
 		if err := v.writeBlock(out, &blocks[i]); err != nil {
 			return err
 		}
+		v.writeStarted(out, &blocks[i])
 		v.writeUnexported(out, &blocks[i])
 	}
 	v.writeProblems(out)
 	return nil
+}
+
+// writeStarted names the edges whose exports began within the range.
+func (v *periodView) writeStarted(out io.Writer, b *book.Block) {
+	var names []string
+	for i := range b.Shops {
+		if s := &b.Shops[i]; s.Started.After(v.Since) && v.Contains(s.Started) {
+			names = append(names, s.Edge+" at "+v.short(s.Started))
+		}
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(out, "began to export: %s. The answer omits what was not stored before.\n", escape.Line(change.Names(names)))
+	}
 }
 
 // writeUnexported names the edges that count as complete because their exports were removed, the latest first.
@@ -254,6 +268,10 @@ func (v *periodView) remedy(x *exception) string {
 		return "if the computer is still yours, run `hub edges collect NAME`, start it, and stop it once it has delivered. Otherwise " + orClose
 	case x.Cause == book.ExportEnded:
 		return "`hub edges history NAME` shows the change. Undo it if it is a mistake, look for the messages in the other stream, and " + orClose
+	case x.Cause == book.MQTTDropped:
+		return "`edge status` there names the topic and the device. Correct its permissions or the stream's size limit, and then " + orClose
+	case x.Cause == book.NoStream:
+		return "devices have published before the export had its stream; `edge status` there names the topics. Enter their data from another record, and " + orClose
 	case x.Cause == book.ReusedID:
 		return "a publisher has reused values of Nats-Msg-Id. Correct it, let it send only the missing messages again with new IDs, and " + orClose
 	case x.Cause == book.Clock:

@@ -131,6 +131,9 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 				fmt.Fprintf(&text, "earlier consumers have processed %s through %d: new ones should start at sequence %d\n", h.Stream, h.Finished, h.Finished+1)
 			}
 		}
+		for _, line := range cli.UnstoredLines(e.Unstored, now) {
+			fmt.Fprintln(&text, "not stored:", line)
+		}
 		for j := range e.Exports {
 			writeLedger(&text, now, &e.Exports[j])
 		}

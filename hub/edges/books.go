@@ -162,7 +162,7 @@ func (bs *books) observe(now time.Time, links []fleet.Edge) {
 	}
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
-	bs.followPlans(now)
+	bs.followPlans(now, links)
 	bs.followLinks(links)
 	for _, online := range [...]bool{false, true} { // a link that has ended precedes the present one
 		for i := range links {
@@ -204,7 +204,11 @@ func dropMarks(links []fleet.Edge) {
 	for i := range links {
 		links[i].Marking = fleet.Marking{}
 		for j := range links[i].Exports {
-			links[i].Exports[j].Mark = fleet.Mark{}
+			x := &links[i].Exports[j]
+			x.Mark, x.Audit = fleet.Mark{}, nil
+		}
+		for j := range links[i].Former {
+			links[i].Former[j].Audit = nil
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (t *Tracker) Statements(q book.Query) ([]book.Statement, error) {
 
 func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement) {
 	bs.mu.Lock()
-	bs.followPlans(now) // an edge that has just joined must not be missing
+	bs.followPlans(now, nil) // an edge that has just joined must not be missing
 	selects := bs.selector(q)
 	selected := slices.DeleteFunc(slices.Collect(bs.all), func(b *book.Book) bool { return !selects(b) || b.Empty() })
 	slices.SortFunc(selected, func(a, b *book.Book) int { return a.Compare(b.Name) }) // statements are large

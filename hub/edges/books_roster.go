@@ -58,7 +58,11 @@ func plans(d *devices.Device, stream string) bool {
 }
 
 // followPlans gives each export of a plan its book. The caller holds bs.mu.
-func (bs *books) followPlans(now time.Time) {
+func (bs *books) followPlans(now time.Time, links []fleet.Edge) {
+	linked := make(map[id]bool, len(links))
+	for i := range links {
+		linked[idOf(&links[i])] = true
+	}
 	bs.roster = readRoster(bs.o.Registry)
 	harms := map[string][]devices.Harm{}
 	for _, h := range bs.o.Registry.Harms() { // read after the plans, so that none lacks its harm
@@ -71,8 +75,10 @@ func (bs *books) followPlans(now time.Time) {
 		for i := range d.Exports {
 			bs.add(s, d.Exports[i].To)
 		}
+		at := id{s.account, d.Key}
 		for _, b := range bs.byShop[s] {
-			p := book.Plan{Device: d.Key, Joined: d.Joined, Exports: d.Exports}
+			p := book.Plan{Device: d.Key, Joined: d.Joined, Exports: d.Exports, Changed: d.Changed, Hash: d.Hash}
+			p.Linked = linked[at] || bs.links[at] != nil // the plan may be restarting the link
 			for _, h := range harms[s.name] {
 				if diverts := h.Code == health.ExportUnread && h.From == b.Stream && h.Export.To != b.Stream; diverts && h.Others {
 					p.MistakenFor = append(p.MistakenFor, h.Export.To)

@@ -22,6 +22,7 @@ const (
 	heartbeatService = "site.heartbeat" // to the holder
 	refusalsService  = "site.refusals"  // to the holder
 	collectService   = "site.collect"   // from the holder; it returns when that has the node's refusals
+	unstoredService  = "site.unstored"  // from the holder
 	commandService   = "site.command"   // to the holder
 )
 
@@ -43,6 +44,7 @@ func (m *member) serve(run admin.Command) {
 	routes := m.node().Mesh
 	mesh.ServeJSON(routes, heartbeatService, m.answerHeartbeat)
 	mesh.ServeJSON(routes, refusalsService, m.acceptRefusals)
+	mesh.ServeJSON(routes, unstoredService, func(context.Context, struct{}) (any, error) { return m.app.Unstored(), nil })
 	mesh.ServeJSON(routes, collectService, func(ctx context.Context, holder string) (any, error) {
 		return struct{}{}, m.forwardRefusals(ctx, holder)
 	})

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/health"
 )
 
@@ -111,6 +112,8 @@ type EdgeReport struct {
 	Errors   []Error       `json:"errors,omitempty"`             // the newest first
 	Budget   *Budget       `json:"budget,omitempty"`             // nil if the link has none
 	MQTTLoss *MQTTLoss     `json:"mqtt_loss,omitempty"`          // nil if there was none in the last day
+	// Unstored lists recent messages that the edge has not stored. Its names are as private as the log. Only a hub sets it.
+	Unstored []unstored.Entry `json:"unstored,omitempty"`
 	// FailingCopy describes one of the edge's mirrors and sources that has stopped, keeps failing or has missed messages. Only a hub sets it.
 	FailingCopy string `json:"failing_copy,omitempty"`
 	// SharesLog says that the edge's owner lets the hub read its log. An edge before 0.5 does not report that.

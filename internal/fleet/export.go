@@ -52,6 +52,10 @@ type ExportReport struct {
 	Retired bool `json:"retired,omitempty"`
 	// Mark is zero until the export has answered a [MarkNotice]. It goes only to the hub's books.
 	Mark Mark `json:"mark,omitzero"`
+	// Audit is set in the first export to each stream of the hub, from 0.7 on. It goes only to the books too.
+	Audit *Audit `json:"audit,omitempty"`
+	// StreamMissing says that the edge lacks the stream that the export names.
+	StreamMissing bool `json:"stream_missing,omitempty"`
 	// Uncounted is the time of the latest loss that no count shows, by the edge's clock. It does not expire.
 	Uncounted time.Time `json:"uncounted_loss,omitzero"`
 

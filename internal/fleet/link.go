@@ -81,7 +81,11 @@ func (e *Edge) blocks() (list health.List) {
 		list.Add(linkCondition(health.LinkObstacle, e.Obstacle))
 	}
 	for i := range e.Exports {
-		if x := &e.Exports[i]; x.Error != "" {
+		x := &e.Exports[i]
+		if x.StreamMissing {
+			list.Add(health.StreamMissing.New("Create the stream %s there, or export its subjects instead: it does not exist, so nothing is stored for %s.", x.Stream, x.Target()).Of(x.object()))
+		}
+		if x.Error != "" {
 			list.Add(health.ExportFailing.New("Look at the export to %s: %s.", x.To, sentence(x.Error)).Of(x.object()).Because(x.Error).Occurred(0, x.Occurred))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/health"
 )
 
@@ -113,6 +114,7 @@ func (e *Edge) copyAdvice() string { return "Look at its stream " + e.FailingCop
 // DropDetails removes what is as private as the edge's log.
 func (e *Edge) DropDetails() {
 	e.Upgrade, e.Conditions = e.Upgrade.WithoutDetail(), e.Conditions.WithoutDetails()
+	e.Unstored = unstored.WithoutNames(e.Unstored)
 	if len(e.Reported.List()) > 0 {
 		e.Reported = &Reported{Conditions: e.Reported.Conditions.WithoutDetails()}
 	}

@@ -183,7 +183,10 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Origins:  imports.Origins,
 		Copies:   imports.FailingCopy,
 
-		SharesLog: func() bool { return u.node.Config().Consent().Logs },
+		SharesLog:  func() bool { return u.node.Config().Consent().Logs },
+		Detail:     func(text string) string { return logPolicy(u.node.Config()).Detail(text) },
+		Unstored:   u.node.Unstored,
+		TakesEdges: func() bool { return u.node.Edges() != nil },
 
 		Budget:   meter.Fleet,
 		Urgent:   meter.Urgent,

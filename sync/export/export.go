@@ -7,6 +7,7 @@
 package export
 
 import (
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/exports"
 	"petiole/storage"
 	"petiole/sync/frame"
@@ -90,6 +91,8 @@ type Replicas interface {
 	CatchUp(account, name string) error
 	// CollectRefusals waits a short while until [Auditor.TakeRefusals] has what other nodes have counted for the stream.
 	CollectRefusals(account, name string) error
+	// CollectUnstored waits a short while for each connected node's list of unstored messages.
+	CollectUnstored() (byNode map[string][]unstored.Entry, _ error)
 }
 
 // StateStore keeps export states across restarts.

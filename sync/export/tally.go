@@ -89,6 +89,9 @@ func hintsOf(src Source, after uint64, first bool) (h hints) {
 	cfg := t.Config()
 	h.replaces, h.limited = t.Replaces(), first && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0 || cfg.MaxAge > 0)
 	h.bucket = cfg.Bucket() != ""
+	if h.replaces && !supersedes(&cfg) { // no tally counts what a limit for each subject removes
+		h.replaces, h.limited = false, true
+	}
 	return h
 }
 

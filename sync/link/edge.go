@@ -18,6 +18,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/health"
 	"petiole/internal/protocol/network"
 	"petiole/sync/auth"
@@ -57,6 +58,11 @@ type EdgeOptions struct {
 	Disk func() fleet.Disk
 	// MQTTLoss returns the recent losses of MQTT or nil, for reports to the hub. It may be nil.
 	MQTTLoss func() *fleet.MQTTLoss
+	// Unstored is as in [transfer.SenderOptions], and Detail as in [report.Options].
+	Unstored func() []unstored.Entry
+	Detail   func(text string) string
+	// TakesEdges reports whether a site listens for edges. It may be nil.
+	TakesEdges func() bool
 	// Live describes the live entries, for the status and for reports. It may be nil.
 	Live func() []fleet.Live
 	// Imports describes the imports, for the status and for reports. It may be nil.
@@ -190,6 +196,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	if e.sender, err = transfer.NewSender(transfer.SenderOptions{
 		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger, Site: c.Site,
 		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, TakenOver: e.takeovers.note, Log: e.log,
+		Unstored: o.Unstored, AwaitsEdges: func() bool { return o.TakesEdges != nil && o.TakesEdges() && !e.observer.HasEdges() },
 	}); err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}
@@ -197,7 +204,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
 		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger, Copies: o.Copies, SharesLog: o.SharesLog,
-		Conditions: o.Conditions, Acknowledge: o.Acknowledge, Below: o.Below,
+		Conditions: o.Conditions, Acknowledge: o.Acknowledge, Below: o.Below, Detail: o.Detail,
 	})
 	return e, nil
 }

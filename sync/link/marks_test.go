@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream"
 	"petiole/internal/testkit/enginetest"
 	"petiole/sync/export"
@@ -254,6 +255,8 @@ type unheardNodes struct {
 
 func (*unheardNodes) Check(_, _ string) error   { return nil }
 func (*unheardNodes) CatchUp(_, _ string) error { return nil }
+
+func (*unheardNodes) CollectUnstored() (map[string][]unstored.Entry, error) { return nil, nil }
 
 func (n *unheardNodes) CollectRefusals(_, _ string) error {
 	if !n.heard.Load() {

@@ -35,6 +35,12 @@ const (
 	maxName                = 64 // bytes, so that all names fit a document even if JSON escapes each byte
 )
 
+// HasEdges reports whether the edge is a site that is known to have edges.
+func (o *Observer) HasEdges() bool {
+	b := o.below.Load()
+	return b != nil && b.Edges > 0
+}
+
 // watchEdges keeps o.below current.
 func (o *Observer) watchEdges(ctx context.Context) {
 	for ok := true; ok; ok = retry.Sleep(ctx, lookEvery) {

@@ -87,6 +87,7 @@ func (t *Collector) onReport(rest []byte) error {
 			Budget:      acceptBudget(r.Budget),
 			FailingCopy: display.Readable(r.FailingCopy), SharesLog: r.SharesLog,
 		}
+		t.edge.Unstored = r.Unstored // Describe makes it safe
 		t.edge.Disk.Limit = display.Printable(t.edge.Disk.Limit)
 		t.errors, t.clock, t.at = r.Errors[:min(len(r.Errors), maxErrors)], r.Clock, time.Now()
 		t.answers.rows = r.Rows
@@ -99,6 +100,7 @@ func (t *Collector) onReport(rest []byte) error {
 	}
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
 	x.Paused, x.Reduce, x.Key = display.Readable(x.Paused), display.Readable(x.Reduce), display.Readable(x.Key)
+	acceptAudit(x.Audit)
 	if !plausible(x.Uncounted) {
 		x.Uncounted = time.Time{}
 	}
@@ -163,6 +165,7 @@ func (t *Collector) Describe(e *fleet.Edge, c *transfer.Receiver, now time.Time)
 	}
 	addLive(e, t.live, now)
 	addMQTTLoss(e, t.mqtt, now)
+	e.Unstored = acceptUnstored(e.Unstored, e.Clock)
 	addImports(e, t.imports)
 	e.Exports = make([]fleet.Export, 0, len(t.exports))
 	for _, r := range t.exports {

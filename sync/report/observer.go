@@ -89,6 +89,8 @@ type Options struct {
 	Acknowledge func(health.Acks)
 	// Below is nil unless the edge is a site.
 	Below *Below
+	// Detail returns as much of a text as the hub may see, which may be nothing. It may be nil.
+	Detail func(text string) string
 }
 
 // Observer watches the edge's exports, and keeps its hub informed.
@@ -295,6 +297,7 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 		list[0].MQTTLoss = o.opts.MQTTLoss()
 	}
 	list[0].SharesLog = o.opts.SharesLog != nil && o.opts.SharesLog()
+	list[0].Unstored = o.unstoredForHub(now)
 	if o.opts.Copies != nil {
 		list[0].FailingCopy = bounded(o.opts.Copies())
 	}
@@ -315,6 +318,7 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 		}
 		x.DischargeDamage()
 		x.KnownDamage = v.KnownDamage
+		x.Audit = exports[i].Audit
 		// Subtract the messages that the hub has rejected. An older hub reads these summary fields
 		// and adds that number itself, so it would count them twice.
 		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}
@@ -360,7 +364,7 @@ func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
 		Stream: s.Stream, Subjects: s.Subjects, Except: s.Except, To: s.To,
 		WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired, Paused: s.Paused,
 	}}
-	x.Activity, x.Reduce = s.Activity, s.Reduce
+	x.Activity, x.Reduce, x.StreamMissing = s.Activity, s.Reduce, s.StreamMissing
 	x.SetLedger(s.Ledger)
 	if v := s.View(); v != nil {
 		x.Key, x.Epoch, x.Provisional, x.Charged = v.Key, v.Epoch, v.Provisional, v.Charged

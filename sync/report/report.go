@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/unstored"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )
@@ -40,7 +41,8 @@ type document struct {
 	FailingCopy string          `json:"failing_copy,omitempty"`
 	SharesLog   bool            `json:"logs,omitempty"`
 
-	Conditions []condition `json:"conditions,omitempty"`
+	Unstored   []unstored.Entry `json:"unstored,omitempty"`
+	Conditions []condition      `json:"conditions,omitempty"`
 
 	Rows  *int   `json:"rows,omitempty"` // how many exports the edge reports
 	Marks *marks `json:"marks,omitempty"`
@@ -115,16 +117,17 @@ func (r *document) changeSince(r0 *document) int {
 		return urgent
 	}
 	if r.Status != nil && r.Status.Raw() {
-		return max(readingsChange(r0, r), sourcesChange(r0, r))
+		return max(readingsChange(r0, r), sourcesChange(r0, r), auditChange(r0.Status, r.Status))
 	}
 	if r.Status != nil {
-		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r), sourcesChange(r0, r))
+		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r), sourcesChange(r0, r), auditChange(r0.Status, r.Status))
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
 	entries := max(
 		liveChange(r0.Live, r.Live), importsChange(r0.Imports, r.Imports),
-		budgetChange(r0.Budget, r.Budget), mqttChange(r0.MQTTLoss, r.MQTTLoss))
+		budgetChange(r0.Budget, r.Budget), mqttChange(r0.MQTTLoss, r.MQTTLoss),
+		unstoredChange(r0.Unstored, r.Unstored))
 	if (r.FailingCopy == "") != (r0.FailingCopy == "") { // the text may contain a changing number
 		return urgent
 	}
@@ -295,6 +298,8 @@ func (r *document) encode() []byte {
 			x := *r.Status
 			x.Reduce = display.Shorten(x.Reduce, len(x.Reduce)/2)
 			short.Status = &x
+		case len(r.Unstored) > 0:
+			short.Unstored = r.Unstored[:len(r.Unstored)-1]
 		case len(r.Conditions) > 1:
 			short.Conditions = shorten(r.Conditions)
 		case len(r.Imports) > len(r.Live):

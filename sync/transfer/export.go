@@ -176,6 +176,13 @@ func (x *exporter) draining() bool {
 	return x.found.Draining
 }
 
+// overlapped reports whether a stream that the export cannot read has some of its subjects.
+func (x *exporter) overlapped() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return len(x.found.Overlaps) > 0
+}
+
 // only returns the subjects that are exported, if the stream may have others; otherwise nil.
 func (x *exporter) only() []string {
 	x.mu.Lock()

@@ -49,6 +49,7 @@ type exporter struct {
 	mu          sync.Mutex
 	src         export.Source
 	found       export.Location // set for an export by subject
+	missing     time.Time       // since when the stream that it names does not exist, or zero
 	held        holdState
 	state       export.State
 	loaded      bool // state has been loaded for the stream src
@@ -119,11 +120,15 @@ func (x *exporter) endFailure(err error) {
 // The caller holds busy.
 func (x *exporter) load() (export.Source, error) {
 	src, ok, err := x.find()
+	deleted := err == nil && !ok && x.deleted()
+	x.setMissing(deleted && !x.conf.Results)
+	if refused := err != nil || x.overlapped(); refused || deleted {
+		x.auditStall(refused)
+	}
 	if err != nil {
 		return nil, err
 	}
 	if !ok {
-		deleted := x.deleted()
 		x.mu.Lock()
 		x.src, x.loaded, x.failing = nil, false, false // clear the failure here: without a stream, no accepted offer would ever clear it
 		if deleted {
@@ -141,8 +146,7 @@ func (x *exporter) load() (export.Source, error) {
 		if err := x.hold(src); err != nil { // reapply the rule that keeps unsent messages, because the stream's configuration may have changed
 			return nil, err
 		}
-		x.followLedger(src)
-		return src, x.ensureDurable()
+		return src, cmp.Or(x.followLedger(src), x.ensureDurable())
 	}
 	st, fresh, err := x.loadState(uid)
 	if err != nil {
@@ -179,8 +183,7 @@ func (x *exporter) load() (export.Source, error) {
 	if err := x.hold(src); err != nil {
 		return nil, err
 	}
-	x.followLedger(src)
-	return src, x.ensureDurable()
+	return src, cmp.Or(x.followLedger(src), x.ensureDurable())
 }
 
 // loadState returns the export's stored state for a stream. fresh says that there is none. A

@@ -3,6 +3,7 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"petiole/internal/access/accounts"
@@ -22,12 +23,13 @@ func (s *Sender) openLedgers() {
 	}
 }
 
-// followLedger tells the ledger which stream the exporter has loaded.
-func (x *exporter) followLedger(src export.Source) {
+// followLedger tells the ledger which stream the exporter has loaded, and audits the time before.
+func (x *exporter) followLedger(src export.Source) error {
 	x.mu.Lock()
 	through := x.through
 	x.mu.Unlock()
 	x.ledger.Follow(src, x.stream(), through)
+	return x.auditStart(src)
 }
 
 // Ledgers returns the number of exports, including those that were removed from the configuration
@@ -37,6 +39,7 @@ func (s *Sender) Ledgers() int { return len(s.ledgers.Rows()) }
 // UpdateLedgers compares the ledgers with the streams, and stores those that have changed.
 func (s *Sender) UpdateLedgers(now time.Time) {
 	s.ledgers.Update(now)
+	s.auditRunning()
 	s.auditClock()
 	s.saveLedgers(now)
 }
@@ -78,7 +81,7 @@ func (s *Sender) SetHubDamage(exports map[string]uint64, now time.Time) {
 // saveLedgers stores the ledgers that have changed. Exports go on if that fails, because the next
 // attempt catches up.
 func (s *Sender) saveLedgers(now time.Time) {
-	err := s.ledgers.Save(now)
+	err := errors.Join(s.audits.save(now), s.ledgers.Save(now))
 	if failedBefore := s.unsaved.Swap(err != nil); err != nil && !failedBefore {
 		s.log.Warn("the counts of the exports are not saved; a restart would forget recent refusals", "err", err)
 	}
@@ -99,6 +102,7 @@ func (s *Sender) Status(now time.Time) []ExportStatus {
 		}
 		list[i].setLedger(&v, now)
 	}
+	s.audits.addTo(list)
 	return list
 }
 

@@ -39,12 +39,12 @@ func (s *Sender) groupExports() {
 	}
 }
 
-// inStep reports whether the hub or the rule has accepted the stream that takes the export's new messages, or no
-// such stream exists. Only then does the ledger know what is still to be delivered.
+// inStep reports whether the hub or the rule has accepted the stream that takes the export's new messages.
+// Only then does the ledger know what is still to be delivered.
 func (x *exporter) inStep() bool {
 	src, exists := x.sender.opts.Sources.Stream(x.conf.Account, x.stream())
 	if !exists {
-		return x.deleted()
+		return x.conf.Results && x.deleted() // an ended rule has sent its last results
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -192,6 +192,7 @@ func (m *Marker) LastAnswers() (list []Answer) {
 func (s *Sender) recount() {
 	s.ledgers.Changed()
 	s.ledgers.Update(time.Now())
+	s.auditRunning()
 	s.auditClock()
 }
 

@@ -6,7 +6,7 @@ import (
 )
 
 // catchUp holds a question back until a cluster's node has all that the streams' leaders had after it was due,
-// including their counts of reused IDs.
+// including their counts of reused IDs, and the messages that any node has dropped.
 // It does not wait. It returns a question for which that is so, which may be an earlier one than next.
 func (q *markQueue) catchUp(next fleet.Mark) (passed fleet.Mark, ok bool) {
 	replicas, lag := q.sender.opts.Sources.(export.Replicas)
@@ -24,7 +24,9 @@ func (q *markQueue) catchUp(next fleet.Mark) (passed fleet.Mark, ok bool) {
 					return
 				}
 			}
-			done <- next
+			if q.sender.auditDrops() == nil {
+				done <- next
+			}
 		}()
 		return passed, false
 	}

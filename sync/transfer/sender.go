@@ -16,6 +16,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/subject"
 	"petiole/sync/export"
@@ -36,6 +37,11 @@ type SenderOptions struct {
 	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal
 	TakenOver          func()        // called when another connection with the edge's key has taken an export; may be nil
 	Log                *slog.Logger
+
+	// Unstored returns a copy of this node's list of unstored messages. It may be nil.
+	Unstored func() []unstored.Entry
+	// AwaitsEdges reports whether a site has no edge yet that could create its streams. It may be nil.
+	AwaitsEdges func() bool
 }
 
 // Sender runs an edge's exports. It outlives connections: see [Sender.Attach].
@@ -45,6 +51,7 @@ type Sender struct {
 	exports []*exporter
 	dests   []*destination
 	ledgers *export.Ledgers
+	audits  *audits
 	watches *watch.Set
 	format  *chainFormat
 	unsaved atomic.Bool // the last attempt to save the ledgers failed
@@ -62,6 +69,9 @@ type Sender struct {
 
 // NewSender checks the exports and opens their ledgers.
 func NewSender(o SenderOptions) (*Sender, error) {
+	if o.Unstored == nil {
+		o.Unstored = func() []unstored.Entry { return nil }
+	}
 	s := &Sender{opts: o, log: o.Log, saver: make(chan struct{}, 1), acked: make(chan struct{}, 1), hurry: make(chan struct{}), streams: make(chan struct{})}
 	s.format = openChainFormat(o.States)
 	for _, x := range o.Exports {
@@ -84,6 +94,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 	s.openWatches()
 	s.orderLeftovers()
 	s.groupExports()
+	s.openAudits()
 	return s, nil
 }
 
@@ -162,7 +173,8 @@ func (s *Sender) Close() error {
 	s.stop()
 	s.confirmAll()
 	s.watches.Close()
-	errs := []error{s.ledgers.Close()}
+	s.auditRunning()
+	errs := []error{s.ledgers.Close(), s.audits.save(endOfTime)}
 	for _, x := range s.exports {
 		errs = append(errs, x.save(false))
 	}

@@ -59,6 +59,9 @@ type ExportStatus struct {
 	Reduce string `json:"reduce,omitempty"`
 	// Retired is as in [fleet.Export].
 	Retired bool `json:"retired,omitempty"`
+	// StreamMissing and Audit are as in [fleet.Export].
+	StreamMissing bool         `json:"stream_missing,omitempty"`
+	Audit         *fleet.Audit `json:"-"`
 	// HubRefuses says that the export is failing for a cause at the hub.
 	HubRefuses bool `json:"-"`
 	// Displaced is set if LastError reports an uncounted loss, which blocks nothing. It has the exporter's own last error.
@@ -97,6 +100,7 @@ func (x *exporter) status(now time.Time, counted uint64) ExportStatus {
 	st.MsgRate, st.ByteRate = x.meter.Rate(now)
 	x.mu.Unlock()
 	st.Sources, st.Census = x.feed.Summary()
+	st.StreamMissing = x.lacksStream(now)
 	if o := x.awaited(); o != nil {
 		o.mu.Lock()
 		st.Paused = o.paused

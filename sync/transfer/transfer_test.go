@@ -119,6 +119,11 @@ func (s *restlessSources) Find(*export.SubjectExport) (export.Location, error) {
 	return export.Location{}, errors.New("the disk is full")
 }
 
+// noStates is an empty store that must not be written.
+type noStates struct{ export.StateStore }
+
+func (noStates) Get(string) ([]byte, error) { return nil, nil }
+
 func TestFailureThatChangesStreamsDoesNotSpin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sources := &restlessSources{}
@@ -128,6 +133,9 @@ func TestFailureThatChangesStreamsDoesNotSpin(t *testing.T) {
 		}
 		sources.changed = s.signalStreams
 		x := &exporter{sender: s, conf: Export{Subjects: []string{"sales.>"}, To: "SALES"}, busy: make(chan struct{}, 1), logLimiter: loglimit.Limiter{}}
+		s.exports, s.opts.States = []*exporter{x}, noStates{}
+		s.groupExports()
+		s.openAudits()
 		ctx, cancel := context.WithTimeout(t.Context(), 950*time.Millisecond)
 		defer cancel()
 		x.follow(ctx)

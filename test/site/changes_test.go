@@ -257,8 +257,8 @@ func TestHarmsLastUntilTheyAreMended(t *testing.T) {
 		want("")
 
 		p.export("iotgateway=KEP")
-		time.Sleep(10 * time.Second)
-		want("export_no_source")
+		time.Sleep(30 * time.Second)
+		want("export_no_source export_stream_missing")
 		_, err = till.AddStream(&nats.StreamConfig{Name: "iotgateway"})
 		p.Must("create the stream", err)
 		want("")

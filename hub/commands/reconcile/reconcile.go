@@ -118,6 +118,7 @@ func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []boo
 		}
 		shop := book.Shop{Edge: name.Edge, Site: slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Site })}
 		shop.Unexported = slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Unexported })
+		shop.Started = slices.MinFunc(statements, func(a, b book.Statement) int { return a.Started.Compare(b.Started) }).Started
 		shop.Periods = slices.DeleteFunc(book.Periods(statements), func(p book.Period) bool { return !p.Overlaps(within) })
 		if shop.Waits() {
 			shop.Delay = book.DelayOf(statements)
@@ -183,7 +184,8 @@ func completeShops(written, atHub []book.Shop, within book.Interval) []book.Shop
 		if !known {
 			s = book.Shop{Edge: hub.Edge, Periods: []book.Period{{Interval: book.Interval{Since: within.Since}, State: book.Waiting}}}
 		}
-		if s.Site, s.Unexported = hub.Site, hub.Unexported; s.Waits() {
+		s.Site, s.Unexported, s.Started = hub.Site, hub.Unexported, hub.Started
+		if s.Waits() {
 			s.Delay = cmp.Or(hub.Delay, book.Delay{Text: "the sink has not written it yet"})
 		}
 		byName[hub.Edge] = s

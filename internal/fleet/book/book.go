@@ -32,13 +32,16 @@ type Book struct {
 	Closures []Closure `json:"closures,omitempty"`
 
 	Intent intent   `json:"intent,omitempty"`
-	Takes  []string `json:"takes,omitempty"` // the subjects and streams that the plan has last sent here
+	Takes  []string `json:"takes,omitempty"`  // the subjects and streams that the plan has last sent here
+	Except []string `json:"except,omitempty"` // the parts of those subjects that it has left out
+	// Started is when the export was first due. It is zero if that is unknown.
+	Started time.Time `json:"started,omitzero"`
 	// Damaged is [Stream.Damaged] at the last check, or nil before the first.
 	Damaged *uint64 `json:"damaged,omitempty"`
 
-	epoch                   uint64   // of the last check
-	divertedTo, mistakenFor []string // see [Plan]
-	change                  Change
+	epoch  uint64 // of the last check
+	plan   Plan   // as last followed
+	change Change
 }
 
 // intent says what the edge's plan has last done with the export. It is empty if the edge configures that itself.
@@ -92,6 +95,9 @@ func (b *Book) Admit(device string, joined time.Time) *Line {
 		}
 	}
 	l.Reached = l.Since
+	if n := len(b.Lines); n > 0 && !joined.IsZero() {
+		l.succeed(b.Lines[n-1], b.Started)
+	}
 	b.makeRoom()
 	b.Lines = append(b.Lines, l)
 	b.Touch(Event)
@@ -119,6 +125,9 @@ type Plan struct {
 	Device  string
 	Joined  time.Time
 	Exports []plan.Export
+	Changed time.Time     // as in [plan.Plan]
+	Hash    func() string // likewise; it is slow
+	Linked  bool          // the edge has a link, or had one a moment ago
 	// Doubted says that a change which nobody has confirmed has taken messages from the book's stream.
 	// DivertedTo has the streams to which it sends them.
 	Doubted    bool
@@ -129,10 +138,10 @@ type Plan struct {
 
 // Follow takes the edge's present plan.
 func (b *Book) Follow(now time.Time, p *Plan) {
-	var here, elsewhere []string
+	var here, except, elsewhere []string
 	for i := range p.Exports {
 		if x := &p.Exports[i]; x.To == b.Stream {
-			here = appendSources(here, x)
+			here, except = appendSources(here, x), append(except, x.Except...)
 		} else {
 			elsewhere = appendSources(elsewhere, x)
 		}
@@ -147,25 +156,33 @@ func (b *Book) Follow(now time.Time, p *Plan) {
 	default:
 		next = removed
 	}
-	if next != b.Intent || !slices.Equal(here, b.Takes) {
-		b.Intent, b.Takes = next, here
+	widened := b.widens(here, except)
+	if next != b.Intent || !slices.Equal(here, b.Takes) || !slices.Equal(except, b.Except) {
+		b.Intent, b.Takes, b.Except = next, here, except
 		b.Touch(Event)
 	}
-	b.divertedTo, b.mistakenFor = p.DivertedTo, p.MistakenFor
+	b.plan = *p
 
 	switch n := len(b.Lines); {
 	case b.Intent == planned:
-		if l := b.Admit(p.Device, p.Joined); l.End != "" {
+		l := b.Admit(p.Device, p.Joined)
+		if l.End != "" {
 			b.reopen(Stamp(now), l)
+		}
+		if widened {
+			b.expect(Stamp(now), l)
 		}
 	case n > 0 && b.Lines[n-1].End != unexported: // a successor is expected to go on
 		b.Admit(p.Device, p.Joined)
 	}
 }
 
+// streamSource precedes the name of a stream in [Book.Takes].
+const streamSource = "stream "
+
 func appendSources(list []string, x *plan.Export) []string {
 	if x.Stream != "" {
-		return append(list, "stream "+x.Stream)
+		return append(list, streamSource+x.Stream)
 	}
 	return append(list, x.Subjects...)
 }

@@ -17,6 +17,10 @@ const (
 	SinkMissing Cause = "sink_missing"
 	Unrecorded  Cause = "unrecorded" // only a sink still knows the computer
 
+	NoStream     = Cause(fleet.NoStream)
+	RemovedEarly = Cause(fleet.RemovedEarly)
+	MQTTDropped  = Cause(fleet.MQTTDropped)
+
 	EdgesMissing Cause = "edges_missing" // a site answers for fewer edges than before
 	Indirect     Cause = "indirect"      // of unknown time; see [Supply]
 	Trimmed      Cause = "trimmed"       // of unknown time; see [fleet.Basis]
@@ -36,6 +40,9 @@ var causeTexts = map[Cause]string{
 	SinkGap:      "removed from the stream before the sink wrote them",
 	SinkMissing:  "the destination has lost rows",
 	Unrecorded:   "the hub has lost its record of this computer",
+	NoStream:     "acknowledged while no stream stored them",
+	RemovedEarly: "removed at the edge before the export ran",
+	MQTTDropped:  "acknowledged over MQTT, but denied or too large",
 	EdgesMissing: "the site no longer answers for some of its edges",
 	Indirect:     "the site's edges fill another stream than it exports",
 	Trimmed:      "the site's stream had removed messages before its export began",

@@ -11,7 +11,7 @@ import (
 // followExport notices the end and the return of the export. It reports whether the computer runs it.
 func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) bool {
 	runs := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return !x.Retired })
-	diverts := slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return !x.Retired && slices.Contains(b.divertedTo, x.To) })
+	diverts := slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return !x.Retired && slices.Contains(b.plan.DivertedTo, x.To) })
 	collected := !l.Out.IsZero()
 	l.link.lacksExport = !runs
 	expected := b.Intent == planned || b.Intent == "" && !l.ran()
@@ -53,7 +53,7 @@ func (b *Book) takenElsewhere(e *fleet.Edge) bool {
 }
 
 func (b *Book) sharesSource(x *fleet.Export) bool {
-	return slices.ContainsFunc(b.Takes, func(s string) bool { return slices.Contains(x.Subjects, s) || s == "stream "+x.Stream })
+	return slices.ContainsFunc(b.Takes, func(s string) bool { return slices.Contains(x.Subjects, s) || s == streamSource+x.Stream })
 }
 
 // findDetours opens a gap if a former export has taken the book's subjects to another stream, and no scan has seen
@@ -63,7 +63,7 @@ func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
 	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
 		for i := range list {
 			x := &list[i]
-			suspect := slices.Contains(b.divertedTo, x.To) || slices.Contains(b.mistakenFor, x.To) // a rule's results name no source
+			suspect := slices.Contains(b.plan.DivertedTo, x.To) || slices.Contains(b.plan.MistakenFor, x.To) // a rule's results name no source
 			if x.Target() == b.Stream || !suspect && !b.sharesSource(x) {
 				continue
 			}
@@ -81,7 +81,7 @@ func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
 			l.Elsewhere[x.Key] = stored
 			b.Touch(Event)
 			paused := l.reopened() && !x.LastMessage.IsZero() && !x.LastMessage.After(l.Returned) // the line had ended then
-			explained := noticed || paused || begins && !slices.Contains(b.mistakenFor, x.Target())
+			explained := noticed || paused || begins && !slices.Contains(b.plan.MistakenFor, x.Target())
 			if x.Retired && stored > was && !explained && !x.LastMessage.Before(fleet.Second(l.Since)) {
 				g := b.newGap(now, l, ExportEnded, nil)
 				if g.Since.IsZero() && len(x.Subjects) > 0 && l.Joined.Before(now) { // it has captured nothing before its join

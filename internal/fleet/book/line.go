@@ -55,6 +55,8 @@ type Line struct {
 	Doubt *gap `json:"doubt,omitempty"`
 	// Lack is the gap of messages that the stream has lost, and that the computer will not notice.
 	Lack *gap `json:"lack,omitempty"`
+	// Due is nil unless the computer has yet to start an export of its plan.
+	Due *due `json:"due,omitempty"`
 	// Below is nil unless the computer is a site that has answered.
 	Below *below `json:"below,omitempty"`
 
@@ -142,6 +144,7 @@ func (l *Line) sign(s Signature, cause Cause) {
 func (b *Book) finish(l *Line, how end, at time.Time) {
 	b.fill(&l.Doubt)
 	l.End, l.Reached = how, fleet.Later(l.Reached, at)
+	l.Due = nil
 	b.Touch(Event)
 }
 

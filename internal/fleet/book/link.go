@@ -60,7 +60,13 @@ func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
 	if slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.Ledger != nil }) {
 		b.count(now, l, e, rows)
 	}
+	if whole {
+		b.audit(now, l, e, rows)
+	}
 	l.link.answer, l.link.delay, l.link.site = answer{}, delayOf(e, rows), e.Site
+	if l.Due != nil && l.link.delay.Brief && !b.runsPlan(l, e.Plan) {
+		l.link.delay = Delay{Text: "the edge has not applied its plan", Brief: e.Plan.Reason == "" && !b.unsupported(e.Plan)}
+	}
 	if whole && l.End == "" && b.followExport(now, l, e, rows) && !l.Mute {
 		b.takeAnswer(l, e, rows, asked)
 	}
@@ -172,6 +178,9 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 		a.through = fleet.Earlier(a.through, Stamp(m.Through))
 		a.offered = a.offered || x.Accepted
 	}
+	if l.Due != nil { // the answer is for a former plan
+		a.through, final = fleet.Earlier(a.through, l.Due.Since), time.Time{}
+	}
 	a.final = !final.IsZero() && !a.asked.Before(fleet.Earlier(Stamp(final), l.Seen))
 	if a.final && !slices.ContainsFunc(rows, holdsMessages) {
 		l.Stopped = a.asked
@@ -230,6 +239,8 @@ func delayOf(e *fleet.Edge, rows []*fleet.Export) Delay {
 	switch {
 	case !e.KnowsRules:
 		return Delay{Text: "the edge is older than 0.4"}
+	case slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.StreamMissing }):
+		return Delay{Text: "the exported stream does not exist at the edge"}
 	case has(func(x *fleet.Export) bool { return x.Error != "" && x.Occurred.IsZero() }):
 		return Delay{Text: "the export fails"}
 	case has(func(x *fleet.Export) bool { return x.Paused != "" }), e.Budget.StopsBulk():

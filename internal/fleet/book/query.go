@@ -76,6 +76,8 @@ type Shop struct {
 	// Site and Unexported are as in [Statement].
 	Site       bool `json:"site,omitempty"`
 	Unexported bool `json:"unexported,omitempty"`
+	// Started is when the export was first due, or zero. Earlier time is complete without evidence.
+	Started time.Time `json:"started,omitzero"`
 }
 
 // Waits reports whether one of the periods is waiting.

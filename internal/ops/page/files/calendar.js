@@ -97,8 +97,10 @@ function describe(p, { delay }) {
 
 function shopRows(block, shop) {
   const { days } = report, keys = days.map(day => JSON.stringify([block.key, shop.edge, day.since])), open = keys.indexOf(opened);
-  const stop = open >= 0 ? open : shop.worst.indexOf(shop.rank);  // one tab stop for each row
-  const cells = shop.worst.map((rank, i) => html('td', set(html('button', stateSign(states[rank])), {
+  const empty = (rank, i) => states[rank] === 'complete' && days[i].until <= Date.parse(shop.started);  // the export began later
+  const worstShown = shop.worst.findIndex((rank, i) => rank >= shop.rank && !empty(rank, i));
+  const stop = open >= 0 ? open : worstShown;  // one tab stop for each row
+  const cells = shop.worst.map((rank, i) => empty(rank, i) ? html('td') : html('td', set(html('button', stateSign(states[rank])), {
     'data-key': keys[i], 'data-day': days[i].today && rank === waiting ? 'today' : states[rank], tabindex: i === stop ? 0 : -1,
     title: `${days[i].name}: ${states[rank]}`, 'aria-expanded': i === open,
   })));

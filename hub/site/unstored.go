@@ -1,0 +1,26 @@
+package site
+
+import (
+	"errors"
+	"fmt"
+
+	"petiole/hub/internal/peering"
+	"petiole/internal/fleet/unstored"
+)
+
+// CollectUnstored asks each connected node, because a node lists only the messages of its own clients.
+func (r *replicas) CollectUnstored() (map[string][]unstored.Entry, error) {
+	routes := r.tenure.node.Mesh
+	lists := map[string][]unstored.Entry{routes.Name(): r.tenure.app.Unstored()}
+	for _, peer := range routes.PeerNames() {
+		list, err := call[[]unstored.Entry](r.tenure.ctx, routes, peer, unstoredService, struct{}{})
+		if errors.Is(err, peering.ErrNoService) { // a node before 0.7 has no list
+			continue
+		}
+		if err != nil {
+			return nil, fmt.Errorf("ask node %s for the messages that it has not stored: %w", peer, err)
+		}
+		lists[peer] = list
+	}
+	return lists, nil
+}

@@ -1,0 +1,187 @@
+// Package audit finds the acknowledged messages that an export has never had. A ledger counts from the export's
+// stream while the export runs, so it misses the time before, and the messages that never reach the stream. The
+// package has no clock and does no I/O.
+package audit
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/unstored"
+	"petiole/internal/subject"
+)
+
+// Target audits an edge's exports to one stream of the hub. It is stored as JSON. Its methods report whether it
+// must be stored again.
+type Target struct {
+	Applied   time.Time          `json:"applied"` // as in [fleet.Audit]
+	Omissions []fleet.Omission   `json:"omissions,omitempty"`
+	Sources   map[string]*source `json:"sources,omitempty"`
+}
+
+// source is one exported subject, or one stream that is exported by name. It is in one of three states:
+//
+//	new      Stream == "" && !Stalled: the export has not tried to start
+//	stalled  Stream == "" && Stalled:  it lacks its stream, or is refused
+//	running  Stream != ""
+type source struct {
+	Since   time.Time `json:"since"`            // it is configured from here, so earlier omissions are early
+	Stream  string    `json:"stream,omitempty"` // the UID of the stream that it reads
+	Stalled bool      `json:"stalled,omitempty"`
+	// Ran is a time at which it was running, or zero. Earlier messages are audited.
+	Ran time.Time `json:"ran,omitzero"`
+	// Unread says that a stream may have had its messages while no ledger counted them.
+	Unread bool `json:"unread,omitempty"`
+	// Dropped has the dropped messages that are counted, by node.
+	Dropped map[string]unstored.Tally `json:"dropped,omitempty"`
+}
+
+// Configure sets the sources. A new one may be the remedy for a stalled one, so it answers for that time too.
+func (t *Target) Configure(ids []string, now time.Time) (changed bool) {
+	fresh := source{Since: now, Unread: true}
+	for id, s := range t.Sources {
+		if s.Stalled {
+			fresh.Since, fresh.Stalled = fleet.Earlier(fresh.Since, fleet.Later(s.Since, s.Ran)), true
+		}
+		if !slices.Contains(ids, id) {
+			delete(t.Sources, id)
+			changed = true
+		}
+	}
+	if t.Sources == nil {
+		t.Sources = map[string]*source{}
+	}
+	for _, id := range ids {
+		if t.Sources[id] == nil {
+			t.Sources[id], t.Applied, changed = new(fresh), now, true
+		}
+	}
+	return changed
+}
+
+// Stall records that a source does not run. refused says that a stream may take its messages meanwhile.
+func (t *Target) Stall(id string, refused bool) (changed bool) {
+	s := t.Sources[id]
+	changed = !s.Stalled || refused && !s.Unread
+	s.Stream, s.Stalled, s.Unread = "", true, s.Unread || refused
+	return changed
+}
+
+// Continue records that a source still reads the stream with this UID. It reports false if that needs [Target.Start].
+func (t *Target) Continue(id, uid string, now time.Time) (runs bool) {
+	s := t.Sources[id]
+	if s.Stream != uid {
+		return false
+	}
+	s.Ran = now
+	return true
+}
+
+// Scope names a source and its subjects.
+type Scope struct {
+	ID      string
+	Account string // empty: the global account
+	Set     subject.Set
+}
+
+// Stream describes the stream that a source begins to read.
+type Stream struct {
+	UID string
+	// Created is zero for a capture stream, which gets its subjects with the configuration.
+	Created time.Time
+	// Removed has the messages that it has removed unsent, or is zero.
+	Removed unstored.Tally
+}
+
+// Start audits the time in which a source has not run. entries has the lists of all nodes.
+func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now time.Time) {
+	s := t.Sources[scope.ID]
+	omit := func(cause fleet.OmissionCause, n unstored.Tally) {
+		if n.Last.IsZero() || n.Last.Before(s.Ran) {
+			return
+		}
+		if firstTry := !s.Stalled && s.Ran.IsZero(); firstTry { // it is a part of applying the configuration
+			n.First, n.Last = fleet.Earlier(n.First, s.Since), fleet.Earlier(n.Last, s.Since)
+		}
+		n.First = fleet.Later(n.First, s.Ran)
+		t.omit(s, cause, n)
+	}
+	captured := stream.Created
+	if captured.IsZero() {
+		captured = t.Applied
+	}
+	for _, e := range entries {
+		switch {
+		case !e.Acknowledged, e.Dropped(), !e.Overlaps(scope.Account, scope.Set):
+		case e.Cause == unstored.Deleted:
+			if s.Unread {
+				omit(fleet.RemovedEarly, e.Tally)
+			}
+		case !strings.HasSuffix(e.Subject, ">"):
+			omit(fleet.NoStream, e.Tally)
+		case !e.First.After(captured): // its later messages had other subjects
+			e.Last = fleet.Earlier(e.Last, captured)
+			omit(fleet.NoStream, e.Tally)
+		}
+	}
+	if s.Unread {
+		omit(fleet.RemovedEarly, stream.Removed)
+	}
+	s.Stream, s.Ran, s.Stalled, s.Unread = stream.UID, now, false, false
+}
+
+// CountDropped adds the messages that a node has dropped on a source's subjects since the last call.
+func (t *Target) CountDropped(scope Scope, node string, entries []unstored.Entry) (changed bool) {
+	s := t.Sources[scope.ID]
+	var total unstored.Tally
+	for _, e := range entries {
+		if e.Dropped() && e.Overlaps(scope.Account, scope.Set) {
+			total.Add(e.Tally)
+		}
+	}
+	counted := s.Dropped[node]
+	if total.Msgs == counted.Msgs && total.Uncounted == counted.Uncounted {
+		return false
+	}
+	if s.Dropped == nil {
+		s.Dropped = map[string]unstored.Tally{}
+	}
+	s.Dropped[node] = total
+	if more, grown := total.Since(counted); grown {
+		more.First = fleet.Earlier(fleet.Later(more.First, counted.Last), more.Last)
+		t.omit(s, fleet.MQTTDropped, more)
+	}
+	return true
+}
+
+// omit records messages of a source. If they span its configuration, either side may have them all.
+func (t *Target) omit(s *source, cause fleet.OmissionCause, n unstored.Tally) {
+	if !n.First.After(s.Since) {
+		early := n
+		early.Last = fleet.Earlier(n.Last, s.Since)
+		t.add(fleet.OmissionKind{Cause: cause, Early: true}, early)
+	}
+	if n.Last.After(s.Since) {
+		n.First = fleet.Later(n.First, s.Since)
+		t.add(fleet.OmissionKind{Cause: cause}, n)
+	}
+}
+
+func (t *Target) add(kind fleet.OmissionKind, n unstored.Tally) {
+	i := slices.IndexFunc(t.Omissions, func(o fleet.Omission) bool { return o.OmissionKind == kind })
+	if i < 0 {
+		i, t.Omissions = len(t.Omissions), append(t.Omissions, fleet.Omission{OmissionKind: kind})
+	}
+	t.Omissions[i].Add(n)
+}
+
+// Report returns what the hub needs.
+func (t *Target) Report() *fleet.Audit {
+	a := &fleet.Audit{Applied: t.Applied, Omissions: slices.Clone(t.Omissions)}
+	for _, s := range t.Sources {
+		a.Pending = a.Pending || s.Stream == ""
+	}
+	return a
+}

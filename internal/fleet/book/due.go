@@ -1,0 +1,175 @@
+package book
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/subject"
+)
+
+// An export is due from the change of plan that names it. The edge learns of it later, so its audit must show that
+// nothing was lost in between. The edge supplies the evidence, and only the hub knows from when it counts.
+
+const (
+	// applyWithin is how soon a linked or new edge must apply a plan, for its exports to be due only from then.
+	applyWithin = time.Minute
+	// clockMargin widens the times that come from an edge's clock.
+	clockMargin = 250 * time.Millisecond
+	// sameDevice is the longest pause after which dropped messages continue an open gap.
+	sameDevice = 7 * day
+)
+
+// due says that a computer owes evidence for the time before it has started its plan's exports. No mark passes it.
+type due struct {
+	Since time.Time `json:"since,omitzero"`
+	// Grace says that a prompt application of the plan needs no evidence.
+	Grace bool `json:"grace,omitempty"`
+}
+
+// widens reports whether a plan sends messages to the book's stream that the last one did not.
+func (b *Book) widens(takes, except []string) bool {
+	isNew := func(s string) bool {
+		if slices.Contains(b.Takes, s) {
+			return false
+		}
+		return strings.HasPrefix(s, streamSource) || !subject.Within(s, b.Takes)
+	}
+	lifted := func(s string) bool { return !subject.Within(s, except) }
+	return slices.ContainsFunc(takes, isNew) || slices.ContainsFunc(b.Except, lifted)
+}
+
+// expect makes what a changed plan has added due.
+func (b *Book) expect(now time.Time, l *Line) {
+	p := &b.plan
+	if l.Due != nil { // it owes evidence from an earlier time already
+		return
+	}
+	changed := fleet.Earlier(Stamp(fleet.Later(p.Changed, p.Joined)), now)
+	isNew := l.Seen.IsZero() && changed.Sub(p.Joined) < applyWithin
+	l.Due = &due{Since: fleet.Later(changed, l.through()), Grace: p.Linked || isNew}
+	if len(b.Lines) == 1 && !l.ran() && b.Began.IsZero() {
+		b.Started = changed
+	}
+}
+
+// succeed makes the exports of a replacement due from its predecessor's last mark.
+func (l *Line) succeed(former *Line, started time.Time) {
+	if former.End != unexported {
+		l.Due = &due{Since: fleet.Later(l.Since, started)}
+	}
+}
+
+// audit opens the gaps that an edge's audit shows, and ends what is due once the evidence is whole.
+func (b *Book) audit(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) {
+	if l.Due != nil && l.Due.Grace && b.unsupported(e.Plan) { // it has applied the plan, and does not run the export
+		l.Due.Grace = false
+		b.Touch(Event)
+	}
+	i := slices.IndexFunc(rows, func(x *fleet.Export) bool { return x.Audit != nil })
+	if i >= 0 {
+		b.countOmissions(now, l, rows[i].Audit, e.Clock)
+	}
+	if l.Due == nil {
+		return
+	}
+	before07 := i < 0 && len(rows) > 0
+	audited := i >= 0 && !rows[i].Audit.Pending && b.runsPlan(l, e.Plan)
+	if before07 || audited || b.declined(e.Plan) {
+		l.Due = nil
+		b.Touch(Event)
+	}
+}
+
+// runsPlan reports whether a computer has configured all that it is going to export to the book's stream.
+func (b *Book) runsPlan(l *Line, s *plan.Status) bool {
+	if s == nil || !l.Out.IsZero() {
+		return true
+	}
+	return s.State == plan.Applied && b.isLatest(s) && !b.unsupported(s)
+}
+
+// isLatest reports whether a status answers the hub's present plan. A revoked edge has none.
+func (b *Book) isLatest(s *plan.Status) bool { return b.plan.Hash != nil && s.ID == b.plan.Hash() }
+
+// unsupported reports whether a clustered site cannot run an export to the book's stream.
+func (b *Book) unsupported(s *plan.Status) bool {
+	return s != nil && slices.ContainsFunc(s.Refused, func(r plan.Refusal) bool { return r.Unsupported && b.concerns(r) })
+}
+
+// declined reports whether the plan's export is not due after all: the edge's owner has denied it or not accepted
+// it yet, or a restored hub's plan is outdated.
+func (b *Book) declined(s *plan.Status) bool {
+	if s == nil || !b.isLatest(s) {
+		return false
+	}
+	awaitsOwner := s.State == plan.Pending && s.Reason != ""
+	denied := slices.ContainsFunc(s.Refused, func(r plan.Refusal) bool { return !r.Unsupported && b.concerns(r) })
+	return awaitsOwner || denied || s.HasNewer()
+}
+
+func (b *Book) concerns(r plan.Refusal) bool {
+	return slices.ContainsFunc(b.plan.Exports, func(x plan.Export) bool { return x.To == b.Stream && r.Entry == "export "+x.String() })
+}
+
+// countOmissions handles the changes of an audit. ahead is how far the edge's clock is fast.
+func (b *Book) countOmissions(now time.Time, l *Line, a *fleet.Audit, ahead time.Duration) {
+	if slices.Equal(l.Omissions, a.Omissions) {
+		return
+	}
+	late := l.Due != nil && (!l.Due.Grace || a.Applied.Add(-ahead).Sub(l.Due.Since) > applyWithin)
+	for _, o := range a.Omissions {
+		var known fleet.Omission
+		if i := slices.IndexFunc(l.Omissions, func(k fleet.Omission) bool { return k.OmissionKind == o.OmissionKind }); i >= 0 {
+			known = l.Omissions[i]
+		}
+		more, grown := o.Since(known.Tally)
+		if setBack := !grown && o.Last.After(known.Last); setBack { // a crash has lowered the counts
+			more.Uncounted, grown = 1, true
+		}
+		if grown && (late || !o.Early) {
+			more.First, more.Last = Stamp(more.First.Add(-ahead)), Stamp(more.Last.Add(-ahead))
+			b.omit(now, l, fleet.Omission{OmissionKind: o.OmissionKind, Tally: more})
+		}
+	}
+	l.Omissions = a.Omissions
+	b.Touch(Event)
+}
+
+// omit opens a gap for the part of an omission that was due. Its times are the hub's.
+func (b *Book) omit(now time.Time, l *Line, o fleet.Omission) {
+	from := fleet.Later(l.through(), l.Joined)
+	if o.Early {
+		from = l.Due.Since
+	}
+	precedes := o.Last.Before(from)
+	if precedes && (o.Early || len(l.Marks) == 0) {
+		return
+	}
+	g := b.newGap(now, l, Cause(o.Cause), nil)
+	if o.Uncounted == 0 {
+		g.Missing = &o.Msgs
+	}
+	g.Since = fleet.Earlier(from, g.Until.Add(-time.Microsecond))
+	// No mark overtakes an omission. So if its times lie outside, they come from a wrong clock.
+	if own := (Interval{o.First.Add(-clockMargin), o.Last.Add(clockMargin)}); !precedes && own.Overlaps(g.Interval) {
+		g.Interval = g.Within(own)
+	}
+	if o.Cause == fleet.MQTTDropped {
+		b.continueGap(&g)
+	}
+	b.add(g)
+}
+
+// continueGap extends a gap back to the last open one of its kind. A device that is denied for weeks then needs one
+// signature, although it rests each night.
+func (b *Book) continueGap(g *gap) {
+	for _, old := range b.openGaps() {
+		pause := g.Since.Sub(old.Until)
+		if old.Cause == g.Cause && old.Device == g.Device && pause > 0 && pause <= sameDevice {
+			g.Since, g.Reopens = old.Until, true
+		}
+	}
+}
