@@ -183,6 +183,11 @@ var invented = []bug{
 	incomplete("newestline", "collection"),
 	incomplete("keepmarks", "ended-and-restored"),
 	incomplete("earlyperiods", "rows-before-periods"),
+	incomplete("sparenotdue", "spare-serves-before-its-join"),
+	incomplete("plannotdue", "late-plan"),
+	incomplete("marknostream", "missing-stream"),
+	incomplete("dropsunseen", "denied-press"),
+	incomplete("limitsupersedes", "limit-for-each-subject"),
 	incomplete("openwindow", "open-window"),
 }
 

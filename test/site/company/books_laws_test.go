@@ -6,6 +6,7 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -138,6 +139,8 @@ func (b *books) absentAtHub(stream string) []absentee {
 	case !led:
 	case stream == receipts:
 		return b.absentReceipts(stored)
+	case stream == cycles:
+		return b.presses.absent(stored)
 	case stream == "SALES":
 		s := b.c.activities["sales"].(*sales)
 		s.mu.Lock()
@@ -237,10 +240,10 @@ func (b *books) writtenRows() (payloads [][]byte) {
 // check closes the books, as an accountant does. Gaps need a cause, and after a signature nothing may wait.
 func (b *books) check() error {
 	req := book.Request{Interval: book.Interval{Until: b.closing}, Fresh: true}
-	_, err1 := b.ask(req)
+	answer, err1 := b.ask(req)
 	req.Fresh, req.AtHub = false, true
 	r, err2 := b.ask(req)
-	if err := cmp.Or(err1, err2, b.verify(r.Blocks, true)); err != nil {
+	if err := cmp.Or(err1, err2, b.verify(r.Blocks, true), b.compareWithTable(answer)); err != nil {
 		return err
 	}
 	if b.dir != "" {
@@ -269,6 +272,30 @@ func (b *books) check() error {
 	return open
 }
 
+// compareWithTable checks that the command and the sink's periods give one answer.
+func (b *books) compareWithTable(command book.Report) error {
+	states := func(block book.Block) map[string]book.State {
+		byEdge := map[string]book.State{}
+		for _, shop := range block.Shops {
+			byEdge[shop.Edge] = book.Worst(shop.Periods, command.Interval)
+		}
+		return byEdge
+	}
+	written := states(b.writtenPeriods())
+	for _, block := range command.Blocks {
+		if block.Sink != receipts {
+			continue
+		}
+		if said := states(block); !maps.Equal(said, written) {
+			return incomplete("the command says %v, and the sink has written %v", said, written)
+		}
+		if open := func(s book.State) bool { return !s.Final() }; len(command.Absent) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(written)), open) {
+			return incomplete("only the command has these doubts: %v", command.Absent)
+		}
+	}
+	return nil
+}
+
 // mayHaveGap reports whether more has happened than cuts, kills, clean swaps and restores of the hub within `keep`.
 func (b *books) mayHaveGap(block book.Block, shop *machine) bool {
 	c, at := b.c, []*machine{shop}
@@ -279,6 +306,8 @@ func (b *books) mayHaveGap(block book.Block, shop *machine) bool {
 	switch block.Stream {
 	case receipts:
 		return b.harmed[shop] || len(b.stream.history()) > 0 && (swapped || !b.options.yes("keep"))
+	case cycles:
+		return swapped || b.presses.exposed[shop] || c.ever(c.hubs, restored)
 	case "SALES":
 		return swapped || c.ever(c.hubs, restored) || !c.activities["sales"].(*sales).removed[shop].IsZero()
 	case "TALLY", "LEVEL":

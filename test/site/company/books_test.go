@@ -16,7 +16,7 @@ import (
 	"petiole/internal/testkit/simdisk"
 )
 
-var booksKind = kind{"books", "keep=yes|yes|no replicated=yes|no sink=yes|yes|no", func() activity { return &books{} }}
+var booksKind = kind{"books", "keep=yes|yes|no replicated=yes|no sink=yes|yes|no presses=no|yes|yes|yes", func() activity { return &books{} }}
 
 const receipts = "RECEIPTS"
 
@@ -27,6 +27,7 @@ type books struct {
 	options args
 	stream  *origin
 	dir     string // of the sink, or ""
+	presses presses
 
 	changed  map[*machine]bool // the shop's export is paused, redirected or removed
 	harmed   map[*machine]bool // something has happened to the shop's receipts that may need a signature
@@ -39,19 +40,20 @@ type books struct {
 }
 
 func (b *books) verbs() []verb {
-	return []verb{
+	return append([]verb{
 		{"ring-up", 14, "at=SHOP count=1|5|20 every=0s|5ms|700ms", b.ringUp},
 		{"reconcile", 8, "", func(args) { b.c.spawn(b.reconcile) }},
 		{"close-gap", 1, "of=all|SHOP", func(a args) { _ = b.sign(a["of"], false) }},
 		{"pause-receipts", 1, "at=SHOP for=20s|3s purge=no|yes", b.pause},
 		{"redirect-export", 1, "at=SHOP to=MISTYPED|nothing for=20s|3s|500ms|70s", b.redirect},
-		{"swap-cleanly", 1, "at=SHOP collect=no|no|yes", b.swap},
+		{"swap-cleanly", 1, "at=SHOP collect=no|no|yes serving=no|yes", b.swap},
 		{"restore-stream", 2, snapshotParams, b.restoreStream},
-	}
+	}, b.presses.verbs()...)
 }
 
 func (b *books) configure(c *company, options args) {
 	b.c, b.options, b.changed, b.harmed = c, options, map[*machine]bool{}, map[*machine]bool{}
+	b.presses.books = b
 	b.stream = c.hubOrigin(jetstream.StreamConfig{Name: receipts}, options.yes("replicated"))
 	if !options.yes("sink") {
 		return
@@ -66,6 +68,9 @@ func (b *books) configure(c *company, options args) {
 }
 
 func (b *books) open() {
+	if b.presses.run() {
+		b.presses.open()
+	}
 	b.c.insist("create "+receipts, b.stream.create)
 	for _, shop := range b.c.shops {
 		b.c.editPlan(shop, b.export(receipts))
@@ -222,6 +227,9 @@ func (b *books) swap(a args) {
 	b.swapping = true
 	c.began(replaced, m, time.Time{})()
 	b.swapping = false
+	if a.yes("serving") {
+		b.presses.reachSpare(m)
+	}
 	c.join(m, func() (string, error) { return token, nil })
 }
 
@@ -262,6 +270,9 @@ func (b *books) notice(e *event) {
 func (b *books) waiting() string { return "" } // waiting fails no check
 
 func (b *books) finish() {
+	if b.presses.run() {
+		b.presses.finish()
+	}
 	for _, shop := range b.c.shops {
 		b.c.insist("ring up again", func() error { return b.publish(shop, 1, 0) })
 	}
