@@ -40,11 +40,9 @@ func (x *Ledger) Inspect(src Source) audit.Stream {
 	}
 	ahead := x.all.Clock().Sub(time.Now().Round(0)).Round(time.Second) // timestamps do not follow a clock that goes back
 	s.Created = d.Created().Add(-ahead).UTC()
-	if InMemory(src) { // it may have had a predecessor
-		s.Removed = unstored.Tally{Uncounted: 1, First: time.Unix(0, 0).UTC(), Last: s.Created}
-	}
+	s.InMemory = InMemory(src)
 	if n, last := removedAfter(src, x.sentOf(src)); n > 0 && !supersedes(d.SharedConfig()) {
-		s.Removed.Add(unstored.Tally{Msgs: n, First: s.Created, Last: last.Add(-ahead).UTC()})
+		s.Removed = unstored.Tally{Msgs: n, First: s.Created, Last: last.Add(-ahead).UTC()}
 	}
 	return s
 }

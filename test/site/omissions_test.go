@@ -164,6 +164,7 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 		powerCut = func(w *works) { w.gw.PowerCut(); w.gw.Start() }
 		stream   = func(w *works) { w.create(nats.StreamConfig{}) }
 		limited  = func(w *works) { w.create(nats.StreamConfig{MaxMsgs: 2}) }
+		memory   = func(w *works) { w.create(nats.StreamConfig{Storage: nats.MemoryStorage}) }
 		remove   = func(w *works) { w.s.Must("delete", w.js(w.gw).DeleteStream("SP")) }
 		byName   = func(w *works) { w.invite(machinesByName) }
 	)
@@ -185,6 +186,8 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 		"late plan, stream overflows":  {late(machinesByName, limited, cycles), "gap removed_early 3"},
 		"late subjects of that stream": {late(machinesBySubject, limited, cycles), "gap removed_early 3"},
 		"late plan, stream is remade":  {late(machinesByName, stream, steps(cycles, remove, stream)), "gap removed_early"},
+		"late plan, memory is emptied": {late(machinesByName, memory, steps(cycles, restart, memory)), "gap removed_early"},
+		"memory stream comes in time":  {steps(byName, memory, cycles), ""},
 		"stream is missing":            {steps(byName, cycles), "waiting"},
 		"stream comes in time":         {steps(cycles, byName, local, stream, cycles), ""},
 		"stream comes too late":        {steps(byName, cycles, restart, stream), "gap no_stream 5"},
@@ -194,6 +197,13 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 			w.add(machinesBySubject)
 			w.s.Must("remove", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesByName), Remove: true}))
 		}), "gap no_stream 5"},
+		"owner accepts late": {func(w *works) {
+			w.invite(tillsBySubject)
+			reconfigure(w.s, w.gw, machineLogins+"\nlink { plan: ask }")
+			w.add(machinesBySubject)
+			w.publish("mach/1", 90)
+			reconfigure(w.s, w.gw, machineLogins)
+		}, ""},
 		"late further subjects": {late(machinesBySubject, func(w *works) {
 			w.add(plan.Export{Subjects: []string{"oven.>"}, To: "MACH"})
 		}, cycles), "gap no_stream 5"},
@@ -219,9 +229,6 @@ func TestLinkedEdgeGainsAnExportWhileMachinesPublish(t *testing.T) {
 			for i := range 600 {
 				if i == 300 {
 					w.s.Must("add an export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(x)}))
-				}
-				if x.Stream != "" && i == 300 { // the limit must not overtake the export
-					time.Sleep(time.Second)
 				}
 				machine.Publish(mqtttest.Message{Topic: "mach/1", QoS: 1})
 			}

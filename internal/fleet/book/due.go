@@ -100,14 +100,14 @@ func (b *Book) unsupported(s *plan.Status) bool {
 }
 
 // declined reports whether the plan's export is not due after all: the edge's owner has denied it or not accepted
-// it yet, or a restored hub's plan is outdated.
+// it yet, the edge takes no such plan, or a restored hub's plan is outdated.
 func (b *Book) declined(s *plan.Status) bool {
 	if s == nil || !b.isLatest(s) {
 		return false
 	}
 	awaitsOwner := s.State == plan.Pending && s.Reason != ""
 	denied := slices.ContainsFunc(s.Refused, func(r plan.Refusal) bool { return !r.Unsupported && b.concerns(r) })
-	return awaitsOwner || denied || s.HasNewer()
+	return awaitsOwner || denied || s.State == plan.TooNew || s.HasNewer()
 }
 
 func (b *Book) concerns(r plan.Refusal) bool {

@@ -26,7 +26,7 @@ type presses struct {
 	made     []*sale // for CYCLES; guarded by books.mu
 	late     map[*message]bool
 	exposed  map[*machine]bool // the shop's cycles may need a signature
-	subjects int               // that late plans have added
+	subjects int               // numbers the subjects that are used only once
 }
 
 func (p *presses) verbs() []verb {
@@ -111,7 +111,8 @@ func (p *presses) send(shop *machine, topic string, count int, list *[]*sale) (a
 // work gives each message a subject of its own, so that the limit removes none.
 func (p *presses) work(a args) {
 	for range a.number("count") {
-		p.send(p.c.machine(a["at"]), fmt.Sprint("line/", len(p.made)), 1, &p.made)
+		p.subjects++
+		p.send(p.c.machine(a["at"]), fmt.Sprint("line/", p.subjects), 1, &p.made)
 	}
 }
 
