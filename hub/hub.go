@@ -27,6 +27,7 @@ func hooks(n *app.Node) app.Hooks {
 	h.Command = func(ctx context.Context, name string, request []byte) (any, error) {
 		return commandWithoutEdges(ctx, n, sinks, name, request)
 	}
+	h.Commands = withTail(n, up.Commands)
 	h.SharedAcks = func() app.AckStore { return sharedAcks(n) }
 	h.RemoteRoles, h.Sinks, h.Inventory = remoteRoles(), sinks.status, inventory(n)
 	h.Started = func() { up.Started(); sinks.apply() } // the uplink starts the deliveries, with those of its imports

@@ -40,6 +40,7 @@ each message once, in the edge's order, across outages of either side.
 			root.AddCommand(withRemote(f, inviteCommand(f)), withRemote(f, edgesCommand(f)), withRemote(f, fleetCommand(f)), exportCommand(f), demoCommand())
 			root.AddCommand(uplinkcli.SiteCommands(f)...)
 			root.AddCommand(withRemote(f, reconcileCommand(f)), verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
+			root.AddCommand(tailCommand(f))
 		},
 	}
 }

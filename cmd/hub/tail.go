@@ -1,0 +1,102 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/signal"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"petiole/hub/commands/tail"
+	"petiole/internal/cli"
+	"petiole/internal/escape"
+)
+
+// followEvery is how often `hub tail -f` asks for new messages.
+const followEvery = 250 * time.Millisecond
+
+// tailFlags are the flags of `hub tail`.
+type tailFlags struct {
+	tail.Request
+	follow, json bool
+}
+
+// tailCommand returns `hub tail`.
+func tailCommand(f *cli.Flags) *cobra.Command {
+	var o tailFlags
+	c := &cobra.Command{
+		Use:   "tail STREAM",
+		Short: "Show the newest messages of a stream",
+		Long: `Show the newest messages of a stream: time, edge, subject and the start of the payload.
+A message names its edge, and has that edge's time, if its export has the setting origin.
+
+With --json, each line has a whole message. A payload that is not UTF-8 is in payload_base64.
+The command consumes nothing. It works on each node of a cluster, but not from other machines.`,
+		Args: optionalArg(&o.Stream, "stream"),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.Stream == "" {
+				return usage("%s needs the name of a stream; `hub status` lists them", cmd.CommandPath())
+			}
+			if o.Lines < 0 {
+				return usage("--lines: accepted: 0 or more")
+			}
+			return o.run(cmd, f)
+		},
+	}
+	flags := c.Flags()
+	flags.SortFlags = false
+	flags.BoolVarP(&o.follow, "follow", "f", false, "also show new messages, until interrupted")
+	flags.IntVar(&o.Lines, "lines", 10, "begin with this `number` of messages")
+	flags.StringVar(&o.Edge, "edge", "", "only messages from the edge of this `name`; * is any text")
+	flags.StringVar(&o.Subject, "subject", "", "only messages whose `subject` at the hub matches, such as '*.pos.>'")
+	flags.StringVar(&o.Account, "account", "", "the stream's `account` (default $G)")
+	flags.BoolVar(&o.json, "json", false, "print JSON")
+	return c
+}
+
+func (o *tailFlags) run(cmd *cobra.Command, f *cli.Flags) error {
+	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
+	defer stop()
+	view := tailView{out: verbatim(cmd.OutOrStdout()), notes: cmd.ErrOrStderr(), json: o.json, said: map[string]time.Time{}}
+	for {
+		page, err := o.ask(ctx, cmd, f)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			o.From = &page.Cursor
+			if err := view.write(time.Now(), &page); err != nil {
+				return err
+			}
+			if !page.Cursor.Done() {
+				continue
+			}
+		case o.follow && o.From != nil: // the hub restarts, or the stream changes its leader
+			view.note(time.Now(), "trying again: "+err.Error())
+		default:
+			return err
+		}
+		if !o.follow {
+			break
+		}
+		time.Sleep(followEvery)
+	}
+	if view.shown == 0 {
+		fmt.Fprintf(view.notes, "hub: %s has no message to show; -f waits for new ones\n", escape.Line(o.Stream))
+	}
+	return nil
+}
+
+func (o *tailFlags) ask(ctx context.Context, cmd *cobra.Command, f *cli.Flags) (page tail.Page, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*cli.CommandTimeout)
+	defer cancel()
+	var raw json.RawMessage // DoContext would escape the payloads, and so change their sizes
+	if err := f.DoContext(ctx, cmd, tail.Command, o.Request, &raw); err != nil {
+		return page, err
+	}
+	err = json.Unmarshal(raw, &page)
+	return page, err
+}
