@@ -11,3 +11,5 @@ import (
 func TestManualHasTheCommands(t *testing.T) {
 	markdown.Generated(t, "../../docs/reference/commands-edge.md", "commands", help.Commands(cli.Command(program())))
 }
+
+func TestHelpFitsOneScreen(t *testing.T) { help.CheckBrief(t, cli.Command(program())) }

@@ -23,6 +23,26 @@ func program() cli.Program {
 	return cli.Program{
 		Server: uplink.Edge(),
 		Short:  "NATS server that works offline and keeps acknowledged messages through power cuts",
+		Brief: `edge is a NATS server that works offline, and sends what it stores to a hub, once and in order.
+
+  edge join TOKEN      join a hub; "hub invite" prints this line
+  edge -a 127.0.0.1    then serve the clients of this machine, on port 4222
+  edge -c edge.conf    or serve as configured
+
+Set up     join      Join the hub that has invited this edge
+           allow     Let the hub read this edge's log or upgrade it
+Look       status    Is all well? (--check for scripts)
+           export    What waits for the hub?
+           plan      What has the hub set?
+           sources   Which machines send readings?
+           why       Where does a subject go?
+Maintain   ack       End an alarm that you have dealt with
+           check     Check a configuration file
+           reload    Apply a changed configuration file
+           storage   Back up, restore or repair the store
+More       demo, mqtt, upgrade, completion, service (on Windows)
+
+Each command has its own --help.`,
 		Long: `edge serves NATS clients, keeps JetStream streams on disk, and sends the streams
 it exports to a hub, in order and exactly once, whenever the hub is reachable.
 

@@ -26,14 +26,15 @@ const redraw = 2 * time.Second
 type selection struct {
 	behind, offline bool
 	stream          string // show only the imports of this stream
+	brief           bool   // show only the columns for a terminal
 }
 
 // edgesCommand returns `hub edges`, which shows the health of all edges and is the parent of the
 // commands about single edges.
 func edgesCommand(f *cli.Flags) *cobra.Command {
 	var (
-		which         selection
-		asJSON, watch bool
+		which               selection
+		asJSON, watch, wide bool
 	)
 	c := &cobra.Command{
 		Use:   "edges",
@@ -46,6 +47,7 @@ of other clusters follow in tables of their own.
 "hub edges --import KV_PRICES" shows which edges have all of that stream.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := cmd.OutOrStdout()
+			which.brief = !wide && cli.OnScreen(out)
 			show := func() error {
 				var r overview.EdgeList
 				if err := f.Do(cmd, overview.EdgesCommand, struct{}{}, &r); err != nil {
@@ -57,6 +59,9 @@ of other clusters follow in tables of their own.
 				}
 				if watch {
 					clearScreen(out)
+				}
+				if which.brief {
+					return cli.Fit(out, func(w io.Writer) error { return writeClusters(w, &r, which) })
 				}
 				return writeClusters(out, &r, which)
 			}
@@ -70,6 +75,7 @@ of other clusters follow in tables of their own.
 	c.Flags().BoolVar(&which.behind, "behind", false, "only edges whose messages have waited for more than a minute")
 	c.Flags().BoolVar(&which.offline, "offline", false, "only edges that are not connected (with --behind: both kinds)")
 	c.Flags().StringVar(&which.stream, "import", "", "show what each edge lacks of this `stream`, such as KV_PRICES")
+	c.Flags().BoolVar(&wide, "wide", false, "show all columns, and a row for each export and import (default unless at a terminal)")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	c.Flags().BoolVar(&watch, "watch", false, "refresh every two seconds until interrupted")
 	c.AddCommand(showCommand(f), ackCommand(f), acceptCommand(f), logsCommand(f), sourcesCommand(f), setCommand(f), upgradeCommand(f), revokeCommand(f), replaceCommand(f), collectCommand(f), forgetCommand(f), historyCommand(f))

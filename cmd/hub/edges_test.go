@@ -2,10 +2,12 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
 
+	"petiole/internal/cli"
 	"petiole/internal/fleet"
 )
 
@@ -56,6 +58,20 @@ store-1  in step     SALES           -                -       2/s   -      -    
 `
 	if got := "\n" + b.String(); got != want {
 		t.Errorf("got:%s\nwant:%s", got, want)
+	}
+	b.Reset()
+	err := cli.Fit(&b, func(w io.Writer) error { return writeEdges(w, r, selection{brief: true}) })
+	want = `
+1 silent, 1 behind, 1 in step
+EDGE     STATE       WAITING     LAST MESSAGE  VERSION
+store-3  silent 9 h  at least 7  -             -
+  The edge is not linked. Call the shop: are the router and the machine switched on?
+  Messages were lost. Raise the limit for SALES: 1,000 messages have been dropped. Resend only what
+    is lost, with new IDs.
+store-2  behind 1 h  1,200       -             1.2
+`
+	if got := "\n" + b.String(); err != nil || !strings.HasPrefix(got, want) {
+		t.Errorf("at a terminal: %v%s\nwant:%s", err, got, want)
 	}
 	for which, want := range map[selection]string{
 		{behind: true}: "store-2", {offline: true}: "store-3", {behind: true, offline: true}: "store-3 store-2", {}: "store-3 store-2 store-1",

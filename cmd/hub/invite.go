@@ -71,6 +71,7 @@ and certificate fingerprint. Keep it as secret as a password until it is used.`,
 	i.define(c)
 	c.Flags().IntVar(&i.Count, "count", 0, "invite `n` edges, named NAME-1, NAME-2 and so on, skipping names in use; {n} in other flags is the number")
 	c.Flags().StringVar(&list, "names", "", "invite the edges listed in a `file`: one name per line, or CSV with a column \"name\" (default: the first column); {name} in other flags is the name")
+	cli.ShowOnlyFlags(c, "export", "prefix", "import", "up", "down", "names", "url")
 	return c
 }
 
@@ -93,6 +94,7 @@ and the options that you do not give. The current hardware may also use the invi
 		},
 	}
 	i.define(c)
+	cli.ShowOnlyFlags(c, "url", "expires", "json")
 	return c
 }
 

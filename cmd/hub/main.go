@@ -22,11 +22,30 @@ func program() cli.Program {
 	return cli.Program{
 		Server: hub.Program(),
 		Short:  "NATS server that stores what edges export",
+		Brief: `hub collects what your edges store, once and in order, and can write it to PostgreSQL.
+
+Set up     init       Write a configuration; then run "hub -c hub.conf"
+           fleet      Set what all edges send and receive
+           invite     Print the command with which an edge joins
+Look       edges      Which edges need you? Also change, replace or revoke one
+           tail       What is arriving?
+           reconcile  Has everything arrived?
+           status     Is all well? (--check for scripts)
+           why        Where does a subject go?
+Maintain   ack        End an alarm that you have dealt with
+           check      Check a configuration file
+           reload     Apply a changed configuration file
+           storage    Back up, restore or repair the store
+Cluster    drain, rebalance, recover, remove, verify
+As a site  join, leave, plan
+More       demo, export, mqtt, completion, service (on Windows)
+
+Each command has its own --help. Without a command, the program runs as a NATS server.`,
 		Long: `hub serves NATS clients, and stores what edges export in JetStream streams:
 each message once, in the edge's order, across outages of either side.
 
   hub -c hub.conf                         serve as configured
-  hub invite store-42 --streams SALES     print the command with which an edge joins
+  hub invite store-42                     print the command with which an edge joins
   hub edges                               show the health of all edges, worst first
   hub reconcile                           say whether all of yesterday has arrived
   hub status -c hub.conf                  show the status of the running server

@@ -98,7 +98,17 @@ func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 	if err != nil {
 		return err
 	}
-	return verdict(view.Report)
+	return suggestDay(verdict(view.Report), o.Pattern)
+}
+
+// suggestDay adds a hint to the error for a pattern that matches no edge, and looks like a day.
+func suggestDay(err error, pattern string) error {
+	_, notDate := time.Parse(time.DateOnly, pattern)
+	isDay := notDate == nil || pattern == "today" || pattern == "yesterday"
+	if isDay && errors.Is(err, reconcile.ErrNoMatch) {
+		return fmt.Errorf("%w; did you mean `hub reconcile --day %s`?", err, pattern)
+	}
+	return err
 }
 
 // verbatim returns a writer that leaves the names of commands in users' text as they are.

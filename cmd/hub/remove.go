@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -9,6 +8,7 @@ import (
 	"petiole/hub"
 	"petiole/internal/app"
 	"petiole/internal/cli"
+	"petiole/internal/escape"
 )
 
 func removeCommand(f *cli.Flags) *cobra.Command {
@@ -26,7 +26,8 @@ machine can join again with an empty store.`,
 				return app.Exit(app.ExitUsage, fmt.Errorf("%s needs the name of a node", cmd.CommandPath()))
 			}
 			if !force {
-				return errors.New("a removal cannot be undone: repeat with --force, or use `hub drain` for maintenance")
+				return fmt.Errorf("a removal cannot be undone: repeat with --force, or use `hub drain` for maintenance\n"+
+					"that is for a cluster's node; for an edge, use `hub edges revoke %s`", escape.ShellWord(node))
 			}
 			var gone bool
 			if err := askCluster(cmd, f, hub.RemoveCommand, node, &gone); err != nil {

@@ -30,12 +30,15 @@ func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	if r.MoreStrangers > 0 {
 		fmt.Fprintf(out, "refused edges that have never linked and are not listed: %d\n", r.MoreStrangers)
 	}
-	if which == (selection{}) {
+	if !which.behind && !which.offline {
 		defer writeInvitations(out, r)
 	}
 	edges := which.of(r.Edges)
 	if len(edges) == 0 {
 		return nil
+	}
+	if which.brief {
+		return writeScreenTable(out, r, edges)
 	}
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)

@@ -58,6 +58,7 @@ var flagSpecs = []flagSpec{
 	{long: "help", other: []string{"h"}},
 	{long: "test", other: []string{"t"}},
 
+	{long: helpAll},
 	{long: "socket", value: true},
 	{long: "json"},
 	{long: "check"},

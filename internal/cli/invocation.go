@@ -32,7 +32,8 @@ func (v Invocation) Is(command string) bool {
 // a later version.
 func Inspect(p config.Program, args []string) Invocation {
 	v := scanArgs(args)
-	v.Serves = len(v.Words) == 0 && !v.Has("test") && !v.Has("version") && !v.Has("help") && !v.Has("signal")
+	helps := v.Has("help") || v.Has(helpAll)
+	v.Serves = len(v.Words) == 0 && !v.Has("test") && !v.Has("version") && !helps && !v.Has("signal")
 	v.Config, v.StoreDir = v.Flags["config"], v.Flags["store_dir"]
 	if v.Has("store_dir") {
 		return v

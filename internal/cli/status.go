@@ -43,6 +43,14 @@ other problems, such as a silent edge.`,
 			if check && st.Program != "" && st.Program != f.kind().String() {
 				return app.Exit(app.ExitUnavailable, app.OtherProgram(st.Program, f.kind().String()))
 			}
+			if out := cmd.OutOrStdout(); !asJSON && OnScreen(out) {
+				return Fit(out, func(w io.Writer) error {
+					if check {
+						return checkStatus(w, withFacts(&st), false)
+					}
+					return writeScreenStatus(w, &st)
+				})
+			}
 			if check {
 				return checkStatus(cmd.OutOrStdout(), &st, asJSON)
 			}
@@ -58,11 +66,28 @@ other problems, such as a silent edge.`,
 	return c
 }
 
-// writeStatus prints a status as text.
+// writeStatus prints a status as text for a pipe or a file.
 func writeStatus(out io.Writer, st *admin.Status) error {
 	st = withBoundURLs(st)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	row := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
+	row := rowsTo(w)
+	writeServerRows(row, st)
+	writeLinkRows(row, st)
+	writeEdgeRows(row, st)
+	writeCluster(w, st)
+	writeConditions(w, st)
+	return w.Flush()
+}
+
+// rowWriter prints one row of a status.
+type rowWriter = func(name, format string, args ...any)
+
+func rowsTo(w io.Writer) rowWriter {
+	return func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
+}
+
+// writeServerRows describes the process, its clients and its store.
+func writeServerRows(row rowWriter, st *admin.Status) {
 	row(st.Program, "%s, version %s, process %d", st.ServerName, st.Version, st.PID)
 	row("up", "%s, ready %s after its start", time.Since(st.Start).Round(time.Second), st.Ready.Round(100*time.Microsecond))
 	if r := st.Refused; r != nil {
@@ -160,6 +185,10 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	} else {
 		row("jetstream", "off")
 	}
+}
+
+// writeLinkRows describes the ways on which messages come from and go to other machines.
+func writeLinkRows(row rowWriter, st *admin.Status) {
 	for _, d := range st.Deliver {
 		row("deliver "+accounts.Label(d.Account, d.Stream), "%s: %s", strings.Join(d.Subjects, " "), d.Summary)
 	}
@@ -269,6 +298,12 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		if h.Refused > 0 {
 			row("", "%s refused, the last %s ago: %s", count(h.Refused, "connection"), time.Since(h.ErrorTime).Round(time.Second), h.LastError)
 		}
+	}
+}
+
+// writeEdgeRows describes the edges that are linked to this node.
+func writeEdgeRows(row rowWriter, st *admin.Status) {
+	if h := st.Edges; h != nil {
 		for _, e := range h.Edges {
 			row("edge "+e.Name, "%s from %s%s for %s, round trip %s", e.EdgeID, e.Addr, toAccount(e.Account), time.Since(e.Since).Round(time.Second), e.RTT.Round(10*time.Microsecond))
 			if e.CarrierReason != "" {
@@ -289,9 +324,6 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			}
 		}
 	}
-	writeCluster(w, st)
-	writeConditions(w, st)
-	return w.Flush()
 }
 
 // toAccount formats the hub account that an edge exports to. It returns "" for the global account.

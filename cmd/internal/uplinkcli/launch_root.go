@@ -54,6 +54,9 @@ func (c rootCommand) run() int {
 	if atTerminal() {
 		env = append(env, cli.TerminalVariable+"=1")
 	}
+	if cli.OnScreen(os.Stdout) {
+		env = append(env, cli.ScreenVariable+"=1")
+	}
 	code, err := c.program.RunAsOwner(ctx, args, env, stdin, os.Stdout, os.Stderr)
 	if err != nil {
 		warn(err)

@@ -1,17 +1,21 @@
-// Package help turns the help texts of a program into a page of the manual.
+// Package help turns the help texts of a program into a page of the manual, and checks them.
 package help
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
+	"testing"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // Commands returns a table of a program's commands, and the help of each.
 func Commands(root *cobra.Command) string {
 	var table, sections strings.Builder
 	table.WriteString("| command | purpose |\n|---|---|\n")
+	var listed []*cobra.Command
 	var add func(*cobra.Command)
 	add = func(c *cobra.Command) {
 		name := c.CommandPath()
@@ -21,9 +25,10 @@ func Commands(root *cobra.Command) string {
 			help = c.Short
 		}
 		help += "\n\nUsage: " + c.UseLine() + "\n"
-		if flags := c.LocalFlags().FlagUsagesWrapped(140); flags != "" {
+		if flags := flagsOf(c, listed); flags != "" {
 			help += "\n" + flags
 		}
+		listed = append(listed, c)
 		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s```\n", name, help)
 		for _, sub := range c.Commands() {
 			if sub.IsAvailableCommand() && sub.Name() != "completion" { // that one is cobra's own
@@ -33,4 +38,60 @@ func Commands(root *cobra.Command) string {
 	}
 	add(root)
 	return table.String() + sections.String()
+}
+
+// manyFlags is the number of common flags from which a command refers to an earlier one.
+const manyFlags = 20
+
+// flagsOf lists a command's flags, without those that it shares with a similar command.
+func flagsOf(c *cobra.Command, earlier []*cobra.Command) string {
+	const width = 140
+	for _, other := range earlier {
+		own, shared := flagsBeyond(c, other)
+		if shared < manyFlags {
+			continue
+		}
+		var except []string
+		lacked, _ := flagsBeyond(other, c)
+		lacked.VisitAll(func(f *pflag.Flag) { except = append(except, "--"+f.Name) })
+		text := fmt.Sprintf("It takes the flags of %q", other.CommandPath())
+		if len(except) > 0 {
+			text += " (without " + strings.Join(except, ", ") + ")"
+		}
+		return text + ", and:\n\n" + own.FlagUsagesWrapped(width)
+	}
+	return c.LocalFlags().FlagUsagesWrapped(width)
+}
+
+// flagsBeyond returns the flags of c that other lacks, and counts the rest.
+func flagsBeyond(c, other *cobra.Command) (own *pflag.FlagSet, shared int) {
+	own = new(pflag.FlagSet)
+	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if same := other.LocalFlags().Lookup(f.Name); same != nil && same.Usage == f.Usage {
+			shared++
+		} else {
+			own.AddFlag(f)
+		}
+	})
+	return own, shared
+}
+
+// CheckBrief checks that a program's --help fits 30 lines of 100 columns, and lists each command.
+func CheckBrief(t *testing.T, root *cobra.Command) {
+	t.Helper()
+	var out strings.Builder
+	root.SetOut(&out)
+	root.SetArgs([]string{"--help"})
+	if err := root.Execute(); err != nil {
+		t.Fatal(err)
+	}
+	text := out.String()
+	if strings.Count(text, "\n") > 30 || regexp.MustCompile(`.{101}`).MatchString(text) {
+		t.Errorf("the help does not fit:\n%s", text)
+	}
+	for _, c := range root.Commands() {
+		if c.IsAvailableCommand() && !regexp.MustCompile(`[ ,] `+c.Name()+`(  |,|\n)`).MatchString(text) {
+			t.Errorf("the help lacks %s", c.Name())
+		}
+	}
 }
