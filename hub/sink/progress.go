@@ -30,6 +30,7 @@ type progress struct {
 	position Position
 	read     bool      // the destination has answered since the start
 	moved    time.Time // when the position last changed, by this node's clock
+	lastRow  time.Time // see [fleet.Sink.LastRow]
 	replica  *replica  // nil if this node does not have the stream
 	memo     Memo
 	backlog  backlog
@@ -121,6 +122,9 @@ func (p *progress) setPosition(pos *Position) (age time.Duration) {
 	case pos.Token != p.position.Token:
 		p.moved = now
 	}
+	if p.read && pos.rows() > p.position.rows() {
+		p.lastRow = pos.Time
+	}
 	p.memo.seePosition(pos)
 	p.position, p.read = *pos, true
 	return now.Sub(p.moved)
@@ -163,7 +167,7 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now, pos := p.now(), &p.position
-	s.Committed, s.Sequence = pos.Time, pos.Sequence
+	s.Committed, s.Sequence, s.LastRow = pos.Time, pos.Sequence, p.lastRow
 	s.Written, s.Raw, s.Repeated, s.Missed = pos.Written, pos.Raw, pos.Repeated, pos.Missed
 	written, last := p.span()
 	s.Waiting = last - min(written, last)

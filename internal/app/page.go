@@ -38,6 +38,9 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 			r := s.report
 			if !s.linked {
 				r.Time, r.Hub = time.Now(), n.describeStandalone(&streams)
+				if n.Config().Uplink == nil && s.status.LeafNodes == nil {
+					r.Hub.Standalone = n.program.Program.String()
+				}
 			}
 			r.Hub.Sinks = s.status.Sinks
 			if link := n.uplink.Load(); link != nil && link.Sources != nil {

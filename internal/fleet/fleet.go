@@ -62,6 +62,8 @@ type Hub struct {
 	Streams []Stream `json:"streams"`
 	Nodes   []Node   `json:"nodes"`
 	Sinks   []Sink   `json:"sinks,omitempty"` // as the reporting node sees them; only the page has them
+	// Standalone names the program, if no link or leaf node is configured. Only the page has it.
+	Standalone string `json:"standalone,omitempty"`
 }
 
 // Stream is a hub stream that edges export to.

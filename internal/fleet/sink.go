@@ -17,6 +17,8 @@ type Sink struct {
 	// Home is the other cluster that has the stream. The sink then idles here.
 	Home string `json:"stream_cluster,omitempty"`
 
+	// LastRow is the time of the last commit with a row. It is zero until this node has seen one.
+	LastRow time.Time `json:"last_row,omitzero"`
 	// Committed is the time of the last commit. It is zero until this node has read a position.
 	// Sequence and the totals are unknown until then, and Waiting counts from the last position that the node remembers.
 	Committed time.Time `json:"committed,omitzero"`

@@ -115,6 +115,21 @@ test('a sink has a row, with its error behind it', async t => {
   assert.equal(await text(page, 'h1'), '1 silent');
 });
 
+test('a server without a name or a hub says so briefly', async t => {
+  const page = await visit(t, 'alone/');
+  await rewrite(page, ({ hub }) => { hub.name = 'N'.repeat(56); });
+  assert.equal(await text(page, 'h1'), 'The server is well');
+  await rewrite(page, ({ hub }) => { hub.standalone = 'edge'; });
+  assert.equal(await text(page, 'h1'), 'Not joined yet');
+});
+
+test('advice is given once', async t => {
+  for (const [path, part, advice] of [['edge/', 'body', '#summary'], ['restored/#edge=Shop+Leeds', '#details', '.remedy']]) {
+    const page = await visit(t, path);
+    assert.equal((await text(page, part)).split(await text(page, advice)).length, 2);
+  }
+});
+
 test('a good day has no empty column', async t => {
   const page = await visit(t, 'small/');
   assert.deepEqual(await page.locator('#edges thead th:visible:not(.unseen)').allInnerTexts(), ['Edge', 'State', 'Last message', 'Version', 'Address']);
@@ -305,6 +320,7 @@ test("the calendar has the viewer's days", async t => {
   for (const [timezoneId, days] of [['America/New_York', ['7']], ['Asia/Kolkata', ['7', '8']], ['Asia/Tokyo', ['8']]]) {
     const page = await visit(t, 'small/#view=days&to=nonsense', { timezoneId });
     assert.deepEqual(await page.locator('.block:first-child [data-day=gap]').evaluateAll(all => all.map(b => b.title.match(/\d+/)[0])), days);
+    assert.match(await text(page, '#summary .copy'), new RegExp(`^hub reconcile --day 2026-03-0${days.at(-1)} --zone A`));
   }
 });
 

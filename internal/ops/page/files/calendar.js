@@ -12,6 +12,7 @@ const firstRows = 15, moreRows = 100, refreshEvery = 30e3;
 const format = options => new Intl.DateTimeFormat('en-GB', options).format;
 const longDay = format({ weekday: 'long', day: 'numeric', month: 'long' }), dated = format({ dateStyle: 'medium' }), weekday = format({ weekday: 'narrow' });
 const moment = format({ day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit' });
+const zone = new Intl.DateTimeFormat().resolvedOptions().timeZone;
 const collator = new Intl.Collator('de', { numeric: true });
 const stateSign = state => sign(symbols[state], state === 'gap');
 
@@ -67,15 +68,22 @@ async function load(range, days) {
   if (!$('days').hidden) drawCalendar();
 }
 
+// gapCommand returns the command that shows the latest day with a gap. The hub may have another time zone.
+function gapCommand() {
+  const shops = report.blocks.flatMap(block => block.edges);
+  const day = report.days.findLast((_, i) => shops.some(shop => shop.worst[i] === gap));
+  return `hub reconcile --day ${isoDay(new Date(day.since))} --zone ${zone}`;
+}
+
 function drawVerdict(days) {
-  const range = `${dated(days[0].since)} to ${dated(days.at(-1).since)}, ${new Intl.DateTimeFormat().resolvedOptions().timeZone}.`;
+  const range = `${dated(days[0].since)} to ${dated(days.at(-1).since)}, ${zone}.`;
   if (!report) return announce('', failure ? 'No calendar' : 'Reading the calendar', failure && `Trying again, because ${failure}.`, range);
   const count = rank => new Set(report.blocks.flatMap(block => block.edges.filter(shop => shop.rank === rank).map(shop => `${block.account} ${shop.edge}`))).size;
   const silent = Object.entries(report.silent || {}).map(([cluster, why]) => `The answer of ${cluster ? 'cluster ' + cluster : 'this hub'} is missing: ${why}.`);
   const [gaps, waits] = [count(gap), count(waiting)], say = (mark, headline, summary) => announce(mark, headline, summary, ...silent, range);
   if (gaps || waits) {
     say(stateSign(gaps ? 'gap' : 'waiting'), [gaps && `${plural(gaps, 'edge')} with a gap`, waits && `${gaps ? number(waits) : plural(waits, 'edge')} waiting`].filter(Boolean).join(', '),
-      gaps ? 'Choose a day to see why. `hub reconcile` says how to fill or close a gap.' : 'An edge that was switched off completes its days at its next link.');
+      gaps ? `Choose a day to see why. \`${gapCommand()}\` says how to fill or close the latest gap.` : 'An edge that was switched off completes its days at its next link.');
   } else if (silent.length || report.blocks.some(block => block.problem)) say(sign('check'), 'The calendar may be out of date', 'A sink or a cluster holds it up.');
   else if (!report.blocks.length) say('', 'No export yet', 'An edge appears here once it has an export.');
   else if (count(unknown)) say(stateSign('unknown'), 'Some days are unknown', 'They precede the records, or an edge is too old. None of these days has an open gap.');

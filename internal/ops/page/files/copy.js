@@ -5,7 +5,7 @@ import { untagged } from './words.js';
 // In this syntax a shell expands nothing, and starts no second program.
 const syntax = /^(?:(?:petiole-)?(?:hub|edge)|nats (?:stream|kv|server))(?: (?:[\w.:/-]|\\'|'(?:[\p{L}\p{N} _.,:/=*-]|(?<=\.)>)*')+)+$/u;
 // The flags of remedies. None of them names a server or a file, or skips a question.
-const flags = /^--(?:account|at-hub|check|dupe-window|export|forget|from|help|import|json|kept|logs|publish|read|remove|replicas|retention|show|source|stop|stream|streams|subscribe|upgrades)$/;
+const flags = /^--(?:account|at-hub|check|day|dupe-window|export|forget|from|help|import|json|kept|logs|publish|read|remove|replicas|retention|show|source|stop|stream|streams|subscribe|upgrades|zone)$/;
 // These commands only read, or lack the arguments with which they would change something.
 const harmless = [
   /^(?:hub|edge) (?:status|plan|why|join|invite(?: --\w+)?|sources|reconcile|export ls|mqtt sessions)$/,

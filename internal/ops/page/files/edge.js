@@ -138,9 +138,10 @@ function sections(edge) {
   const near = neighbours(edge).map(other =>
     html('li', pair(set(html('a', other.name.slice(other.name.indexOf(' / ') + 3)), { href: link({ edge: named(other) }) }), states[other.state])));
   if (!edge.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // the hub knows nothing else about it
+  const said = edge.here && edge.state === 'step' ? '' : edge.advice;
   return [
     figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${age(edge)}`, edge.history),
-    edge.conditions.length ? section('Problems and notes', conditionList(edge.conditions, edge)) : '',
+    edge.conditions.length ? section('Problems and notes', conditionList(edge.conditions, edge, said)) : '',
     edge.below?.edges ? below(edge) : '',
     section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge))) : html('p.soft', 'None')),
     edge.imports ? section('Imports', html('ul', ...edge.imports.map(i => imported(i, edge)))) : '',

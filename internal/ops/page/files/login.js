@@ -19,7 +19,8 @@ export async function show() {
   form.hidden = !any;
   $('readable').hidden = isSecureContext;
   if (any) announce('', 'Log in', 'This page is for those who look after the server.');
-  else announce('', 'Nobody can log in yet', 'Add a user with a password to the authorization of this server, or look from the machine itself with http at 127.0.0.1.');
+  else announce('', 'Nobody can log in yet', 'To look from the machine itself, set `http: "127.0.0.1:' + (location.port || 8222) + '"` in place of `-m`, and restart.',
+    'Or add a user with a password who may subscribe to `>`, in the system account if there is one.');
   if (first && any) [...fields].find(field => !field.parentNode.hidden).focus();
 }
 

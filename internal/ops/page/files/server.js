@@ -14,7 +14,9 @@ export const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well)
 export const problems = () => fleet.conditions.filter(fails);
 
 const conditionLine = (c, edge) => html('li', html(fails(c) ? 'strong.act' : 'strong', c.code), c.acknowledged ? ' (acknowledged): ' : ': ', ...prose(c.text, edge));
-export const conditionList = (list, edge) => html('ul', ...list.map(c => conditionLine(c, edge)));
+
+// conditionList gives only the title of a condition whose advice the view has already said.
+export const conditionList = (list, edge, said) => html('ul', ...list.map(c => conditionLine(c.text === said ? { ...c, text: c.title } : c, edge)));
 
 // ofLink reports whether a condition of a site repeats one of its link to head office.
 export const ofLink = c => fleet.uplink?.conditions.some(own => own.code === c.code && c.text.endsWith(own.text));

@@ -44,7 +44,7 @@ export function sinkVerdict(worst) {
 const troubled = sink => Boolean(sink.problems || sink.error);
 const lag = sink => sink.waiting ? span(sink.lag_seconds * 1000) : '';
 const written = sink => sink.committed ? number(sink.written) : '';
-const lastWrite = sink => sink.committed && sink.written ? ago(time(sink.committed)) : '';
+const lastWrite = sink => sink.last_row ? ago(time(sink.last_row)) : '';
 
 function fillRow(row, sink) {
   const { mark, state, advice, act = false } = judge(sink), [name, stateCell, ...cells] = row.cells, href = link({ edge: '', sink: label(sink) });
@@ -73,7 +73,7 @@ export function sinkDetails(sink) {
   return [
     html('div', set(html('h2', 'Sink ' + label(sink)), { id: 'chosen' }), html(act ? 'p.act' : 'p.soft', sign(mark), state), html('p.remedy', ...prose(advice || 'Nothing to do.'))),
     sink.error ? section('Error', html('samp', sink.error)) : '',
-    others.length ? section('Problems and notes', conditionList(others)) : '',
+    others.length ? section('Problems and notes', conditionList(others, null, advice)) : '',
     section('Progress', html('dl', ...fact('Stream', sink.stream), ...fact('Destination', sink.destination),
       ...fact('Waiting', sink.waiting ? `${number(sink.waiting)}, for ${lag(sink)}` : 'nothing'), ...fact('Written', written(sink)), ...fact('Last write', lastWrite(sink)),
       ...fact('Kept raw', sink.raw && number(sink.raw)), ...fact('Repeats', sink.repeated && number(sink.repeated)), ...fact('Missed', sink.missed && number(sink.missed)))),

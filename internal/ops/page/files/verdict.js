@@ -9,9 +9,12 @@ import { fullName, number, plural, span, states, titleOf } from './words.js';
 const hubIsIll = () => illNodes().length + problems().length > 0;
 const urgent = () => problems().find(c => c.code !== 'shared_cause' && !minor.includes(c.code));  // a shared cause is a problem of edges
 
+// A server without a name goes by its ID.
+const serverName = name => /^N[A-Z2-7]{55}$/.test(name) ? `The ${fleet.alone ? 'server' : 'hub'}` : name;
+
 function announceHub(...rest) {
   const ill = illNodes(), worst = urgent() || problems()[0];
-  if (ill.length && worst?.severity !== 'severe') announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
+  if (ill.length && worst?.severity !== 'severe') announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${serverName(ill[0].name)} needs you`, '', ...rest);
   else if (worst.object?.type === 'sink') announce(sign('check', true), ...sinkVerdict(worst), ...rest);
   else if (ofLink(worst)) announce(sign(fleet.uplink.state, true), linkHeadline(fleet.uplink), '', ...rest);
   else announce(sign('check', true), titleOf(worst), '', ...rest);
@@ -21,7 +24,8 @@ export function announceServer() {
   const { name, started, nodes } = fleet.hub, runs = started ? `The ${fleet.alone ? 'server' : 'hub'} has been running for ${span(now - started)}.` : '';
   if (hubIsIll()) announceHub(runs);
   else if (nodes?.length > 1) announce(sign('step'), `All ${nodes.length} nodes are in step`, runs);
-  else announce(sign('step'), `${name} is well`, runs, fleet.alone && !fleet.uplink && 'It has no link: neither to a hub, nor for edges.');
+  else if (fleet.hub.standalone === 'edge') announce('', 'Not joined yet', 'Run `hub invite` at the hub, and paste its line on this machine.', runs);
+  else announce(sign('step'), `${serverName(name)} is well`, runs, fleet.alone && !fleet.uplink && 'It has no link: neither to a hub, nor for edges.');
 }
 
 // announceWorst names the problem of the worst edge, and counts the edges that share it.
@@ -65,5 +69,5 @@ export function announceFleet() {
   } else {
     announce(sign('step'), members === 1 ? 'The edge is in step' : `All ${number(members)} edges are in step`, 'No message waits longer than a minute.');
   }
-  $('invite').hidden = members + invited > 0 || hubIsIll();
+  $('invite').hidden = members + invited + act > 0 || hubIsIll();
 }

@@ -63,11 +63,11 @@ func breakNodes(h *fleet.Hub) {
 func sinks() []fleet.Sink {
 	const refused = "failed to connect to `user=petiole database=<shop>`: connection refused; check that PostgreSQL runs at the URL's host and port"
 	failing := fleet.Sink{
-		Name: "SALES", Stream: "SALES", Destination: "table sales", Committed: Start.Add(-3 * time.Minute), Written: 50_550,
+		Name: "SALES", Stream: "SALES", Destination: "table sales", Committed: Start.Add(-3 * time.Minute), LastRow: Start.Add(-3 * time.Minute), Written: 50_550,
 		Waiting: 1450, Lag: 180, Error: refused,
 	}
 	failing.SetConditions(health.List{health.SinkFailing.New("table sales has been failing for 3 min: %s", refused)})
-	return []fleet.Sink{failing, {Name: "archive", Stream: "SALES", Destination: "directory /srv/sales", Committed: Start.Add(-8 * time.Second), Written: 52_000}}
+	return []fleet.Sink{failing, {Name: "archive", Stream: "SALES", Destination: "directory /srv/sales", Committed: Start.Add(-8 * time.Second), LastRow: Start.Add(-time.Minute), Written: 52_000}}
 }
 
 // chain returns seven edges. The first is silent, and the second is a site.
