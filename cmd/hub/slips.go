@@ -10,6 +10,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/input"
 )
 
@@ -74,6 +75,11 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 	subjects("--subscribe", r.subscribe)
 	imports("--import", r.imports)
 	imports("--read", r.read)
+	for _, text := range r.order.values("reduce") {
+		if slip := rule.Slip(text); slip != "" {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --reduce: %s\n", cmd.Root().Name(), slip)
+		}
+	}
 	for _, prefix := range r.order.values("prefix") {
 		warn("--prefix", input.CheckPrefix(prefix))
 	}

@@ -56,6 +56,9 @@ A rule has changes, every, or both. docs/reference/summaries.md and docs/referen
 			if err != nil {
 				return err
 			}
+			if slip := rule.Slip(report.Rule); slip != "" {
+				report.Notes = append(report.Notes, slip)
+			}
 			if t.asJSON {
 				err = WriteJSON(cmd.OutOrStdout(), report)
 			} else {

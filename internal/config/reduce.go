@@ -3,12 +3,19 @@ package config
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce/rule"
 )
 
 func reduceKey(to *string) key {
-	return key{names: []string{"reduce"}, accepts: `a rule in quotes, such as "changes deadband=2" or "every=1h"`, set: parsedKey(to, plan.ParseRule)}
+	return key{names: []string{"reduce"}, accepts: `a rule in quotes, such as "changes deadband=2" or "every=1h"`, set: func(d *decoder, v value, accepts string) {
+		parsedKey(to, plan.ParseRule)(d, v, accepts)
+		if what, remedy, ok := strings.Cut(rule.Slip(*to), "; "); ok {
+			d.warn(v, what, remedy)
+		}
+	}}
 }
 
 // CheckRule returns an error if a rule of e, or of one of the others, forbids adding e to them.
