@@ -61,6 +61,7 @@ type decoder struct {
 	where    map[string]position
 	vars     map[string]string // the values of variables, as written
 	includes Includes
+	followed int // the number of include directives that scan has followed
 	cut      cutValueIndex
 
 	keepCommas   bool // a comma never separates subjects

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nats-io/nats-server/v2/conf"
-
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
@@ -19,9 +17,9 @@ const JoinedFile = "joined.conf"
 // Joined parses the contents of [JoinedFile]: the connection to the hub, and the exports from the
 // invitation. name is the file name for error messages.
 func Joined(name string, text []byte) (*Uplink, []Export, error) {
-	tree, err := conf.ParseWithChecks(strings.TrimPrefix(string(text), byteOrderMark))
-	if err != nil {
-		return nil, nil, &Error{Problems: []*Problem{syntax(name, err)}}
+	tree, problem := parseText(name, strings.TrimPrefix(string(text), byteOrderMark))
+	if problem != nil {
+		return nil, nil, &Error{Problems: []*Problem{problem}}
 	}
 	c := Default()
 	var edge string

@@ -20,7 +20,8 @@ func Locate(path string, p Program) *Config {
 	} else {
 		d := &decoder{}
 		top := d.scan(path, text)
-		c.JetStream.StoreDir, c.PIDFile = d.lastText(top, "store_dir", "storedir"), d.lastText(top, "pid_file", "pidfile")
+		c.JetStream.StoreDir = d.lastText(top, map[*node]bool{}, "store_dir", "storedir")
+		c.PIDFile = d.lastText(top, map[*node]bool{}, "pid_file", "pidfile")
 		c.JetStream.Enabled = c.JetStream.StoreDir != ""
 	}
 	if !c.JetStream.Enabled && c.JetStream.StoreDir == "" && c.PIDFile == "" {
@@ -31,7 +32,11 @@ func Locate(path string, p Program) *Config {
 
 // lastText returns the value of the last key with one of the names, or "". It searches at any depth,
 // because a brace may be missing. An unknown variable yields its reference, which is no store's path.
-func (d *decoder) lastText(block *node, names ...string) string {
+func (d *decoder) lastText(block *node, visited map[*node]bool, names ...string) string {
+	if visited[block] { // variables share their items
+		return ""
+	}
+	visited[block] = true
 	replaced := map[string]bool{}
 	for _, n := range slices.Backward(block.items) {
 		if replaced[n.key] {
@@ -42,7 +47,7 @@ func (d *decoder) lastText(block *node, names ...string) string {
 			text, _ := d.text(n.parse(n.key))
 			return cmp.Or(text, n.text)
 		}
-		if text := d.lastText(n, names...); text != "" {
+		if text := d.lastText(n, visited, names...); text != "" {
 			return text
 		}
 	}

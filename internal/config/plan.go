@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nats-io/nats-server/v2/conf"
-
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
@@ -47,9 +45,9 @@ func ParseChoices(name string, text []byte) (c Choices, _ error) {
 		p.What += ", so it denies nothing" // earlier releases link with such a file
 		return Choices{Warnings: []*Problem{p}}, nil
 	}
-	tree, err := conf.ParseWithChecks(string(text))
-	if err != nil {
-		return c, &Error{Problems: []*Problem{syntax(name, err)}}
+	tree, problem := parseText(name, string(text))
+	if problem != nil {
+		return c, &Error{Problems: []*Problem{problem}}
 	}
 	d := &decoder{program: Edge}
 	d.block(value{raw: tree, file: name}, []key{{names: []string{"link"}, accepts: "a block { plan, deny, proxy, logs, upgrades }", set: func(d *decoder, v value, _ string) {

@@ -123,9 +123,10 @@ func (s *scanner) include(at *node) []*node {
 	name := strings.Trim(s.word(" \t\r\n;}"), `"'`)
 	s.includes = append(s.includes, included{name, at.line})
 	path, from := includedPath(s.file, name), append(slices.Clone(s.from), filepath.Clean(s.file))
-	if s.d == nil || !regular(path) || slices.Contains(from, path) {
+	if s.d == nil || !regular(path) || slices.Contains(from, path) || s.d.followed == maxIncludes {
 		return nil
 	}
+	s.d.followed++
 	text, err := os.ReadFile(path)
 	empty := err == nil && len(bytes.TrimSpace(text)) == 0
 	s.d.includes.add(path, empty)

@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,7 +16,7 @@ const byteOrderMark = "\ufeff"
 // parse parses the text of the file at path, and the files that it includes. It first checks for
 // input that would crash or confuse the parser.
 func parse(path string, text []byte) (tree map[string]any, _ *Problem) {
-	if p := checkSource(path, text, nil); p != nil {
+	if p := new(sourceChecker).check(path, text, nil); p != nil {
 		return nil, p
 	}
 	var err error
@@ -33,7 +34,7 @@ func parse(path string, text []byte) (tree map[string]any, _ *Problem) {
 	if err != nil {
 		return nil, syntax(path, err)
 	}
-	return tree, nil
+	return tree, checkSize(path, tree)
 }
 
 const remedyForEmpty = "put its contents back; if it is meant to configure nothing, write a comment into it"
@@ -48,9 +49,12 @@ func emptyProblem(path string) *Problem {
 	return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: remedyForEmpty, Serious: true}
 }
 
-// checkSource checks a file and its includes for UTF-16, empty files, byte-order marks and include
+// sourceChecker follows the includes of one configuration.
+type sourceChecker struct{ followed int }
+
+// check checks a file and its includes for UTF-16, empty files, byte-order marks and include
 // cycles. The parameter from lists the chain of files that included this one.
-func checkSource(path string, text []byte, from []string) *Problem {
+func (c *sourceChecker) check(path string, text []byte, from []string) *Problem {
 	switch {
 	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")), len(text) > 1 && (text[0] == 0) != (text[1] == 0):
 		return &Problem{File: path, What: "the file is in UTF-16", Remedy: "save it as UTF-8: iconv -f UTF-16 -t UTF-8"}
@@ -71,6 +75,11 @@ func checkSource(path string, text []byte, from []string) *Problem {
 			}
 			return p
 		}
+		c.followed++
+		if c.followed > maxIncludes {
+			what := fmt.Sprintf("the configuration includes files more than %d times", maxIncludes)
+			return &Problem{File: path, Line: in.line, Key: "include", What: what, Remedy: "include each file once"}
+		}
 		if isPipe(next) {
 			return &Problem{File: path, Line: in.line, Key: "include", What: in.name + " is a pipe", Remedy: "include a file, or send the whole configuration through the pipe"}
 		}
@@ -78,7 +87,7 @@ func checkSource(path string, text []byte, from []string) *Problem {
 		if err != nil {
 			continue // skip an unreadable file: if the text really is an include directive, the parser reports the error
 		}
-		if p := checkSource(next, text, from); p != nil {
+		if p := c.check(next, text, from); p != nil {
 			return p
 		}
 	}
