@@ -1,11 +1,11 @@
 package hub
 
 import (
-	"errors"
 	"fmt"
 
 	"petiole/hub/devices"
 	"petiole/internal/app"
+	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
@@ -59,7 +59,7 @@ func checkNoSites(n *app.Node) error {
 func checkNotOwnToken(n *app.Node, secret string) error {
 	invited, err := readRegistry(n)
 	if invited != nil && invited.Issued(secret) {
-		return app.Exit(app.ExitConfig, errors.New("this hub has made that invitation, and cannot join itself: run the command at the site, where the token is still valid"))
+		return app.Exit(app.ExitConfig, uplink.ErrOwnToken)
 	}
 	return err
 }

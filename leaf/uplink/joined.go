@@ -134,6 +134,9 @@ func (u *Uplink) joinAtStart(ctx context.Context) {
 				u.node.Log.Error("joined the hub, but cannot start the link; restart this edge", "error", err)
 			}
 			return
+		case errors.Is(failure, ErrOwnToken): // the hub shares its environment with one of its edges
+			u.node.Log.Info("ignoring an invitation that this hub has made", "token", JoinVariable)
+			return
 		case app.ExitCode(failure) == app.ExitUnavailable:
 			u.reportJoinFailure(failure)
 			u.node.Log.Warn("cannot join the hub yet; retrying", "error", failure)

@@ -24,6 +24,9 @@ import (
 	"petiole/sync/report"
 )
 
+// ErrOwnToken is the error of [Site.CheckToken] for an invitation that the hub has made itself.
+var ErrOwnToken = errors.New("this hub has made that invitation, and cannot join itself: run the command at the site, where the token is still valid")
+
 // Site is what a hub supplies to its uplink. A site is a hub that has joined another, its head office.
 type Site struct {
 	// Check returns why the hub may not be a site. It runs before each join and each connection.

@@ -50,6 +50,18 @@ func TestJoinByVariableThroughAChangeOfLeader(t *testing.T) {
 	})
 }
 
+// A hub may share a file of environment variables with one of its edges.
+func TestOwnTokenInTheVariable(t *testing.T) {
+	run(t, func(w *world) {
+		token, err := w.office.Invite("leeds", exporting("SALES"))
+		w.Must("invite", err)
+		w.T.Setenv(uplink.JoinVariable, token)
+		w.restartAsProcess(w.office)
+		time.Sleep(5 * time.Minute)
+		w.wantCheck(w.office, "[]")
+	})
+}
+
 // restartAsProcess restarts a hub, and runs the hook that only [app.Serve] would.
 func (w *world) restartAsProcess(m *site.Machine) {
 	var serve func(context.Context)
