@@ -3,8 +3,13 @@
 //
 //	l, err := leaf.New(leaf.Config{StoreDir: "/var/lib/till"})
 //	...
-//	go l.Run(ctx)
-//	<-l.Ready()
+//	done := make(chan error, 1)
+//	go func() { done <- l.Run(ctx) }()
+//	select {
+//	case <-l.Ready():
+//	case err := <-done: // for example, the store is in use
+//		return err
+//	}
 //	nc, err := nats.Connect("", nats.InProcessServer(l))
 //
 // The package's example is a complete program of this kind. To use the module, point go.mod at a
