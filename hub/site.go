@@ -19,7 +19,7 @@ import (
 func siteHooks(n *app.Node, d *deliveries) app.Hooks {
 	s := uplink.Site{
 		Check:      func() error { return checkSite(n) },
-		CheckToken: func(t *invite.Token) error { return checkNotOwnToken(n, t.Secret.String()) },
+		CheckToken: func(t *invite.Token) error { return checkNotOwnToken(n, t) },
 		Deliver:    d.setImports,
 		Exporting:  siteEdges{n}.judgePlans,
 		Below:      belowOf(n),

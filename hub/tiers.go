@@ -2,9 +2,11 @@ package hub
 
 import (
 	"fmt"
+	"slices"
 
 	"petiole/hub/devices"
 	"petiole/internal/app"
+	"petiole/internal/fleet/invite"
 	"petiole/leaf/uplink"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -56,12 +58,22 @@ func checkNoSites(n *app.Node) error {
 }
 
 // checkNotOwnToken returns an error if this hub has made the invitation.
-func checkNotOwnToken(n *app.Node, secret string) error {
+func checkNotOwnToken(n *app.Node, t *invite.Token) error {
 	invited, err := readRegistry(n)
-	if invited != nil && invited.Issued(secret) {
+	if hasOwnPin(n, t) || invited != nil && invited.Issued(t.Secret.String()) {
 		return app.Exit(app.ExitConfig, uplink.ErrOwnToken)
 	}
 	return err
+}
+
+// hasOwnPin recognizes an invitation that the registry has forgotten, by the certificate that this hub has generated.
+// A configured certificate proves nothing, because head office may have it too.
+func hasOwnPin(n *app.Node, t *invite.Token) bool {
+	e, listens := n.Edges().(edgeServer)
+	if c := n.Config().Edges; !listens || c == nil || c.TLS != nil {
+		return false
+	}
+	return slices.ContainsFunc(e.Pins(), func(pin string) bool { return slices.Contains(t.Pins, pin) })
 }
 
 // readRegistry is like registryOf, but also reads the registry of a hub that does not listen for edges now. The caller

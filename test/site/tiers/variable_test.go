@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub"
 	"petiole/internal/app"
+	"petiole/internal/fleet/invite"
 	"petiole/leaf/uplink"
 	"petiole/test/site"
 )
@@ -55,10 +56,15 @@ func TestOwnTokenInTheVariable(t *testing.T) {
 	run(t, func(w *world) {
 		token, err := w.office.Invite("leeds", exporting("SALES"))
 		w.Must("invite", err)
-		w.T.Setenv(uplink.JoinVariable, token)
-		w.restartAsProcess(w.office)
-		time.Sleep(5 * time.Minute)
-		w.wantCheck(w.office, "[]")
+		forgotten, err := invite.Parse(token)
+		w.Must("parse", err)
+		forgotten.Secret = invite.NewSecret()
+		for _, token := range []string{token, forgotten.String()} {
+			w.T.Setenv(uplink.JoinVariable, token)
+			w.restartAsProcess(w.office)
+			time.Sleep(5 * time.Minute)
+			w.wantCheck(w.office, "[]")
+		}
 	})
 }
 
