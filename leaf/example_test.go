@@ -3,7 +3,9 @@ package leaf_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -62,4 +64,46 @@ func Example() {
 	// Output:
 	// RECEIPTS 1 is on disk
 	// stopped: <nil>
+}
+
+// This example is a till that joins a hub at its first start. The hub's plan says where its sales go.
+func ExampleConfig_token() {
+	l, err := leaf.New(leaf.Config{
+		StoreDir: os.Getenv("TILL_STORE"),
+		Token:    os.Getenv("TILL_TOKEN"), // from `hub invite`
+		Log:      slog.Default(),
+	})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- l.Run(ctx) }()
+	select {
+	case <-l.Ready():
+	case err := <-done:
+		fmt.Println(err)
+		return
+	}
+	defer func() {
+		stop()
+		fmt.Println("stopped:", <-done)
+	}()
+
+	nc, err := nats.Connect("", nats.InProcessServer(l))
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer nc.Close()
+	js, err := jetstream.New(nc)
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	// At the first start, no stream takes the sale until the leaf has joined.
+	_, err = js.Publish(ctx, "pos.sale", []byte("1 coffee"), jetstream.WithRetryAttempts(200))
+	fmt.Println("sold:", err)
 }

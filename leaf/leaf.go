@@ -62,6 +62,11 @@ type Config struct {
 	Imports []Import // streams of the hub that the leaf keeps a copy of; added to those in File
 
 	Log *slog.Logger // nil discards the log
+
+	// Token is an invitation that `hub invite` has printed. It needs StoreDir, and is ignored once the leaf has a hub.
+	// The leaf joins in the background, retries until the hub answers, and then runs the hub's plan. Until then, no stream
+	// stores that plan's subjects. Log and `edge status -sd StoreDir` report a token that the hub refuses.
+	Token string
 }
 
 // Hub describes how to connect to a hub.
@@ -117,6 +122,7 @@ var (
 
 // Leaf is an edge in this process. It implements nats.InProcessConnProvider.
 type Leaf struct {
+	given Config
 	cfg   *config.Config
 	log   *slog.Logger
 	ready chan struct{}
@@ -129,6 +135,34 @@ type Leaf struct {
 // New validates cfg and reads the files that it names. It does not open the store or start the
 // server.
 func New(cfg Config) (*Leaf, error) {
+	c, err := cfg.load()
+	if err != nil {
+		return nil, err
+	}
+	if err := checkToken(cfg.Token, c); err != nil {
+		return nil, fmt.Errorf("leaf: Token: %w", err)
+	}
+	l := &Leaf{given: cfg, cfg: c, log: cfg.Log, ready: make(chan struct{})}
+	if l.log == nil {
+		l.log = slog.New(slog.DiscardHandler)
+	}
+	return l, nil
+}
+
+// checkToken returns an error if the leaf needs the token, and cannot use it.
+func checkToken(token string, c *config.Config) error {
+	if token == "" || c.Uplink != nil {
+		return nil
+	}
+	if !c.JetStream.Enabled || c.JetStream.StoreDir == "" {
+		return errors.New("a leaf keeps its hub in its store: set StoreDir")
+	}
+	_, err := uplink.ReadToken(token)
+	return err
+}
+
+// load returns the node's configuration, with the hub that the store has joined.
+func (cfg *Config) load() (*config.Config, error) {
 	c := config.Default()
 	c.NoListen = true
 	if cfg.File != "" {
@@ -186,7 +220,7 @@ func New(cfg Config) (*Leaf, error) {
 		}
 		c.Exports = append(c.Exports, x)
 	}
-	if err := addEntries(&c.Link, &cfg); err != nil {
+	if err := addEntries(&c.Link, cfg); err != nil {
 		return nil, fmt.Errorf("leaf: %w", err)
 	}
 	uplink.AddJoinedHub(c)
@@ -198,11 +232,7 @@ func New(cfg Config) (*Leaf, error) {
 	case c.UsesLink() && !c.JetStream.Enabled:
 		return nil, errors.New("leaf: the link to a hub needs JetStream: set StoreDir")
 	}
-	l := &Leaf{cfg: c, log: cfg.Log, ready: make(chan struct{})}
-	if l.log == nil {
-		l.log = slog.New(slog.DiscardHandler)
-	}
-	return l, nil
+	return c, nil
 }
 
 // addEntries adds the live entries and imports of cfg to those from the file.
@@ -249,7 +279,13 @@ func (l *Leaf) Run(ctx context.Context) error {
 	for _, w := range l.cfg.Warnings {
 		l.log.Warn("configuration warning", "at", w.String())
 	}
-	node, err := app.Start(uplink.Edge(), l.cfg, l.log)
+	var link *uplink.Uplink
+	edge := uplink.Edge()
+	edge.Hooks = func(n *app.Node) app.Hooks {
+		link = uplink.New(n)
+		return link.Hooks()
+	}
+	node, err := app.Start(edge, l.cfg, l.log)
 	if err != nil {
 		return fmt.Errorf("leaf: %w", err)
 	}
@@ -257,12 +293,14 @@ func (l *Leaf) Run(ctx context.Context) error {
 	l.node = node
 	l.mu.Unlock()
 	close(l.ready)
+	stopJoining := l.startJoining(ctx, node, link)
 	var failure error
 	select {
 	case <-ctx.Done():
 	case err := <-node.Failed():
 		failure = fmt.Errorf("leaf: %w: %w", ErrStorage, err)
 	}
+	stopJoining()
 	l.mu.Lock()
 	l.node = nil
 	l.mu.Unlock()
@@ -270,6 +308,21 @@ func (l *Leaf) Run(ctx context.Context) error {
 		return fmt.Errorf("leaf: stop: %w", err)
 	}
 	return failure
+}
+
+// startJoining uses the token in the background, if the leaf needs it. stop waits for the end of that.
+func (l *Leaf) startJoining(ctx context.Context, node *app.Node, link *uplink.Uplink) (stop func()) {
+	if l.given.Token == "" || l.cfg.Uplink != nil {
+		return func() {}
+	}
+	node.SetLoader(l.given.load) // a join takes effect by a reload
+	ctx, cancel := context.WithCancel(ctx)
+	var joining sync.WaitGroup
+	joining.Go(func() { link.JoinIfNew(ctx, l.given.Token, "Config.Token") })
+	return func() {
+		cancel()
+		joining.Wait()
+	}
 }
 
 // Ready returns a channel that is closed when the store has recovered and clients can connect. The

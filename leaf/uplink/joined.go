@@ -110,10 +110,13 @@ func (u *Uplink) join(ctx context.Context, t *invite.Token, given config.Choices
 // joinPause is the delay between attempts to join a hub.
 const joinPause = 10 * time.Second
 
-// joinAtStart joins the hub named by [JoinVariable] if the edge has no hub yet. It retries until
-// the hub answers, because a machine may boot before its network is up.
 func (u *Uplink) joinAtStart(ctx context.Context) {
-	text := os.Getenv(JoinVariable)
+	u.JoinIfNew(ctx, os.Getenv(JoinVariable), JoinVariable)
+}
+
+// JoinIfNew joins the hub of the token in text if the edge has no hub yet. It retries until the hub answers,
+// because a machine may boot before its network is up. The log and the status report a failure, and call the token source.
+func (u *Uplink) JoinIfNew(ctx context.Context, text, source string) {
 	if text == "" || u.node.Engine == nil || u.node.Config().Uplink != nil {
 		return
 	}
@@ -135,25 +138,25 @@ func (u *Uplink) joinAtStart(ctx context.Context) {
 			}
 			return
 		case errors.Is(failure, ErrOwnToken): // the hub shares its environment with one of its edges
-			u.node.Log.Info("ignoring an invitation that this hub has made", "token", JoinVariable)
+			u.node.Log.Info("ignoring an invitation that this hub has made", "token", source)
 			return
 		case app.ExitCode(failure) == app.ExitUnavailable:
-			u.reportJoinFailure(failure)
+			u.reportJoinFailure(source, failure)
 			u.node.Log.Warn("cannot join the hub yet; retrying", "error", failure)
 			retry.Sleep(ctx, joinPause)
 		default:
 			err = failure
 		}
 	}
-	u.reportJoinFailure(err)
-	u.node.Log.Error("cannot join the hub; clients are still served", "token", JoinVariable, "error", err)
+	u.reportJoinFailure(source, err)
+	u.node.Log.Error("cannot join the hub; clients are still served", "token", source, "error", err)
 }
 
 // reportJoinFailure makes the status show a failed join as a broken link.
-func (u *Uplink) reportJoinFailure(err error) {
+func (u *Uplink) reportJoinFailure(source string, err error) {
 	if u.node.Config().Uplink != nil { // `edge join` has succeeded meanwhile
 		return
 	}
-	u.joinFailure.Store(new(fmt.Errorf("cannot join by %s: %w", JoinVariable, err)))
+	u.joinFailure.Store(new(fmt.Errorf("cannot join by %s: %w", source, err)))
 	_ = u.node.RestartLink() // without a hub, it fails only during a stop
 }

@@ -27,7 +27,7 @@ type Uplink struct {
 	logs *logs.Recorder
 	link atomic.Pointer[hubLink] // nil unless a link runs
 
-	joinFailure atomic.Pointer[error] // why the token in JoinVariable has not worked
+	joinFailure atomic.Pointer[error] // why JoinIfNew has failed
 
 	plans        planKeeper
 	linkSettings settingsFeed
