@@ -122,6 +122,10 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
 		Config: streamsOf(n).Config,
 		Books:  func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
+		Planned: func() bool {
+			registry := registryOf(n)
+			return registry != nil && registry.PlansFor(c.Account, c.Stream)
+		},
 	}
 	if member := clusterNode(n); member != nil {
 		o.Cluster, o.Home = member.Cluster, func() string { return streamsOf(n).Home(c.Account, c.Stream) }

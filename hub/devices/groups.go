@@ -180,3 +180,14 @@ func Settings(entry any) iter.Seq2[string, any] {
 		}
 	}
 }
+
+// PlansFor reports whether a group, an edge or an open invitation is meant to fill a stream.
+func (r *Registry) PlansFor(account, stream string) bool {
+	fills := func(rights *Rights) bool {
+		exported := slices.ContainsFunc(rights.Exports, func(x plan.Export) bool { return x.To == stream })
+		return rights.Account == account && (exported || slices.Contains(rights.Streams, stream))
+	}
+	groups, targets := r.Fleet()
+	return slices.ContainsFunc(groups, func(g Group) bool { return fills(&g.Rights) }) ||
+		slices.ContainsFunc(targets, func(t Target) bool { return fills(&t.Rights) })
+}

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
@@ -44,7 +45,7 @@ type Cluster interface {
 	RequireArrivals() error
 }
 
-// Options configure a sink. Only Account, Cluster, Home and Books may be zero.
+// Options configure a sink. Only Account, Cluster, Home, Planned and Books may be zero.
 type Options struct {
 	Name, Account, Stream string
 
@@ -58,6 +59,8 @@ type Options struct {
 	Cluster Cluster
 	// Home returns the other cluster that has the stream, or "".
 	Home func() string
+	// Planned reports whether a plan or an invitation names the stream.
+	Planned func() bool
 	// Books asks all clusters. Without it the sink writes no periods.
 	Books func(context.Context, book.Query) book.Answer
 	// Config returns the configuration of a stream on any node, or nil.
@@ -147,6 +150,10 @@ func (s *Sink) Status() fleet.Sink {
 		return st
 	}
 	s.progress.describe(&st, s.every)
+	if st.Error == "" && s.awaitsEdge() {
+		st.Summary = "waits for the first edge"
+		st.SetConditions(health.List{health.SinkAwaitsEdge.New("%s waits for the first edge", st.Destination)})
+	}
 	if st.Writer {
 		st.SetConditions(append(st.Conditions, s.board.conditions()...))
 	}
@@ -288,6 +295,7 @@ func (s *Sink) watch(ctx context.Context) error {
 	const remedy = "see its status, give all nodes the same `sinks`, and let them share any directory"
 	switch {
 	case !exists && s.home() != "": // it has just moved
+	case !exists && s.awaitsEdge():
 	case !exists:
 		return fmt.Errorf("there is no stream %s here: create it, let an edge export to it, or correct `stream` and `account`", accounts.Label(s.o.Account, s.o.Stream))
 	case leader == "":
@@ -298,6 +306,15 @@ func (s *Sink) watch(ctx context.Context) error {
 		return fmt.Errorf("node %s leads the stream, but has not written since %s: %s", leader, pos.Time.UTC().Format(time.RFC3339), remedy)
 	}
 	return nil
+}
+
+// awaitsEdge reports whether the stream has never existed, and an edge is meant to create it.
+func (s *Sink) awaitsEdge() bool {
+	if memo := s.Memo(); memo.Identity != "" || !memo.Committed.IsZero() {
+		return false
+	}
+	_, exists := s.leader()
+	return !exists && s.o.Planned != nil && s.o.Planned()
 }
 
 // leader returns the other node that leads the stream, or "", and whether the stream exists.

@@ -521,6 +521,10 @@ var (
 		Code: "sink_failing", Severity: Warning,
 		Title: "A sink cannot write", Remedy: "Mend the cause that `status` names. The messages wait in the stream.",
 	})
+	SinkAwaitsEdge = define(Kind{
+		Code: "sink_awaits_edge", Severity: Note,
+		Title: "A sink waits for the first edge that exports to its stream", Remedy: "Let an edge join. Its export creates the stream.",
+	})
 	SinkBehind = define(Kind{
 		Code: "sink_behind", Severity: Warning,
 		Title: "A sink is behind", Remedy: "Check the load on the sink's database or disk, and on the hub.",

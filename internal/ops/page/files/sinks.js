@@ -24,6 +24,7 @@ function judge(sink) {
   }
   if (sink.error) return { mark: 'awaited', state: 'Retrying', advice: 'Its last attempt has failed. It tries again by itself.' };
   if (sink.stream_cluster) return { mark: 'closed', state: 'Idle', advice: `Its stream lives in cluster ${sink.stream_cluster}.` };
+  if (conditionsOf(sink).some(c => c.code === 'sink_awaits_edge')) return { mark: 'awaited', state: 'Waiting', advice: 'It waits for the first edge.' };
   return { mark: 'step', state: 'In step', advice: '' };
 }
 

@@ -1,0 +1,36 @@
+package site_test
+
+import (
+	"testing"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+	"petiole/test/site"
+)
+
+// A sink's missing stream is a problem, unless it is planned and has never existed.
+func TestSinkWaitsForTheFirstEdge(t *testing.T) {
+	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
+		site.Run(t, 1, func(s *site.Site) {
+			hubs := s.Hubs(newArchive(s).settings("1s"), nodes...)
+			want := func(problem string, waits bool) {
+				time.Sleep(3 * time.Minute)
+				for _, hub := range hubs {
+					wantCheck(s, hub, problem)
+					awaitSink(s, hub, "the note", func(st *fleet.Sink) bool { return st.Conditions.Has(health.SinkAwaitsEdge) == waits })
+				}
+			}
+			want("there is no stream SALES", false)
+			_, err := hubs[0].Invite("york", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			s.Must("invite", err)
+			want("", true)
+			o := openOffice(s, hubs[0], 1)
+			want("", false)
+			s.Must("delete the stream", o.DeleteStream("SALES"))
+			want("there is no stream SALES", false)
+		})
+	}
+}
