@@ -29,6 +29,8 @@ type Report struct {
 	Unsaved string `json:"unsaved,omitempty"`
 	// Invitations lists the unused invitations, sorted by name. They do not count as edges.
 	Invitations []Invitation `json:"invitations,omitempty"`
+	// ExampleHasGroup says that the fleet file has a group for [ExampleEdge], whose invitation then needs no flags.
+	ExampleHasGroup bool `json:"example_has_group,omitempty"`
 	// MoreStrangers counts the edges that were refused, have never connected successfully, and are
 	// not listed in Edges.
 	MoreStrangers int `json:"more_strangers,omitempty"`
@@ -39,6 +41,9 @@ type Report struct {
 	// Sources lists the first sources of an edge. Only its own page has them.
 	Sources *sources.Listing `json:"sources,omitempty"`
 }
+
+// ExampleEdge is the name that a page without edges offers to invite.
+const ExampleEdge = "store-1"
 
 // Invitation is an unused invitation, open or expired.
 type Invitation struct {

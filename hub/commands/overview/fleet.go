@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/hub/change"
+	"petiole/hub/devices"
 	"petiole/hub/edges"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
@@ -31,6 +32,10 @@ func (b *Builder) Report() fleet.Report {
 	departed.drop(&r)
 	for _, i := range b.Registry.Unused() {
 		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
+	}
+	if !slices.ContainsFunc(r.Edges, func(e fleet.Edge) bool { return e.Revoked.IsZero() }) {
+		groupOf := devices.GroupFinder(b.Registry.Fleet())
+		r.ExampleHasGroup = groupOf(fleet.ExampleEdge) >= 0
 	}
 	return r
 }
