@@ -60,6 +60,9 @@ const suspendTime = 5 * time.Second
 func startLink(n *app.Node, kept *keptForRestart, sinks *sinks) (*app.Link, error) {
 	c := n.Config()
 	if c.Edges == nil {
+		if c.Cluster == nil && c.Uplink == nil {
+			n.Log.Info("no edge can connect without the block `edges`: `hub init` writes a configuration")
+		}
 		return closedLink(n), nil
 	}
 	if n.Engine == nil {

@@ -54,7 +54,7 @@ differ from theirs, come first. The hub stores no comments and no variables.`,
 			if wantsJSON(cmd) {
 				return cli.WriteJSON(cmd.OutOrStdout(), view)
 			}
-			_, err := io.WriteString(cmd.OutOrStdout(), fleetfile.Format(view.Groups, view.Unstored))
+			_, err := io.WriteString(cmd.OutOrStdout(), fleetfile.Format(view.Groups, view.Unstored, view.Defaults))
 			return err
 		},
 	}
@@ -153,9 +153,12 @@ func (c *fleetCall) send(cmd *cobra.Command, command string) error {
 	name := c.req.Command(command)
 	if err := c.Do(cmd, name, &c.req, &c.result); err != nil {
 		if release, ok := strings.CutPrefix(name, command+"-"); ok && strings.Contains(err.Error(), name) {
-			return fmt.Errorf("%w; if the hub is older than %s, upgrade it, or leave out --skip-unready and the settings of that release", err, release)
+			return fmt.Errorf("%w; if the hub is older than %s, upgrade it, or leave out what that release has added, such as --skip-unready in 0.6 and export_defaults in 0.7", err, release)
 		}
 		return err
+	}
+	if !c.asked {
+		writeAdvice(cmd, c.result.Advice)
 	}
 	if wantsJSON(cmd) {
 		return cli.WriteJSON(cmd.OutOrStdout(), c.result)
@@ -198,6 +201,7 @@ func writeFleetResult(out io.Writer, r *planning.FleetResult) {
 	if r.Undoes != nil {
 		fmt.Fprintln(out, "undo of the", r.Undoes)
 	}
+	cli.WriteLines(out, "", r.Defaults)
 	writeChanges(out, r.Changes)
 	remarks := func(kind string, list []change.Summary) {
 		writeSome(out, list, func(s change.Summary) {

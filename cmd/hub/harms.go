@@ -83,3 +83,8 @@ func writeChanges(out io.Writer, list []change.Summary) {
 		cli.WriteLines(out, "  ", s.Lines)
 	})
 }
+
+// writeAdvice prints lines that scripts must not find on standard output.
+func writeAdvice(cmd *cobra.Command, lines []string) {
+	cli.WriteLines(cmd.ErrOrStderr(), cmd.Root().Name()+": ", lines)
+}

@@ -160,6 +160,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 		return err
 	}
 	cli.WriteLines(cmd.ErrOrStderr(), "hub: ", append(rights.RuleBypasses(), got.Warnings...))
+	writeAdvice(cmd, got.Advice)
 	writeHarms(cmd.ErrOrStderr(), "hub: ", change.Warnings(got.Harms))
 	writeOutcome(cmd, i.Intent, got.Harms, "correct the command and repeat it")
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {

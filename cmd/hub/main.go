@@ -50,6 +50,7 @@ each message once, in the edge's order, across outages of either side.
   hub reconcile                           say whether all of yesterday has arrived
   hub status -c hub.conf                  show the status of the running server
   hub demo                                run a demo in which a leader is killed`,
+		BackedUp: warnOfUnkept,
 		Commands: func(root *cobra.Command, f *cli.Flags) {
 			for _, c := range root.Commands() {
 				if c.Name() == "status" || c.Name() == "ack" {
@@ -57,6 +58,7 @@ each message once, in the edge's order, across outages of either side.
 				}
 			}
 			root.AddCommand(withRemote(f, inviteCommand(f)), withRemote(f, edgesCommand(f)), withRemote(f, fleetCommand(f)), exportCommand(f), demoCommand())
+			root.AddCommand(initCommand())
 			root.AddCommand(uplinkcli.SiteCommands(f)...)
 			root.AddCommand(withRemote(f, reconcileCommand(f)), verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
 			root.AddCommand(tailCommand(f))

@@ -107,7 +107,7 @@ func plansOfFiles(t *testing.T, entries string) map[string]*plan.Plan {
 		return path
 	}
 	read, _, readErr := fleetfile.Read(write(`groups: [{ edges: ["*"], ` + entries + ` }]`))
-	shown, _, shownErr := fleetfile.Read(write(fleetfile.Format(read.Groups, 0)))
+	shown, _, shownErr := fleetfile.Read(write(fleetfile.Format(read.Groups, 0, read.Defaults)))
 	own, ownErr := config.Load(write(entries), config.Edge)
 	if err := errors.Join(readErr, shownErr, ownErr); err != nil {
 		t.Fatal(err)

@@ -48,7 +48,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	parsedOption(fl, &r.last.Monthly, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")
 	parsedOption(fl, &r.last.Reduce, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
 	boolOption(fl, &r.last.Origin, "origin", "add headers at the hub that identify the source of each exported message")
-	textOption(fl, &r.last.Keep, "keep", "`duration` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
+	fl.Var(&optionFlag[string]{&r.last.Keep, parseKeep, "string"}, "keep", "`duration` for which the edge keeps delivered messages, such as 7d, or none; a hub restored from a backup fetches them again")
 	parsedOption(fl, &r.last.DuplicateWindow, "duplicate-window", parseWindow, "`duration` for which the edge ignores a repeated Nats-Msg-Id on exported subjects, such as 2d; or none")
 	textOption(fl, &r.last.OnFull, "on-full", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
 	boolOption(fl, &r.last.Outbox, "outbox", "make the edge remove delivered messages from an exported work queue that has no consumer")
@@ -110,6 +110,14 @@ func (r *rightsFlags) ownOptions(flags ...string) (list []devices.Edit) {
 		list = append(list, e)
 	}
 	return list
+}
+
+// parseKeep preserves the spelling, on which a plan's hash depends. The hub checks the duration.
+func parseKeep(text string) (string, error) {
+	if strings.EqualFold(text, "none") {
+		return "", nil
+	}
+	return text, nil
 }
 
 func parseWindow(text string) (plan.Duration, error) {

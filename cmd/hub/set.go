@@ -74,6 +74,9 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 				return err
 			}
 			defer writeOutcome(cmd, req.Intent, harmsOf(results), "run `hub fleet undo`")
+			for _, r := range results {
+				writeAdvice(cmd, r.Advice)
+			}
 			if asJSON {
 				writeHarms(cmd.ErrOrStderr(), "", change.Warnings(harmsOf(results)))
 				return cli.WriteJSON(cmd.OutOrStdout(), results)

@@ -48,6 +48,9 @@ type Edit struct {
 	PerLive   []Edit `json:"per_live,omitempty"`
 	// Expect is set only in PerExport.
 	Expect *plan.Expect `json:"expect,omitempty"`
+
+	// Defaults apply to the exports that the edit adds. The hub sets them.
+	Defaults plan.ExportDefaults `json:"-"`
 }
 
 // Prefixed returns the edit's entries with the prefixes that it names, and with their placeholders.
@@ -247,6 +250,7 @@ func (e *Edit) addExports(r, given *Rights) {
 		options := e.of(e.PerExport, k)
 		setOptions(options, &x.ExportSettings, x.ExportSettings)
 		override(&x.Reduce, options.Reduce)
+		x.ExportSettings = e.withDefaults(k, x, before)
 		if named.Parent() != "" && x.OmitParent() != "" {
 			named.Subjects = x.Subjects // another export may keep the parent
 		}

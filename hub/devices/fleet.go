@@ -21,6 +21,7 @@ const (
 // entry counts as absent.
 type fleetState struct {
 	groups   []Group
+	defaults plan.ExportDefaults
 	laggards laggards
 	undo     []Entry // the encoded steps, oldest first
 	profiles map[string]fleet.Profile
@@ -29,8 +30,14 @@ type fleetState struct {
 
 // storedGroups is the value of groupsKey.
 type storedGroups struct {
-	Groups   []Group  `json:"groups"`
-	Laggards laggards `json:"laggards,omitempty"`
+	Groups   []Group             `json:"groups"`
+	Laggards laggards            `json:"laggards,omitempty"`
+	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
+}
+
+// applied returns what the last fleet file has stored, without the laggards.
+func (f *fleetState) applied() storedGroups {
+	return storedGroups{Groups: f.groups, Defaults: f.defaults}
 }
 
 // laggards are the devices that differ from their group only because it has changed without them: they were
@@ -79,7 +86,7 @@ func (s *state) laggardsAfter(e *Event, groups []Group, all []Target) laggards {
 }
 
 func (f fleetState) apply(changes []Entry) fleetState {
-	next := fleetState{f.groups, f.laggards, applyLog(undoKey, f.undo, changes), map[string]fleet.Profile{}, map[string][]Harm{}}
+	next := fleetState{f.groups, f.defaults, f.laggards, applyLog(undoKey, f.undo, changes), map[string]fleet.Profile{}, map[string][]Harm{}}
 	maps.Copy(next.profiles, f.profiles)
 	maps.Copy(next.harms, f.harms)
 	for _, c := range changes {
@@ -90,7 +97,7 @@ func (f fleetState) apply(changes []Entry) fleetState {
 		} else if c.Key == groupsKey {
 			var stored storedGroups
 			_ = unpack(c.Value, &stored)
-			next.groups, next.laggards = stored.Groups, stored.Laggards
+			next.groups, next.defaults, next.laggards = stored.Groups, stored.Defaults, stored.Laggards
 		}
 	}
 	return next

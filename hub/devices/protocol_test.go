@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"testing"
 
+	"petiole/hub/internal/introduced"
 	"petiole/internal/fleet/plan"
 )
 
@@ -43,5 +44,14 @@ func TestNewOptionsWaitForAllNodes(t *testing.T) {
 			}
 			v.SetZero()
 		}
+	}
+}
+
+func TestExportDefaultsWaitForAllNodes(t *testing.T) {
+	older := errors.New("upgrade b")
+	r := &Registry{replica: &replica{SharedOptions: SharedOptions{Require: lacking(introduced.ExportDefaults, &older)}}}
+	refused(t, r.defaultsReady(plan.Recommended()), "export_defaults: upgrade b")
+	if err := r.defaultsReady(plan.ExportDefaults{}); err != nil {
+		t.Error(err)
 	}
 }

@@ -3,6 +3,8 @@ package devices
 import (
 	"slices"
 	"time"
+
+	"petiole/internal/fleet/plan"
 )
 
 // Proposal is a change of rights that the registry has checked, but not yet stored.
@@ -11,6 +13,8 @@ type Proposal struct {
 	Updates []Updated // for an invitation, Before has the rights of the name's device, if it has one
 	// NextGroups are the groups after the change.
 	NextGroups []Group
+	// Defaults and NextDefaults are the defaults of exports before and after the change.
+	Defaults, NextDefaults plan.ExportDefaults
 
 	// These describe the registry before the change.
 	Targets  []Target
@@ -31,6 +35,7 @@ func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
 		return nil, nil
 	}
 	p.Groups, p.Harms, p.laggards = s.fleet.groups, s.fleet.allHarms(), s.fleet.laggards
+	p.Defaults = s.fleet.defaults
 	harms, err := judge(p)
 	return s.fleet.setHarms(harms), err
 }

@@ -55,7 +55,7 @@ func (r Rights) digest() string {
 func (s *state) saveStep(p *Proposal, e Event, regrouped bool) []Entry {
 	step := savedStep{Step: Step{p.Time, e.By, e.Command, e.Pattern}, Edges: map[string][]formerRights{}}
 	if regrouped {
-		step.Groups = &storedGroups{Groups: s.fleet.groups}
+		step.Groups = new(s.fleet.applied())
 	}
 	matters := regrouped // a plan that is only sent again leaves nothing to undo
 	for i := range p.Updates {
@@ -98,9 +98,9 @@ func (r *Registry) Undo(u Update) error {
 				return nil, fmt.Errorf("edge %q was revoked after the %v, so nothing is undone; %s", name, &step.Step, remedyForUndo)
 			}
 		}
-		groups := s.fleet.groups
+		groups := s.fleet.applied()
 		if step.Groups != nil {
-			groups = step.Groups.Groups
+			groups = *step.Groups
 		}
 		p := &Proposal{Time: now, Targets: s.targets(now), Undoes: &step.Step}
 		chosen := slices.DeleteFunc(slices.Clone(p.Targets), func(t Target) bool { return step.Edges[t.Name] == nil })

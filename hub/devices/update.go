@@ -77,7 +77,7 @@ func (r *Registry) Update(u Update) ([]Updated, error) {
 		if u.Renew {
 			event.Command = "set --force"
 		}
-		return r.update(s, &u, p, chosen, event, s.fleet.groups)
+		return r.update(s, &u, p, chosen, event, s.fleet.applied())
 	})
 	if err != nil {
 		return nil, err
@@ -85,18 +85,21 @@ func (r *Registry) Update(u Update) ([]Updated, error) {
 	return p.Updates, nil
 }
 
-// Apply is [Registry.Update] for all edges and open invitations. It stores the groups in the same change.
-func (r *Registry) Apply(groups []Group, u Update) error {
+// Apply is [Registry.Update] for all edges and open invitations. It stores the groups and the defaults in the same change.
+func (r *Registry) Apply(groups []Group, defaults plan.ExportDefaults, u Update) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
+		if err := r.defaultsReady(defaults); err != nil {
+			return nil, err
+		}
 		p := &Proposal{Time: now, Targets: s.targets(now)}
-		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, groups)
+		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, storedGroups{Groups: groups, Defaults: defaults})
 		return changes, cmp.Or(err, r.requireFor("a fleet file", GroupsNeed(groups).Release().Protocol))
 	})
 }
 
 // update edits the chosen targets, and adds them to p. It returns the changes that store them and the
 // groups, with their event, their harms and the step that undoes them.
-func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, event Event, groups []Group) (changes []Entry, _ error) {
+func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, event Event, file storedGroups) (changes []Entry, _ error) {
 	tokens, neighbors, skipped := tokensOf(p.Targets), r.neighbors(p.Targets), map[string]bool{}
 	for _, t := range chosen {
 		next, err := u.Edit(t)
@@ -124,12 +127,16 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 			changes = append(changes, s.store(result.Target))
 		}
 	}
-	regrouped := !SameGroups(groups, s.fleet.groups)
+	regrouped := !SameGroups(file.Groups, s.fleet.groups) || file.Defaults != s.fleet.defaults
 	if regrouped {
-		event.Changes = []string{fmt.Sprintf("groups stored: %d", len(groups))}
-		changes = append(changes, Entry{groupsKey, pack(storedGroups{groups, s.laggardsAfter(&event, groups, p.Targets)})})
+		event.Changes = []string{fmt.Sprintf("groups stored: %d", len(file.Groups))}
+		if file.Defaults != s.fleet.defaults {
+			event.Changes = append(event.Changes, "export_defaults changed")
+		}
+		file.Laggards = s.laggardsAfter(&event, file.Groups, p.Targets)
+		changes = append(changes, Entry{groupsKey, pack(file)})
 	}
-	p.NextGroups = groups
+	p.NextGroups, p.NextDefaults = file.Groups, file.Defaults
 	harms, err := s.review(u.Review, p)
 	if err != nil || len(changes) == 0 {
 		return nil, err
@@ -236,7 +243,7 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 	all := s.targets(now)
 	taken, neighbors := tokensOf(all), r.neighbors(all)
 	changes = s.forget(now)
-	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all, NextGroups: s.fleet.groups}
+	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all, NextGroups: s.fleet.groups, NextDefaults: s.fleet.defaults}
 	var review Review
 	for _, req := range requests {
 		former, claim := s.devices[req.Name], req.claim(req.Name)

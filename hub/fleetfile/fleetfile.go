@@ -17,6 +17,8 @@ import (
 type File struct {
 	Groups    []devices.Group `json:"groups"`
 	Positions []string        `json:"positions,omitempty"` // file and line of each group
+	// Defaults are already filled into the groups.
+	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
 }
 
 // Position names the group with index i in a message.
@@ -29,8 +31,9 @@ func (f *File) Position(i int) string {
 
 // Read reads a file. Every error is a *[config.Error].
 func Read(path string) (f File, warnings []*config.Problem, _ error) {
-	groups, warnings, err := config.LoadFleet(path)
-	for _, g := range groups {
+	loaded, warnings, err := config.LoadFleet(path)
+	f.Defaults = loaded.Defaults
+	for _, g := range loaded.Groups {
 		rights := devices.Rights{Account: g.Account, Streams: g.Streams, Plan: g.Plan, Extra: g.Extra, Prefix: g.Prefix, Expect: g.Expect}
 		f.Groups, f.Positions = append(f.Groups, devices.Group{Edges: g.Edges, Rights: rights}), append(f.Positions, g.Position)
 	}
@@ -38,8 +41,11 @@ func Read(path string) (f File, warnings []*config.Problem, _ error) {
 }
 
 // Format returns the file for groups. The first own of them are not among the stored groups.
-func Format(groups []devices.Group, own int) string {
+func Format(groups []devices.Group, own int, defaults plan.ExportDefaults) string {
 	var b strings.Builder
+	if !defaults.IsZero() {
+		b.WriteString("# Exports get these settings, unless they have their own.\n" + FormatDefaults(defaults) + "\n\n")
+	}
 	b.WriteString("# The first group that matches an edge gives it its whole plan. In `edges`, * matches any characters.\n" +
 		"# {name} is the edge's name, and {n} the number that ends it.\ngroups: [\n")
 	for i := range groups {
@@ -49,12 +55,15 @@ func Format(groups []devices.Group, own int) string {
 		case i == own && own > 0:
 			b.WriteString("  # The stored groups.\n")
 		}
-		b.WriteString("  {\n    " + strings.Join(groupLines(&groups[i]), "\n    ") + "\n  }\n")
+		b.WriteString("  {\n    " + strings.Join(groupLines(&groups[i], defaults), "\n    ") + "\n  }\n")
 	}
 	return b.String() + "]\n"
 }
 
-func groupLines(g *devices.Group) (lines []string) {
+// FormatDefaults returns the block that sets these defaults.
+func FormatDefaults(d plan.ExportDefaults) string { return config.ExportDefaultsKey + " " + block(d) }
+
+func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string) {
 	r := g.Essence()
 	add := func(key, value string) {
 		if !slices.Contains([]string{`""`, "[]", "{  }"}, value) {
@@ -63,9 +72,9 @@ func groupLines(g *devices.Group) (lines []string) {
 	}
 	add("edges", literal(g.Edges))
 	add("account", literal(r.Account))
-	add("exports", entries(r.Exports, func(x plan.Export) plan.Expect { return r.Expect[x.To] }))
-	add("imports", entries(r.Imports, nil))
-	add("live", entries(r.Live, nil))
+	add("exports", entries(r.Exports, func(x plan.Export) string { return exportBlock(x, r.Expect[x.To], defaults) }))
+	add("imports", entries(r.Imports, func(i plan.Import) string { return block(i) }))
+	add("live", entries(r.Live, func(l plan.Live) string { return block(l) }))
 	add("expect", literal(r.Expect[""]))
 	add("link", block(link{r.Manage, r.HubAPI, r.Budget.Rate, r.Budget.Monthly}))
 	add("streams", literal(r.Streams))
@@ -87,20 +96,38 @@ type link struct {
 	Monthly plan.Volume `json:"monthly"`
 }
 
-// expectation is the further key of an export.
-type expectation struct {
+// exportExtras has the keys of an export that its plan cannot express.
+type exportExtras struct {
+	Origin *bool       `json:"origin"`
 	Expect plan.Expect `json:"expect"`
 }
 
-// entries returns a list with one entry on each line. expect may be nil.
-func entries[E any](list []E, expect func(E) plan.Expect) string {
+// exportBlock leaves out what the defaults give to x, and turns off those that x lacks.
+func exportBlock(x plan.Export, expect plan.Expect, defaults plan.ExportDefaults) string {
+	defaults = defaults.For(x)
+	extras := exportExtras{Expect: expect}
+	if defaults.Origin && !x.Origin {
+		extras.Origin = new(false)
+	}
+	x.Origin = x.Origin && !defaults.Origin
+	x.Keep = beside(x.Keep, defaults.Keep)
+	x.DuplicateWindow = beside(x.DuplicateWindow, defaults.DuplicateWindow)
+	return block(x, extras)
+}
+
+// beside returns what a file with this default must say to get the duration d.
+func beside(d, byDefault plan.Duration) plan.Duration {
+	if d.Value() == byDefault.Value() {
+		return ""
+	}
+	return cmp.Or(d, "none")
+}
+
+// entries returns a list with one entry on each line.
+func entries[E any](list []E, format func(E) string) string {
 	var lines []string
 	for _, e := range list {
-		var more expectation
-		if expect != nil {
-			more.Expect = expect(e)
-		}
-		lines = append(lines, block(e, more))
+		lines = append(lines, format(e))
 	}
 	return bracket(lines)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"petiole/hub/devices"
+	"petiole/internal/fleet/plan"
 )
 
 func read(t *testing.T, text string) (File, error) {
@@ -36,10 +37,10 @@ func TestSampleAsEditorsSaveIt(t *testing.T) {
 		"Notepad":       "\ufeff" + strings.ReplaceAll(sample, "\n", "\r\n"),
 		"tabs":          strings.ReplaceAll(sample, "  ", "\t"),
 		"no final line": strings.TrimSpace(sample),
-		"printed":       Format(want.Groups, 1),
+		"printed":       Format(want.Groups, 1, want.Defaults),
 	} {
 		if got, err := read(t, text); err != nil || !devices.SameGroups(got.Groups, want.Groups) {
-			t.Errorf("%s: %v\n%s", name, err, Format(got.Groups, 0))
+			t.Errorf("%s: %v\n%s", name, err, Format(got.Groups, 0, got.Defaults))
 		}
 	}
 	for n := range len(strings.TrimSpace(sample)) {
@@ -67,6 +68,48 @@ func TestMistakesNameTheirLine(t *testing.T) {
 	} {
 		if _, err := read(t, "groups: [\n{ "+group+" }\n]\n"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", group, err, want)
+		}
+	}
+}
+
+func TestExportDefaults(t *testing.T) {
+	for export, want := range map[string]plan.ExportDefaults{
+		`{ subjects: a, to: A }`:                            plan.Recommended(),
+		`{ subjects: a, to: A, keep: "1d" }`:                {Origin: true, Keep: "1d", DuplicateWindow: "2d"},
+		`{ subjects: a, to: A, Keep: none, origin: false }`: {DuplicateWindow: "2d"},
+		`{ subjects: a, to: A, duplicate_window: none }`:    {Origin: true, Keep: "7d"},
+		`{ subjects: a, to: A, reduce: changes }`:           {Origin: true},
+		`{ stream: A, keep: "7d" }`:                         {Origin: true, Keep: "7d"},
+		`A`:                                                 {Origin: true},
+		`KV_A`:                                              {},
+		`{ stream: OBJ_A }`:                                 {},
+	} {
+		text := "groups: [{ edges: [a], exports: [" + export + "] }]\n" + FormatDefaults(plan.Recommended())
+		for range 2 { // as written, and as printed
+			f, err := read(t, text)
+			if err != nil || f.Defaults != plan.Recommended() {
+				t.Fatalf("%s: %+v, %v", text, f, err)
+			}
+			x := f.Groups[0].Exports[0]
+			if got := (plan.ExportDefaults{Origin: x.Origin, Keep: x.Keep, DuplicateWindow: x.DuplicateWindow}); got != want {
+				t.Errorf("%s: %+v, want %+v", text, got, want)
+			}
+			text = Format(f.Groups, 0, f.Defaults)
+		}
+	}
+}
+
+func TestVariableCalledExportDefaults(t *testing.T) {
+	f, err := read(t, "export_defaults = { stream: A, origin: true }\ngroups: [{ edges: [a], exports: [$export_defaults, B] }]")
+	if err != nil || !f.Defaults.IsZero() || !f.Groups[0].Exports[0].Origin || f.Groups[0].Exports[1].Origin {
+		t.Errorf("%+v, %v", f, err)
+	}
+}
+
+func TestMistakesInExportDefaults(t *testing.T) {
+	for block, want := range map[string]string{"{ prefix: a }": "origin, keep, duplicate_window", "{ keep: long }": "a duration", "true": "a block"} {
+		if _, err := read(t, "groups: []\nexport_defaults: "+block); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", block, err, want)
 		}
 	}
 }

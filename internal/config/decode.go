@@ -65,7 +65,9 @@ type decoder struct {
 	cut      cutValueIndex
 
 	keepCommas   bool // a comma never separates subjects
-	placeholders bool // {name} and {n} count in all texts
+	placeholders bool // {name} and {n} count in all texts, as in a fleet file
+
+	exportDefaults plan.ExportDefaults // of a fleet file
 }
 
 func (d *decoder) fail(v value, what, accepts, remedy string) {

@@ -92,6 +92,7 @@ func (l *exportList) add(d *decoder, item value) {
 	if !own {
 		e.To = e.Stream
 	}
+	e.ExportSettings = d.exportDefaults.Fill(e.planned(), item.hasKey)
 	if !d.export(item, &e) {
 		return
 	}
@@ -147,8 +148,12 @@ func (d *decoder) export(item value, e *Export) bool {
 }
 
 // planDurationKey is ownDurationKey for a setting that a plan may have. It stores the canonical spelling.
+// In a fleet file, "none" turns a default off.
 func planDurationKey(to *plan.Duration, lo time.Duration) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
+		if text, _ := v.raw.(string); d.placeholders && strings.EqualFold(text, "none") {
+			return
+		}
 		var got time.Duration
 		ownDurationKey(&got, lo)(d, v, accepts)
 		*to = plan.DurationOf(got)

@@ -13,6 +13,12 @@ import (
 	"petiole/internal/input/lazyregexp"
 )
 
+// Fleet is the content of a fleet file.
+type Fleet struct {
+	Groups   []Group
+	Defaults plan.ExportDefaults // already given to the groups' exports
+}
+
 // Group is one group of a fleet file. Its texts may have {name} and {n}.
 type Group struct {
 	Position string   // file and line
@@ -34,7 +40,7 @@ const acceptsGroups = `a list of { edges: ["store-*"], exports: [...], ... }`
 var pastedBlank = lazyregexp.New(`^(?:[^#"]|"[^"]*")*\x{a0}`)
 
 // LoadFleet reads a fleet file. Every error is an *[Error].
-func LoadFleet(path string) (groups []Group, warnings []*Problem, _ error) {
+func LoadFleet(path string) (f Fleet, warnings []*Problem, _ error) {
 	text, problem := readFleetFile(path)
 	var tree map[string]any
 	if problem == nil {
@@ -44,13 +50,15 @@ func LoadFleet(path string) (groups []Group, warnings []*Problem, _ error) {
 		if line, _ := findLine(problem.File, problem.Line, pastedBlank()); line > 0 {
 			problem.Line, problem.What, problem.Remedy = line, "the line has a no-break space, as pasted text may", "replace it with a blank"
 		}
-		return nil, nil, &Error{Problems: []*Problem{problem}}
+		return Fleet{}, nil, &Error{Problems: []*Problem{problem}}
 	}
 	d, top := &decoder{program: Edge, placeholders: true}, value{raw: tree, file: path}
 	d.variables(tree)
 	d.refuseSlips(d.scan(path, text), map[*node]bool{})
+	d.takeExportDefaults(top, tree)
+	f.Defaults = d.exportDefaults
 	keys := []key{{names: []string{"groups"}, accepts: acceptsGroups, set: func(d *decoder, v value, _ string) {
-		d.list(v, func(item value) { groups = append(groups, d.group(item)) })
+		d.list(v, func(item value) { f.Groups = append(f.Groups, d.group(item)) })
 	}}}
 	d.block(top, append(keys, strayKeys(tree)...))
 	if _, ok := d.where["groups"]; !ok {
@@ -58,9 +66,9 @@ func LoadFleet(path string) (groups []Group, warnings []*Problem, _ error) {
 		d.fail(top, "groups is missing", acceptsGroups, "`hub fleet show` prints a file to start from")
 	}
 	if len(d.problems) > 0 {
-		return nil, nil, (&Error{Problems: d.problems}).sorted()
+		return Fleet{}, nil, (&Error{Problems: d.problems}).sorted()
 	}
-	return groups, d.warnings, nil
+	return f, d.warnings, nil
 }
 
 func readFleetFile(path string) ([]byte, *Problem) {
@@ -85,7 +93,11 @@ func strayKeys(tree map[string]any) (keys []key) {
 		if t, ok := raw.(token); ok && !t.IsUsedVariable() {
 			keys = append(keys, key{names: []string{name}, set: func(d *decoder, v value, _ string) {
 				if entry, _ := v.raw.(map[string]any); len(entry) > 0 && entry["edges"] == nil && !strings.EqualFold(name, "link") {
-					d.warn(v, "no group uses this variable", "write $"+name+" in a group, or remove it")
+					remedy := "write $" + name + " in a group, or remove it"
+					if strings.Contains(strings.ToLower(name), "default") {
+						remedy = fmt.Sprintf("did you mean %q?", ExportDefaultsKey)
+					}
+					d.warn(v, "no group uses this variable", remedy)
 					return
 				}
 				d.fail(v, "is neither `groups` nor a variable in use", "", "correct it, move it into a group, or remove it")

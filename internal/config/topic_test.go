@@ -26,12 +26,12 @@ func TestTopicsInFiles(t *testing.T) {
 	`
 	const want = "[iotgateway,a,/20b.*,plant.*.t=KEP oven.>=OVEN] [plant.v1//0.>] [up spBv1//0.> up spBv1//0 down Hall/201.door broadcast all.*]"
 	c, err := Load(fileWith(t, "jetstream { store_dir: store }"+entries+`link { deny: "topic HR 1/#" }`), Edge)
-	groups, warnings, fleetErr := LoadFleet(fileWith(t, `groups: [{ edges: ["*"]`+entries+"}]"))
+	file, warnings, fleetErr := LoadFleet(fileWith(t, `groups: [{ edges: ["*"]`+entries+"}]"))
 	choices, choicesErr := ParseChoices(LinkFile, []byte(`link { deny: ["topic HR 1/#"] }`))
 	if err != nil || fleetErr != nil || choicesErr != nil {
 		t.Fatal(err, fleetErr, choicesErr)
 	}
-	p := groups[0].Plan
+	p := file.Groups[0].Plan
 	for _, got := range []string{fmt.Sprint(PlanOf(c.Exports).Exports, c.Exports[0].Except, c.Link.Live), fmt.Sprint(p.Exports, p.Exports[0].Except, p.Live)} {
 		if got != want {
 			t.Errorf("got %s", got)

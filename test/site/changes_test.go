@@ -72,7 +72,7 @@ func (p planner) shown() planning.FleetRequest {
 	p.T.Helper()
 	var view planning.FleetView
 	p.Must("show", p.hub.Do(planning.FleetShowCommand, struct{}{}, &view))
-	path, text := filepath.Join(p.T.TempDir(), "fleet.conf"), fleetfile.Format(view.Groups, view.Unstored)
+	path, text := filepath.Join(p.T.TempDir(), "fleet.conf"), fleetfile.Format(view.Groups, view.Unstored, view.Defaults)
 	p.Must("save", os.WriteFile(path, []byte(text), 0o600))
 	file, _, err := fleetfile.Read(path)
 	p.Must(text, err)
@@ -185,7 +185,7 @@ func TestRandomChanges(t *testing.T) {
 				}
 				file := p.shown()
 				if d := p.fleet(planning.FleetDiffCommand, file); d.Unchanged != len(names) || d.Regroups {
-					s.T.Fatalf("the diff of\n%s is %+v", fleetfile.Format(file.Groups, 0), d)
+					s.T.Fatalf("the diff of\n%s is %+v", fleetfile.Format(file.Groups, 0, file.Defaults), d)
 				}
 				if s.Rand.IntN(8) == 0 && p.fleet(planning.FleetApplyCommand, file).Regroups {
 					steps = append(steps, after)

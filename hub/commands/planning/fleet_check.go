@@ -70,7 +70,7 @@ func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mista
 	}
 	result.Warnings, mistakes = c.idleNames(listed, "taken by an earlier group"), make([]error, len(c.req.Groups))
 	edit := c.editor(ctx)
-	err := c.Registry.Apply(c.req.Groups, devices.Update{
+	err := c.Registry.Apply(c.req.Groups, c.req.Defaults, devices.Update{
 		Edit: func(t devices.Target) (devices.Rights, error) {
 			next, err := edit(t)
 			if i := c.groupOf(t.Name); err != nil {

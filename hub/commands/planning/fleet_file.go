@@ -29,8 +29,9 @@ const (
 
 // FleetView has the groups that give each edge what it has.
 type FleetView struct {
-	Groups   []devices.Group `json:"groups"`
-	Unstored int             `json:"unstored"` // how many of the first groups are not stored
+	Groups   []devices.Group     `json:"groups"`
+	Unstored int                 `json:"unstored"` // how many of the first groups are not stored
+	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
 }
 
 // FleetRequest applies a fleet file, or undoes a change.
@@ -51,6 +52,9 @@ func (r *FleetRequest) Command(name string) string {
 	if r.SkipUnready {
 		v = max(v, plan.Version06)
 	}
+	if v <= plan.Version06 && !r.Defaults.IsZero() {
+		return name + withDefaults
+	}
 	return versioned(name, v)
 }
 
@@ -68,6 +72,9 @@ type FleetResult struct {
 	Harms     []change.Summary `json:"harms"`
 	Refusals  []change.Summary `json:"refusals"`
 	Needs     []string         `json:"needs"` // the flags that the request lacks; nil from a hub before 0.6
+
+	Defaults []string `json:"export_defaults_changes,omitempty"`
+	Advice   []string `json:"advice,omitempty"` // on the settings that new exports lack
 }
 
 // The values of [FleetResult.Needs].
@@ -85,7 +92,7 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 	}
 	if name == FleetShowCommand {
 		groups, own := change.Groups(p.Registry.Fleet())
-		return FleetView{append([]devices.Group{}, groups...), own}, nil
+		return FleetView{append([]devices.Group{}, groups...), own, p.Registry.ExportDefaults()}, nil
 	}
 	req.DryRun = name != FleetApplyCommand && name != FleetUndoCommand
 	c := &fleetChange{req: req, review: p.newReview(req.Intent), skipped: map[string]string{}}
@@ -148,6 +155,9 @@ func (c *fleetChange) mistake(group int, err error) error {
 }
 
 func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
+	if err := checkDefaults(c.req.Defaults); err != nil {
+		return err
+	}
 	all := c.Registry.Targets()
 	braced, accountErrors := false, map[string]error{}
 	for i := range all {
@@ -163,7 +173,7 @@ func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
 		return mistakes[0]
 	}
 	c.groupOf, u.Edit = devices.GroupFinder(c.req.Groups, all), c.editor(ctx)
-	return c.Registry.Apply(c.req.Groups, u)
+	return c.Registry.Apply(c.req.Groups, c.req.Defaults, u)
 }
 
 // editor returns the [devices.Update.Edit] for the file.
@@ -264,6 +274,7 @@ func (c *fleetChange) refuse(u *devices.Updated, flag, reason string) {
 func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r := &FleetResult{Undoes: c.Undoes, Unmatched: []string{}, Harms: change.Warnings(c.harms()), Refusals: change.Summarise(c.refusals)}
 	r.Needs = append([]string{}, slices.Sorted(maps.Keys(c.needs))...)
+	r.Defaults = defaultsChanges(c.Defaults, c.NextDefaults)
 	var changes, skipped, notes []change.Summary
 	targetNotes := c.targetNotes(ctx)
 	for i := range c.Updates {
@@ -292,11 +303,17 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	if c.groupOf != nil {
 		r.Regroups, r.Warnings = c.regroups(len(changes) > 0), c.idleNames(c.Targets, "not invited yet, or taken by an earlier group")
 	}
+	if r.Regroups || len(changes) > 0 {
+		r.Advice = adviceOn(c.Proposal)
+	}
 	return r
 }
 
-// regroups reports whether the file has other groups than the hub. For a diff, those that `show` prints count as the hub's.
+// regroups reports whether the file has other groups or defaults than the hub. For a diff, those that `show` prints count as the hub's.
 func (c *fleetChange) regroups(plansChange bool) bool {
+	if c.Defaults != c.NextDefaults {
+		return true
+	}
 	if devices.SameGroups(c.req.Groups, c.Groups) {
 		return false
 	}

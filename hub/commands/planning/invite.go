@@ -62,6 +62,7 @@ type InviteResponse struct {
 
 	Warnings []string       `json:"warnings,omitempty"`
 	Harms    []devices.Harm `json:"harms,omitempty"`
+	Advice   []string       `json:"advice,omitempty"` // on the settings that new exports lack
 	// Plans says what a dry run would grant.
 	Plans []change.Summary `json:"plans,omitempty"`
 }
@@ -111,6 +112,7 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 	i.tokens = p.newTokenChooser(i.Manage || mentions(i.Rights, "{name}"), i.ExportsOnly(), i.account(), append(slices.Clone(i.Names), invite.Name{Name: i.Name}))
 	r := &review{Planner: p, given: i.Rights, Intent: i.Intent}
 	i.by, i.review, i.groupOf = admin.CallerOf(ctx), r.judge(ctx.Err), p.groupFinder()
+	i.Options.Defaults = p.Registry.ExportDefaults()
 	var made []devices.Invited
 	switch {
 	case i.Replace:
@@ -124,6 +126,7 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 		return nil, err
 	}
 	out.Warnings, out.Harms = append(out.Warnings, i.warnings(ctx, r)...), r.harms()
+	out.Advice = adviceOn(r.Proposal)
 	if i.DryRun {
 		out.Tokens, out.Plans = []Invitation{}, grantsOf(r.Updates)
 		return out, nil
@@ -166,7 +169,8 @@ func (i *InviteRequest) account() string {
 // A new edge without entries gets those of its group.
 func (p *Planner) request(i *InviteRequest, name string) (devices.Request, error) {
 	r, err := i.tokens.expand(name, &devices.Rights{Account: i.account()}, i.expandRights)
-	if d, unknown := p.Registry.Device(name); unknown == nil && r.Empty() {
+	d, unknown := p.Registry.Device(name)
+	if unknown == nil && r.Empty() {
 		account := cmp.Or(r.Account, d.Account)
 		r = d.Rights
 		r.Account = account
@@ -177,7 +181,7 @@ func (p *Planner) request(i *InviteRequest, name string) (devices.Request, error
 	} else if g := i.groupOf(name); g != nil && i.Empty() {
 		return i.fromGroup(name, g)
 	}
-	return i.request(name, r), err
+	return i.request(name, r, d.Exports), err
 }
 
 // fromGroup returns the request that invites an edge as if the command had named the group's entries.
@@ -189,7 +193,7 @@ func (i *InviteRequest) fromGroup(name string, g *devices.Group) (devices.Reques
 	r, err := i.tokens.forGroup(g, g.ExportsOnly()).expand(name, &devices.Rights{Account: g.Account}, named.expandRights)
 	r.Prefix = r.FirstPrefix()
 	i.Options.SetSwitches(&r)
-	request := i.request(name, r)
+	request := i.request(name, r, nil)
 	request.UniqueToken = !g.ExportsOnly() && mentions(g.Rights, "{name}")
 	return request, err
 }
@@ -199,10 +203,13 @@ func checkReinvited(d *devices.Device, next *plan.Plan) error {
 }
 
 // request completes an edge's rights, and returns the registry's request to invite that edge.
-func (i *InviteRequest) request(name string, r devices.Rights) devices.Request {
+// former has the exports of the edge's present or revoked device.
+func (i *InviteRequest) request(name string, r devices.Rights, former []plan.Export) devices.Request {
 	r.PermitExports()
 	var streams []string
 	if len(i.Exports) > 0 {
+		r.Exports = slices.Clone(r.Exports)
+		i.Options.FillDefaults(r.Exports, former)
 		streams = targets(r.Exports, name)
 	}
 	i.Options.SetExpect(&r, i.Expected, streams)
@@ -251,7 +258,7 @@ func (p *Planner) replace(i *InviteRequest, out *InviteResponse) ([]devices.Invi
 	if err != nil {
 		return nil, err
 	}
-	request := i.request(i.Name, i.Options.Succeed(d.Rights, given))
+	request := i.request(i.Name, i.Options.Succeed(d.Rights, given), d.Exports)
 	for _, l := range i.Options.Leftovers(&d.Rights, &request.Rights) {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("%q still has %s; to move that to the new prefix, repeat the command with --%s '%s'", i.Name, l.HubSubject(), l.Direction(), l.Subject()))
 	}

@@ -67,6 +67,7 @@ func (p *Planner) Commands() commands.Table {
 	t.Add(admin.Admin, p.fleetCommand, FleetApplyCommand, FleetUndoCommand, FleetUndoDryRunCommand)
 	t.Add(admin.Admin, p.serveInvite, inviteCommand, invitePlanCommand, inviteExpectCommand, inviteReduceCommand, inviteDryRunCommand)
 	t.Add(admin.Admin, p.serveSet, setCommand, setExpectCommand, setReduceCommand, setDryRunCommand)
+	t.Add(admin.Viewer, commands.Typed(p.countUnkept), UnkeptCommand)
 	addVersions(t)
 	return t
 }

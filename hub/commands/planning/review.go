@@ -110,10 +110,11 @@ func (r *review) groupNotes() func(*devices.Updated) []string {
 	}
 }
 
-// targetNotes returns a function that warns about the streams that an edge's exports begin to fill. It asks
-// the cluster once for each stream.
+// targetNotes returns a function that warns about the streams that an edge's exports begin to fill, or that it
+// begins to import. It asks the cluster once for each stream.
 func (r *review) targetNotes(ctx context.Context) func(next, before *devices.Rights) []string {
 	known := map[change.Stream]string{}
+	bucketNotes := r.bucketNotes()
 	return func(next, before *devices.Rights) (notes []string) {
 		for _, x := range next.Exports {
 			if slices.ContainsFunc(before.Exports, func(y plan.Export) bool { return y.To == x.To }) {
@@ -127,6 +128,6 @@ func (r *review) targetNotes(ctx context.Context) func(next, before *devices.Rig
 				notes = append(notes, known[to])
 			}
 		}
-		return notes
+		return append(notes, bucketNotes(next, before)...)
 	}
 }

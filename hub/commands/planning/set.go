@@ -54,6 +54,8 @@ type SetResult struct {
 	Notes      []string `json:"notes,omitempty"`
 
 	Harms []devices.Harm `json:"harms,omitempty"`
+	// Advice names the settings that the command's new exports lack. Only the first result has it.
+	Advice []string `json:"advice,omitempty"`
 }
 
 const noteBehind = "the edge has a newer plan, as after a restore of the hub, and keeps it until this one is the same; " +
@@ -68,6 +70,7 @@ func (p *Planner) set(ctx context.Context, req *SetRequest) ([]SetResult, error)
 	if err := checkPlaceholders(req.Edit, false); err != nil && !req.Edit.Remove {
 		return nil, err
 	}
+	req.Edit.Defaults = p.Registry.ExportDefaults()
 	r := new(p.newReview(req.Intent))
 	r.given = req.Edit.Prefixed()
 	adds := !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage)
@@ -134,6 +137,7 @@ func (r *SetRequest) results(ctx context.Context, v *review, tokens map[string]s
 			Notes: slices.Concat(notes, v.effects[i].Clashes, v.effects[i].Notes, targetNotes(&u.Rights, &u.Before), groupNotes(u)), Harms: v.effects[i].Harms,
 		})
 	}
+	results[0].Advice = adviceOn(v.Proposal) // a pattern without a match is an error
 	return results
 }
 

@@ -38,3 +38,8 @@ const (
 	Sites  = 6 // an earlier leader would run no link
 	XXH64  = 6 // the chains of exports with xxHash
 )
+
+// The abilities of 0.7.
+const (
+	ExportDefaults = 7 // an earlier node would add exports without them
+)
