@@ -61,11 +61,28 @@ func TestREADME(t *testing.T) {
 	}
 	t.Parallel()
 	m := boot(t, "checkout")
-	if err := newReader(t, func(string) *machine { return m }).Follow(t.Context(), "../README.md"); err != nil {
+	reader := newReader(t, func(string) *machine { return m })
+	if err := reader.Follow(t.Context(), "../README.md"); err != nil {
 		t.Fatal(err)
 	}
 	m.must(t, "curl -sf --noproxy '*' http://127.0.0.1:8223/")
+	if err := reader.FollowText(t.Context(), restoreAfterREADME); err != nil {
+		t.Fatal(err)
+	}
 }
+
+// restoreAfterREADME restores the hub from a backup that lacks 20 sales.
+const restoreAfterREADME = "```sh\n" + `hub storage backup backup
+nats pub -J pos.sale 'sale {{Count}}' --count 20
+hub reconcile --from today --wait 1m
+hub --signal term
+hub storage verify # repeat until the hub has stopped
+mv "${XDG_STATE_HOME:?}/petiole/hub" lost
+hub storage restore backup
+hub -c hub.conf -l restored.log &
+nats -s 127.0.0.1:4223 stream info SALES --json | grep '"messages": 21,' # repeat until the edge has sent them again
+hub reconcile --from today --wait 1m
+hub edges show york | grep 'keep 7d'` + "\n```\n"
 
 // serveCheckout runs inside a machine that has the source and Go.
 func serveCheckout(t *testing.T) {
@@ -78,8 +95,8 @@ func serveCheckout(t *testing.T) {
 	command(t, "sh", "-ec", `ip link set lo up; mount -t proc proc /proc
 		mount -t tmpfs none "$0"; cd "$0"; mkdir changes work; ln -s "$2" nats
 		mount -t overlay -o "lowerdir=$1,upperdir=$0/changes,workdir=$0/work" overlay "$1"
-		rm -rf "$1/petiole-edge" "$1/petiole-hub" "$1/bin"`, at, source, paths[0])
-	serveLines(t, source, append(os.Environ(), "PATH="+at+":"+os.Getenv("PATH")), func() {})
+		rm -rf "$1/bin"`, at, source, paths[0])
+	serveLines(t, source, append(os.Environ(), "PATH="+at+":"+os.Getenv("PATH"), "XDG_STATE_HOME="+at), func() {})
 }
 
 // newReader returns a reader who types on the machines that at returns.

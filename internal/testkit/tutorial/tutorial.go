@@ -28,7 +28,7 @@ var (
 	joinToken = regexp.MustCompile(`edge join (\S+)`)
 	logFile   = regexp.MustCompile(` -l (\S+) &$`)
 	// looks matches the commands that change nothing, and that a reader would repeat.
-	looks = regexp.MustCompile(`^(petiole-)?(edge|hub) (status|why|export ls|edges show|edges$)|^nats .*(kv get|sub --stream)|psql .*SELECT |^curl |# repeat`)
+	looks = regexp.MustCompile(`^(petiole-)?(edge|hub) (status|why|tail|export ls|edges show|edges$)|^nats .*(kv get|sub --stream)|psql .*SELECT |^curl |# repeat`)
 	exits = regexp.MustCompile(` # (?:repeat until it )?exits with (\d+).*`)
 )
 
