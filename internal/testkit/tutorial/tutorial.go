@@ -124,7 +124,7 @@ func (r *Reader) enter(line string) (err error) {
 		_, err = r.at.Run("exec >>" + otherTerminal + " 2>&1\n" + script)
 		if log := logFile.FindStringSubmatch(line); err == nil && log != nil { // the test types faster than a server starts
 			err = r.await("its start", func() bool {
-				return r.try(r.at, "cat "+log[1]+" "+otherTerminal) && strings.Contains(r.output, "Server is ready")
+				return r.try(r.at, r.at.setup+"cat "+log[1]+" "+otherTerminal) && strings.Contains(r.output, "Server is ready")
 			})
 		}
 	case looks.MatchString(line):
