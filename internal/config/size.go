@@ -12,7 +12,7 @@ import (
 const (
 	maxValues     = 5_000_000 // with each variable written out
 	bytesPerValue = 100       // a longer text counts as several values
-	maxIncludes   = 50_000
+	maxIncludes   = 10_000
 )
 
 // parseText parses a text that includes no files.

@@ -38,7 +38,7 @@ func TestIncludesThatDouble(t *testing.T) {
 		}
 	}
 	path := filepath.Join(dir, "f0")
-	if _, err := Load(path, Hub); err == nil || !strings.Contains(err.Error(), "more than 50000 times") {
+	if _, err := Load(path, Hub); err == nil || !strings.Contains(err.Error(), "more than 10000 times") {
 		t.Error(err)
 	}
 	if c := Locate(path, Hub); c != nil {
