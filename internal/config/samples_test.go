@@ -1,8 +1,10 @@
 package config
 
 import (
+	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 
 	"petiole/internal/fleet/plan"
@@ -39,5 +41,18 @@ func TestSampleFiles(t *testing.T) {
 	// changes.
 	if hub.Port == edge.Port || hub.Edges.Users[0].User != edge.Uplink.User || hub.Edges.Users[0].Password != edge.Uplink.Password {
 		t.Error("the samples do not fit together")
+	}
+}
+
+// A login with the whole JetStream API could purge an edge's backlog.
+func TestSampleLoginsCannotPurge(t *testing.T) {
+	for _, name := range []string{"edge.conf", "hub.conf", "fleet.conf"} {
+		text, err := os.ReadFile(filepath.Join("..", "..", "configs", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(string(text), "$JS.API.>") {
+			t.Errorf("%s permits $JS.API.>", name)
+		}
 	}
 }
