@@ -25,6 +25,10 @@ var (
 		Code: "disk_low", Severity: Warning,
 		Title: "The disk is nearly full", Remedy: "Free some space before messages are refused.",
 	})
+	StoreInMemory = define(Kind{
+		Code: "store_in_memory", Severity: Note,
+		Title: "The store is in memory, so a reboot loses its messages", Remedy: "Unless this is a test, put `store_dir` on a disk.",
+	})
 	StoreLimit = define(Kind{
 		Code: "store_limit", Severity: Severe, Traits: Link | Trial,
 		Title: "New messages are refused, because the streams have reached the storage limit", Remedy: "Raise `max_file` or `max_mem`, whichever `status` names, or delete or purge streams.",
@@ -123,7 +127,7 @@ var (
 	})
 	LoginFailing = define(Kind{
 		Code: "login_failing", Severity: Warning,
-		Title: "A client in a private or local network has kept failing to log in for over a minute", Remedy: "Correct the login of the device that `status` names, or switch it off. The alarm ends at most five minutes after the last failure.",
+		Title: "A client is locked out", Remedy: "Correct the login of the device that `status` names, and restart it. If you have removed its login on purpose, acknowledge the alarm. Switch off a device that never had one.",
 	})
 	SenderThrottled = define(Kind{
 		Code: "sender_throttled", Severity: Warning,
@@ -192,6 +196,10 @@ var (
 	LeafRepeats = define(Kind{
 		Code: "leaf_repeats", Severity: Warning,
 		Title: "Messages arrive twice, over the link and over a leaf node connection", Remedy: "In the edge's `leafnodes { remotes }`, add the subjects of these messages to the connection's `deny_exports` and `deny_imports`.",
+	})
+	LeafSplit = define(Kind{
+		Code: "leaf_split", Severity: Warning,
+		Title: "A leaf cluster has joined several nodes of the hub with different logins, so it gets its own messages back", Remedy: "Give all its servers the same login. If they are separate clusters, give each its own name or JetStream domain.",
 	})
 	LeafExcluded = define(Kind{
 		Code: "leaf_excluded", Severity: Warning,
@@ -303,7 +311,7 @@ var (
 	})
 	ExportRefusing = define(Kind{
 		Code: "export_refusing", Severity: Severe, After: settle,
-		Title: "An export's stream refuses new messages", Remedy: "Raise the limits of the export's stream at the edge, or mend what keeps its messages from reaching the hub.",
+		Title: "An export's stream refuses new messages", Remedy: "Raise the limits of the export's stream at the edge, mend what keeps its messages from reaching the hub, or correct the publishers' permissions.",
 	})
 	ExportSlow = define(Kind{
 		Code: "export_slow", Severity: Warning, After: settle, Traits: Link,
@@ -335,7 +343,7 @@ var (
 	})
 	ExportRefused = define(Kind{
 		Code: "export_refused", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream at the edge is full, sealed or offline, or has a size limit.",
+		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream at the edge is full, sealed or offline, or has a size limit, and whether the publishers have the permission for its subjects.",
 	})
 	ExportReusedID = define(Kind{
 		Code: "export_reused_id", Severity: Warning, Lasts: Day, Traits: Link,
