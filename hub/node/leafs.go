@@ -52,6 +52,7 @@ type Leafs struct {
 	server *leafnode.Server // nil before Serve
 	own    func() []string
 	others []string
+	split  []string // see Split
 	claims map[*leafClaim]struct{}
 	// excluded holds the servers whose last claim in the cluster was refused here.
 	excluded map[claimRequest]exclusion
@@ -83,8 +84,9 @@ type claimResponse struct {
 }
 
 type leafState struct {
-	URLs []string `json:"urls,omitempty"`
-	Keys []string `json:"keys,omitempty"` // the granted claims; sent only when the caller asks for them
+	URLs   []string    `json:"urls,omitempty"`
+	Keys   []string    `json:"keys,omitempty"`   // the granted claims; sent only when the caller asks for them
+	Groups []leafGroup `json:"groups,omitempty"` // absent before 0.7
 }
 
 // newLeafs serves the other nodes. e is nil without JetStream.
@@ -264,6 +266,7 @@ func (l *Leafs) granted() map[string][]uint64 {
 }
 
 func (l *Leafs) state(keys bool) (st leafState) {
+	st.Groups = l.groups()
 	if keys {
 		st.Keys = slices.Collect(maps.Keys(l.granted()))
 	}
@@ -316,9 +319,10 @@ func (l *Leafs) apply(states map[string]leafState, granted map[string][]uint64) 
 		}
 	}
 	slices.Sort(urls)
+	split := splitClusters(l.groups(), states)
 	l.mu.Lock()
 	same := slices.Equal(urls, l.others)
-	l.others = urls
+	l.others, l.split = urls, split
 	l.mu.Unlock()
 	if !same {
 		l.server.AnnounceURLs()

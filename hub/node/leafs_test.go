@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"petiole/hub/node/nodetest"
 	"petiole/internal/compat/leafnode"
@@ -64,6 +65,44 @@ func TestLeafs_OneNodeTakesACluster(t *testing.T) {
 		}
 		if winners > 1 {
 			t.Errorf("%d nodes have accepted the same cluster", winners)
+		}
+	})
+}
+
+func TestLeafs_ClusterWithSeveralLogins(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		c := nodetest.Start(t, nodetest.Options{Net: simnet.New()})
+		for _, n := range c.Nodes {
+			n.Node.Leafs.Serve(nil, nil)
+		}
+		join := func(node int, server leafnode.Info) func() {
+			release, err := c.Nodes[node].Node.Leafs.Claim(t.Context(), server, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return release
+		}
+		join(0, leafnode.Info{User: "u0", Cluster: "shop", Name: "a", Domain: "leeds"})
+		for _, second := range []struct {
+			node   int
+			server leafnode.Info
+			want   string
+		}{
+			{1, leafnode.Info{Cluster: "shop", Name: "b", Domain: "leeds"}, "[shop] [shop]"},
+			{0, leafnode.Info{Cluster: "shop", Name: "b", Domain: "leeds"}, "[] []"},
+			{1, leafnode.Info{Cluster: "shop", Name: "b"}, "[shop] [shop]"},
+			{1, leafnode.Info{Cluster: "shop", Name: "b", Domain: "york"}, "[] []"},
+			{1, leafnode.Info{Cluster: "shop", Name: "a"}, "[] []"},
+			{1, leafnode.Info{Cluster: "shop", Name: "b", Account: "B"}, "[] []"},
+			{1, leafnode.Info{Cluster: "york", Name: "b"}, "[] []"},
+		} {
+			second.server.User = "u1"
+			release := join(second.node, second.server)
+			time.Sleep(5 * time.Second)
+			if got := fmt.Sprint(c.Nodes[0].Node.Leafs.Split(), c.Nodes[1].Node.Leafs.Split()); got != second.want {
+				t.Errorf("%+v: got %s", second, got)
+			}
+			release()
 		}
 	})
 }

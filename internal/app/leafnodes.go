@@ -33,6 +33,8 @@ type LeafCluster interface {
 	URLs() []string
 	// Excluded returns the servers that this node has sent to another one, and that have not arrived.
 	Excluded() []leafnode.Excluded
+	// Split names the leaf clusters that seem to have joined both this node and another.
+	Split() []string
 	// Unacknowledged is [leafnode.Options.Unacknowledged] for the other nodes.
 	Unacknowledged(ctx context.Context, account string) []string
 }
@@ -266,6 +268,7 @@ func (n *Node) describeLeafs() *admin.LeafNodes {
 	st.TooManySubsWith, st.Namesakes = n.leafs.TooManySubsWith(), n.leafs.Namesakes()
 	st.LostFor, st.StoresTwice, st.SharedUpload = n.leafs.LostFor(), n.leafs.StoresTwice(), n.leafs.SharedUpload()
 	if n.cluster != nil {
+		st.Split = n.cluster.Leafs().Split()
 		for _, x := range n.cluster.Leafs().Excluded() {
 			st.Excluded = append(st.Excluded, admin.ExcludedLeaf{Name: x.Name, Account: displayAccount(x.Account), Node: x.Node})
 		}

@@ -37,6 +37,8 @@ type LeafNodes struct {
 	SharedUpload string `json:"shared_upload,omitempty"`
 	// Excluded lists the servers that cannot join, because another node serves their cluster.
 	Excluded []ExcludedLeaf `json:"excluded,omitempty"`
+	// Split names the leaf clusters that seem to have joined both this node and another, with different logins.
+	Split []string `json:"split,omitempty"`
 }
 
 // LeafConnection is a connection to a nats-server. Name, Version and Domain are what that server says.
@@ -109,6 +111,10 @@ func (l *LeafNodes) conditions() (list health.List) {
 	add(health.LeafDropping, l.LostFor, "messages were lost with the leaf-node connection to %s: check that server and the network, and copy with a stream what must arrive")
 	add(health.LeafRepeats, l.StoresTwice, "stream %s stores messages twice, from an edge's export and from its remote: put their subjects into the remote's deny_exports and deny_imports; the log names one")
 	add(health.LeafRepeats, l.SharedUpload, "the hub gets messages on %s from several edges, because a remote brings them to each: put these subjects into deny_imports of each edge's remote")
+	for _, cluster := range l.Split {
+		add(health.LeafSplit, cluster, "leaf cluster %s has joined several nodes with different logins, so it gets its own messages back: "+
+			"give all its servers the same login, or, if they are separate clusters, give each its own name or JetStream domain")
+	}
 	for _, x := range l.Excluded {
 		list.Add(health.LeafExcluded.New("leaf node %s", x.Text()))
 	}
