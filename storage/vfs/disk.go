@@ -6,6 +6,8 @@ type Disk interface {
 	FS
 	// Size returns the size in bytes of the file system that holds dir, or 0 if it is unknown.
 	Size(dir string) int64
+	// InMemory reports whether a reboot erases what is written to dir, which need not exist yet.
+	InMemory(dir string) bool
 	// WriteFile is the function [WriteFile].
 	WriteFile(name string, content []byte) error
 }

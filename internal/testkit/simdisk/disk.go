@@ -26,6 +26,9 @@ const maxFree = 64 << 20
 // Disk is a node's file system during one boot. The logs and the releases are simulated in
 // memory. The databases are real files, because bbolt needs those, and so are the small files.
 type Disk struct {
+	// Volatile is what InMemory reports. It has no other effect.
+	Volatile bool
+
 	Dir       string
 	Logs      *simfs.FS
 	Databases *simbolt.Disk
@@ -124,6 +127,9 @@ func (d *Disk) Free(string) (int64, error) {
 
 // Size implements [vfs.Disk].
 func (d *Disk) Size(string) int64 { return d.Logs.Used() + maxFree }
+
+// InMemory implements [vfs.Disk].
+func (d *Disk) InMemory(string) bool { return d.Volatile }
 
 // WriteFile implements [vfs.Disk]. It fails after the end of the boot, and on a full disk.
 func (d *Disk) WriteFile(name string, content []byte) error {
