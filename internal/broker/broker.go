@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/broker/known"
 	"petiole/internal/broker/sender"
 	"petiole/internal/mqtt/mosquitto"
 	"petiole/internal/protocol/network"
@@ -155,6 +156,12 @@ type Options struct {
 	// BeforeAccept, if set, is called before each client is accepted. It may block until a file
 	// descriptor is free.
 	BeforeAccept func()
+	// Known, if set, returns the table in which the server records logins and refusals, or nil. It is not
+	// used beside Admit, whose logins may expire by design.
+	Known func() *known.Table
+	// OnDenied, if set, is called on a client's read loop for each publish that its permissions deny, and
+	// that is not acknowledged.
+	OnDenied func(account string, subject []byte)
 }
 
 // TLSOptions control the TLS handshake with clients. They apply only if [Options.TLS] is set.

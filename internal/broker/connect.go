@@ -164,7 +164,7 @@ func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *A
 			c.refuse(adm, err)
 		}
 		c.srv.authErrors.Add(1)
-		c.srv.lockouts.failed(c.info.Load().IP, cmp.Or(arg.NKey, arg.User), c.sock.LocalAddr().String())
+		c.noteRefusal(arg)
 		c.log.Warn("client failed to authenticate", "user", secret.Mask(arg.User), "nkey", secret.Mask(arg.NKey), "addr", c.addr(), "reason", err)
 		c.fail(wire.ErrAuthorization)
 		return true, false
@@ -210,7 +210,7 @@ func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *A
 	c.proved = id.proved
 	c.awaiting.Store(false)
 	c.scheduleExpiry(adm)
-	c.srv.lockouts.succeeded(info.IP, cmp.Or(arg.NKey, arg.User))
+	c.noteLogin(arg)
 	return true, true
 }
 

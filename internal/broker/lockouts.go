@@ -16,7 +16,7 @@ const (
 	maxLockouts     = 64
 )
 
-// lockouts follows the clients whose logins keep failing. It ignores the internet, from which anyone may try.
+// lockouts follows the unknown clients whose logins keep failing. It ignores the internet, from which anyone may try.
 type lockouts struct {
 	mu   sync.Mutex
 	list []lockout

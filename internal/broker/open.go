@@ -141,6 +141,7 @@ func (c *client) handshake(ln *listener, pre []byte) error {
 	ctx, cancel := context.WithTimeout(context.Background(), ln.tlsOptions.Timeout)
 	defer cancel()
 	if err := tc.HandshakeContext(ctx); err != nil {
+		c.noteFailedHandshake(tc, err)
 		return fmt.Errorf("%w: %w", errHandshake, err)
 	}
 	state := tc.ConnectionState()
@@ -149,6 +150,7 @@ func (c *client) handshake(ln *listener, pre []byte) error {
 	}
 	c.tlsState.Store(&tlsState{state.Version, state.CipherSuite, state.PeerCertificates, time.Now()})
 	if err := c.checkPin(); err != nil {
+		c.noteFailedHandshake(tc, err)
 		return err
 	}
 	c.tls.Store(true)

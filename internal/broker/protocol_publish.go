@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net/url"
 	"slices"
+	"strings"
 
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
@@ -41,6 +42,9 @@ func (k *Conn) PublishWithReceipt(m *wire.Event, r *Receipt) Verdict {
 	k.inBytes += uint64(len(m.Header) + len(m.Data))
 	m.HasHdr = false
 	v := k.c.checkPublish(m)
+	if v.denied() && strings.HasPrefix(k.c.info.Load().MQTTVersion, "5") { // MQTT 3 acknowledges it, and so counts a loss
+		k.c.reportDenied(m.Subject)
+	}
 	if v.outcome == accepted {
 		if k.c.out.returns.some.Load() && !r.streamsOnly() {
 			k.c.copyToRequester(m.Subject)

@@ -132,6 +132,7 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 			c.noResponders(nil, m.Reply)
 		}
 	case deniedSubject, deniedReply:
+		c.reportDenied(m.Subject)
 		if v.trace != nil {
 			v.trace.refuse(v.violation(m))
 		}
@@ -140,6 +141,12 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 	}
 	if v.trace != nil {
 		c.srv.sendTrace(v.trace)
+	}
+}
+
+func (c *client) reportDenied(subj []byte) {
+	if report := c.srv.set.Load().OnDenied; report != nil {
+		report(c.acc.name, subj)
 	}
 }
 

@@ -19,6 +19,7 @@ var ErrNeedsRestart = errors.New("needs a restart")
 // Reload replaces the options of a running server. If Host, Port, ServerName or JetStream is set to
 // another value, the error wraps [ErrNeedsRestart]. NoListen, Domain, Version, GitCommit, APILevel,
 // Network, Log, AfterRead and Unanswered keep their values. After an error nothing has changed.
+// Network, Log, AfterRead, Known and OnDenied keep their values. After an error nothing has changed.
 //
 // Clients are treated as in nats-server. A client is disconnected if:
 //   - its user was removed or moved to another account;
@@ -52,6 +53,7 @@ func (s *Server) Reload(opts Options) error {
 	opts.NoListen, opts.Network, opts.Domain = old.NoListen, old.Network, old.Domain
 	opts.Version, opts.GitCommit, opts.APILevel, opts.Log, opts.AfterRead = old.Version, old.GitCommit, old.APILevel, old.Log, old.AfterRead
 	opts.Unanswered = old.Unanswered
+	opts.Known, opts.OnDenied = old.Known, old.OnDenied
 	set, err := newSettings(opts)
 	if err != nil {
 		return err
@@ -75,6 +77,7 @@ func (s *Server) Reload(opts Options) error {
 		}
 		if err := c.checkPin(); err != nil {
 			c.log.Info("client disconnected: its login is no longer valid", "cid", c.info.Load().ID, "reason", errNotPinned)
+			c.noteExpulsion()
 			c.disconnect(err)
 			continue
 		}
@@ -116,6 +119,7 @@ func (s *Server) Reload(opts Options) error {
 // expel closes the connection. It first sends err to the client, if the connection setup has got
 // far enough for protocol lines.
 func (c *client) expel(err *wire.Error) {
+	c.noteExpulsion()
 	if c.ready.Load() {
 		c.fail(err)
 	} else {
@@ -152,10 +156,12 @@ func (c *client) reauthenticate(set *settings) {
 	}
 	switch {
 	case err == nil && adm.User.account() != info.Account:
+		c.noteExpulsion()
 		c.finish(errMoved, "")
 		return
 	case err == nil:
 	case set.Admit == nil && !c.listener(set).auth.has(info.User):
+		c.noteExpulsion()
 		c.finish(errUserGone, "")
 		return
 	default:

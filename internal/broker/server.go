@@ -344,6 +344,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 		k.closed(why)
 	}
 	c.leave()
+	c.noteLogout()
 	c.forget()
 	s.mu.Lock()
 	delete(s.clients, id)

@@ -1,0 +1,184 @@
+// Package known remembers the clients that have logged in, to notice when one of them is locked out.
+// Counting failures would miss that, because client libraries give up after a few.
+//
+// The package has no clock and does no I/O.
+package known
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// grace is how long a refused client has to log in again before it counts as locked out.
+	grace = 30 * time.Second
+	// retention is how long a client stays known after its last day. It covers one that comes weekly.
+	retention  = 8 * day
+	day        = 24 * time.Hour
+	maxClients = 1024
+)
+
+// Client identifies a client across its connections.
+type Client struct {
+	IP   string `json:"ip"`             // empty within the process
+	User string `json:"user,omitempty"` // as the client presents it; empty for a token, a certificate or no login
+}
+
+// Record is the stored state of a client.
+type Record struct {
+	Client
+	// Seen is when the client was last connected, or tried to connect.
+	Seen time.Time `json:"seen"`
+	// Refused is the time of the first refusal since the last login, or zero.
+	Refused time.Time `json:"refused,omitzero"`
+}
+
+type entry struct {
+	Record
+	connections int
+}
+
+func (e *entry) refuse(now time.Time) {
+	e.Seen = now
+	if e.Refused.IsZero() {
+		e.Refused = now
+	}
+}
+
+// Table holds the known clients. It is safe for concurrent use.
+type Table struct {
+	mu      sync.Mutex
+	clients map[Client]*entry
+}
+
+// New returns a table with the result of an earlier [Table.Records].
+func New(records []Record) *Table {
+	t := &Table{clients: map[Client]*entry{}}
+	for _, r := range records[:min(len(records), maxClients)] {
+		t.clients[r.Client] = &entry{Record: r}
+	}
+	return t
+}
+
+// LoggedIn records a login, and reports whether the table had room. If so, the caller must call
+// [Table.Left] when the connection ends.
+func (t *Table) LoggedIn(c Client, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if nameless := t.clients[Client{IP: c.IP}]; nameless != nil && c.User != "" { // the device has got a user name
+		nameless.Refused = time.Time{}
+		if nameless.connections == 0 {
+			delete(t.clients, nameless.Client)
+		}
+	}
+	e := t.clients[c]
+	if e == nil {
+		if len(t.clients) >= maxClients && !t.evict() {
+			return false
+		}
+		e = &entry{}
+		t.clients[c] = e
+	}
+	e.Record = Record{Client: c, Seen: now}
+	e.connections++
+	return true
+}
+
+// evict removes the client that has been away longest. It reports false if all are connected or refused.
+func (t *Table) evict() bool {
+	var oldest *entry
+	for _, e := range t.clients {
+		away := e.connections == 0 && e.Refused.IsZero()
+		if away && (oldest == nil || e.Seen.Before(oldest.Seen)) {
+			oldest = e
+		}
+	}
+	if oldest != nil {
+		delete(t.clients, oldest.Client)
+	}
+	return oldest != nil
+}
+
+// Left records the end of a connection.
+func (t *Table) Left(c Client, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.clients[c]
+	e.Seen = now
+	e.connections--
+}
+
+// Refused records that a client was refused or expelled, and reports whether it is known.
+func (t *Table) Refused(c Client, now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.clients[c]
+	if e != nil {
+		e.refuse(now)
+	}
+	return e != nil
+}
+
+// HandshakeFailed records a failure before the client could name its user. It counts against the
+// latest client from that address, unless one is connected from there.
+func (t *Table) HandshakeFailed(ip string, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var latest *entry
+	for _, e := range t.clients {
+		switch {
+		case e.IP != ip:
+		case e.connections > 0:
+			return
+		case latest == nil || e.Seen.After(latest.Seen):
+			latest = e
+		}
+	}
+	if latest != nil {
+		latest.refuse(now)
+	}
+}
+
+// LockedOut returns the clients that have not logged in soon after a refusal, the latest first.
+func (t *Table) LockedOut(now time.Time) (list []Record) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.clients {
+		if !e.Refused.IsZero() && now.Sub(e.Refused).Abs() >= grace { // the clock may have gone back
+			list = append(list, e.Record)
+		}
+	}
+	slices.SortFunc(list, func(a, b Record) int { return cmp.Or(b.Refused.Compare(a.Refused), byClient(a, b)) })
+	return list
+}
+
+// Expire forgets the clients that have stayed away. It keeps refused ones unless an operator has acknowledged them.
+func (t *Table) Expire(now time.Time, acknowledged bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.clients, func(_ Client, e *entry) bool {
+		gone := e.connections == 0 && now.Sub(e.Seen.Truncate(day)) > day+retention
+		return gone && (e.Refused.IsZero() || acknowledged)
+	})
+}
+
+// Records returns the state to store. Seen has only the day, so that the state rarely changes.
+func (t *Table) Records(now time.Time) (list []Record) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.clients {
+		r := e.Record
+		if e.connections > 0 {
+			r.Seen = now
+		}
+		r.Seen, r.Refused = r.Seen.Truncate(day).UTC(), r.Refused.UTC()
+		list = append(list, r)
+	}
+	slices.SortFunc(list, byClient)
+	return list
+}
+
+func byClient(a, b Record) int { return cmp.Or(cmp.Compare(a.IP, b.IP), cmp.Compare(a.User, b.User)) }

@@ -1,0 +1,80 @@
+package broker
+
+import (
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"petiole/internal/access/secret"
+	"petiole/internal/broker/known"
+)
+
+// This file records logins and refusals in the table of [Options.Known].
+
+// knownLogin is a connection's entry in a table.
+type knownLogin struct {
+	table  *known.Table
+	client known.Client
+}
+
+// knownClients returns nil unless the server remembers its clients.
+func (s *Server) knownClients() *known.Table {
+	set := s.set.Load()
+	if set.Known == nil || set.Admit != nil {
+		return nil
+	}
+	return set.Known()
+}
+
+func (c *client) knownAs(arg *connectArg) known.Client {
+	user := secret.Mask(cmp.Or(arg.NKey, arg.User))
+	return known.Client{IP: c.info.Load().IP, User: fmt.Sprintf("%.64s", user)}
+}
+
+func (c *client) noteLogin(arg *connectArg) {
+	c.srv.lockouts.succeeded(c.info.Load().IP, cmp.Or(arg.NKey, arg.User))
+	c.noteLogout() // a client may repeat CONNECT
+	table := c.srv.knownClients()
+	if table == nil {
+		return
+	}
+	if who := c.knownAs(arg); table.LoggedIn(who, time.Now()) {
+		c.known.Store(&knownLogin{table, who})
+	}
+}
+
+func (c *client) noteLogout() {
+	if l := c.known.Swap(nil); l != nil {
+		l.table.Left(l.client, time.Now())
+	}
+}
+
+// noteRefusal records a failed login. A known client does not also count in [lockouts], whose alarm an
+// operator cannot acknowledge.
+func (c *client) noteRefusal(arg *connectArg) {
+	table := c.srv.knownClients()
+	isKnown := table != nil && table.Refused(c.knownAs(arg), time.Now())
+	if !isKnown {
+		c.srv.lockouts.failed(c.info.Load().IP, cmp.Or(arg.NKey, arg.User), c.sock.LocalAddr().String())
+	}
+}
+
+// noteExpulsion must run before the connection closes, so that the client's next login comes after it.
+func (c *client) noteExpulsion() {
+	if l := c.known.Load(); l != nil {
+		l.table.Refused(l.client, time.Now())
+	}
+}
+
+// noteFailedHandshake ignores a peer that has sent nothing, such as a probe of the port.
+func (c *client) noteFailedHandshake(tc *tls.Conn, err error) {
+	_, broken := errors.AsType[net.Error](err)
+	silent := tc.ConnectionState().Version == 0 && (broken || errors.Is(err, io.EOF))
+	if table := c.srv.knownClients(); table != nil && !silent && !c.closing.Load() {
+		table.HandshakeFailed(c.info.Load().IP, time.Now())
+	}
+}
