@@ -13,6 +13,7 @@ import (
 	"petiole/internal/compat/leafnode"
 	"petiole/internal/config"
 	"petiole/internal/fleet/names"
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/deliverer"
 	"petiole/internal/ops/admin"
@@ -43,6 +44,7 @@ type Node struct {
 	admin      *admin.Server
 	web        *web.Server                                    // nil: HTTP is off
 	leftovers  []storagetool.Leftover                         // found at the start
+	storeNotes health.List                                    // found at the start
 	webError   string                                         // why the listener of http_default is off
 	docs       atomic.Pointer[monitor.Documents]              // builds the monitoring documents (varz etc.) for HTTP; nil during recovery
 	cluster    Cluster                                        // nil for a single server
@@ -66,6 +68,7 @@ type Node struct {
 	operator *operatorMode // nil unless in operator mode
 	journal  *journal      // nil if JetStream is off
 	unstored *unstoredList // likewise
+	clients  *clientKeeper // nil if JetStream is off
 	mqtt     *mqttService  // nil if MQTT is off
 
 	leafs    *leafnode.Server            // the connections to nats-servers

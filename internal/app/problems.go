@@ -9,12 +9,13 @@ import (
 	"petiole/internal/health"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/ops/admin"
+	"petiole/storage/vfs"
 )
 
 // problems lists what is wrong with the node's ports, its store and its link's set-up. The status
 // includes the list, and a start or a reload warns of it. tlsFiles is the result of [renewalProblems].
 func (n *Node) problems(expiries []admin.Expiry, tlsFiles health.List) health.List {
-	return slices.Concat(n.diskProblems(), n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.senderProblems(),
+	return slices.Concat(n.diskProblems(), n.storeNotes, n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.senderProblems(),
 		certificateProblems(expiries), tlsFiles, n.linkProblems(), n.Deliverers.Conditions())
 }
 
@@ -60,6 +61,14 @@ func (n *Node) diskProblems() (list health.List) {
 	keeps := slices.ContainsFunc(n.Config().Exports, func(x config.Export) bool { return x.Keep.Value() > 0 || x.Reduce != "" })
 	if !d.Full && d.Free >= 0 && d.Free < lowSpace(d.Size, keeps) {
 		list.Add(health.DiskLow.New("the disk has only %d MiB free, so messages will soon be refused: make room", d.Free>>20))
+	}
+	return list
+}
+
+// StoreNotes reports a store directory that a reboot would erase. That fails no check, because people test there.
+func StoreNotes(disk vfs.Disk, dir string) (list health.List) {
+	if disk.InMemory(dir) {
+		list.Add(health.StoreInMemory.New("the store %s is in memory, so a reboot loses its messages: unless this is a test, put store_dir on a disk", dir))
 	}
 	return list
 }

@@ -68,6 +68,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	}
 	opts.Admit = n.admit(cfg)
 	opts.Unanswered = n.noteUnanswered
+	opts.Known, opts.OnDenied = n.knownClients, n.countDenied
 	opts.AfterRead = func() {
 		if n.Engine != nil {
 			n.Engine.AfterRead()
@@ -157,6 +158,9 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.web != nil {
 		n.docs.Store(monitor.NewDocuments(n.source()))
 	}
+	if n.clients != nil {
+		n.clients.start(n.acks)
+	}
 	call(n.hooks.Started)
 	n.ready.Store(int64(max(time.Since(n.start), 1))) // store at least 1: a coarse clock may measure 0, which means "still starting"
 	return n, nil
@@ -196,6 +200,10 @@ func (n *Node) openStore() error {
 		// Warn about the files that an interrupted restore has left behind. If that restore was
 		// killed just before it finished, the node is starting with an empty store.
 		n.Log.Warn("a restore or import of the store did not finish; unless it is still running, remove its leftover, and repeat it if the store is not the right one", "left", l.Path)
+	}
+	n.storeNotes = StoreNotes(n.Machine().Disk, cfg.JetStream.StoreDir)
+	for _, note := range n.storeNotes {
+		n.Log.Warn("the store is not durable", "problem", note.Text)
 	}
 	if storagetool.HasNATSStreams(cfg.JetStream.StoreDir) {
 		n.Log.Warn("store_dir has streams of nats-server, which are not served; choose another store_dir, and copy them with `storage import`", "store_dir", cfg.JetStream.StoreDir)
@@ -245,6 +253,7 @@ func (n *Node) openStore() error {
 	n.Engine = engine
 	n.journal = openJournal(engine.Meta(), n.Machine().Disk, n.storeDir(), n.Log, n.Fail)
 	n.unstored = openUnstored(engine.Meta(), n.Log)
+	n.clients = openClientKeeper(engine.Meta(), n.Log)
 	n.Deliverers = n.newDeliverers()
 	return n.refuseNodeStore()
 }

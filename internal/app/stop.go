@@ -52,6 +52,9 @@ func (n *Node) Stop() error {
 		n.Log.Warn("some clients did not read all their queued messages before the stop", "error", err)
 	}
 	n.drainMQTT()
+	if n.clients != nil {
+		n.clients.close()
+	}
 	for _, link := range closed {
 		if link.Recount != nil {
 			errs = append(errs, link.Recount())

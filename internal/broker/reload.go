@@ -18,8 +18,7 @@ var ErrNeedsRestart = errors.New("needs a restart")
 
 // Reload replaces the options of a running server. If Host, Port, ServerName or JetStream is set to
 // another value, the error wraps [ErrNeedsRestart]. NoListen, Domain, Version, GitCommit, APILevel,
-// Network, Log, AfterRead and Unanswered keep their values. After an error nothing has changed.
-// Network, Log, AfterRead, Known and OnDenied keep their values. After an error nothing has changed.
+// Network, Log, AfterRead, Unanswered, Known and OnDenied keep their values. After an error nothing has changed.
 //
 // Clients are treated as in nats-server. A client is disconnected if:
 //   - its user was removed or moved to another account;

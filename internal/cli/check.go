@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/storage/vfs"
 )
 
 // checkCommand returns the check command, which validates a configuration without starting
@@ -51,6 +52,11 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	}
 	for _, w := range app.ListenerWarnings(cfg) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
+	}
+	if dir, err := app.StoreDir(f.program.Server.Program, cfg); err == nil && cfg.JetStream.Enabled {
+		for _, note := range app.StoreNotes(vfs.OSDisk, dir) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), note.Text)
+		}
 	}
 	if c := cfg.Cluster; c != nil && cfg.JetStream.Enabled && len(c.Nodes) == 0 && len(c.Routes) == 1 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: JetStream cannot form a cluster of more than two nodes from a single route: "+

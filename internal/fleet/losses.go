@@ -87,7 +87,8 @@ func (x *Export) losses(now time.Time) (list health.List) {
 		add(n, health.ExportSurplus.New("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.Target(), plural(n.Msgs, "message", "messages")))
 	}
 	if n := l.Refused; n.Recent(now) && !x.Retired {
-		add(n, health.ExportRefused.New("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit: %s been refused.", x.Label(), plural(n.Msgs, "message has", "messages have")))
+		add(n, health.ExportRefused.New("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit, "+
+			"and whether a publisher lacks the permission: %s been refused.", x.Label(), plural(n.Msgs, "message has", "messages have")))
 	}
 	if n := l.Reused; n.Recent(now) {
 		add(n, health.ExportReusedID.New("Find the publisher on %s that reuses values of Nats-Msg-Id, such as a reinstalled till, and let it send again with new IDs: "+

@@ -4,9 +4,11 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/subject"
 	"petiole/storage"
 )
 
@@ -96,5 +98,14 @@ type Refusal = replica.Refusal
 
 // TakeRefusals returns the counts of publishes that streams have refused since the last call. It
 // counts those refused for lack of room, for being too large, or because the stream was sealed or
-// offline. It also counts repeated IDs.
+// offline. It also counts repeated IDs, and the calls of [Engine.CountDenied].
 func (e *Engine) TakeRefusals() map[Refusal]uint64 { return e.refusals.Take() }
+
+// CountDenied counts a publish that a client's permissions have denied, as a refusal by the stream that has its subject.
+func (e *Engine) CountDenied(account string, subj []byte) {
+	for _, s := range e.Streams() {
+		if s.Account() == account && subject.In(s.SharedConfig().Intake(), subj) {
+			e.refusals.Add(catalog.ID{Account: account, Name: s.Name()}, string(subj), 1)
+		}
+	}
+}

@@ -32,6 +32,9 @@ func TestDeviceThroughChangesOfLogins(t *testing.T) {
 			p.T.Error("the session from before the logins is gone")
 		}
 		login("other", "p", packet.NotAuthorized)
+		time.Sleep(30 * time.Second)
+		wantAlarms(p.Site, "login_failing", p.edge, p.hub) // the plant's sensor has no login
+		p.Must("acknowledge", p.hub.AckEdges("plant", ""))
 		wantAlarms(p.Site, "", p.edge)
 		for range 8 {
 			login("plc", "outdated", packet.NotAuthorized)

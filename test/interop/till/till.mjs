@@ -6,7 +6,7 @@ import { Kvm } from "@nats-io/kv";
 import { connect } from "@nats-io/transport-node";
 
 const servers = process.env.NATS_URL ?? "127.0.0.1:4222";
-const nc = await connect({ servers, waitOnFirstConnect: true, maxReconnectAttempts: -1 });
+const nc = await connect({ servers, waitOnFirstConnect: true, maxReconnectAttempts: -1, ignoreAuthErrorAbort: true });
 const js = jetstream(nc);
 const prices = await new Kvm(nc).open("PRICES");
 
