@@ -275,7 +275,8 @@ func (v *periodView) remedy(x *exception) string {
 	case x.Cause == book.ReusedID:
 		return "a publisher has reused values of Nats-Msg-Id. Correct it, let it send only the missing messages again with new IDs, and " + orClose
 	case x.Cause == book.Clock:
-		return "nothing is missing, but rows may have the wrong time. Correct the clock and those rows, and " + orClose
+		return "nothing is missing, but rows may have the wrong time. Do not edit it, because a restore may then double them. " +
+			"Correct the clock, let reports use the payload's own time, and " + orClose
 	case x.Cause == book.Unrecorded:
 		return "the hub's backup is older than this computer. Invite it, and let it join again. If it is dead, " + orClose
 	case x.Cause == book.SinkMissing:

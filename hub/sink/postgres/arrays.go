@@ -86,6 +86,7 @@ func (a *arrays) encodeContents(rows []*sink.Row, refused map[[16]byte]form) [][
 	a.data.reset(jsonbOID, len(rows))
 	a.raw.reset(byteaOID, len(rows))
 	a.id.reset(uuidOID, len(rows))
+	a.time.reset(timestamptzOID, len(rows))
 	for _, r := range rows {
 		a.edge.addBytes([]byte(r.Edge))
 		if r.JSON && refused[r.ID] == plainForm {
@@ -95,8 +96,9 @@ func (a *arrays) encodeContents(rows []*sink.Row, refused map[[16]byte]form) [][
 		}
 		a.raw.addBytes(r.Payload)
 		a.id.addBytes(r.ID[:])
+		a.time.addTime(r.Time)
 	}
-	return [][]byte{a.edge, a.data, a.raw, a.id}
+	return [][]byte{a.edge, a.data, a.raw, a.id, a.time}
 }
 
 // array is a one-dimensional array in PostgreSQL's binary format. Each element follows its length.

@@ -42,18 +42,20 @@ SELECT to_json(ARRAY(
 WHERE to_regclass($4) IS NOT NULL`
 
 // findDuplicates is like findSuspects, but also compares the edges $5 and the payloads, and spares the first of equal
-// messages. A row has either the JSON $6 or the bytes $7, so it looks for both. A message whose own row $8 exists is left to
-// [commitBatch], which may need it as the newest row. IS TRUE keeps the server from choosing a user's index.
+// messages. A row has either the JSON $6 or the bytes $7, so it looks for both. A message whose own row still has
+// the key ($9, $8) is left to [commitBatch], which may need it as the newest row.
+// IS TRUE keeps the server from choosing a user's index.
 const findDuplicates = `
 SELECT to_json(ARRAY(
 	SELECT DISTINCT seq FROM (
 		SELECT *, ` + subjectKey + ` AS subject_key, ` + idKey + ` AS id_key, ` + contentKey + ` AS content_key, ` + edgeKey + ` AS edge_key,
 			` + messageID + ` AS message_id, min(seq) OVER (PARTITION BY edge, subject, ` + messageID + `, data, raw) AS first
-		FROM unnest($1::bigint[], $2::text[], $3::jsonb[], $5::text[], $6::jsonb[], $7::bytea[], $8::uuid[]) batch(seq, subject, headers, edge, parsed, bytes, id),
+		FROM unnest($1::bigint[], $2::text[], $3::jsonb[], $5::text[], $6::jsonb[], $7::bytea[], $8::uuid[], $9::timestamptz[])
+				batch(seq, subject, headers, edge, parsed, bytes, id, time),
 			LATERAL (VALUES (parsed, NULL::bytea), (NULL, bytes)) payload(data, raw)
 		WHERE data IS NOT NULL OR raw IS NOT NULL) m
 	WHERE seq > first OR (` + sameID + ` AND ` + contentKey + ` = m.content_key` + sameEdge + `
-		AND (id <> m.id AND subject = m.subject AND ` + messageID + ` = m.message_id AND (raw = m.raw OR raw IS NULL AND data = m.data)) IS TRUE LIMIT 1)
+		AND ((r.time, r.id) <> (m.time, m.id) AND subject = m.subject AND ` + messageID + ` = m.message_id AND (raw = m.raw OR raw IS NULL AND data = m.data)) IS TRUE LIMIT 1)
 	ORDER BY seq))
 WHERE to_regclass($4) IS NOT NULL`
 

@@ -116,6 +116,18 @@ func testLateDeduplication(f fixture) {
 	f.sql("SELECT kind FROM petiole_sink_events WHERE name = 'years'", "refill\nmissing")
 }
 
+// The table's key no longer finds a row whose time was edited.
+func testEditedTime(f fixture) {
+	for _, across := range []bool{false, true} {
+		w := f.writer(Options{Table: fmt.Sprint("edited_", across), Deduplicate: true, AcrossEdges: across})
+		rows := []sink.Row{sale(1, "a", "1"), sale(2, "b", "1")}
+		must(f, w.openAndWrite(rows...))
+		f.sql("UPDATE "+w.options.Table+" SET time = time - interval '1 day' WHERE seq = 1", "")
+		must(f, w.write(rows...))
+		f.wantRows(w, "1 2")
+	}
+}
+
 // A duplicate meets no constraint, and is found although the table has refused the first payload.
 func testRefusedDuplicates(f fixture) {
 	w := f.writer(Options{Table: "strict", Deduplicate: true})

@@ -41,6 +41,7 @@ func TestServer(t *testing.T) {
 		{"partitions", testPartitions},
 		{"duplicates", testDuplicates},
 		{"late deduplication", testLateDeduplication},
+		{"edited time", testEditedTime},
 		{"refused duplicates", testRefusedDuplicates},
 		{"index remedies", testIndexRemedies},
 		{"index build", testIndexBuild},
