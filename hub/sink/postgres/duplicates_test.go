@@ -198,6 +198,20 @@ func testIndexBuild(f fixture) {
 	f.sql("SELECT tablename, indexname FROM pg_indexes WHERE indexname ~ '^(busy|idle)_dedup' ORDER BY 1", "busy|busy_deduplicate1\nidle|busy_deduplicate")
 }
 
+// A trigger refuses the build if any time limit of this server is in force.
+func testIndexTimeLimits(f fixture) {
+	const limits = `FROM pg_settings WHERE name ~ '^(statement|lock|transaction)_timeout$'`
+	w := f.writer(Options{Table: "limited", Deduplicate: true})
+	must(f, w.prepare(w.ctx))
+	must(f, w.conn.Exec(w.ctx, "SELECT set_config(name, '1h', false) "+limits).Close())
+	f.sql(`CREATE FUNCTION unlimited() RETURNS event_trigger LANGUAGE plpgsql AS $$
+		BEGIN ASSERT (SELECT bool_and(setting = '0') `+limits+`); END $$;
+		CREATE EVENT TRIGGER unlimited ON ddl_command_end WHEN TAG IN ('CREATE INDEX') EXECUTE FUNCTION unlimited()`, "")
+	defer f.sql("DROP EVENT TRIGGER unlimited", "")
+	must(f, w.findIndex(w.ctx))
+	must(f, w.open())
+}
+
 // Many rows share an ID, and the statistics say that the table is empty. A search still reads few entries.
 func testSearchCost(f fixture) {
 	w := f.writer(Options{Table: "reused", Deduplicate: true})

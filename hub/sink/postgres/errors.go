@@ -230,6 +230,10 @@ func (t *Table) remedy(err error) string {
 		return t.expand("add the partition, or one for all such rows: CREATE TABLE other_times PARTITION OF {table} DEFAULT")
 	case blamesRow(err) && !connecting:
 		return "see the database's log, and change the table's constraint, default, trigger or partitions; only if that message is wrong, delete it from the stream"
+	case hasState(err, lockNotAvailable):
+		return "look for locks in pg_stat_activity, or raise the user's lock_timeout"
+	case hasState(err, transactionTimeout):
+		return "the sink tries fewer rows; if this lasts, raise the user's transaction_timeout, and look for locks in pg_stat_activity"
 	case hasState(err, "") && timedOut(err):
 		return "the sink tries fewer rows; if this lasts, raise the user's statement_timeout, and look for locks in pg_stat_activity"
 	case hasState(err, ""):

@@ -27,8 +27,11 @@ FROM pg_class t LEFT JOIN LATERAL (
 	ORDER BY indisvalid DESC LIMIT 1) found ON true
 WHERE t.oid = $1::regclass`
 
-// beforeBuild makes nodes take turns. Its lock does not block readers.
-const beforeBuild = `SET LOCAL statement_timeout = 0; LOCK {table} IN SHARE ROW EXCLUSIVE MODE; `
+// beforeBuild lifts those time limits that the server has, and makes nodes take turns. Its lock does not block readers.
+const beforeBuild = `
+SET LOCAL statement_timeout = 0;
+SELECT set_config(name, '0', true) FROM pg_settings WHERE name IN ('lock_timeout', 'transaction_timeout');
+LOCK {table} IN SHARE ROW EXCLUSIVE MODE; `
 
 // buildPatience is how long Open waits for a build, before it tells the operator.
 const buildPatience = 3 * time.Second

@@ -45,6 +45,7 @@ func TestServer(t *testing.T) {
 		{"refused duplicates", testRefusedDuplicates},
 		{"index remedies", testIndexRemedies},
 		{"index build", testIndexBuild},
+		{"index time limits", testIndexTimeLimits},
 		{"search cost", testSearchCost},
 		{"quotes", testQuotes},
 		{"sessions", testSessions},
