@@ -18,7 +18,7 @@ const bookLag = 10 * time.Second
 // The digests of a position that covers no periods yet.
 const (
 	newPosition = "new" // the sink fills the destination from the stream's start
-	oldPosition = "old" // a release without periods has written it
+	OldPosition = "old" // a release without periods has written it
 )
 
 // coverage ties the periods to a position. Releases before 0.6 drop it.
@@ -57,7 +57,7 @@ func (p *Position) beginCoverage(existed bool, now time.Time) {
 		return
 	}
 	if c.Digest = newPosition; existed {
-		c.Digest = oldPosition
+		c.Digest = OldPosition
 	}
 	if p.Missed+p.State.Before.Count > 0 || hasKind(p.State.Latest, Missing) {
 		c.doubt(now)

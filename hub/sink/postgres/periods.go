@@ -96,7 +96,15 @@ func (t *Table) preparePeriods(ctx context.Context) error {
 	if _, err := t.query(ctx, &allowed, `SELECT to_json(has_schema_privilege($1::text, 'CREATE'))`, t.schema); err != nil {
 		return err
 	}
+	publication, err := t.unpreparedPublication(ctx)
+	if err != nil {
+		return err
+	}
 	create := strings.Join(t.createPeriods(), "; ")
+	if publication != "" {
+		return fmt.Errorf("%w: their new table would stop the subscribers of publication %s; first at each subscriber, run %s; "+
+			"then in the sink's database, run %[3]s; %s", sink.ErrNoPeriods, quoteName(publication), create, t.grantPeriods())
+	}
 	if !allowed {
 		return fmt.Errorf("%w: its user may not create their table; run %s; %s", sink.ErrNoPeriods, create, t.grantPeriods())
 	}

@@ -89,3 +89,37 @@ func testRefusedPeriods(f fixture) {
 	f.sql("ALTER TABLE tight.petiole_periods DROP reason", "")
 	refused("reason text")
 }
+
+// Only an upgrade under a publication that takes new tables withholds the periods.
+func testPublishedPeriods(f fixture) {
+	all := sink.Periods{"ely": {{State: book.Waiting}}}
+	for i, c := range []struct {
+		published, digest string
+		withheld          bool
+	}{
+		{"ALL TABLES", "", true},
+		{"ALL TABLES", sink.OldPosition, true},
+		{"TABLES IN SCHEMA {schema}", sink.OldPosition, true},
+		{"ALL TABLES", "new", false},
+		{"TABLES IN SCHEMA public", sink.OldPosition, false},
+		{"TABLE {schema}.sales", sink.OldPosition, false},
+	} {
+		schema := fmt.Sprint("published_", i)
+		f.sql("CREATE SCHEMA "+schema+" AUTHORIZATION "+pgtest.User, "")
+		w := f.writer(Options{Schema: schema, Table: "sales"})
+		must(f, w.open())
+		w.position.State.Periods.Digest = c.digest
+		must(f, w.write(row(1, "1")))
+		f.sql("SET client_min_messages = error; CREATE PUBLICATION reports FOR "+strings.ReplaceAll(c.published, "{schema}", schema), "")
+		if c.withheld {
+			err := w.writePeriods(all, "ely")
+			wantError(f, err, sink.ErrNoPeriods.Error(), `"reports"; first at each subscriber, run CREATE TABLE`)
+			f.sql("SELECT to_regclass('"+schema+".petiole_periods')", "")
+			must(f, w.write(row(2, "2")))
+			_, remedy, _ := strings.Cut(fmt.Sprint(err), "database, run ")
+			f.sql(remedy, "")
+		}
+		must(f, w.writePeriods(all, "ely"))
+		f.sql("SET client_min_messages = error; DROP PUBLICATION reports; DROP SCHEMA "+schema+" CASCADE", "")
+	}
+}

@@ -52,6 +52,7 @@ func TestServer(t *testing.T) {
 		{"rights", testRights},
 		{"periods", testPeriods},
 		{"refused periods", testRefusedPeriods},
+		{"published periods", testPublishedPeriods},
 		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"repairs", testRepairs},
