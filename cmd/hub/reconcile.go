@@ -14,6 +14,7 @@ import (
 	"petiole/hub/commands/reconcile"
 	"petiole/internal/app"
 	"petiole/internal/cli"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/input"
@@ -81,7 +82,7 @@ func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 		return usage("--by day takes at most %s: ask for each year separately", fleet.Span(maxSplit))
 	}
 	if cmd.Flags().Changed("close") {
-		return o.close(cmd, f)
+		return o.close(cmd, f, view.zone)
 	}
 	if view.Report, err = o.await(cmd, f, time.Duration(o.wait)); err != nil {
 		return err
@@ -224,7 +225,7 @@ func verdict(r *book.Report) error {
 	return nil
 }
 
-func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags) error {
+func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Location) error {
 	var done reconcile.CloseResult
 	if err := askHub(cmd, f, reconcile.CloseCommand, reconcile.CloseRequest{Request: o.Request, Reason: o.reason}, &done); err != nil {
 		return err
@@ -256,6 +257,10 @@ func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags) error {
 		text += ", and " + rest
 	case done.Gaps == 0 && len(done.Elsewhere) == 0:
 		text += ": this period has none. --day or --from names another"
+	}
+	short := func(t time.Time) string { return shortTime(t, time.Now().In(zone)) }
+	for _, g := range done.LeftOpen {
+		text += fmt.Sprintf("\nleft open: %s %s to %s", escape.Line(g.Edge), short(g.Since), short(g.Until))
 	}
 	_, err := fmt.Fprintln(cmd.OutOrStdout(), text)
 	return err

@@ -16,7 +16,10 @@ import (
 	"petiole/internal/fleet/book"
 )
 
-const minuteLayout = "2006-01-02 15:04"
+const (
+	minuteLayout = "2006-01-02 15:04"
+	shortLayout  = "01-02 15:04"
+)
 
 // maxPeriods is how many periods of one state a block lists. Open gaps have no limit, because --close takes them all.
 const maxPeriods = 12
@@ -173,14 +176,17 @@ func (v *periodView) zoneName() string {
 }
 
 // short formats a time, with its year only if the range does not tell that.
-func (v *periodView) short(t time.Time) string {
+func (v *periodView) short(t time.Time) string { return shortTime(t, v.Until.In(v.zone)) }
+
+// shortTime formats t in the zone of near, and without its year if they are close.
+func shortTime(t, near time.Time) string {
 	switch {
 	case t.IsZero():
 		return "-"
-	case t.Sub(v.Until).Abs() > 180*24*time.Hour:
-		return t.In(v.zone).Format(minuteLayout)
+	case t.Sub(near).Abs() > 180*24*time.Hour:
+		return t.In(near.Location()).Format(minuteLayout)
 	}
-	return t.In(v.zone).Format("01-02 15:04")
+	return t.In(near.Location()).Format(shortLayout)
 }
 
 func missingText(p *book.Period) string {

@@ -89,6 +89,8 @@ func (o *oneShop) want(want string) {
 
 func TestPeriodsFollowTheBooks(t *testing.T) {
 	dead, filled := finding(2, 4, book.Gap, book.Replaced), finding(2, 4, book.Complete, book.Replaced)
+	counted := finding(2, 4, book.Gap, book.Replaced)
+	counted.Missing = new(uint64(5))
 	for name, run := range map[string]func(o *oneShop){
 		"final time outlasts a restore of the hub": func(o *oneShop) {
 			o.at(5, "complete 5 waiting", marked("pc", 5))
@@ -214,6 +216,26 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.sheet = o.verified()
 			o.want("waiting")
 			o.at(5, "complete 5 waiting", marked("pc", 5))
+		},
+		"lost rows hide no gap of the books": func(o *oneShop) {
+			o.lose(loss{Time: hour(6), Rows: true})
+			o.at(7, "gap:sink_missing 2 gap:edge_replaced=5 4 gap:sink_missing 6 complete 7 waiting", marked("pc", 7, counted))
+			o.at(8, "gap:sink_missing 2 gap:edge_replaced=5 4 closed:sink_missing 6 complete 8 waiting", signedAt(8, marked("pc", 8, counted), hours(4, 6)))
+			o.at(9, "gap:sink_missing 2 gap:sink_gap=5 4 closed:sink_missing 6 complete 9 waiting", marked("pc", 9, filled))
+		},
+		"lost rows hide no gap that the books have forgotten": func(o *oneShop) {
+			o.at(5, "complete 2 gap:edge_replaced=5 4 complete 5 waiting", marked("pc", 5, counted))
+			o.lose(loss{Time: hour(6), Rows: true})
+			o.at(7, "gap:sink_missing 2 gap:edge_replaced=5 4 gap:sink_missing 6 complete 7 waiting", marked("pc", 7))
+		},
+		"missed messages hide no gap of the books": func(o *oneShop) {
+			o.lose(loss{Time: hour(6), Count: 9})
+			o.at(7, "gap:sink_gap=9 2 gap:edge_replaced 4 gap:sink_gap=9 6 complete 7 waiting", marked("pc", 7, counted))
+		},
+		"a gap of the books hides no missed messages": func(o *oneShop) {
+			o.at(2, "complete 2 waiting", marked("pc", 2))
+			o.lose(loss{Time: hour(3), Count: 9})
+			o.at(5, "complete 2 gap:sink_gap 3 gap:edge_replaced=5 4 complete 5 waiting", marked("pc", 5, counted))
 		},
 		"a signature for unknown time lasts until the next refill": func(o *oneShop) {
 			signed := func(through int) book.Statement {

@@ -44,7 +44,10 @@ func arrived(p book.Period) bool { return p.State == book.Complete || p.State ==
 
 func signedGap(p book.Period) bool { return p.Cause != "" && !p.At.IsZero() }
 
-func ofSink(c book.Cause) bool { return c == book.SinkGap || c == book.SinkMissing }
+// lostBeforeSink reports whether p is an open gap that has come from the books.
+func lostBeforeSink(p book.Period) bool {
+	return p.State == book.Gap && !p.Cause.OfSink() && p.Cause != book.Unrecorded
+}
 
 // rewrite cuts all time at the ends of l's periods and of others, and lets decide give each piece its state.
 // Two gaps with equal counts stay apart, because counts are compared by identity.
@@ -99,7 +102,7 @@ func (l timeline) expire(confirmed time.Time) timeline {
 // withoutLosses drops the sink's own gaps, and the signatures for unknown time. The books keep those that still hold.
 func (l timeline) withoutLosses() timeline {
 	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
-		if ofSink(p.Cause) || p.Cause == book.Unproven {
+		if p.Cause.OfSink() || p.Cause == book.Unproven {
 			return book.Period{State: book.Waiting}
 		}
 		return p
@@ -125,6 +128,9 @@ func (l timeline) lose(x loss) timeline {
 		gap.Cause, gap.Missing = book.SinkMissing, nil
 	}
 	return l.rewrite(func(t time.Time, p book.Period) book.Period {
+		if x.Rows && lostBeforeSink(p) { // a gap over all time must not hide it
+			return p
+		}
 		unproven := p.State == book.Waiting || p.State == book.Closed && p.Cause == "" || recentGap(p) && p.Cause != book.SinkMissing
 		if t.Before(x.Time) && (x.Rows || unproven) {
 			return gap
@@ -163,8 +169,10 @@ func (l timeline) follow(e *evidence, lost time.Time) timeline {
 		case gap.State != book.Complete && e.periods == nil:
 			next = gap
 		case gap.State != book.Complete:
-			next = overlay(gap, said)
+			next = e.overlay(gap, said)
 		case !lost.After(old.Since), old.Cause == book.Unrecorded:
+		case said.State == book.Gap && old.State == book.Gap && old.Missing == nil:
+			next.Missing = nil // see overlay
 		// In the other cases, the messages that have filled a gap may be among those that the sink has missed.
 		case old.State == book.Gap && (arrived(said) || said.State == book.Waiting) && t.Before(lost):
 			next = book.Period{State: book.Gap, Cause: book.SinkGap, Missing: old.Missing}
@@ -178,9 +186,18 @@ func (l timeline) follow(e *evidence, lost time.Time) timeline {
 	}, slices.Concat(e.periods, own, timeline{cutAt(lost)})...)
 }
 
-// overlay returns the state of a gap that only the destination knows. It keeps the cause, or the gap would be forgotten.
-func overlay(gap, said book.Period) book.Period {
+// overlay returns the state of a gap that only the destination knows.
+//
+// A gap of the books shows through a wider one of the sink, and [timeline.follow] reopens the latter when the former
+// is filled. Any other gap keeps its cause, or it would be forgotten.
+func (e *evidence) overlay(gap, said book.Period) book.Period {
+	beside := func(p book.Period) bool { return p.State != book.Gap && p.Overlaps(gap.Interval) }
 	switch {
+	case said.State == book.Gap && gap.Cause.OfSink() && slices.ContainsFunc(e.periods, beside):
+		if gap.Cause == book.SinkGap { // the messages that the sink has missed may be of this time too
+			said.Missing = nil
+		}
+		return said
 	case said.State == book.Gap:
 		return book.Period{State: book.Gap, Cause: gap.Cause}
 	case signedGap(said):
@@ -211,7 +228,7 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
 			continue
 		}
 		f := book.Finding{Period: p, Found: fleet.Later(p.Since, p.Until)}
-		if ofSink(p.Cause) {
+		if p.Cause.OfSink() {
 			f.Found = fleet.Later(f.Found, lost)
 		}
 		if p.State != book.Gap {

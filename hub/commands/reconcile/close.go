@@ -34,6 +34,14 @@ type CloseResult struct {
 	Endless bool `json:"endless,omitempty"`
 	// Elsewhere names the other clusters that have further periods to close, or have not answered.
 	Elsewhere []string `json:"other_clusters,omitempty"`
+	// LeftOpen has the gaps that lie within a closed one, but outside the requested period.
+	LeftOpen []OpenGap `json:"left_open,omitempty"`
+}
+
+// OpenGap is a gap that a closure has spared.
+type OpenGap struct {
+	book.Name
+	book.Interval
 }
 
 // ErrNoMatch says that a request selects no edge.
@@ -65,6 +73,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	c := closer{
 		signature: book.Signature{By: login(admin.CallerOf(ctx)), At: r.Time, Reason: req.Reason},
 		books:     map[book.Name][]book.Statement{}, gaps: map[book.Name][]book.Interval{}, elsewhere: map[string]bool{},
+		sinkGaps: s.sinkGaps(ctx, req.Request),
 	}
 	for _, statements := range groups {
 		c.books[statements[0].Name] = statements
@@ -91,12 +100,33 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	return &c.CloseResult, nil
 }
 
+// sinkGaps returns the losses of all sinks, at any time. A closure is kept in the stream's book, so it reaches them all.
+func (s *Service) sinkGaps(ctx context.Context, req book.Request) map[book.Name][]book.Period {
+	if s.Sinks == nil {
+		return nil
+	}
+	gaps := map[book.Name][]book.Period{}
+	blocks, _ := s.Sinks(ctx, book.Request{Pattern: req.Pattern, Stream: req.Stream})
+	for _, b := range blocks {
+		for _, shop := range b.Shops {
+			name := book.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}
+			for _, p := range shop.Periods {
+				if p.Cause.OfSink() {
+					gaps[name] = append(gaps[name], p)
+				}
+			}
+		}
+	}
+	return gaps
+}
+
 // closer collects the closures of one request.
 type closer struct {
 	CloseResult
 	signature book.Signature
 	books     map[book.Name][]book.Statement
 	gaps      map[book.Name][]book.Interval // those that are counted; several sinks may list one
+	sinkGaps  map[book.Name][]book.Period
 	closings  []book.Closing
 	elsewhere map[string]bool
 }
@@ -105,6 +135,9 @@ type closer struct {
 func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, pattern string) {
 	statements := c.books[name]
 	atHub := book.Periods(statements)
+	unlisted := slices.DeleteFunc(slices.Concat(atHub, c.sinkGaps[name]), func(p book.Period) bool {
+		return p.State != book.Gap || p.Overlaps(r.Interval)
+	})
 	var closures []book.Closure
 	for _, p := range listed {
 		if p.State == book.Unknown && pattern != "" && !p.Until.IsZero() && p.Overlaps(r.Interval) {
@@ -115,7 +148,8 @@ func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, patte
 		}
 		closures = append(closures, book.Closure{Interval: p.Interval})
 		for _, whole := range atHub { // a sink lists only the part that its rows lack
-			if whole.State == book.Gap && whole.Overlaps(p.Interval) && whole.Interval != p.Interval {
+			requested := whole.State == book.Gap && whole.Overlaps(r.Interval)
+			if requested && whole.Overlaps(p.Interval) && whole.Interval != p.Interval {
 				closures = append(closures, book.Closure{Interval: whole.Interval})
 			}
 		}
@@ -129,12 +163,12 @@ func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, patte
 		c.elsewhere[statements[0].Cluster] = true
 	case len(statements) > 0 || len(r.Silent) == 0:
 		for _, closure := range closures {
-			c.take(name, closure)
+			c.take(name, closure, unlisted)
 		}
 	}
 }
 
-func (c *closer) take(name book.Name, closure book.Closure) {
+func (c *closer) take(name book.Name, closure book.Closure, unlisted []book.Period) {
 	closure.Signature = c.signature
 	closing := book.Closing{Name: name, Closure: closure}
 	gap := !closure.Waiting && !closure.Unknown
@@ -148,9 +182,32 @@ func (c *closer) take(name book.Name, closure book.Closure) {
 	case !slices.ContainsFunc(c.gaps[name], closure.Overlaps):
 		c.Gaps++
 	}
-	if c.closings = append(c.closings, closing); gap {
-		c.gaps[name], c.Endless = append(c.gaps[name], closure.Interval), c.Endless || closure.Until.IsZero()
+	if !gap {
+		c.closings = append(c.closings, closing)
+		return
 	}
+	c.gaps[name] = append(c.gaps[name], closure.Interval)
+	for _, part := range c.spare(name, closure.Interval, unlisted) {
+		closing.Interval = part
+		c.closings = append(c.closings, closing)
+		c.Endless = c.Endless || part.Until.IsZero()
+	}
+}
+
+// spare cuts an interval around the gaps that the signer has not seen, and records those.
+func (c *closer) spare(name book.Name, whole book.Interval, unlisted []book.Period) []book.Interval {
+	parts := []book.Interval{whole}
+	for _, p := range unlisted {
+		if open := (OpenGap{name, p.Interval}); p.Overlaps(whole) && !slices.Contains(c.LeftOpen, open) {
+			c.LeftOpen = append(c.LeftOpen, open)
+		}
+		var rest []book.Interval
+		for _, part := range parts {
+			rest = append(rest, part.Without(p.Interval)...)
+		}
+		parts = rest
+	}
+	return parts
 }
 
 // login names the caller in a signature.

@@ -23,3 +23,27 @@ func TestUnknownTimeIsClosedOnlyWithAPattern(t *testing.T) {
 		}
 	}
 }
+
+func TestClosureSparesUnlistedGaps(t *testing.T) {
+	hours := func(since, until int) book.Interval {
+		return book.Interval{Since: time.Date(2027, 1, 2, since, 0, 0, 0, time.UTC), Until: time.Date(2027, 1, 2, until, 0, 0, 0, time.UTC)}
+	}
+	gap := func(since, until int) book.Period { return book.Period{Interval: hours(since, until), State: book.Gap} }
+	name := book.Name{Edge: "leeds"}
+	c := closer{
+		books:    map[book.Name][]book.Statement{name: {{Findings: []book.Finding{{Period: gap(2, 3)}, {Period: gap(8, 12)}, {Period: gap(14, 15)}}}}},
+		sinkGaps: map[book.Name][]book.Period{name: {gap(1, 10), gap(5, 6)}},
+		gaps:     map[book.Name][]book.Interval{},
+	}
+	c.add(name, []book.Period{gap(1, 10)}, &book.Report{Interval: hours(7, 9)}, "")
+	var closed []book.Interval
+	for _, closing := range c.closings {
+		closed = append(closed, closing.Interval)
+	}
+	if want := []book.Interval{hours(1, 2), hours(3, 5), hours(6, 10), hours(8, 12)}; !slices.Equal(closed, want) {
+		t.Errorf("closed %v, want %v", closed, want)
+	}
+	if want := []OpenGap{{name, hours(2, 3)}, {name, hours(5, 6)}}; !slices.Equal(c.LeftOpen, want) || c.Gaps != 1 {
+		t.Errorf("got %+v, want 1 gap and %v", c.CloseResult, want)
+	}
+}

@@ -74,6 +74,9 @@ func (c Cause) Family() Cause {
 	return c
 }
 
+// OfSink reports whether the loss has happened after the stream, so that no book has it.
+func (c Cause) OfSink() bool { return c == SinkGap || c == SinkMissing }
+
 // alarms reports whether a gap needs an alarm of its own. The others have one already.
 func (c Cause) alarms() bool {
 	return c != Clock && c != ExportEnded && c != Uncounted && c != ReusedID && c != causeOf(fleet.HubDamaged)

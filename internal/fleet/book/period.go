@@ -28,6 +28,20 @@ func (v Interval) Within(o Interval) Interval {
 	return Interval{fleet.Later(v.Since, o.Since), v.Until}
 }
 
+// Without returns the parts of v that lie outside o.
+func (v Interval) Without(o Interval) (parts []Interval) {
+	if !v.Overlaps(o) {
+		return []Interval{v}
+	}
+	if v.Since.Before(o.Since) {
+		parts = append(parts, Interval{v.Since, o.Since})
+	}
+	if !o.Until.IsZero() && v.endsAfter(o.Until) {
+		parts = append(parts, Interval{o.Until, v.Until})
+	}
+	return parts
+}
+
 func (v Interval) endsAfter(t time.Time) bool { return v.Until.IsZero() || v.Until.After(t) }
 
 // join returns the shortest interval that has both.
