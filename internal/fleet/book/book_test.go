@@ -136,6 +136,21 @@ func TestLosses(t *testing.T) {
 		s.stream.Damaged = 9
 		s.step("gap:hub_damaged:9 5 waiting")
 	})
+	scenario(t, "a wrong clock raises the alarm, but hides no loss", func(s *shop, pc *computer) {
+		s.step("complete 1 waiting")
+		pc.row.Mark.Mistimed = s.now
+		s.step("complete 1 gap:clock:0 2 waiting")
+		s.wantAlarm(true)
+		s.closeGaps()
+		s.wantAlarm(false)
+		pc.lose(fleet.Dropped, 2)
+		s.step("complete 1 closed:clock:0 2 gap:dropped:2 3 waiting")
+		pc.row.Mark.Mistimed = s.now
+		s.step("complete 1 closed:clock:0 2 gap:dropped:2 3 gap:clock:0 4 waiting")
+		if alarm := s.Summary().Alarm; alarm.Count != 2 {
+			s.t.Errorf("the alarm is %v", alarm)
+		}
+	})
 	scenario(t, "closed waiting time hides no later gap", func(s *shop, pc *computer) {
 		s.step("complete 1 waiting")
 		pc.cut()

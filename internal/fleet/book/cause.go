@@ -79,5 +79,5 @@ func (c Cause) OfSink() bool { return c == SinkGap || c == SinkMissing }
 
 // alarms reports whether a gap needs an alarm of its own. The others have one already.
 func (c Cause) alarms() bool {
-	return c != Clock && c != ExportEnded && c != Uncounted && c != ReusedID && c != causeOf(fleet.HubDamaged)
+	return c != ExportEnded && c != Uncounted && c != ReusedID && c != causeOf(fleet.HubDamaged)
 }

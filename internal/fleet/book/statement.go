@@ -202,7 +202,7 @@ func (b *Book) Summary() fleet.Completeness {
 	var latest *gap
 	for _, g := range b.openGaps() {
 		open = append(open, g.Finding)
-		if !g.Acked && g.Cause.alarms() && (latest == nil || g.Found.After(latest.Found)) {
+		if !g.Acked && g.Cause.alarms() && (latest == nil || g.outranks(latest)) {
 			latest = g
 		}
 	}
@@ -213,9 +213,19 @@ func (b *Book) Summary() fleet.Completeness {
 	return c
 }
 
+// outranks reports whether the alarm should name g rather than o. A wrong time must not hide a loss.
+func (g *gap) outranks(o *gap) bool {
+	if (g.Cause == Clock) != (o.Cause == Clock) {
+		return o.Cause == Clock
+	}
+	return g.Found.After(o.Found)
+}
+
 func (b *Book) alarm(g *gap) health.Condition {
 	lacks, count, fill := "may lack messages", uint64(0), ""
-	if g.Missing != nil {
+	if g.Cause == Clock {
+		lacks = "lacks nothing, but has messages with a wrong time"
+	} else if g.Missing != nil {
 		lacks, count = "lacks up to "+fleet.Number(*g.Missing)+" of its messages", *g.Missing
 	}
 	if l := b.Line(g.Device); g.Cause == Replaced && (l == nil || l.Below == nil) { // a site gives no farewell
