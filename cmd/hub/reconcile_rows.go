@@ -27,6 +27,20 @@ type periodRow struct {
 	ClosedBy *string     `json:"closed_by"`
 	ClosedAt *time.Time  `json:"closed_at"`
 	Reason   *string     `json:"reason"`
+	Sink     string      `json:"sink,omitempty"` // only if the names are ambiguous
+}
+
+func rowName(b *book.Block) string {
+	return cmp.Or(b.Table, b.Sink, accounts.Label(b.Account, b.Stream))
+}
+
+// ambiguous reports whether the rows of two blocks have the same name.
+func (v *periodView) ambiguous() bool {
+	blocks, names := v.shown(), map[string]bool{}
+	for i := range blocks {
+		names[rowName(&blocks[i])] = true
+	}
+	return len(names) < len(blocks)
 }
 
 // periods yields an edge's periods, whole or by the days of the range.
@@ -60,11 +74,19 @@ func (v *periodView) rows(yield func(periodRow) bool) {
 		}
 		return new(t.In(v.zone))
 	}
+	ambiguous := v.ambiguous()
 	for _, b := range v.shown() {
-		name := cmp.Or(b.Table, b.Sink, accounts.Label(b.Account, b.Stream))
 		for i := range b.Shops {
 			for p := range v.periods(&b.Shops[i]) {
-				if !yield(periodRow{name, b.Shops[i].Edge, local(p.Since), local(p.Until), p.State, sink.OrNull(p.Cause), p.Missing, sink.OrNull(p.By), local(p.At), sink.OrNull(p.Reason)}) {
+				row := periodRow{
+					Name: rowName(&b), Edge: b.Shops[i].Edge, Since: local(p.Since), Until: local(p.Until),
+					State: p.State, Cause: sink.OrNull(p.Cause), Missing: p.Missing,
+					ClosedBy: sink.OrNull(p.By), ClosedAt: local(p.At), Reason: sink.OrNull(p.Reason),
+				}
+				if ambiguous {
+					row.Sink = b.Sink
+				}
+				if !yield(row) {
 					return
 				}
 			}
@@ -95,13 +117,21 @@ func (v *periodView) writeCSV(out io.Writer) error {
 		}
 		return t.Format(time.RFC3339Nano)
 	}
-	_ = w.Write([]string{"name", "edge", "since", "until", "state", "cause", "missing", "closed_by", "closed_at", "reason"}) // w keeps the error
+	header := []string{"name", "edge", "since", "until", "state", "cause", "missing", "closed_by", "closed_at", "reason"}
+	if v.ambiguous() {
+		header = append(header, "sink")
+	}
+	_ = w.Write(header) // w keeps the error
 	for r := range v.rows {
 		var missing string
 		if r.Missing != nil {
 			missing = strconv.FormatUint(*r.Missing, 10)
 		}
-		_ = w.Write([]string{cell(&r.Name), cell(&r.Edge), stamp(r.Since), stamp(r.Until), string(r.State), cell(r.Cause), missing, cell(r.ClosedBy), stamp(r.ClosedAt), cell(r.Reason)})
+		cells := []string{
+			cell(&r.Name), cell(&r.Edge), stamp(r.Since), stamp(r.Until), string(r.State), cell(r.Cause), missing,
+			cell(r.ClosedBy), stamp(r.ClosedAt), cell(r.Reason), cell(&r.Sink),
+		}
+		_ = w.Write(cells[:len(header)])
 	}
 	w.Flush()
 	return w.Error()

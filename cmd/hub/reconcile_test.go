@@ -103,6 +103,17 @@ func TestReconcileSplitsDays(t *testing.T) {
 	}
 }
 
+func TestReconcileTellsEqualTablesApart(t *testing.T) {
+	const want = "name,edge,since,until,state,cause,missing,closed_by,closed_at,reason,sink\n" +
+		"sales,ely,,,waiting,,,,,,books\nsales,ely,,,waiting,,,,,,warehouse\n"
+	v, shops := chainView(), []book.Shop{{Edge: "ely", Periods: []book.Period{{State: book.Waiting}}}}
+	v.Blocks = []book.Block{{Sink: "books", Table: "sales", Shops: shops}, {Sink: "warehouse", Table: "sales", Shops: shops}}
+	var out strings.Builder
+	if err := v.writeCSV(&out); err != nil || out.String() != want {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+}
+
 func TestReconcileExitCodes(t *testing.T) {
 	r := chainView().Report
 	want := func(code int, waits string) {

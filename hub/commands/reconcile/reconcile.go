@@ -156,6 +156,7 @@ func awaitsSite(b book.Block, asked time.Time) bool {
 
 // withSinks puts the blocks of sinks in the place of their streams.
 func withSinks(streams, sinks []book.Block, within book.Interval) []book.Block {
+	distinguish(sinks)
 	for _, stream := range streams {
 		sunk := false
 		for i := range sinks {
@@ -171,6 +172,19 @@ func withSinks(streams, sinks []book.Block, within book.Interval) []book.Block {
 		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Sink, b.Sink))
 	})
 	return sinks
+}
+
+// distinguish adds the sinks' names to equal labels, as of tables in two databases.
+func distinguish(sinks []book.Block) {
+	uses := map[string]int{}
+	for _, b := range sinks {
+		uses[b.Label]++
+	}
+	for i := range sinks {
+		if b := &sinks[i]; uses[b.Label] > 1 {
+			b.Label += " of sink " + b.Sink
+		}
+	}
 }
 
 // completeShops adds the edges that a sink has not written yet, and says what each waits for.
