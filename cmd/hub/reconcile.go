@@ -17,6 +17,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
 	"petiole/internal/retry"
 )
@@ -40,8 +41,8 @@ func reconcileCommand(f *cli.Flags) *cobra.Command {
 or its stream if that has no sink. The period is yesterday, unless flags name another. In
 PATTERN, * is any text. The command lists the edges that are not complete.
 
-A time is a date such as 2027-01-02, a time such as 2027-01-02T08:00:00Z, or now. A date means
-the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is January.
+A time is a date such as 2027-01-02, '2027-01-02 08:00', 2027-01-02T08:00:00Z, or now. A date
+means the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is January.
 
 The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, a cluster
 or a sink does not answer, or nothing matches. Otherwise it is 0.
@@ -73,6 +74,9 @@ func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 	err := o.check(cmd)
 	if err != nil {
 		return err
+	}
+	if tz := plan.UnknownZone(); tz != "" && o.zone == "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "hub: TZ=%.64q is no time zone, so dates and times are in UTC: write it like Europe/London, or give --zone\n", tz)
 	}
 	view := periodView{byDay: o.by != "", all: o.Stream+o.Sink != "", now: time.Now()}
 	if o.Interval, view.zone, err = o.resolve(view.now); err != nil {

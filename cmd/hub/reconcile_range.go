@@ -2,6 +2,8 @@ package main
 
 import (
 	"cmp"
+	"strconv"
+	"strings"
 	"time"
 
 	"petiole/internal/fleet/book"
@@ -19,6 +21,9 @@ const (
 
 // resolve returns the period and its zone. The period has no end if that is "now", which the hub's clock decides.
 func (f rangeFlags) resolve(now time.Time) (v book.Interval, zone *time.Location, err error) {
+	if strings.EqualFold(f.zone, "UTC") {
+		f.zone = "UTC"
+	}
 	if zone, err = time.LoadLocation(cmp.Or(f.zone, "Local")); err != nil {
 		return v, nil, usage("--zone %.64q is no time zone: write it like Europe/London, America/New_York or UTC", f.zone)
 	}
@@ -56,10 +61,36 @@ func parseTime(flag, text string, now time.Time) (time.Time, error) {
 	if t, err := time.Parse(time.RFC3339, text); err == nil && t.Year() >= 1970 {
 		return t, nil
 	}
+	if t, ok := parseLocal(text, now); ok {
+		return t, nil
+	}
 	if text == "now" {
 		return now, nil
 	}
-	return time.Time{}, usage("--%s %.64q is no time: write it like %s or %s, or say now", flag, text, now.Format(time.DateOnly), now.Truncate(time.Hour).Format(time.RFC3339))
+	return time.Time{}, usage("--%s %.64q is no time: write it like %s, '%s' or %s, or say now",
+		flag, text, now.Format(time.DateOnly), now.Format(minuteLayout), now.Truncate(time.Hour).Format(time.RFC3339))
+}
+
+// parseLocal reads a time as the command prints it, in the zone of now. One without a year is the latest up to tomorrow.
+func parseLocal(text string, now time.Time) (time.Time, bool) {
+	zone := now.Location()
+	for _, layout := range []string{minuteLayout, time.DateTime} {
+		n := min(len(text), len(layout))
+		t, err := time.ParseInLocation(layout, text[:n], zone)
+		suffix := text[n:]
+		inZone := suffix == "" || suffix == " "+zone.String() || suffix == t.Format(" MST")
+		if err == nil && inZone {
+			return t, t.Year() >= 1970
+		}
+	}
+	limit := midnight(now, 2)
+	for _, year := range []int{limit.Year(), limit.Year() - 1} {
+		t, err := time.ParseInLocation(minuteLayout, strconv.Itoa(year)+"-"+text, zone)
+		if err == nil && t.Before(limit) {
+			return t, true
+		}
+	}
+	return time.Time{}, false
 }
 
 // parseDay returns the start of a day in the zone of now.

@@ -21,6 +21,10 @@ func TestRanges(t *testing.T) {
 		{zone: "America/Santiago", day: "2026-09-06"}:       "09-06 04:00 23h0m0s", // it has no 00:00
 		{zone: "America/Havana", day: "2026-11-01"}:         "11-01 04:00 25h0m0s", // it has two
 		{zone: "UTC", from: "2026-12-01", to: "2027-01-01"}: "12-01 00:00 744h0m0s",
+
+		{zone: "utc", from: "2026-12-01 08:15", to: "2026-12-01 09:00:30"}:                    "12-01 08:15 45m30s",
+		{zone: "CET", from: "12-31 08:15", to: "01-03 00:00"}:                                 "12-31 07:15 63h45m0s",
+		{zone: "Asia/Tokyo", from: "2026-12-01 09:00 JST", to: "2026-12-01 10:00 Asia/Tokyo"}: "12-01 00:00 1h0m0s",
 	} {
 		v, _, err := f.resolve(now)
 		if got := fmt.Sprint(v.Since.UTC().Format("01-02 15:04 "), v.Until.Sub(v.Since)); err != nil || got != want {
