@@ -166,6 +166,7 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 	conns := h.conns()
 	list := make([]fleet.Edge, len(conns))
 	for i, c := range conns {
+		<-c.Ready() // the welcome follows the registration at once; without its features, the edge would seem older than 0.4
 		e := &list[i]
 		*e = c.describe(now)
 		e.Online = true
