@@ -265,7 +265,7 @@ func (v *periodView) remedy(x *exception) string {
 	case x.State == book.Waiting, x.State == book.Unknown:
 		return ""
 	case x.Cause == book.EdgesMissing:
-		return "the site was restored, or exports other streams now. Let the missing edges join it again if they still sell, and " + orClose
+		return "the site was restored or replaced, or exports other streams now. Let the missing edges join it again if they still sell, and " + orClose
 	case x.shop.Site && x.Cause != book.SinkGap && x.Cause != book.SinkMissing && x.Cause != book.Unrecorded:
 		return "if the site has edges and this command lists the gap there too, fill or close it there. Otherwise see `hub edges show NAME` here. " + reenter
 	case x.Cause == book.Replaced:

@@ -42,7 +42,7 @@ func (l *Line) withdraws(a *answer) bool {
 // takeBasis follows a site's answer, just before that becomes a mark.
 func (b *Book) takeBasis(now time.Time, l *Line, a *answer) {
 	if l.Below == nil {
-		l.Below = &below{}
+		l.Below = &below{Books: b.booksBefore(l)}
 		if a.basis.Trimmed && l.Since.Before(a.asked) { // no ledger has counted what was gone before the export began
 			trimmed := Period{Interval: Interval{l.Since, a.asked}, State: Unknown, Cause: Trimmed}
 			l.Below.Findings = []Finding{{Period: trimmed, Found: b.foundAt(now)}}
@@ -63,6 +63,16 @@ func (b *Book) takeBasis(now time.Time, l *Line, a *answer) {
 	if a.through.After(l.through()) { // the site deletes only books that have never answered
 		b.countBooks(now, l, a.basis.Books)
 	}
+}
+
+// booksBefore returns for how many edges the site had to answer before l's computer. Those may still be selling.
+func (b *Book) booksBefore(l *Line) int {
+	for _, earlier := range slices.Backward(b.Lines[:slices.Index(b.Lines, l)]) {
+		if earlier.Below != nil {
+			return earlier.Below.Books
+		}
+	}
+	return 0
 }
 
 // expectFrom records that the site has got further messages for the time from since, at some moment after arrived.

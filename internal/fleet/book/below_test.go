@@ -173,6 +173,27 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 	})
 }
 
+func TestSuccessorAnswersForAsManyEdges(t *testing.T) {
+	second := Supply{Statements: []Statement{{Marks: map[string]time.Time{"second": start.Add(day)}}}}
+	swap := func(x *tiers) {
+		x.more = second
+		x.step("complete 1 waiting")
+		x.site.cut()
+		x.site = x.site.replace(0)
+		x.site.Site = true
+	}
+	tierScenario(t, "all edges join again", func(x *tiers) {
+		swap(x)
+		x.step("complete 1 gap:edge_replaced 1 waiting")
+	})
+	tierScenario(t, "one is forgotten", func(x *tiers) {
+		swap(x)
+		x.more = Supply{}
+		x.step("complete 1 gap:edges_missing 2 waiting")
+		x.step("complete 1 gap:edges_missing 3 waiting")
+	})
+}
+
 func TestCondensingImprovesNoTime(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	var list []Finding
