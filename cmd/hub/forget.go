@@ -16,7 +16,8 @@ needs attention. If several edges share a name, NAME may be the device key. The 
 messages stay at the hub. Its access is not revoked: if it reconnects, it is listed again.
 
 The command also ends the alarm of a copied store, or of a name that conflicts, until that
-machine dials again. A revoked or replaced device that still dials raises no further alarm.`,
+machine dials again. A revoked, replaced or unknown device that still dials raises no further
+alarm, and no period waits for it.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done struct{}

@@ -1,24 +1,26 @@
 package devices
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/health"
 )
 
 // Stray is a machine that has an edge's key, and cannot deliver its messages. It may dial only once an
 // hour. So the registry remembers it, for all nodes and through restarts.
 type Stray struct {
-	Code    health.Code `json:"code"` // RefusedDeviceRuns, NameConflict or StoreCopied
+	Code    health.Code `json:"code"` // RefusedDeviceRuns, NameConflict, StoreCopied, or StrangerRefused if it is forgotten
 	Key     string      `json:"edge_id"`
 	Name    string      `json:"name"` // in a conflict, the one that the machine claims
 	Addr    string      `json:"addr,omitempty"`
 	Version string      `json:"version,omitempty"`
 	First   time.Time   `json:"first,omitzero"`
 	Last    time.Time   `json:"last,omitzero"`
-	// Forgotten says that the operator has given up a revoked or replaced device. It raises no more alarms.
+	// Forgotten says that the operator has given up a revoked, replaced or unknown device. It raises no more alarms.
 	Forgotten bool `json:"forgotten,omitempty"`
 }
 
@@ -69,7 +71,10 @@ func (s *state) dropStrays(matches func(Stray) bool) (changes []Entry) {
 }
 
 func (s *state) dropEndedStrays(now time.Time) []Entry {
-	return s.dropStrays(func(m Stray) bool { return !m.runs(now) && (!m.Forgotten || s.names[m.Key] == "") })
+	return s.dropStrays(func(m Stray) bool {
+		staysForgotten := m.Forgotten && (s.names[m.Key] != "" || m.Code == health.StrangerRefused)
+		return !m.runs(now) && !staysForgotten
+	})
 }
 
 // dropMendedStrays ends the alarms that a join mends. Other copies of that key are still refused.
@@ -100,6 +105,22 @@ func (r *Registry) Strays() (running []Stray, forgotten []string) {
 // NameOf returns the name of the edge that has or had a device key, or "".
 func (r *Registry) NameOf(key string) string { return r.state.Load().names[key] }
 
+// Strangers returns those of the refused edges that the hub does not know, and that the operator has not forgotten.
+// Their names are unverified.
+func (r *Registry) Strangers(refused []fleet.Edge) (list []Stray) {
+	_, forgotten := r.Strays()
+	seen := map[string]bool{} // each node of a cluster lists its own refusals
+	for i := range refused {
+		e := &refused[i]
+		unknown := !e.BadLogin && r.NameOf(e.ID) == ""
+		if unknown && !seen[e.ID] && !slices.Contains(forgotten, e.ID) {
+			seen[e.ID] = true
+			list = append(list, Stray{Code: health.StrangerRefused, Key: e.ID, Name: e.Name})
+		}
+	}
+	return list
+}
+
 // NoteStray records a machine that the hub has admitted, but that cannot deliver.
 func (r *Registry) NoteStray(m Stray) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
@@ -112,14 +133,18 @@ func (r *Registry) NoteStray(m Stray) error {
 	})
 }
 
-// Forget ends the alarms of strays, and records the event. Only a revoked or replaced device stays
+// Forget ends the alarms of strays, and records the event. Only a revoked, replaced or unknown device stays
 // forgotten when it dials again: it may be stolen, and never stop.
 func (r *Registry) Forget(strays []Stray, event Event) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
+		adds := slices.ContainsFunc(strays, func(m Stray) bool { return m.Code == health.StrangerRefused })
+		if adds && len(s.strays)+len(strays) > maxStrays/2 { // the rest is for the owner's machines
+			return nil, errors.New("the hub cannot remember so many unknown edges: block their addresses in a firewall")
+		}
 		changes := s.record(now, event)
 		for _, m := range strays {
 			change := Entry{Key: strayKey + m.id()}
-			if m.Code == health.RefusedDeviceRuns {
+			if m.Code == health.RefusedDeviceRuns || m.Code == health.StrangerRefused {
 				change = entry(change.Key, Stray{Code: m.Code, Key: m.Key, Name: m.Name, Forgotten: true})
 			}
 			changes = append(changes, change)

@@ -235,7 +235,7 @@ var (
 	})
 	StrangerRefused = define(Kind{
 		Code: "stranger_refused", Severity: Warning, Traits: Link | Minor,
-		Title: "The hub refuses an edge that it does not know", Remedy: "If the edge is yours, invite it again with `hub invite`.",
+		Title: "The hub refuses an edge that it does not know", Remedy: "If the edge is yours, invite it again with `hub invite`. Otherwise run `hub edges forget` with its name.",
 	})
 	HubDistrusted = define(Kind{
 		Code: "hub_distrusted", Severity: Warning,

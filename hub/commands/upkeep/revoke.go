@@ -66,20 +66,28 @@ func (s *Service) forget(ctx context.Context, name string) (none struct{}, _ err
 			event.Changes = append(event.Changes, forgottenKey+edge.ID)
 		}
 	}
-	strays, _ := s.Registry.Strays()
-	strays = slices.DeleteFunc(strays, func(m devices.Stray) bool { return name != m.Name && name != m.Key && name != m.DistinctName() })
-	for _, m := range strays {
-		event.Edges[0], event.Changes = m.Name, append(event.Changes, fmt.Sprintf("- %s of %s", m.Code, m.Key))
-	}
 	n, err := s.Scope.Forget(name)
 	if err != nil {
 		return none, err
 	}
+	other := func(m devices.Stray) bool { return name != m.Name && name != m.Key && name != m.DistinctName() }
+	strays, _ := s.Registry.Strays()
+	strays = slices.DeleteFunc(strays, other)
+	if n+len(strays) == 0 { // a stranger may claim the name of a known edge
+		strays = slices.DeleteFunc(s.Registry.Strangers(s.Scope.RefusedEdges()), other)
+	}
+	for _, m := range strays {
+		event.Edges[0], event.Changes = m.Name, append(event.Changes, fmt.Sprintf("- %s of %s", m.Code, m.Key))
+	}
 	if n+len(strays) == 0 {
 		return none, fmt.Errorf("no edge %q is offline: `hub edges --offline` lists the offline edges", name)
 	}
+	err = s.Registry.Forget(strays, event)
+	if err != nil && n == 0 {
+		return none, err
+	}
 	s.Log.Info("edge forgotten", "name", name)
-	if err := s.Registry.Forget(strays, event); err != nil {
+	if err != nil {
 		return none, fmt.Errorf("the edge is forgotten, but its alarm may stay, and the history may not say so: %w", err)
 	}
 	return none, nil

@@ -33,6 +33,7 @@ type Service struct {
 // Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
 type Scope interface {
 	Report() fleet.Report
+	RefusedEdges() []fleet.Edge
 	Sync(context.Context) error
 	AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error)
 	Forget(name string) (int, error)
