@@ -34,6 +34,7 @@ type clusterQuery struct {
 
 type clusterBooks struct {
 	Statements []book.Statement `json:"statements,omitempty"`
+	Omissions  []book.Omission  `json:"omissions,omitempty"` // the version does not cover them
 	Version    string           `json:"version,omitempty"`
 	Silent     string           `json:"silent,omitempty"`
 }
@@ -41,7 +42,7 @@ type clusterBooks struct {
 // newReconciler returns the service behind `hub reconcile`. e is zero at a node that accepts no edges.
 func newReconciler(n *app.Node, e edgeServer, sinks *sinks) reconcile.Service {
 	return reconcile.Service{
-		Scope: e.scope, Registry: e.invited, Impact: e.impact, Sinks: sinks.periods, Log: n.Log,
+		Scope: e.scope, Sinks: sinks.periods, Log: n.Log,
 		Books: func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
 	}
 }
@@ -75,6 +76,7 @@ func askBooks(ctx context.Context, n *app.Node, q book.Query) book.Answer {
 
 	a := book.Answer{Statements: map[string][]book.Statement{}, Versions: map[string]string{}, Silent: map[string]string{}}
 	for i, cluster := range clusters {
+		a.Omissions = append(a.Omissions, parts[i].Omissions...)
 		if part := parts[i]; part.Silent != "" {
 			a.Silent[cluster] = part.Silent
 		} else if a.Versions[cluster] = part.Version; part.Version != q.Unless[cluster] {
@@ -98,7 +100,7 @@ func farBooks(ctx context.Context, g *gateway.Gateway, cluster string, q cluster
 }
 
 func ownBooks(ctx context.Context, n *app.Node, q clusterQuery) clusterBooks {
-	list, err := ownStatements(ctx, n, q.Query)
+	list, omissions, err := readBooks(ctx, n, q.Query)
 	if err != nil {
 		return clusterBooks{Silent: err.Error()}
 	}
@@ -106,11 +108,21 @@ func ownBooks(ctx context.Context, n *app.Node, q clusterQuery) clusterBooks {
 	if err := json.NewEncoder(hash).Encode(list); err != nil {
 		return clusterBooks{Silent: err.Error()}
 	}
-	b := clusterBooks{Version: fmt.Sprintf("%.12x", hash.Sum(nil))}
+	b := clusterBooks{Omissions: omissions, Version: fmt.Sprintf("%.12x", hash.Sum(nil))}
 	if b.Version != q.Known {
 		b.Statements = list
 	}
 	return b
+}
+
+// readBooks returns all that decides whether time is complete in this cluster. Every reader begins here.
+func readBooks(ctx context.Context, n *app.Node, q book.Query) ([]book.Statement, []book.Omission, error) {
+	omissions, err := ownOmissions(ctx, n) // first, because the change that ends one may begin a book
+	if err != nil {
+		return nil, nil, err
+	}
+	list, err := ownStatements(ctx, n, q)
+	return list, omissions, err
 }
 
 // ownStatements asks this cluster's tracker. A cluster that has never had an edge needs none.

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/commands/reconcile"
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
@@ -45,7 +44,7 @@ func (s siteEdges) judgePlans(added []config.Export) {
 func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]book.Source) ([]book.Supply, error) {
 	ctx, cancel := context.WithTimeout(ctx, booksTimeout)
 	defer cancel()
-	statements, err := ownStatements(ctx, s.node, book.Query{Fresh: fresh})
+	statements, omissions, err := readBooks(ctx, s.node, book.Query{Fresh: fresh})
 	if err != nil {
 		return nil, err
 	}
@@ -71,43 +70,23 @@ func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]b
 			}
 		}
 	}
-	for f, edge := range s.mistyped(byStream) {
-		for i, sources := range exported {
-			if slices.ContainsFunc(sources, f.is) {
-				supplies[i].Doubt = max(supplies[i].Doubt, "an export of its edge "+edge+" seems mistyped") // the same in any order
-			}
-		}
-	}
-	if s.refusesStranger(statements) {
-		for i := range supplies {
-			supplies[i].Doubt = "it refuses an edge that it does not know, as after a restore"
-		}
+	for i, sources := range exported {
+		supplies[i].Doubt = doubtOf(sources, omissions)
 	}
 	return supplies, nil
 }
 
-// refusesStranger reports whether an unknown edge without a book dials the site.
-func (s siteEdges) refusesStranger(statements []book.Statement) bool {
-	e, ok := s.node.Edges().(edgeServer)
-	return ok && slices.ContainsFunc(reconcile.Strangers(e.scope, e.invited), func(name string) bool {
-		return !slices.ContainsFunc(statements, func(st book.Statement) bool { return st.Edge == name })
-	})
-}
-
-// mistyped names, by stream, an edge whose export seems mistyped, although no book there shows it.
-func (s siteEdges) mistyped(books map[filledStream][]book.Statement) map[filledStream]string {
-	e, ok := s.node.Edges().(edgeServer)
-	if !ok {
-		return nil
-	}
-	names := map[filledStream]string{}
-	for _, t := range e.impact.Typos() {
-		meant := filledStream{t.Account, t.Stream}
-		if !t.Diverted || !slices.ContainsFunc(books[meant], func(st book.Statement) bool { return st.Edge == t.Edge }) {
-			names[meant] = t.Edge
+// doubtOf returns [book.Supply.Doubt] for the first omission that concerns one of the sources.
+func doubtOf(sources []book.Source, omissions []book.Omission) string {
+	for _, o := range omissions {
+		if o.Cause == book.UnknownEdge {
+			return "it refuses an edge that it does not know, as after a restore"
+		}
+		if slices.ContainsFunc(sources, filledStream{o.Account, o.Stream}.is) {
+			return "an export of its edge " + o.Edge + " seems mistyped"
 		}
 	}
-	return names
+	return ""
 }
 
 // filledStream is a stream of the site to which its edges export.

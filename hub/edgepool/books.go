@@ -73,9 +73,14 @@ func (l *Listener) inspect(list []edges.Inquiry) []edges.History {
 	return append(far, joined(callAll[[]edges.History](l, serviceInspect, list))...)
 }
 
+// TrackerNode returns the node that keeps the books, or "" if no reachable node accepts edges.
+func TrackerNode(m *mesh.Mesh) string {
+	return findOwner(m, append(m.Peers(), mesh.Peer{Name: m.Name()}))
+}
+
 // Statements is [edges.Tracker.Statements] for any node of a cluster.
 func Statements(ctx context.Context, m *mesh.Mesh, q book.Query) ([]book.Statement, error) {
-	owner := findOwner(m, append(m.Peers(), mesh.Peer{Name: m.Name()}))
+	owner := TrackerNode(m)
 	if owner == "" {
 		return nil, ErrNoTracker
 	}

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
@@ -122,27 +123,21 @@ func (m *Monitor) Alarming(r *fleet.Report) []devices.Harm {
 	return alarming
 }
 
-// Typo is an export of a joined edge that seems mistyped, so that a stream may lack its messages.
-type Typo struct {
-	Edge, Account, Stream string
-	Time                  time.Time
-	Diverted              bool   // the target seems mistyped, and not the source. A book of the edge then has the gap
-	Advice                string // says why, and what to do
-}
-
-// Typos returns those whose alarms are open.
-func (m *Monitor) Typos() (list []Typo) {
+// Typos returns the exports of joined edges that seem mistyped, while their alarms are open.
+func (m *Monitor) Typos() (list []book.Omission) {
 	r := fleet.Report{Time: time.Now()}
 	if slices.ContainsFunc(m.Registry.Harms(), func(h devices.Harm) bool { return h.Code == health.ExportNoSource }) {
 		r = m.Scope.Report()
 	}
 	for _, h := range m.Alarming(&r) {
-		t := Typo{Edge: h.Edge, Account: cmp.Or(h.Account, accounts.Global), Time: h.Time}
+		t := book.Omission{Name: book.Name{Edge: h.Edge, Account: cmp.Or(h.Account, accounts.Global)}, Since: book.Stamp(h.Time)}
 		switch _, err := m.Registry.Device(h.Edge); {
-		case err == nil && h.Code == health.ExportUnread:
-			t.Stream, t.Diverted, t.Advice = h.From, true, "it sends to "+h.Export.To+" what others send to "+h.From
+		case err == nil && h.Code == health.ExportUnread && h.From != "":
+			t.Stream, t.Cause = h.From, book.MistypedTarget
+			t.Advice = "it sends to " + h.Export.To + " what others send to " + h.From
 		case err == nil && h.Code == health.ExportNoSource:
-			t.Stream, t.Advice = h.Export.To, "it exports the stream "+h.Export.Stream+", which it has never had"
+			t.Stream, t.Cause = h.Export.To, book.MistypedSource
+			t.Advice = "it exports the stream " + h.Export.Stream + ", which it has never had"
 		default:
 			continue
 		}

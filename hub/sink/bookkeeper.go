@@ -58,8 +58,9 @@ func (k *bookkeeper) fetch(ctx context.Context) {
 		asking, cancel := context.WithTimeout(ctx, timeout)
 		a := w.o.Books(asking, book.Query{Account: w.account, Stream: w.o.Stream, Unless: cache.versions})
 		cancel()
+		b := books{account: w.account, stream: w.o.Stream, time: now, edges: cache.add(a), silent: a.Silent, omissions: a.Omissions}
 		select {
-		case k.answers <- &fetched{books{now, cache.add(a), a.Silent}, w.stream.State().Last, posted.demanded}:
+		case k.answers <- &fetched{b, w.stream.State().Last, posted.demanded}:
 			w.changed.Wake()
 		case <-ctx.Done():
 			return

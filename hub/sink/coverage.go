@@ -104,9 +104,12 @@ func (r roster) loses(next roster) bool {
 
 // books has the statements of a sink's stream at one time.
 type books struct {
-	time   time.Time                   // before the clusters were asked
-	edges  map[string][]book.Statement // empty for an edge whose book has been deleted since an earlier answer
-	silent map[string]string
+	account, stream string
+
+	time      time.Time                   // before the clusters were asked
+	edges     map[string][]book.Statement // empty for an edge whose book has been deleted since an earlier answer
+	silent    map[string]string
+	omissions []book.Omission // of all streams
 }
 
 // sheet is all that a destination stores about periods. Methods return a new one.
@@ -127,6 +130,9 @@ func (s sheet) verified() sheet {
 	}
 	s.periods = maps.Clone(s.periods)
 	for edge, list := range s.periods {
+		if book.Bookless(list) { // it needs no rows
+			continue
+		}
 		if s.Digest == newPosition {
 			list = timeline(list).withoutLosses()
 		}
@@ -139,6 +145,8 @@ func (s sheet) verified() sheet {
 // after returns the sheet that holds once the destination has all messages that the stream had at the time of b.
 // It leaves the digest to the caller.
 func (s sheet) after(b *books, epoch uint64) sheet {
+	stored := s.periods
+	s.periods = stored.booked()
 	next := sheet{s.coverage, make(Periods, len(s.periods)), make(map[string]roster, len(s.rosters))}
 	next.Unwritten, next.Whole = loss{}, len(b.silent) == 0 && len(b.edges) > 0
 	update := func(edge string) {
@@ -159,6 +167,7 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 			update(edge)
 		}
 	}
+	maps.Copy(next.periods, b.bookless(next.periods, stored))
 	if len(b.silent) == 0 {
 		if next.Confirmed = b.time.Add(-bookLag); next.Confirmed.After(s.Unlisted.Time) {
 			next.Unlisted = loss{}
@@ -187,6 +196,7 @@ func (s sheet) edgeAfter(edge string, b *books, epoch uint64) (timeline, roster)
 	if end := e.periods.last(); end.Cause == book.Ended && end.Since.Before(list.proven()) && len(r.Awaited)+len(r.Lost) > 0 {
 		proofs, e = nil, s.weigh(all, nil, b.time) // restored books do not know that the export has returned
 	}
+	e.periods = b.doubted(edge, e.periods)
 	next := r.after(proofs)
 	e.whole = len(proofs) > 0 && len(next.Lost) == 0
 	if !samePeriod(list.last(), storable(e.periods.last())) {

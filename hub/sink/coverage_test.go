@@ -48,13 +48,14 @@ func signedAt(h int, s book.Statement, v book.Interval) book.Statement {
 type oneShop struct {
 	*testing.T
 	sheet
-	silent map[string]string
+	silent    map[string]string
+	omissions []book.Omission
 }
 
 // at applies the books twice, and reloads the rows each time. Neither may change the result.
 func (o *oneShop) at(h int, want string, statements ...book.Statement) {
 	o.Helper()
-	b := &books{time: hour(h).Add(bookLag), silent: o.silent}
+	b := &books{time: hour(h).Add(bookLag), silent: o.silent, omissions: o.omissions}
 	if statements != nil {
 		b.edges = map[string][]book.Statement{"ely": statements}
 	}

@@ -634,11 +634,11 @@ func TestShop_OpensWithAMistypedTargetAndIsForgotten(t *testing.T) {
 		r.Must("join", errors.Join(err, york.Join(token)))
 		r.sell(york, "york")
 		time.Sleep(10 * time.Second)
-		r.wantAnswer("leeds complete, [york]")
+		r.wantAnswer("leeds complete, york waiting, [york]")
 		r.Must("correct", r.hubs[0].Set("york", devices.Edit{Entries: to("SALES")}))
 		r.wantAnswer("leeds complete, york gap, []")
 		restore()
-		r.wantAnswer("leeds complete, [york]")
+		r.wantAnswer("(unknown edge) waiting, leeds complete, [york]")
 	})
 }
 

@@ -12,10 +12,12 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/commands/reconcile"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/sink"
 	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/test/site"
 )
 
@@ -34,11 +36,13 @@ func runAudited(t *testing.T, nodes []string, script func(*site.Site, *audited))
 	})
 }
 
-func (a *audited) join(shop *site.Machine) *site.Machine {
+func (a *audited) join(shop *site.Machine) *site.Machine { return a.joinTo(shop, "SALES") }
+
+func (a *audited) joinTo(shop *site.Machine, stream string) *site.Machine {
 	var token string
 	a.s.Await("invite", func() (err error) {
 		token, err = a.hubs[0].Invite(shop.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{
-			{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "7d"}},
+			{Subjects: []string{"pos.>"}, To: stream, ExportSettings: plan.ExportSettings{Keep: "7d"}},
 		}}})
 		return err
 	})
@@ -194,5 +198,42 @@ func TestSinkPeriodsOutlastARestoreOfTheHub(t *testing.T) {
 		a.want(day, "ely complete, hull closed", 1)
 		a.join(hull)
 		a.want(day, "ely complete, hull complete", 2)
+	})
+}
+
+func TestSinkPeriodsWaitForAMistypedShop(t *testing.T) {
+	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
+		runAudited(t, nodes, func(s *site.Site, a *audited) {
+			a.want(a.sell(a.join(s.Edge("", "ely"))), "ely complete", 1)
+			day := a.sell(a.joinTo(s.Edge("", "york"), "SALSE"))
+			a.want(day, "ely complete, york waiting", 1)
+			s.Must("confirm", a.hubs[0].AckEdges("york", health.ExportUnread))
+			a.want(day, "ely complete", 1)
+		})
+	}
+}
+
+func TestSinkPeriodsWaitForAnUnknownShop(t *testing.T) {
+	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+		hub := a.hubs[0]
+		a.want(a.sell(a.join(s.Edge("", "ely"))), "ely complete", 1)
+		backup, err := hub.Backup()
+		s.Must("back up", err)
+		reconfigure(s, hub, "") // so the sink does not learn of the shop
+		york := a.join(s.Edge("", "york"))
+		day := a.sell(york)
+		hub.Kill()
+		hub.Restore(backup)
+		hub.Start()
+		reconfigure(s, hub, a.settings("1h"))
+		a.want(day, "(unknown edge) waiting, ely complete", 1)
+
+		s.Must("forget", hub.Do(upkeep.ForgetCommand, "york", &struct{}{}))
+		hub.Stop()
+		hub.Start()
+		time.Sleep(5 * time.Minute) // the shop goes on dialing
+		a.want(day, "ely complete", 1)
+		a.join(york)
+		a.want(day, "ely complete, york complete", 2)
 	})
 }

@@ -11,10 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/commands"
-	"petiole/hub/devices"
-	"petiole/hub/impact"
 	"petiole/internal/access/accounts"
-	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/ops/admin"
 	"petiole/internal/retry"
@@ -22,10 +19,8 @@ import (
 
 // Service runs the commands.
 type Service struct {
-	// Scope, Registry and Impact are nil at a node that accepts no edges.
-	Scope    Scope
-	Registry *devices.Registry
-	Impact   *impact.Monitor
+	// Scope is nil at a node that accepts no edges.
+	Scope Scope
 	// Books asks all clusters.
 	Books func(context.Context, book.Query) book.Answer
 	// Sinks returns a block for each matching sink that has periods, and why clusters have not answered. It may be nil.
@@ -33,11 +28,10 @@ type Service struct {
 	Log   *slog.Logger
 }
 
-// Scope reaches this cluster's books and edges.
+// Scope reaches this cluster's books.
 type Scope interface {
 	// ClosePeriods first brings the books up to date, also for an empty list.
 	ClosePeriods([]book.Closing) error
-	RefusedEdges() []fleet.Edge
 }
 
 // Commands lists the package's admin commands.
@@ -80,9 +74,10 @@ func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [
 		q.Fresh = req.Within(book.Interval{Until: now}).Until
 	}
 	var groups [][]book.Statement
+	var answer book.Answer
 	for expected := 0; ; {
 		r.Time = book.Stamp(time.Now())
-		answer := s.Books(ctx, q)
+		answer = s.Books(ctx, q)
 		groups, r.Silent = book.ByName(answer.Statements), answer.Silent
 		r.Blocks = streamBlocks(groups, req.Interval)
 		before, wait := expected, freshWait
@@ -105,7 +100,7 @@ func (s *Service) gather(ctx context.Context, req book.Request) (*book.Report, [
 		}
 	}
 	r.Blocks = slices.DeleteFunc(r.Blocks, func(b book.Block) bool { return len(b.Shops) == 0 || !b.HasSink(req.Sink) })
-	r.Absent = s.absent(req, r.Blocks)
+	showOmissions(r, answer.Omissions, req.Pattern)
 	return r, groups, ctx.Err()
 }
 

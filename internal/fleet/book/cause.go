@@ -25,6 +25,11 @@ const (
 	Indirect     Cause = "indirect"      // of unknown time; see [Supply]
 	Trimmed      Cause = "trimmed"       // of unknown time; see [fleet.Basis]
 
+	// These are of waiting time; see [Omission].
+	MistypedTarget Cause = "mistyped_target"
+	MistypedSource Cause = "mistyped_source"
+	UnknownEdge    Cause = "unknown_edge"
+
 	Unproven Cause = "unproven" // of closed time that was unknown
 	Returned Cause = "returned" // of waiting time
 	Ended    Cause = "ended"    // of the complete time after the last computer or export
@@ -49,6 +54,10 @@ var causeTexts = map[Cause]string{
 	Unproven:     "no record covers this time",
 	Returned:     "a computer or export has returned after its end",
 	Ended:        "nothing is exported any more",
+
+	MistypedTarget: "the export's target seems mistyped",
+	MistypedSource: "the exported stream's name seems mistyped",
+	UnknownEdge:    "the hub refuses an edge that it does not know",
 }
 
 func causeOf(c fleet.Cause) Cause { return Cause(c.String()) }
@@ -73,6 +82,9 @@ func (c Cause) Family() Cause {
 	}
 	return c
 }
+
+// Bookless reports whether c is that of an [Omission] whose edge has no book for the stream.
+func (c Cause) Bookless() bool { return c == MistypedTarget || c == UnknownEdge }
 
 // OfSink reports whether the loss has happened after the stream, so that no book has it.
 func (c Cause) OfSink() bool { return c == SinkGap || c == SinkMissing }

@@ -22,6 +22,8 @@ type Answer struct {
 	// Statements omits a cluster whose version equals that in [Query.Unless].
 	Statements map[string][]Statement `json:"statements,omitempty"`
 	Versions   map[string]string      `json:"versions,omitempty"`
+	// Omissions has those of all clusters that have answered, whatever the query selects.
+	Omissions []Omission `json:"omissions,omitempty"`
 	// Silent says why a cluster has given no books, and what to do.
 	Silent map[string]string `json:"silent,omitempty"`
 }
@@ -114,6 +116,6 @@ type Report struct {
 	Interval
 	Blocks []Block           `json:"blocks"`
 	Silent map[string]string `json:"silent,omitempty"` // as in [Answer]
-	// Absent says, by name, why the blocks may omit messages of edges that seem to belong there.
+	// Absent has the advice for the first omissions that the blocks show, by the edge's name.
 	Absent map[string]string `json:"absent,omitempty"`
 }

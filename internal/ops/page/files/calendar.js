@@ -96,7 +96,7 @@ function describe(p, { delay }) {
   const lines = [
     p.cause && (p.state === 'complete' && p.cause !== 'ended' ? 'Filled after a gap: ' : 'Cause: ') + report.causes[p.cause],
     (p.state === 'gap' || p.closed_at && p.cause) && `Missing: ${p.missing === undefined ? 'unknown' : 'up to ' + number(p.missing)}`,
-    p.state === 'waiting' && delay && `Why: ${delay.text}${delay.since ? ' since ' + moment(Date.parse(delay.since)) : ''}`,
+    p.state === 'waiting' && delay && delay.text !== report.causes[p.cause] && `Why: ${delay.text}${delay.since ? ' since ' + moment(Date.parse(delay.since)) : ''}`,
     p.closed_at && `Closed by ${p.closed_by} on ${moment(Date.parse(p.closed_at))}: “${p.reason}”`,
   ];
   return html('li', pair(html('span', stateSign(p.state), p.state), [since && 'from ' + since, until && 'until ' + until].filter(Boolean).join(' ') || 'all time'),

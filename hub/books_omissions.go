@@ -1,0 +1,65 @@
+package hub
+
+import (
+	"context"
+	"errors"
+
+	"petiole/hub/edgepool"
+	"petiole/hub/internal/peering"
+	"petiole/hub/mesh"
+	"petiole/internal/app"
+	"petiole/internal/fleet/book"
+)
+
+const omissionsService = "fleet.omissions"
+
+// serveOmissions answers the nodes that accept no edges. It must run before the mesh starts.
+func serveOmissions(n *app.Node, m *mesh.Mesh) {
+	mesh.ServeJSON(m, omissionsService, func(context.Context, any) ([]book.Omission, error) {
+		e, ok := n.Edges().(edgeServer)
+		if !ok {
+			return nil, edgepool.ErrNoTracker
+		}
+		return e.suspects(), nil
+	})
+}
+
+// ownOmissions returns the edges that this cluster's books may omit.
+func ownOmissions(ctx context.Context, n *app.Node) ([]book.Omission, error) {
+	list, err := clusterSuspects(ctx, n)
+	if len(list) == 0 {
+		return nil, err
+	}
+	all, err := ownStatements(ctx, n, book.Query{})
+	return book.Unexplained(list, all), err
+}
+
+// clusterSuspects is [edgeServer.suspects] for any node.
+func clusterSuspects(ctx context.Context, n *app.Node) ([]book.Omission, error) {
+	if e, ok := n.Edges().(edgeServer); ok {
+		return e.suspects(), nil
+	}
+	member := clusterNode(n)
+	if member == nil {
+		return nil, nil
+	}
+	tracker := edgepool.TrackerNode(member.Mesh)
+	if tracker == "" { // ownStatements decides whether that is an error
+		return nil, nil
+	}
+	list, err := mesh.CallJSON[[]book.Omission](ctx, member.Mesh, tracker, omissionsService, nil)
+	if errors.Is(err, peering.ErrNoService) { // a node before 0.7
+		return nil, nil
+	}
+	return list, err
+}
+
+// suspects returns the cluster's mistyped exports and unknown edges, even if a book shows them.
+func (e edgeServer) suspects() []book.Omission {
+	list := e.impact.Typos()
+	for _, m := range e.invited.Strangers(e.scope.RefusedEdges()) {
+		const advice = "the hub refuses it: invite it again if it is yours, as after a restore, or else run `hub edges forget` with its name"
+		list = append(list, book.Omission{Name: book.Name{Edge: m.Name}, Cause: book.UnknownEdge, Advice: advice})
+	}
+	return list
+}
