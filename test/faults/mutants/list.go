@@ -44,6 +44,8 @@ var regressions = []bug{
 	failing("newidentity", "sync/feed", "TestCopiesContinueThroughRebuilds"),
 	failing("reexport", "test/site/ledger", "TestRestoredCopies"),
 	failing("flat", "test/site/tiers", "TestRowsSurviveThePlantsRestore"),
+	failing("omittedshop", "test/site", "TestSinkPeriodsWaitForAMistypedShop"),
+	failing("emptysuccessor", "internal/fleet/book", "TestSuccessorAnswersForAsManyEdges"),
 	failing("fourtiers", "test/site/tiers", "TestAtMostThreeTiers"),
 	failing("ackwhensent", "sync/live", "TestMQTTWriteToImport"),
 	failing("absentasconnected", "internal/mqtt", "TestSharePrefersConnectedMember"),
