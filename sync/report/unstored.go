@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	maxUnstored  = 8  // entries in a report
-	maxOmissions = 16 // kinds in an audit; a later version may know more causes
+	maxUnstored = 8  // entries in a report
+	maxMisses   = 16 // kinds in an audit; a later version may know more causes
 	// unstoredRefresh is how far the last time of an entry may advance without a report.
 	unstoredRefresh = time.Hour
 )
@@ -67,13 +67,13 @@ func auditChange(x0, x *fleet.Export) int {
 	if was == nil || is == nil {
 		return unchanged
 	}
-	addsLittle := func(a, b fleet.Omission) bool {
+	addsLittle := func(a, b fleet.Miss) bool {
 		return !differs(float64(a.Msgs), float64(b.Msgs), 8) && a.Uncounted == b.Uncounted && b.Last.Sub(a.Last) <= time.Minute
 	}
 	switch {
-	case was.Pending != is.Pending, !slices.EqualFunc(was.Omissions, is.Omissions, addsLittle):
+	case was.Pending != is.Pending, !slices.EqualFunc(was.Misses, is.Misses, addsLittle):
 		return urgent
-	case !slices.Equal(was.Omissions, is.Omissions):
+	case !slices.Equal(was.Misses, is.Misses):
 		return minor
 	}
 	return unchanged
@@ -84,11 +84,11 @@ func acceptAudit(a *fleet.Audit) {
 	if a == nil {
 		return
 	}
-	a.Omissions = a.Omissions[:min(len(a.Omissions), maxOmissions)]
+	a.Misses = a.Misses[:min(len(a.Misses), maxMisses)]
 	times := []*time.Time{&a.Applied}
-	for i := range a.Omissions {
-		o := &a.Omissions[i]
-		o.Cause = fleet.OmissionCause(display.Printable(string(o.Cause)))
+	for i := range a.Misses {
+		o := &a.Misses[i]
+		o.Cause = fleet.MissCause(display.Printable(string(o.Cause)))
 		times = append(times, &o.First, &o.Last)
 	}
 	for _, t := range times {

@@ -18,7 +18,7 @@ import (
 )
 
 // This file drives package audit. An export is audited before its offer, and its dropped messages before each
-// mark. So no mark overtakes an omission.
+// mark. So no mark overtakes a miss.
 
 // auditsKey is their place in the StateStore. Versions before 0.7 ignore it.
 const auditsKey = "audits"
@@ -63,7 +63,7 @@ func (s *Sender) openAudits() {
 	}
 	for to, t := range a.targets {
 		a.changed(t.Configure(ids[to], wallClock()), 0)
-		if len(t.Sources)+len(t.Omissions) == 0 {
+		if len(t.Sources)+len(t.Misses) == 0 {
 			delete(a.targets, to)
 		}
 	}

@@ -16,9 +16,9 @@ import (
 // Target audits an edge's exports to one stream of the hub. It is stored as JSON. Its methods report whether it
 // must be stored again.
 type Target struct {
-	Applied   time.Time          `json:"applied"` // as in [fleet.Audit]
-	Omissions []fleet.Omission   `json:"omissions,omitempty"`
-	Sources   map[string]*source `json:"sources,omitempty"`
+	Applied time.Time          `json:"applied"` // as in [fleet.Audit]
+	Misses  []fleet.Miss       `json:"misses,omitempty"`
+	Sources map[string]*source `json:"sources,omitempty"`
 }
 
 // source is one exported subject, or one stream that is exported by name. It is in one of three states:
@@ -27,7 +27,7 @@ type Target struct {
 //	stalled  Stream == "" && Stalled:  it lacks its stream, or is refused
 //	running  Stream != ""
 type source struct {
-	Since   time.Time `json:"since"`            // it is configured from here, so earlier omissions are early
+	Since   time.Time `json:"since"`            // it is configured from here, so earlier misses are early
 	Stream  string    `json:"stream,omitempty"` // the UID of the stream that it reads
 	Stalled bool      `json:"stalled,omitempty"`
 	// Ran is a time at which it was running, or zero. Earlier messages are audited.
@@ -99,7 +99,7 @@ type Stream struct {
 // Start audits the time in which a source has not run. entries has the lists of all nodes.
 func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now time.Time) {
 	s := t.Sources[scope.ID]
-	omit := func(cause fleet.OmissionCause, n unstored.Tally) {
+	miss := func(cause fleet.MissCause, n unstored.Tally) {
 		if n.Last.IsZero() || n.Last.Before(s.Ran) {
 			return
 		}
@@ -107,7 +107,7 @@ func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now
 			n.First, n.Last = fleet.Earlier(n.First, s.Since), fleet.Earlier(n.Last, s.Since)
 		}
 		n.First = fleet.Later(n.First, s.Ran)
-		t.omit(s, cause, n)
+		t.miss(s, cause, n)
 	}
 	captured := stream.Created
 	if captured.IsZero() {
@@ -118,20 +118,20 @@ func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now
 		case !e.Acknowledged, e.Dropped(), !e.Overlaps(scope.Account, scope.Set):
 		case e.Cause == unstored.Deleted:
 			if s.Unread {
-				omit(fleet.RemovedEarly, e.Tally)
+				miss(fleet.RemovedEarly, e.Tally)
 			}
 		case !strings.HasSuffix(e.Subject, ">"):
-			omit(fleet.NoStream, e.Tally)
+			miss(fleet.NoStream, e.Tally)
 		case !e.First.After(captured): // its later messages had other subjects
 			e.Last = fleet.Earlier(e.Last, captured)
-			omit(fleet.NoStream, e.Tally)
+			miss(fleet.NoStream, e.Tally)
 		}
 	}
 	if s.Unread {
-		omit(fleet.RemovedEarly, stream.Removed)
+		miss(fleet.RemovedEarly, stream.Removed)
 	}
 	if stream.InMemory { // a restart may have taken an earlier one before the source was configured
-		omit(fleet.RemovedEarly, unstored.Tally{Uncounted: 1, First: time.Unix(0, 0).UTC(), Last: fleet.Earlier(stream.Created, s.Since)})
+		miss(fleet.RemovedEarly, unstored.Tally{Uncounted: 1, First: time.Unix(0, 0).UTC(), Last: fleet.Earlier(stream.Created, s.Since)})
 	}
 	s.Stream, s.Ran, s.Stalled, s.Unread = stream.UID, now, false, false
 }
@@ -155,35 +155,35 @@ func (t *Target) CountDropped(scope Scope, node string, entries []unstored.Entry
 	s.Dropped[node] = total
 	if more, grown := total.Since(counted); grown {
 		more.First = fleet.Earlier(fleet.Later(more.First, counted.Last), more.Last)
-		t.omit(s, fleet.MQTTDropped, more)
+		t.miss(s, fleet.MQTTDropped, more)
 	}
 	return true
 }
 
-// omit records messages of a source. If they span its configuration, either side may have them all.
-func (t *Target) omit(s *source, cause fleet.OmissionCause, n unstored.Tally) {
+// miss records messages of a source. If they span its configuration, either side may have them all.
+func (t *Target) miss(s *source, cause fleet.MissCause, n unstored.Tally) {
 	if !n.First.After(s.Since) {
 		early := n
 		early.Last = fleet.Earlier(n.Last, s.Since)
-		t.add(fleet.OmissionKind{Cause: cause, Early: true}, early)
+		t.add(fleet.MissKind{Cause: cause, Early: true}, early)
 	}
 	if n.Last.After(s.Since) {
 		n.First = fleet.Later(n.First, s.Since)
-		t.add(fleet.OmissionKind{Cause: cause}, n)
+		t.add(fleet.MissKind{Cause: cause}, n)
 	}
 }
 
-func (t *Target) add(kind fleet.OmissionKind, n unstored.Tally) {
-	i := slices.IndexFunc(t.Omissions, func(o fleet.Omission) bool { return o.OmissionKind == kind })
+func (t *Target) add(kind fleet.MissKind, n unstored.Tally) {
+	i := slices.IndexFunc(t.Misses, func(o fleet.Miss) bool { return o.MissKind == kind })
 	if i < 0 {
-		i, t.Omissions = len(t.Omissions), append(t.Omissions, fleet.Omission{OmissionKind: kind})
+		i, t.Misses = len(t.Misses), append(t.Misses, fleet.Miss{MissKind: kind})
 	}
-	t.Omissions[i].Add(n)
+	t.Misses[i].Add(n)
 }
 
 // Report returns what the hub needs.
 func (t *Target) Report() *fleet.Audit {
-	a := &fleet.Audit{Applied: t.Applied, Omissions: slices.Clone(t.Omissions)}
+	a := &fleet.Audit{Applied: t.Applied, Misses: slices.Clone(t.Misses)}
 	for _, s := range t.Sources {
 		a.Pending = a.Pending || s.Stream == ""
 	}

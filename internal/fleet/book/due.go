@@ -70,7 +70,7 @@ func (b *Book) audit(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export
 	}
 	i := slices.IndexFunc(rows, func(x *fleet.Export) bool { return x.Audit != nil })
 	if i >= 0 {
-		b.countOmissions(now, l, rows[i].Audit, e.Clock)
+		b.countMisses(now, l, rows[i].Audit, e.Clock)
 	}
 	if l.Due == nil {
 		return
@@ -114,16 +114,16 @@ func (b *Book) concerns(r plan.Refusal) bool {
 	return slices.ContainsFunc(b.plan.Exports, func(x plan.Export) bool { return x.To == b.Stream && r.Entry == "export "+x.String() })
 }
 
-// countOmissions handles the changes of an audit. ahead is how far the edge's clock is fast.
-func (b *Book) countOmissions(now time.Time, l *Line, a *fleet.Audit, ahead time.Duration) {
-	if slices.Equal(l.Omissions, a.Omissions) {
+// countMisses handles the changes of an audit. ahead is how far the edge's clock is fast.
+func (b *Book) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Duration) {
+	if slices.Equal(l.Misses, a.Misses) {
 		return
 	}
 	late := l.Due != nil && (!l.Due.Grace || a.Applied.Add(-ahead).Sub(l.Due.Since) > applyWithin)
-	for _, o := range a.Omissions {
-		var known fleet.Omission
-		if i := slices.IndexFunc(l.Omissions, func(k fleet.Omission) bool { return k.OmissionKind == o.OmissionKind }); i >= 0 {
-			known = l.Omissions[i]
+	for _, o := range a.Misses {
+		var known fleet.Miss
+		if i := slices.IndexFunc(l.Misses, func(k fleet.Miss) bool { return k.MissKind == o.MissKind }); i >= 0 {
+			known = l.Misses[i]
 		}
 		more, grown := o.Since(known.Tally)
 		if setBack := !grown && o.Last.After(known.Last); setBack { // a crash has lowered the counts
@@ -131,15 +131,15 @@ func (b *Book) countOmissions(now time.Time, l *Line, a *fleet.Audit, ahead time
 		}
 		if grown && (late || !o.Early) {
 			more.First, more.Last = Stamp(more.First.Add(-ahead)), Stamp(more.Last.Add(-ahead))
-			b.omit(now, l, fleet.Omission{OmissionKind: o.OmissionKind, Tally: more})
+			b.addMiss(now, l, fleet.Miss{MissKind: o.MissKind, Tally: more})
 		}
 	}
-	l.Omissions = a.Omissions
+	l.Misses = a.Misses
 	b.Touch(Event)
 }
 
-// omit opens a gap for the part of an omission that was due. Its times are the hub's.
-func (b *Book) omit(now time.Time, l *Line, o fleet.Omission) {
+// addMiss opens a gap for the part of a miss that was due. Its times are the hub's.
+func (b *Book) addMiss(now time.Time, l *Line, o fleet.Miss) {
 	from := fleet.Later(l.through(), l.Joined)
 	if o.Early {
 		from = l.Due.Since
@@ -153,7 +153,7 @@ func (b *Book) omit(now time.Time, l *Line, o fleet.Omission) {
 		g.Missing = &o.Msgs
 	}
 	g.Since = fleet.Earlier(from, g.Until.Add(-time.Microsecond))
-	// No mark overtakes an omission. So if its times lie outside, they come from a wrong clock.
+	// No mark overtakes a miss. So if its times lie outside, they come from a wrong clock.
 	if own := (Interval{o.First.Add(-clockMargin), o.Last.Add(clockMargin)}); !precedes && own.Overlaps(g.Interval) {
 		g.Interval = g.Within(own)
 	}

@@ -14,9 +14,9 @@ import (
 // precedes the line. The stream owes the computer Stored - Foreign messages. Stored follows each report, and Foreign
 // and Held follow the marks, so Foreign may exceed Stored in between.
 type tally struct {
-	Losses    map[string]losses `json:"losses,omitempty"` // by [fleet.Export.Key]
-	Mistimed  time.Time         `json:"mistimed,omitzero"`
-	Omissions []fleet.Omission  `json:"omissions,omitempty"` // as last reported
+	Losses   map[string]losses `json:"losses,omitempty"` // by [fleet.Export.Key]
+	Mistimed time.Time         `json:"mistimed,omitzero"`
+	Misses   []fleet.Miss      `json:"misses,omitempty"` // as last reported
 	// Elsewhere has what other exports of the same subjects have stored, by their keys.
 	Elsewhere map[string]uint64 `json:"elsewhere,omitempty"`
 
