@@ -104,6 +104,9 @@ func TestMarkFollowsMessagesThatAreNotDurableYet(t *testing.T) {
 		m := r.marking(t, salesExport, transfer.Export{Stream: "MISSING", To: "PLANT"})
 		m.expect(never, never, never)
 		first := m.ask(2 * time.Second)
+		m.expect(never, never, never) // one export lacks its stream
+		m.must(m.js.AddStream(&nats.StreamConfig{Name: "MISSING"}))
+		time.Sleep(30 * time.Second)
 		m.expect(first, first, never)
 		m.sell()
 		second := m.ask(0)
