@@ -48,7 +48,7 @@ func (h *Hub) FleetAndEnded(now time.Time) []fleet.Edge {
 	defer h.mu.Unlock()
 	maps.DeleteFunc(h.ended, func(_ login, e fleet.Edge) bool { return now.Sub(e.Seen) > endedTTL })
 	for _, e := range h.ended {
-		e.Exports = slices.Clone(e.Exports) // the tracker changes them
+		e.Exports, e.Former = slices.Clone(e.Exports), slices.Clone(e.Former) // the tracker changes them
 		list = append(list, e)
 	}
 	return list
