@@ -89,8 +89,8 @@ func (r *Report) Refusing() (list health.List) {
 			lasts = time.Hour
 		}
 		if refused.Msgs > 0 && !x.Retired && r.Time.Sub(refused.Last).Abs() < lasts {
-			list.Add(health.ExportRefusing.New("messages for %s are refused: raise the limits of stream %s, let its backlog reach the hub, "+
-				"or correct the permissions if the log shows a violation", x.Label(), x.Stream).Of(x.object()))
+			list.Add(health.ExportRefusing.New("messages for %s are refused: if the log shows a violation, correct the permissions; "+
+				"otherwise raise the limits of stream %s, or let its backlog reach the hub", x.Label(), x.Stream).Of(x.object()))
 		}
 	}
 	return list

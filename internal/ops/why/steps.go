@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/guard"
@@ -14,6 +15,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 	"petiole/sync/live"
@@ -27,6 +29,20 @@ func PausedExportStep(label, to, reason string) admin.Step {
 // FailingExportStep returns the step for an export that has an error.
 func FailingExportStep(label, to, reason string) admin.Step {
 	return admin.Step{To: "export to " + to, Detail: fmt.Sprintf("export %q fails: %s", label, reason)}
+}
+
+// UnstoredSteps names the MQTT clients whose recent messages on a subject were denied or rejected. A dry run has
+// neither a login nor a payload, so it cannot find these.
+func UnstoredSteps(entries []unstored.Entry, account, subj string, now time.Time) (steps []admin.Step) {
+	for _, e := range entries {
+		stopped := e.Cause == unstored.Denied || e.Cause == unstored.Rejected
+		same := e.Subject == subj && cmp.Or(e.Account, accounts.Global) == cmp.Or(account, accounts.Global)
+		if age := now.Sub(e.Last); stopped && same && age < 24*time.Hour {
+			detail := fmt.Sprintf("its messages were not stored, the last one %s ago: %s", fleet.Span(age), e.Cause.Text())
+			steps = append(steps, admin.Step{To: "from client " + e.Client, Detail: detail})
+		}
+	}
+	return steps
 }
 
 // Offered reports whether, in the dry run x, the broker would pass the message to the account's link
