@@ -65,14 +65,21 @@ func (v *periodView) writeText(out io.Writer) error {
 
 // writeStarted names the edges whose exports began within the range.
 func (v *periodView) writeStarted(out io.Writer, b *book.Block) {
-	var names []string
+	var names, undue []string
 	for i := range b.Shops {
-		if s := &b.Shops[i]; s.Started.After(v.Since) && v.Contains(s.Started) {
+		s := &b.Shops[i]
+		if s.Started.After(v.Since) && v.Contains(s.Started) {
 			names = append(names, s.Edge+" at "+v.short(s.Started))
+		}
+		if !s.Undue.Until.IsZero() {
+			undue = append(undue, s.Edge+" from "+v.short(s.Undue.Since)+" to "+v.short(s.Undue.Until))
 		}
 	}
 	if len(names) > 0 {
 		fmt.Fprintf(out, "began to export: %s. The answer omits what was not stored before.\n", escape.Line(change.Names(names)))
+	}
+	if len(undue) > 0 {
+		fmt.Fprintf(out, "not stored: %s. The answer omits these acknowledged messages, whose export was due only later.\n", escape.Line(change.Names(undue)))
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/health"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/ops/admin"
 	"petiole/test/site"
 )
 
@@ -218,6 +219,46 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 	}
 }
 
+func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
+	for name, script := range map[string]func(*works) book.Interval{
+		"first export": func(w *works) book.Interval {
+			w.publish("mach/1", 5)
+			w.invite(machinesBySubject)
+			return book.Interval{}
+		},
+		"mistyped subject": func(w *works) book.Interval {
+			w.invite(plan.Export{Subjects: []string{"mcah.>"}, To: "MACH"})
+			defer w.add(machinesBySubject)
+			return w.publish("mach/1", 5)
+		},
+		"spare beside its predecessor": func(w *works) book.Interval {
+			w.invite(machinesBySubject)
+			token, err := w.hub.Replace("gw")
+			w.s.Must("replace", err)
+			old := w.gw
+			w.gw = w.s.Edge(machineLogins, "spare")
+			lost := w.publish("mach/1", 5)
+			old.Stop()
+			time.Sleep(5 * time.Second)
+			w.s.Must("join", w.gw.Join(token))
+			return lost
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorks(t, func(w *works) {
+				lost := script(w)
+				w.wantOpen("")
+				var r book.Report
+				w.s.Must("reconcile", w.hub.Do(book.ReportCommand, book.Request{Stream: "MACH"}, &r))
+				got := r.Blocks[0].Shops[0].Undue
+				if got.Since.Sub(lost.Since).Abs() > time.Second || got.Until.Sub(lost.Until).Abs() > time.Second {
+					t.Errorf("got %v, want %v", got, lost)
+				}
+			})
+		})
+	}
+}
+
 func TestLinkedEdgeGainsAnExportWhileMachinesPublish(t *testing.T) {
 	for _, x := range []plan.Export{machinesBySubject, machinesByName} {
 		runWorks(t, func(w *works) {
@@ -316,6 +357,40 @@ func TestClusteredSiteAnswersForAllItsNodes(t *testing.T) {
 			w.publish("mach/denied", 1)
 		}
 		w.wantOpen("gap mqtt_dropped 3")
+	})
+}
+
+func TestSiteInTheWrongGroupAnswersForThatTime(t *testing.T) {
+	runWorks(t, func(w *works) {
+		w.gw = w.s.Hubs(machineLogins, "a", "b", "c")[0]
+		w.create(nats.StreamConfig{Replicas: 3, MaxMsgs: 2})
+		w.invite(machinesBySubject) // a cluster cannot run it
+		w.publish("mach/1", 5)
+		w.s.Must("add", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesByName)}))
+		w.s.Must("remove", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesBySubject), Remove: true}))
+		for range 100 { // each listing reads the ended link again
+			_, err := w.hub.Edges()
+			w.s.Must("list the edges", err)
+			time.Sleep(20 * time.Millisecond)
+		}
+		w.wantOpen("gap removed_early 3")
+	})
+}
+
+func TestWhyNamesADeniedDevice(t *testing.T) {
+	runWorks(t, func(w *works) {
+		w.invite(machinesBySubject)
+		w.publish("mach/denied", 1)
+		for subject, want := range map[string]bool{"mach.denied": true, "mach.1": false} {
+			var paths []admin.Path
+			w.s.Must("why", w.gw.Do(admin.WhyCommand, admin.WhyRequest{Subject: subject}, &paths))
+			named := slices.ContainsFunc(paths[0].Steps, func(s admin.Step) bool {
+				return s.To == "from client press" && strings.Contains(s.Detail, "lacks the permission")
+			})
+			if named != want {
+				t.Errorf("%s: %+v", subject, paths)
+			}
+		}
 	})
 }
 

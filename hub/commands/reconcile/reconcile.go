@@ -114,6 +114,11 @@ func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []boo
 		shop := book.Shop{Edge: name.Edge, Site: slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Site })}
 		shop.Unexported = slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Unexported })
 		shop.Started = slices.MinFunc(statements, func(a, b book.Statement) int { return a.Started.Compare(b.Started) }).Started
+		for i := range statements {
+			if undue := statements[i].Undue; undue.Until.After(shop.Undue.Until) && undue.Overlaps(within) {
+				shop.Undue = undue
+			}
+		}
 		shop.Periods = slices.DeleteFunc(book.Periods(statements), func(p book.Period) bool { return !p.Overlaps(within) })
 		if shop.Waits() {
 			shop.Delay = book.DelayOf(statements)
@@ -193,7 +198,7 @@ func completeShops(written, atHub []book.Shop, within book.Interval) []book.Shop
 		if !known {
 			s = book.Shop{Edge: hub.Edge, Periods: []book.Period{{Interval: book.Interval{Since: within.Since}, State: book.Waiting}}}
 		}
-		s.Site, s.Unexported, s.Started = hub.Site, hub.Unexported, hub.Started
+		s.Site, s.Unexported, s.Started, s.Undue = hub.Site, hub.Unexported, hub.Started, hub.Undue
 		if s.Waits() {
 			s.Delay = cmp.Or(hub.Delay, book.Delay{Text: "the sink has not written it yet"})
 		}

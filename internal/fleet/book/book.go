@@ -36,6 +36,8 @@ type Book struct {
 	Except []string `json:"except,omitempty"` // the parts of those subjects that it has left out
 	// Started is when the export was first due. It is zero if that is unknown.
 	Started time.Time `json:"started,omitzero"`
+	// Undue is the latest time since then in which the edge did not store subjects that only became due later.
+	Undue Interval `json:"undue,omitzero"`
 	// Damaged is [Stream.Damaged] at the last check, or nil before the first.
 	Damaged *uint64 `json:"damaged,omitempty"`
 

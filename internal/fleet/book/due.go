@@ -129,13 +129,30 @@ func (b *Book) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Du
 		if setBack := !grown && o.Last.After(known.Last); setBack { // a crash has lowered the counts
 			more.Uncounted, grown = 1, true
 		}
-		if grown && (late || !o.Early) {
-			more.First, more.Last = Stamp(more.First.Add(-ahead)), Stamp(more.Last.Add(-ahead))
-			b.addMiss(now, l, fleet.Miss{MissKind: o.MissKind, Tally: more})
+		if !grown {
+			continue
+		}
+		more.First, more.Last = Stamp(more.First.Add(-ahead)), Stamp(more.Last.Add(-ahead))
+		miss := fleet.Miss{MissKind: o.MissKind, Tally: more}
+		b.noteUndue(l, miss)
+		if late || !o.Early {
+			b.addMiss(now, l, miss)
 		}
 	}
 	l.Misses = a.Misses
 	b.Touch(Event)
+}
+
+// noteUndue records the part of a miss that precedes what is due, as after a mistyped subject, or on a spare that
+// has served beside its predecessor. That time stays complete, because only the operator knows whether it matters.
+func (b *Book) noteUndue(l *Line, o fleet.Miss) {
+	if l.Due == nil || !o.Early || o.Cause != fleet.NoStream || o.Msgs == 0 {
+		return
+	}
+	since, until := fleet.Later(o.First, b.Started), fleet.Earlier(o.Last.Add(clockMargin), l.Due.Since)
+	if since.Before(until) {
+		b.Undue = Interval{since, until}
+	}
 }
 
 // addMiss opens a gap for the part of a miss that was due. Its times are the hub's.

@@ -80,6 +80,8 @@ type Shop struct {
 	Unexported bool `json:"unexported,omitempty"`
 	// Started is when the export was first due, or zero. Earlier time is complete without evidence.
 	Started time.Time `json:"started,omitzero"`
+	// Undue is as in [Book], or zero if it lies outside the requested time.
+	Undue Interval `json:"undue,omitzero"`
 }
 
 // Waits reports whether one of the periods is waiting.

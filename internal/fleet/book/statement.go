@@ -17,8 +17,9 @@ type Statement struct {
 	// Epoch is the epoch of the stream against which the marks were last checked, or 0.
 	Epoch uint64    `json:"epoch,omitempty"`
 	Began time.Time `json:"began,omitzero"` // earlier time is unknown
-	// Started is as in [Book].
+	// Started and Undue are as in [Book].
 	Started time.Time `json:"started,omitzero"`
+	Undue   Interval  `json:"undue,omitzero"`
 	// Marks has each computer's latest mark.
 	Marks map[string]time.Time `json:"marks,omitempty"`
 	// Pending has the findings that a later mark of their computer ends, and Findings the others.
@@ -34,7 +35,7 @@ type Statement struct {
 // Statement returns the book's statement. It shares no changing memory with the book.
 func (b *Book) Statement() Statement {
 	s := Statement{
-		Name: b.Name, Epoch: b.epoch, Began: b.Began, Started: b.Started,
+		Name: b.Name, Epoch: b.epoch, Began: b.Began, Started: b.Started, Undue: b.Undue,
 		Marks: map[string]time.Time{}, Closures: slices.Clone(b.Closures),
 	}
 	for i := range b.Gaps {
