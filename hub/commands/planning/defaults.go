@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/hub/change"
 	"petiole/hub/devices"
 	"petiole/hub/fleetfile"
 	"petiole/internal/app"
@@ -48,6 +49,33 @@ func defaultsChanges(before, next plan.ExportDefaults) (lines []string) {
 		lines = append(lines, "+ "+fleetfile.FormatDefaults(next))
 	}
 	return lines
+}
+
+// shorterKeep warns if a change of the defaults makes joined edges discard messages that they have kept.
+func shorterKeep(p *devices.Proposal) []change.Summary {
+	was := p.Defaults.Keep.Value()
+	if p.NextDefaults.Keep.Value() >= was {
+		return nil
+	}
+	var edges []string
+	for i := range p.Updates {
+		u := &p.Updates[i]
+		shortened := func(x plan.Export) bool {
+			return x.Keep.Value() < was && slices.ContainsFunc(u.Before.Exports, func(old plan.Export) bool {
+				return old.To == x.To && old.Keep.Value() == was
+			})
+		}
+		if u.Changed && u.Key != "" && slices.ContainsFunc(u.Exports, shortened) {
+			edges = append(edges, u.Name)
+		}
+	}
+	if len(edges) == 0 {
+		return nil
+	}
+	return []change.Summary{{Edges: edges, Lines: []string{
+		fmt.Sprintf("%s would no longer keep delivered messages for %s, so a restore of this hub may lose them.", change.Names(edges), p.Defaults.Keep),
+		"Check `keep` in the block export_defaults.",
+	}}}
 }
 
 // safeguards lists the settings that a plain export should have. A setting that has a default is not missing,

@@ -248,7 +248,7 @@ func (c *fleetChange) decide() error {
 			c.refuse(u, NeedsOverwrite, "it differs from its group, and the file would erase that: take its plan from `hub fleet show`, or add --overwrite")
 		}
 	}
-	if len(c.harms()) > 0 && !c.Yes {
+	if len(c.harms())+len(shorterKeep(c.Proposal)) > 0 && !c.Yes {
 		c.needs[NeedsYes] = true
 	}
 	if len(c.refusals)+len(c.needs) > 0 {
@@ -274,6 +274,7 @@ func (c *fleetChange) refuse(u *devices.Updated, flag, reason string) {
 func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r := &FleetResult{Undoes: c.Undoes, Unmatched: []string{}, Harms: change.Warnings(c.harms()), Refusals: change.Summarise(c.refusals)}
 	r.Needs = append([]string{}, slices.Sorted(maps.Keys(c.needs))...)
+	r.Harms = append(r.Harms, shorterKeep(c.Proposal)...)
 	r.Defaults = defaultsChanges(c.Defaults, c.NextDefaults)
 	var changes, skipped, notes []change.Summary
 	targetNotes := c.targetNotes(ctx)
