@@ -150,7 +150,7 @@ func checkFirstFiles(ctx context.Context) (warnings []*config.Problem, _ error) 
 func createFile(name, text string) error {
 	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s exists, so nothing is written: edit that file, or run the command in another directory", name)
+		return fmt.Errorf("%s exists, so nothing is written: edit that file, or move it away and repeat the command", name)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: run the command in a directory that you may write to", err)

@@ -35,6 +35,7 @@ func inviteCommand(f *cli.Flags) *cobra.Command {
 		Short: "Invite an edge: print the command with which it joins this hub",
 		Long: `Invite an edge: print the command with which it joins this hub.
 
+  hub invite store-42                                 with its group's plan from the fleet file
   hub invite store-42 --export 'pos.>=SALES'          export the edge's pos.> to the hub's SALES
   hub invite store-42 --export 'pos.>,stock.*=SALES'  the same, for several subjects
   hub invite store-42 --streams SALES,STORE_42_*      allow these streams; the edge configures its exports
@@ -42,7 +43,6 @@ func inviteCommand(f *cli.Flags) *cobra.Command {
   hub invite --names shops.csv --export 'pos.>=SALES' --prefix '{name}' > tokens
   hub invite store-42 --prefix '{name}' --up 'alarm.>' --down 'cmd.>' --import KV_CONFIG
 
-Without entries, the edge gets the plan of its group in the applied fleet file.
 "hub edges set" and "hub fleet apply" change these settings later.
 
 The printed command works once, by default for a day. It contains the hub's address

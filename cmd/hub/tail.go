@@ -84,7 +84,11 @@ func (o *tailFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 		}
 		time.Sleep(followEvery)
 	}
-	if view.shown == 0 {
+	switch {
+	case view.shown > 0:
+	case o.Subject != "" || o.Edge != "":
+		fmt.Fprintf(view.notes, "hub: %s has no message to show for this filter; without it, you see the edges and the subjects at the hub\n", escape.Line(o.Stream))
+	default:
 		fmt.Fprintf(view.notes, "hub: %s has no message to show; -f waits for new ones\n", escape.Line(o.Stream))
 	}
 	return nil

@@ -59,6 +59,20 @@ func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
 	return f.DoContext(ctx, cmd, name, request, answer)
 }
 
+// startTimeout is how long a command waits for a program that a script has started just before.
+const startTimeout = 3 * time.Second
+
+// DoWhenReady is like Do, but gives the program a moment to start.
+func (f *Flags) DoWhenReady(cmd *cobra.Command, name string, request, answer any) error {
+	for deadline := time.Now().Add(startTimeout); ; time.Sleep(startTimeout / 30) {
+		err := f.Do(cmd, name, request, answer)
+		starting := errors.Is(err, admin.ErrNotRunning) || errors.Is(err, admin.ErrBusy)
+		if !starting || f.Remote != nil || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
 // Reconfigure is like Do, with [ReconfigureTimeout].
 func (f *Flags) Reconfigure(cmd *cobra.Command, name string, request, answer any) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), ReconfigureTimeout)
