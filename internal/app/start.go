@@ -253,6 +253,7 @@ func (n *Node) openStore() error {
 	n.Engine = engine
 	n.journal = openJournal(engine.Meta(), n.Machine().Disk, n.storeDir(), n.Log, n.Fail)
 	n.unstored = openUnstored(engine.Meta(), n.Log)
+	n.noteEmptied()
 	n.clients = openClientKeeper(engine.Meta(), n.Log)
 	n.Deliverers = n.newDeliverers()
 	return n.refuseNodeStore()

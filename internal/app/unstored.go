@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/unstored"
@@ -147,11 +148,27 @@ func (n *Node) noteUnanswered(c *broker.ClientInfo, m *wire.Event) {
 
 // noteDeletion is [jetstream.Options.BeforeDelete]. An export that has not started yet may be due for the stream.
 func (n *Node) noteDeletion(s *jetstream.Stream) {
-	cfg, state := s.SharedConfig(), s.State()
-	if state.LastTime == 0 || cfg.IsCapture() || cfg.IsDerived() || cfg.IsMQTT() || cfg.Import != nil {
+	if last := s.State().LastTime; last != 0 {
+		n.noteGone(s, time.Unix(0, last))
+	}
+}
+
+// noteEmptied does the same for the memory streams, which this start has emptied.
+func (n *Node) noteEmptied() {
+	for _, s := range n.Engine.Streams() {
+		if s.SharedConfig().Storage == api.MemoryStorage {
+			n.noteGone(s, time.Now())
+		}
+	}
+}
+
+// noteGone records that a stream's messages up to a time are gone.
+func (n *Node) noteGone(s *jetstream.Stream, last time.Time) {
+	cfg := s.SharedConfig()
+	if cfg.IsCapture() || cfg.IsDerived() || cfg.IsMQTT() || cfg.Import != nil {
 		return
 	}
-	had := unstored.Tally{Uncounted: 1, First: s.Created(), Last: time.Unix(0, state.LastTime)}
+	had := unstored.Tally{Uncounted: 1, First: s.Created(), Last: last}
 	for _, subj := range cfg.Subjects {
 		key := unstored.Key{Account: s.Account(), Subject: subj, Cause: unstored.Deleted, Acknowledged: true}
 		n.unstored.add(unstored.Entry{Key: key, Tally: had}, nil)

@@ -40,7 +40,6 @@ func (x *Ledger) Inspect(src Source) audit.Stream {
 	}
 	ahead := x.all.Clock().Sub(time.Now().Round(0)).Round(time.Second) // timestamps do not follow a clock that goes back
 	s.Created = d.Created().Add(-ahead).UTC()
-	s.InMemory = InMemory(src)
 	if n, last := removedAfter(src, x.sentOf(src)); n > 0 && !supersedes(d.SharedConfig()) {
 		s.Removed = unstored.Tally{Msgs: n, First: s.Created, Last: last.Add(-ahead).UTC()}
 	}

@@ -92,8 +92,7 @@ type Stream struct {
 	// Created is zero for a capture stream, which gets its subjects with the configuration.
 	Created time.Time
 	// Removed has the messages that it has removed unsent, or is zero.
-	Removed  unstored.Tally
-	InMemory bool
+	Removed unstored.Tally
 }
 
 // Start audits the time in which a source has not run. entries has the lists of all nodes.
@@ -129,9 +128,6 @@ func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now
 	}
 	if s.Unread {
 		miss(fleet.RemovedEarly, stream.Removed)
-	}
-	if stream.InMemory { // a restart may have taken an earlier one before the source was configured
-		miss(fleet.RemovedEarly, unstored.Tally{Uncounted: 1, First: time.Unix(0, 0).UTC(), Last: fleet.Earlier(stream.Created, s.Since)})
 	}
 	s.Stream, s.Ran, s.Stalled, s.Unread = stream.UID, now, false, false
 }

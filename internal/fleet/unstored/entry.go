@@ -20,7 +20,7 @@ const (
 	NoStream     Cause = "no_stream"     // no stream took an MQTT message
 	Denied       Cause = "denied"        // an MQTT client lacked the permission
 	Rejected     Cause = "rejected"      // the stream can never store an MQTT message
-	Deleted      Cause = "deleted"       // a client has deleted the stream
+	Deleted      Cause = "deleted"       // a client has deleted the stream, or a restart has emptied it
 	Crashed      Cause = "crashed"       // a crash has taken entries with the cause NoStream; it matches all subjects
 )
 
