@@ -52,8 +52,8 @@ func (r *FleetRequest) Command(name string) string {
 	if r.SkipUnready {
 		v = max(v, plan.Version06)
 	}
-	if v <= plan.Version06 && !r.Defaults.IsZero() {
-		return name + withDefaults
+	if !r.Defaults.IsZero() {
+		v = max(v, plan.Version07)
 	}
 	return versioned(name, v)
 }

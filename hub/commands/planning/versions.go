@@ -25,9 +25,6 @@ const (
 	setReduceCommand    = "set-reduce"
 )
 
-// withDefaults ends the name of a command whose fleet file has export_defaults.
-const withDefaults = "-0.7"
-
 // plainUpTo lists the commands whose requests may have newer settings, each with the last version that its plain name serves.
 var plainUpTo = map[string]plan.Version{
 	inviteCommand:          plan.Version04,
@@ -55,9 +52,6 @@ func addVersions(t commands.Table) {
 		run := func(ctx context.Context, _ string, request []byte) (any, error) { return c.Run(ctx, name, request) }
 		for v := plain + 1; v <= plan.Latest; v++ {
 			t.Add(c.Role, run, versioned(name, v))
-		}
-		if name == FleetDiffCommand || name == FleetApplyCommand {
-			t.Add(c.Role, run, name+withDefaults)
 		}
 	}
 }

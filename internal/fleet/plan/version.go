@@ -15,6 +15,7 @@ const (
 	Version04 Version = iota
 	Version05
 	Version06
+	Version07
 
 	Latest = Version(len(releases) - 1) // this program's
 )
@@ -24,6 +25,7 @@ var releases = [...]Release{
 	Version04: {Name: "0.4", Protocol: 4, Store: 7},
 	Version05: {Name: "0.5", Feature: 1 << 31, Protocol: 5, Store: 8},
 	Version06: {Name: "0.6", Feature: 1 << 48, Protocol: 6, Store: 9},
+	Version07: {Name: "0.7", Feature: 1 << 49, Protocol: 7, Store: 9},
 }
 
 // Release says how other programs recognize a [Version].
