@@ -72,3 +72,9 @@ func (h *mosquittoHash) matches(password string) bool {
 	key, err := pbkdf2.Key(sha512.New, password, h.salt, h.iterations, len(h.digest))
 	return err == nil && subtle.ConstantTimeCompare(key, h.digest) == 1
 }
+
+// FastHash returns a hash that costs a login almost no time. It is safe only for a password that is too long to guess.
+func FastHash(password string) string {
+	sum := sha512.Sum512([]byte(password))
+	return "$6$$" + base64.StdEncoding.EncodeToString(sum[:])
+}

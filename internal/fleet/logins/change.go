@@ -1,0 +1,128 @@
+package logins
+
+import (
+	"slices"
+	"strings"
+
+	"petiole/internal/access/guard"
+	"petiole/internal/subject"
+)
+
+// Change compares an edge's logins before and after a change of its plan.
+type Change struct {
+	users        []User // before the change
+	before, next map[string]*User
+	otherShop    bool // all derived passwords change
+}
+
+// Compare returns the change for the named edge. Either set may be nil.
+func Compare(edge string, before, next *Set) Change {
+	return Change{before.All(), before.byName(), next.byName(), before.shopOf(edge) != next.shopOf(edge)}
+}
+
+// admits reports whether a planned user may log in that way. Without one, the edge's file decides.
+func (u *User) admits(w Way) bool {
+	if u == nil {
+		return w.Secret == Own
+	}
+	return slices.Contains(u.Passwords, w.Secret) && (len(u.Types) == 0 || slices.Contains(u.Types, w.Type))
+}
+
+// ends reports whether a login works before the change, but not after it.
+func (c Change) ends(w Way) bool {
+	renewed := c.otherShop && w.Secret != Own
+	return c.before[w.User].admits(w) && (renewed || !c.next[w.User].admits(w))
+}
+
+// Refused returns the uses whose clients the change would lock out. usage may be nil.
+func (c Change) Refused(usage *Usage) []Use {
+	if usage == nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(usage.Uses), func(u Use) bool { return !c.ends(u.Way) })
+}
+
+// Removal names a planned password that the change ends, on some or all connection types. It is "" if there is none.
+func (c Change) Removal() string {
+	for _, u := range c.users {
+		types := u.Types
+		if len(types) == 0 {
+			types = []string{"any other"} // no list of types has that
+		}
+		for _, name := range u.Passwords {
+			if slices.ContainsFunc(types, func(t string) bool { return c.ends(Way{u.Name, name, t}) }) {
+				return passwordText(name, u.Name)
+			}
+		}
+	}
+	return ""
+}
+
+// Narrowed returns the users that stay, but may lose the right to some subject.
+func (c Change) Narrowed() (names []string) {
+	for _, u := range c.users {
+		if next := c.next[u.Name]; next != nil && !next.Permissions.covers(u.Permissions) {
+			names = append(names, u.Name)
+		}
+	}
+	return names
+}
+
+// covers reports whether p surely permits all that old does. Either may be nil.
+func (p *Permissions) covers(old *Permissions) bool {
+	if p == nil {
+		return true
+	}
+	if old == nil {
+		old = &Permissions{}
+	}
+	publish, subscribe := p.effective()
+	oldPublish, oldSubscribe := old.effective()
+	answers := old.Responses == nil || p.Responses != nil || publish.AllowsAll()
+	return answers && covers(publish, oldPublish) && covers(subscribe, oldSubscribe)
+}
+
+// effective returns the permissions with explicit lists of allowed subjects.
+func (p *Permissions) effective() (publish, subscribe guard.Permission) {
+	publish, subscribe = p.Publish, p.Subscribe
+	switch {
+	case len(publish.Allow) > 0:
+	case p.Responses != nil: // it may publish nothing else
+		publish.Deny = []string{">"}
+	default:
+		publish.Allow = []string{">"}
+	}
+	if len(subscribe.Allow) == 0 {
+		subscribe.Allow = []string{">"}
+	}
+	return publish, subscribe
+}
+
+func covers(next, old guard.Permission) bool {
+	for _, allowed := range old.Allow {
+		if !within(allowed, next.Allow) && !within(allowed, old.Deny) {
+			return false
+		}
+	}
+	for _, denied := range next.Deny {
+		touches := func(allowed string) bool { return subject.Overlaps(subjectOf(allowed), subjectOf(denied)) }
+		if slices.ContainsFunc(old.Allow, touches) && !within(denied, old.Deny) {
+			return false
+		}
+	}
+	return true
+}
+
+// within reports whether one item of a list includes an entry. Both may end in a queue group.
+func within(entry string, list []string) bool {
+	subj, queue, _ := strings.Cut(entry, " ")
+	return slices.ContainsFunc(list, func(item string) bool {
+		pattern, group, _ := strings.Cut(item, " ")
+		return (group == "" || group == queue) && subject.Subset(subj, pattern)
+	})
+}
+
+func subjectOf(entry string) string {
+	subj, _, _ := strings.Cut(entry, " ")
+	return subj
+}

@@ -1,0 +1,140 @@
+package logins
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+	"unicode/utf8"
+
+	"petiole/internal/access/secret"
+	"petiole/internal/input/lazyregexp"
+)
+
+// Limits of a secret, in bytes.
+const (
+	MaxSecret = 256 << 10 // a password file for all users fits
+	minKey    = 32
+	maxHash   = 255
+)
+
+// MakeSecret is the advice on how to get a secret.
+const MakeSecret = "make one with `openssl rand -hex 32`"
+
+var (
+	secretName = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
+	// hashLike matches a line that is meant to hold a hash, of whatever scheme.
+	hashLike = lazyregexp.New(`(?m)(?:^|[:\s"'])\$[0-9a-z-]{1,16}\$`)
+)
+
+// ValidSecretName reports whether a secret may have that name. A valid name is safe as that of a file.
+func ValidSecretName(name string) bool { return len(name) <= maxName && secretName().MatchString(name) }
+
+// Secret is a key from which passwords are derived, or else it has hashes that are used as they are.
+type Secret struct {
+	text   string
+	hashes map[string]string // by user, or under "" for every user; nil for a key
+}
+
+// Secrets holds secrets by name. Treat it as immutable.
+type Secrets map[string]*Secret
+
+// ParseSecret reads the text of a secret's file. No error quotes it.
+func ParseSecret(text string) (*Secret, error) {
+	s := &Secret{text: strings.TrimSpace(strings.TrimPrefix(text, "\ufeff"))}
+	switch {
+	case len(text) > MaxSecret:
+		return nil, fmt.Errorf("it has more than %d KiB; %s", MaxSecret>>10, MakeSecret)
+	case !utf8.ValidString(text) || strings.ContainsRune(text, 0):
+		return nil, errors.New("it is no text in UTF-8; save it as that, or " + MakeSecret)
+	case hashLike().MatchString(s.text):
+		var err error
+		if s.hashes, err = parseHashes(s.text); err != nil {
+			return nil, err
+		}
+	case utf8.RuneCountInString(s.text) < minKey:
+		return nil, fmt.Errorf("it has fewer than %d characters, and is no password hash; %s", minKey, MakeSecret)
+	}
+	return s, nil
+}
+
+// parseHashes reads one hash, or the lines "user:hash" of mosquitto's password file. A single line serves every user.
+func parseHashes(text string) (map[string]string, error) {
+	hashes := map[string]string{}
+	for i, line := range strings.Split(text, "\n") {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		user, hash, named := strings.Cut(line, ":")
+		if !named {
+			user, hash = "", line
+		}
+		if !secret.IsHash(hash) || len(hash) > maxHash {
+			return nil, fmt.Errorf("line %d has no hash that an edge can verify; make it with `nats server passwd` or `mosquitto_passwd`", i+1)
+		}
+		if hashes[user] != "" {
+			return nil, fmt.Errorf("line %d has a second hash for one user; give each password a secret of its own", i+1)
+		}
+		hashes[user] = hash
+	}
+	if len(hashes) == 1 {
+		for _, hash := range hashes {
+			return map[string]string{"": hash}, nil
+		}
+	}
+	return hashes, nil
+}
+
+// Text returns what [ParseSecret] reads as the same secret.
+func (s *Secret) Text() string { return s.text }
+
+// String keeps the secret out of logs.
+func (*Secret) String() string { return secret.Redacted }
+
+// IsHash reports whether the secret has hashes, which are the same in every shop.
+func (s *Secret) IsHash() bool { return s.hashes != nil }
+
+// Password derives a user's password in a shop from a secret that is no hash. Tills store the result, and the
+// manual publishes the formula, so it must never change.
+func (s *Secret) Password(shop, user string) string {
+	mac := hmac.New(sha256.New, []byte(s.text))
+	mac.Write([]byte("password\n" + shop + "\n" + user))
+	return hex.EncodeToString(mac.Sum(nil)[:16])
+}
+
+// hash returns "" if the secret is nil, or has no hash for the user.
+func (s *Secret) hash(shop, user string) string {
+	switch {
+	case s == nil:
+		return ""
+	case !s.IsHash():
+		return secret.FastHash(s.Password(shop, user))
+	case s.hashes[user] != "":
+		return s.hashes[user]
+	}
+	return s.hashes[""]
+}
+
+// CheckNames returns an error if the set names a secret that is missing.
+func (all Secrets) CheckNames(set *Set) error {
+	for _, name := range set.SecretNames() {
+		if all[name] == nil {
+			return fmt.Errorf("the hub has no secret %s, and the fleet file's folder `secrets` has no file of that name: correct the name, or %s", name, MakeSecret)
+		}
+	}
+	return nil
+}
+
+// CheckUsers returns an error if a password file lacks one of its users. The set must have no placeholders.
+func (all Secrets) CheckUsers(set *Set) error {
+	for _, u := range set.All() {
+		for _, name := range u.Passwords {
+			if s := all[name]; s != nil && s.IsHash() && s.hash("", u.Name) == "" {
+				return fmt.Errorf("the secret %s has no line for user %q: give the user another secret", name, u.Name)
+			}
+		}
+	}
+	return nil
+}

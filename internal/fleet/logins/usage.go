@@ -1,0 +1,176 @@
+package logins
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Limits of a [Usage].
+const (
+	maxAddrs = 3
+	// MaxUsage bounds the result of [Usage.Encode], in bytes. It fits a control frame.
+	MaxUsage = 60 << 10
+)
+
+const day = 24 * time.Hour
+
+// Way says how a client logs in.
+type Way struct {
+	User   string `json:"user"`
+	Secret string `json:"secret"` // the name of the password, which is [Own] for each login of the edge's file
+	Type   string `json:"type"`   // of the connection
+}
+
+// Login is the last login of a user from an address, or one whose connection is open.
+type Login struct {
+	Way
+	Addr string    `json:"addr"`
+	Seen time.Time `json:"seen"`
+	Open bool      `json:"open,omitempty"`
+}
+
+// Usage says how an edge's known clients log in. It is immutable.
+type Usage struct {
+	Uses []Use `json:"uses"`
+	// Partial says that the edge has more uses than it can report.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// Use counts the addresses from which clients log in one way.
+type Use struct {
+	Way
+	Clients int      `json:"clients"`
+	Addrs   []string `json:"addrs,omitempty"` // the first few
+	// Day is the last day with such a client, in UTC. It is zero for today, so that a steady shop's usage never changes.
+	Day time.Time `json:"day,omitzero"`
+}
+
+// Summarise returns the usage of a server's logins, or of those on all nodes of a cluster.
+func Summarise(all []Login, now time.Time) *Usage {
+	var counted []Login
+	latest := map[[2]string]Login{} // a client that has moved to another node has left an older login behind
+	for _, l := range all {
+		if client := [2]string{l.Addr, l.User}; l.Open {
+			counted = append(counted, l)
+		} else if before, ok := latest[client]; !ok || l.Seen.After(before.Seen) {
+			latest[client] = l
+		}
+	}
+	byWay := map[Way][]Login{}
+	for _, l := range slices.AppendSeq(counted, maps.Values(latest)) {
+		byWay[l.Way] = append(byWay[l.Way], l)
+	}
+	u := &Usage{Uses: make([]Use, 0, len(byWay))}
+	for _, list := range byWay {
+		u.Uses = append(u.Uses, useOf(list, now))
+	}
+	slices.SortFunc(u.Uses, func(a, b Use) int {
+		return cmp.Or(cmp.Compare(a.User, b.User), cmp.Compare(a.Secret, b.Secret), cmp.Compare(a.Type, b.Type))
+	})
+	return u
+}
+
+// useOf sums up logins of one way.
+func useOf(list []Login, now time.Time) Use {
+	var addrs []string
+	for _, l := range list {
+		addrs = append(addrs, l.Addr)
+	}
+	slices.Sort(addrs)
+	addrs = slices.Compact(addrs)
+	use := Use{Way: list[0].Way, Clients: len(addrs), Addrs: addrs[:min(len(addrs), maxAddrs)]}
+	last := slices.MaxFunc(list, func(a, b Login) int { return a.Seen.Compare(b.Seen) }).Seen.Truncate(day)
+	if last.Before(now.Truncate(day)) {
+		use.Day = last.UTC()
+	}
+	return use
+}
+
+// Encode returns the usage as JSON. If that would be too long, it leaves out the addresses, and then some uses.
+func (u *Usage) Encode() []byte {
+	data := marshal(u)
+	if len(data) <= MaxUsage {
+		return data
+	}
+	short := Usage{Uses: slices.Clone(u.Uses), Partial: u.Partial}
+	for i := range short.Uses {
+		short.Uses[i].Addrs = nil
+	}
+	for data = marshal(short); len(data) > MaxUsage; data = marshal(short) {
+		short.Uses, short.Partial = short.Uses[:len(short.Uses)*7/8], true
+	}
+	return data
+}
+
+// Clean passes each text of a usage from a peer through f, and bounds its other values. u may be nil.
+func (u *Usage) Clean(f func(string) string) {
+	if u == nil {
+		return
+	}
+	for i := range u.Uses {
+		use := &u.Uses[i]
+		use.Way = Way{f(use.User), f(use.Secret), f(use.Type)}
+		use.Addrs = use.Addrs[:min(len(use.Addrs), maxAddrs)]
+		for k, addr := range use.Addrs {
+			use.Addrs[k] = f(addr)
+		}
+		if use.Day = use.Day.UTC(); use.Day.Year() < 1 || use.Day.Year() > 9999 { // JSON could not store it
+			use.Day = time.Time{}
+		}
+	}
+}
+
+// Lines has one line for each user, such as "user till: 3 clients with feb, 1 with jan". u may be nil.
+func (u *Usage) Lines() (lines []string) {
+	if u == nil {
+		return nil
+	}
+	clients := map[string]map[string]int{} // by user and secret
+	for _, use := range u.Uses {
+		if clients[use.User] == nil {
+			clients[use.User] = map[string]int{}
+		}
+		clients[use.User][use.Secret] += use.Clients
+	}
+	for _, user := range slices.Sorted(maps.Keys(clients)) {
+		var parts []string
+		for i, name := range slices.Sorted(maps.Keys(clients[user])) {
+			n, noun := clients[user][name], ""
+			switch {
+			case i > 0:
+			case n == 1:
+				noun = " client"
+			default:
+				noun = " clients"
+			}
+			parts = append(parts, fmt.Sprintf("%d%s with %s", n, noun, name))
+		}
+		lines = append(lines, "user "+user+": "+strings.Join(parts, ", "))
+	}
+	return lines
+}
+
+// String says who uses a password, and when.
+func (u Use) String() string {
+	who := strings.Join(u.Addrs, ", ")
+	switch more := u.Clients - len(u.Addrs); {
+	case who == "" && u.Clients == 1:
+		who = "a client"
+	case who == "":
+		who = fmt.Sprintf("%d clients", u.Clients)
+	case more > 0:
+		who += fmt.Sprintf(" and %d more", more)
+	}
+	over, when := "", "today"
+	if u.Type != "STANDARD" {
+		over = " over " + u.Type
+	}
+	if !u.Day.IsZero() {
+		when = "on " + u.Day.Format(time.DateOnly)
+	}
+	return fmt.Sprintf("%s is in use%s by %s, last seen %s", passwordText(u.Secret, u.User), over, who, when)
+}
