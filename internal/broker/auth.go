@@ -36,6 +36,7 @@ type auth struct {
 
 func newAuth(o *Options) (*auth, error) {
 	a := &auth{users: make(map[string]*User), nkeys: make(map[string]*User), dns: make(map[*User]dn), token: o.AuthToken, asks: o.Admit != nil}
+	a.noAnonymous = o.RequireLogin
 	if err := secret.Check(o.AuthToken); err != nil {
 		return nil, fmt.Errorf("token: %w", err)
 	}
@@ -107,7 +108,7 @@ func (p *Permissions) check() error {
 // required reports whether INFO sets auth_required. With a no_auth_user, INFO does not set it. Even
 // then, a client that sends CONNECT must send it before any other operation.
 func (a *auth) required() bool {
-	return a.token != "" || a.guests || (a.asks || len(a.users)+len(a.nkeys) > 0) && a.noAuth == nil
+	return a.token != "" || a.guests || a.on() && a.noAuth == nil
 }
 
 // on reports whether the server checks credentials at all.
@@ -125,6 +126,8 @@ type identity struct {
 	cert   *x509.Certificate
 	kind   string // the connection type, such as ConnStandard
 	proved proof
+	// password is the name of the one of [User.Passwords] that has admitted the client.
+	password string
 }
 
 // proof caches a successful comparison of a configured secret with a client's secret.
@@ -210,12 +213,26 @@ func (a *auth) check(id *identity) (*User, bool) {
 		return u, true
 	case u.NKey != "":
 		return u, signedBy(arg.NKey, arg.Sig, id.nonce)
+	case len(u.Passwords) > 0:
+		return u, a.knowsOne(id, u.Passwords)
 	case u.Password == "" && !a.mapUsers && u != a.noAuth:
 		return u, false // a user without a password can log in only by certificate
 	case u.Password == "" && arg.Pass == "":
 		return u, true
 	}
 	return u, id.knows(u.Password, arg.Pass)
+}
+
+// knowsOne reports whether the client has one of the passwords, and notes which.
+func (a *auth) knowsOne(id *identity, passwords []Password) bool {
+	for _, p := range passwords {
+		byCertificate := p.Secret == "" && id.arg.Pass == "" && a.mapUsers
+		if byCertificate || p.Secret != "" && id.knows(p.Secret, id.arg.Pass) {
+			id.password = p.Name
+			return true
+		}
+	}
+	return false
 }
 
 // account returns the name of the user's account. A nil user is in the global account.

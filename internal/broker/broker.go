@@ -101,6 +101,8 @@ type Options struct {
 	// NoAuthUser. INFO still sets auth_required, because some clients send their credentials only
 	// if it does.
 	Guests bool
+	// RequireLogin refuses clients without a login even while there are no Users.
+	RequireLogin bool
 
 	// Admit, if set, decides logins in place of Users, AuthToken and NoAuthUser. It can consult
 	// those through [Login.Listed]. It may block, but must return soon after its context ends,
@@ -199,12 +201,20 @@ type User struct {
 	Name     string // user name; empty if NKey is set
 	Password string // plain text, or a bcrypt hash ("$2a$..."); a user without a password must log in by certificate or be NoAuthUser
 	NKey     string // public user nkey ("U..."); the client signs the nonce of INFO
+	// Passwords, if not empty, take the place of Password. The first that matches admits the client.
+	Passwords []Password
 	// Account is the user's account; empty is [GlobalAccount].
 	Account string
 	// ConnTypes limits how the user may connect; empty permits every way.
 	ConnTypes []string
 	// Permissions of the user; nil permits everything.
 	Permissions *Permissions
+}
+
+// Password is one of a user's passwords.
+type Password struct {
+	Name   string // for the table of known clients
+	Secret string // as [User.Password]
 }
 
 // Permissions limits which subjects a user may publish and subscribe to.

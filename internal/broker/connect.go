@@ -210,7 +210,7 @@ func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *A
 	c.proved = id.proved
 	c.awaiting.Store(false)
 	c.scheduleExpiry(adm)
-	c.noteLogin(arg)
+	c.noteLogin(id)
 	return true, true
 }
 

@@ -19,6 +19,7 @@ import (
 type knownLogin struct {
 	table  *known.Table
 	client known.Client
+	way    known.Way
 }
 
 // knownClients returns nil unless the server remembers its clients.
@@ -35,21 +36,36 @@ func (c *client) knownAs(arg *connectArg) known.Client {
 	return known.Client{IP: c.info.Load().IP, User: fmt.Sprintf("%.64s", user)}
 }
 
-func (c *client) noteLogin(arg *connectArg) {
+func (c *client) noteLogin(id *identity) {
+	arg := id.arg
 	c.srv.lockouts.succeeded(c.info.Load().IP, cmp.Or(arg.NKey, arg.User))
 	c.noteLogout() // a client may repeat CONNECT
 	table := c.srv.knownClients()
 	if table == nil {
 		return
 	}
-	if who := c.knownAs(arg); table.LoggedIn(who, time.Now()) {
-		c.known.Store(&knownLogin{table, who})
+	l := &knownLogin{table, c.knownAs(arg), known.Way{Password: id.password, Type: id.kind}}
+	if table.LoggedIn(l.client, l.way, time.Now()) {
+		c.known.Store(l)
+	}
+}
+
+// notePassword records that a connected client's password has got another name.
+func (c *client) notePassword(name string) {
+	l := c.known.Load()
+	if l == nil || l.way.Password == name {
+		return
+	}
+	next := *l
+	next.way.Password = name
+	if c.known.CompareAndSwap(l, &next) { // the connection may be ending
+		l.table.Renamed(l.client, l.way, next.way)
 	}
 }
 
 func (c *client) noteLogout() {
 	if l := c.known.Swap(nil); l != nil {
-		l.table.Left(l.client, time.Now())
+		l.table.Left(l.client, l.way, time.Now())
 	}
 }
 

@@ -54,7 +54,7 @@ func newListeners(o *Options, a *auth) (map[string]*listener, error) {
 		return nil, fmt.Errorf("mqtt: %w", err)
 	}
 	if m := o.MQTTLogins; m != nil {
-		mqtt.auth.mqtt, mqtt.auth.noAnonymous = m, m.Passwords != nil
+		mqtt.auth.mqtt, mqtt.auth.noAnonymous = m, m.Passwords != nil || o.RequireLogin
 		mqtt.auth.guests = mqtt.auth.guests && m.Passwords == nil
 		if m.Passwords != nil && mqttOptions.NoAuthUser == "" {
 			mqtt.auth.noAuth = nil

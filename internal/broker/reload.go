@@ -175,6 +175,7 @@ func (c *client) reauthenticate(set *settings) {
 		return
 	}
 	c.proved = id.proved
+	c.notePassword(id.password)
 	info.Admission = adm
 	c.info.Store(&info)
 	c.scheduleExpiry(adm)

@@ -27,9 +27,16 @@ type Client struct {
 	User string `json:"user,omitempty"` // as the client presents it; empty for a token, a certificate or no login
 }
 
+// Way says how a client has logged in.
+type Way struct {
+	Password string `json:"password_name,omitempty"` // empty unless its user has named passwords
+	Type     string `json:"type,omitempty"`          // of the connection
+}
+
 // Record is the stored state of a client.
 type Record struct {
 	Client
+	Way // of the last login
 	// Seen is when the client was last connected, or tried to connect.
 	Seen time.Time `json:"seen"`
 	// Refused is the time of the first refusal since the last login, or zero.
@@ -39,6 +46,18 @@ type Record struct {
 type entry struct {
 	Record
 	connections int
+	ways        map[Way]int // the connections, by their way; devices behind one router may differ
+}
+
+func (e *entry) count(w Way, n int) {
+	if e.ways == nil {
+		e.ways = map[Way]int{}
+	}
+	e.connections += n
+	e.ways[w] += n
+	if e.ways[w] == 0 {
+		delete(e.ways, w)
+	}
 }
 
 func (e *entry) refuse(now time.Time) {
@@ -65,7 +84,7 @@ func New(records []Record) *Table {
 
 // LoggedIn records a login, and reports whether the table had room. If so, the caller must call
 // [Table.Left] when the connection ends.
-func (t *Table) LoggedIn(c Client, now time.Time) bool {
+func (t *Table) LoggedIn(c Client, w Way, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if nameless := t.clients[Client{IP: c.IP}]; nameless != nil && c.User != "" { // the device has got a user name
@@ -82,9 +101,24 @@ func (t *Table) LoggedIn(c Client, now time.Time) bool {
 		e = &entry{}
 		t.clients[c] = e
 	}
-	e.Record = Record{Client: c, Seen: now}
-	e.connections++
+	e.Record = Record{Client: c, Way: w, Seen: now}
+	e.count(w, 1)
 	return true
+}
+
+// Renamed records that a connection's login now counts as another way.
+func (t *Table) Renamed(c Client, from, to Way) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e := t.clients[c]
+	if e == nil { // the connection has just ended
+		return
+	}
+	e.count(from, -1)
+	e.count(to, 1)
+	if e.Way == from {
+		e.Way = to
+	}
 }
 
 // evict removes the client that has been away longest. It reports false if all are connected or refused.
@@ -103,12 +137,12 @@ func (t *Table) evict() bool {
 }
 
 // Left records the end of a connection.
-func (t *Table) Left(c Client, now time.Time) {
+func (t *Table) Left(c Client, w Way, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.clients[c]
 	e.Seen = now
-	e.connections--
+	e.count(w, -1)
 }
 
 // Refused records that a client was refused or expelled, and reports whether it is known.
@@ -153,6 +187,28 @@ func (t *Table) LockedOut(now time.Time) (list []Record) {
 	}
 	slices.SortFunc(list, func(a, b Record) int { return cmp.Or(b.Refused.Compare(a.Refused), byClient(a, b)) })
 	return list
+}
+
+// Logins returns each named client's last login, unless it has been refused since, and those of its open connections.
+func (t *Table) Logins(now time.Time) (last, open []Record) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.clients {
+		if e.User == "" {
+			continue
+		}
+		r := e.Record
+		if e.connections > 0 {
+			r.Seen = now
+		}
+		if r.Refused.IsZero() {
+			last = append(last, r)
+		}
+		for r.Way = range e.ways {
+			open = append(open, r)
+		}
+	}
+	return last, open
 }
 
 // Expire forgets the clients that have stayed away. It keeps refused ones unless an operator has acknowledged them.

@@ -36,9 +36,9 @@ func TestLockedOut(t *testing.T) {
 			verb, arg, _ := strings.Cut(step, ":")
 			switch c := (Client{"10.0.0.7", arg}); verb {
 			case "login":
-				table.LoggedIn(c, now)
+				table.LoggedIn(c, Way{}, now)
 			case "leave":
-				table.Left(c, now)
+				table.Left(c, Way{}, now)
 			case "refuse":
 				table.Refused(c, now)
 			case "handshake":
@@ -49,7 +49,7 @@ func TestLockedOut(t *testing.T) {
 				acknowledged = true
 			case "crowd":
 				for i := range 2 * maxClients {
-					table.LoggedIn(Client{"10.0.0.8", strconv.Itoa(i)}, now)
+					table.LoggedIn(Client{"10.0.0.8", strconv.Itoa(i)}, Way{}, now)
 				}
 			case "wait":
 				d, _ := time.ParseDuration(arg)
@@ -69,10 +69,10 @@ func TestLockedOut(t *testing.T) {
 
 func TestLoginsOfOneDayChangeNoRecord(t *testing.T) {
 	table, till, later := New(nil), Client{"10.0.0.7", "till"}, noon.Add(time.Hour)
-	table.LoggedIn(till, noon)
+	table.LoggedIn(till, Way{}, noon)
 	before := table.Records(noon)
-	table.Left(till, later)
-	table.LoggedIn(till, later)
+	table.Left(till, Way{}, later)
+	table.LoggedIn(till, Way{}, later)
 	if after := table.Records(later); !slices.Equal(before, after) {
 		t.Errorf("%v has become %v", before, after)
 	}
