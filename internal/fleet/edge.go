@@ -3,6 +3,7 @@ package fleet
 import (
 	"time"
 
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/health"
@@ -61,6 +62,8 @@ type Edge struct {
 	// Plan says whether the edge has applied the settings that the hub gave it. It is nil for an
 	// edge that did not join by invitation.
 	Plan *plan.Status `json:"plan,omitempty"`
+	// Logins says how the edge's clients log in. It is nil unless its owner lets the plan give them users. Only a hub sets it.
+	Logins *logins.Usage `json:"logins,omitempty"`
 	// Upgrade is nil for an edge that has said nothing about upgrades from the hub.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// Crashes is nil unless the edge shares its log, and that has a crash. Only a hub sets it.

@@ -20,6 +20,8 @@ type Welcome struct {
 	// Plan holds the encoded settings that the hub gives the edge, which include Exports. Older
 	// hubs send none, and older edges ignore it.
 	Plan string `json:"plan,omitempty"`
+	// Clients holds the plan's encoded clients, with the hashes of their passwords.
+	Clients []byte `json:"clients,omitempty"`
 	// NameToken is what the hub puts for {name}, if the edge's rights use it.
 	NameToken string `json:"name_token,omitempty"`
 }
@@ -106,3 +108,6 @@ func Literal(v any) string {
 	_ = e.Encode(v)        // encoding strings cannot fail
 	return strings.TrimSpace(b.String())
 }
+
+// Packed returns the plan as [plan.Decode] takes it.
+func (w *Welcome) Packed() []byte { return plan.Pack([]byte(w.Plan), w.Clients) }

@@ -31,7 +31,7 @@ func TestFallbackKnowsAllSettings(t *testing.T) {
 	}
 }
 
-// isBeyond reports whether a value in that field of an export or import makes a plan too new for 0.4.
+// isBeyond reports whether a value in that field of a plan or its entries makes a plan too new for 0.4.
 func isBeyond(typ reflect.Type, field reflect.StructField) bool {
 	if typ == reflect.TypeFor[rule.Rule]() {
 		word := map[string]string{"Read": "read=json", "Layout": "read=list:a,b,c", "Shifts": "shifts=06:00", "Wrap": "stats=increase wrap=256", "Hold": "hold=1h"}[field.Name]
@@ -46,10 +46,14 @@ func isBeyond(typ reflect.Type, field reflect.StructField) bool {
 		v.SetString("x")
 	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
+	case reflect.Pointer:
+		v.Set(reflect.New(v.Type().Elem()))
 	default:
 	}
 	var p Plan
 	switch e := entry.Interface().(type) {
+	case Plan:
+		p = e
 	case Export:
 		p.Exports = []Export{e}
 	case Import:

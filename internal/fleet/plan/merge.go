@@ -46,6 +46,8 @@ type Local struct {
 	// keys whose releases the edge may run. Both are nil unless they are set.
 	Logs     *bool
 	Upgrades []string
+	// Clients is the owner's consent to the plan's users. Every port then demands a login.
+	Clients bool
 }
 
 // SharesLogs reports whether the hub may read the edge's log.

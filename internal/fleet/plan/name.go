@@ -57,6 +57,7 @@ func (p *Plan) Expand(name string) (*Plan, error) {
 func (p *Plan) Rewrite(f func(string) (string, error)) (*Plan, error) {
 	out := p.Clone()
 	var texts []*string
+	out.Clients, texts = p.Clients.Editable()
 	for i := range out.Exports {
 		x := &out.Exports[i]
 		texts = append(texts, &x.Stream, &x.To, &x.Prefix)
@@ -83,7 +84,7 @@ func (p *Plan) Rewrite(f func(string) (string, error)) (*Plan, error) {
 	return out, nil
 }
 
-// Clone returns a deep copy of the plan.
+// Clone returns a deep copy of the plan. It shares the clients, which are immutable.
 func (p *Plan) Clone() *Plan {
 	out := *p
 	out.Exports, out.Imports, out.Live = slices.Clone(p.Exports), slices.Clone(p.Imports), slices.Clone(p.Live)

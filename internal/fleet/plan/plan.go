@@ -6,15 +6,13 @@
 package plan
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/logins"
 )
 
 // Limits of a plan, and of an edge's own configuration.
@@ -32,6 +30,8 @@ type Plan struct {
 	Manage  bool     `json:"manage,omitempty"`  // the hub's clients may use the edge's JetStream API
 	HubAPI  bool     `json:"hub_api,omitempty"` // the edge's clients may use the hub's JetStream API
 	Budget  Budget   `json:"budget,omitzero"`
+	// Clients has the users of the edge's clients. It may be larger than the rest, so it travels beside it.
+	Clients *logins.Set `json:"clients,omitempty"`
 	// Changed is the time of the last change. It increases with every change, even if the clock
 	// goes back; see [Plan.Touch].
 	Changed time.Time `json:"changed,omitzero"`
@@ -49,7 +49,7 @@ func (p *Plan) Touch(now time.Time) {
 // OnlyExports reports whether the plan has nothing but exports without a priority, schedule or rule.
 // Even edges too old for plans understand those.
 func (p *Plan) OnlyExports() bool {
-	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI && p.Budget == Budget{} &&
+	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI && p.Budget == Budget{} && p.Clients == nil &&
 		!slices.ContainsFunc(p.Exports, Export.needsPlan)
 }
 
@@ -62,57 +62,6 @@ func (x Export) needsPlan() bool {
 func (p *Plan) BoundsImports() bool {
 	return slices.ContainsFunc(p.Imports, func(i Import) bool { return i.MaxBytes != 0 })
 }
-
-// Encode returns the plan as JSON. Equal plans give equal bytes.
-func (p *Plan) Encode() []byte {
-	utc := *p
-	utc.Changed = p.Changed.UTC()
-	var b bytes.Buffer
-	e := json.NewEncoder(&b)
-	e.SetEscapeHTML(false) // keeps ">" readable
-	_ = e.Encode(&utc)     // fails only for a year beyond 9999, which Decode refuses
-	return bytes.TrimSpace(b.Bytes())
-}
-
-// Hash identifies the plan, including the time of its last change.
-func (p *Plan) Hash() string { return HashOf(p.Encode()) }
-
-// Same reports whether two plans differ at most in the time of their last change.
-func (p *Plan) Same(other *Plan) bool {
-	a, b := *p, *other
-	a.Changed, b.Changed = time.Time{}, time.Time{}
-	return bytes.Equal(a.Encode(), b.Encode())
-}
-
-// ErrTooNew reports a plan with a setting that this version does not know.
-var ErrTooNew = errors.New("the plan has a setting that this version does not know; upgrade the edge")
-
-// Decode parses and validates a plan from a peer or a file.
-func Decode(data []byte) (*Plan, error) {
-	if len(data) > MaxSize {
-		return nil, errTooLarge
-	}
-	p := new(Plan)
-	if err := json.Unmarshal(data, p); err != nil {
-		return nil, fmt.Errorf("the plan is malformed: %w", err)
-	}
-	strict := json.NewDecoder(bytes.NewReader(data))
-	strict.DisallowUnknownFields()
-	if strict.Decode(new(Plan)) != nil {
-		return nil, ErrTooNew
-	}
-	if year := p.Changed.UTC().Year(); year < 1 || year > 9999 {
-		return nil, errors.New("the plan is malformed: its time is out of range")
-	}
-	if err := p.Validate(); errors.Is(err, rule.ErrTooNew) {
-		return nil, ErrTooNew
-	} else if err != nil {
-		return nil, err
-	}
-	return p, nil
-}
-
-var errTooLarge = fmt.Errorf("the plan is larger than %d KiB; use fewer entries with wildcards", MaxSize>>10)
 
 // Validate checks each entry, and that no two entries conflict. Call [Plan.Expand] first.
 func (p *Plan) Validate() error {
@@ -128,6 +77,9 @@ func (p *Plan) Validate() error {
 	}
 	if err := CheckDeliveries(p.Imports, p.Live...); err != nil {
 		return err
+	}
+	if err := p.Clients.Validate(); err != nil {
+		return fmt.Errorf("clients: %w", err)
 	}
 	if len(p.Encode()) > MaxSize {
 		return errTooLarge

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"slices"
 	"strings"
 )
 
@@ -74,7 +73,7 @@ func (p *Plan) Lines() (lines []string) {
 	if p.HubAPI {
 		add("hub_api: the edge's clients may use the hub's JetStream")
 	}
-	return lines
+	return append(lines, p.Clients.Lines()...)
 }
 
 // optionsText lists the options of an entry, each after a comma.
@@ -103,8 +102,12 @@ func flag(text string, set bool) string {
 // marked with "-", and the added lines, which are only in after, marked with "+".
 func Changes(before, after []string) (lines []string) {
 	only := func(mark string, these, others []string) {
+		kept := make(map[string]bool, len(others))
+		for _, line := range others {
+			kept[line] = true
+		}
 		for _, line := range these {
-			if !slices.Contains(others, line) {
+			if !kept[line] {
 				lines = append(lines, mark+line)
 			}
 		}

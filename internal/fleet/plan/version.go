@@ -84,6 +84,9 @@ func (p *Plan) Beyond(v Version) (key string) {
 	for _, l := range p.Live {
 		key = cmp.Or(key, firstGiven(&l, unknown))
 	}
+	if p.Clients != nil && v < Version07 {
+		key = cmp.Or(key, "clients")
+	}
 	return key
 }
 
