@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/health"
 )
 
@@ -22,6 +23,7 @@ type peer struct {
 	ahead      time.Duration // of the holder's clock
 	conditions health.List
 	mqttLoss   *fleet.MQTTLoss
+	logins     []logins.Login
 	since      map[health.Code]time.Time // when each kind began
 }
 
@@ -60,6 +62,21 @@ func (ps *peers) addMQTTLoss(sum *fleet.MQTTLoss) *fleet.MQTTLoss {
 		}
 	}
 	return sum
+}
+
+// logins returns the logins on the other nodes. The connections of a node that has died since are closed.
+func (ps *peers) logins() (list []logins.Login) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for _, p := range ps.byName {
+		for _, l := range p.logins {
+			if !l.Open || p.fresh() {
+				l.Seen = l.Seen.Add(-p.ahead)
+				list = append(list, l)
+			}
+		}
+	}
+	return list
 }
 
 // addConditions returns list with the kinds of condition that fail only on other nodes. They must have lasted, because

@@ -61,6 +61,7 @@ func Hooks(n *app.Node, s uplink.Site, clusterNode func() *node.Node) app.Hooks 
 		up.Complete(&joined)
 		n.SetConfigLocked(&joined)
 		up.Prepare()
+		n.ApplyUsersLocked()
 	}
 	h.StartLink = func() (*app.Link, error) {
 		l, err := up.StartLink()

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/retry"
@@ -23,6 +24,7 @@ type heartbeat struct {
 	Clock      time.Time
 	Conditions health.List
 	MQTTLoss   *fleet.MQTTLoss
+	Logins     []logins.Login
 }
 
 // view is the holder's answer: its link, as the other nodes show it.
@@ -40,7 +42,7 @@ func (m *member) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
 	if t == nil || l == nil || h.Node == m.node().Mesh.Name() { // its own heartbeats end as it takes over
 		return nil, errNoHolder
 	}
-	t.peers.note(h.Node, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions, mqttLoss: h.MQTTLoss})
+	t.peers.note(h.Node, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions, mqttLoss: h.MQTTLoss, logins: h.Logins})
 	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks()}
 	l.Describe(&v.Status)
 	return v, nil
@@ -95,6 +97,7 @@ func (m *member) sendHeartbeat(ctx context.Context, conditions health.List) {
 		return
 	}
 	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions, MQTTLoss: m.app.MQTTLoss()}
+	h.Logins = m.app.Logins(time.Now())
 	v, err := call[view](ctx, m.node().Mesh, holderOf(m.node().Cluster), heartbeatService, h)
 	if err != nil {
 		return

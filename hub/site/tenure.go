@@ -12,6 +12,7 @@ import (
 	"petiole/hub/node"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/ops/admin"
@@ -66,6 +67,9 @@ func (t *tenure) Confirm(ctx context.Context) error { return t.claim.confirm(ctx
 
 // WithOtherNodes implements [uplink.Home].
 func (t *tenure) WithOtherNodes(own health.List) health.List { return t.peers.addConditions(own) }
+
+// OtherLogins implements [uplink.Home].
+func (t *tenure) OtherLogins() []logins.Login { return t.peers.logins() }
 
 // extend adds the cluster's part to the holder's link.
 func (t *tenure) extend(l *app.Link) {

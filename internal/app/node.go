@@ -13,6 +13,7 @@ import (
 	"petiole/internal/compat/leafnode"
 	"petiole/internal/config"
 	"petiole/internal/fleet/names"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/deliverer"
@@ -58,6 +59,8 @@ type Node struct {
 	changing chanMutex                     // held by Start, a reload and Reconfigure
 	refused  atomic.Pointer[admin.Refused] // describes the last configuration reload if it failed; nil otherwise
 	reloads  atomic.Uint64                 // counts the applied reloads
+	// unsavedPlan is nil unless the disk is too full to save the hub's plan. It is guarded by changing.
+	unsavedPlan *plan.Plan
 
 	relinking     context.Context // ends when Stop no longer waits for a restart of the link
 	abandonRelink context.CancelFunc

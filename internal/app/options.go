@@ -45,6 +45,8 @@ func brokerOptions(c *config.Config) broker.Options {
 		AuthToken:      c.Auth.Token,
 		NoAuthUser:     c.Auth.NoAuthUser,
 		Guests:         c.Auth.Guests,
+		Users:          usersOf(c),
+		RequireLogin:   c.Link.Clients,
 		SystemAccount:  c.SystemAccount,
 		JetStream:      c.JetStream.Enabled,
 		Domain:         c.JetStream.Domain,
@@ -52,14 +54,6 @@ func brokerOptions(c *config.Config) broker.Options {
 		Mappings:       c.Mappings,
 		Advertise:      c.ClientAdvertise,
 		Trace:          c.Log.Trace,
-	}
-	if c.Auth.User != "" {
-		o.Users = append(o.Users, broker.User{Name: c.Auth.User, Password: c.Auth.Password})
-	}
-	for _, u := range c.Auth.Users {
-		o.Users = append(o.Users, broker.User{
-			Name: u.Name, Password: u.Password, NKey: u.Nkey, Account: u.Account, ConnTypes: u.ConnTypes, Permissions: permissions(u.Permissions),
-		})
 	}
 	for _, a := range c.Accounts {
 		o.Accounts = append(o.Accounts, broker.AccountOptions{
@@ -78,18 +72,6 @@ func brokerOptions(c *config.Config) broker.Options {
 	}
 	addPorts(&o, c)
 	return o
-}
-
-// permissions translates a user's configured permissions for the broker.
-func permissions(p *config.Permissions) *broker.Permissions {
-	if p == nil {
-		return nil
-	}
-	may := &broker.Permissions{Publish: broker.SubjectPermission(p.Publish), Subscribe: broker.SubjectPermission(p.Subscribe)}
-	if r := p.Responses; r != nil {
-		may.Responses = &broker.ResponsePermission{Max: r.Max, Expires: r.Expires}
-	}
-	return may
 }
 
 // streamLimits returns the accounts that have JetStream, with their limits.

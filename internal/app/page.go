@@ -118,7 +118,8 @@ func (o pageAuthorizer) clientWays() page.Ways {
 			continue
 		}
 		w.File = w.File || u.NKey != ""
-		w.Password = w.Password || u.Password != "" && (cfg.TLS == nil || !cfg.TLS.Map)
+		hasPassword := u.Password != "" || len(u.Passwords) > 0
+		w.Password = w.Password || hasPassword && (cfg.TLS == nil || !cfg.TLS.Map)
 	}
 	return w
 }

@@ -99,10 +99,11 @@ var settings = []setting{
 	{"link.keepalive", relinks, func(c *config.Config) any { return c.Link.KeepAlive }},
 	{"link.carrier", relinks, func(c *config.Config) any { return c.Link.Carrier }},
 	{"link.proxy", relinks, func(c *config.Config) any { return c.Link.Proxy }},
+	{"link.clients", relinks, func(c *config.Config) any { return c.Link.Clients }},
 	{"link", applied, func(c *config.Config) any {
 		l := c.Link
 		l.Live, l.Imports, l.Account = nil, nil, ""
-		l.Carrier, l.Proxy = "", ""
+		l.Carrier, l.Proxy, l.Clients = "", "", false
 		return l
 	}},
 	{"plan", applied, func(c *config.Config) any { return c.Plan }},
@@ -447,7 +448,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	opts := brokerOptions(next)
 	renewCertificates(&opts, next, n.Log)
 	opts.Host, opts.Port = "", 0 // a reload does not change the listener
-	opts.Admit = n.admit(next)
+	opts.Users, opts.Admit = n.users(next), n.admit(next)
 	n.acceptWebSocketLeafs(&opts, next)
 	if err := n.Broker.Reload(opts); err != nil {
 		undo()

@@ -162,7 +162,7 @@ func (c *Config) At(key string) *Problem {
 }
 
 func (c *Config) needsLogin() bool {
-	return c.Operator != nil || c.Auth.User != "" || c.Auth.Token != "" || len(c.Auth.Users) > 0 && !c.Auth.Guests
+	return c.Operator != nil || c.Link.Clients || c.Auth.User != "" || c.Auth.Token != "" || len(c.Auth.Users) > 0 && !c.Auth.Guests
 }
 
 func loopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }

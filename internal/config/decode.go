@@ -68,12 +68,21 @@ type decoder struct {
 	placeholders bool // {name} and {n} count in all texts, as in a fleet file
 
 	exportDefaults plan.ExportDefaults // of a fleet file
+	plannedUser    string              // the user of a fleet file whose permissions are being decoded
 }
 
 func (d *decoder) fail(v value, what, accepts, remedy string) {
 	d.problems = append(d.problems, &Problem{
 		File: v.file, Line: v.line, Key: secret.MaskKeys(v.key), What: secret.MaskKeys(what), Accepts: accepts, Remedy: remedy,
 	})
+}
+
+// failIf reports an error of the form "cause; remedy", unless it is nil.
+func (d *decoder) failIf(v value, err error) {
+	if err != nil {
+		what, remedy, _ := strings.Cut(err.Error(), "; ")
+		d.fail(v, what, "", remedy)
+	}
 }
 
 // warn reports a value that is accepted, but may not do what the user expects.

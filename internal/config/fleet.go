@@ -17,6 +17,7 @@ import (
 type Fleet struct {
 	Groups   []Group
 	Defaults plan.ExportDefaults // already given to the groups' exports
+	Secrets  map[string]string   // the texts of those secrets in use that have a file, by name
 }
 
 // Group is one group of a fleet file. Its texts may have {name} and {n}.
@@ -57,10 +58,14 @@ func LoadFleet(path string) (f Fleet, warnings []*Problem, _ error) {
 	d.refuseSlips(d.scan(path, text), map[*node]bool{})
 	d.takeExportDefaults(top, tree)
 	f.Defaults = d.exportDefaults
+	secrets, hasSecrets := takeKey(top, tree, secretsKey)
 	keys := []key{{names: []string{"groups"}, accepts: acceptsGroups, set: func(d *decoder, v value, _ string) {
 		d.list(v, func(item value) { f.Groups = append(f.Groups, d.group(item)) })
 	}}}
 	d.block(top, append(keys, strayKeys(tree)...))
+	if hasSecrets {
+		f.Secrets = d.readSecrets(secrets, f.Groups)
+	}
 	if _, ok := d.where["groups"]; !ok {
 		top.line = 1
 		d.fail(top, "groups is missing", acceptsGroups, "`hub fleet show` prints a file to start from")
@@ -85,6 +90,17 @@ func readFleetFile(path string) ([]byte, *Problem) {
 		return nil, &Problem{File: path, What: fmt.Sprintf("the file has more than %d MiB", maxFleetFile>>20), Remedy: "use patterns, variables and {name}"}
 	}
 	return text, nil
+}
+
+// takeKey removes a top-level key from the tree, and returns its value. A variable in use is no key, because a file
+// for 0.6 may have one of that name.
+func takeKey(top value, tree map[string]any, name string) (value, bool) {
+	t, ok := tree[name].(token)
+	if !ok || t.IsUsedVariable() {
+		return value{}, false
+	}
+	delete(tree, name)
+	return child(top, name, t), true
 }
 
 // strayKeys returns a key for each top-level name that nothing uses. It may be a misplaced setting.
@@ -144,6 +160,7 @@ func (d *decoder) group(v value) Group {
 		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: entries.imports},
 		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: entries.live},
 		{names: []string{"link"}, accepts: "a block { manage, hub_api, rate, monthly }", set: g.link},
+		{names: []string{"clients"}, accepts: "a block { users, default_permissions, shop }", set: g.clients},
 		expectKey(&expect),
 		{names: []string{"streams"}, accepts: "a list of the hub's streams, in which * matches any characters", set: streamListKey(&g.Streams, nil)},
 		{names: []string{"publish"}, accepts: acceptsSubjects, set: subjectListKey(&g.Extra.Publish.Allow, validSubject)},

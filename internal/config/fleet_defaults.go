@@ -9,20 +9,18 @@ import (
 // ExportDefaultsKey names the block of a fleet file that has the [plan.ExportDefaults].
 const ExportDefaultsKey = "export_defaults"
 
-// takeExportDefaults decodes the block, and removes it from the tree. It must precede the groups. A variable in
-// use is no such block, because a file for 0.6 may have one of that name.
+// takeExportDefaults decodes the block, and removes it from the tree. It must precede the groups.
 func (d *decoder) takeExportDefaults(top value, tree map[string]any) {
-	block, ok := tree[ExportDefaultsKey].(token)
-	if !ok || block.IsUsedVariable() {
+	block, ok := takeKey(top, tree, ExportDefaultsKey)
+	if !ok {
 		return
 	}
-	delete(tree, ExportDefaultsKey)
 	var e Export
 	var keys []key
 	for o := range plan.OptionFields(&d.exportDefaults) {
 		keys = append(keys, *find(exportKeys(&e), o.Key))
 	}
-	d.block(child(top, ExportDefaultsKey, block), keys)
+	d.block(block, keys)
 	d.exportDefaults = plan.ExportDefaults{Origin: e.Origin, Keep: e.Keep, DuplicateWindow: e.DuplicateWindow}
 }
 

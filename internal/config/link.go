@@ -108,8 +108,7 @@ func (d *decoder) cleanBlock(v value, keys []key) bool {
 // with the earlier entries.
 func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
 	if err := d.expanded(e).Validate(); err != nil {
-		what, remedy, _ := strings.Cut(err.Error(), "; ")
-		d.fail(item, what, "", remedy)
+		d.failIf(item, err)
 	} else if i := slices.IndexFunc(*list, e.Conflicts); i >= 0 {
 		d.fail(item, fmt.Sprintf("%s overlaps %s", show(e.String()), show((*list)[i].String()))+plan.ConflictCause(e, (*list)[i]), "", "keep one of them")
 	} else if *list = append(*list, e); len(*list) == plan.MaxEntries+1 {
@@ -129,6 +128,7 @@ func (c *Config) link(d *decoder, v value, _ string) {
 		carrierKey(&l.Carrier),
 		proxyKey(&l.Proxy),
 		keepAliveKey(&l.KeepAlive),
+		{names: []string{"clients"}, accepts: "true or false", set: boolKey(&l.Clients)},
 		logsKey(&l.Logs),
 		upgradesKey(&l.Upgrades),
 		rateKey(&l.Budget.Rate),
@@ -195,12 +195,13 @@ func rightsKeys(r *plan.Rights) []key {
 // than exports.
 func (c *Config) UsesLink() bool {
 	l := &c.Link
-	return len(l.Live) > 0 || len(l.Imports) > 0 || l.UsesDomains()
+	return len(l.Live) > 0 || len(l.Imports) > 0 || l.UsesDomains() || l.Clients
 }
 
 // checkEntries validates live, imports and jwt_rights against the other settings.
 func (d *decoder) checkEntries(c *Config, at func(string) value) {
 	d.checkCarriers(c, at)
+	d.checkClients(c, at)
 	if c.UsesLink() && !c.JetStream.Enabled {
 		d.fail(at("jetstream"), "the link to a hub needs JetStream, which is off", "", "turn `jetstream` on")
 	}

@@ -726,7 +726,7 @@ func (d *decoder) check(c *Config) {
 	case name != "" && !c.hasAccount(name):
 		d.fail(at("system_account"), "there is no account "+show(name), "the name of one of accounts", "")
 	}
-	if _, guarded := d.where["authorization"]; !guarded && c.Operator == nil && c.Auth.NoAuthUser == "" {
+	if _, guarded := d.where["authorization"]; !guarded && !c.Link.Clients && c.Operator == nil && c.Auth.NoAuthUser == "" {
 		c.Auth.Guests = len(c.Auth.Users) > 0 && len(c.Accounts) == 1 && c.Accounts[0].Name == c.SystemAccount
 	}
 	d.warnEmptyLogins(c, at)
@@ -756,10 +756,7 @@ func (d *decoder) check(c *Config) {
 	if len(c.Deliver) > 0 && !c.JetStream.Enabled {
 		d.fail(at("deliver"), "it reads a stream of JetStream, which is off", "", "turn `jetstream` on, or remove `deliver` from this node")
 	}
-	if err := plan.CheckDeliveries(c.Link.Imports, c.Link.Live...); err != nil {
-		what, remedy, _ := strings.Cut(err.Error(), "; ")
-		d.fail(at("live"), what, "", remedy)
-	}
+	d.failIf(at("live"), plan.CheckDeliveries(c.Link.Imports, c.Link.Live...))
 	if len(c.Sinks) > 0 && !c.JetStream.Enabled {
 		d.fail(at("sinks"), "a sink reads a stream of JetStream, which is off", "", "turn `jetstream` on, or remove `sinks` from this node")
 	}

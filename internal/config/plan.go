@@ -136,7 +136,7 @@ func SamePlan(a, b *plan.Plan) bool {
 	y, errB := ParseExports(b.Exports)
 	rest := *a
 	rest.Exports = b.Exports
-	return errA == nil && errB == nil && reflect.DeepEqual(x, y) && rest.Same(b)
+	return errA == nil && errB == nil && reflect.DeepEqual(x, y) && rest.Same(b) && a.Clients.SameHashes(b.Clients)
 }
 
 // JoinedHub is what an edge's store says about the hub that it has joined.
@@ -301,5 +301,6 @@ func (c *Config) PlanRefusals() []plan.Refusal {
 	if c.joined == nil {
 		return nil
 	}
-	return slices.Concat(c.LinkSettings().Refused, c.joined.refused)
+	_, users := c.PlannedUsers()
+	return slices.Concat(c.LinkSettings().Refused, c.joined.refused, users)
 }

@@ -9,11 +9,18 @@ import (
 	"petiole/internal/fleet/plan"
 )
 
-// PlanWarning says, with the remedy, that the hub's plan runs in an account which no client can reach.
-// Otherwise it returns "".
+// PlanWarning says, with the remedy, why the hub's plan cannot serve the edge's clients. Otherwise it returns "".
 func (c *Config) PlanWarning() string {
+	if c.Plan == nil {
+		return ""
+	}
+	return cmp.Or(c.clientsWarning(), c.accountWarning())
+}
+
+// accountWarning is [Config.PlanWarning] for a plan that runs in an account which no client can reach.
+func (c *Config) accountWarning() string {
 	account := cmp.Or(c.Link.Account, accounts.Global)
-	if c.Plan == nil || c.Reachable(account) {
+	if c.Reachable(account) {
 		return ""
 	}
 	entries := *c.Plan
@@ -35,6 +42,8 @@ func (c *Config) Reachable(account string) bool {
 	switch {
 	case c.Operator != nil:
 		return !global
+	case c.Link.Clients && account == cmp.Or(c.Link.Account, accounts.Global):
+		return true
 	case c.Auth.Callout != nil, global && (len(c.Auth.Users) == 0 || c.Auth.Guests):
 		return true
 	case c.MQTT != nil && c.MQTT.Logins.admitsAny() && cmp.Or(c.MQTT.Logins.Account, accounts.Global) == account:

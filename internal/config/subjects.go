@@ -25,6 +25,9 @@ func (d *decoder) warnSlip(v value, slip *input.Slip, consequence string) {
 func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
+			if d.plannedUser != "" && (!d.fillUser(&item) || d.topic(item, to)) {
+				return
+			}
 			text, ok := d.text(item)
 			if !ok || !valid(text) {
 				d.wrong(item, accepts)

@@ -38,6 +38,7 @@ type hubLink struct {
 	imports  importsEdge
 	meter    *budget.Meter
 	unmeter  func() // stops passing changes of the link settings to the meter
+	unreport func() // stops the reports on how clients log in
 	finished bool   // the node stops or gives the link up, so no link follows this one
 }
 
@@ -211,10 +212,11 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 	unmeter := u.followSettings(meter.Set)
 	live.stop = u.followSettings(live.Set)
 	imports.unfollow = u.followSettings(imports.Set)
+	unreport := u.reportUsage(c, home)
 	edge.Start()
 	l := &hubLink{
 		Edge: edge, uplink: u, live: live, imports: imports, meter: meter,
-		unfollow: followHub(cache, edge), unwatch: u.watchParts(exports, lc.Exports), unmeter: unmeter,
+		unfollow: followHub(cache, edge), unwatch: u.watchParts(exports, lc.Exports), unmeter: unmeter, unreport: unreport,
 	}
 	u.link.Store(l)
 	hooks := &app.Link{
@@ -294,6 +296,7 @@ func (l *hubLink) close(ctx context.Context) error {
 	err := app.CloseWithin(ctx, "link to the hub", func() error {
 		l.unwatch()
 		l.unfollow()
+		l.unreport()
 		l.live.stop()
 		l.live.Close()
 		l.imports.close()

@@ -48,7 +48,7 @@ const (
 	planRetry     = time.Minute
 	planRetryFull = 5 * time.Second
 	planWarning   = "the hub's plan may not work as intended"
-	planUnsaved   = "the edge's disk is too full to save it, so it only withdraws rights and removes or changes imports until there is room: free some space, or delete a stream"
+	planUnsaved   = "the edge's disk is too full to save it, so it only withdraws rights, changes logins, and removes or changes imports until there is room: free some space, or delete a stream"
 )
 
 // planService returns the function that receives the hub's plans on a link session. An edge takes
@@ -170,8 +170,11 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 // judgePlan decides whether the edge accepts an encoded plan. It returns the status to report to
 // the hub, and the decoded plan if that has to be applied.
 func judgePlan(c *config.Config, data []byte, accepted string, version plan.Version) (*plan.Plan, plan.Status) {
-	st := plan.Status{ID: plan.HashOf(data), State: plan.Applied}
+	st := plan.Status{ID: idOf(data), State: plan.Applied}
 	p, _, err := decodePlan(data)
+	if err == nil && c.Plan != nil {
+		p.Clients = p.Clients.Inherit(c.Plan.Clients)
+	}
 	switch {
 	case errors.Is(err, plan.ErrTooNew):
 		st.State, st.Reason = plan.TooNew, err.Error()
@@ -186,12 +189,20 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 	case c.Plan != nil && p.Changed.Before(c.Plan.Changed):
 		st.State, st.Reason = plan.Refused, fmt.Sprintf(plan.ReasonOlder+" of %s, as after a restore of the hub; "+
 			"repeat the lost changes with `hub fleet apply` or `hub edges set`, or send this plan with `hub edges set NAME --force`", c.Plan.Changed.UTC().Format("2006-01-02 15:04 MST"))
+	case c.Plan != nil && forgetsClients(c.Plan, p, data):
+		st.State, st.Reason = plan.Refused, "it lacks the edge's users, as after a downgrade of the hub; upgrade the hub to 0.7, and run `hub fleet apply`"
 	case c.Link.Plan != plan.Accept && accepted != st.ID:
 		st.State, st.Reason = plan.Pending, "it waits for `edge plan accept` at the edge"
 	default:
 		return p, st
 	}
 	return nil, st
+}
+
+// idOf returns the hash of a packed plan, which need not be valid.
+func idOf(packed []byte) string {
+	data, _ := plan.Unpack(packed)
+	return plan.HashOf(data)
 }
 
 // sameHub returns an error if the hub that is saved in the store is no longer the one in the
@@ -271,6 +282,7 @@ func (u *Uplink) adopt(next *config.Config, restart bool) error {
 		return err
 	}
 	u.publishSettings()
+	u.node.ApplyUsersLocked()
 	return nil
 }
 
@@ -366,7 +378,7 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 		return nil, err
 	}
 	r.Latest, r.Created = st, created
-	if data := u.currentOffer(c); st.State == plan.Pending && plan.HashOf(data) == st.ID {
+	if data := u.currentOffer(c); st.State == plan.Pending && idOf(data) == st.ID {
 		if r.Waiting, err = plan.Decode(data); err == nil {
 			r.WouldRefuse = plan.Merge(&c.Link, r.Waiting).Refused
 		}

@@ -189,7 +189,7 @@ func (s joinedStore) writeChoices(c config.Choices) error {
 }
 
 func (s joinedStore) writePlan(p *plan.Plan) error {
-	return s.writeFile(config.PlanFile, fmt.Appendf(nil, "%s%s\n", planHead, p.Encode()))
+	return s.writeFile(config.PlanFile, fmt.Appendf(nil, "%s%s\n", planHead, p.Packed()))
 }
 
 // copyExports replaces the exports in joined.conf with the given ones, which come from the plan. An

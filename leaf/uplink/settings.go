@@ -52,6 +52,7 @@ func (u *Uplink) publishSettings() {
 
 // setUnsavedPlan sets the plan that awaits room on the disk, which may be nil.
 func (u *Uplink) setUnsavedPlan(p *plan.Plan) {
+	u.node.SetUnsavedPlanLocked(p)
 	f := &u.linkSettings
 	f.mu.Lock()
 	defer f.mu.Unlock()

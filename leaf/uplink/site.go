@@ -13,6 +13,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/deliverer"
@@ -70,6 +71,8 @@ type Home interface {
 	SessionLeader(account string) (node string, exists bool)
 	// MQTTLoss is the sum of [app.Node.MQTTLoss] on all nodes.
 	MQTTLoss() *fleet.MQTTLoss
+	// OtherLogins returns the [app.Node.Logins] of the other nodes.
+	OtherLogins() []logins.Login
 	// Confirm returns an error unless a majority still regards this node as the holder.
 	Confirm(context.Context) error
 	// WithOtherNodes adds the conditions that only other nodes have.

@@ -13,6 +13,7 @@ import (
 
 	"petiole/internal/escape"
 	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
@@ -132,8 +133,9 @@ type Grant struct {
 	// Rights are the rights for live subjects, imports and the JetStream API; nil: none.
 	Rights *plan.Rights
 	Token  string // as in [Invited]
-	// Plan and Outdated are as in [Invited]. Plan is nil for an edge that logs in with a JWT.
+	// Plan, Secrets and Outdated are as in [Invited]. Plan is nil for an edge that logs in with a JWT.
 	Plan     *plan.Plan
+	Secrets  logins.Secrets
 	Outdated bool
 	Swap     Swap
 
@@ -153,6 +155,8 @@ type Invited struct {
 	// nothing.
 	Rights *plan.Rights
 	Plan   *plan.Plan // the plan that the hub sends to the edge; nil: none
+	// Secrets give the plan's clients their passwords. Without them, the edge keeps those that it has.
+	Secrets logins.Secrets
 	// Outdated says that Plan has settings that an edge would lack if its version is too old to
 	// receive plans from the hub.
 	Outdated bool
@@ -165,7 +169,7 @@ func (i *Invited) grant() *Grant {
 	may, collected := &Identity{Streams: i.Streams}, !i.CollectUntil.IsZero()
 	withheld := func(stream string) bool { return collected && plan.HasKeys(stream) }
 	return &Grant{
-		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Outdated: i.Outdated, Token: i.Token,
+		User: i.Name, Account: i.Account, exports: i.Exports, Rights: i.Rights, Plan: i.Plan, Secrets: i.Secrets, Outdated: i.Outdated, Token: i.Token,
 		Expires: i.CollectUntil, collected: collected, Swap: i.Swap,
 		MayWrite: func(stream string) (bool, bool) {
 			return may.MayWrite(stream) && !withheld(stream), may.MayWriteByName(stream)

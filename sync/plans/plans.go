@@ -4,6 +4,8 @@
 // Both are one-way notices. The edge sends its [plan.Status] after the welcome and at each change.
 // The hub sends the plan when that status names a different plan. So neither end waits for a
 // response, and a notice lost with a connection is sent again on the next one.
+//
+// The plan's clients precede it in parts, and the edge reports how its clients log in; see logins.go.
 package plans
 
 import (
@@ -14,6 +16,7 @@ import (
 	"slices"
 	"sync"
 
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -47,22 +50,30 @@ type Edge struct {
 	status  plan.Status
 	rules   map[string]plan.RuleState
 	version plan.Version
+	usage   []byte           // encoded; nil without the owner's consent to the plan's clients
 	session *session.Session // nil unless the edge is connected to a hub that supports plans
 }
 
 // Attach registers the service with a session. The callback offered gets each plan that the hub
-// sends, encoded and not yet validated. The callback must not block.
-func (e *Edge) Attach(s *session.Session, offered func(encoded []byte)) {
+// sends, as [plan.Pack] returns it and not yet validated. The callback must not block.
+func (e *Edge) Attach(s *session.Session, offered func(packed []byte)) {
+	var clients parts
 	s.Register(session.Service{
 		Feature: frame.FeaturePlan,
 		Options: e.options(),
 		Prompt:  []string{topic},
-		Notices: map[string]func([]byte){topic: func(data []byte) { offered(bytes.Clone(data)) }},
+		Notices: map[string]func([]byte){
+			topicClients: clients.add,
+			topic:        func(data []byte) { offered(plan.Pack(bytes.Clone(data), clients.take())) },
+		},
 		Welcomed: func() {
 			if s.Has(frame.FeaturePlan) {
 				e.mu.Lock()
 				defer e.mu.Unlock()
 				e.session = s
+				if e.usage != nil { // it precedes the status, so a hub that has the status knows whether there is one
+					s.NotifyNow(topicUsage, e.usage)
+				}
 				e.send()
 			}
 		},
@@ -152,6 +163,7 @@ type Hub struct {
 	status  *plan.Status // the edge's latest response to a plan; nil until the edge has sent one
 	rules   map[string]plan.RuleState
 	version plan.Version
+	usage   *logins.Usage
 	sent    string // the hash of the last plan sent on this connection
 }
 
@@ -161,7 +173,10 @@ func (h *Hub) Attach(s *session.Session, id *auth.Identity) {
 		return
 	}
 	h.s, h.id = s, id
-	s.Register(session.Service{Feature: frame.FeaturePlan, Options: plan.Latest.Features(), Prompt: []string{topic}, Notices: map[string]func([]byte){topic: h.onStatus}, Review: h.offer})
+	s.Register(session.Service{
+		Feature: frame.FeaturePlan, Options: plan.Latest.Features(), Prompt: []string{topic, topicClients},
+		Notices: map[string]func([]byte){topic: h.onStatus, topicUsage: h.onUsage}, Review: h.offer,
+	})
 }
 
 func (h *Hub) onStatus(data []byte) {
@@ -183,9 +198,11 @@ func (h *Hub) offer() {
 	if h.status == nil {
 		return
 	}
-	data := h.id.Grant().Plan.Encode()
+	g := h.id.Grant()
+	data := g.Plan.Encode()
 	if hash := plan.HashOf(data); hash != h.sent && (hash != h.status.ID || h.sent != "") {
 		h.sent = hash
+		h.sendClients(g)
 		h.s.Notify(topic, data)
 	}
 }
@@ -224,11 +241,15 @@ func (h *Hub) RuleState(x plan.Export) plan.RuleState {
 
 // Version says which settings the edge knows.
 func (h *Hub) Version() plan.Version {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.versionLocked()
+}
+
+func (h *Hub) versionLocked() plan.Version {
 	offered := plan.Version04
 	for offered < plan.Latest && h.s != nil && h.s.Has((offered + 1).Release().Feature) {
 		offered++
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
 	return min(max(h.version, offered), plan.Latest)
 }

@@ -215,7 +215,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if choices.HasConsent() || before.HubUnknown != "" || allowsAny(&before) || allowsAny(cfg) {
 		writeConsent(cmd.OutOrStdout(), cfg.Consent())
 	}
-	if _, tooNew := plan.Decode([]byte(w.Plan)); errors.Is(tooNew, plan.ErrTooNew) {
+	if _, tooNew := plan.Decode(w.Packed()); errors.Is(tooNew, plan.ErrTooNew) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: only the exports are applied: %v\n", tooNew)
 	}
 	return err

@@ -1,0 +1,86 @@
+package config
+
+import (
+	"cmp"
+	"slices"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
+)
+
+// This file decides which of the plan's users an edge admits.
+
+// checkClients refuses `link { clients }` beside logins that would hide the plan's users, or lead past them.
+func (d *decoder) checkClients(c *Config, at func(string) value) {
+	if !c.Link.Clients {
+		return
+	}
+	refuse := func(what, remedy string) {
+		d.fail(at("link.clients"), "cannot be combined with "+what, "", remedy)
+	}
+	const moveToPlan = "remove that, and give its clients users in the fleet file"
+	switch {
+	case c.Uplink != nil:
+		refuse("a `hub` block, because such an edge gets no plan", "remove that block, and use `edge join`")
+	case c.Operator != nil:
+		refuse("an operator, whose JWTs define all users", "keep one of them")
+	case c.Auth.Callout != nil:
+		refuse("auth_callout, which decides all logins", "keep one of them")
+	case c.Auth.Token != "":
+		refuse("a token", moveToPlan)
+	case c.MQTT != nil && c.MQTT.Logins.admitsAny():
+		refuse("password_file, allow_anonymous or use_identity_as_username", moveToPlan+"; a password file can be their secret")
+	}
+	for _, p := range c.clientPorts() {
+		if p.User != "" || p.Token != "" {
+			refuse("the `authorization` of "+p.block, moveToPlan)
+		}
+	}
+}
+
+// PlannedUsers returns the plan's users that the edge admits, and its reasons against the others.
+func (c *Config) PlannedUsers() (users []logins.User, refused []plan.Refusal) {
+	if !c.Link.Clients || c.Plan == nil {
+		return nil, nil
+	}
+	reasons := c.reservedUsers()
+	for _, u := range c.Plan.Clients.All() {
+		if reason := reasons[u.Name]; reason != "" {
+			refused = append(refused, plan.Refusal{Entry: "user " + u.Name, Reason: reason})
+		} else {
+			users = append(users, u)
+		}
+	}
+	return users, refused
+}
+
+// reservedUsers returns the file's users that no plan may replace, each with the reason.
+func (c *Config) reservedUsers() map[string]string {
+	reasons, account := map[string]string{}, cmp.Or(c.Link.Account, accounts.Global)
+	for _, u := range append(slices.Clip(c.Auth.Users), User{Name: c.Auth.User}) {
+		if cmp.Or(u.Account, accounts.Global) != account {
+			reasons[u.Name] = "the edge's file has a user of that name in another account than the link's"
+		}
+	}
+	const anonymous = "the edge's file has that user as its no_auth_user"
+	reasons[c.Auth.NoAuthUser] = anonymous
+	for _, p := range c.clientPorts() {
+		reasons[p.NoAuthUser] = anonymous
+	}
+	return reasons
+}
+
+// clientsWarning is [Config.PlanWarning] for a plan and a file that disagree about who gives the logins.
+func (c *Config) clientsWarning() string {
+	hasOwnUsers := c.Auth.User != "" || slices.ContainsFunc(c.Auth.Users, func(u User) bool {
+		return c.SystemAccount == "" || u.Account != c.SystemAccount
+	})
+	switch planned := c.Plan.Clients != nil; {
+	case planned && !c.Link.Clients:
+		return "the plan has `clients`, which this edge ignores; add `link { clients: true }` to its file and reload, or give it a group without `clients`"
+	case !planned && c.Link.Clients && !hasOwnUsers:
+		return "no client can log in, because the file has `link { clients: true }` and the plan has no users; give the edge's group `clients` in the fleet file"
+	}
+	return ""
+}
