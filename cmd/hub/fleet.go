@@ -14,6 +14,7 @@ import (
 	"petiole/hub/fleetfile"
 	"petiole/internal/app"
 	"petiole/internal/cli"
+	"petiole/internal/config"
 )
 
 // fleetCommand returns `hub fleet`.
@@ -27,11 +28,12 @@ func fleetCommand(f *cli.Flags) *cobra.Command {
   hub fleet check fleet.conf     find its mistakes, also without a hub
   hub fleet diff fleet.conf      say what the edited file would change
   hub fleet apply fleet.conf     change it
-  hub fleet undo                 take back the last "apply" or "hub edges set"`,
+  hub fleet undo                 take back the last "apply" or "hub edges set"
+  hub fleet secret FILE ...      print the passwords of the users in "clients"`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cli.NeedsCommand(cmd) },
 	}
 	c.PersistentFlags().Bool("json", false, "print JSON")
-	c.AddCommand(fleetShowCommand(f), fleetCheckCommand(f), fleetDiffCommand(f), nameOtherClusters(f, fleetApplyCommand(f), allEdges), fleetUndoCommand(f))
+	c.AddCommand(fleetShowCommand(f), fleetCheckCommand(f), fleetDiffCommand(f), nameOtherClusters(f, fleetApplyCommand(f), allEdges), fleetUndoCommand(f), fleetSecretCommand())
 	return c
 }
 
@@ -123,12 +125,12 @@ another way. It moves no messages.`,
 
 func (c *fleetCall) define(cmd *cobra.Command) {
 	defineIntent(cmd, &c.req.Intent)
-	cmd.Flags().BoolVar(&c.req.Force, "force", false, "end rules, and exports whose messages may still wait")
+	cmd.Flags().BoolVar(&c.req.Force, "force", false, "end rules, exports whose messages may still wait, and passwords that may be in use")
 	c.defineSkip(cmd)
 }
 
 func (c *fleetCall) defineSkip(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&c.req.SkipUnready, "skip-unready", false, "leave out the edges that might lose unsent messages, such as offline ones")
+	cmd.Flags().BoolVar(&c.req.SkipUnready, "skip-unready", false, "leave out the edges that might lose unsent messages or lock clients out, such as offline ones")
 }
 
 // readFile reads the command's only argument. "-" is standard input.
@@ -138,7 +140,7 @@ func (c *fleetCall) readFile(cmd *cobra.Command, args []string) error {
 	}
 	path := args[0]
 	if path == "-" {
-		path = "/dev/stdin"
+		path = config.StandardInput
 	}
 	file, warnings, err := fleetfile.Read(path)
 	for _, w := range warnings {
@@ -153,7 +155,7 @@ func (c *fleetCall) send(cmd *cobra.Command, command string) error {
 	name := c.req.Command(command)
 	if err := c.DoWhenReady(cmd, name, &c.req, &c.result); err != nil {
 		if release, ok := strings.CutPrefix(name, command+"-"); ok && strings.Contains(err.Error(), name) {
-			return fmt.Errorf("%w; if the hub is older than %s, upgrade it, or leave out what that release has added, such as --skip-unready in 0.6 and export_defaults in 0.7", err, release)
+			return fmt.Errorf("%w; if the hub is older than %s, upgrade it, or leave out what that release has added, such as --skip-unready in 0.6 and export_defaults or clients in 0.7", err, release)
 		}
 		return err
 	}

@@ -117,6 +117,7 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 		if view != nil {
 			writePlan(&text, view, e.Plan)
 		}
+		cli.WriteLines(&text, "", e.Logins.Lines())
 		for _, to := range slices.Sorted(maps.Keys(e.Expect)) {
 			fmt.Fprintf(&text, "expects a message within %v: %s\n", e.Expect[to], cmp.Or(to, "of any kind"))
 		}

@@ -1,6 +1,7 @@
 package change
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -11,15 +12,25 @@ import (
 	"petiole/internal/fleet/plan"
 )
 
-// Unready says why a change might lose an edge's unsent messages.
+// Unready says why a change might lose an edge's unsent messages, or lock its clients out.
 type Unready struct {
 	Cause string
 	Loss  string // what follows from --force
+	Until string // when the edge is ready
 }
 
-// CheckReady returns nil if a joined edge has no backlog that its next plan would lose. running is the edge's
+// CheckReady returns nil if a joined edge can take its next plan without a loss. running is the edge's
 // entry in [OfflinePlans.Known]. It and report may be nil.
 func CheckReady(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan) *Unready {
+	a, b := checkBacklog(before, next, report, running), checkLogins(before, next, report, running)
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	return &Unready{a.Cause + "; also, " + b.Cause, a.Loss + ", and " + b.Loss, a.Until + ", and " + b.Until} // --force accepts both
+}
+
+func checkBacklog(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan) *Unready {
+	const until = "it is linked and has no backlog"
 	for _, x := range next.Exports {
 		if !endsChanges(before, x) || running != nil && !endsChanges(running, x) {
 			continue
@@ -29,7 +40,7 @@ func CheckReady(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan)
 			why = "it selects changes until its owner accepts the plan"
 		}
 		if why != "" {
-			return &Unready{fmt.Sprintf("the hub would reject the unsent changes of the export %q, and %s", x, why), "they count as lost"}
+			return &Unready{fmt.Sprintf("the hub would reject the unsent changes of the export %q, and %s", x, why), "they count as lost", until}
 		}
 	}
 	for _, x := range devices.Ended(before.Exports, next.Exports) {
@@ -38,7 +49,7 @@ func CheckReady(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan)
 			continue
 		}
 		if why := backlog(report, x); why != "" {
-			return &Unready{fmt.Sprintf("the export %q would end or lose subjects, but %s", x, why), "the hub may not get those messages"}
+			return &Unready{fmt.Sprintf("the export %q would end or lose subjects, but %s", x, why), "the hub may not get those messages", until}
 		}
 	}
 	return nil

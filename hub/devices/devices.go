@@ -298,6 +298,7 @@ func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) 
 			i.Rights = s.devices[i.Name].Rights // a repeated join gets the device's current rights, which may have changed since the first one
 		}
 		w = &invite.Welcome{Name: i.Name, Exports: i.fallbackExports(), Time: now, Plan: string(i.Encode())}
+		w.Clients = i.Clients.WithHashes(i.Name, s.secrets).Encode()
 		if token := i.TokenOf(i.Name); token != i.Name && i.UsesToken(i.Name) {
 			w.NameToken = token
 		}

@@ -162,6 +162,7 @@ func (r *Rights) Terms() []string {
 	}
 	add("link", plan.Plan{Manage: e.Manage, HubAPI: e.HubAPI})
 	add("link", e.Budget)
+	terms = append(terms, e.Clients.Lines()...)
 	slices.Sort(terms)
 	return slices.Compact(terms)
 }

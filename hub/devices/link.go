@@ -50,6 +50,8 @@ func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 	if !d.holds(h.Key) {
 		i.Plan, i.CollectUntil = d.collectedPlan(), d.Collection.Until
 		i.Rights, i.Outdated = i.Plan.Rights(plan.Rights{Read: d.Extra.Read}), false
+	} else {
+		i.Secrets = e.b.state.Load().secrets // a later state has all the secrets of an earlier one
 	}
 	return i, nil
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 )
 
@@ -15,6 +16,8 @@ type Proposal struct {
 	NextGroups []Group
 	// Defaults and NextDefaults are the defaults of exports before and after the change.
 	Defaults, NextDefaults plan.ExportDefaults
+	// Secrets are those after the change. They are nil for an invitation.
+	Secrets logins.Secrets
 
 	// These describe the registry before the change.
 	Targets  []Target

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/hub/waves"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/sync/auth"
@@ -79,7 +80,8 @@ type state struct {
 	strays      map[string]Stray      // by [Stray.id]
 	departures  map[string]time.Time  // by device key
 	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
-	history     []Entry               // the encoded events, oldest first
+	secrets     logins.Secrets
+	history     []Entry // the encoded events, oldest first
 	acks        health.Acks
 	fleet       fleetState
 	accepted    []accepted
@@ -109,6 +111,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
 		replyKey: s.replyKey, acks: s.acks, history: applyLog(historyKey, s.history, changes), rollout: rollout, superseded: make(chan struct{}),
 		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays), departures: maps.Clone(s.departures), accepted: s.accepted,
+		secrets: applySecrets(s.secrets, changes),
 	}
 	for _, c := range changes {
 		var err error

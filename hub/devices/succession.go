@@ -32,10 +32,10 @@ func (e *Edit) Succeed(r, given Rights) Rights {
 }
 
 // Readmit returns the rights of a revoked edge with the rights r that is invited again. It gets only the
-// given entries, but keeps its account, its prefixes and the options that are not given.
+// given entries, but keeps its account, its users, its prefixes and the options that are not given.
 func (e *Edit) Readmit(r, given Rights) Rights {
 	given.Plan = *given.Clone()
-	given.Account = cmp.Or(given.Account, r.Account)
+	given.Account, given.Clients = cmp.Or(given.Account, r.Account), r.Clients
 	if e.Prefix == nil && given.Prefix == "" {
 		given.Prefix = r.DefaultPrefix()
 		r.lendPrefixes(given.Live)

@@ -102,7 +102,7 @@ func (r *Registry) Undo(u Update) error {
 		if step.Groups != nil {
 			groups = *step.Groups
 		}
-		p := &Proposal{Time: now, Targets: s.targets(now), Undoes: &step.Step}
+		p := &Proposal{Time: now, Targets: s.targets(now), Secrets: s.secrets, Undoes: &step.Step}
 		chosen := slices.DeleteFunc(slices.Clone(p.Targets), func(t Target) bool { return step.Edges[t.Name] == nil })
 		u.Edit, u.SpelledPrefix = step.former, true
 		changes, err := r.update(s, &u, p, chosen, Event{By: u.By, Command: "undo", Pattern: step.Pattern}, groups)

@@ -39,6 +39,7 @@ type Update struct {
 	// SpelledPrefix says that the operator has spelled out the prefix of the new entries. Such a prefix
 	// may lie within another edge's.
 	SpelledPrefix bool
+	Secrets       map[string]string // for [Registry.Apply]: the texts of the secrets that have a file, by name
 	Review        Review
 	By            admin.Caller // for the history
 }
@@ -68,7 +69,7 @@ func (r *Registry) Update(u Update) ([]Updated, error) {
 		if err := r.require(introduced.Plans); err != nil {
 			return nil, err
 		}
-		p = &Proposal{Time: now, Targets: s.targets(now)}
+		p = &Proposal{Time: now, Targets: s.targets(now), Secrets: s.secrets}
 		chosen := matching(p.Targets, u.Pattern)
 		if len(chosen) == 0 {
 			return nil, fmt.Errorf("no invited edge and no open invitation matches %q: `hub edges` lists them; an edge with a login has its settings in its own file", u.Pattern)
@@ -85,15 +86,20 @@ func (r *Registry) Update(u Update) ([]Updated, error) {
 	return p.Updates, nil
 }
 
-// Apply is [Registry.Update] for all edges and open invitations. It stores the groups and the defaults in the same change.
+// Apply is [Registry.Update] for all edges and open invitations. It stores the groups, the defaults and the new
+// secrets in the same change.
 func (r *Registry) Apply(groups []Group, defaults plan.ExportDefaults, u Update) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		if err := r.defaultsReady(defaults); err != nil {
 			return nil, err
 		}
-		p := &Proposal{Time: now, Targets: s.targets(now)}
+		secrets, err := s.addSecrets(groups, u.Secrets)
+		if err != nil {
+			return nil, err
+		}
+		p := &Proposal{Time: now, Targets: s.targets(now), Secrets: applySecrets(s.secrets, secrets)}
 		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, storedGroups{Groups: groups, Defaults: defaults})
-		return changes, cmp.Or(err, r.requireFor("a fleet file", GroupsNeed(groups).Release().Protocol))
+		return append(changes, secrets...), cmp.Or(err, r.requireFor("a fleet file", GroupsNeed(groups).Release().Protocol))
 	})
 }
 
@@ -126,6 +132,9 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 			event.add(t.Name, next.ChangesFrom(&t.Rights)...)
 			changes = append(changes, s.store(result.Target))
 		}
+	}
+	if err := checkSecrets(p.Secrets, file.Groups, p.Updates); err != nil {
+		return nil, err
 	}
 	regrouped := !SameGroups(file.Groups, s.fleet.groups) || file.Defaults != s.fleet.defaults
 	if regrouped {

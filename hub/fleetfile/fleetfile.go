@@ -19,6 +19,8 @@ type File struct {
 	Positions []string        `json:"positions,omitempty"` // file and line of each group
 	// Defaults are already filled into the groups.
 	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
+	// Secrets has the texts of the secrets' files, by name. They go to the hub, and nowhere else.
+	Secrets map[string]string `json:"secrets,omitempty"`
 }
 
 // Position names the group with index i in a message.
@@ -32,7 +34,7 @@ func (f *File) Position(i int) string {
 // Read reads a file. Every error is a *[config.Error].
 func Read(path string) (f File, warnings []*config.Problem, _ error) {
 	loaded, warnings, err := config.LoadFleet(path)
-	f.Defaults = loaded.Defaults
+	f.Defaults, f.Secrets = loaded.Defaults, loaded.Secrets
 	for _, g := range loaded.Groups {
 		rights := devices.Rights{Account: g.Account, Streams: g.Streams, Plan: g.Plan, Extra: g.Extra, Prefix: g.Prefix, Expect: g.Expect}
 		f.Groups, f.Positions = append(f.Groups, devices.Group{Edges: g.Edges, Rights: rights}), append(f.Positions, g.Position)
@@ -85,7 +87,7 @@ func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string)
 		read = append(read, i.String())
 	}
 	add("read", literal(read))
-	return lines
+	return append(lines, clientsLines(r.Clients)...)
 }
 
 // link is the block of that name.

@@ -71,6 +71,7 @@ func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mista
 	result.Warnings, mistakes = c.idleNames(listed, "taken by an earlier group"), make([]error, len(c.req.Groups))
 	edit := c.editor(ctx)
 	err := c.Registry.Apply(c.req.Groups, c.req.Defaults, devices.Update{
+		Secrets: assumeSecrets(&c.req.File),
 		Edit: func(t devices.Target) (devices.Rights, error) {
 			next, err := edit(t)
 			if i := c.groupOf(t.Name); err != nil {

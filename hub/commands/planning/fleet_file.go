@@ -3,6 +3,7 @@ package planning
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -74,7 +75,7 @@ type FleetResult struct {
 	Needs     []string         `json:"needs"` // the flags that the request lacks; nil from a hub before 0.6
 
 	Defaults []string `json:"export_defaults_changes,omitempty"`
-	Advice   []string `json:"advice,omitempty"` // on the settings that new exports lack
+	Advice   []string `json:"advice,omitempty"` // on the settings that new exports lack, and on new password hashes
 }
 
 // The values of [FleetResult.Needs].
@@ -172,8 +173,12 @@ func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
 	if len(mistakes) > 0 {
 		return mistakes[0]
 	}
-	c.groupOf, u.Edit = devices.GroupFinder(c.req.Groups, all), c.editor(ctx)
-	return c.Registry.Apply(c.req.Groups, c.req.Defaults, u)
+	c.groupOf, u.Edit, u.Secrets = devices.GroupFinder(c.req.Groups, all), c.editor(ctx), c.req.Secrets
+	err := c.Registry.Apply(c.req.Groups, c.req.Defaults, u)
+	if _, isMistake := errors.AsType[devices.SecretError](err); isMistake {
+		return app.Exit(app.ExitConfig, fmt.Errorf("%w; nothing is changed", err))
+	}
+	return err
 }
 
 // editor returns the [devices.Update.Edit] for the file.
@@ -207,7 +212,7 @@ func (c *fleetChange) skip(t devices.Target, next *devices.Rights) bool {
 	}
 	unready := change.CheckReady(&t.Plan, &next.Plan, c.reports[t.Key], c.running[t.Key])
 	if unready != nil {
-		c.skipped[t.Name] = unready.Cause + "; it keeps its plan: repeat the command, with the same flags, once it is linked and has no backlog"
+		c.skipped[t.Name] = unready.Cause + "; it keeps its plan: repeat the command, with the same flags, once " + unready.Until
 	}
 	return unready != nil
 }
@@ -248,13 +253,18 @@ func (c *fleetChange) decide() error {
 			c.refuse(u, NeedsOverwrite, "it differs from its group, and the file would erase that: take its plan from `hub fleet show`, or add --overwrite")
 		}
 	}
-	if len(c.harms())+len(shorterKeep(c.Proposal)) > 0 && !c.Yes {
+	if len(c.harms())+len(c.unstoredHarms()) > 0 && !c.Yes {
 		c.needs[NeedsYes] = true
 	}
 	if len(c.refusals)+len(c.needs) > 0 {
 		return errWithheld
 	}
 	return nil
+}
+
+// unstoredHarms returns the harms that need --yes, but raise no alarm of their own.
+func (c *fleetChange) unstoredHarms() []change.Summary {
+	return append(shorterKeep(c.Proposal), change.Narrowed(c.Updates)...)
 }
 
 // refuseRisks names both kinds of risk, because --force for one would accept the other too.
@@ -274,7 +284,7 @@ func (c *fleetChange) refuse(u *devices.Updated, flag, reason string) {
 func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r := &FleetResult{Undoes: c.Undoes, Unmatched: []string{}, Harms: change.Warnings(c.harms()), Refusals: change.Summarise(c.refusals)}
 	r.Needs = append([]string{}, slices.Sorted(maps.Keys(c.needs))...)
-	r.Harms = append(r.Harms, shorterKeep(c.Proposal)...)
+	r.Harms = append(r.Harms, c.unstoredHarms()...)
 	r.Defaults = defaultsChanges(c.Defaults, c.NextDefaults)
 	var changes, skipped, notes []change.Summary
 	targetNotes := c.targetNotes(ctx)
@@ -305,7 +315,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 		r.Regroups, r.Warnings = c.regroups(len(changes) > 0), c.idleNames(c.Targets, "not invited yet, or taken by an earlier group")
 	}
 	if r.Regroups || len(changes) > 0 {
-		r.Advice = adviceOn(c.Proposal)
+		r.Advice = append(adviceOn(c.Proposal), adviceOnHashes(c.Proposal)...)
 	}
 	return r
 }

@@ -1,0 +1,97 @@
+package change
+
+import (
+	"fmt"
+	"strings"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
+)
+
+// shownUses is how many passwords in use a refusal names.
+const shownUses = 3
+
+// checkLogins is [CheckReady] for the edge's clients.
+func checkLogins(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan) *Unready {
+	if before.Clients == nil && next.Clients == nil {
+		return nil
+	}
+	if report == nil {
+		report = &fleet.Edge{}
+	}
+	if running != nil && running.Clients.Digest() == next.Clients.Digest() { // it takes back what the edge never got
+		return nil
+	}
+	c := logins.Compare(report.Name, before.Clients, next.Clients)
+	if refused := c.Refused(report.Logins); len(refused) > 0 {
+		return &Unready{usesText(refused), "those clients are locked out", "no client uses that password"}
+	}
+	if why, removal := unknownUsage(report), c.Removal(); why != "" && removal != "" {
+		return &Unready{fmt.Sprintf("%s may be in use, because %s", removal, why), "clients that use it are locked out", "it is linked"}
+	}
+	return nil
+}
+
+func usesText(refused []logins.Use) string {
+	var parts []string
+	keepsOwn := ""
+	for _, u := range refused[:min(len(refused), shownUses)] {
+		parts = append(parts, u.String())
+		if u.Secret == logins.Own {
+			keepsOwn = " (`own` in `passwords` keeps the one in the edge's file)"
+		}
+	}
+	if more := len(refused) - len(parts); more > 0 {
+		parts = append(parts, fmt.Sprintf("so are %d more", more))
+	}
+	return strings.Join(parts, "; ") + keepsOwn
+}
+
+// unknownUsage says why an edge may have clients that its report lacks, or returns "".
+func unknownUsage(e *fleet.Edge) string {
+	switch {
+	case !e.Online:
+		return "the edge is not linked"
+	case e.Plan == nil || e.Plan.ID == "":
+		return "the edge has not reported its clients yet"
+	case e.Logins == nil: // it ignores the plan's users
+		return ""
+	case e.Logins.Partial:
+		return "the edge has more clients than it can report"
+	case e.Budget.StopsLive():
+		return "the edge's monthly budget is used up and delays its reports"
+	}
+	return ""
+}
+
+// Narrowed warns of the users of joined edges that lose the right to some subject.
+func Narrowed(updates []devices.Updated) []Summary {
+	var single []Summary
+	for i := range updates {
+		u := &updates[i]
+		if !u.Changed || u.Key == "" {
+			continue
+		}
+		if users := logins.Compare(u.Name, u.Before.Clients, u.Clients).Narrowed(); len(users) > 0 {
+			single = append(single, Summary{Edges: []string{u.Name}, Lines: []string{usersText(users)}})
+		}
+	}
+	list := Summarise(single)
+	for i := range list {
+		s := &list[i]
+		s.Lines = []string{
+			fmt.Sprintf("At %s, the permissions of %s become narrower.", Names(s.Edges), s.Lines[0]),
+			"Clients that need the former ones will fail.",
+		}
+	}
+	return list
+}
+
+func usersText(names []string) string {
+	if len(names) == 1 {
+		return "user " + names[0]
+	}
+	return fmt.Sprintf("user %s and %d more", names[0], len(names)-1)
+}
