@@ -191,6 +191,9 @@ var invented = []bug{
 	incomplete("dropsunseen", "denied-press"),
 	incomplete("limitsupersedes", "limit-for-each-subject"),
 	incomplete("openwindow", "open-window"),
+	failing("openports", "test/site/logins", "TestPortsAreClosedWithoutAPlan"),
+	admitting("anyshop"),
+	admitting("sparedlogin"),
 }
 
 // failing returns a mutant that must make the given Go test fail. The test is run repeatedly,
@@ -237,6 +240,15 @@ func incomplete(name, history string) bug {
 		name: name, rig: goTest, pkg: "test/site/company",
 		args:     []string{"-test.run", "^TestReplay$", "-replay", "testdata/books-" + history + ".txt", "-shrink", "0"},
 		evidence: `BROKEN \[incomplete: books\]`,
+	}
+}
+
+// admitting returns a mutant that must let a client with a wrong password into one of the company's shops.
+func admitting(name string) bug {
+	return bug{
+		name: name, rig: goTest, pkg: "test/site/company",
+		args:     []string{"-test.run", "^TestReplay$", "-replay", "testdata/logins-rotation.txt", "-shrink", "0"},
+		evidence: `BROKEN \[leaked: `,
 	}
 }
 

@@ -41,7 +41,8 @@ var kinds = []kind{
 	domainsKind,
 	rightsKind,
 	rulesKind,
-	booksKind, // the last; see generate
+	loginsKind, // the last two; see generate
+	booksKind,
 }
 
 func kindNames() (names []string) {

@@ -17,9 +17,12 @@ func generate(seed uint64, only []string, frequent string) history.History {
 	head := history.Step{Verb: "company", Args: companyParams.choose(r, largest)}
 	h, l := history.History{head}, layoutOf(companyParams.resolve(head, largest))
 
-	used := sample(r, kinds[:len(kinds)-1], 1+r.IntN(3))
+	used := sample(r, kinds[:len(kinds)-2], 1+r.IntN(3))
 	if seed%5 == 0 { // the books judge other activities too, so they get a fixed share
 		used[0] = booksKind
+	}
+	if seed%7 == 3 { // the logins disturb no other activity
+		used = append(used, loginsKind)
 	}
 	if len(only) > 0 {
 		used = slices.DeleteFunc(slices.Clone(kinds), func(k kind) bool { return !slices.Contains(only, k.name) })

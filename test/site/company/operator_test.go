@@ -15,18 +15,19 @@ import (
 	"petiole/test/site"
 )
 
-// planEdit is one `hub edges set`.
+// planEdit is one command that changes a shop's plan.
 type planEdit struct {
 	shop *machine
-	edit devices.Edit
+	run  func() error
 }
 
 // editPlan changes a shop's plan or rights. It returns when the hub has the change, which the shop may
 // get much later. A restore of the hub does not undo it.
 func (c *company) editPlan(shop *machine, edit devices.Edit) {
 	defer c.begin(replanned, shop)()
-	c.sendEdit(planEdit{shop, edit})
-	c.edits = append(c.edits, planEdit{shop, edit})
+	e := planEdit{shop, func() error { return c.hub().Set(shop.Name, edit) }}
+	c.sendEdit(e)
+	c.edits = append(c.edits, e)
 }
 
 func (c *company) sendEdit(e planEdit) {
@@ -39,7 +40,7 @@ func (c *company) sendEdit(e planEdit) {
 				return err
 			}
 		}
-		err := c.hub().Set(e.shop.Name, e.edit)
+		err := e.run()
 		if err != nil && strings.Contains(err.Error(), "nothing is removed") {
 			return nil
 		}
