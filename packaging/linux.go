@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/goreleaser/nfpm/v2"
@@ -78,6 +79,10 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 	file := func(from, to string, mode os.FileMode) *files.Content {
 		return content(files.TypeFile, from, to, "root", "root", mode)
 	}
+	var samples files.Contents
+	if p.role == "edge" {
+		samples = append(samples, file(filepath.Join(r.source, "packaging", "linux", "shop.conf"), "/usr/share/"+p.name+"/shop.conf", 0o644))
+	}
 	return nfpm.WithDefaults(&nfpm.Info{
 		Name: p.name, Arch: t.packaged, Version: r.version.String(), Release: "1",
 		Section: "net", Priority: "optional", Maintainer: "Petiole <petiole@localhost>", License: "Apache-2.0",
@@ -88,7 +93,7 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 			Scripts: nfpm.Scripts{
 				PreInstall: own["preinst"], PostInstall: own["postinst"], PreRemove: own["prerm"], PostRemove: own["postrm"],
 			},
-			Contents: append(r.pages(file, doc), files.Contents{
+			Contents: slices.Concat(r.pages(file, doc), samples, files.Contents{
 				file(p.path, "/usr/bin/"+p.name, 0o755),
 				file(own["unit.service"], "/usr/lib/systemd/system/"+p.name+".service", 0o644),
 				file(p.copyright, doc+"/copyright", 0o644),
@@ -102,7 +107,7 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 				content(files.TypeRPMGhost, "", "/etc/petiole/"+p.role+".conf", "root", "petiole", 0o640),
 				content(files.TypeDir, "", store, "petiole", "petiole", 0o750),
 				content(files.TypeDir, "", store+"/"+p.role, "petiole", "petiole", 0o750),
-			}...),
+			}),
 		},
 	}), nil
 }

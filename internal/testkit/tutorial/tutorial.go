@@ -9,6 +9,8 @@
 // "# at the hub, save as FILE", "add to FILE" or "add to the block edges in FILE". "list" may stand for "block".
 // An HTML comment such as <!-- in the shop: COMMAND --> is an event that the page only describes.
 // Indented blocks are left alone.
+//
+// TOKEN stands for the last invitation's token, and TILL_PASSWORD for the password that was last printed for user till.
 package tutorial
 
 import (
@@ -26,6 +28,7 @@ const Packages = "/tmp/petiole"
 
 var (
 	joinToken = regexp.MustCompile(`edge join (\S+)`)
+	password  = regexp.MustCompile(`(?m)^[^,]+,([\w-]+),([0-9a-f]{32})\r?$`)
 	logFile   = regexp.MustCompile(` -l (\S+) &$`)
 	// looks matches the commands that change nothing, and that a reader would repeat.
 	looks = regexp.MustCompile(`^(petiole-)?(edge|hub) (status|why|tail|export ls|edges show|edges$)|^nats .*(kv get|sub --stream)|psql .*SELECT |^curl |# repeat`)
@@ -57,6 +60,8 @@ type Reader struct {
 	line    string   // the last command
 	output  string   // its output
 	earlier string   // the output of its block's other commands
+
+	passwords []string // pairs of a placeholder and its password, the newest first
 }
 
 // Follow does what the page in that file says.
@@ -136,12 +141,16 @@ func (r *Reader) enter(line string) (err error) {
 	if m := joinToken.FindStringSubmatch(r.output); m != nil {
 		r.token = m[1]
 	}
+	for _, m := range password.FindAllStringSubmatch(r.output, -1) {
+		r.passwords = append([]string{strings.ToUpper(m[1]) + "_PASSWORD", m[2]}, r.passwords...)
+	}
 	return err
 }
 
 // script returns the last command as the shell gets it.
 func (r *Reader) script() string {
 	line := exits.ReplaceAllString(r.line, " && exit 1 || test $$? = $1")
+	line = strings.NewReplacer(r.passwords...).Replace(line)
 	return r.at.setup + strings.ReplaceAll(line, "TOKEN", r.token)
 }
 
