@@ -25,17 +25,21 @@ import (
 // topicJoin is the notice with the hub's response to a joining edge.
 const topicJoin = "join"
 
+// slowestJoin is the rate, in bytes a second, at which a response with many users must reach a joining edge.
+const slowestJoin = 2 << 10
+
 // finishJoin sends a joining edge the hub's response and closes the connection.
 func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
 	b := w.Append(nil)
 	b = (&frame.Request{Topic: topicJoin, Data: c.id.Joined()}).Append(b)
-	ctl.SetWriteDeadline(time.Now().Add(session.HelloTimeout))
+	patience := session.HelloTimeout + time.Duration(len(b)/slowestJoin)*time.Second
+	ctl.SetWriteDeadline(time.Now().Add(patience))
 	c.h.reviewReplaced(c.id)
 	if _, err := ctl.Write(b); err == nil {
 		c.h.log.Info("edge joined", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
 		select { // the edge disconnects when it has read the response
 		case <-c.Context().Done():
-		case <-time.After(session.HelloTimeout):
+		case <-time.After(patience):
 		}
 	}
 	c.Conn().Close(&frame.Error{Text: "joined"})

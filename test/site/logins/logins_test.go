@@ -383,9 +383,9 @@ func TestLargestPlantOnASlowLine(t *testing.T) {
 			return strings.Replace(everyShop(users...), "users", defaults, 1)
 		}
 		c.apply(plant("jan"))
-		gateway := c.open("plant", consent+mqttPort)
-		slow := simnet.Line{Rate: 64_000 / 8, Queue: 2 * time.Second}
-		c.Net.SetLine(c.hub.Name, gateway.Name, slow)
+		gateway := c.Edge(consent+mqttPort, "plant")
+		c.Net.SetLine(c.hub.Name, gateway.Name, simnet.Line{Rate: 64_000 / 8, Queue: 2 * time.Second})
+		c.join(gateway, "plant")
 		c.apply(plant("jan, feb"))
 		c.wantAlarms("")
 		for _, user := range []string{"press-0", "press-499"} {
