@@ -93,10 +93,12 @@ func (p *Plan) Beyond(v Version) (key string) {
 // syntaxBeyond is [Plan.Beyond] for the export's subjects and the words of its rule.
 func (x Export) syntaxBeyond(v Version) string {
 	switch {
-	case v >= Version06:
-	case v == Version05:
-		if r, err := rule.Parse(x.Reduce); err == nil {
+	case v >= Version07:
+	case v >= Version05:
+		if r, err := rule.Parse(x.Reduce); err == nil && v == Version05 {
 			return r.Beyond05()
+		} else if err == nil {
+			return r.Beyond06()
 		}
 	case !rule.IsStrict(x.Reduce):
 		return "read"

@@ -59,6 +59,7 @@ func TestVersionOfARule(t *testing.T) {
 		"changes read=list:a[0].b,n,v":               Version06,
 		"changes read=json by=id":                    Version05,
 		"changes read=sparkplug":                     Version06,
+		"changes read=sparkplug good=0,192":          Version07,
 		"changes read=senml by=u":                    Version06,
 		"changes read=kepware good=192":              Version06,
 	} {

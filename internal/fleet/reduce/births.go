@@ -1,13 +1,11 @@
 package reduce
 
 import (
-	"encoding/binary"
 	"iter"
 	"slices"
 	"strings"
 
 	"petiole/internal/fleet/reduce/sparkplug"
-	"petiole/internal/varint"
 )
 
 const manyMetrics = "the rule's Sparkplug nodes have more than 10,000 metrics; divide them among several rules"
@@ -16,6 +14,28 @@ const manyMetrics = "the rule's Sparkplug nodes have more than 10,000 metrics; d
 type birth struct {
 	*sparkplug.Birth
 	stamp int64 // when the edge stored it
+
+	presence
+	timelines []timeline // one for each metric
+	changed   []bool     // for each stored page
+	assumed   bool       // no page is stored yet; see [birth.assumeTimelines]
+}
+
+func newBirth(defined *sparkplug.Birth, stamp int64) *birth {
+	return &birth{Birth: defined, stamp: stamp, timelines: make([]timeline, defined.Metrics()), changed: make([]bool, pagesOf(defined))}
+}
+
+// succeed takes over what the source's former birth has learnt about the metrics that both define.
+func (b *birth) succeed(former *birth) {
+	b.presence = former.presence
+	b.superseded = false
+	for i := range b.timelines {
+		if j := former.IndexOf(b.Name(i)); j >= 0 {
+			b.timelines[i], former.timelines[j] = former.timelines[j], timeline{}
+		} else {
+			b.timelines[i].shown = b.ended // an earlier birth may have had it
+		}
+	}
 }
 
 // birthTable has the births of a rule's sources.
@@ -23,13 +43,25 @@ type birthTable struct {
 	table
 	metrics      int          // the sum of their weights
 	certificates Certificates // may be nil
+
+	// What the next batch holds, besides the entries.
+	pages     []page
+	deletions []Change
+}
+
+// current returns the entry of a source whose definitions are in force, or nil.
+func (t *birthTable) current(key string) *entry {
+	if e := t.byKey[key]; e != nil && !e.birth.superseded {
+		return e
+	}
+	return nil
 }
 
 // weight is what a birth counts towards the limit.
 func (b *birth) weight() int { return max(1, b.Metrics()) }
 
 // A birth's entry has one of these as its due, so that the dead leave a full table first. They stay until then,
-// because a late will can precede more data.
+// because a late will can precede more data, and the next birth needs their timelines.
 const dead, alive = 0, 1
 
 // Certificate is the server's copy of a source's latest birth.
@@ -58,18 +90,21 @@ func (r *Reducer) recall(source sparkplug.Source, stamp int64) (reason string) {
 			oldest = max(oldest, e.birth.stamp) // a node's birth ends those of its devices
 		}
 	}
-	if r.births.byKey[source.TagSubject()] != nil {
+	if r.births.current(source.TagSubject()) != nil {
 		return ""
 	}
 	for c := range r.births.certificates(source.BirthSubject()) {
 		born, _ := sparkplug.ParseSubject(c.Subject)
-		if key := born.TagSubject(); c.Time < oldest || c.Time > stamp || len(key) > maxGroup || r.births.byKey[key] != nil {
+		key := born.TagSubject()
+		e := r.births.byKey[key]
+		known := e != nil && (!e.birth.superseded || c.Time <= e.birth.stamp)
+		if known || c.Time < oldest || c.Time > stamp || len(key) > maxGroup {
 			continue
 		}
 		if defined, err := sparkplug.Define(c.Data); err != nil {
 			reason = "its birth is unreadable: " + err.Error()
 		} else {
-			reason = r.keepBirth(born, &birth{defined, c.Time})
+			reason = r.keepBirth(born, newBirth(defined, c.Time))
 		}
 	}
 	return reason
@@ -94,9 +129,13 @@ func (r *Reducer) birthsOf(source sparkplug.Source) (found []*entry) {
 	return found
 }
 
-// keepBirth adds the birth of a source that has none, or says why it cannot.
+// keepBirth adds the birth of a source that has no current one, or says why it cannot.
 func (r *Reducer) keepBirth(source sparkplug.Source, b *birth) (reason string) {
 	t := &r.births
+	if e := t.byKey[source.TagSubject()]; e != nil {
+		b.succeed(e.birth)
+		r.forgetBirth(e)
+	}
 	for t.metrics+b.weight() > r.maxKeys {
 		if len(t.queue) == 0 || t.first().due == alive {
 			return manyMetrics
@@ -107,12 +146,14 @@ func (r *Reducer) keepBirth(source sparkplug.Source, b *birth) (reason string) {
 	r.key = append(r.key[:0], source.TagSubject()...)
 	r.insert(&t.table, e)
 	t.touch(e)
+	t.touchPages(e)
 	t.metrics += b.weight()
 	return ""
 }
 
 func (r *Reducer) forgetBirth(e *entry) {
 	r.births.remove(e)
+	r.births.deletePages(e)
 	r.births.metrics -= e.birth.weight()
 	e.birth, r.dirty = nil, true
 }
@@ -124,17 +165,4 @@ func (r *Reducer) DropBirth() bool {
 	}
 	r.forgetBirth(r.births.first())
 	return true
-}
-
-func (e *entry) encodeBirth(b []byte) []byte {
-	return e.birth.Encode(binary.AppendVarint(append(b, byte(e.due)), e.birth.stamp))
-}
-
-// decode reads an entry that the caller adds to the table.
-func (t *birthTable) decode(e *entry, in *varint.Reader) {
-	e.due = int64(in.Byte())
-	e.birth = &birth{stamp: in.Int(), Birth: sparkplug.DecodeBirth(in)}
-	if t.metrics += e.birth.weight(); e.due > alive || t.metrics > MaxKeys {
-		in.Fail()
-	}
 }

@@ -48,11 +48,13 @@ func digestOf(value []byte) sample {
 func (r *Reducer) isNews(m *Reading, o *observation, bands []rule.Band) bool {
 	r.key = sourceKey(r.key, m.Subject, o.key)
 	e, isNew := r.findLast()
-	if e == nil {
-		return true
-	}
+	return e == nil || r.compare(e, isNew, m, o, bands, false)
+}
+
+// compare is [Reducer.isNews] for the last values in e. With always, even an unchanged reading is news.
+func (r *Reducer) compare(e *entry, isNew bool, m *Reading, o *observation, bands []rule.Band, always bool) bool {
 	var samples [rule.MaxFields]sample
-	news := r.heartbeatDue(e.arrival, m.Arrival)
+	news := always || r.heartbeatDue(e.arrival, m.Arrival)
 	for i, f := range o.fields {
 		switch {
 		case !f.present:

@@ -85,12 +85,12 @@ func (r *Reducer) countSteps(m *Reading, o *observation, w *window) {
 	}
 	for i, f := range o.fields {
 		b := &e.bases[i]
-		if !f.isNumber || b.known && (o.time < b.since || o.historical && o.time < b.at) {
+		if !f.isNumber || b.known && o.time < b.since && !m.birth {
 			continue
 		}
 		s := step{base: b, growth: &w.fields[i].growth}
 		if r.takesHistory() {
-			r.takeNotingOutage(e, &s, point{o.time, f.number}, m.birth)
+			r.takeNotingOutage(e, &s, point{o.measured, f.number}, m.birth)
 		} else {
 			s.take(f.number, o.time, r.rule.Wrap)
 		}
@@ -141,7 +141,7 @@ func (s *step) take(n decimal.Number, at int64, moduli []decimal.Number) {
 		s.rise(change, paused)
 	case s.wrap(change, moduli):
 		falls = false
-	case !n.WithinPercent(decimal.Whole(noisePercent), s.value):
+	case !isNoise(n, s.value):
 		s.reset(n)
 	case s.dip != nil && n == s.dip.last:
 		return
@@ -218,15 +218,24 @@ func (s *step) rise(by decimal.Sum, paused bool) {
 
 // wrap counts a fall that one of the moduli turns into a plausible rise, and reports whether one does.
 func (s *step) wrap(change decimal.Sum, moduli []decimal.Number) bool {
+	by, wraps := wrapped(change, moduli, s.usual.Times(leapFactor))
+	if wraps {
+		s.leap(by, trusted)
+	}
+	return wraps
+}
+
+// wrapped returns the rise that a fall is if the counter has wrapped. A rise up to limit is plausible for any modulus.
+func wrapped(change decimal.Sum, moduli []decimal.Number, limit decimal.Sum) (by decimal.Sum, ok bool) {
 	for _, modulus := range moduli {
-		by := change.Plus(modulus)
-		if by.Positive() && (!by.Times(wrapShare).Above(modulus.Sum()) || !by.Above(s.usual.Times(leapFactor))) {
-			s.leap(by, trusted)
-			return true
+		if by = change.Plus(modulus); by.Positive() && (!by.Times(wrapShare).Above(modulus.Sum()) || !by.Above(limit)) {
+			return by, true
 		}
 	}
-	return false
+	return decimal.Sum{}, false
 }
+
+func isNoise(n, base decimal.Number) bool { return n.WithinPercent(decimal.Whole(noisePercent), base) }
 
 // setBack follows the readings a little below the base. It reports whether the counter goes on from n.
 func (s *step) setBack(n decimal.Number) bool {
@@ -272,9 +281,7 @@ func (s *step) leap(by decimal.Sum, kind doubtKind) {
 
 func (g *growth) appendStats(b []byte, doubtful decimal.Sum) []byte {
 	b = g.increase.Format(append(b, `,"increase":`...))
-	if doubtful != (decimal.Sum{}) {
-		b = doubtful.Format(append(b, `,"doubtful":`...))
-	}
+	b = appendDoubtful(b, doubtful)
 	if g.resets > 0 {
 		b = strconv.AppendUint(append(b, `,"resets":`...), g.resets, 10)
 	}

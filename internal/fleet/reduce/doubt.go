@@ -52,6 +52,13 @@ func (w *window) doubtful(field int) (sum decimal.Sum) {
 	return sum
 }
 
+func appendDoubtful(b []byte, doubtful decimal.Sum) []byte {
+	if doubtful == (decimal.Sum{}) {
+		return b
+	}
+	return doubtful.Format(append(b, `,"doubtful":`...))
+}
+
 // Doubts counts the summaries whose "doubtful" needs a look.
 type Doubts struct {
 	Odd        DoubtCount `json:"odd,omitzero"`

@@ -14,6 +14,7 @@ func TestNewSyntaxIsStoredAsTooNew(t *testing.T) {
 		"every=1h read=json stats=increase":          nil,
 		"every=1h read=json stats=increase wrap=256": rule.ErrTooNew,
 		"changes read=sparkplug":                     rule.ErrTooNew,
+		"changes read=sparkplug good=0":              rule.ErrTooNew,
 		"changes read=senml by=u":                    rule.ErrTooNew,
 		"changes read=json fields=a[0]":              rule.ErrTooNew,
 	} {

@@ -9,6 +9,7 @@ import (
 
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/sources"
 )
 
 // held weights one field of a window by time. Its times are milliseconds since the window's start.
@@ -45,12 +46,59 @@ func (r *Reducer) hold(o *observation, w *window, start int64) {
 		if h.from-now > TickLag.Milliseconds() {
 			w.editFlaws().clockBack = true
 		}
-		h.advance(now)
-		h.value, h.until = decimal.Number{}, now
+		since := now
+		if o.delay > 0 { // it goes back as far as the time is not counted yet
+			wanted := now - millis(o.delay)
+			since = max(wanted, min(h.from, now))
+			w.addDoubt(i, &doubt{unreported: seconds((since - wanted) * millisecond)})
+		}
+		h.advance(since)
+		h.value, h.until = decimal.Number{}, since
 		if f.isNumber {
-			h.value, h.until = f.number, now+r.rule.Hold.Milliseconds()
+			h.value, h.until = f.number, since+r.rule.Hold.Milliseconds()
 		}
 	}
+}
+
+// EndHolds ends the held values of the selected sources at a time. If full reports true, EndHolds stops and returns
+// false; call it again after the next batch.
+func (r *Reducer) EndHolds(at int64, selects sources.Selector, full func() bool) (done bool) {
+	for _, e := range r.windows.queue {
+		g, _ := parseKey(e.key) // Load has checked it
+		if !r.isOfSource(g, selects) {
+			continue
+		}
+		if full() {
+			return false
+		}
+		r.unpack(e)
+		for i := range e.fields {
+			h, end := &e.fields[i].held, millis(at-g.start)
+			if !h.holds() || h.until <= end {
+				continue
+			}
+			if at <= e.end { // an edit to a longer hold must not continue it
+				h.advance(end)
+			}
+			h.until, r.dirty = end, true
+			r.windows.touch(e)
+		}
+	}
+	return true
+}
+
+// isOfSource reports whether a window belongs to a selected source. The name of a tag may begin with the value of
+// the rule's "by" and a slash.
+func (r *Reducer) isOfSource(g group, selects sources.Selector) bool {
+	if !r.rule.Read.HasTags() {
+		return selects(g.subject, g.by, "")
+	}
+	for i := 0; r.rule.By != nil && i < len(g.by); i++ {
+		if g.by[i] == '/' && selects(g.subject, g.by[:i], g.by[i+1:]) {
+			return true
+		}
+	}
+	return selects(g.subject, "", g.by)
 }
 
 // HoldUntil counts the held values up to the time of a change to the rule next, if that ends any of them. The reducer

@@ -13,7 +13,11 @@ type observation struct {
 	time   int64 // selects the window
 	fields []field
 
-	historical bool // a Sparkplug node has buffered it
+	// These are set for a metric of Sparkplug.
+	old      bool  // a later reading has come before it
+	repeated bool  // it only prolongs a hold
+	measured int64 // by the node's clock
+	delay    int64 // for how long the node has buffered it, unless it is old
 }
 
 // field is the value of one of the rule's fields.
@@ -120,29 +124,40 @@ func (r *Reducer) addTags(m *Reading, out *outcome) {
 	r.reduceTags(m, reader.tags, out)
 }
 
-// reduceTags gives the tags of one subject to both halves of the rule. It keeps their slice as scratch space.
+// reduceTags gives the tags of one subject to both halves of the rule.
 func (r *Reducer) reduceTags(m *Reading, tags []tag, out *outcome) {
 	var changed []byte
 	for i := range tags {
 		t := &tags[i]
-		o := observation{groupKey{byText, t.name}, m.Arrival, []field{r.fieldOf(0, t.value)}, t.historical}
+		o := observation{key: groupKey{byText, t.name}, time: m.Arrival, fields: []field{r.fieldOf(0, t.value)}}
 		r.seeTag(t, o.fields)
 		if r.rule.Time != nil {
 			o.time = t.time
 		}
 		switch {
 		case !r.rule.Changes:
-		case t.historical || r.isNews(m, &o, []rule.Band{r.rule.Deadband.For(t.name, t.ownName())}):
+		case r.isNews(m, &o, []rule.Band{r.rule.Deadband.For(t.name, t.ownName())}):
 			changed = t.appendTo(changed)
 		default:
 			out.unchanged = true
 		}
-		if r.summarises(m) && (!t.historical || r.rule.Time != nil) {
+		if r.summarises(m) {
 			r.summarise(m, &o, out)
 		}
 	}
-	if changed != nil {
+	r.finishTags(m, tags, changed, out)
+}
+
+// maxScratch is the most bytes that a reducer keeps for the payload of the next change.
+const maxScratch = 64 << 10
+
+// finishTags sends the changes among the tags of one subject. It keeps both slices as scratch space.
+func (r *Reducer) finishTags(m *Reading, tags []tag, changed []byte, out *outcome) {
+	if len(changed) > 0 {
 		r.send(m, append(changed, tagsEnd...), out)
+		if cap(changed) <= maxScratch {
+			r.changes = changed
+		}
 	}
 	r.watcher.report(m)
 	r.tags = tags

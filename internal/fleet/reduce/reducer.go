@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/reduce/sparkplug"
 )
 
 const (
@@ -94,6 +95,7 @@ type Reducer struct {
 	windows, lasts, counters table
 	births                   birthTable
 	maxKeys                  int // of each table
+	swap                     Swap
 
 	// These only find mistakes, and are not stored.
 	mixtures mixtures
@@ -111,8 +113,9 @@ type Reducer struct {
 	emptied int      // how far emptyWindow has come in the queue
 
 	// Scratch space.
-	key, text []byte
-	tags      []tag
+	key, text, changes []byte
+	tags               []tag
+	decoder            sparkplug.Reader
 }
 
 // New returns a reducer that has taken no reading.
@@ -174,6 +177,7 @@ func (r *Reducer) SetRule(next *rule.Rule) {
 		}
 	}
 	r.picker, r.calendar = newPicker(next), calendar{every: next.Every, shifts: next.Shifts, zone: next.Zone}
+	r.decoder = sparkplug.Reader{Good: next.Qualities()}
 	r.bands = slices.Repeat([]rule.Band{next.Deadband.Default}, r.width())
 	for i, path := range next.Fields {
 		r.bands[i] = next.Deadband.For([]byte(path.Name()))

@@ -48,6 +48,28 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 }
 
+// Each metric has a long name, and the most spans and outages.
+func TestMemoryOfSparkplugIsBounded(t *testing.T) {
+	before := liveHeap()
+	d := newDriver(t, "changes deadband=9000 read=sparkplug every=1d time=tag stats=min,max,sum,first,last,increase")
+	for round := range int64(effort.Pick(2, maxSpans+2)) {
+		var birth, data strings.Builder
+		for i := range int64(MaxKeys) {
+			birth.WriteString(spBorn(fmt.Sprintf("%0230d", i), i, 2*round, spAt(2*round)))
+			data.WriteString(spData(i, 2*round+1, spAt(2*round+1)))
+		}
+		d.add(time.Duration(2*round)*time.Minute, spGroup+"NBIRTH.n", birth.String())
+		d.add(time.Duration(2*round+1)*time.Minute, spGroup+"NDATA.n", data.String())
+		d.commit()
+		d.sent = nil
+	}
+	used := liveHeap() - before
+	t.Logf("%.1f MB", float64(used)/1e6)
+	if effort.Idle() && used > 45e6 || len(d.extras) > 2*MaxKeys+MaxKeys/pageTimelines+1 {
+		t.Errorf("%d bytes and %d extras", used, len(d.extras))
+	}
+}
+
 func TestTooManySubjectsCostLittle(t *testing.T) {
 	d := newDriver(t, "changes")
 	d.maxKeys = 100

@@ -53,12 +53,24 @@ func spSession(n int64) string { return spBorn("bdSeq", 99, n) }
 
 func spAt(minute int64) string { return pbNumber(3, epoch/1e6+minute*60_000) }
 
+// spSent returns a payload's timestamp.
+func spSent(minute int64) string { return pbNumber(1, epoch/1e6+minute*60_000) }
+
+func spQuality(code int64) string {
+	return pbBytes(9, pbBytes(1, "Quality"), pbBytes(2, pbNumber(3, code)))
+}
+
+func spText(alias int64, text string, more ...string) string {
+	return pbBytes(2, pbNumber(2, alias), pbBytes(15, text), strings.Join(more, ""))
+}
+
 var spHistorical, spTransient, spNull = pbNumber(5, 1), pbNumber(6, 1), pbNumber(7, 1)
 
 const spGroup = "spBv1//0.g."
 
 // spStep is a message, or with the topic "rule" an edit. Step n happens in minute n. want has each change as its
-// source and its tags, with the minute of any other time. It then has the reason if the message is unreadable.
+// source and its tags, with the minute of any other time. A prime
+// adds a microsecond. It then has the reason if the message is unreadable.
 type spStep struct{ topic, data, want string }
 
 var undefined = sparkplug.ErrUndefined.Error()
@@ -79,17 +91,17 @@ var spScripts = []struct {
 		{"NDEATH.n", spSession(3), ""},
 		{"DBIRTH.n.d", "", ""},
 		{"DDATA.n.d", spData(2, 4294967278), "n.d b=-18;"},
-		{"DDEATH.n.d", pbNumber(1, epoch/1e6), "n.d b=null;"},
+		{"DDEATH.n.d", spSent(0), "n.d b=null@8';"},
 		{"DDATA.n.d", spData(2, 5) + spData(1, 5), "n.d b=5;" + undefined},
 		{"NDEATH.n", spSession(4), "n a=null;n.d b=null;"},
 	}},
 	{name: "a birth replaces definitions", rule: "changes", steps: []spStep{
 		{"DBIRTH.n.d", spBorn("a", 1, 1), "n.d a=1;"},
-		{"DBIRTH.n.d", spBorn("b", 1, 1) + spBorn("c", 2, 1) + spBorn("d", 2, 1), "n.d b=1 c=1 d=1;"},
+		{"DBIRTH.n.d", spBorn("b", 1, 1) + spBorn("c", 2, 1) + spBorn("d", 2, 1), "n.d a=null;n.d b=1' c=1' d=1';"},
 		{"DDATA.n.d", spData(1, 2) + spData(2, 2), "n.d b=2;" + undefined},
-		{"NBIRTH.n", spBorn("a", 1, 1), "n a=1;"},
+		{"NBIRTH.n", spBorn("a", 1, 1), "n.d b=null c=null d=null;n a=1;"},
 		{"DDATA.n.d", spData(1, 3) + spBorn("e", 5, 1), "n.d e=1;" + undefined},
-		{"NBIRTH.n", spBorn("b", 1, 1) + "\x12\x05", sparkplug.ErrMalformed.Error()},
+		{"NBIRTH.n", spBorn("b", 1, 1) + "\x12\x05", "n a=null;" + sparkplug.ErrMalformed.Error()},
 		{"NDATA.n", spData(1, 3), undefined},
 		{"NBIRTH.n", pbBytes(4, "SPBV1.0_COMPRESSED"), sparkplug.ErrCompressed.Error()},
 	}},
@@ -97,7 +109,7 @@ var spScripts = []struct {
 		{"NBIRTH.n", spBorn("a", 1, 1), "n a=1;"},
 		{"rule", "changes read=sparkplug deadband=1", ""},
 		{"NDEATH.n", "", "n a=null;"},
-		{"NDATA.n", spData(1, 2), "n a=2;"},
+		{"NDATA.n", spData(1, 2), "n a=2;" + afterDeath},
 		{"rule", "changes", ""},
 		{"rule", "changes read=sparkplug", ""},
 		{"NDATA.n", spData(1, 3), undefined},
@@ -106,19 +118,65 @@ var spScripts = []struct {
 		{"NBIRTH.n", spTemplate("Drive", spBorn("x", 1, 0), pbNumber(5, 1)) + spBorn("fa", 1, 1) + spTemplate("f", spBorn("x", 1, 2), spBorn("y", 2, 3)), "n fa=1 f/x=2 f/y=3;"},
 		{"NDATA.n", spData(1, 4) + spTemplate("f", spData(1, 5)) + spData(2, 6), "n fa=4 f/x=5 f/y=6;"},
 		{"NDATA.n", pbBytes(2, pbBytes(1, "f"), spNull), "n f/x=null f/y=null;"},
-		{"NBIRTH.n", spNested(8), "n t/t/t/t/t/t/t/t/a=1;"},
-		{"NBIRTH.n", spNested(9) + spBorn("b", 2, 1), "n b=1;" + sparkplug.ErrTooDeep.Error()},
+		{"NBIRTH.n", spNested(8), "n fa=null;n t/t/t/t/t/t/t/t/a=1';"},
+		{"NBIRTH.n", spNested(9) + spBorn("b", 2, 1), "n t/t/t/t/t/t/t/t/a=null;n b=1';" + sparkplug.ErrTooDeep.Error()},
 	}},
 	{name: "history and deaths with hold", rule: "changes every=1h hold=1h stats=increase", summary: `{"count":3,"increase":4,"starts":1,"seconds":180,"integral":180}`, steps: []spStep{
 		{"NBIRTH.n", spBorn("a", 1, 1, pbNumber(3, 5000)), "n a=1;"},
 		{"NDATA.n", spData(1, 9, spHistorical, spAt(-5)) + spData(1, 1, spHistorical, spAt(-6)), "n a=1@-6 a=9@-5;"},
 		{"NDATA.n", spData(1, 1), ""},
 		{"NDEATH.n", "", "n a=null;"},
-		{"NBIRTH.n", spBorn("a", 1, 5) + spData(1, 0, spNull), "n a=5 a=null;"},
+		{"NBIRTH.n", spBorn("a", 1, 5) + spData(1, 0, spNull), "n a=5 a=null';"},
 	}},
 	{name: "history with time=tag", rule: "every=1h time=tag stats=sum", summary: `{"count":2,"sum":10}`, steps: []spStep{
 		{"NBIRTH.n", spBorn("a", 1, 1, spAt(0)), ""},
 		{"NDATA.n", spData(1, 9, spHistorical, spAt(0)), ""},
+	}},
+	{name: "qualities", rule: "changes", steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1, spQuality(200)) + spBorn("b", 2, 1, spQuality(0)) + spBorn("c", 3, 1, spQuality(500)), "n a=1 b=null c=null;"},
+		{"rule", "changes read=sparkplug good=0,-2147483132", ""},
+		{"NDATA.n", spData(1, 2, spQuality(192)) + spData(2, 2, spQuality(0)) + spData(3, 2, spQuality(2147484164)), "n a=null b=2 c=2;"},
+	}},
+	{name: "a slow clock", rule: "changes", steps: []spStep{
+		{"DBIRTH.n.d", spSent(-30) + spBorn("a", 1, 1), "n.d a=1@-30;"},
+		{"NDEATH.n", spSent(-40), "n.d a=null@-29;"},
+		{"DBIRTH.n.d", spSent(-28) + spBorn("a", 1, 1, spAt(-30)), "n.d a=1@-28;"},
+		{"DDEATH.n.d", spSent(-27), "n.d a=null@-27;"},
+		{"DBIRTH.n.d", spSent(-600) + spBorn("a", 1, 2), "n.d a=2;"},
+		{"DDATA.n.d", spSent(-599) + spData(1, 3), "n.d a=3;"},
+		{"DDATA.n.d", spSent(-700) + spData(1, 4), "n.d a=4@-700;" + clockBack},
+	}},
+	{name: "a time in the future", rule: "changes", steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1, spAt(0)), "n a=1;"},
+		{"NDATA.n", spData(1, 2, spAt(9000)), "n a=2@9000;"},
+		{"NDATA.n", spData(1, 3, spAt(2)), "n a=3;" + clockBack},
+		{"NDATA.n", spData(1, 3, spAt(3)), ""},
+	}},
+	{name: "history before an unchanged value", rule: "changes deadband=1", steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1, spAt(-9)) + spText(2, strings.Repeat("x", 70), pbBytes(1, "b"), pbNumber(4, 12), spAt(-9)), `n a=1@-9 b="` + strings.Repeat("x", 70) + `"@-9;`},
+		{"NDATA.n", spData(1, 2, spAt(-5)) + spText(2, strings.Repeat("x", 70), spAt(-5)), ""},
+		{"NDATA.n", spData(1, 7, spAt(-6)), "n a=7@-6 a=2@-5;"},
+		{"NDATA.n", spData(1, 7, spAt(-6), spHistorical), ""},
+		{"NDATA.n", spText(2, "y", spAt(-6)), `n b="y"@-6;` + outOfOrder},
+	}},
+	{name: "history too deep among live readings", rule: "every=1h time=tag stats=sum", summary: `{"count":6,"sum":6,"doubtful":5}`, steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1, spAt(0)), ""},
+		{"NDATA.n", spData(1, 1, spAt(2)) + spData(1, 1, spAt(3)) + spData(1, 1, spAt(4)) + spData(1, 1, spAt(5)) + spData(1, 1, spAt(6)), ""},
+		{"NDATA.n", spData(1, 5, spAt(1), spHistorical), ""},
+	}},
+	{name: "polls with an old time", rule: "every=1h stats=max", summary: `{"count":2,"max":1}`, steps: []spStep{
+		{"NBIRTH.n", spSent(0) + spBorn("a", 1, 1, spAt(-9)), ""},
+		{"NDATA.n", spSent(1) + spData(1, 1, spAt(-9)), ""},
+		{"NDATA.n", spSent(1) + spData(1, 1, spAt(-9)), ""},
+	}},
+	{name: "polls in a sum", rule: "every=1h hold=2m stats=sum", summary: `{"count":1,"sum":1,"seconds":180,"integral":180}`, steps: []spStep{
+		{"NBIRTH.n", spSent(0) + spBorn("a", 1, 1, spAt(-9)), ""},
+		{"NDATA.n", spSent(1) + spData(1, 1, spAt(-9)), ""},
+	}},
+	{name: "a stop in new history", rule: "every=1h hold=9m stats=last", summary: `{"count":2,"last":0,"seconds":600,"integral":60}`, steps: []spStep{
+		{"NBIRTH.n", spSent(0) + spBorn("a", 1, 1), ""},
+		{"NCMD.n", "", ""},
+		{"NDATA.n", spSent(2) + spData(1, 0, spAt(1), spHistorical), ""},
 	}},
 	{name: "missed births", rule: "changes", certificates: []Certificate{
 		{spGroup + "DBIRTH.n.former", epoch - 3, []byte(spBorn("x", 1, 1))},
@@ -159,6 +217,41 @@ func TestSparkplug(t *testing.T) {
 	}
 }
 
+// The birth at the successor has the time of the value's last change, and the old computer gets the will afterwards.
+func TestSwapKeepsTheBirthLast(t *testing.T) {
+	birth := func(minute int64) spStep {
+		return spStep{topic: "NBIRTH.n", data: spSent(minute) + spBorn("a", 1, 1, spAt(-5))}
+	}
+	old, next := newDriver(t, "changes read=sparkplug"), newDriver(t, "changes read=sparkplug")
+	old.SetSwap(Replaced)
+	next.SetSwap(Successor)
+	got := old.spPlay(0, birth(0)) + next.spPlay(1, birth(1)) + old.spPlay(2, spStep{topic: "NDEATH.n"})
+	if want := "n a=1@-5;n a=1;n a=null@0';"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestSuccessorDoubtsEarlierHistory(t *testing.T) {
+	d := newDriver(t, "every=1h time=tag stats=sum read=sparkplug")
+	d.SetSwap(Successor)
+	d.spPlay(5, spStep{topic: "NBIRTH.n", data: spBorn("a", 1, 1, spAt(5))})
+	d.spPlay(6, spStep{topic: "NDATA.n", data: spData(1, 25, spAt(4), spHistorical)})
+	if d.finish(); d.byTag()["a"].sum != 26 || d.byTag()["a"].doubtful != 25 {
+		t.Errorf("got %+v", d.byTag()["a"])
+	}
+}
+
+func TestEndedHoldsStayEnded(t *testing.T) {
+	const text = "every=1h read=list:.,n,v by=k stats=last hold="
+	d := newDriver(t, text+"10m")
+	d.add(0, "s", `[{"k":"a/b","n":"on","v":1},{"k":"c","n":"on","v":1}]`)
+	d.EndHolds(epoch+int64(time.Minute), func(_, key, _ string) bool { return key == "a/b" }, func() bool { return false })
+	d.SetRule(parse(t, text+"20m"))
+	if d.finish(); d.byTag()["a/b/on"].integral != 60 || d.byTag()["c/on"].integral != 1200 {
+		t.Errorf("got %+v and %+v", d.byTag()["a/b/on"], d.byTag()["c/on"])
+	}
+}
+
 func (d *driver) spPlay(minute int, step spStep) (got string) {
 	d.sent, d.counts.LastUnreadable = nil, Unreadable{}
 	if step.topic == "rule" {
@@ -181,9 +274,10 @@ func (d *driver) spPlay(minute int, step spStep) (got string) {
 		got += strings.TrimPrefix(m.Subject, spGroup+"TAGS.")
 		for _, tag := range change.Tags {
 			got += fmt.Sprintf(" %s=%s", tag.Name, tag.Value)
-			if at := tag.Time.UnixNano(); at != m.Time {
-				got += fmt.Sprint("@", time.Duration(at-epoch).Minutes())
+			if at := tag.Time.UnixNano(); at-at%1e6 != m.Time {
+				got += fmt.Sprint("@", time.Duration(at-at%1e6-epoch).Minutes())
 			}
+			got += strings.Repeat("'", tag.Time.Nanosecond()%1e6/1e3)
 		}
 		got += ";"
 	}
@@ -267,7 +361,7 @@ func FuzzSparkplug(f *testing.F) {
 			d.restart()
 		}
 		d.spPlay(0, spStep{"rule", "changes", ""})
-		if c := d.Counts(); c.Reduced() != 3 || c.Open != 0 || len(d.state) > 0 {
+		if c := d.Counts(); c.Reduced() != 3 || c.Open != 0 || len(d.state)+len(d.extras) > 0 {
 			t.Errorf("%+v, and %d keys remain", c, len(d.state))
 		}
 	})

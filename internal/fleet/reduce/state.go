@@ -19,6 +19,8 @@ const (
 	// newSyntax precedes a stored rule that version 0.5 would take for damage. That version then finds an unknown
 	// word, and leaves the state alone.
 	newSyntax = "v2 "
+	// newerSyntax does the same for version 0.6.
+	newerSyntax = "v3 "
 
 	// What [Reducer.Size] allows for a number, and for the driver's framing.
 	maxVarint     = binary.MaxVarintLen64
@@ -64,6 +66,7 @@ func (r *Reducer) Take() Batch {
 	r.packed, r.doubts = make([]*entry, 0, len(r.windows.changed)), Doubts{}
 	b.Changes = slices.Grow(b.Changes, len(r.windows.changed)+len(r.lasts.changed)+len(r.counters.changed))
 	b.Extras = slices.Grow(b.Extras, 2*len(r.counters.changed)) // their windows may have one too
+	r.takePages(&b)
 	for _, t := range r.tables() {
 		r.takeChanges(&b, t)
 	}
@@ -131,7 +134,7 @@ func Load(storedHead []byte, state iter.Seq2[string, []byte]) (*Reducer, error) 
 	if err != nil {
 		return nil, err
 	}
-	parsed, err := rule.Parse(strings.TrimPrefix(h.ruleText, newSyntax))
+	parsed, err := rule.Parse(h.plainRule())
 	if errors.Is(err, rule.ErrTooNew) {
 		return nil, err
 	} else if err != nil {
@@ -157,14 +160,21 @@ func Load(storedHead []byte, state iter.Seq2[string, []byte]) (*Reducer, error) 
 // ReadHead returns the rule and the counts of a stored head.
 func ReadHead(storedHead []byte) (ruleText string, c Counts, err error) {
 	h, err := decodeHead(storedHead)
-	return strings.TrimPrefix(h.ruleText, newSyntax), h.counts, err
+	return h.plainRule(), h.counts, err
 }
 
 func storedRule(r *rule.Rule) string {
-	if r.Beyond05() != "" {
+	switch {
+	case r.Beyond06() != "":
+		return newerSyntax + r.String()
+	case r.Beyond05() != "":
 		return newSyntax + r.String()
 	}
 	return r.String()
+}
+
+func (h *head) plainRule() string {
+	return strings.TrimPrefix(strings.TrimPrefix(h.ruleText, newSyntax), newerSyntax)
 }
 
 // head is the part of the state that every batch stores.

@@ -78,7 +78,16 @@ func (r *Reducer) LoadExtras(extras iter.Seq2[string, []byte], entryOf func(key 
 			entries[storedKey(e.id)] = e
 		}
 	}
+	births := map[uint64]*birth{}
+	for _, e := range r.births.queue {
+		births[e.id] = e.birth
+	}
+	paged := map[*birth]bool{}
 	for key, extra := range extras {
+		if b := loadPage(births, key, extra); b != nil {
+			paged[b] = true
+			continue
+		}
 		e, in := entries[key], varint.NewReader(extra)
 		if e == nil {
 			r.orphans = append(r.orphans, Change{Key: key})
@@ -87,6 +96,11 @@ func (r *Reducer) LoadExtras(extras iter.Seq2[string, []byte], entryOf func(key 
 		e.hasExtra = true
 		if in.Uint() == uint64(crc32.ChecksumIEEE(entryOf(key))) {
 			e.decodeExtra(&in, r.width())
+		}
+	}
+	for _, e := range r.births.queue {
+		if !paged[e.birth] {
+			e.birth.assumeTimelines(e.due == dead, r.lastArrival)
 		}
 	}
 }

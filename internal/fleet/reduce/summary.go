@@ -80,9 +80,11 @@ func (r *Reducer) appendSummary(b []byte, g group, w *window, partial bool) []by
 	return append(bytes.TrimSuffix(b, []byte(",")), "}}"...)
 }
 
-// shows reports whether the summary lists a field. It lists a held value whose time a wrong clock has taken.
+// shows reports whether the summary lists a field. It lists a held value whose time a wrong clock has taken,
+// and a tag that has only a doubt.
 func (w *window) shows(a aggregate) bool {
-	return a.count > 0 || a.growth != (growth{}) || a.held.covered > 0 || w.knownFlaws().clockBack && a.held.holds()
+	return a.count > 0 || a.growth != (growth{}) || a.held.covered > 0 || w.knownFlaws().clockBack && a.held.holds() ||
+		len(w.fields) == 1 && w.doubtful(0) != (decimal.Sum{})
 }
 
 func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64, doubtful decimal.Sum) []byte {
@@ -114,6 +116,8 @@ func (a *aggregate) appendStats(b []byte, r *rule.Rule, start int64, doubtful de
 	when(rule.Last, `,"last_at":"`, a.lastAt)
 	if stats&rule.Increase != 0 || a.growth != (growth{}) { // a correction has no reading
 		b = a.growth.appendStats(b, doubtful)
+	} else {
+		b = appendDoubtful(b, doubtful)
 	}
 	if r.Hold > 0 {
 		b = a.held.appendStats(b)

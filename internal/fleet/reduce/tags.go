@@ -23,7 +23,7 @@ type tag struct {
 	label label
 	byLen int // the bytes at the name's start that are the value of the rule's "by" and a slash
 
-	historical bool // it says nothing about the present
+	metric int // its index among the metrics of a Sparkplug message
 }
 
 // ownName returns the name without the value of the rule's "by".

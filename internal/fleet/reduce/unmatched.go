@@ -1,6 +1,7 @@
 package reduce
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -60,7 +61,7 @@ func (r *Reducer) Unmatched() string {
 		names = append(names, strconv.Quote(r.rule.Layout.Good.Name())+", which must be true or false unless good= lists its good values")
 	}
 	if r.rule.Layout.GoodValues != nil && lacks(goodSlot) {
-		names = append(names, strconv.Quote(r.rule.Layout.Good.Name())+", which has had none of the values in good=")
+		names = append(names, strconv.Quote(cmp.Or(r.rule.Layout.Good.Name(), "Quality"))+", which has had none of the values in good=")
 	}
 	if spoilt(mixtureSlot) && r.rule.Read == rule.SenML {
 		names = append(names, `"n", which records of several units share (by=u keeps them apart)`)

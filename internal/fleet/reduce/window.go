@@ -61,6 +61,17 @@ func (a *aggregate) add(n decimal.Number, at int64) {
 	if a.count == 0 {
 		a.min, a.max, a.first, a.firstAt, a.lastAt = n, n, n, at, at
 	}
+	a.include(n)
+	if at < a.firstAt {
+		a.first, a.firstAt = n, at
+	}
+	if at >= a.lastAt {
+		a.last, a.lastAt = n, at
+	}
+}
+
+// include counts a further number that is neither the first nor the last.
+func (a *aggregate) include(n decimal.Number) {
 	a.count++
 	a.sum = a.sum.Plus(n)
 	if n.Compare(a.min) < 0 {
@@ -68,12 +79,6 @@ func (a *aggregate) add(n decimal.Number, at int64) {
 	}
 	if n.Compare(a.max) > 0 {
 		a.max = n
-	}
-	if at < a.firstAt {
-		a.first, a.firstAt = n, at
-	}
-	if at >= a.lastAt {
-		a.last, a.lastAt = n, at
 	}
 }
 
@@ -91,10 +96,6 @@ func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 		}
 		return
 	}
-	if o.historical && o.hasNumber() {
-		r.placeHistory(m, o)
-		r.key, _ = r.windowKey(r.key, start, m.Subject, o.key)
-	}
 	wait, late := int64(r.rule.Wait), r.isLate(m, start, end)
 	e := r.windows.byKey[string(r.key)]
 	if !o.hasNumber() && (e == nil || r.rule.Hold == 0) {
@@ -108,14 +109,15 @@ func (r *Reducer) summarise(m *Reading, o *observation, out *outcome) {
 	}
 	r.unpack(e)
 	r.windows.touch(e)
-	if r.rule.Hold > 0 {
+	if r.rule.Hold > 0 && !o.old {
 		r.hold(o, &e.window, start)
+		r.windows.touch(e) // its extra may have grown
 	}
-	if !o.hasNumber() {
+	if !o.hasNumber() || o.repeated {
 		return
 	}
-	e.add(m.Seq, o, start, late)
-	if r.rule.Stats&rule.Increase != 0 {
+	e.add(m.Seq, o, start, late, o.old && r.rule.Time == nil)
+	if r.rule.Stats&rule.Increase != 0 && !o.old {
 		r.countSteps(m, o, &e.window)
 		r.windows.touch(e) // its extra may have grown
 	}
@@ -129,7 +131,8 @@ func (r *Reducer) isLate(m *Reading, start, end int64) bool {
 	return m.Arrival < start-int64(r.rule.Wait) || m.Arrival >= end+int64(r.rule.Wait)
 }
 
-func (w *window) add(seq uint64, o *observation, start int64, late bool) {
+// add counts a reading. One that is misplaced is older than the others, although o.time is not.
+func (w *window) add(seq uint64, o *observation, start int64, late, misplaced bool) {
 	if w.count == 0 {
 		w.seq = seq
 	}
@@ -139,8 +142,12 @@ func (w *window) add(seq uint64, o *observation, start int64, late bool) {
 		w.late++
 	}
 	for i, f := range o.fields {
-		if f.isNumber {
-			w.fields[i].add(f.number, o.time-start)
+		switch a := &w.fields[i]; {
+		case !f.isNumber:
+		case misplaced && a.count > 0:
+			a.include(f.number)
+		default:
+			a.add(f.number, o.time-start)
 		}
 	}
 }

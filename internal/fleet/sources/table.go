@@ -231,6 +231,27 @@ func (t *Table) Forget(pattern string) (n int) {
 	return n
 }
 
+// Selector selects readings by their source. It gets a message's subject, and the key and the tag of a [Reading].
+type Selector func(subject, key, tag string) bool
+
+// Stopped selects the sources that have stopped if an operator forgets a pattern. The bare pattern * selects only failing
+// sources, because it also serves to end all alarms. The result does not use the table.
+func (t *Table) Stopped(pattern string) Selector {
+	selects, each := func(name string) bool { return matches(pattern, name) }, t.each
+	if pattern == "*" {
+		failing, peers := map[string]bool{}, t.peers()
+		for name, s := range t.byName {
+			lacks, _, _ := t.gaps(s, peers)
+			failing[name] = s.quiet || len(lacks) > 0
+		}
+		selects = func(name string) bool { return failing[name] }
+	}
+	return func(subject, key, tag string) bool {
+		name := appendWord(appendTokens(nil, subject, each.Tokens), []byte(key))
+		return selects(string(bounded(appendWord(name, firstParts([]byte(tag), each.Parts)))))
+	}
+}
+
 // Retain removes the sources whose subjects the export no longer takes, as far as their names show that.
 func (t *Table) Retain(takes func(subject string) bool) {
 	for name, s := range t.byName {

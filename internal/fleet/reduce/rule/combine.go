@@ -47,6 +47,14 @@ func (r *Rule) Beyond05() string {
 	return ""
 }
 
+// Beyond06 is like [Rule.Beyond05] for version 0.6.
+func (r *Rule) Beyond06() string {
+	if r.Read == Sparkplug && r.Layout.GoodValues != nil {
+		return "good with read=sparkplug"
+	}
+	return ""
+}
+
 func checkNeeds(seen map[string]bool) error {
 	for _, w := range words {
 		for _, name := range w.needs {
@@ -72,8 +80,10 @@ func errNeeds(name, other string) error {
 // checkFields checks the words that name parts of a payload.
 func (r *Rule) checkFields() error {
 	switch tags := r.Read.HasTags(); {
-	case r.Layout.GoodValues != nil && r.Layout.Good == nil:
-		return errors.New(`"good" works only with a list that has the part GOOD, such as read=list:values,id,v,t,q`)
+	case r.Read == Sparkplug && len(r.Qualities()) < len(r.Layout.GoodValues):
+		return errors.New(`with read=sparkplug, a quality is a whole number of 32 bits; write it as in good=192,200`)
+	case r.Read != Sparkplug && r.Layout.GoodValues != nil && r.Layout.Good == nil:
+		return errors.New(`"good" works only with read=sparkplug, or with a list that has the part GOOD, such as read=list:values,id,v,t,q`)
 	case tags && r.Fields != nil:
 		return fmt.Errorf(`with read=%s, a tag's name is its key, and its one field is "value"; leave out "fields"`, r.Read)
 	case r.Read == Sparkplug && r.By != nil:

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 )
@@ -91,6 +92,16 @@ func (r *Rule) setGood(value string) error {
 		l.GoodValues = append(l.GoodValues, text)
 	}
 	return nil
+}
+
+// Qualities returns the values of "good" that are codes of Sparkplug.
+func (r *Rule) Qualities() (codes []int32) {
+	for _, text := range r.Layout.GoodValues {
+		if code, err := strconv.ParseInt(text, 10, 32); err == nil {
+			codes = append(codes, int32(code))
+		}
+	}
+	return codes
 }
 
 // quoteItem returns text as an item of a word's list.

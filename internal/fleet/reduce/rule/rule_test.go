@@ -95,6 +95,7 @@ var refused = map[string]string{
 	"changes read=kepware good=1,1":               "each once",
 	"changes read=kepware good=1,2,3,4,5,6,7,8,9": "up to 8",
 	"changes read=senml by=bu":                    "write by=u",
+	"changes read=sparkplug good=Good":            "whole number",
 	"changes read=sparkplug by=id":                "leave out",
 	"changes fields=a[-1]":                        "phases[0]",
 	"changes fields=a[*]":                         "phases[0]",

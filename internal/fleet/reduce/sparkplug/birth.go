@@ -10,8 +10,8 @@ import (
 
 // Birth has the definitions of one source's metrics. It does not change. The zero value defines nothing.
 type Birth struct {
-	metrics []definition  // in the order of their names
-	aliases map[alias]int // indexes into metrics; -1 if several have the alias
+	metrics []definition                 // in the order of their names
+	aliases [ofMember + 1]map[uint64]int // indexes into metrics, by scope; -1 if several have the alias
 	session session
 	size    int // bounds the stored metrics
 }
@@ -29,7 +29,7 @@ type alias struct {
 	number uint64
 }
 
-const noAlias, ofMetric, ofMember byte = 0, 1, 2
+const ofMetric, ofMember byte = 1, 2 // 0: no alias
 
 // session is a node's metric bdSeq plus 1, or 0 if there is none. It ties a death to its birth.
 type session uint64
@@ -88,14 +88,17 @@ func fullName(parent, name []byte) []byte {
 
 func (b *Birth) index() {
 	slices.SortStableFunc(b.metrics, func(x, y definition) int { return bytes.Compare(x.name, y.name) })
-	b.aliases = map[alias]int{}
+	b.aliases[ofMetric], b.aliases[ofMember] = map[uint64]int{}, map[uint64]int{}
 	for i, def := range b.metrics {
 		b.size += len(def.name) + binary.MaxVarintLen16 + 2 + binary.MaxVarintLen64
-		if other, taken := b.aliases[def.alias]; taken && (other < 0 || !bytes.Equal(b.metrics[other].name, def.name)) {
-			b.aliases[def.alias] = -1
-		} else if def.alias.scope != noAlias {
-			b.aliases[def.alias] = i
+		if def.alias.scope != ofMetric && def.alias.scope != ofMember {
+			continue
 		}
+		aliases := b.aliases[def.alias.scope]
+		if other, taken := aliases[def.alias.number]; taken && (other < 0 || !bytes.Equal(b.metrics[other].name, def.name)) {
+			i = -1
+		}
+		aliases[def.alias.number] = i
 	}
 }
 
@@ -105,23 +108,35 @@ func (b *Birth) from(name []byte) (rest []definition, found bool) {
 	return b.metrics[i:], found
 }
 
-// find returns a metric's definition. If the birth lacks it, it returns what the metric says about itself.
-func (b *Birth) find(m *metric, parent []byte) (def definition, found bool) {
+// IndexOf returns the index of the metric with a name, or -1.
+func (b *Birth) IndexOf(name []byte) int {
+	if rest, found := b.from(name); found {
+		return len(b.metrics) - len(rest)
+	}
+	return -1
+}
+
+// Name returns the name of the metric at an index.
+func (b *Birth) Name(index int) []byte { return b.metrics[index].name }
+
+// find returns a metric's definition and its index. If the birth lacks it, it returns what the metric says about
+// itself, and -1.
+func (b *Birth) find(m *metric, parent []byte) (def definition, index int) {
 	if len(m.name) > 0 {
 		def = describe(m, parent)
-		if rest, found := b.from(def.name); found {
-			return rest[0], true
+		if index = b.IndexOf(def.name); index >= 0 {
+			def = b.metrics[index]
 		}
-		return def, false
+		return def, index
 	}
-	i, found := b.aliases[alias{ofMetric, m.alias}]
+	i, found := b.aliases[ofMetric][m.alias]
 	if !found || parent != nil {
-		i, found = b.aliases[alias{ofMember, m.alias}]
+		i, found = b.aliases[ofMember][m.alias]
 	}
 	if !m.hasAlias || !found || i < 0 {
-		return def, false
+		return def, -1
 	}
-	return b.metrics[i], true
+	return b.metrics[i], i
 }
 
 func (b *Birth) sessionOf(payload []byte) (s session) {
@@ -139,11 +154,11 @@ func (b *Birth) EndsWith(death []byte) bool {
 	return s == b.session || s == 0 || b.session == 0
 }
 
-// Nulls returns all tags of the source, without values and times.
-func (b *Birth) Nulls() (tags []Tag) {
+// Dropped returns the source's tags that the birth next does not define, without values and times.
+func (b *Birth) Dropped(next *Birth) (tags []Tag) {
 	for _, def := range b.metrics {
-		if def.dataType.isScalar() {
-			tags = append(tags, Tag{Name: def.name})
+		if j := next.IndexOf(def.name); def.dataType.isScalar() && (j < 0 || !next.metrics[j].dataType.isScalar()) {
+			tags = append(tags, Tag{Name: def.name, Index: b.IndexOf(def.name)})
 		}
 	}
 	return tags

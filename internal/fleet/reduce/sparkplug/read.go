@@ -3,6 +3,7 @@ package sparkplug
 import (
 	"bytes"
 	"errors"
+	"slices"
 )
 
 const (
@@ -26,23 +27,45 @@ var (
 	ErrUndefined  = errors.New("no known birth defines one of its metrics; request a rebirth of its Sparkplug node")
 )
 
-// Tag is one value of a metric. It shares the memory of the payload and of the birth.
+// Tag is one value of a metric. It shares the memory of the payload, of the birth and of the [Reader].
 type Tag struct {
 	Name       []byte
 	Value      []byte // text, or the JSON of a number or a boolean; nil for null
+	Index      int    // among the birth's metrics; -1 if the birth lacks it
+	Time       int64  // in Unix nanoseconds; 0 if it has none
+	OwnTime    bool   // the time is not just that of the payload
 	IsText     bool
-	Time       int64 // in Unix nanoseconds; 0 if it has none
 	Historical bool
 }
 
+// Reader reads the values of payloads. Each call reuses the memory of the previous one's tags.
+type Reader struct {
+	Good []int32 // the good qualities; nil: those from 192 to 255
+
+	decoder
+	birth   *Birth
+	time    int64
+	tags    []Tag
+	numbers []byte
+	flaw    error
+}
+
 // Read returns the tags of a birth's or a data message's payload. It may return tags beside an error.
-func (b *Birth) Read(payload []byte) ([]Tag, error) {
-	r := reader{birth: b}
-	if r.read(payload, scope{Tag: Tag{Time: timeOr(r.header(payload), 0)}}); r.err != nil {
+func (r *Reader) Read(b *Birth, payload []byte) ([]Tag, error) {
+	*r = Reader{Good: r.Good, decoder: decoder{good: r.Good}, birth: b, tags: r.tags[:0], numbers: r.numbers[:0]}
+	r.time = timeOr(r.header(payload), 0)
+	if r.read(payload, scope{Tag: Tag{Time: r.time}}); r.err != nil {
+		clear(r.tags)
 		return nil, r.err
 	}
 	return r.tags, r.flaw
 }
+
+// Time is [TimeOf] for the last payload.
+func (r *Reader) Time() int64 { return r.time }
+
+// TimeOf returns a payload's timestamp in Unix nanoseconds, or 0.
+func TimeOf(payload []byte) int64 { return timeOr(new(decoder).header(payload), 0) }
 
 func timeOr(millis uint64, fallback int64) int64 {
 	if millis < year1991 || millis >= year2200 {
@@ -51,29 +74,25 @@ func timeOr(millis uint64, fallback int64) int64 {
 	return int64(millis) * 1e6
 }
 
-type reader struct {
-	decoder
-	birth *Birth
-	tags  []Tag
-	flaw  error
-}
-
 // scope is what a payload or a template passes on to its metrics.
 type scope struct {
 	Tag
 	depth int
 }
 
-func (r *reader) read(metrics []byte, outer scope) {
+func (r *Reader) read(metrics []byte, outer scope) {
 	r.eachMetric(metrics, func(m metric) {
-		def, found := r.birth.find(&m, outer.Name)
+		def, index := r.birth.find(&m, outer.Name)
 		if m.transient || def.dataType == typeIgnored {
 			return
 		}
-		if !found || def.dataType == 0 {
+		if index < 0 || def.dataType == 0 {
 			r.flaw = ErrUndefined
 		}
-		tag := Tag{Name: def.name, Time: timeOr(m.millis, outer.Time), Historical: m.historical || outer.Historical}
+		tag := Tag{Name: def.name, Index: index, Time: outer.Time, OwnTime: outer.OwnTime, Historical: m.historical || outer.Historical}
+		if own := timeOr(m.millis, 0); own != 0 {
+			tag.Time, tag.OwnTime = own, true
+		}
 		switch {
 		case def.dataType.isScalar():
 			r.add(tag, &m, def.dataType)
@@ -88,21 +107,24 @@ func (r *reader) read(metrics []byte, outer scope) {
 	})
 }
 
-func (r *reader) add(tag Tag, m *metric, t dataType) {
+func (r *Reader) add(tag Tag, m *metric, t dataType) {
 	switch {
 	case m.null:
 	case m.value.key == metricString:
 		tag.Value, tag.IsText = m.value.bytes, true
 	default:
-		tag.Value = t.format(m.value)
+		if start, more := len(r.numbers), t.format(r.numbers, m.value); more != nil {
+			r.numbers, tag.Value = more, slices.Clip(more[start:])
+		}
 	}
 	r.tags = append(r.tags, tag)
 }
 
-func (r *reader) addNullMembers(template Tag) {
+func (r *Reader) addNullMembers(template Tag) {
 	prefix := fullName(template.Name, nil)
 	for rest, _ := r.birth.from(prefix); len(rest) > 0 && bytes.HasPrefix(rest[0].name, prefix) && r.count(); rest = rest[1:] {
-		if template.Name = rest[0].name; rest[0].dataType.isScalar() {
+		if rest[0].dataType.isScalar() {
+			template.Name, template.Index = rest[0].name, r.birth.IndexOf(rest[0].name)
 			r.tags = append(r.tags, template)
 		}
 	}

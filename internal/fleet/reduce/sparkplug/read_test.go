@@ -47,7 +47,7 @@ func TestReaderAgreesWithTahu(t *testing.T) {
 		if m.Birth {
 			b, _ = Define(m.payload)
 		}
-		tags, err := b.Read(m.payload)
+		tags, err := new(Reader).Read(b, m.payload)
 		if err != nil || len(tags) != len(m.Tags) {
 			t.Fatalf("line %d has %d tags, want %d: %v", line+1, len(tags), len(m.Tags), err)
 		}
@@ -80,7 +80,7 @@ func TestIntegersOfOtherLibraries(t *testing.T) {
 		{8, metricInt, 1<<64 - 1, "4294967295"},
 		{9, metricInt, 1, ""},
 	} {
-		if got := c.dataType.format(field{key: c.key, number: c.number}); string(got) != c.want {
+		if got := c.dataType.format(nil, field{key: c.key, number: c.number}); string(got) != c.want {
 			t.Errorf("%+v gives %q", c, got)
 		}
 	}
@@ -94,7 +94,7 @@ func FuzzRead(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, birth, data []byte) {
 		damaged := varint.NewReader(birth)
-		DecodeBirth(&damaged).Read(data)
+		new(Reader).Read(DecodeBirth(&damaged), data)
 		b, err := Define(birth)
 		if err != nil {
 			return
@@ -104,7 +104,7 @@ func FuzzRead(f *testing.F) {
 		if loaded := DecodeBirth(&in); in.Failed() || in.Len() > 0 || len(stored) > b.MaxEncoded() || !reflect.DeepEqual(loaded, b) {
 			t.Fatalf("%+v is loaded as %+v", b, loaded)
 		}
-		tags, _ := b.Read(data)
+		tags, _ := new(Reader).Read(b, data)
 		for _, tag := range tags {
 			if len(tag.Name) == 0 || tag.Value != nil && !tag.IsText && !json.Valid(tag.Value) {
 				t.Errorf("%q has the value %q", tag.Name, tag.Value)

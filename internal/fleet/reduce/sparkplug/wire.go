@@ -1,6 +1,10 @@
 package sparkplug
 
-import "google.golang.org/protobuf/encoding/protowire"
+import (
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+)
 
 // The wire types of Protocol Buffers.
 const wireVarint, wireFixed64, wireBytes, wireFixed32 = 0, 1, 2, 5
@@ -35,7 +39,8 @@ const (
 	propertyLong  = 4<<3 | wireVarint
 )
 
-const goodQuality = 192
+// Sparkplug has only the good quality 192. Ignition and OPC DA give further good ones the codes up to 255.
+const firstGood, lastGood = 192, 255
 
 // field is one field of a message. Its wire type says whether it has a number or bytes.
 type field struct {
@@ -58,6 +63,7 @@ type metric struct {
 type decoder struct {
 	err     error
 	metrics int
+	good    []int32 // see [Reader.Good]
 }
 
 // fields calls visit for each field of a message.
@@ -161,10 +167,17 @@ func (d *decoder) isGood(set []byte) (good bool) {
 		if f.key == propertyValue {
 			if values++; values == place {
 				d.fields(f.bytes, func(f field) {
-					good = good || (f.key == propertyInt || f.key == propertyLong) && f.number == goodQuality
+					good = good || (f.key == propertyInt || f.key == propertyLong) && d.isGoodCode(int32(f.number))
 				})
 			}
 		}
 	})
 	return good || place == 0
+}
+
+func (d *decoder) isGoodCode(code int32) bool {
+	if d.good == nil {
+		return firstGood <= code && code <= lastGood
+	}
+	return slices.Contains(d.good, code)
 }
