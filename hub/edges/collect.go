@@ -7,6 +7,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/health"
@@ -68,6 +69,7 @@ const swapGrace = time.Minute
 
 // reportOverlaps raises an event if a collected device has held its last values while its successor has counted too.
 // A device stops that when it gets the plan of its collection, so this concerns one that had no link at the swap.
+// The same holds for the late deaths of Sparkplug nodes.
 func (t *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 	for at, s := range invited {
 		e := t.edges[at]
@@ -89,6 +91,12 @@ func (t *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 					"correct the summaries of that time in %s, and run `hub ack`", shop.Name, fleet.Span(overlap), s.joined.UTC().Format(time.DateTime+" MST"), x.Target()).
 					Of(objectOf(&e.edge, shop.Name)).Occurred(1, now))
 			}
+			if mayBlankTags(shop, &e.edge, x, absence.to) {
+				object := objectOf(&e.edge, shop.Name)
+				object.Part = "sparkplug"
+				t.o.RecordEvent(health.ExportSurplus.New("the old computer of %q has not learnt of the swap in time, so its deaths may have made the tags of connected Sparkplug nodes null in %s: "+
+					"request a rebirth of those nodes once they have all left it, and run `hub ack`", shop.Name, x.Target()).Of(object).Occurred(1, now))
+			}
 		}
 	}
 }
@@ -105,6 +113,20 @@ func heldAfterJoin(shop *devices.Device, x *fleet.Export, back time.Time) time.D
 		return 0
 	}
 	return min(back.Sub(shop.Joined), x.LastMessage.Add(r.Hold).Sub(shop.Joined))
+}
+
+// redialGrace is how long a linked device may take to connect again after a swap.
+const redialGrace = 15 * time.Second
+
+// mayBlankTags reports whether an old computer may have dated a Sparkplug node's death after that node's birth at its
+// successor, if it had no link until back. Before 0.7 it does so even with a link.
+func mayBlankTags(shop *devices.Device, old *fleet.Edge, x *fleet.Export, back time.Time) bool {
+	r, err := rule.Parse(shop.RuleFor(x.Target()))
+	if err != nil || r.Read != rule.Sparkplug || !r.Changes {
+		return false
+	}
+	unaware := back.Sub(shop.Joined) > redialGrace && x.LastMessage.After(shop.Joined)
+	return unaware || old.PlanVersion < plan.Version07
 }
 
 // disinherit undoes [entry.inherit] for a device that reports its counts itself again.

@@ -27,7 +27,7 @@ func SourcesCommand(f *Flags, fetch time.Duration) *cobra.Command {
 		Long: `List the sources of each export that has a rule or expect_each, the failing ones first.
 A source is a subject, followed by the value of the rule's by=.
 
-Forget a source to end its alarm. The edge learns it again if it returns.`,
+Forget a source to end its alarm and its held values. The edge learns it again if it returns.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name := admin.SourcesCommand
 			if q.Forget != "" {

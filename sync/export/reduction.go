@@ -95,6 +95,8 @@ type progress struct {
 	Regrouped []regrouped `json:"regrouped,omitempty"`
 	// Doubtful counts the summaries with a doubtful increase.
 	Doubtful reduce.Doubts `json:"doubtful,omitzero"`
+	// Swap is what a hub has last said. Only a rule with read=sparkplug records it.
+	Swap reduce.Swap `json:"swap,omitempty"`
 }
 
 // position says how far one stream's readings are reduced.
@@ -155,6 +157,7 @@ func loadReduction(derived *jetstream.Stream) (*Reduction, error) {
 	}
 	if err == nil {
 		core.LoadExtras(withPrefix(state.Values, prefixExtra), func(key string) []byte { return state.Values[prefixState+key] })
+		core.SetSwap(r.Swap)
 		r.core = core
 	}
 	return r, nil
@@ -207,6 +210,7 @@ func OpenReduction(derived *jetstream.Stream, conf *Rule, ledger *Ledger, small 
 	r.Ledger, r.Restore, r.Audience = conf.key(), restore, conf.Audience
 	r.Doubts, _, _ = ledger.results()
 	r.core, r.reset, r.changed = reduce.Resume(wanted, r.stored), true, true
+	r.core.SetSwap(r.Swap)
 	return r, nil
 }
 

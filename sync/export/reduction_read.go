@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/reduce"
+	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
@@ -49,6 +50,19 @@ func (r *Reduction) Watch(notify func(sources.Message)) {
 			notify(m)
 		}
 	})
+}
+
+// SetSwap is [reduce.Reducer.SetSwap], and outlasts a restart without a link.
+func (r *Reduction) SetSwap(s reduce.Swap) {
+	if s != r.Swap && r.core.Rule().Read == rule.Sparkplug {
+		r.Swap, r.changed = s, true
+		r.core.SetSwap(s)
+	}
+}
+
+// EndHolds ends the held values of some sources now. It reports false if the record became full first.
+func (r *Reduction) EndHolds(selects sources.Selector) bool {
+	return r.core.EndHolds(r.derived.Now().UnixNano(), selects, r.Full)
 }
 
 // Follow makes the reduction read src, which may be nil. Everything must be committed, and the ledger

@@ -98,3 +98,11 @@ const (
 	// that the hub knows sites.
 	FeatureSite uint64 = 1 << 42
 )
+
+// The features of 0.7.
+const (
+	// FeatureReplaced says in a welcome that another computer has replaced the edge's, and FeatureSuccessor that
+	// the edge's has replaced another.
+	FeatureReplaced  uint64 = 1 << 46
+	FeatureSuccessor uint64 = 1 << 47
+)

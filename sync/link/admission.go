@@ -123,6 +123,13 @@ func (c *edgeConn) attachServices() {
 	} else if h.conf.Advertises { // without FeatureNodes, an edge erases the addresses that it has learned
 		own.Options |= frame.FeatureNodes | frame.FeatureSingle
 	}
+	switch g := c.id.Grant(); {
+	case g == nil:
+	case g.Swap.Old:
+		own.Options |= frame.FeatureReplaced
+	case !g.Swap.Joined.IsZero():
+		own.Options |= frame.FeatureSuccessor
+	}
 	if h.opts.Respond != nil {
 		own.Requests[session.AnyTopic] = func(ctx context.Context, topic string, data []byte) ([]byte, error) {
 			return h.opts.Respond(ctx, c.id, topic, data)

@@ -43,6 +43,7 @@ type exporter struct {
 	wake    lifecycle.Signal
 	pressed atomic.Bool
 	records chan chan struct{} // see recordReadings; nil without a reducer
+	endings chan holdEnding    // likewise, see endHolds
 
 	flattened atomic.Bool // see [Sender.Flattened]
 

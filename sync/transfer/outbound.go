@@ -23,6 +23,7 @@ type outbound struct {
 func (s *Sender) Attach(to *session.Session) {
 	out := &outbound{Session: to, runs: map[uint32]*run{}}
 	s.watches.Attach(to)
+	s.learnOfSwap(to)
 	exports := s.toHub()
 	if slices.ContainsFunc(exports, func(x *exporter) bool { return x.conf.Priority != exports[0].conf.Priority || x.conf.Schedule != "" }) {
 		to.EnableWindow()

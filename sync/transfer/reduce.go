@@ -82,6 +82,9 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 			}
 		default:
 		}
+		if swap := x.sender.swap.Load(); swap != nil {
+			r.SetSwap(*swap)
+		}
 		idle, err := r.step(ctx)
 		if err != nil {
 			return err
@@ -101,6 +104,9 @@ func (r *reducer) run(ctx context.Context, small bool) error {
 		if r.asked != nil {
 			close(r.asked)
 			r.asked = nil
+		}
+		if err := r.serveEnding(ctx); err != nil {
+			return err
 		}
 		r.await(ctx)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/subject"
@@ -56,12 +57,13 @@ type Sender struct {
 	format  *chainFormat
 	unsaved atomic.Bool // the last attempt to save the ledgers failed
 
-	stop    func()        // undoes Start
-	saver   chan struct{} // wakes the goroutine that saves the exports' states
-	hurry   chan struct{} // closed by Flush: no batch waits for more messages
-	closing atomic.Bool   // no further batch is sent
-	acked   chan struct{} // wakes Drain
-	advised sync.Map      // the exporters that have logged their advice
+	stop    func()                      // undoes Start
+	saver   chan struct{}               // wakes the goroutine that saves the exports' states
+	hurry   chan struct{}               // closed by Flush: no batch waits for more messages
+	swap    atomic.Pointer[reduce.Swap] // see learnOfSwap; nil until a hub has answered
+	closing atomic.Bool                 // no further batch is sent
+	acked   chan struct{}               // wakes Drain
+	advised sync.Map                    // the exporters that have logged their advice
 
 	mu      sync.Mutex
 	streams chan struct{} // closed, and replaced, when streams come or go
@@ -86,7 +88,7 @@ func NewSender(o SenderOptions) (*Sender, error) {
 		e := &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), wake: lifecycle.NewSignal(), logLimiter: loglimit.Limiter{}}
 		e.sentXXH64 = s.format.sentEarlier(nil)
 		if x.Reduce != "" {
-			e.records = make(chan chan struct{}, 1)
+			e.records, e.endings = make(chan chan struct{}, 1), make(chan holdEnding, 1)
 		}
 		s.exports = append(s.exports, e)
 	}

@@ -14,7 +14,10 @@ func (s *Sender) openWatches() {
 	s.watches = watch.NewSet(s.opts.States, s.log)
 	for _, x := range s.exports {
 		c := &x.conf
-		x.feed = s.watches.Add(watch.Export{Account: c.Account, Stream: c.Stream, To: c.To, Subjects: c.set(), ExportSettings: c.ExportSettings, Locate: x.place})
+		x.feed = s.watches.Add(watch.Export{
+			Account: c.Account, Stream: c.Stream, To: c.To, Subjects: c.set(), ExportSettings: c.ExportSettings,
+			Locate: x.place, EndHolds: x.endHolds,
+		})
 	}
 	s.watches.Load()
 }

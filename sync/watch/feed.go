@@ -22,6 +22,8 @@ type Export struct {
 	plan.ExportSettings
 	// Locate says where the export is.
 	Locate func() Place
+	// EndHolds ends the values that the export's rule holds for some sources, and returns when that is durable.
+	EndHolds func(sources.Selector) error
 }
 
 // Place is an export's position in its local stream.
