@@ -61,7 +61,7 @@ type Completeness struct {
 	Through  time.Time `json:"complete_through,omitzero"`
 	Ended    bool      `json:"ended,omitempty"` // no computer exports to the stream any more
 	OpenGaps int       `json:"open_gaps"`
-	// Alarm describes the latest open gap that nobody has acknowledged.
+	// Alarm describes the latest open gap that nobody has acknowledged, or else what a spare has not stored.
 	Alarm *health.Condition `json:"alarm,omitempty"`
 	// SharedWith is another name under which one of the edge's stores has run. The ledgers of both count its messages.
 	SharedWith string `json:"shared_with,omitempty"`

@@ -5,8 +5,10 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
 	"petiole/internal/subject"
 )
 
@@ -27,6 +29,8 @@ type due struct {
 	Since time.Time `json:"since,omitzero"`
 	// Grace says that a prompt application of the plan needs no evidence.
 	Grace bool `json:"grace,omitempty"`
+	// Inherited says that a predecessor has run the exports.
+	Inherited bool `json:"inherited,omitempty"`
 }
 
 // widens reports whether a plan sends messages to the book's stream that the last one did not.
@@ -50,6 +54,7 @@ func (b *Book) expect(now time.Time, l *Line) {
 	changed := fleet.Earlier(Stamp(fleet.Later(p.Changed, p.Joined)), now)
 	isNew := l.Seen.IsZero() && changed.Sub(p.Joined) < applyWithin
 	l.Due = &due{Since: fleet.Later(changed, l.through()), Grace: p.Linked || isNew}
+	l.Declined = time.Time{}
 	if len(b.Lines) == 1 && !l.ran() && b.Began.IsZero() {
 		b.Started = changed
 	}
@@ -58,7 +63,7 @@ func (b *Book) expect(now time.Time, l *Line) {
 // succeed makes the exports of a replacement due from its predecessor's last mark.
 func (l *Line) succeed(former *Line, started time.Time) {
 	if former.End != unexported {
-		l.Due = &due{Since: fleet.Later(l.Since, started)}
+		l.Due = &due{Since: fleet.Later(l.Since, started), Inherited: former.ran()}
 	}
 }
 
@@ -72,13 +77,23 @@ func (b *Book) audit(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export
 	if i >= 0 {
 		b.countMisses(now, l, rows[i].Audit, e.Clock)
 	}
-	if l.Due == nil {
+	if l.Due == nil && l.Declined.IsZero() {
 		return
 	}
 	before07 := i < 0 && len(rows) > 0
 	audited := i >= 0 && !rows[i].Audit.Pending && b.runsPlan(l, e.Plan)
-	if before07 || audited || b.declined(e.Plan) {
-		l.Due = nil
+	switch {
+	case b.declined(e.Plan):
+		if l.Due != nil {
+			l.Due, l.Declined = nil, l.Due.Since
+			b.Touch(Event)
+		}
+	case before07 || audited:
+		if wasFirst := !b.Started.IsZero() && b.Started.Equal(l.Declined); wasFirst && audited {
+			accepted := fleet.Earlier(Stamp(rows[i].Audit.Applied.Add(-e.Clock)), now)
+			b.Started = fleet.Later(b.Started, accepted)
+		}
+		l.Due, l.Declined = nil, time.Time{}
 		b.Touch(Event)
 	}
 }
@@ -134,7 +149,7 @@ func (b *Book) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Du
 		}
 		more.First, more.Last = Stamp(more.First.Add(-ahead)), Stamp(more.Last.Add(-ahead))
 		miss := fleet.Miss{MissKind: o.MissKind, Tally: more}
-		b.noteUndue(l, miss)
+		b.noteUndue(now, l, miss)
 		if late || !o.Early {
 			b.addMiss(now, l, miss)
 		}
@@ -143,16 +158,33 @@ func (b *Book) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Du
 	b.Touch(Event)
 }
 
-// noteUndue records the part of a miss that precedes what is due, as after a mistyped subject, or on a spare that
-// has served beside its predecessor. That time stays complete, because only the operator knows whether it matters.
-func (b *Book) noteUndue(l *Line, o fleet.Miss) {
-	if l.Due == nil || !o.Early || o.Cause != fleet.NoStream || o.Msgs == 0 {
+// noteUndue records the part of a miss that precedes what is due: after a mistyped subject, while a plan awaits its
+// acceptance, or on a spare that has served beside its predecessor. That time stays complete, because only the
+// operator knows whether it matters. A spare raises an alarm, because the shop's export was running.
+func (b *Book) noteUndue(now time.Time, l *Line, o fleet.Miss) {
+	awaited := l.Due != nil || !l.Declined.IsZero()
+	if !awaited || !o.Early || o.Cause != fleet.NoStream || o.Msgs == 0 {
 		return
 	}
-	since, until := fleet.Later(o.First, b.Started), fleet.Earlier(o.Last.Add(clockMargin), l.Due.Since)
-	if since.Before(until) {
-		b.Undue = Interval{since, until}
+	since, until := fleet.Later(o.First, b.Started), o.Last.Add(clockMargin)
+	if l.Due != nil {
+		until = fleet.Earlier(until, l.Due.Since)
 	}
+	if !since.Before(until) {
+		return
+	}
+	b.Undue = Interval{since, until}
+	if l.Due != nil && l.Due.Inherited {
+		b.SpareDropped = now
+	}
+}
+
+// spareAlarm describes [Book.SpareDropped].
+func (b *Book) spareAlarm() health.Condition {
+	return health.ExportLost.New("Look at the line \"not stored\" of `hub reconcile %[1]s --at-hub --from %[2]s`, and run `hub edges ack %[1]s`: "+
+		"before its join, the new computer has acknowledged messages for %[3]s without storing them.",
+		escape.ShellWord(b.Edge), b.Undue.Until.AddDate(0, 0, -1).Format(time.DateOnly), b.Stream).
+		Of(health.Object{Type: "export", Name: b.Stream}).Occurred(0, b.SpareDropped)
 }
 
 // addMiss opens a gap for the part of a miss that was due. Its times are the hub's.

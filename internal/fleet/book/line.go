@@ -57,6 +57,8 @@ type Line struct {
 	Lack *gap `json:"lack,omitempty"`
 	// Due is nil unless the computer has yet to start an export of its plan.
 	Due *due `json:"due,omitempty"`
+	// Declined is the time of a change of plan that the computer has declined so far, or zero.
+	Declined time.Time `json:"declined,omitzero"`
 	// Below is nil unless the computer is a site that has answered.
 	Below *below `json:"below,omitempty"`
 

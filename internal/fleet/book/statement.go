@@ -210,6 +210,8 @@ func (b *Book) Summary() fleet.Completeness {
 	c.OpenGaps = len(joinGaps(open))
 	if latest != nil {
 		c.Alarm = new(b.alarm(latest))
+	} else if !b.SpareDropped.IsZero() {
+		c.Alarm = new(b.spareAlarm())
 	}
 	return c
 }
