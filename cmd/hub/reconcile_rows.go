@@ -102,9 +102,13 @@ func (v *periodView) writeJSON(out io.Writer) error {
 		To       time.Time   `json:"to"`
 		Periods  []periodRow `json:"periods"`
 		Problems []string    `json:"problems,omitempty"`
-	}{v.Since.In(v.zone), v.Until.In(v.zone), []periodRow{}, strings.FieldsFunc(problems.String(), func(r rune) bool { return r == '\n' })}
+		Notes    []note      `json:"notes,omitempty"`
+	}{v.Since.In(v.zone), v.Until.In(v.zone), []periodRow{}, strings.FieldsFunc(problems.String(), func(r rune) bool { return r == '\n' }), nil}
 	for row := range v.rows {
 		doc.Periods = append(doc.Periods, row)
+	}
+	for _, b := range v.shown() {
+		doc.Notes = append(doc.Notes, v.notes(&b)...)
 	}
 	return cli.WriteJSON(out, doc)
 }

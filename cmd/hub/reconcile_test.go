@@ -1,7 +1,11 @@
 package main
 
 import (
+	"bytes"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -167,5 +171,28 @@ func TestReconcileNamesRemovedExports(t *testing.T) {
 	var out strings.Builder
 	if err := v.writeText(&out); err != nil || !strings.Contains(out.String(), "4 complete\nno longer exported: york since 01-01 23:00, ely since 01-01 22:00. ") {
 		t.Fatalf("%v\n%s", err, &out)
+	}
+}
+
+func TestReconcileHasItsNotesInJSON(t *testing.T) {
+	v := chainView()
+	at := func(hour int) time.Time { return v.Since.Add(time.Duration(hour) * time.Hour) }
+	v.Blocks[0].Shops = []book.Shop{{
+		Edge: "ely", Started: at(1), Undue: book.Interval{Since: at(2), Until: at(3)}, Unexported: true,
+		Periods: []book.Period{{Interval: book.Interval{Since: at(4)}, State: book.Complete, Cause: book.Ended}},
+	}}
+	var out bytes.Buffer
+	var doc struct{ Notes []map[string]string }
+	if err := errors.Join(v.writeJSON(&out), json.Unmarshal(out.Bytes(), &doc)); err != nil {
+		t.Fatal(err)
+	}
+	name, stamp := rowName(&v.Blocks[0]), func(hour int) string { return at(hour).In(v.zone).Format(time.RFC3339) }
+	want := []map[string]string{
+		{"name": name, "edge": "ely", "kind": "began_to_export", "until": stamp(1)},
+		{"name": name, "edge": "ely", "kind": "not_stored", "since": stamp(2), "until": stamp(3)},
+		{"name": name, "edge": "ely", "kind": "no_longer_exported", "since": stamp(4)},
+	}
+	if !reflect.DeepEqual(doc.Notes, want) {
+		t.Errorf("got %v, want %v", doc.Notes, want)
 	}
 }

@@ -10,7 +10,6 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"petiole/hub/change"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
@@ -56,50 +55,10 @@ func (v *periodView) writeText(out io.Writer) error {
 		if err := v.writeBlock(out, &blocks[i]); err != nil {
 			return err
 		}
-		v.writeStarted(out, &blocks[i])
-		v.writeUnexported(out, &blocks[i])
+		v.writeNotes(out, &blocks[i])
 	}
 	v.writeProblems(out)
 	return nil
-}
-
-// writeStarted names the edges whose exports began within the range.
-func (v *periodView) writeStarted(out io.Writer, b *book.Block) {
-	var names, undue []string
-	for i := range b.Shops {
-		s := &b.Shops[i]
-		if s.Started.After(v.Since) && v.Contains(s.Started) {
-			names = append(names, s.Edge+" at "+v.short(s.Started))
-		}
-		if !s.Undue.Until.IsZero() {
-			undue = append(undue, s.Edge+" from "+v.short(s.Undue.Since)+" to "+v.short(s.Undue.Until))
-		}
-	}
-	if len(names) > 0 {
-		fmt.Fprintf(out, "began to export: %s. The answer omits what was not stored before.\n", escape.Line(change.Names(names)))
-	}
-	if len(undue) > 0 {
-		fmt.Fprintf(out, "not stored: %s. The answer omits these acknowledged messages, whose export was due only later.\n", escape.Line(change.Names(undue)))
-	}
-}
-
-// writeUnexported names the edges that count as complete because their exports were removed, the latest first.
-func (v *periodView) writeUnexported(out io.Writer, b *book.Block) {
-	var list []exception
-	for i := range b.Shops {
-		if s, n := &b.Shops[i], len(b.Shops[i].Periods); s.Unexported && n > 0 && s.Periods[n-1].Cause == book.Ended {
-			list = append(list, exception{s, s.Periods[n-1]})
-		}
-	}
-	if len(list) == 0 {
-		return
-	}
-	slices.SortStableFunc(list, func(a, b exception) int { return b.Since.Compare(a.Since) })
-	names := make([]string, len(list))
-	for i := range list {
-		names[i] = list[i].shop.Edge + " since " + v.short(list[i].Since)
-	}
-	fmt.Fprintf(out, "no longer exported: %s. The answer omits later messages. If that is a mistake, put the export back.\n", escape.Line(change.Names(names)))
 }
 
 // hasEnded reports whether no edge has exported to a stream without a sink in its range, and nothing is left to do.
@@ -284,7 +243,7 @@ func (v *periodView) remedy(x *exception) string {
 	case x.Cause == book.MQTTDropped:
 		return "`edge status` there names the topic and the device. Correct its permissions or the stream's size limit, and then " + orClose
 	case x.Cause == book.NoStream:
-		return "devices have published before the export had its stream; `edge status` there names the topics. Enter their data from another record, and " + orClose
+		return "devices have published while no exported stream took their topics; `edge status` there names them. Enter their data from another record, and " + orClose
 	case x.Cause == book.ReusedID:
 		return "a publisher has reused values of Nats-Msg-Id. Correct it, let it send only the missing messages again with new IDs, and " + orClose
 	case x.Cause == book.Clock:
