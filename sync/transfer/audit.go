@@ -164,6 +164,7 @@ func (x *exporter) auditStart(src export.Source) error {
 	for _, scope := range scopes {
 		a.targets[x.dest.to].Start(scope, stream, entries, wallClock())
 	}
+	x.auditIntake(src, lists)
 	a.changed(true, 0)
 	a.mu.Unlock()
 	_ = a.save(time.Now()) // saveLedgers tries again; a full disk must not stop the export that empties it
@@ -217,9 +218,23 @@ func (s *Sender) auditDrops() error {
 				a.changed(a.targets[x.dest.to].CountDropped(scope, node, entries), dropsEvery)
 			}
 		}
+		if err == nil {
+			x.auditIntake(src, lists)
+		}
 		a.mu.Unlock()
 	}
 	return err
+}
+
+// auditIntake counts what a named stream has missed, because its subjects were edited. The caller holds a.mu.
+func (x *exporter) auditIntake(src export.Source, lists map[string][]unstored.Entry) {
+	if x.conf.Stream == "" || x.conf.Results {
+		return
+	}
+	a, uid := x.sender.audits, frame.UID(src.UID()).String()
+	lost, edited := a.targets[x.dest.to].CountUncaptured(x.conf.scopes(src)[0], uid, lists, wallClock())
+	a.changed(lost, dropsEvery)
+	a.changed(edited, 0)
 }
 
 // Unstored returns those entries of this node's list that concern the hub. MQTT messages outside every export do not.

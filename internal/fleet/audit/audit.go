@@ -36,6 +36,8 @@ type source struct {
 	Unread bool `json:"unread,omitempty"`
 	// Dropped has the dropped messages that are counted, by node.
 	Dropped map[string]unstored.Tally `json:"dropped,omitempty"`
+	// Intake is zero unless the source is a stream.
+	Intake intake `json:"intake,omitzero"`
 }
 
 // Configure sets the sources. A new one may be the remedy for a stalled one, so it answers for that time too.
@@ -130,6 +132,7 @@ func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now
 		miss(fleet.RemovedEarly, stream.Removed)
 	}
 	s.Stream, s.Ran, s.Stalled, s.Unread = stream.UID, now, false, false
+	s.Intake.Counted = nil // this audit has covered the lists so far
 }
 
 // CountDropped adds the messages that a node has dropped on a source's subjects since the last call.
