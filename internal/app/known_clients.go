@@ -106,6 +106,12 @@ func (n *Node) lockoutProblems() (list health.List) {
 	return list
 }
 
+// Lockouts describes the clients whose logins fail.
+func (n *Node) Lockouts() health.List {
+	all := append(n.portProblems(), n.lockoutProblems()...)
+	return all.Filter(func(c health.Condition) bool { return c.Code == health.LoginFailing })
+}
+
 // lockoutEvent returns one event for a result of [known.Table.LockedOut], which must not be empty.
 func lockoutEvent(lockedOut []known.Record, acks health.Acks, now time.Time) health.Condition {
 	// An event whose time goes back is news. So it keeps the acknowledged time when its latest client logs in.
@@ -130,7 +136,7 @@ func lockoutEvent(lockedOut []known.Record, acks health.Acks, now time.Time) hea
 		"correct the login and restart them, or acknowledge this if you meant it", strings.Join(names, ", ")).Occurred(1, last)
 }
 
-// countDenied implements [broker.Options.OnDenied].
+// countDenied implements [broker.Options.OnDenied] and [petiole/internal/mqtt.Options.Abandoned].
 func (n *Node) countDenied(account string, subj []byte) {
 	if n.Engine != nil && len(n.Config().Exports) > 0 {
 		n.Engine.CountDenied(account, subj)

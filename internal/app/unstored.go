@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/access/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"

@@ -416,6 +416,7 @@ func (q *ackQueue) giveUp(p *publication, stream, reason string) {
 
 // close forgets the messages. The client has no acknowledgement for them.
 func (q *ackQueue) close() {
+	q.reportAbandoned()
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.stopped = true; q.deadline != nil {

@@ -38,7 +38,9 @@ func (c *conn) onPublish(p *packet.Packet) error {
 	switch {
 	case err != nil:
 	case p.QoS == 0:
-		c.route(m, nil)
+		if denied(c.route(m, nil)) {
+			c.listDenied(m.Subject)
+		}
 	case p.QoS == 1:
 		c.publishQoS1(p, m)
 	default:

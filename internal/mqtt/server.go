@@ -57,6 +57,8 @@ type Options struct {
 	// Unstored, if set, is called before the acknowledgement of a message that no stream has. It must not block. If
 	// it reports true, the acknowledgement waits until another goroutine calls saved.
 	Unstored func(e unstored.Entry, saved func()) (wait bool)
+	// Abandoned, if set, is called for each message that a stream still refused when its client left.
+	Abandoned func(account string, subject []byte)
 	// Unsure, if set, is called when a cluster may have lost acknowledged messages. It must not block.
 	Unsure func()
 	// Lent, if set, is called with 1 when a client without a persistent session takes messages from the backlog of a

@@ -1,8 +1,10 @@
 package mqtt
 
 import (
+	"slices"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/mqtt/packet"
 )
@@ -23,4 +25,32 @@ func (q *ackQueue) listUnstored(p *publication, subj []byte) {
 		p.listing = false
 		q.sendDue()
 	})
+}
+
+// listDenied passes a denied message at QoS 0 to [Options.Unstored].
+func (c *conn) listDenied(subj []byte) {
+	if c.opts.Unstored != nil && !isBridgeState(subj) {
+		key := unstored.Key{Account: c.acc.Name(), Subject: string(subj), Cause: unstored.Denied}
+		c.opts.Unstored(unstored.One(key, c.id, time.Now()), nil)
+	}
+}
+
+// reportAbandoned passes the held messages of an ending connection to [Options.Abandoned]. A persistent session
+// repeats them, so they are not abandoned.
+func (q *ackQueue) reportAbandoned() {
+	if q.c.stored != nil || q.c.opts.Abandoned == nil {
+		return
+	}
+	refuses := func(l broker.Lack) bool { return l.Cause == broker.RetryLater && !l.Internal() }
+	var subjects [][]byte
+	q.mu.Lock()
+	for _, p := range q.list {
+		if p.held && slices.ContainsFunc(p.lacks, refuses) {
+			subjects = append(subjects, p.msg.Subject)
+		}
+	}
+	q.mu.Unlock()
+	for _, subj := range subjects {
+		q.c.opts.Abandoned(q.c.acc.Name(), subj)
+	}
 }

@@ -76,6 +76,7 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 		here.Steps = paused
 	}
 	here.Steps = append(here.Steps, why.UnstoredSteps(u.node.Unstored(), q.Account, mapped, time.Now())...)
+	here.Steps = append(here.Steps, why.LockoutSteps(u.node.Lockouts())...)
 	if linked := cmp.Or(s.Account, accounts.Global); cmp.Or(q.Account, accounts.Global) != linked {
 		up := admin.Step{To: peer, Detail: "the link belongs to account " + linked}
 		if i := slices.IndexFunc(x.Receivers, func(r broker.Receiver) bool { return why.IsLink(&r, linked) }); i >= 0 && l != nil {

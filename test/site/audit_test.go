@@ -68,6 +68,15 @@ func (w *works) create(c nats.StreamConfig) {
 	})
 }
 
+// edit gives the stream other subjects.
+func (w *works) edit(subjects ...string) {
+	js := w.js(w.gw)
+	w.s.Await("edit the stream", func() error {
+		_, err := js.UpdateStream(&nats.StreamConfig{Name: "SP", Subjects: subjects})
+		return err
+	})
+}
+
 // publish sends n messages, one each second, and returns their time.
 func (w *works) publish(topic string, n int) book.Interval {
 	machine, began := mqttClientOf(w.s, w.gw, mqtttest.Connect{ClientID: "press"}), time.Now()
@@ -167,6 +176,8 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 		limited  = func(w *works) { w.create(nats.StreamConfig{MaxMsgs: 2}) }
 		memory   = func(w *works) { w.create(nats.StreamConfig{Storage: nats.MemoryStorage}) }
 		remove   = func(w *works) { w.s.Must("delete", w.js(w.gw).DeleteStream("SP")) }
+		narrow   = func(w *works) { w.edit("mach.2") }
+		widen    = func(w *works) { w.edit("mach.>", "hmi.>") }
 		byName   = func(w *works) { w.invite(machinesByName) }
 	)
 	for name, c := range map[string]struct {
@@ -195,6 +206,13 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 		"stream comes too late":        {steps(byName, cycles, restart, stream), "gap no_stream 5"},
 		"stream is remade at rest":     {steps(stream, byName, cycles, remove, stream), ""},
 		"stream is remade too late":    {steps(stream, byName, remove, cycles, stream), "gap no_stream 5"},
+		"subjects are edited at rest":  {steps(stream, byName, cycles, narrow, local, widen, cycles), ""},
+		"subjects are added":           {steps(stream, byName, local, widen, local, powerCut), ""},
+		"subjects are given up":        {steps(stream, byName, narrow, cycles), "gap no_stream 5"},
+		"subjects are put back":        {steps(stream, byName, narrow, restart, cycles, widen, cycles), "gap no_stream 5"},
+		"subjects are put back offline": {steps(stream, byName, func(w *works) {
+			w.offline(func() { steps(narrow, cycles, widen)(w) })
+		}), "gap no_stream 5"},
 		"subjects replace the stream": {steps(byName, cycles, func(w *works) {
 			w.add(machinesBySubject)
 			w.s.Must("remove", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesByName), Remove: true}))
@@ -232,6 +250,13 @@ func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
 			defer w.add(machinesBySubject)
 			return w.publish("mach/1", 5)
 		},
+		"owner accepts late": func(w *works) book.Interval {
+			w.invite(tillsBySubject)
+			reconfigure(w.s, w.gw, machineLogins+"\nlink { plan: ask }")
+			w.add(machinesBySubject)
+			defer reconfigure(w.s, w.gw, machineLogins)
+			return w.publish("mach/1", 90)
+		},
 		"spare beside its predecessor": func(w *works) book.Interval {
 			w.invite(machinesBySubject)
 			token, err := w.hub.Replace("gw")
@@ -254,6 +279,15 @@ func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
 				got := r.Blocks[0].Shops[0].Undue
 				if got.Since.Sub(lost.Since).Abs() > time.Second || got.Until.Sub(lost.Until).Abs() > time.Second {
 					t.Errorf("got %v, want %v", got, lost)
+				}
+				if began := r.Blocks[0].Shops[0].Started; name == "owner accepts late" && began.Sub(lost.Until).Abs() > 5*time.Second {
+					t.Errorf("the export began at %v, want %v", began, lost.Until)
+				}
+				w.wantCondition(w.hub, health.ExportLost, strings.HasPrefix(name, "spare"))
+				if strings.HasPrefix(name, "spare") {
+					w.s.Must("acknowledge", w.hub.AckEdges("gw", ""))
+					time.Sleep(10 * time.Second)
+					w.wantCondition(w.hub, health.ExportLost, false)
 				}
 			})
 		})
@@ -392,6 +426,42 @@ func TestWhyNamesADeniedDevice(t *testing.T) {
 				t.Errorf("%s: %+v", subject, paths)
 			}
 		}
+	})
+}
+
+func TestWhyNamesDevicesThatGetNoAnswer(t *testing.T) {
+	runWorks(t, func(w *works) {
+		w.invite(machinesBySubject)
+		mqttClientOf(w.s, w.gw, mqtttest.Connect{ClientID: "oven"}).Publish(mqtttest.Message{Topic: "mach/denied"})
+		w.s.Connect(w.gw, nats.UserInfo("m", "long-enough-secret"), ignoreErrors)
+		time.Sleep(2 * time.Minute)
+		reconfigure(w.s, w.gw, strings.Replace(machineLogins, "long-enough", "another-long", 1))
+		time.Sleep(30 * time.Second)
+		var paths []admin.Path
+		w.s.Must("why", w.gw.Do(admin.WhyCommand, admin.WhyRequest{Subject: "mach.denied"}, &paths))
+		for _, want := range []string{"from client oven", "from locked-out clients"} {
+			if !slices.ContainsFunc(paths[0].Steps, func(s admin.Step) bool { return s.To == want }) {
+				t.Errorf("no step %q in %+v", want, paths[0])
+			}
+		}
+	})
+}
+
+func TestDeviceThatGivesUpOnAFullStreamFailsBothChecks(t *testing.T) {
+	runWorks(t, func(w *works) {
+		w.create(nats.StreamConfig{MaxMsgs: 1, Discard: nats.DiscardNew})
+		w.invite(machinesByName)
+		w.offline(func() {
+			w.publish("mach/1", 1)
+			machine := mqttClientOf(w.s, w.gw, mqtttest.Connect{})
+			machine.Send(mqtttest.Message{Topic: "mach/1", QoS: 1, ID: 1}.Encode(packet.V311))
+			machine.Quiet(10 * time.Second)
+			machine.Disconnect()
+			time.Sleep(10 * time.Second)
+			w.wantCondition(w.gw, health.ExportRefusing, true)
+		})
+		w.wantOpen("")
+		w.wantCondition(w.hub, health.ExportRefused, true)
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/fleet/unstored"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/subject"
 	"petiole/sync/live"
@@ -36,11 +37,19 @@ func FailingExportStep(label, to, reason string) admin.Step {
 func UnstoredSteps(entries []unstored.Entry, account, subj string, now time.Time) (steps []admin.Step) {
 	for _, e := range entries {
 		stopped := e.Cause == unstored.Denied || e.Cause == unstored.Rejected
-		same := e.Subject == subj && cmp.Or(e.Account, accounts.Global) == cmp.Or(account, accounts.Global)
+		same := subject.Matches(e.Subject, subj) && cmp.Or(e.Account, accounts.Global) == cmp.Or(account, accounts.Global)
 		if age := now.Sub(e.Last); stopped && same && age < 24*time.Hour {
 			detail := fmt.Sprintf("its messages were not stored, the last one %s ago: %s", fleet.Span(age), e.Cause.Text())
 			steps = append(steps, admin.Step{To: "from client " + e.Client, Detail: detail})
 		}
+	}
+	return steps
+}
+
+// LockoutSteps names the clients that cannot log in. Their subjects are unknown, so any of them may be the publisher.
+func LockoutSteps(lockouts health.List) (steps []admin.Step) {
+	for _, c := range lockouts {
+		steps = append(steps, admin.Step{To: "from locked-out clients", Detail: c.Text})
 	}
 	return steps
 }
