@@ -259,6 +259,8 @@ func (s *Sink) report(err error) {
 	text, changed := s.progress.setError(err)
 	switch {
 	case !changed || s.stopped():
+	case errors.Is(err, errNoStream) && s.isNew(): // a hub starts before it gets its fleet file
+		s.o.Log.Info("a sink waits for its stream")
 	case err != nil:
 		s.o.Log.Warn("a sink fails, and keeps trying", "error", text)
 	default:
@@ -280,6 +282,8 @@ func (s *Sink) call(ctx context.Context, method func(context.Context) error) err
 	return err
 }
 
+var errNoStream = errors.New("there is no stream")
+
 // watch returns an error unless another node writes the stream, and this node could take over.
 func (s *Sink) watch(ctx context.Context) error {
 	var pos Position
@@ -297,7 +301,7 @@ func (s *Sink) watch(ctx context.Context) error {
 	case !exists && s.home() != "": // it has just moved
 	case !exists && s.awaitsEdge():
 	case !exists:
-		return fmt.Errorf("there is no stream %s here: create it, let an edge export to it, or correct `stream` and `account`", accounts.Label(s.o.Account, s.o.Stream))
+		return fmt.Errorf("%w %s here: create it, let an edge export to it, or correct `stream` and `account`", errNoStream, accounts.Label(s.o.Account, s.o.Stream))
 	case leader == "":
 		return fmt.Errorf("stream %s is out of service or has no leader: the status says why", s.o.Stream)
 	case !pos.exists():
@@ -310,11 +314,17 @@ func (s *Sink) watch(ctx context.Context) error {
 
 // awaitsEdge reports whether the stream has never existed, and an edge is meant to create it.
 func (s *Sink) awaitsEdge() bool {
-	if memo := s.Memo(); memo.Identity != "" || !memo.Committed.IsZero() {
+	if !s.isNew() {
 		return false
 	}
 	_, exists := s.leader()
 	return !exists && s.o.Planned != nil && s.o.Planned()
+}
+
+// isNew reports whether the sink has never had a stream.
+func (s *Sink) isNew() bool {
+	memo := s.Memo()
+	return memo.Identity == "" && memo.Committed.IsZero()
 }
 
 // leader returns the other node that leads the stream, or "", and whether the stream exists.

@@ -1,6 +1,8 @@
 package site_test
 
 import (
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -33,4 +35,25 @@ func TestSinkWaitsForTheFirstEdge(t *testing.T) {
 			want("there is no stream SALES", false)
 		})
 	}
+}
+
+func TestSinkLogsNoFailureBeforeTheFleetFile(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs(newArchive(s).settings("1s"), "hub")[0]
+		hub.Stop()
+		var waits atomic.Bool
+		hub.Logged = func(line string) {
+			if strings.Contains(line, "a sink fails") {
+				s.T.Error(line)
+			}
+			if strings.Contains(line, "a sink waits for its stream") {
+				waits.Store(true)
+			}
+		}
+		hub.Start()
+		time.Sleep(time.Minute)
+		if !waits.Load() {
+			s.T.Error("the log does not say that the sink waits")
+		}
+	})
 }
