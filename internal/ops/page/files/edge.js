@@ -30,7 +30,7 @@ function losses({ ledger, to, lost_msgs: lost }, edge) {
   const line = ({ msgs, last, unknown }, what, ...codes) => html(msgs ? tag(...codes) : 'div',
     `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
   return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`, 'export_lost', 'export_damaged')),
-    ledger.refused ? line(ledger.refused, 'refused, and never acknowledged', 'export_refused') : '',
+    ledger.refused ? line(ledger.refused, 'refused', 'export_refused') : '',
     ledger.repeated_msgs ? html('div.soft', `${plural(ledger.repeated_msgs, 'repeat')} not stored`) : '',
     ledger.reused ? line(ledger.reused, 'not stored: a known ID with another payload', 'export_reused_id') : '',
     ledger.readings?.unreadable ? line(ledger.readings.unreadable, 'unreadable for the rule', 'readings_unreadable') : '',

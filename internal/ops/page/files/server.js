@@ -4,6 +4,9 @@ import { edges, fails, fleet, inventory, now } from './data.js';
 import { $, html, prose, renew, set } from './draw.js';
 import { label, number, plural, size, span, when } from './words.js';
 
+// A server without a name goes by its ID.
+export const serverName = name => /^N[A-Z2-7]{55}$/.test(name) ? `The ${fleet.alone ? 'server' : 'hub'}` : name;
+
 function table(title, heads, lines) {
   const line = (tag, [name, ...values]) => html('tr', set(html('th', name), { scope: tag === 'th' ? 'col' : 'row' }), ...values.map((value, i) => html(tag + (heads[i + 1] === 'Read by' ? '.readers' : '.number'), value)));
   return html('section', html('h2.part', title), lines.length ? html('table', html('thead', line('th', heads)), html('tbody', ...lines.map(values => line('td', values))))
@@ -67,7 +70,7 @@ function streamTables() {
 export function drawServer() {
   const nodes = fleet.hub.nodes || [], notes = fleet.conditions.filter(c => !fails(c));
   renew($('hub'),
-    table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [n.name, n.version || 'unknown', size(n.free), n.well ? 'In step' : html('span.act', 'Needs you')])),
+    table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [nodes.length > 1 ? n.name : serverName(n.name), n.version || 'unknown', size(n.free), n.well ? 'In step' : html('span.act', 'Needs you')])),
     ...streamTables(),
     fleet.inventory || fleet.alone ? '' : html('p.soft', 'This page is public, so it lists only the streams that edges fill. ',
       fleet.staff ? set(html('a', 'Log in to see all'), { href: link({ login: 'staff' }) }) : ''),

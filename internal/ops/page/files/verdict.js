@@ -2,7 +2,7 @@
 import { edges, fails, fleet, minor, now } from './data.js';
 import { $, announce, put, sign } from './draw.js';
 import { linkHeadline } from './edge.js';
-import { illNodes, ofLink, problems } from './server.js';
+import { illNodes, ofLink, problems, serverName } from './server.js';
 import { sinkVerdict } from './sinks.js';
 import { fullName, number, plural, span, states, titleOf } from './words.js';
 
@@ -10,9 +10,6 @@ const invitation = $('invite').textContent;  // the server has filled in the pro
 const safeExport = "--export 'pos.>=SALES' --origin --keep 7d --duplicate-window 2d";
 const hubIsIll = () => illNodes().length + problems().length > 0;
 const urgent = () => problems().find(c => c.code !== 'shared_cause' && !minor.includes(c.code));  // a shared cause is a problem of edges
-
-// A server without a name goes by its ID.
-const serverName = name => /^N[A-Z2-7]{55}$/.test(name) ? `The ${fleet.alone ? 'server' : 'hub'}` : name;
 
 function announceHub(...rest) {
   const ill = illNodes(), worst = urgent() || problems()[0];
