@@ -122,3 +122,14 @@ func TestRateHasNoExponent(t *testing.T) {
 		}
 	}
 }
+
+func TestSilentEdgeHidesTheErrorOfAnEarlierLink(t *testing.T) {
+	connected := then.Add(-time.Hour)
+	for after, want := range map[time.Duration]int{-time.Second: 0, time.Second: 1} {
+		e := fleet.Edge{Name: "york", Connected: connected, Seen: connected.Add(time.Minute)}
+		e.Errors = []fleet.Error{{Time: connected.Add(after), Text: "the hub is shutting down"}}
+		if lines := furtherLines(then, &report(e).Edges[0]); len(lines) != want {
+			t.Errorf("an error %v after the link began: %q", after, lines)
+		}
+	}
+}

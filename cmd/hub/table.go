@@ -128,9 +128,14 @@ func furtherLines(now time.Time, e *fleet.Edge) (list []string) {
 			list = append(list, e.Exports[i].Label()+": "+strings.Join(l.Details(), ", "))
 		}
 	}
-	shown := func(x fleet.Export) bool { return x.Error == e.Errors[0].Text }
-	if len(e.Errors) > 0 && e.State != fleet.InStep && e.State != fleet.Revoked && e.State != fleet.Closed && !slices.ContainsFunc(e.Exports, shown) {
-		list = append(list, fleet.Span(now.Sub(e.Errors[0].Time))+" ago: "+e.Errors[0].Text)
+	if len(e.Errors) == 0 || e.State == fleet.InStep || e.State == fleet.Revoked || e.State == fleet.Closed {
+		return list
+	}
+	last := e.Errors[0]
+	shown := slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return x.Error == last.Text })
+	outdated := !e.Online && last.Time.Before(e.Connected) // it has had a link since, so that is not why it has none
+	if !shown && !outdated {
+		list = append(list, fleet.Span(now.Sub(last.Time))+" ago: "+last.Text)
 	}
 	return list
 }

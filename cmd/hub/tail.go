@@ -49,7 +49,7 @@ The command consumes nothing. It works on each node of a cluster, but not from o
 	flags := c.Flags()
 	flags.SortFlags = false
 	flags.BoolVarP(&o.follow, "follow", "f", false, "also show new messages, until interrupted")
-	flags.IntVar(&o.Lines, "lines", 10, "begin with this `number` of messages")
+	flags.IntVarP(&o.Lines, "lines", "n", 10, "begin with this `number` of messages")
 	flags.StringVar(&o.Edge, "edge", "", "only messages from the edge of this `name`; * is any text")
 	flags.StringVar(&o.Subject, "subject", "", "only messages whose `subject` at the hub matches, such as '*.pos.>'")
 	flags.StringVar(&o.Account, "account", "", "the stream's `account` (default $G)")

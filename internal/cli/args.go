@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -119,8 +120,9 @@ func Args(args []string) ([]string, error) {
 				continue
 			}
 		}
+		countsLines := name == "n" && slices.Contains(out, "tail") // it is not the server's name there
 		switch {
-		case spec == nil:
+		case spec == nil, countsLines:
 			out = append(out, arg)
 		case spec.remedy != "":
 			typed, _, _ := strings.Cut(arg, "=") // show only the flag's name, because its value may be a URL with a password

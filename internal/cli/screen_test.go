@@ -17,7 +17,7 @@ func TestFold(t *testing.T) {
 		long + " run `hub edges`.":    long + " run\n    `hub edges`.",
 		"a " + long + long:            "a\n  " + long + long,
 	} {
-		if got := fold(line); got != want {
+		if got := fold(line, ScreenWidth); got != want {
 			t.Errorf("got:\n%s\nwant:\n%s", got, want)
 		}
 	}
