@@ -107,8 +107,8 @@ func (c *certificates) configuration(r *rand.Rand) (text string, withTLS bool) {
 	return strings.ReplaceAll(text, "NKEY", public), strings.Contains(text, "tls {")
 }
 
-// logins are the CONNECT payloads of the clients that try each configuration.
-var logins = []string{
+// triedLogins are the CONNECT payloads of the clients that try each configuration.
+var triedLogins = []string{
 	`{"verbose":true,"headers":true}`,
 	`{"verbose":false,"pedantic":true,"user":"ada","pass":"a","protocol":1}`,
 	`{"verbose":false,"pedantic":false,"headers":true,"no_responders":true,"user":"bob","pass":"b"}`,
@@ -263,7 +263,7 @@ func reloadAs(t *testing.T, certs *certificates, was, is string, wasTLS, isTLS b
 	}
 	first := func(conf string) bool { return strings.Contains(conf, "handshake_first") }
 	var there []*guest
-	for _, login := range logins {
+	for _, login := range triedLogins {
 		for range scripts {
 			g := enter(t, n.Broker.Addr().String(), login, certs, first(was), wasTLS)
 			g.say(t, before)
@@ -279,7 +279,7 @@ func reloadAs(t *testing.T, certs *certificates, was, is string, wasTLS, isTLS b
 	// need not if the changed setting affects only new connections, or requires a client
 	// certificate that the server did not request from them.
 	stays := has(was, "no_header_support") == has(is, "no_header_support") && (!has(is, "verify_and_map") || has(was, "verify")) && !has(is, "pinned_certs")
-	for i, login := range logins {
+	for i, login := range triedLogins {
 		for j, script := range scripts {
 			want, got := enter(t, fresh, login, certs, first(is), isTLS), enter(t, n.Broker.Addr().String(), login, certs, first(is), isTLS)
 			if got.seen != want.seen {
