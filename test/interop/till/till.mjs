@@ -5,8 +5,9 @@ import { jetstream } from "@nats-io/jetstream";
 import { Kvm } from "@nats-io/kv";
 import { connect } from "@nats-io/transport-node";
 
-const servers = process.env.NATS_URL ?? "127.0.0.1:4222";
-const nc = await connect({ servers, waitOnFirstConnect: true, maxReconnectAttempts: -1, ignoreAuthErrorAbort: true });
+const url = new URL((process.env.NATS_URL ?? "127.0.0.1:4222").replace(/^(?!\w+:\/\/)/, "nats://"));
+const login = url.username ? { user: decodeURIComponent(url.username), pass: decodeURIComponent(url.password) } : {};
+const nc = await retry(() => connect({ servers: url.host, ...login, maxReconnectAttempts: -1, ignoreAuthErrorAbort: true }));
 const js = jetstream(nc);
 const prices = await new Kvm(nc).open("PRICES");
 

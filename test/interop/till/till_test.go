@@ -54,7 +54,7 @@ func sellThroughFaults(t *testing.T, programs rig.Programs, command ...string) {
 	site.Edge.Kill()
 
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Env, cmd.Stderr = append(os.Environ(), "NATS_URL="+site.EdgeURL()), t.Output()
+	cmd.Env, cmd.Stderr = append(os.Environ(), "NATS_URL=nats://till:1st@"+site.EdgeAddr), t.Output()
 	// The second half repeats all sales, as a till does that has lost their acknowledgements.
 	var input, want []string
 	for i := range 2 * sales {
@@ -100,7 +100,10 @@ func openShop(ctx context.Context, t *testing.T, programs rig.Programs) *rig.Sit
 	site := &rig.Site{Dir: t.TempDir(), Programs: programs, Exports: []rig.Export{{Stream: "POS", To: "SALES"}}, Read: []string{"KV_PRICES"}}
 	t.Cleanup(site.Close)
 	check(t, site.Prepare())
-	check(t, site.WriteEdgeConfig("imports: [{ bucket: PRICES }]\n"))
+	check(t, site.WriteEdgeConfig(`imports: [{ bucket: PRICES }]
+authorization { users: [{ user: till, password: "1st" }, { user: test, permissions { publish { deny: "pos.>" } } }] }
+no_auth_user: test
+`))
 	check(t, site.StartHub())
 	prices, err := connect(t, site.HubURL()).CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "PRICES"})
 	check(t, err)
