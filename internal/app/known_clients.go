@@ -136,9 +136,8 @@ func lockoutEvent(lockedOut []known.Record, acks health.Acks, now time.Time) hea
 		"correct the login and restart them, or acknowledge this if you meant it", strings.Join(names, ", ")).Occurred(1, last)
 }
 
-// countDenied implements [broker.Options.OnDenied] and [petiole/internal/mqtt.Options.Abandoned].
-func (n *Node) countDenied(account string, subj []byte) {
-	if n.Engine != nil && len(n.Config().Exports) > 0 {
-		n.Engine.CountDenied(account, subj)
-	}
+// countRefused counts a message that no stream got as a refusal by the stream that has its subject, and reports
+// whether there is one.
+func (n *Node) countRefused(account string, subj []byte) bool {
+	return n.Engine != nil && len(n.Config().Exports) > 0 && n.Engine.CountDenied(account, subj)
 }

@@ -72,7 +72,8 @@ type Node struct {
 	journal  *journal      // nil if JetStream is off
 	unstored *unstoredList // likewise
 	clients  *clientKeeper // nil if JetStream is off
-	mqtt     *mqttService  // nil if MQTT is off
+	denials  denials
+	mqtt     *mqttService // nil if MQTT is off
 
 	leafs    *leafnode.Server            // the connections to nats-servers
 	leafAddr atomic.Pointer[net.TCPAddr] // nil unless leaf nodes are accepted

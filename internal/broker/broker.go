@@ -162,8 +162,8 @@ type Options struct {
 	// used beside Admit, whose logins may expire by design.
 	Known func() *known.Table
 	// OnDenied, if set, is called on a client's read loop for each publish that its permissions deny, and
-	// that is not acknowledged.
-	OnDenied func(account string, subject []byte)
+	// that is not acknowledged. It must not keep m.
+	OnDenied func(c *ClientInfo, m *wire.Event)
 }
 
 // TLSOptions control the TLS handshake with clients. They apply only if [Options.TLS] is set.

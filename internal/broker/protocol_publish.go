@@ -43,7 +43,7 @@ func (k *Conn) PublishWithReceipt(m *wire.Event, r *Receipt) Verdict {
 	m.HasHdr = false
 	v := k.c.checkPublish(m)
 	if v.denied() && strings.HasPrefix(k.c.info.Load().MQTTVersion, "5") { // MQTT 3 acknowledges it, and so counts a loss
-		k.c.reportDenied(m.Subject)
+		k.c.reportDenied(m)
 	}
 	if v.outcome == accepted {
 		if k.c.out.returns.some.Load() && !r.streamsOnly() {

@@ -132,7 +132,7 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 			c.noResponders(nil, m.Reply)
 		}
 	case deniedSubject, deniedReply:
-		c.reportDenied(m.Subject)
+		c.reportDenied(m)
 		if v.trace != nil {
 			v.trace.refuse(v.violation(m))
 		}
@@ -144,9 +144,9 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 	}
 }
 
-func (c *client) reportDenied(subj []byte) {
+func (c *client) reportDenied(m *wire.Event) {
 	if report := c.srv.set.Load().OnDenied; report != nil {
-		report(c.acc.name, subj)
+		report(c.info.Load(), m)
 	}
 }
 

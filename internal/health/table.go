@@ -129,6 +129,10 @@ var (
 		Code: "login_failing", Severity: Warning,
 		Title: "A client is locked out", Remedy: "Correct the login of the device that `status` names, and restart it. If you have removed its login on purpose, acknowledge the alarm. Switch off a device that never had one.",
 	})
+	RequestDenied = define(Kind{
+		Code: "request_denied", Severity: Warning,
+		Title: "A client keeps sending requests without the permission", Remedy: "Add the subject that `status` names to the user's permissions in the fleet file. If the client must not use it, acknowledge the alarm.",
+	})
 	SenderThrottled = define(Kind{
 		Code: "sender_throttled", Severity: Warning,
 		Title: "A sender has exceeded its publish limit for five minutes", Remedy: "Correct the device that `status` names, or raise its rate in `publish_limits`.",

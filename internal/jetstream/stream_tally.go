@@ -102,10 +102,13 @@ type Refusal = replica.Refusal
 func (e *Engine) TakeRefusals() map[Refusal]uint64 { return e.refusals.Take() }
 
 // CountDenied counts a publish that a client's permissions have denied, as a refusal by the stream that has its subject.
-func (e *Engine) CountDenied(account string, subj []byte) {
+// It reports whether there is one.
+func (e *Engine) CountDenied(account string, subj []byte) (counted bool) {
 	for _, s := range e.Streams() {
 		if s.Account() == account && subject.In(s.SharedConfig().Intake(), subj) {
 			e.refusals.Add(catalog.ID{Account: account, Name: s.Name()}, string(subj), 1)
+			counted = true
 		}
 	}
+	return counted
 }
