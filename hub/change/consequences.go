@@ -80,7 +80,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u, report)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports),
 			j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u),
-			j.undoNotes(u), unexportedNotes(u, report))
+			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
 		e.Harms = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes)

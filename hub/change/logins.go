@@ -66,6 +66,14 @@ func unknownUsage(e *fleet.Edge) string {
 	return ""
 }
 
+// loginNotes warns if an edge's plan no longer replaces the users of its file. report may be nil.
+func loginNotes(u *devices.Updated, report *fleet.Edge) []string {
+	if u.Before.Clients == nil || u.Clients != nil || report == nil || report.Logins == nil {
+		return nil
+	}
+	return []string{"its plan has no users left, so all users of its own file can log in again, with the passwords there"}
+}
+
 // Narrowed warns of the users of joined edges that lose the right to some subject.
 func Narrowed(updates []devices.Updated) []Summary {
 	var single []Summary

@@ -15,16 +15,16 @@ import (
 
 // This file gives the broker its users: those of the node's file, and those of its plan.
 
-// usersOf returns the file's users, and the plan's. A planned user replaces the file's user of its name.
+// usersOf returns the plan's users, and those of the file that the plan has not replaced.
 func usersOf(c *config.Config) []broker.User {
-	users := ownUsers(c)
+	inFile, replaced := ownUsers(c), c.ReplacedUsers()
+	users := slices.DeleteFunc(slices.Clone(inFile), func(u broker.User) bool { return slices.Contains(replaced, u.Name) })
 	planned, _ := c.PlannedUsers()
 	for i := range planned {
 		p := &planned[i]
 		var own *broker.User
-		if k := slices.IndexFunc(users, func(u broker.User) bool { return u.Name == p.Name }); k >= 0 {
-			own = new(users[k])
-			users = slices.Delete(users, k, k+1)
+		if k := slices.IndexFunc(inFile, func(u broker.User) bool { return u.Name == p.Name }); k >= 0 {
+			own = &inFile[k]
 		}
 		if passwords := passwordsOf(c.Plan.Clients, p, own); len(passwords) > 0 {
 			users = append(users, broker.User{
@@ -109,6 +109,7 @@ func (n *Node) ApplyUsersLocked() {
 		n.Log.Error("the plan's users are not applied; restart the program", "error", err)
 		return
 	}
+	n.denials.clear()
 	n.reloadMQTT(c.MQTT)
 	if n.Ready() != 0 {
 		n.reloadLeafs(n.leafOptions(c))
@@ -124,11 +125,12 @@ func (n *Node) Logins(now time.Time) (list []logins.Login) {
 	add := func(records []known.Record, open bool) {
 		for _, r := range records {
 			way := logins.Way{User: r.User, Secret: cmp.Or(r.Password, logins.Own), Type: r.Type}
-			list = append(list, logins.Login{Way: way, Addr: cmp.Or(r.IP, "this process"), Seen: r.Seen, Open: open})
+			list = append(list, logins.Login{Way: way, Addr: cmp.Or(r.IP, "this process"), Seen: r.Seen, Open: open, LockedOut: !open && !r.Refused.IsZero()})
 		}
 	}
 	last, open := table.Logins(now)
 	add(last, false)
 	add(open, true)
+	add(slices.DeleteFunc(table.LockedOut(now), func(r known.Record) bool { return r.User == "" }), false)
 	return list
 }

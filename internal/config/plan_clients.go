@@ -44,15 +44,40 @@ func (c *Config) PlannedUsers() (users []logins.User, refused []plan.Refusal) {
 	if !c.Link.Clients || c.Plan == nil {
 		return nil, nil
 	}
-	reasons := c.reservedUsers()
+	reasons, own := c.reservedUsers(), c.ownUserNames()
 	for _, u := range c.Plan.Clients.All() {
-		if reason := reasons[u.Name]; reason != "" {
+		reason := reasons[u.Name]
+		if slices.Equal(u.Passwords, []string{logins.Own}) && !slices.Contains(own, u.Name) {
+			reason = "its only password is `own`, and the edge's file lacks that user"
+		}
+		if reason != "" {
 			refused = append(refused, plan.Refusal{Entry: "user " + u.Name, Reason: reason})
 		} else {
 			users = append(users, u)
 		}
 	}
 	return users, refused
+}
+
+// ReplacedUsers returns the file's users for which the plan decides: those that it lists, and those that it has removed.
+func (c *Config) ReplacedUsers() []string {
+	if !c.Link.Clients || c.Plan == nil {
+		return nil
+	}
+	reserved, set := c.reservedUsers(), c.Plan.Clients
+	return slices.DeleteFunc(c.ownUserNames(), func(name string) bool {
+		listed := slices.ContainsFunc(set.All(), func(u logins.User) bool { return u.Name == name })
+		return reserved[name] != "" || !listed && !slices.Contains(set.Removed(), name)
+	})
+}
+
+func (c *Config) ownUserNames() (names []string) {
+	for _, u := range append(slices.Clip(c.Auth.Users), User{Name: c.Auth.User}) {
+		if u.Name != "" {
+			names = append(names, u.Name)
+		}
+	}
+	return names
 }
 
 // reservedUsers returns the file's users that no plan may replace, each with the reason.

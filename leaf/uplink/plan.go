@@ -173,7 +173,7 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 	st := plan.Status{ID: idOf(data), State: plan.Applied}
 	p, _, err := decodePlan(data)
 	if err == nil && c.Plan != nil {
-		p.Clients = p.Clients.Inherit(c.Plan.Clients)
+		p.Clients = p.Clients.Inherit(c.Plan.Clients).Following(c.ReplacedUsers())
 	}
 	switch {
 	case errors.Is(err, plan.ErrTooNew):

@@ -13,11 +13,12 @@ type Change struct {
 	users        []User // before the change
 	before, next map[string]*User
 	otherShop    bool // all derived passwords change
+	toFile       bool // no set is left, so all users of the edge's file apply again
 }
 
 // Compare returns the change for the named edge. Either set may be nil.
 func Compare(edge string, before, next *Set) Change {
-	return Change{before.All(), before.byName(), next.byName(), before.shopOf(edge) != next.shopOf(edge)}
+	return Change{before.All(), before.byName(), next.byName(), before.shopOf(edge) != next.shopOf(edge), next == nil}
 }
 
 // admits reports whether a planned user may log in that way. Without one, the edge's file decides.
@@ -31,7 +32,9 @@ func (u *User) admits(w Way) bool {
 // ends reports whether a login works before the change, but not after it.
 func (c Change) ends(w Way) bool {
 	renewed := c.otherShop && w.Secret != Own
-	return c.before[w.User].admits(w) && (renewed || !c.next[w.User].admits(w))
+	before, next := c.before[w.User], c.next[w.User]
+	removed := before != nil && next == nil && !c.toFile
+	return before.admits(w) && (renewed || removed || !next.admits(w))
 }
 
 // Refused returns the uses whose clients the change would lock out. usage may be nil.

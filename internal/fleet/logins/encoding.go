@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"petiole/internal/access/secret"
 )
@@ -21,7 +22,8 @@ var ErrTooNew = errors.New("the logins have a setting that this version does not
 // encoded is a set on the link, and in an edge's store.
 type encoded struct {
 	Set
-	Hashes map[string]string `json:"hashes,omitempty"`
+	Hashes  map[string]string `json:"hashes,omitempty"`
+	Removed []string          `json:"removed,omitempty"`
 }
 
 func hashKey(user, secretName string) string { return secretName + " " + user }
@@ -48,7 +50,7 @@ func (s *Set) Encode() []byte {
 	if s == nil {
 		return nil
 	}
-	return marshal(encoded{*s, s.hashes})
+	return marshal(encoded{*s, s.hashes, s.removed})
 }
 
 // Decode parses and validates a set that must have this [Set.Digest].
@@ -68,6 +70,7 @@ func Decode(data []byte, digest string) (*Set, error) {
 	if err := e.Validate(); err != nil {
 		return nil, fmt.Errorf("clients: %w", err)
 	}
+	e.removed = e.Removed
 	return e.withHashes(func(user, name string) string {
 		if hash := e.Hashes[hashKey(user, name)]; secret.IsHash(hash) {
 			return hash
@@ -106,11 +109,30 @@ func (s *Set) Inherit(former *Set) *Set {
 	})
 }
 
+// Removed returns the users of the edge's file that an earlier set has replaced, and that this one lacks. They must
+// not return with their old passwords.
+func (s *Set) Removed() []string {
+	if s == nil {
+		return nil
+	}
+	return s.removed
+}
+
+// Following returns the set as it follows one that has replaced these users of the edge's file.
+func (s *Set) Following(replaced []string) *Set {
+	if s == nil {
+		return nil
+	}
+	out, listed := *s, s.byName()
+	out.removed = slices.DeleteFunc(slices.Clone(replaced), func(name string) bool { return listed[name] != nil })
+	return &out
+}
+
 func (s *Set) withHashes(hashOf func(user, secretName string) string) *Set {
 	if s == nil {
 		return nil
 	}
-	out := &Set{Shop: s.Shop, Users: s.Users, hashes: map[string]string{}}
+	out := &Set{Shop: s.Shop, Users: s.Users, hashes: map[string]string{}, removed: s.removed}
 	for _, u := range s.Users {
 		for _, name := range u.Passwords {
 			if hash := hashOf(u.Name, name); hash != "" {

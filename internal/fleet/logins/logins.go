@@ -39,7 +39,8 @@ type Set struct {
 	Shop  string `json:"shop,omitempty"`
 	Users []User `json:"users"`
 
-	hashes map[string]string // by hashKey; unexported, so that no output has them
+	hashes  map[string]string // by hashKey; unexported, so that no output has them
+	removed []string          // only an edge sets it; see [Set.Removed]
 }
 
 // User is a login for an edge's clients.

@@ -206,7 +206,7 @@ func TestNarrowed(t *testing.T) {
 func TestSummarise(t *testing.T) {
 	now := time.Date(2026, 3, 9, 12, 0, 0, 0, time.UTC)
 	login := func(addr, name string, ago time.Duration, open bool) Login {
-		return Login{Way{"till", name, "STANDARD"}, addr, now.Add(-ago), open}
+		return Login{Way: Way{"till", name, "STANDARD"}, Addr: addr, Seen: now.Add(-ago), Open: open}
 	}
 	u := Summarise([]Login{
 		login("a", "jan", 2*day, false), login("a", "feb", time.Hour, false), // it has moved to another node

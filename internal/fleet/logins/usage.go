@@ -11,7 +11,8 @@ import (
 
 // Limits of a [Usage].
 const (
-	maxAddrs = 3
+	maxAddrs     = 3
+	maxLockedOut = 8 // uses
 	// MaxUsage bounds the result of [Usage.Encode], in bytes. It fits a control frame.
 	MaxUsage = 60 << 10
 )
@@ -31,11 +32,15 @@ type Login struct {
 	Addr string    `json:"addr"`
 	Seen time.Time `json:"seen"`
 	Open bool      `json:"open,omitempty"`
+	// LockedOut says that the client has been refused since.
+	LockedOut bool `json:"locked_out,omitempty"`
 }
 
 // Usage says how an edge's known clients log in. It is immutable.
 type Usage struct {
 	Uses []Use `json:"uses"`
+	// LockedOut has some of the known clients that no longer get in, each by its last login.
+	LockedOut []Use `json:"locked_out,omitempty"`
 	// Partial says that the edge has more uses than it can report.
 	Partial bool `json:"partial,omitempty"`
 }
@@ -60,18 +65,35 @@ func Summarise(all []Login, now time.Time) *Usage {
 			latest[client] = l
 		}
 	}
+	var lockedOut []Login
+	for _, l := range latest {
+		if l.LockedOut {
+			lockedOut = append(lockedOut, l)
+		} else {
+			counted = append(counted, l)
+		}
+	}
+	u := &Usage{Uses: usesOf(counted, now)}
+	if uses := usesOf(lockedOut, now); len(uses) > 0 {
+		u.LockedOut = uses[:min(len(uses), maxLockedOut)]
+	}
+	return u
+}
+
+// usesOf sums up logins by their way, and sorts the result.
+func usesOf(all []Login, now time.Time) []Use {
 	byWay := map[Way][]Login{}
-	for _, l := range slices.AppendSeq(counted, maps.Values(latest)) {
+	for _, l := range all {
 		byWay[l.Way] = append(byWay[l.Way], l)
 	}
-	u := &Usage{Uses: make([]Use, 0, len(byWay))}
+	uses := make([]Use, 0, len(byWay))
 	for _, list := range byWay {
-		u.Uses = append(u.Uses, useOf(list, now))
+		uses = append(uses, useOf(list, now))
 	}
-	slices.SortFunc(u.Uses, func(a, b Use) int {
+	slices.SortFunc(uses, func(a, b Use) int {
 		return cmp.Or(cmp.Compare(a.User, b.User), cmp.Compare(a.Secret, b.Secret), cmp.Compare(a.Type, b.Type))
 	})
-	return u
+	return uses
 }
 
 // useOf sums up logins of one way.
@@ -96,7 +118,7 @@ func (u *Usage) Encode() []byte {
 	if len(data) <= MaxUsage {
 		return data
 	}
-	short := Usage{Uses: slices.Clone(u.Uses), Partial: u.Partial}
+	short := Usage{Uses: slices.Clone(u.Uses), LockedOut: u.LockedOut, Partial: u.Partial}
 	for i := range short.Uses {
 		short.Uses[i].Addrs = nil
 	}
@@ -111,8 +133,14 @@ func (u *Usage) Clean(f func(string) string) {
 	if u == nil {
 		return
 	}
-	for i := range u.Uses {
-		use := &u.Uses[i]
+	u.LockedOut = u.LockedOut[:min(len(u.LockedOut), maxLockedOut)]
+	cleanUses(u.Uses, f)
+	cleanUses(u.LockedOut, f)
+}
+
+func cleanUses(uses []Use, f func(string) string) {
+	for i := range uses {
+		use := &uses[i]
 		use.Way = Way{f(use.User), f(use.Secret), f(use.Type)}
 		use.Addrs = use.Addrs[:min(len(use.Addrs), maxAddrs)]
 		for k, addr := range use.Addrs {
@@ -124,7 +152,8 @@ func (u *Usage) Clean(f func(string) string) {
 	}
 }
 
-// Lines has one line for each user, such as "user till: 3 clients with feb, 1 with jan". u may be nil.
+// Lines has one line for each user, such as "user till: 3 clients with feb, 1 with jan", and then the clients that are
+// locked out. u may be nil.
 func (u *Usage) Lines() (lines []string) {
 	if u == nil {
 		return nil
@@ -151,11 +180,14 @@ func (u *Usage) Lines() (lines []string) {
 		}
 		lines = append(lines, "user "+user+": "+strings.Join(parts, ", "))
 	}
+	for _, use := range u.LockedOut {
+		lines = append(lines, "user "+use.User+": locked out: "+use.who())
+	}
 	return lines
 }
 
-// String says who uses a password, and when.
-func (u Use) String() string {
+// who names the clients.
+func (u Use) who() string {
 	who := strings.Join(u.Addrs, ", ")
 	switch more := u.Clients - len(u.Addrs); {
 	case who == "" && u.Clients == 1:
@@ -165,6 +197,11 @@ func (u Use) String() string {
 	case more > 0:
 		who += fmt.Sprintf(" and %d more", more)
 	}
+	return who
+}
+
+// String says who uses a password, and when.
+func (u Use) String() string {
 	over, when := "", "today"
 	if u.Type != "STANDARD" {
 		over = " over " + u.Type
@@ -172,5 +209,5 @@ func (u Use) String() string {
 	if !u.Day.IsZero() {
 		when = "on " + u.Day.Format(time.DateOnly)
 	}
-	return fmt.Sprintf("%s is in use%s by %s, last seen %s", passwordText(u.Secret, u.User), over, who, when)
+	return fmt.Sprintf("%s is in use%s by %s, last seen %s", passwordText(u.Secret, u.User), over, u.who(), when)
 }

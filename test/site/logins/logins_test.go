@@ -115,6 +115,67 @@ func TestSellingShopMovesToThePlan(t *testing.T) {
 	})
 }
 
+func TestRemovedUserDoesNotReturnFromTheFile(t *testing.T) {
+	run(t, func(c *chain) {
+		const other = "{ user: scale, passwords: [jan] }"
+		c.apply(everyShop(till("own, jan"), other))
+		shop := c.open("leeds", consent+"authorization { users: [{ user: till, password: mine }] }")
+		c.wantSale(true, shop, "mine")
+		c.wantRefusal(everyShop(other), "--skip-unready", "password own of till is in use by")
+		c.apply(everyShop(other), "--force")
+		c.wantSale(false, shop, "mine")
+
+		c.apply(everyShop(other, "{ user: oven, passwords: [jan] }"))
+		shop.Stop()
+		shop.Start()
+		time.Sleep(settle)
+		c.wantSale(false, shop, "mine")
+
+		c.apply(everyShop(till("own"), other), "--force")
+		c.wantSale(true, shop, "mine")
+		if r := c.apply(everyShop()); !strings.Contains(fmt.Sprint(r), "all users of its own file can log in again") {
+			c.T.Errorf("no warning in %+v", r)
+		}
+		c.wantSale(true, shop, "mine")
+	})
+}
+
+func TestUserWithoutAnyPasswordIsReported(t *testing.T) {
+	run(t, func(c *chain) {
+		c.apply(everyShop(till("own")))
+		c.open("leeds", consent)
+		r, err := c.hub.Edges()
+		c.Must("edges", err)
+		if shown := fmt.Sprint(r.Edges[0].Plan); !strings.Contains(shown, "its only password is `own`") {
+			c.T.Errorf("the hub shows %s", shown)
+		}
+	})
+}
+
+func TestDeniedRequestsFailTheCheck(t *testing.T) {
+	run(t, func(c *chain) {
+		c.apply(everyShop(till("jan")))
+		nc := c.stay(c.open("leeds", consent), password("jan", "leeds", "till"))
+		askPrice := func(times int) {
+			for range times {
+				c.Must("ask", nc.PublishRequest("price.tea", "_INBOX.1", nil))
+				time.Sleep(20 * time.Second)
+			}
+		}
+		askPrice(1)
+		c.wantAlarms("")
+		askPrice(3)
+		c.wantAlarms("request_denied")
+		c.apply(everyShop(strings.Replace(till("jan"), `"pos.>"`, `["pos.>", "prize.*"]`, 1)))
+		c.wantAlarms("")
+		askPrice(3)
+		c.wantAlarms("request_denied")
+		c.Must("acknowledge", c.hub.AckEdges("leeds", ""))
+		askPrice(3)
+		c.wantAlarms("")
+	})
+}
+
 func reconfigure(c *chain, m *site.Machine, settings string) {
 	m.Configure(settings, "")
 	c.Must("reload "+m.Name, m.Reload())
@@ -207,6 +268,7 @@ func TestForceThrowsAThiefOut(t *testing.T) {
 		}
 		device.Disconnect()
 		c.wantAlarms("login_failing")
+		c.wantUsage("user scale: 2 clients with feb\nuser till: 1 client with feb\nuser till: locked out: 198.18.0.2")
 		c.Must("acknowledge", c.hub.AckEdges("leeds", ""))
 		c.wantAlarms("")
 	})
