@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,6 +24,7 @@ const followEvery = 250 * time.Millisecond
 type tailFlags struct {
 	tail.Request
 	follow, json bool
+	seq          string
 }
 
 // tailCommand returns `hub tail`.
@@ -43,6 +46,9 @@ The command consumes nothing. It works on each node of a cluster, but not from o
 			if o.Lines < 0 {
 				return usage("--lines: accepted: 0 or more")
 			}
+			if err := o.parseSeq(cmd); err != nil {
+				return err
+			}
 			return o.run(cmd, f)
 		},
 	}
@@ -50,11 +56,33 @@ The command consumes nothing. It works on each node of a cluster, but not from o
 	flags.SortFlags = false
 	flags.BoolVarP(&o.follow, "follow", "f", false, "also show new messages, until interrupted")
 	flags.IntVarP(&o.Lines, "lines", "n", 10, "begin with this `number` of messages")
+	flags.StringVar(&o.seq, "seq", "", "show these `sequences` instead of the newest, such as 12-15")
 	flags.StringVar(&o.Edge, "edge", "", "only messages from the edge of this `name`; * is any text")
 	flags.StringVar(&o.Subject, "subject", "", "only messages whose `subject` at the hub matches, such as '*.pos.>'")
 	flags.StringVar(&o.Account, "account", "", "the stream's `account` (default $G)")
 	flags.BoolVar(&o.json, "json", false, "print JSON")
 	return c
+}
+
+// parseSeq sets First and Last from --seq, which has one sequence or a range.
+func (o *tailFlags) parseSeq(cmd *cobra.Command) error {
+	if !cmd.Flags().Changed("seq") {
+		return nil
+	}
+	if o.follow || cmd.Flags().Changed("lines") {
+		return usage("--seq names all messages to show: leave out --follow and --lines")
+	}
+	first, last, isRange := strings.Cut(o.seq, "-")
+	if !isRange {
+		last = first
+	}
+	var errFirst, errLast error
+	o.First, errFirst = strconv.ParseUint(first, 10, 64)
+	o.Last, errLast = strconv.ParseUint(last, 10, 64)
+	if errFirst != nil || errLast != nil || o.First == 0 || o.Last < o.First {
+		return usage("--seq %q: accepted: a sequence such as 12, or a range such as 12-15", o.seq)
+	}
+	return nil
 }
 
 func (o *tailFlags) run(cmd *cobra.Command, f *cli.Flags) error {
@@ -86,7 +114,7 @@ func (o *tailFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 	}
 	switch {
 	case view.shown > 0:
-	case o.Subject != "" || o.Edge != "":
+	case o.Subject != "" || o.Edge != "" || o.seq != "":
 		fmt.Fprintf(view.notes, "hub: %s has no message to show for this filter; without it, you see the edges and the subjects at the hub\n", escape.Line(o.Stream))
 	default:
 		fmt.Fprintf(view.notes, "hub: %s has no message to show; -f waits for new ones\n", escape.Line(o.Stream))

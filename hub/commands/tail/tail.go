@@ -30,9 +30,12 @@ type Request struct {
 	Stream  string `json:"stream"`
 	Subject string `json:"subject,omitempty"`
 	Edge    string `json:"edge,omitempty"` // "*" is any text
-	// From is the cursor of the previous page. Without it, the page begins Lines messages before the end.
+	// From is the cursor of the previous page. Without it, the page begins at First, or else Lines messages before the end.
 	From  *Cursor `json:"from,omitempty"`
 	Lines int     `json:"lines"`
+	// First and Last are sequences. Both are set, or neither.
+	First uint64 `json:"first,omitempty"`
+	Last  uint64 `json:"last,omitempty"`
 }
 
 // Cursor has the sequences that are still to be read. Once it is done, the next request takes the stream's new end.
@@ -128,6 +131,12 @@ func (r *reader) place(ctx context.Context, q Request) error {
 	first, last := max(info.State.FirstSeq, 1), info.State.LastSeq
 	cursor := &r.page.Cursor
 	switch {
+	case q.From == nil && q.First > 0:
+		*cursor = Cursor{Created: info.Created, Next: min(q.First, last+1), Last: min(q.Last, last)}
+		if q.First < first {
+			r.note("the stream has removed the messages before sequence %d", first)
+		}
+		return nil
 	case q.From == nil:
 	case !q.From.Created.Equal(info.Created), last < q.From.Last:
 		r.note("the stream was restored or recreated, and now ends at sequence %d", last)

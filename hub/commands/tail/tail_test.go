@@ -3,6 +3,7 @@ package tail
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -47,6 +48,9 @@ func TestRead(t *testing.T) {
 		"far back":    {stream: large, q: Request{Lines: 2}, want: []uint64{1e9 - 1, 1e9}},
 		"absent edge": {stream: large, q: Request{Lines: 2, Edge: "bath"}, note: "has stopped"},
 		"full page":   {stream: model{5, 5, make([]byte, pageBytes)}, q: Request{Lines: 2}, want: []uint64{4}, more: true},
+		"range":       {stream: five, q: Request{Lines: 10, First: 2, Last: 3}, want: []uint64{2, 3}},
+		"long range":  {stream: five, q: Request{First: 5, Last: math.MaxUint64}, want: []uint64{5}},
+		"later range": {stream: five, q: Request{First: 8, Last: 9}},
 		"next page":   {stream: five, q: Request{From: &Cursor{Next: 2, Last: 3}}, want: []uint64{2, 3}},
 		"follow":      {stream: five, q: Request{From: &Cursor{Next: 4, Last: 3}}, want: []uint64{4, 5}},
 		"restored":    {stream: five, q: Request{Lines: 1, From: &Cursor{Next: 9, Last: 8}}, want: []uint64{5}, note: "restored"},
