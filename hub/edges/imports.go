@@ -43,6 +43,9 @@ type Backlog struct {
 	Position
 	Msgs   uint64    `json:"msgs"`
 	Oldest time.Time `json:"oldest,omitzero"`
+	// First and Last are set for a position with Left, if the stream has any of those messages. A node before 0.7 omits them.
+	First uint64 `json:"first,omitempty"`
+	Last  uint64 `json:"last,omitempty"`
 }
 
 // Count returns the backlogs after the positions. It omits streams that the engine does not lead or
@@ -64,10 +67,9 @@ func Count(e *jetstream.Engine, positions []Position) (led []Backlog) {
 		if p.Filter != "" {
 			filter.Patterns = []string{p.Filter}
 		}
-		if st.View(func(store storage.Store, _ sync.Locker) (err error) {
+		if st.View(func(store storage.Store, _ sync.Locker) error {
 			if p.Left.Until != 0 {
-				b.Msgs, err = p.Left.count(store, filter, from)
-				return err
+				return b.countLeft(store, filter, from)
 			}
 			b.Msgs = store.NumPending(filter, from)
 			if b.Msgs == 0 {

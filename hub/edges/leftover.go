@@ -24,8 +24,9 @@ type Leftover struct {
 	Restores bool   `json:"restores,omitempty"` // the successor delivers the earlier retained values
 }
 
-// count counts them. lacked is the first sequence that the replaced computer has not stored.
-func (l Leftover) count(store storage.Store, filter storage.Filter, lacked uint64) (uint64, error) {
+// countLeft finds the messages of b.Left. lacked is the first sequence that the replaced computer has not stored.
+func (b *Backlog) countLeft(store storage.Store, filter storage.Filter, lacked uint64) error {
+	l := b.Left
 	storedAmong := func(last uint64) uint64 {
 		if last == 0 {
 			return 0
@@ -33,17 +34,17 @@ func (l Leftover) count(store storage.Store, filter storage.Filter, lacked uint6
 		return store.NumIn(filter, []storage.Span{{First: lacked - last, Last: lacked - 1}})
 	}
 	back := uint64(sort.Search(int(lacked-1), func(last int) bool { return storedAmong(uint64(last)) >= l.Pending }))
-	n := l.Pending - min(l.Pending, storedAmong(back)) // the stream no longer has these
+	b.Msgs = l.Pending - min(l.Pending, storedAmong(back)) // the stream no longer has these
 	m, err := store.LoadNext(filter, lacked-back)
 	for ; err == nil && m.Time < l.Until; m, err = store.LoadNext(filter, m.Seq+1) {
 		if !l.Restores || !broker.AsksToRetain(m.Header) {
-			n++
+			b.Msgs, b.First, b.Last = b.Msgs+1, cmp.Or(b.First, m.Seq), m.Seq
 		}
 	}
 	if errors.Is(err, storage.ErrEOF) {
-		err = nil
+		return nil
 	}
-	return n, err
+	return err
 }
 
 // noteBeginnings sets [fleet.Import.Began].
@@ -83,7 +84,7 @@ type importID struct {
 }
 
 // leftovers has the counts of the devices whose successors inherit from them now.
-type leftovers map[importID]uint64
+type leftovers map[importID]Backlog
 
 // countLeftovers omits the streams that do not answer. The caller holds t.mu, which is released during the count.
 func (t *Tracker) countLeftovers(now time.Time, replaced []replacement) leftovers {
@@ -116,7 +117,7 @@ func (t *Tracker) countLeftovers(now time.Time, replaced []replacement) leftover
 	left, counts := leftovers{}, t.o.Count(slices.Collect(maps.Values(asked)))
 	for im, p := range asked {
 		if i := slices.IndexFunc(counts, func(b Backlog) bool { return b.Position == p }); i >= 0 {
-			left[im] = counts[i].Msgs
+			left[im] = counts[i]
 		}
 	}
 	return left
@@ -127,8 +128,12 @@ func (e *entry) loseUndelivered(now time.Time, d delivering, left leftovers) {
 	e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
 	for i := range e.edge.Imports {
 		im := &e.edge.Imports[i]
-		if n, counted := left[importID{idOf(&e.edge), im.Stream}]; counted {
-			addLost(now, im, n)
+		if b, counted := left[importID{idOf(&e.edge), im.Stream}]; counted {
+			addLost(now, im, b.Msgs)
+			if b.Last > 0 {
+				account := streamKey(b.Account, b.Stream).Account
+				im.Skipped = im.Skipped.Join(fleet.Skipped{Account: account, Subject: b.Filter, First: b.First, Last: b.Last})
+			}
 		} else if d.has(e, im) {
 			addLost(now, im, im.Lacks+im.Pending)
 		}

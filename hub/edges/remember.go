@@ -51,14 +51,14 @@ func rememberLosses(now time.Time, had, is *fleet.Edge) {
 		recent := fleet.Count{Msgs: old.Lost, Last: old.LostHeard}.Recent(now) && !old.LostHeard.IsZero()
 		switch {
 		case im == nil && recent:
-			is.Imports = append(is.Imports, fleet.Import{Stream: old.Stream, Removed: true, Lost: old.Lost, LostHeard: old.LostHeard})
+			is.Imports = append(is.Imports, fleet.Import{Stream: old.Stream, Removed: true, Lost: old.Lost, LostHeard: old.LostHeard, Skipped: old.Skipped})
 		case im != nil && (im.Lost == old.Lost || im.Lost < old.Lost && recent):
-			im.Lost, im.LostHeard = old.Lost, old.LostHeard
+			im.Lost, im.LostHeard, im.Skipped = old.Lost, old.LostHeard, old.Skipped
 		}
 	}
 	for i := range is.Imports {
 		if im := &is.Imports[i]; im.Lost == 0 {
-			im.LostHeard = time.Time{}
+			im.LostHeard, im.Skipped = time.Time{}, fleet.Skipped{}
 		} else if im.LostHeard.IsZero() {
 			im.LostHeard = fleet.Second(now)
 		}

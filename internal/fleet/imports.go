@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/escape"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 )
@@ -49,6 +50,8 @@ type Import struct {
 	LostAt, RepeatsAt time.Time `json:"-"`
 	// LostHeard is when the hub learned of the last rise of Lost. It is zero at an edge.
 	LostHeard time.Time `json:"lost_heard,omitzero"`
+	// Skipped is zero unless Lost counts messages that neither a replaced computer nor its successor has delivered.
+	Skipped Skipped `json:"skipped,omitzero"`
 	// Kept is the number of messages that the edge has, and that the hub has lost to damage.
 	Kept uint64 `json:"kept_msgs,omitempty"`
 	// Withheld is the number of older messages that the current filter has brought, and that a reader had passed.
@@ -62,6 +65,34 @@ type Import struct {
 	Emptied bool `json:"emptied,omitempty"`
 	// Removed is true if the import no longer exists, and is listed only for Lost.
 	Removed bool `json:"removed,omitempty"`
+}
+
+// Skipped says where the hub's stream has the messages that a swap has left undelivered. Only a hub sets it.
+type Skipped struct {
+	Account string `json:"account,omitempty"` // empty: the global account
+	Subject string `json:"subject,omitempty"` // the import's filter
+	First   uint64 `json:"first_seq"`
+	Last    uint64 `json:"last_seq"`
+}
+
+// Join returns a span that also covers the messages of a later swap. Either may be zero.
+func (s Skipped) Join(later Skipped) Skipped {
+	if s.Last > 0 && later.Last > s.Last && later.Subject == s.Subject {
+		later.First = s.First
+	}
+	return cmp.Or(later, s)
+}
+
+// command returns the command that shows the messages.
+func (s Skipped) command(stream string) string {
+	text := fmt.Sprintf("hub tail %s --seq %d-%d", escape.ShellWord(stream), s.First, s.Last)
+	if s.Subject != "" {
+		text += " --subject " + escape.ShellWord(s.Subject)
+	}
+	if s.Account != "" {
+		text += " --account " + escape.ShellWord(s.Account)
+	}
+	return text
 }
 
 // Resume says after which sequence an edge has first asked for an import on its latest connection.
@@ -156,6 +187,10 @@ func (i *Import) repeatsText() string {
 }
 
 func (i *Import) lossText() string {
+	if s := i.Skipped; s.Last > 0 {
+		return fmt.Sprintf("its computer was replaced, and it is without %s; a new computer runs no old commands, so see those of the sequences %d to %d with `%s`, and publish again what is still due",
+			plural(i.Lost, "message", "messages"), s.First, s.Last, s.command(i.Stream))
+	}
 	if i.Removed {
 		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", plural(i.Lost, "message", "messages"))
 	}

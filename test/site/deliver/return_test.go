@@ -131,6 +131,7 @@ func TestSwapLosesOnlyWhatNeitherComputerDelivers(t *testing.T) {
 				}
 				w.collect(true)
 				w.lost(2)
+				w.shows(w.hub, health.ImportLost, "`hub tail CMD --seq 3-4 --subject 'plant.cmd.>'`")
 			})
 		})
 	}
@@ -172,5 +173,27 @@ func TestReplaceWarnsOfRemovedValues(t *testing.T) {
 				w.T.Errorf("with room for %d messages, the warnings are %q", limit, response.Warnings)
 			}
 		}
+	})
+}
+
+func TestAlarmNamesTheOrdersThatASpareSkips(t *testing.T) {
+	eachHub(t, func(w *world) {
+		w.join(recipe())
+		w.listen(w.edge, "cmd.>")
+		w.command(1)
+		time.Sleep(2 * time.Minute)
+		w.edge.PowerCut()
+		w.command(3)
+		spare := w.Edge(withMQTT, "spare")
+		machine := w.listen(spare, "cmd.>")
+		w.replaceBy(spare)
+		w.command(1)
+		w.equal("the machine", heard(machine), []int{5})
+		for _, m := range w.hubs {
+			w.shows(m, health.ImportLost, "`hub tail CMD --seq 2-4 --subject 'plant.cmd.>'`")
+			m.Stop()
+			m.Start()
+		}
+		w.shows(w.hub, health.ImportLost, "without 3 messages; a new computer runs no old commands, so see those of the sequences 2 to 4")
 	})
 }
