@@ -39,6 +39,7 @@ type item struct {
 	subject  string // as subscribers see it
 	from     broker.Stored
 	producer broker.Producer
+	fills    bool // it must not replace a retained message
 
 	sent    bool          // subscribers have had it, so only the streams of MQTT get further attempts
 	lacks   []broker.Lack // the outcome of the last attempt that had one
@@ -145,6 +146,9 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 			}
 			d.pub.ExpireStored(&wire.Event{Subject: []byte(it.subject), Header: it.Header}, &it.from, r)
 		} else {
+			if it.fills {
+				header = wire.WithHeader(nil, header, mqttsession.HeaderReplaces, "0")
+			}
 			d.pub.PublishStored(&wire.Event{Subject: []byte(it.subject), Header: spec.Confine(header), Data: it.Data}, &it.from, r)
 		}
 		it.sent = true
@@ -179,9 +183,11 @@ func await(ctx context.Context, outcomes <-chan outcome, n int) (failure error) 
 func (it *item) settle(lacks []broker.Lack) error {
 	it.lacks = nil
 	for _, l := range lacks {
-		if l.Cause == broker.Rejected {
+		switch {
+		case l.Reason == mqttsession.ReasonSuperseded: // a client has just set the topic
+		case l.Cause == broker.Rejected:
 			it.lost = fmt.Sprintf("the stream %s has refused them (%s); raise the limits in the `mqtt` block", l.Stream.Name, l.Reason)
-		} else {
+		default:
 			it.lacks = append(it.lacks, l)
 		}
 	}

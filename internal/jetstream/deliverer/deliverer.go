@@ -46,7 +46,8 @@ type term struct {
 	awaitsReturn bool // the consumer is older than this process, and no subscriber was seen in this term
 	// unfinished is the batch whose messages subscribers may have had. It must not be published afresh.
 	unfinished  *batch
-	restoration restoration
+	restoration restoration         // at an edge
+	filling     filling             // at a hub
 	takeovers   map[string]takeover // caches [deliverer.takenOver] by stored subject
 }
 
@@ -168,8 +169,9 @@ func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error)
 	t := &d.term
 	defer d.saveTally()
 	if t.unfinished == nil {
+		fills := d.fill(ctx, spec, info.Delivered.Stream)
 		if t.unfinished, more, err = d.next(ctx, spec, info.Delivered.Stream); t.unfinished == nil {
-			return more, err
+			return more || fills, err
 		}
 	}
 	b := t.unfinished

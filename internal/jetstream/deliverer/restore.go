@@ -35,7 +35,14 @@ func (d *deliverer) nextRestored(ctx context.Context, spec *Spec, waiting servic
 	case len(waiting.Msgs) == 0 && d.stream.CopyPosition(d.stream.SharedConfig().Mirror).Through < passed:
 		return nil, false, nil // the import may still lack the latest values
 	}
-	b, settled, err := d.loadRestored(spec, service.Page{Epochs: waiting.Epochs}, passed)
+	if !r.listed {
+		latest := latestValues{}
+		if err := d.stream.View(func(store storage.Store, _ sync.Locker) error { return store.Scan(1, latest.add) }); err != nil {
+			return nil, false, err
+		}
+		r.seqs, r.listed = latest.through(passed), true
+	}
+	b, settled, err := d.loadValues(spec, service.Page{Epochs: waiting.Epochs}, r.seqs, d.room)
 	if err != nil {
 		return nil, false, err
 	}
@@ -49,18 +56,11 @@ func (d *deliverer) nextRestored(ctx context.Context, spec *Spec, waiting servic
 	return b, true, nil
 }
 
-// loadRestored fills an empty page with the next values. It returns their batch, and how many sequences that settles.
-func (d *deliverer) loadRestored(spec *Spec, page service.Page, passed uint64) (_ *batch, settled int, _ error) {
-	r := &d.term.restoration
-	err := d.stream.View(func(store storage.Store, _ sync.Locker) (err error) {
-		if !r.listed {
-			if r.seqs, err = latestRetained(store, passed); err != nil {
-				return err
-			}
-			r.listed = true
-		}
-		for size := uint64(0); settled < min(len(r.seqs), max(d.room.Msgs, 1)) && size <= d.room.Bytes; settled++ {
-			if m, err := store.Load(r.seqs[settled]); err == nil {
+// loadValues fills an empty page with the first of seqs. It returns their batch, and how many sequences that settles.
+func (d *deliverer) loadValues(spec *Spec, page service.Page, seqs []uint64, room service.Room) (_ *batch, settled int, _ error) {
+	err := d.stream.View(func(store storage.Store, _ sync.Locker) error {
+		for size := uint64(0); settled < min(len(seqs), max(room.Msgs, 1)) && size <= room.Bytes; settled++ {
+			if m, err := store.Load(seqs[settled]); err == nil {
 				page.Msgs, size = append(page.Msgs, m), size+m.Size()
 			} else if !errors.Is(err, storage.ErrNotFound) {
 				return err
@@ -80,22 +80,29 @@ func (d *deliverer) loadRestored(spec *Spec, page service.Page, passed uint64) (
 	return b, settled, nil
 }
 
-// latestRetained returns the sequence of each subject's latest retained message in ascending order, unless that is after through.
-func latestRetained(store storage.Store, through uint64) (seqs []uint64, _ error) {
-	latest := map[string]storage.Message{}
-	err := store.Scan(1, func(m storage.Message) bool {
-		if s, replaced := swapOf(m.Header); broker.AsksToRetain(m.Header) && (!replaced || !s.fromSuccessor(latest[m.Subject].Header)) {
-			latest[strings.Clone(m.Subject)] = storage.Message{Seq: m.Seq, Header: bytes.Clone(m.Header)}
-		}
+// latestValues has the sequence and the header of each subject's latest retained message.
+type latestValues map[string]storage.Message
+
+// add takes a stream's messages in order. It returns true, so that a scan goes on.
+func (l latestValues) add(m storage.Message) bool {
+	if !broker.AsksToRetain(m.Header) {
 		return true
-	})
-	for _, m := range latest {
-		if m.Seq <= through {
+	}
+	if s, replaced := swapOf(m.Header); !replaced || !s.fromSuccessor(l[m.Subject].Header) {
+		l[strings.Clone(m.Subject)] = storage.Message{Seq: m.Seq, Header: bytes.Clone(m.Header)}
+	}
+	return true
+}
+
+// through returns the sequences up to last, in ascending order.
+func (l latestValues) through(last uint64) (seqs []uint64) {
+	for _, m := range l {
+		if m.Seq <= last {
 			seqs = append(seqs, m.Seq)
 		}
 	}
 	slices.Sort(seqs)
-	return seqs, err
+	return seqs
 }
 
 // keepLocalValues finishes the items of b whose topics have a retained message here.

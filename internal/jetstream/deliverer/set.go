@@ -7,6 +7,8 @@
 //
 //	set.go        starts and stops the deliverers of a node
 //	start.go      decides where a new one begins
+//	restore.go    delivers a new import's retained values
+//	fill.go       stores a hub's earlier retained values
 //	absence.go    skips what another computer has delivered
 //	deliverer.go  follows the stream, and counts what it loses
 //	room.go       waits for slow subscribers

@@ -114,7 +114,8 @@ func (ss *starts) keep(specs []Spec, e *jetstream.Engine) error {
 func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err error) {
 	err = ss.edit(spec.Stream, func(saved *start) { s = *saved })
 	if !spec.isImport() {
-		return start{After: s.atHub(st)}, true, err
+		after := s.atHub(st)
+		return start{After: after, Restore: !s.Used && after >= max(st.State().First, 1)}, true, err
 	}
 	if last, ok := ss.granted.Load(spec.Stream); ok && s.Used {
 		return start{After: max(last.(uint64), st.State().Last)}, true, err

@@ -96,6 +96,9 @@ func (d *deliverer) status() Status {
 		t := tallyOf(info)
 		s.Active, s.Waiting, s.Expired, s.Lost, s.Paused = true, info.NumPending, t.Expired, t.Lost, escape.Line(d.paused.get().cause)
 		s.Summary = fmt.Sprintf("%d waiting, %d expired, %d lost", s.Waiting, s.Expired, s.Lost)
+		if t.Restore && d.set.o.Retained() != nil {
+			s.Summary += "; earlier retained values are still to come"
+		}
 	}
 	if s.Error = escape.Line(s.Error); s.Error != "" {
 		s.Summary += "; " + s.Error
