@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet/sources"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/formats"
+	"petiole/internal/mqtt"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/page"
@@ -65,6 +66,8 @@ type Hooks struct {
 	StartLink func() (*Link, error)
 	// StartListener is like StartLink, for the link to a hub's edges. It runs first. A site has both.
 	StartListener func() (*Link, error)
+	// Links has the states that MQTT clients get below $SYS/broker/connection. Without it, they get those of the node's edges.
+	Links mqtt.Links
 	// Started runs when the start can no longer fail, so Stop will follow.
 	Started func()
 	// Sinks describes the node's sinks. It does not wait.

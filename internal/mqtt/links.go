@@ -11,10 +11,10 @@ import (
 	"petiole/internal/subject"
 )
 
-// A hub shows the links of its edges as mosquitto shows its bridges. Unlike the rest of $SYS/broker/, a change
+// Both ends show the state of a link as mosquitto shows that of a bridge. Unlike the rest of $SYS/broker/, a change
 // is sent at once.
 
-// Links knows which edges are linked to a hub.
+// Links knows which edges are linked to a hub. At an edge it knows only that one.
 type Links interface {
 	// Links returns the states of an account's edges by name, and a channel that is closed when they may
 	// have changed. Each name is a subject token. The map never changes.

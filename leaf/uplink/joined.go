@@ -10,6 +10,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/retry"
 )
 
@@ -92,6 +93,24 @@ func (u *Uplink) nameAtHub(device string) string {
 		return fmt.Sprintf("edge-%.10s", device)
 	}
 	return u.node.Broker.Name()
+}
+
+// tokenAtHub is nameAtHub as the subject token that the hub uses.
+func (u *Uplink) tokenAtHub(device string) string {
+	if up := u.node.Config().Uplink; up != nil && up.NameToken != "" {
+		return up.NameToken
+	}
+	return plan.Token(u.nameAtHub(device))
+}
+
+// showUnlinked tells the clients that the link is down, if the configuration has the edge's name. Otherwise
+// only the device key gives that.
+func (u *Uplink) showUnlinked() {
+	if c := u.node.Config(); c.Uplink == nil {
+		u.hubState.set("", false)
+	} else if c.Uplink.Name != "" || c.ServerName != "" {
+		u.hubState.set(u.tokenAtHub(""), false)
+	}
 }
 
 // join is [JoinHub] within the running node.

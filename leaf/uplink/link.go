@@ -65,6 +65,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	u.reviewCopies()
 	u.markSiteFormat()
 	c := u.node.Config()
+	u.showUnlinked()
 	incomplete := u.checkOwnFile(c)
 	u.awaitsFile = incomplete != nil
 	if c.HubUnknown != "" { // the saved hub is unreadable, so its exports are unknown too; leave all streams unchanged
@@ -159,6 +160,8 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Linger:    c.Uplink.Linger,
 		Exports:   partsOf(u.node.Engine, exports),
 	}
+	token := u.tokenAtHub(id)
+	u.hubState.set(token, false)
 	cache := u.node.AccountCache()
 	live, err := u.newLive(device, home)
 	if err != nil {
@@ -177,6 +180,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Software: app.Version,
 		Respond:  handleAccountUpdates(cache),
 		Refused:  handleRefusal(cache),
+		Linked:   func(up bool) { u.hubState.set(token, up) },
 		Pins:     func(pins []string) { u.notePins(c.Uplink, pins) },
 		Services: []func(*session.Session){meter.Attach, live.Attach, imports.Attach, u.logService(meter.Fleet), u.planService(c), u.upgrades.attach(c, meter.Fleet)},
 		Live:     live.Fleet,

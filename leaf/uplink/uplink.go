@@ -29,6 +29,7 @@ type Uplink struct {
 
 	joinFailure atomic.Pointer[error] // why JoinIfNew has failed
 
+	hubState     hubState
 	plans        planKeeper
 	linkSettings settingsFeed
 	upgrades     upgrades
@@ -53,7 +54,7 @@ func New(n *app.Node) *Uplink { return &Uplink{node: n, logs: newRecorder(n)} }
 
 // Hooks returns the calls that the node must make.
 func (u *Uplink) Hooks() app.Hooks {
-	return app.Hooks{
+	hooks := app.Hooks{
 		Log:         u.recordLog,
 		Prepare:     u.prepare,
 		MayBeDenied: func(stored []byte) bool { return u.copies.current.Load().Stored(stored) },
@@ -68,6 +69,10 @@ func (u *Uplink) Hooks() app.Hooks {
 		Stop:        u.stop,
 		Ended:       u.logs.Close,
 	}
+	if u.site == nil { // a site shows its edges, and only one node of its cluster knows its own link
+		hooks.Links = &u.hubState
+	}
+	return hooks
 }
 
 func (u *Uplink) prepare() {
@@ -77,6 +82,9 @@ func (u *Uplink) prepare() {
 			u.prepareUpgrades()
 		}
 		u.watchCopies()
+	}
+	if u.showUnlinked(); u.site == nil {
+		u.node.Broker.EachAccount(u.hubState.serve)
 	}
 	u.noteOwnFile()
 	u.prepareExports()

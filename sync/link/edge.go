@@ -48,6 +48,8 @@ type EdgeOptions struct {
 	Respond session.Responder
 	// Refused gets the text with which the hub has refused the edge's login or account. It may be nil.
 	Refused func(text string)
+	// Linked is told when a hub has welcomed the edge, and when that connection has ended. It must not block, and may be nil.
+	Linked func(up bool)
 	// BeforeHello may forbid a connection, before that displaces another with the same key. It may be nil.
 	BeforeHello func(context.Context) error
 	// Pins gets the fingerprints of the hub's certificates whenever the hub announces them. It may be nil.
@@ -102,6 +104,7 @@ type Edge struct {
 	respond  session.Responder
 	refused  func(text string)
 	pins     func([]string)
+	linked   func(up bool)
 	mayGreet func(context.Context) error
 	services []func(*session.Session)
 	live     func() []fleet.Live
@@ -163,6 +166,9 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	if e.carrier == nil {
 		e.carrier = &quic.Carrier{Network: e.network, Log: e.log}
+	}
+	if e.linked = o.Linked; e.linked == nil {
+		e.linked = func(bool) {}
 	}
 	if e.urgent == nil {
 		e.urgent = func() bool { return false }
@@ -320,6 +326,7 @@ func (e *Edge) run(ctx context.Context) {
 		if e.status.Connected {
 			e.status.Connected, e.status.Since, e.status.RTT = false, time.Now(), 0
 			e.status.Carrier, e.status.CarrierReason = "", ""
+			e.linked(false)
 		}
 		e.mu.Unlock()
 		if d = s.successor.Load(); ctx.Err() != nil {

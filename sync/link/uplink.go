@@ -134,6 +134,7 @@ func (s *uplink) onWelcome() {
 	st.HubName, st.HubID, st.HubVersion, st.HubAccount = w.Name, w.HubID, w.Software, w.Account
 	st.Carrier, st.CarrierReason = carrier.Name(s.d), reason
 	st.Attempts, st.Connects = 0, st.Connects+1
+	e.linked(true)
 	clear(e.logLimiter)
 	up := e.up
 	e.up = make(chan struct{})

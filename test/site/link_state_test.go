@@ -1,6 +1,7 @@
 package site_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -100,5 +101,51 @@ func TestLinkStateOutlastsTheEdgesNode(t *testing.T) {
 		hubs[i].Start()
 		time.Sleep(20 * time.Second)
 		wantStates(s, "1r", watchStates(s, hubs[i], mqtttest.Connect{}))
+	})
+}
+
+func TestEdgeShowsItsOwnLink(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		center, edge := s.Hubs("", "hub")[0], s.Edge(servesMQTT, "leeds")
+		wantReply := func(want string) {
+			t.Helper()
+			till := s.Connect(edge)
+			defer till.Close()
+			reply, err := till.Request("$SYS.REQ.HUB.STATE", nil, time.Second)
+			s.Must("ask", err)
+			var state struct {
+				Connected bool
+				Name      string
+			}
+			s.Must("decode", json.Unmarshal(reply.Data, &state))
+			if got := fmt.Sprint(state); got != want {
+				t.Fatalf("the till gets %s, want %s", reply.Data, want)
+			}
+		}
+		screen := watchStates(s, edge, mqtttest.Connect{ClientID: "screen"})
+		wantStates(s, "", screen)
+		wantReply("{false }")
+
+		token, err := center.Invite("Leeds North", plantExport("TEMPS", ""))
+		s.Must("invite", err)
+		s.Must("join", edge.Join(token))
+		time.Sleep(time.Minute)
+		screen = watchStates(s, edge, mqtttest.Connect{ClientID: "screen"})
+		wantStates(s, "1r", screen)
+		wantReply("{true Leeds_North}")
+
+		s.Cut(edge, center)
+		wantStates(s, "0", screen)
+		wantReply("{false Leeds_North}")
+		screen.Publish(mqtttest.Message{Topic: leedsState, Payload: "1", QoS: 1, Retain: true})
+		wantStates(s, "", screen)
+
+		cutPower(edge)
+		screen = watchStates(s, edge, mqtttest.Connect{ClientID: "screen"})
+		wantStates(s, "0r", screen)
+		s.Net.Heal()
+		wantStates(s, "1", screen)
+		center.Stop()
+		wantStates(s, "0", screen)
 	})
 }

@@ -45,7 +45,7 @@ func (c *conn) wants(in broker.Interest) bool {
 		return false
 	case subj == ackPrefix+">", subj == flowPrefix+">": // the peer would send those of its own consumers too; see acks.go
 		return false
-	case subj == "$SYS.REQ.USER.INFO", guard.Classify(subj) == guard.Marker: // each server serves these itself
+	case subj == "$SYS.REQ.USER.INFO", subj == "$SYS.REQ.HUB.STATE", guard.Classify(subj) == guard.Marker: // each server serves these itself
 		return false
 	case hasPrefix(subj, guard.LoopPrefix), hasPrefix(subj, responsePrefix) && strings.HasSuffix(subj, ".*"):
 		return true
