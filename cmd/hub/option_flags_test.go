@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -71,9 +72,13 @@ func TestEveryOptionReachesThePlan(t *testing.T) {
 				if _, err := parseRights(t, option).invitation(); err == nil || !strings.Contains(err.Error(), "--"+flagOf(o)) {
 					t.Errorf("without an entry: %v", err)
 				}
-				flags := parseRights(t, entry.flag, option)
+				args := []string{entry.flag, option}
+				if o.Key == "raw_to" { // it needs a rule
+					args, literal = append(args, "--reduce=changes"), literal+", reduce: changes"
+				}
+				flags := parseRights(t, args...)
 				invited, err := flags.invitation()
-				if err != nil || !strings.Contains(invited.Plan.Lines()[0], "("+o.Key) {
+				if err != nil || !regexp.MustCompile(`(\(|, )`+o.Key).MatchString(invited.Plan.Lines()[0]) {
 					t.Fatalf("invite: %s, %v", invited.Encode(), err)
 				}
 				edit := flags.options()

@@ -55,6 +55,8 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			switch {
 			case e.Reduce != nil && e.Remove:
 				return usage("--remove would end the whole export: leave out --reduce for that, or end only its rule with --reduce none")
+			case e.RawTo != nil && e.Remove:
+				return usage("--remove would end the whole export: leave out --raw-to for that, or end only its second stream with --raw-to none")
 			case e.Prefix != nil && len(e.Entries.Exports)+len(flags.up)+len(flags.down) == 0 && !isSet(e.Deliver):
 				return usage("--prefix applies to the entries of this command: name those with --export, --up or --down")
 			case e.Entries.Empty() && e.Manage == nil && e.HubAPI == nil && e.Rate == nil && e.Monthly == nil && flags.expect == nil && (!req.Force || e.Remove):

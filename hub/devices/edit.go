@@ -38,6 +38,7 @@ type Edit struct {
 	Protect         *bool            `json:"protect,omitempty"`
 	Deliver         *bool            `json:"deliver,omitempty"`
 	As              *string          `json:"as,omitempty"`
+	RawTo           *string          `json:"raw_to,omitempty"`
 
 	Rate    *plan.Rate   `json:"rate,omitempty"`
 	Monthly *plan.Volume `json:"monthly,omitempty"`
@@ -71,7 +72,15 @@ func (e *Edit) given(name string, r *Rights) (Rights, error) {
 		given.Prefix = r.DefaultPrefix()
 		r.lendPrefixes(given.Live)
 	}
-	return given, given.Validate() // on their own, because two entries of one command must not replace each other
+	if err := given.Validate(); err != nil { // on their own, because two entries of one command must not replace each other
+		return given, err
+	}
+	for i := 0; i < len(given.Exports) && err == nil; i++ { // only now, because the entries have no rules
+		if to := e.of(e.PerExport, i).RawTo; to != nil {
+			given.Exports[i].RawTo, err = plan.Expand(*to, name)
+		}
+	}
+	return given, err
 }
 
 // Apply returns the rights of the named edge after the edit. It does not change r.
@@ -103,8 +112,8 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 // dropEndedTargets removes the right to write a stream with the last export to it, unless kept names the
 // stream. Otherwise the edge could go on writing there, without the prefix that the hub enforces for an export.
 func (r *Rights) dropEndedTargets(before []plan.Export, kept []string) {
-	for _, x := range before {
-		if !slices.ContainsFunc(r.Exports, func(y plan.Export) bool { return y.To == x.To }) && !slices.Contains(kept, x.To) {
+	for _, x := range plan.WithUnreduced(before) {
+		if !r.Fills(x.To) && !slices.Contains(kept, x.To) {
 			drop(&r.Streams, equals(x.To))
 		}
 	}
@@ -250,6 +259,9 @@ func (e *Edit) addExports(r, given *Rights) {
 		options := e.of(e.PerExport, k)
 		setOptions(options, &x.ExportSettings, x.ExportSettings)
 		override(&x.Reduce, options.Reduce)
+		if options.RawTo != nil || x.Reduce == "" { // it ends with the rule
+			x.RawTo = named.RawTo
+		}
 		x.ExportSettings = e.withDefaults(k, x, before)
 		if named.Parent() != "" && x.OmitParent() != "" {
 			named.Subjects = x.Subjects // another export may keep the parent
@@ -303,7 +315,7 @@ func retargeted(before, given []plan.Export, named *plan.Export, prefix string) 
 		}
 	}
 	if !takesWhole(given, former) { // these subjects may be just those that a rule must not reduce
-		former.Reduce = ""
+		former.Reduce, former.RawTo = "", ""
 	}
 	return former, ok
 }

@@ -123,13 +123,10 @@ func (g *Group) Fits(t *Target) bool {
 
 // Essence returns a copy of the rights with only what a fleet file says about them.
 func (r *Rights) Essence() Rights {
-	exported := func(to string) bool {
-		return slices.ContainsFunc(r.Exports, func(x plan.Export) bool { return x.To == to })
-	}
 	out := Rights{Account: r.Account, Streams: r.Streams, Plan: *r.Clone(), Extra: r.Extra, Expect: maps.Clone(r.Expect)}
 	out.Changed = time.Time{}
-	drop(&out.Streams, exported)
-	maps.DeleteFunc(out.Expect, func(to string, _ plan.Expect) bool { return to != "" && !exported(to) })
+	drop(&out.Streams, r.Fills)
+	maps.DeleteFunc(out.Expect, func(to string, _ plan.Expect) bool { return to != "" && !r.Fills(to) })
 	for i := range out.Exports {
 		out.Exports[i].ExportSettings = out.Exports[i].Canonical()
 	}
@@ -185,8 +182,7 @@ func Settings(entry any) iter.Seq2[string, any] {
 // PlansFor reports whether a group, an edge or an open invitation is meant to fill a stream.
 func (r *Registry) PlansFor(account, stream string) bool {
 	fills := func(rights *Rights) bool {
-		exported := slices.ContainsFunc(rights.Exports, func(x plan.Export) bool { return x.To == stream })
-		return rights.Account == account && (exported || slices.Contains(rights.Streams, stream))
+		return rights.Account == account && (rights.Fills(stream) || slices.Contains(rights.Streams, stream))
 	}
 	groups, targets := r.Fleet()
 	return slices.ContainsFunc(groups, func(g Group) bool { return fills(&g.Rights) }) ||

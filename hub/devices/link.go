@@ -38,7 +38,7 @@ func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 		return nil, err
 	}
 	i := &auth.Invited{
-		Name: d.Name, Token: d.Token, Account: d.Account, Streams: d.Streams, Exports: d.Exports,
+		Name: d.Name, Token: d.Token, Account: d.Account, Streams: d.Streams, Exports: plan.WithUnreduced(d.Exports),
 		Rights: d.Plan.Rights(d.Extra), Plan: new(d.Plan), Outdated: d.Outdated(),
 	}
 	if len(d.Former) > 0 {

@@ -41,6 +41,7 @@ func (e *Edit) Complete(entries Rights) Rights {
 	e.inheritOptions(&r, &Rights{})
 	for i := range r.Exports {
 		override(&r.Exports[i].Reduce, e.of(e.PerExport, i).Reduce)
+		override(&r.Exports[i].RawTo, e.of(e.PerExport, i).RawTo)
 		r.Exports[i].OmitParent()
 	}
 	if e.Inside {
@@ -85,12 +86,12 @@ func (e *Edit) Needs() (v plan.Version) {
 
 // setOptions gives each option of an entry the edit's value, and reports whether the edit has any. Otherwise an empty
 // option gets its value from former, the entry that this one continues.
-// The prefix and the rule are left to the callers, which treat them differently.
+// The prefix, the rule and its raw_to are left to the callers, which treat them differently.
 func setOptions[E plan.ExportSettings | plan.Import | plan.Live](e *Edit, entry *E, former E) (edited bool) {
 	flags, before := maps.Collect(plan.OptionFields(e)), maps.Collect(plan.OptionFields(&former))
 	for o, v := range plan.OptionFields(entry) {
 		switch {
-		case o.Key == "prefix", o.Key == "reduce":
+		case o.Key == "prefix", o.Key == "reduce", o.Key == "raw_to":
 		case !flags[o].IsNil():
 			v.Set(flags[o].Elem().Convert(v.Type()))
 			edited = true

@@ -47,7 +47,7 @@ func (r *Rights) DefaultPrefix() string {
 // PermitExports adds the target stream of each export to the streams that the edge may write.
 func (r *Rights) PermitExports() {
 	r.Streams = slices.Clone(r.Streams)
-	for _, x := range r.Exports {
+	for _, x := range plan.WithUnreduced(r.Exports) {
 		if !(&auth.Identity{Streams: r.Streams}).MayWrite(x.To) {
 			r.Streams = append(r.Streams, x.To)
 		}

@@ -58,6 +58,9 @@ func (e *Edit) inheritOptions(given, r *Rights) {
 			x.Prefix = cmp.Or(x.Prefix, former.Prefix)
 		}
 		setOptions(e.of(e.PerExport, i), &x.ExportSettings, former.ExportSettings)
+		if x.Reduce != "" && e.of(e.PerExport, i).RawTo == nil {
+			x.RawTo = cmp.Or(x.RawTo, former.RawTo)
+		}
 	}
 	for i, l := range given.Live {
 		setOptions(e.of(e.PerLive, i), &given.Live[i], first(r.Live, func(o plan.Live) bool { return o.String() == l.String() || o.Conflicts(l) }))

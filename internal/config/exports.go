@@ -39,6 +39,7 @@ func exportKeys(e *Export) []key {
 		expectKey(&e.Expect),
 		{names: []string{"expect_each"}, accepts: `a duration such as "10m", or "10m 06:00-22:00 tokens=1,2"`, set: parsedKey(&e.ExpectEach, plan.ParseExpectEach)},
 		reduceKey(&e.Reduce),
+		{names: []string{"raw_to"}, accepts: acceptsStream, set: nonEmpty(&e.RawTo)},
 		{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},
 	}
 }
@@ -87,7 +88,7 @@ func (l *exportList) add(d *decoder, item value) {
 	}
 	d.omitParents(item, &e)
 	d.checkPlaceholders(item, &e)
-	d.warnSlip(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To)), "")
+	d.warnSlip(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To), input.CheckStreams(e.RawTo)), "")
 	own := e.To != ""
 	if !own {
 		e.To = e.Stream
@@ -141,6 +142,8 @@ func (d *decoder) export(item value, e *Export) bool {
 		d.fail(item, show(e.Stream)+" cannot be a stream", acceptsStream, "")
 	case !ValidStreamName(e.To):
 		d.fail(item, show(e.To)+" cannot be a stream", acceptsStream, "")
+	case e.RawTo != "" && !ValidStreamName(e.RawTo):
+		d.fail(item, show(e.RawTo)+" cannot be a stream", acceptsStream, "")
 	default:
 		return d.capturable(item, e.Subjects) && d.passes(item, e.planned().CheckExcept())
 	}

@@ -431,7 +431,7 @@ func TestWhatIsAccepted(t *testing.T) {
 		"mappings { foo: \"bar.$1\" }":             "; accepted: no reference, because foo has no wildcard *",
 		"jetstream { cipher: x }":                  ": jetstream.cipher: not supported yet; encrypt the disk underneath",
 		"jetstream { quorum: 3 }":                  ": jetstream.quorum: unknown key; accepted: store_dir, max_mem, max_file, sync_interval, compress_exports, enabled, domain, limits",
-		"exports: [ { stream: A, retention: 3 } ]": "unknown key; accepted: subjects, except, stream, to, keep, duplicate_window, on_full, outbox, prefix, origin, priority, schedule, expect, expect_each, reduce, account",
+		"exports: [ { stream: A, retention: 3 } ]": "unknown key; accepted: subjects, except, stream, to, keep, duplicate_window, on_full, outbox, prefix, origin, priority, schedule, expect, expect_each, reduce, raw_to, account",
 	} {
 		_, err := Load(write(t, "x.conf", text), Edge)
 		if err == nil || !strings.HasSuffix(err.Error(), want) {

@@ -23,7 +23,7 @@ func (e *Export) CheckRule(others []Export) error {
 	if err := e.ExpectEach.Check(e.Reduce); err != nil {
 		return err
 	}
-	if e.Reduce == "" && !slices.ContainsFunc(others, func(o Export) bool { return o.Reduce != "" }) {
+	if e.Reduce == "" && e.RawTo == "" && !slices.ContainsFunc(others, func(o Export) bool { return o.Reduce != "" }) {
 		return nil
 	}
 	x := e.planned()
@@ -39,7 +39,8 @@ func (e *Export) CheckRule(others []Export) error {
 	return nil
 }
 
-// sameRule reports whether both exports apply one rule to the same messages, for the same stream.
+// sameRule reports whether both exports apply one rule to the same messages, for the same streams.
 func (e *Export) sameRule(o Export) bool {
-	return e.Reduce != "" && e.Reduce == o.Reduce && e.Account == o.Account && e.To == o.To && e.Stream == o.Stream && e.Set().Equal(o.Set())
+	sameTargets := e.To == o.To && e.RawTo == o.RawTo
+	return e.Reduce != "" && e.Reduce == o.Reduce && e.Account == o.Account && sameTargets && e.Stream == o.Stream && e.Set().Equal(o.Set())
 }

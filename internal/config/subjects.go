@@ -172,7 +172,7 @@ func FilterSlip(i plan.Import) *input.Slip {
 // checkPlaceholders warns of words in braces in an export. Only its prefix may have {name} and {n}.
 func (d *decoder) checkPlaceholders(v value, e *Export) {
 	d.checkBraces(v, e.Prefix)
-	for _, text := range slices.Concat([]string{e.To, e.Stream}, e.Subjects, e.Except) {
+	for _, text := range slices.Concat([]string{e.To, e.RawTo, e.Stream}, e.Subjects, e.Except) {
 		if word := plan.BracedWord().FindString(text); plan.HasPlaceholder(strings.ToLower(word)) && !d.placeholders {
 			d.warn(v, word+" is used as typed", "only `prefix` takes {name} and {n}, in lower case")
 		}

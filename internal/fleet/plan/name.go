@@ -60,7 +60,7 @@ func (p *Plan) Rewrite(f func(string) (string, error)) (*Plan, error) {
 	out.Clients, texts = p.Clients.Editable()
 	for i := range out.Exports {
 		x := &out.Exports[i]
-		texts = append(texts, &x.Stream, &x.To, &x.Prefix)
+		texts = append(texts, &x.Stream, &x.To, &x.RawTo, &x.Prefix)
 		for k := range x.Subjects {
 			texts = append(texts, &x.Subjects[k])
 		}

@@ -26,6 +26,7 @@ var Options = []Option{
 	{Key: "deliver", Kinds: OfImport, Since: Version05},
 	{Key: "expect_each", Kinds: OfExport, Since: Version06},
 	{Key: "as", Kinds: OfImport, Since: Version06},
+	{Key: "raw_to", Kinds: OfExport, Since: Version07},
 }
 
 // Option describes an option of a plan's entries.
@@ -102,6 +103,7 @@ type ExportSettings struct {
 	// DuplicateWindow is how long the capture stream remembers a Nats-Msg-Id.
 	DuplicateWindow Duration   `json:"duplicate_window,omitempty"`
 	ExpectEach      ExpectEach `json:"expect_each,omitempty"`
+	RawTo           string     `json:"raw_to,omitempty"` // a second stream at the hub, for the rule's unchanged readings
 }
 
 // OnFull says what a stream's limits do to messages that the hub does not have yet. The default is

@@ -90,6 +90,9 @@ func Reveals(before, next string) bool {
 // Only the edge knows which subjects its streams have.
 func (p *Plan) RuleBypasses() (warnings []string) {
 	for _, x := range p.Exports {
+		if x.RawTo != "" { // the readings are meant to reach the hub
+			continue
+		}
 		warn := func(format string, entry fmt.Stringer) {
 			warnings = append(warnings, fmt.Sprintf(format, entry, x)+"; remove it if they must stay at the edge")
 		}
@@ -123,6 +126,9 @@ func countRules(exports []Export) (n int) {
 // CheckRule returns an error if the export's rule does not fit it, or if any rule forbids adding the
 // export to the others.
 func (x Export) CheckRule(others []Export) error {
+	if err := x.checkRawTo(others); err != nil {
+		return err
+	}
 	for _, o := range others {
 		switch {
 		case x.To == o.To && (x.Reduce != "" || o.Reduce != ""):
