@@ -17,19 +17,24 @@ import (
 )
 
 // exportsOf returns the configured exports, and separately those that select messages by subject.
-// An export with a rule becomes two.
+// An export with a rule becomes two, or three with raw_to.
 func exportsOf(c *config.Config) (list []transfer.Export, choices []export.SubjectExport) {
 	for _, e := range c.Exports {
 		x := transfer.Export{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, Except: e.SetAmong(c.Exports).Except, To: e.To, Expect: e.Expect, ExportSettings: e.ExportSettings}
-		if e.Reduce != "" {
-			results, readings := x.Split()
-			if c.Plan != nil && !c.Plan.Changed.IsZero() {
-				readings.Edited = c.Plan.Changed.UnixNano()
-			}
-			list, x = append(list, results), readings
+		if e.Reduce == "" {
+			list = append(list, x)
+			continue
 		}
-		list = append(list, x)
-		if choice, ok := x.BySubject(); ok {
+		results, readings := x.Split()
+		if c.Plan != nil && !c.Plan.Changed.IsZero() {
+			readings.Edited = c.Plan.Changed.UnixNano()
+		}
+		if list = append(list, results, readings); e.RawTo != "" {
+			list = append(list, x.OfRawTo())
+		}
+	}
+	for i := range list {
+		if choice, ok := list[i].BySubject(); ok {
 			choices = append(choices, choice)
 		}
 	}
@@ -57,6 +62,9 @@ func strandedExports(c *config.Config) health.List {
 func withLeftovers(e *jetstream.Engine, exports []transfer.Export) []transfer.Export {
 	list := slices.Clone(exports)
 	for _, x := range exports {
+		if x.Unreduced {
+			continue
+		}
 		results := x.OfResults()
 		for _, name := range export.DerivedFor(e, x.Account, results.To) {
 			results.Stream = name

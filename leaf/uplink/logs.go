@@ -49,7 +49,7 @@ func knownWords(c *config.Config) []string {
 	}
 	for i := range c.Exports {
 		x := &c.Exports[i]
-		names = append(names, slices.Concat([]string{x.Stream, x.To}, x.Subjects, x.Except)...)
+		names = append(names, slices.Concat([]string{x.Stream, x.To, x.RawTo}, x.Subjects, x.Except)...)
 	}
 	link := c.LinkSettings()
 	for _, im := range link.Imports {

@@ -35,15 +35,23 @@ func supersedes(cfg *api.StreamConfig) bool {
 func (x *Ledger) Inspect(src Source) audit.Stream {
 	s := audit.Stream{UID: uidOf(src)}
 	d, ok := src.(described)
+	if x.record.Unreduced && HasReadings(src) {
+		s.Removed = x.leftOut(src)
+	}
 	if !ok || d.SharedConfig().IsCapture() { // a ledger has counted each message of a capture stream
 		return s
 	}
-	ahead := x.all.Clock().Sub(time.Now().Round(0)).Round(time.Second) // timestamps do not follow a clock that goes back
-	s.Created = d.Created().Add(-ahead).UTC()
+	s.Created = x.all.wallTime(d.Created())
 	if n, last := removedAfter(src, x.sentOf(src)); n > 0 && !supersedes(d.SharedConfig()) {
-		s.Removed = unstored.Tally{Msgs: n, First: s.Created, Last: last.Add(-ahead).UTC()}
+		s.Removed = unstored.Tally{Msgs: n, First: s.Created, Last: x.all.wallTime(last)}
 	}
 	return s
+}
+
+// wallTime converts a timestamp to the machine's clock. Timestamps do not follow a clock that goes back.
+func (ls *Ledgers) wallTime(stamp time.Time) time.Time {
+	ahead := ls.Clock().Sub(time.Now().Round(0)).Round(time.Second)
+	return stamp.Add(-ahead).UTC()
 }
 
 // sentOf returns how far any export has sent a stream to this export's target.

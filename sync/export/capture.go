@@ -25,6 +25,8 @@ type SubjectExport struct {
 	plan.ExportSettings
 	// Results says that the export names a derived stream, which exists only for it.
 	Results bool
+	// Unreduced says that the export sends the readings of a rule, whose RawTo is this To. See unreduced.go.
+	Unreduced bool
 	// Unchecked reports whether the stream with this UID should be offered to the hub again, in
 	// case the hub has lost messages. It is called for streams that the edge once created for this
 	// export, and that still store messages already sent to the hub. It may be nil.
@@ -207,14 +209,13 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 }
 
 // former looks for a stream that the export used earlier and whose messages the hub may still lack.
-// If there is one, it overwrites found with it, so that its messages are sent first. It also
+// If there are any, it overwrites found with the one that it has left first, so that messages keep their order. It also
 // deletes old capture streams that are empty.
 func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte) bool, found *Location) (err error) {
-	captures := slices.ContainsFunc(parts, func(p part) bool { return p.stream == "" })
-	for _, st := range s.e.StreamsOf(c.account()) {
-		if st.Name() == found.Stream {
-			continue
-		}
+	captures := !c.Unreduced && slices.ContainsFunc(parts, func(p part) bool { return p.stream == "" })
+	others := slices.DeleteFunc(s.e.StreamsOf(c.account()), func(st *jetstream.Stream) bool { return st.Name() == found.Stream })
+	slices.SortStableFunc(others, func(a, b *jetstream.Stream) int { return cmp.Compare(a.State().LastTime, b.State().LastTime) })
+	for _, st := range others {
 		of := captureOf(st)
 		if of == c.To && !captures {
 			err = errors.Join(err, closeCapture(st))
@@ -267,6 +268,9 @@ func (s locator) holdOn(st *jetstream.Stream, c *SubjectExport, found *Location)
 	want = c.Hold(found)
 	if !held {
 		want.Through = s.inherited(st, found.Only)
+		if c.Unreduced && isUnreducedHold(st, &want) {
+			want.Through = s.unreducedStart(st, c.To)
+		}
 		return want, true
 	}
 	want.Through = have.Through
@@ -290,7 +294,8 @@ func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
 func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
 	ended := !subject.AnyOverlap(st.Config().Subjects, h.Subjects)
 	if len(h.Subjects) == 0 { // a hold without subjects applies to the whole stream
-		ended = strings.TrimSuffix(captureOf(st), handedOver) == h.To && closed(st)
+		captured := strings.TrimSuffix(captureOf(st), handedOver) == h.To || HasReadings(st)
+		ended = captured && closed(st)
 	}
 	if !ended || s.named(st.Account(), st.Name(), h.To) {
 		return false
@@ -322,6 +327,7 @@ func localOf(cfg *api.StreamConfig) local {
 // capture creates or reconfigures the stream that the edge maintains for an export, so that it
 // stores the subjects. It takes them from other capture streams, unless claimed protects those.
 func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string, streams []local, claimed func(to string) bool) (found Location, _ error) {
+	c = s.capturer(c)
 	account, set, window := c.account(), c.Set().Part(subjects...), c.DuplicateWindow.Value()
 	at := survey(c.To, set, streams, claimed)
 	if at.own != nil {
@@ -354,7 +360,7 @@ func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string
 		cfg.Name = fmt.Sprint(base, "_", i)
 	}
 	fit(&cfg)
-	plan.Holds = []Hold{c.Hold(&found)}
+	plan.Holds = s.firstHolds(c)
 	if _, err := p.Create(account, &cfg, plan); err != nil {
 		return found, fmt.Errorf("cannot create a stream for %v: %w", subjects, err)
 	}

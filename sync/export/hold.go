@@ -66,7 +66,7 @@ func (c *SubjectExport) Hold(found *Location) Hold {
 	keep := c.Keep.Value()
 	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(keep)}
 	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured || c.Results
-	if captured && keep == 0 && (c.Results || plan.IsRawRow(c.To)) {
+	if captured && keep == 0 && (c.Results || c.Unreduced || plan.IsRawRow(c.To)) {
 		hold.Rules = command.HoldKeep(ruleKeep) | command.HoldYields
 	}
 	if c.OnFull == plan.Reject || captured && c.OnFull == "" {

@@ -255,7 +255,7 @@ func (s locator) passBacklog(st *jetstream.Stream, old *Hold, heirs []SubjectExp
 // whose hold is h.
 func (s locator) rulesIn(st *jetstream.Stream, h *Hold) (rules []SubjectExport) {
 	for _, c := range s.choices {
-		otherRule := plan.IsRawRow(c.To) && c.To != h.To && c.account() == st.Account()
+		otherRule := plan.IsRawRow(c.To) && c.To != h.To && c.RawTo != h.To && c.account() == st.Account()
 		if !otherRule || s.named(st.Account(), st.Name(), h.To) {
 			continue
 		}
@@ -328,6 +328,9 @@ func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states 
 		heir.Through = min(heir.Through, have.Through)
 		known := func(subj string) bool { return subject.Within(subj, have.Subjects) }
 		heir.Subjects = slices.Concat(have.Subjects, slices.DeleteFunc(slices.Clone(share), known))
+		if len(have.Subjects) == 0 && HasReadings(st) { // it has sent these readings beside their rule, and keeps its whole backlog
+			heir.Subjects = nil
+		}
 	}
 	return heir, n
 }

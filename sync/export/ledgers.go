@@ -21,6 +21,9 @@ type Spec struct {
 	Stream   string   `json:"stream,omitempty"`  // empty for an export by subject
 	Subjects []string `json:"subjects,omitempty"`
 	To       string   `json:"to"`
+	// These are as in [SubjectExport].
+	RawTo     string `json:"raw_to,omitempty"`
+	Unreduced bool   `json:"unreduced,omitempty"`
 }
 
 // key returns the name under which the export's ledger is stored. It omits the subjects, so an
@@ -391,9 +394,9 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 	l.compare(&past, hintsOf(l.src, after, true), now)
 	l.rebase(past.Pending)
 
-	others := selection{all: ls.configured(r.Account, l.Stream, "") && !stays || src.Config().Metadata[jetstream.MetaExport] != ""}
+	others, holds := ls.heirs(r, l, src, stays)
 	var passed uint64
-	for _, h := range src.Holds() {
+	for _, h := range holds {
 		others = others.with(selecting(h.Subjects))
 		if h.To != r.To && !others.all {
 			passed += old.passed(&h, src, after)
@@ -411,6 +414,18 @@ func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, no
 	l.recover(selecting(next.Hold.Subjects).beyond(old, src, after), fleet.Unexported, fleet.HubRestored, fleet.HubDeleted, fleet.HubDamaged)
 	l.Only, l.Taken, l.seen = next.Hold.Subjects, next.Taken, next
 	l.rebase(next.Pending)
+}
+
+// heirs returns what may take over the messages that wait under l: all of them, or those of the holds.
+// A rule takes over nothing from its unreduced export, because it has the same readings anyway.
+func (ls *Ledgers) heirs(r *record, l *streamLedger, src Tallier, stays bool) (selection, []Hold) {
+	if r.Unreduced {
+		named := func(s Spec) bool { return s.Account == r.Account && s.Stream == l.Stream && !plan.IsRawRow(s.To) }
+		ofRule := func(h Hold) bool { return plan.IsRawRow(h.To) }
+		return selection{all: !stays && slices.ContainsFunc(ls.specs, named)}, slices.DeleteFunc(src.Holds(), ofRule)
+	}
+	captured := src.Config().Metadata[jetstream.MetaExport] != ""
+	return selection{all: captured || !stays && ls.configured(r.Account, l.Stream, "")}, src.Holds()
 }
 
 // SetDeleting records that the deletion of a stream begins or has ended, and makes the next Save of its

@@ -76,7 +76,10 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 		}
 		if of != "" && !claimed(of) {
 			s.retireCapture(st, states, log)
+		} else if !closed(st) {
+			s.releaseUnreduced(st, log)
 		}
+		s.sealUnreduced(st, log)
 	}
 	if again { // the conflicting streams may be gone now
 		find()
@@ -112,7 +115,7 @@ func (s locator) passSubjects(p jetstream.Placer, log *slog.Logger) {
 func (s locator) hasOthersSubjects(st *jetstream.Stream) bool {
 	of, set := captureOf(st), st.SharedConfig().Intake()
 	return of != "" && !closed(st) && slices.ContainsFunc(s.choices, func(c SubjectExport) bool {
-		return c.To != of && c.account() == st.Account() && c.Set().Overlaps(set)
+		return !c.Unreduced && c.To != of && c.account() == st.Account() && c.Set().Overlaps(set)
 	})
 }
 
@@ -120,7 +123,7 @@ func (s locator) hasOthersSubjects(st *jetstream.Stream) bool {
 func (s locator) ownSubjects(st *jetstream.Stream) subject.Set {
 	have := st.SharedConfig().Intake()
 	for _, c := range s.choices {
-		if c.To == captureOf(st) && c.account() == st.Account() && c.Set().Overlaps(have) {
+		if !c.Unreduced && c.To == captureOf(st) && c.account() == st.Account() && c.Set().Overlaps(have) {
 			return common(have, c.Set())
 		}
 	}

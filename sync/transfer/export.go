@@ -23,9 +23,11 @@ type Export struct {
 	plan.ExportSettings
 	// An export with Reduce ends at the edge's reducer. Results marks the export of that reducer's
 	// derived stream. See [Export.Split].
-	Results  bool
-	Audience string // see export.Rule
-	Edited   int64  // likewise
+	Results bool
+	// Unreduced marks the export that sends a rule's readings to its RawTo.
+	Unreduced bool
+	Audience  string // see export.Rule
+	Edited    int64  // likewise
 }
 
 // String returns the export's configured subjects or stream.
@@ -37,7 +39,7 @@ func exportLabel(account, stream string, subjects []string) string {
 
 // BySubject converts x to a subject export. The result is false if x names a stream.
 func (x *Export) BySubject() (export.SubjectExport, bool) {
-	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, Except: x.Except, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results}, len(x.Subjects) > 0
+	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, Except: x.Except, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results, Unreduced: x.Unreduced}, len(x.Subjects) > 0
 }
 
 func (x *Export) set() subject.Set { return subject.Captured(x.Subjects, x.Except) }

@@ -15,7 +15,8 @@ import (
 func (s *Sender) openLedgers() {
 	specs := make([]export.Spec, len(s.exports))
 	for i, x := range s.exports {
-		specs[i] = export.Spec{Account: x.conf.Account, Stream: x.conf.Stream, Subjects: x.conf.Subjects, To: x.conf.To}
+		c := &x.conf
+		specs[i] = export.Spec{Account: c.Account, Stream: c.Stream, Subjects: c.Subjects, To: c.To, RawTo: c.RawTo, Unreduced: c.Unreduced}
 	}
 	s.ledgers = export.OpenLedgers(s.opts.Sources, s.opts.States, specs, s.log)
 	for i, x := range s.exports {

@@ -41,7 +41,8 @@ func (c *Receiver) checkOffer(o *frame.Offer) *frame.Error {
 // After the edge has applied the rule, an export to another stream is its owner's choice.
 func (c *Receiver) checkBatch(o *frame.Offer, b *frame.Batch) *frame.Error {
 	for _, x := range c.planned() {
-		if x.Reduce != "" && c.hasReadings(x, o, b) && c.opts.RuleState(x) == plan.RuleMissing {
+		withholds := x.Reduce != "" && x.RawTo != o.To
+		if withholds && c.hasReadings(x, o, b) && c.opts.RuleState(x) == plan.RuleMissing {
 			return c.refuseReadings(x, o)
 		}
 	}

@@ -23,11 +23,17 @@ func (x Export) Split() (results, readings Export) {
 	return results, readings
 }
 
+// OfRawTo returns the export that sends the readings of x's rule to its RawTo.
+func (x Export) OfRawTo() Export {
+	x.To, x.ExportSettings, x.Expect, x.Unreduced = x.RawTo, x.ExportSettings.Unreduced(), plan.Expect{}, true
+	return x
+}
+
 // OfResults returns the export that sends the derived stream for x's destination.
 func (x Export) OfResults() Export {
 	x.To = cmp.Or(x.To, x.Stream)
 	x.Stream, x.Subjects, x.Except, x.Results = plan.ReducedStream(x.To), nil, nil, true
-	x.Outbox, x.Reduce, x.Expect, x.ExpectEach = false, "", plan.Expect{}, "" // these concern the readings
+	x.Outbox, x.Reduce, x.RawTo, x.Expect, x.ExpectEach = false, "", "", plan.Expect{}, "" // these concern the readings
 	return x
 }
 
@@ -82,9 +88,10 @@ func Heirs(exports []Export) export.HeirOf {
 			x.To, _ = plan.CutRawRow(x.To)
 			results, _ := new(x.OfResults()).BySubject()
 			switch {
-			case cmp.Or(x.Account, accounts.Global) != ended.Account:
+			case x.Unreduced, cmp.Or(x.Account, accounts.Global) != ended.Account:
 			case results.To == ended.To:
 				return results, true
+			case results.To == ended.RawTo: // that stream gets the readings of these results, so it would count them twice
 			case x.Stream != "" && x.Stream == ended.Stream, takes(&x):
 				heir, found = results, true
 			}
