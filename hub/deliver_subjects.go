@@ -11,6 +11,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
 )
 
@@ -44,7 +45,7 @@ func (c *subjectCheck) readPlans() {
 		return
 	}
 	for _, t := range registry.Targets() {
-		for _, x := range t.Exports {
+		for _, x := range plan.WithUnreduced(t.Exports) {
 			if t.Account != c.Account || x.To != c.Stream {
 				continue
 			}

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
 	"petiole/sync/report"
@@ -125,7 +126,7 @@ func (s siteEdges) passesBy(x book.Source, f filledStream) bool {
 
 // storedSubjects returns the subjects that an edge's messages have in a stream, as far as its plan shows them.
 func storedSubjects(d *devices.Device, stream string) (list []string) {
-	for _, x := range d.Exports {
+	for _, x := range plan.WithUnreduced(d.Exports) {
 		switch prefix := config.ExpandPrefix(x.Prefix, d.Name); {
 		case x.To != stream:
 		case prefix == "":

@@ -115,7 +115,7 @@ func StreamsOf(harms []devices.Harm, targets ...devices.Target) map[Stream]Use {
 		}
 	}
 	for i := range targets {
-		for _, x := range targets[i].Exports {
+		for _, x := range plan.WithUnreduced(targets[i].Exports) {
 			streams[Stream{targets[i].Account, x.To}] = Use{}
 		}
 	}

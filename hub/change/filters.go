@@ -41,14 +41,15 @@ func afterPrefix(filter, prefix string) (string, bool) {
 
 // filtered finds the exports whose new prefix hides their messages from a reader.
 func (j *judge) filtered(u *devices.Updated) (harms []devices.Harm) {
-	for _, y := range u.Exports {
+	before := plan.WithUnreduced(u.Before.Exports)
+	for _, y := range plan.WithUnreduced(u.Exports) {
 		hadOtherPrefix := func(x plan.Export) bool { return x.To == y.To && x.Prefix != y.Prefix && overlap(x, y) }
-		k := slices.IndexFunc(u.Before.Exports, hadOtherPrefix)
+		k := slices.IndexFunc(before, hadOtherPrefix)
 		if k < 0 || u.Account != u.Before.Account {
 			continue
 		}
 		former, use := y, j.Streams[Stream{u.Account, y.To}]
-		former.Prefix = u.Before.Exports[k].Prefix
+		former.Prefix = before[k].Prefix
 		if i := slices.IndexFunc(use.Filtered, func(r FilteredReader) bool { return r.takes(former) && !r.takes(y) }); i >= 0 {
 			h := j.harm(health.ExportFiltered, u, y)
 			h.Export.Prefix, h.Reader = y.Prefix, use.Filtered[i].Text

@@ -62,7 +62,7 @@ func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
 			h.From, h.Reader = j.readAmong(u.Account, j.read[u.Account], added)
 			h.Others = true
 		}
-		if h.From != "" {
+		if h.From != "" && !y.Fills(h.From) { // with raw_to, those readers still get the messages
 			harms = append(harms, h)
 		}
 	}
@@ -232,7 +232,7 @@ func Filled(s Stream, targets []devices.Target, f Facts) bool {
 			return true
 		}
 	}
-	plans := func(t devices.Target) bool { return t.Account == s.Account && len(exportsTo(t.Exports, s.Name)) > 0 }
+	plans := func(t devices.Target) bool { return t.Account == s.Account && t.Fills(s.Name) }
 	return slices.ContainsFunc(targets, plans)
 }
 

@@ -76,6 +76,9 @@ func afterEnd(x plan.Export, next *plan.Plan) string {
 		}
 		return leak
 	}
+	if x.RawTo != "" && next.Fills(x.RawTo) {
+		return fmt.Sprintf("its open windows and unsent results count as lost until the edge exports to %s again", x.To)
+	}
 	return fmt.Sprintf("%s; its open windows and unsent results go to an export that has all its subjects, or else count as lost until the edge exports to %s again", leak, x.To)
 }
 
@@ -97,6 +100,11 @@ func CheckReinvited(d *devices.Device, next *plan.Plan) error {
 func (j *judge) ruleNotes(u *devices.Updated) []string {
 	known := u.Before.RuleBypasses()
 	notes := slices.DeleteFunc(u.RuleBypasses(), func(w string) bool { return slices.Contains(known, w) })
+	for _, x := range u.Before.Exports {
+		if x.RawTo != "" && !u.Fills(x.RawTo) {
+			notes = append(notes, fmt.Sprintf("%s gets no more readings from it", x.RawTo))
+		}
+	}
 	for _, x := range u.Exports {
 		if was := u.Before.RuleFor(x.To); u.Key != "" && x.Reduce != "" && x.Reduce != was {
 			notes = append(notes, forgottenNotes(was, x.Reduce, x.To, j.Reports[u.Key])...)

@@ -43,9 +43,12 @@ func checkBacklog(before, next *plan.Plan, report *fleet.Edge, running *plan.Pla
 			return &Unready{fmt.Sprintf("the hub would reject the unsent changes of the export %q, and %s", x, why), "they count as lost", until}
 		}
 	}
-	for _, x := range devices.Ended(before.Exports, next.Exports) {
+	ended := func(p *plan.Plan) []plan.Export {
+		return devices.Ended(plan.WithUnreduced(p.Exports), plan.WithUnreduced(next.Exports))
+	}
+	for _, x := range ended(before) {
 		related := func(y plan.Export) bool { return y.To == x.To || overlap(y, x) }
-		if running != nil && !slices.ContainsFunc(devices.Ended(running.Exports, next.Exports), related) {
+		if running != nil && !slices.ContainsFunc(ended(running), related) {
 			continue
 		}
 		if why := backlog(report, x); why != "" {

@@ -59,9 +59,6 @@ func (m *Member) needsWildcard(e *fleet.Edge, stream string) bool {
 	if d == nil {
 		return revoked == nil && slices.Contains(e.Wildcards, stream)
 	}
-	named := slices.Contains(d.Streams, stream)
-	for _, x := range d.Exports {
-		named = named || x.To == stream
-	}
+	named := slices.Contains(d.Streams, stream) || d.Fills(stream)
 	return !named && slices.Contains(e.Wildcards, stream)
 }

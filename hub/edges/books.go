@@ -9,6 +9,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
 
@@ -114,7 +115,7 @@ func (bs *books) adopt(now time.Time) {
 		}
 	}
 	for s, d := range bs.roster.byShop {
-		for _, x := range d.Exports {
+		for _, x := range plan.WithUnreduced(d.Exports) {
 			if len(d.Former) > 0 && d.Revoked.IsZero() {
 				begin(s, x.To)
 			}

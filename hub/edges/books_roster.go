@@ -54,7 +54,7 @@ func admits(d *devices.Device, computer id, now time.Time) bool {
 
 // plans reports whether an edge's plan exports to a stream. d may be nil.
 func plans(d *devices.Device, stream string) bool {
-	return d != nil && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return x.To == stream })
+	return d != nil && d.Fills(stream)
 }
 
 // followPlans gives each export of a plan its book. The caller holds bs.mu.
@@ -72,8 +72,8 @@ func (bs *books) followPlans(now time.Time, links []fleet.Edge) {
 		if !d.Revoked.IsZero() {
 			continue
 		}
-		for i := range d.Exports {
-			bs.add(s, d.Exports[i].To)
+		for _, x := range plan.WithUnreduced(d.Exports) {
+			bs.add(s, x.To)
 		}
 		at := id{s.account, d.Key}
 		for _, b := range bs.byShop[s] {

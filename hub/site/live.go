@@ -100,7 +100,7 @@ func (m *member) relayedSubjects(c *config.Config, stream meta.Key) (subjects []
 		return subjects
 	}
 	for _, edge := range m.node().Edges.Devices.Targets() {
-		for _, x := range edge.Exports {
+		for _, x := range plan.WithUnreduced(edge.Exports) {
 			if keyOf(edge.Account, x.To) == stream && !plan.Summarises(x.Reduce) {
 				subjects = append(subjects, alsoLive(x.Set(), edge.Live)...)
 			}

@@ -44,7 +44,7 @@ func (l *Link) doubled(e plan.Live) string {
 	}
 	var planned []plan.Export
 	if g := l.id.Grant(); g != nil && g.Plan != nil {
-		planned = g.Plan.Exports
+		planned = plan.WithUnreduced(g.Plan.Exports)
 	}
 	exports := slices.Clone(planned)
 	for _, x := range l.exports {

@@ -58,7 +58,7 @@ func (c *codec) goesOnward(subj []byte) bool {
 	}
 	var planned []plan.Export
 	if g := l.id.Grant(); g != nil && g.Plan != nil {
-		planned = g.Plan.Exports
+		planned = plan.WithUnreduced(g.Plan.Exports)
 	}
 	var goes, stays bool
 	candidate := func(x *plan.Export) {

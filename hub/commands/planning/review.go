@@ -116,8 +116,8 @@ func (r *review) targetNotes(ctx context.Context) func(next, before *devices.Rig
 	known := map[change.Stream]string{}
 	bucketNotes := r.bucketNotes()
 	return func(next, before *devices.Rights) (notes []string) {
-		for _, x := range next.Exports {
-			if slices.ContainsFunc(before.Exports, func(y plan.Export) bool { return y.To == x.To }) {
+		for _, x := range plan.WithUnreduced(next.Exports) {
+			if before.Fills(x.To) {
 				continue
 			}
 			to := change.Stream{Account: cmp.Or(next.Account, accounts.Global), Name: x.To}

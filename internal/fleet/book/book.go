@@ -142,20 +142,19 @@ type Plan struct {
 
 // Follow takes the edge's present plan.
 func (b *Book) Follow(now time.Time, p *Plan) {
-	var here, except, elsewhere []string
+	var here, except []string
 	for i := range p.Exports {
-		if x := &p.Exports[i]; x.To == b.Stream {
+		if x := &p.Exports[i]; x.Fills(b.Stream) {
 			here, except = appendSources(here, x), append(except, x.Except...)
-		} else {
-			elsewhere = appendSources(elsewhere, x)
 		}
 	}
+	moved := func(source string) bool { return b.otherTargets(p, source) > b.otherTargets(&b.plan, source) }
 	next := b.Intent
 	switch {
 	case len(here) > 0:
 		next = planned
 	case b.Intent != planned:
-	case p.Doubted, slices.ContainsFunc(b.Takes, func(s string) bool { return slices.Contains(elsewhere, s) }):
+	case p.Doubted, slices.ContainsFunc(b.Takes, moved):
 		next = dropped
 	default:
 		next = removed
@@ -179,6 +178,16 @@ func (b *Book) Follow(now time.Time, p *Plan) {
 	case n > 0 && b.Lines[n-1].End != unexported: // a successor is expected to go on
 		b.Admit(p.Device, p.Joined)
 	}
+}
+
+// otherTargets counts the streams beside the book's to which a plan sends a source. With raw_to a source has two targets.
+func (b *Book) otherTargets(p *Plan, source string) (n int) {
+	for _, x := range plan.WithUnreduced(p.Exports) {
+		if x.To != b.Stream && slices.Contains(appendSources(nil, &x), source) {
+			n++
+		}
+	}
+	return n
 }
 
 // streamSource precedes the name of a stream in [Book.Takes].

@@ -126,7 +126,7 @@ func (b *Book) declined(s *plan.Status) bool {
 }
 
 func (b *Book) concerns(r plan.Refusal) bool {
-	return slices.ContainsFunc(b.plan.Exports, func(x plan.Export) bool { return x.To == b.Stream && r.Entry == "export "+x.String() })
+	return slices.ContainsFunc(b.plan.Exports, func(x plan.Export) bool { return x.Fills(b.Stream) && r.Entry == "export "+x.String() })
 }
 
 // countMisses handles the changes of an audit. ahead is how far the edge's clock is fast.

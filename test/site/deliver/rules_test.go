@@ -357,3 +357,14 @@ func TestSparkplugHostHearsAnOutage(t *testing.T) {
 		w.well()
 	})
 }
+
+func TestRawToReachesSubscribersBesideSummaries(t *testing.T) {
+	eachHub(t, func(w *world) {
+		p := recipe()
+		x := &p.Exports[0]
+		x.To, x.Reduce, x.RawTo = "SUMS", "every=1h", "DATA"
+		w.join(p)
+		w.up.subscribe("scada").expect(w.up.send(3))
+		w.well()
+	})
+}
