@@ -50,7 +50,7 @@ func (r *Reducer) hold(o *observation, w *window, start int64) {
 		if o.delay > 0 { // it goes back as far as the time is not counted yet
 			wanted := now - millis(o.delay)
 			since = max(wanted, min(h.from, now))
-			w.addDoubt(i, &doubt{unreported: seconds((since - wanted) * millisecond)})
+			w.addDoubt(i, &doubt{unreported: r.doubtfulTime(f, (since-wanted)*millisecond)})
 		}
 		h.advance(since)
 		h.value, h.until = decimal.Number{}, since

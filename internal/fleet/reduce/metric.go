@@ -91,7 +91,7 @@ func (r *Reducer) reduceMetric(rep *report, t *tag, metric *sparkplug.Tag, out *
 		}
 		r.summarise(&rep.Reading, &o, out)
 		if changedUnseen && r.rule.Hold > 0 && o.hasNumber() { // a wrong value, or none, has held meanwhile
-			r.doubtTag(&rep.Reading, &o, seconds(max(rep.entry.birth.silence, rep.sent-o.measured)))
+			r.doubtTag(&rep.Reading, &o, r.doubtfulTime(o.fields[0], max(rep.entry.birth.silence, rep.sent-o.measured)))
 		}
 	}
 }
@@ -202,7 +202,7 @@ func (r *Reducer) summariseOld(m *Reading, l *timeline, o *observation, s standi
 		}
 	}
 	if r.rule.Hold > 0 && covered { // run time counts by arrival, and cannot go back
-		amount = amount.Max(seconds(l.distance(at) * millisecond))
+		amount = amount.Max(r.doubtfulTime(o.fields[0], l.distance(at)*millisecond))
 	}
 	r.doubtTag(m, o, amount)
 }
@@ -214,7 +214,12 @@ func (r *Reducer) doubtTag(m *Reading, o *observation, amount decimal.Sum) {
 	}
 }
 
-// seconds returns the whole seconds in a duration.
-func seconds(nanos int64) decimal.Sum {
+// doubtfulTime returns what a time with an unsure value adds to a tag's doubt: its whole seconds. Beside a sum or an
+// increase the doubt has the tag's own unit, so the time counts only for a state of 0 or 1, whose total is run time.
+func (r *Reducer) doubtfulTime(f field, nanos int64) decimal.Sum {
+	isState := f.number == decimal.Number{} || f.number == decimal.Whole(1)
+	if r.rule.Stats&(rule.Sum|rule.Increase) != 0 && !isState {
+		return decimal.Sum{}
+	}
 	return decimal.Whole(uint64(max(nanos, 0) / int64(time.Second))).Sum()
 }

@@ -164,6 +164,14 @@ var spScripts = []struct {
 		{"NDATA.n", spData(1, 1, spAt(2)) + spData(1, 1, spAt(3)) + spData(1, 1, spAt(4)) + spData(1, 1, spAt(5)) + spData(1, 1, spAt(6)), ""},
 		{"NDATA.n", spData(1, 5, spAt(1), spHistorical), ""},
 	}},
+	{name: "a counter's doubt has no seconds", rule: "every=1h hold=2m stats=increase", summary: `{"count":2,"increase":2,"starts":1,"seconds"`, steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 1000, spAt(0)), ""},
+		{"NBIRTH.n", spBorn("a", 1, 1002, spAt(1)), ""},
+	}},
+	{name: "a state's doubt has seconds", rule: "every=1h hold=2m stats=increase", summary: `{"count":2,"increase":1,"doubtful":60,`, steps: []spStep{
+		{"NBIRTH.n", spBorn("a", 1, 0, spAt(0)), ""},
+		{"NBIRTH.n", spBorn("a", 1, 1, spAt(1)), ""},
+	}},
 	{name: "polls with an old time", rule: "every=1h stats=max", summary: `{"count":2,"max":1}`, steps: []spStep{
 		{"NBIRTH.n", spSent(0) + spBorn("a", 1, 1, spAt(-9)), ""},
 		{"NDATA.n", spSent(1) + spData(1, 1, spAt(-9)), ""},
