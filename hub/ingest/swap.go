@@ -5,11 +5,12 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/reduce/sparkplug"
 	"petiole/internal/jetstream/command"
 	"petiole/sync/auth"
 )
 
-// swapHeader says which of an edge's computers has sent a retained message. It is zero outside a swap.
+// swapHeader says which of an edge's computers has sent a retained message, or one of Sparkplug. It is zero outside a swap.
 type swapHeader struct{ key, value string }
 
 // swapHeaderOf returns the header for a device with the grant g, which may be nil.
@@ -24,8 +25,13 @@ func swapHeaderOf(g *auth.Grant) swapHeader {
 	return h
 }
 
+// appliesTo reports whether a message gets the header. Of the new computer's Sparkplug messages, only a node's birth does.
 func (h swapHeader) appliesTo(m *command.IngestMsg) bool {
-	return h.key != "" && broker.AsksToRetain(m.Header)
+	if h.key == "" {
+		return false
+	}
+	birth := sparkplug.NodeBirth(m.Subject)
+	return broker.AsksToRetain(m.Header) || birth == m.Subject || birth != "" && h.key == command.HeaderOldComputer
 }
 
 // swapLineLen returns the length of the last of some lines if that is a valid swapHeader, or 0.

@@ -2,7 +2,7 @@ package command
 
 import "time"
 
-// Headers that tell an edge's two computers apart during a swap. The hub adds one of them to each retained MQTT
+// Headers that tell an edge's two computers apart during a swap. The hub adds one of them to a retained or Sparkplug
 // message before it proposes that. Both have the time of the new computer's join, as in RFC 3339.
 const (
 	HeaderOldComputer = "Petiole-Old-Computer"

@@ -48,7 +48,7 @@ type term struct {
 	unfinished  *batch
 	restoration restoration         // at an edge
 	filling     filling             // at a hub
-	takeovers   map[string]takeover // caches [deliverer.takenOver] by stored subject
+	takeovers   map[string]takeover // caches [deliverer.takenOver] by [decidingSubject]
 }
 
 // tally is a deliverer's part of its consumer's metadata. So it follows the stream to other leaders and into backups.

@@ -88,7 +88,7 @@ func (l latestValues) add(m storage.Message) bool {
 	if !broker.AsksToRetain(m.Header) {
 		return true
 	}
-	if s, replaced := swapOf(m.Header); !replaced || !s.fromSuccessor(l[m.Subject].Header) {
+	if s, replaced := swapOf(m.Header); !replaced || !s.fromSuccessor(m.Subject, l[m.Subject].Header) {
 		l[strings.Clone(m.Subject)] = storage.Message{Seq: m.Seq, Header: bytes.Clone(m.Header)}
 	}
 	return true

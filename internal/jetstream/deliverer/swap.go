@@ -1,12 +1,14 @@
 package deliverer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/reduce/sparkplug"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/protocol/wire"
@@ -14,6 +16,7 @@ import (
 )
 
 // This file withholds a replaced computer's retained messages on the topics that its successor has set or cleared.
+// It does the same with the Sparkplug messages of a node that has been born at the successor.
 // All evidence is in stored headers, so each leader and each import comes to the same result.
 
 // RetainedReader reads the retained MQTT messages, whichever node leads them.
@@ -54,14 +57,18 @@ func swapOf(header []byte) (s swap, replaced bool) {
 	return s, true
 }
 
-// whileInService reports whether a header is that of a retained message from the computer that then served the edge.
-func (s swap) whileInService(header []byte) bool {
-	return broker.AsksToRetain(header) && headerText(header, command.HeaderEdge) == s.edge && headerText(header, command.HeaderOldComputer) == ""
+// decidingSubject returns the subject whose messages say which computer a subject belongs to.
+func decidingSubject(subj string) string { return cmp.Or(sparkplug.NodeBirth(subj), subj) }
+
+// whileInService reports whether a message is a retained one or a node's birth, from the computer that then served the edge.
+func (s swap) whileInService(subj string, header []byte) bool {
+	decides := broker.AsksToRetain(header) || sparkplug.NodeBirth(subj) == subj
+	return decides && headerText(header, command.HeaderEdge) == s.edge && headerText(header, command.HeaderOldComputer) == ""
 }
 
-// fromSuccessor reports whether a header is that of a retained message from the new computer.
-func (s swap) fromSuccessor(header []byte) bool {
-	if !s.whileInService(header) {
+// fromSuccessor reports whether such a message is from the new computer.
+func (s swap) fromSuccessor(subj string, header []byte) bool {
+	if !s.whileInService(subj, header) {
 		return false
 	}
 	if joined := headerText(header, command.HeaderNewComputer); joined != "" {
@@ -89,8 +96,12 @@ func (d *deliverer) withholdSuperseded(b *batch) (err error) {
 	}
 	for i := range b.items {
 		it := &b.items[i]
-		known, cached := t.takeovers[it.Subject]
 		s, replaced := swapOf(it.Header)
+		key := it.Subject
+		if replaced {
+			key = decidingSubject(key)
+		}
+		known, cached := t.takeovers[key]
 		switch {
 		case replaced && known.swap != s:
 			known.swap = s
@@ -98,9 +109,9 @@ func (d *deliverer) withholdSuperseded(b *batch) (err error) {
 				t.takeovers = nil // the batch comes again
 				return err
 			}
-			t.takeovers[it.Subject] = known
-		case cached && !known.done && known.fromSuccessor(it.Header):
-			t.takeovers[it.Subject] = takeover{known.swap, true}
+			t.takeovers[key] = known
+		case cached && !known.done && known.fromSuccessor(key, it.Header):
+			t.takeovers[key] = takeover{known.swap, true}
 		}
 		it.done = it.done || replaced && known.done
 	}
@@ -110,13 +121,14 @@ func (d *deliverer) withholdSuperseded(b *batch) (err error) {
 // takenOver reports whether the new computer has set an item's topic before. The retained messages know a value
 // that the stream has removed. The stream knows one that is cleared, expired, overwritten or not delivered yet.
 func (d *deliverer) takenOver(s swap, it *item) (found bool, _ error) {
-	if header, _, err := d.retainedHeader(it.subject); err != nil || s.fromSuccessor(header) {
+	if header, _, err := d.retainedHeader(it.subject); err != nil || s.fromSuccessor(it.Subject, header) {
 		return err == nil, err
 	}
+	subj := decidingSubject(it.Subject)
 	err := d.stream.View(func(store storage.Store, _ sync.Locker) (err error) {
 		for m := *it.Message; m.Seq > 1; {
-			if m, err = store.LoadLast(it.Subject, m.Seq-1); err != nil || s.whileInService(m.Header) {
-				found = err == nil && s.fromSuccessor(m.Header)
+			if m, err = store.LoadLast(subj, m.Seq-1); err != nil || s.whileInService(subj, m.Header) {
+				found = err == nil && s.fromSuccessor(subj, m.Header)
 				break
 			}
 		}

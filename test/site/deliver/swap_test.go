@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/test/site"
 )
@@ -71,6 +72,32 @@ func TestOldComputerYieldsRetainedTopics(t *testing.T) {
 			w.T.Errorf("the hub has stored %d messages, want 18", st.State().Last)
 		}
 		w.well()
+	})
+}
+
+func TestOldComputerYieldsSparkplugNodes(t *testing.T) {
+	eachHub(t, func(w *world) {
+		w.reload(withMQTT+`deliver: [{ stream: SPARKPLUG, subjects: "spBv1//0.>" }]`, w.hubs...)
+		w.join(plan.Plan{Exports: []plan.Export{{Subjects: []string{"spBv1//0.>"}, To: "SPARKPLUG"}}})
+		publish := func(m *site.Machine, pairs string) {
+			c := w.dial(m, mqtttest.Connect{})
+			for pair := range strings.FieldsSeq(pairs) {
+				name, value, _ := strings.Cut(pair, "=")
+				c.Publish(mqtttest.Message{Topic: "spBv1.0/york/" + name, Payload: value, QoS: 1})
+			}
+			c.Disconnect()
+			time.Sleep(5 * time.Second)
+		}
+		next, host := w.Edge(withMQTT, "spare"), w.listen(w.hub, "spBv1//0.>")
+		publish(w.edge, "NBIRTH/moved=1 NBIRTH/stays=2")
+		w.swap(next)
+		publish(w.edge, "NDATA/moved=3")
+		publish(next, "NBIRTH/moved=4 NBIRTH/new=5 NDATA/moved=6")
+		publish(w.edge, "NBIRTH/moved=7 DDATA/moved/press=8 NDEATH/moved=9 NDEATH/new=10 NDATA/stays=11")
+		w.equal("the host", heard(host), []int{1, 2, 3, 4, 5, 6, 11})
+		if st, _ := w.leader("SPARKPLUG").Node().Engine.Stream("SPARKPLUG"); st.State().Last != 11 {
+			w.T.Errorf("the hub has stored %d messages, want 11", st.State().Last)
+		}
 	})
 }
 

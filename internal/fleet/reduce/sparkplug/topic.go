@@ -40,6 +40,17 @@ func ParseSubject(subject string) (Source, Kind) {
 	return Source{}, ""
 }
 
+// NodeBirth returns the subject of the node's births, for that of a birth, of data or of a death. Otherwise it returns "".
+func NodeBirth(subject string) string {
+	if !strings.HasPrefix(subject, Namespace) { // spares most subjects the allocation
+		return ""
+	}
+	if s, kind := ParseSubject(subject); kind != "" {
+		return s.WithDevice("").BirthSubject()
+	}
+	return ""
+}
+
 // WithDevice returns a device of the same node, or the node for "".
 func (s Source) WithDevice(device string) Source { return Source{s.Group, s.Node, device} }
 
