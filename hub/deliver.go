@@ -57,7 +57,9 @@ func (d *deliveries) apply() {
 		}
 		specs = append(specs, spec)
 	}
-	n.Deliverers.Apply(specs)
+	if n.Deliverers.Apply(specs); n.Ready() != 0 && len(n.Config().Deliver) > 0 {
+		n.Deliverers.AwaitFill()
+	}
 	if len(specs) > 0 && d.cancel == nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		d.cancel = cancel

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,8 @@ type deliverer struct {
 	spec atomic.Pointer[Spec]
 	stop context.CancelFunc
 	wake lifecycle.Signal
+	// begun is closed when the deliverer first has no retained values to fill at once, or ends.
+	begun chan struct{}
 
 	failing, paused, differs obstacle
 
@@ -75,11 +78,16 @@ func (d *deliverer) run(ctx context.Context) {
 	d.pub = d.acc.NewPublisher()
 	defer e.WatchStreams(d.wake.Wake)()
 	defer d.follow(nil)
+	begin := sync.OnceFunc(func() { close(d.begun) })
+	defer begin()
 	var pause retry.Backoff
 	for ctx.Err() == nil {
 		st, _ := e.StreamOf(d.id.Account, d.id.Name)
 		d.follow(st)
 		more, err := d.step(ctx, d.spec.Load())
+		if !more || !d.term.tally.Restore {
+			begin()
+		}
 		if err != nil {
 			d.failing.set(err.Error())
 			retry.Sleep(ctx, pause.Next(minRetry, maxRetry))

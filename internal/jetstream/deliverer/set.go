@@ -118,9 +118,25 @@ func (s *Set) Apply(specs []Spec) {
 	}
 }
 
+// maxFillWait bounds [Set.AwaitFill].
+const maxFillWait = time.Second
+
+// AwaitFill gives new deliverers a moment to fill the earlier retained values. So unless their streams are large, a
+// client that subscribes right after a reload gets those.
+func (s *Set) AwaitFill() {
+	timeout := time.After(maxFillWait)
+	for _, d := range s.list() {
+		select {
+		case <-d.begun:
+		case <-timeout:
+			return
+		}
+	}
+}
+
 func (s *Set) startLocked(spec *Spec) *deliverer {
 	ctx, stop := context.WithCancel(context.Background())
-	d := &deliverer{set: s, id: spec.Stream, stop: stop, wake: lifecycle.NewSignal()}
+	d := &deliverer{set: s, id: spec.Stream, stop: stop, wake: lifecycle.NewSignal(), begun: make(chan struct{})}
 	d.spec.Store(spec)
 	previous, ended := s.ended[d.id], make(chan struct{})
 	s.ended[d.id] = ended

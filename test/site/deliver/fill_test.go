@@ -57,6 +57,18 @@ func TestFirstDeliverFillsMissingRetainedValues(t *testing.T) {
 	})
 }
 
+func TestSmallFillEndsWithTheReload(t *testing.T) {
+	run(t, 1, 1, func(w *world) {
+		w.exportStates()
+		w.retain(w.edge, "state/", "a=1 b=2")
+		w.reload(withStates, w.hub)
+		if st, _ := w.hub.Node().Engine.Stream(api.MQTTRetained); st == nil || st.State().Msgs != 2 {
+			w.T.Error("the reload has returned before the values were retained")
+		}
+		w.retains(w.hub, states, "a=1 b=2")
+	})
+}
+
 func TestFillAwaitsCorrectSubjectsAndMQTT(t *testing.T) {
 	for name, first := range map[string]string{
 		"typo":    strings.Replace(withStates, "*.state.>", "state.>", 1),
