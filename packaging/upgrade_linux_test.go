@@ -104,7 +104,8 @@ func TestUpgrades(t *testing.T) {
 
 // checkOwnersRule puts a script in the place of a confirmed release, as the service could.
 func (s *shop) checkOwnersRule() {
-	const script = "#!/bin/sh\necho \"script: $(id -un) $(id -Gn) [$BACKUP_PASSWORD] [$(cat)]${PETIOLE_TERMINAL:+ terminal: $PETIOLE_TERMINAL}\"\nls -l /proc/$$/fd | grep /backups\nexit 7\n"
+	// The shell closes its end of the pipe while ls lists it, which makes ls complain now and then.
+	const script = "#!/bin/sh\necho \"script: $(id -un) $(id -Gn) [$BACKUP_PASSWORD] [$(cat)]${PETIOLE_TERMINAL:+ terminal: $PETIOLE_TERMINAL}\"\nls -l /proc/$$/fd 2>/dev/null | grep /backups\nexit 7\n"
 	hash := fmt.Sprintf("%x", sha256.Sum256([]byte(script)))
 	state := fmt.Sprintf(`{"confirmed":{"version":"2000.0.0","program":{"platform":"linux-amd64","size":1,"hash":%q,"unpacked_size":%d,"unpacked_hash":%[1]q}}}`, hash, len(script))
 	plant := func() {
