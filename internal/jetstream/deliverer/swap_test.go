@@ -16,7 +16,7 @@ func TestFromSuccessor(t *testing.T) {
 		"Edge: plant,Time: 2026-05-15T12:00:00Z,Old-Computer: 2026-05-10T12:00:00Z": false,
 	} {
 		header := "NATS/1.0\r\nNmqtt-Retain: 1\r\nPetiole-" + strings.ReplaceAll(lines, ",", "\r\nPetiole-") + "\r\n\r\n"
-		if got := s.fromSuccessor([]byte(header)); got != want {
+		if got := s.fromSuccessor("plant.state", []byte(header)); got != want {
 			t.Errorf("%s: got %v, want %v", lines, got, want)
 		}
 	}
