@@ -48,6 +48,7 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	state, err := c.openSession(&mqttsession.Connect{
 		ClientID: c.id, Owner: owner(c.client.Info()), Former: c.formerOwner(), Adopts: c.adopts(), Clean: fields.CleanStart,
 		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will, Address: c.address(),
+		StoreWill: will != nil && isNodeDeath([]byte(will.Subject)), // nothing else ends the node's values
 	})
 	if err != nil {
 		c.refuse(err)

@@ -73,6 +73,8 @@ type Connect struct {
 	Expiry uint32 // seconds for which the session outlives the connection, or Never
 	Window uint16 // the most messages that may be in flight to the client
 	Will   *Will
+	// StoreWill makes the will outlast a crash from the start, also without a persistent session.
+	StoreWill bool
 	// Again registers an open connection with a new leader. It takes over nothing and publishes no
 	// will. Only a connection whose session is not persistent may do this.
 	Again bool

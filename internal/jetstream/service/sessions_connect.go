@@ -13,7 +13,7 @@ import (
 )
 
 // storeWillAfter is the age at which the will of a connection without a persistent session is
-// stored. Shorter connections write nothing.
+// stored. Shorter connections write nothing, unless they set [mqttsession.Connect.StoreWill].
 const storeWillAfter = 5 * time.Minute
 
 // claim waits until no other goroutine starts or ends a connection or session of a client ID. Such
@@ -116,7 +116,7 @@ func (q *Sessions) Connect(ctx context.Context, req *mqttsession.Connect, client
 	if err != nil {
 		return nil, nil, err
 	}
-	state, err := q.register(c)
+	state, err := q.register(c, req.StoreWill)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -234,7 +234,7 @@ func (q *Sessions) closeSession(c *command.SessionClose) error {
 }
 
 // register makes c the connection of its client ID.
-func (q *Sessions) register(c *sessionConn) (*mqttsession.State, error) {
+func (q *Sessions) register(c *sessionConn, storeWill bool) (*mqttsession.State, error) {
 	q.r.Lock()
 	defer q.r.Unlock()
 	s := q.m.Get(c.id)
@@ -244,7 +244,11 @@ func (q *Sessions) register(c *sessionConn) (*mqttsession.State, error) {
 	q.conns[c.id] = c
 	if !c.persistent {
 		if c.will != nil {
-			c.timer = time.AfterFunc(storeWillAfter, c.storeWill)
+			wait := storeWillAfter
+			if storeWill {
+				wait = 0
+			}
+			c.timer = time.AfterFunc(wait, c.storeWill)
 		}
 		return &mqttsession.State{}, nil
 	}

@@ -101,3 +101,19 @@ func TestRestoredRuleWaitsForNewBirths(t *testing.T) {
 		})
 	}
 }
+
+func TestNodeThatNeverReturnsAfterACrashDies(t *testing.T) {
+	sample := sparkplugSample(t)
+	run(t, `{subjects: "spBv1//0.>", to: OUT, reduce: "changes read=sparkplug"}`, func(p *plant) {
+		node := mqtttest.Dial(p.T, must(p.edge.Dial(1883)), packet.V311, mqtttest.Connect{ClientID: "line1", Will: &sample[3]})
+		node.Publish(sample[0])
+		node.Ping()
+		time.Sleep(time.Second)
+		p.edge.PowerCut()
+		p.start()
+		time.Sleep(2 * time.Minute)
+		if got := p.stored(); len(got) != 2 || !bytes.Contains(got[1].Data, []byte(`"Batch","value":null`)) {
+			p.T.Fatalf("the hub has %d results, and no death", len(got))
+		}
+	})
+}
