@@ -6,7 +6,6 @@ import (
 	"petiole/hub/commands/explain"
 	"petiole/hub/commands/overview"
 	"petiole/hub/commands/planning"
-	"petiole/hub/commands/reconcile"
 	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/edgepool"
@@ -84,7 +83,6 @@ type edgeScope interface {
 	overview.Scope
 	explain.Scope
 	impact.Scope
-	reconcile.Scope
 	MostUsed(edges.Hardware) fleet.Use
 	Close()
 }

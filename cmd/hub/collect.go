@@ -18,8 +18,8 @@ func collectCommand(f *cli.Flags) *cobra.Command {
 		Use:   "collect NAME",
 		Short: "Let a replaced or revoked computer deliver its messages for seven days",
 		Long: `Let an edge's old computer export and import for seven days. Run it after "hub edges
-replace", before or after the new computer joins, or after "hub edges revoke". NAME may
-be the old computer's device key. Never collect a computer that may be stolen.
+revoke", or after a "hub edges replace" without --collect. NAME may be the old computer's
+device key. Never collect a computer that may be stolen.
 
 The old computer gets no live subjects, manage, upgrades or exports of buckets. "hub edges"
 lists it as "NAME (old)". Switch it off once nothing waits there. --end and "hub edges

@@ -23,9 +23,9 @@ func historyCommand(f *cli.Flags) *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "history [NAME]",
-		Short: "Show who has invited, changed, revoked or upgraded edges",
-		Long: `Show who has invited, changed, replaced, revoked, forgotten or upgraded edges, oldest first.
-With NAME, show what each command has changed for that edge.`,
+		Short: "Show who has invited, changed, revoked or upgraded edges, or signed for them",
+		Long: `Show who has invited, changed, replaced, revoked, forgotten or upgraded edges, or closed
+their periods, oldest first. With NAME, show what each command has changed for that edge.`,
 		Args: optionalArg(&req.Edge, "edge"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var h devices.History

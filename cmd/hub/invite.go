@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub/change"
+	"petiole/hub/commands"
 	"petiole/hub/commands/planning"
 	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
@@ -85,22 +86,34 @@ func replaceCommand(f *cli.Flags) *cobra.Command {
 command with which it joins. The current edge keeps its access until then. Its messages
 stay at the hub, and the new edge's messages are added to them.
 
+  hub edges replace store-42 --collect                 the old computer still works
+  hub edges replace store-42 --close 'did not boot'    it has not run since it was shut down
+
 A flag such as --export or --up replaces all entries of its kind. An entry keeps its prefix
 and the options that you do not give. The current hardware may also use the invitation.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			i.Name = args[0]
+			if err := checkClose(cmd, i.Close); err != nil {
+				return err
+			}
+			if i.Collect && i.Close != "" {
+				return usage("--collect is for a computer that works, and --close for a dead one: leave out one of them")
+			}
 			return i.send(cmd, f)
 		},
 	}
 	i.define(c)
-	cli.ShowOnlyFlags(c, "url", "expires", "json")
+	c.Flags().BoolVar(&i.Collect, "collect", false, "let the old computer deliver after the join, until it stops with nothing left, for at most seven days")
+	c.Flags().StringVar(&i.Close, "close", "", "sign with this `reason` that the old computer has taken no messages since it left")
+	cli.ShowOnlyFlags(c, "collect", "close", "url", "expires", "json")
 	return c
 }
 
 // revokeCommand returns `hub edges revoke`.
 func revokeCommand(f *cli.Flags) *cobra.Command {
-	return &cobra.Command{
+	var reason string
+	c := &cobra.Command{
 		Use:   "revoke NAME",
 		Short: "Revoke an invited edge's access to the hub",
 		Long: `Revoke an invited edge's access to the hub, or withdraw its invitation if it has not
@@ -110,13 +123,28 @@ fails for a day, or until "hub edges forget NAME".`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var done upkeep.Revocation
-			if err := f.Do(cmd, upkeep.RevokeCommand, args[0], &done); err != nil {
-				return err
+			err := checkClose(cmd, reason)
+			if err == nil && reason == "" {
+				err = f.Do(cmd, upkeep.RevokeCommand, args[0], &done)
+			} else if err == nil {
+				err = f.Do(cmd, upkeep.RevokeSignedCommand, upkeep.SignedRevocation{Name: args[0], Reason: reason}, &done)
 			}
-			writeRevocation(cmd.OutOrStdout(), done, args[0])
-			return nil
+			if err == nil {
+				writeRevocation(cmd.OutOrStdout(), done, args[0])
+			}
+			return err
 		},
 	}
+	c.Flags().StringVar(&reason, "close", "", "sign with this `reason` that the computer has taken no messages since it left, as when a shop closes for good")
+	return c
+}
+
+// checkClose checks the reason of --close, if that is given.
+func checkClose(cmd *cobra.Command, reason string) error {
+	if !cmd.Flags().Changed("close") {
+		return nil
+	}
+	return commands.CheckReason(reason)
 }
 
 func oneName(cmd *cobra.Command, args []string) error {
@@ -218,6 +246,9 @@ func writeRevocation(out io.Writer, r upkeep.Revocation, name string) {
 		fmt.Fprintf(out, "%q was revoked before\n", name)
 	case r.Edge || !r.Invitation:
 		fmt.Fprintf(out, "revoked %q: the hub closes its link and refuses the device; the messages at the hub stay\n", name)
+	}
+	if r.Closed {
+		fmt.Fprintln(out, "its time since it left is closed, unless its computer dials again")
 	}
 	if r.Unsent > 0 {
 		fmt.Fprintf(out, "%d of its messages have not reached the hub, or await their summary. If the machine is still yours, run `hub edges collect %s`, and leave it on until they have arrived\n", r.Unsent, escape.ShellWord(name))

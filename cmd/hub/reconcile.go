@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub/commands"
 	"petiole/hub/commands/reconcile"
 	"petiole/internal/app"
 	"petiole/internal/cli"
@@ -143,7 +144,7 @@ func (o *reconcileFlags) check(cmd *cobra.Command) error {
 	case given("by") && o.by != "day":
 		return usage("--by %q: the only unit is day", o.by)
 	case given("close"):
-		return reconcile.CheckReason(o.reason)
+		return commands.CheckReason(o.reason)
 	case o.wait < 0:
 		return usage("--wait is negative: write it like 30s or 2h")
 	}

@@ -17,6 +17,8 @@ const collectFor = 7 * 24 * time.Hour
 type Collection struct {
 	Key   string    `json:"edge_id"`
 	Until time.Time `json:"until"`
+	// UntilFarewell ends it earlier, when the device stops with nothing left.
+	UntilFarewell bool `json:"until_farewell,omitempty"`
 }
 
 // holds reports whether the device with that key is the edge's present one, and is not revoked.
@@ -36,7 +38,7 @@ func (d *Device) collectionAfter(key string, now time.Time) Collection {
 	case c.Key == key || !now.Before(c.Until):
 		return Collection{}
 	case d.holds(c.Key):
-		return Collection{c.Key, now.Add(collectFor)}
+		return Collection{Key: c.Key, Until: now.Add(collectFor)}
 	default:
 		return c
 	}
@@ -88,7 +90,7 @@ func (r *Registry) Collect(req CollectRequest, by admin.Caller) (done Collected,
 		}
 		event := Event{By: by, Command: "collect"}
 		if req.End {
-			done = Collected{Name: d.Name, Collection: Collection{d.Collection.Key, now}, Ended: true}
+			done = Collected{Name: d.Name, Collection: Collection{Key: d.Collection.Key, Until: now}, Ended: true}
 			if !d.endCollection(&event, now) {
 				return nil, fmt.Errorf("no computer of %q is being collected: `hub edges history` shows when that has ended", d.Name)
 			}
@@ -116,7 +118,7 @@ func (d *Device) endCollection(event *Event, now time.Time) bool {
 
 // newCollection returns the collection of the device that edge stands for, as d's name or as a key.
 func (s *state) newCollection(d *Device, edge string, now time.Time) (Collection, error) {
-	c := Collection{edge, now.Add(collectFor)}
+	c := Collection{Key: edge, Until: now.Add(collectFor)}
 	if edge == d.Name {
 		c.Key = s.oldDevice(d, now)
 	}
@@ -125,12 +127,16 @@ func (s *state) newCollection(d *Device, edge string, now time.Time) (Collection
 		return c, fmt.Errorf("%q has no old computer that dials, or that was replaced in the last seven days: for a swap, run `hub edges replace` first; "+
 			"otherwise start the old computer, or give its device key in place of the name", d.Name)
 	case d.Collecting(now) && d.Collection.Key != c.Key:
-		return c, fmt.Errorf("another computer of %q is being collected until %s: end that first with --end", d.Name, day(d.Collection.Until))
+		return c, d.collectionTaken()
 	}
 	if swap := s.invitedUntil(d.Name); d.holds(c.Key) && swap.After(c.Until) {
 		c.Until = swap
 	}
 	return c, nil
+}
+
+func (d *Device) collectionTaken() error {
+	return fmt.Errorf("another computer of %q is being collected until %s: end that first with `hub edges collect --end`", d.Name, day(d.Collection.Until))
 }
 
 // invitedUntil returns when the unused invitations for a name expire, or zero.

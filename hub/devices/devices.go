@@ -137,6 +137,7 @@ type Request struct {
 	// edge use that token.
 	UniqueToken bool
 	Unlinked    bool         // as in [Invitation]
+	Retirement  Retirement   // likewise
 	By          admin.Caller // for the history
 	Review      Review       // the same for all requests of a call
 }
@@ -200,8 +201,12 @@ func (r *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]In
 func (r *Registry) Replace(req Request) (Invited, error) {
 	var made Invited
 	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
-		if _, ok := s.devices[req.Name]; !ok {
+		d, ok := s.devices[req.Name]
+		if !ok {
 			return nil, unknown(req.Name)
+		}
+		if err := r.checkRetirement(&d, req.Retirement, now); err != nil {
+			return nil, err
 		}
 		changes, list, err := r.newInvitations(s, now, "replace", req)
 		if err == nil {
@@ -214,6 +219,11 @@ func (r *Registry) Replace(req Request) (Invited, error) {
 
 // Revoke bans an edge, ends its collection, and withdraws the invitations for its name. It is idempotent.
 func (r *Registry) Revoke(name string, by admin.Caller) error {
+	return r.RevokeSigned(name, by, SignOff{})
+}
+
+// RevokeSigned is like Revoke, and keeps a sign-off unless that is zero.
+func (r *Registry) RevokeSigned(name string, by admin.Caller, signOff SignOff) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.withdraw(name, now)
 		event := Event{By: by, Command: "revoke"}
@@ -225,6 +235,13 @@ func (r *Registry) Revoke(name string, by admin.Caller) error {
 		if ok && d.Revoked.IsZero() {
 			event.add(name, "- device "+d.Key)
 			d.Revoked, changed = now, true
+		}
+		if how := (Retirement{SignOff: signOff}); ok && signOff.Key != "" {
+			if err := r.checkRetirement(&d, how, now); err != nil {
+				return nil, err
+			}
+			event.add(name, how.lines()...)
+			d.SignOff, changed = signOff, true
 		}
 		if changed {
 			changes = append(changes, entry(deviceKey+name, d))

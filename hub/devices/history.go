@@ -136,7 +136,7 @@ func (s *state) describe(r *Request, now time.Time) (lines []string) {
 			lines = append(lines, "- "+line)
 		}
 	}
-	return slices.Concat(lines, []string{"+ invitation until " + day(now.Add(r.Valid))}, plan.Changes(nil, granted))
+	return slices.Concat(lines, []string{"+ invitation until " + day(now.Add(r.Valid))}, plan.Changes(nil, granted), r.Retirement.lines())
 }
 
 // grants lists the account, the plan and the rights.

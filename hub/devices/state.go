@@ -31,6 +31,7 @@ type Device struct {
 	Renamed    bool       `json:"renamed,omitempty"` // its key had another name before it joined
 	Site       bool       `json:"site,omitempty"`    // it is a hub that has joined this one
 	Collection Collection `json:"collection,omitzero"`
+	SignOff    SignOff    `json:"sign_off,omitzero"` // the latest, for this device or a former one
 	// Away is set if the device was replaced, and has joined again.
 	Away auth.Absence `json:"away,omitzero"`
 }
@@ -47,7 +48,8 @@ type Invitation struct {
 	Made    time.Time `json:"made"`
 	Expires time.Time `json:"expires"`
 	// Unlinked says that the device to be replaced has never had a link, so it has delivered nothing.
-	Unlinked bool `json:"unlinked,omitempty"`
+	Unlinked   bool       `json:"unlinked,omitempty"`
+	Retirement Retirement `json:"retirement,omitzero"`
 
 	Used      time.Time `json:"used,omitzero"`
 	Key       string    `json:"edge_id,omitempty"`  // the public key of the device that has used the invitation
@@ -200,6 +202,7 @@ func (s *state) join(hash, key string, named, site bool, now time.Time) []Entry 
 	before := s.devices[i.Name]
 	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former, Named: named, Site: site, Collection: before.collectionAfter(key, now)}
 	d.Away = before.absenceOf(key, i.Unlinked, now)
+	d.retire(&before, i.Retirement)
 	if before.Key != "" && before.Key != key {
 		d.Former = append([]string{before.Key}, d.Former...)
 	}

@@ -283,7 +283,7 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 		event.By, review = req.By, req.Review
 		p.Updates = append(p.Updates, Updated{Target: *t, Before: former.Rights, Changed: true})
 		event.add(req.Name, s.describe(&req, now)...)
-		changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: req.Name, Rights: req.Rights, Made: now, Expires: i.Expires, Unlinked: req.Unlinked})...)
+		changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: req.Name, Rights: req.Rights, Made: now, Expires: i.Expires, Unlinked: req.Unlinked, Retirement: req.Retirement})...)
 	}
 	harms, err := s.review(review, p)
 	return slices.Concat(changes, harms, s.record(now, event)), made, err

@@ -35,6 +35,7 @@ type Registry interface {
 	Harms() []devices.Harm
 	Strays() (running []devices.Stray, forgotten []string)
 	Departures() map[string]time.Time
+	Dismiss(name, key string) error
 }
 
 // maxBooks bounds the books that reports can begin. Those of plans are bounded by the registry.
@@ -219,6 +220,7 @@ func (bs *books) update(now time.Time, listed []fleet.Edge) {
 	if bs.kept() {
 		bs.judge(now, listed)
 		bs.checkStreams(now)
+		bs.dismiss(now)
 		bs.ask(now, bs.markDue)
 	}
 }
@@ -232,7 +234,7 @@ func (bs *books) describe(edges []fleet.Edge) {
 		s := shop{idOf(e).account, e.Name}
 		for _, b := range bs.byShop[s] {
 			summary := b.Summary()
-			summary.SharedWith = bs.sharedWith(b)
+			summary.SharedWith, summary.MaySignOff = bs.sharedWith(b), b.MaySignOff(e.ID)
 			e.Books = append(e.Books, summary)
 			d := bs.roster.byShop[s]
 			successor := d != nil && d.Key == e.ID && len(d.Former) > 0
@@ -240,7 +242,18 @@ func (bs *books) describe(edges []fleet.Edge) {
 				dispelDoubt(e, b.Stream)
 			}
 		}
+		if bs.settledBelow(s, e) {
+			e.LostBelow.Heard = time.Time{}
+		}
 	}
+}
+
+// settledBelow reports whether the latest loss of a site's edges has had a gap, and no gap is open any more.
+func (bs *books) settledBelow(s shop, e *fleet.Edge) bool {
+	heard := e.LostBelow.Heard
+	open := func(c fleet.Completeness) bool { return c.OpenGaps > 0 }
+	settled := func(b *book.Book) bool { return !b.SettledBelow().Before(heard) }
+	return !heard.IsZero() && !slices.ContainsFunc(e.Books, open) && slices.ContainsFunc(bs.byShop[s], settled)
 }
 
 // sharedWith returns [fleet.Completeness.SharedWith].

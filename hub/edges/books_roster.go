@@ -127,11 +127,38 @@ func (bs *books) standing(now time.Time, b *book.Book, at id, listedAs string) b
 	case d == nil: // it is forgotten, or has another name now
 		return book.Standing{Out: now, Cause: book.Revoked, Excused: true}
 	case d.Key != at.device && d.Name == b.Edge:
-		return book.Standing{Out: d.Joined, Cause: book.Replaced, Invited: d.Invited, Collected: admits(d, at, now)}
+		return book.Standing{Out: d.Joined, Cause: book.Replaced, Invited: d.Invited, Collected: admits(d, at, now), SignOff: d.SignOff.SignatureFor(at.device)}
 	case shopOfDevice(d) != shopOf(b.Name): // its store has joined under another name or account
 		return book.Standing{Out: d.Joined, Cause: book.Revoked, Excused: true}
 	}
-	return book.Standing{Out: d.Revoked, Cause: book.Revoked, Collected: admits(d, at, now), Excused: listedAs == ""}
+	return book.Standing{Out: d.Revoked, Cause: book.Revoked, Collected: admits(d, at, now), Excused: listedAs == "", SignOff: d.SignOff.SignatureFor(at.device)}
+}
+
+// dismiss ends the collections that have got their farewell. The next scan repeats a failed attempt.
+func (bs *books) dismiss(now time.Time) {
+	var done []*devices.Device
+	bs.mu.Lock()
+	for s, d := range bs.roster.byShop {
+		if d.Collection.UntilFarewell && d.Collecting(now) && bs.hasFarewell(s, d.Collection.Key, d.Joined) {
+			done = append(done, d)
+		}
+	}
+	bs.mu.Unlock()
+	for _, d := range done {
+		_ = bs.o.Registry.Dismiss(d.Name, d.Collection.Key)
+	}
+}
+
+// hasFarewell reports whether a computer has stopped after a time, and no book of its shop expects more of it.
+func (bs *books) hasFarewell(s shop, device string, after time.Time) (stopped bool) {
+	for _, b := range bs.byShop[s] {
+		l := b.Line(device)
+		if l != nil && l.End == "" {
+			return false
+		}
+		stopped = stopped || l != nil && l.FarewellAfter(after)
+	}
+	return stopped
 }
 
 // refusedDials returns the latest dial of each refused computer that is not given up, by its name and key.

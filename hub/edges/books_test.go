@@ -18,6 +18,7 @@ type noInvitations struct{}
 func (noInvitations) List() []devices.Device              { return nil }
 func (noInvitations) Harms() []devices.Harm               { return nil }
 func (noInvitations) Strays() ([]devices.Stray, []string) { return nil, nil }
+func (noInvitations) Dismiss(string, string) error        { return nil }
 func (noInvitations) Departures() map[string]time.Time    { return nil }
 
 // startShops returns a hub without books, whose edges know marks.

@@ -65,6 +65,8 @@ type Completeness struct {
 	Alarm *health.Condition `json:"alarm,omitempty"`
 	// SharedWith is another name under which one of the edge's stores has run. The ledgers of both count its messages.
 	SharedWith string `json:"shared_with,omitempty"`
+	// MaySignOff says that this computer has left with nothing to deliver, or no longer exports to the stream.
+	MaySignOff bool `json:"may_sign_off,omitempty"`
 }
 
 // withGaps adds the alarms of gaps to the losses in the ledgers. A recent loss speaks for the gaps of its stream.

@@ -75,6 +75,11 @@ func (m *Machine) Replace(name string) (token string, _ error) {
 	return m.invite(&planning.InviteRequest{Name: name, Replace: true})
 }
 
+// Retire is like Replace, with --collect or with the reason of --close.
+func (m *Machine) Retire(name string, collect bool, reason string) (token string, _ error) {
+	return m.invite(&planning.InviteRequest{Name: name, Replace: true, Collect: collect, Close: reason})
+}
+
 func (m *Machine) invite(request *planning.InviteRequest) (token string, _ error) {
 	request.Valid = time.Hour
 	response := &planning.InviteResponse{}

@@ -24,6 +24,8 @@ type InviteRequest struct {
 	Count          int           `json:"count,omitempty"` // number of edges, named Name-1, Name-2 and so on; 0: one edge called Name
 	Names          []invite.Name `json:"names,omitempty"` // a list of names, used instead of Name
 	Replace        bool          `json:"replace,omitempty"`
+	Collect        bool          `json:"collect,omitempty"` // with Replace, as in [devices.Retirement]
+	Close          string        `json:"close,omitempty"`   // with Replace, the reason of a [devices.SignOff]
 	devices.Rights               // the edge's rights; if Replace is set, an empty field keeps the edge's current value
 	Expected       *plan.Expect  `json:"expected,omitempty"` // for the exports in Rights, or without any for the edge
 	Options        devices.Edit  `json:"options,omitzero"`   // the flags that were given, because Rights cannot tell false from absent
@@ -39,7 +41,11 @@ type InviteRequest struct {
 
 // Command returns the name of the admin command that takes i, and returns an [InviteResponse].
 func (i *InviteRequest) Command() string {
-	switch v := needs(&i.Options, i.Expected); {
+	v := needs(&i.Options, i.Expected)
+	if i.Collect || i.Close != "" {
+		v = max(v, plan.Version07)
+	}
+	switch {
 	case i.DryRun:
 		return versioned(inviteDryRunCommand, v)
 	case v > plan.Version04:
@@ -116,7 +122,7 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 	var made []devices.Invited
 	switch {
 	case i.Replace:
-		made, err = p.replace(i, out)
+		made, err = p.replace(ctx, i, out)
 	case len(i.Names) > 0:
 		made, err = p.inviteListed(ctx, i)
 	default:
@@ -249,7 +255,7 @@ func (p *Planner) inviteNew(ctx context.Context, i *InviteRequest) ([]devices.In
 
 // replace issues an invitation for a new device that takes the place of an existing edge. The new
 // device inherits all rights that the request does not specify.
-func (p *Planner) replace(i *InviteRequest, out *InviteResponse) ([]devices.Invited, error) {
+func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResponse) ([]devices.Invited, error) {
 	d, err := commands.Device(p.Registry, p.Link, i.Name)
 	if err != nil {
 		return nil, err
@@ -265,9 +271,14 @@ func (p *Planner) replace(i *InviteRequest, out *InviteResponse) ([]devices.Invi
 	if err := cmp.Or(p.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
 		return nil, err
 	}
+	if request.Retirement.Collect = i.Collect; i.Close != "" {
+		if request.Retirement.SignOff, err = commands.SignOff(ctx, p.Scope, &d, i.Close); err != nil {
+			return nil, err
+		}
+	}
 	old := p.reportOf(&d)
 	request.Unlinked = old.Seen.IsZero()
-	out.Warnings = append(out.Warnings, p.oldDeviceWarnings(&d, old)...)
+	out.Warnings = append(out.Warnings, slices.Concat(i.backlogWarnings(&d, old), p.oldDeviceWarnings(&d, old))...)
 	out.Warnings = append(out.Warnings, p.removedValueWarnings(&request)...)
 	made, err := p.Registry.Replace(request)
 	return []devices.Invited{made}, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/hub/change"
+	"petiole/hub/commands"
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
@@ -81,16 +82,26 @@ func (p *Planner) removedValueWarnings(r *devices.Request) (warnings []string) {
 	return warnings
 }
 
-// oldDeviceWarnings names what stays in the store of a replaced device: its messages, and what its owner has allowed.
-func (p *Planner) oldDeviceWarnings(d *devices.Device, old *fleet.Edge) (warnings []string) {
-	if old.Online {
-		warnings = append(warnings, fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, run `hub edges collect`", d.Name))
-	} else if !old.Seen.IsZero() && d.Revoked.IsZero() {
-		warnings = append(warnings, fmt.Sprintf("the old computer of %q was last heard at %s: what it has taken since is only on its disk, so keep that; `hub edges collect` lets it deliver",
-			d.Name, old.Seen.UTC().Format(time.DateTime+" MST")))
+// backlogWarnings says what becomes of the last messages of a replaced device, unless the command has settled that.
+func (i *InviteRequest) backlogWarnings(d *devices.Device, old *fleet.Edge) []string {
+	switch {
+	case i.Collect, i.Close != "", old.Seen.IsZero(), !old.Online && !d.Revoked.IsZero():
+		return nil
+	case old.Online:
+		return []string{fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, repeat the command with --collect", d.Name)}
 	}
+	warning := fmt.Sprintf("the old computer of %q was last heard at %s: what it has taken since is only on its disk, so keep that; `hub edges collect` lets it deliver",
+		d.Name, old.Seen.UTC().Format(time.DateTime+" MST"))
+	if len(old.Books) > 0 && commands.MaySignOff(old) {
+		warning += ". If it has not run since, repeat the command with --close REASON"
+	}
+	return []string{warning}
+}
+
+// oldDeviceWarnings names what else stays in the store of a replaced device, such as what its owner has allowed.
+func (p *Planner) oldDeviceWarnings(d *devices.Device, old *fleet.Edge) (warnings []string) {
 	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Summarises(x.Reduce) }) {
-		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: run `hub edges collect`, and leave it on until then", d.Name))
+		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: it needs --collect, and must stay on until then", d.Name))
 	}
 	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Hold(x.Reduce) > 0 }) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q counts no run time once the new one has joined: move its devices right after the join", d.Name))

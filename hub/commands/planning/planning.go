@@ -12,7 +12,6 @@ import (
 	"petiole/hub/edges"
 	"petiole/hub/impact"
 	"petiole/internal/config"
-	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 )
 
@@ -48,7 +47,7 @@ type Engine interface {
 
 // Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
 type Scope interface {
-	Report() fleet.Report
+	commands.Books
 	Sync(context.Context) error
 	URLs() []string
 }

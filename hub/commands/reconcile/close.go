@@ -7,10 +7,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
-	"unicode/utf8"
+	"time"
 
 	"petiole/hub/commands"
+	"petiole/hub/devices"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/ops/admin"
 )
@@ -47,16 +48,8 @@ type OpenGap struct {
 // ErrNoMatch says that a request selects no edge.
 var ErrNoMatch = errors.New("no export matches: `hub edges` lists the edges, and `hub reconcile` alone their streams and sinks")
 
-// CheckReason returns an error if a closure cannot have that reason.
-func CheckReason(reason string) error {
-	if strings.TrimSpace(reason) == "" || len(reason) > book.MaxReason || !utf8.ValidString(reason) || strings.ContainsRune(reason, 0) {
-		return commands.Usage("--close needs a reason of up to %d bytes in UTF-8, such as 'keyed in from the till roll'", book.MaxReason)
-	}
-	return nil
-}
-
 func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, error) {
-	if err := CheckReason(req.Reason); err != nil {
+	if err := commands.CheckReason(req.Reason); err != nil {
 		return nil, err
 	}
 	_ = s.Scope.ClosePeriods(nil) // the previous command may have caused a gap; an error recurs below
@@ -71,7 +64,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 		return nil, ErrNoMatch
 	}
 	c := closer{
-		signature: book.Signature{By: login(admin.CallerOf(ctx)), At: r.Time, Reason: req.Reason},
+		signature: commands.Sign(ctx, req.Reason, r.Time),
 		books:     map[book.Name][]book.Statement{}, gaps: map[book.Name][]book.Interval{}, elsewhere: map[string]bool{},
 		sinkGaps: s.sinkGaps(ctx, req.Request),
 	}
@@ -96,6 +89,10 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	s.Log.Info("periods closed", "edges", cmp.Or(req.Pattern, "*"), "gaps", c.Gaps, "waiting", c.Waiting, "unknown", c.Unknown, "by", c.signature.By, "reason", req.Reason)
 	if req.Interval = r.Interval; s.Sinks != nil {
 		s.Sinks(ctx, req.Request) // so that SQL shows the closures now
+	}
+	event := devices.Event{By: admin.CallerOf(ctx), Command: "close", Pattern: req.Pattern, Edges: slices.Sorted(maps.Keys(c.history)), ByEdge: c.history}
+	if err := s.History.Record(event); err != nil {
+		return nil, fmt.Errorf("the periods are closed, but the history may not say so: %w", err)
 	}
 	return &c.CloseResult, nil
 }
@@ -129,6 +126,7 @@ type closer struct {
 	sinkGaps  map[book.Name][]book.Period
 	closings  []book.Closing
 	elsewhere map[string]bool
+	history   map[string][]string // by edge
 }
 
 // add closes the listed periods of one edge and stream, as [CloseRequest] says.
@@ -138,40 +136,40 @@ func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, patte
 	unlisted := slices.DeleteFunc(slices.Concat(atHub, c.sinkGaps[name]), func(p book.Period) bool {
 		return p.State != book.Gap || p.Overlaps(r.Interval)
 	})
-	var closures []book.Closure
+	var accepted []book.Period
 	for _, p := range listed {
 		if p.State == book.Unknown && pattern != "" && !p.Until.IsZero() && p.Overlaps(r.Interval) {
-			closures = append(closures, book.Closure{Interval: p.Within(r.Interval), Unknown: true})
+			accepted = append(accepted, book.Period{Interval: p.Within(r.Interval), State: book.Unknown})
 		}
 		if p.State != book.Gap {
 			continue
 		}
-		closures = append(closures, book.Closure{Interval: p.Interval})
+		accepted = append(accepted, p)
 		for _, whole := range atHub { // a sink lists only the part that its rows lack
 			requested := whole.State == book.Gap && whole.Overlaps(r.Interval)
 			if requested && whole.Overlaps(p.Interval) && whole.Interval != p.Interval {
-				closures = append(closures, book.Closure{Interval: whole.Interval})
+				accepted = append(accepted, whole)
 			}
 		}
 	}
 	if past := (book.Interval{Until: r.Time}); pattern == name.Edge && r.Overlaps(past) && book.Awaited(statements, r.Within(past)) {
-		closures = append(closures, book.Closure{Interval: r.Within(past), Waiting: true})
+		accepted = append(accepted, book.Period{Interval: r.Within(past), State: book.Waiting})
 	}
 	switch {
-	case len(closures) == 0:
+	case len(accepted) == 0:
 	case len(statements) > 0 && statements[0].Cluster != "":
 		c.elsewhere[statements[0].Cluster] = true
 	case len(statements) > 0 || len(r.Silent) == 0:
-		for _, closure := range closures {
-			c.take(name, closure, unlisted)
+		for _, p := range accepted {
+			c.take(name, p, unlisted)
 		}
 	}
 }
 
-func (c *closer) take(name book.Name, closure book.Closure, unlisted []book.Period) {
-	closure.Signature = c.signature
+func (c *closer) take(name book.Name, p book.Period, unlisted []book.Period) {
+	closure := book.Closure{Interval: p.Interval, Signature: c.signature, Waiting: p.State == book.Waiting, Unknown: p.State == book.Unknown}
 	closing := book.Closing{Name: name, Closure: closure}
-	gap := !closure.Waiting && !closure.Unknown
+	gap := p.State == book.Gap
 	switch {
 	case !gap && slices.Contains(c.closings, closing), gap && slices.Contains(c.gaps[name], closure.Interval):
 		return
@@ -182,6 +180,7 @@ func (c *closer) take(name book.Name, closure book.Closure, unlisted []book.Peri
 	case !slices.ContainsFunc(c.gaps[name], closure.Overlaps):
 		c.Gaps++
 	}
+	c.record(name, p)
 	if !gap {
 		c.closings = append(c.closings, closing)
 		return
@@ -210,14 +209,20 @@ func (c *closer) spare(name book.Name, whole book.Interval, unlisted []book.Peri
 	return parts
 }
 
-// login names the caller in a signature.
-func login(by admin.Caller) string {
-	name := by.User
-	if name == "" && by.UID != "" {
-		name = "uid " + by.UID
+// record says in the history what the signature has accepted.
+func (c *closer) record(name book.Name, p book.Period) {
+	bound := func(t time.Time, open string) string {
+		if t.IsZero() {
+			return open
+		}
+		return t.UTC().Format("2006-01-02 15:04 MST")
 	}
-	if by.Sudo != "" {
-		name += fmt.Sprintf(" (sudo by %.64s)", strings.ToValidUTF8(by.Sudo, "?"))
+	text := fmt.Sprintf("%s from %s to %s, %s", name.Stream, bound(p.Since, "the beginning"), bound(p.Until, "no end"), cmp.Or(p.Cause.Text(), string(p.State)))
+	if p.Missing != nil {
+		text += ", " + fleet.Number(*p.Missing) + " missing"
 	}
-	return cmp.Or(name, "unknown")
+	if c.history == nil {
+		c.history = map[string][]string{}
+	}
+	c.history[name.Edge] = append(c.history[name.Edge], fmt.Sprintf("%s: %q", text, c.signature.Reason))
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/commands"
+	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/book"
 	"petiole/internal/ops/admin"
@@ -20,18 +21,14 @@ import (
 // Service runs the commands.
 type Service struct {
 	// Scope is nil at a node that accepts no edges.
-	Scope Scope
+	Scope commands.Books
+	// History records signatures. It is set together with Scope.
+	History *devices.Registry
 	// Books asks all clusters.
 	Books func(context.Context, book.Query) book.Answer
 	// Sinks returns a block for each matching sink that has periods, and why clusters have not answered. It may be nil.
 	Sinks func(ctx context.Context, req book.Request) (blocks []book.Block, silent map[string]string)
 	Log   *slog.Logger
-}
-
-// Scope reaches this cluster's books.
-type Scope interface {
-	// ClosePeriods first brings the books up to date, also for an empty list.
-	ClosePeriods([]book.Closing) error
 }
 
 // Commands lists the package's admin commands.

@@ -18,16 +18,41 @@ const (
 	ForgetCommand = "forget" // returns nothing
 )
 
+// RevokeSignedCommand takes a [SignedRevocation], and returns a [Revocation].
+const RevokeSignedCommand = "revoke-close"
+
+// SignedRevocation also closes the edge's time up to the revocation.
+type SignedRevocation struct {
+	Name   string `json:"name"`
+	Reason string `json:"reason"`
+}
+
+func (s *Service) revokeSigned(ctx context.Context, req SignedRevocation) (*Revocation, error) {
+	d, err := commands.Device(s.Registry, s.Link, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	signOff, err := commands.SignOff(ctx, s.Scope, &d, req.Reason)
+	if err != nil {
+		return nil, err
+	}
+	return s.revokeWith(ctx, req.Name, signOff)
+}
+
 // revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
 // its invitation.
 func (s *Service) revoke(ctx context.Context, name string) (*Revocation, error) {
-	done := &Revocation{}
+	return s.revokeWith(ctx, name, devices.SignOff{})
+}
+
+func (s *Service) revokeWith(ctx context.Context, name string, signOff devices.SignOff) (*Revocation, error) {
+	done := &Revocation{Closed: signOff.Key != ""}
 	for _, t := range s.Registry.Targets() {
 		if t.Name == name {
 			done.Edge, done.Invitation = done.Edge || t.Key != "", done.Invitation || t.Key == ""
 		}
 	}
-	if err := s.Registry.Revoke(name, admin.CallerOf(ctx)); errors.Is(err, devices.ErrUnknown) {
+	if err := s.Registry.RevokeSigned(name, admin.CallerOf(ctx), signOff); errors.Is(err, devices.ErrUnknown) {
 		_, err = commands.Device(s.Registry, s.Link, name)
 		return nil, err
 	} else if err != nil {
@@ -51,6 +76,7 @@ type Revocation struct {
 	Edge       bool `json:"edge,omitempty"`       // the edge is now revoked
 	Before     bool `json:"before,omitempty"`     // the edge was revoked before
 	Invitation bool `json:"invitation,omitempty"` // an invitation is withdrawn
+	Closed     bool `json:"closed,omitempty"`     // its time up to the revocation is signed for
 
 	Unsent uint64 `json:"unsent_msgs,omitempty"` // at the edge's last report
 }

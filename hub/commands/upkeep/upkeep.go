@@ -32,7 +32,7 @@ type Service struct {
 
 // Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
 type Scope interface {
-	Report() fleet.Report
+	commands.Books
 	RefusedEdges() []fleet.Edge
 	Sync(context.Context) error
 	AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error)
@@ -54,6 +54,7 @@ func (s *Service) Commands() commands.Table {
 	t.Add(admin.Admin, commands.Typed(s.acknowledge), AckCommand)
 	t.Add(admin.Admin, commands.Typed(s.collect), CollectCommand)
 	t.Add(admin.Admin, commands.Typed(s.revoke), RevokeCommand)
+	t.Add(admin.Admin, commands.Typed(s.revokeSigned), RevokeSignedCommand)
 	t.Add(admin.Admin, commands.Typed(s.forget), ForgetCommand)
 	return t
 }

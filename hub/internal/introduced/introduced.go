@@ -42,4 +42,5 @@ const (
 // The abilities of 0.7.
 const (
 	ExportDefaults = 7 // an earlier node would add exports without them
+	Retirement     = 7 // an earlier node would drop it from an invitation
 )

@@ -213,6 +213,18 @@ func (l *Line) findingsBelow() (list []Finding) {
 	return list
 }
 
+// SettledBelow returns the latest news of a gap of a site's edges that is filled or closed, or zero.
+func (b *Book) SettledBelow() (at time.Time) {
+	for _, l := range b.Lines {
+		for _, f := range applyClosures(l.findingsBelow(), b.Closures) {
+			if wasGap := f.Cause != "" && f.Cause != Unproven; wasGap && f.State.Final() {
+				at = fleet.Later(at, f.Found)
+			}
+		}
+	}
+	return at
+}
+
 // hasEdges reports whether edges may hold messages for the export of a site.
 func (l *Line) hasEdges(e *fleet.Edge) bool {
 	mayHaveEdges := l.Below == nil || l.Below.Books > 0

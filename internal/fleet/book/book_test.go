@@ -197,6 +197,38 @@ func TestReplacement(t *testing.T) {
 			s.t.Fatal("a signature has made the ledger exact")
 		}
 	})
+	scenario(t, "a sign-off ends the time up to the join, until a dial", func(s *shop, old *computer) {
+		s.step("complete 1 waiting")
+		old.stop()
+		s.step("complete 1 waiting")
+		old.SignOff = Signature{At: s.now, Reason: "dead"}
+		s.step("complete 1 waiting")
+		old.replace(1)
+		s.step("complete 1 closed:edge_replaced 3 complete 4 waiting")
+		s.wantAlarm(false)
+		old.Dialed = s.now
+		s.step("complete 1 closed 3 waiting:returned")
+	})
+	for name, after := range map[string]func(*shop, *computer){
+		"a later link": func(s *shop, old *computer) {
+			old.link()
+			s.scan()
+			old.cut()
+		},
+		"a refused dial": func(s *shop, old *computer) { old.Dialed = s.now },
+	} {
+		scenario(t, "a sign-off does not cover "+name, func(s *shop, old *computer) {
+			s.step("complete 1 waiting")
+			old.stop()
+			s.step("complete 1 waiting")
+			old.SignOff = Signature{At: s.now, Reason: "dead"}
+			after(s, old)
+			old.replace(0)
+			s.now = s.now.Add(time.Hour)
+			s.scan()
+			s.wantAlarm(true)
+		})
+	}
 	scenario(t, "a collection fills the gap", func(s *shop, old *computer) {
 		s.step("complete 1 waiting")
 		old.cut()

@@ -172,6 +172,8 @@ type Standing struct {
 	Watched   time.Time
 	Dialed    time.Time // its latest refused dial
 	Excused   bool      // its gap needs no alarm: it is forgotten, or has joined another cluster
+	// SignOff accepts its time up to Out, if it has left empty before that signature.
+	SignOff Signature
 	// Others has the books of the same stream in which it has a line under another name or account.
 	Others []*Book
 }
@@ -197,6 +199,10 @@ func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
 		b.fill(&l.Doubt)
 	case !l.Stopped.Before(cmp.Or(l.Invited, l.Out)) && !s.Dialed.After(l.Stopped):
 		b.finish(l, farewell, l.Stopped)
+	case l.signedOff(s):
+		l.sign(s.SignOff, s.Cause)
+		l.Signed.Until = fleet.Later(l.Signed.Until, Stamp(s.Out))
+		b.Touch(Event)
 	case l.Returned.After(l.Out) && l.reopened(): // it waits for a collection or a signature
 	case !s.Dialed.After(l.Out) && slices.ContainsFunc(s.Others, l.deliveredIn):
 		l.Proven = now
@@ -206,6 +212,23 @@ func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
 		b.doubt(now, l, s)
 	}
 }
+
+// leftEmpty reports whether the computer's last link has ended in an ordinary way, and with nothing left.
+func (l *Line) leftEmpty() bool { return !l.Stopped.IsZero() }
+
+// signedOff reports whether a signature in advance still holds. Any later sign of life voids it.
+func (l *Line) signedOff(s *Standing) bool {
+	return l.leftEmpty() && s.SignOff.At.After(l.Seen) && !s.Dialed.After(l.Seen)
+}
+
+// MaySignOff reports whether [Standing.SignOff] would spare a computer its gap, or it can have none.
+func (b *Book) MaySignOff(device string) bool {
+	l := b.Line(device)
+	return l == nil || l.End != "" || l.leftEmpty()
+}
+
+// FarewellAfter reports whether the computer has stopped for good after a time.
+func (l *Line) FarewellAfter(t time.Time) bool { return l.End == farewell && l.Stopped.After(t) }
 
 // deliveredIn reports whether the computer has delivered all of its backlog under the name of another book.
 func (l *Line) deliveredIn(other *Book) bool {

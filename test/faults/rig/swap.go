@@ -9,7 +9,7 @@ import (
 	"regexp"
 )
 
-// Swap follows docs/tasks/replace-computer.md up to [Region.SwitchOff], and returns the new computer. It calls sell
+// Swap replaces a computer as 0.5 and 0.6 advised, up to [Region.SwitchOff], and returns the new one. It calls sell
 // for both computers while both run.
 func (r *Region) Swap(ctx context.Context, program, name string, old *Site, sell func(*Site) error) (*Site, error) {
 	line, err := r.Command(ctx, "edges", "replace", name)
@@ -29,7 +29,7 @@ func (r *Region) Swap(ctx context.Context, program, name string, old *Site, sell
 	return s, r.SwitchOff(ctx, name, old)
 }
 
-// SwitchOff is step 4 of that task, up to the stop. The caller ends the collection.
+// SwitchOff stops the old computer once it has delivered. The caller ends the collection.
 func (r *Region) SwitchOff(ctx context.Context, name string, old *Site) error {
 	if err := AwaitMatch(ctx, name+` \(old\) +in step`, r.Command, "edges"); err != nil {
 		return err

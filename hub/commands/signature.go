@@ -1,0 +1,71 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"petiole/hub/devices"
+	"petiole/internal/escape"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+	"petiole/internal/ops/admin"
+)
+
+// CheckReason returns an error if a closure cannot have that reason.
+func CheckReason(reason string) error {
+	if strings.TrimSpace(reason) == "" || len(reason) > book.MaxReason || !utf8.ValidString(reason) || strings.ContainsRune(reason, 0) {
+		return Usage("--close needs a reason of up to %d bytes in UTF-8, such as 'keyed in from the till roll'", book.MaxReason)
+	}
+	return nil
+}
+
+// Sign returns the caller's signature.
+func Sign(ctx context.Context, reason string, at time.Time) book.Signature {
+	by := admin.CallerOf(ctx)
+	name := by.User
+	if name == "" && by.UID != "" {
+		name = "uid " + by.UID
+	}
+	if by.Sudo != "" {
+		name += fmt.Sprintf(" (sudo by %.64s)", strings.ToValidUTF8(by.Sudo, "?"))
+	}
+	return book.Signature{By: cmp.Or(name, "unknown"), At: book.Stamp(at), Reason: reason}
+}
+
+// Books reaches this cluster's books.
+type Books interface {
+	// Report has their summaries.
+	Report() fleet.Report
+	// ClosePeriods first brings them up to date, also for an empty list.
+	ClosePeriods([]book.Closing) error
+}
+
+// SignOff returns the caller's signature for the remaining time of an edge's present computer. It is given before
+// any gap is listed, so it needs a computer that has left nothing behind.
+func SignOff(ctx context.Context, books Books, d *devices.Device, reason string) (none devices.SignOff, _ error) {
+	if err := CheckReason(reason); err != nil {
+		return none, err
+	}
+	if err := books.ClosePeriods(nil); err != nil {
+		return none, err
+	}
+	edges := books.Report().Edges
+	switch i := slices.IndexFunc(edges, func(e fleet.Edge) bool { return e.ID == d.Key }); {
+	case i >= 0 && edges[i].Online:
+		return none, fmt.Errorf("the computer of %q is linked, so nothing is changed: stop its edge, and repeat the command", d.Name)
+	case i < 0 || !MaySignOff(&edges[i]):
+		return none, fmt.Errorf("the computer of %q has not stopped cleanly with nothing left, so nothing is changed: leave out --close, "+
+			"and then fill or close the gap that `hub reconcile %s` shows", d.Name, escape.ShellWord(d.Name))
+	}
+	return devices.SignOff{Key: d.Key, Signature: Sign(ctx, reason, time.Now())}, nil
+}
+
+// MaySignOff reports whether [SignOff] accepts a computer.
+func MaySignOff(e *fleet.Edge) bool {
+	return !e.Online && !slices.ContainsFunc(e.Books, func(c fleet.Completeness) bool { return !c.MaySignOff })
+}
