@@ -16,7 +16,8 @@ check:
 	.ci/run
 
 manual:
-	PETIOLE_UPDATE=1 go test -count=1 -run '^TestManualHas' ./cmd/edge ./cmd/hub ./internal/health ./internal/ops/web/metrics
+	PETIOLE_UPDATE=1 go test -count=1 -run '^TestManualHas' ./cmd/hub ./internal/health ./internal/ops/web/metrics
+	PETIOLE_UPDATE=1 go test -count=1 -run '^TestManualHas' ./cmd/edge # its page links to the hub's
 	PETIOLE_UPDATE=1 go test -C test/interop -count=1 -run '^TestManualHas' ./till
 
 packages:

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"os"
 	"testing"
 
 	"petiole/internal/cli"
@@ -9,7 +10,11 @@ import (
 )
 
 func TestManualHasTheCommands(t *testing.T) {
-	markdown.Generated(t, "../../docs/reference/commands-edge.md", "commands", help.Commands(cli.Command(program())))
+	hubPage, err := os.ReadFile("../../docs/reference/commands-hub.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	markdown.Generated(t, "../../docs/reference/commands-edge.md", "commands", help.Commands(cli.Command(program()), string(hubPage)))
 }
 
 func TestHelpFitsOneScreen(t *testing.T) { help.CheckBrief(t, cli.Command(program())) }

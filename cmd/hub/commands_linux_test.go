@@ -9,7 +9,7 @@ import (
 )
 
 func TestManualHasTheCommands(t *testing.T) {
-	markdown.Generated(t, "../../docs/reference/commands-hub.md", "commands", help.Commands(cli.Command(program())))
+	markdown.Generated(t, "../../docs/reference/commands-hub.md", "commands", help.Commands(cli.Command(program()), ""))
 }
 
 func TestHelpFitsOneScreen(t *testing.T) { help.CheckBrief(t, cli.Command(program())) }

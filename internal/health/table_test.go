@@ -22,11 +22,11 @@ func TestRowsAreWhole(t *testing.T) {
 }
 
 func TestManualHasTheTable(t *testing.T) {
-	const head = "| code | severity | lasts | what is wrong | what to do |\n|---|---|---|---|---|\n"
+	const head = "| code | severity | lasts | what is wrong |\n|---|---|---|---|\n"
 	var rows []string
 	for _, k := range Kinds() {
 		lasts := map[time.Duration]string{0: "until mended", Day: "a day", UntilAcknowledged: "until acknowledged"}[k.Lasts]
-		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s. | %s |\n", k.Code, k.Severity, cmp.Or(lasts, fmt.Sprint(k.Lasts.Minutes(), " minutes")), k.Title, k.Remedy))
+		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s. |\n", k.Code, k.Severity, cmp.Or(lasts, fmt.Sprint(k.Lasts.Minutes(), " minutes")), k.Title))
 	}
 	slices.Sort(rows)
 	markdown.Generated(t, "../../docs/problems.md", "codes", head+strings.Join(rows, ""))

@@ -2,8 +2,10 @@
 package help
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,24 +14,25 @@ import (
 )
 
 // Commands returns a table of a program's commands, and the help of each.
-func Commands(root *cobra.Command) string {
+// If hubPage, the text of the hub's page, has the same help for a command, the table links there.
+func Commands(root *cobra.Command, hubPage string) string {
+	asHub := strings.NewReplacer("edge", "hub").Replace
+	hubPage = asHub(hubPage)
 	var table, sections strings.Builder
 	table.WriteString("| command | purpose |\n|---|---|\n")
 	var listed []*cobra.Command
 	var add func(*cobra.Command)
 	add = func(c *cobra.Command) {
 		name := c.CommandPath()
-		fmt.Fprintf(&table, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), c.Short)
-		help := strings.TrimSpace(c.Long)
-		if help == "" {
-			help = c.Short
+		section := fmt.Sprintf("\n## %s\n\n```text\n%s```\n", name, helpOf(c, listed))
+		link := "#" + strings.ReplaceAll(name, " ", "-")
+		if strings.Contains(hubPage, asHub(section)) {
+			link = "commands-hub.md" + asHub(link)
+		} else {
+			sections.WriteString(section)
 		}
-		help += "\n\nUsage: " + c.UseLine() + "\n"
-		if flags := flagsOf(c, listed); flags != "" {
-			help += "\n" + flags
-		}
+		fmt.Fprintf(&table, "| [`%s`](%s) | %s |\n", name, link, c.Short)
 		listed = append(listed, c)
-		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s```\n", name, help)
 		for _, sub := range c.Commands() {
 			if sub.IsAvailableCommand() && sub.Name() != "completion" { // that one is cobra's own
 				add(sub)
@@ -38,6 +41,40 @@ func Commands(root *cobra.Command) string {
 	}
 	add(root)
 	return table.String() + sections.String()
+}
+
+// helpOf returns a command's description, usage and flags.
+func helpOf(c *cobra.Command, earlier []*cobra.Command) string {
+	usage := strings.TrimSuffix(c.UseLine(), " [flags]")
+	for _, name := range commonFlags {
+		if f := c.LocalFlags().Lookup(name); f != nil && isCommon(f) {
+			usage += " [--" + name + "]"
+		}
+	}
+	help := cmp.Or(strings.TrimSpace(c.Long), c.Short) + "\n\nUsage: " + usage + "\n"
+	if flags := flagsOf(c, earlier); flags != "" {
+		help += "\n" + flags
+	}
+	return help
+}
+
+// commonFlags appear only in the line of usage. The pages' introductions explain them.
+var commonFlags = []string{"json", "hub", "hub-ca"}
+
+// isCommon reports whether f is one of commonFlags. A --json with a text of its own is not.
+func isCommon(f *pflag.Flag) bool {
+	return slices.Contains(commonFlags, f.Name) && (f.Name != "json" || f.Usage == "print JSON")
+}
+
+// ownFlags returns the flags of c without the common ones.
+func ownFlags(c *cobra.Command) *pflag.FlagSet {
+	own := new(pflag.FlagSet)
+	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if !isCommon(f) {
+			own.AddFlag(f)
+		}
+	})
+	return own
 }
 
 // manyFlags is the number of common flags from which a command refers to an earlier one.
@@ -60,13 +97,13 @@ func flagsOf(c *cobra.Command, earlier []*cobra.Command) string {
 		}
 		return text + ", and:\n\n" + own.FlagUsagesWrapped(width)
 	}
-	return c.LocalFlags().FlagUsagesWrapped(width)
+	return ownFlags(c).FlagUsagesWrapped(width)
 }
 
 // flagsBeyond returns the flags of c that other lacks, and counts the rest.
 func flagsBeyond(c, other *cobra.Command) (own *pflag.FlagSet, shared int) {
 	own = new(pflag.FlagSet)
-	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+	ownFlags(c).VisitAll(func(f *pflag.Flag) {
 		if same := other.LocalFlags().Lookup(f.Name); same != nil && same.Usage == f.Usage {
 			shared++
 		} else {
