@@ -56,7 +56,7 @@ differ from theirs, come first. The hub stores no comments and no variables.`,
 			if wantsJSON(cmd) {
 				return cli.WriteJSON(cmd.OutOrStdout(), view)
 			}
-			_, err := io.WriteString(cmd.OutOrStdout(), fleetfile.Format(view.Groups, view.Unstored, view.Defaults))
+			_, err := io.WriteString(cmd.OutOrStdout(), fleetfile.Format(view.Groups, view.Unstored, view.Defaults)+fleetfile.FormatHours(view.Hours))
 			return err
 		},
 	}
@@ -155,7 +155,7 @@ func (c *fleetCall) send(cmd *cobra.Command, command string) error {
 	name := c.req.Command(command)
 	if err := c.DoWhenReady(cmd, name, &c.req, &c.result); err != nil {
 		if release, ok := strings.CutPrefix(name, command+"-"); ok && strings.Contains(err.Error(), name) {
-			return fmt.Errorf("%w; if the hub is older than %s, upgrade it, or leave out what that release has added, such as --skip-unready in 0.6 and export_defaults or clients in 0.7", err, release)
+			return fmt.Errorf("%w; if the hub is older than %s, upgrade it, or leave out what that release has added, such as --skip-unready in 0.6 and export_defaults, hours or clients in 0.7", err, release)
 		}
 		return err
 	}
@@ -205,6 +205,7 @@ func writeFleetResult(out io.Writer, r *planning.FleetResult) {
 	}
 	cli.WriteLines(out, "", r.Defaults)
 	writeChanges(out, r.Changes)
+	writeChanges(out, r.Hours)
 	remarks := func(kind string, list []change.Summary) {
 		writeSome(out, list, func(s change.Summary) {
 			cli.WriteLines(out, kind+" "+change.NamesUpTo(maxListed, s.Edges)+": ", s.Lines)

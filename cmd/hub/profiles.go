@@ -36,18 +36,25 @@ Use this when a shop is renamed: rows, subjects and commands keep the name.`,
 		Short: "Raise no alarm for the silence of edges, as during a refit",
 		Long: `Raise no alarm while edges are offline, get no message within --expect, or lag behind an
 import. Their messages still flow, and losses still alarm. The pause ends at --until, or
-with "hub edges resume".`,
+with "hub edges resume". It replaces the edge's earlier pause.
+
+With --close, "hub reconcile" counts the time as closed in which such an edge is away, if
+it has left without a backlog.`,
 		Args: oneName,
 	}
-	var until *time.Time
+	var from, until *time.Time
+	var reason *string
+	parsedOption(pause.Flags(), &from, "from", parseUntil, "local `time` at which the pause begins, in the forms of --until")
+	textOption(pause.Flags(), &reason, "close", "close the time in which the edges are away, for this `reason`; needs --until")
 	parsedOption(pause.Flags(), &until, "until", parseUntil, "local `time` at which the pause ends, such as 2027-03-01 or '2027-03-01 08:00'; or a duration such as 14d")
 	resume := &cobra.Command{Use: "resume NAME|PATTERN", Short: "End the pause of edges", Args: oneName}
 	for c, name := range map[*cobra.Command]string{label: upkeep.LabelCommand, pause: upkeep.PauseCommand, resume: upkeep.ResumeCommand} {
 		c.Flags().Bool("json", false, "print JSON")
 		c.RunE = func(cmd *cobra.Command, args []string) error {
 			req := upkeep.ProfileRequest{Pattern: args[0], Label: strings.TrimSpace(cmp.Or(args[1:]...)), Until: *cmp.Or(until, &time.Time{})}
+			req.From, req.Close = *cmp.Or(from, &time.Time{}), reason
 			var results []upkeep.ProfileResult
-			if err := f.Do(cmd, name, req, &results); err != nil {
+			if err := f.Do(cmd, req.Command(name), req, &results); err != nil {
 				return err
 			}
 			return writeProfiles(cmd, name, results)
@@ -66,6 +73,8 @@ func writeProfiles(cmd *cobra.Command, command string, results []upkeep.ProfileR
 		switch {
 		case command == upkeep.LabelCommand:
 			state = cmp.Or(r.Label, "no label")
+		case r.Signed.Reason != "":
+			state += ", and closed while it is away"
 		case command == upkeep.ResumeCommand && r.Changed:
 			state = "resumed"
 		case command == upkeep.ResumeCommand:

@@ -89,13 +89,16 @@ func (v *periodView) writeProblems(out io.Writer) {
 
 func (v *periodView) writeBlock(out io.Writer, b *book.Block) error {
 	shops, exceptions := map[book.State]uint64{}, map[book.State][]exception{}
+	var shut uint64
 	for i := range b.Shops {
 		s := &b.Shops[i]
 		worst := book.Worst(s.Periods, v.Interval)
-		shops[worst]++
+		if shops[worst]++; worst == book.Closed && slices.ContainsFunc(s.Periods, isShut) {
+			shut++
+		}
 		for p := range v.periods(s) {
 			followsGap := p.State == book.Waiting && worst == book.Gap && s.Delay.Stuck
-			if p.State != book.Complete && p.State != book.Assumed && !followsGap {
+			if p.State != book.Complete && p.State != book.Assumed && !followsGap && !isShut(p) {
 				exceptions[p.State] = append(exceptions[p.State], exception{s, p})
 			}
 		}
@@ -110,6 +113,11 @@ func (v *periodView) writeBlock(out io.Writer, b *book.Block) error {
 	}
 	since, until := v.Since.In(v.zone), v.Until.In(v.zone)
 	fmt.Fprintf(out, "%s, %s to %s %s: %s\n", b.Label, since.Format(minuteLayout), until.Format(minuteLayout), v.zoneName(), strings.Join(counts, ", "))
+	if shut == 1 {
+		fmt.Fprintln(out, "1 is closed by its hours, until it links again.")
+	} else if shut > 1 {
+		fmt.Fprintf(out, "%s are closed by their hours, until they link again.\n", fleet.Number(shut))
+	}
 	if len(exceptions) == 0 {
 		return nil
 	}
@@ -132,6 +140,11 @@ func (v *periodView) writeBlock(out io.Writer, b *book.Block) error {
 		fmt.Fprintln(out, note)
 	}
 	return err
+}
+
+// isShut reports whether a calendar has closed a period. That is no exception.
+func isShut(p book.Period) bool {
+	return p.State == book.Closed && p.Cause == "" && p.Reason == book.OutsideHours
 }
 
 func (v *periodView) zoneName() string {

@@ -118,6 +118,9 @@ func writeLedgers(out io.Writer, now time.Time, list []shownEdge) error {
 			writePlan(&text, view, e.Plan)
 		}
 		cli.WriteLines(&text, "", e.Logins.Lines())
+		if e.Hours != nil {
+			fmt.Fprintln(&text, "hours:", e.Hours.Text())
+		}
 		for _, to := range slices.Sorted(maps.Keys(e.Expect)) {
 			fmt.Fprintf(&text, "expects a message within %v: %s\n", e.Expect[to], cmp.Or(to, "of any kind"))
 		}

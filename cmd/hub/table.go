@@ -216,8 +216,8 @@ func state(now time.Time, e *fleet.Edge) string {
 	if !e.Since.IsZero() && e.State != fleet.Check {
 		text += " " + fleet.Span(now.Sub(e.Since))
 	}
-	if e.Paused && e.State != fleet.Closed { // the advice for a closed edge says so
-		text += ", " + e.PauseText()
+	if pause := e.PauseText(); pause != "" && !(e.Paused && e.State == fleet.Closed) { // the advice for a closed edge says so
+		text += ", " + pause
 	}
 	return text
 }

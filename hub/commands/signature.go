@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,15 +25,7 @@ func CheckReason(reason string) error {
 
 // Sign returns the caller's signature.
 func Sign(ctx context.Context, reason string, at time.Time) book.Signature {
-	by := admin.CallerOf(ctx)
-	name := by.User
-	if name == "" && by.UID != "" {
-		name = "uid " + by.UID
-	}
-	if by.Sudo != "" {
-		name += fmt.Sprintf(" (sudo by %.64s)", strings.ToValidUTF8(by.Sudo, "?"))
-	}
-	return book.Signature{By: cmp.Or(name, "unknown"), At: book.Stamp(at), Reason: reason}
+	return book.Signature{By: admin.CallerOf(ctx).Login(), At: book.Stamp(at), Reason: reason}
 }
 
 // Books reaches this cluster's books.

@@ -22,6 +22,7 @@ const (
 type fleetState struct {
 	groups   []Group
 	defaults plan.ExportDefaults
+	hours    calendars
 	laggards laggards
 	undo     []Entry // the encoded steps, oldest first
 	profiles map[string]fleet.Profile
@@ -33,11 +34,12 @@ type storedGroups struct {
 	Groups   []Group             `json:"groups"`
 	Laggards laggards            `json:"laggards,omitempty"`
 	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
+	Hours    storedHours         `json:"hours,omitzero"`
 }
 
 // applied returns what the last fleet file has stored, without the laggards.
 func (f *fleetState) applied() storedGroups {
-	return storedGroups{Groups: f.groups, Defaults: f.defaults}
+	return storedGroups{Groups: f.groups, Defaults: f.defaults, Hours: f.hours.storedHours}
 }
 
 // laggards are the devices that differ from their group only because it has changed without them: they were
@@ -86,7 +88,7 @@ func (s *state) laggardsAfter(e *Event, groups []Group, all []Target) laggards {
 }
 
 func (f fleetState) apply(changes []Entry) fleetState {
-	next := fleetState{f.groups, f.defaults, f.laggards, applyLog(undoKey, f.undo, changes), map[string]fleet.Profile{}, map[string][]Harm{}}
+	next := fleetState{f.groups, f.defaults, f.hours, f.laggards, applyLog(undoKey, f.undo, changes), map[string]fleet.Profile{}, map[string][]Harm{}}
 	maps.Copy(next.profiles, f.profiles)
 	maps.Copy(next.harms, f.harms)
 	for _, c := range changes {
@@ -98,6 +100,7 @@ func (f fleetState) apply(changes []Entry) fleetState {
 			var stored storedGroups
 			_ = unpack(c.Value, &stored)
 			next.groups, next.defaults, next.laggards = stored.Groups, stored.Defaults, stored.Laggards
+			next.hours = stored.Hours.parse()
 		}
 	}
 	return next

@@ -34,7 +34,9 @@ func SameGroups(a, b []Group) bool {
 func GroupsNeed(groups []Group) plan.Version {
 	v := plan.Version05
 	for i := range groups {
-		v = max(v, groups[i].Needs())
+		if v = max(v, groups[i].Needs()); groups[i].ExpectsOpen() {
+			v = max(v, plan.Version07)
+		}
 	}
 	return v
 }

@@ -1,8 +1,10 @@
 package devices
 
 import (
+	"fmt"
 	"time"
 
+	"petiole/hub/internal/introduced"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 )
@@ -12,17 +14,21 @@ func (r *Registry) Profiles() map[string]fleet.Profile { return r.state.Load().f
 
 // EditProfiles changes the profiles of the named edges, and records that as event. It returns the names of those
 // that have changed.
-func (r *Registry) EditProfiles(names []string, event Event, edit func(*fleet.Profile)) (changed []string, _ error) {
+func (r *Registry) EditProfiles(names []string, event Event, edit func(p *fleet.Profile, now time.Time)) (changed []string, _ error) {
 	err := r.change(func(s *state, now time.Time) (changes []Entry, _ error) {
 		event := event
 		for _, name := range names {
 			before := s.fleet.profiles[name].At(now)
 			next := before
-			edit(&next)
-			if next.Label == before.Label && next.Paused == before.Paused && next.Until.Equal(before.Until) {
+			edit(&next, now)
+			if err := r.pauseReady(next); err != nil {
+				return nil, err
+			}
+			after := next.At(now)
+			if sameProfile(before, after) {
 				continue
 			}
-			event.add(name, plan.Changes(profileLines(before), profileLines(next))...)
+			event.add(name, plan.Changes(profileLines(before), profileLines(after))...)
 			change := entry(profileKey+name, next)
 			if next == (fleet.Profile{}) {
 				change.Value = nil
@@ -37,12 +43,28 @@ func (r *Registry) EditProfiles(names []string, event Event, edit func(*fleet.Pr
 	return changed, err
 }
 
+// pauseReady returns an error while some node would ignore the start or the signature of a pause.
+func (r *Registry) pauseReady(p fleet.Profile) error {
+	if p.From.IsZero() && p.Signed.Reason == "" {
+		return nil
+	}
+	return r.requireFor("--from or --close of a pause", introduced.Hours)
+}
+
+// sameProfile ignores who has signed, so that a repeated command changes nothing.
+func sameProfile(a, b fleet.Profile) bool {
+	samePause := a.Paused == b.Paused && a.From.Equal(b.From) && a.Until.Equal(b.Until)
+	return samePause && a.Label == b.Label && a.Signed.Reason == b.Signed.Reason
+}
+
 func profileLines(p fleet.Profile) (lines []string) {
 	if p.Label != "" {
 		lines = append(lines, "label "+p.Label)
 	}
-	if p.Paused {
-		lines = append(lines, p.PauseText())
+	if text := p.PauseText(); p.Signed.Reason != "" {
+		lines = append(lines, fmt.Sprintf("%s, and closed while it is away: %q", text, p.Signed.Reason))
+	} else if text != "" {
+		lines = append(lines, text)
 	}
 	return lines
 }

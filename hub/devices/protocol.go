@@ -34,6 +34,9 @@ func (r *Registry) fleetReady(what string) error {
 
 // fieldsReady returns an error while some node would drop a part of the named edge's next rights.
 func (r *Registry) fieldsReady(name string, before, next *Rights) error {
+	if next.ExpectsOpen() {
+		return r.requireFor(`"open" in expect`, introduced.Hours)
+	}
 	if v := next.Needs(); v > plan.Version04 {
 		return r.requireFor(next.Beyond(v-1), v.Release().Protocol)
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 )
@@ -16,6 +17,8 @@ type Proposal struct {
 	NextGroups []Group
 	// Defaults and NextDefaults are the defaults of exports before and after the change.
 	Defaults, NextDefaults plan.ExportDefaults
+	// Hours and NextHours are likewise the calendars.
+	Hours, NextHours []hours.Entry
 	// Secrets are those after the change. They are nil for an invitation.
 	Secrets logins.Secrets
 
@@ -38,7 +41,7 @@ func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
 		return nil, nil
 	}
 	p.Groups, p.Harms, p.laggards = s.fleet.groups, s.fleet.allHarms(), s.fleet.laggards
-	p.Defaults = s.fleet.defaults
+	p.Defaults, p.Hours = s.fleet.defaults, s.fleet.hours.Entries
 	harms, err := judge(p)
 	return s.fleet.setHarms(harms), err
 }

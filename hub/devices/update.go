@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/internal/introduced"
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
@@ -40,6 +41,7 @@ type Update struct {
 	// may lie within another edge's.
 	SpelledPrefix bool
 	Secrets       map[string]string // for [Registry.Apply]: the texts of the secrets that have a file, by name
+	Hours         []hours.Entry     // for [Registry.Apply]
 	Review        Review
 	By            admin.Caller // for the history
 }
@@ -90,7 +92,7 @@ func (r *Registry) Update(u Update) ([]Updated, error) {
 // secrets in the same change.
 func (r *Registry) Apply(groups []Group, defaults plan.ExportDefaults, u Update) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
-		if err := r.defaultsReady(defaults); err != nil {
+		if err := cmp.Or(r.defaultsReady(defaults), r.hoursReady(u.Hours)); err != nil {
 			return nil, err
 		}
 		secrets, err := s.addSecrets(groups, u.Secrets)
@@ -98,7 +100,8 @@ func (r *Registry) Apply(groups []Group, defaults plan.ExportDefaults, u Update)
 			return nil, err
 		}
 		p := &Proposal{Time: now, Targets: s.targets(now), Secrets: applySecrets(s.secrets, secrets)}
-		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, storedGroups{Groups: groups, Defaults: defaults})
+		file := storedGroups{Groups: groups, Defaults: defaults, Hours: storedHours{Entries: u.Hours}}
+		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, file)
 		return append(changes, secrets...), cmp.Or(err, r.requireFor("a fleet file", GroupsNeed(groups).Release().Protocol))
 	})
 }
@@ -136,16 +139,21 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 	if err := checkSecrets(p.Secrets, file.Groups, p.Updates); err != nil {
 		return nil, err
 	}
-	regrouped := !SameGroups(file.Groups, s.fleet.groups) || file.Defaults != s.fleet.defaults
+	file.Hours = s.fleet.hours.after(file.Hours.Entries, u.By, p.Time)
+	newHours := !SameHours(file.Hours.Entries, s.fleet.hours.Entries)
+	regrouped := !SameGroups(file.Groups, s.fleet.groups) || file.Defaults != s.fleet.defaults || newHours
 	if regrouped {
 		event.Changes = []string{fmt.Sprintf("groups stored: %d", len(file.Groups))}
 		if file.Defaults != s.fleet.defaults {
 			event.Changes = append(event.Changes, "export_defaults changed")
 		}
+		if newHours {
+			event.Changes = append(event.Changes, "hours changed")
+		}
 		file.Laggards = s.laggardsAfter(&event, file.Groups, p.Targets)
 		changes = append(changes, Entry{groupsKey, pack(file)})
 	}
-	p.NextGroups, p.NextDefaults = file.Groups, file.Defaults
+	p.NextGroups, p.NextDefaults, p.NextHours = file.Groups, file.Defaults, file.Hours.Entries
 	harms, err := s.review(u.Review, p)
 	if err != nil || len(changes) == 0 {
 		return nil, err
@@ -252,7 +260,7 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 	all := s.targets(now)
 	taken, neighbors := tokensOf(all), r.neighbors(all)
 	changes = s.forget(now)
-	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all, NextGroups: s.fleet.groups, NextDefaults: s.fleet.defaults}
+	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all, NextGroups: s.fleet.groups, NextDefaults: s.fleet.defaults, NextHours: s.fleet.hours.Entries}
 	var review Review
 	for _, req := range requests {
 		former, claim := s.devices[req.Name], req.claim(req.Name)

@@ -93,6 +93,7 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 		RecordEvent:  l.m.o.RecordEvent,
 		NotifyAcks:   func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
 		Profiles:     l.m.Devices.Profiles,
+		Calendar:     l.m.Devices.Calendar,
 		RemoteShares: l.m.remoteShares, RemoteCreated: l.m.remoteCreated, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }

@@ -194,9 +194,11 @@ func (bs *books) observeLink(now time.Time, e *fleet.Edge) {
 			bs.add(s, x.Target()).Admit(e.ID, joined)
 		}
 	}
+	table := bs.t.timetable(s.name)
 	for _, b := range bs.byShop[s] {
 		if l := b.Line(e.ID); l != nil {
 			b.Observe(now, l, e, asked)
+			b.NoteArrivals(now, l, e, table.Calendar)
 		}
 	}
 }
@@ -207,7 +209,7 @@ func dropMarks(links []fleet.Edge) {
 		links[i].Marking = fleet.Marking{}
 		for j := range links[i].Exports {
 			x := &links[i].Exports[j]
-			x.Mark, x.Audit = fleet.Mark{}, nil
+			x.Mark, x.Audit, x.Arrivals = fleet.Mark{}, nil, fleet.Arrivals{}
 		}
 		for j := range links[i].Former {
 			links[i].Former[j].Audit = nil
@@ -221,6 +223,9 @@ func (bs *books) update(now time.Time, listed []fleet.Edge) {
 		bs.judge(now, listed)
 		bs.checkStreams(now)
 		bs.dismiss(now)
+		bs.mu.Lock()
+		bs.rest(now.Truncate(markEvery))
+		bs.mu.Unlock()
 		bs.ask(now, bs.markDue)
 	}
 }

@@ -51,7 +51,8 @@ func (bs *books) markDue(now, asked time.Time, b *book.Book, l *book.Line) bool 
 		due = fleet.Later(due, w.Since)
 	}
 	setBack := asked.Sub(now) > time.Minute
-	return l.End == "" && (asked.Before(due) && !due.After(now) || setBack)
+	table := bs.t.timetable(b.Edge)
+	return l.End == "" && (asked.Before(due) && !due.After(now) || setBack || table.ShutSince(asked, now))
 }
 
 // ask sends one notice to the links of which a line wants a mark.

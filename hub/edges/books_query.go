@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/hub/devices"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/health"
 )
@@ -33,6 +34,9 @@ func (t *Tracker) Statements(q book.Query) ([]book.Statement, error) {
 func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement) {
 	bs.mu.Lock()
 	bs.followPlans(now, nil) // an edge that has just joined must not be missing
+	if !q.Fresh.IsZero() {
+		bs.rest(fleet.Earlier(q.Fresh, now))
+	}
 	selects := bs.selector(q)
 	selected := slices.DeleteFunc(slices.Collect(bs.all), func(b *book.Book) bool { return !selects(b) || b.Empty() })
 	slices.SortFunc(selected, func(a, b *book.Book) int { return a.Compare(b.Name) }) // statements are large

@@ -17,6 +17,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
@@ -42,6 +43,8 @@ type Options struct {
 	Devices func() []devices.Device
 	// Profiles returns the labels and pauses, by name. It may be nil.
 	Profiles func() map[string]fleet.Profile
+	// Calendar returns an edge's opening hours, or nil. The function may be nil.
+	Calendar func(name string) *hours.Calendar
 	// Created returns the creation time of a stream of the hub, or zero if it does not exist. If
 	// Created is nil, the tracker asks Engine.
 	Created func(account, stream string) time.Time
@@ -272,9 +275,7 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		e.Revoked, e.Expect = invited[idOf(e)].revokedAt(e), invited[idOf(e)].expect
-		if t.o.Profiles != nil {
-			e.Profile = t.o.Profiles()[e.Name].At(now)
-		}
+		t.followTimetable(now, e)
 		_, here := invited[idOf(e)]
 		if !here {
 			e.Revoked = leftAccount(e, joined[e.ID])

@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/config"
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 )
@@ -19,6 +20,7 @@ type File struct {
 	Positions []string        `json:"positions,omitempty"` // file and line of each group
 	// Defaults are already filled into the groups.
 	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
+	Hours    []hours.Entry       `json:"hours,omitempty"`
 	// Secrets has the texts of the secrets' files, by name. They go to the hub, and nowhere else.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }
@@ -34,7 +36,7 @@ func (f *File) Position(i int) string {
 // Read reads a file. Every error is a *[config.Error].
 func Read(path string) (f File, warnings []*config.Problem, _ error) {
 	loaded, warnings, err := config.LoadFleet(path)
-	f.Defaults, f.Secrets = loaded.Defaults, loaded.Secrets
+	f.Defaults, f.Hours, f.Secrets = loaded.Defaults, loaded.Hours, loaded.Secrets
 	for _, g := range loaded.Groups {
 		rights := devices.Rights{Account: g.Account, Streams: g.Streams, Plan: g.Plan, Extra: g.Extra, Prefix: g.Prefix, Expect: g.Expect}
 		f.Groups, f.Positions = append(f.Groups, devices.Group{Edges: g.Edges, Rights: rights}), append(f.Positions, g.Position)
@@ -64,6 +66,22 @@ func Format(groups []devices.Group, own int, defaults plan.ExportDefaults) strin
 
 // FormatDefaults returns the block that sets these defaults.
 func FormatDefaults(d plan.ExportDefaults) string { return config.ExportDefaultsKey + " " + block(d) }
+
+// FormatHours returns the text that follows the groups, which is empty without entries.
+func FormatHours(list []hours.Entry) string {
+	if len(list) == 0 {
+		return ""
+	}
+	text := "\n# The first entry that matches an edge gives it its opening hours.\n" + config.HoursKey + ": [\n"
+	for _, e := range list {
+		text += fmt.Sprintf("  {\n    edges: %s\n    zone: %s\n    open: %s\n", literal(e.Edges), literal(e.Zone), literal(e.Open))
+		if len(e.Close) > 0 {
+			text += "    close: " + literal(e.Close) + "\n"
+		}
+		text += "  }\n"
+	}
+	return text + "]\n"
+}
 
 func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string) {
 	r := g.Essence()

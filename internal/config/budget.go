@@ -23,6 +23,9 @@ func expectKey(to *plan.Expect) key {
 	return key{names: []string{"expect"}, accepts: `a duration such as "1h", or "1h 08:00-20:00"`, set: func(d *decoder, v value, accepts string) {
 		if _, isText := v.raw.(string); isText {
 			parsedKey(to, plan.ParseExpect)(d, v, accepts)
+			if to.Open && !d.placeholders {
+				d.fail(v, `only the hub knows when an edge is open`, "", `move the setting into the fleet file, or write "1h Mon-Sat 08:00-20:00"`)
+			}
 		} else {
 			ownDurationKey(&to.Within, time.Second)(d, v, accepts)
 		}

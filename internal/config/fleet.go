@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/input/lazyregexp"
 )
@@ -17,7 +18,8 @@ import (
 type Fleet struct {
 	Groups   []Group
 	Defaults plan.ExportDefaults // already given to the groups' exports
-	Secrets  map[string]string   // the texts of those secrets in use that have a file, by name
+	Hours    []hours.Entry
+	Secrets  map[string]string // the texts of those secrets in use that have a file, by name
 }
 
 // Group is one group of a fleet file. Its texts may have {name} and {n}.
@@ -57,7 +59,7 @@ func LoadFleet(path string) (f Fleet, warnings []*Problem, _ error) {
 	d.variables(tree)
 	d.refuseSlips(d.scan(path, text), map[*node]bool{})
 	d.takeExportDefaults(top, tree)
-	f.Defaults = d.exportDefaults
+	f.Defaults, f.Hours = d.exportDefaults, d.takeHours(top, tree)
 	secrets, hasSecrets := takeKey(top, tree, secretsKey)
 	keys := []key{{names: []string{"groups"}, accepts: acceptsGroups, set: func(d *decoder, v value, _ string) {
 		d.list(v, func(item value) { f.Groups = append(f.Groups, d.group(item)) })

@@ -112,13 +112,13 @@ func (r *Report) quietAdvice(e *Edge) string {
 		x := &e.Exports[i]
 		to := x.Target()
 		for _, expect := range []plan.Expect{x.Expect, e.Expect[to]} {
-			if !x.Retired && expect.Missed(latest[to], now) {
+			if !x.Retired && e.misses(expect, latest[to], now) {
 				return advice("the export to "+to+" has", latest[to], expect)
 			}
 		}
 	}
 	newest = cmp.Or(newest, began, e.Connected)
-	if e.Expect[""].Missed(newest, now) {
+	if e.misses(e.Expect[""], newest, now) {
 		return advice("it has", newest, e.Expect[""])
 	}
 	return ""

@@ -12,28 +12,53 @@ import (
 // Profile is what the hub's operator has said about an edge. It belongs to the name, so it outlasts the device.
 type Profile struct {
 	Label string `json:"label,omitempty"` // lists show it beside the name
-	// Paused says that silence and lag raise no alarm. The pause ends at Until, unless that is zero.
+	// Paused says that silence and lag raise no alarm. The pause begins at From and ends at Until, unless those
+	// are zero. Only [Profile.At] sets Paused for a pause with a From.
 	Paused bool      `json:"paused,omitempty"`
+	From   time.Time `json:"paused_from,omitzero"`
 	Until  time.Time `json:"paused_until,omitzero"`
+	// Signed is zero unless the pause closes the time in which the edge is away.
+	Signed Signature `json:"pause_closes,omitzero"`
 }
 
-// At returns the profile without a pause that has ended.
+// Signature says who has signed a pause, when and why.
+type Signature struct {
+	By     string    `json:"by"`
+	At     time.Time `json:"at"`
+	Reason string    `json:"reason"`
+}
+
+// At returns the profile at a time, without a pause that has ended.
 func (p Profile) At(now time.Time) Profile {
-	if !p.Until.IsZero() && !now.Before(p.Until) {
-		p.Paused, p.Until = false, time.Time{}
+	if p.ended(now) {
+		return Profile{Label: p.Label}
+	}
+	if !p.From.IsZero() {
+		p.Paused = !now.Before(p.From)
 	}
 	return p
 }
 
-// PauseText returns "paused" with the end of the pause, or "".
+func (p Profile) ended(now time.Time) bool { return !p.Until.IsZero() && !now.Before(p.Until) }
+
+// Start returns when a signed pause begins.
+func (p Profile) Start() time.Time { return Later(p.From, p.Signed.At) }
+
+// PauseText returns "paused" with the times of the pause, or "".
 func (p Profile) PauseText() string {
+	const layout = "2006-01-02 15:04"
+	text := "paused"
 	switch {
-	case !p.Paused:
+	case p.Paused:
+	case p.From.IsZero():
 		return ""
-	case p.Until.IsZero():
-		return "paused"
+	default:
+		text = "to be paused from " + p.From.Format(layout)
 	}
-	return "paused until " + p.Until.Format("2006-01-02 15:04")
+	if !p.Until.IsZero() {
+		text += " until " + p.Until.Format(layout)
+	}
+	return text
 }
 
 // Title returns the edge's name with its label.
@@ -56,20 +81,25 @@ func (r *Report) closure(e *Edge) string {
 		return ""
 	case e.Paused:
 		return "Nothing to do: it is " + e.PauseText() + "."
-	case !e.Stopped:
+	case e.hasBacklog():
 		return ""
 	}
 	expected := slices.Collect(maps.Values(e.Expect))
 	for i := range e.Exports {
-		switch x := &e.Exports[i]; {
-		case x.Waiting > 0:
-			return ""
-		case x.Expect.Within > 0 && !x.Retired:
+		if x := &e.Exports[i]; x.Expect.Within > 0 && !x.Retired {
 			expected = append(expected, x.Expect)
 		}
 	}
-	if len(expected) == 0 || slices.ContainsFunc(expected, func(x plan.Expect) bool { return x.Applies(r.localTime(e)) }) {
-		return ""
+	rests := e.Hours != nil && e.Hours.Rests
+	applies := func(x plan.Expect) bool { return !(rests && x.Open) && x.Applies(r.localTime(e)) }
+	switch {
+	case slices.ContainsFunc(expected, applies):
+	case rests && e.Hours.ShutUntil.IsZero():
+		return "Nothing to do: it was switched off just before its closing time."
+	case rests:
+		return "Nothing to do: it is " + e.Hours.Text() + "."
+	case e.Stopped && len(expected) > 0:
+		return "Nothing to do: it was switched off, and its hours have not begun."
 	}
-	return "Nothing to do: it was switched off, and its hours have not begun."
+	return ""
 }

@@ -24,6 +24,8 @@ type Edge struct {
 	Site    bool   `json:"site,omitempty"` // the edge is a hub that has joined this one
 
 	Profile // only a hub sets it
+	// Hours is nil unless the fleet file gives the edge a calendar. Only a hub sets it.
+	Hours *Hours `json:"hours,omitempty"`
 
 	// Stopped says that the edge has ended its last link by a clean stop.
 	Stopped bool          `json:"stopped,omitempty"`

@@ -22,6 +22,8 @@ type Export struct {
 	// SinceReport is the part of the ledger's stored messages that the hub has added since the edge's
 	// report. It may include resent messages that the report still counts as lost.
 	SinceReport uint64 `json:"-"`
+	// Arrivals is the same for all exports to one stream. It goes only to the hub's books.
+	Arrivals Arrivals `json:"arrivals,omitzero"`
 }
 
 // ExportReport is what an edge says about an export. Only this part crosses the link.

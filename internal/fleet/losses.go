@@ -61,7 +61,7 @@ func (e *Edge) losses(now time.Time) (list health.List) {
 	for i := range e.Exports {
 		list = append(list, e.Exports[i].losses(now)...)
 	}
-	return slices.Concat(e.withGaps(list), e.MQTTLoss.Conditions(now), e.importLosses(now), e.lossesBelow(now))
+	return slices.Concat(e.withGaps(list), e.lateArrivals(now), e.MQTTLoss.Conditions(now), e.importLosses(now), e.lossesBelow(now))
 }
 
 func (x *Export) object() health.Object {

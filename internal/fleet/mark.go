@@ -63,6 +63,8 @@ type Completeness struct {
 	OpenGaps int       `json:"open_gaps"`
 	// Alarm describes the latest open gap that nobody has acknowledged, or else what a spare has not stored.
 	Alarm *health.Condition `json:"alarm,omitempty"`
+	// Late describes the latest messages that have arrived for closed time. The event may have expired.
+	Late *health.Condition `json:"late,omitempty"`
 	// SharedWith is another name under which one of the edge's stores has run. The ledgers of both count its messages.
 	SharedWith string `json:"shared_with,omitempty"`
 	// MaySignOff says that this computer has left with nothing to deliver, or no longer exports to the stream.

@@ -353,6 +353,10 @@ var (
 		Code: "export_reused_id", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "The edge has not stored messages that had the ID of a different message", Remedy: "Give each message a `Nats-Msg-Id` of its own, and send these messages again with new IDs.",
 	})
+	ExportLate = define(Kind{
+		Code: "export_late", Severity: Warning, Lasts: Day, Traits: Link,
+		Title: "Messages have arrived for a past day that opening hours or a pause had closed", Remedy: "Run the reports of that day again. If the shop was open then, correct its hours.",
+	})
 	ExportSurplus = define(Kind{
 		Code: "export_surplus", Severity: Warning, Lasts: Day, Traits: Link,
 		Title: "The hub may have stored exported messages twice", Remedy: "Look for duplicates in the hub's stream.",

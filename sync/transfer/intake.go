@@ -259,6 +259,7 @@ func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []by
 			return nil
 		}
 		sum := summarize(&p.batch)
+		c.arrivals.add(&in.o, &p.batch)
 		if err = c.take(&p.batch); err == nil {
 			err = target.Ingest(in.ctx, &p.batch, func(pos frame.Position, err error) { in.settled(sum, pos, err) })
 		}

@@ -78,6 +78,7 @@ type Receiver struct {
 	msgs  atomic.Uint64 // messages received
 
 	histories Budget // counts the lanes that keep a history
+	arrivals  arrivals
 
 	mu     sync.Mutex
 	offers map[uint32]*intake

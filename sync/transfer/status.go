@@ -193,6 +193,7 @@ func (c *Receiver) Describe(now time.Time, e *fleet.Edge) {
 	for _, in := range c.intakes() {
 		in.describe(now, e)
 	}
+	c.arrivals.describe(e)
 }
 
 // describe adds the hub's own data on one export to e.

@@ -301,8 +301,8 @@ test('the calendar shows the exceptions first, and explains a day', async t => {
   assert.equal(await text(page, 'h1'), '1 edge with a gap, 1 waiting');
   assert.deepEqual(await page.locator('.block h2').allInnerTexts(), ['table sales', 'directory /srv/sales']);
   const worst = await page.locator('.block:first-child [tabindex="0"]').evaluateAll(all => all.map(b => [b.dataset.day, b.querySelector('use').href.baseVal]));
-  assert.deepEqual(worst.map(([state]) => state), ['gap', 'waiting', 'unknown', 'closed', 'assumed', 'complete', 'complete']);
-  assert.equal(new Set(worst.map(([, symbol]) => symbol)).size, 6);
+  assert.deepEqual(worst.map(([state]) => state), ['gap', 'waiting', 'unknown', 'closed', 'shut', 'assumed', 'complete']);
+  assert.equal(new Set(worst.map(([, symbol]) => symbol)).size, 7);
   await page.locator('[data-day=closed]').first().click();
   assert.match(await text(page, '.periods'), /10:00 until .* 11:00.*up to 12.*Closed by admin .*“<b>training<\/b> `sales`”/s);
   for (const key of ['ArrowUp', 'ArrowUp', 'ArrowUp', 'ArrowRight', 'Enter']) await page.keyboard.press(key);

@@ -32,6 +32,9 @@ func CheckFile(ctx context.Context, file fleetfile.File, braced bool) (result Fi
 	c := &fleetChange{req: &FleetRequest{File: file}, groupOf: devices.GroupFinder(file.Groups, nil)}
 	c.Planner = &Planner{Registry: registry, Engine: emptyHub{}, Streams: emptyHub{}}
 	mistakes := c.checkGroups(braced, c.checkUsable)
+	if err := checkHours(file.Hours); err != nil {
+		mistakes = append(mistakes, err)
+	}
 	if len(mistakes) == 0 {
 		result, mistakes = c.applyToNamed(ctx)
 	}

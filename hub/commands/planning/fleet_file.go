@@ -15,6 +15,7 @@ import (
 	"petiole/hub/fleetfile"
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 )
@@ -33,6 +34,7 @@ type FleetView struct {
 	Groups   []devices.Group     `json:"groups"`
 	Unstored int                 `json:"unstored"` // how many of the first groups are not stored
 	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
+	Hours    []hours.Entry       `json:"hours,omitempty"`
 }
 
 // FleetRequest applies a fleet file, or undoes a change.
@@ -53,7 +55,7 @@ func (r *FleetRequest) Command(name string) string {
 	if r.SkipUnready {
 		v = max(v, plan.Version06)
 	}
-	if !r.Defaults.IsZero() {
+	if !r.Defaults.IsZero() || len(r.Hours) > 0 {
 		v = max(v, plan.Version07)
 	}
 	return versioned(name, v)
@@ -74,8 +76,9 @@ type FleetResult struct {
 	Refusals  []change.Summary `json:"refusals"`
 	Needs     []string         `json:"needs"` // the flags that the request lacks; nil from a hub before 0.6
 
-	Defaults []string `json:"export_defaults_changes,omitempty"`
-	Advice   []string `json:"advice,omitempty"` // on the settings that new exports lack, and on new password hashes
+	Defaults []string         `json:"export_defaults_changes,omitempty"`
+	Hours    []change.Summary `json:"hours_changes,omitempty"`
+	Advice   []string         `json:"advice,omitempty"` // on the settings that new exports lack, and on new password hashes
 }
 
 // The values of [FleetResult.Needs].
@@ -93,7 +96,7 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 	}
 	if name == FleetShowCommand {
 		groups, own := change.Groups(p.Registry.Fleet())
-		return FleetView{append([]devices.Group{}, groups...), own, p.Registry.ExportDefaults()}, nil
+		return FleetView{append([]devices.Group{}, groups...), own, p.Registry.ExportDefaults(), p.Registry.Hours()}, nil
 	}
 	req.DryRun = name != FleetApplyCommand && name != FleetUndoCommand
 	c := &fleetChange{req: req, review: p.newReview(req.Intent), skipped: map[string]string{}}
@@ -156,7 +159,7 @@ func (c *fleetChange) mistake(group int, err error) error {
 }
 
 func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
-	if err := checkDefaults(c.req.Defaults); err != nil {
+	if err := cmp.Or(checkDefaults(c.req.Defaults), checkHours(c.req.Hours)); err != nil {
 		return err
 	}
 	all := c.Registry.Targets()
@@ -174,6 +177,7 @@ func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
 		return mistakes[0]
 	}
 	c.groupOf, u.Edit, u.Secrets = devices.GroupFinder(c.req.Groups, all), c.editor(ctx), c.req.Secrets
+	u.Hours = c.req.Hours
 	err := c.Registry.Apply(c.req.Groups, c.req.Defaults, u)
 	if _, isMistake := errors.AsType[devices.SecretError](err); isMistake {
 		return app.Exit(app.ExitConfig, fmt.Errorf("%w; nothing is changed", err))
@@ -285,7 +289,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r := &FleetResult{Undoes: c.Undoes, Unmatched: []string{}, Harms: change.Warnings(c.harms()), Refusals: change.Summarise(c.refusals)}
 	r.Needs = append([]string{}, slices.Sorted(maps.Keys(c.needs))...)
 	r.Harms = append(r.Harms, c.unstoredHarms()...)
-	r.Defaults = defaultsChanges(c.Defaults, c.NextDefaults)
+	r.Defaults, r.Hours = defaultsChanges(c.Defaults, c.NextDefaults), hoursChanges(c.Proposal)
 	var changes, skipped, notes []change.Summary
 	targetNotes := c.targetNotes(ctx)
 	for i := range c.Updates {
@@ -313,6 +317,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r.Changes, r.Skipped, r.Notes, r.Unmatched = change.Summarise(changes), change.Summarise(skipped), change.Summarise(notes), slices.Compact(r.Unmatched)
 	if c.groupOf != nil {
 		r.Regroups, r.Warnings = c.regroups(len(changes) > 0), c.idleNames(c.Targets, "not invited yet, or taken by an earlier group")
+		r.Warnings = append(r.Warnings, hoursWarnings(c.Proposal)...)
 	}
 	if r.Regroups || len(changes) > 0 {
 		r.Advice = append(adviceOn(c.Proposal), adviceOnHashes(c.Proposal)...)
@@ -320,9 +325,9 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	return r
 }
 
-// regroups reports whether the file has other groups or defaults than the hub. For a diff, those that `show` prints count as the hub's.
+// regroups reports whether the file has other groups, defaults or hours than the hub. For a diff, those that `show` prints count as the hub's.
 func (c *fleetChange) regroups(plansChange bool) bool {
-	if c.Defaults != c.NextDefaults {
+	if c.Defaults != c.NextDefaults || !devices.SameHours(c.Hours, c.NextHours) {
 		return true
 	}
 	if devices.SameGroups(c.req.Groups, c.Groups) {

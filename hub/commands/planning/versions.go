@@ -58,6 +58,9 @@ func addVersions(t commands.Table) {
 
 // needs returns the first version that knows an edit and an expectation, which may be nil.
 func needs(e *devices.Edit, expect *plan.Expect) plan.Version {
+	if expect != nil && expect.Open {
+		return max(e.Needs(), plan.Version07)
+	}
 	if expect != nil && expect.Days != "" {
 		return max(e.Needs(), plan.Version05)
 	}

@@ -19,13 +19,62 @@ const (
 	LabelCommand  = "label"
 	PauseCommand  = "pause"
 	ResumeCommand = "resume"
+
+	// pause07Command has a name of its own, because a hub before 0.7 would ignore From and Close.
+	pause07Command = "pause-0.7"
 )
 
 // ProfileRequest labels, pauses or resumes edges.
 type ProfileRequest struct {
 	Pattern string    `json:"pattern"` // as in [devices.Matcher]; a label needs a name
 	Label   string    `json:"label,omitempty"`
+	From    time.Time `json:"from,omitzero"`
 	Until   time.Time `json:"until,omitzero"`
+	Close   *string   `json:"close,omitempty"` // the reason for which a pause closes time
+}
+
+// Command returns the name under which r goes to one of the commands above.
+func (r *ProfileRequest) Command(name string) string {
+	if name == PauseCommand && (!r.From.IsZero() || r.Close != nil) {
+		return pause07Command
+	}
+	return name
+}
+
+// checkPause returns an error unless the times and the reason make a pause.
+func (r *ProfileRequest) checkPause(now time.Time) error {
+	switch {
+	case !r.Until.IsZero() && !r.Until.After(now):
+		return commands.Usage("--until %s has passed by the hub's clock: give a later time", r.Until.Format(time.DateTime))
+	case !r.Until.IsZero() && !r.Until.After(r.From):
+		return commands.Usage("--until %s is not after --from: give a later time. A duration counts from now", r.Until.Format(time.DateTime))
+	case r.Close == nil:
+		return nil
+	case r.Until.IsZero():
+		return commands.Usage("--close needs --until, so that a forgotten pause does not close time for ever")
+	}
+	return commands.CheckReason(*r.Close)
+}
+
+// pause returns the profile with the requested pause in place of its own.
+func (r *ProfileRequest) pause(p fleet.Profile, by admin.Caller, now time.Time) fleet.Profile {
+	p = fleet.Profile{Label: p.Label, Paused: !r.From.After(now), Until: r.Until}
+	if !p.Paused {
+		p.From = r.From
+	}
+	if r.Close != nil {
+		p.Signed = fleet.Signature{By: by.Login(), At: now, Reason: *r.Close}
+	}
+	return p
+}
+
+// resume returns the profile without a pause. One that runs stays with an end, because the edge's rest goes on from there.
+func resume(p fleet.Profile, now time.Time) fleet.Profile {
+	if !p.Paused {
+		return fleet.Profile{Label: p.Label}
+	}
+	p.Until = now
+	return p
 }
 
 // ProfileResult is an edge's profile after a [ProfileRequest].
@@ -37,13 +86,14 @@ type ProfileResult struct {
 
 func (s *Service) editProfiles(ctx context.Context, command string, request []byte) (any, error) {
 	var req ProfileRequest
-	switch err := cmp.Or(commands.Decode(request, &req), s.Scope.Sync(ctx)); {
+	if command == pause07Command {
+		command = PauseCommand
+	}
+	switch err := cmp.Or(commands.Decode(request, &req), req.checkPause(time.Now()), s.Scope.Sync(ctx)); {
 	case err != nil:
 		return nil, err
 	case req.Label != "" && devices.CheckName(req.Label) != nil:
 		return nil, commands.Usage("%.200q cannot be a label: use up to 128 bytes of printable characters", req.Label)
-	case !req.Until.IsZero() && !req.Until.After(time.Now()):
-		return nil, commands.Usage("--until %s has passed by the hub's clock: give a later time", req.Until.Format(time.DateTime))
 	}
 	names := s.knownNames()
 	matches := devices.Matcher(req.Pattern, command == LabelCommand || slices.Contains(names, req.Pattern))
@@ -51,14 +101,14 @@ func (s *Service) editProfiles(ctx context.Context, command string, request []by
 		return nil, fmt.Errorf("no edge matches %.128q: `hub edges` lists them all", req.Pattern)
 	}
 	event := devices.Event{By: admin.CallerOf(ctx), Command: command, Pattern: req.Pattern}
-	changed, err := s.Registry.EditProfiles(names, event, func(p *fleet.Profile) {
+	changed, err := s.Registry.EditProfiles(names, event, func(p *fleet.Profile, now time.Time) {
 		switch command {
 		case LabelCommand:
 			p.Label = req.Label
 		case PauseCommand:
-			p.Paused, p.Until = true, req.Until
+			*p = req.pause(*p, event.By, now)
 		default:
-			*p = fleet.Profile{Label: p.Label}
+			*p = resume(*p, now)
 		}
 	})
 	var results []ProfileResult

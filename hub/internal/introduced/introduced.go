@@ -43,4 +43,5 @@ const (
 const (
 	ExportDefaults = 7 // an earlier node would add exports without them
 	Retirement     = 7 // an earlier node would drop it from an invitation
+	Hours          = 7 // calendars, `expect` with "open", and pauses with a start or a signature
 )

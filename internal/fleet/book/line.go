@@ -61,6 +61,7 @@ type Line struct {
 	Declined time.Time `json:"declined,omitzero"`
 	// Below is nil unless the computer is a site that has answered.
 	Below *below `json:"below,omitempty"`
+	Rest  rest   `json:"rest,omitzero"`
 
 	link      link
 	collected bool // as in its last [Standing]

@@ -18,6 +18,7 @@ type link struct {
 	void          time.Time // answers to earlier questions do not count
 	calm          time.Time // since when an older edge has shown no reason to wait
 	delay         Delay
+	arrived       uint64 // the messages of its backlog that [Book.NoteArrivals] has seen
 }
 
 // answer joins the marks of a computer's exports to one stream.
@@ -64,6 +65,7 @@ func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
 		b.audit(now, l, e, rows)
 	}
 	l.link.answer, l.link.delay, l.link.site = answer{}, delayOf(e, rows), e.Site
+	l.Rest.Empty = whole && !e.Site && !slices.ContainsFunc(rows, holdsMessages)
 	if l.Due != nil && l.link.delay.Brief && !b.runsPlan(l, e.Plan) {
 		l.link.delay = Delay{Text: "the edge has not applied its plan", Brief: e.Plan.Reason == "" && !b.unsupported(e.Plan)}
 	}
@@ -96,16 +98,19 @@ func (b *Book) connect(now time.Time, l *Line, e *fleet.Edge) bool {
 		if l.End != "" && l.End != unexported {
 			b.reopen(now, l)
 		}
-		if !l.Stopped.IsZero() {
+		if !l.Stopped.IsZero() || !l.Rest.Until.IsZero() {
 			b.Touch(Event)
 		}
 		l.Connected, l.Stopped, l.link = connected, time.Time{}, link{}
+		l.Rest.Until, l.Rest.Over = time.Time{}, false
 	}
 	if l.Mute && e.KnowsRules && len(l.Marks) == 0 { // its ledger may have begun with the upgrade
 		b.Began, l.Since, l.Reached = now, now, now
 	}
 	l.Seen, l.Mute, l.link.online, l.link.ended = Stamp(e.Seen), !e.KnowsRules, e.Online, !e.Online
-	if !e.Online && l.End == "" {
+	if e.Online { // a link may outlast the tracker, which has then taken it for ended
+		l.Rest.Until, l.Rest.Over = time.Time{}, false
+	} else if l.End == "" {
 		b.Touch(Event)
 	}
 	return true
@@ -181,6 +186,7 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export, asked ti
 	if l.Due != nil { // the answer is for a former plan
 		a.through, final = fleet.Earlier(a.through, l.Due.Since), time.Time{}
 	}
+	l.Rest.Answered = fleet.Later(l.Rest.Answered, a.asked)
 	a.final = !final.IsZero() && !a.asked.Before(fleet.Earlier(Stamp(final), l.Seen))
 	if a.final && !slices.ContainsFunc(rows, holdsMessages) {
 		l.Stopped = a.asked

@@ -103,7 +103,7 @@ func (l *Line) describe(s *Statement) {
 	case rest.Reopens:
 		rest.Cause = Returned
 	}
-	s.Pending = append(s.Pending, rest)
+	s.Pending = append(s.Pending, l.Rest.split(rest)...)
 }
 
 func (l *Line) delay() Delay {
@@ -195,7 +195,7 @@ func (s *Statement) knownElsewhere(statements []Statement) (known time.Time) {
 
 // Summary returns the book's figures for the list of edges.
 func (b *Book) Summary() fleet.Completeness {
-	c := fleet.Completeness{Stream: b.Stream, Ended: true}
+	c := fleet.Completeness{Stream: b.Stream, Ended: true, Late: b.lateAlarm()}
 	if l := b.slowest(); l != nil {
 		c.Through, c.Ended = l.through(), false
 	}

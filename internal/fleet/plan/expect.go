@@ -12,6 +12,8 @@ type Expect struct {
 	Within time.Duration `json:"within_ns"`
 	Hours  Schedule      `json:"hours,omitempty"` // it applies only in these hours, by the edge's local time
 	Days   Days          `json:"days,omitempty"`  // and only if they begin on one of these days
+	// Open says that it applies only while the edge's calendar is open, which only the hub knows. The methods ignore it.
+	Open bool `json:"open,omitempty"`
 }
 
 // Validate checks that the expectation can be missed.
@@ -23,6 +25,8 @@ func (e Expect) Validate() error {
 		return errors.New(`its days have to be like "Mon-Sat"`)
 	}
 	switch from, to, _ := e.Hours.minutes(); {
+	case e.Open && (e.Hours != "" || e.Days != ""):
+		return errors.New(`it has both "open" and hours of its own; leave out one of them`)
 	case e.Within < time.Second:
 		return errors.New(`it is less than a second; write "1h", or "none"`)
 	case e.Hours != "" && e.Within >= time.Duration((to-from+minutesPerDay)%minutesPerDay)*time.Minute:
@@ -41,6 +45,9 @@ func (e Expect) String() string {
 	}
 	if e.Within%time.Hour == 0 {
 		text = strings.TrimSuffix(text, "0m")
+	}
+	if e.Open {
+		text += " open"
 	}
 	return strings.Join(strings.Fields(text+" "+string(e.Days)+" "+string(e.Hours)), " ")
 }
@@ -73,8 +80,8 @@ func (e Expect) Missed(since, now time.Time) bool {
 	return true // it never closes
 }
 
-// ParseExpect parses a duration, which hours may follow: "1h", or "1h 08:00-20:00". "none" gives the zero
-// value.
+// ParseExpect parses a duration, which hours may follow: "1h", "1h open" or "1h 08:00-20:00". "none" gives
+// the zero value.
 func ParseExpect(text string) (e Expect, err error) {
 	if text = strings.TrimSpace(text); strings.EqualFold(text, "none") {
 		return e, nil
@@ -82,6 +89,9 @@ func ParseExpect(text string) (e Expect, err error) {
 	within, rest, _ := strings.Cut(text, " ")
 	if e.Within, err = ParseDuration(strings.TrimSuffix(within, ",")); err != nil {
 		return e, errors.New(`it does not begin with a duration and its unit; write "1h", "1h 08:00-20:00" or "none"`)
+	}
+	if word, more, _ := strings.Cut(strings.TrimSpace(rest), " "); strings.EqualFold(word, "open") {
+		e.Open, rest = true, more
 	}
 	hours := strings.TrimLeftFunc(rest, func(r rune) bool { return r < '0' || r > '9' })
 	if days := strings.Trim(strings.TrimSuffix(rest, hours), " ,"); days != "" && !strings.EqualFold(days, "none") {

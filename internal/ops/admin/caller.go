@@ -1,10 +1,13 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 )
 
 // Caller identifies the sender of a command. Fields that are unknown are empty.
@@ -60,4 +63,16 @@ func socketCaller(r *http.Request) Caller {
 	claim, _ := url.QueryUnescape(r.Header.Get(sudoHeader)) // a malformed claim counts as none
 	c.Sudo = claim[:min(len(claim), maxSudo)]
 	return c
+}
+
+// Login names the caller in a signature.
+func (c Caller) Login() string {
+	name := c.User
+	if name == "" && c.UID != "" {
+		name = "uid " + c.UID
+	}
+	if c.Sudo != "" {
+		name += fmt.Sprintf(" (sudo by %.64s)", strings.ToValidUTF8(c.Sudo, "?"))
+	}
+	return cmp.Or(name, "unknown")
 }

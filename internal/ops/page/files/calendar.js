@@ -4,8 +4,8 @@ import { now } from './data.js';
 import { $, announce, html, pair, prose, put, set, sign } from './draw.js';
 import { number, plural } from './words.js';
 
-// The states from the best to the worst, each with its symbol.
-const symbols = { complete: 'step', assumed: 'assumed', closed: 'signed', unknown: 'unknown', waiting: 'awaited', gap: 'silent' };
+// The states from the best to the worst, each with its symbol. Shut time is closed without a cause, so it has no known loss.
+const symbols = { complete: 'step', assumed: 'assumed', shut: 'closed', closed: 'signed', unknown: 'unknown', waiting: 'awaited', gap: 'silent' };
 const states = Object.keys(symbols), [unknown, waiting, gap] = ['unknown', 'waiting', 'gap'].map(state => states.indexOf(state));
 const firstRows = 15, moreRows = 100, refreshEvery = 30e3;
 
@@ -40,8 +40,10 @@ const overlaps = (period, day) => period.since < day.until && period.until > day
 // An end is rounded up to a millisecond, so that no period becomes empty.
 const endOf = text => text ? Date.parse(text) + (/\.\d{4}/.test(text) ? 1 : 0) : Infinity;
 
+const stateOf = period => period.state === 'closed' && !period.cause ? 'shut' : period.state;
+
 function readShop(shop, days) {
-  const periods = (shop.periods || []).map(p => ({ ...p, since: p.since ? Date.parse(p.since) : -Infinity, until: endOf(p.until) }));
+  const periods = (shop.periods || []).map(p => ({ ...p, state: stateOf(p), since: p.since ? Date.parse(p.since) : -Infinity, until: endOf(p.until) }));
   const worst = days.map(day => periods.reduce((rank, p) => overlaps(p, day) ? Math.max(rank, states.indexOf(p.state)) : rank, -1)).map(rank => rank < 0 ? unknown : rank);
   const counted = worst.filter((rank, i) => !days[i].today || rank === gap);  // today always waits
   return { ...shop, periods, worst, rank: Math.max(...counted), weight: counted.reduce((a, b) => a + b) };

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/fleet/book"
 )
 
-// Periods returns the fleet's periods at [Start], for a table and a directory. The first five edges have a past.
+// Periods returns the fleet's periods at [Start], for a table and a directory. The first six edges have a past.
 func (f *Fleet) Periods(within book.Interval) *book.Report {
 	midnight := Start.UTC().Truncate(24 * time.Hour)
 	at := func(day, hour int) time.Time { return midnight.Add(time.Duration(24*day+hour) * time.Hour) }
@@ -20,6 +20,10 @@ func (f *Fleet) Periods(within book.Interval) *book.Report {
 		},
 		{Interval: book.Interval{Since: at(-2, 17)}, State: book.Waiting},
 		{Interval: book.Interval{Since: at(-3, 16), Until: at(-3, 20)}, State: book.Gap, Cause: book.Replaced},
+		{
+			Interval: book.Interval{Since: at(-3, 17), Until: at(-1, 8)}, State: book.Closed,
+			Signature: book.Signature{By: "admin", At: at(-30, 9), Reason: book.OutsideHours},
+		},
 	}
 	var shops []book.Shop
 	for i := range f.first.Edges {

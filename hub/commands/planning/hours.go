@@ -1,0 +1,82 @@
+package planning
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petiole/hub/change"
+	"petiole/hub/devices"
+	"petiole/internal/app"
+	"petiole/internal/fleet/hours"
+	"petiole/internal/fleet/plan"
+)
+
+func checkHours(entries []hours.Entry) error {
+	if err := devices.CheckHours(entries); err != nil {
+		return app.Exit(app.ExitConfig, err)
+	}
+	return nil
+}
+
+// hoursChanges says how a change of the list `hours` affects each edge and open invitation.
+func hoursChanges(p *devices.Proposal) []change.Summary {
+	before, next := describeHours(p.Hours), describeHours(p.NextHours)
+	var list []change.Summary
+	for i, t := range p.Targets {
+		isReplacement := i > 0 && p.Targets[i-1].Name == t.Name
+		if lines := plan.Changes(before(t.Name), next(t.Name)); len(lines) > 0 && !isReplacement {
+			list = append(list, change.Summary{Edges: []string{t.Name}, Lines: lines})
+		}
+	}
+	if len(list) == 0 {
+		return nil
+	}
+	return change.Summarise(list)
+}
+
+// describeHours returns a function that lists what the entries say about an edge.
+func describeHours(entries []hours.Entry) func(name string) []string {
+	entryOf := devices.HoursFinder(entries)
+	return func(name string) (lines []string) {
+		i := entryOf(name)
+		if i < 0 {
+			return nil
+		}
+		e := &entries[i]
+		lines = []string{fmt.Sprintf("open in %s: %s", e.Zone, strings.Join(e.Open, "; "))}
+		for _, stream := range e.Close {
+			lines = append(lines, stream+" counts as closed while it is shut and away")
+		}
+		return lines
+	}
+}
+
+// hoursWarnings names what has no effect, and so may be mistyped.
+func hoursWarnings(p *devices.Proposal) (warnings []string) {
+	entryOf, byEntry := devices.HoursFinder(p.NextHours), map[int][]devices.Target{}
+	var alwaysOpen []string
+	for _, t := range p.After() {
+		i := entryOf(t.Name)
+		if byEntry[i] = append(byEntry[i], t); i < 0 && t.ExpectsOpen() {
+			alwaysOpen = append(alwaysOpen, t.Name)
+		}
+	}
+	for i, e := range p.NextHours {
+		for _, edge := range e.Edges {
+			named := func(t devices.Target) bool { return t.Name == edge || strings.Contains(edge, "*") }
+			if edge != "*" && !slices.ContainsFunc(byEntry[i], named) {
+				warnings = append(warnings, fmt.Sprintf("hours[%d]: not invited yet, or taken by an earlier entry: %s", i, edge))
+			}
+		}
+		for _, stream := range e.Close {
+			if len(byEntry[i]) > 0 && !slices.ContainsFunc(byEntry[i], func(t devices.Target) bool { return t.Fills(stream) }) {
+				warnings = append(warnings, fmt.Sprintf("hours[%d]: `close` names %s, but no plan of these edges exports to it", i, stream))
+			}
+		}
+	}
+	if len(alwaysOpen) > 0 {
+		warnings = append(warnings, "no entry of `hours` matches "+change.Names(slices.Compact(alwaysOpen))+`, so "open" in expect means always`)
+	}
+	return warnings
+}

@@ -1,0 +1,55 @@
+package config
+
+import (
+	"strings"
+
+	"petiole/internal/fleet/hours"
+	"petiole/internal/fleet/plan"
+)
+
+// HoursKey names the list of a fleet file that has the calendars.
+const HoursKey = "hours"
+
+// takeHours decodes the list, and removes it from the tree.
+func (d *decoder) takeHours(top value, tree map[string]any) (list []hours.Entry) {
+	if v, ok := takeKey(top, tree, HoursKey); ok {
+		d.list(v, func(item value) { list = append(list, d.hoursEntry(item)) })
+	}
+	return list
+}
+
+func (d *decoder) hoursEntry(v value) (e hours.Entry) {
+	zone := func(name string) (string, error) {
+		_, err := hours.ParseZone(name)
+		return name, err
+	}
+	rules := func(text string) ([]string, error) { return append(e.Open, text), hours.Check(text) }
+	var open func(d *decoder, v value, accepts string)
+	open = func(d *decoder, v value, accepts string) { // a variable may hold a list
+		if _, isList := v.raw.([]any); isList {
+			d.list(v, func(item value) { open(d, item, accepts) })
+		} else {
+			parsedKey(&e.Open, rules)(d, v, accepts)
+		}
+	}
+	isName := func(stream string) bool { return !strings.Contains(stream, "*") && !plan.HasPlaceholder(stream) }
+	keys := []key{
+		{names: []string{"edges"}, accepts: `a list of names and patterns, such as [depot, "store-*"]`, set: stringsKey(&e.Edges, nil)},
+		{names: []string{"zone"}, accepts: `a time zone such as "Europe/London"`, set: parsedKey(&e.Zone, zone)},
+		{names: []string{"open"}, accepts: `a list of rules such as "Mo-Sa 08:00-20:00"`, set: open},
+		{names: []string{"close"}, accepts: "a list of the hub's streams, each by its name", set: streamListKey(&e.Close, isName)},
+	}
+	switch {
+	case !d.cleanBlock(v, keys):
+	case len(e.Edges) == 0:
+		d.fail(v, "edges is missing or empty", "", `name the edges with these hours, or write edges: ["*"]`)
+	case e.Zone == "":
+		d.fail(v, "zone is missing", "", `add the shops' time zone, such as zone: "Europe/London"`)
+	default:
+		if _, err := e.Calendar(); err != nil {
+			what, remedy, _ := strings.Cut(err.Error(), "; ")
+			d.fail(v, what, "", remedy)
+		}
+	}
+	return e
+}

@@ -1,0 +1,91 @@
+package fleet
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/fleet/hours"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+)
+
+// Hours is what an edge's calendar says at the time of a report. Its times are in the calendar's zone.
+type Hours struct {
+	// Exactly one of these is set.
+	OpenSince time.Time `json:"open_since,omitzero"`
+	ShutUntil time.Time `json:"shut_until,omitzero"`
+	// Rests says that the edge has left in shut time without a backlog, and that its shop has not opened since.
+	Rests bool `json:"rests,omitempty"`
+}
+
+// horizon is how far ahead the next opening is looked for.
+const horizon = 366 * 24 * time.Hour
+
+// FollowHours sets e.Hours from a calendar, which may be nil. profile may still have a pause that has ended.
+// answered is the latest question to which the edge has given all of its marks.
+func (e *Edge) FollowHours(now time.Time, c *hours.Calendar, profile Profile, answered time.Time) {
+	if e.Hours = nil; c == nil {
+		return
+	}
+	e.Hours = &Hours{}
+	if c.Shut(now) {
+		e.Hours.ShutUntil = c.ShutUntil(now, now.Add(horizon)).In(c.Zone)
+	} else {
+		e.Hours.OpenSince = c.OpenSince(now)
+	}
+	if e.Online || e.Site || e.hasBacklog() {
+		return
+	}
+	begins, rests := c.RestBegins(hours.Departure{Ended: e.Seen, Answered: answered, Clean: e.Stopped})
+	if profile.ended(now) && profile.Until.After(e.Seen) { // a pause is shut time too
+		begins, rests = profile.Until, true
+	}
+	e.Hours.Rests = rests && c.ShutUntil(begins, Later(begins, now).Add(time.Second)).After(now)
+}
+
+func (e *Edge) hasBacklog() bool {
+	return slices.ContainsFunc(e.Exports, func(x Export) bool { return x.Waiting > 0 })
+}
+
+// Text returns "open", or "shut until Mon 01-04 08:00".
+func (h *Hours) Text() string {
+	if h.ShutUntil.IsZero() {
+		return "open"
+	}
+	return "shut until " + h.ShutUntil.Format("Mon 01-02 15:04")
+}
+
+// misses is [plan.Expect.Missed] with the edge's calendar. An edge without one is always open.
+func (e *Edge) misses(x plan.Expect, since, now time.Time) bool {
+	if x.Open && e.Hours != nil && (e.Hours.OpenSince.IsZero() || now.Sub(e.Hours.OpenSince) < x.Within) {
+		return false
+	}
+	return x.Missed(since, now)
+}
+
+// Arrivals describes the backlog that has reached a stream of the hub on one link. A message that was sent
+// twice counts twice.
+type Arrivals struct {
+	Msgs uint64 `json:"msgs"`
+	// First and Last are the earliest and the latest time at which the edge had stored one of them.
+	First time.Time `json:"first"`
+	Last  time.Time `json:"last"`
+}
+
+// Add returns the sum of two backlogs.
+func (a Arrivals) Add(o Arrivals) Arrivals {
+	if a.Msgs == 0 {
+		return o
+	}
+	return Arrivals{a.Msgs + o.Msgs, Earlier(a.First, o.First), Later(a.Last, o.Last)}
+}
+
+// lateArrivals lists the recent events of messages that have arrived for closed time.
+func (e *Edge) lateArrivals(now time.Time) (list health.List) {
+	for _, b := range e.Books {
+		if b.Late != nil && !b.Late.Expired(now) {
+			list.Add(*b.Late)
+		}
+	}
+	return list
+}
