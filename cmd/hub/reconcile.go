@@ -241,6 +241,9 @@ func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Loca
 	if done.Endless {
 		fmt.Fprintln(cmd.ErrOrStderr(), "hub: a closed gap has no end, so all later time counts as closed until its export returns. If that has ended by mistake, restore it now")
 	}
+	if done.Waiting > 0 && o.Until.After(time.Now()) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "hub: waiting time is closed only up to now. To close later time, run `hub edges pause NAME --until TIME --close REASON`")
+	}
 	if o.json {
 		return cli.WriteJSON(cmd.OutOrStdout(), done)
 	}

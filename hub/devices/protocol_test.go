@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"petiole/hub/internal/introduced"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 )
 
@@ -52,6 +54,17 @@ func TestExportDefaultsWaitForAllNodes(t *testing.T) {
 	r := &Registry{replica: &replica{SharedOptions: SharedOptions{Require: lacking(introduced.ExportDefaults, &older)}}}
 	refused(t, r.defaultsReady(plan.Recommended()), "export_defaults: upgrade b")
 	if err := r.defaultsReady(plan.ExportDefaults{}); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestHoursWaitForAllNodes(t *testing.T) {
+	older := errors.New("upgrade b")
+	r := &Registry{replica: &replica{SharedOptions: SharedOptions{Require: lacking(introduced.Hours, &older)}}}
+	refused(t, r.hoursReady(make([]hours.Entry, 1)), "hours: upgrade b")
+	refused(t, r.pauseReady(fleet.Profile{Signed: fleet.Signature{Reason: "refit"}}), "pause: upgrade b")
+	refused(t, r.fieldsReady("shop", &Rights{}, &Rights{Expect: map[string]plan.Expect{"": {Open: true}}}), "expect: upgrade b")
+	if err := errors.Join(r.hoursReady(nil), r.pauseReady(fleet.Profile{Paused: true})); err != nil {
 		t.Error(err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"petiole/hub/devices"
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 )
 
@@ -110,6 +111,38 @@ func TestMistakesInExportDefaults(t *testing.T) {
 	for block, want := range map[string]string{"{ prefix: a }": "origin, keep, duplicate_window", "{ keep: long }": "a duration", "true": "a block"} {
 		if _, err := read(t, "groups: []\nexport_defaults: "+block); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", block, err, want)
+		}
+	}
+}
+
+func TestHours(t *testing.T) {
+	text := `holidays = ["Dec 25-26 off", "2027 Mar 29 off"]
+groups: []
+hours: [{ edges: ["*"], zone: "Europe/London", close: [SALES], open: ["Mo-Fr 08:00-13:00,14:00-20:00", $holidays] }]`
+	want := []hours.Entry{{
+		Edges: []string{"*"}, Zone: "Europe/London", Close: []string{"SALES"},
+		Open: []string{"Mo-Fr 08:00-13:00,14:00-20:00", "Dec 25-26 off", "2027 Mar 29 off"},
+	}}
+	for range 2 { // as written, and as printed
+		f, err := read(t, text)
+		if err != nil || !devices.SameHours(f.Hours, want) {
+			t.Fatalf("%s: %+v, %v", text, f, err)
+		}
+		text = Format(f.Groups, 0, f.Defaults) + FormatHours(f.Hours)
+	}
+	if f, err := read(t, `hours = "1h 08:00-20:00"`+"\ngroups: [{ edges: [a], expect: $hours }]"); err != nil || f.Hours != nil {
+		t.Errorf("a variable in use gives %+v, %v", f, err)
+	}
+	for entry, want := range map[string]string{
+		`zone: UTC, open: "24/7"`:                             "f:2: hours[0]: edges is missing",
+		`edges: [a], open: "24/7"`:                            "f:2: hours[0]: zone is missing",
+		`edges: [a], zone: London, open: "24/7"`:              "names no time zone",
+		`edges: [a], zone: UTC`:                               "f:2: hours[0]: it never opens",
+		`edges: [a], zone: UTC, open: ["24/7", "PH off"]`:     `f:2: hours[0].open: "PH off": public holidays (PH) are not supported; write their dates`,
+		`edges: [a], zone: UTC, open: "24/7", close: ["SA*"]`: "each by its name",
+	} {
+		if _, err := read(t, "groups: []\nhours: [{ "+entry+" }]\n"); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", entry, err, want)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 )
 
@@ -40,6 +41,37 @@ func TestExpectFollowsDays(t *testing.T) {
 	for _, bad := range []string{"", "Mo-Sa", "Mon-", "Mon Tue", "weekdays"} {
 		if days, err := plan.ParseDays(bad); err == nil {
 			t.Errorf("%q gives %q", bad, days)
+		}
+	}
+}
+
+func TestRestingEdges(t *testing.T) {
+	calendar, _ := hours.Entry{Zone: "UTC", Open: []string{"Mo-Sa 08:00-20:00"}}.Calendar()
+	evening, sunday := onDay(6, 20, 5), onDay(7, 12, 0)
+	expects := func(x plan.Expect) map[string]plan.Expect { return map[string]plan.Expect{"": x} }
+	for name, c := range map[string]struct {
+		edge    Edge
+		profile Profile
+		now     time.Time
+		state   State
+	}{
+		"the wall switch":         {Edge{Seen: evening}, Profile{}, sunday, Closed},
+		"not switched on":         {Edge{Seen: evening}, Profile{}, onDay(8, 8, 0), Silent},
+		"nor in the next night":   {Edge{Seen: evening}, Profile{}, onDay(8, 22, 0), Silent},
+		"a backlog":               {Edge{Seen: evening, Exports: []Export{{ExportReport: ExportReport{Waiting: 1}}}}, Profile{}, sunday, Silent},
+		"a site":                  {Edge{Seen: evening, Site: true}, Profile{}, sunday, Silent},
+		"a fridge has no hours":   {Edge{Seen: evening, Expect: expects(plan.Expect{Within: time.Hour})}, Profile{}, sunday, Silent},
+		"an early stop":           {Edge{Seen: onDay(6, 19, 40), Stopped: true, Expect: expects(plan.Expect{Within: time.Hour, Open: true})}, Profile{}, onDay(6, 19, 50), Closed},
+		"the night after a pause": {Edge{Seen: onDay(1, 12, 0)}, Profile{Paused: true, Until: onDay(7, 0, 0)}, sunday, Closed},
+		"before a pause":          {Edge{Seen: onDay(1, 12, 0)}, Profile{From: onDay(8, 0, 0)}, sunday, Silent},
+		"quiet while shut":        {Edge{Online: true, Connected: evening, Expect: expects(plan.Expect{Within: time.Hour, Open: true})}, Profile{}, onDay(8, 8, 59), InStep},
+		"quiet while open":        {Edge{Online: true, Connected: evening, Expect: expects(plan.Expect{Within: time.Hour, Open: true})}, Profile{}, onDay(8, 9, 0), Check},
+	} {
+		c.edge.Profile = c.profile.At(c.now)
+		c.edge.FollowHours(c.now, calendar, c.profile, c.edge.Seen)
+		r := Report{Time: c.now, Edges: []Edge{c.edge}}
+		if r.Judge(); r.Edges[0].State != c.state {
+			t.Errorf("%s: %+v", name, r.Edges[0].Verdict)
 		}
 	}
 }

@@ -22,17 +22,19 @@ type shop struct {
 	plan      Plan
 	stream    Stream
 	computers []*computer
+	timetable Timetable
 	reload    bool // the hub restarts after each step
 }
 
 type computer struct {
 	fleet.Edge
 	Standing
-	shop   *shop
-	ledger fleet.Ledger
-	row    fleet.ExportReport
-	supply *Supply // of a site
-	ended  bool    // the hub has yet to see the end of its link
+	shop     *shop
+	ledger   fleet.Ledger
+	row      fleet.ExportReport
+	arrivals fleet.Arrivals
+	supply   *Supply // of a site
+	ended    bool    // the hub has yet to see the end of its link
 }
 
 // scenario runs a test on a book that stays in memory, and on one that is read from its record after each step.
@@ -120,12 +122,15 @@ func (s *shop) scan() {
 		if pc.Online || pc.ended {
 			x := fleet.Export{ExportReport: pc.row, ExportRecord: fleet.ExportRecord{Accepted: !pc.row.Retired}}
 			x.SetLedger(pc.ledger)
+			x.Arrivals = pc.arrivals
 			pc.Exports, pc.ended = []fleet.Export{x}, false
 			s.Observe(s.now, l, &pc.Edge, s.now)
+			s.NoteArrivals(s.now, l, &pc.Edge, s.timetable.Calendar)
 		}
 		s.Judge(s.now, l, &pc.Standing)
 	}
 	s.Check(s.now, &s.stream)
+	s.Rest(&s.timetable, s.now)
 	for _, l := range s.Lines {
 		s.checkInvariants(l)
 	}
