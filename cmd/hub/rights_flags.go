@@ -42,7 +42,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	textOption(fl, &r.last.Prefix, "prefix", "`text` that precedes the subjects of --export, --up and --down at the hub, such as store-42 or {name}")
 	parsedOption(fl, &r.last.Priority, "priority", plan.ParsePriority, "`level` of this command's exports, imports and live subjects on a busy line: high, normal or low")
 	parsedOption(fl, &r.last.Schedule, "schedule", plan.ParseSchedule, "local `times` at the edge, such as 22:00-06:00, outside which this command's exports and imports wait; or none")
-	parsedOption(fl, &r.expect, "expect", plan.ParseExpect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h or '1h Mon-Sat 08:00-20:00'; or none")
+	parsedOption(fl, &r.expect, "expect", plan.ParseExpect, "`duration` without a message after which this command's exports, or else the edge, need checking, such as 1h, '1h open' or '1h Mon-Sat 08:00-20:00'; or none")
 	parsedOption(fl, &r.last.ExpectEach, "expect-each", plan.ParseExpectEach, "`duration` without a usable message after which a single machine of this command's exports needs checking, such as '10m tokens=1,2'; or none")
 	parsedOption(fl, &r.last.Rate, "rate", plan.ParseRate, "highest `speed` of the link in each direction, such as 64kbit/s; or none")
 	parsedOption(fl, &r.last.Monthly, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")

@@ -215,7 +215,7 @@ func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
 }
 
 // leftEmpty reports whether the computer's last link has ended in an ordinary way, and with nothing left.
-func (l *Line) leftEmpty() bool { return !l.Stopped.IsZero() }
+func (l *Line) leftEmpty() bool { return !l.Stopped.IsZero() || l.Rested() }
 
 // signedOff reports whether a signature in advance still holds. Any later sign of life voids it.
 func (l *Line) signedOff(s *Standing) bool {

@@ -96,6 +96,15 @@ func TestRest(t *testing.T) {
 		next.stop()
 		s.step("complete 1 gap:edge_replaced 1 waiting")
 	})
+	resting(t, "a computer that does not boot can be signed off", func(s *shop, old *computer) {
+		old.cut()
+		s.now = hour(4)
+		s.step("complete 1 closed 4 waiting")
+		old.SignOff = Signature{At: s.now, Reason: "dead"}
+		old.replace(0)
+		s.step("complete 1 closed:edge_replaced 5 complete 6 waiting")
+		s.wantAlarm(false)
+	})
 	resting(t, "a restore leaves the closed time", func(s *shop, pc *computer) {
 		pc.deliver(3)
 		s.step("complete 2 waiting")
