@@ -123,6 +123,9 @@ func (s snippet) script(t *testing.T, base string) string {
 // mergeInto edits the guide's fleet file as a reader would. It reports whether the example replaces entries of the guide.
 func (s snippet) mergeInto(file string) (_ string, replaces bool) {
 	insert := func(after, text string) { file = strings.Replace(file, after+"\n", after+"\n"+text+"\n", 1) }
+	if strings.Contains(s.text, "hours: [") {
+		return file + "\n" + s.text, false
+	}
 	if wholeGroup.MatchString(s.text) {
 		if strings.Contains(s.text, "groups: [") {
 			return s.text, true
