@@ -106,7 +106,7 @@ func (c *bookCache) add(a book.Answer) map[string][]book.Statement {
 
 // hurries reports whether a command waits for the pending rows.
 func (k *bookkeeper) hurries() bool {
-	return len(k.waiting) > 0 && k.demanded(k.waiting[len(k.waiting)-1])
+	return len(k.waiting) > 0 && (k.w.count.scanned || k.demanded(k.waiting[len(k.waiting)-1]))
 }
 
 func (k *bookkeeper) demanded(f *fetched) bool { return f.demand > k.w.board.read().served }
@@ -140,10 +140,18 @@ func (k *bookkeeper) advance(ctx context.Context) error {
 	if f != nil {
 		k.waiting = append(k.waiting[:min(len(k.waiting), 1)], f)
 	}
+	counted := k.w.count.scanned
+	if k.w.position.State.Periods.Suspect > 0 && !counted { // nothing is proven before the check has ended
+		return nil
+	}
 	for i := len(k.waiting) - 1; i >= 0; i-- {
 		due := k.waiting[i]
 		written := due.last <= k.w.position.Sequence
-		if !written && due != f {
+		if written && counted {
+			k.waiting = k.waiting[i+1:]
+			return k.settleCount(ctx, due)
+		}
+		if !written && (due != f || counted) {
 			continue
 		}
 		next := k.sheet().after(&due.books, k.w.position.epoch())
@@ -172,6 +180,27 @@ func (k *bookkeeper) load(ctx context.Context) error {
 	return k.store(ctx, k.sheet().verified())
 }
 
+// settleCount is like [bookkeeper.settle], and also stores the findings of the writer's count, which it ends.
+func (k *bookkeeper) settleCount(ctx context.Context, f *fetched) error {
+	w := k.w
+	withFindings := func() (sheet, bool) {
+		// The first pass gives a new edge its periods. The second proves the time of the gaps that have ended.
+		next, opened := k.sheet().after(&f.books, w.position.epoch()).counted(w.count.findings(), w.o.Now())
+		return next.after(&f.books, w.position.epoch()), opened
+	}
+	_, opened := withFindings()
+	if err := w.raiseFindings(ctx, opened); err != nil {
+		return err
+	}
+	next, _ := withFindings() // the alarm may have added a loss
+	next.Suspect = 0
+	err := k.settle(ctx, next, f)
+	if err == nil && !w.ended() { // an ended writer may have stored nothing
+		w.endCount(nil)
+	}
+	return err
+}
+
 // settle stores the result of an answer, and ends the demands before it.
 func (k *bookkeeper) settle(ctx context.Context, next sheet, f *fetched) error {
 	w, token := k.w, k.w.position.Token
@@ -190,6 +219,7 @@ func (k *bookkeeper) store(ctx context.Context, next sheet) error {
 	w := k.w
 	p, marks := w.position, *w.exports
 	p.State.Periods = next.coverage
+	p.State.endAlarms(k.stored, next.periods)
 	changed, sameRosters := next.periods.changedSince(k.stored), maps.EqualFunc(next.rosters, marks.Rosters, roster.equal)
 	if !sameRosters {
 		marks.Rosters = next.rosters
@@ -209,6 +239,7 @@ func (k *bookkeeper) store(ctx context.Context, next sheet) error {
 		}
 	}
 	w.position, *w.exports, k.stored = p, marks, next.periods
+	w.progress.setPosition(&p) // an alarm may have ended
 	w.board.update(func(v *posting) { v.periods, v.confirmed = next.periods, next.Confirmed })
 	return nil
 }

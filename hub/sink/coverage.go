@@ -31,6 +31,11 @@ type coverage struct {
 	Lost      time.Time `json:"lost,omitzero"`      // the time of the latest loss
 	Unwritten loss      `json:"unwritten,omitzero"` // the losses that the periods do not show yet
 	Unlisted  loss      `json:"unlisted,omitzero"`  // those that may concern edges which have no periods yet
+
+	// Found is when a count last opened a gap. An earlier signature does not close it.
+	Found time.Time `json:"found,omitzero"`
+	// Suspect is the sequence at which a table's newest row was missing, until the periods have the result of the [check].
+	Suspect uint64 `json:"suspect,omitzero"`
 }
 
 // loss sums up events of the kinds [Gap] and [Missing].
@@ -126,7 +131,7 @@ func (s sheet) verified() sheet {
 		return s
 	}
 	if !covered && s.Digest != newPosition {
-		s.doubt(s.Lost) // the periods may have lost the sink's gaps
+		s.doubt(fleet.Later(s.Lost, s.Found)) // the periods may have lost the sink's gaps
 	}
 	s.periods = maps.Clone(s.periods)
 	for edge, list := range s.periods {
@@ -215,7 +220,7 @@ func (s sheet) edgeAfter(edge string, b *books, epoch uint64) (timeline, roster)
 
 // weigh takes the closures of all statements, and the rest from proofs.
 func (c *coverage) weigh(all, proofs []book.Statement, now time.Time) *evidence {
-	e := &evidence{time: now}
+	e := &evidence{time: now, found: c.Found}
 	var bare book.Statement
 	for i := range all {
 		if e.closures = append(e.closures, all[i].Closures...); lacksLines(all[i]) {

@@ -229,6 +229,39 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.lose(loss{Time: hour(6), Rows: true})
 			o.at(7, "gap:sink_missing 2 gap:edge_replaced=5 4 gap:sink_missing 6 complete 7 waiting", marked("pc", 7))
 		},
+		"lost rows erase no signature": func(o *oneShop) {
+			o.at(5, "complete 2 closed:edge_replaced 4 complete 5 waiting", signedAt(5, marked("pc", 5, dead), dead.Interval))
+			o.lose(loss{Time: hour(6), Rows: true})
+			o.at(7, "gap:sink_missing 2 closed:edge_replaced 4 gap:sink_missing 6 complete 7 waiting", marked("pc", 7))
+		},
+		"a signed deletion outlasts the sink's position": func(o *oneShop) {
+			o.at(5, "complete 5 waiting", marked("pc", 5))
+			found := newFindings(o.periods, func(time.Time) time.Time { return hour(1) })
+			found.miss("ely", hour(2))
+			found.miss("ely", hour(3))
+			o.sheet, _ = o.counted(found, hour(6))
+			o.at(6, "complete 2 gap:sink_missing=2 3 complete 6 waiting", signedAt(5, marked("pc", 6), hours(1, 4)))
+			o.at(7, "complete 2 closed:sink_missing=2 3 complete 7 waiting", signedAt(7, marked("pc", 7), hours(1, 4)))
+			o.coverage = coverage{Digest: newPosition}
+			o.sheet = o.verified()
+			o.at(8, "complete 2 closed:sink_missing=2 3 complete 8 waiting", marked("pc", 8))
+		},
+		"missing rows hide no other gap, and keep their count in a closed one": func(o *oneShop) {
+			count := func(h int) {
+				found := newFindings(o.periods, func(time.Time) time.Time { return hour(1) })
+				for _, at := range []int{1, 3, 5} {
+					found.miss("ely", hour(at))
+				}
+				o.sheet, _ = o.counted(found, hour(h))
+			}
+			o.at(6, "complete 2 gap:edge_replaced 4 complete 6 waiting", marked("pc", 6, dead))
+			count(6)
+			o.at(7, "complete 1 closed:sink_missing=1 1 complete 2 closed:edge_replaced 4 complete 5 closed:sink_missing=1 5 complete 7 waiting",
+				signedAt(7, marked("pc", 7, dead), hours(1, 6)))
+			count(8)
+			o.at(8, "complete 1 closed:sink_missing=1 1 complete 2 closed:edge_replaced 3 gap:sink_missing=1 3 closed:edge_replaced 4 complete 5 closed:sink_missing=1 5 complete 8 waiting",
+				signedAt(7, marked("pc", 8, dead), hours(1, 6)))
+		},
 		"missed messages hide no gap of the books": func(o *oneShop) {
 			o.lose(loss{Time: hour(6), Count: 9})
 			o.at(7, "gap:sink_gap=9 2 gap:edge_replaced 4 gap:sink_gap=9 6 complete 7 waiting", marked("pc", 7, counted))

@@ -40,6 +40,24 @@ type Destination interface {
 	Close()
 }
 
+// Table is a destination that can find single rows. Only such a one is counted and refilled.
+type Table interface {
+	Destination
+	// LookUp says for each of some rows whether the table has it. The rows are as in a [Batch], and there is at least one.
+	LookUp(ctx context.Context, rows []Row) ([]Presence, error)
+}
+
+// Presence is what a [Table] has of one message.
+type Presence struct {
+	Row       bool   // a row has its time and ID
+	Seq       uint64 // of that row
+	NoData    bool   // that row has no data
+	Duplicate bool   // there is no such row, but an equal one makes the table skip the message
+}
+
+// Missing reports whether a commit would write the message.
+func (p Presence) Missing() bool { return !p.Row && !p.Duplicate }
+
 // ErrConflict means that the stored position is not the one that the writer read. Another writer has
 // committed, or the destination was restored or deleted.
 var ErrConflict = errors.New("another writer or a restore has changed the sink's position there, so the sink reads it again; if this lasts, give each sink a table or a directory of its own")
@@ -73,6 +91,8 @@ type Batch struct {
 	// Position is the position after this batch, except for Token, Written, Raw and Repeated. These
 	// are still as the destination last returned them.
 	Position Position
+	// Refill says that the rows precede the position. Only a [Table] gets such a batch.
+	Refill bool
 }
 
 // Position says how much of which stream a destination has. Its Stream is empty before the first
@@ -88,6 +108,8 @@ type Position struct {
 	State State `json:"state"`
 	// Exports grows with the fleet, and most commits leave it unchanged. A table then does not write it again.
 	Exports json.RawMessage `json:"exports,omitempty"`
+	// Latest is the latest time of a row, if Open knows it.
+	Latest time.Time `json:"-"`
 }
 
 // Counts are totals since the position was created. Each message counts in one of them, or in
@@ -113,6 +135,7 @@ type Row struct {
 	Stored   time.Time // in UTC
 	Place    Place     // is not stored
 	summary  bool      // a rule has made the message from several readings
+	exporter string    // Edge, or its site; periods have this name
 
 	UnknownEdge bool // Edge is empty, although the message was exported or copied
 }
@@ -161,6 +184,12 @@ const (
 	Recopy EventKind = "recopy"
 	// Missing means that the destination has lost rows that its position covers.
 	Missing EventKind = "missing"
+	// Lacking means that a count has found Count messages without their rows.
+	Lacking EventKind = "lacking"
+	// Refilled means that a command has written Count missing rows between First and Last again. It fails no check.
+	Refilled EventKind = "refilled"
+	// Returned means that after a restore, rows from the sequence First on may be ones that were deleted.
+	Returned EventKind = "returned"
 	// Repeats means that Count rows between First and Last may have the ID of an earlier row.
 	Repeats EventKind = "repeats"
 	// Doubles means that rows around the sequence First may have the message of an earlier row, under another ID.
@@ -177,6 +206,8 @@ type Event struct {
 	Last  uint64    `json:"last"`
 	Count uint64    `json:"count"`
 	Text  string    `json:"text"` // for people: what happened, and the remedy
+	// Note keeps an event in [State.Latest] from failing the check.
+	Note bool `json:"note,omitempty"`
 }
 
 // Messages names the event's messages for its text, by their sequences in the stream.

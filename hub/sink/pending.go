@@ -43,13 +43,17 @@ func (p *pending) add(m *storage.Message, cfg *api.StreamConfig) {
 		p.control++
 		return
 	}
+	p.addRow(m, cfg)
+	p.noteRisk(m, cfg)
+}
+
+func (p *pending) addRow(m *storage.Message, cfg *api.StreamConfig) {
 	row := NewRow(m)
 	if row.Edge == "" && (len(cfg.Subjects) == 0 || hasHeader(m, "Nats-Stream-Source") || hasHeader(m, "Nats-Stream")) {
 		p.noEdge++
 		row.UnknownEdge = true
 	}
 	p.rows, p.bytes = append(p.rows, row), p.bytes+row.Size()
-	p.noteRisk(m, cfg)
 }
 
 // noteRisk records what may remove the rows' messages from the middle of the stream. m is the last of them.

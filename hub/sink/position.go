@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
 )
@@ -41,6 +42,10 @@ type State struct {
 	Sources sourceMarks `json:"sources,omitempty"`
 	// Restored is when the writer's stream last came from a backup.
 	Restored time.Time `json:"restored,omitzero"`
+	// Rewound is when the sink last went back. Releases before 0.7 drop it.
+	Rewound time.Time `json:"rewound,omitzero"`
+	// Resent is the latest time of a row before a restore that has raised no alarm. A new row up to that time raises it.
+	Resent time.Time `json:"resent,omitzero"`
 	// Periods names the periods that the position covers.
 	Periods coverage `json:"periods,omitzero"`
 
@@ -199,6 +204,10 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 	b.addPossibleGap(unread, cause+" before the sink had written", checkResent, now)
 	if h.exportsOnly && p.State.Periods.Whole && p.State.Identity == h.identity { // the periods say whether anything is missing
 		b.excuse(PossibleGap, p.recent(now))
+		if hasKind(b.Events, Restore) && !fails(p.recent(now), Restore) {
+			next.State.soften(Restore, "")
+			next.State.Resent = fleet.Later(p.State.Resent, cmp.Or(p.Latest, p.Time))
+		}
 	}
 	if !common.Related && len(h.epochs) > 0 { // what precedes the first epoch may come from a backup
 		next.State.Passed = min(p.Sequence, h.epochs[0].Last)
@@ -272,7 +281,7 @@ func (b *Batch) rewind(shared uint64, since time.Time, cause string, now time.Ti
 		"%s, so the sink went back from sequence %d to %d; all rows stay, and what edges send again gets no second row; %s; %s",
 		cause, p.Sequence, shared, canReturn(since, p.Time), canRepeat)})
 	p.State.Former = min(p.State.Former, shared)
-	p.State.Abandoned += p.Sequence - shared
+	p.State.Abandoned, p.State.Rewound = p.State.Abandoned+p.Sequence-shared, now
 	p.State.Sources = p.State.Sources.rewound()
 	p.State.Seen = p.State.seen().With(p.epochs().Through(p.Sequence)).AppendTo(nil)
 	p.State.Left.Epochs, p.State.Left.Through = p.State.Epochs, p.Sequence
@@ -350,6 +359,11 @@ func (b *Batch) addPossibleGap(g gap, what, remedy string, now time.Time) {
 // after a restart. There it includes the count of the event that it replaces.
 func (b *Batch) Report(e Event) {
 	b.Events = append(slices.Clip(b.Events), e)
+	b.raise(e)
+}
+
+// raise is like [Batch.Report] for an event that the destination has recorded before.
+func (b *Batch) raise(e Event) {
 	if e.Kind == Gap || e.Kind == Missing {
 		b.Position.State.Periods.lose(loss{e.Time, e.Count, e.Kind == Missing})
 	}
@@ -357,7 +371,7 @@ func (b *Batch) Report(e Event) {
 	for _, old := range b.Position.recent(e.Time) {
 		if old.Kind != e.Kind {
 			latest = append(latest, old)
-		} else if old.Count > 0 && e.Kind != Restore {
+		} else if old.Count > 0 && !old.Note && e.Kind != Restore && e.Kind != Lacking {
 			e.Count += old.Count
 			e.Text += fmt.Sprintf(" (%s messages in all, with earlier cases)", fleet.Number(e.Count))
 		}
@@ -366,7 +380,31 @@ func (b *Batch) Report(e Event) {
 	b.Position.State.Latest = latest
 }
 
-// recent returns the events that still fail the check.
+// soften turns the latest event of a kind into a note, whose text begins with prefix.
+func (s *State) soften(kind EventKind, prefix string) {
+	s.Latest = slices.Clone(s.Latest)
+	for i := range s.Latest {
+		if e := &s.Latest[i]; e.Kind == kind && !e.Note {
+			e.Note, e.Text = true, prefix+e.Text
+		}
+	}
+}
+
+// endAlarms softens the alarms whose last gaps have been filled or closed.
+func (s *State) endAlarms(before, after Periods) {
+	for kind, cause := range map[EventKind]book.Cause{Gap: book.SinkGap, Missing: book.SinkMissing, Lacking: book.SinkMissing} {
+		if fails(s.Latest, kind) && before.hasGap(cause) && !after.hasGap(cause) {
+			s.soften(kind, "since filled or closed: ")
+		}
+	}
+}
+
+// fails reports whether one of the events has that kind, and fails the check.
+func fails(events []Event, kind EventKind) bool {
+	return slices.ContainsFunc(events, func(e Event) bool { return e.Kind == kind && !e.Note })
+}
+
+// recent returns the events that the status still shows.
 func (p *Position) recent(now time.Time) []Event {
 	return slices.DeleteFunc(slices.Clone(p.State.Latest), func(e Event) bool { return now.Sub(e.Time) >= eventLifetime })
 }

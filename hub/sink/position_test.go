@@ -55,6 +55,28 @@ func TestResume(t *testing.T) {
 	}
 }
 
+func TestRestoreIsANoteIfThePeriodsCoverTheStream(t *testing.T) {
+	for name, x := range map[string]struct {
+		whole, exportsOnly, warned, note bool
+	}{
+		"covered":               {true, true, false, true},
+		"an edge is unknown":    {false, true, false, false},
+		"clients publish":       {true, false, false, false},
+		"an earlier one is due": {true, true, true, false},
+	} {
+		h := &streamView{identity: "x", epochs: epochs{{ID: 1}, {ID: 2, Last: 4}}, last: 20, exportsOnly: x.exportsOnly}
+		p := positionAt(12, 12, h.epochs[:1])
+		p.State.Periods.Whole, p.Latest = x.whole, noon.Add(-time.Minute)
+		if x.warned {
+			p.State.Latest = []Event{{Time: noon, Kind: Restore}}
+		}
+		s := resume(p, h, noon).Position.State
+		if !hasKind(s.Latest, Restore) || fails(s.Latest, Restore) == x.note || s.Resent.Equal(p.Latest) != x.note {
+			t.Errorf("%s: %+v", name, s)
+		}
+	}
+}
+
 func TestRestoreSaysWhichDeletedRowsCanReturn(t *testing.T) {
 	for identity, want := range map[string]string{
 		"x":         "between 2030-01-01T04:00:00Z and 2030-01-01T12:00:01Z",

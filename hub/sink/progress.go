@@ -199,7 +199,11 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 	for _, e := range pos.recent(now) {
 		text := escape.Line(e.Text)
 		s.Events = append(s.Events, fleet.SinkEvent{Time: e.Time, Kind: string(e.Kind), Text: text})
-		conditions.Add(e.Kind.code().New("%s ago, %s", fleet.Span(max(now.Sub(e.Time), 0)), text).Occurred(e.Count, e.Time))
+		c := e.Kind.code().New("%s ago, %s", fleet.Span(max(now.Sub(e.Time), 0)), text).Occurred(e.Count, e.Time)
+		if e.Note {
+			c = c.AsNote()
+		}
+		conditions.Add(c)
 	}
 	s.SetConditions(conditions)
 }
@@ -207,11 +211,11 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 // code returns the kind of condition that an event raises.
 func (k EventKind) code() health.Code {
 	switch k {
-	case Gap, PossibleGap, Missing:
+	case Gap, PossibleGap, Missing, Lacking:
 		return health.SinkGap
 	case Recopy, Repeats, Doubles:
 		return health.SinkRepeats
-	case Restore, Refill:
+	case Restore, Refill, Returned:
 		return health.SinkRestore
 	case Refused:
 		return health.SinkRefused

@@ -22,6 +22,53 @@ import (
 type origin struct {
 	edge, stream, sequence, time []byte
 	source, laterSource          []byte // Nats-Stream-Source, from before and after the export
+	site                         []byte
+}
+
+func originOf(block []byte) (from origin) {
+	for key, value := range wire.Headers(block) {
+		from.add(key, value)
+	}
+	return from
+}
+
+// add takes the next header. An export adds its headers last, so each of them follows what the edge has added.
+func (o *origin) add(key, value []byte) {
+	switch string(key) {
+	case command.HeaderEdge:
+		o.edge, o.source, o.laterSource = value, o.laterSource, nil
+	case command.HeaderSite:
+		o.site = value
+	case command.HeaderStream:
+		o.stream = value
+	case command.HeaderSequence:
+		o.sequence = value
+	case command.HeaderTime:
+		o.time = value
+	case command.HeaderCopied:
+		o.sequence = nil
+	case stream.HeaderScheduler:
+		*o = origin{} // a firing has inherited them
+	case stream.HeaderStreamSource:
+		o.laterSource = value
+	}
+}
+
+// exporter returns the name of the edge, or that of the site through which its message has come.
+func (o *origin) exporter() []byte {
+	if o.site != nil && bytes.HasPrefix(o.edge, o.site) {
+		return o.site
+	}
+	return o.edge
+}
+
+// timeOf returns [Row.Time].
+func (o *origin) timeOf(m *storage.Message) time.Time {
+	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
+	if t, err := time.Parse(time.RFC3339Nano, string(o.time)); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
+		return t.UTC()
+	}
+	return time.Unix(0, m.Time).UTC()
 }
 
 // identifies reports whether the headers name one message of an edge.
@@ -32,16 +79,15 @@ func NewRow(m *storage.Message) Row {
 	from, headers := splitHeaders(m.Header)
 	stored := time.Unix(0, m.Time).UTC()
 	r := Row{
-		Time: stored, ID: idOf(m, &from), Edge: text(from.edge), Subject: text([]byte(m.Subject)),
+		Time: from.timeOf(m), ID: idOf(m, &from), Edge: text(from.edge), Subject: text([]byte(m.Subject)),
 		Payload: bytes.Clone(m.Data), JSON: fitsJSONB(m.Data), Headers: headers, Seq: m.Seq, Stored: stored,
 		summary: reduce.IsSummary(m.Header),
 	}
 	if !r.JSON {
 		r.Repaired = repairJSONB(r.Payload)
 	}
-	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
-	if t, err := time.Parse(time.RFC3339Nano, string(from.time)); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
-		r.Time = t.UTC()
+	if r.exporter = r.Edge; from.site != nil {
+		r.exporter = text(from.exporter())
 	}
 	r.Place = Place{Seq: m.Seq, Time: m.Time}
 	if from.identifies() {
@@ -101,22 +147,7 @@ func appendField(b, field []byte) []byte {
 func splitHeaders(block []byte) (from origin, own []byte) {
 	var object map[string]any
 	for key, value := range wire.Headers(block) {
-		switch string(key) { // an export adds its headers last, so each of them follows what the edge has added
-		case command.HeaderEdge:
-			from.edge, from.source, from.laterSource = value, from.laterSource, nil
-		case command.HeaderStream:
-			from.stream = value
-		case command.HeaderSequence:
-			from.sequence = value
-		case command.HeaderTime:
-			from.time = value
-		case command.HeaderCopied:
-			from.sequence = nil
-		case stream.HeaderScheduler:
-			from = origin{} // a firing has inherited them
-		case stream.HeaderStreamSource:
-			from.laterSource = value
-		}
+		from.add(key, value)
 		if bytes.HasPrefix(key, []byte("Petiole-")) {
 			continue
 		}

@@ -78,6 +78,7 @@ type Sink struct {
 	started  time.Time
 	progress progress
 	board    *board
+	desk     desk
 
 	sampling  sync.Mutex       // keeps samples in order
 	wake      lifecycle.Signal // ends the pause between two attempts
@@ -94,6 +95,8 @@ type Sink struct {
 	backoff   retry.Backoff
 	timeout   time.Duration
 	logged    map[EventKind]time.Time // some events come with each batch
+
+	checkFailures int // see [maxCheckFailures]
 }
 
 // Start starts a sink. It does not wait for the destination.
@@ -103,7 +106,7 @@ func Start(o Options) *Sink {
 	s := &Sink{
 		o: o, account: cmp.Or(o.Account, accounts.Global), every: o.Destination.Limits().Every, started: o.Now(), progress: progress{now: o.Now},
 		wake: lifecycle.NewSignal(), stopping: make(chan struct{}), cancel: cancel, done: make(chan struct{}), timeout: minTimeout,
-		logged: map[EventKind]time.Time{}, board: newBoard(),
+		logged: map[EventKind]time.Time{}, board: newBoard(), desk: desk{now: o.Now, placed: lifecycle.NewSignal()},
 	}
 	s.progress.memo = s.loadMemo()
 	s.sample()
@@ -195,11 +198,15 @@ func (s *Sink) sample() time.Duration {
 	if !ok {
 		return s.progress.setReplica(nil)
 	}
+	return s.progress.setReplica(replicaOf(st))
+}
+
+func replicaOf(st *jetstream.Stream) *replica {
 	r := &replica{State: st.State(), identity: st.Identity(), leading: st.Leading(), created: st.Created(), config: st.SharedConfig()}
 	if r.config.Mirror != nil {
 		r.skipped = st.Unused()
 	}
-	return s.progress.setReplica(r)
+	return r
 }
 
 // poll follows the stream, also while the destination hangs. It wakes run when this node begins to lead.

@@ -100,9 +100,10 @@ func (l timeline) expire(confirmed time.Time) timeline {
 }
 
 // withoutLosses drops the sink's own gaps, and the signatures for unknown time. The books keep those that still hold.
+// A signed deletion stays, so that no later refill undoes it.
 func (l timeline) withoutLosses() timeline {
 	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
-		if p.Cause.OfSink() || p.Cause == book.Unproven {
+		if p.Cause.OfSink() && !signedDeletion(p) || p.Cause == book.Unproven {
 			return book.Period{State: book.Waiting}
 		}
 		return p
@@ -118,7 +119,7 @@ func (l timeline) lose(x loss) timeline {
 	recentGap := func(p book.Period) bool { return p.State == book.Gap && !p.Since.Before(proven) }
 	gap := book.Period{State: book.Gap, Cause: book.SinkGap, Missing: &x.Count}
 	for _, p := range l {
-		if recentGap(p) || p.State == book.Waiting && signedGap(p) {
+		if !signedDeletion(p) && (recentGap(p) || p.State == book.Waiting && signedGap(p)) {
 			if x.Count += orZero(p.Missing); p.Missing == nil {
 				gap.Missing = nil
 			}
@@ -128,7 +129,8 @@ func (l timeline) lose(x loss) timeline {
 		gap.Cause, gap.Missing = book.SinkMissing, nil
 	}
 	return l.rewrite(func(t time.Time, p book.Period) book.Period {
-		if x.Rows && lostBeforeSink(p) { // a gap over all time must not hide it
+		signedOtherLoss := signedGap(p) && p.Cause != book.SinkMissing
+		if signedDeletion(p) || x.Rows && (lostBeforeSink(p) || signedOtherLoss) { // a gap over all time must not hide it
 			return p
 		}
 		unproven := p.State == book.Waiting || p.State == book.Closed && p.Cause == "" || recentGap(p) && p.Cause != book.SinkMissing
@@ -152,6 +154,7 @@ func (l timeline) orphan() timeline {
 // evidence is what the books say about one edge.
 type evidence struct {
 	time     time.Time
+	found    time.Time      // see [coverage]
 	periods  timeline       // nil if the books prove nothing
 	gaps     []book.Finding // open, closed or filled
 	closures []book.Closure
@@ -193,14 +196,16 @@ func (l timeline) follow(e *evidence, lost time.Time) timeline {
 func (e *evidence) overlay(gap, said book.Period) book.Period {
 	beside := func(p book.Period) bool { return p.State != book.Gap && p.Overlaps(gap.Interval) }
 	switch {
-	case said.State == book.Gap && gap.Cause.OfSink() && slices.ContainsFunc(e.periods, beside):
+	case said.State == book.Gap && gap.Cause.OfSink() && !signedDeletion(gap) && slices.ContainsFunc(e.periods, beside):
 		if gap.Cause == book.SinkGap { // the messages that the sink has missed may be of this time too
 			said.Missing = nil
 		}
 		return said
+	case said.State == book.Gap && countedRows(gap): // without its count, a signature would not stop a refill
+		gap.State = book.Gap
 	case said.State == book.Gap:
 		return book.Period{State: book.Gap, Cause: gap.Cause}
-	case signedGap(said):
+	case signedGap(said) && !countedRows(gap):
 		gap.Missing = nil
 	case said.State == book.Waiting && gap.State == book.Closed:
 		gap.State = book.Waiting
@@ -228,7 +233,9 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
 			continue
 		}
 		f := book.Finding{Period: p, Found: fleet.Later(p.Since, p.Until)}
-		if p.Cause.OfSink() {
+		if countedRows(p) && !e.found.IsZero() {
+			f.Found = e.found
+		} else if p.Cause.OfSink() {
 			f.Found = fleet.Later(f.Found, lost)
 		}
 		if p.State != book.Gap {

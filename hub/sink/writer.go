@@ -89,6 +89,8 @@ type writer struct {
 	pending   pending
 	exports   *exportMarks // may include a batch whose commit has failed, which ends the writer
 	keeper    *bookkeeper
+	table     Table // the destination, or nil if it is none
+	count     counting
 }
 
 // write runs a writer, and returns why it has ended.
@@ -109,6 +111,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	}
 	epochs, _ := st.Epochs() // they must begin even if the destination is down; history handles the error
 	w := &writer{Sink: s, stream: st, limits: s.o.Destination.Limits(), changed: lifecycle.NewSignal()}
+	w.table, _ = s.o.Destination.(Table)
 	depose := func() {
 		w.deposed.Store(true)
 		w.changed.Wake()
@@ -129,6 +132,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	for err == nil {
 		err = w.step(ctx)
 	}
+	w.endCount(err)
 	w.leave(w.position.State.Epochs)
 	return err
 }
@@ -177,8 +181,11 @@ func (w *writer) open(ctx context.Context) error {
 		if e.Kind == Refill {
 			b.Position.State.Passed = max(b.Position.State.Passed, min(e.Last, h.last))
 		}
-		e.Time = w.o.Now().UTC()
-		b.Report(e)
+		if e.Time = w.o.Now().UTC(); e.Kind == Missing && w.table != nil && b.Position.Sequence > 0 {
+			b.suspect(e)
+		} else {
+			b.Report(e)
+		}
 	}
 	if err := w.commit(ctx, b); err != nil {
 		return err
@@ -282,6 +289,10 @@ func (w *writer) step(ctx context.Context) error {
 	if w.pending.recopy != nil {
 		return w.announceRecopy(ctx)
 	}
+	counts, err := w.stepCount(ctx)
+	if err != nil {
+		return err
+	}
 	wait := heartbeat - w.o.Now().Sub(w.committed)
 	if w.pending.through > w.position.Sequence {
 		due := w.pending.patience(w.limits.Every, w.stream.SharedConfig(), w.stream.State()) - w.sample()
@@ -296,8 +307,12 @@ func (w *writer) step(ctx context.Context) error {
 		return w.commit(ctx, b)
 	}
 	w.report(nil) // not earlier: a destination may take a position, and refuse rows
+	if counts {
+		return nil
+	}
 	select {
 	case <-w.changed:
+	case <-w.desk.placed:
 	case <-time.After(wait):
 	case <-w.stopping:
 	}
@@ -318,7 +333,7 @@ func (w *writer) announceRecopy(ctx context.Context) error {
 // hasNewGap reports whether the check would pass although the writer has found a gap.
 func (w *writer) hasNewGap() bool {
 	_, rest := w.position.State.Before.split(w.pending.gap)
-	return rest.count > 0 && !hasKind(w.position.recent(w.o.Now()), Gap)
+	return rest.count > 0 && !fails(w.position.recent(w.o.Now()), Gap)
 }
 
 // read adds messages to p until it is full. After an error it has added none. It does not wait for
@@ -385,6 +400,9 @@ func (w *writer) flush(ctx context.Context) error {
 	if w.pending.gap.count > 0 {
 		b.addGap(w.pending.gap, "unless a purge, a deletion or damage was the cause, raise the stream's limits", w.o.Now().UTC())
 	}
+	if err := w.warnOfReturns(ctx, b); err != nil {
+		return err
+	}
 	w.exports.note(b, w.o.Now().UTC())
 	// Read the next batch of a backlog while the database works. A file's batch is too large to hold two.
 	next := pending{through: w.pending.through, passed: w.pending.passed, sources: w.pending.sources}
@@ -443,14 +461,14 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 	w.position, w.committed = stored, w.o.Now()
 	w.progress.setCommitted(&w.position)
 	for _, e := range b.Events {
-		if e.Kind == Gap || e.Kind == Repeats || e.Kind == Doubles || e.Kind == Clock {
+		if e.Kind == Gap || e.Kind == Repeats || e.Kind == Doubles || e.Kind == Clock || e.Kind == Refilled {
 			if w.committed.Sub(w.logged[e.Kind]) < time.Minute {
 				continue
 			}
 			w.logged[e.Kind] = w.committed
 		}
 		level := slog.LevelWarn
-		if e.Kind == Moved {
+		if e.Kind == Moved || e.Kind == Refilled {
 			level = slog.LevelInfo
 		}
 		w.o.Log.Log(ctx, level, "a sink has recorded an event", "kind", e.Kind, "event", e.Text)

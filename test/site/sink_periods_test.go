@@ -149,8 +149,11 @@ func TestSinkPeriodsShowItsOwnLosses(t *testing.T) {
 		s.Must("purge", a.js(hub).PurgeStream("SALES"))
 		reconfigure(s, hub, a.settings("1h"))
 		a.want(day, "ely gap", 1)
+		wantCheck(s, hub, "a gap: ")
 		a.closeGaps(day)
 		a.want(day, "ely closed", 1)
+		wantCheck(s, hub, "")
+		s.Must("acknowledge, as scripts for 0.6 do", hub.Ack(health.SinkGap))
 		a.want(before, "ely complete", 1)
 
 		names, _ := filepath.Glob(filepath.Join(a.dir, "*", "*.gz"))

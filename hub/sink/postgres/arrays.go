@@ -67,6 +67,19 @@ func (a *arrays) encode(rows []sink.Row, refused map[[16]byte]form, dataOID uint
 	return [][]byte{a.time, a.id, a.edge, a.subject, a.data, a.raw, a.headers, a.seq, a.stored}
 }
 
+// encodeKeys returns the arrays of [findUnusual].
+func (a *arrays) encodeKeys(rows []sink.Row) [][]byte {
+	a.time.reset(timestamptzOID, len(rows))
+	a.id.reset(uuidOID, len(rows))
+	a.seq.reset(bigintOID, len(rows))
+	for i := range rows {
+		a.time.addTime(rows[i].Time)
+		a.id.addBytes(rows[i].ID[:])
+		a.seq.addBigint(rows[i].Seq)
+	}
+	return [][]byte{a.time, a.id, a.seq}
+}
+
 // encodeIDs returns the arrays of [findSuspects].
 func (a *arrays) encodeIDs(rows []*sink.Row) [][]byte {
 	a.seq.reset(bigintOID, len(rows))
@@ -129,7 +142,10 @@ func (a *array) addBigint(n uint64) {
 	*a = binary.BigEndian.AppendUint64(*a, n)
 }
 
-func (a *array) addTime(t time.Time) { a.addBigint(uint64(t.UnixMicro() - year2000)) }
+func (a *array) addTime(t time.Time) { a.addBigint(timestamp(t)) }
+
+// timestamp returns a time in the binary format.
+func timestamp(t time.Time) uint64 { return uint64(t.UnixMicro() - year2000) }
 
 // addJSONB adds NULL if text is empty.
 func (a *array) addJSONB(text []byte) {

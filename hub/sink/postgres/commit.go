@@ -126,7 +126,7 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch,
 		strconv.FormatUint(p.Missed, 10), string(state),
 	))
 	newest, exports := t.optionalParams(&p)
-	params = append(params, newest, exports, []byte(strconv.Itoa(len(batch.Rows))))
+	params = append(params, newest, exports, []byte(strconv.Itoa(len(batch.Rows))), []byte(strconv.FormatBool(b.Refill)))
 	formats := make([]int16, len(params))
 	for i := range arrays {
 		formats[i] = binaryFormat

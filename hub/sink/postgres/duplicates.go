@@ -61,30 +61,25 @@ WHERE to_regclass($4) IS NOT NULL`
 
 const sameEdge = ` AND ` + edgeKey + ` = m.edge_key AND (coalesce(edge, '') = m.edge) IS TRUE`
 
-var findDuplicatesAcrossEdges = strings.NewReplacer(sameEdge, "", "BY edge,", "BY").Replace(findDuplicates)
+var acrossEdges = strings.NewReplacer(sameEdge, "", "BY edge,", "BY")
+
+// What a search compares a message with.
+var (
+	withRowsAndBatch = findDuplicates
+	withRows         = strings.Replace(findDuplicates, "seq > first OR ", "", 1)
+)
 
 var errIndexGone = errors.New("the index for deduplicate is gone, so the sink creates it again")
 
 // withoutDuplicates returns the rows that the table should get. After an error it returns all. It does not modify rows.
 func (t *Table) withoutDuplicates(ctx context.Context, rows []sink.Row) (_ []sink.Row, err error) {
-	if !t.options.Deduplicate {
-		return rows, nil
-	}
 	var found []*sink.Row
 	for i := range rows {
-		// Two unknown edges may be two shops, and a repeat is better than a dropped sale.
-		if r := &rows[i]; bytes.Contains(r.Headers, []byte(`"Nats-Msg-Id"`)) && (!r.UnknownEdge || t.options.AcrossEdges) {
-			found = append(found, r)
+		if t.deduplicates(&rows[i]) {
+			found = append(found, &rows[i])
 		}
 	}
-	if found, err = t.search(ctx, findSuspects, found); err != nil {
-		return rows, err
-	}
-	statement := findDuplicates
-	if t.options.AcrossEdges {
-		statement = findDuplicatesAcrossEdges
-	}
-	if found, err = t.search(ctx, statement, found, t.arrays.encodeContents(found, t.refused)...); len(found) == 0 {
+	if found, err = t.duplicatesAmong(ctx, found, withRowsAndBatch); len(found) == 0 {
 		return rows, err
 	}
 	kept := make([]sink.Row, 0, len(rows)-len(found))
@@ -96,6 +91,24 @@ func (t *Table) withoutDuplicates(ctx context.Context, rows []sink.Row) (_ []sin
 		}
 	}
 	return kept, nil
+}
+
+// deduplicates reports whether the table skips r if it has an equal row. Two unknown edges may be two shops, and a
+// repeat is better than a dropped sale.
+func (t *Table) deduplicates(r *sink.Row) bool {
+	return t.options.Deduplicate && bytes.Contains(r.Headers, []byte(`"Nats-Msg-Id"`)) && (!r.UnknownEdge || t.options.AcrossEdges)
+}
+
+// duplicatesAmong reduces rows to those that a form of [findDuplicates] selects.
+func (t *Table) duplicatesAmong(ctx context.Context, rows []*sink.Row, statement string) ([]*sink.Row, error) {
+	rows, err := t.search(ctx, findSuspects, rows)
+	if len(rows) == 0 {
+		return nil, err
+	}
+	if t.options.AcrossEdges {
+		statement = acrossEdges.Replace(statement)
+	}
+	return t.search(ctx, statement, rows, t.arrays.encodeContents(rows, t.refused)...)
 }
 
 // search reduces rows to those that a statement selects. more has its parameters from $5 on.

@@ -37,6 +37,12 @@ const (
 	findRow        = `SELECT 'true'::json FROM {table} WHERE time = $1 AND id = $2`
 )
 
+// findHidden returns a row if row-level security hides all rows of the table $1, and no policy plainly admits the user to all.
+const findHidden = `
+SELECT 'true'::json WHERE row_security_active($1::text) AND NOT EXISTS (SELECT FROM {table}) AND NOT EXISTS (
+	SELECT FROM pg_policy, unnest(polroles) r WHERE polrelid = $1::text::regclass AND polpermissive AND polcmd IN ('*', 'r')
+		AND pg_get_expr(polqual, polrelid) = 'true' AND CASE WHEN r = 0 THEN true ELSE pg_has_role(r, 'USAGE') END)`
+
 // readLastSeq returns the highest sequence among the latest rows, or null. It needs no scan of the table.
 const readLastSeq = `SELECT coalesce(to_json(max(seq)), 'null') FROM (SELECT seq FROM {table} ORDER BY time DESC LIMIT 5000) r WHERE seq > 0`
 
@@ -69,6 +75,7 @@ const skipRepeats = ` ON CONFLICT (time, id) DO NOTHING`
 // the events $12 and the new position $14 to $20, with $22 unless that is NULL.
 // $13 says that an event reports the missing newest row. $23 counts the batch's messages, with the duplicates.
 // If it inserts nothing, the batch's last row can become the newest, provided that the table has it.
+// The rows of a refill ($24) are old, so they become the newest only if there is none.
 // latest_time stops at the commit's time, because users delete the rows of a clock that is far ahead.
 // It returns the new counts and the newest row, or nothing.
 const commitBatch = `
@@ -96,7 +103,7 @@ FROM locked
 		ORDER BY r.stored DESC, r.seq DESC LIMIT 1) known ON true,
 	(SELECT count(*) AS total, count(*) FILTER (WHERE is_raw) AS raw, max(time) AS time,
 		max(least(time, $18::timestamptz)) AS latest FROM inserted) added
-	LEFT JOIN LATERAL (SELECT time, id FROM inserted WHERE time = added.time LIMIT 1) newest ON true
+	LEFT JOIN LATERAL (SELECT time, id FROM inserted WHERE time = added.time AND NOT ($24 AND locked.id IS NOT NULL) LIMIT 1) newest ON true
 WHERE p.name = $10
 RETURNING json_build_object('written', p.written, 'raw', p.raw, 'repeated', p.repeated, 'newest_time', p.newest_time, 'newest_id', p.newest_id)`
 
@@ -150,6 +157,3 @@ func (t *Table) expand(sql string) string {
 func (t *Table) qualify(table string) string { return quoteName(t.schema) + "." + quoteName(table) }
 
 func quoteName(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
-
-// quoteLiteral is for the remedies. Statements take values as parameters.
-func quoteLiteral(value string) string { return "'" + strings.ReplaceAll(value, "'", "''") + "'" }

@@ -98,11 +98,13 @@ func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event,
 	var stored struct {
 		sink.Position
 		newestRow
+		LatestTime string `json:"latest_time"`
 	}
 	if _, err := t.query(ctx, &stored, t.expand(readPosition), t.options.Table); err != nil {
 		return p, nil, err
 	}
 	t.newest, t.exports = stored.newestRow, stored.Exports
+	stored.Latest, _ = time.Parse(time.RFC3339, stored.LatestTime) // it may be NULL
 	if stored.Stream == "" {
 		events, err = t.findRefill(ctx)
 	} else if t.newest.NewestID != "" {
@@ -122,8 +124,12 @@ func (t *Table) findMissing(ctx context.Context, p *sink.Position) ([]sink.Event
 	if pruned || err != nil && !hasState(err, unknownColumn) && !hasState(err, unsupportedFeature) && !hasState(err, outOfMemory) {
 		return nil, err
 	}
-	text := fmt.Sprintf("the newest row is missing: the table was restored alone, or rows were deleted; "+
-		"a table with partitions needs a DEFAULT partition for old rows; to refill it from the stream, run DELETE FROM %s WHERE name = %s", t.qualify(positionsTable), quoteLiteral(t.options.Table))
+	table := t.qualify(t.options.Table)
+	if hidden, _ := t.query(ctx, new(bool), t.expand(findHidden), table); hidden { // after an error, the rows count as gone
+		return nil, fmt.Errorf("row-level security hides the table's rows from the sink; run CREATE POLICY petiole_sink ON %s TO %s USING (true)", table, quoteName(t.user))
+	}
+	const text = "the newest row is missing: the table was restored alone, or rows were deleted; " +
+		"a table with partitions needs a DEFAULT partition for old rows; the sink now looks for the rows of the latest messages"
 	return []sink.Event{{Kind: sink.Missing, Last: p.Sequence, Text: text}}, nil
 }
 

@@ -35,6 +35,9 @@ func TestServer(t *testing.T) {
 		{"casts", testCasts},
 		{"long values", testLongValues},
 		{"refill", testRefill},
+		{"lookups", testLookUp},
+		{"lookups in partitions", testLookUpInPartitions},
+		{"hidden rows", testHiddenRows},
 		{"triggers", testTriggers},
 		{"constraints", testConstraints},
 		{"shapes", testShapes},
@@ -286,11 +289,10 @@ func testDeletions(f fixture) {
 	if len(w.events) != 1 || w.events[0].Kind != sink.Missing {
 		f.Fatalf("events: %v", w.events)
 	}
-	_, remedy, _ := strings.Cut(w.events[0].Text, "run ")
 	must(f, w.write())
 	must(f, w.openAndWrite())
 	f.sql("SELECT kind FROM petiole_sink_events WHERE name = 'lost'", "refill\nmissing")
-	refill(remedy)
+	refill("DELETE FROM petiole_sinks WHERE name = 'lost'")
 }
 
 // The last batch is older than all other rows.

@@ -1,0 +1,208 @@
+package sink
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/access/secret"
+	"petiole/internal/escape"
+	"petiole/internal/fleet/book"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+// This file passes a count between the command that polls it, and the writer that runs it.
+
+const (
+	// countPoll is how long one request for a count waits for its end.
+	countPoll = time.Second
+	// countLease is how long a count goes on after its last request. So it ends with its command.
+	countLease = 10 * time.Second
+
+	interrupted = "the count was interrupted by a restart, a reload or a new leader: repeat the command"
+)
+
+// CountRequest begins or polls a count of the messages of a period.
+type CountRequest struct {
+	ID      string `json:"id"`              // the same in all requests for one count
+	Begun   bool   `json:"begun,omitempty"` // an earlier answer has said so
+	Account string `json:"account"`
+	Stream  string `json:"stream"`
+	Sink    string `json:"sink,omitempty"` // empty: count only the stream's messages
+	Pattern string `json:"pattern,omitempty"`
+	// Exact says that Pattern is a name, even if it has a "*".
+	Exact bool `json:"exact,omitempty"`
+	book.Interval
+	// Midnights divide the period into days, in ascending order.
+	Midnights []time.Time `json:"midnights,omitempty"`
+	ByDay     bool        `json:"by_day,omitempty"`
+	Refill    bool        `json:"refill,omitempty"`
+	By        string      `json:"by,omitempty"` // the hub sets the caller's login
+}
+
+// dayOf returns the start of the day that has t, within the period.
+func (r *CountRequest) dayOf(t time.Time) time.Time {
+	i, midnight := slices.BinarySearchFunc(r.Midnights, t, time.Time.Compare)
+	switch {
+	case midnight:
+		return r.Midnights[i]
+	case i > 0:
+		return r.Midnights[i-1]
+	}
+	return r.Since
+}
+
+// Count is the state of a count. It has its results once it is done.
+type Count struct {
+	Begun bool `json:"begun,omitempty"` // it is false while another count of the sink runs
+	Done  bool `json:"done,omitempty"`
+	// Read of Total sequences show the progress.
+	Read  uint64 `json:"read,omitempty"`
+	Total uint64 `json:"total,omitempty"`
+	// Problem says why the count has ended without results, and what to do.
+	Problem string `json:"problem,omitempty"`
+
+	Tallies []Tally `json:"tallies,omitempty"` // by edge and time; only those with messages
+	// Compared says that the messages were looked up in a table.
+	Compared bool `json:"compared,omitempty"`
+	// Unsigned counts the missing rows that no signature covers.
+	Unsigned uint64 `json:"unsigned,omitempty"`
+	// Unnamed counts the period's messages that the pattern has left out because they name no edge.
+	Unnamed uint64 `json:"unnamed,omitempty"`
+	// Holes counts the later messages that have left the stream. Some may belong to the period.
+	Holes uint64 `json:"holes,omitempty"`
+	// Trimmed is set if the stream has lost the period's beginning. It has no earlier message.
+	Trimmed time.Time `json:"trimmed,omitzero"`
+}
+
+// Tally counts the messages of one edge or site, in the whole period or in one day.
+type Tally struct {
+	Edge  string    `json:"edge"`
+	Since time.Time `json:"since"`
+
+	Messages   uint64 `json:"messages"` // the sum of the next three, if the count has compared them
+	Rows       uint64 `json:"rows,omitempty"`
+	Duplicates uint64 `json:"duplicates,omitempty"`
+	Missing    uint64 `json:"missing,omitempty"`
+
+	NoData   uint64 `json:"no_data,omitempty"`  // rows whose column data is NULL
+	Refilled uint64 `json:"refilled,omitempty"` // rows that the count has written
+}
+
+// Add adds the numbers of o.
+func (t *Tally) Add(o Tally) {
+	t.Messages += o.Messages
+	t.Rows += o.Rows
+	t.Duplicates += o.Duplicates
+	t.Missing += o.Missing
+	t.NoData += o.NoData
+	t.Refilled += o.Refilled
+}
+
+// order is a command's wish for a count.
+type order struct {
+	CountRequest
+	matches func(edge string) bool
+	placed  time.Time
+	ended   chan struct{}
+
+	// The desk's lock guards these.
+	polled time.Time
+	taken  bool
+	count  Count
+}
+
+// desk holds a sink's only order.
+type desk struct {
+	now    func() time.Time
+	placed lifecycle.Signal
+
+	mu    sync.Mutex
+	order *order
+}
+
+// Count begins or polls a count of a sink into a table. It returns nil unless this node leads the stream.
+func (s *Sink) Count(ctx context.Context, req CountRequest, matches func(edge string) bool) *Count {
+	if s.led() == nil {
+		return nil
+	}
+	o := s.desk.place(req, matches)
+	switch {
+	case o == nil && req.Begun:
+		return &Count{Done: true, Problem: interrupted}
+	case o == nil:
+		return &Count{}
+	}
+	select {
+	case <-o.ended:
+	case <-time.After(countPoll):
+	case <-ctx.Done():
+	}
+	return s.desk.collect(o, s.Status().Error)
+}
+
+// place returns the request's order, which it creates if the request is new and the desk is free.
+func (d *desk) place(req CountRequest, matches func(string) bool) *order {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	switch o := d.current(); {
+	case o != nil && o.ID == req.ID:
+	case o != nil || req.Begun:
+		return nil
+	default:
+		d.order = &order{CountRequest: req, matches: matches, placed: d.now(), ended: make(chan struct{})}
+		d.placed.Wake()
+	}
+	d.order.polled = d.now()
+	return d.order
+}
+
+// current returns the order, unless its command has gone. The caller holds mu.
+func (d *desk) current() *order {
+	if d.order != nil && d.now().Sub(d.order.polled).Abs() > countLease {
+		d.order = nil
+	}
+	return d.order
+}
+
+// collect returns the state of an order, and frees the desk if that is its last. sinkError is the sink's present error.
+func (d *desk) collect(o *order, sinkError string) *Count {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c := o.count
+	if !o.taken && sinkError != "" && d.now().Sub(o.placed) >= DemandPatience {
+		c = Count{Done: true, Problem: sinkError}
+	}
+	if c.Begun = true; c.Done && d.order == o {
+		d.order = nil
+	}
+	return &c
+}
+
+// take returns the order that waits for a writer, or nil.
+func (d *desk) take() *order {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	o := d.current()
+	if o == nil || o.taken {
+		return nil
+	}
+	o.taken = true
+	return o
+}
+
+// post shows the state of an order, and reports whether its command still waits for it.
+func (d *desk) post(o *order, c Count) (wanted bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if o.count = c; c.Done {
+		close(o.ended)
+	}
+	return d.current() == o
+}
+
+// failedCount returns the last state of a count that has failed.
+func failedCount(err error) Count {
+	return Count{Done: true, Problem: escape.Line(secret.MaskKeys(err.Error()))}
+}

@@ -1,0 +1,304 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+	"petiole/storage"
+)
+
+// This file runs counts within a writer, one batch between two commits.
+
+// counter is a count that a writer runs: a command's, or a [check].
+type counter interface {
+	// step compares one batch, and reports whether it was the last.
+	step(ctx context.Context) (last bool, err error)
+	findings() *findings
+	// raise adds the alarm for the findings to a batch, if one is due. opened says that the periods get a new gap.
+	raise(b *Batch, opened bool)
+	// end is called once: after the periods have the findings, or with the error that has ended the writer.
+	end(err error)
+}
+
+// counting is the state of a writer's count.
+type counting struct {
+	counter      // nil if none runs
+	scanned bool // the findings wait for the bookkeeper
+}
+
+// errAbandoned ends a count, but not its writer.
+var errAbandoned = errors.New("the count has ended early")
+
+// stepCount begins or advances a count, and reports whether the writer should go on at once.
+func (w *writer) stepCount(ctx context.Context) (busy bool, err error) {
+	if w.count.counter == nil {
+		w.count.counter = w.nextCounter()
+	}
+	switch {
+	case w.count.counter == nil:
+		return false, nil
+	case !w.count.scanned:
+		w.count.scanned, err = w.count.step(ctx)
+		if errors.Is(err, errAbandoned) {
+			w.count, err = counting{}, nil
+		} else if w.count.scanned {
+			w.board.demands.Wake() // the bookkeeper needs books
+		}
+		return true, err
+	case w.keeper.stored == nil: // there are no periods
+		err := w.raiseFindings(ctx, false)
+		w.endCount(err)
+		return true, err
+	}
+	return false, nil
+}
+
+// nextCounter returns the count that is due, or nil. A command's count waits until the periods have all signatures.
+func (w *writer) nextCounter() counter {
+	if w.table == nil {
+		return nil
+	}
+	if w.position.State.Periods.Suspect > 0 {
+		return w.newCheck()
+	}
+	posted := w.board.read()
+	if !posted.current && posted.refusal == nil && w.o.Books != nil {
+		return nil
+	}
+	o := w.desk.take()
+	if o == nil {
+		return nil
+	}
+	s, err := newScan(w.stream, &o.CountRequest, o.matches)
+	if err != nil {
+		w.desk.post(o, failedCount(err))
+		return nil
+	}
+	return &orderedCount{w: w, order: o, scan: s, found: newFindings(w.keeper.stored, o.dayOf)}
+}
+
+// raiseFindings commits the alarm of a count that has read all.
+func (w *writer) raiseFindings(ctx context.Context, opened bool) error {
+	b := &Batch{Position: w.position}
+	w.count.raise(b, opened)
+	if w.keeper.stored == nil {
+		b.Position.State.Periods.Suspect = 0
+	}
+	return w.commit(ctx, b)
+}
+
+func (w *writer) endCount(err error) {
+	if w.count.counter != nil {
+		w.count.end(err)
+	}
+	w.count = counting{}
+}
+
+// lookUp says for each row whether the table has it.
+func (w *writer) lookUp(ctx context.Context, rows []Row) (found []Presence, err error) {
+	if len(rows) == 0 {
+		return nil, nil
+	}
+	err = w.call(ctx, func(ctx context.Context) (err error) {
+		found, err = w.table.LookUp(ctx, rows)
+		return err
+	})
+	return found, err
+}
+
+// readRows returns the next batch of rows up to the sequence last. selects may leave messages out.
+func (w *writer) readRows(c *cursor, last uint64, selects func(*storage.Message) bool) ([]Row, error) {
+	var batch pending
+	err := c.read(last, func(m *storage.Message) bool {
+		if selects(m) {
+			batch.addRow(m, w.stream.SharedConfig())
+		}
+		return !batch.full(w.limits)
+	})
+	if w.ended() { // the messages may belong to the next epoch
+		return nil, errEnded
+	}
+	return batch.rows, err
+}
+
+// rewoundSince reports whether the destination may have had rows after t whose messages are of another history.
+func (w *writer) rewoundSince(t time.Time) bool {
+	s := &w.position.State
+	return s.Abandoned > 0 && cmp.Or(s.Rewound, fleet.Later(s.Restored, w.stream.Created())).After(t)
+}
+
+// lackEvent describes the missing rows that no signature covers.
+func (w *writer) lackEvent(f *findings, cause string) Event {
+	since := w.o.Now()
+	for _, gap := range f.gaps {
+		since = fleet.Earlier(since, gap.Since)
+	}
+	n := f.unsigned()
+	return Event{Time: w.o.Now().UTC(), Kind: Lacking, Count: n, Text: fmt.Sprintf(
+		"%s, and the table lacks the rows of %s of the stream's messages: %s", cause, fleet.Number(n), w.refillAdvice(since.UTC().Format(time.RFC3339)))}
+}
+
+// refillAdvice says how to get the rows since some time back. `hub reconcile` reaches only the sinks that have periods.
+func (w *writer) refillAdvice(since string) string {
+	if len(w.keeper.stored) == 0 {
+		return "to write the whole stream again, delete the table's row in petiole_sinks"
+	}
+	return "`hub reconcile '*' --from " + since + "` lists the gaps; add --refill to write the rows again, " +
+		"or --close REASON if they were deleted on purpose or cannot come back"
+}
+
+// orderedCount is the count or refill of a command.
+type orderedCount struct {
+	w     *writer
+	order *order
+	scan  *scan
+	found *findings
+}
+
+func (c *orderedCount) findings() *findings { return c.found }
+
+func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
+	w := c.w
+	if !w.desk.post(c.order, c.scan.progress(w.position.Sequence)) {
+		return false, errAbandoned
+	}
+	rows, err := w.readRows(&c.scan.cursor, w.position.Sequence, func(m *storage.Message) bool { return c.scan.selects(m) != nil })
+	if refusal := w.board.read().refusal; err == nil && refusal != nil && c.order.Refill {
+		err = fmt.Errorf("a refill needs the periods, which say whether rows were deleted on purpose: %w", refusal)
+	}
+	if err != nil && !errors.Is(err, errEnded) { // the sink itself can go on
+		c.end(err)
+		return false, errAbandoned
+	}
+	if err := cmp.Or(err, c.compare(ctx, rows)); err != nil {
+		return false, err
+	}
+	if c.scan.next <= w.position.Sequence {
+		return false, nil
+	}
+	if c.scan.holes == 0 && !w.rewoundSince(c.order.Since) {
+		c.found.proven, c.found.matches = c.order.Interval, c.order.matches
+		if !c.scan.trimmed.IsZero() {
+			c.found.proven.Since = book.Stamp(c.scan.trimmed).Add(time.Microsecond)
+		}
+	}
+	return true, nil
+}
+
+// compare adds up a batch, after it has written the rows that a refill should.
+func (c *orderedCount) compare(ctx context.Context, rows []Row) error {
+	found, err := c.w.lookUp(ctx, rows)
+	if err != nil {
+		return err
+	}
+	var wanted []Row
+	for i := range rows {
+		r := &rows[i]
+		if c.order.Refill && found[i].Missing() && !signedDeletion(timeline(c.w.keeper.stored[r.exporter]).at(r.Time)) {
+			wanted = append(wanted, *r)
+		} else {
+			c.add(r, found[i], false)
+		}
+	}
+	if len(wanted) == 0 {
+		return nil
+	}
+	if err := c.refill(ctx, wanted); err != nil {
+		return err
+	}
+	if found, err = c.w.lookUp(ctx, wanted); err != nil { // a trigger may have dropped some
+		return err
+	}
+	for i := range wanted {
+		c.add(&wanted[i], found[i], true)
+	}
+	return nil
+}
+
+func (c *orderedCount) refill(ctx context.Context, rows []Row) error {
+	e := Event{Time: c.w.o.Now().UTC(), Kind: Refilled, First: rows[0].Seq, Last: rows[len(rows)-1].Seq, Count: uint64(len(rows))}
+	e.Text = fmt.Sprintf("%s has written %s again, because the table lacked their rows", text([]byte(c.order.By)), e.Messages())
+	return c.w.commit(ctx, &Batch{Rows: rows, Events: []Event{e}, Position: c.w.position, Refill: true})
+}
+
+// add counts one message. written says that a refill has just offered its row to the table.
+func (c *orderedCount) add(r *Row, p Presence, written bool) {
+	t := c.scan.tally(r.exporter, r.Time)
+	t.Messages++
+	switch {
+	case p.Missing():
+		t.Missing++
+		c.found.miss(r.exporter, r.Time)
+		return
+	case p.Duplicate, p.Seq != r.Seq && c.w.hasMessage(p.Seq, r.ID):
+		t.Duplicates++
+	default:
+		t.Rows++
+		if p.NoData {
+			t.NoData++
+		}
+		if written {
+			t.Refilled++
+		}
+	}
+	if written {
+		c.found.refill(r.exporter, r.Time)
+	}
+}
+
+// hasMessage reports whether the stream has the message with an ID at a sequence. A restore changes sequences.
+func (w *writer) hasMessage(seq uint64, id [16]byte) (has bool) {
+	_ = w.stream.View(func(store storage.Store, _ sync.Locker) error { // without that message, the other one is the row's
+		m, err := store.Load(seq)
+		has = err == nil && idOf(&m, new(originOf(m.Header))) == id
+		return err
+	})
+	return has
+}
+
+func (c *orderedCount) raise(b *Batch, opened bool) {
+	if opened {
+		b.Report(c.w.lackEvent(c.found, "rows were deleted, or the table was restored alone"))
+	}
+}
+
+func (c *orderedCount) end(err error) {
+	result := c.scan.result()
+	result.Compared, result.Unsigned = true, c.found.unsigned()
+	if errors.Is(err, errEnded) || errors.Is(err, ErrConflict) {
+		err = errors.New(interrupted)
+	}
+	if err != nil {
+		result = failedCount(err)
+	}
+	c.w.desk.post(c.order, result)
+}
+
+// warnOfReturns raises an alarm in b if it inserts a row that the table may have had before a restore of the hub.
+func (w *writer) warnOfReturns(ctx context.Context, b *Batch) error {
+	until := b.Position.State.Resent
+	if until.IsZero() || w.table == nil {
+		return nil
+	}
+	var old []Row
+	for i := range b.Rows {
+		if !book.Stamp(b.Rows[i].Time).After(until) {
+			old = append(old, b.Rows[i])
+		}
+	}
+	found, err := w.lookUp(ctx, old)
+	if i := slices.IndexFunc(found, Presence.Missing); err == nil && i >= 0 {
+		b.Position.State.Resent = time.Time{}
+		b.Report(Event{Time: w.o.Now().UTC(), Kind: Returned, First: old[i].Seq, Last: old[i].Seq, Text: fmt.Sprintf(
+			"since a restore of the hub, the sink writes rows whose time is before %s, beginning with sequence %d: if you had deleted rows of that time, delete them again",
+			until.Add(time.Second).UTC().Format(time.RFC3339), old[i].Seq)})
+	}
+	return err
+}
