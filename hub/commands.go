@@ -106,9 +106,9 @@ func commandWithoutEdges(ctx context.Context, n *app.Node, sinks *sinks, name st
 		e := explain.Explainer{Node: n, Streams: streamsOf(n)}
 		return whyCommand(n, e.WithoutEdges)(ctx, name, request)
 	}
-	if name == book.ReportCommand && clusterNode(n) != nil { // other nodes or clusters may accept edges
+	if (name == book.ReportCommand || name == reconcile.CountCommand) && clusterNode(n) != nil { // other nodes or clusters may accept edges
 		s := newReconciler(n, edgeServer{}, sinks)
-		return s.Commands()[name].Run(ctx, name, request)
+		return s.Commands()[name].Run(withUserName(ctx), name, request)
 	}
 	if name == overview.EdgesCommand {
 		if list, ok := overview.List(ctx, n, gatewayOf(n)); ok { // other nodes accept edges

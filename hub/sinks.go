@@ -24,6 +24,8 @@ import (
 type sinks struct {
 	node    *app.Node
 	entries atomic.Pointer[[]sinkEntry] // in the order of the configuration; nil unless the node runs
+
+	streamCounts sink.StreamCounts
 }
 
 type sinkEntry struct {

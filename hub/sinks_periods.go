@@ -155,7 +155,7 @@ func gatherBlocks[S any](sources []S, ask func(S) ([]sinkBlock, error)) (best []
 	return best, failed
 }
 
-func callForBlocks(ctx context.Context, call func(context.Context, string, string, []byte) ([]byte, error), peer string, req book.Request) (blocks []sinkBlock, _ error) {
+func callForBlocks(ctx context.Context, call peerCall, peer string, req book.Request) (blocks []sinkBlock, _ error) {
 	request, _ := json.Marshal(req) // the peer refuses an empty request
 	doc, err := call(ctx, peer, periodsService, request)
 	if err == nil {

@@ -30,6 +30,8 @@ type reconcileFlags struct {
 	wait       input.DurationFlag
 	by, reason string
 	json, csv  bool
+
+	count, refill bool
 }
 
 // reconcileCommand returns `hub reconcile`.
@@ -48,6 +50,9 @@ means the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is J
 The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, a cluster
 or a sink does not answer, or nothing matches. Otherwise it is 0.
 
+--count looks up each of the period's messages in its table, and lists missing rows as gaps.
+--refill also writes them again, unless their gap was closed. It needs a PATTERN, such as '*'.
+
 --close accepts the listed gaps, and records who did so, when and why. With a PATTERN, such
 as '*', it also accepts the period's unknown time. If PATTERN is an edge's name, it accepts
 that edge's waiting time up to now as well.`,
@@ -64,9 +69,11 @@ that edge's waiting time up to now as well.`,
 	flags.StringVar(&o.Sink, "sink", "", "only the sink or table of this `name`")
 	flags.BoolVar(&o.AtHub, "at-hub", false, "ask about the hub's streams, and ignore sinks")
 	flags.Var(&o.wait, "wait", "ask again until nothing waits, for at most this `duration`")
+	flags.BoolVar(&o.count, "count", false, "count the messages, and compare them with the table's rows")
+	flags.BoolVar(&o.refill, "refill", false, "count, and write the missing rows again")
 	flags.StringVar(&o.reason, "close", "", "close the listed gaps with this `reason`")
 	flags.BoolVar(&o.json, "json", false, "print all periods as JSON")
-	flags.BoolVar(&o.csv, "csv", false, "print all periods as CSV")
+	flags.BoolVar(&o.csv, "csv", false, "print all periods, or the counts, as CSV")
 	flags.StringVar(&o.by, "by", "", "split the periods at midnight; the only `unit` is day")
 	return c
 }
@@ -92,9 +99,18 @@ func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 	if view.Report, err = o.await(cmd, f, time.Duration(o.wait)); err != nil {
 		return err
 	}
+	if o.count || o.refill {
+		if err := o.countAll(cmd, f, &view); err != nil {
+			return err
+		}
+	}
 	switch out := cmd.OutOrStdout(); {
 	case o.json:
 		err = view.writeJSON(verbatim(out))
+	case o.csv && view.counts != nil:
+		if err = view.writeProblemsBesideCounts(cmd.ErrOrStderr()); err == nil {
+			err = view.writeCountCSV(verbatim(out))
+		}
 	case o.csv:
 		view.writeProblems(cmd.ErrOrStderr())
 		err = view.writeCSV(verbatim(out))
@@ -104,7 +120,7 @@ func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 	if err != nil {
 		return err
 	}
-	return suggestDay(verdict(view.Report), o.Pattern)
+	return suggestDay(view.verdict(), o.Pattern)
 }
 
 // suggestDay adds a hint to the error for a pattern that matches no edge, and looks like a day.
@@ -137,6 +153,9 @@ func (o *reconcileFlags) check(cmd *cobra.Command) error {
 		if given(pair[0]) && given(pair[1]) {
 			return usage("give --%s or --%s, not both", pair[0], pair[1])
 		}
+	}
+	if err := o.checkCount(given); err != nil {
+		return err
 	}
 	switch {
 	case cmd.Flags().NArg() > 0 && o.Pattern == "":

@@ -5,6 +5,7 @@ import (
 	"encoding/csv"
 	"io"
 	"iter"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -103,7 +104,8 @@ func (v *periodView) writeJSON(out io.Writer) error {
 		Periods  []periodRow `json:"periods"`
 		Problems []string    `json:"problems,omitempty"`
 		Notes    []note      `json:"notes,omitempty"`
-	}{v.Since.In(v.zone), v.Until.In(v.zone), []periodRow{}, strings.FieldsFunc(problems.String(), func(r rune) bool { return r == '\n' }), nil}
+		Counts   []countRow  `json:"counts,omitempty"`
+	}{v.Since.In(v.zone), v.Until.In(v.zone), []periodRow{}, strings.FieldsFunc(problems.String(), func(r rune) bool { return r == '\n' }), nil, slices.Collect(v.countRows)}
 	for row := range v.rows {
 		doc.Periods = append(doc.Periods, row)
 	}

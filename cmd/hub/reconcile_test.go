@@ -53,6 +53,9 @@ func TestReconcileRefusesBadFlags(t *testing.T) {
 		"--from 1999-01-01 --by day":          "at most 400 days",
 		"--day today --from today":            "not both",
 		"--by week":                           "the only unit",
+		"--refill":                            "needs an edge's name",
+		"ely --refill --at-hub":               "not both",
+		"--count --close x":                   "first count",
 		"--close=":                            "needs a reason",
 		"--close " + strings.Repeat("x", 501): "needs a reason",
 	} {

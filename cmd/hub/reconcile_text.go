@@ -30,6 +30,8 @@ type periodView struct {
 	now   time.Time
 	byDay bool
 	all   bool // it also shows the blocks whose exports have ended before the range
+
+	counts counts
 }
 
 // exception is a period that a block lists.
@@ -75,6 +77,11 @@ func (v *periodView) writeProblems(out io.Writer) {
 			fmt.Fprintln(out, escape.Line(b.Label+": "+b.Problem))
 		}
 	}
+	for _, b := range v.shown() {
+		if problem := v.countProblem(&b); problem != "" {
+			fmt.Fprintln(out, escape.Line(b.Label+": "+problem))
+		}
+	}
 	for _, edge := range slices.Sorted(maps.Keys(v.Absent)) {
 		fmt.Fprintln(out, escape.Line(`the answer may lack "`+edge+`", because `+v.Absent[edge]))
 	}
@@ -118,6 +125,7 @@ func (v *periodView) writeBlock(out io.Writer, b *book.Block) error {
 	} else if shut > 1 {
 		fmt.Fprintf(out, "%s are closed by their hours, until they link again.\n", fleet.Number(shut))
 	}
+	v.writeCount(out, b)
 	if len(exceptions) == 0 {
 		return nil
 	}
@@ -264,6 +272,10 @@ func (v *periodView) remedy(x *exception) string {
 			"Correct the clock, let reports use the payload's own time, and " + orClose
 	case x.Cause == book.Unrecorded:
 		return "the hub's backup is older than this computer. Invite it, and let it join again. If it is dead, " + orClose
+	case x.Cause == book.SinkMissing && !x.At.IsZero():
+		return "more rows are missing than " + escape.Line(x.By) + " has signed for, and --refill cannot tell them apart. Copy the others from a backup of the database, count again, and " + orClose
+	case x.Cause == book.SinkMissing && x.Missing != nil:
+		return "name the edge with --refill to write the rows again. If they were deleted on purpose, or the stream no longer has them, " + orClose
 	case x.Cause == book.SinkMissing:
 		return "`hub status` says how the sink writes the lost rows again. If the stream no longer has them, " + orClose
 	case x.Cause == book.SinkGap:

@@ -12,6 +12,7 @@ import (
 
 	"petiole/hub/commands"
 	"petiole/hub/devices"
+	"petiole/hub/sink"
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/book"
 	"petiole/internal/ops/admin"
@@ -28,6 +29,8 @@ type Service struct {
 	Books func(context.Context, book.Query) book.Answer
 	// Sinks returns a block for each matching sink that has periods, and why clusters have not answered. It may be nil.
 	Sinks func(ctx context.Context, req book.Request) (blocks []book.Block, silent map[string]string)
+	// Count begins or polls a count at the stream's leader. It returns nil if that does not answer.
+	Count func(context.Context, sink.CountRequest) *sink.Count
 	Log   *slog.Logger
 }
 
@@ -36,6 +39,7 @@ func (s *Service) Commands() commands.Table {
 	t := commands.Table{}
 	t.Add(admin.Viewer, commands.Typed(s.report), book.ReportCommand)
 	t.Add(admin.Admin, commands.Typed(s.close), CloseCommand)
+	t.Add(admin.Admin, commands.Typed(s.count), CountCommand)
 	return t
 }
 

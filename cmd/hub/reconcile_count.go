@@ -1,0 +1,133 @@
+package main
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"petiole/hub/commands/reconcile"
+	"petiole/hub/sink"
+	"petiole/internal/app"
+	"petiole/internal/cli"
+	"petiole/internal/fleet/book"
+	"petiole/internal/retry"
+)
+
+// blockID names a block in each report.
+type blockID struct{ account, stream, sink string }
+
+func idOf(b *book.Block) blockID { return blockID{b.Account, b.Stream, b.Sink} }
+
+// counts has the result of each block's count. It is nil without --count.
+type counts map[blockID]*sink.Count
+
+// checkCount refuses flags that do not fit a count.
+func (o *reconcileFlags) checkCount(given func(flag string) bool) error {
+	switch {
+	case given("close") && (o.count || o.refill):
+		return usage("give --close without --count and --refill: first count, and then close the gaps that it lists")
+	case o.refill && o.AtHub:
+		return usage("give --refill or --at-hub, not both")
+	case o.refill && o.Pattern == "":
+		return usage("--refill needs an edge's name, or '*' for all edges")
+	}
+	return nil
+}
+
+// countAll counts each block that the view shows. Then it gets the periods again, which now have the findings.
+func (o *reconcileFlags) countAll(cmd *cobra.Command, f *cli.Flags, v *periodView) (err error) {
+	blocks := v.shown()
+	if o.refill && len(blocks) > 0 && !slices.ContainsFunc(blocks, func(b book.Block) bool { return b.Table != "" }) {
+		return usage("--refill needs a sink into PostgreSQL, and these edges export to none")
+	}
+	v.counts = counts{}
+	for i := range blocks {
+		b := &blocks[i]
+		if v.counts[idOf(b)], err = pollCount(cmd, f, b.Label, o.countRequest(b, v)); err != nil {
+			return err
+		}
+	}
+	v.Report, err = o.await(cmd, f, 0)
+	return err
+}
+
+func (o *reconcileFlags) countRequest(b *book.Block, v *periodView) sink.CountRequest {
+	req := sink.CountRequest{
+		ID: rand.Text(), Account: b.Account, Stream: b.Stream, Pattern: o.Pattern, Interval: v.Interval, Midnights: v.midnights(), ByDay: v.byDay,
+		Exact: slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Edge == o.Pattern }),
+	}
+	if b.Table != "" {
+		req.Sink, req.Refill = b.Sink, o.refill
+	}
+	return req
+}
+
+// midnights returns the starts of the range's days after the first. Of a very long range, it returns the latest.
+func (v *periodView) midnights() (list []time.Time) {
+	day := v.Since
+	if earliest := v.Until.Add(-2 * maxSplit); earliest.After(day) {
+		day = earliest
+	}
+	for day = midnight(day.In(v.zone), 1); day.Before(v.Until); day = midnight(day, 1) {
+		list = append(list, day)
+	}
+	return list
+}
+
+// pollCount asks for a count until it is done, and shows its progress.
+func pollCount(cmd *cobra.Command, f *cli.Flags, label string, req sink.CountRequest) (*sink.Count, error) {
+	show := cli.ShowStatus(cmd)
+	defer show("")
+	for {
+		c := &sink.Count{}
+		if err := askHub(cmd, f, reconcile.CountCommand, req, c); err != nil && req.Begun {
+			return nil, app.Exit(app.ExitFailure, fmt.Errorf("the count of %s was interrupted, so repeat the command: %w", label, err))
+		} else if err != nil || c.Done {
+			return c, err
+		}
+		if req.Begun = c.Begun; c.Begun {
+			show(fmt.Sprintf("counting %s: %d%%", label, 100*c.Read/cmp.Or(c.Total, 1)))
+			continue
+		}
+		show("waiting for another count of " + label)
+		if !retry.Sleep(cmd.Context(), time.Second) {
+			return nil, cmd.Context().Err()
+		}
+	}
+}
+
+// verdict returns the worse of the periods' verdict and that of the counts. Some messages belong to no edge's periods.
+func (v *periodView) verdict() error {
+	err := verdict(v.Report)
+	blocks := v.shown()
+	for i := range blocks {
+		switch c := v.counts[idOf(&blocks[i])]; {
+		case v.counts == nil:
+		case c != nil && c.Unsigned > 0:
+			return app.Exit(app.ExitNotWell, errors.New(""))
+		case err == nil && v.countProblem(&blocks[i]) != "":
+			err = app.Exit(app.ExitFailure, errors.New(""))
+		}
+	}
+	return err
+}
+
+// countProblem says why a block's count does not cover the range, or returns "".
+func (v *periodView) countProblem(b *book.Block) string {
+	switch c := v.counts[idOf(b)]; {
+	case v.counts == nil:
+		return ""
+	case c == nil:
+		return "not counted, because it has only just appeared: repeat the command"
+	case c.Problem != "":
+		return "not counted: " + c.Problem
+	case !c.Trimmed.IsZero():
+		return fmt.Sprintf("not counted before %s: stream %s has removed those messages", v.short(c.Trimmed), b.Stream)
+	}
+	return ""
+}
