@@ -50,7 +50,7 @@ rig metamorph 150 -rounds 3 -ops 60 -seed 1 -edge "$bin/edge-small"
 # Every class once. The same damages each time, as far as two runs write the same stores.
 rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub"
 rig rollback 150 -rounds 1 -rows 500 "${programs[@]}"
-rig sinks 300 -rounds 1 -cases periods,kills,hub,database,gaps,twins-kills,twins-hub,twins-database "${programs[@]}" # go test has the like of the others
+rig sinks 300 -rounds 1 -cases periods,refill,count,kills,hub,database,gaps,twins-kills,twins-hub,twins-database "${programs[@]}" # go test has the like of the others
 rig story 400 "${programs[@]}"
 rig bridge 400 -cases once "${programs[@]}"
 wait "$cluster"

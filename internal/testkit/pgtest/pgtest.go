@@ -21,6 +21,9 @@ import (
 // RequiredVariable names the environment variable that turns the skip of [ForTest] into a failure.
 const RequiredVariable = "PETIOLE_REQUIRE_POSTGRES"
 
+// ProgramsVariable names the environment variable with the directory of PostgreSQL's programs, in place of Debian's.
+const ProgramsVariable = "PETIOLE_POSTGRES_PROGRAMS"
+
 // The login of [Server.URL]. It is no superuser.
 const (
 	User     = "petiole"
@@ -40,6 +43,7 @@ type Server struct {
 	bin     string
 	process *os.Process
 	ended   chan struct{}
+	pooler  *pooler // or nil
 }
 
 // ForTest returns a running server that ends with the test. Without PostgreSQL it skips the test.
@@ -142,7 +146,11 @@ func (s *Server) CreateDatabase(name string) error {
 
 // URL returns the address of a database, with the login of [User].
 func (s *Server) URL(database string) string {
-	return fmt.Sprintf("postgres://%s:%s@127.0.0.1:%d/%s", User, Password, s.Port, database)
+	port := s.Port
+	if s.pooler != nil {
+		port = s.pooler.port
+	}
+	return fmt.Sprintf("postgres://%s:%s@127.0.0.1:%d/%s", User, Password, port, database)
 }
 
 // WriteFile writes a file that only the server's user may read, such as a key. It returns the path.
@@ -206,6 +214,9 @@ func (s *Server) Crash() {
 
 // Close ends the server and removes its files.
 func (s *Server) Close() {
+	if s.pooler != nil {
+		s.pooler.stop()
+	}
 	s.Crash()
 	_ = os.RemoveAll(s.Dir)
 }

@@ -16,6 +16,9 @@ const nobody = 65534
 
 // programDir returns the directory of PostgreSQL's programs, or "". Debian's is not in PATH.
 func programDir() string {
+	if dir := os.Getenv(ProgramsVariable); dir != "" {
+		return dir
+	}
 	if found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb"); len(found) > 0 {
 		return filepath.Dir(found[len(found)-1])
 	}

@@ -161,6 +161,64 @@ func restoreDestinations(w *world) {
 	w.verify()
 }
 
+// countRows deletes some rows and then all, before and after a restore of the hub.
+func countRows(w *world) {
+	backup := filepath.Join(w.dir, "backup")
+	w.sell(10)
+	w.arrive()
+	w.succeed("storage", "backup", backup)
+	w.sell(50)
+	w.verify()
+	w.wantCount("--count", counted{})
+	w.wantMessages("--sink", files)
+	gone := w.deleteRows()
+	w.wantCount("--count", counted{Missing: gone, exitCode: 2})
+	w.reports("lacks the rows", table)
+	w.wantCount("--refill", counted{Refilled: gone})
+	w.succeed("status", "--check")
+
+	rows := w.number("SELECT count(*) FROM sales")
+	w.sql("TRUNCATE sales")
+	w.wantCount("--refill", counted{Refilled: rows})
+	w.succeed("status", "--check")
+
+	w.node().Kill()
+	w.must(os.RemoveAll(w.node().Store))
+	w.succeed("storage", "restore", backup)
+	w.must(w.hub.Start(w.node()))
+	w.sell(100)
+	w.verify()
+	gone = w.deleteRows()
+	w.wantCount("--count", counted{Missing: gone, exitCode: 2})
+	w.wantCount("--refill", counted{Refilled: gone})
+	w.verify()
+}
+
+// refillThroughElection kills the leader while it refills. The command fails, and is safe to repeat.
+func refillThroughElection(w *world) {
+	w.sell(60)
+	w.verify()
+	w.wantMessages("--at-hub")
+	gone := w.deleteRows()
+	w.wantCount("--count", counted{Missing: gone, exitCode: 2})
+	leader, answer := w.leader(), make(chan counted, 1)
+	reached, release := w.blockInserts()
+	go func() {
+		got, _ := w.count(w.hub.Others(leader)[0], "--refill", "--sink", table) // the exit code tells enough
+		answer <- got
+	}()
+	reached()
+	w.kill(leader)
+	release()
+	if got := <-answer; got.exitCode == 0 || got.Messages > 0 {
+		w.must(fmt.Errorf("the interrupted refill gives %+v", got))
+	}
+	w.sell(100)
+	w.succeed(rig.ReconcileArgs(w.began, time.Now(), "*", "--refill", "--wait", "30s")...)
+	w.verify()
+	w.wantCount("--count", counted{})
+}
+
 // deleteDestinations deletes the table, and the directory's position.
 func deleteDestinations(w *world) {
 	w.sell(40)

@@ -6,6 +6,7 @@
 //
 // The case "periods" compares `hub reconcile`, the table petiole_periods and the page with the tills' receipts.
 // The cases "twins-*" send sales twice, to a table with the setting deduplicate.
+// The cases "count" and "refill" delete rows, and let `hub reconcile` find them and write them again.
 package main
 
 import (
@@ -33,6 +34,8 @@ type scenario struct {
 var scenarios = []scenario{
 	{"leaders", changeLeaders, 3, false},
 	{"periods", auditPeriods, 1, false},
+	{"refill", refillThroughElection, 3, false},
+	{"count", deduplicating(countRows), 1, false},
 	{"hang", hangDatabase, 1, true},
 	{"kills", killAll, 1, true},
 	{"stream", restoreStream, 1, false},
@@ -51,7 +54,21 @@ type settings struct {
 	programs rig.Programs
 	sales    []sale
 	rounds   int
+	pooled   bool
 	server   *pgtest.Server
+}
+
+// newServer starts PostgreSQL. The caller closes it.
+func (s *settings) newServer() (*pgtest.Server, error) {
+	server, err := pgtest.New()
+	if err != nil || !s.pooled {
+		return server, err
+	}
+	if err := server.StartPooler(); err != nil {
+		server.Close()
+		return nil, err
+	}
+	return server, nil
 }
 
 func main() { rig.Main("sinks", run) }
@@ -67,6 +84,7 @@ func run(ctx context.Context, args []string) error {
 	csv := c.String("csv", "", "`pattern` of CSV files whose rows are the sales (default: the samples)")
 	rounds := c.Int("rounds", 10, "how often to kill each program, and to pause the leader")
 	parallel := c.Int("parallel", 5, "cases at a time")
+	pooled := c.Bool("pgbouncer", false, "put PgBouncer before the database; the cases periods and gaps need its own errors")
 	speed := c.Int("speed", 0, "only measure how fast a backlog of so many `rows` is written")
 	if err := c.Parse(args); err != nil {
 		return err
@@ -77,12 +95,11 @@ func run(ctx context.Context, args []string) error {
 	}
 	fmt.Printf("sinks: %d sales, of which %d equal an earlier one\n", len(sales), countEqual(sales))
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
-		server, err := pgtest.New()
-		if err != nil {
+		set := settings{programs: p, sales: sales, rounds: max(*rounds, 1), pooled: *pooled}
+		if set.server, err = set.newServer(); err != nil {
 			return err
 		}
-		defer server.Close()
-		set := settings{p, sales, max(*rounds, 1), server}
+		defer set.server.Close()
 		if *speed > 0 {
 			return play(ctx, dir, set, scenario{name: "speed", nodes: 1, run: func(w *world) { measure(w, *speed) }})
 		}

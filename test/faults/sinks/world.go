@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -44,13 +45,14 @@ type world struct {
 	tableOptions       string   // further keys of the sink
 	shops              []*shop
 
+	began  time.Time
 	sold   int         // how many of the sales
 	want   map[row]int // what both destinations must hold
 	missed int         // what their gaps must add up to
 }
 
 func play(ctx context.Context, dir string, set settings, s scenario) error {
-	w := &world{settings: set, ctx: ctx, dir: dir, out: filepath.Join(dir, "out"), database: "case_" + strings.ReplaceAll(s.name, "-", "_"), want: map[row]int{}}
+	w := &world{settings: set, ctx: ctx, began: time.Now(), dir: dir, out: filepath.Join(dir, "out"), database: "case_" + strings.ReplaceAll(s.name, "-", "_"), want: map[row]int{}}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -85,7 +87,7 @@ func (w *world) await(condition func() error) {
 func (w *world) start(s scenario) {
 	w.must(os.MkdirAll(w.out, 0o755))
 	if s.ownServer {
-		server, err := pgtest.New()
+		server, err := w.newServer()
 		w.must(err)
 		w.server, w.cleanups = server, append(w.cleanups, server.Close)
 	}

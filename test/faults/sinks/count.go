@@ -1,0 +1,81 @@
+//go:build linux
+
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"strconv"
+	"time"
+
+	"petiole/test/faults/rig"
+)
+
+// counted has the sums of an answer of `hub reconcile --count`, and its exit code.
+type counted struct {
+	Messages, Rows, Duplicates, Missing, Refilled int
+	NoData                                        int `json:"no_data"`
+	exitCode                                      int
+}
+
+// count asks a node about all of a case's time.
+func (w *world) count(n *rig.Node, flags ...string) (sum counted, _ error) {
+	args := rig.ReconcileArgs(w.began, time.Now(), "*", "--json", "--wait", "30s", "-c", w.hub.Config(n))
+	out, err := rig.Output(w.ctx, w.programs.Hub, append(args, flags...)...)
+	var answer struct{ Counts []counted }
+	if json.Unmarshal([]byte(out), &answer) != nil {
+		return counted{exitCode: rig.ExitCode(err)}, fmt.Errorf("reconcile prints %q: %w", out, err)
+	}
+	for _, c := range answer.Counts {
+		sum = counted{sum.Messages + c.Messages, sum.Rows + c.Rows, sum.Duplicates + c.Duplicates, sum.Missing + c.Missing, sum.Refilled + c.Refilled, sum.NoData + c.NoData, 0}
+	}
+	sum.exitCode = rig.ExitCode(err)
+	return sum, nil
+}
+
+func (w *world) number(query string) int {
+	n, err := strconv.Atoi(w.sql(query))
+	w.must(err)
+	return n
+}
+
+// wantCount counts or refills the table. The sums must agree with SQL and with the tills.
+func (w *world) wantCount(flag string, want counted) {
+	got, err := w.count(w.node(), flag, "--sink", table)
+	w.must(err)
+	want.Messages, want.Rows, want.NoData = w.sold, w.number("SELECT count(*) FROM sales"), w.number("SELECT count(*) FROM sales WHERE data IS NULL")
+	want.Duplicates = want.Messages - want.Rows - want.Missing
+	if got != want {
+		w.must(fmt.Errorf("%s gives %+v, want %+v", flag, got, want))
+	}
+}
+
+// wantMessages counts without a table.
+func (w *world) wantMessages(flags ...string) {
+	got, err := w.count(w.node(), append(flags, "--count")...)
+	if w.must(err); got != (counted{Messages: w.sold}) {
+		w.must(fmt.Errorf("%v gives %+v, want %d messages", flags, got, w.sold))
+	}
+}
+
+// deleteRows deletes some older rows of sales without an ID, and returns their number.
+func (w *world) deleteRows() int {
+	return w.number(`WITH gone AS (DELETE FROM sales WHERE seq % 3 = 0 AND seq < 100 AND (headers ? 'Nats-Msg-Id') IS NOT TRUE RETURNING 1) SELECT count(*) FROM gone`)
+}
+
+// blockInserts makes each insert of a row wait. reached returns once one does, and release lets all go on.
+func (w *world) blockInserts() (reached, release func()) {
+	w.sql(`CREATE TABLE gate AS SELECT true AS shut; GRANT SELECT ON gate TO PUBLIC;
+		CREATE FUNCTION wait_at_gate() RETURNS trigger LANGUAGE plpgsql AS $$
+			BEGIN WHILE EXISTS (SELECT FROM gate) LOOP PERFORM pg_sleep(0.05); END LOOP; RETURN NEW; END $$;
+		CREATE TRIGGER gate BEFORE INSERT ON sales FOR EACH ROW EXECUTE FUNCTION wait_at_gate()`)
+	reached = func() {
+		w.await(func() error {
+			if w.number("SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'") == 0 {
+				return fmt.Errorf("no insert waits in %s", w.database)
+			}
+			return nil
+		})
+	}
+	return reached, func() { w.sql("DELETE FROM gate") }
+}
