@@ -3,25 +3,15 @@ package postgres
 import (
 	"os"
 	"regexp"
-	"time"
 
 	"petiole/hub/sink"
 )
 
-// testManual runs the views and the query of the manual.
+// testManual runs the columns and the view of the manual.
 func testManual(f fixture) {
-	manual, err := os.ReadFile("../../../docs/reference/sinks.md")
-	must(f, err)
 	f.sql("CREATE SCHEMA manual AUTHORIZATION petiole", "")
-	withClock := func(seq uint64, ahead time.Duration, clock string) sink.Row {
-		r := row(seq, `{"Quantity":1,"UnitPrice":1}`)
-		r.Time, r.Headers = r.Stored.Add(ahead), []byte(`{"Edge-Clock":"`+clock+`"}`)
-		return r
-	}
-	must(f, f.writer(Options{Schema: "manual", Table: "sales"}).openAndWrite(
-		row(1, `{"Quantity":6,"UnitPrice":2.55,"sold_at":"2010-11-30T23:59:00Z"}`), row(2, `{"Quantity":"-1","UnitPrice":"0.30"}`), row(3, `{"Quantity":"six"}`), row(4, "\xff"),
-		withClock(5, 24*time.Hour, "2010-12-01T08:20:00.123456789Z"), withClock(6, 0, "1970-01-01T00:00:00Z"), withClock(7, time.Second, "noon"),
-	))
+	sales := f.writer(Options{Schema: "manual", Table: "sales"})
+	must(f, sales.openAndWrite(row(1, `{"total":2.55,"sold_at":"2010-12-01T00:59:00+01:00"}`)))
 	summary := func(seq uint64, id, rest string) sink.Row {
 		r := row(seq, `{"start":"2010-12-01T08:00:00Z",`+rest+`}`)
 		r.Headers = []byte(`{"Summary-Id":"` + id + `"}`)
@@ -35,9 +25,16 @@ func testManual(f fixture) {
 		row(5, `{"Total":5,"start":"morning"}`), // from before the rule
 	))
 	script := "SET ROLE petiole; SET search_path = manual;"
-	for _, block := range regexp.MustCompile("(?s)```sql(.*?)```").FindAllSubmatch(manual, -1) {
-		script += string(block[1])
+	for _, page := range []string{"tasks/fill-postgresql.md", "reference/sinks.md"} {
+		manual, err := os.ReadFile("../../../docs/" + page)
+		must(f, err)
+		for _, block := range regexp.MustCompile("(?s)```sql(.*?)```").FindAllSubmatch(manual, -1) {
+			script += string(block[1])
+		}
 	}
-	f.sql(script+"SELECT readings, total, mean::float, lowest, highest FROM hourly_totals", "|2010-12-01 08:00:00+00|18.00|2\n4|16|4|1|10")
-	f.sql("SET search_path = manual; SELECT day, total FROM daily_totals WHERE day < '2010-12-01'", "2010-11-30|15.30")
+	f.sql(script+"SELECT readings, total, mean::float, lowest, highest FROM hourly_totals; REVOKE UPDATE, DELETE, TRUNCATE ON sales FROM petiole", "4|16|4|1|10")
+	must(f, sales.openAndWrite(
+		row(2, `{"total":"-0.30","sold_at":"2010-11-30 12:00"}`), row(3, `{"total":"six","sold_at":"2010-02-31T00:00:00Z"}`), row(4, `{"total":[],"sold_at":{}}`), row(5, "\xff"),
+	))
+	f.sql("SELECT sold::date, sum(total), count(*), count(data) FROM manual.sales GROUP BY 1 ORDER BY 1", "2010-11-30|2.55|1|1\n2010-12-01|-0.30|4|3")
 }
