@@ -547,7 +547,7 @@ var (
 	})
 	SinkGap = define(Kind{
 		Code: "sink_gap", Severity: Warning, Lasts: Day,
-		Title: "Messages are missing, or may be missing, from a sink's table or files", Remedy: "Read the details in `hub status`, and publish the missing messages again.",
+		Title: "Messages are missing, or may be missing, from a sink's table or files", Remedy: "Fill or close the gaps that `hub reconcile` lists, which ends the alarm. `hub status` has the details.",
 	})
 	SinkRepeats = define(Kind{
 		Code: "sink_repeats", Severity: Warning, Lasts: Day,
@@ -555,7 +555,7 @@ var (
 	})
 	SinkRestore = define(Kind{
 		Code: "sink_restore", Severity: Warning, Lasts: Day,
-		Title: "A sink's stream, table or directory was restored to an earlier state", Remedy: "Read the details in `hub status`, and check that no rows are missing.",
+		Title: "A sink's stream, table or directory was restored to an earlier state", Remedy: "Read the details in `hub status`. If you had deleted rows, delete them again.",
 	})
 	SinkRefused = define(Kind{
 		Code: "sink_refused", Severity: Warning, Lasts: Day,
