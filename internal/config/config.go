@@ -337,6 +337,8 @@ type Uplink struct {
 	NameToken string
 	// JoinID tells one join from another; empty if an older release has joined.
 	JoinID string
+	// NoResend says that the join leaves out the messages that a former hub has.
+	NoResend bool
 	// Linger is how long the edge waits to collect more messages into a batch.
 	Linger time.Duration
 	// Digest is a hash of the files' contents, by which a reload detects changes.

@@ -37,6 +37,7 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 		return nil, nil, (&Error{Problems: d.problems}).sorted()
 	}
 	c.Uplink.Name, c.Uplink.NameToken, c.Uplink.JoinID = edge, invite.NameToken(text), invite.JoinID(text)
+	c.Uplink.NoResend = invite.NoResend(text)
 	return c.Uplink, c.Exports, nil
 }
 

@@ -31,6 +31,9 @@ type Choices struct {
 	Logs     *bool // see [plan.Local]
 	Upgrades []string
 
+	// NoResend concerns one join, so it is saved in [JoinedFile]; see [Uplink.NoResend].
+	NoResend bool
+
 	Warnings []*Problem // about the file that the choices were read from
 }
 

@@ -76,7 +76,7 @@ func (s joinedStore) join(ctx context.Context, via network.Network, cfg *config.
 	if err != nil {
 		return nil, joinError(err)
 	}
-	w := &invite.Welcome{}
+	w := &invite.Welcome{NoResend: given.NoResend}
 	file := s.path(config.JoinedFile)
 	err = json.Unmarshal(answer, w)
 	text := w.Config(t)
@@ -120,7 +120,7 @@ func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local
 	if _, _, err := decodePlan(p.Packed()); err != nil { // these exports would not be valid in a plan, so save them in the file format of releases that had no plans
 		return s.writeFile(config.JoinedFile, w.Config(t))
 	}
-	head := (&invite.Welcome{Name: w.Name, NameToken: w.NameToken}).Config(t)
+	head := (&invite.Welcome{Name: w.Name, NameToken: w.NameToken, NoResend: w.NoResend}).Config(t)
 	own.Deny = config.ExpandDenials(own.Deny, w.Name, w.NameToken)
 	choices, _, err := s.readChoices()
 	if err != nil {

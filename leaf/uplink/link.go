@@ -156,6 +156,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Auth:    auth.Login{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
 		TLS:     auth.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
 
+		NoResend:  c.Uplink.NoResend,
 		KeepAlive: c.Link.KeepAlive,
 		Linger:    c.Uplink.Linger,
 		Exports:   partsOf(u.node.Engine, exports),

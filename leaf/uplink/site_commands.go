@@ -14,6 +14,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 	"petiole/internal/retry"
+	"petiole/sync/link"
 )
 
 // A hub joins and leaves while it runs, because only then can it reach its registry and its cluster.
@@ -33,6 +34,7 @@ type JoinRequest struct {
 type JoinResult struct {
 	Name   string      `json:"name"`
 	Former string      `json:"former,omitempty"` // the name before this join
+	Resent uint64      `json:"resent,omitempty"` // see [Kept]
 	Link   LinkResult  `json:"link"`
 	Plan   *PlanReport `json:"plan"`
 }
@@ -75,6 +77,9 @@ func (u *Uplink) joinCommand(ctx context.Context, _ string, request []byte) (any
 	if former := u.node.Config().Uplink; former != nil {
 		r.Former = former.Name
 	}
+	if st := u.linkStatus(); st != nil && !q.Choices.NoResend && u.store().leavesHub(t) {
+		r.Resent = Kept(st)
+	}
 	attempt, cancel := context.WithTimeout(ctx, q.Timeout)
 	defer cancel()
 	w, err := u.join(attempt, t, q.Choices)
@@ -98,15 +103,20 @@ func (u *Uplink) linkSite(ctx context.Context) (r LinkResult, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*linkTime)
 	defer cancel()
 	for !r.Connected && retry.Sleep(ctx, linkTime/100) {
-		var st admin.Status
-		if l := u.node.Uplink(); l != nil {
-			l.Describe(&st)
-		}
-		if st.Hub != nil {
-			r = LinkResult{Connected: st.Hub.Connected, Hub: st.Hub.HubName, Error: st.Hub.LastError}
+		if st := u.linkStatus(); st != nil {
+			r = LinkResult{Connected: st.Connected, Hub: st.HubName, Error: st.LastError}
 		}
 	}
 	return r, nil
+}
+
+// linkStatus describes the site's link, on whichever node that runs. It is nil without one.
+func (u *Uplink) linkStatus() *link.EdgeStatus {
+	var st admin.Status
+	if l := u.node.Uplink(); l != nil {
+		l.Describe(&st)
+	}
+	return st.Hub
 }
 
 // leaveCommand keeps the site's key and positions, so that a later join sends nothing twice.

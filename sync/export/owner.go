@@ -15,7 +15,8 @@ import (
 )
 
 // A copy of a shop's store may become another shop. The hub has no position for the new key, and the new
-// name hides repeats from a sink. So the copy must leave out what the original has delivered.
+// name hides repeats from a sink. So the copy must leave out what the original has delivered. So must an edge that
+// moves to another hub, if both hubs fill the same table. Only its operator knows that.
 
 // Keys in the StateStore.
 const (
@@ -23,8 +24,8 @@ const (
 	foreignKey = "/foreign"
 )
 
-// ErrNewOwner says that a copy could not record which messages are the original's. It must not export.
-var ErrNewOwner = errors.New("this store comes from another edge, and cannot record that: free disk space, and restart the edge")
+// ErrNewOwner says that a store could not record which messages are its former owner's. It must not export.
+var ErrNewOwner = errors.New("this store cannot record which messages another edge or hub has: free disk space, and restart the edge")
 
 // Owner is the edge as which a store delivers its messages.
 type Owner struct {
@@ -32,6 +33,8 @@ type Owner struct {
 	Key  string   `json:"key"`
 	Name string   `json:"name"`
 	Join string   `json:"join,omitempty"` // differs for each invitation that the edge uses
+	// NoResend says that this join leaves out what another hub has acknowledged.
+	NoResend bool `json:"-"`
 }
 
 // loadOwner returns the zero value if the record is missing or damaged. Exports then send all that they have.
@@ -44,7 +47,7 @@ func loadOwner(states StateStore) (o Owner) {
 
 // Save records the owner. Call it when the hub has admitted the edge.
 func (o Owner) Save(states StateStore) error {
-	if reflect.DeepEqual(o, loadOwner(states)) {
+	if o.NoResend = false; reflect.DeepEqual(o, loadOwner(states)) {
 		return nil
 	}
 	b, _ := json.Marshal(o) // strings always encode
@@ -54,8 +57,17 @@ func (o Owner) Save(states StateStore) error {
 // succeeds reports whether o is another edge of the same hub. A new name alone is a rename, and a new key
 // alone is new hardware.
 func (o Owner) succeeds(former Owner) bool {
-	sameHub := slices.ContainsFunc(o.Hub, func(id string) bool { return slices.Contains(former.Hub, id) })
-	return sameHub && o.Key != former.Key && o.Name != former.Name
+	return o.sharesHub(former) && o.Key != former.Key && o.Name != former.Name
+}
+
+// leaves reports whether o has just joined another hub, without a resend. The same hub may have been restored,
+// and gets what it lacks.
+func (o Owner) leaves(former Owner) bool {
+	return o.NoResend && o.Join != former.Join && !o.sharesHub(former)
+}
+
+func (o Owner) sharesHub(former Owner) bool {
+	return slices.ContainsFunc(o.Hub, func(id string) bool { return slices.Contains(former.Hub, id) })
 }
 
 // Foreign says which of a stream's messages come from the store's former owner.
@@ -95,12 +107,14 @@ func (all foreignStreams) of(uid frame.UID, to string) Foreign {
 	return least
 }
 
-// add notes how far the export of r has delivered a stream.
-func (all foreignStreams) add(r *record, l *streamLedger, sources Sources, states StateStore) {
+// add notes how far the export of r has delivered a stream. copied says that the former owner may still run.
+func (all foreignStreams) add(r *record, l *streamLedger, copied bool, sources Sources, states StateStore) {
 	st, _ := formerState(states, parseUID(l.UID), r.To)
 	f := Foreign{Delivered: max(l.Through, st.Acknowledged(), all[l.UID][r.To].Delivered)}
 	if src, ok := sources.Stream(r.Account, l.Stream); ok && uidOf(src) == l.UID {
-		f.Last = src.Opened()
+		if copied {
+			f.Last = src.Opened()
+		}
 		f.Delivered = min(f.Delivered, src.DurableState().Last) // a running store is not copied at one instant
 	}
 	if all[l.UID] == nil {
@@ -120,24 +134,29 @@ func (s *State) LoadForeign(states StateStore, to string) error {
 	return err
 }
 
-// TakeOver prepares the store for a link as o. If that is another edge of the same hub, the exports start
-// after the former owner's messages, with new ledgers. Call it before [OpenLedgers].
+// TakeOver prepares the store for a link as o. If that is another edge of the same hub, or leaves its hub with
+// NoResend, the exports start after the former owner's messages, with new ledgers. Call it before [OpenLedgers].
 func (o Owner) TakeOver(sources Sources, states StateStore, log *slog.Logger) error {
 	former, store := loadOwner(states), &ledgerStore{states: states, log: log}
 	if o.Join != former.Join {
 		endRuns(sources, store)
 	}
-	if !o.succeeds(former) {
+	copied := o.succeeds(former)
+	if !copied && !o.leaves(former) {
 		return nil
 	}
-	err := disown(sources, store)
+	err := disown(sources, store, copied)
 	if err == nil {
 		err = o.Save(states) // last, so that the next start repeats an unfinished change
 	}
 	if err != nil {
 		return fmt.Errorf("%w (%w)", ErrNewOwner, err)
 	}
-	log.Warn("this store comes from another edge, so exports leave out what that has delivered", "former", former.Name)
+	if copied {
+		log.Warn("this store comes from another edge, so exports leave out what that has delivered", "former", former.Name)
+	} else {
+		log.Info("the edge has joined another hub with --no-resend, so exports leave out what the former hub has")
+	}
 	return nil
 }
 
@@ -161,7 +180,7 @@ func endRuns(sources Sources, store *ledgerStore) {
 }
 
 // disown records what the exports have delivered, and then empties their ledgers. Buckets are sent whole.
-func disown(sources Sources, store *ledgerStore) error {
+func disown(sources Sources, store *ledgerStore, copied bool) error {
 	all, err := loadForeign(store.states)
 	if err != nil {
 		return err
@@ -174,11 +193,15 @@ func disown(sources Sources, store *ledgerStore) error {
 		r := store.read(&spec)
 		for _, l := range r.Streams {
 			if !plan.HasKeys(l.Stream) {
-				all.add(r, l, sources, store.states)
+				all.add(r, l, copied, sources, store.states)
 			}
 		}
 		restore := fleet.Restore{ID: r.Restore.ID}
-		fresh = append(fresh, &record{Spec: r.Spec, Epoch: newEpoch(), Restore: restore, Puts: r.Puts, Closed: true})
+		next := &record{Spec: r.Spec, Epoch: newEpoch(), Restore: restore, Puts: r.Puts, Closed: true}
+		if !copied {
+			next.keepUnreported(r)
+		}
+		fresh = append(fresh, next)
 	}
 	b, _ := json.Marshal(all) // strings and numbers always encode
 	if err := store.states.Put(foreignKey, b); err != nil {
@@ -190,6 +213,16 @@ func disown(sources Sources, store *ledgerStore) error {
 		}
 	}
 	return nil
+}
+
+// keepUnreported takes over the losses of which the former hub has not heard.
+func (r *record) keepUnreported(former *record) {
+	r.Unreported = former.Unreported
+	for cause, n := range former.sum().Lost {
+		if former.Unreported&(1<<cause) != 0 {
+			r.Rest.Lost[cause] = n
+		}
+	}
 }
 
 // foreignBacklog counts the messages with which an export starts, and that the former owner may deliver too.

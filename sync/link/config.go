@@ -37,12 +37,14 @@ type EdgeConfig struct {
 	// KeepAlive is the time between the pings of an idle link. With 0 the edge learns it from the path.
 	KeepAlive time.Duration
 	// Name is the name under which the edge has joined, or else its server name.
-	Name    string
-	JoinID  string // tells one join from another; may be empty
-	Site    bool   // this end is a hub that has joined another
-	Auth    auth.Login
-	TLS     auth.ClientTLS
-	Exports []transfer.Export
+	Name   string
+	JoinID string // tells one join from another; may be empty
+	// NoResend is [export.Owner.NoResend].
+	NoResend bool
+	Site     bool // this end is a hub that has joined another
+	Auth     auth.Login
+	TLS      auth.ClientTLS
+	Exports  []transfer.Export
 	// Window is the number of bytes under way per export (0:
 	// inflight.DefaultWindow).
 	Window int64

@@ -90,9 +90,12 @@ func (m *Machine) invite(request *planning.InviteRequest) (token string, _ error
 }
 
 // Join does what `edge join` does beside a running edge, or `hub join`.
-func (m *Machine) Join(token string) error {
+func (m *Machine) Join(token string) error { return m.JoinWith(token, config.Choices{}) }
+
+// JoinWith is Join with flags.
+func (m *Machine) JoinWith(token string, flags config.Choices) error {
 	if m.program.Program == config.Hub {
-		return m.Do(uplink.JoinCommand, uplink.JoinRequest{Token: token, Timeout: Patience / 2}, &uplink.JoinResult{})
+		return m.Do(uplink.JoinCommand, uplink.JoinRequest{Token: token, Choices: flags, Timeout: Patience / 2}, &uplink.JoinResult{})
 	}
 	t, err := uplink.ReadToken(token)
 	if err != nil {
@@ -104,7 +107,7 @@ func (m *Machine) Join(token string) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	if _, err := uplink.JoinHub(ctx, m.hardware(), cfg, t, config.Choices{}, m.Name, slog.New(slog.DiscardHandler)); err != nil {
+	if _, err := uplink.JoinHub(ctx, m.hardware(), cfg, t, flags, m.Name, slog.New(slog.DiscardHandler)); err != nil {
 		return err
 	}
 	return m.Do(uplink.LinkCommand, nil, &uplink.LinkResult{})

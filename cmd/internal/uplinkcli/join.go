@@ -100,6 +100,7 @@ func (f *joinFlags) addTo(c *cobra.Command, p config.Program) {
 	c.Flags().StringVar(&f.file, "token-file", "", "`file` that holds the token; - is standard input")
 	c.Flags().Var((*input.SubjectsFlag)(&f.choices.Deny), "deny", "`subjects` that no plan of the hub may touch, such as 'hr.>' or 'topic hr/#'")
 	c.Flags().BoolVar(&f.ask, "ask", false, fmt.Sprintf(`make later plans wait for "%s plan accept"`, p))
+	c.Flags().BoolVar(&f.choices.NoResend, "no-resend", false, "when moving to another hub, leave out the kept messages that the former hub has")
 	c.Flags().StringVar(&f.choices.Proxy, "proxy", "", "`URL` of an HTTP or SOCKS5 proxy, such as http://proxy:3128 (default: HTTPS_PROXY, which is not saved)")
 	c.Flags().Var((*input.DurationFlag)(&f.patience), "timeout", "how long to try to reach the hub")
 }
@@ -171,10 +172,13 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if err := guardTrial(cfg, keysAfterJoin(cfg, t, choices)); err != nil && !rollback {
 		return err
 	}
+	sameHub := !uplink.LeavesHub(cfg, t)
+	if !sameHub && !choices.NoResend {
+		warnOfResend(cmd, config.Edge, keptText(cmd.Context(), &before))
+	}
 	if before.Uplink != nil {
 		warnOfRejoin(cmd, before.Uplink.Name)
 	}
-	sameHub := !uplink.LeavesHub(cfg, t)
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
 	w, err := uplink.JoinHub(ctx, app.Machine{}, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))

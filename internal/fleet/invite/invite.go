@@ -24,6 +24,9 @@ type Welcome struct {
 	Clients []byte `json:"clients,omitempty"`
 	// NameToken is what the hub puts for {name}, if the edge's rights use it.
 	NameToken string `json:"name_token,omitempty"`
+
+	// NoResend is the flag of the edge's join. It is no part of the hub's answer.
+	NoResend bool `json:"-"`
 }
 
 // Export is an export that an invitation configures.
@@ -64,6 +67,9 @@ func (w *Welcome) Config(t *Token) []byte {
 		b.WriteString(tokenLine + w.NameToken + "\n")
 	}
 	fmt.Fprintf(&b, "%s%.4x\n", joinLine, sha256.Sum256([]byte(t.Secret.String())))
+	if w.NoResend {
+		b.WriteString(noResendLine)
+	}
 	fmt.Fprintf(&b, "name: %s\nhub: {\n  urls: %s\n  tls: { pinned: %s }\n}\n", Literal(w.Name), Literal(t.URLs), Literal(t.Pins))
 	return []byte(b.String() + ExportsConfig(w.Exports))
 }
@@ -73,6 +79,12 @@ const tokenLine = "# Keep this line: {name} is "
 
 // joinLine precedes a short hash of the used secret. It is a comment for the same reason.
 const joinLine = "# Keep this line: the join is "
+
+// noResendLine records [Welcome.NoResend]. It is a comment too.
+const noResendLine = "# Keep this line: the join leaves out what the former hub has.\n"
+
+// NoResend reports whether the join that has written text had that flag.
+func NoResend(text []byte) bool { return strings.Contains(string(text), "\n"+noResendLine) }
 
 // JoinID returns what tells the join that has written text from others, or "".
 func JoinID(text []byte) string {

@@ -1,0 +1,47 @@
+package uplinkcli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/ops/admin"
+	"petiole/leaf/uplink"
+)
+
+// keptText describes the delivered messages that an edge would send to another hub, or is "" if it keeps none.
+// Only a running edge can count them.
+func keptText(ctx context.Context, cfg *config.Config) string {
+	st, err := admin.Socket{Path: app.SocketPath(cfg)}.Ask(ctx)
+	if err == nil && st.Hub != nil {
+		return countText(uplink.Kept(st.Hub))
+	}
+	keeps := func(x config.Export) bool {
+		return x.Keep != "" || x.Reduce != "" || x.Stream != "" && !plan.HasKeys(x.Stream)
+	}
+	if slices.ContainsFunc(cfg.Exports, keeps) {
+		return "the kept messages"
+	}
+	return ""
+}
+
+func countText(kept uint64) string {
+	if kept == 0 {
+		return ""
+	}
+	return "the kept messages (up to " + fleet.Number(kept) + ")"
+}
+
+// warnOfResend names what another hub gets again. kept is a result of keptText.
+func warnOfResend(cmd *cobra.Command, p config.Program, kept string) {
+	if kept != "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: the token is another hub's, which also gets %s that the former hub has. "+
+			"If both hubs fill the same table or stream, these arrive twice. A join with --no-resend leaves them out\n", p, kept)
+	}
+}
