@@ -18,7 +18,7 @@ func reportRefill(n *app.Node) func(account, stream string) {
 		if n.Config().Uplink == nil {
 			return
 		}
-		c := health.SiteRepeats.New("edges resend messages to stream %s, as after a restore or a deletion: if the site passes them on, look for duplicates at head office, and run `hub edges ack` there",
+		c := health.SiteRepeats.New("edges resend messages to stream %s, as after a restore or a deletion: head office ends this alarm once it has skipped all repeats; if its own check shows the alarm, look for duplicates there, and run `hub edges ack`",
 			accounts.Label(account, stream))
 		if account == accounts.Global {
 			account = ""

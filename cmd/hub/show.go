@@ -193,6 +193,9 @@ func writeLedger(text *strings.Builder, now time.Time, x *fleet.Export) {
 	if l.Surplus.Msgs > 0 {
 		row("  of these stored twice", l.Surplus)
 	}
+	if l.Skipped > 0 {
+		row("  of these sent again and skipped", fleet.Count{Msgs: l.Skipped})
+	}
 	row("waiting", fleet.Count{Msgs: l.Waiting})
 	row("lost", fleet.Count{Msgs: lost.Msgs, Unknown: lost.Unknown})
 	for cause, c := range l.Lost {

@@ -45,7 +45,9 @@ func commandVersion(head []byte) int {
 	case k >= command.KindPublish && k <= command.KindAnnotated,
 		k >= command.KindConsumerCreate && k <= command.KindConsumerState:
 		return 1
-	case k == command.KindRules && len(head) > 1 && stream.Rules(head[1]) >= stream.RulesFourth:
+	case k == command.KindRules && len(head) > 1 && stream.Rules(head[1]) >= stream.RulesFifth:
+		return introduced.Repeats
+	case k == command.KindRules && len(head) > 1 && stream.Rules(head[1]) == stream.RulesFourth:
 		return 3
 	case k == command.KindRules, k == command.KindCopy, k == command.KindEpoch, k == command.KindProduced, command.IsSession(k):
 		return 2

@@ -89,6 +89,7 @@ func alikeDetails(had, is *fleet.Edge) bool {
 	return sameLink &&
 		sameKinds(is, had) &&
 		is.LostBelow.Msgs == had.LostBelow.Msgs && is.LostBelow.Heard.Equal(had.LostBelow.Heard) &&
+		is.Refilled.Equal(had.Refilled) &&
 		reflect.DeepEqual(is.FormerSources, had.FormerSources) &&
 		reflect.DeepEqual(is.Plan, had.Plan) &&
 		reflect.DeepEqual(is.Logins, had.Logins) &&

@@ -37,6 +37,7 @@ type entry struct {
 	// newestLink is the latest start of a connection whose counts of live messages were added to another's.
 	newestLink time.Time
 	withdrawn  withdrawals
+	repeats    repeatsFound
 
 	stored fleet.Edge // the edge's record as it is stored in the key-value bucket
 	key    string     // the key of that record in the key-value bucket
@@ -129,6 +130,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.mergeReads(now, is)
 	rememberConditions(now, &e.edge, is)
 	rememberAcks(&e.edge, is)
+	rememberRefill(is)
 	is.SettleSources()
 	rememberRelease(is)
 	rememberCrashes(now, &e.edge, is)

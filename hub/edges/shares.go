@@ -32,6 +32,10 @@ type Share struct {
 	Pruned bool `json:"pruned,omitempty"`
 	// Reset is [fleet.Stream.Reset].
 	Reset uint64 `json:"reset,omitempty"`
+	// These are the result of [jetstream.Stream.RepeatsOf]. Msgs includes Skipped, and Total does not.
+	Searched bool      `json:"searched,omitempty"`
+	Skipped  uint64    `json:"skipped,omitempty"`
+	Doubted  time.Time `json:"doubted,omitzero"`
 
 	remote bool // the stream is in another cluster, which watches over what the device has added there
 }
@@ -45,6 +49,10 @@ func Shares(e *jetstream.Engine, senders []Sender) (list []Share) {
 		}
 		s := Share{Sender: from, Pruned: st.Lives(from.Device) >= stream.MaxPositions, Reset: st.DamagedWithPositions()}
 		s.Msgs, s.Total = st.Ingested(from.Device)
+		repeats, searched := st.RepeatsOf(from.Device)
+		if s.Searched, s.Skipped = searched, repeats.Skipped; repeats.Doubted != 0 {
+			s.Doubted = time.Unix(0, repeats.Doubted)
+		}
 		list = append(list, s)
 	}
 	return list
@@ -91,7 +99,7 @@ func (t *Tracker) measureShares(now time.Time) {
 				expected = append(expected, from)
 			}
 		}
-		senders = append(senders, unaware...)
+		senders = append(append(senders, unaware...), e.siteSenders()...)
 	}
 	suspects := t.soleFillers()
 	for key, e := range suspects {
@@ -120,6 +128,7 @@ func (t *Tracker) measureShares(now time.Time) {
 		}
 	}
 	for _, e := range t.edges {
+		e.countRepeats(shares)
 		for _, from := range e.replacedSenders() {
 			if s, ok := shares[from]; ok {
 				e.countMissing(now, &s)
@@ -169,7 +178,7 @@ func sentAll(senders []Sender, shares map[Sender]Share) bool {
 		if deleted := s.remote && s.Total == 0; !ok || deleted {
 			return false
 		}
-		own, total = own+s.Msgs, max(total, s.Total)
+		own, total = own+s.Msgs-s.Skipped, max(total, s.Total)
 	}
 	return own >= total
 }

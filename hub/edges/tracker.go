@@ -270,6 +270,7 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	r.Hub.Started, r.Hub.Stopped = t.started, t.stopped
 	r.Edges = t.remembered()
 	t.chargeDamage(r.Edges)
+	t.excuseRefills(now, r.Edges)
 	t.excuseWithdrawn(now, r.Edges, invited)
 	t.mu.Unlock()
 	for i := range r.Edges {

@@ -57,7 +57,8 @@ func (x plantExport) send(subject string, headers ...string) error {
 	b := frame.Batch{Incarnation: 1, Base: 1, First: pos.Through + 1, Through: pos.Through, Prev: pos.Chain, Chain: pos.Chain}
 	for _, h := range headers {
 		m := frame.Msg{Seq: b.Through + 1, Subject: subject, Header: []byte(strings.ReplaceAll("NATS/1.0|"+h+"|", "|", "\r\n"))}
-		b.Msgs, b.Through, b.Chain = append(b.Msgs, m), m.Seq, new(frame.Chainer).Msg(b.Chain, m.Seq, m.Subject, m.Header, nil)
+		m.Data = []byte{byte(m.Seq)} // equal messages would be repeats
+		b.Msgs, b.Through, b.Chain = append(b.Msgs, m), m.Seq, new(frame.Chainer).Msg(b.Chain, m.Seq, m.Subject, m.Header, m.Data)
 	}
 	done := make(chan error, 1)
 	if err := x.Ingest(x.t.Context(), &b, func(_ frame.Position, err error) { done <- err }); err != nil {

@@ -116,7 +116,7 @@ func idOf(m *storage.Message, from *origin) [16]byte {
 		}
 		// A client that publishes a message again may keep its origin headers, and add one of its own.
 		for key, value := range wire.Headers(m.Header) {
-			if fromPublisher(key) {
+			if stream.FromPublisher(key) {
 				b = appendField(appendField(b, key), value)
 			}
 		}
@@ -131,11 +131,6 @@ func idOf(m *storage.Message, from *origin) [16]byte {
 	h.Write(b)
 	h.Write(m.Data)
 	return [16]byte(h.Sum(b[:0]))
-}
-
-// fromPublisher reports whether a header stays as its publisher set it. Copies change the others.
-func fromPublisher(key []byte) bool {
-	return string(key) == stream.HeaderMsgID || !bytes.HasPrefix(key, []byte("Petiole-")) && !bytes.HasPrefix(key, []byte("Nats-"))
 }
 
 func appendField(b, field []byte) []byte {

@@ -147,6 +147,8 @@ type EdgeRecord struct {
 	FormerSources *FormerSources `json:"former_sources,omitempty"`
 	// LostBelow is [Below.Lost] at its latest rise. Heard is when this hub learned of that.
 	LostBelow Count `json:"lost_below,omitzero"`
+	// Refilled is when a site's first unacknowledged refill began, by this hub's clock.
+	Refilled time.Time `json:"refilled,omitzero"`
 	// LiveQuiet is since when the hub has had no message on the edge's "up" entries.
 	LiveQuiet time.Time `json:"live_quiet_since,omitzero"`
 	// EarlierLive holds the part of the counts in Live that the hub made on earlier connections.

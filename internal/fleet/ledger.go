@@ -32,6 +32,9 @@ type Ledger struct {
 	// Surplus counts the messages in Stored beyond those that the edge has accepted. It shows that
 	// the hub has stored messages twice. After a restore it is an upper bound.
 	Surplus Count `json:"surplus,omitzero"`
+	// Skipped counts the messages in Stored that a site has sent again after a refill, and that the hub's stream
+	// had already. Only the hub knows it.
+	Skipped uint64 `json:"skipped_msgs,omitempty"`
 	// Stale is an upper bound of the keys and objects that the edge has removed without a delete
 	// marker. The hub still has them.
 	Stale Count `json:"stale,omitzero"`
@@ -127,7 +130,7 @@ func (l *Ledger) Alarms() (list [NumCauses + 7]*Count) {
 // Add adds the counts of another ledger.
 func (l *Ledger) Add(o *Ledger) {
 	l.Stored, l.Waiting, l.Superseded = l.Stored+o.Stored, l.Waiting+o.Waiting, l.Superseded+o.Superseded
-	l.Repeated += o.Repeated
+	l.Repeated, l.Skipped = l.Repeated+o.Repeated, l.Skipped+o.Skipped
 	l.Readings.add(&o.Readings)
 	theirs := o.Alarms()
 	for i, c := range l.Alarms() {

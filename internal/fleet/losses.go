@@ -47,6 +47,9 @@ func (l *Ledger) Details() []string {
 		}
 		list = append(list, text)
 	}
+	if l.Skipped > 0 {
+		list = append(list, Number(l.Skipped)+" sent again and skipped")
+	}
 	if l.Surplus.Msgs > 0 {
 		list = append(list, "up to "+Number(l.Surplus.Msgs)+" stored twice")
 	}

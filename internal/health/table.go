@@ -583,7 +583,7 @@ var (
 	})
 	SiteRepeats = define(Kind{
 		Code: "site_repeats", Severity: Warning, Lasts: UntilAcknowledged,
-		Title: "Edges have refilled a site's stream, so head office may store their messages twice", Remedy: "Check whether the readers of head office's stream have done any work twice. To see which stream was refilled, run `hub status`.",
+		Title: "Edges have refilled a site's stream, so head office may store their messages twice", Remedy: "Head office ends this alarm by itself if it has skipped all repeats. If its check shows the alarm, see whether the readers of its stream have done any work twice. To see which stream was refilled, run `hub status`.",
 	})
 )
 

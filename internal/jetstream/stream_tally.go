@@ -60,6 +60,7 @@ func (s *Stream) StoredOf(edge string) map[[16]byte]*command.Position {
 }
 
 // Ingested returns how many messages the positions of an edge count as stored, and those of all edges.
+// Only the first number includes skipped repeats.
 func (s *Stream) Ingested(edge string) (own, all uint64) {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -67,6 +68,13 @@ func (s *Stream) Ingested(edge string) (own, all uint64) {
 		own += p.Msgs
 	}
 	return own, s.replica.Machine.Ingested()
+}
+
+// RepeatsOf is [stream.Machine.RepeatsOf].
+func (s *Stream) RepeatsOf(site string) (_ stream.Repeats, searched bool) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.RepeatsOf(site)
 }
 
 // Damaged returns how many stored messages the stream has ever lost to damage, and when it found

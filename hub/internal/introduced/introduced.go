@@ -44,4 +44,6 @@ const (
 	ExportDefaults = 7 // an earlier node would add exports without them
 	Retirement     = 7 // an earlier node would drop it from an invitation
 	Hours          = 7 // calendars, `expect` with "open", and pauses with a start or a signature
+	Repeats        = 7 // stream.RulesFifth
+	SitePlans      = 7 // an earlier holder would stop a site's exports by subject, and its imports
 )

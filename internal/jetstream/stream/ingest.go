@@ -74,6 +74,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	}
 	annotates := c.Annotation != command.Annotation{}
 	annotator := command.Annotator{Annotation: &c.Annotation}
+	repeats := m.newRepeatFilter(c, key, pos)
 	for i := range c.Msgs {
 		msg := &c.Msgs[i]
 		if annotates {
@@ -83,7 +84,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			}
 			msg = new(annotator.Apply(msg, share))
 		}
-		stored, err := m.ingestMsg(c, msg, &c.Msgs[i], r)
+		stored, err := m.ingestMsg(c, msg, &c.Msgs[i], repeats, r)
 		if err != nil {
 			return err
 		}
@@ -102,6 +103,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		next.Msgs++
 		next.Updated = m.lastTime
 	}
+	repeats.finish()
 	if next.Through < c.First {
 		return nil
 	}
@@ -132,8 +134,8 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 // ingestMsg stores one message from an edge, subject to the stream's settings. It returns false if
 // the settings reject the message, and also sets r.Err if the stream is full. sent is the message
 // as the edge sent it, so that the subject prefix and headers that the hub adds never make a
-// message too large.
-func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, r *Result) (stored bool, err error) {
+// message too large. A site's repeat counts as stored.
+func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, repeats *repeatFilter, r *Result) (stored bool, err error) {
 	var p prepared // a literal would be built elsewhere, and then copied
 	p.msg.Time = max(c.Arrival.Timestamp(in.Time), m.lastTime)
 	p.msg.Subject, p.msg.Header, p.msg.Data = in.Subject, in.Header, in.Data
@@ -144,6 +146,9 @@ func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, r *R
 		p.msg.Subject = m.cfg.RebaseSubject(m.mapped(in.Subject, in.Time, 1))
 		if p.msg.Subject == "" || len(p.msg.Subject) > storage.MaxSubject {
 			return false, nil
+		}
+		if skipped, err := repeats.skips(&p.msg); skipped || err != nil {
+			return skipped, err
 		}
 		if m.cfg.Retention == api.InterestPolicy && m.rules >= RulesFourth && !m.holds.wanted(m.store.State().Last+1, p.msg.Subject) {
 			return false, nil // no consumer wants it, so it must not count as stored
@@ -186,6 +191,7 @@ func (m *Machine) ingestMsg(c *command.Ingest, in, sent *command.IngestMsg, r *R
 	if err := m.append(&p.msg, m.ages.now, p.ttl); err != nil {
 		return false, err
 	}
+	repeats.stored()
 	if r.Seq == 0 {
 		r.Seq = p.msg.Seq
 	}

@@ -124,6 +124,7 @@ type Machine struct {
 	unused    unused
 	ended     ended
 	marks     marks
+	repeats   repeats
 	reducer   reducer
 	obs       Observer // may be nil
 
@@ -242,6 +243,10 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			}
 		case strings.HasPrefix(key, PrefixMarks):
 			if !m.marks.restore(key, value) {
+				m.unreadable = append(m.unreadable, key)
+			}
+		case strings.HasPrefix(key, PrefixNewest), strings.HasPrefix(key, PrefixRepeats):
+			if !m.repeats.restore(key, value) {
 				m.unreadable = append(m.unreadable, key)
 			}
 		case strings.HasPrefix(key, PrefixPast):
@@ -538,6 +543,7 @@ func (m *Machine) Changes() []storage.KV {
 		kvs = append(kvs, kv)
 	}
 	kvs = m.marks.changes(kvs)
+	kvs = m.repeats.changes(kvs)
 	kvs = m.reducer.changes(kvs)
 	kvs = m.schedules.changes(kvs)
 	return m.ids.changes(m.index.changes(m.copies.changes(m.producers.changes(kvs)), m.ttlHead()))
@@ -555,6 +561,7 @@ func (m *Machine) Touch() {
 		m.dirtyPast[key] = struct{}{}
 	}
 	m.marks.touch()
+	m.repeats.touch()
 	m.reducer.touch()
 	m.copies.touch()
 	m.producers.touch()
@@ -580,6 +587,7 @@ func (m *Machine) Saved() {
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
 	clear(m.marks.dirty)
+	m.repeats.saved()
 	m.reducer.saved()
 	m.copies.saved()
 	clear(m.producers.dirty)

@@ -90,8 +90,9 @@ func (m *Machine) setPosition(key string, p *command.Position) {
 // Senders yields the edges for which the stream has a position, in no particular order.
 func (m *Machine) Senders() iter.Seq[string] { return maps.Keys(m.senders.keys) }
 
-// Ingested returns the number of messages that the positions of all exports count as stored.
-func (m *Machine) Ingested() uint64 { return m.senders.msgs }
+// Ingested returns the number of messages that the positions of all exports count as stored, without the
+// skipped repeats.
+func (m *Machine) Ingested() uint64 { return m.senders.msgs - min(m.senders.msgs, m.repeats.skipped) }
 
 // MaxPositions limits how many streams of one edge the hub remembers an export position for. An
 // edge's stream needs a new position each time it is recreated, which for a memory stream is at
@@ -143,6 +144,7 @@ func (m *Machine) prunePositions(edge string) {
 		delete(m.positions, key)
 		delete(m.past, key)
 		m.marks.drop(key)
+		m.repeats.drop(key)
 		m.dirtyPos[key], m.dirtyPast[key] = struct{}{}, struct{}{}
 	}
 	m.senders.keys[edge] = slices.Delete(lives, 0, excess)

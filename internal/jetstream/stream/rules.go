@@ -34,9 +34,12 @@ const (
 	// An interest stream rejects an exported message that no consumer wants.
 	// While the clock is behind, timestamps depend on its latest logged reading.
 	RulesFourth Rules = 4
+	// RulesFifth needs version 7 of the cluster protocol. A stream skips the repeats of a site's edges (repeats.go).
+	// A cluster's import follows its origin's removals.
+	RulesFifth Rules = 5
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same
 	// entry; see "Rules" in the engine's README.
-	RulesCurrent = RulesFourth
+	RulesCurrent = RulesFifth
 )
 
 // SetRules selects the version of the replay rules by which the following records are applied.

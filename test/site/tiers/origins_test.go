@@ -79,6 +79,7 @@ func TestRowsSurviveThePlantsRestore(t *testing.T) {
 				w.T.Errorf("%s has the time %v, but was sold by %v", r.Payload, r.Time, sold)
 			}
 		}
+		w.wantSales()
 	})
 }
 

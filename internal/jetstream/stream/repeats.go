@@ -1,0 +1,277 @@
+package stream
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/varint"
+	"petiole/storage"
+)
+
+// A site that has lost messages gets them again from its edges, and exports them under new sequences. Head office
+// skips such a repeat if it finds the original in its stream. The order of origins only guides that search, and the
+// content decides. So a wrong clock can cause a duplicate, but no loss.
+
+// The keys of [repeats].
+const (
+	PrefixNewest  = "newest:"  // followed by a source (see cutSource); value: originOrder as text
+	PrefixRepeats = "repeats:" // followed as PrefixPos; value: uvarint Repeats.Skipped, varint Repeats.Doubted
+)
+
+const (
+	// maxSources bounds the edges' streams whose newest message is remembered. Each message of another is searched for.
+	maxSources = 1 << 16
+	// One search reads at most maxSearchReads messages. The searches of one record share that many, and readsPerMsg
+	// for each of its messages.
+	maxSearchReads, readsPerMsg = 4096, 64
+	// maxLead is how far an origin's time may be ahead and still count as the newest. All later messages would
+	// otherwise need a search, long after the clock was corrected.
+	maxLead = time.Hour
+)
+
+// Repeats describes the search for repeats among the messages of a site.
+type Repeats struct {
+	Skipped uint64 // the repeats that were found; the site's positions count them as stored
+	// Doubted is when the stream last stored a message that it may have had before, in Unix nanoseconds, or 0.
+	Doubted int64
+}
+
+// repeats is the state of that search.
+type repeats struct {
+	newest  keyed[originOrder] // of each source; a later message needs no search
+	exports keyed[*Repeats]    // by the keys of their positions
+	skipped uint64             // the sum over exports
+}
+
+// keyed is a map that is saved with one key for each entry.
+type keyed[V any] struct {
+	values map[string]V
+	dirty  map[string]struct{}
+}
+
+func (k *keyed[V]) load(key string, v V) {
+	if k.values == nil {
+		k.values, k.dirty = map[string]V{}, map[string]struct{}{}
+	}
+	k.values[key] = v
+}
+
+func (k *keyed[V]) set(key string, v V) {
+	k.load(key, v)
+	k.dirty[key] = struct{}{}
+}
+
+func (k *keyed[V]) touch() {
+	for key := range k.values {
+		k.dirty[key] = struct{}{}
+	}
+}
+
+func (k *keyed[V]) changes(kvs []storage.KV, prefix string, encode func(V) []byte) []storage.KV {
+	for key := range k.dirty {
+		kv := storage.KV{Key: prefix + key}
+		if v, ok := k.values[key]; ok {
+			kv.Value = encode(v)
+		}
+		kvs = append(kvs, kv)
+	}
+	return kvs
+}
+
+// restore loads a saved entry, and reports whether it is valid.
+func (s *repeats) restore(key string, value []byte) bool {
+	if source, ok := strings.CutPrefix(key, PrefixNewest); ok {
+		at, seq, valid := bytes.Cut(bytes.Clone(value), []byte(" "))
+		if valid {
+			s.newest.load(strings.Clone(source), originOrder{at, seq})
+		}
+		return valid
+	}
+	r := varint.NewReader(value)
+	found := &Repeats{Skipped: r.Uint(), Doubted: r.Int()}
+	if r.Failed() {
+		return false
+	}
+	s.exports.load(strings.Clone(key[len(PrefixRepeats):]), found)
+	s.skipped += found.Skipped
+	return true
+}
+
+func (s *repeats) changes(kvs []storage.KV) []storage.KV {
+	kvs = s.newest.changes(kvs, PrefixNewest, func(o originOrder) []byte { return fmt.Appendf(nil, "%s %s", o.time, o.seq) })
+	return s.exports.changes(kvs, PrefixRepeats, func(r *Repeats) []byte {
+		return binary.AppendVarint(binary.AppendUvarint(nil, r.Skipped), r.Doubted)
+	})
+}
+
+func (s *repeats) touch() {
+	s.newest.touch()
+	s.exports.touch()
+}
+
+func (s *repeats) saved() {
+	clear(s.newest.dirty)
+	clear(s.exports.dirty)
+}
+
+// drop forgets the export whose position has that key.
+func (s *repeats) drop(key string) {
+	if r := s.exports.values[key]; r != nil {
+		s.skipped -= r.Skipped
+		delete(s.exports.values, key)
+		s.exports.dirty[key] = struct{}{}
+	}
+}
+
+// RepeatsOf sums up the exports of a site. searched is false if the stream has checked none of its messages.
+func (m *Machine) RepeatsOf(site string) (sum Repeats, searched bool) {
+	for _, key := range m.senders.keys[site] {
+		if r := m.repeats.exports.values[key]; r != nil {
+			sum, searched = Repeats{sum.Skipped + r.Skipped, max(sum.Doubted, r.Doubted)}, true
+		}
+	}
+	return sum, searched
+}
+
+// repeatFilter finds the repeats in one batch of a site. A nil filter finds none.
+type repeatFilter struct {
+	m       *Machine
+	found   *Repeats
+	now     int64
+	horizon []byte // see maxLead; as originOrder.time
+	ending  string // of the header blocks that have kept an edge's origin
+	reads   int    // what the batch's searches may still read
+	sources []*batchSource
+	byName  map[string]*batchSource
+
+	// These describe the present message.
+	source *batchSource
+	order  originOrder
+	newest bool // it is the newest of its source
+}
+
+// batchSource is what a batch has learned about one stream of an edge.
+type batchSource struct {
+	name   string
+	newest originOrder // zero if it is unknown
+	raised bool        // the batch has changed newest, which then aliases a message
+	next   uint64      // follows the latest original that was found; 0 without one
+}
+
+func (s *batchSource) known() bool { return s.newest.time != nil }
+
+// newRepeatFilter returns nil unless the batch has messages of a site's edges. pos may be nil.
+func (m *Machine) newRepeatFilter(c *command.Ingest, key string, pos *command.Position) *repeatFilter {
+	if c.Annotation.Site == "" || m.rules < RulesFifth {
+		return nil
+	}
+	f := &repeatFilter{
+		m: m, found: m.repeats.exports.values[key], now: c.Arrival.Time, reads: maxSearchReads + readsPerMsg*len(c.Msgs),
+		horizon: time.Unix(0, c.Arrival.Time).Add(maxLead).UTC().AppendFormat(nil, "2006-01-02T15:04:05"),
+		ending:  "\n" + command.HeaderSite + ": " + c.Annotation.Site + "\r\n\r\n", byName: map[string]*batchSource{},
+	}
+	if f.found == nil {
+		if f.found = (&Repeats{}); pos != nil && pos.Msgs > 0 { // earlier rules have stored repeats too
+			f.found.Doubted = f.now
+		}
+	}
+	m.repeats.exports.set(key, f.found)
+	return f
+}
+
+// skips reports whether the stream has msg already. Otherwise call stored, once it is.
+func (f *repeatFilter) skips(msg *storage.Message) (bool, error) {
+	if f == nil {
+		return false, nil
+	}
+	if f.newest = false; !f.readOrigin(msg.Header) {
+		return false, nil
+	}
+	f.newest = f.order.compare(&f.source.newest) > 0 && bytes.Compare(f.order.time, f.horizon) <= 0
+	if f.newest && f.source.known() {
+		return false, nil
+	}
+	found, err := f.search(msg)
+	if err != nil {
+		return false, fmt.Errorf("searching for a repeat on %q: %w", msg.Subject, err)
+	}
+	if found {
+		f.found.Skipped++
+		f.m.repeats.skipped++
+	} else if f.source.known() || f.m.mayHaveHad(msg.Subject) {
+		f.found.Doubted = f.now
+	}
+	return found, nil
+}
+
+// readOrigin sets source and order. It returns false for a message of the site's own clients.
+func (f *repeatFilter) readOrigin(header []byte) bool {
+	if !hasPrefix(header[max(len(header)-len(f.ending), 0):], f.ending) {
+		return false
+	}
+	origin := fromEdgeName(header)
+	if f.source == nil || !hasPrefix(origin, f.source.name) {
+		name, rest := cutSource(origin)
+		if rest == nil {
+			return false
+		}
+		if f.source = f.byName[string(name)]; f.source == nil {
+			f.source = &batchSource{name: string(name), newest: f.m.repeats.newest.values[string(name)]}
+			f.byName[f.source.name], f.sources = f.source, append(f.sources, f.source)
+		}
+	}
+	return f.order.read(origin[len(f.source.name):])
+}
+
+// stored records that the message of the last call of skips is in the stream now.
+func (f *repeatFilter) stored() {
+	if f != nil && f.newest {
+		f.source.newest, f.source.raised = f.order, true
+	}
+}
+
+// finish saves the newest origins of the batch.
+func (f *repeatFilter) finish() {
+	if f == nil {
+		return
+	}
+	all := &f.m.repeats.newest
+	for _, s := range f.sources {
+		if _, listed := all.values[s.name]; s.raised && (listed || len(all.values) < maxSources) {
+			all.set(s.name, originOrder{bytes.Clone(s.newest.time), bytes.Clone(s.newest.seq)})
+		}
+	}
+}
+
+// mayHaveHad reports false if the stream has certainly never had a message on the subject.
+func (m *Machine) mayHaveHad(subject string) bool {
+	_, has := m.store.Subject(subject)
+	st := m.store.State()
+	return has || st.Msgs < st.Last
+}
+
+// search reports whether it has found the original of msg.
+func (f *repeatFilter) search(msg *storage.Message) (bool, error) {
+	// Where the last message of a subject is its value, a repeat that is stored must be followed by all later ones.
+	if cfg := &f.m.cfg; cfg.MaxMsgsPer > 0 || cfg.Bucket() != "" || cfg.AllowMsgCounter || rollsUp(msg.Header) {
+		return false, nil
+	}
+	edge := f.source.name[:strings.IndexByte(f.source.name, '\n')+1]
+	s := originalSearch{store: f.m.store, subject: storage.Named(msg.Subject), edge: edge, order: &f.order, reads: min(f.reads, maxSearchReads)}
+	f.reads -= s.reads
+	old, err := s.find(f.source.next)
+	f.reads += s.reads
+	// A replica is repaired from the others, and must not decide otherwise than they do.
+	if _, damaged := storage.Damaged(err); errors.Is(err, errNoOriginal) || damaged && f.m.cfg.Replicas <= 1 {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	f.source.next = old.Seq + 1
+	return sameContent(&old, msg), nil
+}
