@@ -85,6 +85,9 @@ func (n *Node) failingCopies() (list []string) {
 		if !s.Leading() {
 			continue
 		}
+		if s.SharedConfig().IsImport() { // the link reports it
+			continue
+		}
 		for _, c := range s.Copies() {
 			if c.Error != nil { // escape the text, because it may come from another server
 				list = append(list, escape.Line(fmt.Sprintf("stream %s does not copy %s: %s", meta.Key{Account: s.Account(), Name: s.Name()}, c.Label(), c.Error.Description)))

@@ -48,7 +48,7 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...tr
 			parts = append(parts, x)
 			continue
 		}
-		for _, x.Subjects = range export.Parts(n.engine, &c) {
+		for _, x.Subjects = range export.Parts(export.EngineEditor(n.engine), &c) {
 			parts = append(parts, x)
 		}
 	}

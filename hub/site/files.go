@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/hub/internal/introduced"
 	"petiole/hub/meta"
 	"petiole/internal/access/accounts"
 	"petiole/internal/config"
@@ -76,8 +77,9 @@ func (m *member) Key() (nkeys.KeyPair, error) {
 
 // Limits implements [uplink.Cluster].
 func (m *member) Limits(c *config.Config, exports []config.Export) *plan.Cluster {
-	limits := &plan.Cluster{Retains: c.MQTT != nil}
+	limits := &plan.Cluster{Retains: c.MQTT != nil, Mixed: m.node().Cluster.State().Require(introduced.SitePlans) != nil}
 	for i := range exports {
+		limits.Exported = append(limits.Exported, exports[i].Subjects...)
 		if s := m.node().Cluster.State().Stream(cmp.Or(c.Link.Account, accounts.Global), exports[i].Stream); s != nil {
 			limits.Exported = append(limits.Exported, s.Config.Subjects...)
 		}

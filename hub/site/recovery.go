@@ -27,8 +27,7 @@ func (t *tenure) compareGroups() (now groups, changed, recovered bool) {
 	known := json.Unmarshal(state.Value(groupsKey).Data, &before) == nil
 	now = groups{Meta: state.Recovered, Streams: map[string]group.ID{}}
 	recovered = known && before.Meta != now.Meta
-	for _, x := range t.app.Config().Exports {
-		k := keyOf(x.Account, x.Stream)
+	for _, k := range t.exportedStreams() {
 		if s := state.Stream(k.Account, k.Name); s != nil && s.Group != 0 {
 			uid := frame.UID(s.UID).String()
 			former, had := before.Streams[uid]

@@ -34,7 +34,7 @@ func (rs *refusals) addLocked(why jetstream.Refusal, n uint64) {
 	if rs.counts == nil {
 		rs.counts = map[jetstream.Refusal]uint64{}
 	}
-	why.Subject = "" // whole streams are exported, and this bounds the map
+	why.Subject = "" // this bounds the map; each export of the stream then counts the refusal
 	rs.counts[why] += n
 }
 

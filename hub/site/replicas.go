@@ -31,6 +31,7 @@ var _ interface {
 	export.Replicas
 	export.Repairer
 	export.Auditor
+	export.Finder
 } = (*replicas)(nil)
 
 func (r *replicas) engine() *jetstream.Engine { return r.tenure.app.Engine }
@@ -135,9 +136,9 @@ func lacksReplicas(stream string, nodes int) error {
 // problems names the exports that would stop if another node held the link.
 func (r *replicas) problems() (list health.List) {
 	nodes := len(r.tenure.node.Cluster.State().Nodes)
-	for _, x := range r.tenure.app.Config().Exports {
-		if s := r.listed(keyOf(x.Account, x.Stream)); s != nil && s.Config.Replicas < nodes && r.Check(x.Account, x.Stream) == nil {
-			list.Add(health.LinkSetup.New("%v", lacksReplicas(x.Stream, nodes)))
+	for _, k := range r.tenure.exportedStreams() {
+		if s := r.listed(k); s != nil && s.Config.Replicas < nodes && r.Check(k.Account, k.Name) == nil {
+			list.Add(health.LinkSetup.New("%v", lacksReplicas(k.Name, nodes)))
 		}
 	}
 	return list
@@ -146,8 +147,7 @@ func (r *replicas) problems() (list health.List) {
 // Now reads the slowest clock among the exported streams' leaders, because they date the messages.
 func (r *replicas) Now() time.Time {
 	var offsets []time.Duration
-	for _, x := range r.tenure.app.Config().Exports {
-		k := keyOf(x.Account, x.Stream)
+	for _, k := range r.tenure.exportedStreams() {
 		leader, _ := r.tenure.node.Cluster.Leader(k.Account, k.Name)
 		offsets = append(offsets, r.tenure.peers.clockOffset(leader))
 	}
@@ -156,9 +156,6 @@ func (r *replicas) Now() time.Time {
 	}
 	return r.engine().Now().Add(slices.Min(offsets))
 }
-
-// Holds returns none, because no hold outlasts its export here.
-func (r *replicas) Holds() []export.Held { return nil }
 
 func (r *replicas) TakeRefusals() map[jetstream.Refusal]uint64 { return r.refusals.take(r.engine()) }
 

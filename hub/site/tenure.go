@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"petiole/internal/ops/admin"
 	"petiole/internal/retry"
 	"petiole/sync/export"
+	"petiole/sync/feed"
 )
 
 // flushEvery is how often the holder saves mere progress. A successor learns the rest from head office.
@@ -33,12 +33,15 @@ type tenure struct {
 	claim     *claim
 	states    *states
 	replicas  *replicas
+	editor    *editor
+	captures  captures
 	peers     peers
 	recovered atomic.Bool // an exported stream was recovered, so a new tenure must begin
 }
 
 func beginTenure(ctx context.Context, a *app.Node, n *node.Node, r *refusals) (_ *tenure, err error) {
 	t := &tenure{app: a, node: n}
+	t.editor, t.captures.tenure = &editor{tenure: t}, t
 	t.ctx, t.end = context.WithCancel(ctx)
 	t.replicas = &replicas{tenure: t, refusals: r, open: map[meta.Key]*source{}, awaited: map[meta.Key]bool{}}
 	if t.claim, err = newClaim(t.ctx, n.Cluster, n.Mesh.Name()); err == nil {
@@ -52,15 +55,14 @@ func beginTenure(ctx context.Context, a *app.Node, n *node.Node, r *refusals) (_
 	return t, nil
 }
 
-// Open implements [uplink.Home]. It waits a moment for the replicas, so that the link begins with its holds.
-func (t *tenure) Open(exports []config.Export) (export.StateStore, export.Sources) {
-	var wg sync.WaitGroup
-	for i := range exports {
-		wg.Go(func() { t.replicas.admit(keyOf(exports[i].Account, exports[i].Stream)) })
-	}
-	wg.Wait()
-	return t.states, t.replicas
-}
+// Open implements [uplink.Home].
+func (t *tenure) Open() (export.StateStore, export.Sources) { return t.states, t.replicas }
+
+// Editor implements [uplink.Home].
+func (t *tenure) Editor() export.Editor { return t.editor }
+
+// Mirrors implements [uplink.Home].
+func (t *tenure) Mirrors() feed.Mirrors { return t.editor }
 
 // Confirm implements [uplink.Home].
 func (t *tenure) Confirm(ctx context.Context) error { return t.claim.confirm(ctx) }
@@ -100,6 +102,7 @@ func (t *tenure) run() {
 			flushed = time.Now()
 		}
 		t.noteGroups()
+		t.captures.review()
 		if len(t.staleHolds()) > 0 {
 			_ = t.app.Reconfigure(t.endStaleHolds) // the lock lets a new export set its hold first
 		}
@@ -109,16 +112,17 @@ func (t *tenure) run() {
 	}
 }
 
-// staleHolds returns the records that end the holds of removed exports.
+// staleHolds returns the records that end the holds of removed exports by name. A deposed holder may have set them late.
 func (t *tenure) staleHolds() (list []holdRequest) {
 	c := t.app.Config()
-	if c.PlanUnknown() {
+	if c.PlanUnknown() || t.captures.current.Load() == nil {
 		return nil
 	}
 	for _, st := range t.app.Engine.Streams() {
 		k := keyOf(st.Account(), st.Name())
 		for _, h := range st.Holds() {
-			if !slices.ContainsFunc(c.Exports, func(x config.Export) bool { return keyOf(x.Account, x.Stream) == k && x.To == h.To }) {
+			owns := func(x config.Export) bool { return x.To == h.To && (x.Stream == "" || keyOf(x.Account, x.Stream) == k) }
+			if !st.SharedConfig().IsCapture() && !selects(h) && !slices.ContainsFunc(c.Exports, owns) {
 				h.Rules = command.HoldEnds
 				list = append(list, holdRequest{k, st.UID(), h})
 			}

@@ -124,7 +124,7 @@ func displayAccount(name string) string {
 
 // copiesOf describes a stream's mirror or sources for the status, if this node leads the stream.
 func copiesOf(s *jetstream.Stream) (list []admin.Copy) {
-	if !s.Leading() || s.SharedConfig().Import != nil { // the status lists imports separately
+	if !s.Leading() || s.SharedConfig().IsImport() { // the status lists imports separately
 		return nil
 	}
 	kind := "source"

@@ -90,7 +90,10 @@ func byName(exports []transfer.Export) export.Named {
 // exports. It does nothing if the edge was started without a configuration, so that such a start
 // does not end existing exports.
 func (u *Uplink) settleExports(c *config.Config) {
-	if u.shapesStreams() && c.HubUnknown == "" && u.checkOwnFile(c) == nil && (c.Path != "" || c.Uplink != nil) {
+	if home := u.home(); home != nil && c.HubUnknown == "" {
+		exports, choices := exportsOf(c)
+		home.Settle(choices, byName(exports))
+	} else if u.shapesStreams() && c.HubUnknown == "" && u.checkOwnFile(c) == nil && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
 		export.SettleRules(u.node.Engine, transfer.Rules(exports), transfer.Heirs(exports), u.node.Log)
 		exports = withLeftovers(u.node.Engine, exports)
@@ -123,16 +126,24 @@ func (u *Uplink) prepareExports() {
 	}
 }
 
+func (u *Uplink) editor() export.Editor {
+	if home := u.home(); home != nil {
+		return home.Editor()
+	}
+	return export.EngineEditor(u.node.Engine)
+}
+
 // partsOf splits the exports by source stream: it returns one export for each local stream that
 // they take messages from.
-func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.Export) {
-	for _, x := range withLeftovers(e, exports) {
+func (u *Uplink) partsOf(exports []transfer.Export) (parts []transfer.Export) {
+	streams := u.editor()
+	for _, x := range withLeftovers(u.node.Engine, exports) {
 		choice, bySubject := x.BySubject()
 		if !bySubject {
 			parts = append(parts, x)
 			continue
 		}
-		for _, subjects := range export.Parts(e, &choice) {
+		for _, subjects := range export.Parts(streams, &choice) {
 			x.Subjects = subjects
 			parts = append(parts, x)
 		}
@@ -156,9 +167,9 @@ func (u *Uplink) watchParts(exports, parts []transfer.Export) (stop func()) {
 	go func() {
 		for {
 			var same bool
-			// Compare inside Engine.Place, which waits until no subjects are being moved from one
+			// Compare inside Place, which waits until no subjects are being moved from one
 			// stream to another. Otherwise partsOf could see an intermediate state.
-			u.node.Engine.Place(func(jetstream.Placer) { same = reflect.DeepEqual(partsOf(u.node.Engine, exports), parts) })
+			u.editor().Place(func(export.Placer) { same = reflect.DeepEqual(u.partsOf(exports), parts) })
 			if !same {
 				break
 			}

@@ -29,8 +29,16 @@ func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, stat
 	}
 	return importsEdge{uplink: u, Edge: feed.NewEdge(feed.EdgeOptions{
 		Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Unsaved: u.removals,
-		Exports: sent, Deliverers: u.node.Deliverers, ServerID: u.node.Broker.ID(), Log: u.node.Log,
+		Exports: sent, Deliverers: u.node.Deliverers, ServerID: u.node.Broker.ID(), Mirrors: u.mirrors(), Log: u.node.Log,
 	})}
+}
+
+// mirrors returns nil unless the node holds a cluster's link.
+func (u *Uplink) mirrors() feed.Mirrors {
+	if home := u.home(); home != nil {
+		return home.Mirrors()
+	}
+	return nil
 }
 
 func (i importsEdge) close() {
@@ -57,8 +65,8 @@ func (i importsEdge) problems() (list health.List) {
 // deleteImports deletes the edge's imports (its copies of the hub's streams). It is called when no
 // hub is configured, and does nothing if the edge runs without a configuration file.
 func (u *Uplink) deleteImports(c *config.Config) {
-	if u.shapesStreams() && c.Path != "" {
-		feed.DeleteImports(feed.EdgeOptions{Engine: u.node.Engine, Log: u.node.Log})
+	if u.shapesStreams() && c.Path != "" || u.home() != nil {
+		feed.DeleteImports(feed.EdgeOptions{Engine: u.node.Engine, Mirrors: u.mirrors(), Log: u.node.Log})
 	}
 }
 

@@ -79,7 +79,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 	for i := range choices {
 		choices[i].Denier = u.denierOf(&choices[i])
 	}
-	if u.settled != c {
+	if u.settled != c || u.cluster() != nil { // only the holder can settle
 		u.stopConsumers(c) // before a new capture stream listens
 		u.settleExports(c)
 	}
@@ -120,7 +120,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 	)
 	if cluster := u.cluster(); cluster != nil {
 		home = cluster.Home()
-		states, sources = home.Open(c.Exports)
+		states, sources = home.Open()
 		mqttLoss = home.MQTTLoss
 	} else {
 		states, sources = export.Meta(u.node.Engine.Meta()), export.SubjectSources(u.node.Engine, choices, byName(exports))
@@ -159,7 +159,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		NoResend:  c.Uplink.NoResend,
 		KeepAlive: c.Link.KeepAlive,
 		Linger:    c.Uplink.Linger,
-		Exports:   partsOf(u.node.Engine, exports),
+		Exports:   u.partsOf(exports),
 	}
 	token := u.tokenAtHub(id)
 	u.hubState.set(token, false)

@@ -20,6 +20,7 @@ import (
 	"petiole/internal/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/export"
+	"petiole/sync/feed"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 	"petiole/sync/report"
@@ -63,8 +64,13 @@ type Cluster interface {
 
 // Home gives the holder of a cluster's link what an edge has in its store.
 type Home interface {
-	// Open returns the states and streams for a link with these exports.
-	Open([]config.Export) (export.StateStore, export.Sources)
+	// Settle is [export.Settle]. It runs before each link of the holder, and after the site has left.
+	Settle([]export.SubjectExport, export.Named)
+	// Open returns the link's states and streams.
+	Open() (export.StateStore, export.Sources)
+	// Editor changes the streams of exports by subject, and Mirrors those of imports.
+	Editor() export.Editor
+	Mirrors() feed.Mirrors
 	// LiveRecords returns the place for what the next holder must know about live messages.
 	LiveRecords() traffic.Meta
 	// SessionLeader is a [petiole/sync/live/flight.SessionLeader].
@@ -157,10 +163,18 @@ func (u *Uplink) cluster() Cluster {
 	return u.site.Cluster
 }
 
-// standsBy reports whether the link is another node's task.
-func (u *Uplink) standsBy() bool { return u.cluster() != nil && u.cluster().Home() == nil }
+// home returns nil unless the node holds a cluster's link.
+func (u *Uplink) home() Home {
+	if c := u.cluster(); c != nil {
+		return c.Home()
+	}
+	return nil
+}
 
-// shapesStreams reports whether the uplink creates and deletes the streams of exports and imports.
+// standsBy reports whether the link is another node's task.
+func (u *Uplink) standsBy() bool { return u.cluster() != nil && u.home() == nil }
+
+// shapesStreams reports whether the uplink creates and deletes the streams of exports and imports in its own engine.
 func (u *Uplink) shapesStreams() bool {
 	return u.node.Engine != nil && (u.site == nil || u.cluster() == nil && u.hasSiteKey())
 }

@@ -152,11 +152,12 @@ type Named func(account, stream, to string) bool
 // choices must list all exports that select subjects, and named must recognize all exports that
 // name a stream.
 func SubjectSources(e *jetstream.Engine, choices []SubjectExport, named Named) Sources {
-	return locator{engine{e}, choices, named}
+	return locator{engine{e}, engineEditor{e}, choices, named}
 }
 
 type locator struct {
 	engine
+	edit    Editor
 	choices []SubjectExport
 	named   Named
 }
@@ -171,7 +172,7 @@ func (s locator) claimed(account string) func(to string) bool {
 
 // Parts returns the subjects of an export, grouped by the stream that stores them. Each group needs
 // its own exporter. Creating, changing or deleting streams can change the groups.
-func Parts(e *jetstream.Engine, c *SubjectExport) (groups [][]string) {
+func Parts(e Editor, c *SubjectExport) (groups [][]string) {
 	if len(c.Subjects) == 1 {
 		return [][]string{c.Subjects}
 	}
@@ -192,8 +193,8 @@ func (s locator) Find(c *SubjectExport) (found Location, err error) {
 	if i := slices.IndexFunc(s.choices, same); i >= 0 {
 		c = &s.choices[i]
 	}
-	s.e.Place(func(p jetstream.Placer) {
-		streams := locals(s.e, c.account())
+	s.edit.Place(func(p Placer) {
+		streams := locals(s.edit, c.account())
 		parts := split(c.Set(), streams)
 		if i := slices.IndexFunc(parts, func(p part) bool { return p.subjects[0] == first }); i >= 0 {
 			found, err = s.place(p, c, parts[i], streams)
@@ -218,7 +219,7 @@ func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte)
 	for _, st := range others {
 		of := captureOf(st)
 		if of == c.To && !captures {
-			err = errors.Join(err, closeCapture(st))
+			err = errors.Join(err, s.closeCapture(st))
 		}
 		h, held := holdFor(st, c.To)
 		copies := closed(st) && h.Rules.Keep() > 0 && st.State().Msgs > 0 && unchecked != nil && unchecked(st.UID())
@@ -228,7 +229,7 @@ func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte)
 		if held && !found.Draining && (s.unsent(st, &h) || resends) {
 			*found = Location{Stream: st.Name(), Only: h.Subjects, Draining: true, Captured: of != ""}
 		} else if closed(st) && ours && !stillCaptures {
-			_, failed := tidy(st)
+			_, failed := s.tidy(st)
 			err = errors.Join(err, failed)
 		}
 	}
@@ -238,7 +239,7 @@ func (s locator) former(c *SubjectExport, parts []part, unchecked func([16]byte)
 // place returns the stream that stores new messages on the part's subjects, and makes that stream
 // keep them until the hub has them. This cannot be left to the exporter, which starts later and may
 // first have to send an older stream's backlog.
-func (s locator) place(p jetstream.Placer, c *SubjectExport, of part, streams []local) (found Location, err error) {
+func (s locator) place(p Placer, c *SubjectExport, of part, streams []local) (found Location, err error) {
 	if of.stream == "" {
 		found, err = s.capture(p, c, of.subjects, streams, s.claimed(c.account()))
 	} else {
@@ -250,7 +251,7 @@ func (s locator) place(p jetstream.Placer, c *SubjectExport, of part, streams []
 	}
 	want, outdated := s.holdOn(st, c, &found)
 	if outdated {
-		err = errors.Join(err, st.Hold(&want))
+		err = errors.Join(err, s.edit.Hold(st, &want))
 	}
 	return found, err
 }
@@ -304,17 +305,10 @@ func (s locator) unsent(st *jetstream.Stream, h *Hold) bool {
 	return n > 0
 }
 
-// locals lists an account's streams. It includes streams that are offline for repair, because their
-// subjects are still taken.
-func locals(e *jetstream.Engine, account string) (list []local) {
-	for _, st := range e.StreamsOf(account) {
-		cfg := st.Config()
+// locals lists an account's streams.
+func locals(e Editor, account string) (list []local) {
+	for _, cfg := range e.Configs(account) {
 		list = append(list, localOf(&cfg))
-	}
-	for _, d := range e.OfflineStreams() {
-		if spec, ok := e.OfflineSpec(d.Account, d.Name); ok && d.Account == account {
-			list = append(list, localOf(&spec.Config))
-		}
 	}
 	return list
 }
@@ -326,7 +320,7 @@ func localOf(cfg *api.StreamConfig) local {
 
 // capture creates or reconfigures the stream that the edge maintains for an export, so that it
 // stores the subjects. It takes them from other capture streams, unless claimed protects those.
-func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string, streams []local, claimed func(to string) bool) (found Location, _ error) {
+func (s locator) capture(p Placer, c *SubjectExport, subjects []string, streams []local, claimed func(to string) bool) (found Location, _ error) {
 	c = s.capturer(c)
 	account, set, window := c.account(), c.Set().Part(subjects...), c.DuplicateWindow.Value()
 	at := survey(c.To, set, streams, claimed)
@@ -361,7 +355,7 @@ func (s locator) capture(p jetstream.Placer, c *SubjectExport, subjects []string
 	}
 	fit(&cfg)
 	plan.Holds = s.firstHolds(c)
-	if _, err := p.Create(account, &cfg, plan); err != nil {
+	if err := p.Create(account, &cfg, plan); err != nil {
 		return found, fmt.Errorf("cannot create a stream for %v: %w", subjects, err)
 	}
 	found.Stream = cfg.Name
@@ -380,7 +374,7 @@ func (s locator) online(account string, names []string) (list []*jetstream.Strea
 
 // guard refuses a client's configuration if it would keep messages from an export.
 func (s locator) guard(account string, next local) error {
-	streams := locals(s.e, account)
+	streams := locals(s.edit, account)
 	for _, have := range streams {
 		editsCapture := have.name == next.name && have.of != ""
 		if editsCapture && !slices.Equal(slices.Sorted(slices.Values(have.subjects)), slices.Sorted(slices.Values(next.subjects))) {

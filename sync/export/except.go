@@ -20,7 +20,7 @@ func CheckExceptions(e *jetstream.Engine, choices []SubjectExport) error {
 		if len(c.Except) == 0 {
 			continue
 		}
-		if err := checkExceptions(c.Set(), locals(e, c.account())); err != nil {
+		if err := checkExceptions(c.Set(), locals(engineEditor{e}, c.account())); err != nil {
 			return err
 		}
 	}

@@ -87,6 +87,8 @@ type Repairer interface {
 type Replicas interface {
 	// Check returns why a stream cannot be exported, or nil.
 	Check(account, name string) error
+	// Storing returns the streams that take messages on some of the subjects.
+	Storing(account string, subjects []string) []string
 	// CatchUp waits a short while until this node has all that the stream had committed before the call.
 	CatchUp(account, name string) error
 	// CollectRefusals waits a short while until [Auditor.TakeRefusals] has what other nodes have counted for the stream.

@@ -38,12 +38,12 @@ func closed(st *jetstream.Stream) bool {
 
 // closeCapture makes a stream that was created for an export stop accepting messages. It also drops
 // the settings that would keep an older program from the store.
-func closeCapture(st *jetstream.Stream) error {
+func (s locator) closeCapture(st *jetstream.Stream) error {
 	none := subject.SetOf(jetstream.NoSubjects(st.Name())...)
 	if cfg := st.SharedConfig(); cfg.Intake().Equal(subject.Set{}) && cfg.BoundedWindow() == 0 {
 		return nil
 	}
-	err := st.Reconfigure(func(cfg *api.StreamConfig) {
+	err := s.edit.Update(st, func(cfg *api.StreamConfig) {
 		cfg.SetIntake(none)
 		cfg.SetBoundedWindow(0)
 	})
@@ -55,18 +55,18 @@ func closeCapture(st *jetstream.Stream) error {
 
 // tidy cleans up a stream that was created for an export and no longer accepts messages. It lets
 // the stream remove the messages that the hub has, and deletes the stream if it is then empty.
-func tidy(st *jetstream.Stream) (deleted bool, err error) {
+func (s locator) tidy(st *jetstream.Stream) (deleted bool, err error) {
 	last := st.State().Last
 	for _, h := range st.Holds() {
 		if n, _ := st.Pending(h.Subjects, h.Through); n == 0 && h.Through < last && len(h.Subjects) > 0 {
 			h.Through = last // this export has nothing left to send here: the remaining messages are on other exports' subjects
-			err = errors.Join(err, st.Hold(&h))
+			err = errors.Join(err, s.edit.Hold(st, &h))
 		}
 	}
 	if err != nil || st.State().Msgs > 0 {
 		return false, err
 	}
-	return true, st.Delete()
+	return s.edit.Discard(st)
 }
 
 // gone reports whether the export for which h keeps messages is no longer configured.
@@ -125,7 +125,7 @@ func (s locator) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logg
 		}
 		if through := min(acknowledged(states, st, h.To), st.State().Last); through > h.Through {
 			h.Through = through
-			if err := st.Hold(&h); err != nil {
+			if err := s.edit.Hold(st, &h); err != nil {
 				log.Warn("messages that the hub has may be sent again", "stream", label(st), "to", h.To, "err", err)
 			}
 		}
@@ -157,10 +157,10 @@ func (s locator) inherited(st *jetstream.Stream, subjects []string) uint64 {
 // inherit makes clients' streams keep unsent messages for new exports, and for subjects added to
 // exports. It must run before subjects are removed from other exports' holds. That removal would
 // erase how far those subjects were sent, and let the stream drop their unsent messages.
-func (s locator) inherit(p jetstream.Placer, states StateStore, log *slog.Logger) {
+func (s locator) inherit(p Placer, states StateStore, log *slog.Logger) {
 	for i := range s.choices {
 		c := &s.choices[i]
-		streams := locals(s.e, c.account())
+		streams := locals(s.edit, c.account())
 		for _, of := range split(c.Set(), streams) {
 			if st, ok := s.e.StreamOf(c.account(), of.stream); ok {
 				if h, held := holdFor(st, c.To); !held || !s.yields(st, &h) {
@@ -178,7 +178,7 @@ func (s locator) inherit(p jetstream.Placer, states StateStore, log *slog.Logger
 // work-queue or interest stream. Call it before [Settle], which would let the stream drop those
 // messages.
 func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choices []SubjectExport, named Named, log *slog.Logger) {
-	s := locator{engine{e}, choices, named}
+	s := locator{engine{e}, engineEditor{e}, choices, named}
 	st, ok := e.StreamOf(c.account(), stream)
 	if !ok || !st.Keeps() {
 		return
@@ -192,7 +192,7 @@ func InheritBacklog(e *jetstream.Engine, stream string, c *SubjectExport, choice
 	want := c.Hold(&Location{})
 	want.Through = s.inherited(st, []string{">"})
 	rejoin(states, st, c.To, want.Through, log)
-	if err := st.Hold(&want); err != nil { // this failure is not fatal: the exporter sets the hold again when it starts
+	if err := s.edit.Hold(st, &want); err != nil { // this failure is not fatal: the exporter sets the hold again when it starts
 		log.Warn("a stream does not keep messages for its export yet", "err", err)
 	}
 }
@@ -229,7 +229,7 @@ func (s locator) passBacklog(st *jetstream.Stream, old *Hold, heirs []SubjectExp
 			continue
 		}
 		rejoin(states, st, heir.To, heir.Through, log)
-		if err := errors.Join(markHandedOver(st), st.Hold(&heir)); err != nil {
+		if err := errors.Join(s.markHandedOver(st), s.edit.Hold(st, &heir)); err != nil {
 			return err
 		}
 		taken = append(taken, heirs[i].patternsIn(st)...)
@@ -241,14 +241,14 @@ func (s locator) passBacklog(st *jetstream.Stream, old *Hold, heirs []SubjectExp
 	rest := *old
 	if !s.gone(st, old) { // it goes on keeping what it has sent
 		rest.Through = 0
-	} else if err := keepDelivered(st, old, states); err != nil {
+	} else if err := s.keepDelivered(st, old, states); err != nil {
 		return err
 	}
 	old.Subjects = remainder(st, &rest, taken)
 	if len(old.Subjects) == 0 {
 		old.Rules = command.HoldEnds
 	}
-	return st.Hold(old)
+	return s.edit.Hold(st, old)
 }
 
 // rulesIn returns the rules that have readings among the unsent messages of another export by subject,
@@ -274,7 +274,7 @@ func (s locator) separateReadings(st *jetstream.Stream, states StateStore, log *
 		switch rules := s.rulesIn(st, &h); {
 		case len(rules) == 0 || s.gone(st, &h):
 		case captureOf(st) != "":
-			err = markHandedOver(st)
+			err = s.markHandedOver(st)
 		case s.unsent(st, &h): // inherit covers a client's stream that still takes the subjects
 			err = s.passBacklog(st, &h, rules, states, log)
 		}
@@ -335,12 +335,12 @@ func (s locator) heir(st *jetstream.Stream, old *Hold, c *SubjectExport, states 
 	return heir, n
 }
 
-func markHandedOver(st *jetstream.Stream) error {
+func (s locator) markHandedOver(st *jetstream.Stream) error {
 	of := captureOf(st)
 	if of == "" || strings.HasSuffix(of, handedOver) {
 		return nil
 	}
-	return st.Reconfigure(func(cfg *api.StreamConfig) {
+	return s.edit.Update(st, func(cfg *api.StreamConfig) {
 		cfg.MaxAge = 0 // see capture
 		cfg.SetMetadata(api.MetaExport, of+handedOver)
 	})

@@ -22,8 +22,8 @@ func isKeeper(h *Hold) bool { return strings.HasSuffix(h.To, handedOver) }
 
 // wasHandedOver reports whether src is a capture stream whose backlog has passed to other exports.
 func wasHandedOver(src Source) bool {
-	st, ok := src.(*jetstream.Stream)
-	return ok && strings.HasSuffix(captureOf(st), handedOver)
+	st, ok := src.(Tallier)
+	return ok && strings.HasSuffix(st.Config().Metadata[jetstream.MetaExport], handedOver)
 }
 
 func deliveredKey(st *jetstream.Stream, to string) string { return "delivered/" + Key(st.UID(), to) }
@@ -37,7 +37,7 @@ func deliveredBefore(states StateStore, st *jetstream.Stream, to string) uint64 
 }
 
 // keepDelivered sets the keeper for a removed export. Call it before old is narrowed or ended.
-func keepDelivered(st *jetstream.Stream, old *Hold, states StateStore) error {
+func (s locator) keepDelivered(st *jetstream.Stream, old *Hold, states StateStore) error {
 	have := st.State()
 	if !wasHandedOver(st) || old.Rules.Keep() == 0 || old.Through < have.First || plan.IsRawRow(old.To) {
 		return nil
@@ -47,7 +47,7 @@ func keepDelivered(st *jetstream.Stream, old *Hold, states StateStore) error {
 		return nil
 	}
 	_ = states.Put(deliveredKey(st, old.To), binary.AppendUvarint(nil, old.Through)) // a full disk must not stop the handover
-	return st.Hold(&keeper)
+	return s.edit.Hold(st, &keeper)
 }
 
 // reclaim lets the exports that have returned send again what they had delivered from st. Call it after
@@ -64,13 +64,13 @@ func (s locator) reclaim(st *jetstream.Stream, states StateStore, log *slog.Logg
 		var err error
 		switch {
 		case kept && held:
-			err = widenHold(st, &own, shareOf(c, st, &keeper), states)
+			err = s.widenHold(st, &own, shareOf(c, st, &keeper), states)
 		case kept, !held && captureOf(st) == c.To+handedOver: // releases up to 0.5 set no keeper
-			err = holdDelivered(st, c, shareOf(c, st, &keeper), states, log)
+			err = s.holdDelivered(st, c, shareOf(c, st, &keeper), states, log)
 		}
 		if err == nil && kept {
 			keeper.Rules = command.HoldEnds
-			err = st.Hold(&keeper)
+			err = s.edit.Hold(st, &keeper)
 		}
 		if err != nil {
 			return err
@@ -80,7 +80,7 @@ func (s locator) reclaim(st *jetstream.Stream, states StateStore, log *slog.Logg
 }
 
 // holdDelivered gives c a hold at the end of st, if st still has messages that c has delivered.
-func holdDelivered(st *jetstream.Stream, c *SubjectExport, subjects []string, states StateStore, log *slog.Logger) error {
+func (s locator) holdDelivered(st *jetstream.Stream, c *SubjectExport, subjects []string, states StateStore, log *slog.Logger) error {
 	state, known := formerState(states, st.UID(), c.To)
 	if !known || len(subjects) == 0 {
 		return nil
@@ -92,12 +92,12 @@ func holdDelivered(st *jetstream.Stream, c *SubjectExport, subjects []string, st
 	h := c.Hold(&Location{Only: subjects, Captured: true})
 	h.Through = st.State().Last
 	rejoin(states, st, c.To, h.Through, log)
-	return st.Hold(&h)
+	return s.edit.Hold(st, &h)
 }
 
 // widenHold adds subjects to a hold that has only a part of the backlog. Heirs have taken the backlog on
 // these subjects.
-func widenHold(st *jetstream.Stream, h *Hold, subjects []string, states StateStore) error {
+func (s locator) widenHold(st *jetstream.Stream, h *Hold, subjects []string, states StateStore) error {
 	added := slices.DeleteFunc(slices.Clone(subjects), func(subj string) bool { return subject.Within(subj, h.Subjects) })
 	if len(h.Subjects) == 0 || len(added) == 0 {
 		return nil
@@ -119,5 +119,5 @@ func widenHold(st *jetstream.Stream, h *Hold, subjects []string, states StateSto
 	}
 	rest := slices.DeleteFunc(slices.Clone(h.Subjects), func(subj string) bool { return subject.Within(subj, added) })
 	h.Subjects = append(rest, added...)
-	return st.Hold(h)
+	return s.edit.Hold(st, h)
 }

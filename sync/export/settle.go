@@ -20,21 +20,21 @@ import (
 // Call it when a link starts. Call it also on an edge without a link, so that messages are kept for
 // a later export.
 func Settle(e *jetstream.Engine, choices []SubjectExport, named Named, log *slog.Logger) {
-	s := locator{engine{e}, choices, named}
+	s := locator{engine{e}, engineEditor{e}, choices, named}
 	subjects := map[string][]subject.Set{}
 	for _, c := range choices {
 		subjects[c.account()] = append(subjects[c.account()], c.Set())
 	}
 	e.ExpectExports(subjects)
-	e.Place(func(p jetstream.Placer) {
+	states := Meta(e.Meta()).(meta)
+	defer states.Close() // nothing was written lazily, so an error of Close does not matter
+	s.edit.Place(func(p Placer) {
 		e.OnSubjects(s.plan)
-		s.settle(p, log)
+		s.settle(p, states, log)
 	})
 }
 
-func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
-	states := Meta(s.e.Meta()).(meta)
-	defer states.Close()   // nothing was written lazily, so an error of Close does not matter
+func (s locator) settle(p Placer, states StateStore, log *slog.Logger) {
 	s.passSubjects(p, log) // from now on no rule's reading enters another export's backlog
 	for _, st := range s.e.Streams() {
 		s.catchUp(st, states, log)
@@ -46,7 +46,7 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 	find := func() (again bool) {
 		for i := range s.choices {
 			c := &s.choices[i]
-			streams := locals(s.e, c.account())
+			streams := locals(s.edit, c.account())
 			for _, of := range split(c.Set(), streams) {
 				s.warnNarrowed(c, of, log)
 				found, err := s.place(p, c, of, streams)
@@ -88,12 +88,12 @@ func (s locator) settle(p jetstream.Placer, log *slog.Logger) {
 
 // passSubjects moves subjects between the capture streams of different exports, so that exactly one
 // stream stores each of them at every moment.
-func (s locator) passSubjects(p jetstream.Placer, log *slog.Logger) {
+func (s locator) passSubjects(p Placer, log *slog.Logger) {
 	donors := slices.DeleteFunc(s.e.Streams(), func(st *jetstream.Stream) bool { return !s.hasOthersSubjects(st) })
 	if len(donors) == 0 {
 		return
 	}
-	err := p.Rearrange(func(p jetstream.Placer) {
+	err := p.Rearrange(func(p Placer) {
 		for _, st := range donors {
 			narrow := func(cfg *api.StreamConfig) { cfg.SetIntake(s.ownSubjects(st)) }
 			if err := p.Reconfigure(st, narrow, jetstream.Plan{}); err != nil {
@@ -131,8 +131,8 @@ func (s locator) ownSubjects(st *jetstream.Stream) subject.Set {
 }
 
 // captureReleased gives the export's capture stream its subjects, unless another stream still has some.
-func (s locator) captureReleased(p jetstream.Placer, c *SubjectExport) (err error) {
-	streams := locals(s.e, c.account())
+func (s locator) captureReleased(p Placer, c *SubjectExport) (err error) {
+	streams := locals(s.edit, c.account())
 	for _, of := range split(c.Set(), streams) {
 		if of.stream == "" {
 			_, err = s.capture(p, c, of.subjects, streams, func(string) bool { return true })
@@ -177,7 +177,7 @@ func (s locator) releaseHold(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	waiting := s.abandoned(st, &h, selection{})
 	h.Rules = command.HoldEnds
 	log = log.With("stream", label(st), "to", h.To)
-	switch err := st.Hold(&h); {
+	switch err := s.edit.Hold(st, &h); {
 	case err != nil:
 		log.Warn("a stream still keeps messages for a removed export", "err", err)
 	case waiting > 0:
@@ -193,7 +193,7 @@ func (s locator) retireCapture(st *jetstream.Stream, states StateStore, log *slo
 	log = log.With("stream", label(st), "to", strings.TrimSuffix(captureOf(st), handedOver))
 	var stranded uint64
 	deleted := false
-	err := closeCapture(st)
+	err := s.closeCapture(st)
 	if err == nil {
 		stranded, err = s.handOver(st, states, log)
 	}
@@ -201,7 +201,7 @@ func (s locator) retireCapture(st *jetstream.Stream, states StateStore, log *slo
 		err = s.reclaim(st, states, log)
 	}
 	if err == nil {
-		deleted, err = tidy(st)
+		deleted, err = s.tidy(st)
 	}
 	switch {
 	case err != nil:

@@ -42,8 +42,11 @@ var (
 	_ Tallier = (*jetstream.Stream)(nil)
 )
 
-func (s engine) Holds() (list []Held) {
-	for _, st := range s.e.Streams() {
+func (s engine) Holds() []Held { return HoldsIn(s.e) }
+
+// HoldsIn returns the holds of all streams in an engine.
+func HoldsIn(e *jetstream.Engine) (list []Held) {
+	for _, st := range e.Streams() {
 		for _, h := range st.Holds() {
 			list = append(list, Held{shortAccount(st.Account()), st.Name(), h})
 		}

@@ -76,7 +76,7 @@ func (s locator) sealUnreduced(st *jetstream.Stream, log *slog.Logger) {
 		if !concerned || !closed(st) || !s.unsent(st, &h) {
 			continue
 		}
-		if err := markHandedOver(st); err != nil {
+		if err := s.markHandedOver(st); err != nil {
 			log.Warn("a further edit of the export may change the order of its waiting messages", "stream", label(st), "to", h.To, "err", err)
 		}
 	}

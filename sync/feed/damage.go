@@ -127,7 +127,7 @@ func (f *edgeFeed) noteKept() uint64 {
 
 // countHubDamage reports the messages that the hub has lost, and that b removes because they have expired.
 func (f *edgeFeed) countHubDamage(b *origin.Batch) error {
-	if len(f.hubLost) == 0 || f.stream.Hidden() {
+	if len(f.hubLost) == 0 || f.stream.Hidden() || f.replicated() {
 		return nil
 	}
 	if spans := within(removals(b), f.hubLost); f.holds(spans) > 0 {

@@ -77,7 +77,9 @@ type EdgeOptions struct {
 	Deliverers *deliverer.Set
 	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.
 	ServerID string
-	Log      *slog.Logger
+	// Mirrors is nil unless the link is that of a clustered site.
+	Mirrors Mirrors
+	Log     *slog.Logger
 
 	stored func(*edgeFeed) // test hook; called after the edge has stored each batch
 }
@@ -207,7 +209,7 @@ func keyOf(req *origin.Request) copyKey {
 // Open implements [origin.Provider].
 func (e *Edge) Open(ctx context.Context, req *origin.Request) (origin.Feed, error) {
 	settings, _, _ := e.state()
-	src, isImport := req.Source, req.Config.Import != nil
+	src, isImport := req.Source, req.Config.IsImport()
 	if !isImport && (src.External == nil || !e.isHub(req.Account, src.External.APIPrefix) || src.Consumer != nil || req.Account.Name() != accountOf(settings)) {
 		return nil, origin.ErrNotServed
 	}

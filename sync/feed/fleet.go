@@ -90,7 +90,7 @@ func (e *Edge) FailingCopy() (first string) {
 	var missed, repeated string
 	settled := link != nil && time.Since(link.since) >= copyGrace
 	for _, st := range e.o.Engine.Streams() {
-		if st.SharedConfig().Import != nil {
+		if st.SharedConfig().IsImport() {
 			continue
 		}
 		for _, c := range st.Copies() {

@@ -50,11 +50,11 @@ func (e *Edge) importOf(name string) *importState {
 // listed returns the configured import that the local stream st belongs to, or false if the
 // settings have none.
 func listed(s *plan.Settings, st *jetstream.Stream) (plan.Import, bool) {
-	i := slices.IndexFunc(s.Imports, plan.ImportNamed(st.SharedConfig().Name))
+	i := slices.IndexFunc(s.Copied(), plan.ImportNamed(st.SharedConfig().Name))
 	if i < 0 || st.Account() != accountOf(s) {
 		return plan.Import{}, false
 	}
-	return s.Imports[i], true
+	return s.Copied()[i], true
 }
 
 // retaining returns s, or a copy that lists the import st if the edge has refused the plan's edit of it.
@@ -87,12 +87,16 @@ func (e *Edge) usable(st *jetstream.Stream, im plan.Import) bool {
 	if cfg.Import != nil && cfg.Import.Local.Damaged {
 		return false
 	}
-	return copies(st, im.Stream) && !cfg.GaveUp() && cfg.Mirror.FilterSubject == im.AtEdge().Subject() && e.importOf(im.Name()).invalid != st.UID()
+	if !copies(st, im.Stream) || cfg.GaveUp() || e.importOf(im.Name()).invalid == st.UID() {
+		return false
+	}
+	// A cluster gives up its copy for another filter only when the hub has agreed; see [edgeFeed.open].
+	return cfg.Mirror.FilterSubject == im.AtEdge().Subject() || cfg.IsReplicatedImport()
 }
 
 // copies reports whether st, which may be nil, is an import of the hub's stream of that name.
 func copies(st *jetstream.Stream, origin string) bool {
-	return st != nil && st.SharedConfig().Import != nil && st.SharedConfig().NameAtHub() == origin
+	return st != nil && st.SharedConfig().IsImport() && st.SharedConfig().NameAtHub() == origin
 }
 
 // MaxBytes returns the max_bytes of an import, or 0.
@@ -126,11 +130,14 @@ func (e *Edge) manage() {
 		for _, im := range settings.Imports {
 			ok = e.provide(accountOf(settings), im) && ok
 		}
+		for _, im := range settings.Mirrors {
+			ok = e.provideMirror(accountOf(settings), im) && ok
+		}
 		if retry = nil; !saved {
 			retry = time.After(time.Second) // a crash would forget the losses
 		} else if !ok {
 			retry = time.After(maxRetry)
-		} else if slices.ContainsFunc(settings.Imports, func(im plan.Import) bool { return im.Schedule != "" }) {
+		} else if slices.ContainsFunc(settings.Copied(), func(im plan.Import) bool { return im.Schedule != "" }) {
 			retry = plan.NextMinute() // prune ends the feeds whose schedule has closed
 		}
 	}
@@ -138,7 +145,7 @@ func (e *Edge) manage() {
 
 // prune deletes the imports that the settings do not name, and reports whether it succeeded.
 func (e *Edge) prune(s *plan.Settings) (ok bool) {
-	ok = true
+	ok = e.o.Mirrors == nil || e.pruneMirrors(s)
 	for _, st := range e.o.Engine.Streams() {
 		if _, wanted := listed(retaining(s, st), st); wanted || st.SharedConfig().Import == nil || s.PlanUnknown || e.o.KeepUnlisted && len(s.Imports) == 0 {
 			continue
@@ -163,11 +170,11 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for name, state := range e.imports {
-		i := slices.IndexFunc(s.Imports, plan.ImportNamed(name))
+		i := slices.IndexFunc(s.Copied(), plan.ImportNamed(name))
 		if i < 0 {
 			delete(e.imports, name)
 		}
-		if f := state.feed; f != nil && (i < 0 || !e.usable(f.stream, s.Imports[i]) || !f.suits(s.Imports[i])) {
+		if f := state.feed; f != nil && (i < 0 || !e.usable(f.stream, s.Copied()[i]) || !f.suits(s.Copied()[i])) {
 			f.end(errAgain)
 		}
 	}
@@ -176,7 +183,8 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 
 // suits reports whether an open feed may go on under the import's present settings.
 func (f *edgeFeed) suits(im plan.Import) bool {
-	return f.priority == im.Priority && f.protect == im.Protect && f.delivers == im.Deliver && im.Schedule.Open(time.Now())
+	sameSettings := f.priority == im.Priority && f.protect == im.Protect && f.delivers == im.Deliver
+	return sameSettings && f.filter == im.Subject() && im.Schedule.Open(time.Now())
 }
 
 // streams returns two streams of an import: the one that is still being built and is hidden from
@@ -219,14 +227,19 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.noteWait(im, err); hidden != nil && !building {
+		e.notify() // wake the visible stream's feed, which has been waiting in admit while a replacement existed
+	}
+	return err == nil && checked
+}
+
+// noteWait records why an import has no stream. err may be nil. The caller holds mu.
+func (e *Edge) noteWait(im plan.Import, err error) {
 	state := e.importOf(im.Name())
 	if err != nil && (state.waits == nil || state.waits.Error() != err.Error()) {
 		e.o.Log.Warn("cannot create an import", "stream", im.Stream, "err", err)
 	}
-	if state.waits = err; hidden != nil && !building {
-		e.notify() // wake the visible stream's feed, which has been waiting in admit while a replacement existed
-	}
-	return err == nil && checked
+	state.waits = err
 }
 
 // admit registers f as the open feed of its import, and completes the request w. If f's
@@ -239,7 +252,9 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 	im, ok := listed(e.settings, f.stream)
 	if ok = ok && e.usable(f.stream, im) && (hidden == nil || hidden == f.stream) && im.Schedule.Open(time.Now()); ok {
 		e.importOf(im.Name()).feed, f.priority, w.Priority = f, im.Priority, im.Priority
-		f.delivers = im.Deliver
+		if f.delivers, f.filter = im.Deliver, im.Subject(); f.replicated() {
+			w.Filters = (&api.StreamSource{FilterSubject: f.filter}).Filters()
+		}
 		if f.protect = im.Protect; f.protect {
 			w.Protected = shown
 		}
@@ -262,8 +277,12 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 // returns the error with which to end f.
 func (e *Edge) rebuild(f *edgeFeed, why string) error {
 	name := f.req.Config.Name
-	e.o.Log.Warn("an import is read again from the start; clients see the old copy until the new one is complete", "stream", name, "reason", why)
-	if f.stream.Hidden() { // a rebuild has failed in turn: pause, so that a lasting cause does not lead to a busy loop
+	text := "an import is read again from the start"
+	if !f.replicated() {
+		text += "; clients see the old copy until the new one is complete"
+	}
+	e.o.Log.Warn(text, "stream", name, "reason", why)
+	if f.stream.Hidden() || f.replicated() { // a rebuild may have failed in turn: pause, so that a lasting cause does not lead to a busy loop
 		retry.Sleep(f.ctx, minRetry)
 	}
 	e.mu.Lock()
@@ -461,7 +480,7 @@ func (e *Edge) Status() (list []Status) {
 	if settings == nil {
 		return nil
 	}
-	for _, im := range settings.Imports {
+	for _, im := range settings.Copied() {
 		list = append(list, e.statusOf(accountOf(settings), im))
 	}
 	for _, st := range e.o.Engine.Streams() {
@@ -475,7 +494,7 @@ func (e *Edge) Status() (list []Status) {
 			})
 		}
 	}
-	slices.SortFunc(list[len(settings.Imports):], func(a, b Status) int { return strings.Compare(a.Stream, b.Stream) })
+	slices.SortFunc(list[len(settings.Copied()):], func(a, b Status) int { return strings.Compare(a.Stream, b.Stream) })
 	return e.withRemovals(list)
 }
 
@@ -512,10 +531,10 @@ func incomplete(st *jetstream.Stream, cause string) string {
 func (e *Edge) statusOf(account string, im plan.Import) Status {
 	s := Status{Stream: im.Stream, Filter: im.Filter, As: im.As, State: Waiting, Paused: e.paused(im)}
 	hidden, visible := e.streams(account, im.Name())
-	if visible != nil && visible.SharedConfig().Import == nil {
+	if visible != nil && !visible.SharedConfig().IsImport() {
 		visible = nil
 	}
-	s.SubjectsUnknown = visible == nil && len(expectedSubjects(im, hidden)) == 0
+	s.SubjectsUnknown = visible == nil && e.o.Mirrors == nil && len(expectedSubjects(im, hidden)) == 0
 	e.mu.Lock()
 	state := *e.importOf(im.Name())
 	usable := visible != nil && e.usable(visible, im)
@@ -523,7 +542,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	if visible != nil {
 		st := visible.State()
 		s.Readable, s.Messages, s.Bytes, s.Through = true, st.Msgs, st.Bytes, st.Last
-		s.Emptied = e.emptied(visible)
+		s.Emptied = e.emptied(visible, im)
 	}
 	if st := cmp.Or(hidden, visible); st != nil {
 		c := st.Copies()[0]
@@ -531,7 +550,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 			s.Error, s.Cause, s.Held = c.Error.Description, c.Cause, errors.Is(c.Cause, errHeld)
 		}
 	}
-	if visible != nil {
+	if visible != nil && visible.SharedConfig().Import != nil {
 		if visible.SharedConfig().GaveUp() {
 			s.Error = incomplete(visible, s.Error)
 		} else if visible.SharedConfig().Import.Local.Damaged {

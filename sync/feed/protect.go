@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/protocol/wire"
@@ -72,9 +73,11 @@ type emptiness struct {
 }
 
 // emptied reports whether st is a protected bucket that has had values, and has none now.
-func (e *Edge) emptied(st *jetstream.Stream) bool {
+func (e *Edge) emptied(st *jetstream.Stream, im plan.Import) bool {
 	cfg, state := st.SharedConfig(), st.State()
-	if !cfg.Protected() || !cfg.ImportsBucket() || !cfg.Import.Local.HadMessages && st.CopyPosition(cfg.Mirror).Newest.Seq == 0 {
+	protected := cfg.Protected() && cfg.ImportsBucket() || cfg.IsReplicatedImport() && im.Protect
+	replacedValues := cfg.Import != nil && cfg.Import.Local.HadMessages
+	if !protected || !replacedValues && st.CopyPosition(cfg.Mirror).Newest.Seq == 0 {
 		return false
 	}
 	now := emptiness{uid: st.UID(), version: command.Version(&state)}

@@ -54,6 +54,7 @@ type edgeFeed struct {
 	priority plan.Priority
 	delivers bool
 	protect  bool
+	filter   string // the import's in the settings, as a subject of the hub's stream
 
 	// These fields are set before the feed is requested from the hub.
 	link  *edgeSession
@@ -177,6 +178,8 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		}
 	case !g.Valid:
 		return e.rebuild(f, "the hub's stream was recreated or restored")
+	case f.replicated() && f.filter != src.FilterSubject:
+		return e.rebuild(f, "its filter has changed")
 	}
 	return f.configure(g)
 }
@@ -215,6 +218,10 @@ func (f *edgeFeed) configure(g *grant) error {
 	case cfg.MirroredBucket() != "" && f.req.Source.FilterSubject != "":
 		return unsuitable("the hub's bucket %q has the subjects of %q, which it mirrors, so a filter selects no key: import all of it, or a bucket made with `nats kv add NAME --source %s`",
 			f.hubStream(), cfg.MirroredBucket(), strings.TrimPrefix(cfg.MirroredBucket(), plan.BucketPrefix))
+	}
+	if f.replicated() { // it stores nothing of the hub's configuration
+		f.req.Report(nil)
+		return nil
 	}
 	for _, subj := range cfg.Subjects {
 		if err := f.checkDeny(subj); err != nil {
@@ -419,7 +426,8 @@ func (f *edgeFeed) tooLarge() bool {
 // overgrown reports whether an import without keys lags behind and is more than twice as large as the
 // hub's stream.
 func (f *edgeFeed) overgrown() bool {
-	return !f.batch.current && !f.stream.SharedConfig().ImportsKeys() && f.stream.State().Bytes/2 > f.batch.bytes+slowSlack/2
+	hasKeys := f.stream.SharedConfig().ImportsKeys() || f.replicated()
+	return !f.batch.current && !hasKeys && f.stream.State().Bytes/2 > f.batch.bytes+slowSlack/2
 }
 
 // Confirm implements [origin.Feed].
@@ -456,7 +464,7 @@ func (f *edgeFeed) compare() error {
 		return nil
 	}
 	whole := c.current && !f.req.RemovalsOnly // otherwise the import lacks the messages after its position
-	if whole {
+	if whole && !f.replicated() {
 		if err := f.stream.Import().SetPartial(false); err != nil {
 			return err
 		}

@@ -19,8 +19,7 @@ func (q *markQueue) catchUp(next fleet.Mark) (passed fleet.Mark, ok bool) {
 		go func() {
 			defer close(done)
 			for _, i := range q.rows {
-				x := &q.sender.exports[i].conf
-				if replicas.CatchUp(x.Account, x.Stream) != nil || replicas.CollectRefusals(x.Account, x.Stream) != nil {
+				if catchUpWith(replicas, &q.sender.exports[i].conf) != nil {
 					return
 				}
 			}
@@ -36,4 +35,21 @@ func (q *markQueue) catchUp(next fleet.Mark) (passed fleet.Mark, ok bool) {
 	default:
 	}
 	return passed, ok
+}
+
+// catchUpWith waits for the messages and the refusals of the streams that take an export's new messages.
+func catchUpWith(replicas export.Replicas, x *Export) error {
+	streams := []string{x.Stream}
+	if x.Stream == "" {
+		streams = replicas.Storing(x.Account, x.Subjects)
+	}
+	for _, name := range streams {
+		if err := replicas.CatchUp(x.Account, name); err != nil {
+			return err
+		}
+		if err := replicas.CollectRefusals(x.Account, name); err != nil {
+			return err
+		}
+	}
+	return nil
 }

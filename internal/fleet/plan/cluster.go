@@ -9,30 +9,42 @@ import (
 // Cluster has the facts by which a clustered site refuses entries of its plan. Its link moves from node to node,
 // so it runs nothing whose state only one node would have. A nil Cluster refuses nothing.
 type Cluster struct {
+	// Mixed says that a node runs 0.6. As the holder, it would stop the exports by subject and the imports.
+	Mixed    bool
 	Retains  bool     // it serves MQTT, and so has retained messages
 	Exported []string // the subjects of its exported streams
 	Relayed  []string // the subjects that its edges export to those streams, if subscribers get them too
 }
 
 // ClusterDeniesNothing says why a clustered site has no `link { deny }`.
-const ClusterDeniesNothing = "a cluster exports only whole streams, and `deny` forbids all of those"
+const ClusterDeniesNothing = "a cluster cannot enforce `deny`"
+
+const upgradeNodes = "a cluster runs this entry once all its nodes have 0.7: upgrade them"
 
 func (c *Cluster) refusesExport(x Export) string {
 	switch {
 	case c == nil:
 	case x.Reduce != "":
 		return "a cluster runs no rules: put the rule on the edges below it"
-	case x.Stream == "":
-		return fmt.Sprintf("a cluster exports whole streams: create one on %s with --replicas 3, and export it by name", strings.Join(x.Subjects, ","))
+	case len(x.Except) > 0 || x.Set().Yields():
+		return "a cluster leaves no subjects out: list them without `except`, and without a wildcard at their beginning"
+	case x.Stream == "" && c.Mixed:
+		return upgradeNodes
 	}
 	return ""
 }
 
 func (c *Cluster) refusesImport(i Import) string {
-	if c == nil {
-		return ""
+	switch {
+	case c == nil:
+	case !strings.HasPrefix(i.Stream, BucketPrefix): // a rebuild would lose its consumers
+		return fmt.Sprintf("a cluster imports only key-value buckets: grant --read %s, and mirror it from the domain hub", i.Stream)
+	case i.As != "" || i.Deliver || i.MaxBytes != 0:
+		return "a cluster's import has no `as`, `deliver` or `max_bytes`: remove that setting"
+	case c.Mixed:
+		return upgradeNodes
 	}
-	return fmt.Sprintf("a cluster keeps no imports: grant --read %s, and mirror it from the domain hub", i.Stream)
+	return ""
 }
 
 func (c *Cluster) refusesLive(l Live) string {

@@ -64,6 +64,8 @@ type Settings struct {
 	Account string   // the edge account that the link serves; empty is the global account
 	Live    []Live   // the edge's own live entries, then the plan's; no two conflict
 	Imports []Import // the edge's own imports, then the plan's; no two conflict
+	// Mirrors has the imports of a cluster instead. They are replicated, and take no writes.
+	Mirrors []Import
 	// Exports are the plan's exports that the edge permits. Package config merges them with the
 	// edge's own.
 	Exports        []Export
@@ -95,6 +97,12 @@ type Refusal struct {
 	Unsupported bool `json:"unsupported,omitempty"`
 }
 
+// IsImportOf reports whether the refused entry is an import of the hub's stream of that name.
+func (r Refusal) IsImportOf(stream string) bool {
+	entry, ok := strings.CutPrefix(r.Entry, "import ")
+	return ok && ParseImport(entry).Stream == stream
+}
+
 // Merge combines an edge's own configuration with a valid plan from the hub, which may be nil.
 // Where the two conflict, the edge's configuration wins.
 func Merge(own *Local, p *Plan) *Settings {
@@ -123,6 +131,8 @@ func Merge(own *Local, p *Plan) *Settings {
 		name := "import " + i.String()
 		switch {
 		case slices.Contains(own.Imports, i), !supported(name, own.Cluster.refusesImport(i)):
+		case own.Cluster != nil:
+			s.Mirrors = append(s.Mirrors, i)
 		case !permitted(name, own.deniesImport(i)):
 			s.denied = append(s.denied, i)
 		case permitted(name, conflict(i, own.Imports)):
@@ -155,6 +165,14 @@ func Merge(own *Local, p *Plan) *Settings {
 	}
 	s.PlannedManage = s.Manage && own.Manage == nil
 	return s
+}
+
+// Copied returns the imports, in whichever form they are kept.
+func (s *Settings) Copied() []Import {
+	if len(s.Mirrors) > 0 {
+		return s.Mirrors
+	}
+	return s.Imports
 }
 
 // passes reports whether r has no reason. Otherwise it records the refusal.

@@ -214,6 +214,17 @@ func ImportConfig(name, filter string, o *StreamConfig) *StreamConfig {
 	}
 }
 
+// MetaReplicatedImport is a metadata key. It marks the mirror that a clustered site keeps for an import of its plan.
+const MetaReplicatedImport = "petiole.replicated_import"
+
+// IsReplicatedImport reports whether the stream is such a mirror.
+func (c *StreamConfig) IsReplicatedImport() bool {
+	return c.MirrorsHub() && c.Metadata[MetaReplicatedImport] != ""
+}
+
+// IsImport reports whether the stream is an import of an edge or of a cluster.
+func (c *StreamConfig) IsImport() bool { return c.Import != nil || c.IsReplicatedImport() }
+
 // MirrorsHub reports whether the stream is an import, or another mirror of the domain hub.
 func (c *StreamConfig) MirrorsHub() bool {
 	return c.Mirror != nil && c.Mirror.External != nil && c.Mirror.External.APIPrefix == HubAPIPrefix

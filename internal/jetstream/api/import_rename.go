@@ -1,9 +1,6 @@
 package api
 
-import (
-	"cmp"
-	"strings"
-)
+import "strings"
 
 // A renamed import is stored and shown as if the hub's stream had the edge's name. Some clients derive the subjects
 // of keys from the bucket's name, and others from its mirror's. They keep them while the import changes its origin.
@@ -20,7 +17,12 @@ func RenamedWrite(stream string) string {
 func (c *StreamConfig) RenamedImport() bool { return c.Import != nil && c.Import.RenamedFrom != "" }
 
 // NameAtHub returns the name of the stream that the import c copies.
-func (c *StreamConfig) NameAtHub() string { return cmp.Or(c.Import.RenamedFrom, c.Name) }
+func (c *StreamConfig) NameAtHub() string {
+	if c.RenamedImport() {
+		return c.Import.RenamedFrom
+	}
+	return c.Name
+}
 
 // CopyOf makes c, a result of [ImportConfig], the import of the hub's stream of that name. It returns c.
 func (c *StreamConfig) CopyOf(stream string) *StreamConfig {

@@ -207,7 +207,7 @@ func (f *Feeds) Open(ctx context.Context, req *Request) (Feed, error) {
 			return feed, err
 		}
 	}
-	if req.Config.Import != nil { // an import can only be read over the link, so wait until SetLink installs a provider, which cancels ctx
+	if req.Config.IsImport() { // an import can only be read over the link, so wait until SetLink installs a provider, which cancels ctx
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
@@ -225,7 +225,7 @@ func (f *Feeds) Release(ctx context.Context, req *Request) {
 	if link := f.currentLink(); link != nil {
 		link.Release(ctx, req)
 	}
-	if req.Config.Import == nil {
+	if !req.Config.IsImport() {
 		f.Consumer.Release(ctx, req)
 	}
 }

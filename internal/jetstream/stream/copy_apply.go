@@ -45,7 +45,7 @@ func (m *Machine) copyFrom(c *command.Copy, r *Result) error {
 	if m.cfg.Mirror == nil {
 		return nil
 	}
-	if err := m.skipThrough(next.Through); err != nil || m.cfg.Import == nil {
+	if err := m.skipThrough(next.Through); err != nil || !m.followsRemovals() {
 		return err
 	}
 	return m.followRemovals(c, r)
@@ -96,7 +96,7 @@ func (m *Machine) copyMsg(c *command.Copy, in *command.CopyMsg, next *command.Co
 			return err
 		}
 	}
-	if err := m.put(&p, r); err != nil || m.cfg.Import == nil { // the message's age counts from p.cmd.Time, when it arrived in this stream
+	if err := m.put(&p, r); err != nil || !m.followsRemovals() { // the message's age counts from p.cmd.Time, when it arrived in this stream
 		return err
 	}
 	return m.raiseFloor(p.msg.Subject, min(in.Floor, in.Seq))

@@ -14,6 +14,11 @@ import (
 // An import is an edge's mirror of a hub's stream. Its stored configuration has no limits, TTLs or
 // rollups, so it removes only the messages that its Copy records name; see sync/feed/README.md.
 
+// followsRemovals reports whether the stream removes what its origin has removed.
+func (m *Machine) followsRemovals() bool {
+	return m.cfg.Import != nil || m.rules >= RulesFifth && m.cfg.IsReplicatedImport()
+}
+
 // raiseFloor removes the messages of the subject name whose sequences are below floor.
 func (m *Machine) raiseFloor(name string, floor uint64) error {
 	s, ok := m.store.Subject(name)

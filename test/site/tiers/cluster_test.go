@@ -21,14 +21,17 @@ import (
 	"petiole/test/site"
 )
 
-// shop is the site leeds, which exports its own stream SALES.
+const systemAccount = "system_account: SYS, accounts { SYS { users: [{ user: sys, password: sys }] } }"
+
+// shop is the site leeds.
 type shop struct {
 	*world
 	nodes []*site.Machine
 }
 
+// addShop adds a shop that exports its own stream SALES.
 func (w *world) addShop(sales nats.StreamConfig, nodes ...string) *shop {
-	s := &shop{w, w.Hubs("system_account: SYS, accounts { SYS { users: [{ user: sys, password: sys }] } }", nodes...)}
+	s := &shop{w, w.Hubs(systemAccount, nodes...)}
 	sales.Name, sales.Subjects, sales.Replicas, sales.Duplicates = "SALES", []string{"pos.>"}, cmp.Or(sales.Replicas, len(nodes)), time.Hour
 	w.Await("add SALES", func() error { return errorOf(w.js(s.nodes[0]).AddStream(&sales)) })
 	w.join(s.nodes[0], w.office, "leeds", exporting("SALES"))
@@ -361,11 +364,11 @@ func TestClusterNamesWhatItLacks(t *testing.T) {
 		s.wantWhole()
 
 		s.Must("set", s.office.Set("leeds", devices.Edit{Manage: new(true), Entries: devices.Rights{Plan: plan.Plan{
-			Exports: []plan.Export{{Subjects: []string{"temp.>"}, To: "TEMPS"}},
-			Imports: []plan.Import{{Stream: "KV_PRICES"}},
+			Exports: []plan.Export{{Subjects: []string{"temp.>"}, Except: []string{"temp.oil"}, To: "TEMPS"}},
+			Imports: []plan.Import{{Stream: "JOBS"}},
 			Live:    []plan.Live{{Up: "pos.sale"}, {Up: "alarm.>"}},
 		}}}))
-		for _, reason := range []string{"create one on temp.>", "grant --read KV_PRICES", `live messages on "pos.>"`, "does not carry manage"} {
+		for _, reason := range []string{"without `except`", "grant --read JOBS", `live messages on "pos.>"`, "does not carry manage"} {
 			s.shows("the refusals", reason, func() any { return s.row().Plan.Refused })
 		}
 		if n := len(s.row().Plan.Refused); n != 4 {

@@ -16,22 +16,26 @@ func TestCorrectingAClustersPlanNeedsNoFlag(t *testing.T) {
 		w.Await("add SALES", func() error {
 			return errorOf(w.js(node).AddStream(&nats.StreamConfig{Name: "SALES", Subjects: []string{"pos.>"}, Replicas: 3}))
 		})
-		apply := func(rights devices.Rights) {
-			var request planning.FleetRequest
-			var result planning.FleetResult
-			request.Groups = []devices.Group{{Edges: []string{"*"}, Rights: rights}}
-			if w.Must("apply", w.office.Do(request.Command(planning.FleetApplyCommand), request, &result)); !result.Done {
-				w.T.Fatalf("%+v", result)
-			}
-		}
 		ordinary := exporting("", "pos.>")
-		ordinary.Imports = []plan.Import{{Stream: "KV_PRICES", Protect: true}}
-		apply(ordinary)
+		ordinary.Exports[0].Except, ordinary.Imports = []string{"pos.test"}, []plan.Import{{Stream: "JOBS", Protect: true}}
+		w.applyFleet(ordinary, planning.Intent{})
 		w.join(node, w.office, "york", devices.Rights{})
 		w.wantCheck(w.office, "a cluster")
-		apply(exporting("SALES"))
+		w.applyFleet(exporting("SALES"), planning.Intent{})
 		w.sell(node, 1)
 		w.wantSales()
 		w.wantCheck(w.office, "[]")
 	})
+}
+
+// applyFleet gives all edges these rights.
+func (w *world) applyFleet(rights devices.Rights, flags planning.Intent) {
+	w.T.Helper()
+	var request planning.FleetRequest
+	var result planning.FleetResult
+	request.Intent = flags
+	request.Groups = []devices.Group{{Edges: []string{"*"}, Rights: rights}}
+	if w.Must("apply", w.office.Do(request.Command(planning.FleetApplyCommand), request, &result)); !result.Done {
+		w.T.Fatalf("%+v", result)
+	}
 }

@@ -20,7 +20,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("first", 1, "the first seed of TestSeeds")
-	seeds     = flag.Uint64("seeds", 2, "how many seeds TestSeeds runs")
+	seeds     = flag.Uint64("seeds", 3, "how many seeds TestSeeds runs")
 )
 
 // tills sell in the background, and record when each sale was acknowledged.
@@ -77,38 +77,52 @@ func (ts *tills) checkPeriod(w *world) {
 }
 
 // TestSeeds lets tills sell at a site and at its gateway through random faults. Odd seeds have a cluster.
+// Every other one of these has the common plan, and the rest export a stream by name.
 func TestSeeds(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			runSeed(t, seed, func(w *world) {
+				if seed%4 == 3 {
+					s := w.addPlannedShop("a", "b", "c")
+					s.sellThroughFaults()
+					s.putPrice("tea", "2.50")
+					s.wantPrices("2.00", "2.50")
+					return
+				}
 				retention := []nats.RetentionPolicy{nats.LimitsPolicy, nats.WorkQueuePolicy}[w.Rand.IntN(2)]
 				s := w.addShop(nats.StreamConfig{Retention: retention, Metadata: map[string]string{"petiole.ingest": "true"}}, []string{"a", "b", "c"}[:1+2*(seed%2)]...)
 				w.Must("empty the queue", w.office.Set("leeds", devices.Edit{Entries: exporting("SALES"), Outbox: new(retention == nats.WorkQueuePolicy)}))
 				gateway := w.Edge("", "gw")
 				w.join(gateway, s.nodes[0], "gw", exporting("", "pos.>"))
-				w.sell(gateway, 1)
-				s.wantWhole()
-
-				ts := &tills{acked: map[string]time.Time{}}
-				ctx, stop := context.WithCancel(context.Background())
-				defer stop()
-				var selling sync.WaitGroup
-				selling.Go(func() { ts.sell(ctx, w, "till", s.nodes...) })
-				selling.Go(func() { ts.sell(ctx, w, "scale", gateway) })
-				all := append([]*site.Machine{w.office, gateway}, s.nodes...)
-				for range 8 {
-					s.disturb(all)
-					ts.checkPeriod(w)
-					s.mend(all)
-					ts.checkPeriod(w)
-				}
-				stop()
-				selling.Wait()
-				w.sold = slices.AppendSeq(w.sold, maps.Keys(ts.acked))
-				s.wantWhole()
+				s.sellThroughFaults(gateway)
 			})
 		})
 	}
+}
+
+func (s *shop) sellThroughFaults(gateways ...*site.Machine) {
+	all := slices.Concat([]*site.Machine{s.office}, gateways, s.nodes)
+	s.sell(all[1], 1)
+	s.wantWhole()
+
+	ts := &tills{acked: map[string]time.Time{}}
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	var selling sync.WaitGroup
+	selling.Go(func() { ts.sell(ctx, s.world, "till", s.nodes...) })
+	for _, gateway := range gateways {
+		selling.Go(func() { ts.sell(ctx, s.world, "scale", gateway) })
+	}
+	for range 8 {
+		s.disturb(all)
+		ts.checkPeriod(s.world)
+		s.mend(all)
+		ts.checkPeriod(s.world)
+	}
+	stop()
+	selling.Wait()
+	s.sold = slices.AppendSeq(s.sold, maps.Keys(ts.acked))
+	s.wantWhole()
 }
 
 // disturb causes up to three faults. None of them may lose a message.

@@ -1,0 +1,55 @@
+package tiers
+
+import (
+	"fmt"
+	"testing"
+
+	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
+	"petiole/leaf/uplink"
+)
+
+func TestGatewayMovesBelowAPlant(t *testing.T) {
+	for noResend, atPlant := range map[bool]string{true: "[sale-3 sale-4]", false: "[sale-0 sale-1 sale-2 sale-3 sale-4]"} {
+		t.Run(fmt.Sprint(noResend), func(t *testing.T) {
+			run(t, func(w *world) {
+				gw, plant := w.addPlainGateway("gw", w.office, plan.ExportSettings{Keep: "7d"}), w.Hubs("", "plant")[0]
+				w.sell(gw, 3)
+				w.wantLedger(3, 0, 0)
+				w.Cut(gw, w.office)
+				w.sell(gw, 1)
+				if n := uplink.Kept(gw.Node().Status().Hub); n != 3 {
+					t.Errorf("the gateway counts %d kept messages, want 3", n)
+				}
+				backup, err := plant.Backup()
+				w.Must("back up", err)
+				join := func() {
+					rights := exporting("", "pos.>")
+					rights.Exports[0].Keep = "7d"
+					token, err := plant.Invite("gw", rights)
+					w.Must("invite", err)
+					w.Must("join", gw.JoinWith(token, config.Choices{NoResend: noResend}))
+				}
+				check := func() {
+					quiesce()
+					w.shows("the plant's stream", atPlant, func() any { return w.payloads(plant, "SALES") })
+					w.wantCheck(gw, "[]")
+				}
+				join()
+				w.sell(gw, 1)
+				check()
+				w.wantCheck(plant, "[]")
+				gw.PowerCut()
+				gw.Start()
+				check()
+
+				// The same hub gets what it has lost, even with the flag.
+				plant.Kill()
+				plant.Restore(backup)
+				plant.Start()
+				join()
+				check()
+			})
+		})
+	}
+}
