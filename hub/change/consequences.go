@@ -78,6 +78,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
 		}
 		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u, report)
+		e.Risk = cmp.Or(e.Risk, j.clusterRisk(u, report))
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports),
 			j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u),
 			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report))
@@ -168,6 +169,20 @@ func endedImport(u *devices.Updated, report *fleet.Edge) error {
 	return nil
 }
 
+// clusterRisk returns an error if a clustered site would lose an export or import by accident. report may be nil.
+func (j *judge) clusterRisk(u *devices.Updated, report *fleet.Edge) error {
+	if u.Key == "" || report == nil || !report.Clustered {
+		return nil
+	}
+	if entry := plan.Displaced(&u.Before.Plan, &u.Plan); entry != "" {
+		return fmt.Errorf("it would refuse the %s, and end the entry that it runs now: give it a group of its own, or add --force", entry)
+	}
+	if j.Undoes != nil { // the import may have taken over a mirror, which an undo does not bring back
+		return endedImport(u, report)
+	}
+	return nil
+}
+
 // deliveryNotes warns if an edge without a link is to begin delivering an import.
 func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 	for _, im := range u.Imports {
@@ -183,9 +198,18 @@ func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 // unexportedNotes warns that publishers will not notice the end of a stream's export. report may be nil.
 func unexportedNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 	for _, x := range u.Before.Exports {
-		if x.Stream != "" && !covered(x, u.Exports) && hasStream(report, x.Stream) {
-			notes = append(notes, fmt.Sprintf("its stream %s goes on acknowledging messages; they stay there, and `hub reconcile` does not wait for them", x.Stream))
+		if x.Stream == "" || covered(x, u.Exports) || !hasStream(report, x.Stream) {
+			continue
 		}
+		note := fmt.Sprintf("its stream %s goes on acknowledging messages; they stay there, and `hub reconcile` does not wait for them", x.Stream)
+		if i := slices.IndexFunc(u.Exports, func(y plan.Export) bool { return y.Stream == "" && y.To == x.To }); i >= 0 {
+			heir := u.Exports[i]
+			note += fmt.Sprintf(", except for the subjects of %q", heir.String())
+			if heir.DuplicateWindow != "" {
+				note += fmt.Sprintf(". The stream keeps its own duplicate window: run `nats stream edit %s --dupe-window %s` there", x.Stream, heir.DuplicateWindow)
+			}
+		}
+		notes = append(notes, note)
 	}
 	return notes
 }

@@ -59,17 +59,17 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 
 // vitals has the plain values of an edge whose change must be saved soon.
 type vitals struct {
-	name, label, node, version, carrier string
-	online, absent, stopped             bool
-	state                               fleet.State
-	revoked                             time.Time
-	refused, pause, lastError           string
-	site, knowsRules, sharesLog         bool
-	planVersion                         plan.Version
-	diskFull                            bool
-	diskLimit                           string
-	budgetPercent                       int
-	domain, domainRefused               string
+	name, label, node, version, carrier    string
+	online, absent, stopped                bool
+	state                                  fleet.State
+	revoked                                time.Time
+	refused, pause, lastError              string
+	site, clustered, knowsRules, sharesLog bool
+	planVersion                            plan.Version
+	diskFull                               bool
+	diskLimit                              string
+	budgetPercent                          int
+	domain, domainRefused                  string
 }
 
 func vitalsOf(e *fleet.Edge) vitals {
@@ -77,7 +77,7 @@ func vitalsOf(e *fleet.Edge) vitals {
 		name: e.Name, label: e.Label, node: e.Node, version: e.Version, carrier: e.Carrier,
 		online: e.Online, absent: e.Absent, stopped: e.Stopped, state: e.State, revoked: e.Revoked.Round(0).UTC(),
 		refused: e.Refused, pause: e.PauseText(), lastError: lastError(e),
-		site: e.Site, knowsRules: e.KnowsRules, sharesLog: e.SharesLog, planVersion: e.PlanVersion,
+		site: e.Site, clustered: e.Clustered, knowsRules: e.KnowsRules, sharesLog: e.SharesLog, planVersion: e.PlanVersion,
 		diskFull: e.Disk.Full, diskLimit: e.Disk.Limit, budgetPercent: e.Budget.Percent(),
 		domain: e.Domain, domainRefused: e.DomainRefused,
 	}

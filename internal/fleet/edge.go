@@ -22,6 +22,8 @@ type Edge struct {
 	Address string `json:"addr,omitempty"`
 	Node    string `json:"node,omitempty"` // the cluster node to which the edge is or was connected
 	Site    bool   `json:"site,omitempty"` // the edge is a hub that has joined this one
+	// Clustered says that the site is a cluster of 0.7 or later.
+	Clustered bool `json:"clustered,omitempty"`
 
 	Profile // only a hub sets it
 	// Hours is nil unless the fleet file gives the edge a calendar. Only a hub sets it.

@@ -101,6 +101,8 @@ const (
 
 // The features of 0.7.
 const (
+	// FeatureClustered says in a hello that the site is a cluster, and so refuses some entries of a plan.
+	FeatureClustered uint64 = 1 << 45
 	// FeatureReplaced says in a welcome that another computer has replaced the edge's, and FeatureSuccessor that
 	// the edge's has replaced another.
 	FeatureReplaced  uint64 = 1 << 46

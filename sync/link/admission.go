@@ -115,7 +115,7 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 // attachServices registers the hub's services for an edge that has logged in.
 func (c *edgeConn) attachServices() {
 	h := c.h
-	own := session.Service{Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureObstacles | frame.FeatureInquiry | frame.FeatureSite}
+	own := session.Service{Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureObstacles | frame.FeatureInquiry | frame.FeatureSite | frame.FeatureClustered}
 	own.Prompt = []string{topicMove}
 	own.Requests = map[string]session.Responder{topicObstacles: c.onInquiry}
 	if h.conf.Clustered {

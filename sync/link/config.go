@@ -40,11 +40,12 @@ type EdgeConfig struct {
 	Name   string
 	JoinID string // tells one join from another; may be empty
 	// NoResend is [export.Owner.NoResend].
-	NoResend bool
-	Site     bool // this end is a hub that has joined another
-	Auth     auth.Login
-	TLS      auth.ClientTLS
-	Exports  []transfer.Export
+	NoResend  bool
+	Site      bool // this end is a hub that has joined another
+	Clustered bool // and that hub is a cluster
+	Auth      auth.Login
+	TLS       auth.ClientTLS
+	Exports   []transfer.Export
 	// Window is the number of bytes under way per export (0:
 	// inflight.DefaultWindow).
 	Window int64

@@ -184,7 +184,8 @@ func (c *edgeConn) describe(now time.Time) fleet.Edge {
 	return fleet.Edge{
 		Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.Conn().RemoteAddr().String(),
 		Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Plan: c.plan.Status(), Logins: c.plan.Usage(), Site: c.id.Site,
-		Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules), PlanVersion: c.plan.Version(),
+		Clustered: c.Has(frame.FeatureClustered),
+		Carrier:   carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules), PlanVersion: c.plan.Version(),
 		EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}},
 	}
 }

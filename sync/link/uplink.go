@@ -49,6 +49,9 @@ func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
 	if e.conf.Site {
 		s.Register(session.Service{Feature: frame.FeatureSite})
 	}
+	if e.conf.Clustered {
+		s.Register(session.Service{Options: frame.FeatureClustered})
+	}
 	if carrier.Name(d.Conn) == carrier.TCP { // control frames would wait in the socket's buffer, behind all batches
 		s.EnableWindow()
 	}

@@ -21,6 +21,24 @@ const ClusterDeniesNothing = "a cluster cannot enforce `deny`"
 
 const upgradeNodes = "a cluster runs this entry once all its nodes have 0.7: upgrade them"
 
+// Displaced returns why a cluster would refuse an entry of next that takes the place of one that it runs, or "".
+func Displaced(before, next *Plan) string {
+	var c Cluster
+	for _, x := range next.Exports {
+		runs := func(old Export) bool { return old.Conflicts(x) && c.refusesExport(old) == "" }
+		if why := c.refusesExport(x); why != "" && slices.ContainsFunc(before.Exports, runs) {
+			return fmt.Sprintf("export %s (%s)", x.String(), why)
+		}
+	}
+	for _, i := range next.Imports {
+		runs := func(old Import) bool { return old.Name() == i.Name() && c.refusesImport(old) == "" }
+		if why := c.refusesImport(i); why != "" && slices.ContainsFunc(before.Imports, runs) {
+			return fmt.Sprintf("import %s (%s)", i.String(), why)
+		}
+	}
+	return ""
+}
+
 func (c *Cluster) refusesExport(x Export) string {
 	switch {
 	case c == nil:

@@ -3,6 +3,7 @@ package tiers
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -241,6 +242,31 @@ func TestExportEditsInACluster(t *testing.T) {
 }
 
 // A shop of 0.6 has made its stream and its mirror by hand.
+// wantNeedsForce demands that head office withholds a change.
+func (s *shop) wantNeedsForce(command string, request planning.FleetRequest, why string) {
+	s.T.Helper()
+	var result planning.FleetResult
+	request.Yes = true
+	s.Must(command, s.office.Do(request.Command(command), request, &result))
+	if text := fmt.Sprint(result.Refusals); result.Done || !strings.Contains(text, why) {
+		s.T.Fatalf("got %+v, want a refusal with %q", result, why)
+	}
+}
+
+func TestEditThatAClusterCannotRunNeedsForce(t *testing.T) {
+	runPlannedShop(t, func(s *shop) {
+		for why, edit := range map[string]func(*devices.Rights){
+			"leaves no subjects out": func(r *devices.Rights) { r.Exports[0].Except = []string{"pos.debug.>"} },
+			"import has no `as`":     func(r *devices.Rights) { r.Imports[0].Stream, r.Imports[0].As = "KV_NORTH", "KV_PRICES" },
+		} {
+			var request planning.FleetRequest
+			request.Groups = []devices.Group{{Edges: []string{"*"}, Rights: commonPlan()}}
+			edit(&request.Groups[0].Rights)
+			s.wantNeedsForce(planning.FleetApplyCommand, request, why)
+		}
+	})
+}
+
 func TestHandMadeShopTakesTheCommonPlan(t *testing.T) {
 	runShop(t, nats.StreamConfig{}, func(s *shop) {
 		s.addPrices()
@@ -262,6 +288,7 @@ func TestHandMadeShopTakesTheCommonPlan(t *testing.T) {
 		s.wantPeriod("complete")
 		s.wantWell()
 		s.shows("a capture stream", "no stream", func() any { return s.payloads(s.nodes[0], "EXPORT_SALES") })
+		s.wantNeedsForce(planning.FleetUndoCommand, planning.FleetRequest{}, "would delete its protected copy")
 	})
 }
 
