@@ -73,8 +73,10 @@ func writeProfiles(cmd *cobra.Command, command string, results []upkeep.ProfileR
 		switch {
 		case command == upkeep.LabelCommand:
 			state = cmp.Or(r.Label, "no label")
+		case r.Signed.Reason != "" && r.From.IsZero():
+			state += ", and closed while it is away, from its last mark on"
 		case r.Signed.Reason != "":
-			state += ", and closed while it is away"
+			state += ", and closed while it is away, from the pause's start or an earlier clean stop"
 		case command == upkeep.ResumeCommand && r.Changed:
 			state = "resumed"
 		case command == upkeep.ResumeCommand:

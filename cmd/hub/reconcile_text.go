@@ -243,6 +243,9 @@ func (v *periodView) remedy(x *exception) string {
 		return "run `hub edges collect NAME`, and stop the old computer once it has delivered. If it has taken nothing, name the edge with --close REASON."
 	case x.State == book.Waiting && d.Stuck:
 		return "fill or close its gap, which `hub reconcile NAME --from " + cmp.Or(d.Since, x.Since.AddDate(0, 0, -1)).In(v.zone).Format(time.DateOnly) + "` shows."
+	case x.State == book.Waiting && d.Gap:
+		return "start the old computer, and stop it once it has delivered. If it has taken nothing, run `hub reconcile NAME --from " +
+			d.Since.In(v.zone).Format(time.DateOnly) + " --close REASON`."
 	case x.Cause == book.Trimmed:
 		return "compare that time with the site's records, and name the site with --close REASON."
 	case x.Cause == book.Indirect:

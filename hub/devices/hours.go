@@ -32,6 +32,18 @@ func (h storedHours) after(entries []hours.Entry, by admin.Caller, now time.Time
 	return storedHours{entries, by.Login(), now}
 }
 
+// lines describes the entries for the history.
+func (h storedHours) lines() (lines []string) {
+	for _, e := range h.Entries {
+		line := fmt.Sprintf("hours of %s in %s: %s", strings.Join(e.Edges, ", "), e.Zone, strings.Join(e.Open, "; "))
+		if len(e.Close) > 0 {
+			line += ", closing " + strings.Join(e.Close, ", ")
+		}
+		lines = append(lines, line)
+	}
+	return lines
+}
+
 // calendars is a parsed [storedHours].
 type calendars struct {
 	storedHours

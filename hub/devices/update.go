@@ -148,7 +148,7 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 			event.Changes = append(event.Changes, "export_defaults changed")
 		}
 		if newHours {
-			event.Changes = append(event.Changes, "hours changed")
+			event.Changes = append(append(event.Changes, "hours changed"), plan.Changes(s.fleet.hours.lines(), file.Hours.lines())...)
 		}
 		file.Laggards = s.laggardsAfter(&event, file.Groups, p.Targets)
 		changes = append(changes, Entry{groupsKey, pack(file)})

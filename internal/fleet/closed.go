@@ -13,7 +13,7 @@ import (
 type Profile struct {
 	Label string `json:"label,omitempty"` // lists show it beside the name
 	// Paused says that silence and lag raise no alarm. The pause begins at From and ends at Until, unless those
-	// are zero. Only [Profile.At] sets Paused for a pause with a From.
+	// are zero. [Profile.At] sets Paused once a later From has come.
 	Paused bool      `json:"paused,omitempty"`
 	From   time.Time `json:"paused_from,omitzero"`
 	Until  time.Time `json:"paused_until,omitzero"`

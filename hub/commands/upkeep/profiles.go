@@ -58,10 +58,7 @@ func (r *ProfileRequest) checkPause(now time.Time) error {
 
 // pause returns the profile with the requested pause in place of its own.
 func (r *ProfileRequest) pause(p fleet.Profile, by admin.Caller, now time.Time) fleet.Profile {
-	p = fleet.Profile{Label: p.Label, Paused: !r.From.After(now), Until: r.Until}
-	if !p.Paused {
-		p.From = r.From
-	}
+	p = fleet.Profile{Label: p.Label, Paused: !r.From.After(now), From: r.From, Until: r.Until}
 	if r.Close != nil {
 		p.Signed = fleet.Signature{By: by.Login(), At: now, Reason: *r.Close}
 	}

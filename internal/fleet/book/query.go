@@ -95,6 +95,7 @@ type Delay struct {
 	Since time.Time `json:"since,omitzero"`  // if it is not zero, "since" and this time complete the text
 	Brief bool      `json:"brief,omitempty"` // it should end within seconds
 	Stuck bool      `json:"stuck,omitempty"` // it lasts until someone collects an old computer, or signs for it
+	Gap   bool      `json:"gap,omitempty"`   // an old computer has an open gap since then
 }
 
 // ReportCommand is the hub's admin command that takes a [Request], and returns a [Report].

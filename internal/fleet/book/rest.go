@@ -66,6 +66,9 @@ func (b *Book) Rest(t *Timetable, asked time.Time) {
 			continue
 		}
 		limit := fleet.Later(Stamp(asked), l.Seen.Add(time.Microsecond)) // a dying link may have swallowed that question
+		if t.signs() {                                                   // a signature acts at once
+			limit = fleet.Later(limit, Stamp(t.Profile.Signed.At).Add(time.Microsecond))
+		}
 		if r.Until.IsZero() {
 			b.beginRest(l, t.Calendar)
 		}
@@ -125,8 +128,8 @@ func (b *Book) followPause(l *Line, p *fleet.Profile, limit time.Time) {
 	if !closed.Until.After(fleet.Later(r.Until, l.Seen)) {
 		return
 	}
-	// A line that fails between the signature and a later start may hide sales.
-	if startsAtOnce := !p.From.After(p.Signed.At); startsAtOnce || l.markedToStop() {
+	// A line that has failed before a given start may hide sales, for which nobody has signed.
+	if p.From.IsZero() || l.markedToStop() {
 		closed.Since = l.through()
 	}
 	b.closeRest(l, closed, Signature{By: p.Signed.By, At: Stamp(p.Signed.At), Reason: p.Signed.Reason})

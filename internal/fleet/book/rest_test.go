@@ -142,6 +142,14 @@ func TestPause(t *testing.T) {
 		s.timetable.Profile.Until = s.now
 		s.step("complete 1 closed 3 waiting")
 	})
+	scenario(t, "a start in the past closes nothing before the signature", func(s *shop, pc *computer) {
+		s.step("complete 1 waiting")
+		pc.cut()
+		s.step("complete 1 waiting")
+		s.step("complete 1 waiting")
+		s.pause(hour(2), hour(9), "refit")
+		s.step("complete 1 waiting 3 closed 4 waiting")
+	})
 	for want, leave := range map[string]func(*computer){
 		"complete 1 closed 4 waiting":           (*computer).stop,
 		"complete 1 waiting 2 closed 4 waiting": (*computer).cut,

@@ -109,7 +109,7 @@ func (l *Line) describe(s *Statement) {
 func (l *Line) delay() Delay {
 	switch {
 	case l.Doubt != nil:
-		return Delay{Text: "the old computer has an open gap", Since: l.Doubt.Since, Stuck: !l.collected}
+		return Delay{Text: "the old computer has an open gap", Since: l.Doubt.Since, Stuck: !l.collected, Gap: true}
 	case l.link.online:
 		return l.link.delay
 	case l.reopened() && !l.Out.IsZero():
