@@ -250,7 +250,11 @@ func runDays(t *testing.T, stretches []stretch, strays bool) {
 // If shops sell only while open, and leave only while shut and empty, each day is final after midnight. No person
 // acts, and only outages raise alarms.
 func TestQuietYear(t *testing.T) {
-	runDays(t, effort.Pick(clockChanges, []stretch{{1, 1, 365}}), false)
+	days := clockChanges
+	if effort.Full() && !testing.Short() { // the race detector would need half an hour
+		days = []stretch{{1, 1, 365}}
+	}
+	runDays(t, days, false)
 }
 
 func TestSalesOnShutDaysRaiseAnAlarm(t *testing.T) { runDays(t, clockChanges, true) }
