@@ -256,6 +256,10 @@ type unheardNodes struct {
 	heard atomic.Bool
 }
 
+var _ export.Replicas = (*unheardNodes)(nil)
+
+func (*unheardNodes) Storing(string, []string) []string { return []string{"PLANT"} }
+
 func (*unheardNodes) Check(_, _ string) error   { return nil }
 func (*unheardNodes) CatchUp(_, _ string) error { return nil }
 
