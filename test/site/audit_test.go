@@ -399,10 +399,12 @@ func TestSiteInTheWrongGroupAnswersForThatTime(t *testing.T) {
 	runWorks(t, func(w *works) {
 		w.gw = w.s.Hubs(machineLogins, "a", "b", "c")[0]
 		w.create(nats.StreamConfig{Replicas: 3, MaxMsgs: 2})
-		w.invite(machinesBySubject) // a cluster cannot run it
+		refused := machinesBySubject
+		refused.Except = []string{"mach.debug"} // a cluster cannot run it
+		w.invite(refused)
 		w.publish("mach/1", 5)
 		w.s.Must("add", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesByName)}))
-		w.s.Must("remove", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesBySubject), Remove: true}))
+		w.s.Must("remove", w.hub.Set("gw", devices.Edit{Entries: rightsTo(refused), Remove: true}))
 		for range 100 { // each listing reads the ended link again
 			_, err := w.hub.Edges()
 			w.s.Must("list the edges", err)
