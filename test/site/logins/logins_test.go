@@ -412,10 +412,15 @@ func TestNoOutputHasASecret(t *testing.T) {
 			defer mu.Unlock()
 			shown.WriteString(text)
 		}
+		c.hub.Stop() // a running program reads Logged
 		c.hub.Logged = show
+		c.hub.Start()
 		show(fmt.Sprint(c.apply(everyShop(till("jan")))))
-		shop := c.open("leeds", consent)
+		shop := c.AddEdge("leeds")
 		shop.Logged = show
+		shop.Configure(consent, "")
+		shop.Start()
+		c.join(shop, "leeds")
 		jan := password("jan", "leeds", "till")
 		c.wantSale(true, shop, jan)
 		show(fmt.Sprint(c.apply(everyShop(till("feb")), "--force")))
