@@ -97,13 +97,14 @@ var settings = []setting{
 	{"imports", applied, func(c *config.Config) any { return c.Link.Imports }},
 	{"link.account", relinks, func(c *config.Config) any { return c.Link.Account }},
 	{"link.keepalive", relinks, func(c *config.Config) any { return c.Link.KeepAlive }},
+	{"link.linger", relinks, func(c *config.Config) any { return c.Link.Linger }},
 	{"link.carrier", relinks, func(c *config.Config) any { return c.Link.Carrier }},
 	{"link.proxy", relinks, func(c *config.Config) any { return c.Link.Proxy }},
 	{"link.clients", relinks, func(c *config.Config) any { return c.Link.Clients }},
 	{"link", applied, func(c *config.Config) any {
 		l := c.Link
 		l.Live, l.Imports, l.Account = nil, nil, ""
-		l.Carrier, l.Proxy, l.Clients = "", "", false
+		l.Carrier, l.Proxy, l.Clients, l.Linger = "", "", false, 0
 		return l
 	}},
 	{"plan", applied, func(c *config.Config) any { return c.Plan }},

@@ -15,6 +15,14 @@ func monthlyKey(to *plan.Volume) key {
 	return key{names: []string{"monthly"}, accepts: `a volume such as "100MB" or "1.5GB"`, set: parsedKey(to, plan.ParseVolume)}
 }
 
+func lingerKey(set func(plan.Duration)) key {
+	return key{names: []string{"linger"}, accepts: `a duration from "0s" to "1m"`, mayBeVariable: true, set: func(d *decoder, v value, accepts string) {
+		var linger plan.Duration
+		parsedKey(&linger, plan.ParseLinger)(d, v, accepts)
+		set(linger)
+	}}
+}
+
 func scheduleKey(to *plan.Schedule) key {
 	return key{names: []string{"schedule"}, accepts: `local times such as "22:00-06:00"`, set: parsedKey(to, plan.ParseSchedule)}
 }

@@ -47,6 +47,8 @@ type key struct {
 	hidden  bool // the value may be a secret, so messages omit it
 	set     func(d *decoder, v value, accepts string)
 	only    *Program // the only program that accepts the key; nil if both edge and hub do
+	// mayBeVariable marks a key that an earlier release lacks. A variable in use of that name stays a variable.
+	mayBeVariable bool
 }
 
 // decoder decodes a configuration and collects its problems, so that all of them are reported at
@@ -170,7 +172,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		k := find(keys, name)
 		// An unknown name is not a mistake if $name is used elsewhere in the file: it then defines a
 		// variable.
-		if t, ok := raw.(token); ok && t.IsUsedVariable() && (k == nil || v.key == "" && onlyVariable(name, c.raw)) {
+		if t, ok := raw.(token); ok && t.IsUsedVariable() && (k == nil || k.mayBeVariable || v.key == "" && onlyVariable(name, c.raw)) {
 			continue
 		}
 		if k == nil {

@@ -23,7 +23,7 @@ func linkKeys(c *Config) []key {
 	return []key{
 		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: commaLists(&c.Link.Live, c.live), only: only(Edge)},
 		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: c.imports, only: only(Edge)},
-		{names: []string{"link"}, accepts: "a block { account, deny, plan, manage, hub_api, rate, monthly, carrier, proxy, logs, upgrades }", set: c.link},
+		{names: []string{"link"}, accepts: "a block { account, deny, plan, manage, hub_api, rate, monthly, linger, carrier, proxy, logs, upgrades }", set: c.link},
 	}
 }
 
@@ -133,6 +133,7 @@ func (c *Config) link(d *decoder, v value, _ string) {
 		upgradesKey(&l.Upgrades),
 		rateKey(&l.Budget.Rate),
 		monthlyKey(&l.Budget.Monthly),
+		lingerKey(func(linger plan.Duration) { l.Linger, l.OwnLinger = linger.Value(), true }),
 	})
 }
 

@@ -38,6 +38,10 @@ type Local struct {
 	Carrier, Proxy string
 	// KeepAlive is the time between the pings of an idle link. With 0 the edge learns it.
 	KeepAlive time.Duration
+	// Linger is how long exports collect messages before they send them. OwnLinger says that the edge's
+	// file sets it, perhaps to 0. Otherwise package config fills in the plan's value.
+	Linger    time.Duration
+	OwnLinger bool
 	// HasRemote says that the account joins a nats-server as a leaf node. That excludes live entries.
 	HasRemote bool
 	// Cluster is nil unless the link is that of a clustered site.

@@ -1,0 +1,24 @@
+package plan
+
+import (
+	"errors"
+	"strings"
+	"time"
+)
+
+// maxLinger is the longest time for which exports may collect messages.
+const maxLinger = time.Minute
+
+var errLinger = errors.New(`linger has to be a duration of at most one minute; write "1s", or "0s" to send at once`)
+
+// ParseLinger parses a duration such as "1s", and returns its canonical spelling. That is empty for "0s" and "none".
+func ParseLinger(text string) (Duration, error) {
+	if strings.EqualFold(text, "none") {
+		return "", nil
+	}
+	d, err := ParseDuration(text)
+	if err != nil || d < 0 || d > maxLinger {
+		return "", errLinger
+	}
+	return DurationOf(d), nil
+}
