@@ -12,7 +12,7 @@ import (
 
 // entriesOf lists the flags whose entries each option applies to.
 var entriesOf = func() map[string][]string {
-	of := map[string][]string{"expect": {"export"}, "rate": nil, "monthly": nil, "manage": nil, "hub-api": nil}
+	of := map[string][]string{"expect": {"export"}, "rate": nil, "monthly": nil, "linger": nil, "manage": nil, "hub-api": nil}
 	for _, o := range plan.Options {
 		of[flagOf(o)], _ = entryFlags(o.Kinds)
 	}

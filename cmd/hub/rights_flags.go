@@ -46,6 +46,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	parsedOption(fl, &r.last.ExpectEach, "expect-each", plan.ParseExpectEach, "`duration` without a usable message after which a single machine of this command's exports needs checking, such as '10m tokens=1,2'; or none")
 	parsedOption(fl, &r.last.Rate, "rate", plan.ParseRate, "highest `speed` of the link in each direction, such as 64kbit/s; or none")
 	parsedOption(fl, &r.last.Monthly, "monthly", plan.ParseVolume, "`volume` that the link may use each month, such as 100MB; or none")
+	parsedOption(fl, &r.last.Linger, "linger", plan.ParseLinger, "`duration` for which exports collect messages before sending, such as 1s; or none. A power cut may then lose a second of unacknowledged messages")
 	parsedOption(fl, &r.last.Reduce, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
 	fl.Var(&optionFlag[string]{&r.last.RawTo, parseNone, "string"}, "raw-to", "second `stream` of the hub, which gets the unchanged readings of an export with a rule; or none")
 	boolOption(fl, &r.last.Origin, "origin", "add headers at the hub that identify the source of each exported message")

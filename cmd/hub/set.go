@@ -59,7 +59,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 				return usage("--remove would end the whole export: leave out --raw-to for that, or end only its second stream with --raw-to none")
 			case e.Prefix != nil && len(e.Entries.Exports)+len(flags.up)+len(flags.down) == 0 && !isSet(e.Deliver):
 				return usage("--prefix applies to the entries of this command: name those with --export, --up or --down")
-			case e.Entries.Empty() && e.Manage == nil && e.HubAPI == nil && e.Rate == nil && e.Monthly == nil && flags.expect == nil && (!req.Force || e.Remove):
+			case e.Entries.Empty() && e.Manage == nil && e.HubAPI == nil && e.Rate == nil && e.Monthly == nil && e.Linger == nil && flags.expect == nil && (!req.Force || e.Remove):
 				return usage("name what is to change, such as --down 'cmd.>'; `%s --help` lists the flags", cmd.CommandPath())
 			}
 			req.Pattern, req.Expect = args[0], flags.expect

@@ -57,7 +57,7 @@ func (d *Device) collectedPlan() *plan.Plan {
 			exports[i].ExportSettings = exports[i].Collected()
 		}
 	}
-	return &plan.Plan{Exports: exports, Imports: d.Imports, Budget: d.Budget, Clients: d.Clients, Changed: changed}
+	return &plan.Plan{Exports: exports, Imports: d.Imports, Budget: d.Budget, Linger: d.Linger, Clients: d.Clients, Changed: changed}
 }
 
 // CollectRequest begins or ends a collection.

@@ -40,8 +40,9 @@ type Edit struct {
 	As              *string          `json:"as,omitempty"`
 	RawTo           *string          `json:"raw_to,omitempty"`
 
-	Rate    *plan.Rate   `json:"rate,omitempty"`
-	Monthly *plan.Volume `json:"monthly,omitempty"`
+	Rate    *plan.Rate     `json:"rate,omitempty"`
+	Monthly *plan.Volume   `json:"monthly,omitempty"`
+	Linger  *plan.Duration `json:"linger,omitempty"`
 
 	// If one of these lists is not empty, it has all options of each entry of its kind, in the entries' order.
 	PerExport []Edit `json:"per_export,omitempty"`
@@ -219,6 +220,7 @@ func (e *Edit) SetSwitches(r *Rights) {
 	override(&r.HubAPI, e.HubAPI)
 	override(&r.Budget.Rate, e.Rate)
 	override(&r.Budget.Monthly, e.Monthly)
+	override(&r.Linger, e.Linger)
 }
 
 func (e *Edit) add(r, given *Rights) {

@@ -72,8 +72,8 @@ func (r *Registry) Laggards() (updates []Updated) {
 func termsDigest(r *Rights) string { return plan.HashOf([]byte(strings.Join(r.Terms(), "\n"))) }
 
 // laggardsAfter returns the laggards once an event has stored these groups.
-func (s *state) laggardsAfter(e *Event, groups []Group, all []Target) laggards {
-	formerOf, groupOf, next := GroupFinder(s.fleet.groups, all), GroupFinder(groups, all), laggards{}
+func (s *state) laggardsAfter(e *Event, groups []Group, p *Proposal) laggards {
+	formerOf, groupOf, next := GroupFinder(s.fleet.groups, p.Targets), GroupFinder(groups, p.Targets), laggards{}
 	for name, d := range s.devices {
 		t := &Target{Name: name, Key: d.Key, Rights: d.Rights}
 		_, changed := e.ByEdge[name]
@@ -84,7 +84,20 @@ func (s *state) laggardsAfter(e *Event, groups []Group, all []Target) laggards {
 			next[name] = termsDigest(&d.Rights)
 		}
 	}
+	for i := range p.Updates {
+		u := &p.Updates[i]
+		if k := groupOf(u.Name); k >= 0 && u.Changed && u.Key != "" && lacksOnlyLinger(u.Target, &groups[k]) {
+			next[u.Name] = termsDigest(&u.Rights)
+		}
+	}
 	return next
+}
+
+// lacksOnlyLinger reports whether the target has the plan that its group gives to an edge before 0.7.
+func lacksOnlyLinger(t Target, g *Group) bool {
+	lacks := t.Linger == "" && g.Linger != ""
+	t.Linger = g.Linger
+	return lacks && g.Fits(&t)
 }
 
 func (f fleetState) apply(changes []Entry) fleetState {

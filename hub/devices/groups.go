@@ -159,7 +159,7 @@ func (r *Rights) Terms() []string {
 	for _, l := range e.Live {
 		add(l.String()+" "+l.Prefix, l)
 	}
-	add("link", plan.Plan{Manage: e.Manage, HubAPI: e.HubAPI})
+	add("link", plan.Plan{Manage: e.Manage, HubAPI: e.HubAPI, Linger: e.Linger})
 	add("link", e.Budget)
 	terms = append(terms, e.Clients.Lines()...)
 	slices.Sort(terms)

@@ -73,6 +73,9 @@ func (e *Edit) Needs() (v plan.Version) {
 	if e.Inside {
 		v = plan.Version05
 	}
+	if e.Linger != nil {
+		v = plan.Version07
+	}
 	for _, own := range slices.Concat(e.PerExport, e.PerImport, e.PerLive) {
 		v = max(v, plan.Version05, own.Needs())
 	}

@@ -15,6 +15,9 @@ func (e *Edit) remove(r, given *Rights) (unmatched []string) {
 	if e.Monthly != nil {
 		r.Budget.Monthly = 0
 	}
+	if e.Linger != nil {
+		r.Linger = ""
+	}
 	note := func(found bool, name string) {
 		if !found {
 			unmatched = append(unmatched, name)

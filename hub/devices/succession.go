@@ -16,6 +16,7 @@ func (e *Edit) Succeed(r, given Rights) Rights {
 	next.Token, next.Account, next.Prefix = given.Token, given.Account, given.Prefix
 	next.Manage, next.HubAPI = r.Manage || given.Manage, r.HubAPI || given.HubAPI
 	next.Budget = plan.Budget{Rate: cmp.Or(given.Budget.Rate, r.Budget.Rate), Monthly: cmp.Or(given.Budget.Monthly, r.Budget.Monthly)}
+	next.Linger = cmp.Or(given.Linger, r.Linger)
 	e.SetSwitches(&next)
 
 	next.Streams, next.Exports, next.Imports = orElse(given.Streams, r.Streams), orElse(given.Exports, r.Exports), orElse(given.Imports, r.Imports)

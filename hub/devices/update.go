@@ -150,7 +150,7 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 		if newHours {
 			event.Changes = append(append(event.Changes, "hours changed"), plan.Changes(s.fleet.hours.lines(), file.Hours.lines())...)
 		}
-		file.Laggards = s.laggardsAfter(&event, file.Groups, p.Targets)
+		file.Laggards = s.laggardsAfter(&event, file.Groups, p)
 		changes = append(changes, Entry{groupsKey, pack(file)})
 	}
 	p.NextGroups, p.NextDefaults, p.NextHours = file.Groups, file.Defaults, file.Hours.Entries

@@ -96,7 +96,7 @@ func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string)
 	add("imports", entries(r.Imports, func(i plan.Import) string { return block(i) }))
 	add("live", entries(r.Live, func(l plan.Live) string { return block(l) }))
 	add("expect", literal(r.Expect[""]))
-	add("link", block(link{r.Manage, r.HubAPI, r.Budget.Rate, r.Budget.Monthly}))
+	add("link", block(link{r.Manage, r.HubAPI, r.Budget.Rate, r.Budget.Monthly, r.Linger}))
 	add("streams", literal(r.Streams))
 	add("publish", literal(r.Extra.Publish.Allow))
 	add("subscribe", literal(r.Extra.Subscribe.Allow))
@@ -110,10 +110,11 @@ func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string)
 
 // link is the block of that name.
 type link struct {
-	Manage  bool        `json:"manage"`
-	HubAPI  bool        `json:"hub_api"`
-	Rate    plan.Rate   `json:"rate"`
-	Monthly plan.Volume `json:"monthly"`
+	Manage  bool          `json:"manage"`
+	HubAPI  bool          `json:"hub_api"`
+	Rate    plan.Rate     `json:"rate"`
+	Monthly plan.Volume   `json:"monthly"`
+	Linger  plan.Duration `json:"linger"`
 }
 
 // exportExtras has the keys of an export that its plan cannot express.

@@ -161,7 +161,7 @@ func (d *decoder) group(v value) Group {
 		{names: []string{"exports"}, accepts: "a list of " + acceptsExport, set: commaLists(&entries.Exports, entries.exports)},
 		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: entries.imports},
 		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: entries.live},
-		{names: []string{"link"}, accepts: "a block { manage, hub_api, rate, monthly }", set: g.link},
+		{names: []string{"link"}, accepts: "a block { manage, hub_api, rate, monthly, linger }", set: g.link},
 		{names: []string{"clients"}, accepts: "a block { users, default_permissions, shop }", set: g.clients},
 		expectKey(&expect),
 		{names: []string{"streams"}, accepts: "a list of the hub's streams, in which * matches any characters", set: streamListKey(&g.Streams, nil)},
@@ -187,6 +187,7 @@ func (g *Group) link(d *decoder, v value, _ string) {
 		{names: []string{"hub_api"}, accepts: "true or false", set: boolKey(&g.Plan.HubAPI)},
 		rateKey(&g.Plan.Budget.Rate),
 		monthlyKey(&g.Plan.Budget.Monthly),
+		lingerKey(func(linger plan.Duration) { g.Plan.Linger = linger }),
 	})
 }
 

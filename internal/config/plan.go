@@ -172,6 +172,9 @@ func (c *Config) SetJoined(h *JoinedHub) {
 	}
 	c.Exports, c.Link, c.Plan = slices.Clone(own.exports), h.Choices.AddTo(own.link), h.Plan
 	c.Link.Cluster = h.Cluster
+	if h.Plan != nil && !c.Link.OwnLinger {
+		c.Link.Linger = h.Plan.Linger.Value()
+	}
 	if own.consentLeft != nil {
 		c.limitConsent(*own.consentLeft)
 	}

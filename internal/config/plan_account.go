@@ -24,7 +24,7 @@ func (c *Config) accountWarning() string {
 		return ""
 	}
 	entries := *c.Plan
-	entries.Budget = plan.Budget{} // a budget applies to all accounts
+	entries.Budget, entries.Linger = plan.Budget{}, "" // these apply to all accounts
 	if len(entries.Lines()) == 0 {
 		return ""
 	}

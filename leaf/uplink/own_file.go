@@ -41,6 +41,9 @@ func shapesLink(c *config.Config) bool {
 	if l.Plan == plan.Accept {
 		l.Plan = ""
 	}
+	if l.Linger > 0 { // only 0 forbids something
+		l.Linger, l.OwnLinger = 0, false
+	}
 	for _, grant := range []**bool{&l.Manage, &l.HubAPI, &l.Logs} {
 		if *grant != nil && **grant {
 			*grant = nil

@@ -14,6 +14,8 @@ func TestSettingsThatNeedTheFile(t *testing.T) {
 		{Logs: new(false)}:                true,
 		{Upgrades: []string{}}:            true,
 		{Budget: plan.Budget{Monthly: 1}}: true,
+		{OwnLinger: true}:                 true,
+		{OwnLinger: true, Linger: 1}:      false,
 		{Carrier: "tcp"}:                  true,
 		{Proxy: "http://proxy.example"}:   true,
 		{Live: []plan.Live{{Up: "a"}}}:    true,

@@ -276,7 +276,8 @@ func (u *Uplink) rereadStore() error {
 
 // adopt puts a configuration into effect that differs only in what comes from the store.
 func (u *Uplink) adopt(next *config.Config, restart bool) error {
-	if cur := u.node.Config(); !restart && reflect.DeepEqual(next.Exports, cur.Exports) && !cur.PlanUnknown() { // the link needs no restart, unless the exports have changed or the plan was unreadable before (see newImports)
+	// The link reads its exports and linger only when it starts. It also restarts if the plan was unreadable; see newImports.
+	if cur := u.node.Config(); !restart && reflect.DeepEqual(next.Exports, cur.Exports) && next.Link.Linger == cur.Link.Linger && !cur.PlanUnknown() {
 		u.node.SetConfigLocked(next)
 	} else if err := u.node.RelinkLocked(next); err != nil {
 		return err

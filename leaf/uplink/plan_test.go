@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"petiole/internal/app"
 	"petiole/internal/config"
@@ -286,5 +287,36 @@ func TestDenialsThatDenyNothing(t *testing.T) {
 	e.send(planAt(2021, `,"live":[{"up":"a","prefix":"shop"}]`))
 	if got := fmt.Sprint(e.restart().Warnings); !strings.Contains(got, `deny "hr.>"`) || !strings.Contains(got, `deny "$KV.HR.>"`) {
 		t.Errorf("the warnings are %s", got)
+	}
+}
+
+func TestPlannedLinger(t *testing.T) {
+	for own, want := range map[string]struct {
+		with, without time.Duration // the plan's linger
+		links         int
+	}{
+		``:                      {time.Second, 0, 2},
+		`link { linger: "0s" }`: {},
+		`link { linger: 0 }`:    {},
+		`link { linger: "1m" }`: {time.Minute, time.Minute, 0},
+
+		// A file for 0.6 may have these variables.
+		`linger: "30s", link { keepalive: $linger }`: {time.Second, 0, 2},
+		`link { linger: "30s", keepalive: $linger }`: {time.Second, 0, 2},
+		`linger: "1m", link { linger: $linger }`:     {time.Minute, time.Minute, 0},
+	} {
+		e := newPlannedEdge(t, own, false)
+		send := func(data string, state plan.State, linger time.Duration) {
+			st := e.send(data)
+			if got := e.node.Config().Link.Linger; st.State != state || len(st.Refused) > 0 || got != linger || e.restart().Link.Linger != linger {
+				t.Errorf("%s with %s: %+v, linger %v", own, data, st, got)
+			}
+		}
+		send(planAt(2021, `,"linger":"1s"`), plan.Applied, want.with)
+		send(planAt(2022, `,"linger":"61s"`), plan.Refused, want.with)
+		send(planAt(2023, ""), plan.Applied, want.without)
+		if e.links != want.links {
+			t.Errorf("%s: %d starts of the link", own, e.links)
+		}
 	}
 }

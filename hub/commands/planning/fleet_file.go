@@ -202,11 +202,27 @@ func (c *fleetChange) editor(ctx context.Context) func(devices.Target) (devices.
 		if err != nil {
 			return next, c.mistake(i, err)
 		}
-		if err := change.CheckVersion(&plan.Plan{}, &next.Plan, c.reports[t.Key]); err != nil {
-			c.skipped[t.Name], next = err.Error(), t.Rights
-		}
-		return next, ctx.Err()
+		return c.forVersion(&t, next), ctx.Err()
 	}
+}
+
+// forVersion returns next, unless the edge is too old for it. No entry depends on linger, so an edge
+// that knows everything else gets the rest.
+func (c *fleetChange) forVersion(t *devices.Target, next devices.Rights) devices.Rights {
+	check := func() error { return change.CheckVersion(&plan.Plan{}, &next.Plan, c.reports[t.Key]) }
+	err := check()
+	if err == nil {
+		return next
+	}
+	if next.Linger = ""; check() != nil {
+		c.skipped[t.Name] = err.Error()
+		return t.Rights
+	}
+	c.skipped[t.Name] = "its version did not know `linger` when it last linked, so it gets its plan without that: upgrade it to 0.7, and apply the file again"
+	if next.Meaning() == t.Meaning() {
+		return t.Rights
+	}
+	return next
 }
 
 // skip is [devices.Update.Skip].
@@ -294,6 +310,9 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	targetNotes := c.targetNotes(ctx)
 	for i := range c.Updates {
 		u := &c.Updates[i]
+		if reason := c.skipped[u.Name]; reason != "" && (u.Key != "" || !u.Changed) { // a spare's invitation has the same name
+			skipped = append(skipped, about(u, reason))
+		}
 		switch {
 		case u.Changed:
 			changes = append(changes, about(u, u.ChangesFrom(&u.Before)...))
@@ -301,7 +320,6 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 				notes = append(notes, about(u, note))
 			}
 		case c.skipped[u.Name] != "":
-			skipped = append(skipped, about(u, c.skipped[u.Name]))
 		case c.groupOf != nil && c.groupOf(u.Name) < 0:
 			r.Unmatched = append(r.Unmatched, u.Name)
 		case i == 0 || c.Updates[i-1].Name != u.Name:

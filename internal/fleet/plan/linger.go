@@ -22,3 +22,10 @@ func ParseLinger(text string) (Duration, error) {
 	}
 	return DurationOf(d), nil
 }
+
+func (p *Plan) validateLinger() (err error) {
+	if p.Linger != "" {
+		_, err = ParseLinger(string(p.Linger))
+	}
+	return err
+}

@@ -30,6 +30,7 @@ type Plan struct {
 	Manage  bool     `json:"manage,omitempty"`  // the hub's clients may use the edge's JetStream API
 	HubAPI  bool     `json:"hub_api,omitempty"` // the edge's clients may use the hub's JetStream API
 	Budget  Budget   `json:"budget,omitzero"`
+	Linger  Duration `json:"linger,omitempty"` // see [Local]
 	// Clients has the users of the edge's clients. It may be larger than the rest, so it travels beside it.
 	Clients *logins.Set `json:"clients,omitempty"`
 	// Changed is the time of the last change. It increases with every change, even if the clock
@@ -49,7 +50,7 @@ func (p *Plan) Touch(now time.Time) {
 // OnlyExports reports whether the plan has nothing but exports without a priority, schedule or rule.
 // Even edges too old for plans understand those.
 func (p *Plan) OnlyExports() bool {
-	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI && p.Budget == Budget{} && p.Clients == nil &&
+	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI && p.Budget == Budget{} && p.Linger == "" && p.Clients == nil &&
 		!slices.ContainsFunc(p.Exports, Export.needsPlan)
 }
 
@@ -65,7 +66,7 @@ func (p *Plan) BoundsImports() bool {
 
 // Validate checks each entry, and that no two entries conflict. Call [Plan.Expand] first.
 func (p *Plan) Validate() error {
-	if err := errors.Join(validate("export", p.Exports), validate("import", p.Imports), validate("live entry", p.Live), p.Budget.Validate()); err != nil {
+	if err := errors.Join(validate("export", p.Exports), validate("import", p.Imports), validate("live entry", p.Live), p.Budget.Validate(), p.validateLinger()); err != nil {
 		return err
 	}
 	for _, i := range p.Imports {

@@ -67,6 +67,9 @@ func (p *Plan) Lines() (lines []string) {
 	if p.Budget.Monthly > 0 {
 		add("monthly " + p.Budget.Monthly.String())
 	}
+	if p.Linger != "" {
+		add("linger " + string(p.Linger))
+	}
 	if p.Manage {
 		add("manage: the hub's clients may read, change and delete the edge's streams")
 	}

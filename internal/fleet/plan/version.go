@@ -87,6 +87,9 @@ func (p *Plan) Beyond(v Version) (key string) {
 	if p.Clients != nil && v < Version07 {
 		key = cmp.Or(key, "clients")
 	}
+	if p.Linger != "" && v < Version07 {
+		key = cmp.Or(key, "linger")
+	}
 	return key
 }
 

@@ -15,7 +15,7 @@ func (p *Plan) Within(next *Plan) *Plan {
 			return a.IsUp() == b.IsUp() && entriesOverlap(a.Subject(), b.Subject())
 		}),
 		Manage: p.Manage && next.Manage, HubAPI: p.HubAPI && next.HubAPI,
-		Budget: p.Budget.Within(next.Budget), Changed: p.Changed,
+		Budget: p.Budget.Within(next.Budget), Linger: p.Linger, Changed: p.Changed,
 	}
 }
 
