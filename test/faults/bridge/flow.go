@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"syscall"
@@ -30,9 +31,9 @@ type flow struct {
 	failed chan error
 }
 
-func (f *flow) client(ctx context.Context, program, port string, args ...string) *exec.Cmd {
+func (f *flow) client(ctx context.Context, program string, at *server, port string, args ...string) *exec.Cmd {
 	id := program + "-" + hex.EncodeToString([]byte(f.topic+f.filter))
-	cmd := exec.CommandContext(ctx, program, append([]string{"-h", "127.0.0.1", "-p", port, "-q", f.qos, "-c", "-i", id}, args...)...)
+	cmd := exec.CommandContext(ctx, program, slices.Concat([]string{"-h", "127.0.0.1", "-p", port, "-q", f.qos, "-c", "-i", id}, at.login, args)...)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // the rig may exit before ctx has ended the client
 	return cmd
@@ -40,14 +41,14 @@ func (f *flow) client(ctx context.Context, program, port string, args ...string)
 
 // subscribe starts the subscriber, which ends with ctx.
 func (f *flow) subscribe(ctx context.Context) error {
-	if err := f.client(ctx, "mosquitto_sub", f.to.mqttPort, "-t", f.filter, "-E").Run(); err != nil {
+	if err := f.client(ctx, "mosquitto_sub", f.to, f.to.mqttPort, "-t", f.filter, "-E").Run(); err != nil {
 		return fmt.Errorf("create the session: %w", err)
 	}
 	port, err := relay(ctx, f.to.mqttPort)
 	if err != nil {
 		return err
 	}
-	cmd := f.client(ctx, "mosquitto_sub", port, "-t", f.filter)
+	cmd := f.client(ctx, "mosquitto_sub", f.to, port, "-t", f.filter)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
@@ -80,7 +81,7 @@ func (f *flow) publish(ctx context.Context, n int) error {
 			f.sent++
 			fmt.Fprintf(&lines, "%0*d\n", f.size, f.sent)
 		}
-		cmd := f.client(ctx, "mosquitto_pub", f.from.mqttPort, "-t", f.topic, "-l")
+		cmd := f.client(ctx, "mosquitto_pub", f.from, f.from.mqttPort, "-t", f.topic, "-l")
 		cmd.Stdin = &lines
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("publish on %s: %w", f.topic, err)

@@ -91,6 +91,9 @@ func (s *server) needs(ctx context.Context) (needs, error) {
 
 // books returns the size of a hub's records of periods. An edge has none.
 func (s *server) books(ctx context.Context) (size int64, err error) {
+	if s.login != nil { // a plant admits only its machines
+		return 0, nil
+	}
 	err = s.ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
 		bucket, err := js.Stream(ctx, "KV_petiole-books")
 		if err == nil {

@@ -25,6 +25,7 @@ import (
 type server struct {
 	*rig.Process
 	program, conf, store, addr, http, mqttPort string
+	login                                      []string // the arguments of mosquitto's clients; only the soak's plants need them
 }
 
 func newServer(dir, name, program string, maxQueued int, more string) (*server, error) {

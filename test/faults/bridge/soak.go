@@ -38,6 +38,7 @@ type company struct {
 	plants   []plant
 	postgres *pgtest.Server
 	closing  closing
+	secret   string // the file from which the plants' passwords derive
 }
 
 // plant is an edge with its traffic. A rule sums up the readings, so they have no subscriber.
@@ -138,8 +139,11 @@ func (c *company) openPlant(ctx context.Context, dir, program string, i int) err
 	if i < belowSite {
 		hub, origin = c.site, siteName+" / "+name
 	}
-	edge, err := newServer(dir, name, program, 1000, "link { carrier: quic }")
+	edge, err := newServer(dir, name, program, 1000, "link { carrier: quic, clients: true }")
 	if err != nil {
+		return err
+	}
+	if edge.login, err = c.login(ctx, name); err != nil {
 		return err
 	}
 	p := plant{
@@ -149,15 +153,14 @@ func (c *company) openPlant(ctx context.Context, dir, program string, i int) err
 		readings: &flow{from: edge, topic: "temp/a", qos: "1"},
 	}
 	c.plants = append(c.plants, p)
-	token, err := hub.command(ctx, `edge join (\S+)`, "invite", name, "--prefix", "{name}", "--keep", keep.String(),
-		"--export", "data.>=DATA", "--import", "CMD:{name}.cmd.>", "--deliver")
+	token, err := hub.command(ctx, `edge join (\S+)`, "invite", name)
 	if err != nil {
 		return err
 	}
 	if err := edge.join(ctx, token); err != nil {
 		return err
 	}
-	if _, err := hub.command(ctx, "", "edges", "set", name, "--keep", keep.String(), "--export", "temp.>=SUMS", "--reduce", "every=10s stats=sum"); err != nil {
+	if _, err := edge.command(ctx, "linger 1s", "plan"); err != nil {
 		return err
 	}
 	_, err = edge.command(ctx, "has reduced", "status")
@@ -201,7 +204,7 @@ func (c *company) verify(ctx context.Context) error {
 	if err := c.awaitComplete(ctx); err != nil {
 		return err
 	}
-	fmt.Printf("bridge: reconcile has said complete %d times, and waiting %d times\n", c.closing.complete, c.closing.waiting)
+	fmt.Printf("bridge: reconcile has said complete %d times, closed %d times, and waiting %d times\n", c.closing.complete, c.closing.closed, c.closing.waiting)
 	for _, p := range c.plants {
 		for _, f := range []*flow{p.data, p.commands} {
 			if err := f.await(ctx, f.sent, func() {}); err != nil {

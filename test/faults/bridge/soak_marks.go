@@ -4,7 +4,9 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +18,7 @@ type closing struct {
 	began, until time.Time // the range of the next question
 	sent         int64     // by each plant in that range
 	complete     int       // answers
+	closed       int
 	waiting      int
 }
 
@@ -27,14 +30,22 @@ func (c *company) extend() {
 // reconcile asks one question. There must be no gap, and the table must have each message of a complete range.
 func (c *company) reconcile(ctx context.Context) (complete bool, _ error) {
 	cl := &c.closing
-	node := c.nodes[(cl.complete+cl.waiting)%len(c.nodes)]
-	out, err := rig.Output(ctx, node.program, rig.ReconcileArgs(cl.began, cl.until, "-c", node.conf)...)
+	node := c.nodes[(cl.complete+cl.closed+cl.waiting)%len(c.nodes)]
+	out, err := rig.Output(ctx, node.program, rig.ReconcileArgs(cl.began, cl.until, "--json", "-c", node.conf)...)
 	if rig.ExitCode(err) == 1 {
 		cl.waiting++
 		return false, nil
 	}
 	if err != nil {
 		return false, fmt.Errorf("%w\n%s", err, out)
+	}
+	var answer rig.Reconciled
+	if err := json.Unmarshal([]byte(out), &answer); err != nil {
+		return false, fmt.Errorf("%w\n%s", err, out)
+	}
+	if slices.ContainsFunc(answer.Periods, func(p rig.Period) bool { return p.State == "closed" }) {
+		cl.closed++ // a shut plant is cut off, and its next link must make that time complete
+		return false, nil
 	}
 	cl.complete++
 	whole, err := c.postgres.SQL(database, fmt.Sprintf("SELECT count(*) FROM (SELECT FROM data GROUP BY edge HAVING count(*) >= %d) p", cl.sent))

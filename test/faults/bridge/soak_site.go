@@ -49,8 +49,10 @@ func (c *company) startSite(ctx context.Context, dir, program string) error {
 			return err
 		}
 	}
-	token, err := c.nodes[0].command(ctx, `edge join (\S+)`, "invite", siteName, "--origin",
-		"--export", "DATA=DATA", "--export", "SUMS=SUMS", "--import", "CMD")
+	if err := c.applyFleet(ctx, dir); err != nil {
+		return err
+	}
+	token, err := c.nodes[0].command(ctx, `edge join (\S+)`, "invite", siteName)
 	if err != nil {
 		return err
 	}
