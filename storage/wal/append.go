@@ -3,6 +3,7 @@ package wal
 import (
 	"fmt"
 	"math"
+	"time"
 
 	"petiole/storage"
 )
@@ -16,26 +17,26 @@ import (
 //
 // The record is not safe until OnCommit has received it.
 func (l *Log) Append(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
-	return l.append(g, tag, plain, parts)
+	return l.append(g, tag, plain, 0, parts)
 }
 
 // AppendLazy is like AppendUrgent, for records that no caller waits for. The next commit includes
 // them. If none comes, they are committed after LazyDelay. AppendLazy never blocks.
 func (l *Log) AppendLazy(g storage.GroupID, parts ...[]byte) (storage.LSN, error) {
-	return l.append(g, nil, lazy, parts)
+	return l.append(g, nil, lazy, 0, parts)
 }
 
 // AppendUrgent is like Append, for records that must get through when the disk is full, such as
 // those that free space. It may use the segments reserved for them (Options.Reserve), and fails
 // with ErrNoSpace only when those are used up as well.
 func (l *Log) AppendUrgent(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
-	return l.append(g, tag, urgent, parts)
+	return l.append(g, tag, urgent, 0, parts)
 }
 
 // AppendEntry is like AppendUrgent, for records from another node. It never waits for earlier
 // records to be applied or for disk space, so that one slow node does not block its cluster.
 func (l *Log) AppendEntry(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
-	return l.append(g, tag, entry, parts)
+	return l.append(g, tag, entry, 0, parts)
 }
 
 // TryAppend is like AppendEntry, but never touches the disk, so it may be called under locks and
@@ -55,7 +56,7 @@ func (l *Log) TryAppend(g storage.GroupID, tag any, keep int64, parts ...[]byte)
 	if l.roomAllocated() < int64(need)+keep || !l.makeRoom(need, entry) {
 		return 0, ErrNoSpace
 	}
-	return l.put(g, tag, entry, need, parts), nil
+	return l.put(g, tag, need, parts), nil
 }
 
 // recordSize checks a record and returns its size, header included.
@@ -73,7 +74,7 @@ func recordSize(g storage.GroupID, parts [][]byte) (int, error) {
 	return recordHeaderSize + n, nil
 }
 
-func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (storage.LSN, error) {
+func (l *Log) append(g storage.GroupID, tag any, c class, delay time.Duration, parts [][]byte) (storage.LSN, error) {
 	need, err := recordSize(g, parts)
 	if err != nil {
 		return 0, err
@@ -92,7 +93,8 @@ func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (stora
 			continue
 		}
 		if l.makeRoom(need, c) {
-			return l.put(g, tag, c, need, parts), nil
+			l.schedule(c, delay)
+			return l.put(g, tag, need, parts), nil
 		}
 		if err := l.waitRoom(need, c); err != nil {
 			return 0, err
@@ -102,7 +104,7 @@ func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (stora
 
 // put copies a record into the batch being filled. need is the record's size in bytes. makeRoom
 // must have succeeded.
-func (l *Log) put(g storage.GroupID, tag any, c class, need int, parts [][]byte) storage.LSN {
+func (l *Log) put(g storage.GroupID, tag any, need int, parts [][]byte) storage.LSN {
 	p, n := l.pend, need-recordHeaderSize
 	b, dst := l.reserve(need)
 	last := l.lastSeqs.next(l.next, g, l.o.Messages, parts)
@@ -121,10 +123,6 @@ func (l *Log) put(g storage.GroupID, tag any, c class, need int, parts [][]byte)
 	l.unapplied += int64(need)
 	p.recs = append(p.recs, Record{LSN: lsn, Group: g, Last: last, Data: data[:n:n], Tag: tag})
 	l.newest = p
-	if c == lazy && !l.lazyArmed && !p.kicked {
-		l.lazyArmed = true
-		l.lazy.Reset(LazyDelay)
-	}
 	return lsn
 }
 

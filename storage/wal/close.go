@@ -31,6 +31,7 @@ func (l *Log) Close() error {
 	}
 	l.wakeAll()
 	l.lazy.Stop()
+	l.deferral.Stop()
 	l.idle.Stop()
 	for l.writing || l.applying {
 		l.work.Wait()

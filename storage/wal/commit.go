@@ -28,6 +28,8 @@ type commitGroup struct {
 	kicked  bool      // Kick was called, so the log's own goroutines must commit the group
 	waiters int       // goroutines waiting on cond
 	cond    sync.Cond // uses Log.mu; signalled when the group is done, or a waiter must write or apply it
+
+	deferred int // number of deferred records; see deferred.go
 }
 
 func (l *Log) newGroup() *commitGroup {
@@ -50,10 +52,14 @@ func (l *Log) Kick() {
 // exactly one record is pending and no commit is running, the calling goroutine commits the record
 // itself. That saves two goroutine switches, which would take about as long as the rest of the
 // commit without its disk I/O. KickOrCommit may wait for the disk, and the rules for Commit apply.
+// It starts no commit for deferred records.
 func (l *Log) KickOrCommit() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.pend.recs) != 1 || l.pend.kicked || l.writing || l.applying || len(l.applyQ) > 0 || l.usable() != nil {
+	if l.pend.mayWait() {
+		return
+	}
+	if len(l.pend.recs)-l.pend.deferred != 1 || l.pend.kicked || l.writing || l.applying || len(l.applyQ) > 0 || l.usable() != nil {
 		l.kick()
 		return
 	}
@@ -138,7 +144,8 @@ func (l *Log) lead() {
 	l.pend = l.newGroup()
 	g.state, l.inflight, l.writing = writing, g, true
 	batches, last := g.batches, g.last
-	shared := l.o.SyncInterval >= rareSync && l.sharesPage(g)
+	l.perSync.count(l.written.Load() == l.durable.Load())
+	shared := l.syncCoversMany() && l.sharesPage(g)
 	l.mu.Unlock()
 	var err error
 	if shared {

@@ -21,10 +21,10 @@ const (
 	// pageBatch is the largest payload that is written to a page shared by several commits. After a
 	// larger payload, little else would fit into the page.
 	pageBatch = 1 << 10
-	// rareSync is the lowest Options.SyncInterval at which several commits share one page. From
-	// that interval on, the log also stops zeroing the space ahead of its end (see clearAhead),
-	// because faster syncs are not worth writing everything twice.
+	// rareSync is the lowest Options.SyncInterval at which several commits share one page.
 	rareSync = time.Second
+	// fewCommits is the number of commits for each sync up to which they take sectors of their own.
+	fewCommits = 4
 	// The log counts as busy if busyBatches batches arrive within busyTime. Commits then stop
 	// sharing pages, because rewriting a shared page is slower than a plain write.
 	busyBatches = 64
@@ -47,6 +47,26 @@ type page struct {
 	busy  bool
 	since time.Time // start of the period in which seen counts commits, to decide whether the log is busy
 	seen  int
+}
+
+// commitsPerSync counts the commits since the last sync, and between the two syncs before.
+type commitsPerSync struct{ current, previous int }
+
+// count adds a commit. synced says that all earlier ones are durable.
+func (c *commitsPerSync) count(synced bool) {
+	if synced {
+		c.current, c.previous = 0, c.current
+	}
+	c.current++
+}
+
+// syncCoversMany reports whether the next sync probably covers many commits. If it covers few, a shared
+// page would stay nearly empty, and the file system would journal a new block at each sync. The caller is
+// the log's writer.
+func (l *Log) syncCoversMany() bool {
+	c := l.perSync
+	sparse := c.previous > 0 && max(c.previous, c.current) <= fewCommits
+	return l.o.SyncInterval >= rareSync && !sparse
 }
 
 // sharesPage reports whether g is to be written with writePage, into a page that several commits

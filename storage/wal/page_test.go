@@ -135,3 +135,18 @@ func TestPageWaitsForRoom(t *testing.T) {
 		t.Errorf("%d records, want %d", len(got), len(list))
 	}
 }
+
+// If each sync covers one record, that takes a sector as without SyncInterval, and not a page.
+func TestPageNotSharedByRareRecords(t *testing.T) {
+	l := open(t, simfs.New(1), relaxed)
+	for i, c := range []struct{ records, bytes int }{{1, 4096}, {1, 512}, {1, 512}, {30, 3072 + 4096}, {30, 4096}} {
+		before := l.Size()
+		putAll(t, l, nil, c.records)
+		if err := l.Sync(); err != nil {
+			t.Fatal(err)
+		}
+		if got := l.Size() - before; got != int64(c.bytes) {
+			t.Errorf("sync %d: %d records take %d bytes, want %d", i, c.records, got, c.bytes)
+		}
+	}
+}

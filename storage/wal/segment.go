@@ -125,7 +125,7 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 		path: filepath.Join(l.o.Dir, segmentName(num, liveSuffix)), size: spare.size,
 		pos: segmentHeaderSize, end: segmentHeaderSize, next: first, blank: spare.size, held: spare.holds,
 	}
-	if spare.fresh && l.o.SyncInterval < rareSync {
+	if spare.fresh {
 		s.blank = s.pos
 	}
 	if l.o.OnTrim != nil {

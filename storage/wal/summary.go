@@ -190,7 +190,13 @@ func (l *Log) summaryDue() {
 	switch {
 	case l.err != nil || l.closing:
 		return
-	case l.writing || len(l.pend.recs) > 0 || d != l.idleSeen || d != l.written.Load():
+	case l.writing || d != l.idleSeen || d != l.written.Load():
+		l.armIdle()
+		return
+	case len(l.pend.recs) > 0: // the header of their batch does the summary's job, so they are deferred no longer
+		if l.pend.deferred > 0 {
+			l.kick()
+		}
 		l.armIdle()
 		return
 	}

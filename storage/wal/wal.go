@@ -195,6 +195,7 @@ type Log struct {
 	freeRecs   [][]Record
 	lazy       *time.Timer
 	lazyArmed  bool
+	deferral   *time.Timer // commits the deferred records
 	idle       *time.Timer
 	idleArmed  bool
 	idleSeen   uint64     // value of durable when the idle timer was set
@@ -219,6 +220,7 @@ type Log struct {
 	nextGap    *Lost       // records missing before the next segment
 	pristine   bool        // nothing has been written since Open
 	page       page
+	perSync    commitsPerSync
 
 	// allocErr is the error that has ended the allocator. Close reads it after that goroutine's end.
 	allocErr error
@@ -272,6 +274,8 @@ func (l *Log) start() {
 	l.pristine = true
 	l.lazy = time.AfterFunc(time.Hour, l.lazyDue)
 	l.lazy.Stop()
+	l.deferral = time.AfterFunc(time.Hour, l.Kick)
+	l.deferral.Stop()
 	l.idle = time.AfterFunc(time.Hour, l.summaryDue)
 	l.idle.Stop()
 	for range 2 { // start two workers, so that one can write while the other runs OnCommit

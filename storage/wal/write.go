@@ -91,6 +91,9 @@ func (l *Log) write(s *segment, b []byte) error {
 	s.pos += int64(len(b))
 	s.batches++
 	l.used.Store(s.pos)
+	if l.syncCoversMany() { // cheaper syncs are not worth writing everything twice
+		return nil
+	}
 	return s.clearAhead(len(b))
 }
 
