@@ -198,7 +198,7 @@ func (e *Engine) recover() error {
 		Checkpointer: e.checkpointer, Async: e.async, Interest: e.interest, WakeEraser: e.eraser.Wake,
 		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches), Acks: new(service.Gate),
 		Reclaimer: e.reclaimer, Inherits: e.admin.inherits, Exports: e.admin.isExported, Feeds: &e.feeds, Mirrors: &e.mirrors, MQTT: &e.mqtt,
-		Limit: e.o.Limit, RestoredSteps: e.restoredSteps, Withholds: e.o.Withholds, BeforeCopy: e.o.BeforeCopy, ImportRoom: e.importer.Room,
+		Linger: &e.linger, Limit: e.o.Limit, RestoredSteps: e.restoredSteps, Withholds: e.o.Withholds, BeforeCopy: e.o.BeforeCopy, ImportRoom: e.importer.Room,
 	}
 	return r.run()
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"strings"
 	"sync/atomic"
-	"time"
 	"unsafe"
 
 	"petiole/internal/broker"
@@ -83,25 +82,10 @@ func (f *frontend) onAck(acc *tenant.Account, m *broker.Msg) {
 	}
 }
 
-// maxWriteWait bounds how long a request waits for its client's earlier writes, so that the API still
-// answers while the disk does not.
-const maxWriteWait = 2 * time.Second
-
 // awaitWrites lets a request on a single server see the earlier writes of its connection.
 func (f *frontend) awaitWrites(m *broker.Msg, kinds broker.Writes) {
-	if !m.TakeWrites(kinds) || f.admin.cluster() != nil || f.order.Backlog() == 0 {
-		return
-	}
-	applied := make(chan struct{})
-	started := f.life.Go(func() {
-		defer close(applied)
-		_ = f.order.Commit() // the log reports its failure to the engine itself
-	})
-	if started {
-		select {
-		case <-applied:
-		case <-time.After(maxWriteWait):
-		}
+	if m.TakeWrites(kinds) && f.admin.cluster() == nil {
+		f.awaitProposed()
 	}
 }
 

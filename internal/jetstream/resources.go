@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
@@ -51,6 +52,7 @@ type resources struct {
 	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) (bool, bool)] // see Engine.OnExport
 	mqtt          atomic.Pointer[mqttsession.Options]                                       // see Engine.ServeSessions
 	needsOrigin   atomic.Pointer[func(*Stream) bool]                                        // see Engine.RequireOrigin
+	linger        atomic.Pointer[service.Linger]                                            // see Engine.Linger
 	retainedState retainedState
 	hasImports    atomic.Bool // an import has been opened since the start
 
@@ -69,6 +71,27 @@ type resources struct {
 func (res *resources) kick() {
 	res.kicks.Kick()
 	res.order.Kick()
+}
+
+// maxWriteWait bounds the wait for earlier writes, so that the API and the link still answer while the disk does not.
+const maxWriteWait = 2 * time.Second
+
+// awaitProposed waits up to maxWriteWait until the local streams have applied all earlier proposals.
+func (res *resources) awaitProposed() {
+	if res.order.Backlog() == 0 {
+		return
+	}
+	applied := make(chan struct{})
+	started := res.life.Go(func() {
+		defer close(applied)
+		_ = res.order.Commit() // the log reports its failure to the engine itself
+	})
+	if started {
+		select {
+		case <-applied:
+		case <-time.After(maxWriteWait):
+		}
+	}
 }
 
 // isExported implements [service.Env.Exports].

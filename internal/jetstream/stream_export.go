@@ -34,7 +34,11 @@ func (s *Stream) Confirm(h *command.Hold) error {
 		return s.Hold(h)
 	}
 	s.markDelivery(h)
-	if err := s.env.order.ProposeLazy(s.replica.Group, nil, h.AppendTo(nil)); err != nil {
+	var tag any
+	if svc := s.serving(); svc != nil {
+		tag = svc.UpkeepTag()
+	}
+	if err := s.env.order.ProposeLazy(s.replica.Group, tag, h.AppendTo(nil)); err != nil {
 		return fmt.Errorf("stream %q: %w", s.Name(), err)
 	}
 	return nil
@@ -100,10 +104,7 @@ func (s *Stream) Pending(subjects []string, after uint64) (n uint64, first stora
 
 // Replaces reports whether the stream can remove messages even when it is not full: because of a
 // per-subject limit, a rollup or a TTL.
-func (s *Stream) Replaces() bool {
-	cfg := s.replica.Config()
-	return cfg.MaxMsgsPer > 0 || cfg.AllowRollup || cfg.AllowMsgTTL
-}
+func (s *Stream) Replaces() bool { return s.replica.Config().Replaces() }
 
 // Refuses reports whether the stream refuses new messages when it is full. held means that an
 // export's retention hold forbids removing older messages to make room.

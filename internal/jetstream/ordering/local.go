@@ -3,6 +3,7 @@ package ordering
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"petiole/storage"
 	"petiole/storage/wal"
@@ -20,11 +21,22 @@ type Local struct {
 
 var _ Log = (*Local)(nil)
 
+// Deferred is the tag of a record that no client waits for. Propose and ProposeLazy of [Local] let its commit
+// wait for Delay, or until Kick or Commit is called. Apply receives Tag, which may be nil.
+type Deferred struct {
+	Delay time.Duration
+	Tag   any
+}
+
 // NewLocal returns the Log of a node whose records are in l.
 func NewLocal(l *wal.Log) *Local { return &Local{log: l, tags: map[storage.LSN]any{}} }
 
 // Propose implements storage.Proposer.
 func (o *Local) Propose(g storage.GroupID, tag any, parts ...[]byte) error {
+	if d, ok := tag.(*Deferred); ok {
+		_, err := o.log.AppendDeferred(d.Delay, g, d.Tag, parts...)
+		return err
+	}
 	_, err := o.log.Append(g, tag, parts...)
 	return err
 }
@@ -37,6 +49,10 @@ func (o *Local) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) error
 
 // ProposeLazy implements storage.Proposer.
 func (o *Local) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) error {
+	if d, ok := tag.(*Deferred); ok {
+		_, err := o.log.AppendLazyDeferred(d.Delay, g, d.Tag, parts...)
+		return err
+	}
 	if tag == nil {
 		_, err := o.log.AppendLazy(g, parts...)
 		return err

@@ -76,7 +76,7 @@ func (a *ages) logClocks(now time.Time, always bool) {
 		if _, err := a.applyNow(rec); err != nil {
 			a.env.Life.Fail(err)
 		}
-	} else if a.order.ProposeLazy(a.r.Group, nil, rec) != nil {
+	} else if a.order.ProposeLazy(a.r.Group, a.UpkeepTag(), rec) != nil {
 		return // the error can be ignored: the caller's next record fails the same way
 	}
 	a.ahead.Store(aged - wall)

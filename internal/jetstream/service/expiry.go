@@ -91,7 +91,8 @@ func (e *Expiry) expire(now time.Time) {
 		}
 		return
 	}
-	if err := e.order.ProposeLazy(e.r.Group, nil, rec); err != nil {
+	deferred := e.UpkeepTag()
+	if err := e.order.ProposeLazy(e.r.Group, deferred, rec); err != nil {
 		// The log is full. Arm the timer for a retry now, because otherwise only a later publish
 		// would arm it, and there may be none.
 		e.proposed = false
@@ -99,7 +100,9 @@ func (e *Expiry) expire(now time.Time) {
 		return
 	}
 	e.acks = ackReading{}
-	e.env.Order.Kick()
+	if deferred == nil {
+		e.env.Order.Kick()
+	}
 }
 
 // Fresh reports whether m is certainly younger than the duration in life. now is a time on the

@@ -252,14 +252,17 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 		in.publishMemory(subj, reply, header, data)
 		return
 	}
-	p, rec := proposal.NewPublish(in.acc, reply), recordPool.Get().(*record)
+	tag, rec := in.deferredTag(subj, reply, header), recordPool.Get().(*record)
+	if tag == nil {
+		tag = proposal.NewPublish(in.acc, reply)
+	}
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
 	header = in.withClock(subj, header, data, now)
 	*rec = record{command.AppendPublishHead(rec[0][:0], now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
-	err := in.order.Propose(in.r.Group, p, rec[:]...)
+	err := in.order.Propose(in.r.Group, tag, rec[:]...)
 	if err != nil && in.relieveLog(err, len(subj)+len(header)+len(data)) {
-		err = in.order.Propose(in.r.Group, p, rec[:]...)
+		err = in.order.Propose(in.r.Group, tag, rec[:]...)
 	}
 	rec[1], rec[2] = nil, nil
 	recordPool.Put(rec)

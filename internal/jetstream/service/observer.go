@@ -66,6 +66,7 @@ func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
 	d.consumers[c.m.Name()] = c
+	d.hasConsumers.Store(true)
 	c.m.DeferCounts(func(f storage.Filter, from uint64) bool { return d.deferCount(c, f, from) })
 	c.m.Start(d.env.Clock.Moment())
 	d.joinTally(c)
@@ -118,6 +119,7 @@ func (d *Delivery) ConsumerDeleted(name string) {
 	c.m.Deleted()
 	d.pub.Flush()
 	delete(d.consumers, name)
+	d.hasConsumers.Store(len(d.consumers) > 0)
 	delete(d.active, name)
 	d.tallies.release(c.tally)
 	d.crossNotifyEach()

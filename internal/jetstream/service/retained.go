@@ -92,19 +92,20 @@ func (r *Retainer) Put(m *mqttsession.Message, part *broker.Part, lost func(erro
 		waiting = r.count(subject, 1, size)
 		r.turn.RUnlock()
 	}
-	if part == nil && waiting <= maxLazy {
-		propose = in.order.ProposeLazy
-	}
 	call := &proposal.Call{Done: func(res proposal.Result) {
 		r.count(subject, -1, -size)
 		finish(res)
 	}}
+	var tag any = call
+	if part == nil && waiting <= maxLazy {
+		propose, tag = in.order.ProposeLazy, r.lazyTag(m.Header, call)
+	}
 	now := in.env.Clock.Now()
 	in.ages.logClocks(now, false)
 	head := command.AppendProducedHead(nil, &producer, now.UnixNano(), in.ages.steady(now), subject, len(header))
-	err := propose(in.r.Group, call, head, header, m.Data)
+	err := propose(in.r.Group, tag, head, header, m.Data)
 	if err != nil && in.relieveLog(err, size) {
-		err = propose(in.r.Group, call, head, header, m.Data)
+		err = propose(in.r.Group, tag, head, header, m.Data)
 	}
 	if err != nil {
 		call.Done(proposal.Result{Rejected: logRefusal(err)})

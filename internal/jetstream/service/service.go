@@ -73,6 +73,8 @@ type Env struct {
 	Mirrors        *Mirrors
 	// MQTT holds nil until the engine serves MQTT sessions.
 	MQTT *atomic.Pointer[mqttsession.Options]
+	// Linger holds nil unless records may wait for a shared sync. It may be nil.
+	Linger *atomic.Pointer[Linger]
 	// Reclaimer frees space before a message is refused. It may be nil.
 	Reclaimer Reclaimer
 	// ImportRoom returns by how many bytes the import r may grow, and names the tightest limit.

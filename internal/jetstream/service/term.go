@@ -1,6 +1,7 @@
 package service
 
 import (
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
@@ -22,6 +23,8 @@ type term struct {
 	// applyNow applies a command that bypasses the log. The caller holds the lock.
 	applyNow func(cmd []byte) (stream.Result, error)
 	onTimer  func()
+
+	hasConsumers atomic.Bool
 
 	// Guarded by the replica's lock.
 	closed      bool
