@@ -158,7 +158,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 
 		NoResend:  c.Uplink.NoResend,
 		KeepAlive: c.Link.KeepAlive,
-		Linger:    c.Uplink.Linger,
+		Linger:    transfer.Linger{Link: c.Link.Linger, Hub: c.Uplink.Linger},
 		Exports:   u.partsOf(exports),
 	}
 	token := u.tokenAtHub(id)

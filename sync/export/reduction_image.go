@@ -16,9 +16,6 @@ const (
 	// hubPatience and maxDelayed bound that wait, in time and in bytes of readings.
 	hubPatience = time.Minute
 	maxDelayed  = 256 << 10
-	// A stream whose limits are at least these has ample room for the delayed readings.
-	ampleBytes = 16 * maxDelayed
-	ampleMsgs  = 100_000
 )
 
 // ErrAwaitsHub says that [Reduction.Read] should be called again after a pause.
@@ -99,9 +96,5 @@ func (r *Reduction) readUnchecked(last uint64, mayWait bool) error {
 // tight reports whether the limits of src might remove readings that wait for the hub's answer.
 func tight(src Source) bool {
 	st, ok := src.(*jetstream.Stream)
-	if !ok {
-		return false
-	}
-	cfg := st.SharedConfig()
-	return cfg.MaxMsgs > 0 && cfg.MaxMsgs < ampleMsgs || cfg.MaxBytes > 0 && cfg.MaxBytes < ampleBytes
+	return ok && st.SharedConfig().Small()
 }

@@ -49,9 +49,7 @@ type EdgeConfig struct {
 	// Window is the number of bytes under way per export (0:
 	// inflight.DefaultWindow).
 	Window int64
-	// Linger is how long a message waits for further messages to share its batch. One batch of
-	// several small messages takes far fewer bytes than one batch for each.
-	Linger time.Duration
+	Linger transfer.Linger
 	// NoCompression turns off the compression of frames.
 	NoCompression bool
 	Timing        Timing

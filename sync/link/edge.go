@@ -209,7 +209,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e.observer = report.NewObserver(report.Options{
 		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
 		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
-		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger, Copies: o.Copies, SharesLog: o.SharesLog,
+		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger.Longest(), Copies: o.Copies, SharesLog: o.SharesLog,
 		Conditions: o.Conditions, Acknowledge: o.Acknowledge, Below: o.Below, Detail: o.Detail,
 	})
 	return e, nil

@@ -188,7 +188,7 @@ func TestLinger(t *testing.T) {
 	const many = 256 // a backlog large enough to be sent without waiting
 	simulate(t, func(t *testing.T, r *rig) {
 		r.stream.AddN(many, 10)
-		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger = testwait.Patience })
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger.Hub = testwait.Patience })
 		testwait.Until(t, "the backlog is acknowledged", func() bool { return e.Status().Exports[0].Through == many })
 		r.stream.AddN(1, 10)
 		time.Sleep(time.Second)
@@ -199,7 +199,7 @@ func TestLinger(t *testing.T) {
 		if x := e.Status().Exports[0]; x.Through != many+1 {
 			t.Errorf("the stop has left a message behind: %+v", x)
 		}
-		e = r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger = 500 * time.Millisecond })
+		e = r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger.Hub = 500 * time.Millisecond })
 		testwait.Until(t, "the export runs", func() bool { return e.Status().Exports[0].Active })
 		for range 9 {
 			time.Sleep(10 * time.Millisecond)

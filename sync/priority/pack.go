@@ -40,6 +40,9 @@ func (l lag) after(n int, took time.Duration) lag {
 // Packer compresses a lane's batches with zstd while bytes are scarce. All that is written to the lane
 // after the first batch must pass Pack. Only the lane's writer may use it.
 type Packer struct {
+	// Frugal says that bytes are scarce on any line.
+	Frugal bool
+
 	lane   *Lane
 	layout *frame.Layout // nil if the peer has no zstd
 	packer frame.Packer
@@ -56,7 +59,7 @@ func NewPacker(l *Lane, layout *frame.Layout, agreed bool) *Packer {
 // Pack returns the frames to write in place of the given ones. more reports whether another batch is
 // sure to follow. Only then is the history kept, so an idle lane has none.
 func (p *Packer) Pack(frames []byte, more func(batch []byte) bool) []byte {
-	if p.layout == nil || !p.lane.scarce() {
+	if p.layout == nil || !p.Frugal && !p.lane.scarce() {
 		p.packer.Reset()
 		return frames
 	}

@@ -80,7 +80,7 @@ type Options struct {
 	LinkError func() fleet.Error     // the link's latest error; its text is empty if there was none
 	Step      time.Duration          // interval between observations
 	Ping      func() time.Duration   // interval between pings of an idle link
-	Linger    time.Duration          // see [transfer.SenderOptions]
+	Linger    time.Duration          // see [transfer.Linger.Longest]
 
 	// Conditions returns a new list of the edge's conditions, the worst first, or false if that is unknown.
 	// Their details go to the hub, and their texts do not. It may be nil.
@@ -272,7 +272,7 @@ func (o *Observer) updateGauges(now time.Time, step time.Duration) (moved bool) 
 		if o.opts.Raw != nil && o.opts.Raw(i) {
 			g.step(now, last, through, int(maxRuleDelay/step)+1)
 		} else {
-			g.step(now, last, through, min(steps, 60))
+			g.step(now, last, through, min(steps, 90))
 			moved = moved || g.moved
 		}
 		if last > through && g.behind {

@@ -39,7 +39,7 @@ type exporter struct {
 	// loaded. It is a channel because sending may last for days, and the tests' simulated clock
 	// stops while a goroutine waits for a mutex.
 	busy chan struct{}
-	// wake wakes the export's reducer, if it has one. pressed asks it to release its readings soon.
+	// wake wakes the export's reducer, or ends its linger. pressed asks the reducer to release its readings soon.
 	wake    lifecycle.Signal
 	pressed atomic.Bool
 	records chan chan struct{} // see recordReadings; nil without a reducer

@@ -190,6 +190,9 @@ func (m *Marker) LastAnswers() (list []Answer) {
 
 // recount makes the ledgers know each stream and message that exists now.
 func (s *Sender) recount() {
+	if l, ok := s.opts.Sources.(export.Lingerer); ok {
+		l.StoreDeferred()
+	}
 	s.ledgers.Changed()
 	s.ledgers.Update(time.Now())
 	s.auditRunning()
@@ -226,6 +229,11 @@ func (q *markQueue) advance(ahead time.Duration) (Answer, bool) {
 	done, ok := q.sending.pop(func(c question) bool { return q.sender.ledgers.Reached(q.sent, c.tails) })
 	if ok {
 		q.answered, q.under = done, offer
+	}
+	for _, i := range q.rows {
+		if x := q.sender.exports[i]; x.conf.Reduce == "" && len(q.sending) > 0 {
+			x.wake.Wake() // a mark does not wait for linger
+		}
 	}
 	return Answer{done.Mark, q.rows, offer}, ok
 }

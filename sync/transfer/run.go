@@ -34,6 +34,8 @@ type run struct {
 	slow   *inflight.SlowStart // nil unless the hub had no room in the previous attempt
 	sent   *exports.Sent       // set with x.win, under x.mu
 
+	lingered uint64 // the messages up to this sequence have waited for others; only encode uses it
+
 	// Only send uses these.
 	packer  *priority.Packer
 	cut     bool // the connection has ended in the middle of a large batch
@@ -141,7 +143,7 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 			}
 			continue
 		}
-		if !r.linger(src, c.Ahead()) {
+		if !r.linger(src, c.Ahead(), grew) {
 			return nil
 		}
 		r.x.ledger.Reading()
@@ -185,21 +187,6 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 	}
 }
 
-// noLinger is the backlog, in messages, from which batches are sent at once, without waiting for
-// more messages.
-const noLinger = 256
-
-// linger waits for more messages to fill a batch, if the stream has only a few from the sequence
-// next on. It returns false if this attempt to send the export ends first.
-func (r *run) linger(src export.Source, next uint64) bool {
-	d := r.x.sender.opts.Linger
-	last := src.DurableState().Last
-	if d <= 0 || last < next || last-next+1 >= noLinger {
-		return true
-	}
-	return retry.SleepOrWake(r.ctx, d, r.x.sender.hurry)
-}
-
 // drain waits until the hub has acknowledged what was sent, then returns err.
 func (r *run) drain(through uint64, err error) error {
 	for {
@@ -223,6 +210,7 @@ func (r *run) send(stream *priority.Lane, win *inflight.Window, in <-chan []*exp
 	stop := context.AfterFunc(r.ctx, stream.Cancel)
 	defer stop()
 	r.packer = priority.NewPacker(stream, frame.BatchLayout, r.s.Has(frame.FeatureZstd))
+	r.packer.Frugal = r.x.sender.opts.Linger.Link > 0
 	for {
 		var acked <-chan struct{}
 		if r.packer.Unsettled() {

@@ -19,6 +19,7 @@ import (
 	"petiole/internal/fleet/reduce"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/retry"
 	"petiole/internal/subject"
 	"petiole/sync/export"
 	"petiole/sync/inflight"
@@ -32,7 +33,7 @@ type SenderOptions struct {
 	Sources            export.Sources
 	States             export.StateStore
 	Limiter            func() inflight.Limiter // returns the limiter of the bytes in flight, for each attempt to send an export
-	Linger             time.Duration           // how long a message waits for others to share its batch
+	Linger             Linger
 	NoCompression      bool
 	Site               bool          // this end is a hub
 	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal
@@ -114,6 +115,10 @@ func (s *Sender) Start(ctx context.Context) {
 	if a, ok := s.opts.Sources.(export.Auditor); ok {
 		unaudit = a.AroundDelete(s.countDeletion)
 	}
+	unlinger := func() {}
+	if l, ok := s.opts.Sources.(export.Lingerer); ok && s.opts.Linger.Link > 0 {
+		unlinger = l.Linger(s.opts.Linger.Link, s.urgent)
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() { s.save(ctx) })
 	wg.Go(func() { s.countStreams(ctx) })
@@ -131,6 +136,7 @@ func (s *Sender) Start(ctx context.Context) {
 		wg.Go(func() { s.deleteEnded(ctx, deriver) })
 	}
 	s.stop = sync.OnceFunc(func() {
+		unlinger()
 		unaudit()
 		unexport()
 		unpress()
@@ -261,7 +267,7 @@ func (s *Sender) streamsChanged() <-chan struct{} {
 
 // Acknowledged positions are saved once no acknowledgement has come for saveQuiet, and every
 // saveEvery while they keep coming. So an idle edge saves soon, and a busy one does not compete
-// with publishers for the disk.
+// with publishers for the disk. A trickle is saved no more often than a flood.
 //
 // If a power cut loses the latest positions, the edge only has to compare a few more batches with
 // the hub. They matter more for a backup. After a restore, everything after the saved position is
@@ -274,24 +280,7 @@ const (
 // save saves the exports' changed states until ctx ends. It combines many changes into one write.
 func (s *Sender) save(ctx context.Context) {
 	failures := make([]error, len(s.exports)) // of the last round
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.saver:
-		}
-		latest := time.After(saveEvery)
-		for quiet := false; !quiet; {
-			select {
-			case <-ctx.Done():
-				return
-			case <-s.saver:
-				continue
-			case <-time.After(saveQuiet):
-			case <-latest:
-			}
-			quiet = true
-		}
+	for last := (time.Time{}); s.awaitSave(ctx, last); last = time.Now() {
 		s.saveLedgers(time.Now()) // save the ledgers first, before the streams remove the messages that the hub has
 		for i, x := range s.exports {
 			err := errors.Join(x.confirm(), x.saveLazy())
@@ -305,6 +294,29 @@ func (s *Sender) save(ctx context.Context) {
 				time.AfterFunc(s.opts.RetryMin, s.saveSoon)
 			}
 		}
+	}
+}
+
+// awaitSave waits until a save is due, and returns false if ctx ends first. last is the time of the previous one.
+func (s *Sender) awaitSave(ctx context.Context, last time.Time) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-s.saver:
+	}
+	if rest := saveEvery - time.Since(last); rest > saveQuiet && !slices.ContainsFunc(s.exports, (*exporter).limited) {
+		return retry.Sleep(ctx, rest)
+	}
+	for latest := time.After(saveEvery); ; {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-s.saver:
+			continue
+		case <-time.After(saveQuiet):
+		case <-latest:
+		}
+		return true
 	}
 }
 

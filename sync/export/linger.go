@@ -1,0 +1,27 @@
+package export
+
+import (
+	"time"
+
+	"petiole/internal/jetstream"
+)
+
+// Lingerer is implemented by [Sources] that can defer syncs. The methods are those of [jetstream.Engine].
+type Lingerer interface {
+	Linger(d time.Duration, urgent func(account, stream string, subject []byte) bool) (cancel func())
+	StoreDeferred()
+}
+
+var _ Lingerer = engine{}
+
+func (s engine) Linger(d time.Duration, urgent func(account, stream string, subject []byte) bool) func() {
+	return s.e.Linger(d, urgent)
+}
+
+func (s engine) StoreDeferred() { s.e.StoreDeferred() }
+
+// KeepsLong reports whether the messages of src can wait for others without being removed or replaced.
+func KeepsLong(src Source) bool {
+	st, ok := src.(*jetstream.Stream)
+	return !ok || st.SharedConfig().KeepsLong()
+}
