@@ -16,6 +16,43 @@ type Annotator struct {
 	second       int64  // of the previous message's time
 	clock        string // that second as text, without a zone
 	slab         []byte // unused memory for header blocks
+	head         nestedHead
+}
+
+// nestedHead is the start of the previous header block, up to the value of its origin's sequence. The messages of
+// one edge often begin alike.
+type nestedHead struct {
+	sent, stored []byte // without and with the site's name; sent is nil if there is none
+	reused       bool
+}
+
+// Alike returns for how many bytes the latest header block is known to equal the one before.
+// Unless that is 0, both have kept an edge's origin, and end with [HeaderSite].
+func (a *Annotator) Alike() int {
+	if !a.head.reused {
+		return 0
+	}
+	return len(a.head.stored)
+}
+
+// appendNested appends the header block with the site's name before the edge's. It returns false if that names no edge.
+// The origin headers stay in their place. Sinks tell by it which other headers the edge has sent.
+func (h *nestedHead) appendNested(dst, header []byte, site string) ([]byte, bool) {
+	if h.reused = h.sent != nil && bytes.HasPrefix(header, h.sent); h.reused {
+		return append(append(dst, h.stored...), header[len(h.sent):]...), true
+	}
+	h.sent = nil
+	below, ok := wire.HeaderValue(header, HeaderEdge)
+	if !ok {
+		return dst, false
+	}
+	start := len(dst)
+	dst = wire.ReplaceHeader(dst, header, HeaderEdge, site+" / "+string(below))
+	fromName := header[min(cap(header)-cap(below), len(header)):] // below is a part of header, or nil
+	if _, rest, found := bytes.Cut(fromName, []byte("\n"+HeaderSequence+": ")); found {
+		h.sent, h.stored = header[:len(header)-len(rest)], append(h.stored[:0], dst[start:len(dst)-len(rest)]...)
+	}
+	return dst, true
 }
 
 // maxSlab bounds the memory that header blocks share, in bytes.
@@ -39,9 +76,8 @@ func (a *Annotator) Apply(m *IngestMsg, share int) IngestMsg {
 // appendHeader appends the message's new header block, or nothing if it keeps its own.
 func (a *Annotator) appendHeader(dst []byte, m *IngestMsg) []byte {
 	if a.Site != "" {
-		if below, ok := wire.HeaderValue(m.Header, HeaderEdge); ok {
-			// The origin headers stay in their place. Sinks tell by it which other headers the edge has sent.
-			dst = reopen(wire.ReplaceHeader(dst, m.Header, HeaderEdge, a.Site+" / "+string(below)))
+		if nested, ok := a.head.appendNested(dst, m.Header, a.Site); ok {
+			dst = reopen(nested)
 			return append(append(append(dst, HeaderSite+": "...), a.Site...), "\r\n\r\n"...)
 		}
 	}

@@ -83,6 +83,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 				share = 1
 			}
 			msg = new(annotator.Apply(msg, share))
+			repeats.next(annotator.Alike())
 		}
 		stored, err := m.ingestMsg(c, msg, &c.Msgs[i], repeats, r)
 		if err != nil {

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 
@@ -30,6 +31,9 @@ func (s *marks) set(key string, list []frame.SourceMark) {
 
 // note records a message of an export, if a source has copied it.
 func (s *marks) note(key string, uid [16]byte, in *command.IngestMsg) {
+	if !bytes.Contains(in.Header, []byte(HeaderStreamSource)) { // faster than a walk through the lines
+		return
+	}
 	value, _ := wire.HeaderValue(in.Header, HeaderStreamSource)
 	source, msg, ok := frame.ParseSourced(value, in.Data)
 	if !ok {

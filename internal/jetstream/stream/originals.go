@@ -27,6 +27,11 @@ func (o *originOrder) compare(p *originOrder) int {
 	return cmp.Or(cmp.Compare(len(o.seq), len(p.seq)), bytes.Compare(o.seq, p.seq))
 }
 
+// copyFrom gives o the value of p, in the memory that o owns.
+func (o *originOrder) copyFrom(p *originOrder) {
+	o.time, o.seq = append(o.time[:0], p.time...), append(o.seq[:0], p.seq...)
+}
+
 // fromEdgeName returns a header block from the value of [command.HeaderEdge] on, or nil. The other three lines
 // of a valid origin follow that one.
 func fromEdgeName(header []byte) []byte {
@@ -46,15 +51,24 @@ func cutSource(origin []byte) (source, rest []byte) {
 	return origin[:len(origin)-len(rest)], rest
 }
 
-// read takes the lines that follow an origin's source, and reports whether they are valid. o then aliases them.
-func (o *originOrder) read(lines []byte) bool {
-	const seqKey, timeKey = command.HeaderSequence + ": ", command.HeaderTime + ": "
-	seq, lines := cutLine(lines)
-	at, _ := cutLine(lines)
-	if !hasPrefix(seq, seqKey) || !hasPrefix(at, timeKey) || len(at) == len(timeKey) {
+// These begin the two lines that follow an origin's source.
+const seqKey, timeKey = command.HeaderSequence + ": ", command.HeaderTime + ": "
+
+// read takes the text that follows seqKey, and reports whether it is valid. o then aliases it.
+func (o *originOrder) read(text []byte) bool {
+	n := 0
+	for n < len(text) && text[n] != '\n' { // faster than IndexByte for a few digits
+		n++
+	}
+	if n < len("\r") || !hasPrefix(text[n:], "\n"+timeKey) {
 		return false
 	}
-	o.seq, o.time = seq[len(seqKey):], at[len(timeKey):len(at)-len("Z")]
+	at := text[n+len("\n"+timeKey):]
+	end := bytes.IndexByte(at, '\n') - len("Z\r")
+	if end < 0 {
+		return false
+	}
+	o.seq, o.time = text[:n-len("\r")], at[:end]
 	return true
 }
 
@@ -114,7 +128,7 @@ func (s *originalSearch) next(from, before uint64) (msg storage.Message, order i
 		}
 		var o originOrder
 		origin := fromEdgeName(msg.Header)
-		if _, rest := cutSource(origin); hasPrefix(origin, s.edge) && o.read(rest) {
+		if _, rest := cutSource(origin); hasPrefix(origin, s.edge) && hasPrefix(rest, seqKey) && o.read(rest[len(seqKey):]) {
 			return msg, o.compare(s.order), nil
 		}
 	}

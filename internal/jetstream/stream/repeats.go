@@ -2,9 +2,11 @@ package stream
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -43,9 +45,16 @@ type Repeats struct {
 
 // repeats is the state of that search.
 type repeats struct {
-	newest  keyed[originOrder] // of each source; a later message needs no search
-	exports keyed[*Repeats]    // by the keys of their positions
-	skipped uint64             // the sum over exports
+	newest  keyed[*originSource] // of each source; a later message needs no search
+	exports keyed[*Repeats]      // by the keys of their positions
+	skipped uint64               // the sum over exports
+}
+
+// originSource is one stream of an edge.
+type originSource struct {
+	name   string      // see cutSource
+	newest originOrder // as of the last batch; zero unless the source is listed in [repeats]
+	slot   int         // its index in the sources of the latest filter that has met it; not saved
 }
 
 // keyed is a map that is saved with one key for each entry.
@@ -88,7 +97,8 @@ func (s *repeats) restore(key string, value []byte) bool {
 	if source, ok := strings.CutPrefix(key, PrefixNewest); ok {
 		at, seq, valid := bytes.Cut(bytes.Clone(value), []byte(" "))
 		if valid {
-			s.newest.load(strings.Clone(source), originOrder{at, seq})
+			name := strings.Clone(source)
+			s.newest.load(name, &originSource{name: name, newest: originOrder{slices.Clip(at), seq}})
 		}
 		return valid
 	}
@@ -103,7 +113,9 @@ func (s *repeats) restore(key string, value []byte) bool {
 }
 
 func (s *repeats) changes(kvs []storage.KV) []storage.KV {
-	kvs = s.newest.changes(kvs, PrefixNewest, func(o originOrder) []byte { return fmt.Appendf(nil, "%s %s", o.time, o.seq) })
+	kvs = s.newest.changes(kvs, PrefixNewest, func(o *originSource) []byte {
+		return fmt.Appendf(nil, "%s %s", o.newest.time, o.newest.seq)
+	})
 	return s.exports.changes(kvs, PrefixRepeats, func(r *Repeats) []byte {
 		return binary.AppendVarint(binary.AppendUvarint(nil, r.Skipped), r.Doubted)
 	})
@@ -146,18 +158,20 @@ type repeatFilter struct {
 	horizon []byte // see maxLead; as originOrder.time
 	ending  string // of the header blocks that have kept an edge's origin
 	reads   int    // what the batch's searches may still read
-	sources []*batchSource
-	byName  map[string]*batchSource
+
+	sources  []batchSource
+	unlisted map[string]*originSource // the sources that [repeats] lacks
 
 	// These describe the present message.
 	source *batchSource
+	head   int // the length of its header block through seqKey; 0 if that is unknown
 	order  originOrder
 	newest bool // it is the newest of its source
 }
 
 // batchSource is what a batch has learned about one stream of an edge.
 type batchSource struct {
-	name   string
+	of     *originSource
 	newest originOrder // zero if it is unknown
 	raised bool        // the batch has changed newest, which then aliases a message
 	next   uint64      // follows the latest original that was found; 0 without one
@@ -170,10 +184,12 @@ func (m *Machine) newRepeatFilter(c *command.Ingest, key string, pos *command.Po
 	if c.Annotation.Site == "" || m.rules < RulesFifth {
 		return nil
 	}
+	horizon := time.Unix(0, c.Arrival.Time).Add(maxLead).UTC().AppendFormat(make([]byte, 0, len(time.RFC3339)), time.RFC3339)
 	f := &repeatFilter{
 		m: m, found: m.repeats.exports.values[key], now: c.Arrival.Time, reads: maxSearchReads + readsPerMsg*len(c.Msgs),
-		horizon: time.Unix(0, c.Arrival.Time).Add(maxLead).UTC().AppendFormat(nil, "2006-01-02T15:04:05"),
-		ending:  "\n" + command.HeaderSite + ": " + c.Annotation.Site + "\r\n\r\n", byName: map[string]*batchSource{},
+		horizon: bytes.TrimSuffix(horizon, []byte("Z")),
+		ending:  "\n" + command.HeaderSite + ": " + c.Annotation.Site + "\r\n\r\n",
+		sources: make([]batchSource, 0, min(len(c.Msgs), 16)),
 	}
 	if f.found == nil {
 		if f.found = (&Repeats{}); pos != nil && pos.Msgs > 0 { // earlier rules have stored repeats too
@@ -189,7 +205,8 @@ func (f *repeatFilter) skips(msg *storage.Message) (bool, error) {
 	if f == nil {
 		return false, nil
 	}
-	if f.newest = false; !f.readOrigin(msg.Header) {
+	nested := f.keepsHead(msg.Header) || f.readHead(msg.Header)
+	if f.newest = false; !nested || !f.order.read(msg.Header[f.head:]) {
 		return false, nil
 	}
 	f.newest = f.order.compare(&f.source.newest) > 0 && bytes.Compare(f.order.time, f.horizon) <= 0
@@ -209,23 +226,53 @@ func (f *repeatFilter) skips(msg *storage.Message) (bool, error) {
 	return found, nil
 }
 
-// readOrigin sets source and order. It returns false for a message of the site's own clients.
-func (f *repeatFilter) readOrigin(header []byte) bool {
-	if !hasPrefix(header[max(len(header)-len(f.ending), 0):], f.ending) {
+// next announces a message, with the result of [command.Annotator.Alike].
+func (f *repeatFilter) next(alike int) {
+	if f != nil && alike < f.head {
+		f.head = 0
+	}
+}
+
+// keepsHead reports whether source and head still hold. The annotation has appended the ending, except for its first byte.
+func (f *repeatFilter) keepsHead(header []byte) bool {
+	return f.head > 0 && header[len(header)-len(f.ending)] == '\n'
+}
+
+// readHead sets source and head. It returns false for a message of the site's own clients.
+func (f *repeatFilter) readHead(header []byte) bool {
+	if f.head = 0; !hasPrefix(header[max(len(header)-len(f.ending), 0):], f.ending) {
 		return false
 	}
 	origin := fromEdgeName(header)
-	if f.source == nil || !hasPrefix(origin, f.source.name) {
+	if f.source == nil || !hasPrefix(origin, f.source.of.name) {
 		name, rest := cutSource(origin)
 		if rest == nil {
 			return false
 		}
-		if f.source = f.byName[string(name)]; f.source == nil {
-			f.source = &batchSource{name: string(name), newest: f.m.repeats.newest.values[string(name)]}
-			f.byName[f.source.name], f.sources = f.source, append(f.sources, f.source)
-		}
+		f.source = f.sourceNamed(name)
 	}
-	return f.order.read(origin[len(f.source.name):])
+	rest := origin[len(f.source.of.name):]
+	if hasPrefix(rest, seqKey) {
+		f.head = len(header) - len(rest) + len(seqKey)
+	}
+	return f.head > 0
+}
+
+// sourceNamed returns the batch's entry for a source. It is valid until the next call.
+func (f *repeatFilter) sourceNamed(name []byte) *batchSource {
+	s := cmp.Or(f.m.repeats.newest.values[string(name)], f.unlisted[string(name)])
+	if s == nil {
+		if f.unlisted == nil {
+			f.unlisted = map[string]*originSource{}
+		}
+		s = &originSource{name: string(name)}
+		f.unlisted[s.name] = s
+	}
+	if s.slot >= len(f.sources) || f.sources[s.slot].of != s {
+		s.slot = len(f.sources)
+		f.sources = append(f.sources, batchSource{of: s, newest: s.newest})
+	}
+	return &f.sources[s.slot]
 }
 
 // stored records that the message of the last call of skips is in the stream now.
@@ -242,8 +289,9 @@ func (f *repeatFilter) finish() {
 	}
 	all := &f.m.repeats.newest
 	for _, s := range f.sources {
-		if _, listed := all.values[s.name]; s.raised && (listed || len(all.values) < maxSources) {
-			all.set(s.name, originOrder{bytes.Clone(s.newest.time), bytes.Clone(s.newest.seq)})
+		if listed := f.unlisted[s.of.name] == nil; s.raised && (listed || len(all.values) < maxSources) {
+			s.of.newest.copyFrom(&s.newest)
+			all.set(s.of.name, s.of)
 		}
 	}
 }
@@ -261,7 +309,7 @@ func (f *repeatFilter) search(msg *storage.Message) (bool, error) {
 	if cfg := &f.m.cfg; cfg.MaxMsgsPer > 0 || cfg.Bucket() != "" || cfg.AllowMsgCounter || rollsUp(msg.Header) {
 		return false, nil
 	}
-	edge := f.source.name[:strings.IndexByte(f.source.name, '\n')+1]
+	edge := f.source.of.name[:strings.IndexByte(f.source.of.name, '\n')+1]
 	s := originalSearch{store: f.m.store, subject: storage.Named(msg.Subject), edge: edge, order: &f.order, reads: min(f.reads, maxSearchReads)}
 	f.reads -= s.reads
 	old, err := s.find(f.source.next)

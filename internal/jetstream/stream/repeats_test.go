@@ -76,6 +76,8 @@ func TestRepeats(t *testing.T) {
 		"a new edge":             {again: edgeMsgs("b", "u", 1, 5)},
 		"an edge on its subject": {again: edgeMsgs("b", "t", 1, 5), doubts: true}, // the site may have passed them on without an origin
 		"the site's own":         {again: []command.IngestMsg{own, own}},
+		"between its own":        {again: []command.IngestMsg{edgeMsg("a", "t", 3), own, edgeMsg("a", "t", 4), own}, skipped: 2},
+		"a moved origin":         {again: []command.IngestMsg{edgeMsg("a", "t", 3), edgeMsg("a", "t", 4, "Nats-X", "x"), edgeMsg("a", "t", 5)}, skipped: 3},
 		"another payload":        {again: []command.IngestMsg{edited}, doubts: true},
 		"another header":         {again: []command.IngestMsg{edgeMsg("a", "t", 3, "Unit", "K")}, doubts: true},
 		"another ID":             {again: []command.IngestMsg{edgeMsg("a", "t", 3, HeaderMsgID, "1")}, doubts: true},
