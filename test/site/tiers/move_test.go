@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"petiole/hub/devices"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/leaf/uplink"
@@ -49,6 +50,30 @@ func TestGatewayMovesBelowAPlant(t *testing.T) {
 				plant.Start()
 				join()
 				check()
+			})
+		})
+	}
+}
+
+func TestClusteredShopMovesBelowAPlant(t *testing.T) {
+	for noResend, atPlant := range map[bool]string{true: "[sale-3 sale-4]", false: "[sale-0 sale-1 sale-2 sale-3 sale-4]"} {
+		t.Run(fmt.Sprint(noResend), func(t *testing.T) {
+			runPlannedShop(t, func(s *shop) {
+				plant := s.Hubs("", "plant")[0]
+				holder, other, _ := s.roles()
+				s.sell(holder, 3)
+				s.wantLedger(3, 0, 0)
+				s.Cut(s.office, s.nodes...)
+				s.sell(holder, 1)
+				token, err := plant.Invite("leeds", devices.Rights{Plan: plan.Plan{Exports: commonPlan().Exports}})
+				s.Must("invite", err)
+				s.Must("join", other.JoinWith(token, config.Choices{NoResend: noResend}))
+				s.shows("the unsent sale", "sale-3]", func() any { return s.payloads(plant, "SALES") })
+
+				holder.Kill() // the next holder must leave out the same
+				s.sell(other, 1)
+				quiesce()
+				s.shows("the plant's stream", atPlant, func() any { return s.payloads(plant, "SALES") })
 			})
 		})
 	}
