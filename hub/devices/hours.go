@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"petiole/hub/internal/introduced"
@@ -47,12 +48,37 @@ func (h storedHours) lines() (lines []string) {
 // calendars is a parsed [storedHours].
 type calendars struct {
 	storedHours
-	list    []*hours.Calendar // nil for an entry that this node cannot read
-	entryOf func(name string) int
+	list  []*hours.Calendar // nil for an entry that this node cannot read
+	index *hoursIndex
+}
+
+// maxIndexedNames bounds an hoursIndex, because edges without an invitation choose their own names.
+const maxIndexedNames = 1 << 16
+
+// hoursIndex remembers the results of a [HoursFinder]. The tracker asks for each edge several times in each scan.
+type hoursIndex struct {
+	find func(name string) int
+
+	mu     sync.Mutex
+	byName map[string]int
+}
+
+func (x *hoursIndex) of(name string) int {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	i, known := x.byName[name]
+	if !known {
+		if len(x.byName) == maxIndexedNames {
+			clear(x.byName)
+		}
+		i = x.find(name)
+		x.byName[name] = i
+	}
+	return i
 }
 
 func (h storedHours) parse() calendars {
-	c := calendars{storedHours: h, entryOf: HoursFinder(h.Entries)}
+	c := calendars{storedHours: h, index: &hoursIndex{find: HoursFinder(h.Entries), byName: map[string]int{}}}
 	for _, e := range h.Entries {
 		calendar, err := e.Calendar()
 		if err == nil {
@@ -78,14 +104,14 @@ func (r *Registry) Hours() []hours.Entry { return r.state.Load().fleet.hours.Ent
 // Calendar returns that of an edge, or nil.
 func (r *Registry) Calendar(name string) *hours.Calendar {
 	if c := &r.state.Load().fleet.hours; len(c.list) > 0 {
-		if i := c.entryOf(name); i >= 0 {
+		if i := c.index.of(name); i >= 0 {
 			return c.list[i]
 		}
 	}
 	return nil
 }
 
-// maxHoursPatterns limits the patterns of the list, because each is tried on each edge every few seconds.
+// maxHoursPatterns limits the patterns of the list, because each is tried on each edge.
 const maxHoursPatterns = 100
 
 // CheckHours returns an error unless the registry can store a list.
