@@ -122,17 +122,19 @@ messages; "hub invite NAME" admits it again. If it has a backlog, "hub status --
 fails for a day, or until "hub edges forget NAME".`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkClose(cmd, reason); err != nil {
+				return err
+			}
+			command, request := upkeep.RevokeCommand, any(args[0])
+			if reason != "" {
+				command, request = upkeep.RevokeSignedCommand, upkeep.SignedRevocation{Name: args[0], Reason: reason}
+			}
 			var done upkeep.Revocation
-			err := checkClose(cmd, reason)
-			if err == nil && reason == "" {
-				err = f.Do(cmd, upkeep.RevokeCommand, args[0], &done)
-			} else if err == nil {
-				err = f.Do(cmd, upkeep.RevokeSignedCommand, upkeep.SignedRevocation{Name: args[0], Reason: reason}, &done)
+			if err := f.Do(cmd, command, request, &done); err != nil {
+				return err
 			}
-			if err == nil {
-				writeRevocation(cmd.OutOrStdout(), done, args[0])
-			}
-			return err
+			writeRevocation(cmd.OutOrStdout(), done, args[0])
+			return nil
 		},
 	}
 	c.Flags().StringVar(&reason, "close", "", "sign with this `reason` that the computer has taken no messages since it left, as when a shop closes for good")

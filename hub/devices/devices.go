@@ -218,12 +218,8 @@ func (r *Registry) Replace(req Request) (Invited, error) {
 }
 
 // Revoke bans an edge, ends its collection, and withdraws the invitations for its name. It is idempotent.
-func (r *Registry) Revoke(name string, by admin.Caller) error {
-	return r.RevokeSigned(name, by, SignOff{})
-}
-
-// RevokeSigned is like Revoke, and keeps a sign-off unless that is zero.
-func (r *Registry) RevokeSigned(name string, by admin.Caller, signOff SignOff) error {
+// It keeps the sign-off unless that is zero.
+func (r *Registry) Revoke(name string, by admin.Caller, signOff SignOff) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.withdraw(name, now)
 		event := Event{By: by, Command: "revoke"}

@@ -104,7 +104,7 @@ func TestDottedNamesElsewhere(t *testing.T) {
 	if _, err := b.Join("U1", made[0].Secret.String()); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Revoke("berlin", admin.Caller{}); err != nil {
+	if err := b.Revoke("berlin", admin.Caller{}, SignOff{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.Invite(inner); err != nil {

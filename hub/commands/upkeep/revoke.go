@@ -52,7 +52,7 @@ func (s *Service) revokeWith(ctx context.Context, name string, signOff devices.S
 			done.Edge, done.Invitation = done.Edge || t.Key != "", done.Invitation || t.Key == ""
 		}
 	}
-	if err := s.Registry.RevokeSigned(name, admin.CallerOf(ctx), signOff); errors.Is(err, devices.ErrUnknown) {
+	if err := s.Registry.Revoke(name, admin.CallerOf(ctx), signOff); errors.Is(err, devices.ErrUnknown) {
 		_, err = commands.Device(s.Registry, s.Link, name)
 		return nil, err
 	} else if err != nil {
