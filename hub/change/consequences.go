@@ -42,6 +42,7 @@ type Effect struct {
 	// Unready says why the change needs --force until the edge has delivered its backlog.
 	Unready *Unready
 	// Omission says why the change needs --force if a file makes it, which ends an import by leaving it out.
+	// It also applies to an undo at a clustered site.
 	Omission error
 	Notes    []string
 	Harms    []devices.Harm
@@ -77,8 +78,8 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 			e.Risk = checkRules(&u.Before.Plan, &u.Plan, report)
 			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
 		}
-		e.Risk, e.Omission = cmp.Or(e.Risk, narrowedDelivery(u)), endedImport(u, report)
-		e.Risk = cmp.Or(e.Risk, j.clusterRisk(u, report))
+		e.Risk = cmp.Or(e.Risk, narrowedDelivery(u), clusterRisk(u, report))
+		e.Omission = endedImport(u, report)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports),
 			j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u),
 			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report))
@@ -170,15 +171,12 @@ func endedImport(u *devices.Updated, report *fleet.Edge) error {
 }
 
 // clusterRisk returns an error if a clustered site would lose an export or import by accident. report may be nil.
-func (j *judge) clusterRisk(u *devices.Updated, report *fleet.Edge) error {
+func clusterRisk(u *devices.Updated, report *fleet.Edge) error {
 	if u.Key == "" || report == nil || !report.Clustered {
 		return nil
 	}
 	if entry := plan.Displaced(&u.Before.Plan, &u.Plan); entry != "" {
 		return fmt.Errorf("it would refuse the %s, and end the entry that it runs now: give it a group of its own, or add --force", entry)
-	}
-	if j.Undoes != nil { // the import may have taken over a mirror, which an undo does not bring back
-		return endedImport(u, report)
 	}
 	return nil
 }

@@ -258,7 +258,8 @@ func (c *fleetChange) decide() error {
 	storedGroupOf := devices.GroupFinder(c.Groups, c.Targets)
 	for i := range c.Updates {
 		u, e := &c.Updates[i], &c.effects[i]
-		if c.Undoes == nil {
+		// A cluster's import may have taken over a mirror, which an undo does not bring back.
+		if report := c.reports[u.Key]; c.Undoes == nil || report != nil && report.Clustered {
 			e.Risk = cmp.Or(e.Risk, e.Omission)
 		}
 		switch {
