@@ -123,30 +123,22 @@ func (v *periodView) writeCount(out io.Writer, b *book.Block) {
 			unlisted += t.Missing
 		}
 	}
-	line := "counted " + amount(sum.Messages, "message")
+	line := "counted " + fleet.Plural(sum.Messages, "message", "messages")
 	add := func(n uint64, text string) {
 		if n > 0 {
 			line += text
 		}
 	}
 	if c.Compared {
-		line += ": " + amount(sum.Rows, "row")
+		line += ": " + fleet.Plural(sum.Rows, "row", "rows")
 	}
 	add(sum.Refilled, ", "+fleet.Number(sum.Refilled)+" of them written again")
-	add(sum.Duplicates, ", "+amount(sum.Duplicates, "duplicate"))
+	add(sum.Duplicates, ", "+fleet.Plural(sum.Duplicates, "duplicate", "duplicates"))
 	add(sum.Missing, ", "+fleet.Number(sum.Missing)+" missing")
 	add(sum.Missing-c.Unsigned, " ("+fleet.Number(sum.Missing-c.Unsigned)+" signed for)")
-	add(sum.NoData, "\ntotals omit "+amount(sum.NoData, "row")+" without `data`: the column `raw` has the payload")
-	add(unlisted, "\nno period shows "+amount(unlisted, "missing row")+", because no edge has exported them directly: use '*' with --refill")
-	add(c.Unnamed, "\nthe count omits "+amount(c.Unnamed, "message")+" without an edge's name")
-	add(c.Holes, fmt.Sprintf("\nthe count cannot see %s that stream %s has removed since the period began", amount(c.Holes, "message"), escape.Line(b.Stream)))
+	add(sum.NoData, "\ntotals omit "+fleet.Plural(sum.NoData, "row", "rows")+" without `data`: the column `raw` has the payload")
+	add(unlisted, "\nno period shows "+fleet.Plural(unlisted, "missing row", "missing rows")+", because no edge has exported them directly: use '*' with --refill")
+	add(c.Unnamed, "\nthe count omits "+fleet.Plural(c.Unnamed, "message", "messages")+" without an edge's name")
+	add(c.Holes, fmt.Sprintf("\nthe count cannot see %s that stream %s has removed since the period began", fleet.Plural(c.Holes, "message", "messages"), escape.Line(b.Stream)))
 	fmt.Fprintln(out, line)
-}
-
-// amount returns a number with its noun.
-func amount(n uint64, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return fleet.Number(n) + " " + noun
 }

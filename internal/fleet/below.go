@@ -60,7 +60,7 @@ func (r *Report) Below() *Below {
 }
 
 // Label returns a heading such as "its 12 edges".
-func (b *Below) Label() string { return "its " + plural(uint64(b.Edges), "edge", "edges") }
+func (b *Below) Label() string { return "its " + Plural(uint64(b.Edges), "edge", "edges") }
 
 // Text counts the edges by state, as in "10 in step, 1 silent (gw-7), 1 check (gw-3)".
 func (b *Below) Text() string {
@@ -100,7 +100,7 @@ func (b *Below) Conditions() health.List {
 		return nil
 	}
 	names := b.names(b.Failing, func(e EdgeBelow) bool { return e.Code != "" })
-	return health.List{health.EdgesBelow.New("Run `hub edges` at the site: its check fails for %s%s.", plural(uint64(b.Failing), "edge", "edges"), names)}
+	return health.List{health.EdgesBelow.New("Run `hub edges` at the site: its check fails for %s%s.", Plural(uint64(b.Failing), "edge", "edges"), names)}
 }
 
 // RememberBelow keeps the sums of an earlier report until the site sends new ones, and notes a new loss in
@@ -125,6 +125,6 @@ func (e *Edge) lossesBelow(now time.Time) health.List {
 	if n.Heard.IsZero() || !(Count{Msgs: n.Msgs, Last: n.Heard}).Recent(now) {
 		return nil
 	}
-	c := health.LostBelow.New("Run `hub edges` at the site: the losses of its edges have risen to %s.", plural(n.Msgs, "message", "messages"))
+	c := health.LostBelow.New("Run `hub edges` at the site: the losses of its edges have risen to %s.", Plural(n.Msgs, "message", "messages"))
 	return health.List{c.Occurred(n.Msgs, n.Heard)}
 }

@@ -183,16 +183,16 @@ func (i *Import) Problem() string {
 const emptiedText = "the hub's bucket was emptied, and the protected copy has followed; load its content again at the hub"
 
 func (i *Import) repeatsText() string {
-	return fmt.Sprintf("the hub's stream was restored or recreated, and its sources or exports may bring back %s that consumers had processed; check for repeated work", plural(i.Repeats, "message", "messages"))
+	return fmt.Sprintf("the hub's stream was restored or recreated, and its sources or exports may bring back %s that consumers had processed; check for repeated work", Plural(i.Repeats, "message", "messages"))
 }
 
 func (i *Import) lossText() string {
 	if s := i.Skipped; s.Last > 0 {
 		return fmt.Sprintf("its computer was replaced, and it is without %s; a new computer runs no old commands, so see those of the sequences %d to %d with `%s`, and publish again what is still due",
-			plural(i.Lost, "message", "messages"), s.First, s.Last, s.command(i.Stream))
+			Plural(i.Lost, "message", "messages"), s.First, s.Last, s.command(i.Stream))
 	}
 	if i.Removed {
-		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", plural(i.Lost, "message", "messages"))
+		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", Plural(i.Lost, "message", "messages"))
 	}
 	return fmt.Sprintf("the hub's stream has reached its limits or was restored, recreated or damaged, or the import was filtered, removed or damaged, or the hardware was replaced, and the import is now without %s of the messages that the edge had not processed, so these are lost; publish them again", Number(i.Lost))
 }
@@ -248,10 +248,10 @@ func (e *Edge) slowestImport(now time.Time) (slowest *Import) {
 
 // CopyMisses says what a mirror or a source has missed of its origin. The text follows the stream's name.
 func CopyMisses(n uint64, origin string) string {
-	return fmt.Sprintf("has missed %s that %s removed first: raise the limits there if the copy needs all", plural(n, "message", "messages"), origin)
+	return fmt.Sprintf("has missed %s that %s removed first: raise the limits there if the copy needs all", Plural(n, "message", "messages"), origin)
 }
 
 // CopyRepeats is like [CopyMisses] for what a source has read again after a restore of its origin.
 func CopyRepeats(n uint64, origin string) string {
-	return fmt.Sprintf("may have copied up to %s twice, because %s was restored or recreated: look for repeats among the messages copied since", plural(n, "message", "messages"), origin)
+	return fmt.Sprintf("may have copied up to %s twice, because %s was restored or recreated: look for repeats among the messages copied since", Plural(n, "message", "messages"), origin)
 }

@@ -59,7 +59,7 @@ func (e *Edge) strangerCondition() health.Condition {
 func (e *Edge) revokedConditions(now time.Time) (list health.List) {
 	waiting := e.Unsent()
 	backlog := health.RevokedBacklog.New("Invite it again, or keep its disk: it is revoked, and %s not reached the hub.",
-		plural(waiting, "message has", "messages have")).Occurred(waiting, e.Revoked)
+		Plural(waiting, "message has", "messages have")).Occurred(waiting, e.Revoked)
 	if waiting > 0 && !e.Moved && !backlog.Expired(now) {
 		list.Add(backlog)
 	}

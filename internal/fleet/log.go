@@ -60,7 +60,7 @@ func (e *Edge) RecentCrashes(now time.Time) int {
 
 func (e *Edge) crashConditions(now time.Time) (list health.List) {
 	if n := uint64(e.RecentCrashes(now)); n > 0 {
-		list.Add(health.Crashed.New("Read its log with `hub edges logs NAME --kept`: it has reported %s within a day.", plural(n, "crash", "crashes")).Occurred(n, e.Crashes.Last))
+		list.Add(health.Crashed.New("Read its log with `hub edges logs NAME --kept`: it has reported %s within a day.", Plural(n, "crash", "crashes")).Occurred(n, e.Crashes.Last))
 	}
 	return list
 }

@@ -41,7 +41,7 @@ func (l *Ledger) Details() []string {
 		list = append(list, l.Refused.String()+" refused")
 	}
 	if l.Repeated > 0 {
-		text := plural(l.Repeated, "repeat", "repeats") + " not stored"
+		text := Plural(l.Repeated, "repeat", "repeats") + " not stored"
 		if l.Reused.Msgs > 0 {
 			text += " (" + l.Reused.String() + " with another payload)"
 		}
@@ -54,7 +54,7 @@ func (l *Ledger) Details() []string {
 		list = append(list, "up to "+Number(l.Surplus.Msgs)+" stored twice")
 	}
 	if l.Stale.Msgs > 0 {
-		list = append(list, "up to "+plural(l.Stale.Msgs, "key", "keys")+" stale at the hub")
+		list = append(list, "up to "+Plural(l.Stale.Msgs, "key", "keys")+" stale at the hub")
 	}
 	return list
 }
@@ -87,18 +87,18 @@ func (x *Export) losses(now time.Time) (list health.List) {
 	}
 	slices.SortStableFunc(list, func(a, b health.Condition) int { return b.Last.Compare(a.Last) })
 	if n := l.Surplus; n.Recent(now) {
-		add(n, health.ExportSurplus.New("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.Target(), plural(n.Msgs, "message", "messages")))
+		add(n, health.ExportSurplus.New("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.Target(), Plural(n.Msgs, "message", "messages")))
 	}
 	if n := l.Refused; n.Recent(now) && !x.Retired {
 		add(n, health.ExportRefused.New("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit, "+
-			"and whether a publisher lacks the permission: %s been refused.", x.Label(), plural(n.Msgs, "message has", "messages have")))
+			"and whether a publisher lacks the permission: %s been refused.", x.Label(), Plural(n.Msgs, "message has", "messages have")))
 	}
 	if n := l.Reused; n.Recent(now) {
 		add(n, health.ExportReusedID.New("Find the publisher on %s that reuses values of Nats-Msg-Id, such as a reinstalled till, and let it send again with new IDs: "+
-			"the edge has acknowledged, but not stored, %s with a known ID and another payload.", x.Label(), plural(n.Msgs, "message", "messages")))
+			"the edge has acknowledged, but not stored, %s with a known ID and another payload.", x.Label(), Plural(n.Msgs, "message", "messages")))
 	}
 	if n := l.Stale; n.Recent(now) {
-		add(n, health.StaleKeys.New("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too. After a restore, put or delete each key that differs at the edge.", x.To, plural(n.Msgs, "key", "keys")))
+		add(n, health.StaleKeys.New("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too. After a restore, put or delete each key that differs at the edge.", x.To, Plural(n.Msgs, "key", "keys")))
 	}
 	if n := l.Readings.Unreadable; n.Recent(now) && !x.Retired && !l.Readings.LastUnreadable.FormerRule {
 		add(n, health.ReadingsUnreadable.New("%s", x.unreadableAdvice(&l.Readings)))
@@ -114,7 +114,7 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 	if advice := x.ruleLossAdvice(cause, msgs); advice != "" {
 		return advice
 	}
-	n := plural(msgs, "message", "messages")
+	n := Plural(msgs, "message", "messages")
 	if x.Retired && x.Missing > 0 && (cause == HubRestored || cause == HubDeleted) {
 		return fmt.Sprintf("Export to %s again, and the edge sends what it has kept: since a restore or a deletion, the hub lacks %s of that ended export.", x.To, n)
 	}
@@ -125,7 +125,7 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 	const resend = " Resend only what is lost, with new IDs." // a stream remembers the IDs of removed messages
 	switch cause {
 	case Dropped:
-		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), plural(msgs, "message has", "messages have")) + resend
+		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), Plural(msgs, "message has", "messages have")) + resend
 	case Deleted:
 		return fmt.Sprintf("Find out who purged or deleted %s at the edge, unless a restart has emptied it as a memory stream: %s had not reached the hub.", x.Label(), n) + resend
 	case Damaged:
@@ -149,7 +149,7 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 }
 
 func damageAdvice(msgs uint64, stream string) string {
-	return fmt.Sprintf("Check the hub's disk: damage has taken %s of %s.", plural(msgs, "message", "messages"), stream)
+	return fmt.Sprintf("Check the hub's disk: damage has taken %s of %s.", Plural(msgs, "message", "messages"), stream)
 }
 
 // streamDamage lists the hub's streams that have recently lost messages, and sets their advice. It omits a
@@ -174,8 +174,8 @@ func (r *Report) streamDamage() (list health.List) {
 	return r.Acks.Apply(list)
 }
 
-// plural formats n with the words that agree with it.
-func plural(n uint64, one, many string) string {
+// Plural formats n with the words that agree with it.
+func Plural(n uint64, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}

@@ -63,7 +63,7 @@ func (l *MQTTLoss) Advice(now time.Time) string {
 	if !l.Recent(now) {
 		return ""
 	}
-	what := plural(l.Msgs, "acknowledged message was", "acknowledged messages were") + " dropped"
+	what := Plural(l.Msgs, "acknowledged message was", "acknowledged messages were") + " dropped"
 	if l.Msgs == 0 {
 		what = "acknowledged messages may have been lost at a restart or a failover"
 	} else if l.AtLeast {

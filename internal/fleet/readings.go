@@ -126,7 +126,7 @@ func (r *Readings) details() (list []string) {
 		list = append(list, Number(r.Late)+" came late")
 	}
 	if r.Partial > 0 {
-		list = append(list, plural(r.Partial, "partial summary", "partial summaries"))
+		list = append(list, Plural(r.Partial, "partial summary", "partial summaries"))
 	}
 	if r.Untracked > 0 {
 		list = append(list, Number(r.Untracked)+" sent because the rule has too many subjects")
@@ -143,7 +143,7 @@ func (l *Ledger) LoseOpen(cause Cause, now time.Time) {
 
 // unreadableAdvice returns what to do about the export's unreadable readings.
 func (x *Export) unreadableAdvice(r *Readings) string {
-	advice := fmt.Sprintf("Check the rule for %s, and the publishers of %s: %s unreadable.", x.Target(), x.Label(), plural(r.Unreadable.Msgs, "reading was", "readings were"))
+	advice := fmt.Sprintf("Check the rule for %s, and the publishers of %s: %s unreadable.", x.Target(), x.Label(), Plural(r.Unreadable.Msgs, "reading was", "readings were"))
 	if last := r.LastUnreadable; last.Seq > 0 {
 		advice += fmt.Sprintf(" The last is message %d of %s: %s.", last.Seq, x.Stream, strings.TrimSuffix(last.Reason, "."))
 	}
@@ -167,13 +167,13 @@ func (x *Export) ruleLossAdvice(cause Cause, n uint64) string {
 	results := !x.Raw() && strings.HasSuffix(x.Stream, plan.ReducedStream(x.To))
 	switch {
 	case x.Raw() && (cause == EdgeRestored || cause == EdgeReplaced): // results may have followed the last report
-		return fmt.Sprintf("Keep the edge's former disk: at its last report, %s no result yet. Look in %s before you repeat any, or they may count twice.", plural(n, "reading had", "readings had"), x.Target())
+		return fmt.Sprintf("Keep the edge's former disk: at its last report, %s no result yet. Look in %s before you repeat any, or they may count twice.", Plural(n, "reading had", "readings had"), x.Target())
 	case cause == Dropped && (results || x.Raw() && strings.HasSuffix(x.Stream, plan.RawStream(x.Target()))):
-		return fmt.Sprintf("Raise max_file_store at the edge, or free some of its disk: %s been dropped from %s.", plural(n, "message has", "messages have"), x.Stream)
+		return fmt.Sprintf("Raise max_file_store at the edge, or free some of its disk: %s been dropped from %s.", Plural(n, "message has", "messages have"), x.Stream)
 	case cause == Unexported && results:
-		return fmt.Sprintf("Export to %s again: the edge still has %s of the removed rule in %s.", x.To, plural(n, "result", "results"), x.Stream)
+		return fmt.Sprintf("Export to %s again: the edge still has %s of the removed rule in %s.", x.To, Plural(n, "result", "results"), x.Stream)
 	case cause == Rejected && results:
-		return fmt.Sprintf("The hub has rejected %s for %s. It takes no more changes once a rule has `every`. If there was no such edit, check the stream's limits.", plural(n, "result", "results"), x.To)
+		return fmt.Sprintf("The hub has rejected %s for %s. It takes no more changes once a rule has `every`. If there was no such edit, check the stream's limits.", Plural(n, "result", "results"), x.To)
 	}
 	return ""
 }

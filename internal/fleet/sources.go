@@ -52,7 +52,7 @@ func fieldOf(g sources.Group) string {
 
 // sourceCondition describes the problem of a group's first source. harmless says when to forget that source.
 func (r *Report) sourceCondition(code health.Code, e *Edge, x *Export, g sources.Group, problem, harmless string) health.Condition {
-	share := fmt.Sprintf("%s of %s of %s", Number(uint64(g.Count)), plural(uint64(x.Sources.Known), "source", "sources"), x.Target())
+	share := fmt.Sprintf("%s of %s of %s", Number(uint64(g.Count)), Plural(uint64(x.Sources.Known), "source", "sources"), x.Target())
 	if len(g.Names) == 0 {
 		return code.New("Check %s: %s. `edge sources` there has the names.", share, problem).Of(x.object())
 	}
@@ -80,7 +80,7 @@ func (x *Export) doubtConditions(r *Readings, now time.Time) (list health.List) 
 			source = ", the last from " + source
 		}
 		return health.CounterDoubtful.New("Review `doubtful` in %s before you use its totals: %s %s%s.",
-			x.Target(), plural(n.Msgs, "summary has", "summaries have"), cause, source).Of(object).Occurred(n.Msgs, n.Last)
+			x.Target(), Plural(n.Msgs, "summary has", "summaries have"), cause, source).Of(object).Occurred(n.Msgs, n.Last)
 	}
 	object := x.object()
 	if r.Doubtful.Recent(now) {

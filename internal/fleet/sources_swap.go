@@ -84,6 +84,6 @@ func (e *Edge) unmovedCondition(to string) health.Condition {
 	f, name := e.FormerSources, escape.ShellWord(e.Name)
 	return health.SourceQuiet.New("Connect the remaining machines to the new computer: it watches %s of %s, and the old one watched %s. "+
 		"`hub edges sources %s` lists those that have arrived. If the others are gone, run `hub edges ack %s %s`.",
-		plural(uint64(e.census(to).Learnt), "source", "sources"), to, Number(uint64(f.Awaited[to])), name, name, health.SourceQuiet).
+		Plural(uint64(e.census(to).Learnt), "source", "sources"), to, Number(uint64(f.Awaited[to])), name, name, health.SourceQuiet).
 		Of(health.Object{Type: "export", Name: to, Part: "swap"}).Occurred(1, f.Since)
 }
