@@ -166,7 +166,7 @@ type ReceiveLane interface {
 type Stats struct {
 	RTT, RTTDeviation        time.Duration // smoothed round-trip time and its deviation
 	MinRTT                   time.Duration // the shortest round trip; 0 if the carrier does not know it
-	Arrivals                 uint64        // rises whenever anything arrives, also a transport acknowledgement
+	Arrivals                 uint64        // rises whenever anything arrives, also a transport acknowledgement; a hub's control frames may get none
 	BytesReceived, BytesSent uint64        // on the wire
 	HeadersSent              uint64        // estimate of the bytes that lower layers have added to BytesSent
 }

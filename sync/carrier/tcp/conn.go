@@ -27,6 +27,7 @@ const (
 type conn struct {
 	wire            wire
 	tls             *tls.Conn
+	dialed          bool // this end is the edge
 	idle, keepAlive time.Duration
 	ctx             context.Context
 	cancel          context.CancelCauseFunc
@@ -48,7 +49,9 @@ type conn struct {
 
 	watchdog, ackTimer *time.Timer
 	ackDue             bool
+	laneSent           time.Time // when data of a one-way lane last left
 	pinged, measured   time.Time // when the unanswered ping left (zero: none), and when the last pong came
+	measureAt          uint64    // the wire's traffic from which the round trip is measured again
 	rtt, deviation     time.Duration
 }
 

@@ -18,9 +18,6 @@ func (c *conn) receive() {
 		h, body, err := r.next()
 		c.wire.partial = false
 		if err == nil {
-			if h.kind == kindData {
-				c.acknowledge()
-			}
 			err = c.handle(h, body)
 		}
 		if broken, ok := errors.AsType[*frame.Error](err); ok {
@@ -50,6 +47,9 @@ func (c *conn) handle(h header, body []byte) error {
 	s, r := c.senders[h.lane], c.receivers[h.lane] // nil for a lane that has been canceled meanwhile
 	switch h.kind {
 	case kindData:
+		if !c.isAnswer(h.lane) {
+			c.acknowledgeLocked()
+		}
 		return c.onData(h.lane, body)
 	case kindClose:
 		text := string(body)
@@ -107,5 +107,5 @@ func (c *conn) onData(lane uint64, data []byte) error {
 func (c *conn) onPong() {
 	sample := time.Since(c.pinged)
 	c.rtt, c.deviation = (c.rtt+sample)/2, (c.deviation+(c.rtt-sample).Abs())/2
-	c.pinged, c.measured = time.Time{}, time.Now()
+	c.pinged, c.measured, c.measureAt = time.Time{}, time.Now(), c.wire.traffic()+measureBytes
 }

@@ -9,9 +9,13 @@ const (
 	// ackDelay is how long an end waits for something else to send before it acknowledges bytes.
 	// TCP's own acknowledgements do not tell that the peer is alive, because a proxy sends them.
 	ackDelay = 100 * time.Millisecond
-	// measureEvery is the least time between the pings that go along with data, and measure the
-	// round trip.
-	measureEvery = 5 * time.Second
+	// answerTime is how long the hub may take to answer a lane's data, besides the round trip.
+	answerTime = time.Second
+	// Pings go along with data, and measure the round trip. A pong costs two packets, so the next ping
+	// waits for both measureEvery and measureBytes of traffic, or else for measureAnyway.
+	measureEvery  = 5 * time.Second
+	measureBytes  = 8 << 10
+	measureAnyway = 5 * time.Minute
 	// maxSignals bounds the queued segments without data, in bytes.
 	maxSignals = 64 << 10
 )
@@ -35,10 +39,27 @@ func (c *conn) ping() {
 	}
 }
 
+// measureDue reports whether a ping should go along with data. The caller holds the lock.
+func (c *conn) measureDue() bool {
+	age := time.Since(c.measured)
+	return age >= measureAnyway || age >= measureEvery && c.wire.traffic() >= c.measureAt
+}
+
+// isAnswer reports whether data that arrives on a lane now counts as the hub's answer to the edge's
+// data. The hub has just heard from the edge and waits for nothing, so an acknowledgement would
+// waste two packets. The time is short beside the idle timeout. The caller holds the lock.
+func (c *conn) isAnswer(lane uint64) bool {
+	return c.dialed && lane == 0 && time.Since(c.laneSent) < min(c.rtt+answerTime, c.idle/20)
+}
+
 // acknowledge makes sure that something is sent within ackDelay.
 func (c *conn) acknowledge() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.acknowledgeLocked()
+}
+
+func (c *conn) acknowledgeLocked() {
 	if c.ackDue {
 		return
 	}
@@ -81,7 +102,7 @@ func (c *conn) send() {
 func (c *conn) fill(out []byte) []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.mostUrgent() != nil && time.Since(c.measured) >= measureEvery {
+	if c.mostUrgent() != nil && c.measureDue() {
 		c.ping()
 	}
 	out, c.signals = append(out, c.signals...), nil
@@ -89,6 +110,9 @@ func (c *conn) fill(out []byte) []byte {
 		n := min(len(s.unsent), s.credit, maxRecord-maxHeader-len(out))
 		out = append(header{kindData, s.id, uint64(n)}.append(out), s.unsent[:n]...)
 		s.unsent, s.credit, c.ready = s.unsent[n:], s.credit-n, without(c.ready, s)
+		if s.id != 0 {
+			c.laneSent = time.Now()
+		}
 		if len(s.unsent) > 0 {
 			c.ready = append(c.ready, s) // lanes of one urgency take turns
 		} else {

@@ -79,7 +79,7 @@ func Client(ctx context.Context, sock net.Conn, o carrier.Options) (carrier.Conn
 		return untrusted
 	}
 	c := newConn(sock, &o)
-	c.tls = tls.Client(&c.wire, conf)
+	c.tls, c.dialed = tls.Client(&c.wire, conf), true
 	err := c.handshake(ctx, o.Handshake)
 	switch {
 	case err == nil:

@@ -74,6 +74,9 @@ func (w *wire) overhead() uint64 {
 	return (w.packets.Load()+w.acks)*uint64(headerSize(sock)) + repeated
 }
 
+// traffic returns the bytes of both directions.
+func (w *wire) traffic() uint64 { return w.sent.Load() + w.received.Load() }
+
 // silence returns the time since the latest arrival.
 func (w *wire) silence() time.Duration { return time.Since(w.born) - time.Duration(w.heard.Load()) }
 
