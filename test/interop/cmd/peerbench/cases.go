@@ -38,13 +38,14 @@ type benchCase struct {
 	replicated bool
 	// hop, if set, runs the case on two nodes. It says what connects them: a route, a gateway or a
 	// link.
-	hop    string
-	tcp    bool    // Petiole's link uses TCP instead of QUIC
-	ws     bool    // the raw clients connect over WebSocket
-	mqtt   bool    // the server gets an MQTT listener, and mosquitto is measured too
-	replay *replay // if set, the case replays an edge's backlog, and has no function run
-	conf   string  // further lines of the configuration
-	run    func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
+	hop     string
+	tcp     bool    // Petiole's link uses TCP instead of QUIC
+	ws      bool    // the raw clients connect over WebSocket
+	mqtt    bool    // the server gets an MQTT listener, and mosquitto is measured too
+	replay  *replay // if set, the case replays an edge's backlog, and has no function run
+	trickle []cell  // if set, the case consists of these cells, and has no function run
+	conf    string  // further lines of the configuration
+	run     func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
 }
 
 func cases() []benchCase {
@@ -85,7 +86,7 @@ func cases() []benchCase {
 		{name: casePublishers, syncAlways: true, extra: 2 * time.Minute, run: benchPublishers},
 		{name: "js-disk", extra: 5 * time.Minute, most: 2, run: benchDisk},
 		{name: caseCompressed, extra: 5 * time.Minute, most: 2, run: benchCompressed},
-	}, liveBenches(), replayBenches(), mqttBenches(), webSocketBenches(), waitBenches(), growthBenches())
+	}, liveBenches(), replayBenches(), mqttBenches(), webSocketBenches(), waitBenches(), growthBenches(), trickleBenches())
 }
 
 // benchStart measures how long the server takes to answer its first PING, with JetStream enabled on

@@ -42,6 +42,7 @@ type options struct {
 	run        *regexp.Regexp
 	count      int
 	duration   time.Duration
+	trickle    time.Duration
 	messages   int
 	accounts   int
 	edges      int
@@ -85,6 +86,7 @@ func parse(args []string) (options, error) {
 	run := fs.String("run", ".", "run only the cases whose name matches this regular `expression`")
 	fs.IntVar(&o.count, "count", 3, "repetitions of each case; medians are reported")
 	fs.DurationVar(&o.duration, "duration", 2*time.Second, "load time of one repetition of one case")
+	fs.DurationVar(&o.trickle, "trickle", 2*time.Minute, "load time of the cases "+prefixTrickle+"*, which run once and side by side")
 	fs.IntVar(&o.messages, "messages", 1_000_000, "what the stream holds that is busy in the cases "+prefixWait+"*")
 	fs.IntVar(&o.accounts, "accounts", 0, "measure each case twice, the second time with clients in `n` accounts, of which one has the load")
 	fs.IntVar(&o.edges, "edges", 2000, "how many edges the hub has in the case "+caseEdges)
@@ -93,12 +95,12 @@ func parse(args []string) (options, error) {
 	fs.IntVar(&o.backlog, "backlog", 500_000, "how many messages wait at the edge in the cases "+prefixReplay+"*")
 	fs.IntVar(&o.bridged, "bridged", 200_000, "how many messages wait at the edge in the case "+caseBridge)
 	fs.IntVar(&o.backup, "backup", 1000, "`megabytes` in the stream of the cases js-backup and js-restore")
-	fs.StringVar(&o.csv, "csv", "", "`file` or directory whose lines are the messages of the cases "+caseCompressed+" and "+prefixReplay+"*-rows (default: the sample messages)")
+	fs.StringVar(&o.csv, "csv", "", "`file` or directory whose lines are the messages of the cases "+caseCompressed+", "+prefixTrickle+"sale* and "+prefixReplay+"*-rows (default: the sample messages)")
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is to be measured")
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
-	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-*, link-* and replay-* (default: built from this repository)")
+	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-*, link-*, replay-* and trickle-* (default: built from this repository)")
 	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
-	fs.StringVar(&o.mosquitto, "mosquitto", peerMosquitto, "mosquitto binary, measured with nats-server in the cases mqtt-*")
+	fs.StringVar(&o.mosquitto, "mosquitto", peerMosquitto, "mosquitto binary, measured with nats-server in the cases mqtt-* and trickle-*")
 	peers := fs.String("peers", "nats-server,petiole", "servers to measure")
 	fs.StringVar(&o.jsonPath, "json", "", "also write every sample to this `file` as JSON (- for standard output instead of the table)")
 	fs.BoolVar(&o.check, "check", false, "compare the ratios with the targets, and fail if one is missed")
@@ -117,6 +119,9 @@ func parse(args []string) (options, error) {
 	}
 	if o.count < 1 || o.duration <= 0 || o.duration > time.Minute {
 		return o, fmt.Errorf("-count must be at least 1 and -duration between 0 and 1m")
+	}
+	if o.trickle < salePause {
+		return o, fmt.Errorf("-trickle must be at least %v", salePause)
 	}
 	if o.steal < 0 {
 		return o, errors.New("-steal must not be negative")
@@ -167,7 +172,7 @@ func mainErr(ctx context.Context, args []string) error {
 	}
 	started := time.Now()
 	for _, c := range cases() {
-		if !o.run.MatchString(c.name) {
+		if !o.run.MatchString(c.name) || c.trickle != nil {
 			continue
 		}
 		rep.measure(ctx, &o, c, binaries, work)
@@ -176,6 +181,7 @@ func mainErr(ctx context.Context, args []string) error {
 			rep.measure(ctx, &o, c, binaries, work)
 		}
 	}
+	rep.measureTrickles(ctx, &o, binaries, work)
 	if len(rep.Samples) == 0 && len(rep.Failures) == 0 {
 		return fmt.Errorf("-run %q matches none of the cases %s", o.run, strings.Join(names(), ", "))
 	}
@@ -310,7 +316,7 @@ func build(ctx context.Context, o *options, dir string) (map[string]string, erro
 	}
 	err := p.Missing(ctx, dir)
 	if err == nil && slices.ContainsFunc(cases(), func(c benchCase) bool {
-		return (c.replicated || c.hop != "" || c.replay != nil || c.name == caseBridge) && o.run.MatchString(c.name)
+		return (c.replicated || c.hop != "" || c.replay != nil || c.trickle != nil || c.name == caseBridge) && o.run.MatchString(c.name)
 	}) {
 		own := rig.Programs{Edge: p.Edge, Hub: o.hub}
 		err = own.Missing(ctx, dir, true)

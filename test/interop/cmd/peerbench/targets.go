@@ -43,6 +43,8 @@ func targets() []target {
 		{name: prefixReplay + "tcp", metric: "rate", min: 10},
 		{name: "link-request", metric: "p50", max: 1.3},
 		{name: "link-request-tcp", metric: "p50", max: slack},
+		{name: prefixTrickle + "10-qos1-always", metric: metricEdgeCPU, max: 1},
+		{name: prefixTrickle + "10-qos1-linger-always", metric: metricEdgeCPU, max: 0.6},
 		{name: caseEdges, metric: metricAnon, max: 0.5},
 	}
 	for _, c := range append(mqttBenches(), webSocketBenches()...) {
