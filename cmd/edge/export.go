@@ -109,7 +109,7 @@ func exportList(f *cli.Flags) *cobra.Command {
 					state = "paused"
 				case e.Active && e.Reduce != "":
 					state = "reducing"
-				case e.Active && e.LagMsgs == 0:
+				case e.InStep():
 					state = "in step"
 				case e.Active:
 					state = "replaying"

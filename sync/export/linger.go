@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 )
 
 // Lingerer is implemented by [Sources] that can defer syncs. The methods are those of [jetstream.Engine].
@@ -20,8 +21,13 @@ func (s engine) Linger(d time.Duration, urgent func(account, stream string, subj
 
 func (s engine) StoreDeferred() { s.e.StoreDeferred() }
 
+// configured is a stream of an edge, or a site's replica.
+type configured interface{ SharedConfig() *api.StreamConfig }
+
+var _ configured = (*jetstream.Stream)(nil)
+
 // KeepsLong reports whether the messages of src can wait for others without being removed or replaced.
 func KeepsLong(src Source) bool {
-	st, ok := src.(*jetstream.Stream)
+	st, ok := src.(configured)
 	return !ok || st.SharedConfig().KeepsLong()
 }

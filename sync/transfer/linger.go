@@ -35,13 +35,26 @@ func (x *exporter) urgent() bool {
 	return slices.ContainsFunc(x.dest.rows, func(i int) bool { return x.sender.exports[i].conf.Priority == plan.High })
 }
 
+// linkLinger returns [Linger.Link], or 0 if the messages of src must not wait.
+func (x *exporter) linkLinger(src export.Source) time.Duration {
+	if d := x.sender.opts.Linger.Link; d > 0 && !x.urgent() && export.KeepsLong(src) {
+		return d
+	}
+	return 0
+}
+
 // lingerTime returns how long the export collects the messages of src.
 func (x *exporter) lingerTime(src export.Source) time.Duration {
-	l := x.sender.opts.Linger
-	if l.Link == 0 || x.urgent() || !export.KeepsLong(src) {
-		return l.Hub
-	}
-	return l.Longest()
+	return max(x.linkLinger(src), x.sender.opts.Linger.Hub)
+}
+
+// lingerSlack covers the sync before a linger, and the round trip after it.
+const lingerSlack = 2 * time.Second
+
+// InStep reports whether the export runs, and has no backlog but the messages that it collects.
+func (s *ExportStatus) InStep() bool {
+	collects := s.Linger > 0 && s.LagMsgs < noLinger && s.LagAge <= s.Linger+lingerSlack
+	return s.Active && (s.LagMsgs == 0 || collects)
 }
 
 // linger waits for more messages to fill a batch, if the stream has only a few from the sequence next on.

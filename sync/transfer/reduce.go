@@ -16,6 +16,9 @@ const (
 	// be computed again, and each record is a write to a disk that may be cheap flash.
 	resultDelay   = 100 * time.Millisecond
 	progressDelay = 10 * time.Second
+	// maxResultLinger bounds the delay of a result under linger. It ends just before that of deferred
+	// readings, so that one sync takes both.
+	maxResultLinger = 900 * time.Millisecond
 	// clockCheck is how soon an idle reducer notices that the clock was set.
 	clockCheck = time.Minute
 	// reduceRetry is the pause after a failure.
@@ -243,8 +246,10 @@ func (r *reducer) schedule() {
 		return
 	}
 	delay := progressDelay
-	if r.Urgent() || r.x.pressed.Load() || r.x.limited() {
+	if r.x.pressed.Load() || r.x.limited() {
 		delay = resultDelay
+	} else if r.Urgent() {
+		delay = max(resultDelay, min(r.x.linkLinger(r.src), maxResultLinger))
 	}
 	if at := time.Now().Add(delay); r.deadline.IsZero() || at.Before(r.deadline) {
 		r.deadline = at

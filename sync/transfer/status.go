@@ -48,6 +48,8 @@ type ExportStatus struct {
 	LastError     string    `json:"last_error,omitempty"`
 	LastErrorTime time.Time `json:"last_error_time,omitzero"`
 	Paused        string    `json:"paused,omitempty"` // as in [fleet.Export]
+	// Linger is how long the export collects messages.
+	Linger time.Duration `json:"linger_ns,omitempty"`
 	// Advice names something that works as configured, but may not be what the operator wants.
 	Advice string `json:"advice,omitempty"`
 	// Duplicates is nil unless the export has duplicate_window.
@@ -85,7 +87,7 @@ func (x *exporter) status(now time.Time, counted uint64) ExportStatus {
 	src := x.src
 	st := ExportStatus{
 		Account: x.conf.Account, Stream: cmp.Or(x.conf.Stream, x.found.Stream), Subjects: x.conf.Subjects, Except: x.conf.set().Holes(), Overlaps: x.found.Overlaps,
-		To: x.conf.To, Active: x.active, Through: x.through, Paused: x.paused,
+		To: x.conf.To, Active: x.active, Through: x.through, Paused: x.paused, Linger: x.lingerTime(x.src),
 		Incarnation: frame.Generation(x.state.Incarnation), Base: x.state.Base, Regressions: x.state.Regressions,
 		Sent: x.sent, Gaps: x.gaps, GapMsgs: x.gapped, DamagedMsgs: x.damaged, Failing: x.failing || x.copied, LastError: x.err, LastErrorTime: x.errTime,
 	}

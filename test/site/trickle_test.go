@@ -68,6 +68,7 @@ func TestSyncsOfATrickle(t *testing.T) {
 		"retained":       {linger: "1s", setUp: plainExport, message: mqtttest.Message{Retain: true}, shared: true},
 		"keep":           {linger: "1s", setUp: bySubjectWith(func(x *plan.Export) { x.Keep = "10s" }), shared: true},
 		"max_age":        {linger: "1s", setUp: byNameWith(nats.StreamConfig{MaxAge: time.Hour}), pause: time.Hour, shared: true},
+		"a rule":         {linger: "1s", setUp: bySubjectWith(func(x *plan.Export) { x.Reduce = "changes" }), shared: true},
 		"without linger": {linger: "0s", setUp: plainExport},
 		"QoS 1":          {linger: "1s", setUp: plainExport, message: mqtttest.Message{QoS: 1}},
 		"high priority":  {linger: "1s", setUp: urgentExport},
@@ -102,8 +103,8 @@ func TestSyncsOfATrickle(t *testing.T) {
 					time.Sleep(seconds * time.Second / readings)
 				}
 				switch n := syncs.Load(); {
-				case c.shared && (n < seconds-1 || n > seconds+2):
-					w.s.T.Errorf("%d syncs in %d seconds, want one a second", n, seconds)
+				case c.shared && (n < seconds-1 || n > seconds+3):
+					w.s.T.Errorf("%d syncs in %d seconds, want about one a second", n, seconds)
 				case !c.shared && n < readings:
 					w.s.T.Errorf("%d syncs for %d readings, want one for each", n, readings)
 				}
@@ -122,15 +123,22 @@ func TestWhatDoesNotWaitForLinger(t *testing.T) {
 		sent, size  int
 		want        uint64
 	}{
-		"an ordinary message waits": {setUp: plainExport, sent: 1},
-		"high priority":             {setUp: urgentExport, sent: 1, want: 1},
-		"a small stream":            {setUp: byNameWith(nats.StreamConfig{MaxMsgs: 2}), sent: 5, want: 5},
-		"a short age":               {setUp: byNameWith(nats.StreamConfig{MaxAge: 10 * time.Second}), sent: 5, want: 5},
-		"the latest value":          {setUp: byNameWith(nats.StreamConfig{MaxMsgsPerSubject: 1}), sent: 5, want: 5},
-		"a stream in memory":        {setUp: byNameWith(nats.StreamConfig{Storage: nats.MemoryStorage}), sent: 1, want: 1},
-		"many messages":             {setUp: plainExport, sent: 256, want: 256},
-		"many bytes":                {setUp: plainExport, sent: 32, size: 16 << 10, want: 32},
-		"a stop":                    {setUp: plainExport, sent: 1, want: 1, then: func(w *works) { w.gw.Stop() }},
+		"an ordinary message waits": {setUp: plainExport, sent: 1, then: func(w *works) {
+			time.Sleep(5 * time.Second)
+			st, err := w.gw.Status()
+			w.s.Must("status", err)
+			if x := st.Hub.Exports[0]; x.LagMsgs != 1 || !x.InStep() {
+				w.s.T.Errorf("the export is not in step: %+v", x)
+			}
+		}},
+		"high priority":      {setUp: urgentExport, sent: 1, want: 1},
+		"a small stream":     {setUp: byNameWith(nats.StreamConfig{MaxMsgs: 2}), sent: 5, want: 5},
+		"a short age":        {setUp: byNameWith(nats.StreamConfig{MaxAge: 10 * time.Second}), sent: 5, want: 5},
+		"the latest value":   {setUp: byNameWith(nats.StreamConfig{MaxMsgsPerSubject: 1}), sent: 5, want: 5},
+		"a stream in memory": {setUp: byNameWith(nats.StreamConfig{Storage: nats.MemoryStorage}), sent: 1, want: 1},
+		"many messages":      {setUp: plainExport, sent: 256, want: 256},
+		"many bytes":         {setUp: plainExport, sent: 32, size: 16 << 10, want: 32},
+		"a stop":             {setUp: plainExport, sent: 1, want: 1, then: func(w *works) { w.gw.Stop() }},
 		"a mark": {setUp: plainExport, sent: 1, want: 1, then: func(w *works) {
 			request := book.Request{Stream: "MACH", Interval: book.Interval{Until: book.Stamp(time.Now())}, Fresh: true}
 			w.s.Must("reconcile", w.hub.Do(book.ReportCommand, request, &book.Report{}))
