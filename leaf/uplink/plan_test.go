@@ -308,7 +308,8 @@ func TestPlannedLinger(t *testing.T) {
 		e := newPlannedEdge(t, own, false)
 		send := func(data string, state plan.State, linger time.Duration) {
 			st := e.send(data)
-			if got := e.node.Config().Link.Linger; st.State != state || len(st.Refused) > 0 || got != linger || e.restart().Link.Linger != linger {
+			overruled := strings.Contains(data, `"1s"`) && linger != time.Second
+			if got := e.node.Config().Link.Linger; st.State != state || (len(st.Refused) > 0) != overruled || got != linger || e.restart().Link.Linger != linger {
 				t.Errorf("%s with %s: %+v, linger %v", own, data, st, got)
 			}
 		}

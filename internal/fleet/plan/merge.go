@@ -167,6 +167,9 @@ func Merge(own *Local, p *Plan) *Settings {
 	if s.Manage && own.Manage == nil && len(own.Deny) > 0 {
 		s.Manage = permitted("manage", "the edge has `link { deny }`, and manage would open all its streams")
 	}
+	if p.Linger != "" && own.OwnLinger && own.Linger != p.Linger.Value() {
+		permitted("linger "+string(p.Linger), fmt.Sprintf("the edge has its own `link { linger: %q }`", own.Linger))
+	}
 	s.PlannedManage = s.Manage && own.Manage == nil
 	return s
 }
