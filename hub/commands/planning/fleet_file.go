@@ -196,6 +196,9 @@ func (c *fleetChange) editor(ctx context.Context) func(devices.Target) (devices.
 		}
 		g := &c.req.Groups[i]
 		if fits[t.Name] = g.Fits(&t); fits[t.Name] {
+			if t.Linger != "" { // an older computer may have joined with it
+				return c.forVersion(&t, t.Rights), nil
+			}
 			return t.Rights, nil
 		}
 		next, err := c.rightsFrom(g, &t, tokens)

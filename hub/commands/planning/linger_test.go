@@ -37,6 +37,7 @@ func TestOlderEdgeGetsItsPlanWithoutLinger(t *testing.T) {
 		{plan.Version06, "2d", "", 1, 1},
 		{plan.Version06, "2d", "", 0, 1},
 		{plan.Version07, "2d", "1s", 1, 0}, // without --overwrite
+		{plan.Version06, "2d", "", 1, 1},   // an older spare has joined
 	} {
 		c := &fleetChange{req: &FleetRequest{}, skipped: map[string]string{}}
 		c.Planner = &Planner{Registry: registry, Engine: emptyHub{}, Streams: emptyHub{}}
