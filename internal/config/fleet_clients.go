@@ -84,12 +84,25 @@ func (d *decoder) plannedLogin(v value, defaults *value) (u logins.User) {
 }
 
 // permissionsOf decodes the permissions of a planned user. It returns nil if they restrict nothing.
+// As in a server's file, a missing direction allows every subject.
 func (d *decoder) permissionsOf(user string, v value) *logins.Permissions {
 	d.plannedUser = user
 	defer func() { d.plannedUser = "" }()
 	var p *Permissions
+	before := len(d.problems)
 	permissionsKey(&p)(d, v, "")
 	out := &logins.Permissions{Publish: guard.Permission(p.Publish), Subscribe: guard.Permission(p.Subscribe), Responses: (*logins.Responses)(p.Responses)}
+	if len(d.problems) > before {
+		return out
+	}
+	if out.Publish.IsZero() && out.Responses == nil { // with allow_responses, only responses are allowed
+		d.warn(v, "has no subjects for `publish`, so the user may publish to every subject, and delete unsent messages",
+			"write `publish { deny: \">\" }` to allow none, or `publish: \">\"` to allow all")
+	}
+	if out.Subscribe.IsZero() {
+		d.warn(v, "has no subjects for `subscribe`, so the user may read every subject",
+			"write `subscribe { deny: \">\" }` to allow none, `subscribe: \"_INBOX.>\"` for a NATS client's replies, or `subscribe: \">\"` to allow all")
+	}
 	if out.Publish.IsZero() && out.Subscribe.IsZero() && out.Responses == nil {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"unicode"
@@ -25,6 +26,7 @@ func (d *decoder) warnSlip(v value, slip *input.Slip, consequence string) {
 func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
+			typed, _ := item.raw.(string) // advice must keep {user}
 			if d.plannedUser != "" && (!d.fillUser(&item) || d.topic(item, to)) {
 				return
 			}
@@ -33,7 +35,7 @@ func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value,
 				d.wrong(item, accepts)
 				return
 			}
-			d.warnSlip(item, input.CheckPermission(text), "")
+			d.warnSlip(item, input.CheckPermission(cmp.Or(typed, text)), "")
 			if plan.HasPlaceholder(strings.ToLower(text)) {
 				d.checkBraces(item, text)
 			}

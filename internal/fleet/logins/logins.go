@@ -242,8 +242,13 @@ func (u *User) rightsText() string {
 	if r := p.Responses; r != nil {
 		parts = append(parts, fmt.Sprintf("responses %d within %v", r.Max, r.Expires))
 	}
-	if len(parts) == 0 {
+	switch {
+	case len(parts) == 0:
 		parts = append(parts, "all subjects")
+	case p.Publish.IsZero() && p.Responses == nil:
+		parts = append(parts, "publish to all subjects")
+	case p.Subscribe.IsZero():
+		parts = append(parts, "subscribe to all subjects")
 	}
 	add("only over", u.Types)
 	return strings.Join(parts, "; ")

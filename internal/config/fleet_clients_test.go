@@ -1,0 +1,50 @@
+package config
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func loadClients(t *testing.T, block string) ([]*Problem, error) {
+	_, warnings, err := LoadFleet(fileWith(t, `groups: [{ edges: ["*"], clients { `+block+` } }]`))
+	return warnings, err
+}
+
+func TestPlannedPermissionsWarnOfAnOpenDirection(t *testing.T) {
+	for permissions, missing := range map[string]string{
+		``:                                     "publish",
+		`subscribe: a`:                         "publish",
+		`subscribe: a, publish: []`:            "publish",
+		`subscribe: a, allow_responses: false`: "publish",
+		`publish: a`:                           "subscribe",
+		`allow_responses: true`:                "subscribe",
+		`subscribe: a, allow_responses: true`:  "",
+		`sub: a, pub { deny: ">" }`:            "",
+		`publish: a, subscribe { deny: ">" }`:  "",
+		`publish: ">", subscribe: ">"`:         "",
+	} {
+		for _, block := range []string{
+			"users: [{ user: u, passwords: [jan], permissions { " + permissions + " } }]",
+			"users: [{ user: u, passwords: [jan] }], default_permissions { " + permissions + " }",
+		} {
+			warnings, err := loadClients(t, block)
+			if err != nil || strings.Contains(fmt.Sprint(warnings), "no subjects for `"+missing) != (missing != "") {
+				t.Errorf("%s: got %v, %v, want it to miss %q", block, warnings, err, missing)
+			}
+		}
+	}
+}
+
+func TestAdviceKeepsPlaceholders(t *testing.T) {
+	const permissions = `permissions { publish: "a.{name}.{user}", subscribe: "orders/{name}/{user}/#" }`
+	for _, block := range []string{
+		"users: [{ user: u, passwords: [jan], " + permissions + " }]",
+		"users: [{ user: u, passwords: [jan] }], default_" + permissions,
+	} {
+		warnings, err := loadClients(t, block)
+		if err != nil || len(warnings) != 1 || !strings.Contains(fmt.Sprint(warnings), `write "orders.{name}.{user}.>"`) {
+			t.Errorf("%s: got %v, %v", block, warnings, err)
+		}
+	}
+}
