@@ -41,6 +41,9 @@ func (d *decoder) checkClients(c *Config, at func(string) value) {
 
 // PlannedUsers returns the plan's users that the edge admits, and its reasons against the others.
 func (c *Config) PlannedUsers() (users []logins.User, refused []plan.Refusal) {
+	if c.awaitsMove() {
+		return nil, []plan.Refusal{{Entry: "clients", Reason: "only the passwords and permissions of the edge's file apply, until that has `link { clients: true }`"}}
+	}
 	if !c.Link.Clients || c.Plan == nil {
 		return nil, nil
 	}
@@ -96,13 +99,32 @@ func (c *Config) reservedUsers() map[string]string {
 	return reasons
 }
 
+// awaitsMove reports whether the edge ignores a plan that lists exactly the file's users, each with `own`.
+// Then each planned user can log in, and no password works that the plan would end.
+func (c *Config) awaitsMove() bool {
+	if c.Link.Clients || c.Plan == nil || c.Plan.Clients == nil || c.admitsUnlisted() {
+		return false
+	}
+	reserved, planned := c.reservedUsers(), c.Plan.Clients.All()
+	own := slices.DeleteFunc(c.ownUserNames(), func(name string) bool { return reserved[name] != "" })
+	return len(own) == len(planned) && !slices.ContainsFunc(planned, func(u logins.User) bool {
+		return !slices.Contains(own, u.Name) || !slices.Contains(u.Passwords, logins.Own)
+	})
+}
+
+// admitsUnlisted reports whether a client may get in without the login of one of the file's users.
+func (c *Config) admitsUnlisted() bool {
+	return c.Auth.Guests || c.Auth.NoAuthUser != "" || c.Auth.Callout != nil || c.MQTT != nil && c.MQTT.Logins.admitsAny() ||
+		slices.ContainsFunc(c.clientPorts(), func(p namedPort) bool { return p.NoAuthUser != "" || p.User != "" || p.Token != "" })
+}
+
 // clientsWarning is [Config.PlanWarning] for a plan and a file that disagree about who gives the logins.
 func (c *Config) clientsWarning() string {
 	hasOwnUsers := c.Auth.User != "" || slices.ContainsFunc(c.Auth.Users, func(u User) bool {
 		return c.SystemAccount == "" || u.Account != c.SystemAccount
 	})
 	switch planned := c.Plan.Clients != nil; {
-	case planned && !c.Link.Clients:
+	case planned && !c.Link.Clients && !c.awaitsMove():
 		return "the plan has `clients`, which this edge ignores; add `link { clients: true }` to its file and reload, or give it a group without `clients`"
 	case !planned && c.Link.Clients && !hasOwnUsers:
 		return "no client can log in, because the file has `link { clients: true }` and the plan has no users; give the edge's group `clients` in the fleet file"

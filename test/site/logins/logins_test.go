@@ -115,6 +115,45 @@ func TestSellingShopMovesToThePlan(t *testing.T) {
 	})
 }
 
+func TestShopThatAwaitsItsMoveIsWell(t *testing.T) {
+	run(t, func(c *chain) {
+		const users = "authorization { users: [{ user: till, password: mine }] }\n"
+		c.apply(everyShop(till("own, jan")))
+		shop := c.open("leeds", users)
+		c.wantSale(true, shop, "mine")
+		c.wantAlarms("")
+		r, err := c.hub.Edges()
+		c.Must("edges", err)
+		if shown := fmt.Sprint(r.Edges[0].Plan); !strings.Contains(shown, "link { clients: true }") {
+			c.T.Errorf("the hub shows %s", shown)
+		}
+		reconfigure(c, shop, consent+users)
+		c.wantSale(true, shop, password("jan", "leeds", "till"))
+		c.wantAlarms("")
+	})
+}
+
+func TestIgnoredUsersFailTheCheck(t *testing.T) {
+	const users = "authorization { users: [{ user: till, password: mine }] }\n"
+	const withGuest = "authorization { users: [{ user: till, password: mine }, { user: guest, password: his }] }\n"
+	for name, tt := range map[string]struct{ file, planned string }{
+		"no logins":        {"", till("own, jan")},
+		"no_auth_user":     {withGuest + "no_auth_user: guest", till("own, jan")},
+		"anonymous MQTT":   {users + "mqtt { port: 1883, allow_anonymous: true }", till("own, jan")},
+		"removed password": {users, till("jan")},
+		"removed user":     {withGuest, till("own, jan")},
+		"other user":       {users, "{ user: scale, passwords: [own, jan] }"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(c *chain) {
+				c.apply(everyShop(tt.planned))
+				c.open("leeds", tt.file)
+				c.wantAlarms("plan_mistake")
+			})
+		})
+	}
+}
+
 func TestRemovedUserDoesNotReturnFromTheFile(t *testing.T) {
 	run(t, func(c *chain) {
 		const other = "{ user: scale, passwords: [jan] }"
