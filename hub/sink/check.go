@@ -89,7 +89,7 @@ func (c *check) step(ctx context.Context) (last bool, _ error) {
 // unbounded reports whether rows of any time may be missing: the stream has ended before any row that the table still has.
 func (c *check) unbounded() bool {
 	r := replicaOf(c.stream)
-	return c.gaveUp || !c.survivor && (r.Msgs+r.unused() < r.Last || c.w.rewoundSince(time.Time{}))
+	return c.gaveUp || !c.survivor && (r.Msgs+r.unused() < r.Last || !c.w.rewound().IsZero())
 }
 
 func (c *check) raise(b *Batch, _ bool) {

@@ -121,6 +121,30 @@ func TestOnlyProofEndsAGapOfRows(t *testing.T) {
 	})
 }
 
+func TestCountProvesOnlyTheTimeAfterARestore(t *testing.T) {
+	runChain(t, func(c *chain) {
+		early := c.sell("ely", 2)
+		c.Stop()
+		c.table.with(func() {
+			p := c.table.stored()
+			p.State.Abandoned, p.State.Rewound = 1, time.Now()
+			c.table.store(p)
+		})
+		c.Sink = Start(c.o)
+		time.Sleep(time.Second)
+		late := c.sell("hull", 2)
+		var saved [2]Row
+		c.table.with(func() { saved = [2]Row{c.table.rows[early], c.table.rows[late]} })
+		c.drop(early, 1)
+		c.drop(late, 1)
+		c.count("*")
+		c.want("ely gap 1, hull gap 1", true)
+		c.table.with(func() { c.table.rows[early], c.table.rows[late] = saved[0], saved[1] })
+		c.count("*")
+		c.want("ely gap 1", true)
+	})
+}
+
 func TestMissingNewestRowStartsACheck(t *testing.T) {
 	for name, script := range map[string]func(c *chain){
 		"a test sale": func(c *chain) {

@@ -128,10 +128,13 @@ func (w *writer) readRows(c *cursor, last uint64, selects func(*storage.Message)
 	return batch.rows, err
 }
 
-// rewoundSince reports whether the destination may have had rows after t whose messages are of another history.
-func (w *writer) rewoundSince(t time.Time) bool {
+// rewound returns the time up to which the destination may have had rows of another history, or the zero time.
+func (w *writer) rewound() time.Time {
 	s := &w.position.State
-	return s.Abandoned > 0 && cmp.Or(s.Rewound, fleet.Later(s.Restored, w.stream.Created())).After(t)
+	if s.Abandoned == 0 {
+		return time.Time{}
+	}
+	return cmp.Or(s.Rewound, fleet.Later(s.Restored, w.stream.Created()))
 }
 
 // lackEvent describes the missing rows that no signature covers.
@@ -183,10 +186,10 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	if c.scan.next <= w.position.Sequence {
 		return false, nil
 	}
-	if c.scan.holes == 0 && !w.rewoundSince(c.order.Since) {
+	if c.scan.holes == 0 {
 		c.found.proven, c.found.matches = c.order.Interval, c.order.matches
-		if !c.scan.trimmed.IsZero() {
-			c.found.proven.Since = book.Stamp(c.scan.trimmed).Add(time.Microsecond)
+		if unseen := fleet.Later(c.scan.trimmed, w.rewound()); !unseen.IsZero() {
+			c.found.proven.Since = fleet.Later(c.order.Since, book.Stamp(unseen).Add(time.Microsecond))
 		}
 	}
 	return true, nil
