@@ -96,10 +96,10 @@ func nextAcks(now time.Time, e *fleet.Edge, code health.Code) (acks health.Acks,
 }
 
 // ackUntil returns [health.Ack.Until]. It is zero where a late report is news: an absent edge may have had any
-// trouble, and the operator must see the ledger's full loss.
+// trouble, and the operator must see the ledger's full loss, and each message to publish again.
 func ackUntil(now time.Time, e *fleet.Edge, c health.Condition) time.Time {
 	unheard := !e.Online || e.Reported != nil && e.Reported.Pending
-	isLoss := c.Code == health.ExportLost || c.Code == health.ExportDamaged || c.Code == health.LostBelow
+	isLoss := c.Code == health.ExportLost || c.Code == health.ExportDamaged || c.Code == health.LostBelow || c.Code == health.DeliveryLost
 	if unheard || c.Last.IsZero() || isLoss {
 		return time.Time{}
 	}

@@ -47,8 +47,9 @@ func (e *Stored) is(l *Leaf) bool {
 
 // PublishStored gives m to subscribers, sessions and retained messages. It reaches no stream and no handler on any
 // node, and does not return to from. r succeeds at once for a message that needs no storing. The caller has applied
-// the mappings, holds no lock, and ends its batch with [Publisher.FlushRead].
-func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) {
+// the mappings, holds no lock, and ends its batch with [Publisher.FlushRead]. taken says whether a subscriber or a
+// session has taken m.
+func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) (taken bool) {
 	msg := &message{source{sender: p.acc.elsewhere, stored: from}, m.Subject, m.Subject, nil, m.Header, m.Data}
 	retains := p.acc.srv.wantsRetain(m.Header) && subject.ValidLiteral(m.Subject)
 	if retains || hasQoS(m.Header) {
@@ -63,12 +64,13 @@ func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) {
 		p.copyRetained(msg)
 	}
 	if msg.src.receipt != nil {
-		p.routeWithReceipt(msg)
+		taken = p.routeWithReceipt(msg)
 		p.copyForSessions(msg)
 	} else {
-		p.route(p.cache.Lookup(msg.to), msg)
+		taken = p.route(p.cache.Lookup(msg.to), msg)
 	}
 	r.seal()
+	return taken
 }
 
 // ExpireStored is [Publisher.PublishStored] for a message that has expired. No subscriber gets it. If it asks to be

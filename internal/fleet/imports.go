@@ -188,7 +188,7 @@ func (i *Import) repeatsText() string {
 
 func (i *Import) lossText() string {
 	if s := i.Skipped; s.Last > 0 {
-		return fmt.Sprintf("its computer was replaced, and it is without %s; a new computer runs no old commands, so see those of the sequences %d to %d with `%s`, and publish again what is still due",
+		return fmt.Sprintf("its computer was replaced, and it is without %s; a new computer runs no old commands, so see those of the sequences %d to %d with `%s`, and publish again what is still due once the devices have subscribed",
 			Plural(i.Lost, "message", "messages"), s.First, s.Last, s.command(i.Stream))
 	}
 	if i.Removed {

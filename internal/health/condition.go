@@ -36,6 +36,8 @@ type Condition struct {
 	Detail string `json:"detail,omitempty"`
 	// Cause is the error behind Text, for views that have their own wording.
 	Cause string `json:"-"`
+	// Unreceived is zero except in some [DeliveryLost]. [Journal.Record] adds its advice to Text.
+	Unreceived Unreceived `json:"unreceived,omitzero"`
 
 	Occurrences
 	// Heard is when a hub learned of the last occurrence of an event that its edge has reported.

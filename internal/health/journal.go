@@ -24,7 +24,13 @@ func (j *Journal) Record(c Condition) {
 	}
 	if i := slices.IndexFunc(j.Events, same); i >= 0 {
 		c.Count, c.AtLeast = c.Count+j.Events[i].Count, c.AtLeast || j.Events[i].AtLeast
+		if !j.Acks.Cover(j.Events[i]) { // or else the operator has dealt with those messages
+			c.Unreceived = j.Events[i].Unreceived.join(c.Unreceived)
+		}
 		j.Events = slices.Delete(j.Events, i, i+1)
+	}
+	if c.Unreceived.Seqs != "" {
+		c.Text += " " + c.Unreceived.Advice()
 	}
 	j.Events.Add(c)
 }

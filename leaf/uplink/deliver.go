@@ -47,8 +47,10 @@ func (u *Uplink) deliverSpec(s *plan.Settings, im plan.Import) deliverer.Spec {
 			}
 			return im.CheckDelivery(cmp.Or(cfg.Import, &api.Import{}).Subjects, s.Live)
 		},
-		Denies:  func(subj []byte) bool { return s.WithholdsDelivery(im, u.copies.current.Load(), subj) },
-		Confine: func(header []byte) []byte { return live.ConfineResponse(header, mayAim) },
+		// The edges of a site may import the message in turn.
+		OnlyHere: func(subj string) bool { return u.site == nil && im.Addresses(u.nameAtHub(""), subj) },
+		Denies:   func(subj []byte) bool { return s.WithholdsDelivery(im, u.copies.current.Load(), subj) },
+		Confine:  func(header []byte) []byte { return live.ConfineResponse(header, mayAim) },
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/deliverer"
+	"petiole/sync/frame"
 )
 
 // noStream begins the hub's refusal of a stream that does not exist. No release has a code for that alone.
@@ -15,7 +16,9 @@ func (f *edgeFeed) noteGrant(g *grant) error {
 	if !f.delivers {
 		return nil
 	}
-	return f.edge.o.Deliverers.Granted(f.streamID(), g.Last, g.Restored, deliverer.Absence(g.Away))
+	_, link, _ := f.edge.state()
+	replaced := link != nil && link.s.Has(frame.FeatureReplaced)
+	return f.edge.o.Deliverers.Granted(f.streamID(), g.Last, g.Restored, replaced, deliverer.Absence(g.Away))
 }
 
 // noteRefusal tells it that the hub lacks the stream, if err says so. It returns err.

@@ -32,7 +32,7 @@ const (
 	growthPause, growthSlack = 4 * time.Minute, time.Minute
 )
 
-// condition is a [health.Condition] on the link. Only its detail has names.
+// condition is a [health.Condition] on the link. Only its detail has names that the hub does not know.
 type condition struct {
 	Code         health.Code     `json:"c"`
 	Severity     health.Severity `json:"s"`
@@ -41,6 +41,8 @@ type condition struct {
 	Last         int64           `json:"t,omitempty"` // in Unix milliseconds
 	Acknowledged bool            `json:"a,omitempty"`
 	Detail       string          `json:"d,omitempty"`
+
+	Unreceived health.Unreceived `json:"u,omitzero"`
 }
 
 // lookout selects the conditions that the hub of one connection hears of. It has no clock and does no I/O.
@@ -69,7 +71,7 @@ func (l *lookout) see(now time.Time, list health.List) {
 		}
 		sent := condition{
 			Code: c.Code, Severity: c.Severity,
-			Count: c.Count, AtLeast: c.AtLeast, Acknowledged: c.Acknowledged, Detail: bounded(c.Detail),
+			Count: c.Count, AtLeast: c.AtLeast, Acknowledged: c.Acknowledged, Detail: bounded(c.Detail), Unreceived: c.Unreceived,
 		}
 		if !c.Last.IsZero() {
 			sent.Last = c.Last.UnixMilli()
@@ -143,6 +145,10 @@ func acceptConditions(received []condition) *fleet.Reported {
 		c.Text = strings.ReplaceAll(c.Text, "`status`", "`edge status`") // the hub's own has no details
 		if r.Code == health.Other && r.Count > 1 {
 			c.Text = fmt.Sprintf("There are %s further problems. %s", fleet.Number(r.Count), r.Code.Kind().Remedy)
+		}
+		if u := r.Unreceived; r.Code == health.DeliveryLost && u.Seqs != "" && strings.Trim(u.Seqs, "0123456789- ") == "" {
+			u.Stream = display.Readable(u.Stream)
+			c.Text = u.Advice()
 		}
 		if r.Severity == health.Note || r.Severity == health.Warning || r.Severity == health.Severe {
 			c.Severity = r.Severity

@@ -38,7 +38,7 @@ func Expand(text, name string) (string, error) {
 	if !HasPlaceholder(text) {
 		return text, nil
 	}
-	token, number := Token(name), name[len(strings.TrimRight(name, "0123456789")):]
+	token, number := Token(name), endingNumber(name)
 	switch {
 	case number == "" && strings.Contains(text, "{n}"):
 		return "", fmt.Errorf("%q has {n}, but the name %q does not end with a number; use {name}", text, name)
@@ -46,6 +46,15 @@ func Expand(text, name string) (string, error) {
 		return "", fmt.Errorf("the name %q cannot stand for {name} in %q; begin it with a letter or a digit", name, text)
 	}
 	return strings.NewReplacer("{name}", token, "{n}", number).Replace(text), nil
+}
+
+func endingNumber(name string) string { return name[len(strings.TrimRight(name, "0123456789")):] }
+
+// Addresses reports whether a subject of the import singles out the edge of that name: it has {name} as a token,
+// or the filter has {n}. Other edges may get any other subject too.
+func (i Import) Addresses(name, subj string) bool {
+	has := func(text, token string) bool { return token != "" && strings.Contains("."+text+".", "."+token+".") }
+	return has(subj, Token(name)) || has(i.Filter, endingNumber(name))
 }
 
 // Expand returns a deep copy of the plan for the edge with that name, without placeholders.

@@ -42,6 +42,7 @@ type item struct {
 	fills    bool // it must not replace a retained message
 
 	sent    bool          // subscribers have had it, so only the streams of MQTT get further attempts
+	taken   bool          // a subscriber or a session has taken it
 	lacks   []broker.Lack // the outcome of the last attempt that had one
 	done    bool
 	expired bool
@@ -149,7 +150,8 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 			if it.fills {
 				header = wire.WithHeader(nil, header, mqttsession.HeaderReplaces, "0")
 			}
-			d.pub.PublishStored(&wire.Event{Subject: []byte(it.subject), Header: spec.Confine(header), Data: it.Data}, &it.from, r)
+			m := &wire.Event{Subject: []byte(it.subject), Header: spec.Confine(header), Data: it.Data}
+			it.taken = d.pub.PublishStored(m, &it.from, r) || it.taken
 		}
 		it.sent = true
 		open++

@@ -186,6 +186,7 @@ func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error)
 	if err := d.publish(ctx, spec, b); err != nil {
 		return false, err
 	}
+	d.countUnreceived(spec, b)
 	d.count(b)
 	if len(b.stored) > 0 {
 		if err := t.cursor.Pass(b.stored); err != nil {

@@ -13,6 +13,7 @@
 //	deliverer.go  follows the stream, and counts what it loses
 //	room.go       waits for slow subscribers
 //	batch.go      publishes, and tries again
+//	unreceived.go reports the commands that no receiver takes
 //	message.go    turns a stored message into a publication
 //	status.go     describes them
 package deliverer
@@ -59,6 +60,8 @@ type Spec struct {
 	FromHub func(*api.StreamConfig) bool
 	// Denies reports whether the sender may not reach a subject. It may be nil.
 	Denies func(subj []byte) bool
+	// OnlyHere reports whether an import's stored subject is meant for this edge alone. It may be nil.
+	OnlyHere func(subj string) bool
 	// Confine returns the header with a mark if the sender may not use its Response Topic.
 	Confine func(header []byte) []byte
 	// Misdated reports whether the age of a message from that edge cannot be trusted. It is nil at an edge, because

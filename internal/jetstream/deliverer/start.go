@@ -30,6 +30,8 @@ type start struct {
 	// Away is this computer's latest absence, and Back is where the hub's stream ended when the edge learned of it.
 	Away Absence `json:"away,omitzero"`
 	Back uint64  `json:"back,omitempty"`
+	// Replaced says that another computer has taken this one's place, and gets the same messages.
+	Replaced bool `json:"replaced,omitempty"`
 }
 
 // atHub returns the sequence after which a new consumer of a hub's stream begins.
@@ -125,7 +127,7 @@ func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err 
 
 // Granted notes that the hub has answered an import that delivers, and that its stream ends at last. The import must
 // store no message before Granted has succeeded.
-func (s *Set) Granted(id broker.StreamID, last uint64, restored bool, away Absence) error {
+func (s *Set) Granted(id broker.StreamID, last uint64, restored, replaced bool, away Absence) error {
 	s.starts.granted.Store(id, last)
 	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
 	isNew := !exists || st.State().Msgs == 0
@@ -136,7 +138,7 @@ func (s *Set) Granted(id broker.StreamID, last uint64, restored bool, away Absen
 		if away.To != 0 && away != s.Away {
 			s.Away, s.Back = away, last
 		}
-		s.Fixed = true
+		s.Fixed, s.Replaced = true, replaced
 	})
 	if d := s.find(id); d != nil {
 		d.wake.Wake()

@@ -183,6 +183,18 @@ func (s *Import) ReadProgress() (first, last, finished uint64) {
 	return first, last, min(finished, reached)
 }
 
+// HasConsumer reports whether a consumer other than the deliverer's selects a subject.
+func (s *Import) HasConsumer(subj string) bool {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	for _, r := range s.replica.Consumers.All() {
+		if filters := r.Machine.Filters(); !r.Machine.Config().ForDeliverer() && (len(filters) == 0 || subject.MatchesAny(filters, subj)) {
+			return true
+		}
+	}
+	return false
+}
+
 // certainReaders returns the consumers that process messages, and the mirrors and sources on this server.
 func certainReaders(all []reader) []reader {
 	return slices.DeleteFunc(slices.Clone(all), func(r reader) bool {

@@ -107,7 +107,10 @@ func TestNewComputerRestoresRetainedValues(t *testing.T) {
 		w.retain(w.hub, "plant/cmd/", "a=10 b=11 b=12 cleared=13 cleared= local=14 c=15")
 		w.down.send(1, "Nmqtt-Retain", "1", "Nmqtt-Expiry", "2")
 		w.down.subject = "plant.cmd.b"
+		device := w.listen(w.edge, "cmd.b")
 		w.down.send(1)
+		w.equal("the device", heard(device), []int{2})
+		w.Must("move the device", device.Unsubscribe())
 		w.retain(w.hub, "other/cmd/", "a=16") // the stream ends outside the import's filter
 		next := w.Edge(withMQTT, "spare")
 		w.retain(next, "cmd/", "local=17")
