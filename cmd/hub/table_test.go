@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 )
 
 // A backlog that waits for its schedule does not shrink, but it will leave.
@@ -13,5 +14,19 @@ func TestPausedExportInTheTable(t *testing.T) {
 	x := &fleet.Export{ExportReport: fleet.ExportReport{Stream: "LOGS", To: "LOGS", Waiting: 5, Comes: 1, Paused: "its schedule is 22:00-06:00"}}
 	if cells := exportCells(time.Now(), &fleet.Edge{Online: true}, x); !strings.Contains(cells, "\tpaused\t") {
 		t.Errorf("the cells are %q", cells)
+	}
+}
+
+func TestImportTableShowsWhatDevicesLack(t *testing.T) {
+	for code, text := range map[health.Code]string{health.MQTTWaiting: "absent MQTT clients", health.DeliveryLost: "has lost messages"} {
+		for stream, want := range map[string]bool{"ORDERS": true, "KV_PRICES": false} {
+			var e fleet.Edge
+			e.Imports, e.Conditions = []fleet.Import{{Stream: stream, Current: true}}, health.List{code.Plain()}
+			e.Reported = &fleet.Reported{Conditions: e.Conditions}
+			var out strings.Builder
+			if err := writeImports(&out, time.Now(), []fleet.Edge{e}, stream); err != nil || strings.Contains(out.String(), text) != want {
+				t.Errorf("with %s, the table is %q, %v", code, out.String(), err)
+			}
+		}
 	}
 }
