@@ -49,8 +49,6 @@ func (bs *books) answered(e *fleet.Edge) time.Time {
 func (bs *books) rest(asked time.Time) {
 	for s, list := range bs.byShop {
 		table := bs.t.timetable(s.name)
-		for _, b := range list {
-			b.Rest(&table, asked)
-		}
+		book.Rest(list, &table, asked)
 	}
 }

@@ -46,6 +46,8 @@ type Book struct {
 	epoch  uint64 // of the last check
 	plan   Plan   // as last followed
 	change Change
+	// unclosed says that the last [Timetable] had a calendar, and closed no rest for this stream.
+	unclosed bool
 }
 
 // intent says what the edge's plan has last done with the export. It is empty if the edge configures that itself.

@@ -64,7 +64,8 @@ type Line struct {
 	Rest  rest   `json:"rest,omitzero"`
 
 	link      link
-	collected bool // as in its last [Standing]
+	collected bool  // as in its last [Standing]
+	guide     *Line // see added.go; set by each [Rest]
 }
 
 // end says why a line has ended.

@@ -96,6 +96,8 @@ type Delay struct {
 	Brief bool      `json:"brief,omitempty"` // it should end within seconds
 	Stuck bool      `json:"stuck,omitempty"` // it lasts until someone collects an old computer, or signs for it
 	Gap   bool      `json:"gap,omitempty"`   // an old computer has an open gap since then
+	// Unclosed says that the edge rests, but its calendar does not close the stream.
+	Unclosed bool `json:"unclosed,omitempty"`
 }
 
 // ReportCommand is the hub's admin command that takes a [Request], and returns a [Report].

@@ -1,6 +1,7 @@
 package book
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -48,6 +49,9 @@ type Timetable struct {
 // signs reports whether the edge has a pause that closes time.
 func (t *Timetable) signs() bool { return t.Profile.Signed.Reason != "" }
 
+// signsAfter reports whether such a pause ends after a time.
+func (t *Timetable) signsAfter(at time.Time) bool { return t.signs() && t.Profile.Until.After(at) }
+
 // ShutSince reports whether shut time has begun after a question. The edge can then rest only with a later mark.
 func (t *Timetable) ShutSince(asked, now time.Time) bool {
 	if start := t.Profile.Start(); t.signs() && asked.Before(start) && !now.Before(start) {
@@ -57,12 +61,25 @@ func (t *Timetable) ShutSince(asked, now time.Time) bool {
 }
 
 // Rest closes the shut time of absent computers, up to the latest question for marks. It never takes any back, so a
-// changed timetable acts from that question on.
-func (b *Book) Rest(t *Timetable, asked time.Time) {
+// changed timetable acts from that question on. books has all books of one edge.
+func Rest(books []*Book, t *Timetable, asked time.Time) {
+	for _, b := range books {
+		for _, l := range b.Lines {
+			b.joinRest(l, b.findGuide(l, books, asked))
+		}
+	}
+	for _, b := range books {
+		b.rest(t, asked)
+	}
+}
+
+func (b *Book) rest(t *Timetable, asked time.Time) {
+	b.unclosed = t.Calendar != nil && !t.Calendar.Closes(b.Stream) && !t.signsAfter(asked)
 	for _, l := range b.Lines {
 		r := &l.Rest
 		r.Closed = slices.DeleteFunc(r.Closed, func(p Period) bool { return !p.Until.After(l.through()) })
-		if !l.awayEmpty() {
+		b.closeUndue(l, t)
+		if !l.witness().awayEmpty() {
 			continue
 		}
 		limit := fleet.Later(Stamp(asked), l.Seen.Add(time.Microsecond)) // a dying link may have swallowed that question
@@ -77,13 +94,19 @@ func (b *Book) Rest(t *Timetable, asked time.Time) {
 			b.followPause(l, &t.Profile, limit)
 		}
 		b.followCalendar(l, t.Calendar, limit)
+		b.closeUndue(l, t) // the rest has grown
 	}
 }
 
+// witness returns the line that has seen l's computer leave.
+func (l *Line) witness() *Line { return cmp.Or(l.guide, l) }
+
+// away reports whether the line is current, and its computer has no link.
+func (l *Line) away() bool { return l.End == "" && l.Out.IsZero() && !l.link.online }
+
 // awayEmpty reports whether the edge's present computer has no link, and has left nothing behind.
 func (l *Line) awayEmpty() bool {
-	current := l.End == "" && l.Out.IsZero() && len(l.Marks) > 0
-	return current && !l.link.online && (l.Rest.Empty || !l.Stopped.IsZero())
+	return l.away() && len(l.Marks) > 0 && (l.Rest.Empty || !l.Stopped.IsZero())
 }
 
 // markedToStop reports whether a mark reaches the computer's clean stop.
@@ -94,7 +117,8 @@ func (b *Book) beginRest(l *Line, c *hours.Calendar) {
 	if c == nil || c.At.After(l.Seen) {
 		return
 	}
-	if begins, ok := c.RestBegins(hours.Departure{Ended: l.Seen, Answered: l.through(), Clean: l.markedToStop()}); ok {
+	w := l.witness()
+	if begins, ok := c.RestBegins(hours.Departure{Ended: l.Seen, Answered: w.through(), Clean: w.markedToStop()}); ok {
 		l.Rest.Until = Stamp(begins)
 		b.Touch(Event)
 	}
@@ -111,7 +135,11 @@ func (b *Book) followCalendar(l *Line, c *hours.Calendar, limit time.Time) {
 		r.Until = Stamp(c.ShutUntil(since, limit))
 	}
 	if c != nil && c.Closes(b.Stream) {
-		if !since.After(l.Seen.Add(hours.EarlyStop)) { // the rest's first part
+		began := l.Seen
+		if l.guide != nil {
+			began = fleet.Later(began, l.Due.Since)
+		}
+		if !since.After(began.Add(hours.EarlyStop)) { // the rest's first part
 			since = l.through()
 		}
 		b.closeRest(l, Interval{since, r.Until}, Signature{By: c.By, At: Stamp(c.At), Reason: OutsideHours})
@@ -129,7 +157,7 @@ func (b *Book) followPause(l *Line, p *fleet.Profile, limit time.Time) {
 		return
 	}
 	// A line that has failed before a given start may hide sales, for which nobody has signed.
-	if p.From.IsZero() || l.markedToStop() {
+	if p.From.IsZero() || l.witness().markedToStop() {
 		closed.Since = l.through()
 	}
 	b.closeRest(l, closed, Signature{By: p.Signed.By, At: Stamp(p.Signed.At), Reason: p.Signed.Reason})

@@ -23,7 +23,8 @@ type shop struct {
 	stream    Stream
 	computers []*computer
 	timetable Timetable
-	reload    bool // the hub restarts after each step
+	others    []*Book // of exports that no computer runs
+	reload    bool    // the hub restarts after each step
 }
 
 type computer struct {
@@ -130,7 +131,10 @@ func (s *shop) scan() {
 		s.Judge(s.now, l, &pc.Standing)
 	}
 	s.Check(s.now, &s.stream)
-	s.Rest(&s.timetable, s.now)
+	for _, b := range s.others {
+		b.Follow(s.now, &s.plan)
+	}
+	Rest(append([]*Book{s.Book}, s.others...), &s.timetable, s.now)
 	for _, l := range s.Lines {
 		s.checkInvariants(l)
 	}

@@ -46,6 +46,7 @@ func (b *Book) Statement() Statement {
 	}
 	if l := b.slowest(); l != nil {
 		s.Delay = l.delay()
+		s.Delay.Unclosed = b.unclosed && l.away() && l.Rested() && !l.Rest.Over
 	} else if last := b.lastEnded(); last != nil {
 		s.Delay = Delay{Text: "the stream does not show the last messages", Brief: b.epoch != 0}
 		s.Unexported = last.End == unexported && (last.Out.IsZero() || !last.Invited.IsZero())

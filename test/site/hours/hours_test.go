@@ -1,10 +1,10 @@
 package hours
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
-
-	"github.com/nats-io/nats.go"
 
 	"petiole/hub/commands/upkeep"
 	"petiole/internal/fleet/plan"
@@ -60,6 +60,46 @@ func TestNight(t *testing.T) {
 		c.sell(york, 1)
 		s.Net.Heal()
 		c.want("ely complete, leeds complete, york complete")
+	})
+}
+
+func TestExportAddedAtNight(t *testing.T) {
+	const file = `groups: [{ edges: ["*"], exports: [{ subjects: ["stock.>"], to: STOCK }, %s] }]
+hours: [{ edges: ["*"], zone: "Europe/London", open: %q, close: [STOCK, %s] }]`
+	without := fmt.Sprintf(file, "", lateHours, "")
+	with := fmt.Sprintf(file, `{ subjects: ["pos.>"], to: SALES, keep: "7d", origin: true }`, lateHours, "SALES")
+	runEvening(t, func(s *site.Site) {
+		c := newChain(s, "hub")
+		c.apply(without)
+		leeds, york := c.admit(c.Edge("", "leeds")), c.admit(c.Edge("", "york"))
+		c.addStream(c.hub(), "SALES") // a sink answers only once its stream exists
+		c.addStream(leeds, "OWN", "pos.>")
+		c.sell(leeds, 2)
+		sleepUntil("03-29 23:51")
+		leeds.Stop()
+		sleepUntil("03-29 23:55")
+		york.PowerCut() // the hub has yet to notice it
+		c.apply(with)
+		sleepUntil("03-30 00:01")
+		c.want("leeds closed, york closed")
+		c.hub().Kill()
+		c.hubs[0].Start()
+		c.want("leeds closed, york closed")
+		leeds.Start()
+		york.Start()
+		c.want("leeds complete, york complete", "edge leeds: Run the reports of 2027-03-29 again: up to 2 messages")
+		s.Must("acknowledge", c.hub().AckEdges("leeds", health.ExportLate))
+
+		// An export that is put back rests too.
+		c.apply(without)
+		sleepUntil("03-30 00:25")
+		c.apply(strings.Replace(without, lateHours, "00:20-00:30", 1))
+		sleepUntil("03-30 00:31")
+		york.Stop()
+		sleepUntil("03-30 00:33")
+		c.apply(strings.Replace(with, lateHours, "00:20-00:30", 1))
+		sleepUntil("03-30 00:35")
+		c.want("leeds complete, york closed")
 	})
 }
 
@@ -125,10 +165,7 @@ func TestPlantRestsWithItsGateways(t *testing.T) {
 	runEvening(t, func(s *site.Site) {
 		office, plant := newChain(s, "office"), &chain{s, s.Hubs("", "plant")}
 		plant.open(lateHours)
-		js, err := s.Connect(plant.hub()).JetStream()
-		s.Must("use JetStream", err)
-		_, err = js.AddStream(&nats.StreamConfig{Name: "SALES"})
-		s.Must("add the stream", err)
+		plant.addStream(plant.hub(), "SALES")
 		first, second := plant.addShop("gw-1"), plant.addShop("gw-2")
 		office.admit(plant.hub(), plan.Export{Stream: "SALES", To: "SALES"})
 		sleepUntil("03-29 23:51")

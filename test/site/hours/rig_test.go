@@ -57,10 +57,14 @@ func (c *chain) hub() *site.Machine {
 
 // open applies a fleet file with these hours for all shops.
 func (c *chain) open(rules string) {
-	path := filepath.Join(c.T.TempDir(), "fleet.conf")
-	c.Must("write the fleet file", os.WriteFile(path, fmt.Appendf(nil, `
+	c.apply(fmt.Sprintf(`
 groups: [{ edges: ["*"], exports: [{ subjects: ["pos.>"], to: SALES, keep: "7d", origin: true, expect: "3h open" }] }]
-hours: [{ edges: ["*"], zone: "Europe/London", open: %q, close: [SALES] }]`, rules), 0o600))
+hours: [{ edges: ["*"], zone: "Europe/London", open: %q, close: [SALES] }]`, rules))
+}
+
+func (c *chain) apply(text string) {
+	path := filepath.Join(c.T.TempDir(), "fleet.conf")
+	c.Must("write the fleet file", os.WriteFile(path, []byte(text), 0o600))
 	file, _, err := fleetfile.Read(path)
 	c.Must("read the fleet file", err)
 	req := planning.FleetRequest{File: file, Intent: planning.Intent{Yes: true}}
@@ -82,6 +86,13 @@ func (c *chain) addShop(name string) *site.Machine {
 	return shop
 }
 
+func (c *chain) addStream(m *site.Machine, name string, subjects ...string) {
+	js, err := c.Connect(m, nats.NoReconnect()).JetStream()
+	c.Must("use JetStream", err)
+	_, err = js.AddStream(&nats.StreamConfig{Name: name, Subjects: subjects})
+	c.Must("add the stream", err)
+}
+
 func (c *chain) sell(shop *site.Machine, n int) {
 	till := c.Connect(shop, nats.NoReconnect())
 	defer till.Close()
@@ -98,7 +109,7 @@ func (c *chain) sell(shop *site.Machine, n int) {
 // states returns each edge's worst state in the time up to until, as `hub reconcile` lists them.
 func (c *chain) states(until time.Time) (string, error) {
 	var r book.Report
-	err := c.hub().Do(book.ReportCommand, book.Request{Interval: book.Interval{Until: until}, Fresh: true}, &r)
+	err := c.hub().Do(book.ReportCommand, book.Request{Stream: "SALES", Interval: book.Interval{Until: until}, Fresh: true}, &r)
 	if err != nil || len(r.Blocks) != 1 || r.Blocks[0].Problem != "" || len(r.Silent) > 0 {
 		return "", fmt.Errorf("%+v, %v", r, err)
 	}
