@@ -246,6 +246,8 @@ func (v *periodView) remedy(x *exception) string {
 	case x.State == book.Waiting && d.Gap:
 		return "start the old computer, and stop it once it has delivered. If it has taken nothing, run `hub reconcile NAME --from " +
 			d.Since.In(v.zone).Format(time.DateOnly) + " --close REASON`."
+	case x.State == book.Waiting && d.Unclosed:
+		return "it is shut, but `close` in its `hours` omits this stream. Add the stream there for future nights, or ask only for what you need, with --sink or --stream."
 	case x.Cause == book.Trimmed:
 		return "compare that time with the site's records, and name the site with --close REASON."
 	case x.Cause == book.Indirect:

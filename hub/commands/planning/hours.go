@@ -2,6 +2,7 @@ package planning
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -52,7 +53,7 @@ func describeHours(entries []hours.Entry) func(name string) []string {
 	}
 }
 
-// hoursWarnings names what has no effect, and so may be mistyped.
+// hoursWarnings names what has no effect, and so may be mistyped, and what `close` omits.
 func hoursWarnings(p *devices.Proposal) (warnings []string) {
 	entryOf, byEntry := devices.HoursFinder(p.NextHours), map[int][]devices.Target{}
 	var alwaysOpen []string
@@ -78,5 +79,39 @@ func hoursWarnings(p *devices.Proposal) (warnings []string) {
 	if len(alwaysOpen) > 0 {
 		warnings = append(warnings, "no entry of `hours` matches "+change.Names(slices.Compact(alwaysOpen))+`, so "open" in expect means always`)
 	}
+	return append(warnings, unclosedWarnings(p)...)
+}
+
+// unclosedWarnings names the streams that `close` begins to omit. That may be intended, so later changes are silent.
+func unclosedWarnings(p *devices.Proposal) (warnings []string) {
+	before, next := unclosed(p.Hours, p.Targets), unclosed(p.NextHours, p.After())
+	for _, stream := range slices.Sorted(maps.Keys(next)) {
+		maps.DeleteFunc(next[stream], func(edge string, _ bool) bool { return before[stream][edge] })
+		if edges := slices.Sorted(maps.Keys(next[stream])); len(edges) > 0 {
+			warnings = append(warnings, fmt.Sprintf("`close` in `hours` omits %[1]s, so `hub reconcile` will wait for %[2]s while shut and away. "+
+				"Add %[1]s to `close`, unless it gets messages outside the opening hours", stream, change.Names(edges)))
+		}
+	}
 	return warnings
+}
+
+// unclosed returns, for each stream, the edges that export to it and whose calendars close only other streams.
+func unclosed(entries []hours.Entry, targets []devices.Target) map[string]map[string]bool {
+	entryOf, edges := devices.HoursFinder(entries), map[string]map[string]bool{}
+	for _, t := range targets {
+		i := entryOf(t.Name)
+		if i < 0 || len(entries[i].Close) == 0 {
+			continue
+		}
+		for _, x := range plan.WithUnreduced(t.Exports) {
+			if slices.Contains(entries[i].Close, x.To) {
+				continue
+			}
+			if edges[x.To] == nil {
+				edges[x.To] = map[string]bool{}
+			}
+			edges[x.To][t.Name] = true
+		}
+	}
+	return edges
 }
