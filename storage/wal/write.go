@@ -94,7 +94,11 @@ func (l *Log) write(s *segment, b []byte) error {
 	if l.syncCoversMany() { // cheaper syncs are not worth writing everything twice
 		return nil
 	}
-	return s.clearAhead(len(b))
+	if l.o.SyncInterval >= rareSync {
+		// The kernel may cache a larger write as one unit. A shared page within it would then dirty all of it.
+		return s.clearAhead(len(b), pageSize)
+	}
+	return s.clearAhead(len(b), 0)
 }
 
 // writeAt writes to preallocated space in a segment. On a copy-on-write file system the write can
@@ -123,8 +127,9 @@ func (l *Log) withRoom(write func() error) error {
 // clearAhead writes zeros just past the end of the log, if the segment's file has never been
 // written there. n is the size of the batch just written. The first sync of a preallocated block
 // must also sync file system metadata, which takes longer than syncing the data. Zeroing many
-// blocks at once pays that cost once; otherwise every eighth small batch would pay it.
-func (s *segment) clearAhead(n int) error {
+// blocks at once pays that cost once; otherwise every eighth small batch would pay it. Unless piece is 0,
+// no write crosses a multiple of it.
+func (s *segment) clearAhead(n int, piece int64) error {
 	if s.pos <= s.blank || s.blank >= s.size {
 		return nil
 	}
@@ -133,11 +138,16 @@ func (s *segment) clearAhead(n int) error {
 		return nil
 	}
 	end := min(s.pos+clearAhead, s.size)
-	if _, err := s.file.WriteAt(zeros[:end-s.pos], s.pos); vfs.IsNoSpace(err) {
-		s.blank = s.size
-		return nil
-	} else if err != nil {
-		return err
+	for from, to := s.pos, end; from < end; from = to {
+		if piece > 0 {
+			to = min(from-from%piece+piece, end)
+		}
+		if _, err := s.file.WriteAt(zeros[:to-from], from); vfs.IsNoSpace(err) {
+			s.blank = s.size
+			return nil
+		} else if err != nil {
+			return err
+		}
 	}
 	s.blank = end
 	return nil
