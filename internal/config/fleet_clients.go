@@ -95,7 +95,7 @@ func (d *decoder) permissionsOf(user string, v value) *logins.Permissions {
 	if len(d.problems) > before {
 		return out
 	}
-	if out.Publish.IsZero() && out.Responses == nil { // with allow_responses, only responses are allowed
+	if out.PublishesAnywhere() {
 		d.warn(v, "has no subjects for `publish`, so the user may publish to every subject, and delete unsent messages",
 			"write `publish { deny: \">\" }` to allow none, or `publish: \">\"` to allow all")
 	}
@@ -103,7 +103,7 @@ func (d *decoder) permissionsOf(user string, v value) *logins.Permissions {
 		d.warn(v, "has no subjects for `subscribe`, so the user may read every subject",
 			"write `subscribe { deny: \">\" }` to allow none, `subscribe: \"_INBOX.>\"` for a NATS client's replies, or `subscribe: \">\"` to allow all")
 	}
-	if out.Publish.IsZero() && out.Subscribe.IsZero() && out.Responses == nil {
+	if out.PublishesAnywhere() && out.Subscribe.IsZero() {
 		return nil
 	}
 	return out

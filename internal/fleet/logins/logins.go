@@ -58,6 +58,9 @@ type Permissions struct {
 	Responses *Responses       `json:"allow_responses,omitempty"`
 }
 
+// PublishesAnywhere reports whether nothing restricts publishing. Responses alone would allow only responses.
+func (p *Permissions) PublishesAnywhere() bool { return p.Publish.IsZero() && p.Responses == nil }
+
 // Responses lets a user answer the requests that it gets. A negative value is no limit.
 type Responses struct {
 	Max     int           `json:"max"`
@@ -245,7 +248,7 @@ func (u *User) rightsText() string {
 	switch {
 	case len(parts) == 0:
 		parts = append(parts, "all subjects")
-	case p.Publish.IsZero() && p.Responses == nil:
+	case p.PublishesAnywhere():
 		parts = append(parts, "publish to all subjects")
 	case p.Subscribe.IsZero():
 		parts = append(parts, "subscribe to all subjects")
