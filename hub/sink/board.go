@@ -90,6 +90,8 @@ func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem stri
 		problem = st.Error
 	case st.Home != "":
 		problem = "the stream lives in cluster " + st.Home + ", where no such sink answers: see `hub status` there"
+	case s.awaitsEdge():
+		problem = "the sink waits for the first edge, which creates its stream"
 	case !st.Writer:
 		problem = "the stream's leader does not answer for this sink: see `hub status`, and give all nodes the same `sinks`"
 	case v.refusal != nil:

@@ -1,6 +1,7 @@
 package site_test
 
 import (
+	"errors"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -8,8 +9,10 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
+	"petiole/internal/ops/admin"
 	"petiole/test/site"
 )
 
@@ -35,6 +38,24 @@ func TestSinkWaitsForTheFirstEdge(t *testing.T) {
 			want("there is no stream SALES", false)
 		})
 	}
+}
+
+func TestReconcileSaysThatASinkWaitsForTheFirstEdge(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub, york := s.Hubs(newArchive(s).settings("1s"), "hub")[0], s.Edge("", "york")
+		token, err := hub.Invite("york", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+		s.Must("invite", err)
+		york.Stop()
+		if err := york.Join(token); !errors.Is(err, admin.ErrNotRunning) {
+			s.Must("join", err)
+		}
+		time.Sleep(3 * time.Minute)
+		var r book.Report
+		s.Must("reconcile", hub.Do(book.ReportCommand, book.Request{Sink: "SALES", Fresh: true}, &r))
+		if len(r.Blocks) != 1 || !strings.Contains(r.Blocks[0].Problem, "waits for the first edge") {
+			s.T.Errorf("reconcile gets %+v", r.Blocks)
+		}
+	})
 }
 
 func TestSinkLogsNoFailureBeforeTheFleetFile(t *testing.T) {
