@@ -83,8 +83,8 @@ func (d *decoder) plannedLogin(v value, defaults *value) (u logins.User) {
 	return u
 }
 
-// permissionsOf decodes the permissions of a planned user. It returns nil if they restrict nothing.
-// As in a server's file, a missing direction allows every subject.
+// permissionsOf decodes the permissions of a planned user. It refuses a direction without subjects, which looks like
+// a ban but allows every subject in a server's file.
 func (d *decoder) permissionsOf(user string, v value) *logins.Permissions {
 	d.plannedUser = user
 	defer func() { d.plannedUser = "" }()
@@ -96,15 +96,12 @@ func (d *decoder) permissionsOf(user string, v value) *logins.Permissions {
 		return out
 	}
 	if out.PublishesAnywhere() {
-		d.warn(v, "has no subjects for `publish`, so the user may publish to every subject, and delete unsent messages",
-			"write `publish { deny: \">\" }` to allow none, or `publish: \">\"` to allow all")
+		d.fail(v, "has no subjects for `publish`", "",
+			"write `publish { deny: \">\" }` to allow none, or `publish: \">\"` to allow all, which includes deleting unsent messages")
 	}
 	if out.Subscribe.IsZero() {
-		d.warn(v, "has no subjects for `subscribe`, so the user may read every subject",
+		d.fail(v, "has no subjects for `subscribe`", "",
 			"write `subscribe { deny: \">\" }` to allow none, `subscribe: \"_INBOX.>\"` for a NATS client's replies, or `subscribe: \">\"` to allow all")
-	}
-	if out.PublishesAnywhere() && out.Subscribe.IsZero() {
-		return nil
 	}
 	return out
 }

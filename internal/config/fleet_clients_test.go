@@ -11,7 +11,7 @@ func loadClients(t *testing.T, block string) ([]*Problem, error) {
 	return warnings, err
 }
 
-func TestPlannedPermissionsWarnOfAnOpenDirection(t *testing.T) {
+func TestPlannedPermissionsNeedBothDirections(t *testing.T) {
 	for permissions, missing := range map[string]string{
 		``:                                     "publish",
 		`subscribe: a`:                         "publish",
@@ -28,9 +28,9 @@ func TestPlannedPermissionsWarnOfAnOpenDirection(t *testing.T) {
 			"users: [{ user: u, passwords: [jan], permissions { " + permissions + " } }]",
 			"users: [{ user: u, passwords: [jan] }], default_permissions { " + permissions + " }",
 		} {
-			warnings, err := loadClients(t, block)
-			if err != nil || strings.Contains(fmt.Sprint(warnings), "no subjects for `"+missing) != (missing != "") {
-				t.Errorf("%s: got %v, %v, want it to miss %q", block, warnings, err, missing)
+			_, err := loadClients(t, block)
+			if missing == "" && err != nil || missing != "" && !strings.Contains(fmt.Sprint(err), "no subjects for `"+missing) {
+				t.Errorf("%s: got %v, want it to miss %q", block, err, missing)
 			}
 		}
 	}
