@@ -1,7 +1,9 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -9,7 +11,7 @@ import (
 // maxRuns bounds the runs of sequences that [Unreceived] lists.
 const maxRuns = 20
 
-// Unreceived names the messages of an import that an edge had no receiver for. It has only the hub's own
+// Unreceived names the messages of an import that a device has missed at an edge. It has only the hub's own
 // names and numbers, so the hub may see it without the edge's log.
 type Unreceived struct {
 	Stream string `json:"stream"`
@@ -17,39 +19,59 @@ type Unreceived struct {
 	More   bool   `json:"more,omitempty"` // earlier runs are left out
 }
 
-// Add appends a sequence.
-func (u *Unreceived) Add(seq uint64) { u.addRun(strconv.FormatUint(seq, 10)) }
+// run is a range of sequences.
+type run struct{ first, last uint64 }
 
-func (u *Unreceived) addRun(run string) {
-	runs := append(strings.Fields(u.Seqs), run)
-	if n := len(runs); n > 1 {
-		first, last := bounds(runs[n-2])
-		if from, to := bounds(run); first <= from && from <= last+1 {
-			if runs = runs[:n-1]; to > last {
-				runs[n-2] = fmt.Sprintf("%d-%d", first, to)
-			}
+func (r run) String() string {
+	if r.first == r.last {
+		return strconv.FormatUint(r.first, 10)
+	}
+	return fmt.Sprintf("%d-%d", r.first, r.last)
+}
+
+// UnreceivedOf names these sequences of a stream.
+func UnreceivedOf(stream string, seqs []uint64) Unreceived {
+	runs := make([]run, len(seqs))
+	for i, seq := range seqs {
+		runs[i] = run{seq, seq}
+	}
+	return Unreceived{Stream: stream}.with(runs)
+}
+
+func (u Unreceived) runs() (list []run) {
+	for text := range strings.FieldsSeq(u.Seqs) {
+		var r run
+		_, _ = fmt.Sscanf(text, "%d-%d", &r.first, &r.last) // a single sequence has no second number
+		list = append(list, run{r.first, max(r.first, r.last)})
+	}
+	return list
+}
+
+// with returns the messages of u and of further runs, which may overlap and come in any order.
+func (u Unreceived) with(further []run) Unreceived {
+	all := append(u.runs(), further...)
+	slices.SortFunc(all, func(a, b run) int { return cmp.Compare(a.first, b.first) })
+	var merged []run
+	for _, r := range all {
+		if n := len(merged); n > 0 && r.first <= merged[n-1].last+1 {
+			merged[n-1].last = max(merged[n-1].last, r.last)
+		} else {
+			merged = append(merged, r)
 		}
 	}
-	if len(runs) > maxRuns {
-		runs, u.More = runs[1:], true
+	if len(merged) > maxRuns {
+		merged, u.More = merged[len(merged)-maxRuns:], true
 	}
-	u.Seqs = strings.Join(runs, " ")
+	u.Seqs = strings.Trim(fmt.Sprint(merged), "[]")
+	return u
 }
 
-func bounds(run string) (first, last uint64) {
-	_, _ = fmt.Sscanf(run, "%d-%d", &first, &last) // a single sequence has no second number
-	return first, max(first, last)
-}
-
-// join returns the messages of u, followed by later ones.
+// join returns the messages of u, and those of a later report.
 func (u Unreceived) join(later Unreceived) Unreceived {
 	if u.Stream != later.Stream || later.More {
 		return later
 	}
-	for run := range strings.FieldsSeq(later.Seqs) {
-		u.addRun(run)
-	}
-	return u
+	return u.with(later.runs())
 }
 
 // Advice names the messages, and says what to do.
@@ -58,6 +80,6 @@ func (u Unreceived) Advice() string {
 	if u.More {
 		list += ", and earlier ones in the edge's log"
 	}
-	return fmt.Sprintf("No subscriber or MQTT session on this computer has got these sequences of %s: %s. "+
+	return fmt.Sprintf("A device that had not subscribed on this computer has missed these sequences of %s: %s. "+
 		"See them with `hub tail STREAM --seq FIRST-LAST`, let their devices subscribe, and then publish again what is still due.", u.Stream, list)
 }

@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
 )
 
@@ -68,4 +69,16 @@ func (e *Engine) SessionRoom(account string, subjects []string) (service.Room, b
 		return service.Room{}, false
 	}
 	return q.Room(subjects), true
+}
+
+// SessionInterests is [service.Sessions.Interests]. It fails if the account has a queue that this node does not lead.
+func (e *Engine) SessionInterests(account string) ([]mqttsession.Interest, error) {
+	switch q, err := e.queue(account); {
+	case errors.Is(err, mqttsession.ErrNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	default:
+		return q.Interests(), nil
+	}
 }

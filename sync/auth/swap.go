@@ -9,6 +9,14 @@ type Swap struct {
 	Away   Absence   // of this device
 }
 
+// Succeeded returns when this device has replaced another, in Unix nanoseconds, or zero.
+func (s Swap) Succeeded() int64 {
+	if s.Old || s.Joined.IsZero() {
+		return 0
+	}
+	return s.Joined.UnixNano()
+}
+
 // Absence is the time in which other computers stood for an edge, before a former one has joined again. It is in
 // Unix nanoseconds by the hub's clock, and zero for a computer that has never returned.
 type Absence struct {

@@ -18,7 +18,9 @@ func (f *edgeFeed) noteGrant(g *grant) error {
 	}
 	_, link, _ := f.edge.state()
 	replaced := link != nil && link.s.Has(frame.FeatureReplaced)
-	return f.edge.o.Deliverers.Granted(f.streamID(), g.Last, g.Restored, replaced, deliverer.Absence(g.Away))
+	return f.edge.o.Deliverers.Granted(f.streamID(), deliverer.Grant{
+		Last: g.Last, Restored: g.Restored, Replaced: replaced, Succeeded: g.Succeeded, Away: deliverer.Absence(g.Away),
+	})
 }
 
 // noteRefusal tells it that the hub lacks the stream, if err says so. It returns err.

@@ -218,7 +218,7 @@ func (e *hubSession) onWant(content []byte) error {
 	}
 	req := &request{want: *w, Account: e.account(), Edge: e.id.Name, Pack: e.s.Has(frame.FeatureS2), id: e.id}
 	if g := e.id.Grant(); g != nil && w.Import {
-		req.Away = g.Swap.Away
+		req.Away, req.Succeeded = g.Swap.Away, g.Swap.Succeeded()
 	}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())

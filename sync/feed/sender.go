@@ -48,8 +48,9 @@ type request struct {
 	MaxBatch int `json:"max_batch,omitempty"`
 	// Far is set if the edge belongs to another cluster than the stream.
 	Far *farEdge `json:"far,omitempty"`
-	// Away is passed on in the grant.
-	Away auth.Absence `json:"away,omitzero"`
+	// Away and Succeeded are passed on in the grant.
+	Away      auth.Absence `json:"away,omitzero"`
+	Succeeded int64        `json:"succeeded,omitempty"`
 
 	id *auth.Identity // only the edge's node has it; nil for the hub's own request
 }
@@ -198,7 +199,7 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("stream %q: %w", w.Stream, err)
 	}
-	g := &grant{Origin: s.stream.Identity(), Last: st.Last, Away: s.req.Away, Ingests: !w.Import && s.stream.Ingests()}
+	g := &grant{Origin: s.stream.Identity(), Last: st.Last, Away: s.req.Away, Succeeded: s.req.Succeeded, Ingests: !w.Import && s.stream.Ingests()}
 	g.Valid = valid(w, g.Origin, epochs, &st) || w.Import && s.importContinues(&w.position, epochs, &st)
 	if !g.Valid && w.Origin != g.Origin && w.NewestTime != command.UnknownTime {
 		if err := s.stream.Refilling(command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}); err != nil {

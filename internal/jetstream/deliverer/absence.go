@@ -23,8 +23,7 @@ func (s *start) missed(m *storage.Message) bool {
 
 // skipAbsence removes the messages of an absence from b, except for each topic's latest retained one.
 func (d *deliverer) skipAbsence(spec *Spec, b *batch) error {
-	var s start
-	_ = d.set.starts.edit(d.id, func(saved *start) { s = *saved }) // a full disk must not stop the delivery
+	s := d.set.starts.get(d.id)
 	if b.stored[0].Seq > s.Back {
 		return nil
 	}

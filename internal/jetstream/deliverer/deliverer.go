@@ -52,6 +52,7 @@ type term struct {
 	restoration restoration         // at an edge
 	filling     filling             // at a hub
 	takeovers   map[string]takeover // caches [deliverer.takenOver] by [decidingSubject]
+	present     presence            // at a new computer
 }
 
 // tally is a deliverer's part of its consumer's metadata. So it follows the stream to other leaders and into backups.
@@ -60,6 +61,8 @@ type tally struct {
 	Expired uint64 `json:"expired,omitempty"`
 	Lost    uint64 `json:"lost,omitempty"`
 	Restore bool   `json:"restore,omitempty"` // the retained values from before the start are due
+	// Unreceived is the sequence of the latest command that was reported because nothing took it.
+	Unreceived uint64 `json:"unreceived,omitempty"`
 }
 
 func tallyOf(info *api.ConsumerInfo) (t tally) {
@@ -178,7 +181,9 @@ func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error)
 	defer d.saveTally()
 	if t.unfinished == nil {
 		fills := d.fill(ctx, spec, info.Delivered.Stream)
-		if t.unfinished, more, err = d.next(ctx, spec, info.Delivered.Stream); t.unfinished == nil {
+		t.unfinished, more, err = d.next(ctx, spec, info.Delivered.Stream)
+		d.countLatecomers(spec, info.Delivered.Stream) // only now, because next may have waited for them
+		if t.unfinished == nil {
 			return more || fills, err
 		}
 	}

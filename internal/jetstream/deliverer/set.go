@@ -14,6 +14,7 @@
 //	room.go       waits for slow subscribers
 //	batch.go      publishes, and tries again
 //	unreceived.go reports the commands that no receiver takes
+//	latecomers.go reports those that a device misses at a new computer
 //	message.go    turns a stored message into a publication
 //	status.go     describes them
 package deliverer

@@ -32,6 +32,8 @@ type start struct {
 	Back uint64  `json:"back,omitempty"`
 	// Replaced says that another computer has taken this one's place, and gets the same messages.
 	Replaced bool `json:"replaced,omitempty"`
+	// Succeeded is [Grant.Succeeded].
+	Succeeded int64 `json:"succeeded,omitempty"`
 }
 
 // atHub returns the sequence after which a new consumer of a hub's stream begins.
@@ -97,6 +99,12 @@ func (ss *starts) edit(id broker.StreamID, change func(*start)) error {
 	})
 }
 
+// get returns one start. It ignores a failure to save the list, because a full disk must not stop the delivery.
+func (ss *starts) get(id broker.StreamID) (s start) {
+	_ = ss.edit(id, func(saved *start) { s = *saved })
+	return s
+}
+
 // keep adds the starts of new deliverers, and forgets those of removed ones.
 func (ss *starts) keep(specs []Spec, e *jetstream.Engine) error {
 	return ss.update(func() {
@@ -125,20 +133,29 @@ func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err 
 	return s, s.Fixed && !s.Used, err
 }
 
-// Granted notes that the hub has answered an import that delivers, and that its stream ends at last. The import must
-// store no message before Granted has succeeded.
-func (s *Set) Granted(id broker.StreamID, last uint64, restored, replaced bool, away Absence) error {
-	s.starts.granted.Store(id, last)
+// Grant is the hub's answer to an import that delivers.
+type Grant struct {
+	Last     uint64 // of the hub's stream
+	Restored bool   // that stream comes from a snapshot
+	Replaced bool   // another computer has taken this one's place
+	// Succeeded is when this computer has taken another one's place, in Unix nanoseconds by the hub's clock, or zero.
+	Succeeded int64
+	Away      Absence
+}
+
+// Granted notes the hub's answer. The import must store no message before Granted has succeeded.
+func (s *Set) Granted(id broker.StreamID, g Grant) error {
+	s.starts.granted.Store(id, g.Last)
 	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
 	isNew := !exists || st.State().Msgs == 0
 	err := s.starts.edit(id, func(s *start) {
-		if !s.Fixed && (!s.Absent || restored) {
-			s.After, s.Restore = last, isNew
+		if !s.Fixed && (!s.Absent || g.Restored) {
+			s.After, s.Restore = g.Last, isNew
 		}
-		if away.To != 0 && away != s.Away {
-			s.Away, s.Back = away, last
+		if g.Away.To != 0 && g.Away != s.Away {
+			s.Away, s.Back = g.Away, g.Last
 		}
-		s.Fixed, s.Replaced = true, replaced
+		s.Fixed, s.Replaced, s.Succeeded = true, g.Replaced, g.Succeeded
 	})
 	if d := s.find(id); d != nil {
 		d.wake.Wake()

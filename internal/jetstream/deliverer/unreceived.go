@@ -11,38 +11,48 @@ import (
 // This file reports the commands that reach no receiver. They do not wait for one: that would hold up the
 // other devices, or run an old command by surprise.
 
+// isCommand reports whether a message must reach its device, and no later subscription gets it.
+func isCommand(header []byte) bool {
+	return mqttsession.QoS(header) > 0 && !broker.AsksToRetain(header)
+}
+
 // lacksReceiver reports whether a finished item needed a receiver here, and had none.
 func (d *deliverer) lacksReceiver(spec *Spec, it *item) bool {
 	if !it.sent || it.taken || it.expired || it.lost != "" || spec.OnlyHere == nil {
 		return false
 	}
-	isCommand := mqttsession.QoS(it.Header) > 0 && !broker.AsksToRetain(it.Header)
-	return isCommand && spec.OnlyHere(it.Subject) && !d.stream.Import().HasConsumer(it.Subject)
+	return isCommand(it.Header) && spec.OnlyHere(it.Subject) && !d.stream.Import().HasConsumer(it.Subject)
 }
 
-// replaced reports whether the devices are expected at another computer, which then reports for them.
-func (d *deliverer) replaced() (is bool) {
-	_ = d.set.starts.edit(d.id, func(s *start) { is = s.Replaced }) // a full disk must not stop the delivery
-	return is
-}
-
-// countUnreceived reports those items of a finished batch, in the way of [deliverer.lose].
+// countUnreceived reports those items of a finished batch. A replaced computer leaves that to its successor, where the
+// devices are expected.
 func (d *deliverer) countUnreceived(spec *Spec, b *batch) {
-	missed, latest := health.Unreceived{Stream: d.id.Name}, ""
-	var seqs []uint64
+	var missed misses
 	for i := range b.items {
 		if it := &b.items[i]; d.lacksReceiver(spec, it) {
-			missed.Add(it.Seq)
-			seqs, latest = append(seqs, it.Seq), it.Subject
+			missed.add(it.Seq, it.Subject)
 		}
 	}
-	if len(seqs) == 0 || d.replaced() {
-		return
+	if len(missed.seqs) > 0 && !d.set.starts.get(d.id).Replaced {
+		d.reportMisses(missed, "")
+		d.term.tally.Unreceived = missed.seqs[len(missed.seqs)-1]
 	}
-	d.set.o.Log.Warn("messages of an import had no subscriber; let their devices subscribe, and publish again what is still due",
-		"account", d.id.Account, "stream", d.id.Name, "seqs", seqs)
-	c := condition(health.DeliveryLost, d.id, "has lost messages, the latest on %.200q.", latest).Occurred(uint64(len(seqs)), time.Now())
-	c.Object.Part, c.Unreceived = "unreceived", missed
+}
+
+// misses lists commands that their devices have not got.
+type misses struct {
+	seqs   []uint64 // ascending
+	latest string   // the subject of the last
+}
+
+func (m *misses) add(seq uint64, subj string) { m.seqs, m.latest = append(m.seqs, seq), subj }
+
+// reportMisses is [deliverer.lose] for commands. whose continues the words "has lost messages", and may be empty.
+func (d *deliverer) reportMisses(m misses, whose string) {
+	d.set.o.Log.Warn("messages of an import came before their device had subscribed; let it subscribe, and publish again what is still due",
+		"account", d.id.Account, "stream", d.id.Name, "seqs", m.seqs)
+	c := condition(health.DeliveryLost, d.id, "has lost messages%s, the latest on %.200q.", whose, m.latest).Occurred(uint64(len(m.seqs)), time.Now())
+	c.Object.Part, c.Unreceived = "unreceived", health.UnreceivedOf(d.id.Name, m.seqs)
 	d.term.tally.Lost += c.Count
 	d.set.o.RecordEvent(c)
 }

@@ -43,6 +43,13 @@ func (q *Sessions) Room(subjects []string) Room {
 	return room
 }
 
+// Interests is [mqttsession.Machine.Interests].
+func (q *Sessions) Interests() []mqttsession.Interest {
+	q.r.Lock()
+	defer q.r.Unlock()
+	return q.m.Interests()
+}
+
 // deservesPause reports whether a session is behind, and likely to catch up. The caller holds the lock.
 func (q *Sessions) deservesPause(s *mqttsession.Session, full bool) bool {
 	c := q.conns[s.ClientID]

@@ -11,13 +11,23 @@ import (
 	"petiole/test/site"
 )
 
+// useSpare replaces the edge's computer by an empty one.
+func (w *world) useSpare() {
+	w.edge.Stop()
+	w.edge = w.Edge(withMQTT, "spare")
+	w.down.to = []*site.Machine{w.edge}
+	w.replaceBy(w.edge)
+}
+
+// commandsOf returns a plan that only imports commands. With the prefix "plant" they are for this edge alone.
+func commandsOf(prefix string) plan.Plan {
+	return plan.Plan{Imports: []plan.Import{{Stream: "CMD", Filter: prefix + ".cmd.>", Deliver: true, Prefix: prefix}}}
+}
+
 func TestAlarmNamesTheCommandsWithoutAReceiver(t *testing.T) {
 	eachHub(t, func(w *world) {
 		w.join(recipe())
-		w.edge.Stop()
-		w.edge = w.Edge(withMQTT, "spare")
-		w.down.to = []*site.Machine{w.edge}
-		w.replaceBy(w.edge)
+		w.useSpare()
 		w.command(2)
 		w.shows(w.edge, health.DeliveryLost, `"plant.cmd.a"`)
 		w.shows(w.hub, health.DeliveryLost, "of CMD: 1-2.")
@@ -63,7 +73,7 @@ func TestMessagesThatNeedNoReceiverOrHaveOne(t *testing.T) {
 			run(t, 1, 1, func(w *world) {
 				p := recipe()
 				if name == "for all" {
-					p.Imports = []plan.Import{{Stream: "CMD", Filter: "other.cmd.>", Deliver: true, Prefix: "other"}}
+					p = commandsOf("other")
 				}
 				w.join(p)
 				send(w)
