@@ -92,7 +92,7 @@ func (n *Node) RecordEvent(c health.Condition) { n.journal.record(c) }
 func (j *journal) acknowledge(acks health.Acks) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.entries.Acks = j.entries.Acks.Add(acks)
+	j.entries.Acknowledge(acks)
 	j.changedLocked()
 }
 

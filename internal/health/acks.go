@@ -14,6 +14,8 @@ type Ack struct {
 	// Until is when the operator gave it at the hub, by the clock of Last. It then also covers the repeats before
 	// that time, which an edge may report minutes later. It may be zero.
 	Until time.Time `json:"until,omitzero"`
+	// Unreceived is that of the event. [Journal.Acknowledge] takes it off an event that has grown since.
+	Unreceived Unreceived `json:"unreceived,omitzero"`
 }
 
 // covers reports whether c has no occurrence that is news to the operator. A time before a.Last is news:
@@ -54,7 +56,7 @@ func (as Acks) Add(more Acks) Acks {
 // Acks returns an acknowledgement for each condition.
 func (l List) Acks() (as Acks) {
 	for _, c := range l {
-		as = append(as, Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences})
+		as = append(as, Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences, Unreceived: c.Unreceived})
 	}
 	return as
 }

@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -33,6 +34,22 @@ func (j *Journal) Record(c Condition) {
 		c.Text += " " + c.Unreceived.Advice()
 	}
 	j.Events.Add(c)
+}
+
+// Acknowledge adds acknowledgements. An event that they do not cover no longer lists the messages that they name.
+func (j *Journal) Acknowledge(acks Acks) {
+	acks = slices.Clone(acks)
+	for i := range acks {
+		for k := range j.Events {
+			e := &j.Events[k]
+			if rest := e.Unreceived.without(acks[i].Unreceived); rest.Seqs != "" {
+				e.Text = strings.Replace(e.Text, e.Unreceived.Advice(), rest.Advice(), 1)
+				e.Unreceived = rest
+			}
+		}
+		acks[i].Unreceived = Unreceived{} // a hub may have sent any text
+	}
+	j.Acks = j.Acks.Add(acks)
 }
 
 // Conditions returns the events that have not ended.

@@ -74,12 +74,38 @@ func (u Unreceived) join(later Unreceived) Unreceived {
 	return u.with(later.runs())
 }
 
+// without returns the messages of u that an earlier report lacks.
+func (u Unreceived) without(earlier Unreceived) Unreceived {
+	if u.Stream != earlier.Stream {
+		return u
+	}
+	known := earlier.runs()
+	known = known[:min(len(known), maxRuns)]
+	var rest []run
+	for _, r := range u.runs() {
+		for _, k := range known {
+			if k.last < r.first || r.last < k.first {
+				continue
+			}
+			if r.first < k.first {
+				rest = append(rest, run{r.first, k.first - 1})
+			}
+			r.first = min(k.last, r.last) + 1
+		}
+		if r.first <= r.last {
+			rest = append(rest, r)
+		}
+	}
+	return Unreceived{Stream: u.Stream, More: u.More}.with(rest)
+}
+
 // Advice names the messages, and says what to do.
 func (u Unreceived) Advice() string {
 	list := strings.ReplaceAll(u.Seqs, " ", ", ")
 	if u.More {
 		list += ", and earlier ones in the edge's log"
 	}
-	return fmt.Sprintf("A device that had not subscribed on this computer has missed these sequences of %s: %s. "+
-		"See them with `hub tail STREAM --seq FIRST-LAST`, let their devices subscribe, and then publish again what is still due.", u.Stream, list)
+	return fmt.Sprintf("A device had not yet subscribed on this computer for these sequences of %s: %s. See them with `hub tail STREAM --seq FIRST-LAST`. "+
+		"A device that was still at a replaced computer has got them there. Let the others subscribe, and then publish again what is still due; "+
+		"each subscriber of the topic gets that copy.", u.Stream, list)
 }

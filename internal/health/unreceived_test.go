@@ -3,6 +3,7 @@ package health
 import (
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestUnreceivedSaysWhatItLeavesOut(t *testing.T) {
@@ -20,5 +21,29 @@ func TestUnreceivedListsEachSequenceOnce(t *testing.T) {
 	u := UnreceivedOf("CMD", []uint64{3, 5, 9}).join(UnreceivedOf("CMD", []uint64{1, 3, 4, 9}))
 	if want := (Unreceived{Stream: "CMD", Seqs: "1 3-5 9"}); u != want {
 		t.Errorf("got %+v, want %+v", u, want)
+	}
+}
+
+func TestAcknowledgedSequencesLeaveTheAlarm(t *testing.T) {
+	for _, c := range []struct{ listed, acknowledged, want string }{
+		{"1-2", "1", "2"},
+		{"1-9 12", "3-4 6 9-11", "1-2 5 7-8 12"},
+		{"3 7", "1-5", "7"},
+		{"3", "3", "3"}, // another device has missed the same
+		{"3", "", "3"},
+		{"3-5", "9-1 x 18446744073709551615", "3-5"},
+	} {
+		var j Journal
+		event := DeliveryLost.New("Lost.").Occurred(9, time.Now())
+		event.Unreceived = Unreceived{Stream: "CMD", Seqs: c.listed}
+		j.Record(event)
+		j.Acknowledge(Acks{
+			{Code: DeliveryLost, Unreceived: Unreceived{Stream: "CMD", Seqs: c.acknowledged}},
+			{Code: DeliveryLost, Unreceived: Unreceived{Stream: "ALL", Seqs: "2 7"}},
+		})
+		want := Unreceived{Stream: "CMD", Seqs: c.want}
+		if got := j.Events[0]; got.Unreceived != want || got.Text != "Lost. "+want.Advice() {
+			t.Errorf("%+v: got %+v", c, got)
+		}
 	}
 }

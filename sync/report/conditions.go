@@ -148,7 +148,7 @@ func acceptConditions(received []condition) *fleet.Reported {
 		}
 		if u := r.Unreceived; r.Code == health.DeliveryLost && u.Seqs != "" && strings.Trim(u.Seqs, "0123456789- ") == "" {
 			u.Stream = display.Readable(u.Stream)
-			c.Text = u.Advice()
+			c.Text, c.Unreceived = u.Advice(), u
 		}
 		if r.Severity == health.Note || r.Severity == health.Warning || r.Severity == health.Severe {
 			c.Severity = r.Severity

@@ -41,7 +41,7 @@ func TestAlarmNamesTheCommandsWithoutAReceiver(t *testing.T) {
 		w.down.subject = "plant.cmd.mistyped"
 		w.command(1)
 		w.Must("acknowledge what the hub knows so far", w.hub.AckEdges("plant", ""))
-		w.shows(w.hub, health.DeliveryLost, "of CMD: 1-2, 4.")
+		w.shows(w.hub, health.DeliveryLost, "of CMD: 4.")
 
 		w.Must("acknowledge", w.hub.AckEdges("plant", ""))
 		w.well()
