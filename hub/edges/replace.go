@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 )
 
@@ -98,7 +99,7 @@ func (t *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replac
 		if former.awaitsHeir() {
 			former.loseUndelivered(now, t.delivering(), left)
 			t.reportUnfetched(now, former)
-			t.reportSessions(now, &former.edge, next.edge.Name)
+			t.reportSessions(now, former, next)
 			next.takeHandovers(handoversOf(now, &former.edge, invited[r.next].joined))
 			next.inherit(now, former)
 			former.gone = true
@@ -114,12 +115,30 @@ func (e *entry) awaitsHeir() bool { return e != nil && !e.gone && !e.edge.Online
 
 // reportSessions reports the messages in the MQTT sessions of replaced hardware. A client that has moved during
 // a collection may have got the same ones from the new hardware.
-func (t *Tracker) reportSessions(now time.Time, former *fleet.Edge, name string) {
-	if former.Reported.List().Has(health.MQTTWaiting) {
+func (t *Tracker) reportSessions(now time.Time, former, next *entry) {
+	leftBehind := func(c health.Condition) bool {
+		return c.Code == health.MQTTWaiting && !t.relievedBefore(c.Oldest, former, next)
+	}
+	if slices.ContainsFunc(former.edge.Reported.List(), leftBehind) {
+		name := next.edge.Name
 		c := health.MQTTLeftBehind.New("the old computer of %q still had messages for MQTT clients, which `edge mqtt sessions` there lists. "+
 			"A client has got those that were sent after it had moved to the new computer: publish again only what it has missed before, and run `hub ack`", name)
-		t.o.RecordEvent(c.Of(objectOf(former, name)).Occurred(1, now))
+		t.o.RecordEvent(c.Of(objectOf(&former.edge, name)).Occurred(1, now))
 	}
+}
+
+// relievedBefore reports whether next has answered for all commands since before a time, which may be zero.
+// An edge before 0.7 does not report those that its devices miss.
+func (t *Tracker) relievedBefore(when time.Time, former, next *entry) bool {
+	d := t.delivering()
+	shop := d[former.edge.ID]
+	if when.IsZero() || shop == nil || next.edge.PlanVersion < plan.Version07 {
+		return false
+	}
+	return !slices.ContainsFunc(former.edge.Imports, func(im fleet.Import) bool {
+		relieved := t.relievedAt(shop, former, im.Stream)
+		return d.has(former, &im) && (relieved.IsZero() || !relieved.Before(when))
+	})
 }
 
 // doubtExports gives an unknown loss to the exports with which new hardware starts. The old hardware may

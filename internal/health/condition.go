@@ -38,6 +38,9 @@ type Condition struct {
 	Cause string `json:"-"`
 	// Unreceived is zero except in some [DeliveryLost]. [Journal.Record] adds its advice to Text.
 	Unreceived Unreceived `json:"unreceived,omitzero"`
+	// Oldest is zero except in the [MQTTWaiting] of a replaced computer whose waiting messages all come from imports.
+	// It is when the hub has stored the first of them.
+	Oldest time.Time `json:"oldest,omitzero"`
 
 	Occurrences
 	// Heard is when a hub learned of the last occurrence of an event that its edge has reported.

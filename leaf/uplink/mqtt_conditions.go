@@ -14,8 +14,10 @@ func (l *hubLink) heldRetained() (list health.List) {
 
 // waitingSessions tells the hub that a replacement of this computer would leave messages behind.
 func (u *Uplink) waitingSessions() health.List {
-	if u.node.Engine.AwaitsMQTTClient() {
-		return health.List{health.MQTTWaiting.Plain()}
+	if !u.node.Engine.AwaitsMQTTClient() {
+		return nil
 	}
-	return nil
+	c := health.MQTTWaiting.Plain()
+	c.Oldest = u.node.Deliverers.OldestQueued()
+	return health.List{c}
 }

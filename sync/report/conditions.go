@@ -43,6 +43,7 @@ type condition struct {
 	Detail       string          `json:"d,omitempty"`
 
 	Unreceived health.Unreceived `json:"u,omitzero"`
+	Oldest     int64             `json:"o,omitempty"` // in Unix milliseconds
 }
 
 // lookout selects the conditions that the hub of one connection hears of. It has no clock and does no I/O.
@@ -75,6 +76,9 @@ func (l *lookout) see(now time.Time, list health.List) {
 		}
 		if !c.Last.IsZero() {
 			sent.Last = c.Last.UnixMilli()
+		}
+		if !c.Oldest.IsZero() {
+			sent.Oldest = c.Oldest.UnixMilli()
 		}
 		doc.Conditions = append(doc.Conditions, sent)
 	}
@@ -117,7 +121,8 @@ func shorten(list []condition) []condition {
 // loses its mark, and so is urgent.
 func conditionsChange(r0, r *document) int {
 	alike := func(a, b condition) bool {
-		return a.Code == b.Code && a.Severity == b.Severity && a.Acknowledged == b.Acknowledged && (a.Detail == "") == (b.Detail == "")
+		sameParts := (a.Detail == "") == (b.Detail == "") && (a.Oldest == 0) == (b.Oldest == 0)
+		return a.Code == b.Code && a.Severity == b.Severity && a.Acknowledged == b.Acknowledged && sameParts
 	}
 	switch {
 	case !slices.EqualFunc(r0.Conditions, r.Conditions, alike):
@@ -150,16 +155,25 @@ func acceptConditions(received []condition) *fleet.Reported {
 			u.Stream = display.Readable(u.Stream)
 			c.Text, c.Unreceived = u.Advice(), u
 		}
+		if r.Code == health.MQTTWaiting {
+			c.Oldest = timeOf(r.Oldest)
+		}
 		if r.Severity == health.Note || r.Severity == health.Warning || r.Severity == health.Severe {
 			c.Severity = r.Severity
 		}
-		if last := time.UnixMilli(r.Last).UTC(); r.Last > 0 && last.Year() <= 9999 { // JSON has no later time
-			c.Last = last
-		}
+		c.Last = timeOf(r.Last)
 		c.Count, c.AtLeast, c.Acknowledged, c.Detail = r.Count, r.AtLeast, r.Acknowledged, display.Readable(r.Detail)
 		list.Add(c)
 	}
 	return &fleet.Reported{Conditions: list}
+}
+
+// timeOf returns the zero time for 0, and for a number that JSON cannot hold as a time.
+func timeOf(unixMilli int64) time.Time {
+	if t := time.UnixMilli(unixMilli).UTC(); unixMilli > 0 && t.Year() <= 9999 {
+		return t
+	}
+	return time.Time{}
 }
 
 // onAck takes the hub's notice. The next report has the exact counts, because they may have grown meanwhile.

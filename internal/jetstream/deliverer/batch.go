@@ -57,8 +57,7 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 	}
 	var name string
 	var epoch, through uint64
-	id := fnv.New64a()
-	fmt.Fprint(id, d.id)
+	id := d.streamHash()
 	engine, fromHub := d.set.o.Engine, spec.FromHub != nil && spec.FromHub(d.stream.SharedConfig())
 	for i := range page.Msgs {
 		m := &page.Msgs[i]
@@ -73,7 +72,7 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 			epoch, through = epochOf(page.Epochs, m.Seq)
 			name = fmt.Sprintf("\x00deliver %s %s %x", d.id.Account, d.id.Name, epoch)
 		}
-		at := broker.Position{Stream: id.Sum64(), Epoch: epoch, Seq: m.Seq, Mixed: d.mixed}
+		at := broker.Position{Stream: id, Epoch: epoch, Seq: m.Seq, Mixed: d.mixed}
 		d.mixed = d.mixed || mqttsession.QoS(m.Header) == 0
 		it := item{Message: m, subject: d.acc.Mapped(local), from: broker.Stored{LinkEnd: from, Position: at}}
 		it.from.Exported = engine.HasExports() && engine.Exports(d.id.Account, d.id.Name, []byte(m.Subject))
@@ -89,6 +88,13 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 		b.items = append(b.items, it)
 	}
 	return b
+}
+
+// streamHash returns [broker.Position.Stream].
+func (d *deliverer) streamHash() uint64 {
+	h := fnv.New64a()
+	fmt.Fprint(h, d.id)
+	return h.Sum64()
 }
 
 // reserved reports whether a subject belongs to servers, or to the inbox of a request.

@@ -15,6 +15,7 @@
 //	batch.go      publishes, and tries again
 //	unreceived.go reports the commands that no receiver takes
 //	latecomers.go reports those that a device misses at a new computer
+//	queued.go     dates the commands that a replaced computer leaves in its sessions
 //	message.go    turns a stored message into a publication
 //	status.go     describes them
 package deliverer
