@@ -88,7 +88,7 @@ func nextAcks(now time.Time, e *fleet.Edge, code health.Code) (acks health.Acks,
 	acks = slices.DeleteFunc(slices.Clone(e.Acks), spent)
 	for _, c := range events.Events(code) {
 		if !e.Acks.Cover(c) {
-			acks = append(acks, health.Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences, Until: ackUntil(now, e, c)})
+			acks = append(acks, health.Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences, Until: ackUntil(now, e, c), Unreceived: c.Unreceived})
 			added = true
 		}
 	}
@@ -160,9 +160,15 @@ func sameKinds(a, b *fleet.Edge) bool {
 	return slices.EqualFunc(a.Conditions.Failing(), b.Conditions.Failing(), sameCode)
 }
 
-// ackNotice names the acknowledged events that still alarm at a linked edge.
+// ackNotice names the acknowledged events that still alarm at a linked edge. It adds the acknowledgements that a
+// report has overtaken, while the grown event still lists their messages.
 func ackNotice(e *fleet.Edge) (_ fleet.AckNotice, due bool) {
 	owed := func(c health.Condition) bool { return !c.Acknowledged && e.Acks.Cover(c) }
 	acks := e.Reported.List().Filter(owed).Acks()
+	for _, a := range e.Acks {
+		if slices.ContainsFunc(e.Reported.List(), a.Shortens) {
+			acks = append(acks, a)
+		}
+	}
 	return fleet.AckNotice{Account: e.Account, Edge: e.ID, Acks: acks}, e.Online && len(acks) > 0
 }

@@ -54,3 +54,21 @@ func TestAckCoversRepeatsThatAreReportedLate(t *testing.T) {
 		}
 	}
 }
+
+func TestAckReachesTheEdgeAfterAReportHasOvertakenIt(t *testing.T) {
+	reporting := func(n uint64, seqs string) *fleet.Reported {
+		c := health.DeliveryLost.Plain().Occurred(n, noon.Add(time.Duration(n)*time.Second))
+		c.Unreceived = health.Unreceived{Stream: "CMD", Seqs: seqs}
+		return &fleet.Reported{Conditions: health.List{c}}
+	}
+	e := fleet.Edge{Online: true, EdgeReport: fleet.EdgeReport{Reported: reporting(2, "1-2")}}
+	e.Acks, _ = nextAcks(noon, &e, "")
+	e.Reported = reporting(3, "1-2 4")
+	if notice, due := ackNotice(&e); !due || len(notice.Acks) != 1 || notice.Acks[0].Unreceived.Seqs != "1-2" {
+		t.Errorf("the edge gets %+v, %v", notice, due)
+	}
+	e.Reported = reporting(3, "4")
+	if notice, due := ackNotice(&e); due {
+		t.Errorf("the edge has applied it, and gets %+v", notice)
+	}
+}

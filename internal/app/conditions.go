@@ -138,6 +138,7 @@ func (n *Node) WatchConditions() func() (health.List, bool) {
 	var (
 		own, tlsFiles health.List
 		asked, parsed time.Time
+		accepted      health.Acks
 	)
 	return func() (health.List, bool) {
 		if n.uplink.Load() == nil || n.busy() != nil { // a link that restarts waits for this call, which therefore must not wait for it
@@ -146,8 +147,8 @@ func (n *Node) WatchConditions() func() (health.List, bool) {
 		if time.Since(parsed) >= tlsFilesEvery {
 			tlsFiles, parsed = renewalProblems(n.Config()), time.Now()
 		}
-		if time.Since(asked) >= surveyEvery {
-			own, asked = n.surveyWith(n.links(), true, n.mqttTotals(), tlsFiles).own, time.Now()
+		if acks := n.AcceptedAcks(); time.Since(asked) >= surveyEvery || !slices.Equal(acks, accepted) { // an acknowledgement can shorten an event
+			own, asked, accepted = n.surveyWith(n.links(), true, n.mqttTotals(), tlsFiles).own, time.Now(), acks
 		}
 		r, ok := n.UplinkReport()
 		if !ok {

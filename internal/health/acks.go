@@ -26,6 +26,12 @@ func (a Ack) covers(c Condition) bool {
 	return a.Code == c.Code && (a.Object == Object{} || a.Object == c.Object) && (seen || reportedLate) && (a.AtLeast || !c.AtLeast)
 }
 
+// Shortens reports whether c lists messages that a has acknowledged, beside further ones.
+func (a Ack) Shortens(c Condition) bool {
+	rest := c.Unreceived.without(a.Unreceived)
+	return rest.Seqs != "" && rest != c.Unreceived
+}
+
 // Acks is a list of acknowledgements, the oldest first.
 type Acks []Ack
 

@@ -41,8 +41,8 @@ func (j *Journal) Acknowledge(acks Acks) {
 	acks = slices.Clone(acks)
 	for i := range acks {
 		for k := range j.Events {
-			e := &j.Events[k]
-			if rest := e.Unreceived.without(acks[i].Unreceived); rest.Seqs != "" {
+			if e := &j.Events[k]; acks[i].Shortens(*e) {
+				rest := e.Unreceived.without(acks[i].Unreceived)
 				e.Text = strings.Replace(e.Text, e.Unreceived.Advice(), rest.Advice(), 1)
 				e.Unreceived = rest
 			}

@@ -133,9 +133,11 @@ func conditionsChange(r0, r *document) int {
 	return unchanged
 }
 
-// grown reports whether an event has occurred between two lists.
+// grown reports whether an event has occurred between two lists, or an acknowledgement has shortened one.
 func grown(r0, r *document) bool {
-	same := func(a, b condition) bool { return a.Count == b.Count && a.Last == b.Last }
+	same := func(a, b condition) bool {
+		return a.Count == b.Count && a.Last == b.Last && a.Unreceived == b.Unreceived
+	}
 	return !slices.EqualFunc(r0.Conditions, r.Conditions, same)
 }
 
