@@ -52,7 +52,6 @@ type term struct {
 	restoration restoration         // at an edge
 	filling     filling             // at a hub
 	takeovers   map[string]takeover // caches [deliverer.takenOver] by [decidingSubject]
-	present     presence            // at a new computer
 }
 
 // tally is a deliverer's part of its consumer's metadata. So it follows the stream to other leaders and into backups.
@@ -62,7 +61,8 @@ type tally struct {
 	Lost    uint64 `json:"lost,omitempty"`
 	Restore bool   `json:"restore,omitempty"` // the retained values from before the start are due
 	// Unreceived is the sequence of the latest command that was reported because nothing took it.
-	Unreceived uint64 `json:"unreceived,omitempty"`
+	Unreceived uint64   `json:"unreceived,omitempty"`
+	Present    presence `json:"present,omitzero"` // at a new computer
 }
 
 func tallyOf(info *api.ConsumerInfo) (t tally) {
@@ -186,6 +186,7 @@ func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error)
 		if t.unfinished == nil {
 			return more || fills, err
 		}
+		d.saveTally() // or a crash would make latecomers of the batch's receivers
 	}
 	b := t.unfinished
 	if err := d.publish(ctx, spec, b); err != nil {

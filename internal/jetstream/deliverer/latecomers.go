@@ -2,6 +2,7 @@ package deliverer
 
 import (
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
 	"sync"
@@ -18,39 +19,63 @@ import (
 const (
 	// devicesMoveWithin is how long after a swap a new subscription counts as that of a device which has moved.
 	devicesMoveWithin = 7 * 24 * time.Hour
-	// maxPresent ends the watch if clients keep making sessions under new IDs.
-	maxPresent = 100_000
+	// maxPresent ends the watch before a [presence] outgrows a consumer's metadata.
+	maxPresent = 10_000
 )
 
-// presence has the subscriptions that a deliverer has seen. It is nil before the first look.
-type presence map[mqttsession.InterestID]struct{}
+// presence has the subscriptions that a deliverer has seen since a swap. It is saved, so that a restart hides no new one.
+type presence struct {
+	Swap   int64  `json:"swap"`             // as [Grant.Succeeded]
+	Hashes string `json:"hashes,omitempty"` // separated by spaces
+}
+
+// with adds subscriptions, and returns those that are new. ok is false if that makes too many.
+func (p presence) with(all []mqttsession.Interest) (_ presence, added []mqttsession.Interest, ok bool) {
+	hashes, seen := strings.Fields(p.Hashes), map[string]bool{}
+	for _, hash := range hashes {
+		seen[hash] = true
+	}
+	for _, in := range all {
+		hash := fmt.Sprintf("%x", crc32.ChecksumIEEE([]byte(in.ID.Subscriber+"\x00"+in.ID.Filter)))
+		if !seen[hash] {
+			seen[hash], hashes, added = true, append(hashes, hash), append(added, in)
+		}
+	}
+	return presence{p.Swap, strings.Join(hashes, " ")}, added, len(hashes) <= maxPresent
+}
 
 // countLatecomers reports the commands through the sequence passed that new subscriptions have missed.
 func (d *deliverer) countLatecomers(spec *Spec, passed uint64) {
-	t, s := &d.term, d.set.starts.get(d.id)
-	if s.Succeeded == 0 || time.Since(time.Unix(0, s.Succeeded)) > devicesMoveWithin || len(t.present) > maxPresent {
+	if !spec.isImport() {
+		return
+	}
+	t, s := &d.term.tally, d.set.starts.get(d.id)
+	known := t.Present
+	t.Present = presence{} // a batch that passes without a look may reach subscriptions that then seem new
+	if s.Succeeded == 0 || time.Since(time.Unix(0, s.Succeeded)) > devicesMoveWithin {
 		return
 	}
 	all, err := d.set.o.Engine.SessionInterests(d.id.Account)
 	if err != nil {
-		return // the queue is starting, or another node leads it
+		return // another node leads the queue
 	}
-	late := slices.DeleteFunc(all, func(in mqttsession.Interest) bool { _, seen := t.present[in.ID]; return seen })
-	after := max(s.After, t.tally.Unreceived)
-	if t.present == nil { // an earlier term has judged these
-		t.present = presence{}
-	} else if len(late) > 0 && after < passed {
+	isFirstLook := known.Swap != s.Succeeded
+	if isFirstLook {
+		known = presence{Swap: s.Succeeded}
+	}
+	present, late, ok := known.with(all)
+	if !ok {
+		return
+	}
+	if after := max(s.After, t.Unreceived); !isFirstLook && len(late) > 0 && after < passed {
 		missed, subscriber, err := d.missedBy(spec, late, after, passed, s.Succeeded)
 		if err != nil {
-			return // the next step tries again, and the stream reports its own damage
-		}
-		if len(missed.seqs) > 0 {
+			present = known // the next step tries again, and the stream reports its own damage
+		} else if len(missed.seqs) > 0 {
 			d.reportMisses(missed, fmt.Sprintf(" for the MQTT subscriber %.200q", subscriber))
 		}
 	}
-	for _, in := range late {
-		t.present[in.ID] = struct{}{}
-	}
+	t.Present = present
 }
 
 // missedBy returns the unexpired commands that one of late covers, and the subscriber of the last. It searches the
@@ -59,13 +84,14 @@ func (d *deliverer) missedBy(spec *Spec, late []mqttsession.Interest, after, thr
 	now := d.set.o.Now()
 	visit := func(m storage.Message) bool {
 		local, _, selected := spec.selects(&m, false)
-		if m.Seq > through || m.Time < since || !selected || !isCommand(m.Header) || mqttsession.Expired(m.Header, now.Sub(firstStored(&m))) {
-			return m.Seq < through
-		}
-		subj := d.acc.Mapped(local)
-		if i := slices.IndexFunc(late, func(in mqttsession.Interest) bool { return in.Covers(subj) }); i >= 0 {
-			missed.add(m.Seq, strings.Clone(m.Subject))
-			subscriber = late[i].ID.Subscriber
+		hasPassed := selected && m.Seq <= through && m.Time >= since
+		isDue := isCommand(m.Header) && !mqttsession.Expired(m.Header, now.Sub(firstStored(&m)))
+		if hasPassed && isDue {
+			subj := d.acc.Mapped(local)
+			if i := slices.IndexFunc(late, func(in mqttsession.Interest) bool { return in.Covers(subj) }); i >= 0 {
+				missed.add(m.Seq, strings.Clone(m.Subject))
+				subscriber = late[i].ID.Subscriber
+			}
 		}
 		return m.Seq < through
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/health"
+	"petiole/test/site"
 )
 
 func TestDeviceThatReturnsAfterItsCommands(t *testing.T) {
@@ -55,6 +56,25 @@ func TestDeviceThatReturnsAfterItsCommands(t *testing.T) {
 				device.expect(w.down.send(1))
 				time.Sleep(10 * time.Minute)
 				w.well()
+			})
+		})
+	}
+}
+
+// A deliverer looks for new subscriptions only every few seconds.
+func TestDeviceThatReturnsJustBeforeARestart(t *testing.T) {
+	for name, end := range map[string]func(*site.Machine){"stop": (*site.Machine).Stop, "power cut": (*site.Machine).PowerCut} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, 1, func(w *world) {
+				w.down.subject = "other.cmd.a"
+				w.join(commandsOf("other"))
+				w.useSpare()
+				w.command(2)
+				time.Sleep(time.Second)
+				w.down.subscribe("device")
+				end(w.edge)
+				w.edge.Start()
+				w.shows(w.hub, health.DeliveryLost, "of CMD: 1-2.")
 			})
 		})
 	}
