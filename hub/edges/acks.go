@@ -86,13 +86,12 @@ func nextAcks(now time.Time, e *fleet.Edge, code health.Code) (acks health.Acks,
 	events := slices.Concat(e.Conditions, e.Reported.List())
 	spent := func(a health.Ack) bool { return !slices.ContainsFunc(events, health.Acks{a}.Cover) }
 	acks = slices.DeleteFunc(slices.Clone(e.Acks), spent)
-	for _, c := range events.Events(code) {
-		if !e.Acks.Cover(c) {
-			acks = append(acks, health.Ack{Code: c.Code, Object: c.Object, Occurrences: c.Occurrences, Until: ackUntil(now, e, c), Unreceived: c.Unreceived})
-			added = true
-		}
+	open := events.Events(code).Filter(func(c health.Condition) bool { return !e.Acks.Cover(c) })
+	for i, a := range open.Acks() {
+		a.Until = ackUntil(now, e, open[i])
+		acks = append(acks, a)
 	}
-	return acks, added
+	return acks, len(open) > 0
 }
 
 // ackUntil returns [health.Ack.Until]. It is zero where a late report is news: an absent edge may have had any

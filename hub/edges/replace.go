@@ -97,9 +97,10 @@ func (t *Tracker) inheritReplaced(now time.Time, invited map[id]standing, replac
 			continue
 		}
 		if former.awaitsHeir() {
-			former.loseUndelivered(now, t.delivering(), left)
+			d := t.delivering()
+			former.loseUndelivered(now, d, left)
 			t.reportUnfetched(now, former)
-			t.reportSessions(now, former, next)
+			t.reportSessions(now, d, former, next)
 			next.takeHandovers(handoversOf(now, &former.edge, invited[r.next].joined))
 			next.inherit(now, former)
 			former.gone = true
@@ -115,9 +116,9 @@ func (e *entry) awaitsHeir() bool { return e != nil && !e.gone && !e.edge.Online
 
 // reportSessions reports the messages in the MQTT sessions of replaced hardware. A client that has moved during
 // a collection may have got the same ones from the new hardware.
-func (t *Tracker) reportSessions(now time.Time, former, next *entry) {
+func (t *Tracker) reportSessions(now time.Time, d delivering, former, next *entry) {
 	leftBehind := func(c health.Condition) bool {
-		return c.Code == health.MQTTWaiting && !t.relievedBefore(c.Oldest, former, next)
+		return c.Code == health.MQTTWaiting && !t.relievedBefore(c.Oldest, d, former, next)
 	}
 	if slices.ContainsFunc(former.edge.Reported.List(), leftBehind) {
 		name := next.edge.Name
@@ -129,8 +130,7 @@ func (t *Tracker) reportSessions(now time.Time, former, next *entry) {
 
 // relievedBefore reports whether next has answered for all commands since before a time, which may be zero.
 // An edge before 0.7 does not report those that its devices miss.
-func (t *Tracker) relievedBefore(when time.Time, former, next *entry) bool {
-	d := t.delivering()
+func (t *Tracker) relievedBefore(when time.Time, d delivering, former, next *entry) bool {
 	shop := d[former.edge.ID]
 	if when.IsZero() || shop == nil || next.edge.PlanVersion < plan.Version07 {
 		return false
