@@ -101,6 +101,9 @@ func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem stri
 	case v.current:
 		return v.periods, ""
 	}
+	if _, exists := s.leader(); !exists && v.periods == nil { // a restore may have taken the books too
+		return s.progress.awaited(), problem
+	}
 	known := make(Periods, len(v.periods))
 	for edge, list := range v.periods {
 		known[edge] = timeline(list).expire(v.confirmed)

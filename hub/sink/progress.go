@@ -8,6 +8,7 @@ import (
 	"petiole/internal/access/secret"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
@@ -101,6 +102,18 @@ func (p *progress) remembered() Memo {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.memo
+}
+
+// awaited returns the edges that have periods in the destination, each waiting for all time.
+func (p *progress) awaited() Periods {
+	p.mu.Lock()
+	saved := p.position.Exports
+	p.mu.Unlock()
+	all := Periods{}
+	for edge := range decodeExports(saved).Rosters {
+		all[edge] = []book.Period{{State: book.Waiting}}
+	}
+	return all
 }
 
 // setCommitted records a position that this node has just committed.

@@ -15,6 +15,7 @@ import (
 	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/sink"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -201,6 +202,39 @@ func TestSinkPeriodsOutlastARestoreOfTheHub(t *testing.T) {
 		a.want(day, "ely complete, hull closed", 1)
 		a.join(hull)
 		a.want(day, "ely complete, hull complete", 2)
+	})
+}
+
+// The restored hub has neither the stream nor its books. Only the destination knows of the export.
+func TestSinkPeriodsWaitAfterARestoreFromBeforeTheStream(t *testing.T) {
+	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+		hub := a.hubs[0]
+		backup, err := hub.Backup()
+		s.Must("back up", err)
+		ely := a.join(s.Edge("", "ely"))
+		a.want(a.sell(ely), "ely complete", 1)
+		hub.Kill()
+		day := a.sell(ely)
+		ely.Stop()
+		hub.Restore(backup)
+		hub.Start()
+		awaitSink(s, hub, "the error", func(st *fleet.Sink) bool { return st.Error != "" })
+		for pattern, want := range map[string]string{"": "ely waiting", "ely": "ely waiting", "york": ""} {
+			var r book.Report
+			s.Must("reconcile", hub.Do(book.ReportCommand, book.Request{Interval: day, Pattern: pattern, Fresh: true}, &r))
+			got := ""
+			for _, b := range r.Blocks {
+				if got += worstStates(b.Shops, day); !strings.Contains(b.Problem, "there is no stream SALES") {
+					t.Errorf("%q: the sink's problem is %q", pattern, b.Problem)
+				}
+			}
+			if got != want {
+				t.Errorf("%q: got %q, want %q", pattern, got, want)
+			}
+		}
+		ely.Start()
+		a.join(ely)
+		a.want(day, "ely complete", 2)
 	})
 }
 
