@@ -253,6 +253,8 @@ func (r *Sync) onOffer(decode Decoder, f *flow, req *varint.Reader) (answers []b
 			if modes[i] != modeAgain || ours.place <= stamps[i] && (hashes[i] == cleared || !r.hub.supersedes(r.account(), local[i], stamps[i])) {
 				answers[i] = answerWant
 			}
+		case modes[i] == modeAgain && r.ownValue(f, topic).underWay: // it may be the edge's previous value
+			answers[i] = answerLater
 		case r.isNews(f, topic, modes[i], stamps[i], hashes[i], ours):
 			answers[i] = answerWant
 		default:
@@ -283,31 +285,39 @@ func (r *Sync) hasOtherVersion(f *flow, topic string, version, hash uint64) bool
 // replace a later local one, and the hub clears only topics that have crossed.
 func (r *Sync) isNews(f *flow, topic string, mode byte, version, hash uint64, ours storedValue) bool {
 	c, ok := r.known.get(f.scope, topic)
-	sent, waits := r.goesUp(f, topic)
+	own := r.ownValue(f, topic)
 	if hash == cleared {
-		return ok || sent && mode == modeNew
+		return ok || own.known && mode == modeNew
 	}
-	if waits && mode == modeAgain { // the hub may be offering the edge's previous value
+	if own.waits && mode == modeAgain { // the hub may be offering the edge's previous value
 		return false
 	}
 	crossed := c.version == version || c.version == unverified && c.hash == hash
 	return mode == modeNew || !crossed || !r.isOverridden(topic, c, ours)
 }
 
-// goesUp reports whether a topic of the edge's flow down also has an entry up. known says that the edge has had a
-// value of its own for it, and waits that the hub has yet to get the latest change.
-func (r *Sync) goesUp(down *flow, topic string) (known, waits bool) {
+// ownValue is the state of an edge's own value on a topic that crosses both ways.
+type ownValue struct {
+	known    bool // the edge has had one
+	waits    bool // the hub gets the latest change only with an offer
+	underWay bool // the latest change has just left as a live message
+}
+
+// ownValue looks up a topic of the edge's flow down in the entries that go up.
+func (r *Sync) ownValue(down *flow, topic string) (own ownValue) {
 	r.mu.Lock()
 	var scope string
 	for _, f := range r.flows {
 		if f.Outbound && f.Prefix == down.Prefix && f.covers(topic) {
 			c, changed := f.changed[topic]
-			scope, waits = f.scope, waits || changed && !c.live
+			scope = f.scope
+			own.waits = own.waits || changed && !c.live
+			own.underWay = own.underWay || time.Since(c.sentAt) < retryRetained
 		}
 	}
 	r.mu.Unlock()
-	_, known = r.known.get(scope, topic)
-	return known, waits
+	_, own.known = r.known.get(scope, topic)
+	return own
 }
 
 // isOverridden reports whether a client has changed a value that came down, or a mapping drops it. ours is

@@ -35,9 +35,10 @@ const (
 // change is a topic that the sender has yet to offer.
 type change struct {
 	due     time.Time
-	live    bool // the message was given to the link as a live one
-	cleared bool // the topic is to be cleared if the sender has no value
-	lasting bool // the value has no expiry
+	live    bool      // the message was given to the link as a live one
+	sentAt  time.Time // when that was
+	cleared bool      // the topic is to be cleared if the sender has no value
+	lasting bool      // the value has no expiry
 	mode    byte
 	pause   retry.Backoff // before an offer with modeStore
 }
@@ -327,7 +328,7 @@ func (r *Sync) onChange(f *flow, m *broker.Msg, sent bool) {
 	// A value that expires before its offer must still remove the one that it has replaced.
 	c := change{due: time.Now().Add(OfferAfter), live: sent, cleared: len(m.Data) == 0 || !sent, mode: modeNew}
 	if sent {
-		c.mode, c.lasting = modeAgain, !expires(&mqttsession.Message{Header: m.Header})
+		c.mode, c.sentAt, c.lasting = modeAgain, time.Now(), !expires(&mqttsession.Message{Header: m.Header})
 		r.missed.remove(missedScope, string(m.Subject)) // this message has replaced it
 	}
 	r.mu.Lock()

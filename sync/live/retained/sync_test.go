@@ -6,9 +6,12 @@ import (
 	"io"
 	"log/slog"
 	"testing"
+	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/varint"
 	"petiole/sync/frame"
@@ -32,6 +35,7 @@ type gate struct {
 }
 
 func (g gate) Leaf() *broker.Leaf                                      { return g.leaf }
+func (gate) Withholds(*traffic.Entry, string) bool                     { return false }
 func (gate) AwaitCrossed(context.Context, *traffic.Entry, uint64) bool { return true }
 
 func (gate) decode(f *frame.Message, m *broker.LeafMsg) string {
@@ -73,6 +77,32 @@ func TestHubAnswersOffers(t *testing.T) {
 				t.Errorf("%+v: the answer is %c, want %c", c, got, c.want)
 			}
 		}
+	})
+}
+
+// A topic crosses both ways. While the edge's new value is on the line, the hub may still offer the previous one.
+func TestEdgeDefersAnOfferWhileItsValueIsUnderWay(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ours := mqttsession.Message{Subject: "a", Data: []byte("new")}
+		same, other := hashOf(&ours), hashOf(&mqttsession.Message{Data: []byte("old")})
+		g := gate{leaf: parttest.Broker(t).Account().NewLeaf(broker.LeafOptions{})}
+		r := NewEdge(values{{Message: ours}}, nil, discard).Attach(parttest.Session(t, io.Discard), g)
+		up := r.newFlow(&traffic.Entry{Live: plan.Live{Up: "a"}, Outbound: true})
+		down := r.newFlow(&traffic.Entry{Live: plan.Live{Down: "a"}, Channel: 1})
+		r.flows = map[uint64]*flow{0: up, 1: down}
+		answer := func(mode byte, hash uint64) string {
+			offer := varint.NewReader(binary.AppendUvarint(binary.AppendUvarint(append(appendField([]byte{0}, "a"), mode), hash), hash))
+			return string(r.onOffer(g.decode, down, &offer))
+		}
+		_, err := r.account().WatchRetained("a", func(m *broker.Msg) { r.onChange(up, m, true) })
+		parttest.Equal(t, "the watch", err, nil)
+		r.account().RetainedLate(&wire.Event{Subject: []byte("a"), Header: clearHeader, Data: ours.Data})
+		parttest.Equal(t, "the edge's own value", answer(modeAgain, same), string(answerDone))
+		parttest.Equal(t, "the previous value", answer(modeAgain, other), string(answerLater))
+		parttest.Equal(t, "the previous clearing", answer(modeAgain, cleared), string(answerLater))
+		parttest.Equal(t, "a change at the hub", answer(modeNew, other), string(answerWant))
+		time.Sleep(retryRetained)
+		parttest.Equal(t, "a value that the hub still has", answer(modeAgain, other), string(answerWant))
 	})
 }
 
