@@ -54,6 +54,9 @@ func (l *Link) newEntry(channel uint64, live plan.Live, t *traffic.Tally) *entry
 
 func (e *entry) isActive() bool { return e.accepted && e.broken == "" }
 
+// isUndecided reports whether the hub has neither accepted nor refused the entry.
+func (e *entry) isUndecided() bool { return !e.accepted && e.refused == "" }
+
 // table holds the live subjects that currently carry messages. It is immutable, so that messages
 // are checked without a lock.
 type table struct {
@@ -61,6 +64,7 @@ type table struct {
 	outbound  []*entry
 	inbound   map[uint64]*entry
 	receiving map[uint64]*entry // all entries towards this end, including those that are off or removed
+	undecided bool              // at an edge: an entry up awaits the hub's answer
 }
 
 // forLanes returns what the lanes must know of the table.
@@ -110,6 +114,9 @@ func (l *Link) applyEntries() {
 		} else if e.isActive() {
 			t.inbound[e.Channel] = e
 		}
+	}
+	for _, e := range l.entries {
+		t.undecided = t.undecided || e.Outbound && e.IsUp() && e.isUndecided()
 	}
 	l.lanes.SetTable(t.forLanes())
 	l.active.Store(t)

@@ -204,7 +204,7 @@ func (l *Link) tryResume() {
 		return
 	}
 	for _, e := range l.entries {
-		if !e.accepted && e.refused == "" {
+		if e.isUndecided() {
 			return
 		}
 	}

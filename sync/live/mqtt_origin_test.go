@@ -2,6 +2,7 @@ package live
 
 import (
 	"encoding/binary"
+	"fmt"
 	"strconv"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/protocol/wire"
+	"petiole/internal/testkit/effort"
 	"petiole/sync/live/retained"
 )
 
@@ -70,6 +72,39 @@ func TestEitherEndChangesATopicWithTwoEntries(t *testing.T) {
 		w.outage(w.edge, func() {})
 		w.equal("at the hub", w.state(w.nodes[0].broker, "t/#"), "t/a=2")
 		w.equal("at the edge", w.state(w.edge.broker, "t/#"), "t/a=2")
+	})
+}
+
+// The hub accepts the entries one by one, in any order. Many pairs make it likely that an entry down is ahead.
+func TestHubSetsNoValueBackWhileItAcceptsEntries(t *testing.T) {
+	effort.Long(t) // the race needs two processors
+	const pairs = 10
+	simulate(t, func(_ *testing.T, r *rig) {
+		r.mqtt = true
+		r.rights.Store(permit("t.>", "t.>"))
+		r.single()
+		var entries []plan.Live
+		for i := range pairs {
+			subject := "t." + strconv.Itoa(i) + ".*"
+			entries = append(entries, plan.Live{Up: subject}, plan.Live{Down: subject})
+		}
+		e := r.edge("s1", entries...)
+		device := r.dial(e.broker, packet.V5, mqtttest.Connect{})
+		screen := r.dial(e.broker, packet.V5, mqtttest.Connect{})
+		screen.Subscribe("t/#", 0)
+		for round := range 10 { // each has new topics, because the edge remembers an offer that it has seen
+			set := func(value string) {
+				for i := range pairs {
+					retain(device, fmt.Sprintf("t/%d/%d=%s", i, round, value))
+				}
+				heard(screen)
+			}
+			set("old")
+			time.Sleep(time.Minute)
+			r.outage(e, func() { set("new") })
+			time.Sleep(time.Minute)
+			r.equal("what has come down", heard(screen), "")
+		}
 	})
 }
 

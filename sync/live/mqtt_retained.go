@@ -18,6 +18,8 @@ type retainedLink struct{ *Link }
 
 func (l retainedLink) Entries() map[uint64]*traffic.Entry { return l.table().active }
 
+func (l retainedLink) AwaitsEntryUp() bool { return l.table().undecided }
+
 func (l retainedLink) Limits() (frame, peerPayload int) {
 	return int(l.sizes.frame.Load()), int(l.sizes.peer.Load())
 }

@@ -28,6 +28,8 @@ type Link interface {
 	Leaf() *broker.Leaf
 	// Entries returns the entries that carry messages, by channel. The map is immutable.
 	Entries() map[uint64]*traffic.Entry
+	// AwaitsEntryUp reports at an edge whether the hub has yet to accept or refuse an entry that goes up.
+	AwaitsEntryUp() bool
 	// Limits returns the largest frame that this end takes, and the peer's max_payload.
 	Limits() (frame, peerPayload int)
 

@@ -182,7 +182,7 @@ const retryRetained = 10 * time.Second
 // run sends this end's requests, until the session ends.
 func (r *Sync) run() error {
 	ctx := r.s.Context()
-	defer r.setFlows(nil)
+	defer r.setFlows(nil, false)
 	defer r.noteRepeats()
 	if r.hub != nil {
 		r.prepare()
@@ -200,7 +200,8 @@ func (r *Sync) run() error {
 		if !r.s.Has(frame.FeatureRetained) {
 			continue
 		}
-		r.setFlows(r.l.Entries())
+		early := r.l.AwaitsEntryUp() // first, or an entry might be accepted between the two calls
+		r.setFlows(r.l.Entries(), early)
 		next, err := r.step()
 		if r.flushed != nil {
 			close(r.flushed)
@@ -235,13 +236,14 @@ func (r *Sync) noteRepeats() {
 	}
 }
 
-// setFlows makes the flows match the active entries.
-func (r *Sync) setFlows(active map[uint64]*traffic.Entry) {
+// setFlows makes the flows match the active entries. If early is set, more outbound entries are to come, so it starts
+// no inbound flow; see [Sync.inOrder].
+func (r *Sync) setFlows(active map[uint64]*traffic.Entry, early bool) {
 	next := map[uint64]*flow{}
 	for channel, e := range active {
 		if f := r.flows[channel]; f != nil {
 			next[channel] = f
-		} else if !e.NoRetain {
+		} else if !e.NoRetain && (e.Outbound || !early) {
 			next[channel] = r.newFlow(e)
 		}
 		r.watchReceiver(e) // each time, because the mappings may have changed
