@@ -360,6 +360,16 @@ func TestCongested(t *testing.T) {
 	r.want("")
 }
 
+func TestPullWhoseCongestedReceiverLeavesGetsNothing(t *testing.T) {
+	r := newRig(t, "a")
+	r.sink.busy["x"] = true
+	r.start(explicit).next("x", "1")
+	r.sink.leaving = "x"
+	r.pass(20 * time.Millisecond)
+	r.want("")
+	r.wantInfo("delivered 0/0 floor 0/0 ack 0 redelivered 0 waiting 0 pending 1")
+}
+
 func TestMaxAckPending(t *testing.T) {
 	cfg := explicit
 	cfg.MaxAckPending = 2

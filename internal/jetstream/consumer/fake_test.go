@@ -157,6 +157,7 @@ type fakeSink struct {
 	deaf       map[string]bool
 	busy       map[string]bool
 	hook       func() // called after a delivery or an advisory
+	leaving    string // its receiver leaves just before Congested answers
 }
 
 func (s *fakeSink) Deliver(subject string, reply []byte, m *storage.Message) {
@@ -193,7 +194,12 @@ func (s *fakeSink) Interest(subject string) bool { return !s.deaf[subject] }
 
 func (s *fakeSink) Listens(subject, _ string) bool { return !s.deaf[subject] }
 
-func (s *fakeSink) Congested(subject string) bool { return s.busy[subject] }
+func (s *fakeSink) Congested(subject string) bool {
+	if subject == s.leaving {
+		s.busy[subject], s.deaf[subject] = false, true
+	}
+	return s.busy[subject]
+}
 
 func (s *fakeSink) Advisory(_ string, a *api.ConsumerAdvisory) {
 	s.advisories = append(s.advisories, *a)

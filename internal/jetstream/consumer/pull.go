@@ -394,6 +394,9 @@ func (m *Machine) pick(now int64, size int) *request {
 			m.wait.drop()
 			continue
 		}
+		// Congestion is read first. It may end because the receiver has left, and the interest is then gone too.
+		asks := r.listened != m.runs || m.runBytes-r.asked >= congestedEvery
+		congested := asks && m.env.Sink.Congested(r.reply)
 		if r.listened != m.runs && !m.env.Sink.Interest(r.reply) {
 			if pinned {
 				m.unpin()
@@ -401,20 +404,20 @@ func (m *Machine) pick(now int64, size int) *request {
 			m.wait.drop()
 			continue
 		}
-		if r.listened != m.runs || m.runBytes-r.asked >= congestedEvery {
+		if asks {
 			r.listened, r.asked = m.runs, m.runBytes
-			if m.env.Sink.Congested(r.reply) {
-				r.listened = 0
-				if pinned {
-					m.unpin()
-				}
-				m.hold = now + congestedWait
-				m.wait.cycle()
-				if cycled++; cycled >= m.wait.len() {
-					return nil
-				}
-				continue
+		}
+		if congested {
+			r.listened = 0
+			if pinned {
+				m.unpin()
 			}
+			m.hold = now + congestedWait
+			m.wait.cycle()
+			if cycled++; cycled >= m.wait.len() {
+				return nil
+			}
+			continue
 		}
 		m.hold = 0
 		return r
