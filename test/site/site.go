@@ -108,7 +108,9 @@ func (s *Site) Cut(m *Machine, others ...*Machine) {
 func (s *Site) Connect(m *Machine, options ...nats.Option) *nats.Conn {
 	s.T.Helper()
 	dialer := simnet.Dialer{Host: s.Net.Host(m.Name + "-clients"), Timeout: nats.DefaultTimeout, FailIfOff: true}
-	own := []nats.Option{nats.SetCustomDialer(dialer), nats.SkipHostLookup(), nats.MaxReconnects(-1)}
+	// With other nodes to try, nats.go would dial at once. It holds a mutex for that, and if its last
+	// reconnect still wants that mutex, the simulated clock stops.
+	own := []nats.Option{nats.SetCustomDialer(dialer), nats.SkipHostLookup(), nats.MaxReconnects(-1), nats.IgnoreDiscoveredServers()}
 	nc, err := nats.Connect(m.Name, append(own, options...)...)
 	s.Must("connect to "+m.Name, err)
 	s.clients = append(s.clients, nc)
