@@ -69,6 +69,7 @@ rig outage 240 -short -variants drain,blackhole "${programs[@]}"
 group=upgrade rig upgrade 1800 -rows 300 "${programs[@]}" # builds the released programs
 group=upgrade rig upgrade 900 -trial -from 0.5 -rows 300 "${programs[@]}"
 group=upgrade rig upgrade 900 -trial -from 0.6 -rows 300 "${programs[@]}"
+group=upgrade rig upgrade 900 -trial -from 0.7 -rows 300 "${programs[@]}"
 group=upgrade rig cluster 900 -seed 1 -cases mixed "${programs[@]}" # builds the hub of 0.4
 group=mutants rig mutants 1800
 

@@ -35,6 +35,7 @@ func TestReleasedOptions(t *testing.T) {
 		Version04: "prefix origin keep on_full outbox reduce priority schedule max_bytes no_retain",
 		Version05: "duplicate_window protect deliver",
 		Version06: "expect_each as",
+		Version07: "raw_to",
 	} {
 		var keys []string
 		for _, o := range Options {

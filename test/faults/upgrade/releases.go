@@ -22,6 +22,7 @@ const (
 	v04         // adds rules, compression and upgrades from the hub
 	v05         // adds the fleet file, conditions, deliver, protect and moves between clusters
 	v06         // adds complete periods, sites and Sparkplug
+	v07         // adds opening hours, planned logins, linger, counts and refills
 )
 
 func (v version) String() string { return fmt.Sprintf("0.%d", int(v)) }
@@ -41,6 +42,7 @@ var releases = []*released{
 	{version: v04, commit: "bb29d45a"},
 	{version: v05, commit: "07dda017"},
 	{version: v06, commit: "88d87039"},
+	{version: v07, commit: "cd29e369"},
 }
 
 func (v version) release() *released { return releases[v-v01] }

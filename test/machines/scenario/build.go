@@ -10,8 +10,8 @@ import (
 
 // The last release, from which the tests upgrade. [rig.Unpack] gets its source.
 const (
-	FormerVersion = "0.6.0"
-	FormerCommit  = "88d87039"
+	FormerVersion = "0.7.0"
+	FormerCommit  = "cd29e369"
 )
 
 // Go runs the go command in a directory.
