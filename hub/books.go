@@ -77,9 +77,13 @@ func askBooks(ctx context.Context, n *app.Node, q book.Query) book.Answer {
 	a := book.Answer{Statements: map[string][]book.Statement{}, Versions: map[string]string{}, Silent: map[string]string{}}
 	for i, cluster := range clusters {
 		a.Omissions = append(a.Omissions, parts[i].Omissions...)
-		if part := parts[i]; part.Silent != "" {
+		part := parts[i]
+		if part.Silent != "" {
 			a.Silent[cluster] = part.Silent
-		} else if a.Versions[cluster] = part.Version; part.Version != q.Unless[cluster] {
+			continue
+		}
+		a.Versions[cluster] = part.Version
+		if part.Version != q.Unless[cluster] {
 			a.Statements[cluster] = part.Statements
 		}
 	}

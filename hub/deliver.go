@@ -57,7 +57,8 @@ func (d *deliveries) apply() {
 		}
 		specs = append(specs, spec)
 	}
-	if n.Deliverers.Apply(specs); n.Ready() != 0 && len(n.Config().Deliver) > 0 {
+	n.Deliverers.Apply(specs)
+	if n.Ready() != 0 && len(n.Config().Deliver) > 0 {
 		n.Deliverers.AwaitFill()
 	}
 	if len(specs) > 0 && d.cancel == nil {
@@ -76,7 +77,8 @@ func (d *deliveries) reviewExports(ctx context.Context) {
 }
 
 func (d *deliveries) stop() {
-	if d.stopped = true; d.cancel != nil {
+	d.stopped = true
+	if d.cancel != nil {
 		d.cancel()
 	}
 	d.running.Wait()

@@ -49,7 +49,8 @@ func (c *subjectCheck) readPlans() {
 			if t.Account != c.Account || x.To != c.Stream {
 				continue
 			}
-			if c.planned = true; x.Stream != "" || x.Reduce != "" { // only the edge knows these subjects
+			c.planned = true
+			if x.Stream != "" || x.Reduce != "" { // only the edge knows these subjects
 				x.Subjects = []string{">"}
 			}
 			for _, s := range x.Subjects {

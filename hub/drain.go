@@ -36,7 +36,8 @@ func (m *clusterMember) drain(ctx context.Context, req DrainRequest) (DrainRepor
 		r.Node = n.Name // use the node's name from here on, because the request may have identified it by its peer ID
 	}
 	for deadline := time.Now().Add(req.Wait); ; {
-		if r = m.leftOn(ctx, r.Node); len(r.Moving) == 0 || time.Now().After(deadline) {
+		r = m.leftOn(ctx, r.Node)
+		if len(r.Moving) == 0 || time.Now().After(deadline) {
 			return r, nil
 		}
 		if err := pause(ctx); err != nil {
@@ -65,7 +66,8 @@ func (r *DrainReport) add(g *admin.Group, settled bool) {
 		if other.Node == r.Node || other.State == admin.ReplicaOffline {
 			continue
 		}
-		if online++; other.State == admin.ReplicaCurrent && !other.Learner {
+		online++
+		if other.State == admin.ReplicaCurrent && !other.Learner {
 			current++
 		}
 	}

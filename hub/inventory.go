@@ -30,7 +30,8 @@ func inventory(n *app.Node) func(context.Context, string) page.Inventory {
 			inv.Regions = append([]string{n.Config().ClusterName()}, g.Known()...)
 			if slices.Contains(inv.Regions[1:], region) {
 				other := overview.AskForEdges(ctx, g, region)
-				if inv.Silent = other.Silent; other.Report != nil {
+				inv.Silent = other.Silent
+				if other.Report != nil {
 					inv.Edges = other.Edges
 				}
 			}

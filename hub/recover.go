@@ -48,7 +48,8 @@ func (m *clusterMember) recover(ctx context.Context, req RecoverRequest) (list [
 		}
 	}
 	if stranded(&now.Meta) {
-		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
+		list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force))
+		if list[0].Problem != "" {
 			return list, nil
 		}
 		now = m.survey(ctx) // query the replicas again, because the recovery has applied the rest of the meta group's log, which may have changed streams

@@ -89,7 +89,8 @@ func (m *clusterMember) verify(ctx context.Context, req VerifyRequest) ([]Compar
 			if stale != nil && g.Name == "" && c.Verdict == Equal {
 				c.Verdict, c.Problem = Unproven, stale.Error()
 			}
-			if list = append(list, c); c.Verdict == Unproven || c.Verdict == Busy {
+			list = append(list, c)
+			if c.Verdict == Unproven || c.Verdict == Busy {
 				again = true
 			} else {
 				settled[key] = c
@@ -121,7 +122,8 @@ func (m *clusterMember) compare(ctx context.Context, g *admin.Group) Comparison 
 	for _, d := range digests {
 		c.Replicas = append(c.Replicas, Digest{d.Node, d.Index, fmt.Sprintf("%x", d.Sum)})
 	}
-	if c.Verdict, c.Problem = judge(g, digests); err != nil && c.Verdict != Different {
+	c.Verdict, c.Problem = judge(g, digests)
+	if err != nil && c.Verdict != Different {
 		c.Verdict, c.Problem = Unproven, strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 	return c

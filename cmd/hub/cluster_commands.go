@@ -29,7 +29,8 @@ func optionalArg(to *string, what string) cobra.PositionalArgs {
 		if len(args) == 0 {
 			return nil
 		}
-		if *to = args[0]; len(args) > 1 || *to == "" { // an empty argument, as from an unset shell variable, is refused so that it does not select everything
+		*to = args[0]
+		if len(args) > 1 || *to == "" { // an empty argument, as from an unset shell variable, is refused so that it does not select everything
 			return app.Exit(app.ExitUsage, fmt.Errorf("%s takes the name of one %s", cmd.CommandPath(), what))
 		}
 		return nil

@@ -206,7 +206,8 @@ func awaited(r *book.Report) string {
 	for _, b := range r.Blocks {
 		for i := range b.Shops {
 			if s := &b.Shops[i]; s.Waits() && !(s.Delay.Stuck && book.Worst(s.Periods, r.Interval) == book.Gap) {
-				if waiting[s.Edge] = true; first == "" {
+				waiting[s.Edge] = true
+				if first == "" {
 					first = s.Edge
 				}
 			}

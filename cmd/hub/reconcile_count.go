@@ -90,7 +90,8 @@ func pollCount(cmd *cobra.Command, f *cli.Flags, label string, req sink.CountReq
 		} else if err != nil || c.Done {
 			return c, err
 		}
-		if req.Begun = c.Begun; c.Begun {
+		req.Begun = c.Begun
+		if c.Begun {
 			show(fmt.Sprintf("counting %s: %d%%", label, 100*c.Read/cmp.Or(c.Total, 1)))
 			continue
 		}

@@ -53,7 +53,8 @@ func (v *periodView) periods(s *book.Shop) iter.Seq[book.Period] {
 			}
 			for v.byDay {
 				day := p
-				if day.Until = midnight(p.Since.In(v.zone), 1); !day.Until.Before(p.Until) {
+				day.Until = midnight(p.Since.In(v.zone), 1)
+				if !day.Until.Before(p.Until) {
 					break
 				}
 				if !yield(day) {

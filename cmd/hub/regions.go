@@ -49,7 +49,8 @@ func reportOn(list *overview.EdgeList, edge string) *fleet.Report {
 		if c.Report == nil {
 			continue
 		}
-		if c.Edges = slices.DeleteFunc(c.Edges, func(e fleet.Edge) bool { return e.Name != edge && e.ID != edge }); len(c.Edges) > 0 {
+		c.Edges = slices.DeleteFunc(c.Edges, func(e fleet.Edge) bool { return e.Name != edge && e.ID != edge })
+		if len(c.Edges) > 0 {
 			return c.Report
 		}
 	}

@@ -49,7 +49,8 @@ be a device key, where several edges have one name.`,
 			}
 			list := make([]shownEdge, len(r.Edges))
 			for i, e := range r.Edges {
-				if list[i].Edge = e; view != nil && view.Key == e.ID {
+				list[i].Edge = e
+				if view != nil && view.Key == e.ID {
 					list[i].Invited, view = view, nil
 				}
 			}

@@ -75,7 +75,8 @@ func (n *Node) barrier(ctx context.Context, selected func() []*meta.Stream) (beh
 func (n *Node) laggingStreams(streams []*meta.Stream, goals readIndexes) (short []*meta.Stream) {
 	state := n.State()
 	for _, s := range streams {
-		if s = state.Stream(s.Account, s.Config.Name); s == nil || s.Group == 0 || s.On(n.o.Name) == nil {
+		s = state.Stream(s.Account, s.Config.Name)
+		if s == nil || s.Group == 0 || s.On(n.o.Name) == nil {
 			continue
 		}
 		if goal, ok := goals[s.Group]; ok {

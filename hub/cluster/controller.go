@@ -47,7 +47,8 @@ func (w *metaController) work() {
 	if !upgraded && s == w.state && slices.Equal(v.Online, w.online) {
 		return
 	}
-	if w.state, w.online = s, v.Online; upgraded || s.NeedsRepair(v) {
+	w.state, w.online = s, v.Online
+	if upgraded || s.NeedsRepair(v) {
 		if _, err := n.submit(ctx, replica, &meta.Command{ID: newIdentifier(), Repair: true}); err != nil {
 			w.state = nil
 		}

@@ -79,7 +79,8 @@ func (n *Node) digests(ctx context.Context, req digestRequest) ([]Digest, error)
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		wg.Go(func() {
-			if list[i], errs[i] = call[Digest](ctx, n, node, digestService, req); errs[i] != nil {
+			list[i], errs[i] = call[Digest](ctx, n, node, digestService, req)
+			if errs[i] != nil {
 				list[i], errs[i] = Digest{}, fmt.Errorf("node %s: %w", node, errs[i])
 			}
 		})

@@ -123,7 +123,8 @@ func (d *directory) reviewPeers(state func() *meta.State, voting []group.NodeID)
 		}
 		number, refusalReason := checkPeer(d.self.nodeInfo, &l.contact, state(), voting)
 		if refusalReason != l.refusalReason {
-			if l.refusalReason = refusalReason; refusalReason != "" {
+			l.refusalReason = refusalReason
+			if refusalReason != "" {
 				refused = append(refused, l.contact)
 			}
 			d.recordChangeLocked(0)
@@ -228,14 +229,16 @@ func (d *directory) edit(change func(*nodeInfo)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.self.nodeInfo
-	if change(&c); d.self.setInfo(c) {
+	change(&c)
+	if d.self.setInfo(c) {
 		d.recordChangeLocked(0)
 		d.onChange()
 	}
 }
 
 func (l *peerState) setInfo(c nodeInfo) (changed bool) {
-	if changed = !reflect.DeepEqual(l.nodeInfo, c); changed {
+	changed = !reflect.DeepEqual(l.nodeInfo, c)
+	if changed {
 		l.nodeInfo, l.changed = c, time.Now()
 	}
 	return changed

@@ -141,7 +141,8 @@ func (h *history) markAllLost(evidence string) {
 	h.n.log.Error("this node's store has gone back in time, as after the snapshot of a virtual machine, and counts as restored from a backup. "+
 		"Its replicas are copied again; its unreplicated streams may lack messages", "evidence", evidence)
 	err := h.n.host.MarkAllLost("the store has gone back in time: " + evidence)
-	if h.failed = err != nil; h.failed && h.n.ctx.Err() == nil {
+	h.failed = err != nil
+	if h.failed && h.n.ctx.Err() == nil {
 		h.n.log.Warn("cannot record that the replicas are lost; make room on the disk, and restart this node", "err", err)
 	}
 }

@@ -26,8 +26,10 @@ func (n *Node) Info(account, name string) *api.ClusterInfo {
 	info.RaftGroup = fmt.Sprintf("S-%x", uint64(s.Group))
 	var st group.Status
 	if h := n.local.get(s.Key()); h.group != nil {
-		if st = h.group.Status(); st.Serving {
-			if info.Leader = n.o.Name; !h.since.IsZero() {
+		st = h.group.Status()
+		if st.Serving {
+			info.Leader = n.o.Name
+			if !h.since.IsZero() {
 				info.LeaderSince = &h.since
 			}
 		}

@@ -96,7 +96,8 @@ func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 	defer v.mu.Unlock()
 	h := v.copies[k]
 	before := h.family
-	if change(&h); before != h.family {
+	change(&h)
+	if before != h.family {
 		delete(v.keys, before)
 		delete(v.leaderless, k)
 		v.dir.claim(before, leaderClaim{})
@@ -105,7 +106,8 @@ func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 		v.keys[h.family] = k
 		v.announceLocked(k, &h)
 	}
-	if v.copies[k] = h; h.family == 0 && h.trouble == "" {
+	v.copies[k] = h
+	if h.family == 0 && h.trouble == "" {
 		delete(v.copies, k)
 	}
 }
@@ -116,7 +118,8 @@ func (v *inventory) announceLocked(k meta.Key, h *localCopy) {
 	if h.local {
 		claim.Group = h.family
 	} else if h.group != nil {
-		if st = h.group.Status(); st.Serving {
+		st = h.group.Status()
+		if st.Serving {
 			claim = leaderClaim{h.id, st.Term}
 		}
 	}

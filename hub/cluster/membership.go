@@ -340,7 +340,8 @@ func (m *membership) join(cluster string, id group.ID, replica group.ReplicaID) 
 
 func (m *membership) saveIdentity(cluster string, number group.NodeID) error {
 	id := m.id
-	if id.Cluster, id.Number = cluster, number; id == m.id {
+	id.Cluster, id.Number = cluster, number
+	if id == m.id {
 		return nil
 	}
 	if err := id.save(m.disk); err != nil {

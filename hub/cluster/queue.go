@@ -85,7 +85,8 @@ func (q *queue) take() (k meta.Key, ok bool) {
 	if len(q.order) == 0 {
 		return k, false
 	}
-	if k, q.order = q.order[0], q.order[1:]; len(q.order) > 0 {
+	k, q.order = q.order[0], q.order[1:]
+	if len(q.order) > 0 {
 		q.wake.Wake()
 	}
 	delete(q.wanted, k)
@@ -96,7 +97,8 @@ func (q *queue) take() (k meta.Key, ok bool) {
 func (q *queue) finish(k meta.Key, again bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if delete(q.running, k); q.wanted[k] {
+	delete(q.running, k)
+	if q.wanted[k] {
 		q.order = append(q.order, k)
 	} else if again {
 		p := q.later[k]

@@ -275,7 +275,8 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 // recordResult records the result of reconcile for a stream name. trouble is "" if there is no problem.
 func (r *reconciler) recordResult(k meta.Key, trouble string) {
 	if r.get(k).trouble != trouble {
-		if r.edit(k, func(h *localCopy) { h.trouble = trouble }); trouble != "" {
+		r.edit(k, func(h *localCopy) { h.trouble = trouble })
+		if trouble != "" {
 			r.n.log.Warn("a stream needs attention", "reason", trouble)
 		}
 	}

@@ -111,7 +111,8 @@ func (n *Node) report(family group.ID) report {
 		if h.group != nil {
 			st := h.group.Status()
 			st.Lost = st.Lost || h.fenced
-			if r.Groups[h.family] = st; st.Full {
+			r.Groups[h.family] = st
+			if st.Full {
 				r.Limits = append(r.Limits, limitKey(new(h.machine.Spec().Config)))
 			}
 		} else if h.machine != nil {

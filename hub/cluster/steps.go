@@ -297,7 +297,8 @@ func (r *reconciler) configure(s *observation) error {
 		if err == nil {
 			err = s.served.Configure(&cfg)
 		}
-		if c.Refusal = permanentError(err); err != nil && (c.Refusal == nil || !s.served.Leading()) {
+		c.Refusal = permanentError(err)
+		if err != nil && (c.Refusal == nil || !s.served.Leading()) {
 			return errLater
 		}
 		n.flushInterest(n.ctx)
@@ -342,7 +343,8 @@ func (r *reconciler) changeMembers(s *observation) error {
 	}
 	// The Settle command makes the former replicas delete their copies, so confirm the leadership
 	// first: a deposed leader must not send it.
-	if g.SetMembers(want); !done() || readLinearizably(r.n.ctx, g.Read) != nil || !done() {
+	g.SetMembers(want)
+	if !done() || readLinearizably(r.n.ctx, g.Read) != nil || !done() {
 		return errLater
 	}
 	return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})

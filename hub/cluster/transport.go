@@ -89,7 +89,8 @@ func serve[Q, A any](m *mesh.Mesh, service string, h handler[Q, A]) {
 		if err == nil {
 			out.Answer, err = h(ctx, from, req)
 		}
-		if out.Err = permanentError(err); err != nil && out.Err == nil {
+		out.Err = permanentError(err)
+		if err != nil && out.Err == nil {
 			return nil, err
 		}
 		return json.Marshal(out)

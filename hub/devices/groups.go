@@ -34,7 +34,8 @@ func SameGroups(a, b []Group) bool {
 func GroupsNeed(groups []Group) plan.Version {
 	v := plan.Version05
 	for i := range groups {
-		if v = max(v, groups[i].Needs()); groups[i].ExpectsOpen() {
+		v = max(v, groups[i].Needs())
+		if groups[i].ExpectsOpen() {
 			v = max(v, plan.Version07)
 		}
 	}

@@ -77,7 +77,8 @@ type helloBatch struct {
 func (q *helloBatch) add(h auth.Hello) (first bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if first = q.hellos == nil; first {
+	first = q.hellos == nil
+	if first {
 		q.hellos = map[[2]string]auth.Hello{}
 	}
 	if len(q.hellos) < maxHellos {

@@ -168,7 +168,8 @@ func (s *state) record(now time.Time, e Event) (changes []Entry) {
 // evict returns the changes that remove the oldest entries of a log, until the others fit into room bytes.
 func evict(log []Entry, room int) (changes []Entry) {
 	for _, old := range slices.Backward(log) {
-		if room -= len(old.Key) + len(old.Value); room < 0 {
+		room -= len(old.Key) + len(old.Value)
+		if room < 0 {
 			changes = append(changes, Entry{Key: old.Key})
 		}
 	}

@@ -35,7 +35,8 @@ func (r *Registry) EditProfiles(names []string, event Event, edit func(p *fleet.
 			}
 			changes = append(changes, change)
 		}
-		if changed = event.Edges; len(changed) == 0 {
+		changed = event.Edges
+		if len(changed) == 0 {
 			return nil, nil
 		}
 		return append(changes, s.record(now, event)...), r.fleetReady(event.Command)

@@ -15,7 +15,8 @@ func (r *Registry) ReplyKey() ([]byte, error) {
 	}
 	var key []byte
 	err := r.change(func(s *state, _ time.Time) ([]Entry, error) {
-		if key = s.replyKey; key != nil {
+		key = s.replyKey
+		if key != nil {
 			return nil, nil
 		}
 		created := entry(replyKeyKey, rand.Text())

@@ -56,7 +56,8 @@ func (how Retirement) lines() (lines []string) {
 
 // retire gives the device that has joined what its invitation says about its predecessor.
 func (d *Device) retire(before *Device, how Retirement) {
-	if d.SignOff = before.SignOff; how.SignOff.Key != "" {
+	d.SignOff = before.SignOff
+	if how.SignOff.Key != "" {
 		d.SignOff = how.SignOff
 	}
 	if how.Collect && before.Key != d.Key && before.Revoked.IsZero() {

@@ -48,7 +48,8 @@ func plan(loads map[string]int) (moves []move) {
 	nodes := slices.SortedFunc(maps.Keys(loads), func(a, b string) int { return cmp.Or(cmp.Compare(loads[b], loads[a]), cmp.Compare(a, b)) })
 	sum, surplus := total(loads), map[string]int{}
 	for i, node := range nodes {
-		if surplus[node] = loads[node] - sum/len(nodes); i < sum%len(nodes) { // if the edges cannot be divided evenly, the nodes that have the most keep one more
+		surplus[node] = loads[node] - sum/len(nodes)
+		if i < sum%len(nodes) { // if the edges cannot be divided evenly, the nodes that have the most keep one more
 			surplus[node]--
 		}
 	}
@@ -138,7 +139,8 @@ func (m *Member) Rebalance(ctx context.Context) (moved, left int) {
 		for end := time.Now().Add(moveTimeout); time.Now().Before(end) && ctx.Err() == nil; {
 			time.Sleep(moveTimeout / 20)
 			all = m.survey(ctx)
-			if loads = m.loads(all); total(loads) == total(before) && len(plan(loads)) == 0 {
+			loads = m.loads(all)
+			if total(loads) == total(before) && len(plan(loads)) == 0 {
 				break
 			}
 		}

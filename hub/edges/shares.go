@@ -50,7 +50,8 @@ func Shares(e *jetstream.Engine, senders []Sender) (list []Share) {
 		s := Share{Sender: from, Pruned: st.Lives(from.Device) >= stream.MaxPositions, Reset: st.DamagedWithPositions()}
 		s.Msgs, s.Total = st.Ingested(from.Device)
 		repeats, searched := st.RepeatsOf(from.Device)
-		if s.Searched, s.Skipped = searched, repeats.Skipped; repeats.Doubted != 0 {
+		s.Searched, s.Skipped = searched, repeats.Skipped
+		if repeats.Doubted != 0 {
 			s.Doubted = time.Unix(0, repeats.Doubted)
 		}
 		list = append(list, s)

@@ -191,7 +191,8 @@ func literal(value any) string {
 	case plan.Volume:
 		value = exact(v, plan.ParseSize, "B")
 	case plan.Expect:
-		if value = ""; v.Within > 0 {
+		value = ""
+		if v.Within > 0 {
 			value = v.String()
 		}
 	}

@@ -107,7 +107,8 @@ func (g *Gateway) unknownClusters() (names []string) {
 // expectUnknown passes the unknown clusters to the broker. The caller holds g.mu.
 func (g *Gateway) expectUnknown() {
 	names := g.unknownClusters()
-	if g.o.Broker.ExpectClusters(names, api.MQTTQueue); len(names) == 0 {
+	g.o.Broker.ExpectClusters(names, api.MQTTQueue)
+	if len(names) == 0 {
 		g.markKnown()
 	}
 }
@@ -128,13 +129,15 @@ const holdsAll = "this node acknowledges no MQTT message at QoS 1 or 2"
 func (g *Gateway) watchStart() {
 	retry.Sleep(g.known, startWait)
 	reasons := g.holdReasons()
-	if close(g.started); len(reasons) == 0 || g.ctx.Err() != nil {
+	close(g.started)
+	if len(reasons) == 0 || g.ctx.Err() != nil {
 		return
 	}
 	for _, reason := range reasons {
 		g.log.Warn(holdsAll, "reason", reason)
 	}
-	if <-g.known.Done(); g.ctx.Err() == nil {
+	<-g.known.Done()
+	if g.ctx.Err() == nil {
 		g.log.Info("all other clusters have reported their streams; MQTT messages are acknowledged")
 	}
 }
@@ -278,7 +281,8 @@ func (c *captures) apply(answer *Confirmation, round uint64, first bool) {
 
 // Track implements [broker.ReceiptPeer].
 func (o *outbound) Track(part *broker.Part) (origin string, number uint64) {
-	if number = o.receipts.Track(o.hello.Name, part); o.Gone() {
+	number = o.receipts.Track(o.hello.Name, part)
+	if o.Gone() {
 		o.receipts.Abandon(o.hello.Name)
 	}
 	return o.g.o.Name, number

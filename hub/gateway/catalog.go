@@ -77,7 +77,8 @@ func (g *Gateway) SetCatalog(streams []Stream) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	change := diff(g.catalog, now)
-	if g.catalog = now; change.Reset || len(change.Put)+len(change.Delete) > 0 {
+	g.catalog = now
+	if change.Reset || len(change.Put)+len(change.Delete) > 0 {
 		for in := range g.inbound {
 			in.out.SendJSON(peering.TypeCatalog, change)
 		}

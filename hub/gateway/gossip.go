@@ -134,7 +134,8 @@ func (g *Gateway) hintLocked(cluster string, addrs []string) {
 	r := g.remotes[cluster]
 	if r == nil {
 		r = &remote{Remote: Remote{Name: cluster}}
-		if g.addRemote(r); g.running {
+		g.addRemote(r)
+		if g.running {
 			g.wg.Go(func() { g.keepConnected(r) })
 		}
 	}
@@ -149,7 +150,8 @@ func (g *Gateway) hintLocked(cluster string, addrs []string) {
 // recent report did. In that case the dialled node may itself be cut off from its cluster.
 func (r *remote) learn(addrs []string, dialled bool) {
 	if len(addrs) >= r.size || dialled && time.Since(r.sized) > forgetAfter {
-		if r.size, r.sized = len(addrs), time.Now(); dialled {
+		r.size, r.sized = len(addrs), time.Now()
+		if dialled {
 			r.addrs = nil
 		}
 	}

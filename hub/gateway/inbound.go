@@ -157,7 +157,8 @@ func (g *Gateway) account(name string) *broker.Account {
 	}
 	if g.o.Find != nil {
 		g.o.Find(name)
-		if a, _ = g.o.Broker.Lookup(name); a != nil {
+		a, _ = g.o.Broker.Lookup(name)
+		if a != nil {
 			return a
 		}
 	}

@@ -71,7 +71,8 @@ func (g *Gateway) keepCatalogs() {
 			return
 		}
 		retry.Sleep(g.ctx, g.o.Timing.Beat) // a burst of changes is one write
-		if failing = err != nil; !failing {
+		failing = err != nil
+		if !failing {
 			select {
 			case <-g.saved.changed:
 			case <-g.ctx.Done():

@@ -233,7 +233,8 @@ func (g *Group) apply() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.busy = busy
-	if g.applied += uint64(len(entries)); g.serving != 0 {
+	g.applied += uint64(len(entries))
+	if g.serving != 0 {
 		g.charge(-count, -size)
 	}
 }

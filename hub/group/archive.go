@@ -128,7 +128,8 @@ func (a *archive) after(o owner, index uint64) []runFile {
 func (a *archive) set(o owner, files []runFile) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.files[o] = files; len(files) == 0 {
+	a.files[o] = files
+	if len(files) == 0 {
 		delete(a.files, o)
 	}
 }

@@ -66,8 +66,11 @@ func (g *Group) nextRun(need, after uint64) (p part, err error) {
 	run := s.run(min(after, g.appliable), g.appliable, g.h.runSize())
 	if archived {
 		p = part{before: files[0].before, last: files[0].last, left: sizeOf(files[1:]) + s.weight(files[len(files)-1].last, g.appliable)}
-	} else if p = (part{before: run.before.index, last: run.last(), left: s.weight(run.last(), g.appliable)}); p.left == 0 {
-		p.trailer = encodeTrailer(s.id(p.last), g.term, g.conf())
+	} else {
+		p = part{before: run.before.index, last: run.last(), left: s.weight(run.last(), g.appliable)}
+		if p.left == 0 {
+			p.trailer = encodeTrailer(s.id(p.last), g.term, g.conf())
+		}
 	}
 	g.mu.Unlock()
 	switch {
@@ -113,7 +116,8 @@ func (g *Group) backfill(ctx context.Context, sources []ReplicaID, need uint64) 
 func (g *Group) backfillFrom(ctx context.Context, source ReplicaID, need uint64) error {
 	var applied, last uint64
 	var ok bool
-	if g.drive(func() { applied, last, ok = g.applied, g.store.last(), g.mayBackfill() }); !ok {
+	g.drive(func() { applied, last, ok = g.applied, g.store.last(), g.mayBackfill() })
+	if !ok {
 		return errNoBackfill
 	}
 	c, hangUp, err := g.request(ctx, source, backfillVersion, need, applied, last)
@@ -159,7 +163,8 @@ func (g *Group) receiveRuns(ctx context.Context, c *CopyConn) error {
 			return err
 		}
 		var ok bool
-		if g.do(func() { ok = g.queueMissed(run) }); ok {
+		g.do(func() { ok = g.queueMissed(run) })
+		if ok {
 			err = g.await(ctx, func() bool {
 				ok = g.applied >= run.last()
 				return ok || !g.mayBackfill()

@@ -32,7 +32,8 @@ func (c *catchUp) observe(m *message, now int64) {
 	if m.kind == pb.MsgHeartbeat {
 		// Raft caps a heartbeat's commit index at the follower's match index. So the leader puts
 		// its real commit index into the hint field. Older versions leave that field 0.
-		if c.newest = max(c.newest, m.hint); m.hint == 0 && c.beats < oldBeats {
+		c.newest = max(c.newest, m.hint)
+		if m.hint == 0 && c.beats < oldBeats {
 			c.beats++
 			return
 		}
@@ -54,7 +55,8 @@ func (g *Group) tickCatchUp(now int64) {
 	case now-c.goalSet > lagTicks:
 		c.reached = false
 	}
-	if g.catchUp.behind++; g.catchUp.reached {
+	g.catchUp.behind++
+	if g.catchUp.reached {
 		g.catchUp.ever, g.catchUp.behind = true, 0
 	}
 }

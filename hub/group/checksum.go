@@ -21,7 +21,8 @@ func share(id ID, self ReplicaID) uint32 {
 func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	former = c.shares[id]
 	c.sum += share - former
-	if c.shares[id] = share; share == 0 {
+	c.shares[id] = share
+	if share == 0 {
 		delete(c.shares, id)
 	}
 	return former

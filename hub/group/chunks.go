@@ -98,7 +98,8 @@ func (c *chunks) Write(p []byte) (n int, err error) {
 
 func (c *chunks) Read(p []byte) (int, error) {
 	if len(c.unread) == 0 && c.err == nil {
-		if c.unread, c.err = c.next(); c.err == nil && len(c.unread) == 0 {
+		c.unread, c.err = c.next()
+		if c.err == nil && len(c.unread) == 0 {
 			c.err = io.EOF
 		}
 	}

@@ -113,7 +113,8 @@ func (g *Group) fetch(need uint64) {
 		defer cancel()
 		a, err := g.download(ctx, sources, need)
 		g.endTask(func() {
-			if g.received = a; a == nil {
+			g.received = a
+			if a == nil {
 				g.endFetch(err)
 			}
 		})
@@ -134,7 +135,8 @@ func (g *Group) endFetch(err error) {
 		return
 	}
 	g.fetchAfter = g.h.now.Load() + 1<<min(g.failures, 5)
-	if g.failures++; g.failures%32 == 3 && g.raft != nil {
+	g.failures++
+	if g.failures%32 == 3 && g.raft != nil {
 		g.log.Warn("a replica cannot get a snapshot, and keeps trying", "from_node", g.source.node, "err", err)
 	}
 	if g.failures >= 3 {
@@ -160,7 +162,8 @@ func (g *Group) awaitRoom(err error) {
 	} else {
 		g.h.starved.Store(true)
 	}
-	if g.failures++; now >= g.warnAfter {
+	g.failures++
+	if now >= g.warnAfter {
 		g.warnAfter = now + roomTicks
 		g.log.Warn(text, "err", err)
 	}
@@ -268,7 +271,8 @@ func (g *Group) install() {
 	}
 	g.do(func() {
 		g.generation++
-		if g.endFetch(err); err != nil {
+		g.endFetch(err)
+		if err != nil {
 			g.setDamage(fmt.Errorf("install a snapshot: %w", err))
 		} else if g.raft != nil {
 			g.restore(a, index)
@@ -295,7 +299,8 @@ func (g *Group) restore(a *receivedSnapshot, index uint64) {
 // continueAfter tells raft that the state machine has durably reached the entry that t names. saved is
 // the machine's own index.
 func (g *Group) continueAfter(t trailer, saved uint64) {
-	if g.installed, g.saveAfter = saved, 0; t.id.index <= g.commit {
+	g.installed, g.saveAfter = saved, 0
+	if t.id.index <= g.commit {
 		return
 	}
 	// Raft acknowledges the snapshot to the sender named in the message. Name the leader as sender

@@ -188,7 +188,8 @@ func (g *Group) route(m *pb.Message) {
 		// Report the entries to raft as applied at once. The state machine reads them from the
 		// store later, at its own pace.
 		for _, e := range m.Entries {
-			if g.appliable = e.GetIndex(); e.GetType() != pb.EntryNormal {
+			g.appliable = e.GetIndex()
+			if e.GetType() != pb.EntryNormal {
 				g.applyConfChange(e)
 			}
 		}

@@ -128,7 +128,8 @@ func (g *Group) mustPause() bool {
 func (g *Group) pauseMachine() {
 	g.machine.(replication.Pauser).Pause()
 	g.do(func() {
-		if g.quiet = true; g.successor != 0 && !g.passed {
+		g.quiet = true
+		if g.successor != 0 && !g.passed {
 			g.owed, g.passBegan = len(g.batches), g.h.now.Load()
 		}
 	})
@@ -143,7 +144,8 @@ func (g *Group) mayResume() bool { return g.quiet && g.successor == 0 && g.servi
 func (g *Group) resumeMachine() {
 	var due bool
 	g.do(func() {
-		if due = g.mayResume(); due {
+		due = g.mayResume()
+		if due {
 			g.quiet = false
 		}
 	})

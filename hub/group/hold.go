@@ -25,7 +25,8 @@ func (g *Group) held() int64 { return g.store.weight(g.hold.index, g.store.last(
 func (g *Group) beginHold() {
 	h := &g.hold
 	if !g.holding() || h.overrun {
-		if h.pace = 0; g.holding() && h.took > 0 {
+		h.pace = 0
+		if g.holding() && h.took > 0 {
 			h.pace = max(g.h.o.Budget/h.took, 1)
 			g.log.Warn("publishers are slowed down until a replica has its snapshot; they outran the last one", "bytes_per_second", 10*h.pace)
 		}
@@ -42,7 +43,8 @@ func (g *Group) endHold(shipped bool) {
 	if shipped || h.overrun {
 		h.took, h.until = now-h.began+1, now+holdTicks
 	}
-	if h.transfers--; h.transfers == 0 {
+	h.transfers--
+	if h.transfers == 0 {
 		h.pace = 0
 	}
 }

@@ -153,7 +153,8 @@ func (g *Group) observe(msg *message) bool {
 	if m == nil {
 		return msg.flags&flagLost == 0
 	}
-	if m.heard = now; !m.diverged() && msg.flags&flagLost == 0 && g.diverges(msg) {
+	m.heard = now
+	if !m.diverged() && msg.flags&flagLost == 0 && g.diverges(msg) {
 		g.exclude(m, msg.index)
 	}
 	if m.diverged() {

@@ -90,7 +90,8 @@ func (ps *peers) post(id ID, flags uint64, m *pb.Message) {
 		o.frame = append(o.frame, wireVersion, 0)
 		o.filled.Store(true)
 	}
-	if o.frame = appendMessage(o.frame, id, flags, m); len(o.frame) >= frameTarget {
+	o.frame = appendMessage(o.frame, id, flags, m)
+	if len(o.frame) >= frameTarget {
 		ps.send(p, lane)
 	}
 }
@@ -129,7 +130,8 @@ func (ps *peers) send(p *peer, lane Lane) {
 	}
 	o.frame[1] = byte(ps.own.Load())
 	ps.transport.Send(p.node, lane, o.frame)
-	if o.frame = o.frame[:0]; cap(o.frame) > 2*maxMessage {
+	o.frame = o.frame[:0]
+	if cap(o.frame) > 2*maxMessage {
 		o.frame = nil
 	}
 	o.filled.Store(false)

@@ -51,7 +51,8 @@ const refusalTicks = 4
 
 func (g *Group) tickRoom() {
 	g.checkRoom()
-	if g.refusing++; !g.room.Refusing {
+	g.refusing++
+	if !g.room.Refusing {
 		g.refusing = 0
 	}
 }

@@ -31,7 +31,8 @@ type read struct {
 // the read is refused, done is called without waiting for the machine.
 func (g *Group) Read(done func(error)) {
 	g.do(func() {
-		if g.reads = append(g.reads, read{done: done}); g.serving == 0 {
+		g.reads = append(g.reads, read{done: done})
+		if g.serving == 0 {
 			g.refuseReads()
 		}
 	})

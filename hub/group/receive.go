@@ -55,7 +55,8 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 		}
 		if g := h.Group(m.group); g != nil {
 			var rollback string
-			if g.drive(func() { rollback = g.receive(m) }); rollback != "" && h.o.OnRollback != nil {
+			g.drive(func() { rollback = g.receive(m) })
+			if rollback != "" && h.o.OnRollback != nil {
 				h.o.OnRollback(rollback)
 			}
 		} else {
@@ -104,7 +105,8 @@ func (g *Group) receive(m *message) (rollback string) {
 	case g.contradicts(m):
 		g.diverge()
 	default:
-		if rollback = g.rollbackEvidence(m); rollback != "" {
+		rollback = g.rollbackEvidence(m)
+		if rollback != "" {
 			g.markRestored(rollback)
 		} else {
 			g.step(m)

@@ -22,7 +22,8 @@ func (g *Group) tickStall() {
 	if g.working {
 		w.inJob++
 	}
-	if w.behind++; w.applied != g.applied || g.damage != nil || g.applied >= g.commit && !g.busy && !g.standby {
+	w.behind++
+	if w.applied != g.applied || g.damage != nil || g.applied >= g.commit && !g.busy && !g.standby {
 		w.behind, w.applied = 0, g.applied
 	}
 	if w.ticks() == hangTicks && g.serving != 0 {

@@ -59,7 +59,8 @@ func (g *Group) Status() Status {
 	if !s.CaughtUp {
 		s.SnapshotError, s.Behind = g.fetchError, time.Duration(g.catchUp.behind)*tickInterval
 	}
-	if s.Copy = cmp.Or(g.snapshotProgress(), g.backfilled); s.Copy.Done > 0 {
+	s.Copy = cmp.Or(g.snapshotProgress(), g.backfilled)
+	if s.Copy.Done > 0 {
 		s.SnapshotError = "" // an earlier attempt's
 	}
 	if former := g.conf().VotersOutgoing; len(former) > 0 {
@@ -79,9 +80,12 @@ func (g *Group) Status() Status {
 		if m := g.member(out.Replica); m == nil {
 			out.Match, out.LastHeard = g.last, time.Now()
 			out.Current, out.Lost, out.Damaged = leads && !v.damaged, v.lost, v.damaged
-		} else if out.LastHeard = m.lastHeard(now); leads {
-			out.Match, out.Current = m.match, g.current(m)
-			out.Lost, out.Diverged, out.Damaged = m.flags&flagLost != 0, m.diverged(), m.flags&flagDamaged != 0
+		} else {
+			out.LastHeard = m.lastHeard(now)
+			if leads {
+				out.Match, out.Current = m.match, g.current(m)
+				out.Lost, out.Diverged, out.Damaged = m.flags&flagLost != 0, m.diverged(), m.flags&flagDamaged != 0
+			}
 		}
 		s.Members = append(s.Members, out)
 	}

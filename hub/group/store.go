@@ -58,7 +58,8 @@ func (s *store) weight(from, to uint64) int64 {
 func (s *store) run(from, to uint64, limit int64) store {
 	run := store{before: s.id(max(from, s.before.index))}
 	for _, e := range s.span(from, to) {
-		if limit -= weight(e.entry); limit < 0 && len(run.slots) > 0 {
+		limit -= weight(e.entry)
+		if limit < 0 && len(run.slots) > 0 {
 			break
 		}
 		run.put(e)
@@ -81,7 +82,8 @@ func (s *store) id(index uint64) entryID {
 // put appends an entry, and drops any entries at or above its index.
 func (s *store) put(e slot) {
 	n := int(e.entry.GetIndex() - s.before.index - 1)
-	if e.sum = weight(e.entry); n > 0 {
+	e.sum = weight(e.entry)
+	if n > 0 {
 		e.sum += s.slots[n-1].sum
 	}
 	clear(s.slots[n:])
@@ -100,7 +102,8 @@ func (s *store) compact(index uint64, stamp int64) {
 	}
 	s.before = s.id(s.before.index + uint64(n))
 	clear(s.slots[:n])
-	if s.slots = s.slots[n:]; len(s.slots) < n {
+	s.slots = s.slots[n:]
+	if len(s.slots) < n {
 		s.slots = slices.Clone(s.slots)
 	}
 }
@@ -119,7 +122,8 @@ func (s *store) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	var entries []*pb.Entry
 	var size uint64
 	for _, e := range s.span(lo-1, hi-1) {
-		if size += uint64(weight(e.entry)); size > maxSize && len(entries) > 0 {
+		size += uint64(weight(e.entry))
+		if size > maxSize && len(entries) > 0 {
 			break
 		}
 		entries = append(entries, e.entry)

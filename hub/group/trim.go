@@ -210,7 +210,8 @@ func (g *Group) save() {
 			if err != nil && g.saveAfter == 0 && g.raft != nil {
 				g.log.Warn("a replica cannot save its state; the log keeps its entries meanwhile", "err", err)
 			}
-			if g.saving, g.saveAfter = false, 0; err != nil {
+			g.saving, g.saveAfter = false, 0
+			if err != nil {
 				g.saveAfter = g.h.now.Load() + saveTicks
 			}
 		})

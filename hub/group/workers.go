@@ -75,7 +75,8 @@ func (w *workers) next(last turn, unfinished bool) turn {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if last.group != nil {
-		if w.busy--; last.began != w.ticks {
+		w.busy--
+		if last.began != w.ticks {
 			w.overdue--
 		}
 	}
@@ -146,7 +147,8 @@ func (s *groupSet) take(list []*Group) []*Group {
 	for g := range s.groups {
 		list = append(list, g)
 	}
-	if clear(s.groups); len(list) > 64 {
+	clear(s.groups)
+	if len(list) > 64 {
 		s.groups = nil // do not reuse the map, because a large map is slow to walk even when it is nearly empty
 	}
 	s.filled.Store(false)

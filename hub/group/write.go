@@ -43,7 +43,8 @@ func (g *Group) persist(m *pb.Message) {
 	if m.Snapshot != nil && m.Term != nil {
 		g.unwritten = nil
 	}
-	if g.unwritten = append(g.unwritten, m); len(g.unwritten) == 1 {
+	g.unwritten = append(g.unwritten, m)
+	if len(g.unwritten) == 1 {
 		g.writeQueued()
 	}
 }
@@ -181,7 +182,8 @@ func (h *Host) growLoop() {
 		size := 0
 		for _, g := range h.stalled.take(nil) {
 			g.drive(func() {
-				if g.writeQueued(); len(g.unwritten) > 0 {
+				g.writeQueued()
+				if len(g.unwritten) > 0 {
 					size = max(size, g.refused)
 				}
 			})

@@ -155,7 +155,8 @@ func (t *target) register() []*target {
 		close(t.stopped)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if delete(s.open[edge], t); len(s.open[edge]) == 0 {
+		delete(s.open[edge], t)
+		if len(s.open[edge]) == 0 {
 			delete(s.open, edge)
 		}
 		t.writers.remove(t.req)

@@ -31,7 +31,8 @@ type ties struct {
 
 func (m *Mesh) serveTies(context.Context, string, []byte) ([]byte, error) {
 	var t ties
-	if t.Names, t.All = m.RouteNames(); m.o.Members != nil {
+	t.Names, t.All = m.RouteNames()
+	if m.o.Members != nil {
 		t.Names = append(t.Names, m.o.Members()...)
 	}
 	return json.Marshal(t)

@@ -15,7 +15,8 @@ func (m *Mesh) ReceiptPeer(name string) broker.ReceiptPeer {
 
 // Track implements [broker.ReceiptPeer].
 func (n *node) Track(part *broker.Part) (origin string, number uint64) {
-	if number = n.receipts.Track(n.hello.Name, part); n.Gone() {
+	number = n.receipts.Track(n.hello.Name, part)
+	if n.Gone() {
 		n.abandonReceipts()
 	}
 	return n.m.o.Name, number

@@ -100,7 +100,8 @@ func (t *step) remove(c *Remove) *api.Error {
 	}
 	n := *old
 	n.Leaving = true
-	if t.storeNode(n); !t.view.online(n.Name) {
+	t.storeNode(n)
+	if !t.view.online(n.Name) {
 		t.expel(t.Node(n.Name))
 	}
 	t.repair()

@@ -46,7 +46,8 @@ func (n *Node) has(tag string) bool {
 // withPrefix returns the first tag that has the prefix, in lower case, or "".
 func withPrefix(tags []string, prefix string) string {
 	for _, tag := range tags {
-		if tag = strings.ToLower(tag); strings.HasPrefix(tag, strings.ToLower(prefix)) {
+		tag = strings.ToLower(tag)
+		if strings.HasPrefix(tag, strings.ToLower(prefix)) {
 			return tag
 		}
 	}

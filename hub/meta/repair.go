@@ -129,7 +129,8 @@ func (s *State) SpreadLeaders(v View, leaders map[Key]string) map[Key]string {
 			}
 			count[from]--
 			count[to]++
-			if moves[k], again = to, again || to != from; to == leaders[k] {
+			moves[k], again = to, again || to != from
+			if to == leaders[k] {
 				delete(moves, k)
 			}
 		}

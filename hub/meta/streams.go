@@ -178,7 +178,8 @@ func (t *step) configured(c *Configured) bool {
 		return false
 	}
 	s := old.clone()
-	if c.Config.Replicas = max(c.Config.Replicas, 1); !requests.SameConfig(&c.Config, &old.Config) {
+	c.Config.Replicas = max(c.Config.Replicas, 1)
+	if !requests.SameConfig(&c.Config, &old.Config) {
 		s.Initial, s.Config = cmp.Or(s.Initial, new(s.Config)), c.Config
 		if nodes, err := t.nodesFor(old, &s.Config, ""); err == nil {
 			t.assign(s, nodes)

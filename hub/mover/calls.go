@@ -68,7 +68,8 @@ func (m *Mover) serve(ctx context.Context, _ string, body []byte) ([]byte, error
 		return nil, err
 	}
 	res, err := m.dispatch(ctx, &req)
-	if res.Refusal = refusalIn(err); err != nil && res.Refusal == nil {
+	res.Refusal = refusalIn(err)
+	if err != nil && res.Refusal == nil {
 		return nil, err
 	}
 	return json.Marshal(res)

@@ -85,7 +85,8 @@ func (d *driver) observe() *handover.Facts {
 	if machine != nil {
 		f.Stream = machine.Move()
 	}
-	if f.Stream = f.Stream.Of(mv.Number); f.Stream != d.stream {
+	f.Stream = f.Stream.Of(mv.Number)
+	if f.Stream != d.stream {
 		d.stream, d.streamSince = f.Stream, time.Now()
 	}
 	f.Age = time.Since(d.streamSince)

@@ -143,7 +143,8 @@ func (m *Mover) supervise() {
 			if work == nil {
 				continue
 			}
-			if next[t] = running[t]; next[t] == nil {
+			next[t] = running[t]
+			if next[t] == nil {
 				ctx, cancel := context.WithCancel(m.life.Context())
 				next[t] = cancel
 				m.life.Go(func() { work(ctx, mv) })

@@ -183,7 +183,8 @@ func (s *sender) follow(ctx context.Context, c *group.CopyConn, tail *group.Tail
 		}
 		index += uint64(len(entries))
 		s.update(func() {
-			if s.copy.Saved = saved; !more {
+			s.copy.Saved = saved
+			if !more {
 				s.current = began
 			}
 			if time.Since(s.current) <= handover.MaxLag {

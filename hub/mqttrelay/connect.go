@@ -163,7 +163,8 @@ func (c *transient) findLeader(ctx context.Context, old *registration, pause tim
 		case node == old.node && errors.Is(cause, errLinkLost):
 			// A leader that has only lost its connection to this node has published the will. The client
 			// must then connect again, to announce itself.
-			if doubt = cmp.Or(doubt, time.Now()); time.Since(doubt) >= moveWithin || !retry.Sleep(ctx, pause) { // it may be a dead leader
+			doubt = cmp.Or(doubt, time.Now())
+			if time.Since(doubt) >= moveWithin || !retry.Sleep(ctx, pause) { // it may be a dead leader
 				return true, cause
 			}
 			continue
@@ -197,7 +198,8 @@ func (c *transient) request() *mqttsession.Connect {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	req := c.req
-	if req.Again = true; c.closed != nil && c.closed.DropWill {
+	req.Again = true
+	if c.closed != nil && c.closed.DropWill {
 		req.Will = nil
 	}
 	return &req

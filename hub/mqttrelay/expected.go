@@ -59,7 +59,8 @@ func (r *Relay) expectStreams() {
 	if state == x.state {
 		return
 	}
-	if x.state = state; x.streams == nil {
+	x.state = state
+	if x.streams == nil {
 		x.streams = map[meta.Key]*expectedStream{}
 	}
 	for entry := range state.All() {

@@ -60,7 +60,8 @@ func (r *Relay) holdWills(first <-chan struct{}) <-chan struct{} {
 			case <-r.ctx.Done():
 			}
 		}
-		if r.o.AwaitGateways(r.ctx); r.ctx.Err() == nil {
+		r.o.AwaitGateways(r.ctx)
+		if r.ctx.Err() == nil {
 			close(hold)
 		}
 	})

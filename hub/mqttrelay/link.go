@@ -42,7 +42,8 @@ func (r *Relay) link(node, account, stream string) *link {
 	r.wg.Go(func() {
 		ctx, cancel := context.WithTimeout(r.ctx, callWait)
 		conn, err := r.o.Mesh.Dial(ctx, node, service)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			err = fmt.Errorf("%w: %v", errMoved, err)
 		} else {
 			l.run(conn, l.receive)
@@ -83,7 +84,8 @@ func (l *link) receive(in *gob.Decoder) error {
 	}
 	l.mu.Lock()
 	done, client := l.calls[res.Call], l.clients[res.Conn]
-	if delete(l.calls, res.Call); err != nil {
+	delete(l.calls, res.Call)
+	if err != nil {
 		delete(l.clients, res.Conn)
 	}
 	l.mu.Unlock()
@@ -103,7 +105,8 @@ func (l *link) receive(in *gob.Decoder) error {
 func (l *link) start(req *request, done func(*response, error)) {
 	l.mu.Lock()
 	err := l.err
-	if req.Call = 0; err == nil && done != nil {
+	req.Call = 0
+	if err == nil && done != nil {
 		l.last++
 		req.Call, l.calls[l.last] = l.last, done
 	}

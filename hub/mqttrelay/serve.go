@@ -35,7 +35,8 @@ func (c *servedConn) Ready() { c.s.send(&response{Conn: c.number}) }
 func (c *servedConn) Ended(cause error) { c.s.send(&response{Conn: c.number, Err: failureOf(cause)}) }
 
 func (c *servedConn) close(how mqttsession.Close) {
-	if <-c.decided; c.conn != nil {
+	<-c.decided
+	if c.conn != nil {
 		c.conn.Close(how)
 	}
 }
@@ -121,7 +122,8 @@ func (s *server) connect(req *request) {
 
 // use serves a method of [mqttsession.Conn].
 func (s *server) use(c *servedConn, req *request) {
-	if <-c.decided; c.conn == nil {
+	<-c.decided
+	if c.conn == nil {
 		s.respond(req, new(response), mqttsession.ErrNotFound)
 		return
 	}

@@ -172,7 +172,8 @@ func (r *Relay) create(ctx context.Context, account, name string) error {
 // withReplicas returns cfg with the configured number of replicas. If there is none, the stream grows
 // from the given number.
 func (s *serving) withReplicas(cfg api.StreamConfig, otherwise int) *api.StreamConfig {
-	if cfg.Replicas = cmp.Or(s.replicas, otherwise); s.replicas == 0 {
+	cfg.Replicas = cmp.Or(s.replicas, otherwise)
+	if s.replicas == 0 {
 		cfg.Metadata = maps.Clone(cfg.Metadata)
 		cfg.Metadata[meta.KeyGrow] = "true"
 	} else if _, grows := cfg.Metadata[meta.KeyGrow]; grows {

@@ -194,7 +194,8 @@ func (w *wire) write(conn net.Conn) {
 		}
 		w.mu.Lock()
 		content := w.unsent.Bytes()
-		if w.unsent = (bytes.Buffer{}); w.taken != nil {
+		w.unsent = (bytes.Buffer{})
+		if w.taken != nil {
 			close(w.taken)
 			w.taken = nil
 		}

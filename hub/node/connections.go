@@ -99,7 +99,8 @@ func (c *connCounter) report(ctx context.Context) {
 			return
 		}
 		now := connReport{Node: c.id, Seq: last.Seq + 1, Counts: c.broker.LimitedConns()}
-		if renew = nil; len(now.Counts) > 0 {
+		renew = nil
+		if len(now.Counts) > 0 {
 			renew = time.After(connsRenewal)
 			c.heard.Wake() // check the connection limits again, because one may have been lowered
 		} else if len(last.Counts) == 0 {

@@ -154,7 +154,8 @@ func (l *Leafs) Claim(ctx context.Context, c leafnode.Info, limit int) (release 
 	answers, err := askPeers[claimResponse](ctx, l.mesh, leafClaimService, req)
 	var owner string
 	for node, a := range answers {
-		if count += a.Count; a.Taken {
+		count += a.Count
+		if a.Taken {
 			owner = node
 			err = fmt.Errorf("all servers of a cluster must join the same node, which is %s; list its address in the remote", node)
 		}

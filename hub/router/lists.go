@@ -29,7 +29,8 @@ func (r *request) page(ctx context.Context, limit int) (names []string, homes ma
 		}
 	}
 	for s := range r.o.Cluster.State().Streams(r.acc.Name()) {
-		if delete(homes, s.Config.Name); requests.Selects(req.Subject, &s.Config) {
+		delete(homes, s.Config.Name)
+		if requests.Selects(req.Subject, &s.Config) {
 			homes[s.Config.Name] = ""
 		}
 	}

@@ -60,7 +60,8 @@ func (a *account) load() {
 // awaitEnabled waits until the account is loaded, and fails if it has no JetStream.
 func (a *account) awaitEnabled(ctx context.Context) error {
 	for began := time.Now(); a.unloaded(); {
-		if a.load(); !pause(ctx) || time.Since(began) >= leaderTimeout {
+		a.load()
+		if !pause(ctx) || time.Since(began) >= leaderTimeout {
 			return api.ErrClusterNotAvail
 		}
 	}

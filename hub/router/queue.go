@@ -121,7 +121,8 @@ func (q *queue) advance(n int) []entry {
 	for i := range n {
 		q.countLocked(&q.entries[i], -1)
 	}
-	if q.entries = slices.Delete(q.entries, 0, n); len(q.entries) == 0 {
+	q.entries = slices.Delete(q.entries, 0, n)
+	if len(q.entries) == 0 {
 		delete(q.a.queues, q.queueKey)
 		q.a.bytes -= goroutineCost
 	}
@@ -258,7 +259,8 @@ func (q *queue) handBack(batch []entry, mark uint8, leading func() bool) (n int)
 	defer pub.FlushRead()
 	for ; n < len(batch) && leading(); n++ {
 		batch[n].msg.Hops |= mark
-		if pub.Direct(batch[n].msg); pub.HeldBack() {
+		pub.Direct(batch[n].msg)
+		if pub.HeldBack() {
 			pub.FlushRead()
 			pub.AwaitBacklogs()
 		}

@@ -119,7 +119,8 @@ func (r *Router) Drain(ctx context.Context) {
 	// Wait for two round trips to the other nodes in which no message arrives. One is not enough,
 	// because during the first, other nodes may only just learn that this node no longer leads.
 	for quiet := 0; quiet < 2 && r.o.Mesh.Settle(ctx) == nil; {
-		if quiet++; r.queued() {
+		quiet++
+		if r.queued() {
 			quiet = 0
 			if !pause(ctx) {
 				return

@@ -51,7 +51,8 @@ func (c *check) moveTo(high uint64) {
 func (c *check) findings() *findings { return c.found }
 
 func (c *check) step(ctx context.Context) (last bool, _ error) {
-	if c.gaveUp = c.w.checkFailures >= maxCheckFailures; c.gaveUp {
+	c.gaveUp = c.w.checkFailures >= maxCheckFailures
+	if c.gaveUp {
 		return true, nil
 	}
 	rows, err := c.w.readRows(&c.cursor, c.high, func(*storage.Message) bool { return true })
@@ -68,7 +69,8 @@ func (c *check) step(ctx context.Context) (last bool, _ error) {
 			c.found.miss(r.exporter, r.Time)
 			c.broken = true
 		case r.Seq <= c.suspect:
-			if c.survivor = true; !c.broken {
+			c.survivor = true
+			if !c.broken {
 				c.leading++
 			}
 		}
@@ -79,7 +81,8 @@ func (c *check) step(ctx context.Context) (last bool, _ error) {
 	if c.broken {
 		c.run = 0
 	}
-	if c.run += c.leading; c.run >= checkRun || c.low <= max(c.stream.State().First, 1) {
+	c.run += c.leading
+	if c.run >= checkRun || c.low <= max(c.stream.State().First, 1) {
 		return true, nil
 	}
 	c.moveTo(c.low - 1)

@@ -174,7 +174,8 @@ func (d *desk) collect(o *order, sinkError string) *Count {
 	if !o.taken && sinkError != "" && d.now().Sub(o.placed) >= DemandPatience {
 		c = Count{Done: true, Problem: sinkError}
 	}
-	if c.Begun = true; c.Done && d.order == o {
+	c.Begun = true
+	if c.Done && d.order == o {
 		d.order = nil
 	}
 	return &c
@@ -196,7 +197,8 @@ func (d *desk) take() *order {
 func (d *desk) post(o *order, c Count) (wanted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if o.count = c; c.Done {
+	o.count = c
+	if c.Done {
 		close(o.ended)
 	}
 	return d.current() == o

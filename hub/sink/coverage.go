@@ -61,7 +61,8 @@ func (p *Position) beginCoverage(existed bool, now time.Time) {
 	if c.Digest != "" {
 		return
 	}
-	if c.Digest = newPosition; existed {
+	c.Digest = newPosition
+	if existed {
 		c.Digest = OldPosition
 	}
 	if p.Missed+p.State.Before.Count > 0 || hasKind(p.State.Latest, Missing) {
@@ -174,7 +175,8 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 	}
 	maps.Copy(next.periods, b.bookless(next.periods, stored))
 	if len(b.silent) == 0 {
-		if next.Confirmed = b.time.Add(-bookLag); next.Confirmed.After(s.Unlisted.Time) {
+		next.Confirmed = b.time.Add(-bookLag)
+		if next.Confirmed.After(s.Unlisted.Time) {
 			next.Unlisted = loss{}
 		}
 	}
@@ -223,7 +225,8 @@ func (c *coverage) weigh(all, proofs []book.Statement, now time.Time) *evidence 
 	e := &evidence{time: now, found: c.Found}
 	var bare book.Statement
 	for i := range all {
-		if e.closures = append(e.closures, all[i].Closures...); lacksLines(all[i]) {
+		e.closures = append(e.closures, all[i].Closures...)
+		if lacksLines(all[i]) {
 			bare.Closures = append(bare.Closures, all[i].Closures...)
 		}
 	}

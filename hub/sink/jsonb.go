@@ -89,7 +89,8 @@ func repairJSONB(payload []byte) []byte {
 	if !json.Valid(text) {
 		return nil
 	}
-	if text = replaceRefused(text); !fitsJSONB(text) {
+	text = replaceRefused(text)
+	if !fitsJSONB(text) {
 		return nil
 	}
 	return text

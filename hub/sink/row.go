@@ -86,7 +86,8 @@ func NewRow(m *storage.Message) Row {
 	if !r.JSON {
 		r.Repaired = repairJSONB(r.Payload)
 	}
-	if r.exporter = r.Edge; from.site != nil {
+	r.exporter = r.Edge
+	if from.site != nil {
 		r.exporter = text(from.exporter())
 	}
 	r.Place = Place{Seq: m.Seq, Time: m.Time}

@@ -86,7 +86,8 @@ func newScan(st *jetstream.Stream, req *CountRequest, matches func(string) bool)
 			return err
 		}
 		lostUntil := time.Unix(0, cmp.Or(state.FirstTime, state.LastTime))
-		if s.first = max(s.first, state.First); s.first > unused+1 && !lostUntil.Before(req.Since) {
+		s.first = max(s.first, state.First)
+		if s.first > unused+1 && !lostUntil.Before(req.Since) {
 			s.trimmed = lostUntil.UTC()
 		}
 		return nil
@@ -191,7 +192,8 @@ func (all *StreamCounts) resume(st *jetstream.Stream, req *CountRequest, matches
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	paused, ok := all.scans[req.ID]
-	if delete(all.scans, req.ID); !ok || paused.stream != st {
+	delete(all.scans, req.ID)
+	if !ok || paused.stream != st {
 		return nil, errors.New(interrupted)
 	}
 	return paused.scan, nil

@@ -148,7 +148,8 @@ func (s *Sink) Reloaded() {
 func (s *Sink) Status() fleet.Sink {
 	s.sample()
 	st := fleet.Sink{Name: escape.Line(s.o.Name), Account: s.o.Account, Stream: s.o.Stream, Destination: escape.Line(s.o.Label)}
-	if st.Home = escape.Line(s.home()); st.Home != "" {
+	st.Home = escape.Line(s.home())
+	if st.Home != "" {
 		st.Summary = fmt.Sprintf("idle, because the stream lives in cluster %s, and only the sinks there write it", st.Home)
 		return st
 	}

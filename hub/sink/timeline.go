@@ -63,7 +63,8 @@ func (l timeline) rewrite(decide func(t time.Time, old book.Period) book.Period,
 			next = next[:n-1]
 		}
 		if n := len(next); n > 0 {
-			if p.Interval = next[n-1].Interval; p == next[n-1] {
+			p.Interval = next[n-1].Interval
+			if p == next[n-1] {
 				continue
 			}
 			next[n-1].Until = since
@@ -120,7 +121,8 @@ func (l timeline) lose(x loss) timeline {
 	gap := book.Period{State: book.Gap, Cause: book.SinkGap, Missing: &x.Count}
 	for _, p := range l {
 		if !signedDeletion(p) && (recentGap(p) || p.State == book.Waiting && signedGap(p)) {
-			if x.Count += orZero(p.Missing); p.Missing == nil {
+			x.Count += orZero(p.Missing)
+			if p.Missing == nil {
 				gap.Missing = nil
 			}
 		}

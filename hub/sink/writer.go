@@ -181,7 +181,8 @@ func (w *writer) open(ctx context.Context) error {
 		if e.Kind == Refill {
 			b.Position.State.Passed = max(b.Position.State.Passed, min(e.Last, h.last))
 		}
-		if e.Time = w.o.Now().UTC(); e.Kind == Missing && w.table != nil && b.Position.Sequence > 0 {
+		e.Time = w.o.Now().UTC()
+		if e.Kind == Missing && w.table != nil && b.Position.Sequence > 0 {
 			b.suspect(e)
 		} else {
 			b.Report(e)

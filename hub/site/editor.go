@@ -116,7 +116,8 @@ func (e *editor) release(donors []*jetstream.Stream, heir *api.StreamConfig) err
 		err := e.Update(st, func(cfg *api.StreamConfig) {
 			had := cfg.Intake()
 			taken := func(subj string) bool { return had.Part(subj).Overlaps(heir.Intake()) }
-			if cfg.Subjects = slices.DeleteFunc(slices.Clone(had.Subjects), taken); len(cfg.Subjects) == 0 {
+			cfg.Subjects = slices.DeleteFunc(slices.Clone(had.Subjects), taken)
+			if len(cfg.Subjects) == 0 {
 				cfg.Subjects = jetstream.NoSubjects(cfg.Name)
 			}
 		})

@@ -38,7 +38,8 @@ func (ps *peers) note(name string, p peer) {
 	p.heard, p.since = time.Now(), map[health.Code]time.Time{}
 	before := ps.byName[name]
 	for _, c := range p.conditions {
-		if p.since[c.Code] = p.heard; before.fresh() {
+		p.since[c.Code] = p.heard
+		if before.fresh() {
 			p.since[c.Code] = cmp.Or(before.since[c.Code], p.heard)
 		}
 	}

@@ -57,7 +57,8 @@ func (r *replicas) Stream(account, name string) (export.Source, bool) {
 	defer r.mu.Unlock()
 	src := r.open[k]
 	if src == nil || src.Stream != st {
-		if delete(r.open, k); r.listed(k) != nil && !r.awaited[k] {
+		delete(r.open, k)
+		if r.listed(k) != nil && !r.awaited[k] {
 			r.awaited[k] = true
 			go r.await(k)
 		}

@@ -45,7 +45,8 @@ func newSource(t *tenure, st *jetstream.Stream) *source {
 // laterEpochs returns the stream's epochs, and reports whether the source's has ended. The link then hears of that.
 func (s *source) laterEpochs() (now history.List, ended bool) {
 	now = s.AppliedEpochs()
-	if ended = !slices.Equal(latest(now, 1), latest(s.epochs, 1)); ended {
+	ended = !slices.Equal(latest(now, 1), latest(s.epochs, 1))
+	if ended {
 		s.ended.Do(func() { go s.tenure.app.Engine.ReviewStreams() })
 	}
 	return now, ended

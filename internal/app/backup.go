@@ -35,7 +35,8 @@ func (n *Node) sendImage(w io.Writer, damaged bool) error {
 	defer n.backingUp.Store(false)
 	store := storagetool.Running{Dir: n.Config().JetStream.StoreDir, Log: n.Engine.WAL(), Program: Version, Owner: n.program.Program.String()}
 	if offline := n.Engine.OfflineStreams(); len(offline) > 0 {
-		if store.Damaged = true; !damaged {
+		store.Damaged = true
+		if !damaged {
 			return fmt.Errorf("%w: stream %q is out of service: %s; repair it, or copy the store as it is with --damaged", storagetool.ErrDamaged, offline[0].Name, offline[0].Reason)
 		}
 	}

@@ -90,7 +90,8 @@ func (n *Node) writePorts(dir string) error {
 	}
 	if link := n.listener.Load(); link != nil {
 		var st admin.Status
-		if link.Describe(&st); st.Edges != nil {
+		link.Describe(&st)
+		if st.Edges != nil {
 			doc.Edges = []string{"quic://" + st.Edges.Addr}
 		}
 	}

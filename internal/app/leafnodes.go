@@ -226,7 +226,8 @@ func comparableLeafNodes(c *config.Config) any {
 	l.Host, l.TLS, l.Remotes = "", comparableTLS(l.TLS), slices.Clone(l.Remotes)
 	for i := range l.Remotes {
 		r := &l.Remotes[i]
-		if r.TLS = comparableTLS(r.TLS); r.Proxy != nil {
+		r.TLS = comparableTLS(r.TLS)
+		if r.Proxy != nil {
 			r.Proxy = &config.LeafProxy{URL: r.Proxy.URL, Timeout: r.Proxy.Timeout, TLS: comparableTLS(r.Proxy.TLS)}
 		}
 	}

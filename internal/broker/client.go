@@ -262,7 +262,8 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 			if c.sending.limited && !c.spend(ev) {
 				c.countIn(msgs, size)
 				msgs, size = 0, 0
-				if c.endBatch(); !c.pause(costOf(ev)) {
+				c.endBatch()
+				if !c.pause(costOf(ev)) {
 					break
 				}
 			}

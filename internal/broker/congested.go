@@ -142,14 +142,16 @@ next:
 				}
 				c = s.c
 			case *LeafSubscription:
-				if peer = s.backlog(to); peer == nil {
+				peer = s.backlog(to)
+				if peer == nil {
 					continue next
 				}
 			case *PeerSubscription:
 				if !p.base.via.reachesPeer(s) {
 					continue
 				}
-				if peer = s.consumerBacklog(to); peer == nil {
+				peer = s.consumerBacklog(to)
+				if peer == nil {
 					continue next
 				}
 			default:

@@ -50,7 +50,8 @@ func (a *Account) ExpectAtHub(reason string) *Expectation {
 func (x *Expectation) Set(subjects []string) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if subjects = slices.Compact(slices.Sorted(slices.Values(subjects))); slices.Equal(subjects, x.subjects) {
+	subjects = slices.Compact(slices.Sorted(slices.Values(subjects)))
+	if slices.Equal(subjects, x.subjects) {
 		return
 	}
 	if x.acc.expected.Load() == nil {

@@ -105,7 +105,8 @@ func (p *Publisher) explain(d destination, say bool) bool {
 			r.Refused = "it is not connected"
 		}
 	case *Subscription:
-		if at = &d.place; d.forStream {
+		at = &d.place
+		if d.forStream {
 			r.Kind = KindStream
 			p.explainStream(d, &r)
 		}

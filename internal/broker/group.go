@@ -22,7 +22,8 @@ const spareGroup = leafGroup + leafGroup
 // name that clients use. It returns "" for the groups of [Account.SubscribeLeader] and
 // [Leaf.SubscribeStandIn].
 func QueueName(group string) string {
-	if group = bareGroup(group); IsLeaderGroup(group) || isStandIn(group) {
+	group = bareGroup(group)
+	if IsLeaderGroup(group) || isStandIn(group) {
 		return ""
 	}
 	return group
@@ -193,7 +194,8 @@ const maxSuccessors = 16
 // slow handler processed the same message.
 func (p *Publisher) deliverAgain(e *subject.Entry[destination], to []byte, name string) bool {
 	for range maxSuccessors {
-		if e = p.cache.Renew(to, e); e == nil {
+		e = p.cache.Renew(to, e)
+		if e == nil {
 			return false
 		}
 		for i := range e.Queues {

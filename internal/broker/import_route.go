@@ -110,7 +110,8 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	only := false
 	if t := p.src.trace; t != nil {
 		t.add(&traceService{event("si"), x.into.name, string(p.to), string(q.mapped)})
-		if only = t.Only; x.traces {
+		only = t.Only
+		if x.traces {
 			src.trace = t
 		} else if only {
 			return false

@@ -102,7 +102,8 @@ func (p *Publisher) retainCopy(m *message) {
 	if err != nil {
 		return
 	}
-	if subj = bytesOf(p.acc.Mapped(string(subj))); len(subj) == 0 {
+	subj = bytesOf(p.acc.Mapped(string(subj)))
+	if len(subj) == 0 {
 		return
 	}
 	hdr := wire.WithHeader(nil, withoutRetained(m.hdr), HeaderRetain, "1")

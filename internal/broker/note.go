@@ -139,7 +139,8 @@ func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 	var n note
 	fields, at := cutPosition(m.Note)
 	_ = json.Unmarshal(fields, &n) // ignore errors: only servers write notes, so it is well-formed
-	if src.stored = n.Stored; n.Stored != nil {
+	src.stored = n.Stored
+	if n.Stored != nil {
 		n.Stored.Position = at
 	}
 	if n.Responder != nil {

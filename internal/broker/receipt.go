@@ -176,7 +176,8 @@ func (r *Receipt) join(t target) (part *Part, store bool) {
 		return nil, false
 	}
 	r.mu.Lock()
-	if part = &r.first; r.parts == nil {
+	part = &r.first
+	if r.parts == nil {
 		r.parts = r.room[:0]
 	} else {
 		part = new(Part)
@@ -202,7 +203,8 @@ type streamCopy struct {
 // joinAs is join for the copy that has the given subject. Imports may lead a message to one stream under several
 // subjects. Each further copy gets a producer of its own, or the stream would take it for a repeat.
 func (r *Receipt) joinAs(t target, subject []byte) (part *Part, store bool) {
-	if part, store = r.join(t); part == nil || r.Producer.Name == "" {
+	part, store = r.join(t)
+	if part == nil || r.Producer.Name == "" {
 		return part, store
 	}
 	r.mu.Lock()

@@ -28,7 +28,8 @@ func (a *Account) Replace(old []*Subscription, streams ...StreamHandler) [][]*Su
 	for i, s := range streams {
 		for _, subj := range s.Subjects {
 			sub := &Subscription{place: place{acc: a, subject: subj}, handler: s.Handler, forStream: true}
-			if sub.yields = s.Yields && subject.LeadingWildcard(subj); sub.yields {
+			sub.yields = s.Yields && subject.LeadingWildcard(subj)
+			if sub.yields {
 				a.index.SkipInternal(yields)
 			}
 			subs[i], in = append(subs[i], sub), append(in, subject.Place[destination]{Subject: subj, V: sub})

@@ -36,7 +36,8 @@ func (s *sending) follow(set *settings, info *ClientInfo) {
 	s.end()
 	s.set, s.info = set, info
 	s.limited = s.limit().Rate > 0 && info.Account != set.SystemAccount
-	if s.stamps = set.SenderHeaders; s.stamps {
+	s.stamps = set.SenderHeaders
+	if s.stamps {
 		s.stamp = sender.NewStamp(info.verifiedUser(), info.clientName())
 	}
 }
@@ -86,7 +87,8 @@ func (c *client) stamped(m *wire.Event) []byte {
 	if len(c.pub.later) > 0 { // a handler still needs an earlier header
 		s.header = nil
 	}
-	if header = s.stamp.Append(s.header[:0], header); cap(header) <= maxKeptHeader {
+	header = s.stamp.Append(s.header[:0], header)
+	if cap(header) <= maxKeptHeader {
 		s.header = header
 	}
 	return header

@@ -16,7 +16,8 @@ import (
 // limit identifies the client's bucket.
 func (s *sending) limit() sender.Limit {
 	l := sender.Limit{Account: s.info.Account, User: s.info.admittedUser()}
-	if l.Rate = s.set.PublishLimits.Of(l.User); s.info.verifiedUser() == "" {
+	l.Rate = s.set.PublishLimits.Of(l.User)
+	if s.info.verifiedUser() == "" {
 		l.IP = s.info.IP
 	}
 	return l

@@ -168,7 +168,8 @@ func (f *Flags) Locate(cmd *cobra.Command) (*config.Config, error) {
 	if err == nil || f.Config == "" || app.ExitCode(err) == app.ExitUsage {
 		return cfg, err
 	}
-	if cfg = config.Locate(f.Config, f.kind()); cfg == nil {
+	cfg = config.Locate(f.Config, f.kind())
+	if cfg == nil {
 		if !cmd.Flags().Changed("store_dir") {
 			return nil, err
 		}

@@ -41,7 +41,8 @@ comes from that edge. Name the subject as the hub sees it, with the prefix.`
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if q.Subject = args[0]; len(args) > 1 {
+			q.Subject = args[0]
+			if len(args) > 1 {
 				q.Edge = args[1]
 			}
 			name, isTopic := input.CutTopic(q.Subject)

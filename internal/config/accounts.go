@@ -269,7 +269,8 @@ func quotaKey[T int | int64](to *T, most int64, effect string) func(*decoder, va
 	return func(d *decoder, v value, accepts string) {
 		n := T(-1)
 		intKey(&n, -1, most)(d, v, accepts)
-		if *to = max(n, 0); n == 0 {
+		*to = max(n, 0)
+		if n == 0 {
 			*to = -1
 			d.warn(v, "0 "+effect, "write -1 for no limit")
 		}
@@ -280,7 +281,8 @@ func quotaKey[T int | int64](to *T, most int64, effect string) func(*decoder, va
 // 0, which sets no limit.
 func serverQuotaKey(to *int64) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
-		if intKey(to, -1, math.MaxInt64)(d, v, accepts); *to == 0 {
+		intKey(to, -1, math.MaxInt64)(d, v, accepts)
+		if *to == 0 {
 			d.warn(v, "0 is no limit here, while nats-server would store nothing", "write -1 for no limit, or 1 to store nothing")
 		}
 	}
@@ -310,7 +312,8 @@ func (d *decoder) accountExport(v value) (e accounts.Export, ok bool) {
 	const subjectAccepts = `a subject such as "orders.>"`
 	ofService := func(set func(*decoder, value, string)) func(*decoder, value, string) {
 		return func(d *decoder, v value, accepts string) {
-			if e.Service = true; stream != "" {
+			e.Service = true
+			if stream != "" {
 				d.fail(v, "is for services", "", "remove it, or export a service")
 				return
 			}

@@ -15,7 +15,8 @@ const acceptsTCP = `a port or "host:port", a list of them, or false`
 // carrierKey returns the key of `link` that restricts the carrier. It stores "auto" as "".
 func carrierKey(to *string) key {
 	return key{names: []string{"carrier"}, accepts: "auto, quic or tcp", set: func(d *decoder, v value, accepts string) {
-		if enumKey(to, "auto", "quic", "tcp")(d, v, accepts); *to == "auto" {
+		enumKey(to, "auto", "quic", "tcp")(d, v, accepts)
+		if *to == "auto" {
 			*to = ""
 		}
 	}}
@@ -52,7 +53,8 @@ func (e *Edges) tcp(d *decoder, v value, accepts string) {
 	}
 	d.list(v, func(item value) {
 		var a Address
-		if listenKey(&a.Host, &a.Port)(d, item, accepts); a.Port != 0 && !slices.Contains(e.TCP, a) {
+		listenKey(&a.Host, &a.Port)(d, item, accepts)
+		if a.Port != 0 && !slices.Contains(e.TCP, a) {
 			e.TCP = append(e.TCP, a)
 		}
 	})

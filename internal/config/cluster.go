@@ -212,7 +212,8 @@ func namesKey(to *[]string) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
 			var name string
-			if nameKey(&name)(d, item, accepts); name != "" && slices.Contains(*to, name) {
+			nameKey(&name)(d, item, accepts)
+			if name != "" && slices.Contains(*to, name) {
 				d.fail(item, show(name)+" appears twice", "", "keep one of them")
 			}
 			*to = append(*to, name)
@@ -225,7 +226,8 @@ func (c *Config) serverTags(d *decoder, v value, accepts string) {
 	var tags []string
 	stringsKey(&tags, nil)(d, v, accepts)
 	for _, tag := range tags {
-		if tag = strings.ToLower(strings.TrimSpace(tag)); tag != "" && !slices.Contains(c.Tags, tag) {
+		tag = strings.ToLower(strings.TrimSpace(tag))
+		if tag != "" && !slices.Contains(c.Tags, tag) {
 			c.Tags = append(c.Tags, tag)
 		}
 	}

@@ -71,7 +71,8 @@ func basePathKey(to *string) func(*decoder, value, string) {
 			d.wrong(v, accepts)
 			return
 		}
-		if *to = path.Clean("/" + s); *to == "/" {
+		*to = path.Clean("/" + s)
+		if *to == "/" {
 			*to = ""
 		}
 	}

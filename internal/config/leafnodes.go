@@ -141,7 +141,8 @@ var compressionModes = map[string]string{
 func compressionKey(to *Compression) key {
 	const modes = "off, accept, s2_auto, s2_fast, s2_better or s2_best"
 	mode := func(d *decoder, v value, accepts string) {
-		if to.Mode = compressionModes[strings.ToLower(fmt.Sprint(v.raw))]; to.Mode == "" {
+		to.Mode = compressionModes[strings.ToLower(fmt.Sprint(v.raw))]
+		if to.Mode == "" {
 			d.wrong(v, accepts)
 		}
 	}
@@ -149,7 +150,8 @@ func compressionKey(to *Compression) key {
 		var longest time.Duration
 		d.list(v, func(item value) {
 			var rtt time.Duration
-			if durationKey(&rtt, 0)(d, item, accepts); rtt > 0 && (rtt < longest || len(to.RTTThresholds) >= 4) {
+			durationKey(&rtt, 0)(d, item, accepts)
+			if rtt > 0 && (rtt < longest || len(to.RTTThresholds) >= 4) {
 				d.wrong(item, accepts)
 			}
 			to.RTTThresholds, longest = append(to.RTTThresholds, rtt), max(longest, rtt)

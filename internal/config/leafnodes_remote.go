@@ -140,7 +140,8 @@ func expandPath(path string) string {
 func (r *LeafRemote) urls(d *decoder, v value, accepts string) {
 	d.list(v, func(item value) {
 		text, _ := item.raw.(string)
-		if text = strings.TrimSpace(text); !strings.Contains(text, "://") {
+		text = strings.TrimSpace(text)
+		if !strings.Contains(text, "://") {
 			text = "nats-leaf://" + text
 		}
 		u, err := url.Parse(text)
@@ -215,12 +216,14 @@ func dialTLSKey(to **TLS) func(*decoder, value, string) {
 		)) {
 			return
 		}
-		if t.load(d, v); t.Config == nil {
+		t.load(d, v)
+		if t.Config == nil {
 			return
 		}
 
 		t.Config.RootCAs, t.Config.InsecureSkipVerify = t.Config.ClientCAs, insecure
-		if t.SkipVerify = insecure; insecure {
+		t.SkipVerify = insecure
+		if insecure {
 			d.warn(v, "`insecure` accepts any certificate, so anyone on the way can read and change the messages", "use `ca_file`")
 		}
 		*to = t

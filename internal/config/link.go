@@ -109,9 +109,14 @@ func (d *decoder) cleanBlock(v value, keys []key) bool {
 func addEntry[E plan.Entry[E]](d *decoder, item value, list *[]E, e E) {
 	if err := d.expanded(e).Validate(); err != nil {
 		d.failIf(item, err)
-	} else if i := slices.IndexFunc(*list, e.Conflicts); i >= 0 {
+		return
+	}
+	if i := slices.IndexFunc(*list, e.Conflicts); i >= 0 {
 		d.fail(item, fmt.Sprintf("%s overlaps %s", show(e.String()), show((*list)[i].String()))+plan.ConflictCause(e, (*list)[i]), "", "keep one of them")
-	} else if *list = append(*list, e); len(*list) == plan.MaxEntries+1 {
+		return
+	}
+	*list = append(*list, e)
+	if len(*list) == plan.MaxEntries+1 {
 		d.fail(item, fmt.Sprintf("there are more than %d entries", plan.MaxEntries), "", "use fewer")
 	}
 }

@@ -434,7 +434,8 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 			{names: []string{"compress_exports"}, accepts: "true or false", set: boolKey(&js.CompressExports)},
 			{names: []string{"enabled", "enable"}, accepts: "true or false", set: boolKey(&js.Enabled)},
 			{names: []string{"domain"}, accepts: "a name without blanks, dots, quotes or wildcards", set: func(d *decoder, v value, accepts string) {
-				if nameKey(&js.Domain)(d, v, accepts); strings.ContainsAny(js.Domain, ".*>") || fmt.Sprintf("%q", js.Domain) != `"`+js.Domain+`"` {
+				nameKey(&js.Domain)(d, v, accepts)
+				if strings.ContainsAny(js.Domain, ".*>") || fmt.Sprintf("%q", js.Domain) != `"`+js.Domain+`"` {
 					d.wrong(v, accepts)
 				}
 			}},

@@ -59,7 +59,8 @@ func (c *Config) mqtt(d *decoder, v value, _ string) {
 		{names: []string{"max_ack_pending", "max_pending", "max_inflight"}, accepts: window, set: intKey(&m.MaxAckPending, 0, math.MaxUint16)},
 		{names: []string{"receive_maximum"}, accepts: window, set: intKey(&m.ReceiveMaximum, 1, math.MaxUint16)},
 		{names: []string{"max_topic_aliases"}, accepts: "a number, 0 to 65535", set: func(d *decoder, v value, accepts string) {
-			if intKey(&m.MaxTopicAliases, 0, math.MaxUint16)(d, v, accepts); m.MaxTopicAliases == 0 {
+			intKey(&m.MaxTopicAliases, 0, math.MaxUint16)(d, v, accepts)
+			if m.MaxTopicAliases == 0 {
 				m.MaxTopicAliases = -1
 			}
 		}},

@@ -24,7 +24,8 @@ func literal(t token) string {
 	if v.Kind() != reflect.Struct {
 		return ""
 	}
-	if v = v.FieldByName("item"); v.IsValid() {
+	v = v.FieldByName("item")
+	if v.IsValid() {
 		v = v.FieldByName("val")
 	}
 	if v.Kind() != reflect.String {

@@ -194,7 +194,8 @@ func serverTLSKey(to **TLS, keys func(*TLS) []key) func(*decoder, value, string)
 // LoadTLS loads the files of a TLS configuration that comes from flags.
 func LoadTLS(t *TLS) error {
 	d := &decoder{}
-	if t.load(d, value{}); len(d.problems) > 0 {
+	t.load(d, value{})
+	if len(d.problems) > 0 {
 		return &Error{Problems: d.problems}
 	}
 	return nil

@@ -18,7 +18,8 @@ import (
 // splitAll splits text at all commas, and trims the items.
 func splitAll(text string) (items []string) {
 	for item := range strings.SplitSeq(text, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}

@@ -73,7 +73,8 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 		return nil, false, refused
 	}
 	id := catalog.ID{Account: acc.Name(), Name: cfg.Name}
-	if s, refused = a.streams.lookup(id); refused != nil {
+	s, refused = a.streams.lookup(id)
+	if refused != nil {
 		return nil, false, refused
 	}
 	if s != nil {
@@ -96,7 +97,8 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 		if err := a.proposeCreate(acc, cfg.Name, cfg, [16]byte(newUID()), time.Now()); err != nil {
 			return err
 		}
-		if s, refused = a.streams.lookup(id); s == nil { // the stream was created, but has gone offline since
+		s, refused = a.streams.lookup(id)
+		if s == nil { // the stream was created, but has gone offline since
 			return cmp.Or(refused, api.ErrStreamNotFound)
 		}
 		a.addHolds(s, cfg)

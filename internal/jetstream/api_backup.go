@@ -88,7 +88,8 @@ func (r *request) sendBackup(id catalog.ID, b *backup.Backup, to *chunked.Sender
 	done := api.BackupEvent{Start: time.Now().UTC()}
 	r.announceTransfer(api.SnapshotCreateType, api.SnapshotCreateSubject, api.BackupEvent{State: b.State()})
 	err := to.Close(stopping(b.Send(to)))
-	if done.End = time.Now().UTC(); err != nil {
+	done.End = time.Now().UTC()
+	if err != nil {
 		done.Error = err.Error()
 		r.front.log.Warn("a stream's backup has failed", "stream", id.String(), "err", err)
 	} else {
@@ -195,7 +196,8 @@ func (r *request) receiveBackup(to *staging, from *chunked.Receiver, adopt Adopt
 		r.acc.StreamAction(api.StreamCreatedSubject, id.Name, api.ActionCreated)
 		r.front.log.Info("a stream has been restored from a backup", "stream", id.String(), "took", time.Since(start).Round(time.Millisecond))
 	}
-	if res.Type = api.TypeStreamCreate; err != nil {
+	res.Type = api.TypeStreamCreate
+	if err != nil {
 		res.StreamInfo, res.Error = nil, restoreError(err)
 		r.front.log.Warn("a stream's restore has failed", "stream", id.String(), "err", res.Error)
 	}

@@ -77,7 +77,8 @@ func (a *admin) createIn(c Cluster, acc *tenant.Account, in *api.StreamConfig) (
 		created, err = c.CreateStream(ctx, acc.Name(), cfg)
 		return err
 	})
-	if s = a.streams.get(catalog.ID{Account: acc.Name(), Name: cfg.Name}); s == nil && err == nil {
+	s = a.streams.get(catalog.ID{Account: acc.Name(), Name: cfg.Name})
+	if s == nil && err == nil {
 		err = api.ErrClusterNotLeader
 	}
 	return s, created, err

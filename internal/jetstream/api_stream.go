@@ -54,7 +54,8 @@ func (r *request) streamInfo() (any, error) {
 		return nil, err
 	}
 	res := &api.StreamInfoResponse{StreamInfo: s.Info(), Paged: &api.Paged{}}
-	if res.Cluster = r.clusterInfo(s); res.Cluster == nil { // some clients expect the cluster field even from a single server
+	res.Cluster = r.clusterInfo(s)
+	if res.Cluster == nil { // some clients expect the cluster field even from a single server
 		res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName()}
 	}
 	if c := r.front.admin.cluster(); c != nil {

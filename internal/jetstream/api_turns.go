@@ -41,7 +41,8 @@ func (t *turns) take(r *request) func(handler) (any, error) {
 func (t *turns) end(key turnKey, done chan struct{}) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if close(done); t.last[key] == done {
+	close(done)
+	if t.last[key] == done {
 		delete(t.last, key)
 	}
 }

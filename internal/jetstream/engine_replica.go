@@ -35,7 +35,8 @@ func OpenReplica(o Options) (*Replica, error) {
 func (r *Replica) Apply(records []wal.Record) (int, error) {
 	n, full := 0, error(nil)
 	for n < len(records) && full == nil {
-		if full = r.e.order.ProposeEntry(records[n].Group, records[n].Data); full == nil {
+		full = r.e.order.ProposeEntry(records[n].Group, records[n].Data)
+		if full == nil {
 			n++
 		}
 	}

@@ -218,7 +218,8 @@ func syncTogether(atOnce, n int, fn func(i int) error) error {
 		if failed.Load() {
 			return
 		}
-		if errs[i] = fn(i); errors.Is(errs[i], storage.ErrFailed) {
+		errs[i] = fn(i)
+		if errors.Is(errs[i], storage.ErrFailed) {
 			failed.Store(true)
 		}
 	})

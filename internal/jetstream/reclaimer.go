@@ -258,7 +258,8 @@ func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	passes := func() bool { return !rc.space.Full.Load() || rc.spared == r }
-	if rc.credit -= n; rc.credit > 0 && passes() {
+	rc.credit -= n
+	if rc.credit > 0 && passes() {
 		return true
 	}
 	if !passes() && time.Since(rc.failed[r.Group]) < space.Retry {

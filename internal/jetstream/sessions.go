@@ -26,7 +26,8 @@ func (e *Engine) EnsureMQTTStream(account string, cfg api.StreamConfig) (*Stream
 		return nil, fmt.Errorf("MQTT needs the name of the stream %q: delete that stream", cfg.Name)
 	}
 	metadata := maps.Clone(have.Metadata)
-	if maps.Copy(metadata, cfg.Metadata); have.MaxBytes != cfg.MaxBytes || !maps.Equal(have.Metadata, metadata) {
+	maps.Copy(metadata, cfg.Metadata)
+	if have.MaxBytes != cfg.MaxBytes || !maps.Equal(have.Metadata, metadata) {
 		err = s.Reconfigure(func(c *api.StreamConfig) { c.MaxBytes, c.Metadata = cfg.MaxBytes, metadata })
 	}
 	return s, err

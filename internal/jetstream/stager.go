@@ -83,7 +83,8 @@ func (a *stager) begin(acc *tenant.Account, cfg *api.StreamConfig, created time.
 		return nil, err
 	}
 	var offline *api.Error
-	if r.hidden, offline = a.streams.lookup(r.id(staged.Name)); r.hidden == nil {
+	r.hidden, offline = a.streams.lookup(r.id(staged.Name))
+	if r.hidden == nil {
 		a.life.Go(r.discard)
 		return nil, cmp.Or(offline, api.ErrStreamNotFound)
 	}

@@ -240,7 +240,8 @@ func (s *Stream) Delete() error { return s.env.admin.remove(s) }
 // as a deletion. fn must not block.
 func (s *Stream) OnDelete(fn func()) (cancel func()) {
 	if m := s.member; m != nil { // a replica counts as deleted when it is removed from this node
-		if cancel = s.env.watchers.watchDelete(m.key, fn); m.removed.Load() {
+		cancel = s.env.watchers.watchDelete(m.key, fn)
+		if m.removed.Load() {
 			s.env.watchers.deleted(m.key)
 		}
 		return cancel

@@ -92,7 +92,8 @@ func (s *Stream) LostBy(to string) (n, last uint64) {
 // first of them.
 func (s *Stream) Pending(subjects []string, after uint64) (n uint64, first storage.Message) {
 	f := storage.Filter{Patterns: subjects}
-	if n = s.replica.Store.NumPending(f, after+1); n == 0 {
+	n = s.replica.Store.NumPending(f, after+1)
+	if n == 0 {
 		return 0, first
 	}
 	first, err := s.replica.Store.LoadNext(f, after+1)

@@ -83,7 +83,8 @@ func (set *streamSet) serving(account, name string) (*Stream, *service.Service, 
 	s, ok := set.find(account, name)
 	if !ok {
 		var offline *api.Error
-		if s, offline = set.lookup(catalog.ID{Account: account, Name: name}); s == nil {
+		s, offline = set.lookup(catalog.ID{Account: account, Name: name})
+		if s == nil {
 			return nil, nil, cmp.Or(offline, api.ErrStreamNotFound)
 		}
 	}
@@ -209,7 +210,8 @@ func (set *streamSet) reserve(id catalog.ID, on bool) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	set.restores.Add(1)
-	if delete(set.reserved, id); on {
+	delete(set.reserved, id)
+	if on {
 		set.reserved[id] = true
 	}
 }

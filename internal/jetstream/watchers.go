@@ -38,7 +38,8 @@ func (w *watchers) watchDelete(g storage.GroupID, fn func()) (cancel func()) {
 	return func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		if delete(w.onDelete[g], id); len(w.onDelete[g]) == 0 {
+		delete(w.onDelete[g], id)
+		if len(w.onDelete[g]) == 0 {
 			delete(w.onDelete, g)
 		}
 	}

@@ -233,7 +233,8 @@ func (q *ackQueue) attempt(p *publication, skip []broker.StreamID) *broker.Recei
 					p.unstored = unstored.NoStream
 				}
 				q.endAttempt(p)
-				if p.lacks = lacks; p.routed {
+				p.lacks = lacks
+				if p.routed {
 					q.judge(p)
 				}
 			}
@@ -337,7 +338,8 @@ func (q *ackQueue) sendDue() {
 	for len(q.list) > 0 && q.list[0].finished() && !q.awaitsRecord(q.list[0]) {
 		first := q.list[0]
 		q.list[0], q.list = nil, q.list[1:]
-		if q.bytes -= first.size(); q.byID[first.id] == first {
+		q.bytes -= first.size()
+		if q.byID[first.id] == first {
 			delete(q.byID, first.id)
 		}
 		q.send(first)
@@ -363,7 +365,8 @@ const reasonTimeout = "no answer within js_api_timeout"
 
 // startClock begins the time that the streams have for the open attempt of p. The caller holds q.mu.
 func (q *ackQueue) startClock(p *publication) {
-	if p.began = time.Now(); q.deadline == nil {
+	p.began = time.Now()
+	if q.deadline == nil {
 		q.deadline = time.AfterFunc(q.c.opts.Timeout, q.checkDeadlines)
 	}
 }
@@ -402,7 +405,8 @@ var errUnknownOutcome = errors.New("a stream has not answered")
 // giveUp closes the connection, because a stream may or may not have p. The client repeats the message
 // if it resumes its session. The caller holds q.mu.
 func (q *ackQueue) giveUp(p *publication, stream, reason string) {
-	if p.unknown = true; q.stopped {
+	p.unknown = true
+	if q.stopped {
 		return
 	}
 	q.stopped = true
@@ -419,7 +423,8 @@ func (q *ackQueue) close() {
 	q.reportAbandoned()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.stopped = true; q.deadline != nil {
+	q.stopped = true
+	if q.deadline != nil {
 		q.deadline.Stop()
 	}
 	for _, p := range q.list {

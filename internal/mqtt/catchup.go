@@ -28,7 +28,8 @@ func (u *catchUp) add(c *conn, subs []*subscription) {
 		c.client.CloseSlow()
 		return
 	}
-	if u.todo = append(u.todo, subs...); len(u.todo) > 0 && !u.running {
+	u.todo = append(u.todo, subs...)
+	if len(u.todo) > 0 && !u.running {
 		u.running = true
 		c.outbox.hold()
 		go u.run(c)

@@ -90,7 +90,8 @@ func (c *conn) Parse(input []byte) (used, need int) {
 		if p.Connect != nil {
 			c.spoken.Store(uint32(p.Connect.Version))
 		}
-		if used += n; err == nil {
+		used += n
+		if err == nil {
 			if tracing {
 				c.client.TraceIn(fmt.Sprintf("%v id=%d qos=%d %s", p.Type, p.ID, p.QoS, p.Topic))
 			}

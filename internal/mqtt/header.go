@@ -150,15 +150,18 @@ func (m *message) readHeader(header []byte) (response []byte) {
 				m.props = m.props.AppendInt(packet.PayloadFormat, uint32(n))
 			}
 		case headerContentType:
-			if value = wire.Unescape(value); validString(value) && first(packet.ContentType) {
+			value = wire.Unescape(value)
+			if validString(value) && first(packet.ContentType) {
 				m.props = m.props.AppendBytes(packet.ContentType, value)
 			}
 		case headerCorrelation:
-			if value = wire.Unescape(value); len(value) <= packet.MaxString && first(packet.CorrelationData) {
+			value = wire.Unescape(value)
+			if len(value) <= packet.MaxString && first(packet.CorrelationData) {
 				m.props = m.props.AppendBytes(packet.CorrelationData, value)
 			}
 		case headerResponse:
-			if value = wire.Unescape(value); topic.ValidName(value) && first(packet.ResponseTopic) {
+			value = wire.Unescape(value)
+			if topic.ValidName(value) && first(packet.ResponseTopic) {
 				response = value
 			}
 		case broker.HeaderUntrusted:

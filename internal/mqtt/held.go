@@ -31,7 +31,8 @@ func (q *ackQueue) updateHeld(p *publication) {
 	if p.held || len(p.lacks) > 0 {
 		q.c.acc.noteUnstored(p.msg, p.lacks)
 	}
-	if p.held = len(p.lacks) > 0; !p.held {
+	p.held = len(p.lacks) > 0
+	if !p.held {
 		return
 	}
 	q.blocked = withStreams(q.blocked, p.lacks)
@@ -90,7 +91,8 @@ func (q *ackQueue) retry() {
 			return
 		}
 		more := q.round()
-		if q.leave(); !more {
+		q.leave()
+		if !more {
 			return
 		}
 		pause.Reset(retryEvery)

@@ -108,7 +108,8 @@ func (c *conn) head(d *delivery, buf []byte) packet.PublishHead {
 
 // appendProperties appends the message's properties, with what remains of its expiry.
 func (d *delivery) appendProperties(props packet.Properties) packet.Properties {
-	if props = append(props, d.props...); d.expires {
+	props = append(props, d.props...)
+	if d.expires {
 		props = props.AppendInt(packet.MessageExpiry, d.expiry-uint32(min(d.waited/time.Second, time.Duration(d.expiry))))
 	}
 	return props

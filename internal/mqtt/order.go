@@ -63,7 +63,8 @@ func (s *streamOrder) see(at broker.Position, queued bool) (t turn, ok bool) {
 	case at.Seq < p.seen:
 		return t, false
 	}
-	if p.epoch, p.seen = at.Epoch, at.Seq; queued {
+	p.epoch, p.seen = at.Epoch, at.Seq
+	if queued {
 		p.queued = at.Seq
 	}
 	return turn{p, at.Seq, p.queued}, true
@@ -95,7 +96,8 @@ func (s *streamOrder) pass(d *mqttsession.Delivery, asked time.Time) {
 
 // rest records that the queue has had nothing for an open window. Acknowledgements may still be on their way to it.
 func (s *streamOrder) rest(now time.Time) {
-	if s.resumed = s.resumed || !s.fetched; s.idle.IsZero() {
+	s.resumed = s.resumed || !s.fetched
+	if s.idle.IsZero() {
 		s.idle = now
 	}
 }
@@ -123,7 +125,8 @@ func (m *merger) offer(in *broker.Delivery, l *live, d delivery) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	t, ok := m.see(in.Position(), d.qos > 0)
-	if m.saw.raise(); !ok || d.qos > 0 {
+	m.saw.raise()
+	if !ok || d.qos > 0 {
 		return true
 	}
 	if !o.busy.Load() && m.due(t) {
@@ -139,7 +142,8 @@ func (m *merger) admits(w *waiter) bool {
 	if m == nil || m.due(w.turn) {
 		return true
 	}
-	if m.giveUp(w.turn, w.since, time.Now()); m.due(w.turn) {
+	m.giveUp(w.turn, w.since, time.Now())
+	if m.due(w.turn) {
 		return true
 	}
 	if m.review == nil {
@@ -200,7 +204,8 @@ func (m *merger) after(d *mqttsession.Delivery, asked time.Time) {
 	}
 	m.o.mu.Lock()
 	defer m.o.mu.Unlock()
-	if m.pass(d, asked); m.o.busy.Load() {
+	m.pass(d, asked)
+	if m.o.busy.Load() {
 		m.o.moved = asked // the client is not stuck
 		m.o.drain()
 	}

@@ -74,7 +74,8 @@ func (o *outbox) offer(in *broker.Delivery, l *live, d delivery) bool {
 	case o.closed:
 		return false
 	case !o.busy.Load() && o.takes(&d):
-		if o.assignID(&d); !o.c.sendLive(in, l, &d) {
+		o.assignID(&d)
+		if !o.c.sendLive(in, l, &d) {
 			return false
 		}
 		if o.keeps(&d) {
@@ -104,7 +105,8 @@ func (o *outbox) enqueue(in *broker.Delivery, l *live, d delivery, t turn) bool 
 	o.waiting = append(o.waiting, waiter{d, now, in.Original(), t})
 	o.busy.Store(true)
 	o.noteLoan(in, &d)
-	if o.bytes += d.size(); o.bytes > slowFrom && now.Sub(o.moved) < stuckAfter {
+	o.bytes += d.size()
+	if o.bytes > slowFrom && now.Sub(o.moved) < stuckAfter {
 		in.HoldBack(o)
 	}
 	return true
@@ -172,7 +174,8 @@ func (o *outbox) track(d *delivery) {
 		o.sent++
 		f.queue, f.waited, f.fromLeaf = d.queue, d.waited, d.fromLeaf
 		f.msg, f.retain, f.order, f.sent = d.message, d.retain, o.sent, time.Now()
-		if o.flightBytes += d.size(); o.resend == nil && o.c.resends() {
+		o.flightBytes += d.size()
+		if o.resend == nil && o.c.resends() {
 			o.resend = time.AfterFunc(o.c.opts.AckWait, o.resendOverdue)
 		}
 	}
@@ -184,7 +187,8 @@ func (o *outbox) track(d *delivery) {
 
 // launch sends d, for which the window has room. The caller holds o.mu.
 func (o *outbox) launch(d *delivery) {
-	if o.assignID(d); o.c.send(d) {
+	o.assignID(d)
+	if o.c.send(d) {
 		o.track(d)
 	}
 }
@@ -265,7 +269,8 @@ func (o *outbox) onAck(p *packet.Packet) error {
 func (o *outbox) resendOverdue() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.resend = nil; o.closed || len(o.flights) == 0 {
+	o.resend = nil
+	if o.closed || len(o.flights) == 0 {
 		return
 	}
 	now, wait := time.Now(), o.c.opts.AckWait
@@ -376,7 +381,8 @@ func (o *outbox) close() (r remains) {
 		}
 	}
 	for _, w := range o.waiting {
-		if w.waited = time.Since(w.since); w.queue != "" {
+		w.waited = time.Since(w.since)
+		if w.queue != "" {
 			r.shared = append(r.shared, w.delivery)
 		} else if w.qos > 0 && !w.expired() {
 			r.unsent++

@@ -89,7 +89,8 @@ func (o *outbound) awaitCopies() bool {
 
 // noteCopy records that a retained message has had its turn. The caller holds o.mu.
 func (o *outbound) noteCopy(d *mqttsession.Delivery, sent bool) {
-	if o.unsent--; o.unsent == 0 {
+	o.unsent--
+	if o.unsent == 0 {
 		o.changed.raise()
 	}
 	if !sent || o.closed {

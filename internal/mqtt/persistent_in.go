@@ -87,7 +87,8 @@ func (in *inbound) add(e *openEntry) (overdue *openEntry) {
 func (in *inbound) remove(e *openEntry) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if e.gone = true; in.byID[e.Packet] == e {
+	e.gone = true
+	if in.byID[e.Packet] == e {
 		delete(in.byID, e.Packet)
 	}
 	for len(in.order) > 0 && in.order[0].gone {

@@ -46,7 +46,8 @@ func (o *outbound) wake() {
 }
 
 func (o *outbound) wakeLocked() {
-	if o.again, o.full = true, false; !o.pumping {
+	o.again, o.full = true, false
+	if !o.pumping {
 		o.pumping = true
 		go o.pump()
 	}
@@ -178,8 +179,9 @@ func (o *outbound) prepare(d *mqttsession.Delivery) (out *delivery, declined boo
 	}
 	var group string
 	if d.Share != "" {
-		f, _ := topic.ParseFilter(d.Share)                               // it was valid when it was stored
-		if group = f.Share; d.Subject[0] == '$' && f.Subject[0] != '$' { // the filter begins with a wildcard, so no member may get it
+		f, _ := topic.ParseFilter(d.Share) // it was valid when it was stored
+		group = f.Share
+		if d.Subject[0] == '$' && f.Subject[0] != '$' { // the filter begins with a wildcard, so no member may get it
 			return nil, false
 		}
 		if !c.client.MayReceive(d.Subject, group) || d.Packet == 0 && c.stored.denies(d.Share, d.Subject) {
@@ -208,7 +210,8 @@ func (o *outbound) track(id uint16, awaits packet.Type) {
 	o.sent++
 	f := storedFlight{awaits: awaits, order: o.sent}
 	if awaits == packet.Puback && o.c.resends() {
-		if f.sent = time.Now(); o.resend == nil {
+		f.sent = time.Now()
+		if o.resend == nil {
 			o.resend = time.AfterFunc(o.c.opts.AckWait, o.findOverdue)
 		}
 	}
@@ -236,7 +239,8 @@ func (o *outbound) onAck(p *packet.Packet, u *mqttsession.Update) error {
 	default:
 		o.releaseCopy(p.ID)
 		u.Completed = append(u.Completed, p.ID)
-		if delete(o.flights, p.ID); o.full {
+		delete(o.flights, p.ID)
+		if o.full {
 			o.wakeLocked()
 		}
 	}
@@ -258,7 +262,8 @@ func (o *outbound) sendPubrel(ids []uint16) {
 func (o *outbound) findOverdue() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.resend = nil; len(o.flights) == 0 || o.c.client.Closing() {
+	o.resend = nil
+	if len(o.flights) == 0 || o.c.client.Closing() {
 		return
 	}
 	wait, congested := o.c.opts.AckWait, o.c.client.Congested() // the packets may still be in the queue

@@ -111,7 +111,8 @@ func (s *stored) record(sub *subscription, options packet.Options, id uint32, pl
 		s.c.origin = originHeaders(s.c.id, s.home)
 	}
 	have := s.subs.byFilter[sub.text]
-	if next.Access = have.Access; !reflect.DeepEqual(next, have) {
+	next.Access = have.Access
+	if !reflect.DeepEqual(next, have) {
 		s.subs.byFilter[sub.text], u.Subscribed = next, append(u.Subscribed, next)
 	}
 	s.permit(next, u)
@@ -288,7 +289,8 @@ func (s *stored) endPass(sub *subscription) {
 	t := &s.subs
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.retaining[sub]--; t.retaining[sub] > 0 {
+	t.retaining[sub]--
+	if t.retaining[sub] > 0 {
 		return
 	}
 	delete(t.retaining, sub)

@@ -27,7 +27,8 @@ func (c *conn) onPublish(p *packet.Packet) error {
 		}
 	}
 	if size := len(p.Topic) + len(p.Properties) + len(p.Payload); !c.client.Spend(size) {
-		if c.endRead(); !c.client.Pause(size) {
+		c.endRead()
+		if !c.client.Pause(size) {
 			return nil
 		}
 	}
@@ -63,7 +64,8 @@ func (c *conn) applyAlias(p *packet.Packet) error {
 		}
 		c.aliases[uint16(alias)] = append(c.aliases[uint16(alias)][:0], p.Topic...)
 	default:
-		if p.Topic = c.aliases[uint16(alias)]; p.Topic == nil {
+		p.Topic = c.aliases[uint16(alias)]
+		if p.Topic == nil {
 			return breach(packet.ProtocolError, "the client has not set topic alias %d", alias)
 		}
 	}
@@ -82,7 +84,8 @@ func (c *conn) compose(p *packet.Packet) (*wire.Event, error) {
 		if name, ok := p.Properties.Bytes(packet.ResponseTopic); ok {
 			d.reply = topic.AppendSubject(d.reply, name)
 		}
-		if d.Header = appendHeader(d.header[:0], p, c.origin); cap(d.Header) <= maxKeptHeader {
+		d.Header = appendHeader(d.header[:0], p, c.origin)
+		if cap(d.Header) <= maxKeptHeader {
 			d.header = d.Header
 		}
 	}

@@ -89,7 +89,8 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 		results = append(results, packet.Reason(options.QoS()))
 		c.noteSubscribed(options.QoS())
 		retained := sub.filter.Share == "" && options.SendsRetained(existed) && (c.stored == nil || !existed || c.stored.hasRetained(sub))
-		if changes = append(changes, request{sub.text, options, id, retained}); retained {
+		changes = append(changes, request{sub.text, options, id, retained})
+		if retained {
 			wantRetained = append(wantRetained, sub)
 		}
 	}

@@ -49,7 +49,8 @@ func (l *literals[V]) put(token string, n *node[V]) {
 // drop removes the node of a token.
 func (l *literals[V]) drop(token string) {
 	if l.many != nil {
-		if delete(l.many, token); len(l.many) == 0 {
+		delete(l.many, token)
+		if len(l.many) == 0 {
 			l.many = nil
 		}
 		return

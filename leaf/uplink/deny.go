@@ -55,7 +55,8 @@ func (u *Uplink) reviewCopies() {
 	if u.node.Engine == nil {
 		return
 	}
-	if u.updateCopies(); len(u.node.Config().Link.Deny) > 0 {
+	u.updateCopies()
+	if len(u.node.Config().Link.Deny) > 0 {
 		u.node.Engine.ReviewStreams()
 	}
 }
@@ -96,13 +97,15 @@ func (u *Uplink) sweepDeposits() {
 	d := &u.copies
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.sweepDue = false; d.stopped.Load() {
+	d.sweepDue = false
+	if d.stopped.Load() {
 		return
 	}
 	before := d.deposits.list
 	d.deposits.sweep()
 	d.scheduled.expire()
-	if u.updateCopiesLocked(); !slices.Equal(before, d.deposits.list) {
+	u.updateCopiesLocked()
+	if !slices.Equal(before, d.deposits.list) {
 		u.node.Engine.ReviewStreams()
 	}
 }

@@ -104,7 +104,8 @@ func (d *deposits) isStored(at plan.Deposit) (found bool) {
 		})
 		return nil
 	})
-	if delete(d.through, at); found && !st.SharedConfig().IsCopy() { // a mirror or a source may still get old copies
+	delete(d.through, at)
+	if found && !st.SharedConfig().IsCopy() { // a mirror or a source may still get old copies
 		d.through[at] = through
 	}
 	return found || err != nil

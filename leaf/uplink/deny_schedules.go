@@ -38,7 +38,8 @@ func (u *Uplink) noteScheduledCopy(account, stream, source, target string) {
 	}
 	key := scheduledCopy{plan.Place{Account: account, Stream: stream}, source, target}
 	_, known := d.scheduled[key]
-	if d.scheduled[key] = time.Now(); prepared && !known {
+	d.scheduled[key] = time.Now()
+	if prepared && !known {
 		u.updateCopiesLocked()
 		u.node.Engine.ReviewStreams()
 	}

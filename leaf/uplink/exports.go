@@ -29,7 +29,8 @@ func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Subje
 		if c.Plan != nil && !c.Plan.Changed.IsZero() {
 			readings.Edited = c.Plan.Changed.UnixNano()
 		}
-		if list = append(list, results, readings); e.RawTo != "" {
+		list = append(list, results, readings)
+		if e.RawTo != "" {
 			list = append(list, x.OfRawTo())
 		}
 	}

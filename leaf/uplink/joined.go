@@ -141,7 +141,8 @@ func (u *Uplink) JoinIfNew(ctx context.Context, text, source string) {
 	}
 	t, err := ReadToken(text)
 	for err == nil {
-		if u.awaitTurn(ctx); u.node.Config().Uplink != nil {
+		u.awaitTurn(ctx)
+		if u.node.Config().Uplink != nil {
 			return
 		}
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)

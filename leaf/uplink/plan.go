@@ -149,7 +149,8 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 				k.retry = time.AfterFunc(retry, u.reviewPlan)
 			}
 		}
-		if c = u.node.Config(); st.State == plan.Applied {
+		c = u.node.Config()
+		if st.State == plan.Applied {
 			st.Refused, st.Warning = c.PlanRefusals(), c.PlanWarning()
 		}
 	}
@@ -365,7 +366,8 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 		if err := json.Unmarshal(request, &id); err != nil || st.State != plan.Pending || st.ID == "" || !strings.EqualFold(id, st.ID) {
 			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, app.CommandName(u.program()))
 		}
-		if st = u.settlePlan(st.ID); st.State != plan.Applied {
+		st = u.settlePlan(st.ID)
+		if st.State != plan.Applied {
 			return nil, errors.New("the plan is not applied: " + st.Reason)
 		}
 		var err error

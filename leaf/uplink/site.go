@@ -102,7 +102,8 @@ func (u *Uplink) SiteHooks() app.Hooks {
 
 // complete is [app.Hooks.Complete].
 func (u *Uplink) complete(c *config.Config) {
-	if c.ClearJoined(); u.hasSiteKey() {
+	c.ClearJoined()
+	if u.hasSiteKey() {
 		u.store().addTo(c)
 	}
 }

@@ -83,7 +83,8 @@ func (u *Uplink) prepare() {
 		}
 		u.watchCopies()
 	}
-	if u.showUnlinked(); u.site == nil {
+	u.showUnlinked()
+	if u.site == nil {
 		u.node.Broker.EachAccount(u.hubState.serve)
 	}
 	u.noteOwnFile()

@@ -59,7 +59,8 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 	if hub != nil {
 		st := hub.live.Status()
 		connected = hub.live.Link() != nil
-		if off = cmp.Or(st.Reason, thePeer+" is not connected"); st.State != live.StateUpgrade {
+		off = cmp.Or(st.Reason, thePeer+" is not connected")
+		if st.State != live.StateUpgrade {
 			l = hub.live.Link()
 		}
 	}

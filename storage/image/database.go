@@ -46,7 +46,8 @@ func (d *database) open() (err error) {
 		_ = f.Close() // the file was not written
 		return fmt.Errorf("%s was replaced during the backup: try again", d.of.path)
 	}
-	if d.file = f; d.saved == nil {
+	d.file = f
+	if d.saved == nil {
 		d.load()
 	}
 	return nil

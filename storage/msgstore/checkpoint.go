@@ -201,7 +201,8 @@ func (w *writer) begin(tx *bbolt.Tx) error {
 	if err := w.ds.cutMessages(tx, st.Last); err != nil {
 		return err
 	}
-	if w.tail = tailOf(tx.Bucket(bucketMsgs)); !w.more || w.tail.next != 0 || w.compress {
+	w.tail = tailOf(tx.Bucket(bucketMsgs))
+	if !w.more || w.tail.next != 0 || w.compress {
 		return nil
 	}
 	k, v := lastChunk(tx.Bucket(bucketMsgs).Cursor())
@@ -441,7 +442,8 @@ func (s *Store) Checkpoint() error {
 			done, err = w.dropSubjects(tx)
 			return err
 		})
-		if w.mem.reset(); done {
+		w.mem.reset()
+		if done {
 			break
 		}
 	}

@@ -68,7 +68,8 @@ func (ds *diskStore) updateTotal(tx *bbolt.Tx, change uint64) error {
 		return b.Delete(keyTotal)
 	}
 	total, ok, err := ds.readTotal(tx)
-	if total += change; !ok && err == nil {
+	total += change
+	if !ok && err == nil {
 		total, err = ds.addKeys(tx)
 	}
 	if err != nil {

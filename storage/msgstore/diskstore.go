@@ -229,13 +229,15 @@ func (r *rawRecords) release() {
 func seekChunk(c *bbolt.Cursor, seq uint64) (k, v []byte) {
 	var key [8]byte
 	binary.BigEndian.PutUint64(key[:], seq)
-	if k, v = c.Seek(key[:]); bytes.Equal(k, key[:]) {
+	k, v = c.Seek(key[:])
+	if bytes.Equal(k, key[:]) {
 		return k, v
 	}
 	if k == nil {
 		return c.Last()
 	}
-	if k, v = c.Prev(); k != nil {
+	k, v = c.Prev()
+	if k != nil {
 		return k, v
 	}
 	return c.First()
@@ -534,7 +536,8 @@ func (ds *diskStore) allPosts(b *block, dst []uint64) ([]uint64, error) {
 // checkSeek verifies the index entries on both sides of the position where a search for seq ends.
 // If a damaged key misled the search, that key belongs to one of these two entries.
 func (ds *diskStore) checkSeek(b *block, seq uint64) error {
-	if b.k, b.v = b.c.Seek(postKey(b.id, seq)); b.k == nil {
+	b.k, b.v = b.c.Seek(postKey(b.id, seq))
+	if b.k == nil {
 		b.k, b.v = b.c.Last()
 		return ds.checkBlock(b)
 	}

@@ -310,7 +310,8 @@ func clearFree(path string, from uint64, most int, zero zeroer) (nbytes int, nex
 		first, end := ids[i], ids[i]
 		for ; i < len(ids) && ids[i] == end && nbytes+int(int64(end-first)*size) < most; i++ {
 			j, both := slices.BinarySearch(older, end)
-			if older = older[j:]; !both {
+			older = older[j:]
+			if !both {
 				i++
 				break
 			}

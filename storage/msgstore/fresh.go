@@ -117,7 +117,8 @@ func (ds *diskStore) copyKVs(to *diskStore) error {
 			n := 0
 			c := tx.Bucket(bucketKV).Cursor()
 			for k, v := c.Seek(from); k != nil; k, v = c.Next() {
-				if n += len(k) + len(v); n > ds.slice && len(kvs) > 0 {
+				n += len(k) + len(v)
+				if n > ds.slice && len(kvs) > 0 {
 					from, more = bytes.Clone(k), true
 					return nil
 				}

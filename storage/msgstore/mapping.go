@@ -124,13 +124,15 @@ func (s *Store) growMap() error {
 		return fmt.Errorf("%w: %w", storage.ErrFailed, err)
 	}
 	wider := ds.mapping
-	if wider.first = ds.mapping.most; had < ds.mapping.limit {
+	wider.first = ds.mapping.most
+	if had < ds.mapping.limit {
 		wider.first = 2 * had
 	}
 	db, err := openFile(ds.path, s.noSync, wider, nil)
 	if err != nil {
 		var again error
-		if db, again = openFile(ds.path, s.noSync, ds.mapping, nil); again != nil {
+		db, again = openFile(ds.path, s.noSync, ds.mapping, nil)
+		if again != nil {
 			ds.failed.Store(true)
 			return fmt.Errorf("%w: %w", storage.ErrFailed, errors.Join(err, again))
 		}

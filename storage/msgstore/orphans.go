@@ -58,7 +58,8 @@ func baseOf(seal sealer, v []byte, spans []storage.Span, left *int) (base uint64
 		delta := m.Seq
 		for _, r := range spans {
 			for seq := max(r.First, delta); seq <= r.Last; seq++ {
-				if *left -= size; *left < 0 {
+				*left -= size
+				if *left < 0 {
 					return 0, false
 				}
 				if _, err := decodeRecord(new(storage.Message), seal, seq-delta, v[at:at+size]); err == nil {

@@ -293,7 +293,8 @@ func pruneQuarantined(path, newest string, log *slog.Logger) {
 		if err != nil || i == 0 {
 			continue
 		}
-		if total += fi.Size(); i < MaxQuarantined && total <= MaxQuarantinedBytes {
+		total += fi.Size()
+		if i < MaxQuarantined && total <= MaxQuarantinedBytes {
 			continue
 		}
 		if err := boltfile.Remove(name); err != nil {

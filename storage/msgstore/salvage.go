@@ -94,7 +94,8 @@ type hints struct {
 const maxDamages = 100
 
 func (s *salvage) damaged(format string, args ...any) {
-	if s.damages++; s.damages <= maxDamages {
+	s.damages++
+	if s.damages <= maxDamages {
 		s.report.Damage = append(s.report.Damage, fmt.Sprintf(format, args...))
 	}
 }

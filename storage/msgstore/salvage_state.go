@@ -271,12 +271,14 @@ func (s *salvage) deletions() error {
 		for _, d := range hidden {
 			from, to := uint64(0), uint64(math.MaxUint64)
 			if len(d.Low) >= 8 {
-				if from = binary.BigEndian.Uint64(d.Low); len(d.Low) > 8 && from < math.MaxUint64 {
+				from = binary.BigEndian.Uint64(d.Low)
+				if len(d.Low) > 8 && from < math.MaxUint64 {
 					from++
 				}
 			}
 			if len(d.High) >= 8 {
-				if to = binary.BigEndian.Uint64(d.High); len(d.High) == 8 && to > 0 {
+				to = binary.BigEndian.Uint64(d.High)
+				if len(d.High) == 8 && to > 0 {
 					to--
 				}
 			}

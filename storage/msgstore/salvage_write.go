@@ -92,7 +92,8 @@ func (s *salvage) fill(w *rewriter) error {
 	// It stops at the first location that starts at or after the sequence below.
 	elsewhere := func(below uint64) {
 		for ; len(found) > 0 && found[0].first < below; found = found[1:] {
-			if failed = errors.Join(failed, s.ctx.Err()); failed != nil {
+			failed = errors.Join(failed, s.ctx.Err())
+			if failed != nil {
 				return
 			}
 			x := found[0]

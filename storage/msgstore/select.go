@@ -60,12 +60,14 @@ func (ds *diskStore) selectIn(tx *bbolt.Tx, pattern, from string, n int, dst []m
 		}
 		if !below {
 			var more bool
-			if bound, more = memtable.NextCandidate(bound[:0], pattern, name); !more {
+			bound, more = memtable.NextCandidate(bound[:0], pattern, name)
+			if !more {
 				break
 			}
 			skipped = 0
 		}
-		if skipped++; skipped <= seekSteps {
+		skipped++
+		if skipped <= seekSteps {
 			k, v = c.Next()
 		} else {
 			k, v, err = ds.seekSubject(c, bound)
@@ -77,7 +79,8 @@ func (ds *diskStore) selectIn(tx *bbolt.Tx, pattern, from string, n int, dst []m
 // seekSubject moves c to the first summary at or after name, and checks that damage has not misled
 // the search.
 func (ds *diskStore) seekSubject(c *bbolt.Cursor, name []byte) (k, v []byte, err error) {
-	if k, v = c.Seek(name); len(name) == 0 || bytes.Equal(k, name) {
+	k, v = c.Seek(name)
+	if len(name) == 0 || bytes.Equal(k, name) {
 		return k, v, nil
 	}
 	if err := ds.checkGap(c, k, v, string(name)); err != nil {

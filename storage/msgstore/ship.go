@@ -95,7 +95,8 @@ func (sh *sender) run(s *Store, settings []byte) error {
 
 // request sends the frame that is being built, and returns the receiver's response.
 func (sh *sender) request() (uint64, error) {
-	if sh.out.flush(); sh.out.err != nil {
+	sh.out.flush()
+	if sh.out.err != nil {
 		return 0, sh.out.err
 	}
 	kind, c, err := sh.in.next()
@@ -263,7 +264,8 @@ func mergeKVs(s storage.Store, changes []storage.KV) (all []storage.KV, err erro
 		return nil
 	})
 	for _, kv := range changes {
-		if values[kv.Key] = kv.Value; kv.Value == nil {
+		values[kv.Key] = kv.Value
+		if kv.Value == nil {
 			delete(values, kv.Key)
 		}
 	}

@@ -124,7 +124,8 @@ func (ds *diskStore) noteSparse(tx *bbolt.Tx, f memtable.Frozen) error {
 			through = seq // skip the damaged chunk
 			continue
 		}
-		if through = max(seq, ck.last()); ck.last() >= seq {
+		through = max(seq, ck.last())
+		if ck.last() >= seq {
 			keys = append(keys, base)
 		}
 	}

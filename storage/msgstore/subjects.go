@@ -180,7 +180,8 @@ type subjectWriter struct {
 // whole time slices while the garbage collector uses the other cores.
 func (u *subjectWriter) pace(tx *bbolt.Tx) (full bool) {
 	const every = 64
-	if u.steps++; u.steps%every != 0 {
+	u.steps++
+	if u.steps%every != 0 {
 		return false
 	}
 	runtime.Gosched()
@@ -364,7 +365,8 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 		if s := u.drops[0]; s.Msgs > 0 && s.ID >= u.firstNew {
 			continue // the subject is new in this checkpoint, so it has no obsolete index entries
 		}
-		if n++; n > reclaimChunks*4 || u.pace(tx) {
+		n++
+		if n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
 		}
 		if err := ds.writePosts(posts, u.drops[0].Subject, nil, false, &w.mem, &u.seqs); err != nil {
@@ -374,7 +376,8 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 	// Delete the summaries last. After a crash, diskStore.sweep needs them to find the subjects'
 	// remaining index entries.
 	for ; len(u.empty) > 0; u.empty = u.empty[1:] {
-		if n++; n > reclaimChunks*4 || u.pace(tx) {
+		n++
+		if n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
 		}
 		if err := ds.dropSummary(subj, u.empty[0].Subject); err != nil {

@@ -526,7 +526,8 @@ func used(in *os.File) (end, pageSize int64) {
 				best, end = m.Txid, int64(m.HighWater)*pageSize
 			}
 		}
-		if at = pageSize; at == 0 {
+		at = pageSize
+		if at == 0 {
 			at = Page
 		}
 	}
@@ -704,7 +705,8 @@ func try(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 func (d *Disk) of(db *bbolt.DB) *file {
 	f := d.open[db]
 	if f == nil {
-		if f = d.names[db.Path()]; f == nil {
+		f = d.names[db.Path()]
+		if f == nil {
 			if _, err := os.Stat(db.Path()); err != nil {
 				f = d.renamed[db.Path()] // renamed since it was opened
 			}

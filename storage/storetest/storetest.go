@@ -313,7 +313,8 @@ func (n *naive) checkNthLast(t tb, s storage.Store, pattern string, nth uint64) 
 	want, left := uint64(0), nth
 	for _, m := range slices.Backward(n.msgs) {
 		if storage.MatchSubject(pattern, m.Subject) {
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				want = m.Seq
 			}
 		}

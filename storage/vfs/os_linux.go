@@ -90,7 +90,8 @@ func control(f *os.File, fn func(fd int) error) error {
 	var ferr error
 	err = rc.Control(func(fd uintptr) {
 		for {
-			if ferr = fn(int(fd)); ferr != unix.EINTR {
+			ferr = fn(int(fd))
+			if ferr != unix.EINTR {
 				return
 			}
 		}

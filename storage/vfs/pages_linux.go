@@ -47,7 +47,8 @@ func (m *pages) write(f *os.File, p []byte, off int64) error {
 			var n int
 			n, err = unix.Pread(int(m.source.Fd()), m.window[off-m.off:][:len(p)], 0)
 			if err == nil && n == len(p) {
-				if m.writes++; m.from == m.to {
+				m.writes++
+				if m.from == m.to {
 					m.from, m.to = at, at+pageSize
 				}
 				m.from, m.to = min(m.from, at), max(m.to, at+pageSize)

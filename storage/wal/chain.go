@@ -154,7 +154,8 @@ func (l *Log) Expect(from storage.LSN) {
 		gap.Uncertain = s.hdr.prev < s.hdr.first
 	}
 	gap.Before, gap.First = true, from
-	if s.gap = &gap; gap.Last < from {
+	s.gap = &gap
+	if gap.Last < from {
 		s.gap = nil // nothing is lost: the missing records had been trimmed, or were about to be
 	}
 }

@@ -218,7 +218,8 @@ func (l *Log) apply() {
 	l.applied.Store(uint64(g.last))
 	l.closeWait()
 	l.applyQ[0] = nil
-	if l.applyQ = l.applyQ[1:]; len(l.applyQ) == 0 {
+	l.applyQ = l.applyQ[1:]
+	if len(l.applyQ) == 0 {
 		l.applyQ = nil
 	}
 	g.state = done

@@ -27,7 +27,8 @@ func (l *Log) AppendLazyDeferred(delay time.Duration, g storage.GroupID, tag any
 func (l *Log) schedule(c class, delay time.Duration) {
 	switch p := l.pend; {
 	case delay > 0 && l.o.SyncInterval == 0:
-		if p.deferred++; p.deferred == 1 {
+		p.deferred++
+		if p.deferred == 1 {
 			l.deferral.Reset(delay)
 		}
 	case c == lazy && !l.lazyArmed && !p.kicked:

@@ -254,7 +254,8 @@ func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 	if err := pass(s.next); err != nil {
 		return err
 	}
-	if si.Used = s.end; s.missingFooter {
+	si.Used = s.end
+	if s.missingFooter {
 		si.Used = end
 		if !fresh && len(in.info.Damage) == before {
 			in.damage(s.path, s.size-sectorSize, "the footer is missing though a later segment exists")

@@ -36,7 +36,8 @@ func Open(o Options) (*Log, error) {
 	if o.SegmentSize == 0 {
 		o.SegmentSize = 64 << 20
 	}
-	if o.SegmentSize = roundUp(o.SegmentSize); o.SegmentSize < minSegmentSize {
+	o.SegmentSize = roundUp(o.SegmentSize)
+	if o.SegmentSize < minSegmentSize {
 		return nil, fmt.Errorf("wal: segment size of %d bytes is below the minimum of %d", o.SegmentSize, minSegmentSize)
 	}
 	switch {
@@ -112,7 +113,8 @@ func (l *Log) recover() error {
 	for _, err := range c.damage {
 		l.o.Log.Error("the log is damaged and continues with its readable records", "err", err)
 	}
-	if l.logID = c.logID; len(c.segs) == 0 {
+	l.logID = c.logID
+	if len(c.segs) == 0 {
 		rand.Read(l.logID[:])
 	}
 	for _, f := range c.out {
@@ -269,7 +271,8 @@ func (l *Log) begin(c *chain) error {
 	default:
 		return l.reuseSegment(last, next)
 	}
-	if active.gap = gap; gap != nil && last == nil {
+	active.gap = gap
+	if gap != nil && last == nil {
 		gap.Before = true
 	}
 	l.segs = append(l.segs, active)

@@ -75,7 +75,8 @@ func (l *Log) syncCoversMany() bool {
 // caller holds mu and is about to become the log's writer.
 func (l *Log) sharesPage(g *commitGroup) bool {
 	s, p, plan := l.active, &l.page, &l.plan
-	if p.seen++; p.seen == busyBatches {
+	p.seen++
+	if p.seen == busyBatches {
 		now := time.Now()
 		p.busy, p.since, p.seen = now.Sub(p.since) < busyTime, now, 0
 	}
@@ -148,7 +149,8 @@ func (l *Log) writeShared(s *segment, b []byte, pos int64) error {
 			l.fileMu.Lock()
 		}
 		err := s.file.WritePage(b, pos)
-		if waits = vfs.IsNoSpace(err); waits {
+		waits = vfs.IsNoSpace(err)
+		if waits {
 			l.fileMu.Unlock()
 		}
 		return err

@@ -306,7 +306,8 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 			}
 			// End the log here. Later batches are not known to be durable, and must not be replayed
 			// after a gap.
-			if next = max(next, behind+1); gone && !found {
+			next = max(next, behind+1)
+			if gone && !found {
 				t.more = (size - pos) / recordHeaderSize
 			}
 		}

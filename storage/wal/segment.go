@@ -166,7 +166,8 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 	if s.file, err = l.o.FS.Open(s.path, false); err != nil {
 		return nil, err
 	}
-	if s.copyOnWrite = !s.file.InPlace(); s.copyOnWrite {
+	s.copyOnWrite = !s.file.InPlace()
+	if s.copyOnWrite {
 		s.blank = s.size // mark the whole file as written, which disables clearAhead: zeroing ahead gains nothing with copy-on-write
 	}
 	return s, nil

@@ -55,7 +55,8 @@ func (w *watchdog) begin(who watchRole, op, file string) watchRole {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := &w.calls[who]
-	if c.depth++; c.depth > 1 {
+	c.depth++
+	if c.depth > 1 {
 		return who
 	}
 	c.op, c.file, c.start = op, file, time.Now()
@@ -70,7 +71,8 @@ func (w *watchdog) end(who watchRole) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := &w.calls[who]
-	if c.depth--; c.depth > 0 {
+	c.depth--
+	if c.depth > 0 {
 		return
 	}
 	if c.stalled {
@@ -103,7 +105,8 @@ func (w *watchdog) check() {
 			next = left
 		}
 	}
-	if w.armed = next >= 0; w.armed {
+	w.armed = next >= 0
+	if w.armed {
 		w.timer.Reset(next)
 	}
 }

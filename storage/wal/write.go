@@ -174,7 +174,8 @@ func (l *Log) rollover() error {
 		prev = gap.First
 	}
 	if !s.sealed {
-		if l.syncErr = s.file.Datasync(); l.syncErr != nil {
+		l.syncErr = s.file.Datasync()
+		if l.syncErr != nil {
 			return l.syncErr
 		}
 		l.durable.Store(max(l.durable.Load(), uint64(l.activeNext-1)))
@@ -200,12 +201,14 @@ func (l *Log) rollover() error {
 		l.mu.Unlock()
 		return err
 	}
-	if n.begun = time.Now(); !s.begun.IsZero() {
+	n.begun = time.Now()
+	if !s.begun.IsZero() {
 		l.grow(n.begun.Sub(s.begun))
 	}
 	n.gap, l.nextGap = gap, nil
 	if !s.sealed {
-		if l.syncErr = l.seal(s, prev, false); l.syncErr != nil {
+		l.syncErr = l.seal(s, prev, false)
+		if l.syncErr != nil {
 			return errors.Join(l.syncErr, n.closeFile())
 		}
 	}

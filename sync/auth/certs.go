@@ -173,7 +173,8 @@ func loadNext(file string) (*tls.Certificate, []byte) {
 func splitPEM(text []byte) (cert, key []byte) {
 	for {
 		var b *pem.Block
-		if b, text = pem.Decode(text); b == nil {
+		b, text = pem.Decode(text)
+		if b == nil {
 			return cert, key
 		}
 		if b.Type == "CERTIFICATE" {
@@ -201,7 +202,8 @@ func (id *Certificates) toAnnounce() (list []*tls.Certificate) {
 	if ring.Own.cert == nil {
 		return []*tls.Certificate{id.defaultCert()}
 	}
-	if list = append(list, ring.Own.cert); ring.Next.cert != nil {
+	list = append(list, ring.Own.cert)
+	if ring.Next.cert != nil {
 		list = append(list, ring.Next.cert)
 	}
 	return list

@@ -124,7 +124,8 @@ func ClientConfig(c *ClientTLS, url, host string) (*tls.Config, error) {
 		roots = x509.NewCertPool()
 		for rest := b; ; {
 			var block *pem.Block
-			if block, rest = pem.Decode(rest); block == nil {
+			block, rest = pem.Decode(rest)
+			if block == nil {
 				break
 			}
 			if block.Type != "CERTIFICATE" {

@@ -194,7 +194,8 @@ func (m *Meter) askTime() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.heard = time.Now()
-		if m.hubTime = m.heard; len(answer) >= 8 { // an older hub refuses the request, so the edge's clock has to do
+		m.hubTime = m.heard
+		if len(answer) >= 8 { // an older hub refuses the request, so the edge's clock has to do
 			m.hubTime = time.UnixMilli(int64(binary.BigEndian.Uint64(answer)))
 		}
 		var most fleet.Use

@@ -47,7 +47,8 @@ func loadOwner(states StateStore) (o Owner) {
 
 // Save records the owner. Call it when the hub has admitted the edge.
 func (o Owner) Save(states StateStore) error {
-	if o.NoResend = false; reflect.DeepEqual(o, loadOwner(states)) {
+	o.NoResend = false
+	if reflect.DeepEqual(o, loadOwner(states)) {
 		return nil
 	}
 	b, _ := json.Marshal(o) // strings always encode

@@ -48,7 +48,8 @@ func (e *Edge) returns(account string, src *api.StreamSource, x Export) bool {
 			return false
 		}
 		cfg := st.SharedConfig()
-		if src = cfg.Mirror; cfg.RenamedImport() {
+		src = cfg.Mirror
+		if cfg.RenamedImport() {
 			src = new(*src)
 			src.Name = cfg.NameAtHub()
 		}
@@ -91,7 +92,8 @@ func (e *Edge) hubCopies(name, target string) bool {
 func (e *Edge) noteMirrored(name string, hashes []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if delete(e.mirrored, name); len(hashes) > 0 {
+	delete(e.mirrored, name)
+	if len(hashes) > 0 {
 		e.mirrored[name] = hashes[:min(len(hashes), maxMirrorChain)]
 	}
 }

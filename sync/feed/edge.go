@@ -162,7 +162,8 @@ func (e *Edge) Set(s *plan.Settings) {
 	e.notify()
 	e.mu.Unlock()
 	e.nameServer()
-	if e.wake.Wake(); first {
+	e.wake.Wake()
+	if first {
 		e.cancels = append(e.cancels, e.o.Engine.WatchStreams(e.wake.Wake), func() { e.o.Engine.SetLinkFeed(nil) })
 		if e.o.Write != nil {
 			e.cancels = append(e.cancels, e.o.Engine.OnImportWrite(e.o.Write, e.stale))

@@ -49,7 +49,8 @@ func checkGrant(req *origin.Request, known history.List, g *grant, epochs histor
 	case g.Origin == pos.Origin && len(known) == 0 && g.Shared == 0:
 		c.Checked = min(pos.Through, g.Last)
 	default:
-		if c.Checked = min(pos.Through, g.Shared); g.Shared == pos.Newest.Seq {
+		c.Checked = min(pos.Through, g.Shared)
+		if g.Shared == pos.Newest.Seq {
 			c.Witness = g.Shared
 		}
 	}

@@ -85,7 +85,8 @@ func (h *Hub) acquire(st *jetstream.Stream) *source {
 func (h *Hub) release(s *source) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if s.users--; s.users == 0 {
+	s.users--
+	if s.users == 0 {
 		delete(h.sources, s.stream)
 		s.unwatch()
 	}
@@ -381,7 +382,8 @@ func (e *hubSession) note(f *hubFeed, p progress) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	st := &f.status
-	if st.Through, st.Lacks = p.through, p.lacks; p.current {
+	st.Through, st.Lacks = p.through, p.lacks
+	if p.current {
 		st.Building, st.BehindSince = false, time.Time{}
 	} else if st.BehindSince.IsZero() {
 		st.BehindSince = time.Now()
@@ -392,7 +394,8 @@ func (e *hubSession) note(f *hubFeed, p progress) {
 func (e *hubSession) finish(f *hubFeed, cause *frame.Error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.running--; e.feeds[f.id] != f || e.s.Context().Err() != nil {
+	e.running--
+	if e.feeds[f.id] != f || e.s.Context().Err() != nil {
 		return
 	}
 	if cause.Code != frame.CodeMoved {

@@ -133,7 +133,8 @@ func (e *Edge) manage() {
 		for _, im := range settings.Mirrors {
 			ok = e.provideMirror(accountOf(settings), im) && ok
 		}
-		if retry = nil; !saved {
+		retry = nil
+		if !saved {
 			retry = time.After(time.Second) // a crash would forget the losses
 		} else if !ok {
 			retry = time.After(maxRetry)
@@ -227,7 +228,8 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.noteWait(im, err); hidden != nil && !building {
+	e.noteWait(im, err)
+	if hidden != nil && !building {
 		e.notify() // wake the visible stream's feed, which has been waiting in admit while a replacement existed
 	}
 	return err == nil && checked
@@ -252,10 +254,12 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 	im, ok := listed(e.settings, f.stream)
 	if ok = ok && e.usable(f.stream, im) && (hidden == nil || hidden == f.stream) && im.Schedule.Open(time.Now()); ok {
 		e.importOf(im.Name()).feed, f.priority, w.Priority = f, im.Priority, im.Priority
-		if f.delivers, f.filter = im.Deliver, im.Subject(); f.replicated() {
+		f.delivers, f.filter = im.Deliver, im.Subject()
+		if f.replicated() {
 			w.Filters = (&api.StreamSource{FilterSubject: f.filter}).Filters()
 		}
-		if f.protect = im.Protect; f.protect {
+		f.protect = im.Protect
+		if f.protect {
 			w.Protected = shown
 		}
 	}
@@ -355,7 +359,8 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c imports.Continuity, err 
 	src := old.SharedConfig().Mirror
 	pos := old.CopyPosition(src)
 	shared := history.Shared(old.OriginEpochs(src).Through(pos.Through), f.epochs, f.batch.through)
-	if c.Shared = shared.Through; !shared.Related {
+	c.Shared = shared.Through
+	if !shared.Related {
 		err = old.View(func(was storage.Store, _ sync.Locker) error {
 			return f.local(func(is storage.Store) (err error) {
 				c.Shared, err = sharedMessages(was, is)
@@ -391,7 +396,8 @@ func (e *Edge) setArriving(f *edgeFeed, arriving bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if state := e.imports[f.req.Config.Name]; state != nil && state.feed == f {
-		if state.arriving = arriving; arriving && state.equal {
+		state.arriving = arriving
+		if arriving && state.equal {
 			state.equalAt = time.Now()
 		}
 	}
@@ -546,7 +552,8 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	}
 	if st := cmp.Or(hidden, visible); st != nil {
 		c := st.Copies()[0]
-		if s.Lag = c.Lag; c.Error != nil {
+		s.Lag = c.Lag
+		if c.Error != nil {
 			s.Error, s.Cause, s.Held = c.Error.Description, c.Cause, errors.Is(c.Cause, errHeld)
 		}
 	}

@@ -101,7 +101,8 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 				c.msgs[i].Floor = min(s.First, c.msgs[i].Seq)
 			}
 		}
-		if c.bytes = st.Bytes; c.current {
+		c.bytes = st.Bytes
+		if c.current {
 			c.count = q.count(store)
 		}
 		return nil

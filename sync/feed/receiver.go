@@ -90,7 +90,8 @@ type edgeFeed struct {
 // open requests the feed from the hub, and reads the hub's response (the grant frame).
 func (f *edgeFeed) open(ctx context.Context) error {
 	e, req := f.edge, f.req
-	if f.stream = e.streamOf(req); f.stream == nil {
+	f.stream = e.streamOf(req)
+	if f.stream == nil {
 		return errAgain
 	}
 	src, pos := req.Source, req.Position
@@ -121,7 +122,8 @@ func (f *edgeFeed) open(ctx context.Context) error {
 		}
 	}
 	f.state.askedAt = time.Now()
-	if f.state.forget(); !link.s.Has(frame.FeatureFeed) {
+	f.state.forget()
+	if !link.s.Has(frame.FeatureFeed) {
 		return errOldHub
 	}
 	f.ctx, f.end = context.WithCancelCause(ctx)
@@ -548,7 +550,8 @@ func (f *edgeFeed) Close() {
 	f.mu.Unlock()
 	if f.link != nil {
 		f.link.remove(f)
-		if f.state.last = f; !f.refused {
+		f.state.last = f
+		if !f.refused {
 			f.state.forget()
 		}
 	}

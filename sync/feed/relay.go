@@ -81,7 +81,8 @@ func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) er
 		defer h.mu.Unlock()
 		delete(h.routed, r)
 	}()
-	if h.checkLeader(r); node == c.Name() { // check the leader once more: a Reroute just before r was registered would have missed this feed
+	h.checkLeader(r)
+	if node == c.Name() { // check the leader once more: a Reroute just before r was registered would have missed this feed
 		return h.lead(ctx, req, in, out)
 	}
 	if home != "" {
@@ -89,7 +90,8 @@ func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) er
 	}
 	dial, cancel := context.WithTimeout(ctx, leaderTimeout)
 	conn, err := c.Dial(dial, node)
-	if cancel(); err != nil {
+	cancel()
+	if err != nil {
 		return frame.Errorf(frame.CodeStorage, "node %q of the hub leads stream %q, but does not serve it: %v", node, req.Stream, err)
 	}
 	return relay(ctx, conn, req, in, out)

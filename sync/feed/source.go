@@ -75,7 +75,8 @@ func newSource(st *jetstream.Stream) *source {
 // schedule makes tick run soon. If changed is true, the stream has changed and tick will wake the
 // feeds. The caller holds mu.
 func (s *source) schedule(changed bool) {
-	if s.dirty = s.dirty || changed; s.timer == nil {
+	s.dirty = s.dirty || changed
+	if s.timer == nil {
 		s.timer = time.AfterFunc(collect, s.tick)
 	}
 }
@@ -137,10 +138,12 @@ func (s *source) read(ctx context.Context, q *query, pack bool, version uint64) 
 func (s *source) claim(key batchKey) (b *batch, found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if b = s.batches[key]; b != nil {
+	b = s.batches[key]
+	if b != nil {
 		return b, true
 	}
-	if b = (&batch{ready: make(chan struct{})}); s.bytes < maxShared {
+	b = (&batch{ready: make(chan struct{})})
+	if s.bytes < maxShared {
 		if s.batches == nil {
 			s.batches = map[batchKey]*batch{}
 		}

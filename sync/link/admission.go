@@ -247,7 +247,8 @@ func (h *Hub) unregister(c *edgeConn) {
 	delete(h.edges, c.login())
 	h.keepEnded(login{last.Account, last.ID}, &last)
 	h.turns.release(c.turn)
-	if h.perAccount[c.id.Account]--; h.perAccount[c.id.Account] == 0 {
+	h.perAccount[c.id.Account]--
+	if h.perAccount[c.id.Account] == 0 {
 		delete(h.perAccount, c.id.Account)
 	}
 }
@@ -325,7 +326,8 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	id.Name = display.Printable(id.Name)
 	hello.Software = display.Printable(hello.Software)
 	c.id = id
-	if c.limits, refusal = h.admits(ctx, c); refusal != nil {
+	c.limits, refusal = h.admits(ctx, c)
+	if refusal != nil {
 		return ctl, nil, refusal
 	}
 	c.collected = id.Collected()

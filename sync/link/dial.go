@@ -122,7 +122,8 @@ func (e *Edge) runRounds(ctx context.Context, first *target) attempt {
 	}
 	running, runningTo := 0, map[*target]int{}
 	start := func(t *target, r round, began time.Time) {
-		if running++; running > quietAttempts && !t.learned {
+		running++
+		if running > quietAttempts && !t.learned {
 			e.setWaiting(e.noAnswerYet(t))
 		}
 		runningTo[t]++
@@ -170,11 +171,14 @@ func (e *Edge) runRounds(ctx context.Context, first *target) attempt {
 			}
 			began := time.Now()
 			var r round
-			if !slow {
+			if slow {
+				t, r = e.slowRound(targets, began)
+				if t == nil {
+					continue
+				}
+			} else {
 				r = e.nextRound(t, len(targets), began.Sub(e.outage.began))
 				t.begin(&r, began)
-			} else if t, r = e.slowRound(targets, began); t == nil {
-				continue
 			}
 			r.yields, waited = waited && e.turn.Load() > 0, true
 			start(t, r, began)

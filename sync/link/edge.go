@@ -167,7 +167,8 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	if e.carrier == nil {
 		e.carrier = &quic.Carrier{Network: e.network, Log: e.log}
 	}
-	if e.linked = o.Linked; e.linked == nil {
+	e.linked = o.Linked
+	if e.linked == nil {
 		e.linked = func(bool) {}
 	}
 	if e.urgent == nil {
@@ -329,7 +330,8 @@ func (e *Edge) run(ctx context.Context) {
 			e.linked(false)
 		}
 		e.mu.Unlock()
-		if d = s.successor.Load(); ctx.Err() != nil {
+		d = s.successor.Load()
+		if ctx.Err() != nil {
 			break
 		}
 		e.chargeLink(s)
@@ -342,7 +344,8 @@ func (e *Edge) run(ctx context.Context) {
 			e.sessionEnded(s.d.t, s.IsReady(), s.began, err)
 		}
 		e.outage.after(s)
-		if e.clustered = s.clustered(); e.clustered {
+		e.clustered = s.clustered()
+		if e.clustered {
 			targets = e.rotation(s.d.t)
 		} else {
 			targets = e.allTargets()

@@ -88,7 +88,8 @@ func (s *uplink) probe() *dialed {
 				return false
 			case <-tick.C:
 			}
-			if ticks++; s.Arrivals() != stats.Arrivals {
+			ticks++
+			if s.Arrivals() != stats.Arrivals {
 				return false
 			}
 		}

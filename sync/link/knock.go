@@ -29,7 +29,8 @@ func (e *Edge) knock(ctx context.Context, t *target, addr netip.AddrPort, n int,
 			return addr, false
 		}
 	}
-	if answered = k.Knock(ctx, addr, n, interval); answered {
+	answered = k.Knock(ctx, addr, n, interval)
+	if answered {
 		t.deaf.Store(false)
 	}
 	return addr, answered

@@ -52,10 +52,12 @@ func (h *Hub) listen() (err error) {
 		if h.listener, err = h.open(h.conf.Listen); err != nil {
 			return fmt.Errorf("link: %w", err)
 		}
-		if h.addr = h.listener.Addr(); h.opts.TCP == nil {
+		h.addr = h.listener.Addr()
+		if h.opts.TCP == nil {
 			return nil
 		}
-		if taken = h.listenTCP(h.addr.String()); taken == nil || tries == 0 || !chosen {
+		taken = h.listenTCP(h.addr.String())
+		if taken == nil || tries == 0 || !chosen {
 			break
 		}
 		_ = h.listener.Close() // let the system choose another port; ignore the error, because nothing has used this one

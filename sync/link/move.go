@@ -37,7 +37,8 @@ func (h *Hub) Move(urls []string, n int, insist bool) int {
 	slices.SortFunc(conns, func(a, b *edgeConn) int { return a.askedToMove.Compare(b.askedToMove) })
 	conns = conns[:min(n, len(conns))]
 	for _, c := range conns {
-		if c.askedToMove = time.Now(); c.canMove() {
+		c.askedToMove = time.Now()
+		if c.canMove() {
 			c.Notify(topicMove, notice)
 		} else {
 			c.Cancel(&frame.Error{Code: frame.CodeShutdown, Text: "the hub spreads its edges; this one goes on at another node"})

@@ -87,7 +87,10 @@ func (e *Edge) setLearned(urls []string) (learned []string, changed bool) {
 		var t *target
 		if i := slices.IndexFunc(before, func(t *target) bool { return t.url == u }); i >= 0 {
 			t = before[i]
-		} else if t = e.learnedTarget(u); t == nil {
+		} else {
+			t = e.learnedTarget(u)
+		}
+		if t == nil {
 			continue
 		}
 		if !slices.ContainsFunc(all, func(o *target) bool { return o.addr == t.addr }) {

@@ -176,7 +176,8 @@ func (e *Edge) nextWay(targets []*target) (_ *target, _ *route, ok bool) {
 	o.probes++
 	w := ways[o.probes%len(ways)]
 	if usual := (way{o.last, e.lastRoute.Load()}); slices.Contains(ways, usual) {
-		if w = ways[o.probes/4%len(ways)]; o.probes%4 != 0 {
+		w = ways[o.probes/4%len(ways)]
+		if o.probes%4 != 0 {
 			w = usual
 		}
 	}

@@ -76,7 +76,8 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 		r.length = max(r.length, t.backoff.Last())
 		return r
 	}
-	if r.knocks = 1; down < quickUntil*unit {
+	r.knocks = 1
+	if down < quickUntil*unit {
 		r.knocks, r.connects = quickKnocks, quickKnocks
 	}
 	if _, ok := e.carrier.(carrier.Knocker); !ok || !r.quic {
@@ -100,7 +101,8 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 
 // begin records that a round begins.
 func (t *target) begin(r *round, now time.Time) {
-	if t.next = now.Add(jittered(r.length)); r.dial {
+	t.next = now.Add(jittered(r.length))
+	if r.dial {
 		t.dialedAt = now
 	}
 	if !r.narrow {
@@ -173,7 +175,8 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 		wg.Go(func() {
 			n, interval := r.knocks, r.length/time.Duration(r.knocks)
 			if r.dial { // the dial stands for the first knock
-				if n = max(n-1, 1); !retry.Sleep(ctx, interval) {
+				n = max(n-1, 1)
+				if !retry.Sleep(ctx, interval) {
 					return
 				}
 			}

@@ -101,7 +101,8 @@ func (n *announcements) Queue(channel uint64, item broker.Interest, op frame.Int
 // Send is Queue with the flush. A removal waits for no limit, because messages would go to a client that has left.
 func (n *announcements) Send(channel uint64, item broker.Interest, op frame.InterestOp) {
 	n.mu.Lock()
-	if n.queueLocked(announcedItem{channel, item}, op); op == frame.InterestRemove {
+	n.queueLocked(announcedItem{channel, item}, op)
+	if op == frame.InterestRemove {
 		n.needed = n.Version()
 	}
 	n.mu.Unlock()

@@ -203,7 +203,8 @@ func (l *Link) onInterest(content []byte) error {
 		case c.Channel < traffic.FirstEntry:
 			l.js.Change(c)
 		case e != nil && e.Outbound && e.isActive(): // the entry may have ended while the frame was under way
-			if e.broken = l.changePeer(e, c); e.broken != "" {
+			e.broken = l.changePeer(e, c)
+			if e.broken != "" {
 				l.refresh()
 			}
 		}
@@ -215,8 +216,9 @@ func (l *Link) onInterest(content []byte) error {
 	if l.Leaf() != nil {
 		l.claims.claimConnection()
 	}
-	l.pauses.apply()                      // before the pulls that wait for this version
-	if l.advance(version); version == 0 { // more frames of this version follow
+	l.pauses.apply() // before the pulls that wait for this version
+	l.advance(version)
+	if version == 0 { // more frames of this version follow
 		return nil
 	}
 	l.releaseLingering()

@@ -77,7 +77,8 @@ func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 	var f *frame.Message
 	urgency := carrier.UrgencyLive
 	if e != nil {
-		if urgency = e.Urgency(); traffic.HasPrefix([]byte(subj), traffic.ObjectPrefix) {
+		urgency = e.Urgency()
+		if traffic.HasPrefix([]byte(subj), traffic.ObjectPrefix) {
 			urgency = traffic.ObjectUrgency
 		}
 		f = &frame.Message{Channel: e.Channel, Subject: []byte(subj[len(e.LocalPrefix):]), Request: true}
@@ -92,7 +93,8 @@ func (l *Link) Incoming(subj string) (c Crossing, x broker.Explanation) {
 	}
 	var m broker.LeafMsg
 	_, refused := l.newCodec().decode(f, &m)
-	if c.Stopped = cmp.Or(refused, l.lanes.WhyOverBudget(urgency)); c.Stopped == "" {
+	c.Stopped = cmp.Or(refused, l.lanes.WhyOverBudget(urgency))
+	if c.Stopped == "" {
 		x = l.Leaf().Explain(string(m.Subject))
 	}
 	return c, x

@@ -207,7 +207,8 @@ func (h *Hub) onNotice(l *Link, n *notice) error {
 			edit.Entry = nil
 		}
 	}
-	if l.edits = append(l.edits, edit); !n.More || len(l.edits) >= 2*traffic.MaxEntries {
+	l.edits = append(l.edits, edit)
+	if !n.More || len(l.edits) >= 2*traffic.MaxEntries {
 		l.applyEdits()
 	}
 	return nil
@@ -338,7 +339,8 @@ func (l *Link) judge() {
 		if refused == e.refused && e.accepted == (refused == "") {
 			continue
 		}
-		if e.accepted, e.refused = refused == "", refused; !e.accepted {
+		e.accepted, e.refused = refused == "", refused
+		if !e.accepted {
 			l.stop(e)
 		}
 		l.notify(notice{Channel: e.Channel, Refused: refused})

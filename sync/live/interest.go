@@ -59,7 +59,8 @@ func (s *interestSet) change(item broker.Interest, delta, limit int) bool {
 		s.long += delta
 		return s.long == max(delta, 0)
 	}
-	if s.count += delta; s.overAt > 0 {
+	s.count += delta
+	if s.overAt > 0 {
 		return false
 	}
 	if s.items == nil {
@@ -166,7 +167,8 @@ func (a *announcer) fitting(members map[broker.Interest]int) map[broker.Interest
 // succeed copies from old, the announcer that a replaces, what the peer has already been told. a
 // then sends only the differences. old may be nil.
 func (a *announcer) succeed(old *announcer) {
-	if a.dirty = true; old != nil {
+	a.dirty = true
+	if old != nil {
 		a.sent, a.overflow, a.crowded, a.pinned = old.sent, old.overflow, old.crowded, old.pinned
 	}
 }

@@ -139,7 +139,8 @@ func (l *Link) remember(objects pastObjects) *past {
 	if l.id == nil && !whole && p.got.other() > 0 {
 		p.inbound = append(p.inbound, l.tally)
 	}
-	if p.heldAt = l.heldAt; l.drained {
+	p.heldAt = l.heldAt
+	if l.drained {
 		p.other.sent, p.entries, p.inbound, p.objects.unfinished = 0, nil, nil, nil
 	}
 	p.states = l.mqtt.states

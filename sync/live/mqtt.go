@@ -49,7 +49,8 @@ func (l *Link) attachMQTT(a *absent.Counter, mark *flight.Mark) {
 	time.AfterFunc(settleWithin, func() {
 		l.work.Lock()
 		defer l.work.Unlock()
-		if l.mqtt.mature = true; l.s.IsReady() && (absentLink{l}).IsCurrent() {
+		l.mqtt.mature = true
+		if l.s.IsReady() && (absentLink{l}).IsCurrent() {
 			l.peerChanged()
 		}
 	})

@@ -35,7 +35,8 @@ func (p *presence) wrote(arrivals uint64) {
 // tick counts one timer tick, and reports whether to send a ping. The caller may stop its timer
 // once p.due is false.
 func (p *presence) tick(arrivals uint64, rtt time.Duration) (ping bool) {
-	if p.observe(arrivals); !p.due {
+	p.observe(arrivals)
+	if !p.due {
 		return false
 	}
 	p.silent++

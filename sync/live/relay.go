@@ -101,7 +101,8 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 	if !req.Fetch {
 		for _, sub := range subs {
 			in := sub.Interest()
-			if resp.Subscriptions = append(resp.Subscriptions, in); in.Plain() {
+			resp.Subscriptions = append(resp.Subscriptions, in)
+			if in.Plain() {
 				_, _ = leaf.SubscribeStandIn(in.Subject, d.Key) // it fails only if the hold has ended, and ends with the leaf
 			}
 		}
@@ -114,7 +115,8 @@ func (h *Hub) ServeRelay(ctx context.Context, request []byte) ([]byte, error) {
 		return json.Marshal(resp)
 	}
 	leaf.Close() // the broker passes messages that are still on their way on to the new node
-	if resp.Messages = held.page(); len(resp.Messages) == 0 {
+	resp.Messages = held.page()
+	if len(resp.Messages) == 0 {
 		h.settle(ctx, &resp.Unsure) // also lets running publishers add theirs
 		resp.Messages = held.page()
 	}

@@ -115,7 +115,8 @@ func (e *Edge) Status() plan.Status {
 func (e *Edge) SetStatus(st plan.Status) (changed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if changed = !reflect.DeepEqual(st, e.status); changed {
+	changed = !reflect.DeepEqual(st, e.status)
+	if changed {
 		e.status = st
 		e.send()
 	}

@@ -60,7 +60,8 @@ func (f *flight) left(now time.Time) {
 // The carrier does not tell when it sent that byte. The sample has the latest time that is known to
 // be no later, because a delay that seems too short would spoil the base delay.
 func (f *flight) read(now time.Time, offset uint64) (m sample, ok bool) {
-	if offset = min(offset, f.sent); offset <= f.seen {
+	offset = min(offset, f.sent)
+	if offset <= f.seen {
 		return m, false
 	}
 	for from := f.seen; from < offset; {
@@ -75,7 +76,8 @@ func (f *flight) read(now time.Time, offset uint64) (m sample, ok bool) {
 		}
 		from, f.pieces = p.end, f.pieces[1:]
 	}
-	if f.seen, f.progress = offset, now; len(f.pieces) == 0 {
+	f.seen, f.progress = offset, now
+	if len(f.pieces) == 0 {
 		f.pieces = nil
 	}
 	return m, true

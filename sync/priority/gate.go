@@ -77,7 +77,8 @@ func (l *Lane) Begin(n int) (retry <-chan struct{}) {
 		return c.changes()
 	case c.limits.Allowance == 0, c.unreserved()+int64(n) <= c.limits.Allowance:
 	default:
-		if retry = c.changes(); !l.reserve(end) {
+		retry = c.changes()
+		if !l.reserve(end) {
 			return retry
 		}
 	}
@@ -117,7 +118,8 @@ func (c *Conn) unreserved() (n int64) {
 		if now.Sub(l.flight.progress) > stallAfter { // these bytes have arrived, or the line is down
 			from = l.flight.sent
 		}
-		if from = max(from, l.reserved); l.begun > from && !exempt(l.charged) {
+		from = max(from, l.reserved)
+		if l.begun > from && !exempt(l.charged) {
 			n += int64(l.begun - from)
 		}
 	}
@@ -247,7 +249,8 @@ func (c *Conn) cost(k laneKey, r claim) int64 {
 func (c *Conn) reservedCost() (sum int64) {
 	for k, r := range c.gate.reserved {
 		n := c.cost(k, r)
-		if sum += n; n == 0 {
+		sum += n
+		if n == 0 {
 			delete(c.gate.reserved, k)
 		}
 	}

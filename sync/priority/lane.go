@@ -70,7 +70,8 @@ func (l *Lane) Write(p []byte) (int, error) {
 func (l *Lane) write(p []byte) (written int, err error) {
 	for began := time.Now(); written < len(p); {
 		n, err := l.SendLane.Write(p[written : written+l.await(len(p)-written)])
-		if written += n; err != nil {
+		written += n
+		if err != nil {
 			l.close()
 			return written, err
 		}
@@ -94,7 +95,8 @@ func (l *Lane) await(n int) int {
 		return n
 	}
 	r := &l.request
-	if r.bytes, r.waited = n, false; r.granted == nil {
+	r.bytes, r.waited = n, false
+	if r.granted == nil {
 		r.lane, r.granted = &l.flight, make(chan int, 1)
 	}
 	c.scheduler.enqueue(r)

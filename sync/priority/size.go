@@ -181,7 +181,8 @@ func (s *size) queueDelay(now time.Time, delay time.Duration) time.Duration {
 	if delay < s.base-targetQueue/2 { // earlier samples have taken a queue for the path, or the path has become shorter
 		s.empty = 0
 	}
-	if s.base = min(s.base, delay); delay-s.base < targetQueue/4 {
+	s.base = min(s.base, delay)
+	if delay-s.base < targetQueue/4 {
 		s.confirmed, s.confirmedBytes = now, s.bytes
 	}
 	return delay - s.base
@@ -202,7 +203,8 @@ func (s *size) endRound() {
 	}
 	queue := r.standingQueue()
 	if s.misses < startMisses {
-		if s.misses++; queue < targetQueue/2 {
+		s.misses++
+		if queue < targetQueue/2 {
 			s.misses = 0
 		}
 	}
@@ -212,7 +214,8 @@ func (s *size) endRound() {
 	if queue > targetQueue {
 		s.bytes = max(r.fit, s.bytes/2, minWindow)
 	}
-	if s.atMin++; s.bytes > minWindow {
+	s.atMin++
+	if s.bytes > minWindow {
 		s.atMin = 0
 	}
 }

@@ -52,7 +52,8 @@ func (o *outbox) add(fn func([]byte) []byte) {
 // addResponse queues the response that fn appends, if there is room.
 func (o *outbox) addResponse(fn func([]byte) []byte) (queued bool) {
 	o.mu.Lock()
-	if queued = o.large <= maxResponses; queued {
+	queued = o.large <= maxResponses
+	if queued {
 		before := len(o.buf)
 		o.buf = fn(o.buf)
 		o.large += len(o.buf) - before

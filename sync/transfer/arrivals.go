@@ -20,7 +20,8 @@ func (a *arrivals) add(o *frame.Offer, b *frame.Batch) {
 	var first, last int64
 	for i := 0; i < len(b.Msgs) && b.Msgs[i].Seq <= o.Last; i++ {
 		t := b.Msgs[i].Time
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			first, last = t, t
 		}
 		first, last = min(first, t), max(last, t)
@@ -43,7 +44,8 @@ func (a *arrivals) describe(e *fleet.Edge) {
 	defer a.mu.Unlock()
 	for i := range e.Exports {
 		x := &e.Exports[i]
-		if x.Arrivals = a.byTarget[x.To]; x.Arrivals.Msgs > 0 {
+		x.Arrivals = a.byTarget[x.To]
+		if x.Arrivals.Msgs > 0 {
 			x.Arrivals.First, x.Arrivals.Last = x.Arrivals.First.Add(-ahead), x.Arrivals.Last.Add(-ahead)
 		}
 	}

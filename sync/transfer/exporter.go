@@ -159,7 +159,8 @@ func (x *exporter) load() (export.Source, error) {
 	if err := st.LoadForeign(x.sender.opts.States, x.conf.To); err != nil {
 		return nil, err
 	}
-	if st.Only = x.only(); st.Only != nil {
+	st.Only = x.only()
+	if st.Only != nil {
 		st.MultiHub = true // other exports may share the stream, so its history of incarnations may refer to another hub stream
 	}
 	st.OnlySummaries = x.conf.Results && plan.Summarises(x.sender.ruleFor(&x.conf))

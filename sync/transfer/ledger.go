@@ -151,7 +151,8 @@ func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
 		s.Failing, s.LastErrorTime, s.LastError = true, latest.Time, latest.Text
 	}
 	var oldest time.Time
-	if s.LagBytes, oldest = v.Backlog(); !oldest.IsZero() {
+	s.LagBytes, oldest = v.Backlog()
+	if !oldest.IsZero() {
 		s.LagAge = max(0, now.Sub(oldest))
 	}
 }

@@ -119,7 +119,8 @@ func (m *Marker) Ask(asked, hubClock time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.early.push(question{Mark: fleet.Mark{Asked: asked}, arrived: time.Now(), skew: time.Since(hubClock)})
-	if m.last, m.ahead = asked, m.sender.ledgers.Clock().Sub(hubClock); m.ahead <= maxSkew {
+	m.last, m.ahead = asked, m.sender.ledgers.Clock().Sub(hubClock)
+	if m.ahead <= maxSkew {
 		m.ahead = 0
 	}
 }

@@ -45,7 +45,8 @@ func (r *readMark) take(now time.Time, next fleet.Mark) bool {
 		r.held = time.Time{}
 		return false
 	}
-	if r.held = cmp.Or(r.held, now); next.Basis.Brief && !next.Through.After(r.Through) && now.Sub(r.held) < promptFor {
+	r.held = cmp.Or(r.held, now)
+	if next.Basis.Brief && !next.Through.After(r.Through) && now.Sub(r.held) < promptFor {
 		return false
 	}
 	*r = readMark{Mark: next}
@@ -74,7 +75,8 @@ func (m *Marker) Survey(ctx context.Context) {
 	s.read = time.Now()
 	for i := range sources {
 		next := s.void("the site cannot read its books: run `hub reconcile` there")
-		if next.Basis.Brief = young; err == nil {
+		next.Basis.Brief = young
+		if err == nil {
 			next = s.markOf(&supplies[i])
 		}
 		if sources[i] != nil && s.readOut[i].take(now, next) {

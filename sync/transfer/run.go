@@ -286,8 +286,11 @@ func (r *run) await(lane *priority.Lane, n int) bool {
 		} else if !schedule.Open(time.Now()) {
 			reason, minute = schedule.Paused(), plan.NextMinute()
 			lane.End()
-		} else if changed = lane.Begin(n); changed != nil {
-			reason = fleet.TooLarge
+		} else {
+			changed = lane.Begin(n)
+			if changed != nil {
+				reason = fleet.TooLarge
+			}
 		}
 		if r.ctx.Err() != nil {
 			return false

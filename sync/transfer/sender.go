@@ -287,7 +287,8 @@ func (s *Sender) save(ctx context.Context) {
 			if err == nil && failures[i] != nil {
 				x.endFailure(failures[i])
 			}
-			if failures[i] = err; err != nil {
+			failures[i] = err
+			if err != nil {
 				x.fail(err)
 				// Retry on a timer: the stream may be full until this update succeeds, and then no
 				// further acknowledgement would come to trigger a retry.

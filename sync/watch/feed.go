@@ -61,7 +61,8 @@ func (f *Feed) Advance(uid [16]byte, seq uint64) uint64 {
 }
 
 func (f *Feed) advance(uid [16]byte, seq uint64) (moved bool) {
-	if moved = uid != f.uid || seq > f.seen; moved {
+	moved = uid != f.uid || seq > f.seen
+	if moved {
 		f.uid, f.seen = uid, seq
 	}
 	return moved
@@ -108,7 +109,8 @@ func (f *Feed) catchUp(ctx context.Context, limit time.Time) time.Time {
 			if p.Only == nil || subject.MatchesAny(p.Only, m.Subject) {
 				f.Observe(uid, m)
 			}
-			if left--; left == 0 {
+			left--
+			if left == 0 {
 				through = m.Seq
 			}
 			return left > 0

@@ -273,7 +273,8 @@ func (d *failover) connectEdges(ctx context.Context) error {
 			}
 			urls, pins = append(urls, fmt.Sprintf("%q", "quic://"+st.Edges.Addr)), append(pins, st.Edges.Fingerprint)
 		}
-		if pins = slices.Compact(pins); len(pins) > 1 {
+		pins = slices.Compact(pins)
+		if len(pins) > 1 {
 			return fmt.Errorf("the nodes present different certificates: %s", pins)
 		}
 		return nil

@@ -140,7 +140,8 @@ func givenToken(cmd *cobra.Command, args []string, file string) (string, error) 
 		}
 		text = string(b)
 	case text == "":
-		if text = os.Getenv(uplink.JoinVariable); text == "" {
+		text = os.Getenv(uplink.JoinVariable)
+		if text == "" {
 			return "", app.Exit(app.ExitUsage, errors.New("the token is missing: `hub invite NAME` prints the whole command at the hub"))
 		}
 	}

@@ -34,7 +34,8 @@ func (e *Explainer) WithoutEdges(q admin.WhyRequest) ([]admin.Path, error) {
 func (e *Explainer) Why(q admin.WhyRequest) ([]admin.Path, error) {
 	known := e.Scope.Report().Edges
 	if q.Edge != "" {
-		if known = named(known, q); len(known) == 0 {
+		known = named(known, q)
+		if len(known) == 0 {
 			return nil, UnknownEdgeError(fmt.Sprintf("no edge %q has ever linked%s: `hub edges` lists the edges and the open invitations", q.Edge, e.inThisCluster()))
 		}
 		q.Account = cmp.Or(q.Account, known[0].Account)

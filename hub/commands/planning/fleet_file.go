@@ -111,7 +111,8 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 		return nil, err
 	}
 	result := c.result(ctx)
-	if result.Done = err == nil; result.Done {
+	result.Done = err == nil
+	if result.Done {
 		c.announce(name)
 	}
 	return result, nil
@@ -195,7 +196,8 @@ func (c *fleetChange) editor(ctx context.Context) func(devices.Target) (devices.
 			return t.Rights, nil
 		}
 		g := &c.req.Groups[i]
-		if fits[t.Name] = g.Fits(&t); fits[t.Name] {
+		fits[t.Name] = g.Fits(&t)
+		if fits[t.Name] {
 			if t.Linger != "" { // an older computer may have joined with it
 				return c.forVersion(&t, t.Rights), nil
 			}
@@ -217,7 +219,8 @@ func (c *fleetChange) forVersion(t *devices.Target, next devices.Rights) devices
 	if err == nil {
 		return next
 	}
-	if next.Linger = ""; check() != nil {
+	next.Linger = ""
+	if check() != nil {
 		c.skipped[t.Name] = err.Error()
 		return t.Rights
 	}

@@ -59,7 +59,8 @@ func hoursWarnings(p *devices.Proposal) (warnings []string) {
 	var alwaysOpen []string
 	for _, t := range p.After() {
 		i := entryOf(t.Name)
-		if byEntry[i] = append(byEntry[i], t); i < 0 && t.ExpectsOpen() {
+		byEntry[i] = append(byEntry[i], t)
+		if i < 0 && t.ExpectsOpen() {
 			alwaysOpen = append(alwaysOpen, t.Name)
 		}
 	}

@@ -271,7 +271,8 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 	if err := cmp.Or(p.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
 		return nil, err
 	}
-	if request.Retirement.Collect = i.Collect; i.Close != "" {
+	request.Retirement.Collect = i.Collect
+	if i.Close != "" {
 		if request.Retirement.SignOff, err = commands.SignOff(ctx, p.Scope, &d, i.Close); err != nil {
 			return nil, err
 		}

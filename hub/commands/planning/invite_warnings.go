@@ -25,7 +25,8 @@ func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []str
 	for k := range r.Updates {
 		u := &r.Updates[k]
 		if account := cmp.Or(u.Account, accounts.Global); !seen[account] {
-			if seen[account] = true; !r.Node.Config().Reachable(account) {
+			seen[account] = true
+			if !r.Node.Config().Reachable(account) {
 				warnings = append(warnings, fmt.Sprintf("account %s has no users, so no client can read what %q sends: repeat the command with --account, or give that account a user", account, u.Name))
 			}
 		}

@@ -59,7 +59,8 @@ func (s *Service) accept(ctx context.Context, req AcceptRequest) (AcceptResult, 
 func (s *Service) importers(pattern, stream string) map[string][]string {
 	byAccount, isName := map[string][]string{}, false
 	note := func(account, name string, imports bool) {
-		if isName = isName || name == pattern; imports {
+		isName = isName || name == pattern
+		if imports {
 			account = cmp.Or(account, accounts.Global)
 			byAccount[account] = append(byAccount[account], name)
 		}

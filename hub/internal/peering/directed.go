@@ -38,10 +38,12 @@ func decodeDirected(content []byte, m *broker.Msg, clients map[string]*broker.Cl
 	in := varint.NewReader(content)
 	hops, account, client := in.Uint(), in.Bytes(), in.Bytes()
 	*m = broker.Msg{Subject: in.Bytes(), Reply: in.Bytes(), Header: in.Bytes(), Hops: uint8(min(hops, MaxHops))}
-	if m.Data = in.Rest(); in.Failed() || len(client) == 0 {
+	m.Data = in.Rest()
+	if in.Failed() || len(client) == 0 {
 		return account, readErr(&in, "directed message")
 	}
-	if m.Client, m.Origin = clients[string(client)], broker.FromClient; m.Client == nil {
+	m.Client, m.Origin = clients[string(client)], broker.FromClient
+	if m.Client == nil {
 		if m.Client, err = decodeClient(client); err != nil {
 			return nil, err
 		}

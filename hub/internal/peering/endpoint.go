@@ -141,7 +141,8 @@ func (e *Endpoint) Advertised() string {
 // password in h.
 func (e *Endpoint) Authenticate(h *Hello) error {
 	given, want := h.Password, e.login.Load()
-	if h.Password = ""; want.User == "" && want.Password == "" {
+	h.Password = ""
+	if want.User == "" && want.Password == "" {
 		return nil
 	}
 	user := subtle.ConstantTimeCompare([]byte(h.User), []byte(want.User)) == 1
@@ -240,7 +241,8 @@ type Target struct {
 // hash. If addr is an IP address, a certificate for that route's host name is accepted too.
 func Discovered(addr string, configured []Route) (to Target) {
 	if len(configured) > 0 {
-		if to.Route = configured[0]; HasHostName(to.Addr) && !HasHostName(addr) {
+		to.Route = configured[0]
+		if HasHostName(to.Addr) && !HasHostName(addr) {
 			to.alias = to.Addr
 		}
 	}
@@ -276,7 +278,8 @@ func (e *Endpoint) dial(ctx context.Context, to Target, h Hello) (*Conn, *Hello,
 	c := newConn(raw, e.secure(raw, to))
 	c.measured(rtt)
 	stop := context.AfterFunc(ctx, c.Close)
-	if h.User, h.Password = to.User, to.Password; to.User == "" && to.Password == "" {
+	h.User, h.Password = to.User, to.Password
+	if to.User == "" && to.Password == "" {
 		own := e.login.Load()
 		h.User, h.Password = own.User, own.Password
 	}

@@ -53,7 +53,8 @@ func (f *Feed) merge(k Key, c change) {
 	} else if f.merged == nil {
 		f.merged = map[Key]change{}
 	}
-	if f.merged[k] = c; c.from == c.to {
+	f.merged[k] = c
+	if c.from == c.to {
 		delete(f.merged, k)
 	}
 }

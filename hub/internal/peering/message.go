@@ -74,8 +74,10 @@ func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string
 	flags := content[0]
 	m.Asked, m.Moves, m.To = flags&fromClient != 0, flags>>movesShift, nil
 	account, m.Subject = in.Bytes(), in.Bytes()
-	if m.Note, m.Partial = nil, false; flags&redirected != 0 {
-		if m.To = in.Bytes(); len(m.To) == 0 {
+	m.Note, m.Partial = nil, false
+	if flags&redirected != 0 {
+		m.To = in.Bytes()
+		if len(m.To) == 0 {
 			m.Note, m.To = in.Bytes(), in.Bytes()
 		}
 	}
@@ -101,7 +103,8 @@ func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string
 		m.Groups = append(m.Groups, g)
 	}
 	m.Header = in.Bytes()
-	if m.Data = in.Rest(); in.Failed() {
+	m.Data = in.Rest()
+	if in.Failed() {
 		return nil, fmt.Errorf("message: %w", ErrMalformed)
 	}
 	return account, nil

@@ -220,7 +220,8 @@ func (o *Outbox) drain(w io.Writer) error {
 		if len(rest) == 0 {
 			return err
 		}
-		if size = min(2*size, maxWrite); took > pauseThreshold/2 {
+		size = min(2*size, maxWrite)
+		if took > pauseThreshold/2 {
 			size = minWrite
 		}
 		n, err = w.Write(rest[:min(len(rest), size)])
@@ -235,7 +236,8 @@ func (o *Outbox) advance(n int, more bool) (rest []byte, took time.Duration) {
 	if !o.writing.IsZero() {
 		took, o.writing = time.Since(o.writing), time.Time{}
 	}
-	if o.offset += n; o.closed || !more {
+	o.offset += n
+	if o.closed || !more {
 		return nil, took
 	}
 	o.written += int64(n)

@@ -34,7 +34,8 @@ type progress struct {
 // read counts n bytes that were read from the connection. It reports progress to the sender, at
 // most once per progressEvery.
 func (p *progress) read(n int) {
-	if p.bytes += n; p.to != nil && p.bytes >= minProgress && time.Since(p.reported) >= progressEvery {
+	p.bytes += n
+	if p.to != nil && p.bytes >= minProgress && time.Since(p.reported) >= progressEvery {
 		p.bytes, p.reported = 0, time.Now()
 		p.to.Send(TypeProgress, nil)
 	}

@@ -227,7 +227,8 @@ func (s *queues) run(q *queue) {
 		s.deliver(d, *chunk)
 		s.flush(d, q)
 		done := len(*chunk)
-		if *chunk = (*chunk)[:0]; cap(*chunk) <= keepBuffer {
+		*chunk = (*chunk)[:0]
+		if cap(*chunk) <= keepBuffer {
 			chunks.Put(chunk)
 		}
 		chunk = s.next(q, done)
@@ -247,7 +248,8 @@ func (s *queues) next(q *queue, done int) *[]byte {
 	if q.paused {
 		q.paused = q.bytes > s.windowLocked()/2
 		s.reportLocked(q, q.id.name)
-		if s.reportLocked(q, q.aliases...); !q.paused {
+		s.reportLocked(q, q.aliases...)
+		if !q.paused {
 			q.aliases = nil
 		}
 	}
@@ -274,7 +276,8 @@ func (s *queues) deliver(d *decoder, chunk []byte) {
 	for len(chunk) > 0 {
 		size, mark := binary.BigEndian.Uint32(chunk), chunk[entryHeader-1]
 		t, early, content := Type(mark&^earlyBit), mark&earlyBit != 0, chunk[entryHeader:size:size]
-		if chunk = chunk[size:]; s.ctx.Err() != nil {
+		chunk = chunk[size:]
+		if s.ctx.Err() != nil {
 			s.discarded.Add(1)
 		} else if t == TypeDirected {
 			if m, r, _ := d.directed(content); r != nil {

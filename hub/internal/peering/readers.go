@@ -33,7 +33,8 @@ type readers struct {
 // sample counts the bytes of a message that is about to be delivered. About once per probeEvery
 // bytes, it checks whether the message's subscribers are congested.
 func (s *readers) sample(r *relay, m *broker.Forwarded) {
-	if s.due -= len(m.Subject) + len(m.Header) + len(m.Data); s.due > 0 {
+	s.due -= len(m.Subject) + len(m.Header) + len(m.Data)
+	if s.due > 0 {
 		return
 	}
 	s.due = rand.IntN(2 * probeEvery)

@@ -77,7 +77,8 @@ func (s *Sender) Direct(peer broker.Peer, account string, streamOf StreamOf, m *
 	}
 	if s.streams.some.Load() {
 		if p := s.Paused(account, streamOf.Name(m)); p != nil {
-			if m.HoldBack(p); !p.Admit(m.Size(), m.Expendable()) {
+			m.HoldBack(p)
+			if !p.Admit(m.Size(), m.Expendable()) {
 				return false
 			}
 		}

@@ -111,7 +111,8 @@ func peel(next [][]int, gone []bool) {
 		todo = todo[:len(todo)-1]
 		gone[i] = true
 		for _, j := range next[i] {
-			if ways[j]--; ways[j] == 0 && !gone[j] {
+			ways[j]--
+			if ways[j] == 0 && !gone[j] {
 				todo = append(todo, j)
 			}
 		}

@@ -20,14 +20,16 @@ type graph map[string][]*edge
 // add adds the import e to the graph. If e would create a cycle, add leaves it out and returns the
 // accounts on that cycle. So the graph stays acyclic, and every walk through it ends.
 func (g graph) add(e *edge) (cycle []string) {
-	if cycle = g.cycle(e); cycle == nil {
+	cycle = g.cycle(e)
+	if cycle == nil {
 		g[e.From] = append(g[e.From], e)
 	}
 	return cycle
 }
 
 func (g graph) remove(e *edge) {
-	if g[e.From] = slices.DeleteFunc(g[e.From], func(o *edge) bool { return o == e }); len(g[e.From]) == 0 {
+	g[e.From] = slices.DeleteFunc(g[e.From], func(o *edge) bool { return o == e })
+	if len(g[e.From]) == 0 {
 		delete(g, e.From)
 	}
 }

@@ -22,7 +22,8 @@ func (c *CycleDetector) Add(account string, im *Import, r *Route) (cycle []strin
 		c.graph, c.edges = make(graph), make(map[string][]*edge)
 	}
 	e := &edge{Route: r, service: im.Service}
-	if cycle = c.graph.add(e); cycle == nil {
+	cycle = c.graph.add(e)
+	if cycle == nil {
 		c.edges[account] = append(c.edges[account], e)
 	}
 	return cycle

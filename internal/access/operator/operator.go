@@ -137,7 +137,8 @@ func (t *Trust) Account(token string) (*Account, error) {
 		maxConn: limit(c.Limits.Conn), maxSubs: limit(c.Limits.Subs), maxPayload: limit(c.Limits.Payload), noBearer: c.Limits.DisallowBearer,
 		signers: make(map[string]*jwt.UserScope, len(c.SigningKeys)+1), revoked: c.Revocations,
 	}
-	if a.defaults, a.badDefaults = permissions(&c.DefaultPermissions); a.badDefaults != nil {
+	a.defaults, a.badDefaults = permissions(&c.DefaultPermissions)
+	if a.badDefaults != nil {
 		a.addProblem("default_permissions admit no user: %w", a.badDefaults)
 	}
 	a.maxEdges = limit(c.Limits.LeafNodeConn)
@@ -327,7 +328,8 @@ func (a *Account) activates(im *imported, exports []*export, now time.Time) (unt
 func exportOf(e *jwt.Export) export {
 	x := export{Export: accounts.Export{Private: e.TokenReq}, revoked: e.Revocations}
 	x.Subject, x.Service, x.Position, x.Threshold = string(e.Subject), e.IsService(), int(e.AccountTokenPosition), e.ResponseThreshold
-	if x.AllowTrace = e.AllowTrace; e.Latency != nil {
+	x.AllowTrace = e.AllowTrace
+	if e.Latency != nil {
 		x.Latency = accounts.Latency{Subject: string(e.Latency.Results), Sampling: int(e.Latency.Sampling)}
 	}
 	switch e.ResponseType {

@@ -74,7 +74,8 @@ func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missi
 					next = append(next, strings.ReplaceAll(s, f[0], v))
 				}
 			}
-			if made = next; len(made) == 0 {
+			made = next
+			if len(made) == 0 {
 				break
 			}
 		}

@@ -69,7 +69,8 @@ func (s *Set) remove(e *entry) {
 	if i < 0 {
 		return
 	}
-	if s.n--; len(list) == 1 {
+	s.n--
+	if len(list) == 1 {
 		delete(s.byAddr, e.from)
 	} else {
 		s.byAddr[e.from] = slices.Delete(list, i, i+1)

@@ -336,7 +336,8 @@ func (r *Registry) collect(ctx context.Context, key string) (all []*found) {
 // fetch asks the resolver about one account.
 func (r *Registry) fetch(ctx context.Context, key string) *found {
 	f := &found{key: key}
-	if f.token, f.err = r.o.Resolver.Fetch(ctx, key); f.err == nil {
+	f.token, f.err = r.o.Resolver.Fetch(ctx, key)
+	if f.err == nil {
 		f.Account, f.err = r.read(key, f.token)
 	}
 	if f.err == nil {

@@ -55,7 +55,8 @@ func (d *Dir) latest(key string) (c change, live bool) {
 	if text, err := d.contents(name + suffixDeleted); err == nil {
 		jwt := strings.TrimSpace(string(text))
 		if t, err := Peek(jwt); err == nil && (!live || t.Issued == c.Issued) {
-			if c.version = (version{t.Issued, true}); !live {
+			c.version = (version{t.Issued, true})
+			if !live {
 				c.JWT = jwt
 			}
 		}
@@ -88,14 +89,16 @@ func (d *Dir) AnswerPull(_ context.Context, question []byte) ([]byte, error) {
 	var res pullAnswer
 	size := 0
 	for _, key := range keys {
-		if res.More = size >= answerSize; res.More {
+		res.More = size >= answerSize
+		if res.More {
 			break
 		}
 		if key <= req.After {
 			continue
 		}
 		c, live := d.latest(key)
-		if c.Deleted = !live; c.JWT != "" && c.after(req.Have[key]) {
+		c.Deleted = !live
+		if c.JWT != "" && c.after(req.Have[key]) {
 			res.Changes = append(res.Changes, c)
 			size += len(c.JWT)
 		}

@@ -38,7 +38,8 @@ func (u *Usage) advanceLocked(now time.Duration) {
 		if u.paused > 0 {
 			u.slotLocked().Paused += next - u.now
 		}
-		if u.now = next; next%slotTime == 0 {
+		u.now = next
+		if next%slotTime == 0 {
 			*u.slotLocked() = Figures{}
 		}
 	}

@@ -111,7 +111,8 @@ func (c *conn) accept(set *settings, via *Via) (err error) {
 	hello.Nonce, hello.Compression = rand.Text(), l.Compression.mode()
 	tlsTimeout, timeout := cmp.Or(l.TLSOptions.Timeout, broker.DefaultTLSTimeout), broker.DefaultAuthTimeout
 	if via != nil {
-		if c.tls, c.about.TLS, c.about.WebSocket = via.TLS, via.TLS != nil, via.WebSocket; via.WebSocket {
+		c.tls, c.about.TLS, c.about.WebSocket = via.TLS, via.TLS != nil, via.WebSocket
+		if via.WebSocket {
 			c.compression, hello.Compression = Compression{Mode: CompressionOff}, CompressionOff
 		}
 	} else if l.TLS != nil {
@@ -263,7 +264,8 @@ func (c *conn) logIn(said *connect, nonce string) error {
 		}
 		return &refusal{wire.ErrAuthorization.Error(), fmt.Errorf("user %q: %w", name, err)}
 	}
-	if c.login, c.about.Account = l, account; adm.User != nil {
+	c.login, c.about.Account = l, account
+	if adm.User != nil {
 		c.about.User, c.rights.user = cmp.Or(adm.User.Name, adm.User.NKey), adm.User.Permissions
 	}
 	l.apply(adm)

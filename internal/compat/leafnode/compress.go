@@ -56,7 +56,8 @@ func (c Compression) level(rtt time.Duration) string {
 	}
 	i := slices.IndexFunc(limits, func(d time.Duration) bool { return d > 0 && rtt <= d })
 	if i < 0 {
-		if i = len(limits); i < len(levels)-1 {
+		i = len(limits)
+		if i < len(levels)-1 {
 			i-- // a short list rules the higher levels out
 		}
 	}

@@ -165,7 +165,8 @@ func (c *conn) secure(tc *tls.Conn, timeout time.Duration) error {
 
 // compress switches both directions to S2. The handshake so far gives a first round-trip time.
 func (c *conn) compress(mode string) {
-	if c.auto = mode == CompressionAuto; c.auto {
+	c.auto = mode == CompressionAuto
+	if c.auto {
 		mode = c.compression.level(time.Since(c.about.Start))
 	}
 	c.level = mode
@@ -234,7 +235,8 @@ func (c *conn) ping() {
 		c.cancel(wire.ErrStale)
 		return
 	}
-	if c.pings++; c.pinged.IsZero() {
+	c.pings++
+	if c.pinged.IsZero() {
 		c.pinged = time.Now()
 	}
 	c.enqueuePing()
@@ -276,7 +278,8 @@ func (c *conn) onPong() {
 	if c.pinged.IsZero() {
 		return
 	}
-	if c.rtt, c.pinged = time.Since(c.pinged), (time.Time{}); c.auto {
+	c.rtt, c.pinged = time.Since(c.pinged), (time.Time{})
+	if c.auto {
 		c.level = c.compression.level(c.rtt)
 	}
 }

@@ -46,7 +46,8 @@ func (c *conn) readLoop() error {
 		c.mu.Lock()
 		c.pings = 0
 		c.mu.Unlock()
-		if c.busy.Store(false); err == nil {
+		c.busy.Store(false)
+		if err == nil {
 			err = c.in.fill()
 		}
 		if err != nil {
@@ -189,7 +190,8 @@ func (c *conn) setMembers(in broker.Interest, n int) error {
 	default:
 		c.domain.subscribed(in.Subject, 1)
 		// The broker refuses nats-server's own queue group, which no message of this server is for.
-		if sub, _ = c.leaf.SubscribeInterest(in); sub == nil {
+		sub, _ = c.leaf.SubscribeInterest(in)
+		if sub == nil {
 			c.domain.subscribed(in.Subject, -1)
 			return nil
 		}
@@ -199,7 +201,8 @@ func (c *conn) setMembers(in broker.Interest, n int) error {
 		state.subs[in] = sub
 		c.mu.Unlock()
 	}
-	if state.changes++; state.changes >= freeChanges {
+	state.changes++
+	if state.changes >= freeChanges {
 		state.changes = 0
 		c.leaf.AwaitInterest()
 	}
@@ -330,7 +333,8 @@ func (r *responses) take(subj []byte) bool {
 	for _, generation := range [...]map[string]response{r.newer, r.older} {
 		if e, ok := generation[string(subj)]; ok {
 			e.left--
-			if generation[string(subj)] = e; e.left == 0 {
+			generation[string(subj)] = e
+			if e.left == 0 {
 				delete(generation, string(subj))
 			}
 			return e.expires.IsZero() || time.Now().Before(e.expires)

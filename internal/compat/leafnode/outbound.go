@@ -64,7 +64,8 @@ func (c *conn) announce(in broker.Interest, delta int) {
 	}
 	before := c.announced[in]
 	now, verb, args := before+delta, "LS+ ", in.Subject
-	if c.announced[in] = now; now <= 0 {
+	c.announced[in] = now
+	if now <= 0 {
 		delete(c.announced, in)
 		verb = "LS- "
 	}

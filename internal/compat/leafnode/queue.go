@@ -63,7 +63,8 @@ func (q *queue) init(limit int64) {
 
 // add appends the parts. It reports false if the queue already exceeds its limit.
 func (q *queue) add(parts [][]byte) bool {
-	if q.full = q.full || q.size > q.limit; q.full {
+	q.full = q.full || q.size > q.limit
+	if q.full {
 		return false
 	}
 	if len(q.chunks) == 0 {
@@ -97,7 +98,8 @@ func (q *queue) take() *chunk {
 		return nil
 	}
 	c := q.chunks[0]
-	if q.chunks = slices.Delete(q.chunks, 0, 1); len(q.chunks) > 0 {
+	q.chunks = slices.Delete(q.chunks, 0, 1)
+	if len(q.chunks) > 0 {
 		q.signal()
 	}
 	return c

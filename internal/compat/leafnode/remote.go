@@ -199,7 +199,8 @@ func (r *remote) discover(from address, secure bool, hosts []string) {
 		if err != nil || u.Host != host || u.Port() == "" || len(host) > maxName {
 			continue
 		}
-		if u.User = from.url.User; secure {
+		u.User = from.url.User
+		if secure {
 			u.Scheme = "tls"
 		}
 		a := address{u, u.Hostname()}
@@ -252,7 +253,8 @@ func (r *remote) connect(ctx context.Context, to address) (joined bool, why erro
 	c.discovered = func(hosts []string) { r.discover(to, c.about.TLS, hosts) }
 	why = c.run(func() error {
 		err := c.solicit(config, to)
-		if joined = err == nil; joined {
+		joined = err == nil
+		if joined {
 			r.setStatus(to.url, nil)
 		}
 		return err
@@ -265,7 +267,8 @@ func (c *conn) solicit(config *Remote, to address) error {
 	set, a := c.s.broker.Settings(), &c.about
 	a.Solicited, a.Spoke, a.Isolated = true, !config.Hub, config.Isolate
 	a.Account, a.WebSocket, a.TLS = cmp.Or(config.Account, broker.GlobalAccount), isWebSocket(to.url), to.url.Scheme == "wss"
-	if c.compression = config.Compression; a.WebSocket {
+	c.compression = config.Compression
+	if a.WebSocket {
 		c.compression = Compression{Mode: CompressionOff}
 	}
 	hello, err := c.openRemote(config, to)
@@ -393,7 +396,8 @@ func (c *conn) readInfo() (*info, error) {
 func (said *connect) addLogin(config *Remote, u *url.URL, nonce string) error {
 	if u.User != nil {
 		said.User = u.User.Username()
-		if said.Pass, _ = u.User.Password(); said.Pass == "" {
+		said.Pass, _ = u.User.Password()
+		if said.Pass == "" {
 			said.Token = said.User
 		}
 	}

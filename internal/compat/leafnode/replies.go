@@ -85,7 +85,8 @@ func (c *conn) appendReply(dst []byte, m *broker.LeafMsg) []byte {
 	r, x := &c.replies, withoutGateway(m.Reply)
 	switch {
 	case hasPrefix(x, ackPrefix):
-		if dst = c.appendAck(dst, x); len(m.To) > 0 {
+		dst = c.appendAck(dst, x)
+		if len(m.To) > 0 {
 			dst = append(append(dst, '@'), m.Subject...)
 		}
 		return dst

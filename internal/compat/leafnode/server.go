@@ -232,7 +232,8 @@ func (s *Server) Reload(o Options) error {
 	}
 	s.reloading.Lock()
 	defer s.reloading.Unlock()
-	if s.settings.Store(set); s.started {
+	s.settings.Store(set)
+	if s.started {
 		s.applyRemotes()
 	}
 	s.recheck("")
@@ -289,7 +290,8 @@ func (s *Server) recheck(account string) {
 			if m.login == nil || account != "" && name != account {
 				continue
 			}
-			if counts[name]++; s.exceeds(name, counts[name]) {
+			counts[name]++
+			if s.exceeds(name, counts[name]) {
 				m.cancel(wire.ErrMaxAccountConn)
 			} else {
 				go m.login.recheck()

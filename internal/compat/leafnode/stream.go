@@ -39,7 +39,8 @@ func (in *reader) parse() (*wire.LeafEvent, error) {
 		return nil, nil
 	}
 	n, need, err := wire.NextLeaf(in.buf[in.r:in.w], in.limits, &in.ev)
-	if in.r, in.need = in.r+n, need; n == 0 {
+	in.r, in.need = in.r+n, need
+	if n == 0 {
 		return nil, err
 	}
 	return &in.ev, nil
@@ -62,7 +63,8 @@ func (in *reader) fill() error {
 	}
 	in.r, in.w = 0, len(rest)
 	n, err := in.from.Read(in.buf[in.w:])
-	if in.w += n; n > 0 {
+	in.w += n
+	if n > 0 {
 		return nil // the next read repeats an error
 	}
 	return err
@@ -138,7 +140,8 @@ func (s *socket) Write(p []byte) (written int, err error) {
 	for {
 		_ = s.SetWriteDeadline(time.Now().Add(s.patience()))
 		n, err := s.Conn.Write(p[written:])
-		if written += n; !errors.Is(err, os.ErrDeadlineExceeded) {
+		written += n
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return written, err
 		}
 		if n == 0 || !resumes {

@@ -118,7 +118,8 @@ func readName(in *bufio.Reader, limit int64) (h entryHead, name string, err erro
 	if h, err = readHead(in); err == nil {
 		b, err = readN(in, nil, int(h.name))
 	}
-	if name = string(b); err == nil && h.header != 0 {
+	name = string(b)
+	if err == nil && h.header != 0 {
 		err = errDocument
 	}
 	return h, name, inFile(name, cmp.Or(err, checkSize(int64(h.data), limit)))
@@ -342,7 +343,8 @@ func NewSnapshotWriter(w io.Writer, state State, consumers []Consumer) (*Snapsho
 		if x := c.State.Exact; x != nil {
 			err = cmp.Or(err, checkSize(int64(len(x.Due)+len(x.Lasts)), maxLists))
 		}
-		if total += len(name) + len(data) + binary.MaxVarintLen64; total > maxDocuments {
+		total += len(name) + len(data) + binary.MaxVarintLen64
+		if total > maxDocuments {
 			err = errDocuments
 		}
 		if err != nil {

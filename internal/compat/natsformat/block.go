@@ -210,7 +210,8 @@ func (s *scanner) next(content bool) (*record, error) {
 	if err != nil {
 		return nil, s.damaged(noEOF(err))
 	}
-	if r.checksum = le.Uint64(s.tail[:]); s.sum.Sum64() != r.checksum {
+	r.checksum = le.Uint64(s.tail[:])
+	if s.sum.Sum64() != r.checksum {
 		return nil, s.damaged(errChecksum)
 	}
 	if word&hasHeader != 0 {

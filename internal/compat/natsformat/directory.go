@@ -88,7 +88,8 @@ func (s *StreamReader) openDirectory(d directory, dir string) error {
 	if err := s.listMessages(d, dir); err != nil {
 		return err
 	}
-	if s.exact = s.indexIsExact(); !s.exact {
+	s.exact = s.indexIsExact()
+	if !s.exact {
 		if err := s.surveyDirectory(); err != nil {
 			return err
 		}

@@ -33,7 +33,8 @@ const (
 
 // WriteExtra adds data that a Reader returns in [Stream.Extra]. Call it at most once for each kind, before Close.
 func (s *SnapshotWriter) WriteExtra(kind uint8, data []byte) error {
-	if s.extra += len(data); s.extra > MaxExtra {
+	s.extra += len(data)
+	if s.extra > MaxExtra {
 		return errExtraLarge
 	}
 	var sum uint32
@@ -56,7 +57,8 @@ type extra struct {
 }
 
 func (e *extra) Write(b []byte) (int, error) {
-	if *e.total += len(b); *e.total > MaxExtra {
+	*e.total += len(b)
+	if *e.total > MaxExtra {
 		return 0, errExtraLarge
 	}
 	e.sum = crc32.Update(e.sum, crc32.IEEETable, b)

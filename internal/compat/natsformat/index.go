@@ -104,7 +104,8 @@ func (x *index) readHead(r io.Reader) error {
 	if _, err := io.ReadFull(x.in, head[:]); err != nil {
 		return err
 	}
-	if x.version = head[1]; head[0] != indexMagic || x.version < 1 || x.version > indexMaxVersion {
+	x.version = head[1]
+	if head[0] != indexMagic || x.version < 1 || x.version > indexMaxVersion {
 		return fmt.Errorf("the format %d.%d is not one of nats-server 2.10 to 2.15", head[0], head[1])
 	}
 	n := numbers{r: x.in}
@@ -146,7 +147,8 @@ func (x *index) readEntry() error {
 		n.uint() // version 2 added the count of TTLs, and version 3 the count of schedules
 	}
 	// An empty block's last sequence is below its first, and may have wrapped around.
-	if e.last = min(e.last, x.state.LastSeq); e.first == 0 {
+	e.last = min(e.last, x.state.LastSeq)
+	if e.first == 0 {
 		e.first, e.last = 1, 0
 	}
 	e.deleted = e.deleted[:0]

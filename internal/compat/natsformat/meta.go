@@ -157,7 +157,8 @@ func putEntry[T any](b *consumerBudget, into *map[uint64]T, seq uint64, v T) {
 }
 
 func (b *consumerBudget) take(bytes uint64) error {
-	if b.used += bytes; b.used > maxConsumers {
+	b.used += bytes
+	if b.used > maxConsumers {
 		return fmt.Errorf("the stream's consumers and their unacknowledged messages need more than %d MiB", maxConsumers>>20)
 	}
 	return nil

@@ -50,7 +50,8 @@ func (t *tombstones) collect(from uint64) error {
 				break
 			}
 			if r.tombstone && from <= r.sequence && r.sequence <= t.through {
-				if t.lowest = append(t.lowest, r.sequence); len(t.lowest) == 2*t.window {
+				t.lowest = append(t.lowest, r.sequence)
+				if len(t.lowest) == 2*t.window {
 					t.trim()
 				}
 			}
@@ -62,7 +63,8 @@ func (t *tombstones) collect(from uint64) error {
 
 func (t *tombstones) trim() {
 	slices.Sort(t.lowest)
-	if t.lowest = slices.Compact(t.lowest); len(t.lowest) > t.window {
+	t.lowest = slices.Compact(t.lowest)
+	if len(t.lowest) > t.window {
 		t.lowest = t.lowest[:t.window]
 		t.through = t.lowest[t.window-1]
 	}

@@ -49,7 +49,8 @@ func (l *Line) accountedUntil() time.Time { return fleet.Later(l.through(), l.Re
 
 // joinRest lets a line join the rest of its guide, which may be nil.
 func (b *Book) joinRest(l, guide *Line) {
-	if l.guide = guide; guide == nil {
+	l.guide = guide
+	if guide == nil {
 		return
 	}
 	l.Seen = guide.Seen

@@ -49,7 +49,8 @@ func (e Entry) Calendar() (*Calendar, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%.80q: %w", text, err)
 		}
-		if c.rules = append(c.rules, rules...); len(c.rules) > maxRules {
+		c.rules = append(c.rules, rules...)
+		if len(c.rules) > maxRules {
 			return nil, fmt.Errorf("it has more than %d rules; remove those of past years", maxRules)
 		}
 	}

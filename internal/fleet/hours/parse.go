@@ -68,7 +68,8 @@ func parseRules(text string) (rules []rule, _ error) {
 		if len(p.tokens) == 0 {
 			continue
 		}
-		if rules = append(rules, p.rule()); p.err != nil {
+		rules = append(rules, p.rule())
+		if p.err != nil {
 			return nil, p.err
 		}
 	}
@@ -106,7 +107,8 @@ func (p *parser) peek(n int) string {
 }
 
 func (p *parser) next() (t string) {
-	if t = p.peek(0); t != "" {
+	t = p.peek(0)
+	if t != "" {
 		p.tokens = p.tokens[1:]
 	}
 	return t
@@ -191,7 +193,8 @@ func (p *parser) weekdays() (bits uint8) {
 	first := weekdayOf(p.next())
 	last := first
 	if p.take("-") {
-		if last = weekdayOf(p.peek(0)); last < 0 {
+		last = weekdayOf(p.peek(0))
+		if last < 0 {
 			p.unexpected()
 			return 0
 		}
@@ -208,7 +211,8 @@ func (p *parser) dateRange() (r dateRange) {
 	switch r.last = r.first; {
 	case !p.take("-"):
 	case isDay(p.peek(0)) && r.first.day > 0:
-		if r.last.day = p.day(r.last); r.last.before(r.first) {
+		r.last.day = p.day(r.last)
+		if r.last.before(r.first) {
 			p.fail(`a range of days ends before it begins; name both months, as in "Dec 24-Jan 02"`)
 		}
 	default:
@@ -216,7 +220,8 @@ func (p *parser) dateRange() (r dateRange) {
 	}
 	r.first.day, r.last.day = cmp.Or(r.first.day, 1), cmp.Or(r.last.day, 31)
 	if r.first.year != 0 && r.last.year == 0 {
-		if r.last.year = r.first.year; r.last.before(r.first) {
+		r.last.year = r.first.year
+		if r.last.before(r.first) {
 			r.last.year++
 		}
 	}
@@ -229,14 +234,17 @@ func (p *parser) dateRange() (r dateRange) {
 // date leaves the year and the day 0 if they are not given.
 func (p *parser) date() (d date) {
 	if isYear(p.peek(0)) {
-		if d.year = number(p.next()); monthOf(p.peek(0)) == 0 {
+		d.year = number(p.next())
+		if monthOf(p.peek(0)) == 0 {
 			p.fail(`a year without a month is not supported; write "2027 Jan-Dec" or "2027 Mar 29"`)
 		}
 	}
-	if d.month = monthOf(p.peek(0)); d.month == 0 {
+	d.month = monthOf(p.peek(0))
+	if d.month == 0 {
 		p.unexpected()
 	}
-	if p.next(); isDay(p.peek(0)) {
+	p.next()
+	if isDay(p.peek(0)) {
 		d.day = p.day(d)
 	}
 	return d

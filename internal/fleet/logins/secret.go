@@ -64,7 +64,8 @@ func ParseSecret(text string) (*Secret, error) {
 func parseHashes(text string) (map[string]string, error) {
 	hashes := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		user, hash, named := strings.Cut(line, ":")

@@ -146,7 +146,8 @@ func cleanUses(uses []Use, f func(string) string) {
 		for k, addr := range use.Addrs {
 			use.Addrs[k] = f(addr)
 		}
-		if use.Day = use.Day.UTC(); use.Day.Year() < 1 || use.Day.Year() > 9999 { // JSON could not store it
+		use.Day = use.Day.UTC()
+		if use.Day.Year() < 1 || use.Day.Year() > 9999 { // JSON could not store it
 			use.Day = time.Time{}
 		}
 	}

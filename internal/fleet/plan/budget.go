@@ -125,7 +125,8 @@ var amount = lazyregexp.New(`^(\d{1,18})(?:[.,](\d{1,9}))?[\s\x{a0}\x{202f}]*(?:
 // parseAmount parses a number with a decimal or binary prefix, and returns the rest of its unit.
 // It returns 0 only for "none".
 func parseAmount(text string) (n float64, unit string, _ error) {
-	if text = strings.TrimSpace(text); strings.EqualFold(text, "none") {
+	text = strings.TrimSpace(text)
+	if strings.EqualFold(text, "none") {
 		return 0, "", nil
 	}
 	m := amount().FindStringSubmatch(text)

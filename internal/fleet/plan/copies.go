@@ -106,7 +106,8 @@ func FindCopies(deny []string, account string, steps []Step, earlier ...Deposit)
 			}
 		}
 	}
-	if c.finish(w, earlier, steps); len(c.aliases) == 0 && !enters {
+	c.finish(w, earlier, steps)
+	if len(c.aliases) == 0 && !enters {
 		return nil
 	}
 	for place, list := range c.aliases {
@@ -199,7 +200,8 @@ func (c *Copies) newWalk() *walk { return &walk{steps: c.steps, seen: map[visit]
 func (w *walk) add(place Place, a Alias, depth int) {
 	a.glob = IsGlob(a.Subject)
 	key := visit{place: place, alias: a}
-	if key.alias.Ended = false; !w.seen[key] {
+	key.alias.Ended = false
+	if !w.seen[key] {
 		w.seen[key] = true
 		w.queue = append(w.queue, visit{place, a, depth})
 	}

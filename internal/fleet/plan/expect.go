@@ -83,7 +83,8 @@ func (e Expect) Missed(since, now time.Time) bool {
 // ParseExpect parses a duration, which hours may follow: "1h", "1h open" or "1h 08:00-20:00". "none" gives
 // the zero value.
 func ParseExpect(text string) (e Expect, err error) {
-	if text = strings.TrimSpace(text); strings.EqualFold(text, "none") {
+	text = strings.TrimSpace(text)
+	if strings.EqualFold(text, "none") {
 		return e, nil
 	}
 	within, rest, _ := strings.Cut(text, " ")

@@ -41,7 +41,8 @@ type Plan struct {
 // Touch sets Changed to now. If the clock has gone back, it sets Changed to just after its previous
 // value.
 func (p *Plan) Touch(now time.Time) {
-	if now = now.UTC().Truncate(time.Millisecond); !now.After(p.Changed) {
+	now = now.UTC().Truncate(time.Millisecond)
+	if !now.After(p.Changed) {
 		now = p.Changed.Add(time.Millisecond)
 	}
 	p.Changed = now

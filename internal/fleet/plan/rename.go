@@ -22,7 +22,8 @@ func (i *Import) SetName(name string) {
 	if name != "" && strings.HasPrefix(i.Stream, BucketPrefix) {
 		name = BucketPrefix + strings.TrimPrefix(name, BucketPrefix)
 	}
-	if i.As = name; !i.Renamed() {
+	i.As = name
+	if !i.Renamed() {
 		i.As = ""
 	}
 }

@@ -21,7 +21,8 @@ var schedule = lazyregexp.New(`^(\d\d?):(\d\d)\s*[-–]\s*(\d\d?):(\d\d)$`)
 
 // ParseSchedule parses a schedule and returns its canonical form. "none" gives the zero value.
 func ParseSchedule(text string) (Schedule, error) {
-	if text = strings.TrimSpace(text); strings.EqualFold(text, "none") {
+	text = strings.TrimSpace(text)
+	if strings.EqualFold(text, "none") {
 		return "", nil
 	}
 	from, to, err := Schedule(text).minutes()

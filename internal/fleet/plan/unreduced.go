@@ -26,7 +26,8 @@ func WithUnreduced(exports []Export) []Export {
 	}
 	var all []Export
 	for _, x := range exports {
-		if all = append(all, x); x.RawTo != "" {
+		all = append(all, x)
+		if x.RawTo != "" {
 			x.To, x.ExportSettings = x.RawTo, x.Unreduced()
 			all = append(all, x)
 		}

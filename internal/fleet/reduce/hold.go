@@ -168,7 +168,8 @@ func (r *Reducer) emptyWindow() bool {
 	}
 	for ; r.emptied < r.Windows(); r.emptied++ {
 		e := r.windows.queue[r.emptied]
-		if r.unpack(e); !r.sendSummary(e, r.lastArrival, true) {
+		r.unpack(e)
+		if !r.sendSummary(e, r.lastArrival, true) {
 			continue
 		}
 		for i, a := range e.fields {
@@ -193,7 +194,8 @@ func (r *Reducer) resumeHolds(was *entry, former *rule.Rule) {
 		if j < 0 || !h.holds() {
 			continue
 		}
-		if h.until += (r.rule.Hold - former.Hold).Milliseconds(); !h.holds() {
+		h.until += (r.rule.Hold - former.Hold).Milliseconds()
+		if !h.holds() {
 			continue
 		}
 		if next == nil {

@@ -75,7 +75,8 @@ func (t *tagReader) readDataSet(set *uaMessage) {
 	s.members(func(name []byte) bool {
 		var f uaField
 		start, own := s.at, len(t.tags)
-		if f.read(&s, true, 0); f.bad {
+		f.read(&s, true, 0)
+		if f.bad {
 			f.value, explained = nil, true
 		}
 		t.add(prefix, withoutNUL(name), f.value, t.timeOr(f.sourceTimestamp, common))

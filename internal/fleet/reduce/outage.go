@@ -83,8 +83,10 @@ func (r *Reducer) takeNotingOutage(e *entry, s *step, p point, birth bool) {
 	if made.increase != s.increase.Sub(before) { // it was set back
 		return
 	}
-	if s.value, s.dip = p.value, nil; s.doubt == (doubt{}) { // after an outage, a slight fall is no noise
-		if s.doubt = d; s.mark != nil {
+	s.value, s.dip = p.value, nil
+	if s.doubt == (doubt{}) { // after an outage, a slight fall is no noise
+		s.doubt = d
+		if s.mark != nil {
 			s.mark.doubt.add(&d)
 		}
 	}
@@ -155,7 +157,8 @@ func (g outage) length() int64 { return g.to.at - g.from.at }
 func (r *Reducer) correct(m *Reading, key groupKey, at int64, by growth, d *doubt) {
 	start, end := r.calendar.period(at)
 	var reason string
-	if r.key, reason = r.windowKey(r.key, start, m.Subject, key); reason != "" || by == (growth{}) && *d == (doubt{}) {
+	r.key, reason = r.windowKey(r.key, start, m.Subject, key)
+	if reason != "" || by == (growth{}) && *d == (doubt{}) {
 		return
 	}
 	e := r.windows.byKey[string(r.key)]

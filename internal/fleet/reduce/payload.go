@@ -128,7 +128,8 @@ func element(array []byte, n int) (found []byte) {
 	s.list('[', ']', func() bool {
 		start := s.at
 		ok := s.value()
-		if n--; ok && n < 0 {
+		n--
+		if ok && n < 0 {
 			found = array[start:s.at]
 		}
 		return ok && found == nil

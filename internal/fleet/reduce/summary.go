@@ -35,7 +35,8 @@ func (r *Reducer) sendSummary(e *entry, now int64, partial bool) bool {
 		return false
 	}
 	r.doubts.count(g, e.knownFlaws().doubts)
-	if partial = partial || e.knownFlaws().clockBack; partial {
+	partial = partial || e.knownFlaws().clockBack
+	if partial {
 		r.counts.Partial++
 	}
 	r.text = r.appendSummary(r.text[:0], g, &e.window, partial)

@@ -50,7 +50,8 @@ type tagReader struct {
 // read finds the tags in the [Repair] of a payload. It returns why the message is unreadable, or "". A bad
 // name costs only its own tag, because a gateway would repeat it in every message.
 func (t *tagReader) read(payload []byte) (reason string) {
-	if payload = tidy(payload); !t.scan(payload) {
+	payload = tidy(payload)
+	if !t.scan(payload) {
 		payload = nullNonFinite(payload)
 		if !t.scan(payload) && isBroken(payload) {
 			return brokenJSON

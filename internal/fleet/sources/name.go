@@ -16,7 +16,8 @@ func appendTokens(b []byte, subject string, selected uint64) []byte {
 	start := len(b)
 	for rest := subject; selected != 0 && rest != ""; selected >>= 1 {
 		var token string
-		if token, rest, _ = strings.Cut(rest, "."); selected&1 != 0 {
+		token, rest, _ = strings.Cut(rest, ".")
+		if selected&1 != 0 {
 			b = append(append(b, token...), '.')
 		}
 	}
@@ -33,7 +34,8 @@ func firstParts(tag []byte, n int) []byte {
 	}
 	for i, c := range tag {
 		if i > 0 && (c == '.' || c == '/') {
-			if n--; n == 0 {
+			n--
+			if n == 0 {
 				return tag[:i]
 			}
 		}
@@ -73,7 +75,8 @@ func matches(pattern, name string) bool {
 	part, pattern, wild := strings.Cut(pattern, "*")
 	name, ok := strings.CutPrefix(name, part)
 	for ok && wild {
-		if part, pattern, wild = strings.Cut(pattern, "*"); !wild {
+		part, pattern, wild = strings.Cut(pattern, "*")
+		if !wild {
 			return strings.HasSuffix(name, part)
 		}
 		_, name, ok = strings.Cut(name, part)

@@ -21,7 +21,8 @@ func (t *Table) peers() peers {
 		for i := range s.fields {
 			established |= flag(s.fields[i].usable >= streak) << i
 		}
-		if p.fields |= established; established != 0 && t.each.Within > 0 {
+		p.fields |= established
+		if established != 0 && t.each.Within > 0 {
 			kind, _ := kindOf(s.name)
 			p.kinds[kind]++
 		}

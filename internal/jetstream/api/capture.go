@@ -77,7 +77,8 @@ func (c *StreamConfig) SetBoundedWindow(window time.Duration) {
 func (c *StreamConfig) SetMetadata(key, value string) {
 	meta := map[string]string{}
 	maps.Copy(meta, c.Metadata)
-	if meta[key] = value; value == "" {
+	meta[key] = value
+	if value == "" {
 		delete(meta, key)
 	}
 	c.Metadata = meta

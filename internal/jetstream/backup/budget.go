@@ -50,7 +50,8 @@ func (b *Budget) addScratch(account string, n int64) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	sum := b.scratch[account] + n
-	if b.scratch[account] = sum; sum == 0 {
+	b.scratch[account] = sum
+	if sum == 0 {
 		delete(b.scratch, account)
 	}
 	return sum

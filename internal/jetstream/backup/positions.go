@@ -78,10 +78,12 @@ func decodePositions(from *io.SectionReader, fn func(command.LoadedExport) error
 		x := command.ReadLoadedExport(&r)
 		sum := sha256.Sum256([]byte(x.Edge)) // the names of all edges would need much memory
 		edge := [16]byte(sum[:])
-		if perEdge[edge]++; r.Failed() || !plausible(&x) || perEdge[edge] > stream.MaxPositions {
+		perEdge[edge]++
+		if r.Failed() || !plausible(&x) || perEdge[edge] > stream.MaxPositions {
 			return errPositionsDamaged
 		}
-		if size += x.Size(); size > maxPositionBytes {
+		size += x.Size()
+		if size > maxPositionBytes {
 			return errPositionsLarge
 		}
 		if err := fn(x); err != nil {

@@ -95,14 +95,16 @@ func (a *Atomic) Take(id string, c *command.Publish) (msgs [][]byte, no *api.Err
 	commit, committing := wire.HeaderValue(c.Header, headerBatchCommit)
 	eob := string(commit) == "eob"
 	if b == nil {
-		if b, no = a.open(id, seq, eob); no != nil {
+		b, no = a.open(id, seq, eob)
+		if no != nil {
 			return nil, no
 		}
 	}
 	b.last = time.Now()
 	if b.refused == nil {
 		if no, reason := b.check(c, seq, eob, committing && !eob && string(commit) != "1"); no != nil {
-			if a.drop(id); reason != "" {
+			a.drop(id)
+			if reason != "" {
 				a.abandoned(id, reason)
 			}
 			return nil, no
@@ -224,7 +226,8 @@ func (a *Atomic) reap() {
 			next = min(next, left)
 			continue
 		}
-		if a.drop(id); b.refused == nil {
+		a.drop(id)
+		if b.refused == nil {
 			a.abandoned(id, api.BatchTimeout)
 		}
 	}

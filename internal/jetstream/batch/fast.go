@@ -212,7 +212,8 @@ func (f *Fast) Take(m *Message, now time.Time) (number uint64, store bool, refus
 	defer f.mu.Unlock()
 	b := f.byID[string(m.ID)]
 	if b == nil {
-		if b, refused = f.open(m); refused != nil {
+		b, refused = f.open(m)
+		if refused != nil {
 			return 0, false, refused
 		}
 	}
@@ -220,7 +221,8 @@ func (f *Fast) Take(m *Message, now time.Time) (number uint64, store bool, refus
 	b.classify(m)
 	m.owner, m.batch = f, b
 	b.waiting = append(b.waiting, m)
-	if store = m.store; !b.in.gaps {
+	store = m.store
+	if !b.in.gaps {
 		number = m.number
 	}
 	f.advance(b) // this may return m to its pool, so do not use m afterwards
@@ -370,7 +372,8 @@ func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 	if m.begins {
 		out.open, out.gaps, out.seq, out.stored, out.acked = true, m.gaps, 0, 0, 0
 		out.most = min(m.flow, fastPace)
-		if out.every = out.most; len(f.byID) > 1 {
+		out.every = out.most
+		if len(f.byID) > 1 {
 			out.every = 1 // other batches are open, so acknowledge every message at first; pace then raises the interval
 		}
 	}
@@ -421,7 +424,8 @@ func (f *Fast) finish(b *fastBatch, m *Message) {
 	last := m.op == Commit
 	switch {
 	case m.duplicate:
-		if f.pace(b, m); !last {
+		f.pace(b, m)
+		if !last {
 			return
 		}
 		if !out.gaps && m.seq == 1 {

@@ -16,7 +16,8 @@ func (r *reaper) begin(reap func()) {
 
 // again schedules the next call of reap if batches are left.
 func (r *reaper) again(in time.Duration, left int, reap func()) {
-	if r.running = left > 0; r.running {
+	r.running = left > 0
+	if r.running {
 		time.AfterFunc(in, reap)
 	}
 }

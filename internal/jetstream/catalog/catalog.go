@@ -303,7 +303,8 @@ func (c *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]File
 		kvs = append(kvs, metadb.KV{Key: deletedKey(g)})
 	}
 	erasure := c.orphans.unsaved
-	if c.orphans.unsaved = false; erasure {
+	c.orphans.unsaved = false
+	if erasure {
 		kvs = append(kvs, metadb.KV{Key: keyErasure, Value: c.orphans.value()})
 	}
 	kvs = append(kvs,

@@ -69,7 +69,8 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 			}
 		}
 		names = append(names, r.Name)
-		if r.Account = to; to == accounts.Global {
+		r.Account = to
+		if to == accounts.Global {
 			r.Account = ""
 		}
 		value, err := json.Marshal(&r)

@@ -39,7 +39,8 @@ func (m *ReplicaIdentity) Encode() []byte {
 // ReadReplicaIdentity returns a store's replica identity, or nil if it has none.
 func ReadReplicaIdentity(store storage.Store) (m *ReplicaIdentity, err error) {
 	err = store.KVs(KeyReplica, func(_ string, value []byte) error {
-		if m = new(ReplicaIdentity); json.Unmarshal(value, m) != nil || len(m.UID) != 16 {
+		m = new(ReplicaIdentity)
+		if json.Unmarshal(value, m) != nil || len(m.UID) != 16 {
 			return fmt.Errorf("%w: the replica's identity is unreadable", storage.ErrCorrupt)
 		}
 		return nil

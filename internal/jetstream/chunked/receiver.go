@@ -126,7 +126,8 @@ func (r *Receiver) Read(p []byte) (int, error) {
 			r.final = c.reply // Close reports the error there
 			return 0, context.Cause(r.ctx)
 		}
-		if r.rest, r.bytes = c.data, r.bytes+int64(len(c.data)); len(c.data) == 0 {
+		r.rest, r.bytes = c.data, r.bytes+int64(len(c.data))
+		if len(c.data) == 0 {
 			r.final = c.reply
 		} else {
 			r.acc.PublishBytes(c.reply, nil, nil, nil)

@@ -103,7 +103,8 @@ func (s *Sender) onAck(m *broker.Msg) {
 func (s *Sender) Write(p []byte) (n int, _ error) {
 	for n < len(p) {
 		k := min(len(p)-n, cap(s.chunk)-len(s.chunk))
-		if s.chunk, n = append(s.chunk, p[n:n+k]...), n+k; len(s.chunk) < cap(s.chunk) {
+		s.chunk, n = append(s.chunk, p[n:n+k]...), n+k
+		if len(s.chunk) < cap(s.chunk) {
 			break
 		}
 		if err := s.send(s.reply()); err != nil {

@@ -126,7 +126,8 @@ func (c *Ages) setOffset(r Reading) {
 	if n := len(*t); n > 0 && (*t)[n-1].Aged-(*t)[n-1].Wall == r.Aged-r.Wall {
 		return
 	}
-	if *t = append(*t, r); len(*t) > maxOffsets {
+	*t = append(*t, r)
+	if len(*t) > maxOffsets {
 		*t = slices.Delete(*t, 1, 2) // drop the second-oldest reading; the oldest marks when the age clock began, and must stay
 	}
 	c.Dirty = true
@@ -141,7 +142,8 @@ func (c *Ages) Now(wall int64, mono time.Duration) (aged int64, leapt time.Durat
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if leapt = off(); leapt.Abs() >= MinJump {
+	leapt = off()
+	if leapt.Abs() >= MinJump {
 		c.setOffset(Reading{c.base + int64(mono), wall})
 	}
 	return wall + c.ahead.Load(), leapt

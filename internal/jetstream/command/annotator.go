@@ -38,7 +38,8 @@ func (a *Annotator) Alike() int {
 // appendNested appends the header block with the site's name before the edge's. It returns false if that names no edge.
 // The origin headers stay in their place. Sinks tell by it which other headers the edge has sent.
 func (h *nestedHead) appendNested(dst, header []byte, site string) ([]byte, bool) {
-	if h.reused = h.sent != nil && bytes.HasPrefix(header, h.sent); h.reused {
+	h.reused = h.sent != nil && bytes.HasPrefix(header, h.sent)
+	if h.reused {
 		return append(append(dst, h.stored...), header[len(h.sent):]...), true
 	}
 	h.sent = nil

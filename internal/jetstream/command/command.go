@@ -570,7 +570,8 @@ func (c *StreamCreate) Decode(b []byte) error {
 		kind = KindStreamOf
 	}
 	r := newReader(b, kind)
-	if c.Account = ""; kind == KindStreamOf {
+	c.Account = ""
+	if kind == KindStreamOf {
 		c.Account = r.Text()
 	}
 	c.Group = r.Uint()

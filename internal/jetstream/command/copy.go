@@ -169,7 +169,8 @@ func (p *CopyPosition) AppendTo(dst []byte) []byte {
 // Decode reads what AppendTo wrote.
 func (p *CopyPosition) Decode(b []byte) error {
 	r := varint.NewReader(b)
-	if p.read(&r); r.Failed() || r.Len() != 0 {
+	p.read(&r)
+	if r.Failed() || r.Len() != 0 {
 		return ErrMalformed
 	}
 	return nil
@@ -243,7 +244,8 @@ func (c *Copy) Decode(b []byte) error {
 		if s := r.Bytes(); string(s) != subject { // reuse the string if the subject repeats
 			subject = string(s)
 		}
-		if m.Subject, m.Header = subject, r.Bytes(); len(m.Header) == 0 {
+		m.Subject, m.Header = subject, r.Bytes()
+		if len(m.Header) == 0 {
 			m.Header = nil
 		}
 		m.Data = r.Bytes()
@@ -261,7 +263,8 @@ func (c *Copy) Decode(b []byte) error {
 		}
 		c.Drop = nil
 	}
-	if c.Epochs = ReadEpochs(&r); r.Failed() {
+	c.Epochs = ReadEpochs(&r)
+	if r.Failed() {
 		return malformed(KindCopy)
 	}
 	return nil

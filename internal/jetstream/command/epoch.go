@@ -57,7 +57,8 @@ func AppendEpochs(dst []byte, list []Epoch) []byte {
 // ReadEpochs reads what AppendEpochs wrote.
 func ReadEpochs(r *varint.Reader) (list []Epoch) {
 	for r.Len() > 0 && !r.Failed() {
-		if list = append(list, Epoch{ID: r.Uint(), Version: r.Uint(), Last: r.Uint()}); len(list) > MaxEpochs {
+		list = append(list, Epoch{ID: r.Uint(), Version: r.Uint(), Last: r.Uint()})
+		if len(list) > MaxEpochs {
 			r.Fail()
 		}
 	}

@@ -252,7 +252,8 @@ func (c *Ingest) open(b []byte) varint.Reader {
 	}
 	c.Annotation.Prefix, c.Annotation.Edge, c.Annotation.Stream = r.Text(), r.Text(), r.Text()
 	if kind == KindNested {
-		if c.Annotation.Site = r.Text(); c.Annotation.Site == "" {
+		c.Annotation.Site = r.Text()
+		if c.Annotation.Site == "" {
 			r.Fail()
 		}
 	}
@@ -317,7 +318,8 @@ func (c *Ingest) Decode(b []byte) error {
 			subject = string(s)
 		}
 		m.Subject = subject
-		if m.Header = r.Bytes(); len(m.Header) == 0 {
+		m.Header = r.Bytes()
+		if len(m.Header) == 0 {
 			m.Header = nil
 		}
 		m.Data = r.Bytes()

@@ -131,7 +131,8 @@ func (c *Load) Decode(b []byte) error {
 		if s := r.Bytes(); string(s) != subject { // reuse the string if the subject repeats
 			subject = string(s)
 		}
-		if m.Subject, m.Header = subject, r.Bytes(); len(m.Header) == 0 {
+		m.Subject, m.Header = subject, r.Bytes()
+		if len(m.Header) == 0 {
 			m.Header = nil
 		}
 		m.Data = r.Bytes()

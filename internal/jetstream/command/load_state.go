@@ -118,7 +118,8 @@ func ReadLoadedState(r *varint.Reader) *LoadedState {
 		s.Consumed = append(s.Consumed, r.Uint())
 	}
 	if r.Len() > 0 {
-		if s.Damaged, s.DamagedTime = r.Uint(), int64(r.Uint()); s.Damaged == 0 {
+		s.Damaged, s.DamagedTime = r.Uint(), int64(r.Uint())
+		if s.Damaged == 0 {
 			s.DamagedTime = 0
 		}
 	}

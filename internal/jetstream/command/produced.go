@@ -59,7 +59,8 @@ func (c *Produced) Decode(b []byte) error {
 }
 
 func readProducer(r *varint.Reader) (p Producer) {
-	if p.Name = r.Text(); p.Name != "" {
+	p.Name = r.Text()
+	if p.Name != "" {
 		p.Seq, p.Floor = Sequence{r.Uint(), r.Uint()}, Sequence{r.Uint(), r.Uint()}
 	}
 	return p

@@ -33,7 +33,8 @@ type Will struct {
 
 // AppendWill appends w, which may be nil, to dst.
 func AppendWill(dst []byte, w *Will) []byte {
-	if dst = appendFlags(dst, w != nil, w != nil && w.Retain); w == nil {
+	dst = appendFlags(dst, w != nil, w != nil && w.Retain)
+	if w == nil {
 		return dst
 	}
 	dst = appendBytes(appendBytes(dst, w.Subject), w.Reply)
@@ -43,7 +44,8 @@ func AppendWill(dst []byte, w *Will) []byte {
 // ReadWill reads what AppendWill wrote. The result shares no memory with r.
 func ReadWill(r *varint.Reader) *Will {
 	var present, retain bool
-	if readFlags(r, &present, &retain); !present {
+	readFlags(r, &present, &retain)
+	if !present {
 		return nil
 	}
 	return &Will{Subject: r.Text(), Reply: r.Text(), Header: []byte(r.Text()), Data: []byte(r.Text()), Retain: retain, Delay: uint32(r.Uint())}
@@ -176,7 +178,8 @@ func (c *SessionConnect) Decode(b []byte) error {
 	r := newReader(b, KindSessionConnect)
 	*c = SessionConnect{ClientID: r.Text(), Owner: r.Text(), Epoch: r.Uint(), Expiry: uint32(r.Uint()), Window: uint16(r.Uint())}
 	readFlags(&r, &c.Clean, &c.WillOnly)
-	if c.Will = ReadWill(&r); r.Failed() {
+	c.Will = ReadWill(&r)
+	if r.Failed() {
 		return malformed(KindSessionConnect)
 	}
 	return nil
@@ -219,7 +222,8 @@ func (c *SessionUpdate) AppendTo(dst []byte) []byte {
 		dst = c.Subscribed[i].AppendTo(dst)
 	}
 	granted := c.Grant != Grant{}
-	if dst = appendStrings(dst, c.RetainedSent); len(c.Permits) > 0 || c.Yield || granted {
+	dst = appendStrings(dst, c.RetainedSent)
+	if len(c.Permits) > 0 || c.Yield || granted {
 		dst = appendUints(dst, uint64(len(c.Permits)))
 	}
 	for _, p := range c.Permits {
@@ -244,7 +248,8 @@ func (c *SessionUpdate) Decode(b []byte) error {
 	for range r.Count(7) {
 		c.Subscribed = append(c.Subscribed, ReadSubscription(&r))
 	}
-	if c.RetainedSent = readStrings(&r); r.Len() > 0 {
+	c.RetainedSent = readStrings(&r)
+	if r.Len() > 0 {
 		for range r.Count(2) {
 			c.Permits = append(c.Permits, Permit{r.Text(), ReadAccess(&r)})
 		}
@@ -276,7 +281,8 @@ func (c *SessionClose) AppendTo(dst []byte) []byte {
 func (c *SessionClose) Decode(b []byte) error {
 	r := newReader(b, KindSessionClose)
 	*c = SessionClose{Epoch: r.Uint(), Expiry: uint32(r.Uint()), At: r.Int()}
-	if readFlags(&r, &c.DropWill); r.Failed() {
+	readFlags(&r, &c.DropWill)
+	if r.Failed() {
 		return malformed(KindSessionClose)
 	}
 	return nil

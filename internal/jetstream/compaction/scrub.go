@@ -49,7 +49,8 @@ func (c *Compactor) scrubFile(ctx context.Context, s Stream, f *filestore.Store)
 			return nil
 		}
 		_, err := t.Scrub(ctx, scrubRate, func(err error) {
-			if n++; n <= maxScrubErrors {
+			n++
+			if n <= maxScrubErrors {
 				c.o.Log.Error("a scrub has found damage in a stream's files", "stream", s.String(), "err", err)
 			}
 			found = err

@@ -137,7 +137,8 @@ func (m *Machine) nak(now time.Time, ref AckRef, arg []byte, replyTo string) {
 		ConsumerSeq: ref.ConsumerSeq, StreamSeq: ref.Seq, Deliveries: ref.Deliveries,
 	})
 	ts := int64(0) // redeliver immediately
-	if arg = bytes.TrimSpace(arg); len(arg) > 0 {
+	arg = bytes.TrimSpace(arg)
+	if len(arg) > 0 {
 		var d time.Duration
 		var err error
 		if arg[0] == '{' {

@@ -133,7 +133,8 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t, stored int64) {
 	if m.skip.len() > 0 && attempt == 1 {
 		// Also drop the earlier entries of the last-per-subject list: their messages were removed
 		// from the stream and never delivered.
-		if m.skip.removeThrough(seq); m.skip.len() == 0 {
+		m.skip.removeThrough(seq)
+		if m.skip.len() == 0 {
 			m.sseq = max(m.resume, seq+1)
 		} else {
 			m.sseq = seq + 1

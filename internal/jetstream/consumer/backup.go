@@ -59,7 +59,8 @@ func decodeSequences(b []byte, keep func(uint64) bool) (list []uint64) {
 		if next <= seq {
 			break
 		}
-		if seq = next; keep(seq) {
+		seq = next
+		if keep(seq) {
 			list = append(list, seq)
 		}
 	}

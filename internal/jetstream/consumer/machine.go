@@ -180,7 +180,8 @@ func (m *Machine) configure() {
 	// Once a consumer's state is written to the log, that never stops, because later records depend
 	// on the state.
 	m.durable = m.durable || Logged(m.cfg, m.env.Stream, m.env.Replicated)
-	if m.retain = m.env.Stream.Retention != api.LimitsPolicy; !m.retain {
+	m.retain = m.env.Stream.Retention != api.LimitsPolicy
+	if !m.retain {
 		clear(m.unsettled)
 	}
 	t := m.cfg.InactiveThreshold
@@ -188,7 +189,8 @@ func (m *Machine) configure() {
 		t = defaultInactive
 		m.cfg.InactiveThreshold = t
 	}
-	if m.inactive = span(t); t > 0 && !m.cfg.Push() {
+	m.inactive = span(t)
+	if t > 0 && !m.cfg.Push() {
 		// Add jitter, so that consumers abandoned together are not all deleted at once.
 		h := fnv.New32a()
 		h.Write([]byte(m.name))

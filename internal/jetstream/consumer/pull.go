@@ -110,7 +110,8 @@ func (w *waitQueue) wake(at int64) {
 func (w *waitQueue) pop() *request {
 	r := w.q[w.head]
 	w.q[w.head] = nil
-	if w.head++; w.head == len(w.q) {
+	w.head++
+	if w.head == len(w.q) {
 		w.q, w.head = w.q[:0], 0
 	}
 	return r
@@ -364,7 +365,8 @@ func (m *Machine) pick(now int64, size int) *request {
 				// Only the pinned client gets messages, and this request is from another client.
 				// Move it to the end of the queue.
 				m.wait.cycle()
-				if cycled++; cycled >= m.wait.len() {
+				cycled++
+				if cycled >= m.wait.len() {
 					return nil
 				}
 				continue
@@ -381,7 +383,8 @@ func (m *Machine) pick(now int64, size int) *request {
 			!(r.group.MinPending > 0 && r.group.MinPending <= m.npc+1) &&
 			!(r.group.MinAckPending > 0 && r.group.MinAckPending <= int64(len(m.pend))) {
 			m.wait.cycle()
-			if cycled++; cycled >= m.wait.len() {
+			cycled++
+			if cycled >= m.wait.len() {
 				return nil
 			}
 			continue
@@ -414,7 +417,8 @@ func (m *Machine) pick(now int64, size int) *request {
 			}
 			m.hold = now + congestedWait
 			m.wait.cycle()
-			if cycled++; cycled >= m.wait.len() {
+			cycled++
+			if cycled >= m.wait.len() {
 				return nil
 			}
 			continue
@@ -430,12 +434,14 @@ func (m *Machine) pick(now int64, size int) *request {
 func (m *Machine) serve(now int64, r *request, size int) (done bool) {
 	m.wait.account(r, -1)
 	if r.bytes > 0 {
-		if r.bytes -= size + r.growth; r.bytes == 0 {
+		r.bytes -= size + r.growth
+		if r.bytes == 0 {
 			r.n = 1 // max_bytes is reached, so this message is the last
 		}
 	}
 	r.sent++
-	if r.n--; r.n <= 0 {
+	r.n--
+	if r.n <= 0 {
 		m.wait.pop()
 		return true
 	}

@@ -165,7 +165,8 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 			return nil, 0, stopError
 		}
 		m.npc--
-		if m.skip.removeThrough(m.skip.first()); m.skip.len() == 0 {
+		m.skip.removeThrough(m.skip.first())
+		if m.skip.len() == 0 {
 			m.sseq = max(m.sseq, m.resume)
 		}
 	}
@@ -298,7 +299,8 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	subject := m.cfg.DeliverSubject
 	var r *request
 	if subject == "" {
-		if r = m.pick(now, size); r == nil {
+		r = m.pick(now, size)
+		if r == nil {
 			undo()
 			if m.hold != 0 {
 				return 0, stopHold

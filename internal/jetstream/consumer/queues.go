@@ -32,7 +32,8 @@ func (f *fifo) insert(v uint64) {
 }
 
 func (f *fifo) pop() {
-	if f.head++; f.head == len(f.q) {
+	f.head++
+	if f.head == len(f.q) {
 		f.reset()
 	}
 }

@@ -18,7 +18,8 @@ func (m *Machine) Rewound(seq uint64) *Machine {
 	maps.DeleteFunc(c.pend, func(s uint64, _ pending) bool { return s > seq })
 	maps.DeleteFunc(c.redeliv, func(s, _ uint64) bool { return s > seq })
 	c.skip = newSeqList(slices.DeleteFunc(slices.Collect(c.skip.all()), func(s uint64) bool { return s > seq }))
-	if c.sseq = min(c.sseq, seq+1); c.skip.len() == 0 && m.skip.len() > 0 {
+	c.sseq = min(c.sseq, seq+1)
+	if c.skip.len() == 0 && m.skip.len() > 0 {
 		c.sseq = seq + 1
 	}
 	c.lastS, c.floorS, c.resume = min(c.lastS, seq), min(c.floorS, seq), min(c.resume, seq+1)

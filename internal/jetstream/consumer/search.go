@@ -33,7 +33,8 @@ func (m *Machine) loadNext() (storage.Message, error) {
 		return m.env.Messages.LoadNext(m.filter, m.sseq)
 	}
 	msg, err := m.env.Messages.TryNext(m.filter, m.sseq)
-	if m.search = searchNone; errors.Is(err, storage.ErrSlow) {
+	m.search = searchNone
+	if errors.Is(err, storage.ErrSlow) {
 		m.search = searchWanted
 	}
 	return msg, err

@@ -74,7 +74,8 @@ func (m *Machine) Tick(now time.Time) (next time.Time, dead bool) {
 	}
 	t := now.UnixNano()
 	if m.paused {
-		if m.pause(now); !m.paused {
+		m.pause(now)
+		if !m.paused {
 			m.advise(api.AdvisoryPause, api.AdvisoryPauseSubject, api.Paused(m.cfg.PauseUntil, m.wall(now)))
 		}
 	}
@@ -183,7 +184,8 @@ func (m *Machine) requeue(now int64) {
 			continue
 		}
 		// The ack wait restarts with the next delivery.
-		if p.due = 0; m.live {
+		p.due = 0
+		if m.live {
 			p.ts = now
 		}
 		m.pend[seq] = p
@@ -201,7 +203,8 @@ func (m *Machine) schedule() {
 	slices.Sort(m.order.q)
 	for _, seq := range m.order.q {
 		p := m.pend[seq]
-		if p.due = 0; m.rdq.has(seq) {
+		p.due = 0
+		if m.rdq.has(seq) {
 			m.pend[seq] = p
 			continue
 		}

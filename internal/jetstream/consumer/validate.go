@@ -119,7 +119,8 @@ func Defaults(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits, ped
 		cfg.PinnedTTL = DefaultPinnedTTL
 	}
 	if cfg.AckPolicy == api.AckFlowControl && !pedantic {
-		if cfg.FlowControl = true; !cfg.Sourcing || cfg.Heartbeat == 0 {
+		cfg.FlowControl = true
+		if !cfg.Sourcing || cfg.Heartbeat == 0 {
 			cfg.Heartbeat = time.Second
 		}
 	}

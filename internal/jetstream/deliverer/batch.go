@@ -147,7 +147,8 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 			}
 			outcomes <- outcome{it, lacks}
 		}}
-		if header, it.expired = appendHeader(header[:0], it.Message, now); it.expired {
+		header, it.expired = appendHeader(header[:0], it.Message, now)
+		if it.expired {
 			if spec.Misdated != nil && spec.Misdated(it.from.Edge, firstStored(it.Message)) {
 				it.lost = lostToClock
 			}
@@ -199,7 +200,8 @@ func (it *item) settle(lacks []broker.Lack) error {
 			it.lacks = append(it.lacks, l)
 		}
 	}
-	if it.done = len(it.lacks) == 0; it.done {
+	it.done = len(it.lacks) == 0
+	if it.done {
 		return nil
 	}
 	return fmt.Errorf("the stream %s does not take its messages: %s", it.lacks[0].Stream.Name, it.lacks[0].Reason)

@@ -97,7 +97,8 @@ func (d *deliverer) run(ctx context.Context) {
 			continue
 		}
 		pause = 0
-		if d.failing.set(""); !more {
+		d.failing.set("")
+		if !more {
 			d.paused.set("")
 			retry.SleepOrWake(ctx, reviewEvery, d.wake)
 		}
@@ -115,7 +116,8 @@ func (d *deliverer) follow(st *jetstream.Stream) {
 	if d.stream != nil {
 		d.unwatch()
 	}
-	if d.stream, d.term = st, (term{}); st != nil {
+	d.stream, d.term = st, (term{})
+	if st != nil {
 		role, applied := st.WatchRole(d.wake.Wake), st.WatchApplied(d.wake.Wake)
 		d.unwatch = func() { role(); applied() }
 	}

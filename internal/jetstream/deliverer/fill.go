@@ -48,7 +48,8 @@ func (d *deliverer) fill(ctx context.Context, spec *Spec, passed uint64) (more b
 	if f.scanned < passed {
 		err = d.stream.View(func(store storage.Store, _ sync.Locker) error { return f.scan(store, passed) })
 	}
-	if more = true; err == nil && f.scanned >= passed { // no delivered message has cleared a topic unnoticed
+	more = true
+	if err == nil && f.scanned >= passed { // no delivered message has cleared a topic unnoticed
 		more, err = d.fillNext(ctx, spec)
 	}
 	if err != nil && ctx.Err() == nil {

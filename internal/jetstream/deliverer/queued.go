@@ -59,7 +59,8 @@ func (s *Set) findFirsts(account string, imports map[uint64]broker.StreamID, fir
 	visit := func(m storage.Message) bool {
 		e, _ := mqttsession.ReadEnvelope(m.Header)
 		var id broker.StreamID
-		if id, imported = imports[e.Position.Stream]; imported && firsts[id] == 0 {
+		id, imported = imports[e.Position.Stream]
+		if imported && firsts[id] == 0 {
 			firsts[id] = e.Position.Seq
 		}
 		return imported

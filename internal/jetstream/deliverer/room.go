@@ -74,7 +74,8 @@ func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) 
 			return err
 		}
 		for _, a := range answers {
-			if room = narrow(room, a.Room); a.Replica && !slices.Equal(a.Delivers, spec.Subjects) {
+			room = narrow(room, a.Room)
+			if a.Replica && !slices.Equal(a.Delivers, spec.Subjects) {
 				differs = a.Node
 			}
 		}

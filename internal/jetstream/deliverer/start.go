@@ -72,7 +72,8 @@ func (ss *starts) update(change func()) error {
 		_ = json.Unmarshal(doc, &ss.saved) // without a record, deliverers begin at the end
 		ss.list, ss.loaded = slices.Clone(ss.saved), true
 	}
-	if change(); slices.Equal(ss.list, ss.saved) {
+	change()
+	if slices.Equal(ss.list, ss.saved) {
 		return nil
 	}
 	doc, _ := json.Marshal(ss.list) // cannot fail: the times are the present, or come from JSON

@@ -100,7 +100,8 @@ func (d *deliverer) status() Status {
 			s.Summary += "; earlier retained values are still to come"
 		}
 	}
-	if s.Error = escape.Line(s.Error); s.Error != "" {
+	s.Error = escape.Line(s.Error)
+	if s.Error != "" {
 		s.Summary += "; " + s.Error
 	} else if s.Paused != "" {
 		s.Summary += "; it waits for " + s.Paused

@@ -50,7 +50,8 @@ type swap struct{ edge, joined string }
 
 // swapOf returns the swap that has replaced a message's sender, if there is one.
 func swapOf(header []byte) (s swap, replaced bool) {
-	if s.joined = headerText(header, command.HeaderOldComputer); s.joined == "" || headerText(header, command.HeaderCopied) != "" {
+	s.joined = headerText(header, command.HeaderOldComputer)
+	if s.joined == "" || headerText(header, command.HeaderCopied) != "" {
 		return swap{}, false
 	}
 	s.edge = headerText(header, command.HeaderEdge)

@@ -127,7 +127,8 @@ func DropLaterPositions(meta *metadb.DB, g storage.GroupID, at storage.LSN) erro
 	err := meta.ForEachIntact(bucketPositions, positionKey(g, ""), func(key string, value []byte) error {
 		list, _ := parseCopies(value) // an unreadable backup is never restored
 		n := len(list)
-		if list = slices.DeleteFunc(list, func(c posCopy) bool { return c.lsn > at }); len(list) < n {
+		list = slices.DeleteFunc(list, func(c posCopy) bool { return c.lsn > at })
+		if len(list) < n {
 			kvs = append(kvs, metadb.KV{Key: key, Value: appendCopies(nil, list...)})
 		}
 		return nil

@@ -83,7 +83,8 @@ func decodeRuns(b []byte) (*runs, error) {
 		var x Run
 		for _, v := range []*uint64{&x.Incarnation, &x.Acked, &x.Last} {
 			n := 0
-			if *v, n = binary.Uvarint(b); n <= 0 {
+			*v, n = binary.Uvarint(b)
+			if n <= 0 {
 				return nil, storage.ErrCorrupt
 			}
 			b = b[n:]

@@ -117,7 +117,8 @@ func (s Seen) AppendTo(dst []byte) []byte {
 // DecodeSeen reads what [Seen.AppendTo] wrote. A malformed set is empty.
 func DecodeSeen(b []byte) (s Seen) {
 	for r := varint.NewReader(b); r.Len() > 0; {
-		if s = append(s, Mark{r.Uint(), r.Uint()}); r.Failed() || len(s) > command.MaxEpochs {
+		s = append(s, Mark{r.Uint(), r.Uint()})
+		if r.Failed() || len(s) > command.MaxEpochs {
 			return nil
 		}
 	}

@@ -29,7 +29,8 @@ func (s *Import) formerAfter(c Continuity, copies []localCopy) []api.FormerImpor
 	cfg := s.replica.Config()
 	list := slices.Clone(cfg.Import.Local.Former)
 	for i := range list {
-		if list[i].Shared = 0; i < len(c.Former) {
+		list[i].Shared = 0
+		if i < len(c.Former) {
 			list[i].Shared = c.Former[i]
 		}
 	}
@@ -68,7 +69,8 @@ func (s *Import) forksAfter(old *Import, c Continuity, identity string) (list []
 		return nil
 	}
 	if cfg := old.replica.Config(); c.Same {
-		if list = cfg.Import.Local.Forks; old.replica.CopyPosition(cfg.Mirror).Through <= c.Shared {
+		list = cfg.Import.Local.Forks
+		if old.replica.CopyPosition(cfg.Mirror).Through <= c.Shared {
 			return list
 		}
 	}

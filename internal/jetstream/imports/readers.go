@@ -138,7 +138,8 @@ func (s *Import) readers(c Continuity, copies []localCopy) (list []reader) {
 		cfg := r.Machine.Config()
 		remote := cfg.ForCopy() && s.stream.Tenant().Listens(cfg.DeliverSubject, cfg.DeliverGroup) &&
 			!slices.ContainsFunc(copies, func(c localCopy) bool { return c.reads(name) })
-		if connected = connected || remote; remote || processes(cfg) {
+		connected = connected || remote
+		if remote || processes(cfg) {
 			list = append(list, r.Machine.Clone())
 		}
 	}
@@ -170,7 +171,8 @@ func (s *Import) ReadProgress() (first, last, finished uint64) {
 		}
 		m := svc.Delivery.MachineLocked(name)
 		from, to := m.Delivered()
-		if reached = max(reached, to); !m.Unused() {
+		reached = max(reached, to)
+		if !m.Unused() {
 			last = max(last, to)
 		}
 		if from > 0 {

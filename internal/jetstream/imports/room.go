@@ -24,7 +24,8 @@ const (
 // Room returns by how many bytes the import r may grow, and names the tightest limit. The messages of
 // an export's keep count as room, but it evicts none. A result of want or more may be too low.
 func (ip *Importer) Room(r *replica.Replica, want int64) (room int64, limit string) {
-	if room, limit = ip.roomWith(r, want, kept{}); room < want && limit != service.OwnLimit {
+	room, limit = ip.roomWith(r, want, kept{})
+	if room < want && limit != service.OwnLimit {
 		if k := ip.kept(r.ID.Account); k.all > 0 {
 			return ip.roomWith(r, want, k)
 		}
@@ -39,7 +40,8 @@ func (ip *Importer) kept(account string) (k kept) {
 	for s := range ip.o.Streams.All {
 		if svc := s.Serving(); svc != nil && !s.Replica().Memory {
 			n := svc.Expiry.SpareBytes()
-			if k.all += n; s.Replica().ID.Account == account {
+			k.all += n
+			if s.Replica().ID.Account == account {
 				k.own += n
 			}
 		}

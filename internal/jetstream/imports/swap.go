@@ -143,7 +143,8 @@ func (s *Import) inherit(old *Import, c Continuity) (lost uint64, err error) {
 		}
 	}
 	if was := old.replica.Config(); was.NameAtHub() != s.replica.Config().NameAtHub() {
-		if local.Approved = nil; was.ImportsBucket() {
+		local.Approved = nil
+		if was.ImportsBucket() {
 			local.LeftThrough, local.LeftAt = max(staleThrough(&local), old.replica.Store.State().Last), time.Now().Unix()
 		}
 	}

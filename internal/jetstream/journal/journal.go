@@ -138,7 +138,8 @@ func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal
 		}
 		if r.Group == g && r.LSN >= from {
 			missing.Through(r.LSN, lost)
-			if failed = fn(&r); failed != nil {
+			failed = fn(&r)
+			if failed != nil {
 				return errScanned
 			}
 		}

@@ -18,7 +18,8 @@ func (j *Journal) loadStart() error {
 	} else if err != nil {
 		return err
 	}
-	if j.start = b; b.From != 0 && !b.Replaced(j.wal.ID()) {
+	j.start = b
+	if b.From != 0 && !b.Replaced(j.wal.ID()) {
 		j.wal.Expect(b.From)
 	}
 	return nil

@@ -66,7 +66,8 @@ func (sub *subscription) key() string {
 	if key == "" && sub.carried.since == 0 || sub.Group != "" {
 		return key
 	}
-	if key += sub.Access.Key(); sub.carried.since != 0 {
+	key += sub.Access.Key()
+	if sub.carried.since != 0 {
 		key += fmt.Sprintf("\r%d %q %q", sub.carried.since, sub.session.ClientID, sub.Filter)
 	}
 	if sub.noEcho {

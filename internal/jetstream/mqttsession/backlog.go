@@ -79,9 +79,11 @@ func (m *Machine) join(sub *subscription) (created bool) {
 		return false
 	}
 	b := m.backlogs[key]
-	if created = b == nil; created {
+	created = b == nil
+	if created {
 		b = &backlog{key: key, filter: sub.Filter, group: sub.Group}
-		if m.backlogs[key] = b; b.group == "" && sub.QoS > 0 {
+		m.backlogs[key] = b
+		if b.group == "" && sub.QoS > 0 {
 			b.subjects, b.access = sub.Subjects, sub.Access
 		}
 		if len(b.access) > 0 {
@@ -134,7 +136,8 @@ func (m *Machine) leave(sub *subscription) {
 	if len(b.access) > 0 {
 		m.screened--
 	}
-	if delete(m.backlogs, b.key); b.floor != 0 {
+	delete(m.backlogs, b.key)
+	if b.floor != 0 {
 		m.dirtyFloors[b.key] = struct{}{}
 	}
 }

@@ -91,7 +91,8 @@ type Machine struct {
 
 // Observe sets the observer, and reports the existing subscriptions to it.
 func (m *Machine) Observe(o Observer) {
-	if m.obs = o; o == nil {
+	m.obs = o
+	if o == nil {
 		return
 	}
 	for _, s := range m.sessions {
@@ -225,7 +226,8 @@ func (m *Machine) connect(c *command.SessionConnect) bool {
 }
 
 func (m *Machine) add(s *Session) {
-	if m.sessions[s.ClientID] = s; !s.WillOnly {
+	m.sessions[s.ClientID] = s
+	if !s.WillOnly {
 		m.persistent++
 	}
 }
@@ -251,7 +253,8 @@ func (m *Machine) close(c *command.SessionClose) bool {
 			m.recall(s, filter)
 		}
 	}
-	if m.touch(s); m.obs != nil {
+	m.touch(s)
+	if m.obs != nil {
 		m.obs.Closed(s)
 	}
 	return true

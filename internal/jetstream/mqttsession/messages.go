@@ -145,7 +145,8 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 		want--
 	}
 	from := m.first
-	if m.first = st.First; len(m.refs) == want {
+	m.first = st.First
+	if len(m.refs) == want {
 		return
 	}
 	forget := func(seq uint64, r ref) {
@@ -187,7 +188,8 @@ func (m *Machine) reconcile(stored uint64, full bool) {
 func (m *Machine) prune(b *backlog) {
 	kept, moved := b.entries[:0], int32(0)
 	for _, e := range b.entries {
-		if moved += e.cursors; m.refs[e.seq].n > 0 {
+		moved += e.cursors
+		if m.refs[e.seq].n > 0 {
 			e.cursors, moved = moved, 0
 			kept = append(kept, e)
 		} else {

@@ -183,7 +183,8 @@ func (s *Session) appendTo(b []byte) []byte {
 	b = appendUints(command.AppendInbound(b, s.open), uint64(len(s.flights)))
 	for _, f := range s.flights {
 		b = appendText(appendUints(b, s.last-f.number, f.seq, uint64(f.qos), bit(f.retained)), f.via)
-		if b = appendUints(b, bit(f.loan != nil)); f.loan != nil {
+		b = appendUints(b, bit(f.loan != nil))
+		if f.loan != nil {
 			b = appendText(f.loan.appendTo(b), f.loan.group)
 		}
 	}

@@ -290,7 +290,8 @@ func (s *Session) Mark(d *Delivery, via string) {
 		return
 	}
 	mark := func(sub *subscription) {
-		if d.RetainAsPublished = d.RetainAsPublished || sub.RetainAsPublished; sub.ID != 0 {
+		d.RetainAsPublished = d.RetainAsPublished || sub.RetainAsPublished
+		if sub.ID != 0 {
 			d.IDs = append(d.IDs, sub.ID)
 		}
 	}
@@ -311,7 +312,8 @@ func (s *Session) Mark(d *Delivery, via string) {
 			wanted = wanted || sub.QoS > 0
 		}
 	}
-	if slices.Sort(d.IDs); own && !wanted {
+	slices.Sort(d.IDs)
+	if own && !wanted {
 		d.Step = StepSkip
 	}
 }

@@ -75,7 +75,8 @@ func (m *Machine) share(b *backlog, seq uint64) {
 	n, first := uint64(len(b.online)), seq*0x9E3779B97F4A7C15>>32
 	for i, idle := uint64(0), uint64(0); idle < n && len(b.returned)+len(b.entries) > 0; i++ {
 		sub := b.online[(first+i)%n]
-		if idle++; sub.session.hasRoom() && sub.hasShared() {
+		idle++
+		if sub.session.hasRoom() && sub.hasShared() {
 			m.takeShared(sub)
 			idle = 0
 		}
@@ -105,7 +106,8 @@ func (m *Machine) takeShared(sub *subscription) {
 // backlog to changed, which the caller passes to shareAll.
 func (m *Machine) giveBack(f *flight, changed []*backlog) []*backlog {
 	l := f.loan
-	if f.loan = nil; l == nil {
+	f.loan = nil
+	if l == nil {
 		return changed
 	}
 	b := m.backlogs[groupKey(l.group)]

@@ -155,8 +155,11 @@ func (c *client) startConsumer(ctx context.Context, pos *command.CopyPosition) (
 	if errors.Is(err, errNoResponse) {
 		c.timeout = min(2*c.timeout, maxTimeout)
 		c.unanswered++
-	} else if c.unanswered = 0; !c.domain {
-		c.timeout = minTimeout
+	} else {
+		c.unanswered = 0
+		if !c.domain {
+			c.timeout = minTimeout
+		}
 	}
 	identity, _ := wire.HeaderValue(header, api.HeaderStreamIdentity)
 	info.ConsumerInfo, info.identity = res.ConsumerInfo, cmp.Or(string(identity), pos.Origin)

@@ -67,7 +67,8 @@ func newSession(c *client, total *atomic.Int64, info *consumerInfo, at command.C
 	if info.Delivered.Consumer == 0 {
 		s.oldest = info.Delivered.Stream + 1
 	}
-	if s.last.Pending = info.NumPending; greet {
+	s.last.Pending = info.NumPending
+	if greet {
 		s.tail()
 	}
 	if s.sub, err = c.req.Account.Handle(info.subject, s.receive); err != nil {
@@ -192,7 +193,8 @@ func (s *session) next(ctx context.Context) (*batch, error) {
 				return nil, err
 			}
 		case len(b.Msgs) == 0 && b.flow != "" && b.flow == s.answered:
-			if s.stalls++; s.stalls >= maxStalls {
+			s.stalls++
+			if s.stalls >= maxStalls {
 				s.req.Report(api.ErrSourceConsumerFlowControlStalled)
 			}
 			s.confirm(b)

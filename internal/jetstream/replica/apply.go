@@ -72,7 +72,8 @@ func (r *Replica) execute(cmd []byte, res *stream.Result) error {
 	if command.IsSession(command.KindOf(cmd)) {
 		return r.executeSession(cmd, res)
 	}
-	if *res = r.Machine.Apply(cmd); res.Fatal != nil {
+	*res = r.Machine.Apply(cmd)
+	if res.Fatal != nil {
 		return res.Fatal
 	}
 	r.countTurnedAway(cmd, res)

@@ -103,7 +103,8 @@ func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	if r.frozen.from != 0 || r.dirtyFrom == 0 {
 		return r.frozen, nil, nil
 	}
-	if pinned = r.File(); pinned != nil {
+	pinned = r.File()
+	if pinned != nil {
 		if _, err := pinned.Acquire(); err != nil {
 			return set, nil, err
 		}

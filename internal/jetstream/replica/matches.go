@@ -56,7 +56,8 @@ func (r *Replica) CountMatches(filter string) *Matches {
 func (m *Matches) Release() {
 	m.r.mu.Lock()
 	defer m.r.mu.Unlock()
-	if m.users--; m.users > 0 {
+	m.users--
+	if m.users > 0 {
 		return
 	}
 	cs := m.r.Consumers

@@ -41,7 +41,8 @@ func Restore(name string, body []byte) (_ *api.StreamConfig, size uint64, _ erro
 	if err := Decode(body, &req); err != nil {
 		return nil, 0, err
 	}
-	if req.Config.Name = cmp.Or(req.Config.Name, name); req.Config.Name != name {
+	req.Config.Name = cmp.Or(req.Config.Name, name)
+	if req.Config.Name != name {
 		return nil, 0, api.ErrStreamMismatch
 	}
 	var state natsformat.State

@@ -197,7 +197,8 @@ func CheckOrigins(cfg *api.StreamConfig, find Lookup) *api.Error {
 			}
 			return api.ErrSourceMaxMessageSizeTooBig
 		}
-		if subjects = append(subjects, other.Subjects...); cfg.Mirror != nil {
+		subjects = append(subjects, other.Subjects...)
+		if cfg.Mirror != nil {
 			cfg.MirrorDirect = other.AllowDirect
 		}
 	}
@@ -244,7 +245,8 @@ func cycles(cfg *api.StreamConfig, find Lookup) bool {
 	for paths := []path{{cfg.Name, ">"}}; len(paths) > 0; paths = paths[1:] {
 		from := cfg
 		if name := paths[0].stream; name != cfg.Name {
-			if from = find(name); from == nil {
+			from = find(name)
+			if from == nil {
 				continue
 			}
 		}

@@ -53,7 +53,8 @@ func (a *ResponseLimiter) Begin(client Client, size int) {
 		a.ended.Wait()
 	}
 	a.active[client]++
-	if a.admitted[client] -= weight(size); a.admitted[client] <= 0 {
+	a.admitted[client] -= weight(size)
+	if a.admitted[client] <= 0 {
 		delete(a.admitted, client)
 	}
 }
@@ -62,7 +63,8 @@ func (a *ResponseLimiter) Begin(client Client, size int) {
 func (a *ResponseLimiter) End(client Client) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.active[client]--; a.active[client] == 0 {
+	a.active[client]--
+	if a.active[client] == 0 {
 		delete(a.active, client)
 	}
 	a.ended.Broadcast()

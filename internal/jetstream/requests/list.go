@@ -40,7 +40,8 @@ func sequences(spans []storage.Span, max uint64) []uint64 {
 	n := uint64(0)
 	for i := range spans {
 		spans[i].Last = min(spans[i].Last, spans[i].First+(max-n)-1)
-		if n += spans[i].Len(); n == max {
+		n += spans[i].Len()
+		if n == max {
 			spans = spans[:i+1]
 			break
 		}

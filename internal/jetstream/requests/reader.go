@@ -108,7 +108,8 @@ func (r *Reader) Find(req *api.MsgGetRequest) (storage.Message, error) {
 		if err = r.strict(err); err != nil || !r.Expired(&m) {
 			return m, err
 		}
-		if upTo = m.Seq - 1; one || req.LastFor != "" && upTo == 0 {
+		upTo = m.Seq - 1
+		if one || req.LastFor != "" && upTo == 0 {
 			break
 		}
 		seq = r.SkipExpired(m.Seq)
@@ -163,7 +164,8 @@ func (r *Reader) Batch(req *api.MsgGetRequest, to ResponseWriter) (end []string,
 			pending--
 		}
 		if r.Expired(&m) {
-			if seq = r.SkipExpired(m.Seq); seq > m.Seq+1 {
+			seq = r.SkipExpired(m.Seq)
+			if seq > m.Seq+1 {
 				pending = r.NumPending(f, seq)
 			}
 			continue

@@ -108,7 +108,8 @@ func keepLocal(old []*api.StreamSource, src *api.StreamSource) *api.StreamSource
 	}
 	for _, was := range old {
 		same := *src
-		if same.External = was.External; local(was) && same.Key() == was.Key() {
+		same.External = was.External
+		if local(was) && same.Key() == was.Key() {
 			return &same
 		}
 	}

@@ -381,7 +381,8 @@ func (d *driver) report(err error) {
 	if d.err == nil {
 		d.failedAt = time.Now()
 	}
-	if d.err = err; warn {
+	d.err = err
+	if warn {
 		d.warned, d.warnedAt = true, time.Now()
 	}
 	d.mu.Unlock()

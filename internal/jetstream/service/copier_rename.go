@@ -41,7 +41,8 @@ func newRenamer(src *api.StreamSource, mirror bool) (r renamer) {
 // apply rewrites the subjects and headers of msgs in place. The new headers are valid until the
 // next call. identity is the origin stream's identity.
 func (r *renamer) apply(msgs []command.CopyMsg, identity string) {
-	if r.headers = r.headers[:0]; len(msgs) == 0 { // an idle mirror or source should not keep its buffer
+	r.headers = r.headers[:0]
+	if len(msgs) == 0 { // an idle mirror or source should not keep its buffer
 		r.headers = nil
 	}
 	for i := range msgs {

@@ -130,7 +130,8 @@ func (d *driver) makeRoom(full *noRoomError) error {
 			d.report(err)
 		}
 	}
-	if giveWay(); fits() {
+	giveWay()
+	if fits() {
 		return nil
 	}
 	d.report(full)
@@ -183,7 +184,8 @@ func (d *driver) makeRoom(full *noRoomError) error {
 		d.lag, d.size = b.Pending, b.Size
 		d.mu.Unlock()
 		feed.Confirm(d.pos)
-		if mostLag = max(mostLag, b.Pending); b.Pending <= mostLag/2 { // not after each removal: a try costs a batch on the line
+		mostLag = max(mostLag, b.Pending)
+		if b.Pending <= mostLag/2 { // not after each removal: a try costs a batch on the line
 			break
 		}
 	}

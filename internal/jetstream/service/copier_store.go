@@ -58,7 +58,8 @@ func (d *driver) store(ctx context.Context, b *command.Copy) error {
 		d.mu.Lock()
 		d.lag -= min(d.lag, uint64(left-len(rest.Msgs)))
 		d.mu.Unlock()
-		if rest.Epochs = nil; err != nil {
+		rest.Epochs = nil
+		if err != nil {
 			if err := d.awaitRoom(ctx, &rest.Msgs[0], err); err != nil {
 				return err
 			}

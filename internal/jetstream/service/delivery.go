@@ -88,7 +88,8 @@ func (d *Delivery) inherit() {
 // PauseLocked stops or resumes deliveries, timers and acknowledgements. They are stopped during a
 // leadership transfer, because their records would not reach the log.
 func (d *Delivery) PauseLocked(paused bool) {
-	if d.paused = paused; !paused {
+	d.paused = paused
+	if !paused {
 		d.wakePump(nil)
 		d.arm(d.env.Clock.Moment())
 	}

@@ -70,7 +70,8 @@ func Switch(intakes []*Intake) {
 func (in *Intake) adopt(subs []*broker.Subscription) {
 	in.r.Lock()
 	defer in.r.Unlock()
-	if in.subs = subs; in.closed {
+	in.subs = subs
+	if in.closed {
 		in.unsubscribe()
 	}
 }

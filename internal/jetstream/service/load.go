@@ -166,7 +166,8 @@ func (l *Loader) AddState(ctx context.Context, part *command.LoadedState) error 
 
 // AddExport adds the position of an edge that filled the stream. Call it after the last message.
 func (l *Loader) AddExport(ctx context.Context, x command.LoadedExport) error {
-	if l.exports = append(l.exports, x); len(l.exports) < loadExports {
+	l.exports = append(l.exports, x)
+	if len(l.exports) < loadExports {
 		return nil
 	}
 	c := &command.Load{Exports: l.exports}

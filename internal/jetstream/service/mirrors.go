@@ -25,7 +25,8 @@ func (m *Mirrors) set(d *driver, listed bool) {
 	if m.byOrigin == nil {
 		m.byOrigin = map[catalog.ID][]*driver{}
 	}
-	if m.byOrigin[id] = list; len(list) == 0 {
+	m.byOrigin[id] = list
+	if len(list) == 0 {
 		delete(m.byOrigin, id)
 	}
 }

@@ -24,7 +24,8 @@ func (p *pacer) due(checkpoint storage.LSN, n, limit int) bool {
 	if checkpoint != p.since {
 		*p = pacer{since: checkpoint}
 	}
-	if p.changed += n; p.changed < limit {
+	p.changed += n
+	if p.changed < limit {
 		return false
 	}
 	p.changed = 0

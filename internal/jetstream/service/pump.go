@@ -28,7 +28,8 @@ func (d *Delivery) setActive(c *liveConsumer, active bool) {
 	if c.active == active || c.deleted {
 		return
 	}
-	if c.active = active; active {
+	c.active = active
+	if active {
 		d.active[c.m.Name()] = c
 	} else {
 		delete(d.active, c.m.Name())

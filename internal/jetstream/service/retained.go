@@ -116,7 +116,8 @@ func (r *Retainer) Put(m *mqttsession.Message, part *broker.Part, lost func(erro
 func (r *Retainer) count(subject string, n, size int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.pending[subject] += n; r.pending[subject] == 0 {
+	r.pending[subject] += n
+	if r.pending[subject] == 0 {
 		delete(r.pending, subject)
 	}
 	r.bytes += size

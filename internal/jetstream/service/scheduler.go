@@ -59,7 +59,8 @@ func (s *Scheduler) run() {
 	ok := s.round()
 	s.r.Lock()
 	defer s.r.Unlock()
-	if s.running = false; !ok {
+	s.running = false
+	if !ok {
 		s.retryAt = s.env.Clock.Moment().Add(space.Retry)
 	}
 	if !s.env.Life.Stopping() {
@@ -81,8 +82,10 @@ func (s *Scheduler) round() bool {
 		}
 	}
 	for i := range list {
-		if size += list[i].Size; s.intake.checkSpace(size) != nil {
-			if list = list[:i]; i == 0 {
+		size += list[i].Size
+		if s.intake.checkSpace(size) != nil {
+			list = list[:i]
+			if i == 0 {
 				return false
 			}
 			break

@@ -54,7 +54,8 @@ func (c *sessionConn) end(cause error) {
 }
 
 func (c *sessionConn) unregister() {
-	if delete(c.q.conns, c.id); c.timer != nil {
+	delete(c.q.conns, c.id)
+	if c.timer != nil {
 		c.timer.Stop()
 	}
 }
@@ -100,7 +101,8 @@ func (c *sessionConn) Update(u *mqttsession.Update, done func(error)) {
 		err = c.propose(s, u.AppendTo(nil), done)
 	}
 	if err != nil {
-		if c.fail(err); done != nil {
+		c.fail(err)
+		if done != nil {
 			done(err)
 		}
 	}
@@ -131,7 +133,8 @@ func (c *sessionConn) hurry(s *mqttsession.Session) {
 func (q *Sessions) Ready(s *mqttsession.Session) {
 	q.markBusy(s)
 	if c := q.conns[s.ClientID]; c != nil && c.epoch == s.Epoch {
-		if c.hurry(s); s.LastFlight() > c.fetched {
+		c.hurry(s)
+		if s.LastFlight() > c.fetched {
 			c.wake()
 		}
 	}
@@ -211,7 +214,8 @@ func (c *sessionConn) load(s *mqttsession.Session, flights []mqttsession.Flight)
 				if strings.HasPrefix(e.Reply, "$JS.ACK.") { // older versions queued the deliveries of consumers
 					d.Step = mqttsession.StepSkip
 				}
-				if s.Mark(&d, f.Via); !f.Retained {
+				s.Mark(&d, f.Via)
+				if !f.Retained {
 					d.Share = f.Via
 				}
 				if f.Via == "" {
@@ -223,7 +227,8 @@ func (c *sessionConn) load(s *mqttsession.Session, flights []mqttsession.Flight)
 			}
 		}
 		list = append(list, d)
-		if size += len(d.Header) + len(d.Data); size >= fetchBytes {
+		size += len(d.Header) + len(d.Data)
+		if size >= fetchBytes {
 			break
 		}
 	}
@@ -267,7 +272,8 @@ func (c *sessionConn) Close(how mqttsession.Close) {
 	}
 	if due && (record.Epoch == 0 || q.confirm(context.Background()) == nil) { // a successor has the stored will
 		q.publishWill(c.will, 0)
-		if record.DropWill = true; record.Epoch != 0 {
+		record.DropWill = true
+		if record.Epoch != 0 {
 			_ = q.closeSession(record) // the will may then be repeated, as after a crash
 		}
 	}

@@ -173,7 +173,8 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 	if w := old.will; req.Again || old.resumed && w != nil && w.Delay > 0 && (s.Connected || willDue(s) > now) {
 		old.will = nil
 	}
-	if old.adds = !stored && req.Expiry > 0; old.adds {
+	old.adds = !stored && req.Expiry > 0
+	if old.adds {
 		q.creating++
 	}
 	return old, nil

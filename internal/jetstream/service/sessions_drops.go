@@ -120,7 +120,8 @@ func (q *Sessions) expired(seq uint64) bool {
 
 func (q *Sessions) dropped(why dropReason, filter string) {
 	d := &q.drops
-	if d.total++; d.pending == nil {
+	d.total++
+	if d.pending == nil {
 		d.pending = map[dropReason]*api.MQTTDropped{}
 		d.timer = time.AfterFunc(max(time.Until(d.next), time.Second), q.reportDrops)
 	}

@@ -50,7 +50,8 @@ func (q *Sessions) addInterest(sub *mqttsession.Subscription, connected bool, de
 				q.members[sub.Group] = append(q.members[sub.Group], handle)
 			}
 		}
-		if in.sessions += delta; in.sessions == 0 {
+		in.sessions += delta
+		if in.sessions == 0 {
 			in.sub.Close()
 			delete(q.interest, key)
 			q.members[sub.Group] = slices.DeleteFunc(q.members[sub.Group], func(s *broker.Subscription) bool { return s == in.sub })

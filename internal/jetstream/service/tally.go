@@ -54,7 +54,8 @@ func (ts *tallies) acquire(patterns []string) *tally {
 }
 
 func (ts *tallies) release(t *tally) {
-	if t.users--; t.users > 0 {
+	t.users--
+	if t.users > 0 {
 		return
 	}
 	delete(ts.byFilter, strings.Join(t.patterns, " "))

@@ -37,7 +37,8 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 	case err != nil:
 		res.Refused = api.ErrStreamStoreFailed.With("err", err)
 	case !t.Only:
-		if res = in.publishAndWait(m); res.Err != nil { // the outcome is unknown, so send no response
+		res = in.publishAndWait(m)
+		if res.Err != nil { // the outcome is unknown, so send no response
 			t.Stream(in.r.ID.Name, "", false, res.Err.Error())
 			return
 		}

@@ -46,7 +46,8 @@ func (c *Reservation) Renew(written, more int64) error {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	c.setLocked(0)
-	if free = max(free-c.s.reserved, 0); free < need {
+	free = max(free-c.s.reserved, 0)
+	if free < need {
 		return fmt.Errorf("%w: the copy needs %d MiB in %s, and %d MiB are available",
 			syscall.ENOSPC, (written+need)>>20+1, c.s.o.Dir, (written+free)>>20)
 	}

@@ -100,7 +100,8 @@ func (p *Writer) begin() error {
 		p.known[key{r.LSN, sum}] = struct{}{}
 		return nil
 	}, func(Gap) {})
-	if p.end = p.had; p.end == 0 {
+	p.end = p.had
+	if p.end == 0 {
 		p.buf = append(p.buf, Header(Version)...)
 	}
 	return err

@@ -258,7 +258,8 @@ func (a *ages) decode(b []byte) error {
 	b = b[1:]
 	next := func() (v int64) {
 		n := 0
-		if v, n = binary.Varint(b); n <= 0 {
+		v, n = binary.Varint(b)
+		if n <= 0 {
 			b = nil
 			return 0
 		}
@@ -271,7 +272,8 @@ func (a *ages) decode(b []byte) error {
 	}
 	for len(b) > 0 {
 		first, n := binary.Uvarint(b)
-		if b = b[max(n, 0):]; n <= 0 || len(b) < 3 || len(read.entries) > 0 && first <= read.entries[len(read.entries)-1].First {
+		b = b[max(n, 0):]
+		if n <= 0 || len(b) < 3 || len(read.entries) > 0 && first <= read.entries[len(read.entries)-1].First {
 			return bad
 		}
 		read.entries = append(read.entries, TimeIndexEntry{First: first, Begin: next(), Ahead: next(), Until: next()})

@@ -43,7 +43,8 @@ func (m *Machine) admitSum(list []prepared) (limit, error) {
 		if replaced[msg.Seq] {
 			return true
 		}
-		if blocked = m.holds.guarded(msg.Seq); !blocked {
+		blocked = m.holds.guarded(msg.Seq)
+		if !blocked {
 			g.add(-1, msg.Size())
 		}
 		return !blocked && m.outgrows(g) != "" && read < maxPushedOut

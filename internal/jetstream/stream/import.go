@@ -28,7 +28,8 @@ func (m *Machine) raiseFloor(name string, floor uint64) error {
 	if err := m.remove(s.First); err != nil { // usually only this one message has to go, and removing it alone is cheaper than removing a range
 		return err
 	}
-	if s, _ = m.store.Subject(name); s.First >= floor {
+	s, _ = m.store.Subject(name)
+	if s.First >= floor {
 		return nil
 	}
 	_, err := m.removeRange(name, floor, 0, func() (uint64, error) { return m.store.Trim(name, floor, s.Msgs) })
@@ -40,7 +41,8 @@ func (m *Machine) raiseFloor(name string, floor uint64) error {
 func (m *Machine) followRemovals(c *command.Copy, r *Result) (err error) {
 	left := m.removalBatch()
 	if st := m.store.State(); st.Msgs > 0 && c.First > st.First {
-		if r.Unfinished = c.First <= st.Last && m.count("", c.First) > left; r.Unfinished {
+		r.Unfinished = c.First <= st.Last && m.count("", c.First) > left
+		if r.Unfinished {
 			r.Removed, err = m.purged(m.store.Trim("", c.First, left))
 		} else {
 			r.Removed, err = m.doPurge("", c.First, 0)

@@ -37,7 +37,8 @@ func (o *originOrder) copyFrom(p *originOrder) {
 func fromEdgeName(header []byte) []byte {
 	const key = command.HeaderEdge + ": "
 	for len(header) > 0 {
-		if _, header = cutLine(header); hasPrefix(header, key) {
+		_, header = cutLine(header)
+		if hasPrefix(header, key) {
 			return header[len(key):]
 		}
 	}

@@ -115,7 +115,8 @@ func (m *Machine) remove(seq uint64) error {
 	if !silent {
 		msg, err := m.store.Load(seq)
 		// Continue if the message is damaged: Store.Remove can remove it anyway.
-		if damaged = errors.Is(err, storage.ErrCorrupt); err != nil && !damaged {
+		damaged = errors.Is(err, storage.ErrCorrupt)
+		if err != nil && !damaged {
 			return fmt.Errorf("removing message %d: %w", seq, err)
 		}
 		subject = msg.Subject

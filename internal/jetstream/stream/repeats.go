@@ -192,7 +192,8 @@ func (m *Machine) newRepeatFilter(c *command.Ingest, key string, pos *command.Po
 		sources: make([]batchSource, 0, min(len(c.Msgs), 16)),
 	}
 	if f.found == nil {
-		if f.found = (&Repeats{}); pos != nil && pos.Msgs > 0 { // earlier rules have stored repeats too
+		f.found = (&Repeats{})
+		if pos != nil && pos.Msgs > 0 { // earlier rules have stored repeats too
 			f.found.Doubted = f.now
 		}
 	}
@@ -206,7 +207,8 @@ func (f *repeatFilter) skips(msg *storage.Message) (bool, error) {
 		return false, nil
 	}
 	nested := f.keepsHead(msg.Header) || f.readHead(msg.Header)
-	if f.newest = false; !nested || !f.order.read(msg.Header[f.head:]) {
+	f.newest = false
+	if !nested || !f.order.read(msg.Header[f.head:]) {
 		return false, nil
 	}
 	f.newest = f.order.compare(&f.source.newest) > 0 && bytes.Compare(f.order.time, f.horizon) <= 0
@@ -240,7 +242,8 @@ func (f *repeatFilter) keepsHead(header []byte) bool {
 
 // readHead sets source and head. It returns false for a message of the site's own clients.
 func (f *repeatFilter) readHead(header []byte) bool {
-	if f.head = 0; !hasPrefix(header[max(len(header)-len(f.ending), 0):], f.ending) {
+	f.head = 0
+	if !hasPrefix(header[max(len(header)-len(f.ending), 0):], f.ending) {
 		return false
 	}
 	origin := fromEdgeName(header)

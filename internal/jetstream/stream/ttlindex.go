@@ -73,7 +73,8 @@ func ttlRecords(data []byte) iter.Seq[ttlRecord] {
 				}
 				data = data[n:]
 			}
-			if r = (ttlRecord{r.seq + uint64(d[0]), r.time + d[1], r.ttl + time.Duration(d[2])}); !yield(r) {
+			r = (ttlRecord{r.seq + uint64(d[0]), r.time + d[1], r.ttl + time.Duration(d[2])})
+			if !yield(r) {
 				return
 			}
 		}

@@ -102,7 +102,8 @@ func (r *Registry) SetAll(limits map[string]Limits) {
 func (r *Registry) Set(name string, limits *Limits) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if delete(r.limits, name); limits != nil {
+	delete(r.limits, name)
+	if limits != nil {
 		r.limits[name] = *limits
 	}
 	if a := r.accounts[name]; a != nil {

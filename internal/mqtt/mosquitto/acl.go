@@ -103,7 +103,8 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 		}
 		a := read | write
 		if word, filter := cutWord(rest); filter != "" { // a filter with blanks needs the word before it
-			if a, rest = accesses[word], filter; a == 0 {
+			a, rest = accesses[word], filter
+			if a == 0 {
 				return nil, &LineError{n, fmt.Sprintf("%.40q is no kind of access", word), "write read, write, readwrite or deny before the topic"}
 			}
 		}

@@ -66,7 +66,8 @@ func (c *Client) read() {
 	for {
 		p, err := Read(r, c.Version)
 		c.mu.Lock()
-		if c.ended = err; err == nil {
+		c.ended = err
+		if err == nil {
 			c.inbox = append(c.inbox, p)
 		}
 		c.mu.Unlock()

@@ -108,7 +108,8 @@ func (r *reader) outcome(p *Packet, v Version) {
 	if v != V5 || len(r.rest) == 0 {
 		return
 	}
-	if p.Reason = Reason(r.byte()); !p.Reason.ValidIn(p.Type) {
+	p.Reason = Reason(r.byte())
+	if !p.Reason.ValidIn(p.Type) {
 		r.fail(errorf(ProtocolError, "%v has no reason code %v", p.Type, p.Reason))
 	}
 	if len(r.rest) > 0 {
@@ -122,7 +123,8 @@ func (r *reader) filters(p *Packet, v Version) {
 	if v == V5 {
 		p.Properties = r.properties(p.Type)
 	}
-	if p.Payload = r.rest; len(p.Payload) == 0 {
+	p.Payload = r.rest
+	if len(p.Payload) == 0 {
 		r.fail(errorf(ProtocolError, "the %v has no topic filter", p.Type))
 	}
 	for len(r.rest) > 0 {
@@ -220,7 +222,8 @@ func (r *reader) will(flags byte, v Version) *Will {
 	if v == V5 {
 		w.Properties = r.properties(inWill)
 	}
-	if w.Topic = r.topicName(); len(w.Topic) == 0 {
+	w.Topic = r.topicName()
+	if len(w.Topic) == 0 {
 		r.fail(&Error{TopicNameInvalid, "the will has no topic"})
 	}
 	w.Payload = r.binary()

@@ -34,7 +34,8 @@ func ParseFilter[T Chars](filter T) (Filter, error) {
 	text, share := string(filter), ""
 	if rest, shared := strings.CutPrefix(text, "$share/"); shared {
 		var group string
-		if group, text, _ = strings.Cut(rest, "/"); group == "" || text == "" || strings.ContainsAny(group, "+#") {
+		group, text, _ = strings.Cut(rest, "/")
+		if group == "" || text == "" || strings.ContainsAny(group, "+#") {
 			return Filter{}, ErrShare
 		}
 		share = string(appendToken(nil, group))

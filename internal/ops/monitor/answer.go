@@ -114,7 +114,8 @@ func (m *Monitor) respond(msg *broker.Msg, doc any) {
 	var hdr []byte
 	if accepted, ok := wire.HeaderValue(msg.Header, "Accept-Encoding"); ok {
 		var coding string
-		if coding, text = compress(strings.ToLower(string(accepted)), text); coding != "" {
+		coding, text = compress(strings.ToLower(string(accepted)), text)
+		if coding != "" {
 			hdr = wire.AppendHeader(nil, "Content-Encoding", coding)
 		}
 	}

@@ -181,7 +181,8 @@ func (m *Monitor) updateClaims(r *claimsRequest) {
 		return
 	}
 	var found jwt.ValidationResults
-	if claims.Validate(&found); found.IsBlocking(false) {
+	claims.Validate(&found)
+	if found.IsBlocking(false) {
 		m.report(r, account, invalid, fmt.Errorf("validation errors: %v", found.Errors()))
 		return
 	}

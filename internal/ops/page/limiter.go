@@ -74,7 +74,8 @@ func (g *loginLimiter) take(ip string, now time.Time) time.Duration {
 		if len(g.by) >= maxLoginSources {
 			p = netip.Prefix{} // when the table is full, all further sources share one limit
 		}
-		if l = g.by[p]; l == nil {
+		l = g.by[p]
+		if l == nil {
 			l = rate.NewLimiter(rate.Every(loginInterval)*rate.Limit(shares), loginBurst*shares)
 			if g.by == nil {
 				g.by = make(map[netip.Prefix]*rate.Limiter)

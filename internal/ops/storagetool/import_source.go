@@ -144,7 +144,8 @@ func (s *natsStore) domain(assumed string) string {
 				if c.Name != origin.NATSConsumerName(cfg, src, at.Account, domain) {
 					continue
 				}
-				if found = domain; domain == assumed { // others may belong to a leaf node's stream of the same name
+				found = domain
+				if domain == assumed { // others may belong to a leaf node's stream of the same name
 					return domain
 				}
 			}

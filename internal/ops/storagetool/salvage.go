@@ -323,7 +323,8 @@ func (s *Store) provide(st *msgstore.Store, w msgstore.Waste) (lacks int64, _ er
 			return 0, err
 		}
 	}
-	if lacks = lacking(); lacks > 0 && lacks <= reserve && os.Remove(path) == nil {
+	lacks = lacking()
+	if lacks > 0 && lacks <= reserve && os.Remove(path) == nil {
 		return 0, nil
 	}
 	return lacks, nil

@@ -126,7 +126,8 @@ func ArrivalPath(from string, c live.Crossing, x broker.Explanation) admin.Path 
 		return p
 	}
 	step.Detail = crossesBy(c)
-	if p.Steps = Steps(x); !slices.ContainsFunc(x.Receivers, func(r broker.Receiver) bool { return r.Refused == "" }) {
+	p.Steps = Steps(x)
+	if !slices.ContainsFunc(x.Receivers, func(r broker.Receiver) bool { return r.Refused == "" }) {
 		step.Reached, step.Detail = false, way(c)+": no subscriber at this end takes it"
 	}
 	p.Steps = append([]admin.Step{step}, p.Steps...)

@@ -113,7 +113,8 @@ func (p *Proxy) Serves(host, port string) bool {
 
 // Local reports whether ip is an address of this machine.
 func Local(ip netip.Addr) bool {
-	if ip = ip.Unmap().WithZone(""); ip.IsLoopback() || ip.IsUnspecified() {
+	ip = ip.Unmap().WithZone("")
+	if ip.IsLoopback() || ip.IsUnspecified() {
 		return true
 	}
 	own, _ := net.InterfaceAddrs() // ignore the error: without the list only loopback counts

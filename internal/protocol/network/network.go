@@ -42,7 +42,8 @@ func Or(n Network) Network {
 // Quiet returns n with TCP's keep-alive probes off. control, if not nil, sets options on each socket
 // before it dials. Only the system's sockets have either.
 func Quiet(n Network, control func(network, addr string, c syscall.RawConn) error) Network {
-	if n = Or(n); n != System {
+	n = Or(n)
+	if n != System {
 		return n
 	}
 	return system{&tuning{control}}

@@ -80,7 +80,8 @@ func (d *Decoder) Read(p []byte) (n int, err error) {
 		}
 		written, used := d.decode(p[n:], d.input)
 		n += written
-		if d.input = d.input[used:]; len(d.input) == 0 {
+		d.input = d.input[used:]
+		if len(d.input) == 0 {
 			d.input = nil
 		}
 	}
@@ -118,7 +119,8 @@ func (d *Decoder) decode(dst, src []byte) (written, used int) {
 			written += len(payload)
 		}
 		used += len(payload)
-		if d.left -= uint64(len(payload)); d.left == 0 {
+		d.left -= uint64(len(payload))
+		if d.left == 0 {
 			d.endFrame()
 		}
 	}
@@ -136,7 +138,8 @@ func (d *Decoder) readHeader(src []byte) int {
 	case length64:
 		size, length = 10, binary.BigEndian.Uint64(d.head[2:])
 	}
-	if d.mask = 0; masked {
+	d.mask = 0
+	if masked {
 		d.mask = binary.LittleEndian.Uint32(d.head[size:])
 		size += 4
 	}
@@ -190,7 +193,8 @@ func (d *Decoder) endFrame() {
 		d.Ping(d.control)
 	case op == opPong:
 	case d.head[0]&bitFinal != 0:
-		if d.inMessage = false; d.compressed {
+		d.inMessage = false
+		if d.compressed {
 			d.inflater, d.deflated = newInflater(d.deflated), nil
 		}
 	}

@@ -63,7 +63,8 @@ func leafOp(verb []byte) Op {
 		return 0
 	}
 	for i, c := range verb {
-		if upper[i] = c; c >= 'a' && c <= 'z' {
+		upper[i] = c
+		if c >= 'a' && c <= 'z' {
 			upper[i] -= 'a' - 'A'
 		}
 	}

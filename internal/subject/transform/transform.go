@@ -248,7 +248,8 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 	most := 2
 	switch fn {
 	case wildcard:
-		if most = 1; args[0] == "" && len(args) == 1 {
+		most = 1
+		if args[0] == "" && len(args) == 1 {
 			return p, &Error{tok, ErrNotEnoughArgs}
 		}
 	case partition, random:
@@ -291,7 +292,8 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 	}
 	switch {
 	case fn == split:
-		if p.text = args[1]; p.text == "" || strings.Contains(p.text, " ") {
+		p.text = args[1]
+		if p.text == "" || strings.Contains(p.text, " ") {
 			return p, &Error{tok, ErrInvalidArg}
 		}
 	case most == 2:
@@ -436,7 +438,8 @@ func (p *part) appendTo(dst []byte, subj string, tokens []string, draw func(n in
 	}
 	for {
 		dst = append(dst, tok[:size]...)
-		if tok = tok[size:]; tok == "" {
+		tok = tok[size:]
+		if tok == "" {
 			return dst
 		}
 		dst = append(dst, '.')
@@ -583,7 +586,8 @@ func newRoute(mp Mapping, cluster string) (*route, error) {
 		if d.Weight < 0 || d.Weight > 100 {
 			return nil, errors.New("individual weights need to be <= 100")
 		}
-		if total[d.Cluster] += d.Weight; total[d.Cluster] > 100 {
+		total[d.Cluster] += d.Weight
+		if total[d.Cluster] > 100 {
 			return nil, errors.New("total weight needs to be <= 100")
 		}
 		t, err := New(mp.Source, d.Subject)

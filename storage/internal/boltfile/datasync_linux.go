@@ -15,7 +15,8 @@ func datasync(f *os.File) error {
 	var syncErr error
 	err = rc.Control(func(fd uintptr) {
 		for {
-			if syncErr = unix.Fdatasync(int(fd)); syncErr != unix.EINTR {
+			syncErr = unix.Fdatasync(int(fd))
+			if syncErr != unix.EINTR {
 				return
 			}
 		}

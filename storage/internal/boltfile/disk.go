@@ -69,7 +69,8 @@ func Update(db *bbolt.DB, change func(*bbolt.Tx) error) (err error) {
 		if err == nil {
 			err = checkLengths(tx)
 		}
-		if committing = err == nil; committing && !announced {
+		committing = err == nil
+		if committing && !announced {
 			announced, path = true, db.Path()
 			vfs.BeginChange(vfs.Commit, path)
 		}

@@ -339,7 +339,8 @@ func (c *lengths) freelist(tx *bbolt.Tx, no uint64) error {
 	}
 	n, overflow := uint64(h.Count), uint64(h.Overflow)
 	if n == boltpages.LongFreelist {
-		if n = boltpages.FreelistEntry(b[boltpages.HeaderSize:], 0) + 1; n > c.pages+1 {
+		n = boltpages.FreelistEntry(b[boltpages.HeaderSize:], 0) + 1
+		if n > c.pages+1 {
 			return c.corrupt(no, "it lists more pages than the file has")
 		}
 	}

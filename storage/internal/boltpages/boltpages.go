@@ -677,7 +677,8 @@ func (f *File) Scan(ctx context.Context, progress func(int), entry func(Entry) e
 	pages := f.Pages()
 	since := 0
 	for no := uint64(2); no < pages; no++ {
-		if since += int(f.pageSize); since >= 1<<20 {
+		since += int(f.pageSize)
+		if since >= 1<<20 {
 			if progress != nil {
 				progress(since)
 			}
@@ -698,7 +699,8 @@ func (f *File) Scan(ctx context.Context, progress func(int), entry func(Entry) e
 		run = min(run, pages-no)
 		end := min(off+int64(run)*f.pageSize, f.size)
 		_, err = f.leaf(no, off, end, h, func(e Entry) error {
-			if f.scanned += int64(len(e.Key) + ElementSize); f.scanned > scanFactor*f.size+1<<20 {
+			f.scanned += int64(len(e.Key) + ElementSize)
+			if f.scanned > scanFactor*f.size+1<<20 {
 				return errSpent
 			}
 			if e.IsBucket {
@@ -728,7 +730,8 @@ func (f *File) inline(e Entry, entry func(Entry) error) error {
 		return nil
 	}
 	_, err = f.leaf(e.Page, b.off, b.off+b.size, h, func(e Entry) error {
-		if f.scanned += int64(len(e.Key) + ElementSize); f.scanned > scanFactor*f.size+1<<20 || e.IsBucket {
+		f.scanned += int64(len(e.Key) + ElementSize)
+		if f.scanned > scanFactor*f.size+1<<20 || e.IsBucket {
 			return nil
 		}
 		return entry(e)

@@ -26,7 +26,8 @@ func (c *cache[V]) put(key string, value V, size, limit int) {
 	size += len(key) + entryCost
 	if c.bytes+size > limit {
 		for other := range c.entries {
-			if c.remove(other); c.bytes+size <= limit {
+			c.remove(other)
+			if c.bytes+size <= limit {
 				break
 			}
 		}

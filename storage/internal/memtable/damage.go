@@ -70,7 +70,8 @@ func (t *Table) postsBefore(s *subj, upto uint64) (seqs []uint64, down uint64, e
 	lowest := max(t.first, s.first)
 	for down = upto + 1; down > lowest; {
 		to := down - 1
-		if down = lowest; to >= backRead && to-backRead+1 > lowest {
+		down = lowest
+		if to >= backRead && to-backRead+1 > lowest {
 			down = to - backRead + 1
 		}
 		if seqs, _, err = t.scanFor(s, down, to, backRead, nil); err != nil || len(seqs) > 0 {
@@ -156,7 +157,10 @@ func (t *Table) findHidden(s *subj) (h hidden) {
 		}
 		if size == 0 {
 			h.msgs++
-		} else if h.bytes -= size; h.bytes > s.bytes {
+			continue
+		}
+		h.bytes -= size
+		if h.bytes > s.bytes {
 			return hidden{} // the subtraction wrapped around, so the subject's counters are damaged
 		}
 	}

@@ -23,7 +23,8 @@ func (t *Table) Gaps(from, to uint64) []storage.Span {
 // depends on the number of bitmap pages, not of sequences.
 func (g *gapSet) runs(from, to uint64) (runs []storage.Span) {
 	add := func(first, last uint64) {
-		if first, last = max(first, from), min(last, to); first > last {
+		first, last = max(first, from), min(last, to)
+		if first > last {
 			return
 		}
 		if n := len(runs); n > 0 && runs[n-1].Last+1 == first {

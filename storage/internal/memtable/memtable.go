@@ -321,7 +321,8 @@ func (t *Table) removeOf(s *subj, seq uint64) (size uint64, err error) {
 	// wrong guesses, so that the subjects' counters still add up to the totals.
 	if s != nil {
 		t.touch(s)
-		if size = min(size, s.bytes); s.msgs == 1 {
+		size = min(size, s.bytes)
+		if s.msgs == 1 {
 			size = s.bytes
 		}
 		s.msgs--
@@ -727,7 +728,8 @@ func (t *Table) purgeFront(upto, keep uint64) (uint64, error) {
 	if below <= keep {
 		return 0, nil
 	}
-	if below -= keep; below == t.msgs {
+	below -= keep
+	if below == t.msgs {
 		return t.purgeAll(), nil
 	}
 	for n := range below {

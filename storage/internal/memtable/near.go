@@ -24,7 +24,8 @@ func (t *Table) lastNear(pattern string, upto uint64) (seq uint64, ok bool) {
 	for seq == 0 && len(stored) > 0 {
 		n := min(len(stored), nearStep)
 		var whole bool
-		if seq, whole = t.lastStored(pattern, stored[:n]); !whole {
+		seq, whole = t.lastStored(pattern, stored[:n])
+		if !whole {
 			return 0, false
 		}
 		stored = stored[n:]

@@ -27,7 +27,8 @@ func (t *Table) NthLast(pattern string, n uint64) (uint64, error) {
 	if err = cmp.Or(err, failed); err != nil {
 		return 0, err
 	}
-	if top.cut(); top.floor == 0 {
+	top.cut()
+	if top.floor == 0 {
 		return 0, storage.ErrNotFound
 	}
 	return top.floor, nil
@@ -59,7 +60,8 @@ func (t *Table) offer(h *highest, s *subj, last uint64) error {
 		t.mu.RLock()
 		kept := slices.DeleteFunc(seqs[had:], func(seq uint64) bool { return seq > last || !t.exists(seq) })
 		t.mu.RUnlock()
-		if h.seqs = seqs[:had+len(kept)]; len(h.seqs)/2 >= h.n {
+		h.seqs = seqs[:had+len(kept)]
+		if len(h.seqs)/2 >= h.n {
 			h.cut()
 		}
 		from = max(min(through, last), h.floor) + 1

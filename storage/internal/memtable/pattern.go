@@ -41,7 +41,8 @@ func NextCandidate(dst []byte, pattern, name string) (bound []byte, more bool) {
 		if token <= 0 || rest == ">" {
 			return append(append(dst, name...), 0), true
 		}
-		if n += token + 1; rest == "*" { // the name has too many tokens
+		n += token + 1
+		if rest == "*" { // the name has too many tokens
 			return append(append(dst, name[:n-1]...), afterDot), true
 		}
 		pattern = rest[len("*."):]

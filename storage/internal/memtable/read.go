@@ -648,7 +648,8 @@ func (t *Table) probeTime(from, end uint64) (seq uint64, tm int64, ok bool) {
 		var sl *slot
 		t.mu.RLock()
 		if seq, ok = t.gaps.next(max(from, t.first), min(end-1, t.last)); ok {
-			if sl = t.slot(seq); sl != nil {
+			sl = t.slot(seq)
+			if sl != nil {
 				tm = sl.time
 			}
 		}

@@ -160,7 +160,8 @@ func (t *Table) collectIn(f storage.Filter, from, last uint64) (seqs []uint64, t
 		slices.Sort(seqs)
 		seqs = slices.Compact(seqs)
 		n, _ := slices.BinarySearch(seqs, through+1)
-		if seqs = seqs[:n]; n > collectMax {
+		seqs = seqs[:n]
+		if n > collectMax {
 			seqs, through = seqs[:collectMax], seqs[collectMax-1]
 		}
 	}
@@ -170,7 +171,8 @@ func (t *Table) collectIn(f storage.Filter, from, last uint64) (seqs []uint64, t
 		for _, s := range subs {
 			had := len(seqs)
 			var upto uint64
-			if seqs, upto, failed = t.postings(s, storage.Span{First: from, Last: through}, n, seqs); failed != nil {
+			seqs, upto, failed = t.postings(s, storage.Span{First: from, Last: through}, n, seqs)
+			if failed != nil {
 				return false
 			}
 			if len(seqs) > had {
@@ -316,7 +318,8 @@ func (t *Table) countPostings(s *subj, spans []storage.Span, buf *[]uint64) (n u
 		}
 		var k uint64
 		k, spans = t.countExisting(seqs, spans)
-		if n, *buf = n+k, seqs; through >= left.Last {
+		n, *buf = n+k, seqs
+		if through >= left.Last {
 			return n
 		}
 		left.First = through + 1

@@ -143,7 +143,8 @@ func (sel *selection) spend(n int) error {
 	if sel.budget == unlimited {
 		return nil
 	}
-	if sel.budget -= n; sel.budget < 0 {
+	sel.budget -= n
+	if sel.budget < 0 {
 		return errBudget
 	}
 	return nil
@@ -184,7 +185,8 @@ func (sel *selection) searchDisk(pattern string) error {
 		if fits {
 			all = append(all, subs...)
 		}
-		if from = next; from == "" {
+		from = next
+		if from == "" {
 			if fits {
 				t.matches.setDiskResult(pattern, sel.evictions, slices.Clone(all), size)
 			}

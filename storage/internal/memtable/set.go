@@ -200,7 +200,8 @@ func (s *set) remove(seq uint64) {
 		s.bytes -= subjectCost
 	}
 	*sl = slot{}
-	if c.live--; c.live > 0 {
+	c.live--
+	if c.live > 0 {
 		// Shrink the chunk if it is mostly empty. Skip the last chunk, which still receives
 		// messages. Skip the first too, because in a stream used as a queue it is about to become
 		// empty.
@@ -220,7 +221,8 @@ func (s *set) remove(seq uint64) {
 		// could become the last one, and such a chunk cannot take new messages.
 		last := s.chunks[len(s.chunks)-1].no
 		s.chunks = slices.Clone(slices.DeleteFunc(s.chunks, func(r chunkRef) bool { return r.c == nil && r.no != last }))
-		if s.emptied = 0; s.chunks[len(s.chunks)-1].c == nil {
+		s.emptied = 0
+		if s.chunks[len(s.chunks)-1].c == nil {
 			s.emptied = 1
 		}
 	}

@@ -72,10 +72,12 @@ func (t *Table) find(name string) (*subj, error) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s = t.subjects[name]; s != nil || t.complete {
+	s = t.subjects[name]
+	if s != nil || t.complete {
 		return s, nil
 	}
-	if s = new(v.subj()); t.evictions == evictions { // cache it only if nothing was evicted meanwhile; otherwise it may be outdated
+	s = new(v.subj())
+	if t.evictions == evictions { // cache it only if nothing was evicted meanwhile; otherwise it may be outdated
 		t.lookups.put(s)
 	}
 	return s, nil

@@ -124,7 +124,8 @@ func FailNth(op Op, n int, err error) Hook {
 		if o != op {
 			return nil
 		}
-		if n--; n == 0 {
+		n--
+		if n == 0 {
 			return err
 		}
 		return nil
@@ -137,7 +138,8 @@ func (d *FS) CutAtNth(n int) {
 	d.SetHook(func(Op, string) error {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		if n--; n <= 0 {
+		n--
+		if n <= 0 {
 			d.off = true
 			return ErrPowerOff
 		}

@@ -107,7 +107,8 @@ func translate(err error) error {
 	if app, ok := errors.AsType[*quicgo.ApplicationError](err); ok && app.Remote {
 		e.Kind, e.Code, e.Text = carrier.ClosedByPeer, frame.Code(app.ErrorCode), app.ErrorMessage
 	} else if se, ok := errors.AsType[*quicgo.StreamError](err); ok {
-		if e.Kind = carrier.LaneCanceled; se.Remote {
+		e.Kind = carrier.LaneCanceled
+		if se.Remote {
 			e.Kind = carrier.LaneCanceledByPeer
 		}
 	} else if tr, ok := errors.AsType[*quicgo.TransportError](err); ok {

@@ -59,7 +59,8 @@ func (h *half) setDeadline(t time.Time) error {
 	if h.timer != nil {
 		h.timer.Stop()
 	}
-	if h.deadline, h.timer = t, nil; !t.IsZero() {
+	h.deadline, h.timer = t, nil
+	if !t.IsZero() {
 		h.timer = time.AfterFunc(time.Until(t), func() { h.c.wake(&h.changed) })
 	}
 	return nil
@@ -143,7 +144,8 @@ func newReceiver(c *conn, id uint64) *receiver {
 
 // add takes over the data of a segment. The caller holds the lock.
 func (r *receiver) add(data []byte) error {
-	if r.unread += len(data); r.unread+r.consumed > r.window {
+	r.unread += len(data)
+	if r.unread+r.consumed > r.window {
 		return violation("a lane exceeds its window")
 	}
 	const small = 1 << 10 // join smaller chunks, or the list would take more memory than they do

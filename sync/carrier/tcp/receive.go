@@ -95,7 +95,8 @@ func (c *conn) onData(lane uint64, data []byte) error {
 		return nil
 	}
 	if !r.begun { // it can be accepted now
-		if r.begun = true; lane != 0 {
+		r.begun = true
+		if lane != 0 {
 			c.arrived = append(c.arrived, r)
 		}
 		c.changed.Broadcast()

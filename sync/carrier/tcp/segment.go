@@ -81,7 +81,8 @@ func (r *segmentReader) ReadByte() (byte, error) {
 // next returns the next segment.
 func (r *segmentReader) next() (h header, body []byte, err error) {
 	first, err := r.ReadByte()
-	if h.kind = kind(first); err == nil {
+	h.kind = kind(first)
+	if err == nil {
 		h.lane, err = binary.ReadUvarint(r)
 	}
 	if err == nil {

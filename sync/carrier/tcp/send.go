@@ -63,7 +63,8 @@ func (c *conn) acknowledgeLocked() {
 	if c.ackDue {
 		return
 	}
-	if c.ackDue = true; c.ackTimer != nil {
+	c.ackDue = true
+	if c.ackTimer != nil {
 		c.ackTimer.Reset(ackDelay)
 		return
 	}
@@ -119,7 +120,8 @@ func (c *conn) fill(out []byte) []byte {
 			s.changed.Broadcast()
 		}
 	}
-	if c.writing = len(out) > 0; c.writing {
+	c.writing = len(out) > 0
+	if c.writing {
 		c.ackDue = false
 	} else if c.flushed != nil {
 		close(c.flushed)

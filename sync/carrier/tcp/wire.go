@@ -38,7 +38,8 @@ func (w *wire) Read(p []byte) (int, error) {
 		w.stalled()
 	}
 	n, err := w.Conn.Read(p)
-	if w.failed = err; n > 0 {
+	w.failed = err
+	if n > 0 {
 		if w.stalled == nil && w.rtt == 0 && !w.asked.IsZero() {
 			w.rtt = time.Since(w.asked)
 		}

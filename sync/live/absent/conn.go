@@ -65,7 +65,8 @@ func (c *Conn) Update() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	current := l.IsCurrent()
-	if a.linked.Store(current); current {
+	a.linked.Store(current)
+	if current {
 		a.link, a.yielded = l, false
 	}
 	if current && l.Leaf() != nil {

@@ -152,7 +152,8 @@ func (a *Counter) start(acc *broker.Account, peer Record, l Link) {
 				f.unseen.Add(1)
 				t = a.hub.o.Total // the next connection would also take over the drop from the old one's tally
 			}
-			if t.LoseMissed(); !warned.Swap(true) {
+			t.LoseMissed()
+			if !warned.Swap(true) {
 				attrs := []any{"entry", f.live.String(), "reason", traffic.DropMissed}
 				if edge != nil {
 					attrs = append(attrs, "edge", edge.Name)
@@ -166,7 +167,8 @@ func (a *Counter) start(acc *broker.Account, peer Record, l Link) {
 		flows = append(flows, f)
 	}
 	a.stop() // only now, so that no message passes uncounted
-	if a.flows = flows; edge != nil {
+	a.flows = flows
+	if edge != nil {
 		a.expire(edge, linked, cmp.Or(edge.Since, time.Now()).Add(forgetAbsent), false)
 	}
 }
@@ -182,7 +184,8 @@ func (a *Counter) saveSoon(l Link) {
 		doc, _ := json.Marshal(l.Record()) // cannot fail: only strings
 		a.mu.Lock()
 		changed := a.saved != string(doc) && !a.yielded
-		if a.saving = nil; changed {
+		a.saving = nil
+		if changed {
 			a.saved = string(doc)
 			a.pace.Reserve() // only now, because a change that was undone costs no write
 		}

@@ -169,7 +169,8 @@ func (c *Codec) UnwrapDeliverSubjects(data []byte) []byte {
 	var out []byte
 	for wrapped := []byte(deliverKey + c.peer.peerPrefix); ; {
 		before, after, found := bytes.Cut(data, wrapped)
-		if out = append(out, before...); !found {
+		out = append(out, before...)
+		if !found {
 			return out
 		}
 		value, _ := cutString(after)

@@ -30,7 +30,8 @@ func (p *Peer) peerRights() *plan.Rights {
 		r.Publish.Allow, r.Subscribe.Allow = []string{">"}, []string{">"}
 	}
 	for _, e := range p.link.Settings().Live {
-		if r.Subscribe.Live = append(r.Subscribe.Live, e.Subject()); !e.IsUp() {
+		r.Subscribe.Live = append(r.Subscribe.Live, e.Subject())
+		if !e.IsUp() {
 			r.Publish.Live = append(r.Publish.Live, e.Subject())
 		}
 	}

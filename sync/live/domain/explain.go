@@ -18,7 +18,8 @@ const refusedHubAPI = "the edge's clients may not use the hub's JetStream; set `
 // CutDomain splits the subject $JS.DOMAIN.API.OP.
 func CutDomain(subj string) (domain, op string, ok bool) {
 	rest, ok := strings.CutPrefix(subj, "$JS.")
-	if domain, rest, _ = strings.Cut(rest, "."); !ok || !validDomain(domain) {
+	domain, rest, _ = strings.Cut(rest, ".")
+	if !ok || !validDomain(domain) {
 		return "", "", false
 	}
 	op, ok = strings.CutPrefix(rest, "API.")

@@ -56,10 +56,12 @@ type inboxes struct {
 func (in *inboxes) attach(p *Peer) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.peer = nil; in.account != p.account || !p.s.Has(frame.FeatureLiveChanges) {
+	in.peer = nil
+	if in.account != p.account || !p.s.Has(frame.FeatureLiveChanges) {
 		in.removeAll()
 	}
-	if in.account = p.account; p.s.Has(frame.FeatureLiveChanges) {
+	in.account = p.account
+	if p.s.Has(frame.FeatureLiveChanges) {
 		in.peer = p
 	}
 	for key := range in.open {
@@ -170,7 +172,8 @@ func (in *inboxes) resume(c frame.Interest) {
 		return
 	}
 	key := inboxKey{string(pattern), c.Queue}
-	if in.watch(key); in.open[key] == nil && subject.ValidLiteral(key.pattern) && in.account.HasInterest(key.pattern) {
+	in.watch(key)
+	if in.open[key] == nil && subject.ValidLiteral(key.pattern) && in.account.HasInterest(key.pattern) {
 		in.poll(key, &inbox{reply: key.pattern})
 	}
 }
@@ -211,7 +214,8 @@ func (in *inboxes) poll(key inboxKey, box *inbox) {
 		in.touch(old)
 		return
 	}
-	if in.add(key, box); in.poller == nil {
+	in.add(key, box)
+	if in.poller == nil {
 		in.poller = time.AfterFunc(inboxPoll, in.check)
 	}
 }

@@ -138,7 +138,8 @@ func (p *Peer) Apply() {
 		if d.heard.Writes {
 			n.Publish = &p.id.Rights().Publish
 		}
-		if n.Name, n.Refused = p.nameEdge(); n.Name != "" {
+		n.Name, n.Refused = p.nameEdge()
+		if n.Name != "" {
 			names = []string{n.Name}
 			open = apiPrefixes(names)
 		} else if p.id.Invited() && p.domainPrefixes().ack != "" && (n.Refused == "" || p.manageWithdrawn()) {
@@ -149,7 +150,8 @@ func (p *Peer) Apply() {
 	if before := d.sent; !reflect.DeepEqual(n, before) || p.id == nil && !d.told {
 		data, _ := json.Marshal(n) // cannot fail: only strings and booleans
 		d.sent, d.told = n, d.told || p.id == nil
-		if p.s.Notify(Topic, data); n.Manage && !before.Manage { // the hub puts the domain into a delivery's reply subject
+		p.s.Notify(Topic, data)
+		if n.Manage && !before.Manage { // the hub puts the domain into a delivery's reply subject
 			p.interest.OrderAfterNotices()
 		}
 	}

@@ -144,7 +144,8 @@ func setMember[V comparable](m map[string][]V, key string, v V, present bool) ma
 	if present {
 		list = append(list, v)
 	}
-	if m[key] = list; len(list) == 0 {
+	m[key] = list
+	if len(list) == 0 {
 		delete(m, key)
 	}
 	return m
@@ -158,7 +159,10 @@ func (p *Peer) changeConsumer(c frame.Interest) {
 	if w := ps.watches[c.Subject]; w != nil {
 		if c.Op == frame.InterestAdd {
 			w.users++
-		} else if w.users--; w.users == 0 {
+			return
+		}
+		w.users--
+		if w.users == 0 {
 			w.cancel()
 			delete(ps.watches, c.Subject)
 			p.mu.Lock()
@@ -193,7 +197,8 @@ func (p *Peer) changeConsumer(c frame.Interest) {
 			return
 		}
 		p.mu.Lock()
-		if delete(w.queues, in.Queue); present {
+		delete(w.queues, in.Queue)
+		if present {
 			w.queues[in.Queue] = struct{}{}
 		}
 		p.interest.Queue(traffic.ChannelListeners, item(in.Queue), traffic.InterestOp(present))
@@ -217,7 +222,8 @@ func (p *Peer) changeListener(c frame.Interest) {
 	case c.Op != frame.InterestAdd:
 		delete(ps.listeners, item)
 		for to, sub := range subs {
-			if sub.Close(); c.Op == frame.InterestRemove && c.Queue == "" {
+			sub.Close()
+			if c.Op == frame.InterestRemove && c.Queue == "" {
 				p.link.DiscardDeliveries(to)
 			}
 		}

@@ -104,7 +104,8 @@ func (w *Leaders) Outlast(s *session.Session, account, filter string, watcher fu
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if ended = append(ended, in); len(ended) == 1 {
+		ended = append(ended, in)
+		if len(ended) == 1 {
 			time.AfterFunc(0, func() { look("") })
 		}
 	}

@@ -46,7 +46,8 @@ type Flight struct {
 
 // Restore reports the mark of the last run.
 func (m *Mark) Restore(meta traffic.Meta, unsure func()) {
-	if m.meta, m.unsure = meta, unsure; meta == nil {
+	m.meta, m.unsure = meta, unsure
+	if meta == nil {
 		return
 	}
 	_ = meta.ForEach(traffic.MetaBucket, flightKey, func(string, []byte) error { // the callers log a damaged database
@@ -72,7 +73,8 @@ func (m *Mark) Report() {
 func (m *Mark) Begin() *Flight {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.open++; !m.marked {
+	m.open++
+	if !m.marked {
 		m.saveAfter(0)
 	}
 	return &Flight{mark: m}
@@ -90,7 +92,8 @@ func (f *Flight) End(known bool) {
 		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.open--; m.open == 0 {
+		m.open--
+		if m.open == 0 {
 			m.saveAfter(max(time.Until(m.unmarked.Add(unmarkEvery)), time.Second))
 		}
 	})
@@ -111,7 +114,8 @@ func (m *Mark) Flush() {
 	defer m.saving.Unlock()
 	m.mu.Lock()
 	was, is := m.marked, m.open > 0
-	if m.marked = is; was && !is {
+	m.marked = is
+	if was && !is {
 		m.unmarked = time.Now()
 	}
 	m.mu.Unlock()

@@ -181,7 +181,8 @@ func (q *Queue) Pop() Item {
 	m := q.items[0]
 	q.items[0] = Item{}
 	q.release(&m)
-	if q.items = q.items[1:]; len(q.items) == 0 {
+	q.items = q.items[1:]
+	if len(q.items) == 0 {
 		q.items = nil
 	}
 	return m
@@ -214,13 +215,15 @@ func (q *Queue) trim(limit int, reason string, now time.Time) {
 // at least one. It splits a pack that is larger than that.
 func (q *Queue) take(dst []Item, limit int, now time.Time) []Item {
 	for first := true; ; first = false {
-		if q.expire(now); len(q.items) == 0 {
+		q.expire(now)
+		if len(q.items) == 0 {
 			return dst
 		}
 		if first && q.items[0].pack.count > 0 && q.items[0].Size() > limit {
 			q.pushFront(q.Pop().unpack())
 		}
-		if limit -= q.items[0].Size(); limit < 0 && !first {
+		limit -= q.items[0].Size()
+		if limit < 0 && !first {
 			return dst
 		}
 		dst = append(dst, q.Pop())

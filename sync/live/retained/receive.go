@@ -77,7 +77,8 @@ func (r *Sync) read(_ carrier.ReceiveLane, in *frame.Reader, _ []byte) error {
 		if req.Failed() {
 			return frame.Errorf(frame.CodeProtocol, "a request about retained messages is malformed")
 		}
-		if r.save(false); answers != nil {
+		r.save(false)
+		if answers != nil {
 			r.s.Notify(Topic, answers)
 		}
 	}

@@ -433,7 +433,8 @@ func (r *Sync) offer(f *flow, list []string, open map[string]change, first bool)
 				f.unconfirmed[topic] = offeredVersion{version, time.Now()}
 			}
 		case version == cleared:
-			if r.known.remove(f.scope, topic); place != 0 && place != unknownPlace {
+			r.known.remove(f.scope, topic)
+			if place != 0 && place != unknownPlace {
 				r.known.setBounded(f.goneScope(), topic, crossing{place: place}, maxGone)
 			}
 		default:
@@ -553,7 +554,8 @@ func (r *Sync) sendValues(f *flow, wanted map[string]int, open map[string]change
 			return nil
 		}
 		req = appendField(appendField(binary.AppendUvarint(binary.AppendUvarint(req, uint64(index)), version), header), data)
-		if items = append(items, item{topic, version}); len(req) < valuesSize {
+		items = append(items, item{topic, version})
+		if len(req) < valuesSize {
 			return nil
 		}
 		return flush()

@@ -213,10 +213,12 @@ func (r *Sync) run() error {
 		if err != nil && !failed {
 			r.log.Warn("retained MQTT messages do not cross the link yet", "err", err)
 		}
-		if failed, retry = err != nil, nil; failed {
+		failed, retry = err != nil, nil
+		if failed {
 			next = time.Now().Add(retryRetained)
 		}
-		if r.save(false); !next.IsZero() {
+		r.save(false)
+		if !next.IsZero() {
 			retry = time.After(time.Until(next))
 		}
 	}

@@ -67,7 +67,8 @@ func (c *Conn) sendWrite(m *broker.LeafMsg, channel uint64) (refused string) {
 		subj = subj[r.Strip:]
 	}
 	for {
-		if refused = c.link.RefusesWrite(subj); refused != "" {
+		refused = c.link.RefusesWrite(subj)
+		if refused != "" {
 			return refused
 		}
 		short := c.link.Backlog()

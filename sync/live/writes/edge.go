@@ -191,7 +191,8 @@ func newWrite(m *broker.Msg) *broker.LeafMsg {
 		return w
 	}
 	for _, group := range m.GroupsServedHere() {
-		if size += len(group); size <= maxServedBytes && len(w.Groups) < traffic.MaxGroups {
+		size += len(group)
+		if size <= maxServedBytes && len(w.Groups) < traffic.MaxGroups {
 			w.Groups = append(w.Groups, group)
 		}
 	}

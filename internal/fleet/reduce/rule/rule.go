@@ -148,7 +148,8 @@ func (r *Rule) KeptFields(next *Rule) (indexes []int) {
 func (r *Rule) KeptCounters(next *Rule) (indexes []int) {
 	alike := r.Stats&next.Stats&Increase != 0 && r.readText() == next.readText() && slices.Equal(r.Layout.GoodValues, next.Layout.GoodValues) &&
 		slices.Equal(r.By, next.By) && slices.Equal(r.Time, next.Time) && (r.Time == nil || r.Zone.String() == next.Zone.String())
-	if indexes = r.fieldsIn(next); !alike || indexes == nil || slices.Max(indexes) < 0 {
+	indexes = r.fieldsIn(next)
+	if !alike || indexes == nil || slices.Max(indexes) < 0 {
 		return nil
 	}
 	return indexes

@@ -55,7 +55,8 @@ func Take(nc *nats.Conn, stream string, each func() bool) (*Backup, error) {
 		switch cancel(); {
 		case err != nil:
 		case len(m.Data) > 0:
-			if b.Data = append(b.Data, m.Data...); m.Reply != "" && (each == nil || each()) {
+			b.Data = append(b.Data, m.Data...)
+			if m.Reply != "" && (each == nil || each()) {
 				err = m.Respond(nil)
 			}
 		case m.Header.Get("Status") == "204":

@@ -51,7 +51,8 @@ func (s *scrape) replication(r *admin.Replication) {
 		if g.Leader != s.Broker.Name() {
 			continue
 		}
-		if leads++; leads <= maxStreams {
+		leads++
+		if leads <= maxStreams {
 			for _, replica := range g.Replicas {
 				s.put("replica_lag_entries", float64(replica.Lag), cmp.Or(g.Account, accounts.Global), g.Name, replica.Node)
 				if replica.CopyBytes > 0 {

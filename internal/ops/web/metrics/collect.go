@@ -347,7 +347,8 @@ func (s *scrape) copies(account, stream string, list []jetstream.CopyStatus) {
 		origin := list[i].Label()
 		missed[origin] += list[i].Missed
 		skipped[origin] += list[i].Position.Skipped
-		if lag[origin] += float64(list[i].Lag); list[i].Error != nil {
+		lag[origin] += float64(list[i].Lag)
+		if list[i].Error != nil {
 			failing[origin] = 1
 		}
 	}
