@@ -9,7 +9,7 @@ import (
 // for each new command of the meta group or of streams. It must also be raised when an existing
 // command gets a new rule, such as a different way to place replicas. See "Versions" in the README
 // of package cluster.
-const Version = 7
+const Version = 8
 
 // Command is one change of the state. It is logged as JSON.
 type Command struct {

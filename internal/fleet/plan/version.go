@@ -16,6 +16,7 @@ const (
 	Version05
 	Version06
 	Version07
+	Version08
 
 	Latest = Version(len(releases) - 1) // this program's
 )
@@ -26,6 +27,7 @@ var releases = [...]Release{
 	Version05: {Name: "0.5", Feature: 1 << 31, Protocol: 5, Store: 8},
 	Version06: {Name: "0.6", Feature: 1 << 48, Protocol: 6, Store: 9},
 	Version07: {Name: "0.7", Feature: 1 << 49, Protocol: 7, Store: 9},
+	Version08: {Name: "0.8", Feature: 1 << 50, Protocol: 8, Store: 9},
 }
 
 // Release says how other programs recognize a [Version].
