@@ -2,13 +2,12 @@ package app
 
 import (
 	"crypto/tls"
-	"crypto/x509"
-	"encoding/pem"
 	"os"
 	"time"
 
 	"github.com/nats-io/jwt/v2"
 
+	"petiole/internal/access/certs"
 	"petiole/internal/access/secret"
 	"petiole/internal/config"
 	"petiole/internal/health"
@@ -39,59 +38,102 @@ func credentialsExpiry(cfg *config.Config) []admin.Expiry {
 
 // expiries lists the node's certificates and credentials.
 func (n *Node) expiries() []admin.Expiry {
-	list := credentialsExpiry(n.Config())
-	check := func(block string, c *x509.Certificate) {
-		if c != nil {
-			list = append(list, admin.Expiry{Block: block, NotBefore: c.NotBefore, NotAfter: c.NotAfter})
-		}
-	}
-	served := func(block string, conf *tls.Config) {
-		if conf != nil {
-			for _, c := range resolveTLS(conf).Certificates {
-				check(block, c.Leaf)
-			}
-		}
-	}
-	// These blocks follow their files, and their owners do not show what they have loaded.
-	followed := func(block string, t *config.TLS) {
-		if t == nil || t.Config == nil {
-			return
-		}
-		for i, c := range t.Config.Certificates {
-			file := t.CertFile
-			if len(t.Certs) > 0 {
-				file = t.Certs[i].CertFile
-			}
-			check(block, readCertificate(file, c.Leaf))
-		}
-	}
 	set, cfg := n.Broker.Settings(), n.Config()
-	served("tls", set.TLS)
-	if set.WebSocket != nil {
-		served("websocket { tls }", set.WebSocket.TLS)
+	list := expiryList(credentialsExpiry(cfg))
+	list.addServed("tls", set.TLS, cfg.TLS)
+	if set.WebSocket != nil && cfg.WebSocket != nil {
+		list.addServed("websocket { tls }", set.WebSocket.TLS, cfg.WebSocket.TLS)
 	}
-	if set.MQTT != nil {
-		served("mqtt { tls }", set.MQTT.TLS)
+	if set.MQTT != nil && cfg.MQTT != nil {
+		list.addServed("mqtt { tls }", set.MQTT.TLS, cfg.MQTT.TLS)
 	}
-	followed("leafnodes { tls }", cfg.LeafNodes.TLS)
+	list.addRenewing("leafnodes { tls }", cfg.LeafNodes.TLS)
 	for i := range cfg.LeafNodes.Remotes {
-		if t := cfg.LeafNodes.Remotes[i].TLS; t != nil {
-			served("leafnodes { remotes }", t.Config)
+		remote := &cfg.LeafNodes.Remotes[i]
+		list.addLoaded("leafnodes { remotes }", remote.TLS)
+		if remote.Proxy != nil {
+			list.addLoaded("leafnodes { remotes }", remote.Proxy.TLS)
 		}
+	}
+	if cfg.Operator != nil {
+		list.addRenewing("resolver_tls", cfg.Operator.TLS)
+	}
+	if cfg.Uplink != nil {
+		list.addAuthorities("hub { tls }", cfg.Uplink.Authorities)
 	}
 	if cfg.Edges != nil {
-		followed("edges { tls }", cfg.Edges.TLS)
+		list.addCertFiles("edges { tls }", cfg.Edges.TLS) // its ca_file has no effect
 	}
 	if cfg.Cluster != nil {
-		followed("cluster { tls }", cfg.Cluster.TLS)
+		list.addMutual("cluster { tls }", cfg.Cluster.TLS)
 	}
 	if g := cfg.Gateway; g != nil {
-		followed("gateway { tls }", g.TLS)
+		list.addMutual("gateway { tls }", g.TLS)
 		for i := range g.Remotes {
-			followed("gateway { gateways }", g.Remotes[i].TLS)
+			list.addMutual("gateway { gateways }", g.Remotes[i].TLS)
 		}
 	}
 	return list
+}
+
+// expiryList collects the certificates that the next handshakes will use. The blocks of the configuration differ in
+// which files they read again without a reload. Each method ignores a block that is nil.
+type expiryList []admin.Expiry
+
+// addLoaded adds a block that reads no file again.
+func (l *expiryList) addLoaded(block string, t *config.TLS) {
+	if t != nil {
+		l.addServed(block, t.Config, t)
+	}
+}
+
+// addServed adds a listener that shows its present certificates in conf.
+func (l *expiryList) addServed(block string, conf *tls.Config, t *config.TLS) {
+	if conf == nil || t == nil {
+		return
+	}
+	for _, pair := range resolveTLS(conf).Certificates {
+		l.addChain(block, certs.InChain(&pair))
+	}
+	l.addAuthorities(block, t.Authorities)
+}
+
+// addRenewing adds a block that reads its cert_file again, but not its ca_file.
+func (l *expiryList) addRenewing(block string, t *config.TLS) {
+	if t != nil {
+		l.addCertFiles(block, t)
+		l.addAuthorities(block, t.Authorities)
+	}
+}
+
+// addMutual adds a block for connections between hubs, which reads all of its files again.
+func (l *expiryList) addMutual(block string, t *config.TLS) {
+	if t != nil {
+		l.addCertFiles(block, t)
+		l.addAuthorities(block, readCertificates(t.CAFile, t.Authorities))
+	}
+}
+
+// addCertFiles adds the chains that a block's files have now.
+func (l *expiryList) addCertFiles(block string, t *config.TLS) {
+	if t == nil || t.Config == nil {
+		return
+	}
+	for i, pair := range t.Config.Certificates {
+		file := t.CertFile
+		if len(t.Certs) > 0 {
+			file = t.Certs[i].CertFile
+		}
+		l.addChain(block, readCertificates(file, certs.InChain(&pair)))
+	}
+}
+
+func (l *expiryList) addChain(block string, chain []certs.Validity) {
+	*l = append(*l, admin.ChainExpiries(block, chain)...)
+}
+
+func (l *expiryList) addAuthorities(block string, authorities []certs.Validity) {
+	*l = append(*l, admin.AuthorityExpiries(block, authorities, time.Now())...)
 }
 
 // renewalProblems lists the TLS files that have become unusable. The previous certificates stay in use,
@@ -131,12 +173,10 @@ func renewalProblems(cfg *config.Config) (list health.List) {
 	return list
 }
 
-// readCertificate returns the first certificate of a PEM file. If it finds none, it returns loaded.
-func readCertificate(path string, loaded *x509.Certificate) *x509.Certificate {
-	for block, rest := pem.Decode(readRegular(path)); block != nil; block, rest = pem.Decode(rest) {
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
-			return c
-		}
+// readCertificates lists the certificates of a PEM file. If it finds none, it returns loaded.
+func readCertificates(path string, loaded []certs.Validity) []certs.Validity {
+	if list := certs.InPEM(readRegular(path)); len(list) > 0 {
+		return list
 	}
 	return loaded
 }

@@ -310,7 +310,7 @@ func withoutContents(t *config.TLS) *config.TLS {
 		return nil
 	}
 	names := *t
-	names.Config, names.Digest = nil, [32]byte{}
+	names.Config, names.Authorities, names.Digest = nil, nil, [32]byte{}
 	return &names
 }
 

@@ -54,7 +54,7 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 		now, changed := make([]tls.Certificate, len(files)), false
 		for i, f := range files {
 			now[i] = *f.Get()
-			changed = changed || i >= len(t.Config.Certificates) || !bytes.Equal(now[i].Certificate[0], t.Config.Certificates[i].Certificate[0])
+			changed = changed || i >= len(t.Config.Certificates) || !sameChain(now[i], t.Config.Certificates[i])
 		}
 		if !changed {
 			return nil, nil // nil makes crypto/tls keep using conf
@@ -66,12 +66,16 @@ func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 	return conf
 }
 
+// sameChain reports whether two certificates and their intermediates are equal.
+func sameChain(a, b tls.Certificate) bool {
+	return slices.EqualFunc(a.Certificate, b.Certificate, bytes.Equal)
+}
+
 // renewedBlocks names the TLS blocks whose files have new contents. It covers only the blocks whose
 // other changes need a restart; [settings] finds the rest. Those blocks must be equal otherwise.
 func renewedBlocks(cur, next *config.Config) (keys []string) {
-	sameCert := func(a, b tls.Certificate) bool { return slices.EqualFunc(a.Certificate, b.Certificate, bytes.Equal) }
 	compare := func(key string, a, b *config.TLS) {
-		if a != nil && (a.Digest != b.Digest || a.Config != nil && !slices.EqualFunc(a.Config.Certificates, b.Config.Certificates, sameCert)) {
+		if a != nil && (a.Digest != b.Digest || a.Config != nil && !slices.EqualFunc(a.Config.Certificates, b.Config.Certificates, sameChain)) {
 			keys = append(keys, key)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"net"
 	"time"
 
+	"petiole/internal/access/certs"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject/transform"
 )
@@ -256,6 +257,8 @@ type TLS struct {
 
 	// Config is the loaded result, ready for a server.
 	Config *tls.Config
+	// Authorities lists the certificates that were loaded from CAFile.
+	Authorities []certs.Validity
 	// Digest is a hash of the files' contents, by which a reload detects changes.
 	Digest [32]byte
 }
@@ -341,6 +344,8 @@ type Uplink struct {
 	NoResend bool
 	// Linger is how long the edge waits to collect more messages into a batch.
 	Linger time.Duration
+	// Authorities lists the certificates that were loaded from CAFile.
+	Authorities []certs.Validity
 	// Digest is a hash of the files' contents, by which a reload detects changes.
 	Digest [32]byte
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 	"petiole/internal/access/accounts"
+	"petiole/internal/access/certs"
 	"petiole/internal/input"
 	"petiole/internal/input/lazyregexp"
 
@@ -506,7 +507,9 @@ func (c *Config) uplink(d *decoder, v value, _ string) {
 				{names: []string{"server_name"}, accepts: "the name in the hub's certificate", set: nonEmpty(&u.ServerName)},
 				{names: []string{"pinned", "pin"}, accepts: "the SHA-256 fingerprint of the hub's certificate, sha256: and 64 hex digits, or a list of them", set: restricting(pinKey(&u.Pinned), "trusts every certificate that an authority has signed for the hub's name")},
 			})
-			sum.Write(d.readable(v, "ca_file", u.CAFile))
+			ca := d.readable(v, "ca_file", u.CAFile)
+			sum.Write(ca)
+			u.Authorities = certs.InPEM(ca)
 		}},
 	})
 	if !ok || len(d.problems) > before {

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/access/certs"
 	"petiole/internal/input/lazyregexp"
 )
 
@@ -157,6 +158,7 @@ func (d *decoder) clientTLS(v value) *TLS {
 			return nil
 		}
 	}
+	t.Authorities = certs.InPEM(ca)
 	t.Digest = sha256.Sum256(ca) // a renewed certificate needs no reload
 	return t
 }

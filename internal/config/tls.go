@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"petiole/internal/access/certs"
 )
 
 // readable returns the contents of the file at path. If reading fails, it returns nil and reports a
@@ -260,6 +262,7 @@ func (t *TLS) load(d *decoder, v value) {
 			return
 		}
 		sum.Write(pem)
+		t.Authorities = certs.InPEM(pem)
 	}
 	sum.Sum(t.Digest[:0])
 	t.Verify = t.Verify || t.Map

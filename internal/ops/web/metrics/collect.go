@@ -49,6 +49,9 @@ func (s *scrape) problems(st *admin.Status) {
 	s.conditions(st.AllConditions())
 	first := map[string]time.Time{} // a block may have several certificates
 	for _, e := range st.Expiries {
+		if e.Bundled {
+			continue
+		}
 		if at, ok := first[e.Block]; !ok || e.NotAfter.Before(at) {
 			first[e.Block] = e.NotAfter
 		}
