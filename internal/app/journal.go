@@ -65,6 +65,7 @@ func openJournal(meta *metadb.DB, disk vfs.FS, dir string, log *slog.Logger, fai
 	if err != nil && !errors.Is(err, storage.ErrNotFound) {
 		log.Warn("the count of dropped MQTT messages and the acknowledgements cannot be read, and start from zero", "err", err)
 	}
+	stored.Upgrade()
 	if old := stored.MQTTLoss; old != nil && len(stored.Events) == 0 {
 		stored.Record(mqttEvent(*old))
 	}

@@ -27,9 +27,15 @@ func (a Ack) covers(c Condition) bool {
 }
 
 // Shortens reports whether c lists messages that a has acknowledged, beside further ones.
-func (a Ack) Shortens(c Condition) bool {
-	rest := c.Unreceived.without(a.Unreceived)
-	return rest.Seqs != "" && rest != c.Unreceived
+func (a Ack) Shortens(c Condition) bool { return a.leaves(c.Unreceived) != c.Unreceived }
+
+// leaves returns the messages that an event lists after a. If a names them all, they stay: either a covers the event,
+// or another device has missed the same messages.
+func (a Ack) leaves(listed Unreceived) Unreceived {
+	if rest := listed.without(a.Unreceived); rest.Seqs != "" {
+		return rest
+	}
+	return listed
 }
 
 // Acks is a list of acknowledgements, the oldest first.

@@ -36,7 +36,7 @@ type Condition struct {
 	Detail string `json:"detail,omitempty"`
 	// Cause is the error behind Text, for views that have their own wording.
 	Cause string `json:"-"`
-	// Unreceived is zero except in some [DeliveryLost]. [Journal.Record] adds its advice to Text.
+	// Unreceived is zero except in some [DeliveryLost]. [Journal.Conditions] adds its advice to Text.
 	Unreceived Unreceived `json:"unreceived,omitzero"`
 	// Oldest is zero except in the [MQTTWaiting] of a replaced computer whose waiting messages all come from imports.
 	// It is when the hub has stored the first of them.

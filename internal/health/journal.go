@@ -30,9 +30,6 @@ func (j *Journal) Record(c Condition) {
 		}
 		j.Events = slices.Delete(j.Events, i, i+1)
 	}
-	if c.Unreceived.Seqs != "" {
-		c.Text += " " + c.Unreceived.Advice()
-	}
 	j.Events.Add(c)
 }
 
@@ -41,20 +38,30 @@ func (j *Journal) Acknowledge(acks Acks) {
 	acks = slices.Clone(acks)
 	for i := range acks {
 		for k := range j.Events {
-			if e := &j.Events[k]; acks[i].Shortens(*e) {
-				rest := e.Unreceived.without(acks[i].Unreceived)
-				e.Text = strings.Replace(e.Text, e.Unreceived.Advice(), rest.Advice(), 1)
-				e.Unreceived = rest
-			}
+			j.Events[k].Unreceived = acks[i].leaves(j.Events[k].Unreceived)
 		}
 		acks[i].Unreceived = Unreceived{} // a hub may have sent any text
 	}
 	j.Acks = j.Acks.Add(acks)
 }
 
-// Conditions returns the events that have not ended.
+// Conditions returns the events that have not ended. Their texts end with the advice for the messages that they list now.
 func (j *Journal) Conditions(now time.Time) List {
-	return j.Events.Filter(func(e Condition) bool { return !j.ended(e, now) })
+	list := j.Events.Filter(func(e Condition) bool { return !j.ended(e, now) })
+	for i := range list {
+		if e := &list[i]; e.Unreceived.Seqs != "" {
+			e.Text += " " + e.Unreceived.Advice()
+		}
+	}
+	return list
+}
+
+// Upgrade converts a journal that was read from a store. Version 0.7 has stored the advice as a part of the text.
+func (j *Journal) Upgrade() {
+	for i := range j.Events {
+		e := &j.Events[i]
+		e.Text = strings.TrimSuffix(e.Text, " "+e.Unreceived.Advice())
+	}
 }
 
 // ended reports whether an event is over. An acknowledged one stays for its day, so that the hub hears of it.

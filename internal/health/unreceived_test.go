@@ -42,8 +42,20 @@ func TestAcknowledgedSequencesLeaveTheAlarm(t *testing.T) {
 			{Code: DeliveryLost, Unreceived: Unreceived{Stream: "ALL", Seqs: "2 7"}},
 		})
 		want := Unreceived{Stream: "CMD", Seqs: c.want}
-		if got := j.Events[0]; got.Unreceived != want || got.Text != "Lost. "+want.Advice() {
+		if got := j.Conditions(time.Now())[0]; got.Unreceived != want || got.Text != "Lost. "+want.Advice() {
 			t.Errorf("%+v: got %+v", c, got)
 		}
+	}
+}
+
+func TestAdviceThatWasStoredIsShownOnce(t *testing.T) {
+	event := DeliveryLost.New("Lost. A device had not yet subscribed on this computer for these sequences of CMD: 2, 5-7. "+
+		"See them with `hub tail STREAM --seq FIRST-LAST`. A device that was still at a replaced computer has got them there. "+
+		"Let the others subscribe, and then publish again what is still due; each subscriber of the topic gets that copy.").Occurred(4, time.Now())
+	event.Unreceived = Unreceived{Stream: "CMD", Seqs: "2 5-7"}
+	j := Journal{Events: List{event}}
+	j.Upgrade()
+	if got := j.Conditions(time.Now())[0].Text; got != "Lost. "+event.Unreceived.Advice() {
+		t.Errorf("the text is %q", got)
 	}
 }
