@@ -99,14 +99,14 @@ func (a *applier) applyGroup(run []wal.Record) error {
 				d.Backlog.Add(&run[i])
 				a.postpone(d, &run[i])
 			} else {
-				a.answers.Reject(a.order.Tag(&run[i]), refused)
+				a.answers.Reject(run[i].Tag, refused)
 			}
 		}
 		return nil
 	}
 	if s.fence != nil {
 		for i := range run {
-			s.fence.catch(a.order.Tag(&run[i]))
+			s.fence.catch(run[i].Tag)
 		}
 		return nil
 	}
@@ -152,7 +152,7 @@ func (a *applier) tag(r *wal.Record) any {
 	if !a.live {
 		return nil
 	}
-	return a.order.Tag(r)
+	return r.Tag
 }
 
 // committed reports the replica's state at lsn as its durable state. If the log is not yet synced

@@ -48,11 +48,11 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 // postpone delays the response to a committed record until its stream is online. The caller holds
 // mu.
 func (a *applier) postpone(d *repair.Stream, rec *wal.Record) {
-	if tag := a.order.Tag(rec); a.answers.Postpone(tag, d.Refusal()) {
+	if a.answers.Postpone(rec.Tag, d.Refusal()) {
 		if d.Unanswered == nil {
 			d.Unanswered = map[storage.LSN]any{}
 		}
-		d.Unanswered[rec.LSN] = tag
+		d.Unanswered[rec.LSN] = rec.Tag
 	}
 }
 

@@ -22,8 +22,8 @@ func (l *Log) Append(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, 
 
 // AppendLazy is like AppendUrgent, for records that no caller waits for. The next commit includes
 // them. If none comes, they are committed after LazyDelay. AppendLazy never blocks.
-func (l *Log) AppendLazy(g storage.GroupID, parts ...[]byte) (storage.LSN, error) {
-	return l.append(g, nil, lazy, 0, parts)
+func (l *Log) AppendLazy(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
+	return l.append(g, tag, lazy, 0, parts)
 }
 
 // AppendUrgent is like Append, for records that must get through when the disk is full, such as

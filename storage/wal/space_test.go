@@ -101,7 +101,7 @@ func TestFullDisk(t *testing.T) {
 				if !errors.Is(err, wal.ErrNoSpace) || urgent < 2*16 {
 					t.Fatalf("%d urgent records, %v", urgent, err)
 				}
-				if _, err := l.AppendLazy(1, []byte("x")); !errors.Is(err, wal.ErrNoSpace) {
+				if _, err := l.AppendLazy(1, nil, []byte("x")); !errors.Is(err, wal.ErrNoSpace) {
 					t.Fatalf("lazy: %v", err)
 				}
 				if l.Durable() != h.last || h.acked != h.last {

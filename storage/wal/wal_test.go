@@ -546,7 +546,7 @@ func TestKickAndLazy(t *testing.T) {
 		if l.Durable() != 1 {
 			t.Fatal("the kick did nothing")
 		}
-		l.AppendLazy(1, []byte("lazy"))
+		l.AppendLazy(1, nil, []byte("lazy"))
 		time.Sleep(wal.LazyDelay - time.Millisecond)
 		synctest.Wait()
 		if l.Durable() != 1 {
@@ -557,7 +557,7 @@ func TestKickAndLazy(t *testing.T) {
 		if l.Durable() != 2 {
 			t.Fatal("the lazy record was not committed")
 		}
-		l.AppendLazy(1, []byte("lazy"))
+		l.AppendLazy(1, nil, []byte("lazy"))
 		put(t, l, "takes it along")
 		if l.Durable() != 4 || l.Stats().Syncs != 3 {
 			t.Fatalf("durable %d, %d syncs", l.Durable(), l.Stats().Syncs)
@@ -584,14 +584,14 @@ func TestBackPressure(t *testing.T) {
 				l.Append(1, nil, make([]byte, 1<<10))
 				n++
 			}
-			l.AppendLazy(1, make([]byte, 1<<10))
+			l.AppendLazy(1, nil, make([]byte, 1<<10))
 			n++
 		}()
 		synctest.Wait()
 		if n != 9 {
 			t.Fatalf("%d appends of 1 KiB passed with MaxPending of 10 KiB", n)
 		}
-		if _, err := l.AppendLazy(1, []byte("lazy")); err != nil {
+		if _, err := l.AppendLazy(1, nil, []byte("lazy")); err != nil {
 			t.Fatal(err) // AppendLazy must succeed without blocking, although Append has to wait
 		}
 		close(gate)

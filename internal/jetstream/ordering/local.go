@@ -1,8 +1,6 @@
 package ordering
 
 import (
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"petiole/storage"
@@ -10,14 +8,8 @@ import (
 )
 
 // Local is the Log of a single node, and wraps the write-ahead log. A proposer attaches a tag to
-// each record, to identify who waits for the result. The write-ahead log does not carry the tags of
-// records from ProposeLazy, so Local keeps those itself.
-type Local struct {
-	log     *wal.Log
-	waiting atomic.Int64 // the number of entries in tags; lets Tag skip the lock when it is 0
-	mu      sync.Mutex
-	tags    map[storage.LSN]any
-}
+// each record, to identify who waits for the result.
+type Local struct{ log *wal.Log }
 
 var _ Log = (*Local)(nil)
 
@@ -29,7 +21,7 @@ type Deferred struct {
 }
 
 // NewLocal returns the Log of a node whose records are in l.
-func NewLocal(l *wal.Log) *Local { return &Local{log: l, tags: map[storage.LSN]any{}} }
+func NewLocal(l *wal.Log) *Local { return &Local{log: l} }
 
 // Propose implements storage.Proposer.
 func (o *Local) Propose(g storage.GroupID, tag any, parts ...[]byte) error {
@@ -53,35 +45,8 @@ func (o *Local) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) error {
 		_, err := o.log.AppendLazyDeferred(d.Delay, g, d.Tag, parts...)
 		return err
 	}
-	if tag == nil {
-		_, err := o.log.AppendLazy(g, parts...)
-		return err
-	}
-	o.mu.Lock() // hold the lock while proposing, so that Tag cannot look for this record's tag before it is stored
-	defer o.mu.Unlock()
-	o.waiting.Add(1)
-	lsn, err := o.log.AppendLazy(g, parts...)
-	if err != nil {
-		o.waiting.Add(-1)
-		return err
-	}
-	o.tags[lsn] = tag
-	return nil
-}
-
-// Tag implements Log.
-func (o *Local) Tag(r *wal.Record) any {
-	if r.Tag != nil || o.waiting.Load() == 0 {
-		return r.Tag
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	t, ok := o.tags[r.LSN]
-	if ok {
-		delete(o.tags, r.LSN)
-		o.waiting.Add(-1)
-	}
-	return t
+	_, err := o.log.AppendLazy(g, tag, parts...)
+	return err
 }
 
 // ProposeEntry implements Log.

@@ -15,24 +15,18 @@ func TestLocal(t *testing.T) {
 		data string
 		tag  any
 	}
-	var (
-		o    *Local
-		back []got
-	)
+	var back []got
 	l, err := wal.Open(wal.Options{FS: vfs.OS, Dir: t.TempDir(), SegmentSize: 1 << 20, OnCommit: func(records []wal.Record) {
 		for i := range records {
 			r := &records[i]
-			back = append(back, got{string(r.Data), o.Tag(r)})
-			if r.Tag == nil && o.Tag(r) != nil {
-				t.Errorf("the tag of record %d comes twice", r.LSN)
-			}
+			back = append(back, got{string(r.Data), r.Tag})
 		}
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	o = NewLocal(l)
+	o := NewLocal(l)
 	if err := l.Replay(func(wal.Record) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -57,7 +51,7 @@ func TestLocal(t *testing.T) {
 	if want := []got{{"plain", "a"}, {"lazy", "b"}, {"untagged", nil}, {"urgent", "c"}, {"entry", nil}}; !slices.Equal(back, want) {
 		t.Errorf("%v, want %v", back, want)
 	}
-	if o.Backlog() != 0 || o.Durable() != 5 || o.waiting.Load() != 0 {
-		t.Errorf("%d under way, durable up to %d, %d tags wait", o.Backlog(), o.Durable(), o.waiting.Load())
+	if o.Backlog() != 0 || o.Durable() != 5 {
+		t.Errorf("%d under way, durable up to %d", o.Backlog(), o.Durable())
 	}
 }

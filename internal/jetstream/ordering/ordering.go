@@ -37,10 +37,6 @@ type Log interface {
 	// log's reserved space, so that one slow node does not stall the others.
 	ProposeEntry(g storage.GroupID, data []byte) error
 
-	// Tag returns the tag with which a committed record was proposed. Call it once per record. It
-	// returns nil if there was no tag, or another node proposed the record.
-	Tag(r *wal.Record) any
-
 	// Sync waits until everything applied so far is durable. The caller may hold locks that
 	// applying needs.
 	Sync() error
