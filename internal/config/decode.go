@@ -172,7 +172,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		k := find(keys, name)
 		// An unknown name is not a mistake if $name is used elsewhere in the file: it then defines a
 		// variable.
-		if t, ok := raw.(token); ok && t.IsUsedVariable() && (k == nil || k.mayBeVariable || v.key == "" && onlyVariable(name, c.raw)) {
+		if t, ok := raw.(token); ok && t.IsUsedVariable() && onlyVariable(k, name, c.raw, v.key == "") {
 			continue
 		}
 		if k == nil {
@@ -240,11 +240,18 @@ func (d *decoder) block(v value, keys []key) bool {
 // for variables.
 var ownBlocks = []string{"hub", "exports", "imports", "live", "link", "edges", "sinks", "deliver"}
 
-// onlyVariable reports whether a top-level variable with the name of a key is not also that key.
-func onlyVariable(name string, raw any) bool {
-	_, isText := raw.(string)
+// onlyVariable reports whether a variable that the file uses is not also the key k, which may be nil.
+func onlyVariable(k *key, name string, raw any, topLevel bool) bool {
+	if k == nil || k.mayBeVariable {
+		return true
+	}
 	lower := strings.ToLower(name)
-	return slices.Contains(ownBlocks, lower) && (name != lower || isText && name == "hub" || name == "deliver") // a file for 0.4 may have that variable
+	if !topLevel || !slices.Contains(ownBlocks, lower) {
+		return false
+	}
+	_, isText := raw.(string)
+	hubAddress := isText && name == "hub"
+	return name != lower || hubAddress || name == "deliver" // a file for 0.4 may have that variable
 }
 
 // find looks a key up; nats-server's keys are case-insensitive.
