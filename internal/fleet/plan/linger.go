@@ -9,6 +9,9 @@ import (
 // maxLinger is the longest time for which exports may collect messages.
 const maxLinger = time.Minute
 
+// MaxSyncDelay bounds the wait of a lingering record for its commit. It leaves the disk time to finish within a second.
+const MaxSyncDelay = 950 * time.Millisecond
+
 var errLinger = errors.New(`linger has to be a duration of at most one minute; write "1s", or "0s" to send at once`)
 
 // ParseLinger parses a duration such as "1s", and returns its canonical spelling. That is empty for "0s" and "none".

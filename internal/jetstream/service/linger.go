@@ -3,12 +3,10 @@ package service
 import (
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/ordering"
 )
-
-// maxSyncDelay bounds the wait for a commit. It leaves the disk time to finish within a second.
-const maxSyncDelay = 950 * time.Millisecond
 
 // Linger lets the records that no client waits for share a sync. They are applied only after it, as always.
 type Linger struct {
@@ -19,7 +17,7 @@ type Linger struct {
 // NewLinger returns a policy that defers records for d, but for less than a second. urgent reports whether an export
 // waits for a stream's messages on a subject. It must not block.
 func NewLinger(d time.Duration, urgent func(account, stream string, subject []byte) bool) *Linger {
-	return &Linger{ordering.Deferred{Delay: min(d, maxSyncDelay)}, urgent}
+	return &Linger{ordering.Deferred{Delay: min(d, plan.MaxSyncDelay)}, urgent}
 }
 
 // linger returns the node's policy, or nil if there is none or the stream has a reader that waits.
