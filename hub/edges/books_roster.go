@@ -59,9 +59,10 @@ func plans(d *devices.Device, stream string) bool {
 
 // followPlans gives each export of a plan its book. The caller holds bs.mu.
 func (bs *books) followPlans(now time.Time, links []fleet.Edge) {
-	linked := make(map[id]bool, len(links))
+	linksOf := make(map[id][]*fleet.Edge, len(links))
 	for i := range links {
-		linked[idOf(&links[i])] = true
+		at := idOf(&links[i])
+		linksOf[at] = append(linksOf[at], &links[i])
 	}
 	bs.roster = readRoster(bs.o.Registry)
 	harms := map[string][]devices.Harm{}
@@ -76,9 +77,10 @@ func (bs *books) followPlans(now time.Time, links []fleet.Edge) {
 			bs.add(s, x.To)
 		}
 		at := id{s.account, d.Key}
+		seen := sightings{present: linksOf[at], previous: bs.links[at]}
 		for _, b := range bs.byShop[s] {
 			p := book.Plan{Device: d.Key, Joined: d.Joined, Exports: d.Exports, Changed: d.Changed, Hash: d.Hash}
-			p.Linked = linked[at] || bs.links[at] != nil // the plan may be restarting the link
+			p.Linked, p.LinkedAt = seen.linked(), seen.linkedAt
 			for _, h := range harms[s.name] {
 				if diverts := h.Code == health.ExportUnread && h.From == b.Stream && h.Export.To != b.Stream; diverts && h.Others {
 					p.MistakenFor = append(p.MistakenFor, h.Export.To)
@@ -90,6 +92,32 @@ func (bs *books) followPlans(now time.Time, links []fleet.Edge) {
 			b.Follow(now, &p)
 		}
 	}
+}
+
+// sightings has the links of one computer that the hub knows at a scan. A new plan restarts the link, so the one that
+// was up at the change may be gone.
+type sightings struct {
+	present  []*fleet.Edge // up, or ended a moment ago
+	previous *question     // up at the previous scan; nil after a start of the hub
+}
+
+// nodeSkew allows for the clocks of a cluster's nodes, which date plans and links.
+const nodeSkew = time.Second
+
+func (s sightings) linked() bool { return len(s.present) > 0 || s.previous != nil }
+
+// linkedAt reports whether a link was up at a time after the previous scan.
+func (s sightings) linkedAt(t time.Time) bool {
+	beganBefore := func(connected time.Time) bool { return !connected.IsZero() && !connected.After(t) }
+	vanished := s.previous != nil // the hub does not know when that link has ended
+	for _, e := range s.present {
+		lasted := e.Online || t.Sub(e.Seen) <= nodeSkew
+		if beganBefore(e.Connected) && lasted {
+			return true
+		}
+		vanished = vanished && !e.Connected.Equal(s.previous.Connected)
+	}
+	return vanished && beganBefore(s.previous.Connected)
 }
 
 // judge shows each line the standing of its computer.
