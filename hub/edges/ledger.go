@@ -275,6 +275,16 @@ func addCarried(x *fleet.Export, more fleet.Ledger) {
 // carry preserves message counts that the edge reported earlier but no longer reports, for example
 // after it was restored from a backup. It adds them to the counts that the edge now reports for the
 // export.
+//
+// For example, an edge reports 100 messages stored, 20 waiting and 5 dropped. It then returns in a new epoch, from a
+// backup that had taken 110 messages and dropped 2 of them:
+//
+//   - Its ledger lacks 3 of the 5 drops, so the hub carries those 3.
+//   - The export had taken 125 messages, so 15 are not in the backup. All 15 were waiting, and the hub carries them
+//     as lost to the restore.
+//
+// The hub adds both counts to this report and to each later one. Without a new epoch it would add the 3 drops only to
+// this report, and compare again at the next.
 func carry(now time.Time, was, x *fleet.Export, last lastReport) {
 	var carried fleet.Ledger
 	if was.Carried != nil {
