@@ -58,20 +58,21 @@ type Hook func(op Op, name string) error
 
 // FS is a simulated disk. It implements vfs.FS.
 type FS struct {
-	mu    sync.Mutex
-	rng   *rand.Rand
-	off   bool
-	hook  Hook
-	size  int64   // capacity; 0: no limit
-	copy  bool    // overwriting needs free space; see CopyOnWrite
-	tear  float64 // probability that a power cut partly writes an unsynced sector
-	rules []*Fault
-	dirs  map[string]bool
-	names map[string]*inode // directory entries as the operating system shows them
-	kept  map[string]*inode // durable directory entries
-	ops   map[string][]dirOp
-	locks map[string]bool
-	files map[*file]bool // open files
+	mu     sync.Mutex
+	rng    *rand.Rand
+	off    bool
+	killed bool // its successor exists, and may share the contents of its files
+	hook   Hook
+	size   int64   // capacity; 0: no limit
+	copy   bool    // overwriting needs free space; see CopyOnWrite
+	tear   float64 // probability that a power cut partly writes an unsynced sector
+	rules  []*Fault
+	dirs   map[string]bool
+	names  map[string]*inode // directory entries as the operating system shows them
+	kept   map[string]*inode // durable directory entries
+	ops    map[string][]dirOp
+	locks  map[string]bool
+	files  map[*file]bool // open files
 }
 
 // dirOp is an atomic change of directory entries. A nil inode removes the name.
@@ -204,7 +205,7 @@ func (d *FS) KillAndMove() *FS { return d.kill(func(b []byte) []byte { return b 
 func (d *FS) kill(pass func(contents []byte) []byte) *FS {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.off = true
+	d.off, d.killed = true, true
 	n := d.successor()
 	// Copy the inodes, because goroutines of the killed process may still use the originals.
 	copies := map[*inode]*inode{nil: nil}
@@ -647,6 +648,9 @@ func (f *file) WritePage(p []byte, off int64) error {
 }
 
 func (f *file) write(p []byte, off int64) {
+	if f.d.killed { // not even a part of a later write may reach the next process
+		return
+	}
 	f.n.cur = write(f.n.cur, p, off)
 	f.n.pending = append(f.n.pending, change{off, append([]byte{}, p...)})
 }

@@ -156,3 +156,23 @@ func TestFlip(t *testing.T) {
 		t.Fatalf("got %v", b)
 	}
 }
+
+func TestKilledProcessCannotWrite(t *testing.T) {
+	d := scenario(t, 1)
+	f, err := d.Open("/d/f", false)
+	must(t, err)
+	next := d.KillAndMove()
+	for range 10 { // a failed write has a random length
+		if _, err := f.WriteAt(bytes.Repeat([]byte{3}, Sector), 0); err == nil {
+			t.Fatal("the write has succeeded")
+		}
+	}
+	f, err = next.Open("/d/f", false)
+	must(t, err)
+	got := make([]byte, Sector)
+	_, err = f.ReadAt(got, 0)
+	must(t, err)
+	if got[0] != 1 {
+		t.Errorf("the next process reads %d", got[0])
+	}
+}
