@@ -76,6 +76,10 @@ func TestTLS(t *testing.T) {
 			t.Errorf("%s: %+v", name, got.Config)
 		}
 		got.CertFile, got.KeyFile, got.CAFile, got.Config, got.Digest = "", "", "", nil, [32]byte{}
+		if len(got.Authorities) != 1 {
+			t.Errorf("%s: the authorities are %v", name, got.Authorities)
+		}
+		got.Authorities = nil
 		if !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("%s: %+v, want %+v", name, got, tt.want)
 		}

@@ -313,29 +313,22 @@ func TestLinkedEdgeGainsAnExportWhileMachinesPublish(t *testing.T) {
 	}
 }
 
-// The hub reads the plans only every two seconds. A link that begins meanwhile does not show that the edge had one.
-func TestEdgeThatLinksJustAfterAChangeGetsNoGrace(t *testing.T) {
-	for name, meanwhile := range map[string]func(*works){
-		"the hub runs":     func(*works) {},
-		"the hub restarts": func(w *works) { w.hub.Kill(); w.hub.Start() },
-	} {
-		t.Run(name, func(t *testing.T) {
-			runWorks(t, func(w *works) {
-				w.invite(tillsBySubject)
-				w.offline(func() {
-					machine := mqttClientOf(w.s, w.gw, mqtttest.Connect{})
-					w.s.Must("add an export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesBySubject)}))
-					time.Sleep(300 * time.Millisecond)
-					machine.Publish(mqtttest.Message{Topic: "mach/1", QoS: 1})
-					machine.Disconnect()
-					w.gw.Stop()
-					meanwhile(w)
-				})
-				w.gw.Start()
-				w.wantOpen("gap no_stream 1")
-			})
+// The hub dies before its books have seen the plan. At its first scan the edge has a link, which it lacked at the change.
+func TestEdgeThatLinksAfterAChangeGetsNoGrace(t *testing.T) {
+	runWorks(t, func(w *works) {
+		w.invite(tillsBySubject)
+		w.offline(func() {
+			time.Sleep(time.Second) // between two scans
+			w.s.Must("add an export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesBySubject)}))
+			w.hub.Kill()
+			time.Sleep(time.Second)
+			w.publish("mach/1", 5)
+			w.gw.Stop()
 		})
-	}
+		w.hub.Start()
+		w.gw.Start()
+		w.wantOpen("gap no_stream 5")
+	})
 }
 
 func TestMissingStreamFailsTheCheck(t *testing.T) {
