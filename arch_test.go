@@ -29,7 +29,7 @@ const module = "petiole"
 // package or one of its parents counts, so a new sub-package inherits its
 // parent's place.
 var layers = [][]string{
-	{"storage/vfs", "internal/health", "internal/testkit/simnet", "internal/testkit/bubble", "internal/testkit/testwait", "internal/testkit/effort", "internal/testkit/markdown", "internal/access/pending", "internal/protocol/httpproxy", "internal/protocol/network", "internal/subject", "internal/access/guard", "internal/access/secret", "internal/access/certs", "internal/escape", "internal/varint", "internal/retry", "internal/input/spelling", "internal/input/lazyregexp", "internal/jetstream/cron", "internal/fleet/plan", "internal/fleet", "internal/compat/natsformat"},
+	{"storage/vfs", "internal/health", "internal/testkit/simnet", "internal/testkit/bubble", "internal/testkit/testwait", "internal/testkit/effort", "internal/testkit/markdown", "internal/access/pending", "internal/protocol/httpproxy", "internal/protocol/network", "internal/subject", "internal/access/guard", "internal/access/secret", "internal/access/certs", "internal/mqtt/mqttheader", "internal/escape", "internal/varint", "internal/retry", "internal/input/spelling", "internal/input/lazyregexp", "internal/jetstream/cron", "internal/fleet/plan", "internal/fleet", "internal/compat/natsformat"},
 	{"storage", "internal/protocol/wire", "internal/protocol/websocket", "internal/mqtt/packet", "internal/mqtt/topic", "internal/mqtt/mosquitto", "internal/access/accounts", "internal/access/callout", "internal/fleet/invite", "internal/input"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/access/resolver"},
 	{"storage/image"},

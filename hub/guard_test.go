@@ -22,6 +22,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/config"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/testwait"
@@ -236,7 +237,7 @@ func (r *guardRig) viaMQTT() (published, answered, asked string) {
 func (r *guardRig) viaRetained() string {
 	nc := r.dial(r.hub, "all")
 	retain := func(subj string) {
-		must(r.t, nc.PublishMsg(&nats.Msg{Subject: subj, Header: nats.Header{broker.HeaderRetain: {"1"}}, Data: []byte(subj)}))
+		must(r.t, nc.PublishMsg(&nats.Msg{Subject: subj, Header: nats.Header{mqttheader.Retain: {"1"}}, Data: []byte(subj)}))
 		must(r.t, nc.Flush())
 	}
 	awaitRetained := func(subj string) {

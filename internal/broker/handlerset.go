@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
@@ -100,14 +101,11 @@ func (p *Publisher) setTakes(term uint64, anyQoS bool) bool {
 	return (anyQoS || p.src.receipt != nil && p.storedFrom() == nil || hasQoS(p.hdr)) && p.isPublication()
 }
 
-// headerQoS holds the QoS of an MQTT message, unless that is 0.
-const headerQoS = "Nmqtt-Pub"
-
 func hasQoS(hdr []byte) bool {
 	if len(hdr) == 0 {
 		return false
 	}
-	v, _ := wire.HeaderValue(hdr, headerQoS)
+	v, _ := wire.HeaderValue(hdr, mqttheader.QoS)
 	return string(v) == "1" || string(v) == "2"
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
@@ -290,7 +291,7 @@ func (r *leafRouting) copyFor(l *Leaf) *leafCopy {
 func (p *Publisher) sendToLeaves() {
 	r, forLinks := p.leaves, p.hdr
 	if p.passesRetained() { // a link keeps its other end's retained messages equal to those of this account
-		forLinks = wire.WithoutHeader(nil, p.hdr, HeaderRetain)
+		forLinks = wire.WithoutHeader(nil, p.hdr, mqttheader.Retain)
 	}
 	for i, c := range r.copies {
 		m := p.leafMsg()

@@ -4,21 +4,12 @@ import (
 	"slices"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
 
 // This file lets a link keep retained messages current, and count the messages that an absent peer misses.
-
-// Headers that record where a message has come from.
-const (
-	// HeaderFromHub marks a retained message that has come from the edge's hub. Only the stored copy has it, so
-	// the origin is as durable as the value.
-	HeaderFromHub = "Nmqtt-From-Hub"
-	// HeaderUntrusted marks a message from a link whose other end may not use its Response Topic. Only the reply
-	// subject, which leads back to that end, may then be used.
-	HeaderUntrusted = "Nmqtt-Untrusted"
-)
 
 // elsewhereMark travels like foreignMark. It tells the other nodes of [source.retainedElsewhere].
 const elsewhereMark = "\r\r"
@@ -32,7 +23,7 @@ func (p *Publisher) passesRetained() bool {
 func (l *Leaf) toRetain(m *message) *message {
 	stored := *m
 	if l.traits.toHub {
-		stored.hdr = wire.WithHeader(nil, wire.WithoutHeader(nil, m.hdr, HeaderFromHub), HeaderFromHub, "1")
+		stored.hdr = wire.WithHeader(nil, wire.WithoutHeader(nil, m.hdr, mqttheader.FromHub), mqttheader.FromHub, "1")
 	}
 	return &stored
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
@@ -13,13 +14,6 @@ import (
 // nats-server's MQTT sessions take messages at QoS 1 and 2, and retained ones, only from its streams.
 // Those capture a copy of each message under a prefix. This file makes such copies for the leaf nodes
 // that ask for them, and reads theirs of retained messages.
-
-const (
-	// The headers of a retained message's copy. The flags are those of PUBLISH, after "-" for a removal.
-	headerRetainedTopic = "Nmqtt-RTopic"
-	headerRetainedFlags = "Nmqtt-RFlags"
-	headerRetainedAny   = "Nmqtt-R"
-)
 
 // wantsMQTTCopies reports whether d is a subscription of such a stream, at this node or another.
 func wantsMQTTCopies(d destination) bool {
@@ -55,18 +49,18 @@ func (p *Publisher) copyRetained(m *message) {
 	if len(m.data) == 0 {
 		flags = "-" + flags
 	}
-	p.sendMQTTCopy(guard.MQTTRetainedPrefix, m, wire.WithHeader(nil, withoutRetained(m.hdr), headerRetainedTopic, text(name), headerRetainedFlags, flags))
+	p.sendMQTTCopy(guard.MQTTRetainedPrefix, m, wire.WithHeader(nil, withoutRetained(m.hdr), mqttheader.RetainedTopic, text(name), mqttheader.RetainedFlags, flags))
 }
 
-// withoutRetained removes [HeaderRetain] and the headers of a retained message's copy.
+// withoutRetained removes [mqttheader.Retain] and the headers of a retained message's copy.
 func withoutRetained(hdr []byte) []byte {
 	return wire.WithoutHeaders(nil, hdr, func(key []byte) bool {
-		return guard.HasPrefix(key, headerRetainedAny) && string(key) != headerResponse
+		return guard.HasPrefix(key, mqttheader.RetainedPrefix) && string(key) != mqttheader.Response
 	})
 }
 
 func qosOf(hdr []byte) int {
-	if v, _ := wire.HeaderValue(hdr, headerQoS); len(v) == 1 && (v[0] == '1' || v[0] == '2') {
+	if v, _ := wire.HeaderValue(hdr, mqttheader.QoS); len(v) == 1 && (v[0] == '1' || v[0] == '2') {
 		return int(v[0] - '0')
 	}
 	return 0
@@ -97,7 +91,7 @@ func (p *Publisher) retainCopy(m *message) {
 	if !isCopy || !p.acc.srv.RetainsMQTT() || !subject.ValidLiteral(subj) {
 		return
 	}
-	value, _ := wire.HeaderValue(m.hdr, headerRetainedFlags)
+	value, _ := wire.HeaderValue(m.hdr, mqttheader.RetainedFlags)
 	flags, err := strconv.ParseUint(string(bytes.TrimPrefix(value, []byte("-"))), 16, 8)
 	if err != nil {
 		return
@@ -106,9 +100,9 @@ func (p *Publisher) retainCopy(m *message) {
 	if len(subj) == 0 {
 		return
 	}
-	hdr := wire.WithHeader(nil, withoutRetained(m.hdr), HeaderRetain, "1")
+	hdr := wire.WithHeader(nil, withoutRetained(m.hdr), mqttheader.Retain, "1")
 	if qos := min(flags>>1&3, 2); qos > 0 && qosOf(hdr) == 0 {
-		hdr = wire.WithHeader(nil, hdr, headerQoS, strconv.Itoa(int(qos)))
+		hdr = wire.WithHeader(nil, hdr, mqttheader.QoS, strconv.Itoa(int(qos)))
 	}
 	p.retainHere(&message{m.src, subj, subj, nil, hdr, m.data})
 }

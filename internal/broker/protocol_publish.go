@@ -6,17 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 )
 
 // This file publishes the messages of MQTT clients, by the rules in publish.go.
-
-// HeaderRetain, with the value 1, asks the server to retain a message for MQTT subscribers.
-const HeaderRetain = "Nmqtt-Retain"
-
-// headerResponse holds the Response Topic of an MQTT message, percent-encoded.
-const headerResponse = "Nmqtt-Response"
 
 // Publish checks and routes a message of the client, on the read loop. A mapping replaces m.Subject.
 // Publish returns Delivered for every message that it routes, with or without a receiver.
@@ -95,7 +90,7 @@ func (v verdict) public() Verdict {
 }
 
 // PublishChecked publishes a message that has passed [Conn.Check]. It is like [Account.Publish], but
-// obeys [HeaderRetain]. The caller must hold no lock, because handlers may block.
+// obeys [mqttheader.Retain]. The caller must hold no lock, because handlers may block.
 func (a *Account) PublishChecked(m *wire.Event) { a.publishChecked(m, source{}) }
 
 // PublishCheckedWithReceipt is [Account.PublishChecked] for a message with a receipt.
@@ -157,17 +152,17 @@ func (a *Account) PublishToGroup(m *wire.Event, queue string) (taken bool) {
 	return taken
 }
 
-// wantsRetain reports whether the server serves MQTT, and hdr has [HeaderRetain].
+// wantsRetain reports whether the server serves MQTT, and hdr has [mqttheader.Retain].
 func (s *Server) wantsRetain(hdr []byte) bool {
 	return len(hdr) > 0 && s.mqtt.Load() != nil && AsksToRetain(hdr)
 }
 
 // AsksToRetain reports whether a header has the flag RETAIN.
 func AsksToRetain(hdr []byte) bool {
-	if !bytes.Contains(hdr, []byte(HeaderRetain)) {
+	if !bytes.Contains(hdr, []byte(mqttheader.Retain)) {
 		return false
 	}
-	v, _ := wire.HeaderValue(hdr, HeaderRetain)
+	v, _ := wire.HeaderValue(hdr, mqttheader.Retain)
 	return string(v) == "1"
 }
 
@@ -201,10 +196,10 @@ func (m *Msg) RepliesToResponseTopic() bool { return leadsToResponseTopic(m.Repl
 // a NATS client may have copied it. Links and gateways put prefixes before the reply subject, and a
 // service import replaces it with a marked one.
 func leadsToResponseTopic(reply, hdr []byte) bool {
-	if len(reply) == 0 || !bytes.Contains(hdr, []byte(headerResponse)) {
+	if len(reply) == 0 || !bytes.Contains(hdr, []byte(mqttheader.Response)) {
 		return false
 	}
-	value, _ := wire.HeaderValue(hdr, headerResponse)
+	value, _ := wire.HeaderValue(hdr, mqttheader.Response)
 	name, err := url.PathUnescape(string(value))
 	if err != nil || name == "" {
 		return false

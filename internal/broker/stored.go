@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 )
@@ -58,7 +59,7 @@ func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) (take
 	if retains {
 		kept := *msg
 		if from.Hub {
-			kept.hdr = wire.WithHeader(nil, m.Header, HeaderFromHub, "1")
+			kept.hdr = wire.WithHeader(nil, m.Header, mqttheader.FromHub, "1")
 		}
 		p.retainHere(&kept)
 		p.copyRetained(msg)
@@ -78,7 +79,7 @@ func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) (take
 func (p *Publisher) ExpireStored(m *wire.Event, from *Stored, r *Receipt) {
 	if p.acc.srv.wantsRetain(m.Header) && subject.ValidLiteral(m.Subject) {
 		r.internalOnly = true
-		header := wire.AppendHeader(nil, HeaderRetain, "1")
+		header := wire.AppendHeader(nil, mqttheader.Retain, "1")
 		clearing := &message{source{sender: p.acc.elsewhere, stored: from, receipt: r}, m.Subject, m.Subject, nil, header, nil}
 		p.retainHere(clearing)
 		p.copyRetained(clearing)

@@ -58,7 +58,7 @@ type conn struct {
 	packet      packet.Packet
 	draft       draft
 	aliases     map[uint16][]byte
-	origin      string                   // the value of headerFrom in the client's messages, or empty
+	origin      string                   // the value of mqttheader.Origin in the client's messages, or empty
 	subs        map[string]*subscription // by filter
 	filterBytes int                      // the length of those filters
 

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
@@ -108,7 +109,7 @@ func (c *conn) leavesInBacklog(in *broker.Delivery, d *delivery) bool {
 	if !passed || c.client.WasDenied(in.Subject, d.share, age) {
 		return passed
 	}
-	_, final := wire.HeaderValue(in.Header, mqttsession.HeaderFinal)
+	_, final := wire.HeaderValue(in.Header, mqttheader.Final)
 	if final || d.qos == 0 {
 		return !final
 	}

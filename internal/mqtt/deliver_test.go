@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/protocol/wire"
@@ -56,7 +57,7 @@ func TestSharedSubscriptionsAreNamedByGroupAndFilter(t *testing.T) {
 	})
 }
 
-var atQoS1 = wire.AppendHeader(nil, headerPub, "1")
+var atQoS1 = wire.AppendHeader(nil, mqttheader.QoS, "1")
 
 func TestWindowAndResends(t *testing.T) {
 	inEachVersion(t, broker.Options{}, Options{MaxAckPending: 2, AckWait: time.Minute}, func(t *testing.T, r *rig, v packet.Version) {
@@ -124,7 +125,7 @@ func TestNoResendOnLiveConnection(t *testing.T) {
 				r.UseSessions(noSessions{r.Server})
 				clean := r.dial(v, mqtttest.Connect{})
 				clean.Subscribe("a", packet.Options(qos))
-				r.broker.Account().Publish("a", "", wire.AppendHeader(nil, headerPub, "2"), nil)
+				r.broker.Account().Publish("a", "", wire.AppendHeader(nil, mqttheader.QoS, "2"), nil)
 				persistent, _ := r.resume(v, mqtttest.Connect{}, nil, queued(1, qos))
 				for _, c := range []*mqtttest.Client{clean, persistent} {
 					c.Expect(packet.Publish)

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"strconv"
 
-	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
@@ -14,43 +14,30 @@ import (
 // This file writes the flags and properties of a PUBLISH as NATS headers, and reads them back. NATS
 // clients can write the same headers, so the reader trusts none.
 
-// The headers. The values of those that hold text or binary data are percent-encoded.
-const (
-	headerPrefix      = "Nmqtt-"
-	headerPub         = "Nmqtt-Pub" // the QoS; absent for 0
-	headerRetain      = broker.HeaderRetain
-	headerFormat      = "Nmqtt-Format"
-	headerExpiry      = "Nmqtt-Expiry" // seconds
-	headerContentType = "Nmqtt-Content-Type"
-	headerResponse    = "Nmqtt-Response" // the Response Topic; a stream does not keep the reply subject
-	headerCorrelation = "Nmqtt-Correlation"
-	headerProp        = "Nmqtt-Prop" // name=value: a user property that cannot be a header itself
-)
-
 // appendHeader appends the header block for a PUBLISH to dst, or nothing if it needs none. origin is
 // empty, or comes from originHeaders.
 func appendHeader(dst []byte, p *packet.Packet, origin string) []byte {
 	const first = "NATS/1.0\r\n"
 	b := append(dst, first...)
 	if p.QoS > 0 {
-		b = appendNumber(b, headerPub, uint32(p.QoS))
+		b = appendNumber(b, mqttheader.QoS, uint32(p.QoS))
 		b = append(b, origin...)
 	}
 	if p.Retain {
-		b = appendNumber(b, headerRetain, 1)
+		b = appendNumber(b, mqttheader.Retain, 1)
 	}
 	for prop := range p.Properties.All() {
 		switch prop.ID {
 		case packet.PayloadFormat:
-			b = appendNumber(b, headerFormat, prop.Int)
+			b = appendNumber(b, mqttheader.Format, prop.Int)
 		case packet.MessageExpiry:
-			b = appendNumber(b, headerExpiry, prop.Int)
+			b = appendNumber(b, mqttheader.Expiry, prop.Int)
 		case packet.ContentType:
-			b = appendText(b, headerContentType, prop.Value)
+			b = appendText(b, mqttheader.ContentType, prop.Value)
 		case packet.ResponseTopic:
-			b = appendText(b, headerResponse, prop.Value)
+			b = appendText(b, mqttheader.Response, prop.Value)
 		case packet.CorrelationData:
-			b = appendText(b, headerCorrelation, prop.Value)
+			b = appendText(b, mqttheader.Correlation, prop.Value)
 		case packet.UserProperty:
 			b = appendUser(b, prop.Name, prop.Value)
 		default: // the topic alias and the will's delay concern only this connection
@@ -64,9 +51,9 @@ func appendHeader(dst []byte, p *packet.Packet, origin string) []byte {
 
 // originHeaders returns the lines by which a persistent session knows its own messages. home may be empty.
 func originHeaders(clientID, home string) string {
-	b := appendText(nil, mqttsession.HeaderOrigin, []byte(mqttsession.Origin(clientID)))
+	b := appendText(nil, mqttheader.Origin, []byte(mqttsession.Origin(clientID)))
 	if home != "" {
-		b = appendText(b, mqttsession.HeaderHome, []byte(home))
+		b = appendText(b, mqttheader.Home, []byte(home))
 	}
 	return string(b)
 }
@@ -83,13 +70,13 @@ func appendUser(b, name, value []byte) []byte {
 	if plainHeader(name, value) {
 		return append(append(append(append(b, name...), ": "...), value...), "\r\n"...)
 	}
-	b = append(wire.AppendEscaped(append(b, headerProp+": "...), name, '='), '=')
+	b = append(wire.AppendEscaped(append(b, mqttheader.Property+": "...), name, '='), '=')
 	return append(wire.AppendEscaped(b, value, '%'), "\r\n"...)
 }
 
 // plainHeader reports whether a user property survives as a header, and means nothing to a server or a client library.
 func plainHeader(name, value []byte) bool {
-	if len(name) == 0 || wire.HasPrefixFold(name, headerPrefix) || wire.HasPrefixFold(name, "Nats-") || wire.HasPrefixFold(name, "Petiole-") {
+	if len(name) == 0 || wire.HasPrefixFold(name, mqttheader.Prefix) || wire.HasPrefixFold(name, "Nats-") || wire.HasPrefixFold(name, "Petiole-") {
 		return false
 	}
 	if string(name) == "Status" || string(name) == "KV-Operation" { // libraries would see a control message, or a deleted key
@@ -110,7 +97,7 @@ func plainHeader(name, value []byte) bool {
 
 // headerQoS returns the QoS of the message with this header block.
 func headerQoS(header []byte) uint8 {
-	value, _ := wire.HeaderValue(header, headerPub)
+	value, _ := wire.HeaderValue(header, mqttheader.QoS)
 	return parseQoS(value)
 }
 
@@ -133,44 +120,44 @@ func (m *message) readHeader(header []byte) (response []byte) {
 	const untrusted, qos, retain = 61, 62, 63 // no property has these IDs
 	for key, value := range wire.Headers(header) {
 		switch string(key) {
-		case headerPub:
+		case mqttheader.QoS:
 			if first(qos) {
 				m.qos = parseQoS(value)
 			}
-		case headerRetain:
+		case mqttheader.Retain:
 			if first(retain) {
 				m.retain = string(value) == "1"
 			}
-		case headerExpiry:
+		case mqttheader.Expiry:
 			if n, err := strconv.ParseUint(string(value), 10, 32); err == nil && first(packet.MessageExpiry) {
 				m.expires, m.expiry = true, uint32(n)
 			}
-		case headerFormat:
+		case mqttheader.Format:
 			if n := parseQoS(value); n <= 1 && first(packet.PayloadFormat) {
 				m.props = m.props.AppendInt(packet.PayloadFormat, uint32(n))
 			}
-		case headerContentType:
+		case mqttheader.ContentType:
 			value = wire.Unescape(value)
 			if validString(value) && first(packet.ContentType) {
 				m.props = m.props.AppendBytes(packet.ContentType, value)
 			}
-		case headerCorrelation:
+		case mqttheader.Correlation:
 			value = wire.Unescape(value)
 			if len(value) <= packet.MaxString && first(packet.CorrelationData) {
 				m.props = m.props.AppendBytes(packet.CorrelationData, value)
 			}
-		case headerResponse:
+		case mqttheader.Response:
 			value = wire.Unescape(value)
 			if topic.ValidName(value) && first(packet.ResponseTopic) {
 				response = value
 			}
-		case broker.HeaderUntrusted:
+		case mqttheader.Untrusted:
 			first(untrusted)
-		case headerProp:
+		case mqttheader.Property:
 			name, value, _ := bytes.Cut(value, []byte("="))
 			m.addUser(wire.Unescape(name), wire.Unescape(value))
 		default:
-			if !wire.HasPrefixFold(key, headerPrefix) {
+			if !wire.HasPrefixFold(key, mqttheader.Prefix) {
 				m.addUser(key, value)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/mqtt/mqttheader"
 	. "petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/protocol/wire"
@@ -274,7 +275,7 @@ func TestRetainedMessagesObeyPermissions(t *testing.T) {
 func TestNATSPublisherRetainsWithoutGivingOrders(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.publish(kept("a", "1", 1))
-		header := wire.AppendHeader(nil, broker.HeaderRetain, "1", "Nats-Rollup", "all", "Nats-Msg-Id", "same", "Nats-TTL", "1", "Unit", "bar")
+		header := wire.AppendHeader(nil, mqttheader.Retain, "1", "Nats-Rollup", "all", "Nats-Msg-Id", "same", "Nats-TTL", "1", "Unit", "bar")
 		for _, subject := range []string{"b", "c", "no/topic", "$KV.b.k"} {
 			w.node.broker.Account().PublishChecked(&wire.Event{Subject: []byte(subject), Header: header, Data: []byte("2")})
 		}

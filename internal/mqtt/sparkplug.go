@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 )
 
@@ -52,7 +53,7 @@ func CertificateSubjects() iter.Seq2[string, string] {
 	}
 }
 
-var certificateHeader = wire.AppendHeader(nil, headerRetain, "1")
+var certificateHeader = wire.AppendHeader(nil, mqttheader.Retain, "1")
 
 // publishCertificate publishes and retains a copy of a birth that the client has published. An
 // application that starts later finds each node's metrics there, without asking for new births.

@@ -10,17 +10,9 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/protocol/wire"
-)
-
-// The header of a [mqttsession.Will] has two lines that are not published.
-const (
-	// willUser precedes the header block, and names the user whose rights decide on the will.
-	willUser = "Nmqtt-User"
-	// willSource has the client ID, a space, and the subject before any mapping. Older versions do not write it. It is
-	// inside the block, where they ignore it.
-	willSource = "Nmqtt-Will"
 )
 
 // willAuthor is what a will says about the CONNECT that it came from.
@@ -52,7 +44,7 @@ func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 	}
 	delay, _ := w.Properties.Int(packet.WillDelay)
 	source := wire.AppendEscaped(append(wire.AppendEscaped(nil, []byte(c.id), ' '), ' '), []byte(written), ' ')
-	header := append(appendText(nil, willUser, []byte(owner(c.client.Info()))), wire.WithHeader(nil, m.Header, willSource, string(source))...)
+	header := append(appendText(nil, mqttheader.WillUser, []byte(owner(c.client.Info()))), wire.WithHeader(nil, m.Header, mqttheader.WillSource, string(source))...)
 	c.willWritten = written
 	return &mqttsession.Will{
 		Subject: string(m.Subject), Reply: string(m.Reply), Header: header, Data: bytes.Clone(m.Data),
@@ -62,14 +54,14 @@ func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 
 // cutAuthor splits the header of a will into its author and the header block to publish.
 func cutAuthor(header []byte) (a willAuthor, block []byte) {
-	rest, ok := bytes.CutPrefix(header, []byte(willUser+": "))
+	rest, ok := bytes.CutPrefix(header, []byte(mqttheader.WillUser+": "))
 	if !ok {
 		return a, header
 	}
 	user, block, _ := bytes.Cut(rest, []byte("\r\n"))
-	source, ok := wire.HeaderValue(block, willSource)
+	source, ok := wire.HeaderValue(block, mqttheader.WillSource)
 	if ok {
-		block = wire.WithoutHeader(nil, block, willSource)
+		block = wire.WithoutHeader(nil, block, mqttheader.WillSource)
 	}
 	id, written, _ := bytes.Cut(source, []byte(" "))
 	return willAuthor{string(wire.Unescape(user)), string(wire.Unescape(id)), string(wire.Unescape(written))}, block

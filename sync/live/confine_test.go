@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/subject/transform"
@@ -166,8 +167,8 @@ func TestHubAimsNoResponseAtADeniedSubject(t *testing.T) {
 		sub := must(r.client(e.broker).SubscribeSync("cmd.>"))
 		settle()
 		for topic, want := range map[string]string{"door/2": "1", "other": "1", "ack/1": ""} {
-			r.must(hub.PublishMsg(&nats.Msg{Subject: "cmd.a", Header: nats.Header{headerResponse: {topic}}}))
-			equal(t, "the mark for "+topic, must(sub.NextMsg(time.Second)).Header.Get(broker.HeaderUntrusted), want)
+			r.must(hub.PublishMsg(&nats.Msg{Subject: "cmd.a", Header: nats.Header{mqttheader.Response: {topic}}}))
+			equal(t, "the mark for "+topic, must(sub.NextMsg(time.Second)).Header.Get(mqttheader.Untrusted), want)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/subject/transform"
@@ -46,7 +47,7 @@ func TestValueOfAnotherClusterIsNotRetained(t *testing.T) {
 		retain(r.dial(hub.broker, packet.V5, mqtttest.Connect{}), "t/a=180")
 		p := hub.broker.Account().NewPublisher()
 		for _, subj := range []string{"t.a", "t.b"} {
-			p.RelayGateway(&broker.Forwarded{Subject: []byte(subj), Header: []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n"), Data: []byte("0")})
+			p.RelayGateway(&broker.Forwarded{Subject: []byte(subj), Header: []byte("NATS/1.0\r\n" + mqttheader.Retain + ": 1\r\n\r\n"), Data: []byte("0")})
 		}
 		p.FlushRead()
 		r.equal("live", heard(oven), "t/a=0 t/a=180 t/b=0")
@@ -82,9 +83,9 @@ func TestOtherNodesLearnWhatIsRetained(t *testing.T) {
 		settle()
 		for _, n := range r.nodes {
 			p := n.broker.Account().NewPublisher()
-			p.RelayGateway(&broker.Forwarded{Subject: []byte("s1.a"), Header: []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n"), Data: []byte("0")})
+			p.RelayGateway(&broker.Forwarded{Subject: []byte("s1.a"), Header: []byte("NATS/1.0\r\n" + mqttheader.Retain + ": 1\r\n\r\n"), Data: []byte("0")})
 			p.FlushRead()
-			equal(t, "the flag of another cluster's value", must(sub.NextMsg(time.Second)).Header.Get(broker.HeaderRetain), "")
+			equal(t, "the flag of another cluster's value", must(sub.NextMsg(time.Second)).Header.Get(mqttheader.Retain), "")
 		}
 		r.nodes[0].live.shareRenewals(broker.GlobalAccount, []string{"s1.b"})
 		settle()

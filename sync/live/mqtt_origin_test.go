@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/protocol/wire"
@@ -156,7 +157,7 @@ func TestResponseTopicWithoutAWayBackNeedsTheEdgesRight(t *testing.T) {
 		service.Subscribe("t/ask", 0)
 		e := r.edge("s1", plan.Live{Up: "t.>"})
 		for response, want := range map[string]string{"t/answer": "t/answer", "other/open": ""} {
-			e.broker.Account().PublishChecked(&wire.Event{Subject: []byte("t.ask"), Header: wire.AppendHeader(nil, headerResponse, response)})
+			e.broker.Account().PublishChecked(&wire.Event{Subject: []byte("t.ask"), Header: wire.AppendHeader(nil, mqttheader.Response, response)})
 			got, _ := service.Receive().Properties.Bytes(packet.ResponseTopic)
 			r.equal("the Response Topic", string(got), want)
 		}

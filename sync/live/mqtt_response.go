@@ -8,26 +8,25 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	mqtttopic "petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/sync/carrier"
 	"petiole/sync/live/traffic"
 )
 
-const headerResponse = "Nmqtt-Response"
-
 // ConfineResponse marks the peer's message if the peer may not use its Response Topic. A stream keeps no
 // reply subject, so a responder at this end would otherwise publish there for the peer.
 func ConfineResponse(hdr []byte, mayAim func(subj []byte) bool) []byte {
-	if !bytes.Contains(hdr, []byte(headerResponse)) {
+	if !bytes.Contains(hdr, []byte(mqttheader.Response)) {
 		return hdr
 	}
 	for key, value := range wire.Headers(hdr) {
-		if string(key) != headerResponse {
+		if string(key) != mqttheader.Response {
 			continue
 		}
 		if subj := responseSubject(value); subj == nil || !mayAim(subj) {
-			return wire.WithHeader(nil, wire.WithoutHeader(nil, hdr, broker.HeaderUntrusted), broker.HeaderUntrusted, "1")
+			return wire.WithHeader(nil, wire.WithoutHeader(nil, hdr, mqttheader.Untrusted), mqttheader.Untrusted, "1")
 		}
 	}
 	return hdr
@@ -52,7 +51,7 @@ func HubMayAim(s *plan.Settings, copies *plan.Copies, acc *broker.Account, subj 
 	})
 }
 
-// responseSubject returns the subject for a value of headerResponse, or nil if that is no topic.
+// responseSubject returns the subject for a value of mqttheader.Response, or nil if that is no topic.
 func responseSubject(value []byte) []byte {
 	name, err := url.PathUnescape(string(value))
 	if err != nil || !mqtttopic.ValidName([]byte(name)) {
@@ -64,8 +63,8 @@ func responseSubject(value []byte) []byte {
 // WayBack implements [retained.Link].
 func (l retainedLink) WayBack(m *mqttsession.Message) string {
 	reply := []byte(m.Reply)
-	if _, untrusted := wire.HeaderValue(m.Header, broker.HeaderUntrusted); len(reply) == 0 && !untrusted {
-		value, _ := wire.HeaderValue(m.Header, headerResponse)
+	if _, untrusted := wire.HeaderValue(m.Header, mqttheader.Untrusted); len(reply) == 0 && !untrusted {
+		value, _ := wire.HeaderValue(m.Header, mqttheader.Response)
 		reply = responseSubject(value)
 	}
 	if len(reply) == 0 || !traffic.Answerable(l.Leaf(), reply) {

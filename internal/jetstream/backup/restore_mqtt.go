@@ -11,6 +11,7 @@ import (
 	"petiole/internal/access/guard"
 	"petiole/internal/compat/natsformat"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
@@ -94,7 +95,7 @@ func convertRetained(m *natsformat.Message) *natsformat.Message {
 		Data  []byte `json:"msg"`
 	}{}
 	var err error
-	if flags, ok := wire.HeaderValue(m.Header, "Nmqtt-RFlags"); ok {
+	if flags, ok := wire.HeaderValue(m.Header, mqttheader.RetainedFlags); ok {
 		saved.Data = m.Data
 		saved.Flags, err = strconv.ParseUint(strings.TrimPrefix(string(flags), "-"), 16, 4)
 	} else {
@@ -112,6 +113,6 @@ func convertRetained(m *natsformat.Message) *natsformat.Message {
 	}
 	return &natsformat.Message{
 		Sequence: m.Sequence, Time: m.Time, Subject: strings.Join(tokens, "."), Data: saved.Data,
-		Header: wire.AppendHeader(nil, mqttsession.HeaderQoS, strconv.FormatUint(qos, 10)),
+		Header: wire.AppendHeader(nil, mqttheader.QoS, strconv.FormatUint(qos, 10)),
 	}
 }

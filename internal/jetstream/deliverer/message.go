@@ -12,7 +12,7 @@ import (
 	"petiole/internal/broker/sender"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
-	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/storage"
@@ -62,7 +62,7 @@ func appendHeader(dst []byte, m *storage.Message, now time.Time) (_ []byte, expi
 	const first = "NATS/1.0\r\n"
 	b := append(dst, first...)
 	for key, value := range wire.Headers(m.Header) {
-		if string(key) == mqttsession.HeaderExpiry {
+		if string(key) == mqttheader.Expiry {
 			seconds, err := strconv.ParseUint(string(value), 10, 32)
 			if err != nil {
 				continue
@@ -86,9 +86,11 @@ func appendHeader(dst []byte, m *storage.Message, now time.Time) (_ []byte, expi
 // isContent reports whether a header is meant for subscribers.
 func isContent(key []byte) bool {
 	switch string(key) {
-	case mqttsession.HeaderQoS, mqttsession.HeaderExpiry, broker.HeaderRetain, broker.HeaderUntrusted, sender.HeaderUser, sender.HeaderClient,
-		"Nmqtt-Format", "Nmqtt-Content-Type", "Nmqtt-Response", "Nmqtt-Correlation", "Nmqtt-Prop", "Nats-Msg-Id":
+	case sender.HeaderUser, sender.HeaderClient, "Nats-Msg-Id":
 		return true
 	}
-	return !bytes.HasPrefix(key, []byte("Nats-")) && !bytes.HasPrefix(key, []byte("Nmqtt-"))
+	if bytes.HasPrefix(key, []byte(mqttheader.Prefix)) {
+		return mqttheader.IsContent(key)
+	}
+	return !bytes.HasPrefix(key, []byte("Nats-"))
 }

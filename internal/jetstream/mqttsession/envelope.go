@@ -8,29 +8,13 @@ import (
 	"strconv"
 	"time"
 
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
-)
-
-// The headers that the queue reads.
-const (
-	// HeaderQoS holds the QoS with which a message was published.
-	HeaderQoS = "Nmqtt-Pub"
-	// HeaderOrigin holds the [Origin] of a publisher that has a No Local subscription.
-	HeaderOrigin = "Nmqtt-From"
-	// HeaderHome holds the [Home] of that publisher. Older versions do not set it.
-	HeaderHome = "Nmqtt-Home"
-	// HeaderExpiry holds the seconds after which a message expires.
-	HeaderExpiry = "Nmqtt-Expiry"
-	// HeaderPassed marks a shared message that the queue has passed to a member without a persistent session, and
-	// holds its age in milliseconds. The node of a member that refuses it returns it to the queue.
-	HeaderPassed = "Nmqtt-Passed"
-	// HeaderFinal marks such a message if the queue would not take it back.
-	HeaderFinal = "Nmqtt-Final"
 )
 
 // QoS returns the QoS with which a message was published.
 func QoS(header []byte) byte {
-	if v, _ := wire.HeaderValue(header, HeaderQoS); len(v) == 1 && (v[0] == '1' || v[0] == '2') {
+	if v, _ := wire.HeaderValue(header, mqttheader.QoS); len(v) == 1 && (v[0] == '1' || v[0] == '2') {
 		return v[0] - '0'
 	}
 	return 0
@@ -44,7 +28,7 @@ func Expired(header []byte, age time.Duration) bool {
 
 // lifetime returns the seconds after which a message expires.
 func lifetime(header []byte) (seconds uint64, expires bool) {
-	v, ok := wire.HeaderValue(header, HeaderExpiry)
+	v, ok := wire.HeaderValue(header, mqttheader.Expiry)
 	if !ok {
 		return 0, false
 	}
@@ -52,25 +36,25 @@ func lifetime(header []byte) (seconds uint64, expires bool) {
 	return max(seconds, 1), err == nil
 }
 
-// Origin returns the value of [HeaderOrigin] for a client ID.
+// Origin returns the value of [mqttheader.Origin] for a client ID.
 func Origin(clientID string) string { return hashOf(clientID) }
 
-// Home returns the value of [HeaderHome] for a queue's UID. Client IDs are unique only within a queue.
+// Home returns the value of [mqttheader.Home] for a queue's UID. Client IDs are unique only within a queue.
 func Home(queue [16]byte) string { return hashOf(string(queue[:]))[:16] }
 
-// WithHome returns w, or a copy with [HeaderHome] if w has [HeaderOrigin]. A will is composed before its client
+// WithHome returns w, or a copy with [mqttheader.Home] if w has [mqttheader.Origin]. A will is composed before its client
 // knows the queue.
 func WithHome(w *Will, queue [16]byte) *Will {
-	i := bytes.Index(w.Header, []byte("\r\n"+HeaderOrigin+": "))
+	i := bytes.Index(w.Header, []byte("\r\n"+mqttheader.Origin+": "))
 	if i < 0 {
 		return w
 	}
 	homed := *w
-	homed.Header = slices.Concat(w.Header[:i], []byte("\r\n"+HeaderHome+": "+Home(queue)), w.Header[i:])
+	homed.Header = slices.Concat(w.Header[:i], []byte("\r\n"+mqttheader.Home+": "+Home(queue)), w.Header[i:])
 	return &homed
 }
 
-// WithoutForeignOrigin removes [HeaderOrigin] if the publisher has its session in another queue.
+// WithoutForeignOrigin removes [mqttheader.Origin] if the publisher has its session in another queue.
 func WithoutForeignOrigin(header []byte, queue [16]byte) []byte {
 	if !isForeign(header, queue) {
 		return header
@@ -78,17 +62,17 @@ func WithoutForeignOrigin(header []byte, queue [16]byte) []byte {
 	return WithoutOrigin(header)
 }
 
-// WithoutOrigin removes [HeaderOrigin].
+// WithoutOrigin removes [mqttheader.Origin].
 func WithoutOrigin(header []byte) []byte {
-	if !bytes.Contains(header, []byte(HeaderOrigin)) {
+	if !bytes.Contains(header, []byte(mqttheader.Origin)) {
 		return header
 	}
-	return wire.WithoutHeaders(nil, header, func(key []byte) bool { return string(key) == HeaderOrigin })
+	return wire.WithoutHeaders(nil, header, func(key []byte) bool { return string(key) == mqttheader.Origin })
 }
 
 // LocalOrigin returns [Envelope.Origin] for a header. The publisher may have written anything there.
 func LocalOrigin(header []byte, queue [16]byte) string {
-	v, ok := wire.HeaderValue(header, HeaderOrigin)
+	v, ok := wire.HeaderValue(header, mqttheader.Origin)
 	if !ok || len(v) != originLen || len(bytes.Trim(v, "0123456789abcdef")) > 0 || isForeign(header, queue) {
 		return ""
 	}
@@ -96,13 +80,13 @@ func LocalOrigin(header []byte, queue [16]byte) string {
 }
 
 func isForeign(header []byte, queue [16]byte) bool {
-	home, ok := wire.HeaderValue(header, HeaderHome)
+	home, ok := wire.HeaderValue(header, mqttheader.Home)
 	return ok && string(home) != Home(queue)
 }
 
-// Passed reads [HeaderPassed].
+// Passed reads [mqttheader.Passed].
 func Passed(header []byte) (age time.Duration, ok bool) {
-	v, ok := wire.HeaderValue(header, HeaderPassed)
+	v, ok := wire.HeaderValue(header, mqttheader.Passed)
 	if !ok {
 		return 0, false
 	}
@@ -112,13 +96,13 @@ func Passed(header []byte) (age time.Duration, ok bool) {
 
 // Aged returns the header for a message that leaves the queue at the given age, with what remains of its expiry.
 func Aged(header []byte, age time.Duration) []byte {
-	v, _ := wire.HeaderValue(header, HeaderExpiry)
+	v, _ := wire.HeaderValue(header, mqttheader.Expiry)
 	seconds, err := strconv.ParseUint(string(v), 10, 32)
 	if err != nil {
 		return header
 	}
 	seconds -= min(uint64(age/time.Second), seconds)
-	return wire.ReplaceHeader(nil, header, HeaderExpiry, strconv.FormatUint(seconds, 10))
+	return wire.ReplaceHeader(nil, header, mqttheader.Expiry, strconv.FormatUint(seconds, 10))
 }
 
 const originLen = 32
@@ -129,7 +113,7 @@ func hashOf(s string) string {
 }
 
 func publishedBy(header []byte, clientID string) bool {
-	v, ok := wire.HeaderValue(header, HeaderOrigin)
+	v, ok := wire.HeaderValue(header, mqttheader.Origin)
 	return ok && string(v) == Origin(clientID)
 }
 
@@ -145,7 +129,7 @@ type Envelope struct {
 	GroupsOnly bool
 	// Screened is set if the queue knew the subscriptions' access. Otherwise it took the message for all of them.
 	Screened bool
-	// Origin is the value of [HeaderOrigin], if the publisher has its session in this queue.
+	// Origin is the value of [mqttheader.Origin], if the publisher has its session in this queue.
 	Origin string
 	// Position is set if a deliverer has published the message.
 	Position Position
@@ -163,7 +147,7 @@ type Position struct {
 
 const (
 	headerStart   = "NATS/1.0\r\n"
-	envelopeStart = headerStart + "Nmqtt-Queue:"
+	envelopeStart = headerStart + mqttheader.Queue + ":"
 )
 
 // Wrap appends the header to store: the envelope and the lines of the message's own header.

@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/access/guard"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/storage"
 	"petiole/storage/memstore"
 )
@@ -113,7 +114,7 @@ func (q *queue) connect(id string, window uint16, subs ...Subscription) uint64 {
 func (q *queue) publish(subj string, e Envelope) { q.publishWith(subj, e, nil) }
 
 // fleeting is the header of a message that expires after two seconds.
-var fleeting = []byte(headerStart + HeaderExpiry + ": 2\r\n\r\n")
+var fleeting = []byte(headerStart + mqttheader.Expiry + ": 2\r\n\r\n")
 
 func (q *queue) publishWith(subj string, e Envelope, header []byte) {
 	seq, err := q.store.Append(storage.Message{Subject: subj, Header: e.Wrap(nil, header)})
@@ -315,7 +316,7 @@ func TestOneCopyAtTheHighestQoS(t *testing.T) {
 	q.publish("a.b", Envelope{QoS: 1})
 	q.publish("$a.b", Envelope{QoS: 1})
 	equal(t, "in flight", q.flights("c"), []Flight{{Number: 1, Seq: 1, Packet: 1, QoS: 2}, {Number: 2, Seq: 2, Packet: 2, QoS: 1}})
-	own := []byte("NATS/1.0\r\n" + HeaderOrigin + ": " + Origin("c") + "\r\n\r\n")
+	own := []byte("NATS/1.0\r\n" + mqttheader.Origin + ": " + Origin("c") + "\r\n\r\n")
 	d := Delivery{Message: Message{Subject: "a.b", Header: own}}
 	q.Get("c").Mark(&d, "")
 	equal(t, "delivery", d, Delivery{Message: d.Message, IDs: []uint32{3, 7}, RetainAsPublished: true})
@@ -516,11 +517,11 @@ func TestLocalOrigin(t *testing.T) {
 	queue, own := [16]byte{1}, Origin("c")
 	for lines, want := range map[string]string{
 		own: own,
-		own + "\r\n" + HeaderHome + ": " + Home(queue):       own,
-		own + "\r\n" + HeaderHome + ": " + Home([16]byte{2}): "",
-		own[:20] + " gother " + own[:4]:                      "",
+		own + "\r\n" + mqttheader.Home + ": " + Home(queue):       own,
+		own + "\r\n" + mqttheader.Home + ": " + Home([16]byte{2}): "",
+		own[:20] + " gother " + own[:4]:                           "",
 	} {
-		equal(t, lines, LocalOrigin([]byte(headerStart+HeaderOrigin+": "+lines+"\r\n\r\n"), queue), want)
+		equal(t, lines, LocalOrigin([]byte(headerStart+mqttheader.Origin+": "+lines+"\r\n\r\n"), queue), want)
 	}
 }
 

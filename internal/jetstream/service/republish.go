@@ -9,6 +9,7 @@ import (
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 )
 
@@ -55,8 +56,8 @@ func (p *republisher) sendOne(pub *broker.Publisher, m *stream.StoredMsg) {
 	if hasOrigin(header) {
 		header = withLastHeader(header, command.HeaderRepublished, to) // see [Intake.storedHeader]
 	}
-	if _, retained := wire.HeaderValue(header, broker.HeaderRetain); retained { // this server does not retain the copy, so no other must
-		header = wire.WithoutHeader(nil, header, broker.HeaderRetain)
+	if _, retained := wire.HeaderValue(header, mqttheader.Retain); retained { // this server does not retain the copy, so no other must
+		header = wire.WithoutHeader(nil, header, mqttheader.Retain)
 	}
 	pub.Publish(to, "", wire.WithHeader(nil, header, kv...), data)
 }

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
@@ -173,7 +174,7 @@ func retainedHeader(m *mqttsession.Message) (header []byte, expires bool) {
 	if m.Reply != "" {
 		header = wire.WithHeader(nil, header, mqttsession.HeaderReply, m.Reply)
 	}
-	value, _ := wire.HeaderValue(header, "Nmqtt-Expiry")
+	value, _ := wire.HeaderValue(header, mqttheader.Expiry)
 	seconds, err := strconv.ParseUint(string(value), 10, 32)
 	if err != nil {
 		return header, false

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/retry"
 )
@@ -259,12 +260,12 @@ func wasReturned(header []byte) bool {
 // back. It leaves out the flag RETAIN, because the topic may have a newer value by now. The caller holds no lock.
 func (q *Sessions) offer(m *mqttsession.Message, how broker.GroupOffer, age time.Duration, returnable bool) broker.OfferResult {
 	header := wire.WithoutHeaders(nil, mqttsession.Aged(m.Header, age), func(key []byte) bool {
-		return string(key) == broker.HeaderRetain || string(key) == mqttsession.HeaderPassed || string(key) == mqttsession.HeaderFinal
+		return string(key) == mqttheader.Retain || string(key) == mqttheader.Passed || string(key) == mqttheader.Final
 	})
 	before, _ := mqttsession.Passed(m.Header)
-	header = wire.WithHeader(nil, header, mqttsession.HeaderPassed, strconv.FormatInt((before+age).Milliseconds(), 10))
+	header = wire.WithHeader(nil, header, mqttheader.Passed, strconv.FormatInt((before+age).Milliseconds(), 10))
 	if !returnable {
-		header = wire.WithHeader(nil, header, mqttsession.HeaderFinal, "1")
+		header = wire.WithHeader(nil, header, mqttheader.Final, "1")
 	}
 	return q.acc.OfferToClients(&wire.Event{Subject: []byte(m.Subject), Reply: []byte(m.Reply), Header: header, Data: m.Data}, how)
 }

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 )
 
@@ -181,7 +182,7 @@ func (c *sessionConn) isQueued(filter string, r *mqttsession.Retained) bool {
 			return false
 		}
 		e, _ := mqttsession.ReadEnvelope(msg.Header)
-		retain, _ := wire.HeaderValue(msg.Header, broker.HeaderRetain)
+		retain, _ := wire.HeaderValue(msg.Header, mqttheader.Retain)
 		if string(retain) == "1" && e.QoS >= r.QoS && bytes.Equal(msg.Data, r.Data) && s.Waits(filter, msg.Seq) {
 			return true
 		}

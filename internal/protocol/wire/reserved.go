@@ -1,6 +1,10 @@
 package wire
 
-import "bytes"
+import (
+	"bytes"
+
+	"petiole/internal/mqtt/mqttheader"
+)
 
 // Reserved reports whether a header line, without outer blanks, is one that only a server may write.
 // Some clients ignore blanks around keys, or end lines at a bare CR, so its methods do too.
@@ -14,7 +18,7 @@ func HasPrefixFold(line []byte, prefix string) bool {
 // PropertyHasPrefix reports whether MQTT 5 subscribers would get an Nmqtt-Prop line as a user property whose name
 // begins with prefix, in any case.
 func PropertyHasPrefix(line []byte, prefix string) bool {
-	property, ok := bytes.CutPrefix(line, []byte("Nmqtt-Prop:"))
+	property, ok := bytes.CutPrefix(line, []byte(mqttheader.Property+":"))
 	if !ok {
 		return false
 	}

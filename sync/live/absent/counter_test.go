@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/testkit/bubble"
 	"petiole/sync/live/parttest"
@@ -45,7 +45,7 @@ func TestCounterCountsWhatThePeerMisses(t *testing.T) {
 		}
 		losses := func(subj, qos string) int {
 			lost = 0
-			b.Account().Publish(subj, "", wire.WithHeader(nil, nil, mqttsession.HeaderQoS, qos), nil)
+			b.Account().Publish(subj, "", wire.WithHeader(nil, nil, mqttheader.QoS, qos), nil)
 			return lost
 		}
 		p := &peer{leaf: b.Account().NewLeaf(broker.LeafOptions{})}

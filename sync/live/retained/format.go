@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/sync/live/traffic"
 )
@@ -70,7 +70,7 @@ func hashOf(m *mqttsession.Message) uint64 {
 	h := sha256.New()
 	h.Write(wire.WithoutHeaders(nil, traffic.WithoutHubProperties(m.Header), func(key []byte) bool {
 		switch string(key) {
-		case mqttsession.HeaderExpiry, broker.HeaderFromHub, broker.HeaderUntrusted:
+		case mqttheader.Expiry, mqttheader.FromHub, mqttheader.Untrusted:
 			return true
 		}
 		return bytes.HasPrefix(key, []byte("Nats-"))
@@ -80,7 +80,7 @@ func hashOf(m *mqttsession.Message) uint64 {
 }
 
 func expires(m *mqttsession.Message) bool {
-	_, ok := wire.HeaderValue(m.Header, mqttsession.HeaderExpiry)
+	_, ok := wire.HeaderValue(m.Header, mqttheader.Expiry)
 	return ok
 }
 
@@ -92,12 +92,12 @@ func placeIn(version, hash uint64) uint64 { return (version - hash) >> 1 }
 
 // remainingHeader returns the header of m with what is left of its expiry.
 func remainingHeader(m *mqttsession.RetainedMessage) []byte {
-	value, _ := wire.HeaderValue(m.Header, mqttsession.HeaderExpiry)
+	value, _ := wire.HeaderValue(m.Header, mqttheader.Expiry)
 	seconds, err := strconv.ParseInt(string(value), 10, 64)
 	if err != nil {
 		return m.Header
 	}
-	return wire.ReplaceHeader(nil, m.Header, mqttsession.HeaderExpiry, strconv.FormatInt(max(seconds-int64(m.Waited/time.Second), 1), 10))
+	return wire.ReplaceHeader(nil, m.Header, mqttheader.Expiry, strconv.FormatInt(max(seconds-int64(m.Waited/time.Second), 1), 10))
 }
 
 // bucketOf returns the bucket of a topic among n, and the topic's share of that bucket's digest.

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
@@ -527,12 +528,12 @@ func (r *Sync) retain(decode Decoder, f *flow, values []peerValue, wanted func(t
 
 // OnLive is called before a live message of an entry is published as decoded, which it may change. r may be nil.
 func (r *Sync) OnLive(m *frame.Message, decoded *broker.LeafMsg) {
-	if r == nil || m.Channel < traffic.FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(broker.HeaderRetain)) {
+	if r == nil || m.Channel < traffic.FirstEntry || len(m.Shown) > 0 || !bytes.Contains(m.Header, []byte(mqttheader.Retain)) {
 		return
 	}
 	// No update would follow such a value. A clearing passes, because the topic may have an older copy.
 	if e := r.l.Entries()[m.Channel]; e != nil && !e.Outbound && e.NoRetain && len(decoded.Data) > 0 {
-		decoded.Header = wire.WithoutHeader(nil, decoded.Header, broker.HeaderRetain)
+		decoded.Header = wire.WithoutHeader(nil, decoded.Header, mqttheader.Retain)
 		return
 	}
 	topic := string(m.Subject)

@@ -12,6 +12,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/retry"
 	"petiole/internal/subject"
 	"petiole/internal/varint"
@@ -515,7 +516,7 @@ func (r *Sync) placeOf(f *flow, topic string, version uint64) uint64 {
 	return c.place
 }
 
-var clearHeader = []byte("NATS/1.0\r\n" + broker.HeaderRetain + ": 1\r\n\r\n")
+var clearHeader = []byte("NATS/1.0\r\n" + mqttheader.Retain + ": 1\r\n\r\n")
 
 // sendValues sends the present values of the wanted topics, which map to their indexes in the offer.
 func (r *Sync) sendValues(f *flow, wanted map[string]int, open map[string]change, settle func(topic string, version, place uint64)) error {

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
@@ -318,7 +319,7 @@ func (r *Sync) each(subjects []string, fn func(m *mqttsession.RetainedMessage) e
 // isFromPeer reports whether a value has come down to this edge, or the hub has delivered it from this edge's export.
 // Such a value never goes back.
 func (r *Sync) isFromPeer(m *mqttsession.RetainedMessage) bool {
-	_, marked := wire.HeaderValue(m.Header, broker.HeaderFromHub)
+	_, marked := wire.HeaderValue(m.Header, mqttheader.FromHub)
 	if r.known == nil {
 		edge, exported := command.Exporter(m.Header)
 		return exported && !marked && string(edge) == r.edgeName // head office may have an edge of the same name

@@ -5,7 +5,7 @@ import (
 
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
-	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/sync/frame"
 )
@@ -15,7 +15,7 @@ const DropMissed = "an MQTT message at QoS 1 or 2 came while the other end was a
 
 // isAcknowledged reports whether a message was published over MQTT at QoS 1 or 2.
 func isAcknowledged(header []byte) bool {
-	qos, _ := wire.HeaderValue(header, mqttsession.HeaderQoS)
+	qos, _ := wire.HeaderValue(header, mqttheader.QoS)
 	return string(qos) == "1" || string(qos) == "2"
 }
 
@@ -32,7 +32,7 @@ func IsState(m *broker.LeafMsg, r *Route) bool {
 	if r.Entry == nil || r.Entry.Owe == nil || len(m.Header) == 0 || len(m.Groups) > 0 || len(m.To) > 0 {
 		return false
 	}
-	retain, _ := wire.HeaderValue(m.Header, broker.HeaderRetain)
+	retain, _ := wire.HeaderValue(m.Header, mqttheader.Retain)
 	return string(retain) == "1"
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 )
 
@@ -11,7 +12,7 @@ var hubProperties wire.Reserved = func(line []byte) bool { return wire.PropertyH
 
 // WithoutHubProperties removes the user properties that MQTT 5 subscribers could not tell from the hub's own headers.
 func WithoutHubProperties(header []byte) []byte {
-	if !bytes.Contains(header, []byte("Nmqtt-Prop")) {
+	if !bytes.Contains(header, []byte(mqttheader.Property)) {
 		return header
 	}
 	return hubProperties.Strip(header)
