@@ -58,7 +58,8 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 	var name string
 	var epoch, through uint64
 	id := d.streamHash()
-	engine, fromHub := d.set.o.Engine, spec.FromHub != nil && spec.FromHub(d.stream.SharedConfig())
+	engine := d.set.o.Engine
+	fromHub := spec.FromHub != nil && spec.FromHub(d.stream.SharedConfig())
 	for i := range page.Msgs {
 		m := &page.Msgs[i]
 		local, from, ok := spec.selects(m, withOwn)
@@ -133,7 +134,9 @@ type outcome struct {
 
 // round offers up to most messages, and waits for their receipts. It offers none after it has heard of a refusal.
 func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) error {
-	outcomes, open, now := make(chan outcome, most), 0, d.set.o.Now()
+	outcomes := make(chan outcome, most)
+	open := 0
+	now := d.set.o.Now()
 	var refused atomic.Bool
 	var header []byte
 	for i := 0; i < len(b.items) && open < most && !refused.Load(); i++ {
@@ -141,12 +144,17 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 		if it.done {
 			continue
 		}
-		r := &broker.Receipt{Producer: it.producer, StreamsOnly: it.sent, Only: it.lacks, Done: func(lacks []broker.Lack) {
-			if len(lacks) > 0 {
-				refused.Store(true)
-			}
-			outcomes <- outcome{it, lacks}
-		}}
+		r := &broker.Receipt{
+			Producer:    it.producer,
+			StreamsOnly: it.sent,
+			Only:        it.lacks,
+			Done: func(lacks []broker.Lack) {
+				if len(lacks) > 0 {
+					refused.Store(true)
+				}
+				outcomes <- outcome{it, lacks}
+			},
+		}
 		header, it.expired = appendHeader(header[:0], it.Message, now)
 		if it.expired {
 			if spec.Misdated != nil && spec.Misdated(it.from.Edge, firstStored(it.Message)) {
@@ -158,7 +166,9 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 				header = wire.WithHeader(nil, header, mqttsession.HeaderReplaces, "0")
 			}
 			m := &wire.Event{Subject: []byte(it.subject), Header: spec.Confine(header), Data: it.Data}
-			it.taken = d.pub.PublishStored(m, &it.from, r) || it.taken
+			if d.pub.PublishStored(m, &it.from, r) {
+				it.taken = true
+			}
 		}
 		it.sent = true
 		open++

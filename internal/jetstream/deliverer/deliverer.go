@@ -77,7 +77,8 @@ func (t tally) String() string {
 
 func (d *deliverer) run(ctx context.Context) {
 	e := d.set.o.Engine
-	d.acc, d.room = e.BrokerAccount(d.id.Account), fullRoom()
+	d.acc = e.BrokerAccount(d.id.Account)
+	d.room = fullRoom()
 	d.pub = d.acc.NewPublisher()
 	defer e.WatchStreams(d.wake.Wake)()
 	defer d.follow(nil)
@@ -116,10 +117,15 @@ func (d *deliverer) follow(st *jetstream.Stream) {
 	if d.stream != nil {
 		d.unwatch()
 	}
-	d.stream, d.term = st, (term{})
+	d.stream = st
+	d.term = term{}
 	if st != nil {
-		role, applied := st.WatchRole(d.wake.Wake), st.WatchApplied(d.wake.Wake)
-		d.unwatch = func() { role(); applied() }
+		unwatchRole := st.WatchRole(d.wake.Wake)
+		unwatchApplied := st.WatchApplied(d.wake.Wake)
+		d.unwatch = func() {
+			unwatchRole()
+			unwatchApplied()
+		}
 	}
 }
 
@@ -151,7 +157,8 @@ func (d *deliverer) attach(spec *Spec) (*api.ConsumerInfo, error) {
 			return nil, err
 		}
 		after := from.After
-		if err := st.CreateDeliverConsumer(after, tally{Missing: after - min(after, st.Unused()), Restore: from.Restore}.String()); err != nil {
+		first := tally{Missing: after - min(after, st.Unused()), Restore: from.Restore}
+		if err := st.CreateDeliverConsumer(after, first.String()); err != nil {
 			return nil, err
 		}
 		d.set.o.Log.Info("a stream's messages reach subscribers from now on", "account", d.id.Account, "stream", d.id.Name, "after_seq", after)
@@ -167,7 +174,12 @@ func (d *deliverer) attach(spec *Spec) (*api.ConsumerInfo, error) {
 	}
 	cursor, err := st.DeliverCursor()
 	if cursor != d.term.cursor {
-		d.term = term{cursor: cursor, tally: tallyOf(info), saved: tallyOf(info), awaitsReturn: info.Created.Before(d.set.began)}
+		d.term = term{
+			cursor:       cursor,
+			tally:        tallyOf(info),
+			saved:        tallyOf(info),
+			awaitsReturn: info.Created.Before(d.set.began),
+		}
 	}
 	return info, err
 }
@@ -288,7 +300,11 @@ func (d *deliverer) lose(n uint64, cause string) {
 }
 
 func (d *deliverer) saveTally() {
-	if t := &d.term; t.tally != t.saved && d.stream.SetDeliverNote(t.tally.String()) == nil { // or else the next step does
+	t := &d.term
+	if t.tally == t.saved {
+		return
+	}
+	if err := d.stream.SetDeliverNote(t.tally.String()); err == nil { // or else the next step does
 		t.saved = t.tally
 	}
 }

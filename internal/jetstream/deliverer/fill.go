@@ -66,13 +66,15 @@ func (f *filling) scan(store storage.Store, passed uint64) error {
 		if m.Seq > passed {
 			return false
 		}
-		switch _, known := f.latest[m.Subject]; {
+		_, known := f.latest[m.Subject]
+		switch {
 		case known, m.Seq <= f.through && subject.MatchesAny(f.subjects, m.Subject):
 			f.latest.add(m)
 		case f.missed == "":
 			f.missed = strings.Clone(m.Subject)
 		}
-		f.scanned, n = m.Seq, n+1
+		f.scanned = m.Seq
+		n++
 		return n < scanPerStep
 	})
 	if err == nil && n < scanPerStep {
@@ -84,14 +86,16 @@ func (f *filling) scan(store storage.Store, passed uint64) error {
 // fillNext stores the next values, or ends the pass. It waits for the correction of subjects that seem to be a mistake.
 func (d *deliverer) fillNext(ctx context.Context, spec *Spec) (more bool, _ error) {
 	f := &d.term.filling
-	if len(f.latest) == 0 && f.missed != "" && spec.Mismatch != nil && spec.Mismatch(f.missed) != nil {
+	missesAll := len(f.latest) == 0 && f.missed != ""
+	if missesAll && spec.Mismatch != nil && spec.Mismatch(f.missed) != nil {
 		return false, nil
 	}
 	if !f.listed {
 		f.seqs, f.listed = f.latest.through(f.through), true
 	}
 	if len(f.seqs) == 0 {
-		d.term.tally.Restore, *f = false, filling{}
+		d.term.tally.Restore = false
+		*f = filling{}
 		return false, nil
 	}
 	b, settled, err := d.loadValues(spec, service.Page{}, f.seqs, fullRoom())
@@ -116,6 +120,8 @@ func (d *deliverer) fillNext(ctx context.Context, spec *Spec) (more bool, _ erro
 // onlyFills makes the item go to the retained messages alone, like a second attempt for that stream. It has no
 // producer, because the stream would take it for a repeat after any later message.
 func (it *item) onlyFills(account string) {
-	it.fills, it.sent, it.producer = true, true, broker.Producer{}
+	it.fills = true
+	it.sent = true
+	it.producer = broker.Producer{}
 	it.lacks = []broker.Lack{{Stream: broker.StreamID{Account: account, Name: api.MQTTRetained}}}
 }

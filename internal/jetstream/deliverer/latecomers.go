@@ -38,7 +38,9 @@ func (p presence) with(all []mqttsession.Interest) (_ presence, added []mqttsess
 	for _, in := range all {
 		hash := fmt.Sprintf("%x", crc32.ChecksumIEEE([]byte(in.ID.Subscriber+"\x00"+in.ID.Filter)))
 		if !seen[hash] {
-			seen[hash], hashes, added = true, append(hashes, hash), append(added, in)
+			seen[hash] = true
+			hashes = append(hashes, hash)
+			added = append(added, in)
 		}
 	}
 	return presence{p.Swap, strings.Join(hashes, " ")}, added, len(hashes) <= maxPresent
@@ -49,7 +51,8 @@ func (d *deliverer) countLatecomers(spec *Spec, passed uint64) {
 	if !spec.isImport() {
 		return
 	}
-	t, s := &d.term.tally, d.set.starts.get(d.id)
+	t := &d.term.tally
+	s := d.set.starts.get(d.id)
 	known := t.Present
 	t.Present = presence{} // a batch that passes without a look may reach subscriptions that then seem new
 	if s.Succeeded == 0 || time.Since(time.Unix(0, s.Succeeded)) > devicesMoveWithin {
@@ -67,7 +70,9 @@ func (d *deliverer) countLatecomers(spec *Spec, passed uint64) {
 	if !ok {
 		return
 	}
-	if after := max(s.After, t.Unreceived); !isFirstLook && len(late) > 0 && after < passed {
+	after := max(s.After, t.Unreceived)
+	hasLatecomers := !isFirstLook && len(late) > 0
+	if hasLatecomers && after < passed {
 		missed, subscriber, err := d.missedBy(spec, late, after, passed, s.Succeeded)
 		if err != nil {
 			present = known // the next step tries again, and the stream reports its own damage

@@ -31,7 +31,9 @@ func (s *Spec) selects(m *storage.Message, withOwn bool) (local string, from bro
 	if !s.isImport() {
 		return m.Subject, broker.LinkEnd{Edge: string(edge)}, true
 	}
-	return strings.TrimPrefix(m.Subject, s.Prefix+"."), broker.LinkEnd{Hub: true}, withOwn || string(edge) != s.Edge
+	local = strings.TrimPrefix(m.Subject, s.Prefix+".")
+	isOwn := string(edge) == s.Edge
+	return local, broker.LinkEnd{Hub: true}, withOwn || !isOwn
 }
 
 // epochOf returns the epoch in which the stream has stored a sequence, and that epoch's last sequence.
@@ -74,7 +76,10 @@ func appendHeader(dst []byte, m *storage.Message, now time.Time) (_ []byte, expi
 			value = strconv.AppendUint(nil, seconds-age, 10)
 		}
 		if isContent(key) {
-			b = append(append(append(append(b, key...), ": "...), value...), "\r\n"...)
+			b = append(b, key...)
+			b = append(b, ": "...)
+			b = append(b, value...)
+			b = append(b, "\r\n"...)
 		}
 	}
 	if len(b) == len(dst)+len(first) {

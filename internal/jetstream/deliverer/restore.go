@@ -37,7 +37,10 @@ func (d *deliverer) nextRestored(ctx context.Context, spec *Spec, waiting servic
 	}
 	if !r.listed {
 		latest := latestValues{}
-		if err := d.stream.View(func(store storage.Store, _ sync.Locker) error { return store.Scan(1, latest.add) }); err != nil {
+		err := d.stream.View(func(store storage.Store, _ sync.Locker) error {
+			return store.Scan(1, latest.add)
+		})
+		if err != nil {
 			return nil, false, err
 		}
 		r.seqs, r.listed = latest.through(passed), true
@@ -59,9 +62,11 @@ func (d *deliverer) nextRestored(ctx context.Context, spec *Spec, waiting servic
 // loadValues fills an empty page with the first of seqs. It returns their batch, and how many sequences that settles.
 func (d *deliverer) loadValues(spec *Spec, page service.Page, seqs []uint64, room service.Room) (_ *batch, settled int, _ error) {
 	err := d.stream.View(func(store storage.Store, _ sync.Locker) error {
-		for size := uint64(0); settled < min(len(seqs), max(room.Msgs, 1)) && size <= room.Bytes; settled++ {
+		most := min(len(seqs), max(room.Msgs, 1))
+		for size := uint64(0); settled < most && size <= room.Bytes; settled++ {
 			if m, err := store.Load(seqs[settled]); err == nil {
-				page.Msgs, size = append(page.Msgs, m), size+m.Size()
+				page.Msgs = append(page.Msgs, m)
+				size += m.Size()
 			} else if !errors.Is(err, storage.ErrNotFound) {
 				return err
 			}
@@ -88,7 +93,9 @@ func (l latestValues) add(m storage.Message) bool {
 	if !broker.AsksToRetain(m.Header) {
 		return true
 	}
-	if s, replaced := swapOf(m.Header); !replaced || !s.fromSuccessor(m.Subject, l[m.Subject].Header) {
+	s, replaced := swapOf(m.Header)
+	superseded := replaced && s.fromSuccessor(m.Subject, l[m.Subject].Header)
+	if !superseded {
 		l[strings.Clone(m.Subject)] = storage.Message{Seq: m.Seq, Header: bytes.Clone(m.Header)}
 	}
 	return true

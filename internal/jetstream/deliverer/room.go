@@ -30,7 +30,12 @@ type Answer struct {
 func fullRoom() service.Room { return service.Room{Msgs: 1024, Bytes: 1 << 20} }
 
 func narrow(a, b service.Room) service.Room {
-	return service.Room{Slow: cmp.Or(a.Slow, b.Slow), Msgs: min(a.Msgs, b.Msgs), Bytes: min(a.Bytes, b.Bytes), Heard: a.Heard || b.Heard}
+	return service.Room{
+		Slow:  cmp.Or(a.Slow, b.Slow),
+		Msgs:  min(a.Msgs, b.Msgs),
+		Bytes: min(a.Bytes, b.Bytes),
+		Heard: a.Heard || b.Heard,
+	}
 }
 
 // AnswerForClients is [Set.Answer] for a node without JetStream.
@@ -50,7 +55,8 @@ func (s *Set) Answer(q *Query) Answer {
 	a := AnswerForClients(s.o.Broker, q)
 	for account, subjects := range q.Subjects {
 		if room, ok := s.o.Engine.SessionRoom(account, subjects); ok {
-			a.Room, a.Queues = narrow(room, a.Room), append(a.Queues, account)
+			a.Room = narrow(room, a.Room)
+			a.Queues = append(a.Queues, account)
 		}
 	}
 	_, a.Replica = s.o.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
@@ -67,7 +73,8 @@ const returnWithin = 150 * time.Second
 // askRoom sets d.room from the answers of all nodes.
 func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) error {
 	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects)}
-	room, differs := d.set.Answer(q).Room, ""
+	room := d.set.Answer(q).Room
+	differs := ""
 	if spec.AskNodes != nil {
 		answers, err := spec.AskNodes(ctx, q)
 		if err != nil {
@@ -96,8 +103,14 @@ func (d *deliverer) awaitRoom(ctx context.Context, spec *Spec, subjects []string
 	var pause retry.Backoff
 	for began := time.Now(); ; {
 		err := d.askRoom(ctx, spec, subjects)
-		if err != nil || d.room.Slow == "" || time.Since(began) > time.Second || !retry.Sleep(ctx, pause.Next(2*time.Millisecond, 100*time.Millisecond)) {
+		if err != nil || d.room.Slow == "" {
 			return err
+		}
+		if time.Since(began) > time.Second {
+			return nil
+		}
+		if !retry.Sleep(ctx, pause.Next(2*time.Millisecond, 100*time.Millisecond)) {
+			return nil
 		}
 	}
 }
@@ -105,6 +118,9 @@ func (d *deliverer) awaitRoom(ctx context.Context, spec *Spec, subjects []string
 // fits reports whether the subscribers have room for a batch that was cut to d.room.
 func (d *deliverer) fits(ctx context.Context, spec *Spec, b *batch) (bool, error) {
 	limits := d.room
-	err := d.awaitRoom(ctx, spec, b.subjects())
-	return err == nil && d.room.Slow == "" && d.room.Msgs >= limits.Msgs && d.room.Bytes >= limits.Bytes, err
+	if err := d.awaitRoom(ctx, spec, b.subjects()); err != nil {
+		return false, err
+	}
+	shrunk := d.room.Msgs < limits.Msgs || d.room.Bytes < limits.Bytes
+	return d.room.Slow == "" && !shrunk, nil
 }

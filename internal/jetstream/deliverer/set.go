@@ -90,7 +90,12 @@ type Set struct {
 
 // NewSet returns a set without deliverers.
 func NewSet(o Options) *Set {
-	return &Set{o: o, began: time.Now(), starts: &starts{meta: o.Engine.Meta()}, ended: map[broker.StreamID]chan struct{}{}}
+	return &Set{
+		o:      o,
+		began:  time.Now(),
+		starts: &starts{meta: o.Engine.Meta()},
+		ended:  map[broker.StreamID]chan struct{}{},
+	}
 }
 
 // Apply makes the deliverers those of specs, from their next batches on. Calls must not overlap.
@@ -141,9 +146,16 @@ func (s *Set) AwaitFill() {
 
 func (s *Set) startLocked(spec *Spec) *deliverer {
 	ctx, stop := context.WithCancel(context.Background())
-	d := &deliverer{set: s, id: spec.Stream, stop: stop, wake: lifecycle.NewSignal(), begun: make(chan struct{})}
+	d := &deliverer{
+		set:   s,
+		id:    spec.Stream,
+		stop:  stop,
+		wake:  lifecycle.NewSignal(),
+		begun: make(chan struct{}),
+	}
 	d.spec.Store(spec)
-	previous, ended := s.ended[d.id], make(chan struct{})
+	previous := s.ended[d.id]
+	ended := make(chan struct{})
 	s.ended[d.id] = ended
 	s.running.Go(func() {
 		defer close(ended)

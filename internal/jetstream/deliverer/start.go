@@ -114,8 +114,11 @@ func (ss *starts) keep(specs []Spec, e *jetstream.Engine) error {
 		})
 		for _, spec := range specs {
 			s, isNew := ss.ensureLocked(spec.Stream)
-			if st, ok := e.StreamOf(s.Stream.Account, s.Stream.Name); isNew && ok && st.Leading() && !spec.isImport() {
-				s.Fixed, s.After, s.Of = true, st.State().Last, st.Identity()
+			st, exists := e.StreamOf(s.Stream.Account, s.Stream.Name)
+			if isNew && exists && st.Leading() && !spec.isImport() {
+				s.Fixed = true
+				s.After = st.State().Last
+				s.Of = st.Identity()
 			}
 		}
 	})
@@ -126,7 +129,8 @@ func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err 
 	err = ss.edit(spec.Stream, func(saved *start) { s = *saved })
 	if !spec.isImport() {
 		after := s.atHub(st)
-		return start{After: after, Restore: !s.Used && after >= max(st.State().First, 1)}, true, err
+		hasEarlier := after >= max(st.State().First, 1)
+		return start{After: after, Restore: !s.Used && hasEarlier}, true, err
 	}
 	if last, ok := ss.granted.Load(spec.Stream); ok && s.Used {
 		return start{After: max(last.(uint64), st.State().Last)}, true, err
@@ -150,13 +154,16 @@ func (s *Set) Granted(id broker.StreamID, g Grant) error {
 	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
 	isNew := !exists || st.State().Msgs == 0
 	err := s.starts.edit(id, func(s *start) {
-		if !s.Fixed && (!s.Absent || g.Restored) {
+		allNew := s.Absent && !g.Restored // the hub has created the stream since the import asked
+		if !s.Fixed && !allNew {
 			s.After, s.Restore = g.Last, isNew
 		}
 		if g.Away.To != 0 && g.Away != s.Away {
 			s.Away, s.Back = g.Away, g.Last
 		}
-		s.Fixed, s.Replaced, s.Succeeded = true, g.Replaced, g.Succeeded
+		s.Fixed = true
+		s.Replaced = g.Replaced
+		s.Succeeded = g.Succeeded
 	})
 	if d := s.find(id); d != nil {
 		d.wake.Wake()

@@ -94,7 +94,11 @@ func (d *deliverer) status() Status {
 		s.Summary = "it has not begun"
 	default:
 		t := tallyOf(info)
-		s.Active, s.Waiting, s.Expired, s.Lost, s.Paused = true, info.NumPending, t.Expired, t.Lost, escape.Line(d.paused.get().cause)
+		s.Active = true
+		s.Waiting = info.NumPending
+		s.Expired = t.Expired
+		s.Lost = t.Lost
+		s.Paused = escape.Line(d.paused.get().cause)
 		s.Summary = fmt.Sprintf("%d waiting, %d expired, %d lost", s.Waiting, s.Expired, s.Lost)
 		if t.Restore && d.set.o.Retained() != nil {
 			s.Summary += "; earlier retained values are still to come"
@@ -158,9 +162,12 @@ func (d *deliverer) wentBack() (at time.Time, ok bool) {
 	if !ok || !st.Leading() {
 		return at, false
 	}
-	at, info := st.RestoredAt(), st.DeliverInfo()
+	at = st.RestoredAt()
+	info := st.DeliverInfo()
 	moved := at.Equal(e.RestoredAt()) && !at.Equal(e.HotRestoredAt())
-	return at, !moved && info != nil && info.Created.Before(at) && time.Since(at).Abs() < health.Day
+	deliveredBefore := info != nil && info.Created.Before(at)
+	recent := time.Since(at).Abs() < health.Day
+	return at, !moved && deliveredBefore && recent
 }
 
 // condition returns a condition whose text begins with the stream.

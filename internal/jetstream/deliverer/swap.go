@@ -114,7 +114,9 @@ func (d *deliverer) withholdSuperseded(b *batch) (err error) {
 		case cached && !known.done && known.fromSuccessor(key, it.Header):
 			t.takeovers[key] = takeover{known.swap, true}
 		}
-		it.done = it.done || replaced && known.done
+		if replaced && known.done {
+			it.done = true
+		}
 	}
 	return nil
 }
@@ -122,18 +124,25 @@ func (d *deliverer) withholdSuperseded(b *batch) (err error) {
 // takenOver reports whether the new computer has set an item's topic before. The retained messages know a value
 // that the stream has removed. The stream knows one that is cleared, expired, overwritten or not delivered yet.
 func (d *deliverer) takenOver(s swap, it *item) (found bool, _ error) {
-	if header, _, err := d.retainedHeader(it.subject); err != nil || s.fromSuccessor(it.Subject, header) {
-		return err == nil, err
+	header, _, err := d.retainedHeader(it.subject)
+	if err != nil {
+		return false, err
+	}
+	if s.fromSuccessor(it.Subject, header) {
+		return true, nil
 	}
 	subj := decidingSubject(it.Subject)
-	err := d.stream.View(func(store storage.Store, _ sync.Locker) (err error) {
+	err = d.stream.View(func(store storage.Store, _ sync.Locker) (err error) {
 		for m := *it.Message; m.Seq > 1; {
-			if m, err = store.LoadLast(subj, m.Seq-1); err != nil || s.whileInService(subj, m.Header) {
-				found = err == nil && s.fromSuccessor(subj, m.Header)
+			if m, err = store.LoadLast(subj, m.Seq-1); err != nil {
+				return err
+			}
+			if s.whileInService(subj, m.Header) {
+				found = s.fromSuccessor(subj, m.Header)
 				break
 			}
 		}
-		return err
+		return nil
 	})
 	if errors.Is(err, storage.ErrNotFound) {
 		return false, nil

@@ -18,7 +18,9 @@ func isCommand(header []byte) bool {
 
 // lacksReceiver reports whether a finished item needed a receiver here, and had none.
 func (d *deliverer) lacksReceiver(spec *Spec, it *item) bool {
-	if !it.sent || it.taken || it.expired || it.lost != "" || spec.OnlyHere == nil {
+	untaken := it.sent && !it.taken
+	counted := it.expired || it.lost != ""
+	if !untaken || counted || spec.OnlyHere == nil {
 		return false
 	}
 	return isCommand(it.Header) && spec.OnlyHere(it.Subject) && !d.stream.Import().HasConsumer(it.Subject)
@@ -45,14 +47,19 @@ type misses struct {
 	latest string   // the subject of the last
 }
 
-func (m *misses) add(seq uint64, subj string) { m.seqs, m.latest = append(m.seqs, seq), subj }
+func (m *misses) add(seq uint64, subj string) {
+	m.seqs = append(m.seqs, seq)
+	m.latest = subj
+}
 
 // reportMisses is [deliverer.lose] for commands. whose continues the words "has lost messages", and may be empty.
 func (d *deliverer) reportMisses(m misses, whose string) {
 	d.set.o.Log.Warn("messages of an import came before their device had subscribed; let it subscribe, and publish again what is still due",
 		"account", d.id.Account, "stream", d.id.Name, "seqs", m.seqs)
-	c := condition(health.DeliveryLost, d.id, "has lost messages%s, the latest on %.200q.", whose, m.latest).Occurred(uint64(len(m.seqs)), time.Now())
-	c.Object.Part, c.Unreceived = "unreceived", health.UnreceivedOf(d.id.Name, m.seqs)
+	c := condition(health.DeliveryLost, d.id, "has lost messages%s, the latest on %.200q.", whose, m.latest)
+	c = c.Occurred(uint64(len(m.seqs)), time.Now())
+	c.Object.Part = "unreceived"
+	c.Unreceived = health.UnreceivedOf(d.id.Name, m.seqs)
 	d.term.tally.Lost += c.Count
 	d.set.o.RecordEvent(c)
 }
