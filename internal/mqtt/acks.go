@@ -48,7 +48,8 @@ func (p *publication) size() int64 {
 	if p.msg == nil {
 		return overhead
 	}
-	return int64(overhead + len(p.msg.Subject) + len(p.msg.Reply) + len(p.msg.Header) + len(p.msg.Data))
+	m := p.msg
+	return int64(overhead + len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data))
 }
 
 // finished reports whether the message may be acknowledged.
@@ -159,13 +160,15 @@ func (q *ackQueue) publish(p *publication, m *wire.Event) {
 // push appends p to the list. The caller holds q.mu.
 func (q *ackQueue) push(p *publication) {
 	q.count++
-	p.number, q.list = q.count, append(q.list, p)
+	p.number = q.count
+	q.list = append(q.list, p)
 }
 
 // senderOf identifies a message without a producer: at QoS 2 always, and at QoS 1 in its retries. Streams
 // remember each sender, which a first attempt at QoS 1 is not worth. The caller holds q.mu.
 func (q *ackQueue) senderOf(p *publication) broker.Producer {
-	if p.ack != packet.Pubrec && len(p.lacks) == 0 || p.producer.Name != "" {
+	firstAtQoS1 := p.ack != packet.Pubrec && len(p.lacks) == 0
+	if firstAtQoS1 || p.producer.Name != "" {
 		return broker.Producer{}
 	}
 	if q.sender == "" {
@@ -180,7 +183,10 @@ func (q *ackQueue) enter() (ok bool) {
 	// Half of max_pending may wait for receipts. The rest is for held messages, which do not stop the
 	// read loop: the client must still be able to ping and to acknowledge.
 	room := func() bool {
-		return q.stopped || q.open == 0 || q.open < q.c.opts.ReceiveMaximum && q.bytes < q.c.client.MaxPending()/2
+		if q.stopped || q.open == 0 {
+			return true
+		}
+		return q.open < q.c.opts.ReceiveMaximum && q.bytes < q.c.client.MaxPending()/2
 	}
 	q.mu.Lock()
 	ok = room()
@@ -218,14 +224,19 @@ func (q *ackQueue) attempt(p *publication, skip []broker.StreamID) *broker.Recei
 	q.open++
 	p.open, p.began = true, time.Time{}
 	p.receipt = &broker.Receipt{
-		StreamsOnly: p.repeat, Only: p.lacks, Skip: skip, Producer: p.producer, Sender: q.senderOf(p),
+		StreamsOnly: p.repeat,
+		Only:        p.lacks,
+		Skip:        skip,
+		Producer:    p.producer,
+		Sender:      q.senderOf(p),
 		Done: func(lacks []broker.Lack) {
 			q.mu.Lock()
 			defer q.mu.Unlock()
 			if p.open {
 				lacks = q.awaitSuccessor(p, lacks)
 			}
-			if p.progress != nil && len(lacks) == 0 && !p.reason.Failed() && len(p.receipt.Unclaimed()) == 0 {
+			accepted := len(lacks) == 0 && !p.reason.Failed()
+			if p.progress != nil && accepted && len(p.receipt.Unclaimed()) == 0 {
 				p.progress.stored.Store(true) // also after the connection's end
 			}
 			if p.open {
@@ -291,7 +302,12 @@ func clone(m *wire.Event) *wire.Event {
 		b, buf = buf[:n:n], buf[n:]
 		return b
 	}
-	return &wire.Event{Subject: cut(len(m.Subject)), Reply: cut(len(m.Reply)), Header: cut(len(m.Header)), Data: cut(len(m.Data))}
+	return &wire.Event{
+		Subject: cut(len(m.Subject)),
+		Reply:   cut(len(m.Reply)),
+		Header:  cut(len(m.Header)),
+		Data:    cut(len(m.Data)),
+	}
 }
 
 // judge acts on the outcome of an attempt, and sends the acknowledgements that are due. The caller

@@ -41,7 +41,8 @@ func (u *catchUp) run(c *conn) {
 	for {
 		u.mu.Lock()
 		subs := u.todo
-		u.todo, u.running = nil, len(subs) > 0
+		u.todo = nil
+		u.running = len(subs) > 0
 		u.mu.Unlock()
 		if len(subs) == 0 {
 			return

@@ -69,14 +69,17 @@ type conn struct {
 
 func (s *Server) open(client *broker.Conn) broker.Protocol {
 	c := &conn{srv: s, client: client, opts: s.opts.Load()}
-	c.acks.c, c.acks.routing, c.outbox.c = c, make(chan struct{}, 1), c
+	c.acks.c = c
+	c.acks.routing = make(chan struct{}, 1)
+	c.outbox.c = c
 	client.KeepAlive(connectWait)
 	return c
 }
 
 // Parse implements [broker.Protocol].
 func (c *conn) Parse(input []byte) (used, need int) {
-	p, tracing := &c.packet, c.client.Tracing()
+	p := &c.packet
+	tracing := c.client.Tracing()
 	defer func() { *p = packet.Packet{} }() // do not keep the read buffer alive
 	defer c.endRead()
 	for used < len(input) && !c.client.Closing() {
@@ -123,12 +126,20 @@ func (c *conn) noteExcess(p *packet.Packet, err error) {
 	if !ok || !c.accepted {
 		return
 	}
-	if e.Reason == packet.PacketTooLarge || p.QoS > 0 && (e.Reason == packet.TopicNameInvalid || e.Reason == packet.QoSNotSupported) {
+	tooLarge := e.Reason == packet.PacketTooLarge
+	unsupported := e.Reason == packet.TopicNameInvalid || e.Reason == packet.QoSNotSupported
+	if tooLarge || (p.QoS > 0 && unsupported) {
 		c.srv.countRefused()
 		subject := topic.AppendSubject(nil, p.Topic)
 		c.refusal(subject, "", err.Error())
 		if c.version != packet.V5 {
-			c.srv.noteStalled(Refusal{Time: time.Now(), Account: c.acc.Name(), ClientID: c.id, Subject: string(subject), Reason: err.Error()})
+			c.srv.noteStalled(Refusal{
+				Time:     time.Now(),
+				Account:  c.acc.Name(),
+				ClientID: c.id,
+				Subject:  string(subject),
+				Reason:   err.Error(),
+			})
 		}
 	}
 }

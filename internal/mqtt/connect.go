@@ -17,7 +17,9 @@ import (
 // onConnect logs the client in, opens its session and sends CONNACK. rest is the input after CONNECT.
 func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	fields := p.Connect
-	c.version, c.id, c.bridge = fields.Version, string(fields.ClientID), fields.Bridge
+	c.version = fields.Version
+	c.id = string(fields.ClientID)
+	c.bridge = fields.Bridge
 	if _, ok := p.Properties.Bytes(packet.AuthenticationMethod); ok {
 		return breach(packet.BadAuthenticationMethod, "enhanced authentication is not supported; log in with a password or a certificate")
 	}
@@ -27,8 +29,13 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	if c.id == "" {
 		c.id = rand.Text()[:23] // every server must accept an ID of this length
 	}
-	cred := broker.Credentials{User: string(fields.Username), Password: string(fields.Password), ClientID: c.id, Version: c.version.String()}
-	cred.Assigned = len(fields.ClientID) == 0
+	cred := broker.Credentials{
+		User:     string(fields.Username),
+		Password: string(fields.Password),
+		ClientID: c.id,
+		Version:  c.version.String(),
+		Assigned: len(fields.ClientID) == 0,
+	}
 	if !c.client.Login(cred, rest) {
 		return nil
 	}
@@ -46,8 +53,15 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	}
 	c.awaitPredecessor()
 	state, err := c.openSession(&mqttsession.Connect{
-		ClientID: c.id, Owner: owner(c.client.Info()), Former: c.formerOwner(), Adopts: c.adopts(), Clean: fields.CleanStart,
-		Expiry: c.ending.Expiry, Window: uint16(c.outbox.window), Will: will, Address: c.address(),
+		ClientID:  c.id,
+		Owner:     owner(c.client.Info()),
+		Former:    c.formerOwner(),
+		Adopts:    c.adopts(),
+		Clean:     fields.CleanStart,
+		Expiry:    c.ending.Expiry,
+		Window:    uint16(c.outbox.window),
+		Will:      will,
+		Address:   c.address(),
 		StoreWill: will != nil && isNodeDeath([]byte(will.Subject)), // nothing else ends the node's values
 	})
 	if err != nil {
@@ -152,7 +166,9 @@ func (c *conn) openSession(req *mqttsession.Connect) (state *mqttsession.State, 
 	// Allow for the previous connection's will too, which has a timeout of its own.
 	ctx, cancel := context.WithTimeout(c.client.Context(), 2*c.opts.Timeout)
 	defer cancel()
-	c.client.Wait(func() { c.session, state, err = (*service).Connect(ctx, c.acc.Name(), req, c) })
+	c.client.Wait(func() {
+		c.session, state, err = (*service).Connect(ctx, c.acc.Name(), req, c)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -183,7 +199,9 @@ func (c *conn) accept(fields *packet.ConnectFields, sessionPresent bool) {
 		props = props.AppendString(packet.AssignedClientID, c.id)
 	}
 	keepAlive := time.Duration(fields.KeepAlive) * time.Second
-	if most := c.opts.MaxKeepAlive; c.version == packet.V5 && most > 0 && (keepAlive == 0 || keepAlive > most) {
+	most := c.opts.MaxKeepAlive
+	tooLong := most > 0 && (keepAlive == 0 || keepAlive > most)
+	if c.version == packet.V5 && tooLong {
 		keepAlive = max(most.Truncate(time.Second), time.Second)
 		props = props.AppendInt(packet.ServerKeepAlive, uint32(keepAlive/time.Second))
 	}

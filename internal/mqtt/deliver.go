@@ -40,7 +40,8 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		in.Memo = l
 	}
 	if in.First {
-		l.kept, l.hasTopic = nil, l.read(in.Subject, in.Reply, in.Header)
+		l.kept = nil
+		l.hasTopic = l.read(in.Subject, in.Reply, in.Header)
 	}
 	if !l.hasTopic {
 		c.dropLiveWithoutTopic(in, subs)
@@ -56,12 +57,15 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 		}
 		wanted = true
 		d.qos = max(d.qos, min(options.QoS(), l.qos))
-		d.retain = d.retain || l.retain && options.RetainAsPublished()
+		if l.retain && options.RetainAsPublished() {
+			d.retain = true
+		}
 		if id != 0 {
 			l.subIDs = append(l.subIDs, id)
 		}
 	}
-	d.subIDs, d.share = l.subIDs, subs[0].Group()
+	d.subIDs = l.subIDs
+	d.share = subs[0].Group()
 	switch {
 	case !wanted:
 		return false
@@ -92,10 +96,11 @@ func (c *conn) Deliver(in *broker.Delivery, subs []*broker.ConnSubscription) boo
 
 // dropLiveWithoutTopic counts a message whose subject has no topic, unless the session's queue gets it, and counts it later.
 func (c *conn) dropLiveWithoutTopic(in *broker.Delivery, subs []*broker.ConnSubscription) {
-	promised := headerQoS(in.Header) > 0 && in.Publication() && slices.ContainsFunc(subs, func(s *broker.ConnSubscription) bool {
+	wantsQoS := func(s *broker.ConnSubscription) bool {
 		options, _ := s.Owner.(*subscription).terms()
 		return options.QoS() > 0
-	})
+	}
+	promised := headerQoS(in.Header) > 0 && in.Publication() && slices.ContainsFunc(subs, wantsQoS)
 	if !promised || !c.persistent {
 		c.dropWithoutTopic(string(in.Subject), promised)
 	}
@@ -134,7 +139,8 @@ func (c *conn) offer(in *broker.Delivery, l *live, d delivery) bool {
 func (o *outbox) behind(slowStart bool) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.bytes > slowFrom || slowStart && int64(len(o.flights)) > o.completed
+	unproven := slowStart && int64(len(o.flights)) > o.completed
+	return o.bytes > slowFrom || unproven
 }
 
 // sendLive queues d, which stands for the message in. It reports false if the client does not get it.
@@ -163,10 +169,15 @@ func (c *conn) dispose(r remains, expelled, slow bool) {
 	}
 	for i := range r.shared {
 		d := &r.shared[i]
+		if d.expired() {
+			continue
+		}
 		bound := d.dup && d.qos == 2 // the standard forbids another member, because the client may have the message
-		switch {
-		case d.expired() || !bound && c.offerToGroup(d):
-		case slow || expelled && !d.dup || d.fromLeaf || c.acc.HasMember(string(topic.AppendSubject(nil, d.topic)), d.queue):
+		if !bound && c.offerToGroup(d) {
+			continue
+		}
+		cutOff := slow || (expelled && !d.dup)
+		if cutOff || d.fromLeaf || c.acc.HasMember(string(topic.AppendSubject(nil, d.topic)), d.queue) {
 			why := reasonDeserted
 			if bound {
 				why = mqttsession.ReasonBound

@@ -59,24 +59,37 @@ func originHeaders(clientID, home string) string {
 }
 
 func appendNumber(b []byte, key string, n uint32) []byte {
-	return append(strconv.AppendUint(append(append(b, key...), ": "...), uint64(n), 10), "\r\n"...)
+	b = append(b, key...)
+	b = append(b, ": "...)
+	b = strconv.AppendUint(b, uint64(n), 10)
+	return append(b, "\r\n"...)
 }
 
 func appendText(b []byte, key string, value []byte) []byte {
-	return append(wire.AppendEscaped(append(append(b, key...), ": "...), value, '%'), "\r\n"...)
+	b = append(b, key...)
+	b = append(b, ": "...)
+	b = wire.AppendEscaped(b, value, '%')
+	return append(b, "\r\n"...)
 }
 
 func appendUser(b, name, value []byte) []byte {
 	if plainHeader(name, value) {
-		return append(append(append(append(b, name...), ": "...), value...), "\r\n"...)
+		b = append(b, name...)
+		b = append(b, ": "...)
+		b = append(b, value...)
+		return append(b, "\r\n"...)
 	}
-	b = append(wire.AppendEscaped(append(b, mqttheader.Property+": "...), name, '='), '=')
-	return append(wire.AppendEscaped(b, value, '%'), "\r\n"...)
+	b = append(b, mqttheader.Property+": "...)
+	b = wire.AppendEscaped(b, name, '=')
+	b = append(b, '=')
+	b = wire.AppendEscaped(b, value, '%')
+	return append(b, "\r\n"...)
 }
 
 // plainHeader reports whether a user property survives as a header, and means nothing to a server or a client library.
 func plainHeader(name, value []byte) bool {
-	if len(name) == 0 || wire.HasPrefixFold(name, mqttheader.Prefix) || wire.HasPrefixFold(name, "Nats-") || wire.HasPrefixFold(name, "Petiole-") {
+	forServers := wire.HasPrefixFold(name, mqttheader.Prefix) || wire.HasPrefixFold(name, "Nats-") || wire.HasPrefixFold(name, "Petiole-")
+	if len(name) == 0 || forServers {
 		return false
 	}
 	if string(name) == "Status" || string(name) == "KV-Operation" { // libraries would see a control message, or a deleted key

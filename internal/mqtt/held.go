@@ -115,7 +115,11 @@ func (q *ackQueue) round() (more bool) {
 	for _, p := range list {
 		q.mu.Lock()
 		lacks := p.lacks
-		if q.stopped || within(lacks, refusing) || !q.c.srv.gate.enter() {
+		if q.stopped || within(lacks, refusing) {
+			q.mu.Unlock()
+			continue
+		}
+		if !q.c.srv.gate.enter() {
 			q.mu.Unlock()
 			continue
 		}
@@ -135,7 +139,8 @@ func (q *ackQueue) round() (more bool) {
 				return false
 			}
 			q.mu.Lock()
-			tried, refusing = withStreams(tried, lacks), withStreams(refusing, p.lacks)
+			tried = withStreams(tried, lacks)
+			refusing = withStreams(refusing, p.lacks)
 			q.mu.Unlock()
 		}
 	}

@@ -32,7 +32,8 @@ type linkWatch struct {
 
 // watchLinks returns nil if the subscription gets no states.
 func (c *conn) watchLinks(sub *subscription) *linkWatch {
-	if c.opts.Links == nil || !slices.ContainsFunc(sub.filter.Subjects(), func(s string) bool { return subject.Overlaps(s, bridgeStates) }) {
+	coversStates := func(s string) bool { return subject.Overlaps(s, bridgeStates) }
+	if c.opts.Links == nil || !slices.ContainsFunc(sub.filter.Subjects(), coversStates) {
 		return nil
 	}
 	ctx, stop := context.WithCancel(c.client.Context())

@@ -44,7 +44,9 @@ var byConfiguration = mqttsession.Grant{Claims: "configuration"}
 // over WebSocket. Release 0.3 used the first there, and stored it as the owner of those clients' sessions.
 func (s *Server) replacedUser() (former, present string) {
 	l := logins{Settings: s.broker.Settings()}
-	if l.WebSocket == nil || l.WebSocket.NoAuthUser == "" || l.WebSocket.NoAuthUser == l.NoAuthUser || l.MQTT != nil && l.MQTT.NoAuthUser != "" {
+	webHasOwn := l.WebSocket != nil && l.WebSocket.NoAuthUser != "" && l.WebSocket.NoAuthUser != l.NoAuthUser
+	mqttHasOwn := l.MQTT != nil && l.MQTT.NoAuthUser != ""
+	if !webHasOwn || mqttHasOwn {
 		return "", ""
 	}
 	if u := l.listed(l.NoAuthUser); u == nil || len(u.ConnTypes) > 0 { // it is still used there, or never was
@@ -101,24 +103,29 @@ func (l *logins) decides(name string) bool {
 // find returns the user as whom the configuration admits the owner of that name to account, or nil. name is empty
 // after a login with a token, or without credentials.
 func (l *logins) find(account, name string) (user *broker.User) {
-	port, own := cmp.Or(l.MQTT, &broker.ListenerOptions{}), cmp.Or(l.MQTTLogins, &broker.MQTTLogins{})
-	global, listed := account == broker.GlobalAccount, l.listed(name)
+	port := cmp.Or(l.MQTT, &broker.ListenerOptions{})
+	own := cmp.Or(l.MQTTLogins, &broker.MQTTLogins{})
+	global := account == broker.GlobalAccount
+	listed := l.listed(name)
 	portLogin := port.User != "" || port.Token != ""
-	hasUsers := port.User != "" || !portLogin && len(l.Users) > 0
+	hasUsers := port.User != "" || (!portLogin && len(l.Users) > 0)
 	open := !l.AuthRequired && !portLogin && own.Passwords == nil
+	admitsGuests := l.Guests && own.Passwords == nil
 	var web broker.ListenerOptions // its login is valid for MQTT over WebSocket if MQTT itself needs none
-	if l.WebSocket != nil && (open || own.Anonymous || l.Guests && own.Passwords == nil) {
+	if l.WebSocket != nil && (open || own.Anonymous || admitsGuests) {
 		web = l.WebSocket.ListenerOptions
 	}
+	isPortUser := name == port.User || (global && name == web.User)
+	takesToken := port.User == "" && cmp.Or(port.Token, l.AuthToken) != ""
 	switch {
-	case name != "" && name == port.User, global && name != "" && name == web.User:
+	case name != "" && isPortUser:
 		user = &broker.User{Name: name}
-	case global && name == "" && port.User == "" && cmp.Or(port.Token, l.AuthToken) != "", global && name == "" && web.Token != "":
+	case global && name == "" && (takesToken || web.Token != ""):
 		user = &broker.User{}
 	case own.Admits(name, hasUsers) && (listed == nil || portLogin):
 		user = &broker.User{Name: name, Account: own.Account, Permissions: own.Permissions}
 	case portLogin:
-	case open, l.Guests && own.Passwords == nil && (name == "" || name == broker.Guest):
+	case open, admitsGuests && (name == "" || name == broker.Guest):
 		user = &broker.User{}
 	case name != "":
 		user = listed
@@ -178,8 +185,11 @@ func (l *logins) allowWill(account string, a willAuthor, subject string) bool {
 	if user == nil {
 		return false
 	}
-	if own := l.MQTTLogins; own != nil && own.ACL != nil && !own.ACL.For(user.Name, a.clientID).MayPublish([]byte(cmp.Or(a.written, subject))) {
-		return false
+	if own := l.MQTTLogins; own != nil && own.ACL != nil {
+		rights := own.ACL.For(user.Name, a.clientID)
+		if !rights.MayPublish([]byte(cmp.Or(a.written, subject))) {
+			return false
+		}
 	}
 	return user.Permissions.MayPublish(subject)
 }

@@ -26,7 +26,8 @@ type message struct {
 // topic maps to the subject.
 func (m *message) read(subject, reply, header []byte) (ok bool) {
 	*m = message{topic: m.topic, props: m.props[:0]}
-	if m.topic, ok = topic.AppendName(m.topic[:0], subject); !ok || len(header)+len(reply) == 0 {
+	m.topic, ok = topic.AppendName(m.topic[:0], subject)
+	if !ok || len(header)+len(reply) == 0 {
 		return ok
 	}
 	response := m.readHeader(header)
@@ -46,7 +47,9 @@ func (m *message) read(subject, reply, header []byte) (ok bool) {
 func (m *message) clone(data []byte) *message {
 	c := *m
 	buf := slices.Concat(m.topic, m.props, data)
-	c.topic, c.props, c.data = buf[:len(m.topic)], buf[len(m.topic):len(buf)-len(data)], buf[len(buf)-len(data):]
+	c.topic = buf[:len(m.topic)]
+	c.props = buf[len(m.topic) : len(buf)-len(data)]
+	c.data = buf[len(buf)-len(data):]
 	return &c
 }
 
@@ -96,7 +99,14 @@ func (d *delivery) expired() bool {
 
 // head describes the PUBLISH for d. It may append the properties to buf.
 func (c *conn) head(d *delivery, buf []byte) packet.PublishHead {
-	h := packet.PublishHead{QoS: d.qos, Dup: d.dup, Retain: d.retain, ID: d.id, Topic: d.topic, Properties: d.props}
+	h := packet.PublishHead{
+		QoS:        d.qos,
+		Dup:        d.dup,
+		Retain:     d.retain,
+		ID:         d.id,
+		Topic:      d.topic,
+		Properties: d.props,
+	}
 	if c.version == packet.V5 && (d.expires || len(d.subIDs) > 0) {
 		h.Properties = d.appendProperties(buf)
 		for _, id := range d.subIDs {
@@ -110,7 +120,8 @@ func (c *conn) head(d *delivery, buf []byte) packet.PublishHead {
 func (d *delivery) appendProperties(props packet.Properties) packet.Properties {
 	props = append(props, d.props...)
 	if d.expires {
-		props = props.AppendInt(packet.MessageExpiry, d.expiry-uint32(min(d.waited/time.Second, time.Duration(d.expiry))))
+		spent := min(d.waited/time.Second, time.Duration(d.expiry))
+		props = props.AppendInt(packet.MessageExpiry, d.expiry-uint32(spent))
 	}
 	return props
 }

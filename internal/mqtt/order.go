@@ -72,13 +72,19 @@ func (s *streamOrder) see(at broker.Position, queued bool) (t turn, ok bool) {
 
 // due reports whether the queue's earlier messages are sent.
 func (s *streamOrder) due(t turn) bool {
-	return t.of == nil || t.of.passed >= t.after && (s.resumed || t.after > 0)
+	if t.of == nil {
+		return true
+	}
+	return t.of.passed >= t.after && (s.resumed || t.after > 0)
 }
 
 // giveUp makes t due if the queue has gone on without the earlier message. t has waited since the given time.
 func (s *streamOrder) giveUp(t turn, since, now time.Time) {
-	if s.horizon.Sub(since) >= orderPatience || !s.idle.IsZero() && min(now.Sub(s.idle), now.Sub(since)) >= orderPatience {
-		s.resumed, t.of.passed = true, max(t.of.passed, t.after)
+	overtaken := s.horizon.Sub(since) >= orderPatience
+	ranDry := !s.idle.IsZero() && min(now.Sub(s.idle), now.Sub(since)) >= orderPatience
+	if overtaken || ranDry {
+		s.resumed = true
+		t.of.passed = max(t.of.passed, t.after)
 	}
 }
 
@@ -185,7 +191,8 @@ func (m *merger) before(d *mqttsession.Delivery, asked time.Time) {
 // awaitLive waits until a message has come live too, because a route may be slower than the queue. The caller holds
 // o.mu, which is released meanwhile.
 func (m *merger) awaitLive(p *streamProgress, seq uint64, deadline time.Time) {
-	for ctx := m.o.c.client.Context(); p.seen < seq && time.Now().Before(deadline) && ctx.Err() == nil; {
+	ctx := m.o.c.client.Context()
+	for p.seen < seq && time.Now().Before(deadline) && ctx.Err() == nil {
 		saw := m.saw.next()
 		m.o.mu.Unlock()
 		select {

@@ -97,7 +97,8 @@ func (o *outbox) enqueue(in *broker.Delivery, l *live, d delivery, t turn) bool 
 		o.c.client.CloseSlow()
 		return false
 	}
-	d.message, d.subIDs = l.keep(in), slices.Clone(d.subIDs)
+	d.message = l.keep(in)
+	d.subIDs = slices.Clone(d.subIDs)
 	now := time.Now()
 	if len(o.waiting) == 0 {
 		o.moved = now
@@ -144,7 +145,10 @@ func (o *outbox) endLoans() {
 
 // takes reports whether the window has room for d. The caller holds o.mu.
 func (o *outbox) takes(d *delivery) bool {
-	return d.qos == 0 || len(o.flights) < o.c.window() && o.flightBytes <= o.c.client.MaxPending()/2
+	if d.qos == 0 {
+		return true
+	}
+	return len(o.flights) < o.c.window() && o.flightBytes <= o.c.client.MaxPending()/2
 }
 
 // assignID gives d a packet identifier that is not in flight, if it needs one. The caller holds o.mu.
@@ -158,7 +162,9 @@ func (o *outbox) assignID(d *delivery) {
 
 // keeps reports whether the message of d is needed after it was sent.
 func (o *outbox) keeps(d *delivery) bool {
-	return d.qos == 1 && o.c.resends() || d.qos > 0 && d.queue != ""
+	mayResend := d.qos == 1 && o.c.resends()
+	mayPassOn := d.qos > 0 && d.queue != ""
+	return mayResend || mayPassOn
 }
 
 // track records that d was sent, and may keep d.message. The caller holds o.mu.
@@ -172,8 +178,13 @@ func (o *outbox) track(d *delivery) {
 	}
 	if o.keeps(d) {
 		o.sent++
-		f.queue, f.waited, f.fromLeaf = d.queue, d.waited, d.fromLeaf
-		f.msg, f.retain, f.order, f.sent = d.message, d.retain, o.sent, time.Now()
+		f.queue = d.queue
+		f.waited = d.waited
+		f.fromLeaf = d.fromLeaf
+		f.msg = d.message
+		f.retain = d.retain
+		f.order = o.sent
+		f.sent = time.Now()
 		o.flightBytes += d.size()
 		if o.resend == nil && o.c.resends() {
 			o.resend = time.AfterFunc(o.c.opts.AckWait, o.resendOverdue)
@@ -206,7 +217,11 @@ func (o *outbox) launchWaiting(i int) {
 
 // drain sends the waiting messages for which the window has room. The caller holds o.mu.
 func (o *outbox) drain() {
-	for o.holds == 0 && len(o.waiting) > 0 && o.takes(&o.waiting[0].delivery) && o.merger.admits(&o.waiting[0]) {
+	for o.holds == 0 && len(o.waiting) > 0 {
+		first := &o.waiting[0]
+		if !o.takes(&first.delivery) || !o.merger.admits(first) {
+			break
+		}
 		o.launchWaiting(0)
 	}
 	if len(o.waiting) == 0 {
@@ -227,7 +242,8 @@ func (o *outbox) withdraw(match func(*waiter) bool) (list []delivery) {
 		gone := match(&w)
 		if gone {
 			w.waited = time.Since(w.since)
-			list, o.bytes = append(list, w.delivery), o.bytes-w.size()
+			list = append(list, w.delivery)
+			o.bytes -= w.size()
 		}
 		return gone
 	})
@@ -242,13 +258,14 @@ func (o *outbox) onAck(p *packet.Packet) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	f, known := o.flights[p.ID]
+	repeatsPubrec := p.Type == packet.Pubrec && f.awaits == packet.Pubcomp
 	switch {
 	case !known: // a resend may have caused a second acknowledgement
 		if p.Type == packet.Pubrec && !p.Reason.Failed() {
 			o.c.sendAck(packet.Pubrel, p.ID, packet.PacketIDNotFound)
 		}
 		return nil
-	case p.Type != f.awaits && (p.Type != packet.Pubrec || f.awaits != packet.Pubcomp):
+	case p.Type != f.awaits && !repeatsPubrec:
 		return breach(packet.ProtocolError, "the client sent %v for a message that awaits %v", p.Type, f.awaits)
 	}
 	if f.msg != nil {
@@ -296,7 +313,9 @@ func (o *outbox) resendOverdue() {
 
 // inOrder returns the identifiers in flight, oldest first. The caller holds o.mu.
 func (o *outbox) inOrder() []uint16 {
-	return slices.SortedFunc(maps.Keys(o.flights), func(a, b uint16) int { return cmp.Compare(o.flights[a].order, o.flights[b].order) })
+	return slices.SortedFunc(maps.Keys(o.flights), func(a, b uint16) int {
+		return cmp.Compare(o.flights[a].order, o.flights[b].order)
+	})
 }
 
 // hold makes live messages wait until release is called, so that SUBACK and retained messages go first.
@@ -318,13 +337,17 @@ func (o *outbox) release() {
 // client's queue have room, so the read loop must not call it. d.message must stay valid. It reports
 // false if the connection has ended.
 func (o *outbox) sendAhead(d *delivery) bool {
-	return o.c.client.AwaitRoom() && o.changed.await(&o.mu, func() bool {
+	if !o.c.client.AwaitRoom() {
+		return false
+	}
+	tryLaunch := func() bool {
 		room := !o.closed && o.takes(d)
 		if room {
 			o.launch(d)
 		}
 		return room
-	}, o.c.client.Context().Done())
+	}
+	return o.changed.await(&o.mu, tryLaunch, o.c.client.Context().Done())
 }
 
 // Behind implements [broker.QueueingProtocol].
@@ -371,7 +394,14 @@ func (o *outbox) close() (r remains) {
 	}
 	for _, id := range o.inOrder() {
 		if f := o.flights[id]; f.queue != "" {
-			d := delivery{message: f.msg, qos: 1, dup: true, queue: f.queue, fromLeaf: f.fromLeaf, waited: f.waited + time.Since(f.sent)}
+			d := delivery{
+				message:  f.msg,
+				qos:      1,
+				dup:      true,
+				queue:    f.queue,
+				fromLeaf: f.fromLeaf,
+				waited:   f.waited + time.Since(f.sent),
+			}
 			if f.awaits == packet.Pubrec {
 				d.qos = 2
 			}
@@ -388,7 +418,10 @@ func (o *outbox) close() (r remains) {
 			r.unsent++
 		}
 	}
-	o.closed, o.waiting, o.bytes, o.flights = true, nil, 0, nil
+	o.closed = true
+	o.waiting = nil
+	o.bytes = 0
+	o.flights = nil
 	o.changed.raise()
 	return r
 }

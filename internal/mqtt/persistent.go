@@ -45,7 +45,11 @@ func (s *stored) before(p *packet.Packet) error {
 	case packet.Puback, packet.Pubrec, packet.Pubcomp, packet.Pingreq:
 		return nil
 	case packet.Publish, packet.Pubrel:
-		if len(s.in.waiting) == 0 || (p.Type == packet.Pubrel || p.QoS == 2) && !s.in.isWaiting(p.ID) {
+		if len(s.in.waiting) == 0 {
+			return nil
+		}
+		atQoS2 := p.Type == packet.Pubrel || p.QoS == 2
+		if atQoS2 && !s.in.isWaiting(p.ID) {
 			return nil
 		}
 	}
@@ -58,7 +62,8 @@ func (s *stored) flush() error {
 	s.batch = mqttsession.Update{}
 	switch {
 	case len(u.Opened) > 0:
-		if !s.c.await(s.c.propose(&u, s.answer(&u))) {
+		result := s.c.propose(&u, s.answer(&u))
+		if !s.c.await(result) {
 			s.in.waiting = nil // see closeInbound
 		}
 	case len(u.Opened)+len(u.Received)+len(u.Released) > 0:
@@ -108,7 +113,8 @@ func (c *conn) await(result <-chan error) (ok bool) {
 		case <-ctx.Done():
 			err = mqttsession.ErrUnavailable
 		}
-		if ok = err == nil; !ok {
+		ok = err == nil
+		if !ok {
 			c.client.Close(farewellCause(err))
 		}
 	})

@@ -28,7 +28,10 @@ func (o *outbound) pushCopies(sub *subscription, list []mqttsession.Retained) (m
 			n, size = o.reserve(list)
 			return n > 0
 		}
-		if !o.awaitDrained() || !o.changed.await(&o.mu, reserved, c.client.Context().Done()) {
+		if !o.awaitDrained() {
+			return false, nil
+		}
+		if !o.changed.await(&o.mu, reserved, c.client.Context().Done()) {
 			return false, nil
 		}
 		err := c.session.PushRetained(sub.text, list[:n])
@@ -67,10 +70,13 @@ func (o *outbound) sendUncopied(sub *subscription, list []mqttsession.Retained) 
 
 // reserve takes the budget for the first n messages of list. The caller holds o.mu.
 func (o *outbound) reserve(list []mqttsession.Retained) (n int, size int64) {
-	used, most := &o.c.acc.copyBytes, o.c.srv.maxQueue.Load()/copyShare
+	used := &o.c.acc.copyBytes
+	most := o.c.srv.maxQueue.Load() / copyShare
 	for ; n < len(list); n++ {
 		next := copySize(&list[n].Message)
-		if total := used.Add(next); total > most && n+len(o.copies) > 0 {
+		total := used.Add(next)
+		hasOthers := n+len(o.copies) > 0
+		if total > most && hasOthers {
 			used.Add(-next)
 			break
 		}
@@ -84,7 +90,11 @@ func (o *outbound) reserve(list []mqttsession.Retained) (n int, size int64) {
 // has ended.
 func (o *outbound) awaitCopies() bool {
 	o.wake()
-	return o.changed.await(&o.mu, func() bool { return o.unsent <= 0 || !o.pumping && !o.full }, o.c.client.Context().Done())
+	finished := func() bool {
+		drained := !o.pumping && !o.full
+		return o.unsent <= 0 || drained
+	}
+	return o.changed.await(&o.mu, finished, o.c.client.Context().Done())
 }
 
 // noteCopy records that a retained message has had its turn. The caller holds o.mu.

@@ -75,7 +75,8 @@ func (in *inbound) add(e *openEntry) (overdue *openEntry) {
 	if in.byID == nil {
 		in.byID = make(map[uint16]*openEntry)
 	}
-	in.byID[e.Packet], in.order = e, append(in.order, e)
+	in.byID[e.Packet] = e
+	in.order = append(in.order, e)
 	if len(in.order) > maxOpenFor {
 		return in.order[0]
 	}
@@ -117,7 +118,9 @@ func hashPublish(p *packet.Packet) uint64 {
 
 // publishQoS2 takes a message, which flush publishes.
 func (s *stored) publishQoS2(p *packet.Packet) error {
-	c, in, hash := s.c, s.in, hashPublish(p)
+	c := s.c
+	in := s.in
+	hash := hashPublish(p)
 	_, err := c.compose(p) // a message beyond a limit must open no identifier
 	c.draft.Header, c.draft.Data = nil, nil
 	if err != nil {
@@ -137,7 +140,10 @@ func (s *stored) publishQoS2(p *packet.Packet) error {
 			in.remove(old)
 		}
 		in.count++
-		w.entry = &openEntry{Inbound: mqttsession.Inbound{Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash}, progress: new(progress)}
+		w.entry = &openEntry{
+			Inbound:  mqttsession.Inbound{Packet: p.ID, Epoch: in.epoch, Count: in.count, Hash: hash},
+			progress: new(progress),
+		}
 		s.batch.Opened = append(s.batch.Opened, w.entry.Inbound)
 		if overdue := in.add(w.entry); overdue != nil && !overdue.released {
 			s.batch.Released = append(s.batch.Released, overdue.Packet)
@@ -147,7 +153,8 @@ func (s *stored) publishQoS2(p *packet.Packet) error {
 	if len(p.Properties) > 0 { // a later packet may change the topic of an alias
 		w.packet.Topic = bytes.Clone(p.Topic)
 	}
-	w.entry.waiting, in.waiting = true, append(in.waiting, w)
+	w.entry.waiting = true
+	in.waiting = append(in.waiting, w)
 	return nil
 }
 
@@ -163,7 +170,12 @@ func (s *stored) publishWaiting() error {
 		if err != nil {
 			return err
 		}
-		p := &publication{ack: packet.Pubrec, id: w.packet.ID, producer: s.in.producerOf(w.entry), progress: w.entry.progress}
+		p := &publication{
+			ack:      packet.Pubrec,
+			id:       w.packet.ID,
+			producer: s.in.producerOf(w.entry),
+			progress: w.entry.progress,
+		}
 		if p.progress.isStored() { // another attempt might choose another member of a group, or another mapping
 			c.acks.acknowledge(p)
 		} else {
@@ -181,7 +193,8 @@ func (s *stored) onPubrel(id uint16) {
 		s.c.sendAck(packet.Pubcomp, id, packet.PacketIDNotFound)
 	case !e.released:
 		e.released = true
-		s.batch.Released, s.in.releasing = append(s.batch.Released, id), append(s.in.releasing, e)
+		s.batch.Released = append(s.batch.Released, id)
+		s.in.releasing = append(s.in.releasing, e)
 	}
 }
 

@@ -58,7 +58,8 @@ func (o *outbound) pump() {
 	c := o.c
 	for c.client.AwaitRoom() {
 		o.mu.Lock()
-		room, overdue := c.window()-len(o.flights), o.overdue
+		room := c.window() - len(o.flights)
+		overdue := o.overdue
 		o.again, o.overdue = false, nil
 		o.mu.Unlock()
 		err := o.sendAgain(overdue)
@@ -86,7 +87,8 @@ func (o *outbound) pump() {
 func (o *outbound) rest(room int) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.again || room <= 0 && len(o.flights) < o.c.window() {
+	windowOpened := room <= 0 && len(o.flights) < o.c.window()
+	if o.again || windowOpened {
 		return false
 	}
 	o.pumping, o.full = false, room <= 0
@@ -98,7 +100,8 @@ func (o *outbound) rest(room int) bool {
 // if the connection has ended.
 func (o *outbound) awaitDrained() bool {
 	o.wake()
-	return o.changed.await(&o.mu, func() bool { return !o.pumping && !o.full }, o.c.client.Context().Done())
+	drained := func() bool { return !o.pumping && !o.full }
+	return o.changed.await(&o.mu, drained, o.c.client.Context().Done())
 }
 
 // sendAll sends the result of the fetch at the time asked.
@@ -184,7 +187,10 @@ func (o *outbound) prepare(d *mqttsession.Delivery) (out *delivery, declined boo
 		if d.Subject[0] == '$' && f.Subject[0] != '$' { // the filter begins with a wildcard, so no member may get it
 			return nil, false
 		}
-		if !c.client.MayReceive(d.Subject, group) || d.Packet == 0 && c.stored.denies(d.Share, d.Subject) {
+		if !c.client.MayReceive(d.Subject, group) {
+			return nil, true
+		}
+		if d.Packet == 0 && c.stored.denies(d.Share, d.Subject) {
 			return nil, true
 		}
 	}
@@ -196,8 +202,14 @@ func (o *outbound) prepare(d *mqttsession.Delivery) (out *delivery, declined boo
 		return nil, false
 	}
 	out = &delivery{
-		message: m, qos: d.QoS, id: d.Packet, dup: d.Dup, subIDs: d.IDs, waited: d.Waited,
-		fromRetained: d.Retained, retain: d.Retained || d.RetainAsPublished && m.retain,
+		message:      m,
+		qos:          d.QoS,
+		id:           d.Packet,
+		dup:          d.Dup,
+		subIDs:       d.IDs,
+		waited:       d.Waited,
+		fromRetained: d.Retained,
+		retain:       d.Retained || d.RetainAsPublished && m.retain,
 	}
 	if d.Share != "" && !out.expired() && !c.fits(out, len(out.data)) {
 		return nil, true
@@ -266,7 +278,8 @@ func (o *outbound) findOverdue() {
 	if len(o.flights) == 0 || o.c.client.Closing() {
 		return
 	}
-	wait, congested := o.c.opts.AckWait, o.c.client.Congested() // the packets may still be in the queue
+	wait := o.c.opts.AckWait
+	congested := o.c.client.Congested() // the packets may still be in the queue
 	next := wait
 	var due []uint16
 	for id, f := range o.flights {

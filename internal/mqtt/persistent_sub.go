@@ -35,7 +35,8 @@ const (
 func (s *stored) resume(list []mqttsession.Subscription) (catchUp []*subscription, ok bool) {
 	t := &s.subs
 	t.mu.Lock()
-	t.byFilter, t.retaining = make(map[string]mqttsession.Subscription, len(list)), make(map[*subscription]int)
+	t.byFilter = make(map[string]mqttsession.Subscription, len(list))
+	t.retaining = make(map[*subscription]int)
 	u := mqttsession.Update{Grant: s.grant}
 	for _, have := range list {
 		t.byFilter[have.Filter] = have
@@ -86,14 +87,16 @@ func (s *stored) keepQueued(have mqttsession.Subscription, why error, u *mqttses
 		"account", c.acc.Name(), "mqtt_client", c.id, "filter", have.Filter, "reason", why)
 	if have.Retained { // the queue would wait for that pass
 		have.Retained, have.Place, have.LiveFrom = false, 0, 0
-		s.subs.byFilter[have.Filter], u.RetainedSent = have, append(u.RetainedSent, have.Filter)
+		s.subs.byFilter[have.Filter] = have
+		u.RetainedSent = append(u.RetainedSent, have.Filter)
 	}
 	s.permit(have, u)
 }
 
 // updateLater proposes a change of subscriptions, if u has one, and does not wait.
 func (c *conn) updateLater(u *mqttsession.Update) {
-	if len(u.Subscribed)+len(u.Unsubscribed)+len(u.RetainedSent)+len(u.Permits) > 0 || u.Grant != (mqttsession.Grant{}) {
+	changes := len(u.Subscribed) + len(u.Unsubscribed) + len(u.RetainedSent) + len(u.Permits)
+	if changes > 0 || u.Grant != (mqttsession.Grant{}) {
 		c.propose(u, nil)
 	}
 }
@@ -101,8 +104,15 @@ func (c *conn) updateLater(u *mqttsession.Update) {
 // record adds a subscription to u, unless the session has it in that form. The caller holds subs.mu.
 func (s *stored) record(sub *subscription, options packet.Options, id uint32, place, liveFrom uint64, u *mqttsession.Update) {
 	next := mqttsession.Subscription{
-		Filter: sub.text, Group: sub.filter.Queue(), ID: id, QoS: options.QoS(), Place: place, LiveFrom: liveFrom,
-		NoLocal: options.NoLocal(), RetainAsPublished: options.RetainAsPublished(), Retained: s.subs.retaining[sub] > 0,
+		Filter:            sub.text,
+		Group:             sub.filter.Queue(),
+		ID:                id,
+		QoS:               options.QoS(),
+		Place:             place,
+		LiveFrom:          liveFrom,
+		NoLocal:           options.NoLocal(),
+		RetainAsPublished: options.RetainAsPublished(),
+		Retained:          s.subs.retaining[sub] > 0,
 	}
 	if !topic.BrokerStatus(sub.filter.Subject) {
 		next.Subjects = sub.filter.Subjects()
@@ -113,7 +123,8 @@ func (s *stored) record(sub *subscription, options packet.Options, id uint32, pl
 	have := s.subs.byFilter[sub.text]
 	next.Access = have.Access
 	if !reflect.DeepEqual(next, have) {
-		s.subs.byFilter[sub.text], u.Subscribed = next, append(u.Subscribed, next)
+		s.subs.byFilter[sub.text] = next
+		u.Subscribed = append(u.Subscribed, next)
 	}
 	s.permit(next, u)
 }
@@ -122,7 +133,8 @@ func (s *stored) record(sub *subscription, options packet.Options, id uint32, pl
 func (s *stored) permit(have mqttsession.Subscription, u *mqttsession.Update) {
 	if a := s.c.access(&have); !a.Equal(have.Access) {
 		have.Access = a
-		s.subs.byFilter[have.Filter], u.Permits = have, append(u.Permits, mqttsession.Permit{Filter: have.Filter, Access: a})
+		s.subs.byFilter[have.Filter] = have
+		u.Permits = append(u.Permits, mqttsession.Permit{Filter: have.Filter, Access: a})
 	}
 }
 
@@ -216,7 +228,8 @@ func (s *stored) markLive(subs []*subscription, from uint64) {
 	for _, sub := range subs {
 		if have := t.byFilter[sub.text]; have.Retained && have.QoS > 0 {
 			have.LiveFrom = from
-			t.byFilter[sub.text], u.Subscribed = have, append(u.Subscribed, have)
+			t.byFilter[sub.text] = have
+			u.Subscribed = append(u.Subscribed, have)
 		}
 	}
 	if len(u.Subscribed) > 0 {
@@ -235,7 +248,8 @@ func (s *stored) sendRetained(sub *subscription) {
 		options, _ := sub.terms()
 		var push []mqttsession.Retained
 		for _, m := range page {
-			if have.LiveFrom != 0 && m.Place >= have.LiveFrom && min(mqttsession.QoS(m.Header), have.QoS) > 0 {
+			cameLive := have.LiveFrom != 0 && m.Place >= have.LiveFrom
+			if cameLive && min(mqttsession.QoS(m.Header), have.QoS) > 0 {
 				continue // the queue has it
 			}
 			if qos := min(mqttsession.QoS(m.Header), options.QoS()); qos > 0 {

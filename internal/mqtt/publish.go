@@ -78,7 +78,8 @@ func (c *conn) compose(p *packet.Packet) (*wire.Event, error) {
 		return nil, breach(packet.QoSNotSupported, "the client uses QoS 2, which reject_qos2_publish forbids")
 	}
 	d, limits := &c.draft, c.client.Limits()
-	d.subject, d.reply = topic.AppendSubject(d.subject[:0], p.Topic), d.reply[:0]
+	d.subject = topic.AppendSubject(d.subject[:0], p.Topic)
+	d.reply = d.reply[:0]
 	d.Header = nil
 	if p.QoS > 0 || p.Retain || len(p.Properties) > 0 {
 		if name, ok := p.Properties.Bytes(packet.ResponseTopic); ok {
@@ -107,15 +108,18 @@ const maxHeaderExcess = 64 << 10
 // because properties grow when they become headers.
 func (c *conn) withinAnnounced(p *packet.Packet, n int) bool {
 	most := c.client.Limits().Payload
-	return c.version == packet.V5 && len(p.Payload) <= most && n <= most+maxHeaderExcess &&
-		len(p.Properties)+len(p.Payload) <= announcedSize(most)
+	withinPayload := len(p.Payload) <= most && n <= most+maxHeaderExcess
+	withinPacket := len(p.Properties)+len(p.Payload) <= announcedSize(most)
+	return c.version == packet.V5 && withinPayload && withinPacket
 }
 
 // reserved denies a message whose topic or Response Topic would control the server, or whose topic
 // belongs to Sparkplug's certificates, unless it clears one. For any other message it returns Delivered.
 func reserved(m *wire.Event) broker.Verdict {
 	switch {
-	case topic.Reserved(m.Subject) && !isBridgeState(m.Subject), bytes.HasPrefix(m.Subject, []byte(certificates)) && len(m.Data) > 0:
+	case topic.Reserved(m.Subject) && !isBridgeState(m.Subject):
+		return broker.DeniedSubject
+	case bytes.HasPrefix(m.Subject, []byte(certificates)) && len(m.Data) > 0:
 		return broker.DeniedSubject
 	case len(m.Reply) > 0 && topic.Reserved(m.Reply):
 		return broker.DeniedReply

@@ -37,8 +37,11 @@ func (s *Server) UseRetained(store RetainedStore) { s.retained.Store(&store) }
 // retain gets each message that asks to be retained, before any subscriber does.
 func (s *Server) retain(m *broker.Msg) {
 	var name [128]byte
-	if _, ok := topic.AppendName(name[:0], m.Subject); !ok || !guard.Retainable(m.Subject) && !isBridgeState(m.Subject) {
-		return // no MQTT client could get it, or it is a reply
+	if _, ok := topic.AppendName(name[:0], m.Subject); !ok {
+		return // no MQTT client could get it
+	}
+	if !guard.Retainable(m.Subject) && !isBridgeState(m.Subject) {
+		return // it is a reply
 	}
 	part, wanted := m.JoinInternal(api.MQTTRetained)
 	switch store := s.retained.Load(); {
@@ -62,7 +65,8 @@ func (c *conn) eachRetainedPage(sub *subscription, after uint64, n int, send fun
 	hidden := func(m mqttsession.RetainedMessage) bool { // older versions retained replies over a link
 		return topic.Hidden(sub.filter.Subject, m.Subject) || guard.MadeByLink(m.Subject)
 	}
-	for q := (&mqttsession.RetainedQuery{Subjects: sub.filter.Subjects(), After: after, Max: n}); store != nil && q != nil && !sub.ended.Load(); {
+	q := &mqttsession.RetainedQuery{Subjects: sub.filter.Subjects(), After: after, Max: n}
+	for store != nil && q != nil && !sub.ended.Load() {
 		page, err := (*store).ReadRetained(c.acc.Name(), *q)
 		if err != nil {
 			// Waiting, or closing the connection, would keep live messages from the client too, perhaps for long.
@@ -91,7 +95,9 @@ func (c *conn) retryPass(sub *subscription) {
 		if sub.ended.Load() {
 			return
 		}
-		if _, err := (*c.srv.retained.Load()).ReadRetained(c.acc.Name(), mqttsession.RetainedQuery{Subjects: sub.filter.Subjects(), Max: 1}); err != nil {
+		store := *c.srv.retained.Load()
+		probe := mqttsession.RetainedQuery{Subjects: sub.filter.Subjects(), Max: 1}
+		if _, err := store.ReadRetained(c.acc.Name(), probe); err != nil {
 			c.retryPass(sub)
 			return
 		}
@@ -134,11 +140,16 @@ func (o *outbox) withoutWaiting(sub *subscription, page []mqttsession.RetainedMe
 	var subj []byte
 	for i := range o.waiting {
 		w := &o.waiting[i]
-		if !w.message.retain || w.share != "" || id != 0 && !slices.Contains(w.subIDs, id) {
+		if !w.message.retain || w.share != "" {
+			continue
+		}
+		if id != 0 && !slices.Contains(w.subIDs, id) { // it waits for another subscription
 			continue
 		}
 		subj = topic.AppendSubject(subj[:0], w.topic)
-		if m := missing[string(subj)]; m != nil && bytes.Equal(m.Data, w.data) && w.qos >= min(mqttsession.QoS(m.Header), options.QoS()) {
+		m := missing[string(subj)]
+		sameValue := m != nil && bytes.Equal(m.Data, w.data)
+		if sameValue && w.qos >= min(mqttsession.QoS(m.Header), options.QoS()) {
 			delete(missing, m.Subject)
 		}
 	}
@@ -218,11 +229,16 @@ func (c *conn) findUnstored(subs []*subscription) {
 // sendUnstored sends what findUnstored has found. It uses QoS 0, because no session has these messages.
 func (c *conn) sendUnstored(sub *subscription) {
 	list := sub.unstored.Swap(nil)
-	if list == nil || c.stored != nil && !c.stored.out.awaitDrained() {
+	if list == nil {
+		return
+	}
+	if c.stored != nil && !c.stored.out.awaitDrained() {
 		return
 	}
 	for _, held := range *list {
-		if m := c.storedMessage(&mqttsession.Message{Subject: string(held.Subject), Header: held.Header, Data: held.Data}, "", true); m != nil && !sub.ended.Load() {
+		value := &mqttsession.Message{Subject: string(held.Subject), Header: held.Header, Data: held.Data}
+		m := c.storedMessage(value, "", true)
+		if m != nil && !sub.ended.Load() {
 			d := sub.retainedDelivery(m)
 			d.qos, d.retain = 0, len(held.Data) > 0
 			c.outbox.sendAhead(d)

@@ -52,7 +52,8 @@ func (s *stored) surrender(why error) {
 		s.c.updateLater(&mqttsession.Update{Grant: grant})
 	}
 	revoked := errors.Is(why, wire.ErrRevoked)
-	if !revoked && !errors.Is(why, wire.ErrAuthorization) && !errors.Is(why, wire.ErrExpired) && !errors.Is(why, wire.ErrAccountExpired) {
+	expired := errors.Is(why, wire.ErrExpired) || errors.Is(why, wire.ErrAccountExpired)
+	if !revoked && !expired && !errors.Is(why, wire.ErrAuthorization) {
 		return
 	}
 	u := mqttsession.Update{Yield: true}
@@ -76,13 +77,22 @@ func (s *Server) withheld(acc *broker.Account, subject []byte) {
 // recheckWaiting removes the live messages that wait for the client, and that it may no longer get.
 func (c *conn) recheckWaiting() {
 	withdrawn := c.outbox.withdraw(func(w *waiter) bool {
-		return !c.client.MayReceive(string(topic.AppendSubject(nil, w.topic)), w.share) || w.original != "" && c.client.Denies(w.original, w.share)
+		subject := string(topic.AppendSubject(nil, w.topic))
+		if !c.client.MayReceive(subject, w.share) {
+			return true
+		}
+		return w.original != "" && c.client.Denies(w.original, w.share)
 	})
 	for i := range withdrawn {
-		if d := &withdrawn[i]; d.qos > 0 && !d.expired() && (d.queue == "" || !c.offerToGroup(d)) {
-			c.srv.lost(DropRevoked)
-			c.srv.dropped(DropRevoked, "account", c.acc.Name(), "mqtt_client", c.id, "topic", string(d.topic))
+		d := &withdrawn[i]
+		if d.qos == 0 || d.expired() {
+			continue
 		}
+		if d.queue != "" && c.offerToGroup(d) {
+			continue
+		}
+		c.srv.lost(DropRevoked)
+		c.srv.dropped(DropRevoked, "account", c.acc.Name(), "mqtt_client", c.id, "topic", string(d.topic))
 	}
 }
 

@@ -26,7 +26,10 @@ func (c *conn) noteSubscribed(qos uint8) {
 
 // noteDelivery is called for each message at QoS 1 or 2 that goes to such a subscriber.
 func (e *exposure) noteDelivery(in *broker.Delivery) {
-	if last := e.relayed.Load(); in.FromPeer() && in.Publication() && (last == nil || time.Since(*last) >= time.Second) {
+	if !in.FromPeer() || !in.Publication() {
+		return
+	}
+	if last := e.relayed.Load(); last == nil || time.Since(*last) >= time.Second {
 		now := time.Now()
 		e.relayed.Store(&now)
 	}

@@ -105,7 +105,13 @@ func New(b *broker.Server, opts Options) *Server {
 	s.maxQueue.Store(mqttsession.DefaultMaxStore)
 	s.gate.idle = make(chan struct{}, 1)
 	s.Reload(opts)
-	b.ServeMQTT(broker.MQTT{Open: s.open, Retain: s.retain, Withheld: s.withheld, Deserted: s.deserted, Unreachable: s.unreachable})
+	b.ServeMQTT(broker.MQTT{
+		Open:        s.open,
+		Retain:      s.retain,
+		Withheld:    s.withheld,
+		Deserted:    s.deserted,
+		Unreachable: s.unreachable,
+	})
 	return s
 }
 
@@ -131,9 +137,13 @@ func (s *Server) Reload(o Options) {
 func (s *Server) SessionOptions(limits mqttsession.Limits) mqttsession.Options {
 	s.maxQueue.Store(cmp.Or(limits.MaxStore, mqttsession.DefaultMaxStore))
 	o := mqttsession.Options{
-		Limits: limits, PublishWill: s.PublishWill, Lost: func() { s.lost(DropQueueFull) },
-		Access: newLogins(s.broker.Settings(), s.opts.Load().Grants).access, Discarded: s.discarded, RouteBroken: s.routeBroken,
-		MaxPending: s.broker.Settings().MaxPending,
+		Limits:      limits,
+		PublishWill: s.PublishWill,
+		Lost:        func() { s.lost(DropQueueFull) },
+		Access:      newLogins(s.broker.Settings(), s.opts.Load().Grants).access,
+		Discarded:   s.discarded,
+		RouteBroken: s.routeBroken,
+		MaxPending:  s.broker.Settings().MaxPending,
 	}
 	if limit := s.opts.Load().SessionExpiry; limit > 0 {
 		o.ImposedExpiry = expirySeconds(limit)

@@ -90,8 +90,12 @@ func (s *Server) Stats() Stats {
 	n := &s.counters
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	st.Held, st.Refused, st.LastRefusal, st.Stalled = n.held, n.refused, n.last, n.stalled.latest()
-	st.LockedOut, st.SharedID = n.lockedOut.latest(), n.sharedID
+	st.Held = n.held
+	st.Refused = n.refused
+	st.LastRefusal = n.last
+	st.Stalled = n.stalled.latest()
+	st.LockedOut = n.lockedOut.latest()
+	st.SharedID = n.sharedID
 	for cause := range dropTexts {
 		st.Dropped[cause] = n.dropped[cause]
 	}
@@ -237,7 +241,14 @@ func (s *Server) countHeld(delta int) {
 // refusal records that a message of the client was held or dropped, and returns the attributes for
 // its log line.
 func (c *conn) refusal(subject []byte, stream, reason string) []any {
-	r := Refusal{Time: time.Now(), Account: c.acc.Name(), ClientID: c.id, Subject: string(subject), Stream: stream, Reason: reason}
+	r := Refusal{
+		Time:     time.Now(),
+		Account:  c.acc.Name(),
+		ClientID: c.id,
+		Subject:  string(subject),
+		Stream:   stream,
+		Reason:   reason,
+	}
 	n := &c.srv.counters
 	n.mu.Lock()
 	n.last = r

@@ -88,7 +88,10 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 		}
 		results = append(results, packet.Reason(options.QoS()))
 		c.noteSubscribed(options.QoS())
-		retained := sub.filter.Share == "" && options.SendsRetained(existed) && (c.stored == nil || !existed || c.stored.hasRetained(sub))
+		retained := sub.filter.Share == "" && options.SendsRetained(existed)
+		if retained && existed && c.stored != nil {
+			retained = c.stored.hasRetained(sub)
+		}
 		changes = append(changes, request{sub.text, options, id, retained})
 		if retained {
 			wantRetained = append(wantRetained, sub)

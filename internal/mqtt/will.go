@@ -27,11 +27,18 @@ func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 	if w == nil {
 		return nil, nil
 	}
-	m, err := c.compose(&packet.Packet{QoS: w.QoS, Retain: w.Retain, Topic: w.Topic, Payload: w.Payload, Properties: w.Properties})
+	m, err := c.compose(&packet.Packet{
+		QoS:        w.QoS,
+		Retain:     w.Retain,
+		Topic:      w.Topic,
+		Payload:    w.Payload,
+		Properties: w.Properties,
+	})
 	if err != nil {
 		return nil, err
 	}
-	written, verdict := string(m.Subject), reserved(m)
+	written := string(m.Subject)
+	verdict := reserved(m)
 	if verdict == broker.Delivered {
 		verdict = c.client.Check(m)
 	}
@@ -43,12 +50,19 @@ func (c *conn) checkWill(w *packet.Will) (*mqttsession.Will, error) {
 		return nil, breach(packet.NotAuthorized, "the client may not publish its will to %q: %v", m.Subject, verdict)
 	}
 	delay, _ := w.Properties.Int(packet.WillDelay)
-	source := wire.AppendEscaped(append(wire.AppendEscaped(nil, []byte(c.id), ' '), ' '), []byte(written), ' ')
-	header := append(appendText(nil, mqttheader.WillUser, []byte(owner(c.client.Info()))), wire.WithHeader(nil, m.Header, mqttheader.WillSource, string(source))...)
+	source := wire.AppendEscaped(nil, []byte(c.id), ' ')
+	source = append(source, ' ')
+	source = wire.AppendEscaped(source, []byte(written), ' ')
+	header := appendText(nil, mqttheader.WillUser, []byte(owner(c.client.Info())))
+	header = append(header, wire.WithHeader(nil, m.Header, mqttheader.WillSource, string(source))...)
 	c.willWritten = written
 	return &mqttsession.Will{
-		Subject: string(m.Subject), Reply: string(m.Reply), Header: header, Data: bytes.Clone(m.Data),
-		Retain: w.Retain, Delay: delay,
+		Subject: string(m.Subject),
+		Reply:   string(m.Reply),
+		Header:  header,
+		Data:    bytes.Clone(m.Data),
+		Retain:  w.Retain,
+		Delay:   delay,
 	}, nil
 }
 
@@ -64,7 +78,11 @@ func cutAuthor(header []byte) (a willAuthor, block []byte) {
 		block = wire.WithoutHeader(nil, block, mqttheader.WillSource)
 	}
 	id, written, _ := bytes.Cut(source, []byte(" "))
-	return willAuthor{string(wire.Unescape(user)), string(wire.Unescape(id)), string(wire.Unescape(written))}, block
+	return willAuthor{
+		user:     string(wire.Unescape(user)),
+		clientID: string(wire.Unescape(id)),
+		written:  string(wire.Unescape(written)),
+	}, block
 }
 
 // permitsWill reports whether p, which may be nil, permits a will that a mapping leads from written to subject.
@@ -85,7 +103,8 @@ func (c *conn) recheckWill(why error) {
 	}
 	user := c.client.Info().Admission.User
 	subject := cmp.Or(c.acc.Remap(c.willWritten, c.willSubject), c.willSubject)
-	if errors.Is(why, wire.ErrAuthorization) || errors.Is(why, wire.ErrRevoked) || user != nil && !permitsWill(user.Permissions, c.willWritten, subject) {
+	loginEnded := errors.Is(why, wire.ErrAuthorization) || errors.Is(why, wire.ErrRevoked)
+	if loginEnded || (user != nil && !permitsWill(user.Permissions, c.willWritten, subject)) {
 		c.ending.DropWill = true
 		c.srv.dropped(DropDenied, "account", c.acc.Name(), "mqtt_client", c.id, "subject", subject, "reason", reasonWillDenied)
 	}
@@ -108,10 +127,12 @@ func (s *Server) publishLateWill(ctx context.Context, account string, w *mqttses
 	if m == nil {
 		return
 	}
-	acc, guarded := s.broker.Account().Named(account), *m
+	acc := s.broker.Account().Named(account)
+	guarded := *m
 	guarded.Header = wire.WithHeader(nil, m.Header, mqttsession.HeaderReplaces, strconv.FormatUint(through, 10))
 	lacks, err := s.awaitWill(ctx, &guarded, acc.RetainWill)
-	if len(lacks) > 0 && lacks[0].Reason == mqttsession.ReasonSuperseded || superseded() {
+	refusedAsOld := len(lacks) > 0 && lacks[0].Reason == mqttsession.ReasonSuperseded
+	if refusedAsOld || superseded() {
 		return
 	}
 	s.reportWill(account, m, lacks, err)
@@ -129,7 +150,8 @@ func (s *Server) willMessage(account string, w *mqttsession.Will) *wire.Event {
 	if subject == "" {
 		return nil
 	}
-	if !(&logins{Settings: s.broker.Settings()}).allowWill(account, author, subject) {
+	l := logins{Settings: s.broker.Settings()}
+	if !l.allowWill(account, author, subject) {
 		s.dropped(DropDenied, "account", account, "subject", subject, "reason", reasonWillDenied)
 		return nil
 	}
@@ -140,7 +162,10 @@ func (s *Server) willMessage(account string, w *mqttsession.Will) *wire.Event {
 	return m
 }
 
-func (s *Server) sendWill(ctx context.Context, account string, m *wire.Event, publish func(*wire.Event, *broker.Receipt)) {
+// willPublisher publishes a will. The receipt may be nil.
+type willPublisher func(*wire.Event, *broker.Receipt)
+
+func (s *Server) sendWill(ctx context.Context, account string, m *wire.Event, publish willPublisher) {
 	if headerQoS(m.Header) == 0 {
 		publish(m, nil)
 		return
@@ -150,9 +175,11 @@ func (s *Server) sendWill(ctx context.Context, account string, m *wire.Event, pu
 }
 
 // awaitWill publishes m with a receipt, and waits for the streams.
-func (s *Server) awaitWill(ctx context.Context, m *wire.Event, publish func(*wire.Event, *broker.Receipt)) ([]broker.Lack, error) {
+func (s *Server) awaitWill(ctx context.Context, m *wire.Event, publish willPublisher) ([]broker.Lack, error) {
 	done := make(chan []broker.Lack, 1)
-	publish(m, &broker.Receipt{Done: func(lacks []broker.Lack) { done <- lacks }})
+	publish(m, &broker.Receipt{
+		Done: func(lacks []broker.Lack) { done <- lacks },
+	})
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Load().Timeout)
 	defer cancel()
 	select {

@@ -161,7 +161,8 @@ type Rights struct{ own, patterns grants }
 // A name that is not one plain level fills no pattern, so it cannot widen one. If a denial needs it, no
 // pattern permits anything.
 func (a *ACL) For(user, clientID string) *Rights {
-	r, fill := &Rights{}, strings.NewReplacer("%u", user, "%c", clientID)
+	r := &Rights{}
+	fill := strings.NewReplacer("%u", user, "%c", clientID)
 	if own := a.users[user]; own != nil {
 		r.own = *own
 	}
@@ -170,11 +171,14 @@ func (a *ACL) For(user, clientID string) *Rights {
 		if named && user == "" {
 			continue
 		}
-		ok := !strings.Contains(p.filter, "%c") || !strings.ContainsAny(clientID, "+#/")
+		badID := strings.Contains(p.filter, "%c") && strings.ContainsAny(clientID, "+#/")
+		badUser := named && strings.ContainsAny(user, "+#/")
 		f, err := topic.ParsePattern(fill.Replace(p.filter))
+		filled := !badID && err == nil
+		leadsToReplies := isReply(f.Subject) && !isReply(strings.Replace(p.filter, "/", ".", 1))
 		switch {
-		case ok && err == nil && p.access != deny && isReply(f.Subject) && !isReply(strings.Replace(p.filter, "/", ".", 1)): // a name must not lead to replies
-		case ok && err == nil && (!named || !strings.ContainsAny(user, "+#/")):
+		case filled && p.access != deny && leadsToReplies: // a name must not lead to replies
+		case filled && !badUser:
 			r.patterns.add(p.access, f)
 		case p.access == deny:
 			return &Rights{own: r.own}
@@ -188,7 +192,8 @@ func (r *Rights) AllowAll() bool {
 	all := func(own, patterns entries) bool {
 		return slices.Contains(own.plain, ">") || slices.Contains(patterns.plain, ">")
 	}
-	return len(r.own.deny.plain)+len(r.patterns.deny.plain) == 0 && all(r.own.read, r.patterns.read) && all(r.own.write, r.patterns.write)
+	deniesNone := len(r.own.deny.plain)+len(r.patterns.deny.plain) == 0
+	return deniesNone && all(r.own.read, r.patterns.read) && all(r.own.write, r.patterns.write)
 }
 
 // MayPublish reports whether the client may publish to subject.
@@ -227,5 +232,13 @@ func (r *Rights) Readable(f topic.Filter) (list []guard.Permission) {
 
 // permits asks the user's own lines first, and then the patterns. Within each, a denial wins.
 func (r *Rights) permits(subject []byte, own, patterns *entries) bool {
-	return !r.own.deny.match(subject) && (own.match(subject) || !r.patterns.deny.match(subject) && patterns.match(subject))
+	switch {
+	case r.own.deny.match(subject):
+		return false
+	case own.match(subject):
+		return true
+	case r.patterns.deny.match(subject):
+		return false
+	}
+	return patterns.match(subject)
 }

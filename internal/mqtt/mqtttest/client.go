@@ -173,7 +173,9 @@ func (c *Client) Closed() []Packet {
 func (c *Client) Disconnected(reason packet.Reason) {
 	c.t.Helper()
 	unread := c.Closed()
-	if n := len(unread); c.Version == packet.V5 && (n == 0 || unread[n-1].Type != packet.Disconnect || unread[n-1].Reason != reason) {
+	n := len(unread)
+	announced := n > 0 && unread[n-1].Type == packet.Disconnect && unread[n-1].Reason == reason
+	if c.Version == packet.V5 && !announced {
 		c.t.Fatalf("the connection ended with %+v, want DISCONNECT %v", unread, reason)
 	}
 }

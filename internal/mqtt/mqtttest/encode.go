@@ -75,7 +75,8 @@ func (c Connect) Encode(v packet.Version) []byte {
 	if c.Password != "" {
 		flags, payload = flags|0x40, append(payload, String(c.Password)...)
 	}
-	return Raw(0x10, String(name), []byte{byte(v) | bit(c.Bridge, 0x80), flags}, Uint16(c.KeepAlive), List(v, c.Properties), payload)
+	level := byte(v) | bit(c.Bridge, 0x80)
+	return Raw(0x10, String(name), []byte{level, flags}, Uint16(c.KeepAlive), List(v, c.Properties), payload)
 }
 
 // Message is a PUBLISH in either direction, or a will.

@@ -81,7 +81,9 @@ func checkFirstByte(t Type, flags byte, v Version) *Error {
 }
 
 func (r *reader) publish(p *Packet, flags byte, v Version) {
-	p.Dup, p.QoS, p.Retain = flags&8 != 0, flags>>1&3, flags&1 != 0
+	p.Dup = flags&8 != 0
+	p.QoS = flags >> 1 & 3
+	p.Retain = flags&1 != 0
 	if p.QoS == 3 {
 		r.fail(&Error{MalformedPacket, "the PUBLISH has QoS 3"})
 	}
@@ -183,7 +185,8 @@ func (r *reader) connect(p *Packet) {
 	if flags&connectPassword != 0 && (v != V31 || len(r.rest) > 0) {
 		c.Password = r.binary()
 	}
-	if len(r.rest) == 0 && len(c.ClientID) == 0 && (v == V31 || v == V311 && !c.CleanStart) {
+	needsID := v == V31 || (v == V311 && !c.CleanStart)
+	if len(r.rest) == 0 && len(c.ClientID) == 0 && needsID {
 		r.fail(&Error{ClientIDInvalid, "the client ID is empty; set one in the client"})
 	}
 }

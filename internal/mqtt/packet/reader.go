@@ -112,7 +112,9 @@ func (r *reader) packetID() uint16 {
 func varint(buf []byte, shortest bool) (value, n int, err *Error) {
 	for i, b := range buf {
 		value |= int(b&0x7F) << (7 * i)
-		if i == 3 && b >= 0x80 || shortest && i > 0 && b == 0 {
+		tooLong := i == 3 && b >= 0x80
+		padded := i > 0 && b == 0
+		if tooLong || (shortest && padded) {
 			return 0, 0, errVarint
 		}
 		if b < 0x80 {

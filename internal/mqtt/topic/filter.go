@@ -107,8 +107,12 @@ func (f Filter) Matches(subj []byte) bool {
 // Hidden reports whether MQTT keeps a subject from a filter's pattern although NATS matches the two:
 // a filter that begins with a wildcard selects no topic that begins with "$".
 func Hidden[P, S Chars](pattern P, subj S) bool {
-	return len(subj) > 0 && subj[0] == '$' && len(pattern) > 0 &&
-		(pattern[0] == '*' || pattern[0] == '>') && (len(pattern) == 1 || pattern[1] == '.')
+	if len(subj) == 0 || subj[0] != '$' || len(pattern) == 0 {
+		return false
+	}
+	isWildcard := pattern[0] == '*' || pattern[0] == '>'
+	isWholeToken := len(pattern) == 1 || pattern[1] == '.'
+	return isWildcard && isWholeToken
 }
 
 // BrokerStatus reports whether the subject of a filter begins with "$SYS" and can match a topic below
