@@ -46,7 +46,8 @@ func (noAcceptances) Changed() <-chan struct{}                { return nil }
 // stream's leader as an edge would, and reads only the grant.
 func (h *Hub) NewAcceptance(ctx context.Context, account, stream string) (a Acceptance, _ error) {
 	granted := errors.New("the grant has arrived")
-	err := h.route(ctx, &request{want: want{Stream: stream}, Account: account}, newInbox(), func(frames []byte, _ progress) error {
+	req := &request{want: want{Stream: stream}, Account: account}
+	err := h.route(ctx, req, newInbox(), func(frames []byte, _ progress) error {
 		_, content, err := relayReader(bytes.NewReader(frames)).Next(nil)
 		if err != nil {
 			return err
@@ -55,7 +56,14 @@ func (h *Hub) NewAcceptance(ctx context.Context, account, stream string) (a Acce
 		if err != nil {
 			return err
 		}
-		a = Acceptance{Account: account, Stream: stream, Time: time.Now().UTC(), Identity: g.Origin, Epoch: epochs[len(epochs)-1].ID, Last: g.Last}
+		a = Acceptance{
+			Account:  account,
+			Stream:   stream,
+			Time:     time.Now().UTC(),
+			Identity: g.Origin,
+			Epoch:    epochs[len(epochs)-1].ID,
+			Last:     g.Last,
+		}
 		return granted
 	})
 	if errors.Is(err, granted) {

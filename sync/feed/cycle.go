@@ -41,7 +41,8 @@ func (e *Edge) returns(account string, src *api.StreamSource, x Export) bool {
 			return false
 		}
 		if src.External != nil {
-			return e.hubCopies(src.Name, cmp.Or(x.To, x.Stream)) && e.isHub(e.o.Engine.BrokerAccount(account), src.External.APIPrefix)
+			target := cmp.Or(x.To, x.Stream)
+			return e.hubCopies(src.Name, target) && e.isHub(e.o.Engine.BrokerAccount(account), src.External.APIPrefix)
 		}
 		st, ok := e.o.Engine.StreamOf(account, src.Name)
 		if !ok {
@@ -60,11 +61,17 @@ func (e *Edge) returns(account string, src *api.StreamSource, x Export) bool {
 // selectsAgain reports whether src keeps selecting a message that it has copied and that an export has sent.
 func selectsAgain(src *api.StreamSource, annotation command.Annotation) bool {
 	filters := src.Filters()
-	sent := func(subj string) string { return annotation.Apply(&command.IngestMsg{Subject: subj}).Subject }
-	if !slices.ContainsFunc(src.SubjectTransforms, func(t api.SubjectTransform) bool { return t.Destination != "" }) {
-		return len(filters) == 0 || slices.ContainsFunc(filters, func(f string) bool { return subject.AnyOverlap([]string{sent(f)}, filters) })
+	if len(filters) == 0 {
+		return true
 	}
-	return len(filters) == 0 || slices.ContainsFunc(filters, func(f string) bool {
+	sent := func(subj string) string { return annotation.Apply(&command.IngestMsg{Subject: subj}).Subject }
+	renames := func(t api.SubjectTransform) bool { return t.Destination != "" }
+	if !slices.ContainsFunc(src.SubjectTransforms, renames) {
+		return slices.ContainsFunc(filters, func(f string) bool {
+			return subject.AnyOverlap([]string{sent(f)}, filters)
+		})
+	}
+	return slices.ContainsFunc(filters, func(f string) bool {
 		subj := strings.NewReplacer("*", "any", ">", "any").Replace(f) // follow one message
 		for range maxRounds {
 			i := slices.IndexFunc(src.SubjectTransforms, func(t api.SubjectTransform) bool { return subject.Matches(t.Source, subj) })
@@ -100,7 +107,11 @@ func (e *Edge) noteMirrored(name string, hashes []string) {
 
 // mirrors returns the value of [grant.Mirrors]. In a cluster it ends at the first stream that this node lacks.
 func (s *sender) mirrors() (hashes []string) {
-	for src := s.granted.Mirror; src != nil && src.External == nil && src.FilterSubject == "" && len(src.SubjectTransforms) == 0 && len(hashes) < maxMirrorChain; {
+	for src := s.granted.Mirror; src != nil && len(hashes) < maxMirrorChain; {
+		unchanged := src.FilterSubject == "" && len(src.SubjectTransforms) == 0
+		if src.External != nil || !unchanged {
+			break
+		}
 		hashes = append(hashes, api.ShortHash(src.Name))
 		st, ok := s.hub.o.Engine.StreamOf(s.req.Account, src.Name)
 		if !ok {

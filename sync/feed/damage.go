@@ -19,7 +19,9 @@ const maxLostSpans = 64
 func lostSpans(st *jetstream.Stream) (list [][2]uint64) {
 	all := st.Lost(0)
 	for i, span := range all {
-		if n := len(list); n > 0 && (len(all)-i >= maxLostSpans || span.First <= list[n-1][1]+1) {
+		n := len(list)
+		tooMany := len(all)-i >= maxLostSpans
+		if n > 0 && (tooMany || span.First <= list[n-1][1]+1) {
 			list[n-1][1] = max(list[n-1][1], span.Last)
 		} else {
 			list = append(list, [2]uint64{span.First, span.Last})
@@ -39,7 +41,8 @@ func (g *grant) lost() (list []storage.Span) {
 	end := uint64(0)
 	for _, span := range g.Lost[:min(len(g.Lost), maxLostSpans)] {
 		if end < span[0] && span[0] <= span[1] && span[1] < math.MaxUint64 {
-			list, end = append(list, storage.Span{First: span[0], Last: span[1]}), span[1]
+			list = append(list, storage.Span{First: span[0], Last: span[1]})
+			end = span[1]
 		}
 	}
 	return list
@@ -52,12 +55,15 @@ func (f *edgeFeed) spare(b *origin.Batch) {
 		f.search.kept = nil
 		return
 	}
-	removed, spared := removals(b), f.sparedSpans()
+	removed := removals(b)
+	spared := f.sparedSpans()
 	kept := slices.Concat(without(f.search.kept, removed), removed)
 	slices.SortFunc(kept, func(a, b storage.Span) int { return cmp.Compare(a.First, b.First) })
 	f.search.kept = within(kept, spared)
 	if f.holds(f.search.kept) > 0 {
-		b.First, b.Drop = 0, slices.DeleteFunc(without(removed, spared), func(s storage.Span) bool { return f.holds([]storage.Span{s}) == 0 })
+		holdsNone := func(s storage.Span) bool { return f.holds([]storage.Span{s}) == 0 }
+		b.First = 0
+		b.Drop = slices.DeleteFunc(without(removed, spared), holdsNone)
 	}
 	if !f.stream.SharedConfig().ImportsBucket() && f.holds(spared) > 0 { // only a key's new value replaces the lost one
 		for i := range b.Msgs {

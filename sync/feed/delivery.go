@@ -19,7 +19,11 @@ func (f *edgeFeed) noteGrant(g *grant) error {
 	_, link, _ := f.edge.state()
 	replaced := link != nil && link.s.Has(frame.FeatureReplaced)
 	return f.edge.o.Deliverers.Granted(f.streamID(), deliverer.Grant{
-		Last: g.Last, Restored: g.Restored, Replaced: replaced, Succeeded: g.Succeeded, Away: deliverer.Absence(g.Away),
+		Last:      g.Last,
+		Restored:  g.Restored,
+		Replaced:  replaced,
+		Succeeded: g.Succeeded,
+		Away:      deliverer.Absence(g.Away),
 	})
 }
 

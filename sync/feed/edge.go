@@ -139,9 +139,18 @@ type copyState struct {
 func NewEdge(o EdgeOptions) *Edge {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	e := &Edge{
-		o: o, wake: lifecycle.NewSignal(), reopen: lifecycle.NewSignal(), stop: make(chan struct{}), swapping: make(chan struct{}, 1), changed: make(chan struct{}),
-		copies: map[copyKey]*copyState{}, imports: map[string]*importState{}, writes: map[writeRoute]*broker.Subscription{},
-		chunks: chunkWatch{timers: map[string]*time.Timer{}}, followed: map[copyKey]followed{}, retries: rate.NewLimiter(rate.Every(stoppedRetry), 1),
+		o:        o,
+		wake:     lifecycle.NewSignal(),
+		reopen:   lifecycle.NewSignal(),
+		stop:     make(chan struct{}),
+		swapping: make(chan struct{}, 1),
+		changed:  make(chan struct{}),
+		copies:   map[copyKey]*copyState{},
+		imports:  map[string]*importState{},
+		writes:   map[writeRoute]*broker.Subscription{},
+		chunks:   chunkWatch{timers: map[string]*time.Timer{}},
+		followed: map[copyKey]followed{},
+		retries:  rate.NewLimiter(rate.Every(stoppedRetry), 1),
 		mirrored: map[string][]string{},
 	}
 	if o.Write != nil {
@@ -164,7 +173,8 @@ func (e *Edge) Set(s *plan.Settings) {
 	e.nameServer()
 	e.wake.Wake()
 	if first {
-		e.cancels = append(e.cancels, e.o.Engine.WatchStreams(e.wake.Wake), func() { e.o.Engine.SetLinkFeed(nil) })
+		unwatch := e.o.Engine.WatchStreams(e.wake.Wake)
+		e.cancels = append(e.cancels, unwatch, func() { e.o.Engine.SetLinkFeed(nil) })
 		if e.o.Write != nil {
 			e.cancels = append(e.cancels, e.o.Engine.OnImportWrite(e.o.Write, e.stale))
 			e.loadChunks()
@@ -210,8 +220,8 @@ func keyOf(req *origin.Request) copyKey {
 // Open implements [origin.Provider].
 func (e *Edge) Open(ctx context.Context, req *origin.Request) (origin.Feed, error) {
 	settings, _, _ := e.state()
-	src, isImport := req.Source, req.Config.IsImport()
-	if !isImport && (src.External == nil || !e.isHub(req.Account, src.External.APIPrefix) || src.Consumer != nil || req.Account.Name() != accountOf(settings)) {
+	isImport := req.Config.IsImport()
+	if !isImport && !e.servesCopy(req, settings) {
 		return nil, origin.ErrNotServed
 	}
 	e.mu.Lock()
@@ -230,10 +240,18 @@ func (e *Edge) Open(ctx context.Context, req *origin.Request) (origin.Feed, erro
 		state.forget()
 	}
 	f.Close()
-	if denied := frame.CodeOf(err) == frame.CodeDenied || errors.Is(err, errOldHub); denied && !isImport && settings.HubAPI {
+	denied := frame.CodeOf(err) == frame.CodeDenied || errors.Is(err, errOldHub)
+	if denied && !isImport && settings.HubAPI {
 		return nil, origin.ErrNotServed // let the engine read the hub's stream through a consumer instead, which the edge may be permitted to create
 	}
 	return nil, cmp.Or(ctx.Err(), plain(err))
+}
+
+// servesCopy reports whether a mirror or a source reads the hub's stream through a feed.
+func (e *Edge) servesCopy(req *origin.Request, settings *plan.Settings) bool {
+	src := req.Source
+	readsHub := src.External != nil && e.isHub(req.Account, src.External.APIPrefix)
+	return readsHub && src.Consumer == nil && req.Account.Name() == accountOf(settings)
 }
 
 // isHub reports whether an API prefix leads to the hub. The edge's own domain and the services that
@@ -286,14 +304,16 @@ func (e *Edge) reopenFor(prefixes ...string) {
 // plain turns an error from the hub into an ordinary error without the protocol code. If the hub
 // only says that another node leads the stream now, plain returns errAgain.
 func plain(err error) error {
-	if fe, ok := errors.AsType[*frame.Error](err); ok && fe.Code == frame.CodeMoved {
+	fe, ok := errors.AsType[*frame.Error](err)
+	switch {
+	case !ok:
+		return err
+	case fe.Code == frame.CodeMoved:
 		return errAgain
-	} else if ok && fe.Code.Refusal() {
+	case fe.Code.Refusal():
 		return unsuitable("%s", fe.Text)
-	} else if ok {
-		return errors.New(fe.Text)
 	}
-	return err
+	return errors.New(fe.Text)
 }
 
 // HeldBack reports whether the cause of a copy's error is the hub's refusal, or an import's lack of room.
@@ -411,7 +431,9 @@ func (l *edgeSession) add(f *edgeFeed) {
 		l.feeds = map[uint64]*edgeFeed{}
 	}
 	l.lastID++
-	f.link, f.id, l.feeds[l.lastID] = l, l.lastID, f
+	f.link = l
+	f.id = l.lastID
+	l.feeds[l.lastID] = f
 }
 
 func (l *edgeSession) remove(f *edgeFeed) {

@@ -20,13 +20,17 @@ type expiredMark struct {
 // without limits removes messages only on request, and one with keys replaces them.
 func expires(cfg *api.StreamConfig) bool {
 	im := cfg.Import
-	return im != nil && !cfg.ImportsKeys() && (im.MaxMsgs > 0 || im.MaxBytes > 0 || im.MaxAge > 0)
+	if im == nil || cfg.ImportsKeys() {
+		return false
+	}
+	return im.MaxMsgs > 0 || im.MaxBytes > 0 || im.MaxAge > 0
 }
 
 // seesAll reports whether the sequences that the import cfg skips are messages that it would have got. The
 // gaps of a hub's mirror count only after an interruption, because its origin may have gaps by design.
 func (f *edgeFeed) seesAll(cfg *api.StreamConfig, interrupted bool) bool {
-	return cfg.Mirror.FilterSubject == "" && f.gaps != api.GapsSkipped && (f.gaps != api.GapsCopied || interrupted)
+	gapsByDesign := f.gaps == api.GapsSkipped || (f.gaps == api.GapsCopied && !interrupted)
+	return cfg.Mirror.FilterSubject == "" && !gapsByDesign
 }
 
 // noteExpired records in c what the hub's limits have removed while old was replaced by the hidden import of f.
@@ -69,8 +73,10 @@ func (f *edgeFeed) countExpired(b *origin.Batch) error {
 	if mark.uid != f.stream.UID() {
 		*mark = expiredMark{uid: f.stream.UID()}
 	}
-	held, skipped := max(mark.held, st.First), max(mark.unseen, st.Last+1)
-	mark.held, mark.unseen = max(held, b.First), max(skipped, next)
+	held := max(mark.held, st.First)
+	skipped := max(mark.unseen, st.Last+1)
+	mark.held = max(held, b.First)
+	mark.unseen = max(skipped, next)
 	e.mu.Unlock()
 
 	var spans []storage.Span

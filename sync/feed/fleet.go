@@ -39,8 +39,13 @@ func (h *Hub) Fleet(id *auth.Identity) (list []fleet.Import) {
 	for _, stream := range slices.Sorted(maps.Keys(newest)) {
 		st := newest[stream]
 		im := fleet.Import{
-			Stream: escape.Line(stream), Current: st.BehindSince.IsZero() && st.Error == "", Building: st.Building,
-			Through: st.Through, Lacks: st.Lacks, Error: escape.Line(st.Error), Resumed: resumed[stream],
+			Stream:   escape.Line(stream),
+			Current:  st.BehindSince.IsZero() && st.Error == "",
+			Building: st.Building,
+			Through:  st.Through,
+			Lacks:    st.Lacks,
+			Error:    escape.Line(st.Error),
+			Resumed:  resumed[stream],
 		}
 		if len(st.Filters) > 0 {
 			im.Filter = st.Filters[0]
@@ -62,9 +67,23 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 	settings, _, _ := e.state()
 	for _, st := range e.Status() {
 		im := fleet.Import{
-			Stream: st.Stream, Filter: st.Filter, As: st.As, Current: st.State == Current, Building: st.State == Building,
-			Through: st.Through, Lacks: st.Lag, Paused: st.Paused, Lost: st.Lost, Kept: st.Kept, Held: st.Held, Emptied: st.Emptied,
-			Withheld: st.Withheld, Repeats: st.Repeats, Removed: st.State == Removed, LostAt: st.LostAt, RepeatsAt: st.RepeatsAt,
+			Stream:    st.Stream,
+			Filter:    st.Filter,
+			As:        st.As,
+			Current:   st.State == Current,
+			Building:  st.State == Building,
+			Through:   st.Through,
+			Lacks:     st.Lag,
+			Paused:    st.Paused,
+			Lost:      st.Lost,
+			Kept:      st.Kept,
+			Held:      st.Held,
+			Emptied:   st.Emptied,
+			Withheld:  st.Withheld,
+			Repeats:   st.Repeats,
+			Removed:   st.State == Removed,
+			LostAt:    st.LostAt,
+			RepeatsAt: st.RepeatsAt,
 		}
 		if !im.Current {
 			im.Oldest = st.CurrentAt.Round(0)
@@ -72,7 +91,8 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 		if !errors.Is(st.Cause, session.ErrNoLink) { // the fleet view shows a missing link once, for the whole edge
 			im.Error = escape.Line(st.Error)
 		}
-		if s, ok := e.o.Engine.StreamOf(accountOf(settings), im.Selection().Name()); ok && copies(s, st.Stream) {
+		s, exists := e.o.Engine.StreamOf(accountOf(settings), im.Selection().Name())
+		if exists && copies(s, st.Stream) {
 			im.Pending, im.Read = pending(s), readProgress(s)
 		}
 		list = append(list, im)
@@ -94,7 +114,9 @@ func (e *Edge) FailingCopy() (first string) {
 			continue
 		}
 		for _, c := range st.Copies() {
-			if c.Error != nil && (c.Position.Stop != 0 || settled && c.Failing >= copyGrace) {
+			stopped := c.Position.Stop != 0
+			keepsFailing := settled && c.Failing >= copyGrace
+			if c.Error != nil && (stopped || keepsFailing) {
 				text := fmt.Sprintf("%s, which does not copy %s: %s", st.Name(), c.Label(), c.Error.Description)
 				first = min(cmp.Or(first, text), text)
 			}

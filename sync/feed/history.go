@@ -40,8 +40,16 @@ func valid(w *want, identity string, epochs history.List, st *storage.State) boo
 // the epochs that it has stored, and epochs those of the hub's stream.
 func checkGrant(req *origin.Request, known history.List, g *grant, epochs history.List) error {
 	pos := req.Position
-	c := origin.Contact{Position: pos, Read: known, Seen: req.Seen(), Identity: g.Origin, Epochs: epochs, Last: g.Last}
-	switch shared := history.Shared(known.Through(pos.Through), epochs, g.Last); {
+	c := origin.Contact{
+		Position: pos,
+		Read:     known,
+		Seen:     req.Seen(),
+		Identity: g.Origin,
+		Epochs:   epochs,
+		Last:     g.Last,
+	}
+	shared := history.Shared(known.Through(pos.Through), epochs, g.Last)
+	switch {
 	case g.Valid:
 		c.Checked, c.Witness = pos.Through, math.MaxUint64
 	case shared.Related:
@@ -65,10 +73,13 @@ func checkGrant(req *origin.Request, known history.List, g *grant, epochs histor
 // sharedFormer is like [history.Shared] for a history that the import has left. is has the messages of the
 // rebuilt import, and identity and epochs are those of the hub's stream.
 func sharedFormer(was *api.FormerImport, is storage.Store, identity string, epochs history.List) uint64 {
-	if shared := history.Shared(history.DecodeList(was.Epochs).Through(was.Through), epochs, is.State().Last); shared.Related {
+	read := history.DecodeList(was.Epochs).Through(was.Through)
+	if shared := history.Shared(read, epochs, is.State().Last); shared.Related {
 		return shared.Through
 	}
-	if m, err := is.Load(was.First); was.Origin != identity && (err != nil || m.Time != was.FirstTime) {
+	m, err := is.Load(was.First)
+	sameFirst := err == nil && m.Time == was.FirstTime
+	if was.Origin != identity && !sameFirst {
 		return 0
 	}
 	return min(was.Through, max(is.SeqAtTime(was.LastTime+1), 1)-1)

@@ -59,7 +59,9 @@ type Hub struct {
 // NewHub returns a hub's end of the feeds.
 func NewHub(o HubOptions) *Hub {
 	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
-	o.minBatch, o.maxBatch, o.maxListed = cmp.Or(o.minBatch, minBatch), cmp.Or(o.maxBatch, maxBatch), cmp.Or(o.maxListed, maxListed)
+	o.minBatch = cmp.Or(o.minBatch, minBatch)
+	o.maxBatch = cmp.Or(o.maxBatch, maxBatch)
+	o.maxListed = cmp.Or(o.maxListed, maxListed)
 	if o.Accepted == nil {
 		o.Accepted = noAcceptances{}
 	}
@@ -67,8 +69,11 @@ func NewHub(o HubOptions) *Hub {
 		o.RecordEvent = func(health.Condition) {}
 	}
 	return &Hub{
-		o: o, setbacks: setbacks{streams: map[health.Object]*setback{}},
-		sources: map[*jetstream.Stream]*source{}, edges: map[*auth.Identity]*hubSession{}, routed: map[*route]struct{}{},
+		o:        o,
+		setbacks: setbacks{streams: map[health.Object]*setback{}},
+		sources:  map[*jetstream.Stream]*source{},
+		edges:    map[*auth.Identity]*hubSession{},
+		routed:   map[*route]struct{}{},
 	}
 }
 
@@ -127,7 +132,11 @@ func (h *Hub) Status() (list []HubStatus) {
 		e.mu.Unlock()
 	}
 	slices.SortFunc(list, func(a, b HubStatus) int {
-		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Stream, b.Stream))
+		return cmp.Or(
+			cmp.Compare(a.Account, b.Account),
+			cmp.Compare(a.Name, b.Name),
+			cmp.Compare(a.Stream, b.Stream),
+		)
 	})
 	return list
 }
@@ -207,25 +216,44 @@ func (e *hubSession) onWant(content []byte) error {
 			return f.req.Import && f.req.Stream == w.Stream && f.status.Error != ""
 		})
 	}
-	if e.running >= 2*maxFeeds || len(e.feeds) >= maxFeeds && !e.freeSlot(w) {
+	hasRoom := e.running < 2*maxFeeds
+	if hasRoom && len(e.feeds) >= maxFeeds {
+		hasRoom = e.freeSlot(w)
+	}
+	if !hasRoom {
 		e.s.Send(control(typeEnd, id, appendFailure(nil, errTooMany)))
 		return nil
 	}
-	if _, seen := e.resumed[w.Stream]; !seen && w.Consumed && !w.Building && len(e.resumed) < maxFeeds {
+	_, seen := e.resumed[w.Stream]
+	resumesReaders := w.Consumed && !w.Building
+	if !seen && resumesReaders && len(e.resumed) < maxFeeds {
 		e.resumed[w.Stream] = fleet.Resume{After: w.Through, At: time.Now().Round(0)}
 	}
 	if !e.mayConsume(w) {
 		w.Consumer = ""
 	}
-	req := &request{want: *w, Account: e.account(), Edge: e.id.Name, Pack: e.s.Has(frame.FeatureS2), id: e.id}
+	req := &request{
+		want:    *w,
+		Account: e.account(),
+		Edge:    e.id.Name,
+		Pack:    e.s.Has(frame.FeatureS2),
+		id:      e.id,
+	}
 	if g := e.id.Grant(); g != nil && w.Import {
 		req.Away, req.Succeeded = g.Swap.Away, g.Swap.Succeeded()
 	}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())
 	f := &hubFeed{id: id, req: req, in: newInbox(), end: end, status: HubStatus{
-		Edge: e.id.EdgeID, Name: e.id.Name, Account: req.Account, Stream: w.Stream, Filters: w.Filters,
-		Import: w.Import, Building: w.Building, Through: w.Through, BehindSince: time.Now(),
+		Edge:        e.id.EdgeID,
+		Name:        e.id.Name,
+		Account:     req.Account,
+		Stream:      w.Stream,
+		Filters:     w.Filters,
+		Import:      w.Import,
+		Building:    w.Building,
+		Through:     w.Through,
+		BehindSince: time.Now(),
 	}}
 	if e.feeds == nil {
 		e.feeds = map[uint64]*hubFeed{}
@@ -317,7 +345,8 @@ func (e *hubSession) authorize(f *hubFeed) {
 			} else if e.id.Grant() != nil {
 				remedy = "let the user's JWT publish to " + plan.ReadSubject(f.req.Stream, filter) + ", and set `edges { jwt_rights: true }` at the hub"
 			}
-			if f.req.Import && e.id.Invited() && slices.ContainsFunc(e.id.Rights().Read, func(im plan.Import) bool { return im.Stream == f.req.Stream }) {
+			sameStream := func(im plan.Import) bool { return im.Stream == f.req.Stream }
+			if f.req.Import && e.id.Invited() && slices.ContainsFunc(e.id.Rights().Read, sameStream) {
 				remedy = "the hub permits another filter now; if the edge has refused or not accepted that plan, see `edge plan`, or " + remedy
 			}
 			f.end(frame.Errorf(frame.CodeDenied, "this edge may not read %s of the hub's stream %q: %s", cmp.Or(filter, "all"), f.req.Stream, remedy))

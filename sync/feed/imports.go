@@ -75,8 +75,11 @@ func retaining(s *plan.Settings, st *jetstream.Stream) *plan.Settings {
 // denied reports whether st is an import that the plan names, and that the edge's owner has denied since. It
 // gets no feed, but stays, so that its readers keep their positions.
 func denied(s *plan.Settings, st *jetstream.Stream) bool {
-	_, runs := listed(s, st)
-	return !runs && st.SharedConfig().Import != nil && !st.Hidden() && st.Account() == accountOf(s) && s.Refuses(st.Name())
+	if _, runs := listed(s, st); runs {
+		return false
+	}
+	isVisibleImport := st.SharedConfig().Import != nil && !st.Hidden()
+	return isVisibleImport && st.Account() == accountOf(s) && s.Refuses(st.Name())
 }
 
 // usable reports whether the local stream st can keep serving as the import im: it must be an
@@ -128,10 +131,14 @@ func (e *Edge) manage() {
 		ok := e.prune(settings)
 		saved := e.saveRemovals()
 		for _, im := range settings.Imports {
-			ok = e.provide(accountOf(settings), im) && ok
+			if !e.provide(accountOf(settings), im) {
+				ok = false
+			}
 		}
 		for _, im := range settings.Mirrors {
-			ok = e.provideMirror(accountOf(settings), im) && ok
+			if !e.provideMirror(accountOf(settings), im) {
+				ok = false
+			}
 		}
 		retry = nil
 		if !saved {
@@ -148,7 +155,9 @@ func (e *Edge) manage() {
 func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	ok = e.o.Mirrors == nil || e.pruneMirrors(s)
 	for _, st := range e.o.Engine.Streams() {
-		if _, wanted := listed(retaining(s, st), st); wanted || st.SharedConfig().Import == nil || s.PlanUnknown || e.o.KeepUnlisted && len(s.Imports) == 0 {
+		_, wanted := listed(retaining(s, st), st)
+		keepsAll := s.PlanUnknown || (e.o.KeepUnlisted && len(s.Imports) == 0)
+		if wanted || st.SharedConfig().Import == nil || keepsAll {
 			continue
 		}
 		if denied(s, st) {
@@ -175,7 +184,12 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 		if i < 0 {
 			delete(e.imports, name)
 		}
-		if f := state.feed; f != nil && (i < 0 || !e.usable(f.stream, s.Copied()[i]) || !f.suits(s.Copied()[i])) {
+		f := state.feed
+		if f == nil {
+			continue
+		}
+		goesOn := i >= 0 && e.usable(f.stream, s.Copied()[i]) && f.suits(s.Copied()[i])
+		if !goesOn {
 			f.end(errAgain)
 		}
 	}
@@ -207,22 +221,28 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 		if st == nil || st.SharedConfig().Import == nil {
 			continue
 		}
-		checked = e.markDamage(st) && checked
+		if !e.markDamage(st) {
+			checked = false
+		}
 		if st == visible {
-			checked = st.Import().SetProtected(im.Protect) == nil && checked
+			if err := st.Import().SetProtected(im.Protect); err != nil {
+				checked = false
+			}
 		}
 		if im.MaxBytes > 0 {
 			e.o.Engine.BoundImport(st, uint64(im.MaxBytes))
 		}
 	}
 	e.mu.Lock()
-	building, following := hidden != nil && e.usable(hidden, im), visible != nil && e.usable(visible, im)
+	building := hidden != nil && e.usable(hidden, im)
+	following := visible != nil && e.usable(visible, im)
 	e.mu.Unlock()
 	var err error
 	switch {
 	case building:
 	case !following:
-		err = e.o.Engine.Importer().Build(account, api.ImportConfig(im.Name(), im.AtEdge().Subject(), &api.StreamConfig{}).CopyOf(im.Stream))
+		cfg := api.ImportConfig(im.Name(), im.AtEdge().Subject(), &api.StreamConfig{})
+		err = e.o.Engine.Importer().Build(account, cfg.CopyOf(im.Stream))
 	case hidden != nil: // the visible stream is usable again because the import was changed back, so its replacement is not needed
 		err = hidden.Delete()
 	}
@@ -251,9 +271,12 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 	hidden, visible := e.streams(f.stream.Account(), f.req.Config.Name)
 	shown := shownPosition(visible, w.Stream)
 	e.mu.Lock()
-	im, ok := listed(e.settings, f.stream)
-	if ok = ok && e.usable(f.stream, im) && (hidden == nil || hidden == f.stream) && im.Schedule.Open(time.Now()); ok {
-		e.importOf(im.Name()).feed, f.priority, w.Priority = f, im.Priority, im.Priority
+	im, wanted := listed(e.settings, f.stream)
+	beingReplaced := hidden != nil && hidden != f.stream
+	ok := wanted && e.usable(f.stream, im) && !beingReplaced && im.Schedule.Open(time.Now())
+	if ok {
+		e.importOf(im.Name()).feed = f
+		f.priority, w.Priority = im.Priority, im.Priority
 		f.delivers, f.filter = im.Deliver, im.Subject()
 		if f.replicated() {
 			w.Filters = (&api.StreamSource{FilterSubject: f.filter}).Filters()
@@ -308,7 +331,8 @@ func (e *Edge) stored(f *edgeFeed, equal bool) error {
 	if state.equal || equal {
 		state.equalAt = time.Now()
 	}
-	state.equal, state.reached = equal, f.batch.current && !f.req.RemovalsOnly && !f.stream.Hidden()
+	state.equal = equal
+	state.reached = f.batch.current && !f.req.RemovalsOnly && !f.stream.Hidden()
 	e.mu.Unlock()
 	if !f.stream.Hidden() {
 		return nil
@@ -370,13 +394,15 @@ func (f *edgeFeed) continuity(old *jetstream.Stream) (c imports.Continuity, err 
 	}
 	c.HubLost, c.Refills = f.hubLost, f.refills
 	c.Same = shared.Related || c.Shared > 0 || pos.Origin == f.origin
-	c.Restored = c.Same || f.restored || f.created != 0 && f.created < old.State().LastTime
-	err = cmp.Or(err, f.local(func(is storage.Store) error {
+	createdEarlier := f.created != 0 && f.created < old.State().LastTime
+	c.Restored = c.Same || f.restored || createdEarlier
+	formerErr := f.local(func(is storage.Store) error {
 		for _, was := range old.SharedConfig().Import.Local.Former {
 			c.Former = append(c.Former, sharedFormer(&was, is, f.origin, f.epochs))
 		}
 		return nil
-	}))
+	})
+	err = cmp.Or(err, formerErr)
 	if !copies(old, f.hubStream()) { // the operator has chosen another stream, so nothing has gone back
 		c.Restored, c.Refills = false, false
 		if old.SharedConfig().ImportsBucket() { // readers need all values again, also those of a bucket that returns
@@ -412,7 +438,8 @@ func (e *Edge) closed(f *edgeFeed) {
 		if state.equal {
 			state.equalAt = time.Now()
 		}
-		state.feed, state.equal, state.reached, state.arriving = nil, false, false, false
+		state.feed = nil
+		state.equal, state.reached, state.arriving = false, false, false
 	}
 	if f.state.retry > 0 {
 		e.copies[keyOf(f.req)] = f.state
@@ -471,9 +498,12 @@ type Status struct {
 // lossShown is how long the status shows the messages that an import has lost.
 const lossShown = health.Day
 
+// isRecent reports whether a time in Unix seconds is within lossShown.
+func isRecent(unix int64) bool { return time.Since(time.Unix(unix, 0)).Abs() < lossShown }
+
 // recentLoss returns the number of messages that the rebuilds of an import have lost within lossShown.
 func recentLoss(st *jetstream.Stream) uint64 {
-	if local := st.SharedConfig().Import.Local; time.Since(time.Unix(local.LostAt, 0)).Abs() < lossShown {
+	if local := st.SharedConfig().Import.Local; isRecent(local.LostAt) {
 		return local.Lost
 	}
 	return 0
@@ -491,22 +521,32 @@ func (e *Edge) Status() (list []Status) {
 	}
 	for _, st := range e.o.Engine.Streams() {
 		if denied(settings, st) {
-			has, im := st.State(), plan.Import{Stream: st.SharedConfig().NameAtHub()}
+			has := st.State()
+			im := plan.Import{Stream: st.SharedConfig().NameAtHub()}
 			im.SetName(st.Name())
 			list = append(list, Status{
-				Stream: im.Stream, As: im.As, State: Offline, Readable: true, Messages: has.Msgs, Bytes: has.Bytes, Through: has.Last, Lost: recentLoss(st),
-				LostAt: time.Unix(st.SharedConfig().Import.Local.LostAt, 0),
-				Error:  "the edge's `link { deny }` refuses it, so it gets nothing new: filter the import at the hub, or remove it there",
+				Stream:   im.Stream,
+				As:       im.As,
+				State:    Offline,
+				Readable: true,
+				Messages: has.Msgs,
+				Bytes:    has.Bytes,
+				Through:  has.Last,
+				Lost:     recentLoss(st),
+				LostAt:   time.Unix(st.SharedConfig().Import.Local.LostAt, 0),
+				Error:    "the edge's `link { deny }` refuses it, so it gets nothing new: filter the import at the hub, or remove it there",
 			})
 		}
 	}
-	slices.SortFunc(list[len(settings.Copied()):], func(a, b Status) int { return strings.Compare(a.Stream, b.Stream) })
+	deniedOnes := list[len(settings.Copied()):]
+	slices.SortFunc(deniedOnes, func(a, b Status) int { return strings.Compare(a.Stream, b.Stream) })
 	return e.withRemovals(list)
 }
 
 // paused returns why the monthly budget or its schedule holds an import back, or "".
 func (e *Edge) paused(im plan.Import) string {
-	if _, link, _ := e.state(); link != nil && link.s.Window().Stopped(carrier.BulkUrgency(im.Priority)) != nil {
+	_, link, _ := e.state()
+	if link != nil && link.s.Window().Stopped(carrier.BulkUrgency(im.Priority)) != nil {
 		return fleet.Exhausted
 	}
 	e.mu.Lock()
@@ -547,14 +587,19 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 	e.mu.Unlock()
 	if visible != nil {
 		st := visible.State()
-		s.Readable, s.Messages, s.Bytes, s.Through = true, st.Msgs, st.Bytes, st.Last
+		s.Readable = true
+		s.Messages = st.Msgs
+		s.Bytes = st.Bytes
+		s.Through = st.Last
 		s.Emptied = e.emptied(visible, im)
 	}
 	if st := cmp.Or(hidden, visible); st != nil {
 		c := st.Copies()[0]
 		s.Lag = c.Lag
 		if c.Error != nil {
-			s.Error, s.Cause, s.Held = c.Error.Description, c.Cause, errors.Is(c.Cause, errHeld)
+			s.Error = c.Error.Description
+			s.Cause = c.Cause
+			s.Held = errors.Is(c.Cause, errHeld)
 		}
 	}
 	if visible != nil && visible.SharedConfig().Import != nil {
@@ -563,22 +608,26 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		} else if visible.SharedConfig().Import.Local.Damaged {
 			s.Error = strings.TrimSuffix(api.ImportDamaged+"; "+s.Error, "; ")
 		}
-		if s.Error == "" && usable && s.Messages == 0 && state.feed != nil && state.feed.unmatched.Load() {
+		unmatched := state.feed != nil && state.feed.unmatched.Load()
+		if s.Error == "" && usable && s.Messages == 0 && unmatched {
 			s.Error = fmt.Sprintf("the filter matches none of the stream's subjects, so nothing will arrive: choose one within %.200s",
 				strings.Join(visible.SharedConfig().Import.Subjects, ", "))
 		}
-		s.Lost, s.Kept, s.Withheld = recentLoss(visible), state.kept, visible.SharedConfig().Import.Local.Withheld
-		if local := visible.SharedConfig().Import.Local; time.Since(time.Unix(local.RepeatsAt, 0)).Abs() < lossShown {
+		s.Lost = recentLoss(visible)
+		s.Kept = state.kept
+		s.Withheld = visible.SharedConfig().Import.Local.Withheld
+		if local := visible.SharedConfig().Import.Local; isRecent(local.RepeatsAt) {
 			s.Repeats, s.RepeatsAt = local.Repeats, time.Unix(local.RepeatsAt, 0)
 		}
-		if at := time.Unix(visible.SharedConfig().Import.Local.SwitchedAt, 0); time.Since(at).Abs() < lossShown {
-			s.SwitchedAt = at
+		if at := visible.SharedConfig().Import.Local.SwitchedAt; isRecent(at) {
+			s.SwitchedAt = time.Unix(at, 0)
 		}
 		if s.Lost > 0 {
 			s.LostAt = time.Unix(visible.SharedConfig().Import.Local.LostAt, 0)
 		}
 	}
-	switch s.CurrentAt = state.equalAt; {
+	s.CurrentAt = state.equalAt
+	switch {
 	case state.waits != nil:
 		s.Error, s.Cause = state.waits.Error(), state.waits
 	case hidden != nil || !usable:
@@ -587,7 +636,7 @@ func (e *Edge) statusOf(account string, im plan.Import) Status {
 		s.State = Offline
 	case state.equal && !state.arriving && s.Error == "":
 		s.State, s.CurrentAt = Current, time.Now()
-	case state.feed != nil && s.Error == "" || s.Error == errSlowLine.Error():
+	case state.feed != nil && s.Error == "", s.Error == errSlowLine.Error():
 		s.State = Behind
 	default:
 		s.State = Offline

@@ -169,15 +169,17 @@ func (e *Edge) removeOrphans(subj string) {
 		return
 	}
 	orphans := false
-	if err := st.View(func(store storage.Store, _ sync.Locker) error {
+	err := st.View(func(store storage.Store, _ sync.Locker) error {
 		_, has := store.Subject(subj)
 		described, err := st.Import().Describes(subj)
 		orphans = has && !described
 		return err
-	}); err != nil || !orphans {
+	})
+	if err != nil || !orphans {
 		return
 	}
-	account, inbox := e.o.Engine.BrokerAccount(st.Account()), "_INBOX."+rand.Text()
+	account := e.o.Engine.BrokerAccount(st.Account())
+	inbox := "_INBOX." + rand.Text()
 	sub, err := account.Handle(inbox, func(*broker.Msg) {}) // without a reply subject, a refusal would count as a drop
 	if err != nil {
 		return

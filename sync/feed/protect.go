@@ -75,9 +75,13 @@ type emptiness struct {
 // emptied reports whether st is a protected bucket that has had values, and has none now.
 func (e *Edge) emptied(st *jetstream.Stream, im plan.Import) bool {
 	cfg, state := st.SharedConfig(), st.State()
-	protected := cfg.Protected() && cfg.ImportsBucket() || cfg.IsReplicatedImport() && im.Protect
+	protectedBucket := cfg.Protected() && cfg.ImportsBucket()
+	protectedMirror := cfg.IsReplicatedImport() && im.Protect
+	if !protectedBucket && !protectedMirror {
+		return false
+	}
 	replacedValues := cfg.Import != nil && cfg.Import.Local.HadMessages
-	if !protected || !replacedValues && st.CopyPosition(cfg.Mirror).Newest.Seq == 0 {
+	if !replacedValues && st.CopyPosition(cfg.Mirror).Newest.Seq == 0 { // it has never had values
 		return false
 	}
 	now := emptiness{uid: st.UID(), version: command.Version(&state)}
@@ -88,10 +92,11 @@ func (e *Edge) emptied(st *jetstream.Stream, im plan.Import) bool {
 	if known.uid == now.uid && known.version == now.version {
 		return known.empty
 	}
-	if st.View(func(store storage.Store, _ sync.Locker) error {
+	err := st.View(func(store storage.Store, _ sync.Locker) error {
 		now.empty = lacksValues(store)
 		return nil
-	}) == nil {
+	})
+	if err == nil {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		*cached = now

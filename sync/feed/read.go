@@ -66,11 +66,20 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 		last := store.State().Last
 		err := each(store, q.filter, c.through+1, func(m *storage.Message) bool {
 			if full() && (size >= q.most || !c.continuesAtomic(m)) {
-				last, cut = 0, c.cutAtomic(m)
+				last = 0
+				cut = c.cutAtomic(m)
 				return false
 			}
-			c.msgs = append(c.msgs, command.CopyMsg{Seq: m.Seq, Floor: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
-			c.through, size = m.Seq, size+int(m.Size())
+			c.msgs = append(c.msgs, command.CopyMsg{
+				Seq:     m.Seq,
+				Floor:   m.Seq,
+				Time:    m.Time,
+				Subject: m.Subject,
+				Header:  m.Header,
+				Data:    m.Data,
+			})
+			c.through = m.Seq
+			size += int(m.Size())
 			return true
 		})
 		c.through = max(c.through, last)
@@ -89,7 +98,9 @@ func readChanges(store storage.Store, lock sync.Locker, q *query) (*changes, err
 			return err
 		}
 		st := store.State()
-		c.version, c.current, c.first = command.Version(&st), c.through >= st.Last, st.First
+		c.version = command.Version(&st)
+		c.current = c.through >= st.Last
+		c.first = st.First
 		if !q.isImport {
 			if len(q.filter.Patterns) > 0 && st.First > q.after {
 				c.count = st.First - q.after - 1
@@ -182,12 +193,13 @@ func answer(store storage.Store, f storage.Filter, list []tally, most uint64) er
 		if !t.listed || count == 0 {
 			continue
 		}
-		if err := each(store, f, t.First, func(m *storage.Message) bool {
+		err := each(store, f, t.First, func(m *storage.Message) bool {
 			if m.Seq <= t.Last {
 				t.seqs = append(t.seqs, m.Seq)
 			}
 			return m.Seq < t.Last && uint64(len(t.seqs)) < count
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 		t.count = uint64(len(t.seqs))

@@ -96,8 +96,12 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	}
 	src, pos := req.Source, req.Position
 	w := &want{
-		Stream: f.hubStream(), Filters: src.Filters(), Import: f.isImport, Building: f.stream.Hidden() || !pos.Started(),
-		position: positionOf(pos), RemovalsOnly: req.RemovalsOnly,
+		Stream:       f.hubStream(),
+		Filters:      src.Filters(),
+		Import:       f.isImport,
+		Building:     f.stream.Hidden() || !pos.Started(),
+		position:     positionOf(pos),
+		RemovalsOnly: req.RemovalsOnly,
 	}
 	if req.Config.RenamedImport() && src.FilterSubject != "" {
 		w.Filters = []string{api.MapKeys(src.Name, w.Stream).Apply(src.FilterSubject)}
@@ -163,8 +167,14 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	if err := f.awaitAcceptance(w, g); err != nil {
 		return err
 	}
-	f.origin, f.epochs, f.newEpochs = g.Origin, epochs, !slices.Equal(epochs, known)
-	f.created, f.restored, f.refills, f.hubLost, f.gaps = g.Created, g.Restored, g.Refills, g.lost(), g.Gaps
+	f.origin = g.Origin
+	f.epochs = epochs
+	f.newEpochs = !slices.Equal(epochs, known)
+	f.created = g.Created
+	f.restored = g.Restored
+	f.refills = g.Refills
+	f.hubLost = g.lost()
+	f.gaps = g.Gaps
 	f.extent = g.Extent
 	if err := f.noteGrant(g); err != nil {
 		return err
@@ -196,7 +206,8 @@ func (f *edgeFeed) hubStream() string {
 
 // streamOf returns the local stream that req is for, or nil if that stream no longer exists.
 func (e *Edge) streamOf(req *origin.Request) *jetstream.Stream {
-	for _, find := range []func(string, string) (*jetstream.Stream, bool){e.o.Engine.StreamOf, e.o.Engine.HiddenImport} {
+	lookups := []func(account, name string) (*jetstream.Stream, bool){e.o.Engine.StreamOf, e.o.Engine.HiddenImport}
+	for _, find := range lookups {
 		if s, ok := find(req.Account.Name(), req.Config.Name); ok && s.UID() == req.UID {
 			return s
 		}
@@ -269,7 +280,9 @@ func (f *edgeFeed) read() (frame.Type, []byte, error) {
 			return t, content, nil
 		}
 	}
-	if _, lost := errors.AsType[*carrier.Error](err); lost || errors.Is(err, io.EOF) || f.link.s.Conn().Err() != nil || f.ctx.Err() != nil {
+	_, lost := errors.AsType[*carrier.Error](err)
+	laneEnded := lost || errors.Is(err, io.EOF)
+	if laneEnded || f.link.s.Conn().Err() != nil || f.ctx.Err() != nil {
 		if !retry.Sleep(f.ctx, maxRetry) { // the lane has ended: wait for the hub's reason, which arrives separately on the control lane
 			return 0, nil, context.Cause(f.ctx)
 		}
@@ -342,11 +355,18 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	if !f.isImport && c.count > 0 && c.count < c.first {
 		b.Oldest, b.Passed = c.first, c.first-1-c.count
 	}
-	b.Msgs, c.msgs, f.batch = c.msgs, nil, c
+	b.Msgs, c.msgs = c.msgs, nil
+	f.batch = c
 	if n := len(b.Msgs); n > 0 {
 		f.newest = command.CopyMark{Seq: b.Msgs[n-1].Seq, Time: b.Msgs[n-1].Time}
 	}
-	b.To = command.CopyPosition{Origin: f.origin, Through: c.through, Epoch: f.epochs[len(f.epochs)-1].ID, Version: c.version, Newest: f.newest}
+	b.To = command.CopyPosition{
+		Origin:  f.origin,
+		Through: c.through,
+		Epoch:   f.epochs[len(f.epochs)-1].ID,
+		Version: c.version,
+		Newest:  f.newest,
+	}
 	if f.req.Mirror && !f.isImport && len(f.req.Source.Filters()) > 0 {
 		// A mirror cannot use a sequence that it has passed, and a restored hub may give it to a matching message.
 		f.through = cmp.Or(max(f.through, f.newest.Seq), c.through)
@@ -380,7 +400,11 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 // keys, and either it is protected, or the hub's bucket would still not fit.
 func (f *edgeFeed) keepsOldValues() bool {
 	c, st := f.batch, f.stream.State()
-	if !f.req.RemovalsOnly || c.pending == 0 || st.Msgs == 0 || f.stream.Hidden() || !f.stream.SharedConfig().ImportsBucket() {
+	lacksRoom := f.req.RemovalsOnly && c.pending > 0
+	if !lacksRoom || st.Msgs == 0 {
+		return false
+	}
+	if f.stream.Hidden() || !f.stream.SharedConfig().ImportsBucket() {
 		return false
 	}
 	size := c.bytes
@@ -393,7 +417,9 @@ func (f *edgeFeed) keepsOldValues() bool {
 // markPartial records in the import that b removes old values before their successors have arrived.
 // A reader that misses a key then gets an error.
 func (f *edgeFeed) markPartial(b *origin.Batch) error {
-	if !f.req.RemovalsOnly || b.Pending == 0 || b.First == 0 && len(b.Drop) == 0 || !f.stream.SharedConfig().ImportsKeys() {
+	lacksRoom := f.req.RemovalsOnly && b.Pending > 0
+	removes := b.First > 0 || len(b.Drop) > 0
+	if !lacksRoom || !removes || !f.stream.SharedConfig().ImportsKeys() {
 		return nil
 	}
 	return f.stream.Import().SetPartial(true)
@@ -454,7 +480,8 @@ func (f *edgeFeed) Confirm(command.CopyPosition) {
 // hub's last sequence. With fewer messages the import is damaged and is rebuilt. With more, it
 // searches for those that the hub has removed.
 func (f *edgeFeed) compare() error {
-	c, have := f.batch, f.stream.State().Msgs-f.noteKept()
+	c := f.batch
+	have := f.stream.State().Msgs - f.noteKept()
 	if f.overgrown() {
 		f.req.Report(errSlowLine)
 	}
@@ -496,7 +523,7 @@ func (f *edgeFeed) compare() error {
 // startSearch starts to search the import's whole range of sequences for messages that the hub has
 // removed.
 func (f *edgeFeed) startSearch() {
-	if err := f.local(func(store storage.Store) error {
+	err := f.local(func(store storage.Store) error {
 		f.timer = nil
 		if st := store.State(); f.ctx.Err() == nil && !f.search.active() && st.Msgs > 0 {
 			f.nextStart = time.Now().Add(searchEvery)
@@ -504,7 +531,8 @@ func (f *edgeFeed) startSearch() {
 			f.ask(store)
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		f.end(err)
 	}
 }

@@ -81,8 +81,8 @@ func (h *Hub) route(ctx context.Context, req *request, in *inbox, out output) er
 		defer h.mu.Unlock()
 		delete(h.routed, r)
 	}()
-	h.checkLeader(r)
-	if node == c.Name() { // check the leader once more: a Reroute just before r was registered would have missed this feed
+	h.checkLeader(r) // once more: a Reroute just before r was registered would have missed this feed
+	if node == c.Name() {
 		return h.lead(ctx, req, in, out)
 	}
 	if home != "" {
@@ -102,7 +102,8 @@ func (h *Hub) locate(ctx context.Context, req *request) (node, home string, err 
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for range 2 { // the stream may move to this cluster between the two questions
-		switch node, err = h.o.Cluster.Locate(ctx, req.Account, req.Stream); {
+		node, err = h.o.Cluster.Locate(ctx, req.Account, req.Stream)
+		switch {
 		case err == nil:
 			return node, "", nil
 		case !errors.Is(err, api.ErrStreamNotFound):
@@ -129,7 +130,8 @@ func (h *Hub) Reroute() {
 
 func (h *Hub) checkLeader(r *route) {
 	c := h.o.Cluster
-	if c.Leader(r.req.Account, r.req.Stream) != r.node || c.Home(r.req.Account, r.req.Stream) != r.home {
+	sameLeader := c.Leader(r.req.Account, r.req.Stream) == r.node
+	if !sameLeader || c.Home(r.req.Account, r.req.Stream) != r.home {
 		r.end(errMoved)
 	}
 }
@@ -150,7 +152,8 @@ func relay(ctx context.Context, conn net.Conn, req *request, in *inbox, out outp
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
 	writer.Go(func() {
-		for frames := frame.Append(nil, typeWant, mustJSON(req), false); ; {
+		frames := frame.Append(nil, typeWant, mustJSON(req), false)
+		for {
 			if _, err := conn.Write(frames); err != nil {
 				return
 			}
@@ -191,10 +194,16 @@ func (h *Hub) Serve(_ string, conn net.Conn) {
 	var reader sync.WaitGroup
 	defer reader.Wait()
 	defer conn.Close()
-	r, req, in := relayReader(conn), new(request), newInbox()
-	if t, content, err := r.Next(nil); err != nil || t != typeWant || json.Unmarshal(content, req) != nil {
+	r := relayReader(conn)
+	t, content, err := r.Next(nil)
+	if err != nil || t != typeWant {
 		return
 	}
+	req := new(request)
+	if err := json.Unmarshal(content, req); err != nil {
+		return
+	}
+	in := newInbox()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	reader.Go(func() {
@@ -207,14 +216,17 @@ func (h *Hub) Serve(_ string, conn net.Conn) {
 			in.put(t, content)
 		}
 	})
-	err := h.lead(ctx, req, in, func(frames []byte, p progress) error {
+	err = h.lead(ctx, req, in, func(frames []byte, p progress) error {
 		var current uint64
 		if p.current {
 			current = 1
 		}
-		_, err := conn.Write(frame.Append(nil, typeChanges, append(appendUints(nil, p.through, p.lacks, current), frames...), false))
+		body := appendUints(nil, p.through, p.lacks, current)
+		body = append(body, frames...)
+		_, err := conn.Write(frame.Append(nil, typeChanges, body, false))
 		return err
 	})
 	_ = conn.SetWriteDeadline(time.Now().Add(leaderTimeout))
-	_, _ = conn.Write(frame.Append(nil, typeEnd, appendFailure(nil, frame.ErrorOf(err, frame.CodeInternal)), false)) // ignore a failed write: closing the connection ends the feed too
+	failure := appendFailure(nil, frame.ErrorOf(err, frame.CodeInternal))
+	_, _ = conn.Write(frame.Append(nil, typeEnd, failure, false)) // ignore a failed write: closing the connection ends the feed too
 }

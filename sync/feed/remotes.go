@@ -43,7 +43,8 @@ func (e *hubSession) onServer(id []byte) {
 		return
 	}
 	e.announce.Do(func() {
-		if sub, err := e.hub.o.Engine.BrokerAccount(e.account()).Handle(subj, (*broker.Msg).Decline); err == nil { // the subject is valid
+		account := e.hub.o.Engine.BrokerAccount(e.account())
+		if sub, err := account.Handle(subj, (*broker.Msg).Decline); err == nil { // the subject is valid
 			context.AfterFunc(e.s.Context(), sub.Close)
 		}
 	})
@@ -71,7 +72,9 @@ func (e *Edge) marked(r writeRoute, m *broker.Msg) *broker.Msg {
 		return nil
 	}
 	marked := *m
-	marked.Header = wire.WithHeader(nil, wire.WithoutHeader(nil, m.Header, headerWritten), headerWritten, string(bytes.TrimSpace(fmt.Appendf(nil, "%s %s", written, origin))))
+	origins := bytes.TrimSpace(fmt.Appendf(nil, "%s %s", written, origin))
+	unmarked := wire.WithoutHeader(nil, m.Header, headerWritten)
+	marked.Header = wire.WithHeader(nil, unmarked, headerWritten, string(origins))
 	return &marked
 }
 

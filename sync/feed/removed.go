@@ -67,9 +67,16 @@ func (e *Edge) loadRemovals() {
 // does not stop the deletion, which may be the remedy for a full disk.
 func (e *Edge) noteRemoval(st *jetstream.Stream, lost uint64) {
 	now := time.Now()
-	r := removal{Stream: st.SharedConfig().NameAtHub(), UID: fmt.Sprintf("%x", st.UID()), Lost: lost, At: fleet.Second(now), Unheard: true}
+	r := removal{
+		Stream:  st.SharedConfig().NameAtHub(),
+		UID:     fmt.Sprintf("%x", st.UID()),
+		Lost:    lost,
+		At:      fleet.Second(now),
+		Unheard: true,
+	}
 	e.mu.Lock()
-	e.removals = append(slices.DeleteFunc(e.removals, func(o removal) bool { return o.UID == r.UID || !o.shown(now) }), r)
+	outdated := func(o removal) bool { return o.UID == r.UID || !o.shown(now) }
+	e.removals = append(slices.DeleteFunc(e.removals, outdated), r)
 	e.unsaved = true
 	e.mu.Unlock()
 	e.saveRemovals()
@@ -80,7 +87,9 @@ func (e *Edge) saveRemovals() bool {
 	e.mu.Lock()
 	for i := range e.removals {
 		if r := &e.removals[i]; r.Unheard && e.link != nil {
-			r.At, r.Unheard, e.unsaved = fleet.Second(time.Now()), false, true
+			r.At = fleet.Second(time.Now())
+			r.Unheard = false
+			e.unsaved = true
 		}
 	}
 	list, unsaved := slices.Clone(e.removals), e.unsaved
@@ -108,7 +117,8 @@ func (e *Edge) withRemovals(list []Status) []Status {
 			continue
 		}
 		if i := slices.IndexFunc(list, func(s Status) bool { return s.Stream == r.Stream }); i >= 0 {
-			list[i].Lost, list[i].LostAt = list[i].Lost+r.Lost, r.At
+			list[i].Lost += r.Lost
+			list[i].LostAt = r.At
 		} else {
 			list = append(list, Status{Stream: r.Stream, State: Removed, Lost: r.Lost, LostAt: r.At})
 		}

@@ -25,9 +25,18 @@ const maxHistory = 64
 
 func mirrorConfig(im plan.Import) *api.StreamConfig {
 	return &api.StreamConfig{
-		Name: im.Stream, Description: "made for the import of " + im.Stream, Metadata: map[string]string{api.MetaReplicatedImport: "true"},
-		Mirror:     &api.StreamSource{Name: im.Stream, FilterSubject: im.Subject(), External: &api.ExternalStream{APIPrefix: api.HubAPIPrefix}},
-		MaxMsgsPer: maxHistory, AllowDirect: true, DenyDelete: true, DenyPurge: true,
+		Name:        im.Stream,
+		Description: "made for the import of " + im.Stream,
+		Metadata:    map[string]string{api.MetaReplicatedImport: "true"},
+		Mirror: &api.StreamSource{
+			Name:          im.Stream,
+			FilterSubject: im.Subject(),
+			External:      &api.ExternalStream{APIPrefix: api.HubAPIPrefix},
+		},
+		MaxMsgsPer:  maxHistory,
+		AllowDirect: true,
+		DenyDelete:  true,
+		DenyPurge:   true,
 	}
 }
 
@@ -69,7 +78,8 @@ func (e *Edge) adoptMirror(st *jetstream.Stream) error {
 	defer e.reopen.Wake()
 	return e.o.Mirrors.Update(st, func(cfg *api.StreamConfig) {
 		cfg.SetMetadata(api.MetaReplicatedImport, "true")
-		cfg.MaxMsgsPer, cfg.MaxMsgs, cfg.MaxBytes, cfg.MaxAge = maxHistory, 0, 0, 0
+		cfg.MaxMsgsPer = maxHistory
+		cfg.MaxMsgs, cfg.MaxBytes, cfg.MaxAge = 0, 0, 0
 	})
 }
 

@@ -93,7 +93,8 @@ func (in *inbox) put(t frame.Type, body []byte) {
 func (in *inbox) take() (haves int, check []byte) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	haves, check, in.haves, in.check = in.haves, in.check, 0, nil
+	haves, check = in.haves, in.check
+	in.haves, in.check = 0, nil
 	return haves, check
 }
 
@@ -163,7 +164,11 @@ func (h *Hub) missing(req *request) error {
 		return frame.Errorf(frame.CodeStorage, "the hub's stream %q is offline: see `hub status`", req.Stream)
 	}
 	for _, bucket := range []string{"KV_" + req.Stream, "OBJ_" + req.Stream} {
-		if _, ok := h.o.Engine.StreamOf(req.Account, bucket); ok || h.o.Cluster != nil && cmp.Or(h.o.Cluster.Leader(req.Account, bucket), h.o.Cluster.Home(req.Account, bucket)) != "" {
+		_, exists := h.o.Engine.StreamOf(req.Account, bucket)
+		if c := h.o.Cluster; !exists && c != nil {
+			exists = cmp.Or(c.Leader(req.Account, bucket), c.Home(req.Account, bucket)) != ""
+		}
+		if exists {
 			return frame.Errorf(frame.CodeTarget, noStream+"%q, but a bucket: import %s, and drop this import with `hub edges set EDGE --remove --import %[1]s`", req.Stream, bucket)
 		}
 	}
@@ -199,29 +204,47 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("stream %q: %w", w.Stream, err)
 	}
-	g := &grant{Origin: s.stream.Identity(), Last: st.Last, Away: s.req.Away, Succeeded: s.req.Succeeded, Ingests: !w.Import && s.stream.Ingests()}
-	g.Valid = valid(w, g.Origin, epochs, &st) || w.Import && s.importContinues(&w.position, epochs, &st)
+	g := &grant{
+		Origin:    s.stream.Identity(),
+		Last:      st.Last,
+		Away:      s.req.Away,
+		Succeeded: s.req.Succeeded,
+		Ingests:   !w.Import && s.stream.Ingests(),
+	}
+	inHistory := valid(w, g.Origin, epochs, &st)
+	g.Valid = inHistory || (w.Import && s.importContinues(&w.position, epochs, &st))
+	newest := command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}
 	if !g.Valid && w.Origin != g.Origin && w.NewestTime != command.UnknownTime {
-		if err := s.stream.Refilling(command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}); err != nil {
+		if err := s.stream.Refilling(newest); err != nil {
 			return false, frame.Errorf(frame.CodeTarget, "at the hub, %v", err)
 		}
 	}
 	if g.Verdict, err = s.judge(epochs, &st); err != nil {
 		return false, err
 	}
-	g.Created, g.Restored = s.stream.Created().UnixNano(), len(s.stream.Lineage().Restores) > 0
+	g.Created = s.stream.Created().UnixNano()
+	g.Restored = len(s.stream.Lineage().Restores) > 0
 	g.Refills = w.Building && (s.stream.SharedConfig().IsCopy() || len(s.stream.Positions()) > 0)
 	if !w.Import {
 		g.Extent = s.stream.Extent()
 	}
 	known := epochs.Index(w.Known)
-	g.More, g.Epochs = known >= 0, command.AppendEpochs(nil, epochs[known+1:])
-	s.version, s.confirmed.through = command.Version(&st), w.Through
-	s.query = query{filter: storage.Filter{Patterns: w.Filters}, after: w.Through, size: s.hub.o.minBatch, isImport: w.Import, removalsOnly: w.RemovalsOnly}
-	s.query.most = min(s.hub.o.maxBatch, cmp.Or(s.req.MaxBatch, maxBatch))
-	if err := s.stream.View(func(store storage.Store, _ sync.Locker) error {
-		if !g.Valid && !w.Import && w.NewestSeq > 0 && w.NewestTime != command.UnknownTime && epochs.Index(w.Epoch) < 0 {
-			g.Shared = sharedByTime(store, s.stream.Lineage(), command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}, w.Origin == g.Origin)
+	g.More = known >= 0
+	g.Epochs = command.AppendEpochs(nil, epochs[known+1:])
+	s.version = command.Version(&st)
+	s.confirmed.through = w.Through
+	s.query = query{
+		filter:       storage.Filter{Patterns: w.Filters},
+		after:        w.Through,
+		size:         s.hub.o.minBatch,
+		most:         min(s.hub.o.maxBatch, cmp.Or(s.req.MaxBatch, maxBatch)),
+		isImport:     w.Import,
+		removalsOnly: w.RemovalsOnly,
+	}
+	err = s.stream.View(func(store storage.Store, _ sync.Locker) error {
+		knowsNewest := w.NewestSeq > 0 && w.NewestTime != command.UnknownTime
+		if !g.Valid && !w.Import && knowsNewest && epochs.Index(w.Epoch) < 0 {
+			g.Shared = sharedByTime(store, s.stream.Lineage(), newest, w.Origin == g.Origin)
 			g.Valid = g.Shared == w.NewestSeq && g.Shared == w.Through && store.Has(g.Shared)
 		}
 		switch {
@@ -232,7 +255,8 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 			s.query.after = store.SeqAtTime(api.UnixNano(*w.StartTime)) - 1
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return false, err
 	}
 	s.stored.Store(s.query.after)
@@ -246,17 +270,25 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 func (s *sender) grant(g *grant) error {
 	s.granted = s.stream.SharedConfig()
 	if s.req.Import {
-		s.lost, s.unmatched = lostSpans(s.stream), s.filterMisses()
+		s.lost = lostSpans(s.stream)
+		s.unmatched = s.filterMisses()
 	}
-	g.Unmatched, g.Mirrors = s.unmatched, s.mirrors()
-	g.Config, g.Lost, g.Gaps = s.granted.Shown(), s.lost, s.granted.Gaps()
+	g.Unmatched = s.unmatched
+	g.Mirrors = s.mirrors()
+	g.Config = s.granted.Shown()
+	g.Lost = s.lost
+	g.Gaps = s.granted.Gaps()
 	if im := s.granted.Import; im != nil { // a site describes head office's stream
 		g.Config.Subjects = im.Subjects
 	}
 	bucket := g.Config.MirroredBucket()
 	// Remove the settings that name other streams, subjects or servers. An edge that may read the
 	// messages need not learn where they come from or go to.
-	g.Config.Mirror, g.Config.Sources, g.Config.RePublish, g.Config.Placement, g.Config.SubjectTransform = nil, nil, nil, nil, nil
+	g.Config.Mirror = nil
+	g.Config.Sources = nil
+	g.Config.RePublish = nil
+	g.Config.Placement = nil
+	g.Config.SubjectTransform = nil
 	if bucket != "" { // the subjects of the messages show this name anyway
 		g.Config.Mirror = &api.StreamSource{Name: bucket}
 	}
@@ -266,7 +298,11 @@ func (s *sender) grant(g *grant) error {
 // filterMisses reports whether the stream gets its messages only on subjects that the feed's filters exclude.
 func (s *sender) filterMisses() bool {
 	cfg := s.granted
-	if len(s.req.Filters) == 0 || len(cfg.Subjects) == 0 || cfg.IsCopy() || cfg.SubjectTransform != nil || cfg.Metadata[api.MetaIngest] == "true" {
+	if len(s.req.Filters) == 0 || len(cfg.Subjects) == 0 {
+		return false
+	}
+	getsOtherSubjects := cfg.IsCopy() || cfg.SubjectTransform != nil || cfg.Metadata[api.MetaIngest] == "true"
+	if getsOtherSubjects {
 		return false
 	}
 	return !subject.AnyOverlap(cfg.Subjects, s.req.Filters) && s.stream.FindSender(func(string) bool { return true }) == ""
@@ -284,7 +320,10 @@ func (s *sender) run(ctx context.Context) error {
 		defer s.query.matches.Release()
 	}
 	if name := s.req.Consumer; name != "" {
-		defer s.stream.AddReader(func() *api.ConsumerConfig { return origin.LinkConsumer(name, s.req.Filters, s.stored.Load()) })()
+		removeReader := s.stream.AddReader(func() *api.ConsumerConfig {
+			return origin.LinkConsumer(name, s.req.Filters, s.stored.Load())
+		})
+		defer removeReader()
 	}
 	var turnOver <-chan struct{}
 	endTurn := func() {}
@@ -339,7 +378,8 @@ func closed(ch <-chan struct{}) bool {
 func (s *sender) receive() (answered bool, _ error) {
 	haves, check := s.in.take()
 	for _, b := range s.unconfirmed[:min(haves, len(s.unconfirmed))] {
-		s.unconfirmed, s.confirmed = s.unconfirmed[1:], progress{through: b.through, current: b.current}
+		s.unconfirmed = s.unconfirmed[1:]
+		s.confirmed = progress{through: b.through, current: b.current}
 		s.stored.Store(b.through)
 		switch took := time.Since(b.at); {
 		case took > slow:
@@ -358,9 +398,10 @@ func (s *sender) receive() (answered bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	if err := s.stream.View(func(store storage.Store, _ sync.Locker) error {
+	err = s.stream.View(func(store storage.Store, _ sync.Locker) error {
 		return answer(store, s.query.filter, list, s.hub.o.maxListed)
-	}); err != nil {
+	})
+	if err != nil {
 		return false, err
 	}
 	// The edge will remove the messages that this response omits. Require a fresh batch next, so
@@ -381,7 +422,7 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 		return false, frame.Errorf(frame.CodeTarget, "the site's import %q is incomplete, so this copy waits: see `hub status` at the site", s.req.Stream)
 	}
 	// Check after reading, so that the edge learns of damage before the batch that lacks the messages.
-	if s.stream.SharedConfig() != s.granted || s.unmatched && !s.filterMisses() || s.req.Import && !slices.Equal(lostSpans(s.stream), s.lost) {
+	if s.grantOutdated() {
 		if err := s.grant(&grant{Origin: s.stream.Identity(), Valid: true, More: true}); err != nil {
 			return false, err
 		}
@@ -393,13 +434,32 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 	if !s.req.Import {
 		same = b.count == 0 && b.pending == s.pending
 	}
-	s.query.after, s.version, s.pending = b.through, b.version, b.pending
-	if b.current && b.msgs == 0 && same && !s.owed || b.through > s.stream.State().Last { // send nothing if nothing has changed, or if the stream has not reached the requested start sequence yet
+	s.query.after = b.through
+	s.version = b.version
+	s.pending = b.pending
+	unchanged := b.current && b.msgs == 0 && same
+	if unchanged && !s.owed {
 		return true, nil
 	}
-	s.count, s.size, s.owed = b.count, b.bytes, !b.current
+	if b.through > s.stream.State().Last { // the stream has not reached the requested start sequence yet
+		return true, nil
+	}
+	s.count = b.count
+	s.size = b.bytes
+	s.owed = !b.current
 	s.unconfirmed = append(s.unconfirmed, sent{time.Now(), b.through, b.msgs, b.current})
 	return b.current, s.out(b.frames, s.progress())
+}
+
+// grantOutdated reports whether the stream has changed in something that the last grant describes.
+func (s *sender) grantOutdated() bool {
+	if s.stream.SharedConfig() != s.granted {
+		return true
+	}
+	if s.unmatched && !s.filterMisses() {
+		return true
+	}
+	return s.req.Import && !slices.Equal(lostSpans(s.stream), s.lost)
 }
 
 func (s *sender) progress() progress {

@@ -89,7 +89,8 @@ func (s *source) tick() {
 		close(s.changed)
 		s.changed = make(chan struct{})
 	}
-	s.timer, s.dirty, s.batches, s.bytes = nil, false, nil, 0
+	s.timer, s.dirty = nil, false
+	s.batches, s.bytes = nil, 0
 }
 
 // watch returns a channel that is closed soon after the stream's next change.
@@ -119,7 +120,9 @@ func (s *source) read(ctx context.Context, q *query, pack bool, version uint64) 
 	b.err = s.stream.View(func(store storage.Store, lock sync.Locker) error {
 		c, err := readChanges(store, lock, q)
 		if err == nil {
-			b.frames, b.changes, b.msgs = frame.Append(nil, typeChanges, c.append(nil), pack), *c, len(c.msgs)
+			b.frames = frame.Append(nil, typeChanges, c.append(nil), pack)
+			b.changes = *c
+			b.msgs = len(c.msgs)
 			b.changes.msgs = nil
 		}
 		return err
@@ -142,7 +145,7 @@ func (s *source) claim(key batchKey) (b *batch, found bool) {
 	if b != nil {
 		return b, true
 	}
-	b = (&batch{ready: make(chan struct{})})
+	b = &batch{ready: make(chan struct{})}
 	if s.bytes < maxShared {
 		if s.batches == nil {
 			s.batches = map[batchKey]*batch{}

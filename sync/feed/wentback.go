@@ -35,7 +35,8 @@ const (
 func (s *sender) judge(epochs history.List, st *storage.State) (verdict, error) {
 	req := s.req
 	shown := cmp.Or(req.Protected, &req.position)
-	if !req.Import || req.Protected == nil && req.Building { // clients do not see a copy that is being built
+	unseen := req.Protected == nil && req.Building // clients do not see a copy that is being built
+	if !req.Import || unseen {
 		return "", nil
 	}
 	back, err := s.wentBack(shown, epochs, st)
@@ -59,7 +60,10 @@ func (s *sender) judge(epochs history.List, st *storage.State) (verdict, error) 
 // importContinues reports whether an import at p needs no rebuild.
 func (s *sender) importContinues(p *position, epochs history.List, st *storage.State) bool {
 	identity := s.stream.Identity()
-	return valid(&want{Import: true, position: *p}, identity, epochs, st) || p.Origin == identity && lostAll(p.Through, s.stream.Lost(0), st)
+	if valid(&want{Import: true, position: *p}, identity, epochs, st) {
+		return true
+	}
+	return p.Origin == identity && lostAll(p.Through, s.stream.Lost(0), st)
 }
 
 // wentBack reports whether the stream lacks changes of an import at p. An invalid position does not prove
@@ -121,7 +125,8 @@ type setback struct {
 
 // add notes the edge of req, and returns the event. It reports false if it knew that edge.
 func (b *setbacks) add(req *request, uid [16]byte) (_ health.Condition, news bool) {
-	stream, edge := health.Object{Type: "stream", Name: req.Stream}, escape.Line(cmp.Or(req.Edge, "an edge of an older node"))
+	stream := health.Object{Type: "stream", Name: req.Stream}
+	edge := escape.Line(cmp.Or(req.Edge, "an edge of an older node"))
 	if req.Account != accounts.Global {
 		stream.Account = req.Account
 	}
@@ -145,6 +150,7 @@ func (b *setbacks) add(req *request, uid [16]byte) (_ health.Condition, news boo
 	if !plan.HasKeys(stream.Name) { // a second copy of a command would run again
 		remedy = "Publish again what those edges still need and may have missed"
 	}
-	return health.ImportWentBack.New("stream %s was restored or recreated, and its copies at these edges have gone back with it: %s. %s, and run `hub ack`; "+
-		"an import with `--protect` would keep its copy", accounts.Label(stream.Account, stream.Name), edges, remedy).Of(stream).Occurred(1, time.Now()), true
+	c := health.ImportWentBack.New("stream %s was restored or recreated, and its copies at these edges have gone back with it: %s. %s, and run `hub ack`; "+
+		"an import with `--protect` would keep its copy", accounts.Label(stream.Account, stream.Name), edges, remedy)
+	return c.Of(stream).Occurred(1, time.Now()), true
 }

@@ -89,16 +89,29 @@ type position struct {
 }
 
 func positionOf(p command.CopyPosition) position {
-	return position{Origin: p.Origin, Through: p.Through, Epoch: p.Epoch, Version: p.Version, NewestSeq: p.Newest.Seq, NewestTime: p.Newest.Time}
+	return position{
+		Origin:     p.Origin,
+		Through:    p.Through,
+		Epoch:      p.Epoch,
+		Version:    p.Version,
+		NewestSeq:  p.Newest.Seq,
+		NewestTime: p.Newest.Time,
+	}
 }
 
 func decodeWant(b []byte) (*want, error) {
 	w := new(want)
-	if json.Unmarshal(b, w) != nil || !plan.ValidStream(w.Stream) || len(w.Filters) > maxFilters ||
-		slices.ContainsFunc(w.Filters, func(f string) bool { return !subject.Valid(f) }) {
+	if err := json.Unmarshal(b, w); err != nil {
+		return nil, malformed("want")
+	}
+	if !plan.ValidStream(w.Stream) || len(w.Filters) > maxFilters || !validSubjects(w.Filters) {
 		return nil, malformed("want")
 	}
 	return w, nil
+}
+
+func validSubjects(list []string) bool {
+	return !slices.ContainsFunc(list, func(s string) bool { return !subject.Valid(s) })
 }
 
 // grant is the hub's response to a request for a feed, and describes the hub's stream. Batches
@@ -147,8 +160,9 @@ func decodeGrant(b []byte, known []command.Epoch) (*grant, []command.Epoch, erro
 	if g.More {
 		epochs = slices.Concat(known, epochs)
 	}
-	if err != nil || r.Failed() || len(epochs) == 0 || g.Origin == "" || len(g.Origin) > 64 ||
-		slices.ContainsFunc(g.Config.Subjects, func(s string) bool { return !subject.Valid(s) }) {
+	decoded := err == nil && !r.Failed()
+	hasOrigin := g.Origin != "" && len(g.Origin) <= 64
+	if !decoded || len(epochs) == 0 || !hasOrigin || !validSubjects(g.Config.Subjects) {
 		return nil, nil, malformed("grant")
 	}
 	return g, epochs[max(len(epochs)-command.MaxEpochs, 0):], nil
@@ -172,13 +186,17 @@ func (c *changes) append(dst []byte) []byte {
 	if c.current {
 		current = 1
 	}
-	dst = appendUints(dst, current, c.version, c.through, c.pending, c.first, c.bytes, c.count, uint64(len(c.msgs)))
+	dst = appendUints(dst, current, c.version, c.through, c.pending, c.first, c.bytes, c.count)
+	dst = appendUints(dst, uint64(len(c.msgs)))
 	var seq uint64
 	var at int64
 	for i := range c.msgs {
 		m := &c.msgs[i]
-		dst = binary.AppendVarint(appendUints(dst, m.Seq-seq, m.Seq-m.Floor), m.Time-at)
-		dst = appendBytes(appendBytes(appendBytes(dst, m.Subject), m.Header), m.Data)
+		dst = appendUints(dst, m.Seq-seq, m.Seq-m.Floor)
+		dst = binary.AppendVarint(dst, m.Time-at)
+		dst = appendBytes(dst, m.Subject)
+		dst = appendBytes(dst, m.Header)
+		dst = appendBytes(dst, m.Data)
 		seq, at = m.Seq, m.Time
 	}
 	return dst
@@ -203,7 +221,15 @@ func moreChanges(b []byte) bool { return b[0] == 0 }
 // stream's state machine.
 func decodeChanges(b []byte) (*changes, error) {
 	r := varint.NewReader(b)
-	c := &changes{current: r.Uint() == 1, version: r.Uint(), through: r.Uint(), pending: r.Uint(), first: r.Uint(), bytes: r.Uint(), count: r.Uint()}
+	c := &changes{
+		current: r.Uint() == 1,
+		version: r.Uint(),
+		through: r.Uint(),
+		pending: r.Uint(),
+		first:   r.Uint(),
+		bytes:   r.Uint(),
+		count:   r.Uint(),
+	}
 	n := r.Count(6)
 	if n > command.MaxCopyMsgs {
 		return nil, malformed("changes")
@@ -214,9 +240,13 @@ func decodeChanges(b []byte) (*changes, error) {
 	for i := range c.msgs {
 		m := &c.msgs[i]
 		seq += r.Uint()
-		m.Seq, m.Floor = seq, seq-min(r.Uint(), seq)
+		m.Seq = seq
+		m.Floor = seq - min(r.Uint(), seq)
 		at += r.Int()
-		m.Time, m.Subject, m.Header, m.Data = at, r.Text(), r.Bytes(), r.Bytes()
+		m.Time = at
+		m.Subject = r.Text()
+		m.Header = r.Bytes()
+		m.Data = r.Bytes()
 		if len(m.Header) == 0 {
 			m.Header = nil
 		}
@@ -247,7 +277,8 @@ func appendTallies(dst []byte, list []tally) []byte {
 		dst = appendUints(dst, t.First-end, t.Last-t.First, count)
 		at := t.First
 		for _, seq := range t.seqs {
-			dst, at = binary.AppendUvarint(dst, seq-at), seq+1
+			dst = binary.AppendUvarint(dst, seq-at)
+			at = seq + 1
 		}
 		end = t.Last
 	}
@@ -264,7 +295,9 @@ func decodeTallies(b []byte) (list []tally, _ error) {
 		t.Last = t.First + r.Uint()
 		count := r.Uint()
 		t.count, t.listed = count>>1, count&1 == 1
-		if t.First <= end || t.Last < t.First || t.Last > 1<<63+1<<62 || t.listed && t.count > maxListed || len(list) == maxRanges {
+		ascends := end < t.First && t.First <= t.Last
+		listsTooMany := t.listed && t.count > maxListed
+		if !ascends || t.Last > 1<<63+1<<62 || listsTooMany || len(list) == maxRanges {
 			return nil, malformed("check")
 		}
 		for at := t.First; t.listed && uint64(len(t.seqs)) < t.count; {
@@ -272,9 +305,11 @@ func decodeTallies(b []byte) (list []tally, _ error) {
 			if seq < at || seq > t.Last {
 				return nil, malformed("check")
 			}
-			t.seqs, at = append(t.seqs, seq), seq+1
+			t.seqs = append(t.seqs, seq)
+			at = seq + 1
 		}
-		list, end = append(list, t), t.Last
+		list = append(list, t)
+		end = t.Last
 	}
 	if r.Failed() {
 		return nil, malformed("check")
@@ -305,7 +340,9 @@ func appendFailure(dst []byte, e *frame.Error) []byte {
 
 func decodeFailure(b []byte) *frame.Error {
 	r := varint.NewReader(b)
-	return &frame.Error{Code: frame.Code(r.Uint()), Text: escape.Line(string(r.Take(uint64(min(r.Len(), 1024)))))}
+	code := frame.Code(r.Uint())
+	text := r.Take(uint64(min(r.Len(), 1024)))
+	return &frame.Error{Code: code, Text: escape.Line(string(text))}
 }
 
 func malformed(what string) error { return fmt.Errorf("%s: %w", what, frame.ErrMalformed) }

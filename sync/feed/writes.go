@@ -249,7 +249,9 @@ func (e *Edge) importFor(subj []byte) *jetstream.Stream {
 		if st == nil || st.SharedConfig().Import == nil {
 			continue
 		}
-		if keys := mirroredKeys(st); anyMatches(st.SharedConfig().Import.Subjects, subj) || keys != "" && subject.Matches(keys, subj) {
+		keys := mirroredKeys(st)
+		isMirroredKey := keys != "" && subject.Matches(keys, subj)
+		if isMirroredKey || anyMatches(st.SharedConfig().Import.Subjects, subj) {
 			return st
 		}
 	}
@@ -271,7 +273,9 @@ func (e *Edge) guarded(m *broker.Msg) *broker.Msg {
 func (e *Edge) asWrite(r writeRoute, m *broker.Msg) *broker.Msg {
 	switch {
 	case r.subject == viaHub+r.bound:
-	case !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject) || inAny(*e.reserved.Load(), m.Subject):
+	case !subject.Matches(r.bound, m.Subject) || !plan.Writable(m.Subject):
+		return nil
+	case inAny(*e.reserved.Load(), m.Subject): // a stream of the edge has the subject
 		return nil
 	case !m.HasReceipt() && m.GoesToHub(): // only the link can confirm a write
 		return nil
@@ -298,11 +302,14 @@ func (e *Edge) routeWrites(s *plan.Settings) {
 		if e.writes[r] != nil {
 			continue
 		}
-		if sub, err := e.o.Engine.BrokerAccount(r.account).HandleWrites(r.subject, func(m *broker.Msg) {
-			if w := e.asWrite(r, m); w == nil || !e.o.Write(e.guarded(expectingChunks(w))) {
+		sub, err := e.o.Engine.BrokerAccount(r.account).HandleWrites(r.subject, func(m *broker.Msg) {
+			w := e.asWrite(r, m)
+			written := w != nil && e.o.Write(e.guarded(expectingChunks(w)))
+			if !written {
 				m.Decline()
 			}
-		}); err == nil { // decodeGrant has validated the subject
+		})
+		if err == nil { // decodeGrant has validated the subject
 			e.writes[r] = sub
 		}
 	}
