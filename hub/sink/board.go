@@ -85,8 +85,9 @@ func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem stri
 		late = !s.board.demand(ctx)
 	}
 	v := s.board.read()
+	mayBeStale := late || !fresh || !v.current
 	switch st := s.Status(); {
-	case st.Error != "" && (late || !fresh || !v.current):
+	case st.Error != "" && mayBeStale:
 		problem = st.Error
 	case st.Home != "":
 		problem = "the stream lives in cluster " + st.Home + ", where no such sink answers: see `hub status` there"

@@ -58,7 +58,14 @@ func (k *bookkeeper) fetch(ctx context.Context) {
 		asking, cancel := context.WithTimeout(ctx, timeout)
 		a := w.o.Books(asking, book.Query{Account: w.account, Stream: w.o.Stream, Unless: cache.versions})
 		cancel()
-		b := books{account: w.account, stream: w.o.Stream, time: now, edges: cache.add(a), silent: a.Silent, omissions: a.Omissions}
+		b := books{
+			account:   w.account,
+			stream:    w.o.Stream,
+			time:      now,
+			edges:     cache.add(a),
+			silent:    a.Silent,
+			omissions: a.Omissions,
+		}
 		select {
 		case k.answers <- &fetched{b, w.stream.State().Last, posted.demanded}:
 			w.changed.Wake()
@@ -120,8 +127,13 @@ func (k *bookkeeper) step(ctx context.Context) error {
 	if !errors.Is(err, ErrNoPeriods) {
 		return err
 	}
-	k.stored, k.waiting, k.w.position.State.Periods.Whole = nil, nil, false
-	k.w.board.update(func(v *posting) { v.refusal, v.current, v.served = err, false, v.demanded })
+	k.stored, k.waiting = nil, nil
+	k.w.position.State.Periods.Whole = false
+	k.w.board.update(func(v *posting) {
+		v.refusal = err
+		v.current = false
+		v.served = v.demanded
+	})
 	return nil
 }
 
@@ -132,7 +144,8 @@ func (k *bookkeeper) advance(ctx context.Context) error {
 		k.w.board.update(func(v *posting) { v.exported = len(f.edges) > 0 })
 	default:
 	}
-	if k.read.IsZero() || f != nil && (k.stored == nil || k.w.o.Now().Sub(k.read).Abs() >= heartbeat) {
+	neverRead := k.read.IsZero()
+	if neverRead || (f != nil && k.needsReload()) {
 		if err := k.load(ctx); err != nil {
 			return err
 		}
@@ -185,7 +198,8 @@ func (k *bookkeeper) settleCount(ctx context.Context, f *fetched) error {
 	w := k.w
 	withFindings := func() (sheet, bool) {
 		// The first pass gives a new edge its periods. The second proves the time of the gaps that have ended.
-		next, opened := k.sheet().after(&f.books, w.position.epoch()).counted(w.count.findings(), w.o.Now())
+		first := k.sheet().after(&f.books, w.position.epoch())
+		next, opened := first.counted(w.count.findings(), w.o.Now())
 		return next.after(&f.books, w.position.epoch()), opened
 	}
 	_, opened := withFindings()
@@ -209,7 +223,11 @@ func (k *bookkeeper) settle(ctx context.Context, next sheet, f *fetched) error {
 		err = w.commit(ctx, &Batch{Position: w.position})
 	}
 	if err == nil {
-		w.board.update(func(v *posting) { v.refusal, v.current, v.served = nil, true, max(v.served, f.demand) })
+		w.board.update(func(v *posting) {
+			v.refusal = nil
+			v.current = true
+			v.served = max(v.served, f.demand)
+		})
 	}
 	return err
 }
@@ -238,8 +256,15 @@ func (k *bookkeeper) store(ctx context.Context, next sheet) error {
 			return err
 		}
 	}
-	w.position, *w.exports, k.stored = p, marks, next.periods
+	w.position = p
+	*w.exports = marks
+	k.stored = next.periods
 	w.progress.setPosition(&p) // an alarm may have ended
 	w.board.update(func(v *posting) { v.periods, v.confirmed = next.periods, next.Confirmed })
 	return nil
+}
+
+// needsReload reports whether the keeper has no periods, or has not read them for a heartbeat.
+func (k *bookkeeper) needsReload() bool {
+	return k.stored == nil || k.w.o.Now().Sub(k.read).Abs() >= heartbeat
 }

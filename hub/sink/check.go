@@ -37,7 +37,12 @@ func (w *writer) newCheck() *check {
 		year, month, day := t.Local().Date()
 		return time.Date(year, month, day, 0, 0, 0, 0, time.Local)
 	}
-	c := &check{w: w, found: newFindings(w.keeper.stored, midnight), suspect: w.position.State.Periods.Suspect, cursor: cursor{stream: w.stream}}
+	c := &check{
+		w:       w,
+		found:   newFindings(w.keeper.stored, midnight),
+		suspect: w.position.State.Periods.Suspect,
+		cursor:  cursor{stream: w.stream},
+	}
 	c.moveTo(w.position.Sequence)
 	return c
 }
@@ -45,7 +50,8 @@ func (w *writer) newCheck() *check {
 // moveTo begins the window that ends with a sequence.
 func (c *check) moveTo(high uint64) {
 	c.low, c.high = high-min(high, checkRun)+1, high
-	c.next, c.leading, c.broken = c.low, 0, false
+	c.next = c.low
+	c.leading, c.broken = 0, false
 }
 
 func (c *check) findings() *findings { return c.found }
@@ -92,14 +98,26 @@ func (c *check) step(ctx context.Context) (last bool, _ error) {
 // unbounded reports whether rows of any time may be missing: the stream has ended before any row that the table still has.
 func (c *check) unbounded() bool {
 	r := replicaOf(c.stream)
-	return c.gaveUp || !c.survivor && (r.Msgs+r.unused() < r.Last || !c.w.rewound().IsZero())
+	if c.gaveUp {
+		return true
+	}
+	if c.survivor {
+		return false
+	}
+	lostMessages := r.Msgs+r.unused() < r.Last
+	return lostMessages || !c.w.rewound().IsZero()
 }
 
 func (c *check) raise(b *Batch, _ bool) {
 	const cause = "the newest row is missing, because rows were deleted or the table was restored alone"
 	lacks := c.found.unsigned() > 0
 	if c.unbounded() || lacks && c.w.keeper.stored == nil {
-		b.raise(Event{Time: c.w.o.Now().UTC(), Kind: Missing, Last: c.suspect, Text: cause + ", and rows of any time may be gone: " + c.w.refillAdvice("DATE")})
+		b.raise(Event{
+			Time: c.w.o.Now().UTC(),
+			Kind: Missing,
+			Last: c.suspect,
+			Text: cause + ", and rows of any time may be gone: " + c.w.refillAdvice("DATE"),
+		})
 	} else if lacks {
 		b.Report(c.w.lackEvent(c.found, cause))
 	}

@@ -144,8 +144,13 @@ func (w *writer) lackEvent(f *findings, cause string) Event {
 		since = fleet.Earlier(since, gap.Since)
 	}
 	n := f.unsigned()
-	return Event{Time: w.o.Now().UTC(), Kind: Lacking, Count: n, Text: fmt.Sprintf(
-		"%s, and the table lacks the rows of %s of the stream's messages: %s", cause, fleet.Number(n), w.refillAdvice(since.UTC().Format(time.RFC3339)))}
+	return Event{
+		Time:  w.o.Now().UTC(),
+		Kind:  Lacking,
+		Count: n,
+		Text: fmt.Sprintf(
+			"%s, and the table lacks the rows of %s of the stream's messages: %s", cause, fleet.Number(n), w.refillAdvice(since.UTC().Format(time.RFC3339))),
+	}
 }
 
 // refillAdvice says how to get the rows since some time back. `hub reconcile` reaches only the sinks that have periods.
@@ -172,7 +177,8 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	if !w.desk.post(c.order, c.scan.progress(w.position.Sequence)) {
 		return false, errAbandoned
 	}
-	rows, err := w.readRows(&c.scan.cursor, w.position.Sequence, func(m *storage.Message) bool { return c.scan.selects(m) != nil })
+	selected := func(m *storage.Message) bool { return c.scan.selects(m) != nil }
+	rows, err := w.readRows(&c.scan.cursor, w.position.Sequence, selected)
 	if refusal := w.board.read().refusal; err == nil && refusal != nil && c.order.Refill {
 		err = fmt.Errorf("a refill needs the periods, which say whether rows were deleted on purpose: %w", refusal)
 	}
@@ -204,7 +210,7 @@ func (c *orderedCount) compare(ctx context.Context, rows []Row) error {
 	var wanted []Row
 	for i := range rows {
 		r := &rows[i]
-		if c.order.Refill && found[i].Missing() && !signedDeletion(timeline(c.w.keeper.stored[r.exporter]).at(r.Time)) {
+		if c.order.Refill && found[i].Missing() && !c.deletedOnPurpose(r) {
 			wanted = append(wanted, *r)
 		} else {
 			c.add(r, found[i], false)
@@ -225,8 +231,20 @@ func (c *orderedCount) compare(ctx context.Context, rows []Row) error {
 	return nil
 }
 
+// deletedOnPurpose reports whether someone has signed for the missing rows of r's edge and time.
+func (c *orderedCount) deletedOnPurpose(r *Row) bool {
+	periods := timeline(c.w.keeper.stored[r.exporter])
+	return signedDeletion(periods.at(r.Time))
+}
+
 func (c *orderedCount) refill(ctx context.Context, rows []Row) error {
-	e := Event{Time: c.w.o.Now().UTC(), Kind: Refilled, First: rows[0].Seq, Last: rows[len(rows)-1].Seq, Count: uint64(len(rows))}
+	e := Event{
+		Time:  c.w.o.Now().UTC(),
+		Kind:  Refilled,
+		First: rows[0].Seq,
+		Last:  rows[len(rows)-1].Seq,
+		Count: uint64(len(rows)),
+	}
 	e.Text = fmt.Sprintf("%s has written %s again, because the table lacked their rows", text([]byte(c.order.By)), e.Messages())
 	return c.w.commit(ctx, &Batch{Rows: rows, Events: []Event{e}, Position: c.w.position, Refill: true})
 }
@@ -299,9 +317,15 @@ func (w *writer) warnOfReturns(ctx context.Context, b *Batch) error {
 	found, err := w.lookUp(ctx, old)
 	if i := slices.IndexFunc(found, Presence.Missing); err == nil && i >= 0 {
 		b.Position.State.Resent = time.Time{}
-		b.Report(Event{Time: w.o.Now().UTC(), Kind: Returned, First: old[i].Seq, Last: old[i].Seq, Text: fmt.Sprintf(
-			"since a restore of the hub, the sink writes rows whose time is before %s, beginning with sequence %d: if you had deleted rows of that time, delete them again",
-			until.Add(time.Second).UTC().Format(time.RFC3339), old[i].Seq)})
+		b.Report(Event{
+			Time:  w.o.Now().UTC(),
+			Kind:  Returned,
+			First: old[i].Seq,
+			Last:  old[i].Seq,
+			Text: fmt.Sprintf(
+				"since a restore of the hub, the sink writes rows whose time is before %s, beginning with sequence %d: if you had deleted rows of that time, delete them again",
+				until.Add(time.Second).UTC().Format(time.RFC3339), old[i].Seq),
+		})
 	}
 	return err
 }

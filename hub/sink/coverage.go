@@ -184,23 +184,29 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 }
 
 func (s sheet) edgeAfter(edge string, b *books, epoch uint64) (timeline, roster) {
-	list, r, lost := timeline(s.periods[edge]), s.rosters[edge], s.Unwritten
+	list, r := timeline(s.periods[edge]), s.rosters[edge]
+	lost := s.Unwritten
 	if list == nil {
 		lost = s.Unlisted
 	}
 	all, listed := b.edges[edge]
 	proofs := slices.DeleteFunc(slices.Clone(all), lacksLines)
 	silent := func(cluster string) bool { _, ok := b.silent[cluster]; return ok }
-	switch {
-	case len(b.silent) > 0 && (len(r.Clusters) == 0 || len(proofs) == 0 || r.loses(r.after(proofs))), slices.ContainsFunc(r.Clusters, silent),
-		slices.ContainsFunc(proofs, func(st book.Statement) bool { return st.Epoch != epoch }):
+	ofOtherEpoch := func(st book.Statement) bool { return st.Epoch != epoch }
+	// A silent cluster may have the books of an edge that is new, or of which a computer is missing.
+	mayBeInSilentCluster := len(b.silent) > 0 && (len(r.Clusters) == 0 || len(proofs) == 0 || r.loses(r.after(proofs)))
+	if mayBeInSilentCluster || slices.ContainsFunc(r.Clusters, silent) || slices.ContainsFunc(proofs, ofOtherEpoch) {
 		return list.expire(s.Confirmed).lose(lost), r
-	case listed && len(all)+len(r.Awaited) == 0 && len(list) <= 1 && list.last().State == book.Waiting:
+	}
+	owesNothing := listed && len(all)+len(r.Awaited) == 0
+	if owesNothing && len(list) <= 1 && list.last().State == book.Waiting {
 		return nil, roster{} // the export has ended before it ran
 	}
 
 	e := s.weigh(all, proofs, b.time)
-	if end := e.periods.last(); end.Cause == book.Ended && end.Since.Before(list.proven()) && len(r.Awaited)+len(r.Lost) > 0 {
+	end := e.periods.last()
+	provenAfterEnd := end.Cause == book.Ended && end.Since.Before(list.proven())
+	if provenAfterEnd && len(r.Awaited)+len(r.Lost) > 0 {
 		proofs, e = nil, s.weigh(all, nil, b.time) // restored books do not know that the export has returned
 	}
 	e.periods = b.doubted(edge, e.periods)
@@ -248,5 +254,6 @@ func (c *coverage) weigh(all, proofs []book.Statement, now time.Time) *evidence 
 
 // lacksLines reports whether a book only holds closures.
 func lacksLines(s book.Statement) bool {
-	return len(s.Marks)+len(s.Pending) == 0 && !slices.ContainsFunc(s.Findings, func(f book.Finding) bool { return f.Cause == book.Ended })
+	ended := func(f book.Finding) bool { return f.Cause == book.Ended }
+	return len(s.Marks)+len(s.Pending) == 0 && !slices.ContainsFunc(s.Findings, ended)
 }

@@ -114,7 +114,11 @@ func (marks *exportMarks) followSource(e *edgeMarks, at *Place, key uint32) (w w
 
 // covers reports whether the source with that key has passed a message, and selects it.
 func (m *copyMark) covers(source string, c *copied) bool {
-	if c.seq > m.Seq || !strings.HasPrefix(source, c.name+" ") || m.Identity != c.identity && m.Identity != "" && c.identity != "" {
+	if c.seq > m.Seq || !strings.HasPrefix(source, c.name+" ") {
+		return false
+	}
+	bothKnown := m.Identity != "" && c.identity != ""
+	if bothKnown && m.Identity != c.identity {
 		return false // a recreated origin has new messages
 	}
 	_, filters := splitKey(source)

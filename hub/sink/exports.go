@@ -72,12 +72,20 @@ func (marks *exportMarks) note(b *Batch, now time.Time) {
 		r := &b.Rows[i]
 		w := marks.advance(r)
 		if w.kind != "" && marks.Edges[r.Edge].warn(w, now) {
-			b.Report(Event{Time: now, Kind: w.kind, First: r.Seq, Last: r.Seq, Text: fmt.Sprintf("rows of edge %.80s around sequence %d %s", r.Edge, r.Seq, w.text)})
+			b.Report(Event{
+				Time:  now,
+				Kind:  w.kind,
+				First: r.Seq,
+				Last:  r.Seq,
+				Text:  fmt.Sprintf("rows of edge %.80s around sequence %d %s", r.Edge, r.Seq, w.text),
+			})
 		}
 	}
 	p := &b.Position
 	unsaved := int(min(p.Sequence-marks.Through, maxUnsavedRows)) // after a rewind, the difference wraps around
-	if len(b.Events) > 0 || unsaved > 0 && (marks.size <= freeExportBytes+unsaved*exportBytesPerRow || now.Sub(marks.saved).Abs() >= heartbeat) {
+	cheap := marks.size <= freeExportBytes+unsaved*exportBytesPerRow
+	overdue := now.Sub(marks.saved).Abs() >= heartbeat
+	if len(b.Events) > 0 || (unsaved > 0 && (cheap || overdue)) {
 		marks.save(p, now)
 	}
 }

@@ -35,14 +35,20 @@ type findings struct {
 }
 
 func newFindings(periods Periods, dayOf func(time.Time) time.Time) *findings {
-	return &findings{periods: periods, dayOf: dayOf, gaps: map[section]*book.Period{}, refilled: map[section]uint64{}}
+	return &findings{
+		periods:  periods,
+		dayOf:    dayOf,
+		gaps:     map[section]*book.Period{},
+		refilled: map[section]uint64{},
+	}
 }
 
 // miss records a missing row. A gap runs from an edge's first missing row of a day to its last.
 func (f *findings) miss(edge string, at time.Time) {
 	at = book.Stamp(at)
 	list := timeline(f.periods[edge])
-	key, span := section{edge, list.sectionAt(at, f.dayOf(at)).UnixMicro()}, book.Interval{Since: at, Until: at.Add(time.Microsecond)}
+	key := section{edge, list.sectionAt(at, f.dayOf(at)).UnixMicro()}
+	span := book.Interval{Since: at, Until: at.Add(time.Microsecond)}
 	if p := list.at(at); signedDeletion(p) {
 		key.since, span = p.Since.UnixMicro(), p.Interval
 	}
@@ -109,7 +115,10 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 			if ended {
 				return timeline(list).beneath(old)
 			}
-			opened = opened || lostRows(next) && (!lostRows(old) || orZero(next.Missing) > orZero(old.Missing))
+			widened := orZero(next.Missing) > orZero(old.Missing)
+			if lostRows(next) && (!lostRows(old) || widened) {
+				opened = true
+			}
 			return next
 		}, append(slices.Clip(gaps), book.Period{Interval: f.proven})...)
 	}

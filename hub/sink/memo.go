@@ -62,7 +62,10 @@ func (m *Memo) seePosition(p *Position) {
 	if !p.exists() || p.Time.Before(m.Committed) {
 		return
 	}
-	m.Committed, m.Rows, m.Abandoned, m.Before = p.Time, p.rows(), p.State.Abandoned, holes{}
+	m.Committed = p.Time
+	m.Rows = p.rows()
+	m.Abandoned = p.State.Abandoned
+	m.Before = holes{}
 	if p.State.Identity == m.Identity {
 		m.Deleted, m.Sequence = deleted{}, p.Sequence
 	}
@@ -70,6 +73,10 @@ func (m *Memo) seePosition(p *Position) {
 
 // outdates reports whether m differs from old in more than its running counts.
 func (m *Memo) outdates(old *Memo) bool {
-	return !m.Since.Equal(old.Since) || m.Identity != old.Identity || m.Unused != old.Unused || m.Abandoned != old.Abandoned ||
-		m.Committed.IsZero() != old.Committed.IsZero() || !slices.Equal(m.Feeders, old.Feeders)
+	return !m.Since.Equal(old.Since) ||
+		m.Identity != old.Identity ||
+		m.Unused != old.Unused ||
+		m.Abandoned != old.Abandoned ||
+		m.Committed.IsZero() != old.Committed.IsZero() ||
+		!slices.Equal(m.Feeders, old.Feeders)
 }

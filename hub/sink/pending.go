@@ -71,7 +71,9 @@ func (p *pending) noteRisk(m *storage.Message, cfg *api.StreamConfig) {
 	p.perSubject[subject]++
 	n := p.perSubject[subject]
 	rollup, _ := wire.HeaderValue(m.Header, stream.HeaderRollup)
-	if cfg.MaxMsgsPer > 0 && n >= cfg.MaxMsgsPer/2 || len(rollup) > 0 && n > 1 { // patience sees a rollup of the whole stream
+	nearsSubjectLimit := cfg.MaxMsgsPer > 0 && n >= cfg.MaxMsgsPer/2
+	replacesRows := len(rollup) > 0 && n > 1 // patience sees a rollup of the whole stream
+	if nearsSubjectLimit || replacesRows {
 		p.crowded = true
 	}
 }
@@ -93,7 +95,8 @@ func (p *pending) skipTo(seq uint64) {
 }
 
 func (p *pending) full(l Limits) bool {
-	return p.recopy != nil || p.bytes >= l.Bytes || l.Rows > 0 && len(p.rows) >= l.Rows
+	enoughRows := l.Rows > 0 && len(p.rows) >= l.Rows
+	return p.recopy != nil || p.bytes >= l.Bytes || enoughRows
 }
 
 // patience returns how long the first row may wait for more. It is less than every if the stream's
@@ -101,7 +104,9 @@ func (p *pending) full(l Limits) bool {
 func (p *pending) patience(every time.Duration, cfg *api.StreamConfig, st storage.State) time.Duration {
 	n := len(p.rows)
 	half := func(used int, limit int64) bool { return limit > 0 && int64(used) >= limit/2 }
-	if n > 0 && (st.First > p.rows[0].Seq || st.Msgs < uint64(n)) || p.crowded || half(n, cfg.MaxMsgs) || half(p.bytes, cfg.MaxBytes) {
+	removed := n > 0 && (st.First > p.rows[0].Seq || st.Msgs < uint64(n))
+	nearsLimit := p.crowded || half(n, cfg.MaxMsgs) || half(p.bytes, cfg.MaxBytes)
+	if removed || nearsLimit {
 		every = min(every, minPatience)
 	}
 	for _, age := range []time.Duration{cfg.MaxAge, p.ttl} {
@@ -124,8 +129,10 @@ type unwritten struct {
 // follows reports whether u is the next batch for a position in the history h.
 func (u *unwritten) follows(p *Position, h *streamView, l Limits) bool {
 	shared := history.Shared(history.DecodeList(u.epochs).Through(u.through), h.epochs, h.last).Through
-	return u.identity == h.identity && shared == u.through && u.after == p.Sequence && u.passed == p.State.Passed &&
-		(l.Rows == 0 || len(u.rows) <= l.Rows)
+	sameHistory := u.identity == h.identity && shared == u.through
+	samePosition := u.after == p.Sequence && u.passed == p.State.Passed
+	fits := l.Rows == 0 || len(u.rows) <= l.Rows
+	return sameHistory && samePosition && fits
 }
 
 func hasHeader(m *storage.Message, key string) bool {

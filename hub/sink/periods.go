@@ -37,8 +37,14 @@ func (all Periods) Rows(edges []string) []PeriodRow {
 	for _, edge := range edges {
 		for _, p := range all[edge] {
 			r := PeriodRow{
-				Edge: edge, Since: formatTime(p.Since, "-infinity"), Until: formatTime(p.Until, "infinity"), State: p.State,
-				Cause: OrNull(p.Cause), ClosedBy: OrNull(p.By), ClosedAt: OrNull(formatTime(p.At, "")), Reason: OrNull(p.Reason),
+				Edge:     edge,
+				Since:    formatTime(p.Since, "-infinity"),
+				Until:    formatTime(p.Until, "infinity"),
+				State:    p.State,
+				Cause:    OrNull(p.Cause),
+				ClosedBy: OrNull(p.By),
+				ClosedAt: OrNull(formatTime(p.At, "")),
+				Reason:   OrNull(p.Reason),
 			}
 			if p.Missing != nil {
 				r.Missing = new(int64(*p.Missing))
@@ -54,7 +60,9 @@ func PeriodsOf(rows []PeriodRow) Periods {
 	all := Periods{}
 	for _, r := range rows {
 		p := book.Period{
-			Interval: book.Interval{Since: parseTime(r.Since), Until: parseTime(r.Until)}, State: r.State, Cause: orZero(r.Cause),
+			Interval:  book.Interval{Since: parseTime(r.Since), Until: parseTime(r.Until)},
+			State:     r.State,
+			Cause:     orZero(r.Cause),
 			Signature: book.Signature{By: orZero(r.ClosedBy), At: parseTime(orZero(r.ClosedAt)), Reason: orZero(r.Reason)},
 		}
 		if r.Missing != nil {
@@ -99,7 +107,10 @@ func samePeriod(a, b book.Period) bool {
 
 // storable returns p as every destination will return it.
 func storable(p book.Period) book.Period {
-	p.Since, p.Until, p.At, p.Reopens = book.Stamp(p.Since), book.Stamp(p.Until), book.Stamp(p.At), false
+	p.Since = book.Stamp(p.Since)
+	p.Until = book.Stamp(p.Until)
+	p.At = book.Stamp(p.At)
+	p.Reopens = false
 	p.By, p.Reason = text([]byte(p.By)), text([]byte(p.Reason))
 	if orZero(p.Missing) > math.MaxInt64 {
 		p.Missing = nil

@@ -139,7 +139,9 @@ func (p *Position) checkStream(account, stream string) error {
 // checkSink returns an error if a sink of another name keeps committing. A renamed sink's last commit
 // precedes the start of its successor.
 func (p *Position) checkSink(name string, started, now time.Time) error {
-	if !p.exists() || p.State.Sink == text([]byte(name)) || !p.Time.After(started) || now.Sub(p.Time) > 2*heartbeat {
+	otherSink := p.exists() && p.State.Sink != text([]byte(name))
+	stillCommits := p.Time.After(started) && now.Sub(p.Time) <= 2*heartbeat
+	if !otherSink || !stillCommits {
 		return nil
 	}
 	return fmt.Errorf("sink %q writes there too: give each sink a table or a directory of its own", p.State.Sink)
@@ -180,7 +182,12 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 	cause := "the stream was deleted"
 	switch {
 	case !p.exists():
-		*next = Position{Token: p.Token, Account: text([]byte(h.account)), Stream: text([]byte(h.stream)), State: State{Before: h.memo.Before}}
+		*next = Position{
+			Token:   p.Token,
+			Account: text([]byte(h.account)),
+			Stream:  text([]byte(h.stream)),
+			State:   State{Before: h.memo.Before},
+		}
 		unread = gone.after(0)
 	case p.State.Identity != h.identity:
 		if gone.Identity != p.State.Identity {
@@ -224,8 +231,11 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 	written := history.Shared(p.State.seen(), h.epochs, h.last) // a history may come back, as after a trial of a backup
 	next.Sequence = max(next.Sequence, written.Through)
 	next.State.Seen = next.State.seen().Within(h.epochs, next.Sequence).AppendTo(nil)
-	next.State.Identity, next.State.Epochs, next.State.Last = h.identity, command.AppendEpochs(nil, h.epochs), next.Sequence
-	next.State.Sink, next.State.Restored = text([]byte(h.memo.Name)), h.restored
+	next.State.Identity = h.identity
+	next.State.Epochs = command.AppendEpochs(nil, h.epochs)
+	next.State.Last = next.Sequence
+	next.State.Sink = text([]byte(h.memo.Name))
+	next.State.Restored = h.restored
 	return b
 }
 
@@ -244,9 +254,14 @@ func (b *Batch) addAbandoned(known uint64, now time.Time) {
 	}
 	n := known - state.Abandoned
 	state.Abandoned = known
-	b.Report(Event{Time: now, Kind: PossibleGap, Count: n, Text: fmt.Sprintf(
-		"a possible gap: the destination was restored or replaced, and may lack rows (up to %s) that the sink cannot write again, because the stream was restored or recreated too; "+
-			"unless edges have sent them again, copy them from a later backup, or from the former table or directory", fleet.Number(n))})
+	b.Report(Event{
+		Time:  now,
+		Kind:  PossibleGap,
+		Count: n,
+		Text: fmt.Sprintf(
+			"a possible gap: the destination was restored or replaced, and may lack rows (up to %s) that the sink cannot write again, because the stream was restored or recreated too; "+
+				"unless edges have sent them again, copy them from a later backup, or from the former table or directory", fleet.Number(n)),
+	})
 }
 
 // after returns the messages of the deleted streams that follow a sequence of the first.
@@ -277,15 +292,25 @@ func canReturn(since, until time.Time) string {
 // rewind moves the position back to the last sequence that it shares with the stream. since is that message's time.
 func (b *Batch) rewind(shared uint64, since time.Time, cause string, now time.Time) {
 	p := &b.Position
-	b.Report(Event{Time: now, Kind: Restore, First: shared + 1, Last: p.Sequence, Count: p.Sequence - shared, Text: fmt.Sprintf(
-		"%s, so the sink went back from sequence %d to %d; all rows stay, and what edges send again gets no second row; %s; %s",
-		cause, p.Sequence, shared, canReturn(since, p.Time), canRepeat)})
+	b.Report(Event{
+		Time:  now,
+		Kind:  Restore,
+		First: shared + 1,
+		Last:  p.Sequence,
+		Count: p.Sequence - shared,
+		Text: fmt.Sprintf(
+			"%s, so the sink went back from sequence %d to %d; all rows stay, and what edges send again gets no second row; %s; %s",
+			cause, p.Sequence, shared, canReturn(since, p.Time), canRepeat),
+	})
 	p.State.Former = min(p.State.Former, shared)
-	p.State.Abandoned, p.State.Rewound = p.State.Abandoned+p.Sequence-shared, now
+	p.State.Abandoned += p.Sequence - shared
+	p.State.Rewound = now
 	p.State.Sources = p.State.Sources.rewound()
 	p.State.Seen = p.State.seen().With(p.epochs().Through(p.Sequence)).AppendTo(nil)
 	p.State.Left.Epochs, p.State.Left.Through = p.State.Epochs, p.Sequence
-	p.Sequence, p.State.Before, p.State.Passed = shared, holes{}, min(p.State.Passed, shared)
+	p.Sequence = shared
+	p.State.Before = holes{}
+	p.State.Passed = min(p.State.Passed, shared)
 }
 
 // gap counts the messages between first and last that the sink did not find.

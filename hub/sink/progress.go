@@ -180,8 +180,13 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now, pos := p.now(), &p.position
-	s.Committed, s.Sequence, s.LastRow = pos.Time, pos.Sequence, p.lastRow
-	s.Written, s.Raw, s.Repeated, s.Missed = pos.Written, pos.Raw, pos.Repeated, pos.Missed
+	s.Committed = pos.Time
+	s.Sequence = pos.Sequence
+	s.LastRow = p.lastRow
+	s.Written = pos.Written
+	s.Raw = pos.Raw
+	s.Repeated = pos.Repeated
+	s.Missed = pos.Missed
 	written, last := p.span()
 	s.Waiting = last - min(written, last)
 	s.Writer = p.replica != nil && p.replica.leading
@@ -212,7 +217,8 @@ func (p *progress) describe(s *fleet.Sink, every time.Duration) {
 	for _, e := range pos.recent(now) {
 		text := escape.Line(e.Text)
 		s.Events = append(s.Events, fleet.SinkEvent{Time: e.Time, Kind: string(e.Kind), Text: text})
-		c := e.Kind.code().New("%s ago, %s", fleet.Span(max(now.Sub(e.Time), 0)), text).Occurred(e.Count, e.Time)
+		age := max(now.Sub(e.Time), 0)
+		c := e.Kind.code().New("%s ago, %s", fleet.Span(age), text).Occurred(e.Count, e.Time)
 		if e.Note {
 			c = c.AsNote()
 		}

@@ -65,7 +65,8 @@ func (o *origin) exporter() []byte {
 // timeOf returns [Row.Time].
 func (o *origin) timeOf(m *storage.Message) time.Time {
 	// An edge's time fits into Unix nanoseconds. A forged one may not, nor into the destination.
-	if t, err := time.Parse(time.RFC3339Nano, string(o.time)); err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
+	t, err := time.Parse(time.RFC3339Nano, string(o.time))
+	if err == nil && time.Unix(0, t.UnixNano()).Equal(t) {
 		return t.UTC()
 	}
 	return time.Unix(0, m.Time).UTC()
@@ -79,8 +80,15 @@ func NewRow(m *storage.Message) Row {
 	from, headers := splitHeaders(m.Header)
 	stored := time.Unix(0, m.Time).UTC()
 	r := Row{
-		Time: from.timeOf(m), ID: idOf(m, &from), Edge: text(from.edge), Subject: text([]byte(m.Subject)),
-		Payload: bytes.Clone(m.Data), JSON: fitsJSONB(m.Data), Headers: headers, Seq: m.Seq, Stored: stored,
+		Time:    from.timeOf(m),
+		ID:      idOf(m, &from),
+		Edge:    text(from.edge),
+		Subject: text([]byte(m.Subject)),
+		Payload: bytes.Clone(m.Data),
+		JSON:    fitsJSONB(m.Data),
+		Headers: headers,
+		Seq:     m.Seq,
+		Stored:  stored,
 		summary: reduce.IsSummary(m.Header),
 	}
 	if !r.JSON {
@@ -93,7 +101,14 @@ func NewRow(m *storage.Message) Row {
 	r.Place = Place{Seq: m.Seq, Time: m.Time}
 	if from.identifies() {
 		seq, _ := strconv.ParseUint(string(from.sequence), 10, 64) // a forged one may count as 0
-		r.Place = Place{Edge: r.Edge, Stream: text(from.stream), Seq: seq, Time: r.Time.UnixNano(), source: text(from.source), relayed: from.laterSource != nil}
+		r.Place = Place{
+			Edge:    r.Edge,
+			Stream:  text(from.stream),
+			Seq:     seq,
+			Time:    r.Time.UnixNano(),
+			source:  text(from.source),
+			relayed: from.laterSource != nil,
+		}
 	}
 	return r
 }

@@ -40,7 +40,9 @@ func (c *cursor) read(last uint64, visit func(*storage.Message) (more bool)) err
 			if m.Seq > last {
 				return false
 			}
-			c.holes, c.next, passed = c.holes+m.Seq-c.next, m.Seq+1, passed+1
+			c.holes += m.Seq - c.next
+			c.next = m.Seq + 1
+			passed++
 			more = (stream.IsControl(m.Header, m.Data) || visit(&m)) && passed < scanBatch
 			return more
 		})
@@ -75,7 +77,12 @@ type section struct {
 
 // newScan finds the first sequence that may belong to the period, and reads no earlier message but one.
 func newScan(st *jetstream.Stream, req *CountRequest, matches func(string) bool) (*scan, error) {
-	s := &scan{request: req, matches: matches, matched: map[string]bool{}, tallies: map[section]*Tally{}}
+	s := &scan{
+		request: req,
+		matches: matches,
+		matched: map[string]bool{},
+		tallies: map[section]*Tally{},
+	}
 	unused := replicaOf(st).unused()
 	err := st.View(func(store storage.Store, _ sync.Locker) error {
 		state := store.State()
@@ -143,7 +150,9 @@ func (s *scan) result() Count {
 	for _, t := range s.tallies {
 		c.Tallies = append(c.Tallies, *t)
 	}
-	slices.SortFunc(c.Tallies, func(a, b Tally) int { return cmp.Or(cmp.Compare(a.Edge, b.Edge), a.Since.Compare(b.Since)) })
+	slices.SortFunc(c.Tallies, func(a, b Tally) int {
+		return cmp.Or(cmp.Compare(a.Edge, b.Edge), a.Since.Compare(b.Since))
+	})
 	return c
 }
 

@@ -104,9 +104,19 @@ func Start(o Options) *Sink {
 	o.Log = o.Log.With("sink", accounts.Label(o.Account, o.Name), "destination", o.Label)
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Sink{
-		o: o, account: cmp.Or(o.Account, accounts.Global), every: o.Destination.Limits().Every, started: o.Now(), progress: progress{now: o.Now},
-		wake: lifecycle.NewSignal(), stopping: make(chan struct{}), cancel: cancel, done: make(chan struct{}), timeout: minTimeout,
-		logged: map[EventKind]time.Time{}, board: newBoard(), desk: desk{now: o.Now, placed: lifecycle.NewSignal()},
+		o:        o,
+		account:  cmp.Or(o.Account, accounts.Global),
+		every:    o.Destination.Limits().Every,
+		started:  o.Now(),
+		progress: progress{now: o.Now},
+		wake:     lifecycle.NewSignal(),
+		stopping: make(chan struct{}),
+		cancel:   cancel,
+		done:     make(chan struct{}),
+		timeout:  minTimeout,
+		logged:   map[EventKind]time.Time{},
+		board:    newBoard(),
+		desk:     desk{now: o.Now, placed: lifecycle.NewSignal()},
 	}
 	s.progress.memo = s.loadMemo()
 	s.sample()
@@ -147,7 +157,12 @@ func (s *Sink) Reloaded() {
 // Status describes the sink. It does not wait for the destination.
 func (s *Sink) Status() fleet.Sink {
 	s.sample()
-	st := fleet.Sink{Name: escape.Line(s.o.Name), Account: s.o.Account, Stream: s.o.Stream, Destination: escape.Line(s.o.Label)}
+	st := fleet.Sink{
+		Name:        escape.Line(s.o.Name),
+		Account:     s.o.Account,
+		Stream:      s.o.Stream,
+		Destination: escape.Line(s.o.Label),
+	}
 	st.Home = escape.Line(s.home())
 	if st.Home != "" {
 		st.Summary = fmt.Sprintf("idle, because the stream lives in cluster %s, and only the sinks there write it", st.Home)
@@ -203,7 +218,13 @@ func (s *Sink) sample() time.Duration {
 }
 
 func replicaOf(st *jetstream.Stream) *replica {
-	r := &replica{State: st.State(), identity: st.Identity(), leading: st.Leading(), created: st.Created(), config: st.SharedConfig()}
+	r := &replica{
+		State:    st.State(),
+		identity: st.Identity(),
+		leading:  st.Leading(),
+		created:  st.Created(),
+		config:   st.SharedConfig(),
+	}
 	if r.config.Mirror != nil {
 		r.skipped = st.Unused()
 	}

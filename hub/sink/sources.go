@@ -64,9 +64,15 @@ func (b *Batch) recopy(r *recopy, now time.Time) {
 	p.State.Sources = p.State.Sources.clone()
 	p.State.Sources[r.key] = r.to
 	name, _, _ := strings.Cut(r.key, " ")
-	b.Report(Event{Time: now, Kind: Recopy, First: 1, Last: p.Sequence, Text: fmt.Sprintf(
-		"source %s went back from sequence %d to %d, because it was added or edited, or its stream was restored or recreated; "+
-			"what came from edges gets no second row; %s; %s", name, r.from, r.to.Seq, canReturn(time.Time{}, now), canRepeat)})
+	b.Report(Event{
+		Time:  now,
+		Kind:  Recopy,
+		First: 1,
+		Last:  p.Sequence,
+		Text: fmt.Sprintf(
+			"source %s went back from sequence %d to %d, because it was added or edited, or its stream was restored or recreated; "+
+				"what came from edges gets no second row; %s; %s", name, r.from, r.to.Seq, canReturn(time.Time{}, now), canRepeat),
+	})
 }
 
 // clone never returns nil.

@@ -17,7 +17,8 @@ import (
 type timeline []book.Period
 
 func (l timeline) at(t time.Time) book.Period {
-	if i := sort.Search(len(l), func(i int) bool { return l[i].Since.After(t) }); i > 0 && l[i-1].Contains(t) {
+	i := sort.Search(len(l), func(i int) bool { return l[i].Since.After(t) })
+	if i > 0 && l[i-1].Contains(t) {
 		return l[i-1]
 	}
 	return book.Period{State: book.Waiting}
@@ -135,7 +136,9 @@ func (l timeline) lose(x loss) timeline {
 		if signedDeletion(p) || x.Rows && (lostBeforeSink(p) || signedOtherLoss) { // a gap over all time must not hide it
 			return p
 		}
-		unproven := p.State == book.Waiting || p.State == book.Closed && p.Cause == "" || recentGap(p) && p.Cause != book.SinkMissing
+		closedByHours := p.State == book.Closed && p.Cause == ""
+		recentOtherGap := recentGap(p) && p.Cause != book.SinkMissing
+		unproven := p.State == book.Waiting || closedByHours || recentOtherGap
 		if t.Before(x.Time) && (x.Rows || unproven) {
 			return gap
 		}
@@ -231,7 +234,9 @@ func stays(old, next book.Period) bool {
 // ownGaps returns the open and closed gaps that the books lack: the sink's, and those that a restore has taken.
 func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
 	for _, p := range l {
-		if p.State != book.Gap && !signedGap(p) || p.Cause == book.Unrecorded && e.whole {
+		isGap := p.State == book.Gap || signedGap(p)
+		nowRecorded := p.Cause == book.Unrecorded && e.whole
+		if !isGap || nowRecorded {
 			continue
 		}
 		f := book.Finding{Period: p, Found: fleet.Later(p.Since, p.Until)}
@@ -255,7 +260,8 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
 
 // unexplained returns the parts of a stored gap that the books do not have. It may join gaps of several causes.
 func (e *evidence) unexplained(p book.Period) (parts []book.Interval) {
-	if !slices.ContainsFunc(e.gaps, func(g book.Finding) bool { return g.Cause.Family() == p.Cause.Family() && g.Overlaps(p.Interval) }) {
+	explains := func(g book.Finding) bool { return g.Cause.Family() == p.Cause.Family() && g.Overlaps(p.Interval) }
+	if !slices.ContainsFunc(e.gaps, explains) {
 		return []book.Interval{p.Interval}
 	}
 	rest := p.Interval

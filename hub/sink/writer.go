@@ -156,7 +156,9 @@ func (w *writer) open(ctx context.Context) error {
 		pos, events, err = w.o.Destination.Open(ctx)
 		return err
 	})
-	if err := cmp.Or(err, pos.checkStream(w.o.Account, w.o.Stream), pos.checkSink(w.o.Name, w.started, w.o.Now())); err != nil {
+	otherStream := pos.checkStream(w.o.Account, w.o.Stream)
+	otherSink := pos.checkSink(w.o.Name, w.started, w.o.Now())
+	if err := cmp.Or(err, otherStream, otherSink); err != nil {
 		return err
 	}
 	h, err := w.history()
@@ -246,9 +248,16 @@ func (w *writer) history() (*streamView, error) {
 	w.sample()
 	cfg := w.stream.SharedConfig()
 	return &streamView{
-		account: w.o.Account, stream: w.o.Stream, identity: w.stream.Identity(), epochs: epochs,
-		last: w.stream.State().Last, replicated: w.stream.Replicated(), memo: w.progress.remembered(), storedAt: w.storedAt,
-		restored: w.restored(w.o.Engine.RestoredAt()), hotRestored: w.restored(w.o.Engine.HotRestoredAt()),
+		account:     w.o.Account,
+		stream:      w.o.Stream,
+		identity:    w.stream.Identity(),
+		epochs:      epochs,
+		last:        w.stream.State().Last,
+		replicated:  w.stream.Replicated(),
+		memo:        w.progress.remembered(),
+		storedAt:    w.storedAt,
+		restored:    w.restored(w.o.Engine.RestoredAt()),
+		hotRestored: w.restored(w.o.Engine.HotRestoredAt()),
 		exportsOnly: len(cfg.Subjects)+len(cfg.Sources) == 0 && cfg.Mirror == nil,
 	}, w.stream.AwaitDurable()
 }
@@ -423,7 +432,9 @@ func (w *writer) flush(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.pending, w.timeout, w.limits = next, minTimeout, w.o.Destination.Limits()
+	w.pending = next
+	w.timeout = minTimeout
+	w.limits = w.o.Destination.Limits()
 	w.report(nil)
 	return nil
 }
@@ -462,7 +473,8 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 	w.position, w.committed = stored, w.o.Now()
 	w.progress.setCommitted(&w.position)
 	for _, e := range b.Events {
-		if e.Kind == Gap || e.Kind == Repeats || e.Kind == Doubles || e.Kind == Clock || e.Kind == Refilled {
+		switch e.Kind {
+		case Gap, Repeats, Doubles, Clock, Refilled: // these can come with each batch
 			if w.committed.Sub(w.logged[e.Kind]) < time.Minute {
 				continue
 			}

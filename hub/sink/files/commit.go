@@ -80,7 +80,12 @@ func (r record) after(b *sink.Batch, rows []*sink.Row, now time.Time) record {
 		}
 	}
 	if len(rows) > 0 {
-		r.File = dataFile{Date: now.UTC().Format(time.DateOnly), Number: r.File.Number + 1, First: rows[0].Seq, Last: rows[len(rows)-1].Seq}
+		r.File = dataFile{
+			Date:   now.UTC().Format(time.DateOnly),
+			Number: r.File.Number + 1,
+			First:  rows[0].Seq,
+			Last:   rows[len(rows)-1].Seq,
+		}
 	}
 	if len(b.Events) > 0 {
 		r.Events = eventFile{r.Events.Number + 1, now.UTC()}

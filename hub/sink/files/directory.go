@@ -108,7 +108,8 @@ func (d *Directory) private(name string) string { return d.public(privateDir + "
 // each retry has the same error, and the log has it once.
 func explain(err *error) {
 	if e, ok := errors.AsType[*fs.PathError](*err); ok {
-		*err = fmt.Errorf("%s%w", anyToken().ReplaceAllString(strings.TrimSuffix((*err).Error(), e.Err.Error()), "$1-*"), e.Err)
+		prefix := strings.TrimSuffix((*err).Error(), e.Err.Error())
+		*err = fmt.Errorf("%s%w", anyToken().ReplaceAllString(prefix, "$1-*"), e.Err)
 	}
 	switch {
 	case errors.Is(*err, fs.ErrPermission), errors.Is(*err, syscall.EROFS):

@@ -126,7 +126,9 @@ func (d *Directory) readRecord(token string) (r record, _ error) {
 	if intact && r.Version > formatVersion {
 		return record{}, fmt.Errorf("a newer hub wrote the position %s; upgrade this one", name)
 	}
-	if !intact || err != nil || r.Token != token || r.File.Number > 0 && !isDate(r.File.Date) {
+	readable := intact && err == nil
+	badDate := r.File.Number > 0 && !isDate(r.File.Date)
+	if !readable || r.Token != token || badDate {
 		return record{}, fmt.Errorf("the position %s is damaged; %s", name, startOver)
 	}
 	return r, nil

@@ -35,8 +35,13 @@ type line struct {
 func lineOf(r *sink.Row) line {
 	id := hex.EncodeToString(r.ID[:])
 	l := line{
-		Time: r.Time.Format(timeLayout), ID: id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:],
-		Subject: r.Subject, Data: r.Data(), Headers: r.Headers, Seq: r.Seq, Stored: r.Stored.Format(timeLayout),
+		Time:    r.Time.Format(timeLayout),
+		ID:      id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:],
+		Subject: r.Subject,
+		Data:    r.Data(),
+		Headers: r.Headers,
+		Seq:     r.Seq,
+		Stored:  r.Stored.Format(timeLayout),
 	}
 	if r.Edge != "" {
 		l.Edge = &r.Edge

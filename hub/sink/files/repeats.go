@@ -65,7 +65,8 @@ func (d *Directory) newRows(ctx context.Context, b *sink.Batch) (rows []*sink.Ro
 		found[row.ID] = true // a batch can have a row twice
 		rows = append(rows, row)
 		if _, wide := h.Marks.overlap(&row.Place); flaw != "" && h.Marks.covers(&row.Place, wide) {
-			e.First, e.Last, e.Count = cmp.Or(e.First, row.Seq), row.Seq, e.Count+1
+			e.First, e.Last = cmp.Or(e.First, row.Seq), row.Seq
+			e.Count++
 		}
 	}
 	if e.Count > 0 {
@@ -149,6 +150,8 @@ func (d *Directory) load(ctx context.Context, f dataFile) ([]id, error) {
 	if c.files == nil {
 		c.files = map[uint64]string{}
 	}
-	c.files[f.Number], c.ids, c.sorted = damage, append(c.ids, ids...), false
+	c.files[f.Number] = damage
+	c.ids = append(c.ids, ids...)
+	c.sorted = false
 	return ids, nil
 }

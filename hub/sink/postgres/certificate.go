@@ -33,7 +33,8 @@ func verifyLikeLibpq(c *tls.Config) {
 func verifyHost(chain []*x509.Certificate, host string) error {
 	cert, isIP := chain[0], net.ParseIP(host) != nil
 	err := cert.VerifyHostname(host)
-	if err == nil || isIP && len(cert.IPAddresses) > 0 || !isIP && len(cert.DNSNames) > 0 {
+	hasAltName := (isIP && len(cert.IPAddresses) > 0) || (!isIP && len(cert.DNSNames) > 0)
+	if err == nil || hasAltName {
 		return err
 	}
 	if slices.ContainsFunc(chain, constrainsNames) { // Verify has applied the constraints only to alternative names

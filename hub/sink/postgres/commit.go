@@ -80,7 +80,8 @@ func (t *Table) withRefusals(b sink.Batch, rows []sink.Row) *sink.Batch {
 	wrapped := false
 	for i := range b.Rows {
 		if r := &b.Rows[i]; t.refused[r.ID] != plainForm {
-			e.First, e.Last, e.Count = cmp.Or(e.First, r.Seq), r.Seq, e.Count+1
+			e.First, e.Last = cmp.Or(e.First, r.Seq), r.Seq
+			e.Count++
 			wrapped = wrapped || t.refused[r.ID] == wrappedForm
 		}
 	}
@@ -126,7 +127,9 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch,
 		strconv.FormatUint(p.Missed, 10), string(state),
 	))
 	newest, exports := t.optionalParams(&p)
-	params = append(params, newest, exports, []byte(strconv.Itoa(len(batch.Rows))), []byte(strconv.FormatBool(b.Refill)))
+	count := []byte(strconv.Itoa(len(batch.Rows)))
+	refill := []byte(strconv.FormatBool(b.Refill))
+	params = append(params, newest, exports, count, refill)
 	formats := make([]int16, len(params))
 	for i := range arrays {
 		formats[i] = binaryFormat

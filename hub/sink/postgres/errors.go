@@ -117,7 +117,8 @@ func blamesRow(err error) bool {
 
 // timedOut reports whether a time limit of the server or of the sink has ended a statement.
 func timedOut(err error) bool {
-	return hasState(err, queryCanceled) || hasState(err, transactionTimeout) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+	atServer := hasState(err, queryCanceled) || hasState(err, transactionTimeout)
+	return atServer || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // raisedIn reports whether that function of the server raised err. Unlike the text, it is never translated.

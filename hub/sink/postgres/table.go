@@ -121,7 +121,8 @@ func (t *Table) findMissing(ctx context.Context, p *sink.Position) ([]sink.Event
 	}
 	pruned, err := t.query(ctx, &t.newest, t.expand(passPruned), t.options.Table, p.Token)
 	// A view has no tableoid, and a table may have too many partitions to lock.
-	if pruned || err != nil && !hasState(err, unknownColumn) && !hasState(err, unsupportedFeature) && !hasState(err, outOfMemory) {
+	cannotTell := hasState(err, unknownColumn) || hasState(err, unsupportedFeature) || hasState(err, outOfMemory)
+	if pruned || (err != nil && !cannotTell) {
 		return nil, err
 	}
 	table := t.qualify(t.options.Table)
