@@ -57,13 +57,15 @@ func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 		g.damage = errJoined
 	case err != nil:
 		g.setDamage(err)
-	case applied > s.last() && s.flags&replicaRecovered != 0 && len(members(s.conf)) == 1 && !s.changesMembers(s.base.index, s.last()):
+	case applied > s.last() && s.aloneSinceRecovery():
 		// After a recovery, the state machine may have applied more than what remains of its log.
 		// So let the log continue from the state machine's index. Once the group has other members,
 		// the cause is an interrupted transfer instead.
 		s.base, s.floor = entryID{applied, s.hard.term}, applied
-		s.before, s.slots, s.hard.commit = s.base, nil, applied
-		g.applied, g.appliable, g.last, g.commit = applied, applied, applied, applied
+		s.before, s.slots = s.base, nil
+		s.hard.commit = applied
+		g.applied, g.appliable = applied, applied
+		g.last, g.commit = applied, applied
 		g.saveRestartPoint()
 	case applied >= s.floor:
 		g.applied = max(applied, s.base.index)
@@ -193,7 +195,8 @@ func (g *Group) due() []slot {
 	if len(span) == 0 {
 		span = g.missed.span(g.applied, g.missed.last())
 	}
-	if g.raft == nil || g.damage != nil || g.blocked || g.detached() || len(span) == 0 || g.fromLaterLeader(span[0].entry) {
+	halted := g.raft == nil || g.damage != nil || g.blocked || g.detached()
+	if halted || len(span) == 0 || g.fromLaterLeader(span[0].entry) {
 		return nil
 	}
 	return span
@@ -256,7 +259,9 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 		}
 		b := g.takeBatch(entryID{e.Index, s.entry.GetTerm()})
 		e.Tags = b.tags
-		entries, count, size = append(entries, e), count+len(b.tags), size+int64(b.size)
+		entries = append(entries, e)
+		count += len(b.tags)
+		size += int64(b.size)
 	}
 	return entries, count, size, nil
 }
@@ -264,15 +269,17 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 // mayLead reports whether it is time to call Machine.Lead: this replica is the Raft leader, is not
 // handing over its leadership, and has applied an entry of the current term.
 func (g *Group) mayLead() bool {
-	return g.role == raft.StateLeader && g.led != g.term && g.leading == 0 && g.damage == nil && g.successor == 0 &&
-		!g.standby && g.store.id(g.applied).term == g.term
+	elected := g.role == raft.StateLeader && g.led != g.term && g.leading == 0
+	fit := g.damage == nil && g.successor == 0 && !g.standby
+	return elected && fit && g.store.id(g.applied).term == g.term
 }
 
 func (g *Group) beginLead() {
 	var term uint64
 	g.do(func() {
 		if g.mayLead() {
-			term, g.serving, g.led, g.noRoom = g.term, g.term, g.term, g.lacksRoom()
+			term = g.term
+			g.serving, g.led, g.noRoom = term, term, g.lacksRoom()
 		}
 	})
 	if term != 0 {

@@ -28,7 +28,8 @@ import (
 const runVersion = 1
 
 func encodeRun(id ID, run *store) []byte {
-	b := appendUints(make([]byte, 0, run.weight(0, run.last())), runVersion, uint64(id), run.before.index, run.before.term)
+	b := make([]byte, 0, run.weight(0, run.last()))
+	b = appendUints(b, runVersion, uint64(id), run.before.index, run.before.term)
 	for _, s := range run.slots {
 		var data []byte
 		if hasCommands(s.entry) {
@@ -121,7 +122,8 @@ func (a *archive) all() map[owner][]runFile {
 func (a *archive) after(o owner, index uint64) []runFile {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	i, _ := slices.BinarySearchFunc(a.files[o], index+1, func(f runFile, next uint64) int { return cmp.Compare(f.last, next) })
+	byLast := func(f runFile, next uint64) int { return cmp.Compare(f.last, next) }
+	i, _ := slices.BinarySearchFunc(a.files[o], index+1, byLast)
 	return a.files[o][i:]
 }
 

@@ -62,10 +62,12 @@ type part struct {
 func (g *Group) nextRun(need, after uint64) (p part, err error) {
 	g.mu.Lock()
 	s, files := &g.store, g.h.archive.after(g.owner(), after)
-	usable, archived := g.raft != nil && g.appliable >= need, after < s.before.index && len(files) > 0
+	usable := g.raft != nil && g.appliable >= need
+	archived := after < s.before.index && len(files) > 0
 	run := s.run(min(after, g.appliable), g.appliable, g.h.runSize())
 	if archived {
-		p = part{before: files[0].before, last: files[0].last, left: sizeOf(files[1:]) + s.weight(files[len(files)-1].last, g.appliable)}
+		inMemory := s.weight(files[len(files)-1].last, g.appliable)
+		p = part{before: files[0].before, last: files[0].last, left: sizeOf(files[1:]) + inMemory}
 	} else {
 		p = part{before: run.before.index, last: run.last(), left: s.weight(run.last(), g.appliable)}
 		if p.left == 0 {

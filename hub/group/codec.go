@@ -28,7 +28,11 @@ func readUints(d *varint.Reader) (vs []uint64) {
 
 func readConf(d *varint.Reader) *pb.ConfState {
 	return &pb.ConfState{
-		Voters: readUints(d), Learners: readUints(d), VotersOutgoing: readUints(d), LearnersNext: readUints(d), AutoLeave: new(false),
+		Voters:         readUints(d),
+		Learners:       readUints(d),
+		VotersOutgoing: readUints(d),
+		LearnersNext:   readUints(d),
+		AutoLeave:      new(false),
 	}
 }
 

@@ -69,7 +69,9 @@ func (g *Group) Campaign() {
 // only voter, or was the last candidate.
 func (g *Group) firstElection() {
 	voters, hard := g.conf().Voters, g.store.hard
-	first := len(voters) > 0 && voters[0] == uint64(g.self) && (hard.term == firstTerm(g.id, len(voters), g.store.base.index) || len(voters) == 1)
+	listedFirst := len(voters) > 0 && voters[0] == uint64(g.self)
+	newGroup := hard.term == firstTerm(g.id, len(voters), g.store.base.index)
+	first := listedFirst && (newGroup || len(voters) == 1)
 	if (first || hard.vote == uint64(g.self)) && g.damage == nil {
 		g.campaignIn(0)
 	}

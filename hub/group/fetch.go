@@ -106,7 +106,9 @@ func (g *Group) fetch(need uint64) {
 	first := g.failures / 2 % len(sources)
 	sources, need = slices.Concat(sources[first:], sources[:first]), max(need, g.store.base.index)
 	ctx, cancel := context.WithCancel(g.ctx)
-	g.fetching, g.source, g.cancelFetch = true, g.h.peers.get(sources[0].Node()), cancel
+	g.fetching = true
+	g.source = g.h.peers.get(sources[0].Node())
+	g.cancelFetch = cancel
 	g.fetchBegan = g.h.now.Load()
 	g.tasks++
 	go func() {
@@ -125,9 +127,13 @@ func (g *Group) endFetch(err error) {
 	if g.unreserve != nil {
 		g.unreserve()
 	}
-	g.fetching, g.received, g.unreserve, g.backfilled = false, nil, nil, Progress{}
+	g.fetching = false
+	g.received = nil
+	g.unreserve = nil
+	g.backfilled = Progress{}
 	if err == nil {
-		g.failures, g.warnAfter, g.refusedUntil, g.fetchError = 0, 0, 0, ""
+		g.failures, g.fetchError = 0, ""
+		g.warnAfter, g.refusedUntil = 0, 0
 		return
 	}
 	if vfs.IsNoSpace(err) || errors.Is(err, ErrQuota) {
@@ -252,8 +258,11 @@ func (g *Group) install() {
 	var useful bool
 	g.do(func() {
 		a = g.received
-		behind := (a.id.index > g.commit || g.outOfRoom() && a.id.index > g.applied) && g.role != raft.StateLeader
-		useful = g.raft != nil && g.leading == 0 && (behind || g.damage != nil && a.id.index >= g.store.base.index)
+		ahead := a.id.index > g.commit
+		savesRoom := g.outOfRoom() && a.id.index > g.applied
+		catchesUp := (ahead || savesRoom) && g.role != raft.StateLeader
+		repairs := g.damage != nil && a.id.index >= g.store.base.index
+		useful = g.raft != nil && g.leading == 0 && (catchesUp || repairs)
 		if useful {
 			g.generation++
 			g.abandon(replication.Unknown)
@@ -288,7 +297,9 @@ func (g *Group) install() {
 // restore makes the log continue after an installed snapshot.
 func (g *Group) restore(a *receivedSnapshot, index uint64) {
 	g.log.Info("installed a snapshot", "index", a.id.index, "from_node", g.source.node)
-	g.damage, g.blocked, g.applied = nil, false, a.id.index
+	g.damage = nil
+	g.blocked = false
+	g.applied = a.id.index
 	if index < g.store.floor {
 		g.store.floor = index
 		g.saveRestartPoint()
@@ -311,6 +322,9 @@ func (g *Group) continueAfter(t trailer, saved uint64) {
 		sender = uint64(g.lead)
 	}
 	_ = g.raft.Step(&pb.Message{ // never fails
-		Type: pb.MsgSnap.Enum(), From: &sender, Term: new(max(g.term, t.term)), Snapshot: raftSnapshot(t.id, t.conf),
+		Type:     pb.MsgSnap.Enum(),
+		From:     &sender,
+		Term:     new(max(g.term, t.term)),
+		Snapshot: raftSnapshot(t.id, t.conf),
 	})
 }

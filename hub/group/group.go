@@ -63,7 +63,14 @@ type Group struct {
 var _ replication.Log = (*Group)(nil)
 
 func (h *Host) newGroup(id ID, self ReplicaID, number storage.GroupID, s store) *Group {
-	g := &Group{h: h, id: id, self: self, number: number, store: s, log: h.o.Log.With("group", uint64(id), "replica", self.String())}
+	g := &Group{
+		h:      h,
+		id:     id,
+		self:   self,
+		number: number,
+		store:  s,
+		log:    h.o.Log.With("group", uint64(id), "replica", self.String()),
+	}
 	g.cond.L = &g.mu
 	g.ctx, g.cancel = context.WithCancel(h.ctx)
 	g.term, g.last, g.commit = s.hard.term, s.last(), s.hard.commit
@@ -83,11 +90,22 @@ func (g *Group) Start(m replication.Machine) {
 		}
 		g.attach(m, applied, err)
 		g.raft, err = raft.NewRawNode(&raft.Config{
-			ID: uint64(g.self), Storage: &g.store, Applied: g.store.base.index, Logger: raftLogger{g.log},
-			HeartbeatTick: 1, ElectionTick: electionTicks, ReadOnlyOption: raft.ReadOnlySafe,
-			AsyncStorageWrites: true, PreVote: true, CheckQuorum: true, StepDownOnRemoval: true, DisableProposalForwarding: true,
-			MaxSizePerMsg: maxMessage, MaxInflightMsgs: maxInflight, MaxInflightBytes: maxInflightBytes,
-			MaxCommittedSizePerReady: 8 << 20,
+			ID:                        uint64(g.self),
+			Storage:                   &g.store,
+			Applied:                   g.store.base.index,
+			Logger:                    raftLogger{g.log},
+			HeartbeatTick:             1,
+			ElectionTick:              electionTicks,
+			ReadOnlyOption:            raft.ReadOnlySafe,
+			AsyncStorageWrites:        true,
+			PreVote:                   true,
+			CheckQuorum:               true,
+			StepDownOnRemoval:         true,
+			DisableProposalForwarding: true,
+			MaxSizePerMsg:             maxMessage,
+			MaxInflightMsgs:           maxInflight,
+			MaxInflightBytes:          maxInflightBytes,
+			MaxCommittedSizePerReady:  8 << 20,
 		})
 		if err != nil {
 			panic(err)
@@ -139,10 +157,15 @@ func (g *Group) advance() {
 	for g.raft != nil {
 		if g.raft.HasReady() {
 			g.handle(g.raft.Ready())
-		} else if g.role != raft.StateLeader || !g.submit() && !g.confirmReads() && !g.converge() && !g.transferLeader() {
+		} else if g.role != raft.StateLeader || !g.leaderStep() {
 			return
 		}
 	}
+}
+
+// leaderStep gives raft the leader's most urgent work, and reports whether there was any.
+func (g *Group) leaderStep() bool {
+	return g.submit() || g.confirmReads() || g.converge() || g.transferLeader()
 }
 
 func (g *Group) handle(rd raft.Ready) {
@@ -163,7 +186,9 @@ func (g *Group) handle(rd raft.Ready) {
 	}
 	switch leads := g.role == raft.StateLeader; {
 	case leads && !led:
-		g.confPending, g.marks, g.passAfter = g.last, [2]uint64{g.commit, g.commit}, 0
+		g.confPending = g.last
+		g.marks = [2]uint64{g.commit, g.commit}
+		g.passAfter = 0
 		g.elected = g.h.now.Load()
 		g.readProgress()
 	case led && !leads:
@@ -300,8 +325,10 @@ func (g *Group) lose(cause string) {
 // halt ends the replica's participation in its group. A worker then notifies the state machine.
 func (g *Group) halt() {
 	g.cancel()
-	g.raft, g.role, g.lead, g.successor = nil, raft.StateFollower, 0, 0
-	g.unwritten, g.unsynced, g.catchUp.reached = nil, nil, false
+	g.raft, g.role = nil, raft.StateFollower
+	g.lead, g.successor = 0, 0
+	g.unwritten, g.unsynced = nil, nil
+	g.catchUp.reached = false
 	g.resign()
 	g.abandon(replication.Unknown)
 }

@@ -24,8 +24,13 @@ func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
 	// followers yet.
 	patience := g.h.now.Load() + missTicks
 	err := g.await(ctx, func() bool {
-		return g.role != raft.StateLeader || to == g.self || len(g.others) == 0 ||
-			g.successor == 0 && (g.choose(to, leaving) != nil || g.h.now.Load() > patience)
+		if g.role != raft.StateLeader || to == g.self || len(g.others) == 0 {
+			return true // there is nothing to wait for
+		}
+		if g.successor != 0 {
+			return false // another hand-over is under way
+		}
+		return g.choose(to, leaving) != nil || g.h.now.Load() > patience
 	})
 	if err != nil {
 		return err
@@ -78,9 +83,12 @@ func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int
 	var lead ReplicaID
 	err := g.await(ctx, func() bool {
 		lead = g.lead
-		return lead != 0 && g.successor == 0 && g.leading == g.serving || g.raft == nil || g.h.now.Load() > deadline
+		settled := lead != 0 && g.successor == 0 && g.leading == g.serving
+		return settled || g.raft == nil || g.h.now.Load() > deadline
 	})
-	if err == nil && (lead == 0 || lead == g.self || want != 0 && lead != want) {
+	otherLeads := lead != 0 && lead != g.self
+	wanted := want == 0 || lead == want
+	if err == nil && (!otherLeads || !wanted) {
 		return ErrNoSuccessor
 	}
 	return err
@@ -92,11 +100,16 @@ func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int
 func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	g.readProgress()
 	cost := func(m *member) uint64 {
-		return bit(!g.current(m) || m.stalled, 16) + bit(!slices.Contains(g.want, uint64(m.id)), 8) + uint64(m.reluctance())
+		lags := !g.current(m) || m.stalled
+		unwanted := !slices.Contains(g.want, uint64(m.id))
+		return bit(lags, 16) + bit(unwanted, 8) + uint64(m.reluctance())
 	}
 	for _, m := range g.others {
-		ok := (only == 0 || m.id == only) && g.alive(m) && m.reluctance() < limit && slices.Contains(g.conf().Voters, uint64(m.id))
-		if ok && (best == nil || cost(m) < cost(best)) {
+		if only != 0 && m.id != only {
+			continue
+		}
+		eligible := g.alive(m) && m.reluctance() < limit && slices.Contains(g.conf().Voters, uint64(m.id))
+		if eligible && (best == nil || cost(m) < cost(best)) {
 			best = m
 		}
 	}
@@ -109,7 +122,9 @@ func (g *Group) beginHandOver(to *member) {
 	if to == nil || g.successor != 0 {
 		return
 	}
-	g.successor, g.passed, g.passBegan = to.id, false, g.h.now.Load()
+	g.successor = to.id
+	g.passed = false
+	g.passBegan = g.h.now.Load()
 	g.owed = len(g.batches)
 }
 
@@ -165,7 +180,9 @@ func (g *Group) transferLeader() bool {
 		return false
 	}
 	m := g.member(g.successor)
-	drained := g.owed == 0 && g.appliable == g.last && m != nil && (len(g.confs) == 1 || m.durableCommit >= g.confIndex())
+	allCommitted := g.owed == 0 && g.appliable == g.last
+	knowsMembers := m != nil && (len(g.confs) == 1 || m.durableCommit >= g.confIndex())
+	drained := allCommitted && knowsMembers
 	if !drained && waited <= drainTicks {
 		return false
 	}
@@ -196,7 +213,8 @@ func (g *Group) tickHandOver(now int64) {
 func (g *Group) beginTerm() {
 	// The raft library has no method for stepping down, but a leader steps down on any message with
 	// a higher term. So feed it such a message.
-	_ = g.raft.Step(&pb.Message{Type: pb.MsgAppResp.Enum(), From: new(uint64(g.self)), Term: new(g.term + 1)}) // never fails
+	higherTerm := &pb.Message{Type: pb.MsgAppResp.Enum(), From: new(uint64(g.self)), Term: new(g.term + 1)}
+	_ = g.raft.Step(higherTerm) // never fails
 	g.advance()
 	g.campaignIn(0)
 }

@@ -30,7 +30,8 @@ func (g *Group) beginHold() {
 			h.pace = max(g.h.o.Budget/h.took, 1)
 			g.log.Warn("publishers are slowed down until a replica has its snapshot; they outran the last one", "bytes_per_second", 10*h.pace)
 		}
-		h.index, h.began, h.overrun, h.took = g.applied, g.h.now.Load(), false, 0
+		h.index, h.began = g.applied, g.h.now.Load()
+		h.overrun, h.took = false, 0
 	}
 	h.transfers++
 }

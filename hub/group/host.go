@@ -76,8 +76,14 @@ func Open(o Options) (*Host, error) {
 	o.Budget = cmp.Or(o.Budget, 128<<20)
 	o.SegmentSize = cmp.Or(o.SegmentSize, max(o.Budget/8, 16<<10))
 	h := &Host{
-		o: o, groups: map[ID]*Group{}, edits: map[ID]*edit{}, early: map[ID]earlyVote{}, ended: map[storage.GroupID]storage.LSN{},
-		fetches: make(semaphore, 4), saves: make(semaphore, 4), trimming: make(semaphore, 1),
+		o:        o,
+		groups:   map[ID]*Group{},
+		edits:    map[ID]*edit{},
+		early:    map[ID]earlyVote{},
+		ended:    map[storage.GroupID]storage.LSN{},
+		fetches:  make(semaphore, 4),
+		saves:    make(semaphore, 4),
+		trimming: make(semaphore, 1),
 	}
 	h.peers.transport, h.checksum.shares = o.Transport, map[ID]uint32{}
 	h.workers.wake.L = &h.workers.mu
@@ -90,8 +96,15 @@ func Open(o Options) (*Host, error) {
 		return nil, fmt.Errorf("%w; it is safe to delete %s", err, h.archive.dir)
 	}
 	h.wal, err = wal.Open(wal.Options{
-		FS: o.FS, Dir: filepath.Join(o.Dir, "log"), SegmentSize: o.SegmentSize, KeepFree: o.KeepFree, Log: o.Log,
-		Messages: func([]byte) int { return 1 }, OnCommit: h.onSync, OnSpace: h.logFull.Store, OnFail: h.onFail,
+		FS:          o.FS,
+		Dir:         filepath.Join(o.Dir, "log"),
+		SegmentSize: o.SegmentSize,
+		KeepFree:    o.KeepFree,
+		Log:         o.Log,
+		Messages:    func([]byte) int { return 1 },
+		OnCommit:    h.onSync,
+		OnSpace:     h.logFull.Store,
+		OnFail:      h.onFail,
 	})
 	if err != nil {
 		h.cancel()
@@ -242,7 +255,13 @@ func (h *Host) Replicas() []Known {
 // Health describes the host's disk.
 func (h *Host) Health() Health {
 	c := h.peers.own.Load()
-	return Health{Full: c&nodeFull != 0, Slow: c&nodeSlow != 0, LogBytes: h.wal.Size(), ArchiveBytes: h.archive.size.Load(), Syncs: h.wal.Stats().Syncs}
+	return Health{
+		Full:         c&nodeFull != 0,
+		Slow:         c&nodeSlow != 0,
+		LogBytes:     h.wal.Size(),
+		ArchiveBytes: h.archive.size.Load(),
+		Syncs:        h.wal.Stats().Syncs,
+	}
 }
 
 // flush sends the Raft messages that the groups have queued, and starts a sync of the records that

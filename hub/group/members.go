@@ -108,7 +108,8 @@ func (s *membership) member(id ReplicaID) *member {
 
 func (s *membership) checkGoal() {
 	c := s.conf()
-	s.atGoal = len(c.Learners)+len(c.VotersOutgoing) == 0 && (s.want == nil || slices.Equal(s.want, members(c)))
+	changing := len(c.Learners)+len(c.VotersOutgoing) > 0
+	s.atGoal = !changing && (s.want == nil || slices.Equal(s.want, members(c)))
 }
 
 func (g *Group) setConf(index uint64, c *pb.ConfState) {
@@ -172,7 +173,8 @@ func (g *Group) observe(msg *message) bool {
 }
 
 func (g *Group) alive(m *member) bool {
-	return m.heard >= 0 && g.h.now.Load()-m.heard <= electionTicks && !m.peer.missed() && m.flags&flagLost == 0
+	heardLately := m.heard >= 0 && g.h.now.Load()-m.heard <= electionTicks
+	return heardLately && !m.peer.missed() && m.flags&flagLost == 0
 }
 
 // current reports whether a follower is healthy and keeps up. Call readProgress first.
@@ -190,7 +192,10 @@ func (g *Group) readProgress() {
 // this replica, it is counted only if own is true.
 func (g *Group) count(ids []uint64, own bool, ok func(*member) bool) (n int) {
 	for _, id := range ids {
-		if m := g.member(ReplicaID(id)); m != nil && ok(m) || own && ReplicaID(id) == g.self {
+		m := g.member(ReplicaID(id))
+		otherCounts := m != nil && ok(m)
+		selfCounts := own && ReplicaID(id) == g.self
+		if otherCounts || selfCounts {
 			n++
 		}
 	}
@@ -216,8 +221,8 @@ func (g *Group) tickMembers(now int64) {
 func (g *Group) lacksRoom() bool {
 	voters, own := g.conf().Voters, g.h.peers.own.Load()&nodeFull != 0
 	full := func(m *member) bool { return m.peer.condition.Load()&nodeFull != 0 || m.flags&flagFull != 0 }
-	return g.count(voters, own, full) > 0 &&
-		g.count(voters, !own, func(m *member) bool { return !full(m) && !m.peer.missed() }) <= len(voters)/2
+	hasRoom := func(m *member) bool { return !full(m) && !m.peer.missed() }
+	return g.count(voters, own, full) > 0 && g.count(voters, !own, hasRoom) <= len(voters)/2
 }
 
 // SetMembers sets the voters that the group should have. The leader adds new ones as learners, lets
@@ -271,8 +276,11 @@ func (g *Group) nextChange() *pb.ConfChangeV2 {
 		return &pb.ConfChangeV2{Changes: learners[:1]}
 	}
 	g.readProgress()
-	if g.count(c.Learners, false, g.current) < len(c.Learners) || g.count(g.want, !g.unable(), g.current) <= len(g.want)/2 {
-		return nil
+	if g.count(c.Learners, false, g.current) < len(c.Learners) {
+		return nil // a learner is still catching up
+	}
+	if g.count(g.want, !g.unable(), g.current) <= len(g.want)/2 {
+		return nil // the new voters would have no current majority
 	}
 	return &pb.ConfChangeV2{
 		Transition: pb.ConfChangeTransitionJointExplicit.Enum(),
@@ -322,6 +330,9 @@ func (g *Group) essential() bool {
 		cc, err := decodeConfChange(s.entry.Data)
 		return err != nil || len(cc.Changes) == 0
 	}
-	return g.raft != nil && (needs(g.conf().Voters) || needs(g.conf().VotersOutgoing)) &&
-		len(g.unwritten) == 0 && !slices.ContainsFunc(g.store.span(g.appliable, g.store.last()), leavesJoint)
+	if g.raft == nil || len(g.unwritten) > 0 {
+		return false
+	}
+	inEveryMajority := needs(g.conf().Voters) || needs(g.conf().VotersOutgoing)
+	return inEveryMajority && !slices.ContainsFunc(g.store.span(g.appliable, g.store.last()), leavesJoint)
 }

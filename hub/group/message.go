@@ -60,7 +60,8 @@ type message struct {
 
 func appendMessage(b []byte, id ID, flags uint64, m *pb.Message) []byte {
 	b = appendUints(b, uint64(id), uint64(m.GetType()), flags|bit(m.GetReject(), flagReject),
-		m.GetFrom(), m.GetTo(), m.GetTerm(), m.GetLogTerm(), m.GetIndex(), m.GetCommit(), m.GetRejectHint())
+		m.GetFrom(), m.GetTo(), m.GetTerm(), m.GetLogTerm(),
+		m.GetIndex(), m.GetCommit(), m.GetRejectHint())
 	b = appendUints(appendBytes(b, m.Context), uint64(len(m.Entries)))
 	for _, e := range m.Entries {
 		b = appendBytes(appendUints(b, e.GetTerm(), uint64(e.GetType())), e.Data)
@@ -71,13 +72,23 @@ func appendMessage(b []byte, id ID, flags uint64, m *pb.Message) []byte {
 // readMessage decodes a message. The result shares no memory with the frame.
 func readMessage(d *varint.Reader) *message {
 	m := &message{
-		group: ID(d.Uint()), kind: pb.MessageType(d.Uint()), flags: d.Uint(),
-		from: d.Uint(), to: d.Uint(), term: d.Uint(), logTerm: d.Uint(), index: d.Uint(), commit: d.Uint(), hint: d.Uint(),
+		group:   ID(d.Uint()),
+		kind:    pb.MessageType(d.Uint()),
+		flags:   d.Uint(),
+		from:    d.Uint(),
+		to:      d.Uint(),
+		term:    d.Uint(),
+		logTerm: d.Uint(),
+		index:   d.Uint(),
+		commit:  d.Uint(),
+		hint:    d.Uint(),
 	}
 	m.reject = m.flags&flagReject != 0
 	r := &m.raft
-	r.Type, r.From, r.To, r.Term, r.LogTerm = &m.kind, &m.from, &m.to, &m.term, &m.logTerm
-	r.Index, r.Commit, r.Reject, r.RejectHint = &m.index, &m.commit, &m.reject, &m.hint
+	r.Type, r.From, r.To = &m.kind, &m.from, &m.to
+	r.Term, r.LogTerm = &m.term, &m.logTerm
+	r.Index, r.Commit = &m.index, &m.commit
+	r.Reject, r.RejectHint = &m.reject, &m.hint
 	r.Context = bytes.Clone(d.Bytes())
 	for i := range d.Count(3) {
 		id := entryID{m.index + 1 + uint64(i), d.Uint()}

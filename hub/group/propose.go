@@ -86,7 +86,8 @@ func (g *Group) offer(term uint64, class replication.Class, tag any, size int, p
 		return false, nil
 	}
 	if n := len(g.batches); n == 0 || g.batches[n-1].size+size > maxBatch {
-		g.batches = append(g.batches, batch{data: buffers.Get().(*[]byte), tags: make([]any, 0, g.lastCount)})
+		next := batch{data: buffers.Get().(*[]byte), tags: make([]any, 0, g.lastCount)}
+		g.batches = append(g.batches, next)
 		g.h.kicks.add(g)
 	}
 	b := &g.batches[len(g.batches)-1]
@@ -95,7 +96,9 @@ func (g *Group) offer(term uint64, class replication.Class, tag any, size int, p
 		data = append(data, p...)
 	}
 	g.charge(1, int64(len(data)-b.size))
-	*b.data, b.size, b.tags = data, len(data), append(b.tags, tag)
+	*b.data = data
+	b.size = len(data)
+	b.tags = append(b.tags, tag)
 	g.taken++
 	return true, nil
 }
@@ -140,7 +143,11 @@ func (g *Group) kick() { g.kicked = len(g.batches) > 0 }
 // hand-over of the leadership are held back, and are submitted only if the hand-over fails.
 func (g *Group) submit() bool {
 	due := len(g.batches) > 1 || g.kicked && g.last-g.commit < pipeline
-	if g.owed == 0 && (!due || g.successor != 0) || g.raft.Propose(*g.batches[0].data) != nil {
+	heldBack := !due || g.successor != 0
+	if g.owed == 0 && heldBack {
+		return false
+	}
+	if g.raft.Propose(*g.batches[0].data) != nil {
 		return false
 	}
 	b := g.batches[0]
@@ -148,8 +155,11 @@ func (g *Group) submit() bool {
 		buffers.Put(b.data)
 	}
 	b.data, b.id = nil, entryID{g.last + 1, g.term}
-	g.batches, g.submitted, g.lastCount = drop(g.batches, 1), append(g.submitted, b), len(b.tags)
-	g.kicked, g.owed = g.kicked && len(g.batches) > 0, max(g.owed-1, 0)
+	g.batches = drop(g.batches, 1)
+	g.submitted = append(g.submitted, b)
+	g.lastCount = len(b.tags)
+	g.kicked = g.kicked && len(g.batches) > 0
+	g.owed = max(g.owed-1, 0)
 	return true
 }
 

@@ -66,7 +66,8 @@ func (g *Group) checkRoom() int64 {
 	g.room, g.blocked = g.quota.Room(), false
 	// A leader applies entries regardless of its quota if it is already serving clients, or if no
 	// other replica has taken over. Otherwise no client could free space.
-	if g.leading != 0 || g.role == raft.StateLeader && (len(g.others) == 0 || g.h.now.Load()-g.elected > retryTicks) {
+	irreplaceable := g.role == raft.StateLeader && (len(g.others) == 0 || g.h.now.Load()-g.elected > retryTicks)
+	if g.leading != 0 || irreplaceable {
 		return maxApply
 	}
 	if g.room.Bytes < 0 {

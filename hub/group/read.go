@@ -83,7 +83,9 @@ func (g *Group) takeReads(due func(i int) bool) []read {
 		n++
 	}
 	reads := slices.Clone(g.reads[:n])
-	g.reads, g.decided, g.answering = drop(g.reads, n), g.decided-n, g.answering || n > 0
+	g.reads = drop(g.reads, n)
+	g.decided -= n
+	g.answering = g.answering || n > 0
 	return reads
 }
 

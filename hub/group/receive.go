@@ -16,7 +16,12 @@ const smallFrame = 4 << 10
 // while the log has too much to sync. The caller must call [Host.Idle] when that lane has no more
 // frames buffered.
 func (h *Host) Receive(from NodeID, lane Lane, frame []byte) {
-	if lane == Entries && h.unsynced.Load() > h.o.Budget/4 && h.wal.Commit() != nil || h.ctx.Err() != nil {
+	if lane == Entries && h.unsynced.Load() > h.o.Budget/4 {
+		if err := h.wal.Commit(); err != nil {
+			return
+		}
+	}
+	if h.ctx.Err() != nil {
 		return
 	}
 	p := h.peers.get(from)
@@ -97,7 +102,8 @@ func (g *Group) receive(m *message) (rollback string) {
 	case ReplicaID(m.to) != g.self:
 	case g.lost != "":
 		if m.kind == pb.MsgHeartbeat && !g.restartPointDue {
-			g.send(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &m.to, To: &m.from, Term: &m.term})
+			response := &pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &m.to, To: &m.from, Term: &m.term}
+			g.send(response)
 		}
 	case g.raft == nil:
 		g.h.keepEarly(m)

@@ -72,8 +72,12 @@ func (r *record) appendHead(b []byte) []byte {
 func decodeRecord(b []byte) (record, error) {
 	d := varint.NewReader(b)
 	r := record{
-		kind: d.Uint(), checksum: uint32(d.Uint()), group: ID(d.Uint()), self: ReplicaID(d.Uint()),
-		hard: hardState{d.Uint(), d.Uint(), d.Uint()}, id: entryID{d.Uint(), d.Uint()},
+		kind:     d.Uint(),
+		checksum: uint32(d.Uint()),
+		group:    ID(d.Uint()),
+		self:     ReplicaID(d.Uint()),
+		hard:     hardState{d.Uint(), d.Uint(), d.Uint()},
+		id:       entryID{d.Uint(), d.Uint()},
 	}
 	switch r.kind {
 	case kindEntry, kindCopy:
@@ -81,7 +85,12 @@ func decodeRecord(b []byte) (record, error) {
 		kind := pb.EntryType(d.Uint())
 		r.entry = newEntry(r.id, kind, d.Rest())
 	case kindRestartPoint:
-		r.restartPoint = restartPoint{base: entryID{d.Uint(), d.Uint()}, floor: d.Uint(), flags: d.Uint(), conf: readConf(&d)}
+		r.restartPoint = restartPoint{
+			base:  entryID{d.Uint(), d.Uint()},
+			floor: d.Uint(),
+			flags: d.Uint(),
+			conf:  readConf(&d),
+		}
 	default:
 		return r, fmt.Errorf("a newer version wrote a record of kind %d; run that version: %w", r.kind, storage.ErrFormat)
 	}

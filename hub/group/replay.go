@@ -51,7 +51,12 @@ func (p *replay) record(w wal.Record) error {
 	p.checksum, p.blind = rec.checksum, false
 	r := p.replicas[w.Group]
 	if r == nil {
-		r = &replayed{number: w.Group, self: rec.self, entries: map[entryID]link{}, restartPoint: restartPoint{conf: newConf()}}
+		r = &replayed{
+			number:       w.Group,
+			self:         rec.self,
+			entries:      map[entryID]link{},
+			restartPoint: restartPoint{conf: newConf()},
+		}
 		p.replicas[w.Group], p.number = r, max(p.number, w.Group)
 	}
 	if rec.kind == kindRestartPoint {
@@ -89,7 +94,10 @@ func (p *replay) note(n *wal.SegmentSummary) error {
 		if r.doubt == nil || r.doubt.Last >= n.Next {
 			continue
 		}
-		if count, listed := n.Last(number); listed && count == r.count || !listed && n.CompleteFrom <= r.doubt.First {
+		count, listed := n.Last(number)
+		hasAll := listed && count == r.count
+		wroteNone := !listed && n.CompleteFrom <= r.doubt.First
+		if hasAll || wroteNone {
 			r.doubt = nil
 		}
 	}

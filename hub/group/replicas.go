@@ -82,7 +82,11 @@ func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) e
 		return fmt.Errorf("create group %d: the voters %v must be distinct and include %v", id, voters, self)
 	}
 	base := entryID{max(index, 1), 1}
-	s := store{restartPoint: restartPoint{base: base, conf: conf}, hard: hardState{term: firstTerm(id, len(voters), index), commit: base.index}, before: base}
+	s := store{
+		restartPoint: restartPoint{base: base, conf: conf},
+		hard:         hardState{term: firstTerm(id, len(voters), index), commit: base.index},
+		before:       base,
+	}
 	if index > 1 {
 		s.floor = index
 	}

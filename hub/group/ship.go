@@ -57,7 +57,8 @@ func (h *Host) ServeSnapshot(from NodeID, conn net.Conn) {
 			}
 		}
 	})
-	if err := h.serveSnapshot(from, &chunks{conn: conn, peer: h.peers.get(from), began: time.Now()}); err != nil && h.ctx.Err() == nil {
+	c := &chunks{conn: conn, peer: h.peers.get(from), began: time.Now()}
+	if err := h.serveSnapshot(from, c); err != nil && h.ctx.Err() == nil {
 		h.o.Log.Info("a snapshot was not sent; the other node asks again", "node", from, "err", err)
 	}
 }
@@ -68,10 +69,15 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 		return err
 	}
 	d := varint.NewReader(request)
-	version, id, source, to, need := d.Uint(), ID(d.Uint()), ReplicaID(d.Uint()), ReplicaID(d.Uint()), d.Uint()
+	version := d.Uint()
+	id := ID(d.Uint())
+	source := ReplicaID(d.Uint())
+	to := ReplicaID(d.Uint())
+	need := d.Uint()
 	g := h.Group(id)
+	knownVersion := version == wireVersion || version == backfillVersion
 	switch {
-	case d.Failed() || version != wireVersion && version != backfillVersion || to.Node() != from:
+	case d.Failed() || !knownVersion || to.Node() != from:
 		return c.send([]byte("the request cannot be read"))
 	case g == nil || g.self != source:
 		return c.send([]byte("it has no such replica"))
@@ -102,8 +108,8 @@ func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64
 			return true
 		}
 		applied, generation = g.applied, g.generation
-		ok = applied >= max(need, g.store.base.index) && g.describes(applied) && g.received == nil &&
-			slices.Contains(members(g.confsFrom(applied)[0].conf), uint64(to))
+		usable := applied >= max(need, g.store.base.index) && g.describes(applied) && g.received == nil
+		ok = usable && slices.Contains(members(g.confsFrom(applied)[0].conf), uint64(to))
 		if ok {
 			g.beginHold()
 			g.tasks++

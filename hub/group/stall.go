@@ -23,7 +23,9 @@ func (g *Group) tickStall() {
 		w.inJob++
 	}
 	w.behind++
-	if w.applied != g.applied || g.damage != nil || g.applied >= g.commit && !g.busy && !g.standby {
+	progressed := w.applied != g.applied
+	idle := g.applied >= g.commit && !g.busy && !g.standby
+	if progressed || idle || g.damage != nil {
 		w.behind, w.applied = 0, g.applied
 	}
 	if w.ticks() == hangTicks && g.serving != 0 {

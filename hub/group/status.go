@@ -17,8 +17,13 @@ type view struct {
 
 func (g *Group) currentView() view {
 	v := view{
-		leader: g.lead, term: g.term, revision: g.revision,
-		serving: g.serving != 0 && g.leading == g.serving, lost: g.lost != "", damaged: g.damage != nil, changing: g.changing(),
+		leader:   g.lead,
+		term:     g.term,
+		revision: g.revision,
+		serving:  g.serving != 0 && g.leading == g.serving,
+		lost:     g.lost != "",
+		damaged:  g.damage != nil,
+		changing: g.changing(),
 	}
 	// A Raft leader that cannot serve clients only replicates its entries, so it is not reported as
 	// the leader.
@@ -49,12 +54,28 @@ func (g *Group) Leader() (leader ReplicaID, term uint64) {
 func (g *Group) Status() Status {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	v, leads, now := g.currentView(), g.role == raft.StateLeader, g.h.now.Load()
+	v := g.currentView()
+	leads := g.role == raft.StateLeader
+	now := g.h.now.Load()
 	s := Status{
-		Self: g.self, Term: v.term, Leader: v.leader, Serving: v.serving, Last: g.last, Commit: g.commit, Applied: g.applied,
-		Lost: v.lost, Damaged: v.damaged, Cause: g.lost, Fetching: g.fetching, Changing: v.changing,
-		CaughtUp: v.serving || g.catchUp.reached && !v.damaged, Full: g.full(), Essential: g.essential(),
-		Restored: g.store.flags&replicaRestored != 0, Diverged: g.diverged(), EverCaughtUp: g.catchUp.ever,
+		Self:         g.self,
+		Term:         v.term,
+		Leader:       v.leader,
+		Serving:      v.serving,
+		Last:         g.last,
+		Commit:       g.commit,
+		Applied:      g.applied,
+		Lost:         v.lost,
+		Damaged:      v.damaged,
+		Cause:        g.lost,
+		Fetching:     g.fetching,
+		Changing:     v.changing,
+		CaughtUp:     v.serving || g.catchUp.reached && !v.damaged,
+		Full:         g.full(),
+		Essential:    g.essential(),
+		Restored:     g.store.flags&replicaRestored != 0,
+		Diverged:     g.diverged(),
+		EverCaughtUp: g.catchUp.ever,
 	}
 	if !s.CaughtUp {
 		s.SnapshotError, s.Behind = g.fetchError, time.Duration(g.catchUp.behind)*tickInterval
@@ -79,12 +100,16 @@ func (g *Group) Status() Status {
 		out := Member{Replica: ReplicaID(id), Voter: !slices.Contains(g.conf().Learners, id)}
 		if m := g.member(out.Replica); m == nil {
 			out.Match, out.LastHeard = g.last, time.Now()
-			out.Current, out.Lost, out.Damaged = leads && !v.damaged, v.lost, v.damaged
+			out.Current = leads && !v.damaged
+			out.Lost = v.lost
+			out.Damaged = v.damaged
 		} else {
 			out.LastHeard = m.lastHeard(now)
 			if leads {
 				out.Match, out.Current = m.match, g.current(m)
-				out.Lost, out.Diverged, out.Damaged = m.flags&flagLost != 0, m.diverged(), m.flags&flagDamaged != 0
+				out.Lost = m.flags&flagLost != 0
+				out.Diverged = m.diverged()
+				out.Damaged = m.flags&flagDamaged != 0
 			}
 		}
 		s.Members = append(s.Members, out)

@@ -108,8 +108,15 @@ func (s *store) compact(index uint64, stamp int64) {
 	}
 }
 
+// aloneSinceRecovery reports whether the replica was recovered, and its group has had no other member since.
+func (s *store) aloneSinceRecovery() bool {
+	recovered := s.flags&replicaRecovered != 0
+	return recovered && len(members(s.conf)) == 1 && !s.changesMembers(s.base.index, s.last())
+}
+
 func (s *store) InitialState() (*pb.HardState, *pb.ConfState, error) {
-	return &pb.HardState{Term: new(s.hard.term), Vote: new(s.hard.vote), Commit: new(s.hard.commit)}, s.conf, nil
+	hard := &pb.HardState{Term: new(s.hard.term), Vote: new(s.hard.vote), Commit: new(s.hard.commit)}
+	return hard, s.conf, nil
 }
 
 func (s *store) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {

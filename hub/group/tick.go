@@ -79,14 +79,18 @@ func (g *Group) idleTick(now int64) bool {
 	g.tickStall()
 	g.tickCatchUp(now)
 	g.tickRoom()
+	hasWork := g.restartPointDue || g.applied < g.appliable
+	hasRequests := len(g.batches)+len(g.submitted)+len(g.reads) > 0
 	switch {
-	case g.restartPointDue || g.applied < g.appliable || g.unable() || g.outOfRoom() || len(g.batches)+len(g.submitted)+len(g.reads) > 0:
+	case hasWork || hasRequests || g.unable() || g.outOfRoom():
 		return false
 	case g.role != raft.StateLeader:
 		return g.lead != 0 && !g.leaderMissed(now)
 	case (uint64(now)+uint64(g.number))%idleBeatTicks == 0 || g.marks[0] != g.last:
 		return false
-	case g.successor != 0 || g.doubted || g.noRoom || g.refusing > 0 || g.reluctance() != willing || g.view.Load().changing:
+	case g.successor != 0 || g.doubted || g.noRoom || g.refusing > 0:
+		return false
+	case g.reluctance() != willing || g.view.Load().changing:
 		return false
 	}
 	present := 1

@@ -33,8 +33,11 @@ func (h *Host) trimLoop() {
 		// The log may exceed Options.Budget by twice the size of the entries that earlier passes
 		// have copied to its end because they are still needed. Otherwise each pass would copy
 		// those entries again.
-		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
-		r.stamp = h.stamp.Load() - h.o.Budget/2
+		r := round{
+			cut:   h.wal.Horizon(h.o.Budget/2 + 2*h.carried),
+			force: h.wal.Horizon(h.o.Budget + 2*h.carried),
+			stamp: h.stamp.Load() - h.o.Budget/2,
+		}
 		if h.full() {
 			r.cut = h.wal.Horizon(2 * h.carried)
 		}

@@ -81,7 +81,9 @@ func (g *Group) write(m *pb.Message) error {
 		if err := g.writeStore(next); err != nil {
 			return err
 		}
-		g.appliable, g.confs, m.Snapshot = base.index, nil, nil
+		g.appliable = base.index
+		g.confs = nil
+		m.Snapshot = nil
 		g.setConf(base.index, s.conf)
 	}
 	for ; len(m.Entries) > 0; m.Entries = m.Entries[1:] {
@@ -103,18 +105,31 @@ func (g *Group) write(m *pb.Message) error {
 }
 
 func (g *Group) writeEntry(kind uint64, hard hardState, e *pb.Entry) error {
-	r := record{kind: kind, hard: hard, id: entryID{e.GetIndex(), e.GetTerm()}, prevTerm: g.store.id(e.GetIndex() - 1).term, entry: e}
+	r := record{
+		kind:     kind,
+		hard:     hard,
+		id:       entryID{e.GetIndex(), e.GetTerm()},
+		prevTerm: g.store.id(e.GetIndex() - 1).term,
+		entry:    e,
+	}
 	return g.append(&r, min(restartPointReserve, g.h.o.SegmentSize/2))
 }
 
 // writeStore writes the restart point of the store in the argument next to the log, and makes that
 // store the replica's current one.
 func (g *Group) writeStore(next store) error {
-	r := record{kind: kindRestartPoint, hard: next.hard, id: next.id(next.last()), restartPoint: next.restartPoint}
+	r := record{
+		kind:         kindRestartPoint,
+		hard:         next.hard,
+		id:           next.id(next.last()),
+		restartPoint: next.restartPoint,
+	}
 	if err := g.append(&r, 0); err != nil {
 		return err
 	}
-	g.store, g.restartLSN, g.restartCommit = next, g.lastLSN, next.hard.commit
+	g.store = next
+	g.restartLSN = g.lastLSN
+	g.restartCommit = next.hard.commit
 	g.restartPointDue = next.hard.commit < g.confIndex() // write another restart point later if this one lacks the commit index of the last membership change
 	return nil
 }
