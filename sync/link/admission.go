@@ -59,8 +59,11 @@ type edgeConn struct {
 func (h *Hub) serve(conn carrier.Conn, leave func()) {
 	defer leave()
 	c := &edgeConn{
-		Session: session.New(h.ctx, conn, session.Hub),
-		h:       h, since: time.Now(), done: make(chan struct{}), number: firstConnectionID + connections.Add(1),
+		Session:   session.New(h.ctx, conn, session.Hub),
+		h:         h,
+		since:     time.Now(),
+		done:      make(chan struct{}),
+		number:    firstConnectionID + connections.Add(1),
 		reviewing: make(chan struct{}, 1),
 	}
 	ctl, welcome, refusal := c.admit()
@@ -99,7 +102,8 @@ func (h *Hub) serve(conn carrier.Conn, leave func()) {
 		case <-time.After(transfer.DrainTimeout):
 		}
 	}
-	h.log.Info("edge connected", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "account", cmp.Or(c.id.Account, accounts.Global), "addr", c.id.Addr, "version", c.hello.Software)
+	h.log.Info("edge connected", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User,
+		"account", cmp.Or(c.id.Account, accounts.Global), "addr", c.id.Addr, "version", c.hello.Software)
 	if own := display.Printable(c.hello.Name); own != c.id.Name {
 		h.log.Warn("an edge has another name than its key has here; its messages get the hub's name, so check that its disk is not a copy", "edge", c.id.EdgeID, "name", c.id.Name, "own_name", own)
 	}
@@ -145,9 +149,16 @@ func (c *edgeConn) attachServices() {
 	}
 	c.Register(own)
 	c.receiver = transfer.NewReceiver(c.Session, c.id, transfer.ReceiverOptions{
-		Targets: h.opts.Targets, MaxMessage: h.conf.MaxMessage, Payload: c.limits.Payload, Large: h.large,
-		PartTimeout: h.conf.Timing.Part, KnowsNodes: c.knowsNodes(), Log: h.log, Refuse: h.refuse, RuleState: c.plan.RuleState,
-		Watchdog: h.opts.Obstacles != nil && c.hello.Features&frame.FeatureObstacles != 0,
+		Targets:     h.opts.Targets,
+		MaxMessage:  h.conf.MaxMessage,
+		Payload:     c.limits.Payload,
+		Large:       h.large,
+		PartTimeout: h.conf.Timing.Part,
+		KnowsNodes:  c.knowsNodes(),
+		Log:         h.log,
+		Refuse:      h.refuse,
+		RuleState:   c.plan.RuleState,
+		Watchdog:    h.opts.Obstacles != nil && c.hello.Features&frame.FeatureObstacles != 0,
 	})
 	c.reports.Attach(c.Session)
 	budget.Serve(c.Session, func(ctx context.Context) fleet.Use { return h.opts.MostUsed(ctx, c.id) })
@@ -196,7 +207,8 @@ func (c *edgeConn) close() {
 		reason = bye.Text // the hub's own reason for closing is more useful than the context's error
 	}
 	if bye.Code == frame.CodeProtocol || bye.Code == frame.CodeTooLarge {
-		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
+		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol",
+			"edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
 	}
 	if byEdge && frame.CodeOf(explained) == frame.CodeSuperseded {
 		h.log.Warn("an edge runs twice, from copies of one store, and one copy has stopped exporting: run `edge storage reset` on the copy, unless messages of its own wait there",
@@ -316,13 +328,15 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	id, refusal, why := h.verifier.Verify(hello, secret, addr)
 	if refusal != nil {
 		why = hubReason(refusal, why)
-		h.refuse(host, "auth "+why, "edge refused", "addr", addr, "edge", display.Printable(hello.EdgeID), "name", display.Printable(hello.Name), "reason", why)
+		h.refuse(host, "auth "+why, "edge refused",
+			"addr", addr, "edge", display.Printable(hello.EdgeID), "name", display.Printable(hello.Name), "reason", why)
 		if id != nil {
 			c.recordRefusal(id, why, hello.Auth != frame.AuthDevice, revokedWait(refusal))
 		}
 		return ctl, nil, refusal
 	}
-	hello.Password, hello.JWT, hello.Signed, hello.DeviceSig, hello.NKeySig = "", "", nil, nil, nil
+	hello.Password, hello.JWT = "", ""
+	hello.Signed, hello.DeviceSig, hello.NKeySig = nil, nil, nil
 	id.Name = display.Printable(id.Name)
 	hello.Software = display.Printable(hello.Software)
 	c.id = id
@@ -333,8 +347,13 @@ func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
 	c.collected = id.Collected()
 	c.attachServices()
 	w := &frame.Welcome{
-		Version: min(hello.MaxVersion, frame.Version), Features: hello.Features & c.Features(),
-		HubID: h.conf.ID, Name: h.conf.Name, Software: h.opts.Software, MaxMessage: uint64(c.maxMessage()), Identity: h.conf.Identity,
+		Version:    min(hello.MaxVersion, frame.Version),
+		Features:   hello.Features & c.Features(),
+		HubID:      h.conf.ID,
+		Name:       h.conf.Name,
+		Software:   h.opts.Software,
+		MaxMessage: uint64(c.maxMessage()),
+		Identity:   h.conf.Identity,
 	}
 	if w.Features&frame.FeatureAccounts != 0 {
 		w.Account = id.Account
@@ -366,7 +385,8 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 		return limits, fe
 	}
 	reason := err.Error()
-	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", reason)
+	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused",
+		"edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", reason)
 	c.recordRefusal(c.id, reason, badLogin, 0)
 	return limits, fe
 }

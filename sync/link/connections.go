@@ -28,8 +28,17 @@ var connections atomic.Uint64
 func (c *edgeConn) connection() Connection {
 	stats := c.Conn().Stats()
 	return Connection{
-		ID: c.number, Name: c.id.Name, User: c.id.User, Account: c.id.Account, Version: c.hello.Software, Addr: c.id.Addr,
-		Start: c.since, RTT: stats.RTT, Msgs: c.receiver.Msgs(), InBytes: stats.BytesReceived, OutBytes: stats.BytesSent,
+		ID:       c.number,
+		Name:     c.id.Name,
+		User:     c.id.User,
+		Account:  c.id.Account,
+		Version:  c.hello.Software,
+		Addr:     c.id.Addr,
+		Start:    c.since,
+		RTT:      stats.RTT,
+		Msgs:     c.receiver.Msgs(),
+		InBytes:  stats.BytesReceived,
+		OutBytes: stats.BytesSent,
 	}
 }
 

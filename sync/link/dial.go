@@ -47,7 +47,9 @@ func newTarget(raw string, conf *auth.ClientTLS) (*target, error) {
 	if err != nil { // do not wrap err: it quotes the URL, which may contain a password
 		return nil, fmt.Errorf("hub URL %q is not of the form quic://host:port", secrets.Mask(raw))
 	}
-	if u.Scheme != "quic" || u.Hostname() == "" || u.User != nil || (u.Path != "" && u.Path != "/") || u.RawQuery != "" {
+	hasPath := u.Path != "" && u.Path != "/"
+	hasExtras := u.User != nil || hasPath || u.RawQuery != ""
+	if u.Scheme != "quic" || u.Hostname() == "" || hasExtras {
 		return nil, fmt.Errorf("hub URL %q is not of the form quic://host:port", secrets.Mask(raw))
 	}
 	port := u.Port()
@@ -155,7 +157,9 @@ func (e *Edge) runRounds(ctx context.Context, first *target) attempt {
 				t = c
 			}
 		}
-		set, wait, slow := time.Now(), max(time.Until(t.next), 0), e.slowedDown()
+		set := time.Now()
+		wait := max(time.Until(t.next), 0)
+		slow := e.slowedDown()
 		if slow {
 			wait = max(time.Until(e.outage.next), 0)
 		}
@@ -319,7 +323,10 @@ func (e *Edge) dialAt(ctx context.Context, t *target, addr netip.AddrPort, how d
 	}
 	timing := &e.conf.Timing
 	conn, err := e.carrier.Dial(ctx, addr, carrier.Options{
-		TLS: tc, Idle: timing.silence(), KeepAlive: e.ownKeepAlive(carrier.QUIC), Sparing: how.sparing,
+		TLS:       tc,
+		Idle:      timing.silence(),
+		KeepAlive: e.ownKeepAlive(carrier.QUIC),
+		Sparing:   how.sparing,
 		Handshake: 3 * timing.Attempt, // this applies only once the hub has answered; until then the attempt's own timer expires first
 		Answered: func(crowded bool) bool {
 			if t.race.win(ctx) != nil {

@@ -159,10 +159,30 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, errors.New("link: no hub URL is set")
 	}
 	e := &Edge{
-		conf: c, states: o.States, software: o.Software, respond: o.Respond, refused: o.Refused, pins: o.Pins, mayGreet: o.BeforeHello, services: o.Services, live: o.Live, imports: o.Imports, carrier: o.Carrier,
-		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
-		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(), tcp: o.TCP, budget: o.Budget, traffic: o.Traffic,
-		proxyGate: proxyGate{turn: make(chan struct{}, 1)}, origins: o.Origins, urgent: o.Urgent, checks: newChecks(&c.Timing), network: network.Or(o.Network),
+		conf:       c,
+		states:     o.States,
+		software:   o.Software,
+		respond:    o.Respond,
+		refused:    o.Refused,
+		pins:       o.Pins,
+		mayGreet:   o.BeforeHello,
+		services:   o.Services,
+		live:       o.Live,
+		imports:    o.Imports,
+		carrier:    o.Carrier,
+		log:        cmp.Or(o.Log, slog.New(slog.DiscardHandler)),
+		done:       make(chan struct{}),
+		up:         make(chan struct{}),
+		logLimiter: loglimit.Limiter{},
+		alarms:     newFalseAlarms(),
+		tcp:        o.TCP,
+		budget:     o.Budget,
+		traffic:    o.Traffic,
+		proxyGate:  proxyGate{turn: make(chan struct{}, 1)},
+		origins:    o.Origins,
+		urgent:     o.Urgent,
+		checks:     newChecks(&c.Timing),
+		network:    network.Or(o.Network),
 	}
 	if e.carrier == nil {
 		e.carrier = &quic.Carrier{Network: e.network, Log: e.log}
@@ -201,17 +221,41 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, err
 	}
 	if e.sender, err = transfer.NewSender(transfer.SenderOptions{
-		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger, Site: c.Site,
-		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, TakenOver: e.takeovers.note, Log: e.log,
-		Unstored: o.Unstored, AwaitsEdges: func() bool { return o.TakesEdges != nil && o.TakesEdges() && !e.observer.HasEdges() },
+		Exports:       c.Exports,
+		Sources:       o.Sources,
+		States:        o.States,
+		Limiter:       o.Limiter,
+		Linger:        c.Linger,
+		Site:          c.Site,
+		NoCompression: c.NoCompression,
+		RetryMin:      c.Timing.RetryMin,
+		RetryMax:      c.Timing.RetryMax,
+		TakenOver:     e.takeovers.note,
+		Log:           e.log,
+		Unstored:      o.Unstored,
+		AwaitsEdges:   func() bool { return o.TakesEdges != nil && o.TakesEdges() && !e.observer.HasEdges() },
 	}); err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}
 	e.observer = report.NewObserver(report.Options{
-		Raw:    func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
-		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, MQTTLoss: o.MQTTLoss, Live: o.Live, Imports: o.Imports, Budget: o.Budget, LinkError: e.lastError,
-		Step: c.Timing.Idle / session.WatchTicks, Ping: e.reportPing, Linger: c.Linger.Longest(), Copies: o.Copies, SharesLog: o.SharesLog,
-		Conditions: o.Conditions, Acknowledge: o.Acknowledge, Below: o.Below, Detail: o.Detail,
+		Raw:         func(i int) bool { return plan.IsRawRow(c.Exports[i].To) },
+		Sender:      e.sender,
+		Exports:     len(c.Exports),
+		Disk:        o.Disk,
+		MQTTLoss:    o.MQTTLoss,
+		Live:        o.Live,
+		Imports:     o.Imports,
+		Budget:      o.Budget,
+		LinkError:   e.lastError,
+		Step:        c.Timing.Idle / session.WatchTicks,
+		Ping:        e.reportPing,
+		Linger:      c.Linger.Longest(),
+		Copies:      o.Copies,
+		SharesLog:   o.SharesLog,
+		Conditions:  o.Conditions,
+		Acknowledge: o.Acknowledge,
+		Below:       o.Below,
+		Detail:      o.Detail,
 	})
 	return e, nil
 }
@@ -366,7 +410,8 @@ func (e *Edge) run(ctx context.Context) {
 // beginning at start.
 func (e *Edge) schedule(targets []*target, start time.Time) {
 	for i, t := range targets {
-		if at := start.Add(e.conf.Timing.Reconnect * time.Duration(i) / time.Duration(len(targets))); t.next.Before(at) {
+		offset := e.conf.Timing.Reconnect * time.Duration(i) / time.Duration(len(targets))
+		if at := start.Add(offset); t.next.Before(at) {
 			t.next = at
 		}
 	}
@@ -484,7 +529,8 @@ func (e *Edge) fail(kind, what, url string, err error) {
 	text := err.Error()
 	now := time.Now()
 	e.mu.Lock()
-	e.status.LastError, e.status.LastErrorTime, e.status.Refused = text, now, kind != failureUnreachable && kind != failureRoute
+	e.status.LastError, e.status.LastErrorTime = text, now
+	e.status.Refused = kind != failureUnreachable && kind != failureRoute
 	level := slog.LevelDebug
 	if e.logLimiter.Allow(kind, now) {
 		level = slog.LevelWarn

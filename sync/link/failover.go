@@ -123,7 +123,8 @@ func (s *uplink) probe() *dialed {
 // are in back-off after a refusal. The current URL comes last; it is included because its host name
 // may resolve to several nodes.
 func (e *Edge) dialOthers(ctx context.Context, current *target, spread time.Duration) (found <-chan *dialed, stop func()) {
-	targets := slices.DeleteFunc(e.rotation(current), func(t *target) bool { return t != current && t.backoff > 0 && time.Until(t.next) > 0 })
+	backsOff := func(t *target) bool { return t != current && t.backoff > 0 && time.Until(t.next) > 0 }
+	targets := slices.DeleteFunc(e.rotation(current), backsOff)
 	return e.dialAny(ctx, targets, spread)
 }
 

@@ -124,9 +124,16 @@ func NewHub(o HubOptions) (*Hub, error) {
 		c.MaxEdges = defaultMaxEdges
 	}
 	h := &Hub{
-		conf: c, opts: o, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), large: transfer.NewBudget(c.MaxMessage),
-		edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}, pendingLogins: pending.NewSet(maxPendingLogins, pendingGrace),
-		ended: map[login]fleet.Edge{}, queue: newHandshakeQueue(maxHandshakes, c.Timing.Attempt),
+		conf:          c,
+		opts:          o,
+		log:           cmp.Or(o.Log, slog.New(slog.DiscardHandler)),
+		large:         transfer.NewBudget(c.MaxMessage),
+		edges:         map[login]*edgeConn{},
+		perAccount:    map[string]int{},
+		logged:        map[string]*refusals{},
+		pendingLogins: pending.NewSet(maxPendingLogins, pendingGrace),
+		ended:         map[login]fleet.Edge{},
+		queue:         newHandshakeQueue(maxHandshakes, c.Timing.Attempt),
 	}
 	if o.CountOlder == nil {
 		h.opts.CountOlder = h.CountOlder

@@ -63,5 +63,7 @@ func (s *uplink) checkIdentity(w *frame.Welcome) error {
 func (r *route) avoid(problem string, pause time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.problem, r.backoff, r.next = problem, retry.Backoff(pause), time.Now().Add(pause)
+	r.problem = problem
+	r.backoff = retry.Backoff(pause)
+	r.next = time.Now().Add(pause)
 }

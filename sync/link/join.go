@@ -52,7 +52,8 @@ func (h *Hub) reviewReplaced(id *auth.Identity) {
 	isNamesake := namesakesOf(id.Name)
 	for _, c := range h.conns() {
 		replaced := c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID)
-		displaced := !c.id.Invited() && !c.id.Rights().IsZero() && h.opts.Rights != nil && h.opts.Rights(c.id) == nil // it may be named like the prefix
+		hasOwnRights := !c.id.Invited() && !c.id.Rights().IsZero()
+		displaced := hasOwnRights && h.opts.Rights != nil && h.opts.Rights(c.id) == nil // it may be named like the prefix
 		if replaced || displaced || isNamesake(c.id) {
 			h.review(c)
 		}
@@ -104,10 +105,23 @@ type JoinOptions struct {
 func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 	welcome := make(chan []byte, 1)
 	e, err := NewEdge(EdgeOptions{
-		Config:  EdgeConfig{URLs: o.URLs, Name: o.Name, Site: o.Site, TLS: o.TLS, Auth: auth.Login{Invitation: o.Secret}, Timing: o.Timing, Carrier: o.Only, Proxy: o.Proxy},
-		Device:  o.Device,
-		Sources: noExports{}, States: noExports{},
-		Software: o.Software, Network: o.Network, Carrier: o.Carrier, TCP: o.TCP,
+		Config: EdgeConfig{
+			URLs:    o.URLs,
+			Name:    o.Name,
+			Site:    o.Site,
+			TLS:     o.TLS,
+			Auth:    auth.Login{Invitation: o.Secret},
+			Timing:  o.Timing,
+			Carrier: o.Only,
+			Proxy:   o.Proxy,
+		},
+		Device:   o.Device,
+		Sources:  noExports{},
+		States:   noExports{},
+		Software: o.Software,
+		Network:  o.Network,
+		Carrier:  o.Carrier,
+		TCP:      o.TCP,
 		Respond: func(_ context.Context, topic string, data []byte) ([]byte, error) {
 			if topic == topicJoin {
 				select {

@@ -38,9 +38,12 @@ type pace struct {
 // survived records that a connection was idle for the interval without harm. Once a day that begins the
 // trial of a longer one, up to most.
 func (p *pace) survived(now time.Time, most time.Duration) {
-	p.proven, p.held, p.struck, p.fallback = true, now, time.Time{}, 0
+	p.proven, p.held = true, now
+	p.struck, p.fallback = time.Time{}, 0
 	if p.Interval > 0 && now.Sub(p.Changed).Abs() >= trialEvery {
-		p.fallback, p.Interval, p.Changed, p.proven = p.Interval, p.Interval*5/3, now, false
+		p.fallback = p.Interval
+		p.Interval = p.Interval * 5 / 3
+		p.Changed, p.proven = now, false
 		if p.Interval >= most {
 			p.Interval = 0
 		}
@@ -138,7 +141,9 @@ func (e *Edge) learnKeepAlive(name string, update func(*pace)) {
 // each pause. It counts ticks, so a suspended machine learns nothing false.
 func (s *uplink) keepAlive() error {
 	const settling = 3 // ticks after a pause in which the hub's validation arrives
-	e, name, step := s.e, carrier.Name(s.d), s.e.conf.Timing.Idle/session.WatchTicks
+	e := s.e
+	name := carrier.Name(s.d)
+	step := s.e.conf.Timing.Idle / session.WatchTicks
 	tick := time.NewTicker(step)
 	defer tick.Stop()
 	var (
@@ -157,12 +162,16 @@ func (s *uplink) keepAlive() error {
 			return nil
 		case <-tick.C:
 		}
-		read, now, interval := s.BytesRead(), s.Conn().Stats(), e.keepAlive(name)
+		read := s.BytesRead()
+		now := s.Conn().Stats()
+		interval := e.keepAlive(name)
 		s.quiet += step
 		before, arrived := arrivals.tick(now)
 		if arrived {
 			if s.quiet >= min(interval*3/4, e.conf.Timing.minKeepAlive()) && wait == 0 {
-				paused, pausedRead, pause, wait = before, lastRead, s.quiet, settling+1+int(now.RTT/step)
+				paused, pausedRead = before, lastRead
+				pause = s.quiet
+				wait = settling + 1 + int(now.RTT/step)
 			}
 			if s.quiet >= interval-step && e.conf.KeepAlive == 0 && s.IsReady() {
 				s.testEchoes(&echoes, interval, step)
@@ -232,7 +241,8 @@ func (s *uplink) testEchoes(t *echoTest, interval, step time.Duration) {
 	if t.asked > 0 && first && !second {
 		t.missed++
 	}
-	t.done = t.asked > 0 && second || t.missed == misses || t.asked == tries
+	answered := t.asked > 0 && second
+	t.done = answered || t.missed == misses || t.asked == tries
 	if t.missed == misses {
 		s.e.learnKeepAlive(carrier.QUIC, func(p *pace) { *p = pace{Interval: interval * 3 / 5, Changed: time.Now()} })
 	}
@@ -251,14 +261,16 @@ func validated(before, after *carrier.Stats, read uint64) bool {
 
 // noteLoss remembers a session that has ended after a pause, without a word from the hub.
 func (e *Edge) noteLoss(s *uplink) {
-	t, k, name := &e.conf.Timing, &e.keepAlives, carrier.Name(s.d)
+	t, k := &e.conf.Timing, &e.keepAlives
+	name := carrier.Name(s.d)
 	interval, pause := e.keepAlive(name), s.quiet
 	broke := name == carrier.TCP && errors.Is(s.cause, carrier.ErrBroken)
 	if s.silent {
 		pause -= t.Idle
 	}
 	k.lost = nil
-	if !s.silent && !broke || pause < t.minKeepAlive() || !s.IsReady() || e.conf.KeepAlive > 0 {
+	lostInPause := (s.silent || broke) && pause >= t.minKeepAlive()
+	if !lostInPause || !s.IsReady() || e.conf.KeepAlive > 0 {
 		return
 	}
 	k.mu.Lock()
@@ -267,8 +279,9 @@ func (e *Edge) noteLoss(s *uplink) {
 	if s.silent && pause < interval*3/4 && time.Since(held) < strikeLife { // the path keeps longer pauses, so the line was cut
 		return
 	}
-	k.lost, k.lostAt, k.shorter = s.d, time.Now(), interval*3/5 // one step at a time, because a short cut looks the same
-	if broke && pause < interval*9/10 {                         // the path has closed the connection when its time was up
+	k.lost, k.lostAt = s.d, time.Now()
+	k.shorter = interval * 3 / 5        // one step at a time, because a short cut looks the same
+	if broke && pause < interval*9/10 { // the path has closed the connection when its time was up
 		k.shorter = pause * 4 / 5
 	}
 	k.shorter = max(k.shorter.Round(t.Idle/session.WatchTicks), t.minKeepAlive())
@@ -277,7 +290,8 @@ func (e *Edge) noteLoss(s *uplink) {
 // noteReturn blames the path for the latest loss, if the same hub has answered at once.
 func (e *Edge) noteReturn(d *dialed) {
 	k := &e.keepAlives
-	if k.lost != nil && k.lost.t == d.t && carrier.Name(k.lost) == carrier.Name(d) && time.Since(k.lostAt) < e.conf.Timing.Attempt/2 {
+	samePath := k.lost != nil && k.lost.t == d.t && carrier.Name(k.lost) == carrier.Name(d)
+	if samePath && time.Since(k.lostAt) < e.conf.Timing.Attempt/2 {
 		e.learnKeepAlive(carrier.Name(d), func(p *pace) { p.forgotten(time.Now(), k.shorter, false) })
 	}
 	k.lost = nil
@@ -289,7 +303,9 @@ func (s *uplink) idleCost() int64 {
 	if host, _, _ := net.SplitHostPort(s.d.RemoteAddr().String()); net.ParseIP(host).To4() == nil {
 		ip = 40
 	}
-	interval, each, knocks := s.e.keepAlive(name), 2*(ip+8+29), int64(0) // a ping and its acknowledgement
+	interval := s.e.keepAlive(name)
+	each := 2 * (ip + 8 + 29) // a ping and its acknowledgement
+	knocks := int64(0)
 	if name == carrier.TCP {
 		each = 3*(ip+32) + 2*25 // two records of TLS, and TCP's acknowledgement
 		if s.e.conf.Carrier != carrier.TCP {

@@ -40,8 +40,10 @@ func (e *Edge) knock(ctx context.Context, t *target, addr netip.AddrPort, n int,
 // packets that follow a handshake.
 func (s *uplink) checkKnocks() error {
 	const knocks = 3
-	if _, answered := s.e.knock(s.Context(), s.d.t, s.d.t.lastAddr(), knocks, s.e.conf.Timing.Reconnect); !answered && s.Context().Err() == nil {
-		s.d.t.deaf.Store(true)
+	t, ctx := s.d.t, s.Context()
+	_, answered := s.e.knock(ctx, t, t.lastAddr(), knocks, s.e.conf.Timing.Reconnect)
+	if !answered && ctx.Err() == nil {
+		t.deaf.Store(true)
 	}
 	return nil
 }
@@ -59,7 +61,8 @@ func (s *uplink) returnToQUIC() error {
 	for retry.Sleep(ctx, pause) {
 		pause = every
 		addr, answered := e.knock(ctx, t, netip.AddrPort{}, 1, 0)
-		if !answered && (!t.deaf.Load() || time.Since(dialedAt) < long) || !e.mayCheck() {
+		worthDialing := answered || (t.deaf.Load() && time.Since(dialedAt) >= long)
+		if !worthDialing || !e.mayCheck() {
 			continue
 		}
 		dialedAt = time.Now()
@@ -145,7 +148,8 @@ func (b *breaks) ended(s *uplink) bool {
 	if sameNode && hub.HubID != "" && b.hub.HubID != "" && hub.HubID != b.hub.HubID {
 		b.count = 0
 	}
-	b.at, b.count, b.hub = time.Now(), b.count+1, hub
+	b.at, b.hub = time.Now(), hub
+	b.count++
 	return b.count > 1 && len(s.d.t.routes) > 0
 }
 

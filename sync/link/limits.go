@@ -30,7 +30,11 @@ func (h *Hub) CountOlder(s Seniority) (n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for l, c := range h.edges {
-		if l.account == s.Account && l.edge != s.Edge && (c.since.Before(since) || c.since.Equal(since) && l.edge < s.Edge) {
+		if l.account != s.Account || l.edge == s.Edge {
+			continue
+		}
+		winsTie := c.since.Equal(since) && l.edge < s.Edge
+		if c.since.Before(since) || winsTie {
 			n++
 		}
 	}
@@ -51,7 +55,11 @@ func (h *Hub) limitsOf(ctx context.Context, account string, g *auth.Grant) (l Li
 
 // checkEdges refuses an edge if older connections already fill its account's limit.
 func (h *Hub) checkEdges(c *edgeConn, limit int) error {
-	if limit == 0 || limit > 0 && h.opts.CountOlder(Seniority{c.id.Account, c.id.EdgeID, time.Since(c.since)}) < limit {
+	if limit == 0 {
+		return nil
+	}
+	own := Seniority{c.id.Account, c.id.EdgeID, time.Since(c.since)}
+	if limit > 0 && h.opts.CountOlder(own) < limit {
 		return nil
 	}
 	return tooManyEdges(limit)

@@ -19,7 +19,8 @@ func (h *Hub) Start() error {
 	if err := h.listen(); err != nil {
 		return errors.Join(err, h.closeListeners())
 	}
-	h.log.Info("waiting for edges", "addr", h.addr.String(), "certificate", h.Fingerprint(), "tcp", strings.Join(h.tcpAddrs(), " "))
+	h.log.Info("waiting for edges",
+		"addr", h.addr.String(), "certificate", h.Fingerprint(), "tcp", strings.Join(h.tcpAddrs(), " "))
 	if h.verifier.Empty() {
 		h.log.Warn("no edge may connect: neither users nor nkeys are configured for the link")
 	}
@@ -80,10 +81,17 @@ func (h *Hub) listen() (err error) {
 }
 
 func (h *Hub) listenTCP(addr string) error {
-	if _, port, _ := net.SplitHostPort(addr); slices.ContainsFunc(h.conf.OtherPorts, func(p int) bool { return strconv.Itoa(p) == port }) && !slices.Contains(h.conf.ListenTCP, addr) {
+	_, port, _ := net.SplitHostPort(addr)
+	taken := slices.ContainsFunc(h.conf.OtherPorts, func(p int) bool { return strconv.Itoa(p) == port })
+	if taken && !slices.Contains(h.conf.ListenTCP, addr) {
 		return errors.New("another listener of this hub has the port")
 	}
-	l, err := h.opts.TCP.Listen(addr, carrier.Options{TLS: h.certs.Config(), Handshake: session.HelloTimeout, Idle: h.conf.Timing.tcpSilence(), Distrusted: h.noteDistrust})
+	l, err := h.opts.TCP.Listen(addr, carrier.Options{
+		TLS:        h.certs.Config(),
+		Handshake:  session.HelloTimeout,
+		Idle:       h.conf.Timing.tcpSilence(),
+		Distrusted: h.noteDistrust,
+	})
 	if err == nil {
 		h.tcp = append(h.tcp, l)
 	}
@@ -99,7 +107,13 @@ func (h *Hub) tcpAddrs() (addrs []string) {
 
 func (h *Hub) open(addr string) (carrier.Listener, error) {
 	// The hub sends no pings: those of the edges are enough.
-	o := carrier.Options{TLS: h.queue.pace(h.ctx, h.certs.Config()), Handshake: session.HelloTimeout, Idle: h.silence(), Key: h.certs.Key, Distrusted: h.noteDistrust}
+	o := carrier.Options{
+		TLS:        h.queue.pace(h.ctx, h.certs.Config()),
+		Handshake:  session.HelloTimeout,
+		Idle:       h.silence(),
+		Key:        h.certs.Key,
+		Distrusted: h.noteDistrust,
+	}
 	if h.conf.Clustered {
 		o.Node = h.conf.Name
 	}

@@ -30,7 +30,10 @@ func (h *Hub) Move(urls []string, n int, insist bool) int {
 	defer h.mu.Unlock()
 	var conns []*edgeConn
 	for _, c := range h.edges {
-		if c.welcomed && c.knowsNodes() && (insist || c.canMove() && c.askedToMove.IsZero()) {
+		if !c.welcomed || !c.knowsNodes() {
+			continue
+		}
+		if insist || (c.canMove() && c.askedToMove.IsZero()) {
 			conns = append(conns, c)
 		}
 	}
@@ -62,7 +65,8 @@ func (s *uplink) onMove(notice []byte) {
 // move dials the given URLs that the edge already knows, until one answers. Then it sets
 // s.successor and returns errMoving.
 func (s *uplink) move(urls []string) error {
-	targets := slices.DeleteFunc(s.e.allTargets(), func(t *target) bool { return t == s.d.t || !slices.Contains(urls, t.url) })
+	unsuitable := func(t *target) bool { return t == s.d.t || !slices.Contains(urls, t.url) }
+	targets := slices.DeleteFunc(s.e.allTargets(), unsuitable)
 	if !retry.Sleep(s.Context(), rand.N(s.e.conf.Timing.Reconnect/2+1)) { // jitter: the hub asks many edges to move at once
 		return nil
 	}

@@ -42,7 +42,9 @@ func (c *edgeConn) onInquiry(ctx context.Context, _ string, data []byte) ([]byte
 	}
 	var found Obstacles
 	if find := c.h.opts.Obstacles; find != nil {
-		found = find(ctx, c.id, slices.DeleteFunc(streams[:min(len(streams), maxInquired)], func(s string) bool { return !c.mayUse(s) }))
+		inquired := streams[:min(len(streams), maxInquired)]
+		permitted := slices.DeleteFunc(inquired, func(s string) bool { return !c.mayUse(s) })
+		found = find(ctx, c.id, permitted)
 	}
 	c.patrolled.found.Store(&found)
 	return json.Marshal(found)
@@ -73,7 +75,8 @@ func (c *edgeConn) finishInquiry(ctl carrier.Lane, w *frame.Welcome) {
 	if err != nil {
 		return
 	}
-	if _, err := ctl.Write((&frame.Response{ID: q.ID, Data: answer}).Append(w.Append(nil))); err == nil {
+	response := &frame.Response{ID: q.ID, Data: answer}
+	if _, err := ctl.Write(response.Append(w.Append(nil))); err == nil {
 		<-ctx.Done() // the edge disconnects when it has read the response
 	}
 }
@@ -142,11 +145,14 @@ func (c *edgeConn) patrol(step time.Duration, cutOff bool) {
 	if stats.Arrivals != p.arrivals {
 		p.quiet = 0
 	}
-	p.arrivals, p.sent, p.quiet = stats.Arrivals, stats.BytesSent, p.quiet+1
+	p.arrivals, p.sent = stats.Arrivals, stats.BytesSent
+	p.quiet++
 	if p.quiet >= patrolTicks { // QUIC's own timer starts again when this end sends
 		c.Cancel(&carrier.Error{Kind: carrier.IdleTimeout, Err: errors.New("the connection was idle for too long")})
 	}
-	if prober, ok := c.Window().Conn.(carrier.Prober); ok && p.nudges.due() && c.Has(frame.FeatureObstacles) && (repeats || c.Window().Stalled()) {
+	prober, ok := c.Window().Conn.(carrier.Prober)
+	mayNudge := ok && p.nudges.due() && c.Has(frame.FeatureObstacles)
+	if mayNudge && (repeats || c.Window().Stalled()) {
 		prober.Nudge()
 		p.nudges.done(step, 120*step)
 	}

@@ -85,7 +85,9 @@ func (e *Edge) settle(now time.Time) {
 	} else if o.settled.After(o.slowed) { // until the second round, the count includes earlier attempts that were still under way
 		o.credit += outageRate*float64(now.Sub(o.settled))/float64(e.conf.Timing.Reconnect) - float64(counted-o.counted)
 	}
-	o.settled, o.counted, o.credit = now, counted, min(o.credit, outageSavings)
+	o.settled = now
+	o.counted = counted
+	o.credit = min(o.credit, outageSavings)
 }
 
 // slowRound returns the next slow round and its target. The target is nil if nothing is due.
@@ -113,14 +115,17 @@ func (e *Edge) slowRound(targets []*target, now time.Time) (*target, round) {
 	slots := max(e.dialSlots(targets[usual]), min(len(targets), 2))
 	if now.Sub(o.dialed) >= rareEvery*r.length/time.Duration(slots) {
 		// The first slot belongs to the latest link's URL, and the other URLs share the rest.
-		t, turn, slot := targets[usual], o.dials/slots, o.dials%slots
+		t := targets[usual]
+		turn, slot := o.dials/slots, o.dials%slots
 		if slot > 0 && len(targets) > 1 {
 			t = targets[(usual+1+(o.dials-turn-1)%(len(targets)-1))%len(targets)]
 		}
 		if turn%2 == 0 { // the turns in between find the name's other addresses
 			r.addr = t.lastAddr()
 		}
-		o.dialed, o.dials, r.narrow = now, o.dials+1, slot > 0 && r.quic
+		o.dialed = now
+		o.dials++
+		r.narrow = slot > 0 && r.quic
 		if rt := e.onlyRoute(t, turn); rt != nil && !r.narrow {
 			r.narrow, r.only = true, rt
 			rt.endSparing()
@@ -134,7 +139,8 @@ func (e *Edge) slowRound(targets []*target, now time.Time) (*target, round) {
 	if !ok {
 		return nil, r
 	}
-	r.dial, r.narrow, r.only, r.patience = false, true, rt, e.briefConnect()
+	r.dial, r.narrow = false, true
+	r.only, r.patience = rt, e.briefConnect()
 	if rt == nil {
 		r.knocks = 1
 	}

@@ -55,7 +55,12 @@ func (e *Edge) newTarget(url string) (*target, error) {
 		proxy = e.conf.Proxy
 	}
 	for _, port := range slices.Compact([]string{t.port(), webPort}) {
-		t.routes = append(t.routes, &route{port: port, proxy: proxy, tunnels: make(chan struct{}, maxTunnels), handshakes: make(chan struct{}, 1)})
+		t.routes = append(t.routes, &route{
+			port:       port,
+			proxy:      proxy,
+			tunnels:    make(chan struct{}, maxTunnels),
+			handshakes: make(chan struct{}, 1),
+		})
 	}
 	return t, nil
 }
@@ -112,7 +117,12 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 		retry.Sleep(ctx, min(max(timing.quicLead(), time.Since(began)*3/2), timing.Attempt/3))
 	}
 	yield()
-	conn, err := tcp.Client(ctx, sock, carrier.Options{TLS: e.tlsConfig(t), Handshake: timing.Attempt * 2, Idle: timing.tcpSilence(), KeepAlive: e.ownKeepAlive(carrier.TCP)})
+	conn, err := tcp.Client(ctx, sock, carrier.Options{
+		TLS:       e.tlsConfig(t),
+		Handshake: timing.Attempt * 2,
+		Idle:      timing.tcpSilence(),
+		KeepAlive: e.ownKeepAlive(carrier.TCP),
+	})
 	switch cert, untrusted := errors.AsType[*auth.CertError](err); {
 	case err == nil:
 		yield()

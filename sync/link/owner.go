@@ -4,7 +4,13 @@ import "petiole/sync/export"
 
 // owner says as which edge, and to which hub, the store delivers.
 func (e *Edge) owner() export.Owner {
-	o := export.Owner{Hub: e.conf.URLs, Key: e.cred.DeviceID, Name: e.conf.Name, Join: e.conf.JoinID, NoResend: e.conf.NoResend}
+	o := export.Owner{
+		Hub:      e.conf.URLs,
+		Key:      e.cred.DeviceID,
+		Name:     e.conf.Name,
+		Join:     e.conf.JoinID,
+		NoResend: e.conf.NoResend,
+	}
 	if e.trust != nil {
 		o.Hub = e.trust.Fingerprints()
 	}

@@ -88,13 +88,17 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 		r.dial = false
 	case e.metered():
 		first := since > down
-		r.dial, r.sparing = r.dial && (first || since >= rareEvery*unit/time.Duration(e.dialSlots(t))), !first || t.learned
+		rareDialDue := first || since >= rareEvery*unit/time.Duration(e.dialSlots(t))
+		r.dial = r.dial && rareDialDue
+		r.sparing = !first || t.learned
 	case e.canKnock(t) && down >= dialFirst*unit && since < dialEvery*unit:
 		r.dial = false
 	}
 	r.wary = true
 	if e.metered() && down >= quickUntil*unit {
-		r.narrow, r.only, r.patience = time.Since(t.connectedAt) < slowEvery*unit, e.lastRoute.Load(), e.briefConnect()
+		r.narrow = time.Since(t.connectedAt) < slowEvery*unit
+		r.only = e.lastRoute.Load()
+		r.patience = e.briefConnect()
 	}
 	return r
 }
@@ -180,7 +184,8 @@ func (e *Edge) try(ctx context.Context, t *target, r round, report func(*dialed,
 					return
 				}
 			}
-			if addr, answered := e.knock(ctx, t, netip.AddrPort{}, n, interval); answered && t.lures.follow(r.wary, e.conf.Timing.Reconnect) {
+			addr, answered := e.knock(ctx, t, netip.AddrPort{}, n, interval)
+			if answered && t.lures.follow(r.wary, e.conf.Timing.Reconnect) {
 				dialAt(addr, false)
 			}
 		})

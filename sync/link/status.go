@@ -96,9 +96,18 @@ func (h *Hub) Status() HubStatus {
 	st.Edges = make([]EdgeConn, 0, len(conns))
 	for _, c := range conns {
 		st.Edges = append(st.Edges, EdgeConn{
-			EdgeID: c.id.EdgeID, Name: c.id.Name, User: c.id.User, Account: c.id.Account, Version: c.hello.Software,
-			Addr: c.Conn().RemoteAddr().String(), Since: c.since, RTT: c.Conn().Stats().RTT, Exports: c.receiver.Status(now),
-			Carrier: carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Collected: c.collected,
+			EdgeID:        c.id.EdgeID,
+			Name:          c.id.Name,
+			User:          c.id.User,
+			Account:       c.id.Account,
+			Version:       c.hello.Software,
+			Addr:          c.Conn().RemoteAddr().String(),
+			Since:         c.since,
+			RTT:           c.Conn().Stats().RTT,
+			Exports:       c.receiver.Status(now),
+			Carrier:       carrier.Name(c.Conn()),
+			CarrierReason: c.carrierReason(),
+			Collected:     c.collected,
 		})
 	}
 	st.findNamesakes()
@@ -133,9 +142,17 @@ func (st *HubStatus) findNamesakes() {
 // Fleet converts the status to the fleet view. The caller adds where the edge runs.
 func (s *EdgeStatus) Fleet(now time.Time) fleet.Edge {
 	e := fleet.Edge{
-		ID: s.EdgeID, Account: s.HubAccount, Online: s.Connected, Seen: s.Since, RTT: s.RTT, Imports: s.Imports, Live: s.Live,
-		Exports: []fleet.Export{},
-		Carrier: s.Carrier, CarrierReason: s.CarrierReason, Obstacle: s.Obstacle,
+		ID:            s.EdgeID,
+		Account:       s.HubAccount,
+		Online:        s.Connected,
+		Seen:          s.Since,
+		RTT:           s.RTT,
+		Imports:       s.Imports,
+		Live:          s.Live,
+		Exports:       []fleet.Export{},
+		Carrier:       s.Carrier,
+		CarrierReason: s.CarrierReason,
+		Obstacle:      s.Obstacle,
 		EdgeReport: fleet.EdgeReport{
 			Budget: s.Budget,
 			Disk:   fleet.Disk{Free: -1}, Errors: report.Errors(fleet.Error{Time: s.LastErrorTime, Text: s.LastError}, s.Exports),
@@ -182,10 +199,23 @@ func (h *Hub) Fleet(now time.Time) []fleet.Edge {
 // describe returns what the connection itself says about its edge.
 func (c *edgeConn) describe(now time.Time) fleet.Edge {
 	return fleet.Edge{
-		Name: c.id.Name, ID: c.id.EdgeID, Account: c.id.Account, Version: c.hello.Software, Address: c.Conn().RemoteAddr().String(),
-		Seen: now, Connected: c.since.Round(0), RTT: c.Conn().Stats().RTT, Plan: c.plan.Status(), Logins: c.plan.Usage(), Site: c.id.Site,
-		Clustered: c.Has(frame.FeatureClustered),
-		Carrier:   carrier.Name(c.Conn()), CarrierReason: c.carrierReason(), Obstacle: c.obstacle(), KnowsRules: c.Has(frame.FeatureRules), PlanVersion: c.plan.Version(),
-		EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: -1}},
+		Name:          c.id.Name,
+		ID:            c.id.EdgeID,
+		Account:       c.id.Account,
+		Version:       c.hello.Software,
+		Address:       c.Conn().RemoteAddr().String(),
+		Seen:          now,
+		Connected:     c.since.Round(0),
+		RTT:           c.Conn().Stats().RTT,
+		Plan:          c.plan.Status(),
+		Logins:        c.plan.Usage(),
+		Site:          c.id.Site,
+		Clustered:     c.Has(frame.FeatureClustered),
+		Carrier:       carrier.Name(c.Conn()),
+		CarrierReason: c.carrierReason(),
+		Obstacle:      c.obstacle(),
+		KnowsRules:    c.Has(frame.FeatureRules),
+		PlanVersion:   c.plan.Version(),
+		EdgeReport:    fleet.EdgeReport{Disk: fleet.Disk{Free: -1}},
 	}
 }

@@ -49,7 +49,8 @@ func (e *Edge) counted() int64 {
 // chargeUpkeep charges the traffic since the latest call, but at most limit bytes more than the allowance
 // has gained. It returns what is left of the savings, which may be negative.
 func (e *Edge) chargeUpkeep(limit float64) (left float64) {
-	u, now, counted, usedUp := &e.upkeep, time.Now(), e.counted(), e.usedUp()
+	u, now := &e.upkeep, time.Now()
+	counted, usedUp := e.counted(), e.usedUp()
 	if u.usedUp && usedUp {
 		gained := (upkeepRate + u.idle) * float64(now.Sub(u.at)) / float64(e.conf.Timing.Reconnect)
 		u.spent = max(u.spent+min(float64(counted-u.counted)-gained, limit), 0)

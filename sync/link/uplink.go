@@ -120,7 +120,11 @@ func (e *Edge) hello(conn carrier.Conn, features uint64) ([]byte, error) {
 		return nil, err
 	}
 	h, err := e.latest.SignHello(frame.Hello{
-		MinVersion: frame.MinVersion, MaxVersion: frame.Version, Features: features, Name: e.conf.Name, Software: e.software,
+		MinVersion: frame.MinVersion,
+		MaxVersion: frame.Version,
+		Features:   features,
+		Name:       e.conf.Name,
+		Software:   e.software,
 	}, secret)
 	if err != nil {
 		return nil, err
@@ -129,12 +133,17 @@ func (e *Edge) hello(conn carrier.Conn, features uint64) ([]byte, error) {
 }
 
 func (s *uplink) onWelcome() {
-	e, w, reason := s.e, s.Welcome(), s.carrierReason()
+	e := s.e
+	w := s.Welcome()
+	reason := s.carrierReason()
 	e.saveOwner()
 	e.mu.Lock()
 	st := &e.status
-	st.Connected, st.Since, st.URL = true, time.Now(), s.d.t.url
-	st.HubName, st.HubID, st.HubVersion, st.HubAccount = w.Name, w.HubID, w.Software, w.Account
+	st.Connected = true
+	st.Since = time.Now()
+	st.URL = s.d.t.url
+	st.HubName, st.HubID = w.Name, w.HubID
+	st.HubVersion, st.HubAccount = w.Software, w.Account
 	st.Carrier, st.CarrierReason = carrier.Name(s.d), reason
 	st.Attempts, st.Connects = 0, st.Connects+1
 	e.linked(true)

@@ -150,12 +150,15 @@ func (s *uplink) watchWork() error {
 				waited = 0
 			}
 			blocked := s.watchdog.found.Load() != nil
-			if blocked && now.failing < last.failing || !blocked && now.failing > last.failing && inquiries.pause.Last() > 15*step {
+			recovering := blocked && now.failing < last.failing
+			worsening := !blocked && now.failing > last.failing
+			if recovering || (worsening && inquiries.pause.Last() > 15*step) {
 				inquiries.next = time.Now()
 			}
 			stalled := waited >= stallTicks || s.Window().Stalled()
 			probe = probe || stalled || canProbe && prober.Narrow()
-			ask, last = ask || stalled || blocked || now.failing > 0, now
+			ask = ask || stalled || blocked || now.failing > 0
+			last = now
 		}
 		var better *dialed
 		if probe && canProbe && probes.due() && s.e.mayCheck() {
@@ -177,7 +180,8 @@ func (s *uplink) watchWork() error {
 			inquiries.done(step, max(min(time.Since(since)/8, 150*step), step))
 		}
 		if better != nil {
-			s.e.log.Info("work waits on this path, so the edge takes another", "from", s.d.t.url, "to", better.t.url, "carrier", carrier.Name(better), "cause", s.obstacle())
+			s.e.log.Info("work waits on this path, so the edge takes another",
+				"from", s.d.t.url, "to", better.t.url, "carrier", carrier.Name(better), "cause", s.obstacle())
 			s.Leave(step) // briefly, because the old path may pass nothing
 			s.handOver(better)
 			return errDetour

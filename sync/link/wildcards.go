@@ -12,7 +12,11 @@ func (c *edgeConn) wildcards(e *fleet.Edge) (streams []string) {
 		return nil
 	}
 	for i := range e.Exports {
-		if x := &e.Exports[i]; !x.Retired && !x.Raw() && c.id.MayWrite(x.To) && !c.id.NamesExport(x.To) {
+		x := &e.Exports[i]
+		if x.Retired || x.Raw() {
+			continue
+		}
+		if c.id.MayWrite(x.To) && !c.id.NamesExport(x.To) {
 			streams = append(streams, x.To)
 		}
 	}
