@@ -10,6 +10,7 @@ import (
 	"petiole/hub/node"
 	"petiole/hub/sink"
 	"petiole/internal/access/accounts"
+	"petiole/internal/escape"
 )
 
 // `hub reconcile --count` asks all nodes of all clusters. Only the stream's leader answers with a count.
@@ -39,7 +40,11 @@ func (s *sinks) serveCounts(member *node.Node) {
 func (s *sinks) count(ctx context.Context, req sink.CountRequest) *sink.Count {
 	c := s.clusterCount(ctx, req)
 	if g := gatewayOf(s.node); c == nil && g != nil {
-		return firstCount(ctx, g.Call, g.Known(), req)
+		c = firstCount(ctx, g.Call, g.Known(), req)
+	}
+	if c == nil && streamsOf(s.node).Absent(req.Account, req.Stream) {
+		name := escape.Line(accounts.Label(req.Account, req.Stream))
+		return &sink.Count{Done: true, Problem: "there is no stream " + name + " yet: count again once an edge has exported to it"}
 	}
 	return c
 }

@@ -39,6 +39,18 @@ func (f streamFinder) Home(account, stream string) string {
 	return ""
 }
 
+// Absent reports whether no node of any cluster has a stream, not even out of service. It is false while that is unknown.
+func (f streamFinder) Absent(account, name string) bool {
+	if f.node.Engine == nil || f.Config(account, name) != nil {
+		return false
+	}
+	if g := gatewayOf(f.node); g != nil && g.Unheard() != "" {
+		return false
+	}
+	_, offline := f.node.Engine.OfflineSpec(account, name)
+	return !offline && f.Home(account, name) == ""
+}
+
 // Feeders returns the [sink.Feeders] of a stream. account is empty for the global one.
 func (f streamFinder) Feeders(account, stream string) []string {
 	return sink.Feeders(cmp.Or(account, accounts.Global), stream, f.Config)

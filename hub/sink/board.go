@@ -85,6 +85,7 @@ func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem stri
 		late = !s.board.demand(ctx)
 	}
 	v := s.board.read()
+	_, exists := s.leader()
 	mayBeStale := late || !fresh || !v.current
 	switch st := s.Status(); {
 	case st.Error != "" && mayBeStale:
@@ -93,6 +94,8 @@ func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem stri
 		problem = "the stream lives in cluster " + st.Home + ", where no such sink answers: see `hub status` there"
 	case s.awaitsEdge():
 		problem = "the sink waits for the first edge, which creates its stream"
+	case !exists: // the status says so only once the destination has answered
+		problem = escape.Line(s.noStream().Error())
 	case !st.Writer:
 		problem = "the stream's leader does not answer for this sink: see `hub status`, and give all nodes the same `sinks`"
 	case v.refusal != nil:
@@ -102,7 +105,7 @@ func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem stri
 	case v.current:
 		return v.periods, ""
 	}
-	if _, exists := s.leader(); !exists && v.periods == nil { // a restore may have taken the books too
+	if !exists && v.periods == nil { // a restore may have taken the books too
 		return s.progress.awaited(), problem
 	}
 	known := make(Periods, len(v.periods))

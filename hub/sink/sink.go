@@ -313,6 +313,12 @@ func (s *Sink) call(ctx context.Context, method func(context.Context) error) err
 
 var errNoStream = errors.New("there is no stream")
 
+// noStream returns the [errNoStream] that names the sink's stream, and the remedy.
+func (s *Sink) noStream() error {
+	name := accounts.Label(s.o.Account, s.o.Stream)
+	return fmt.Errorf("%w %s here: create it, let an edge export to it, or correct `stream` and `account`", errNoStream, name)
+}
+
 // watch returns an error unless another node writes the stream, and this node could take over.
 func (s *Sink) watch(ctx context.Context) error {
 	var pos Position
@@ -330,7 +336,7 @@ func (s *Sink) watch(ctx context.Context) error {
 	case !exists && s.home() != "": // it has just moved
 	case !exists && s.awaitsEdge():
 	case !exists:
-		return fmt.Errorf("%w %s here: create it, let an edge export to it, or correct `stream` and `account`", errNoStream, accounts.Label(s.o.Account, s.o.Stream))
+		return s.noStream()
 	case leader == "":
 		return fmt.Errorf("stream %s is out of service or has no leader: the status says why", s.o.Stream)
 	case !pos.exists():

@@ -90,6 +90,28 @@ func wantProblem(t *testing.T, k *sink.Sink, want string) {
 	}
 }
 
+// unreachable is a destination whose position cannot be read in time.
+type unreachable struct{ scripted }
+
+func (*unreachable) Peek(ctx context.Context) (sink.Position, error) {
+	<-ctx.Done()
+	return sink.Position{}, ctx.Err()
+}
+
+func TestNewSinkMissesItsStreamBeforeTheDestinationAnswers(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hub := s.Hubs("", "hub")[0]
+		k := sink.Start(sink.Options{
+			Name: "SALES", Stream: "SALES", Destination: &unreachable{}, Label: "script", Engine: hub.Node().Engine, Now: time.Now, Log: hub.Node().Log,
+			StoreDir: t.TempDir(), Disk: vfs.OSDisk, Config: func(string, string) *api.StreamConfig { return nil },
+		})
+		defer k.Stop()
+		if _, problem := k.Periods(context.Background(), true); !strings.Contains(problem, "there is no stream SALES") {
+			t.Errorf("the sink's problem is %q", problem)
+		}
+	})
+}
+
 func TestSinkBoundsItsBatchesAndSurvivesLostReplies(t *testing.T) {
 	commits := 0
 	d := &scripted{around: func(b *sink.Batch, store func()) error {

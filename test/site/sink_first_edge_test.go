@@ -7,7 +7,10 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub/commands/reconcile"
 	"petiole/hub/devices"
+	"petiole/hub/sink"
+	"petiole/internal/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/plan"
@@ -41,19 +44,54 @@ func TestSinkWaitsForTheFirstEdge(t *testing.T) {
 }
 
 func TestReconcileSaysThatASinkWaitsForTheFirstEdge(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
-		hub, york := s.Hubs(newArchive(s).settings("1s"), "hub")[0], s.Edge("", "york")
-		token, err := hub.Invite("york", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
-		s.Must("invite", err)
-		york.Stop()
-		if err := york.Join(token); !errors.Is(err, admin.ErrNotRunning) {
-			s.Must("join", err)
+	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
+		site.Run(t, 1, func(s *site.Site) {
+			hubs, york := s.Hubs(newArchive(s).settings("1s"), nodes...), s.Edge("", "york")
+			token, err := hubs[0].Invite("york", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			s.Must("invite", err)
+			york.Stop()
+			if err := york.Join(token); !errors.Is(err, admin.ErrNotRunning) {
+				s.Must("join", err)
+			}
+			time.Sleep(3 * time.Minute)
+			for _, hub := range hubs {
+				var r book.Report
+				s.Must("reconcile", hub.Do(book.ReportCommand, book.Request{Sink: "SALES", Fresh: true}, &r))
+				if len(r.Blocks) != 1 || !strings.Contains(r.Blocks[0].Problem, "waits for the first edge") {
+					s.T.Errorf("reconcile at %s gets %+v", hub.Name, r.Blocks)
+				}
+				wantCountProblem(s, hub, "there is no stream SALES")
+			}
+		})
+	}
+}
+
+// wantCountProblem checks why the stream SALES cannot be counted: alone, with its sink, and for a refill.
+func wantCountProblem(s *site.Site, hub *site.Machine, want string) {
+	s.T.Helper()
+	for _, req := range []sink.CountRequest{{}, {Sink: "SALES"}, {Sink: "SALES", Pattern: "*", Refill: true}} {
+		req.ID, req.Account, req.Stream = "1", accounts.Global, "SALES"
+		req.Until = time.Now()
+		var c sink.Count
+		s.Must("count", hub.Do(reconcile.CountCommand, req, &c))
+		if !c.Done || !strings.Contains(c.Problem, want) {
+			s.T.Errorf("%s answers %+v with %+v, want %q", hub.Name, req, c, want)
 		}
-		time.Sleep(3 * time.Minute)
-		var r book.Report
-		s.Must("reconcile", hub.Do(book.ReportCommand, book.Request{Sink: "SALES", Fresh: true}, &r))
-		if len(r.Blocks) != 1 || !strings.Contains(r.Blocks[0].Problem, "waits for the first edge") {
-			s.T.Errorf("reconcile gets %+v", r.Blocks)
+	}
+}
+
+func TestCountBlamesTheLeaderOfAStreamThatExists(t *testing.T) {
+	site.Run(t, 1, func(s *site.Site) {
+		hubs := s.Hubs(newArchive(s).settings("1s"), "a", "b", "c")
+		openOffice(s, hubs[0], 1)
+		writer := writerOf(s, hubs)
+		time.Sleep(time.Minute)
+		writer.Kill()
+		time.Sleep(time.Minute)
+		for _, hub := range hubs {
+			if hub != writer {
+				wantCountProblem(s, hub, "the stream's leader does not answer")
+			}
 		}
 	})
 }
