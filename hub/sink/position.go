@@ -46,6 +46,8 @@ type State struct {
 	Rewound time.Time `json:"rewound,omitzero"`
 	// Resent is the latest time of a row before a restore that has raised no alarm. A new row up to that time raises it.
 	Resent time.Time `json:"resent,omitzero"`
+	// ExportsOnly says that only edges filled the stream. Releases before 0.8 drop it.
+	ExportsOnly bool `json:"exports_only,omitempty"`
 	// Periods names the periods that the position covers.
 	Periods coverage `json:"periods,omitzero"`
 
@@ -73,6 +75,7 @@ type streamView struct {
 	identity        string
 	epochs          history.List
 	last            uint64
+	created         time.Time
 	restored        time.Time // when it, or this node's store, last came from a backup
 	hotRestored     time.Time // likewise, without the backups of a stopped hub
 	replicated      bool
@@ -104,6 +107,21 @@ func (h *streamView) restoredSince(p *Position, now time.Time) bool {
 // A replicated stream goes on while one of its nodes is stopped.
 func (h *streamView) movedSince(p *Position) bool {
 	return !h.replicated && h.afterLastCommit(h.restored, p) && !h.afterLastCommit(h.hotRestored, p)
+}
+
+// replacesLost reports whether the stream takes the place of p's stream, which the backup of a restored hub has lacked.
+func (h *streamView) replacesLost(p *Position, now time.Time) bool {
+	otherStream := p.exists() && p.State.Identity != h.identity
+	sawDeletion := h.memo.Deleted.Identity != "" // a backup has no memo, so the deletion came after the restore
+	return otherStream && !sawDeletion && h.restoredSince(p, now) && h.created.After(h.restored)
+}
+
+// periodsCover reports whether the periods show all that a restore has taken from p's stream.
+func (h *streamView) periodsCover(p *Position, now time.Time) bool {
+	if !h.exportsOnly || !p.State.Periods.Whole {
+		return false
+	}
+	return p.State.Identity == h.identity || (p.State.ExportsOnly && h.replacesLost(p, now))
 }
 
 func (h *streamView) afterLastCommit(t time.Time, p *Position) bool {
@@ -195,7 +213,12 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 		}
 		gone.Last = max(gone.Last, last)
 		unread = gone.after(p.Sequence)
-		b.rewind(0, time.Time{}, "the stream was recreated, or is that of another hub", now)
+		why := "the stream was recreated, or is that of another hub"
+		if h.replacesLost(&p, now) {
+			cause = "the hub was restored"
+			why = "the hub was restored from a backup that lacks the stream"
+		}
+		b.rewind(0, time.Time{}, why, now)
 	case shared < last:
 		cause = "the stream was restored"
 		unread.add(max(shared, p.Sequence)+1, last)
@@ -209,7 +232,7 @@ func resume(p Position, h *streamView, now time.Time) *Batch {
 		b.Report(Event{Time: now, Kind: PossibleGap, Text: "a possible gap: the stream was restored from a backup, and any messages that it took after that backup have no rows; " + checkResent})
 	}
 	b.addPossibleGap(unread, cause+" before the sink had written", checkResent, now)
-	if h.exportsOnly && p.State.Periods.Whole && p.State.Identity == h.identity { // the periods say whether anything is missing
+	if h.periodsCover(&p, now) {
 		b.excuse(PossibleGap, p.recent(now))
 		if hasKind(b.Events, Restore) && !fails(p.recent(now), Restore) {
 			next.State.soften(Restore, "")

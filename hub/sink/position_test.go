@@ -77,6 +77,37 @@ func TestRestoreIsANoteIfThePeriodsCoverTheStream(t *testing.T) {
 	}
 }
 
+func TestRestoreFromBeforeTheStreamIsANoteIfThePeriodsCoverIt(t *testing.T) {
+	restored, now := noon.Add(time.Hour), noon.Add(2*time.Hour)
+	for name, x := range map[string]struct {
+		change func(*Position, *streamView)
+		note   bool
+	}{
+		"covered":                       {func(*Position, *streamView) {}, true},
+		"no restore":                    {func(_ *Position, h *streamView) { h.restored = time.Time{} }, false},
+		"a restore before the last row": {func(_ *Position, h *streamView) { h.restored = noon.Add(-time.Hour) }, false},
+		"the backup has another stream": {func(_ *Position, h *streamView) { h.created = noon.Add(-time.Hour) }, false},
+		"deleted after the restore":     {func(_ *Position, h *streamView) { h.memo.Deleted.Identity = "x" }, false},
+		"an edge is unknown":            {func(p *Position, _ *streamView) { p.State.Periods.Whole = false }, false},
+		"clients published to the old":  {func(p *Position, _ *streamView) { p.State.ExportsOnly = false }, false},
+		"clients publish to the new":    {func(_ *Position, h *streamView) { h.exportsOnly = false }, false},
+	} {
+		h := &streamView{identity: "y", epochs: epochs{{ID: 2}}, last: 3, exportsOnly: true, restored: restored, created: restored.Add(time.Minute)}
+		p := positionAt(12, 15, epochs{{ID: 1}})
+		p.State.Periods.Whole, p.State.ExportsOnly = true, true
+		p.Latest = noon.Add(-time.Minute)
+		x.change(&p, h)
+		next := resume(p, h, now).Position
+		s := next.State
+		if next.Sequence != 0 || !hasKind(s.Latest, Restore) {
+			t.Errorf("%s: the sink has not gone back: %+v", name, next)
+		}
+		if fails(s.Latest, Restore) == x.note || fails(s.Latest, PossibleGap) == x.note || s.Resent.Equal(p.Latest) != x.note {
+			t.Errorf("%s: %+v", name, s)
+		}
+	}
+}
+
 func TestRestoreSaysWhichDeletedRowsCanReturn(t *testing.T) {
 	for identity, want := range map[string]string{
 		"x":         "between 2030-01-01T04:00:00Z and 2030-01-01T12:00:01Z",

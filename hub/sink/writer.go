@@ -246,7 +246,6 @@ func (w *writer) history() (*streamView, error) {
 		return nil, err
 	}
 	w.sample()
-	cfg := w.stream.SharedConfig()
 	return &streamView{
 		account:     w.o.Account,
 		stream:      w.o.Stream,
@@ -258,8 +257,14 @@ func (w *writer) history() (*streamView, error) {
 		storedAt:    w.storedAt,
 		restored:    w.restored(w.o.Engine.RestoredAt()),
 		hotRestored: w.restored(w.o.Engine.HotRestoredAt()),
-		exportsOnly: len(cfg.Subjects)+len(cfg.Sources) == 0 && cfg.Mirror == nil,
+		exportsOnly: exportsOnly(w.stream.SharedConfig()),
+		created:     w.stream.Created(),
 	}, w.stream.AwaitDurable()
+}
+
+// exportsOnly reports whether a stream has no subjects, and copies no stream.
+func exportsOnly(cfg *api.StreamConfig) bool {
+	return len(cfg.Subjects)+len(cfg.Sources) == 0 && cfg.Mirror == nil
 }
 
 // storedAt implements [streamView.storedAt].
@@ -459,6 +464,7 @@ func (w *writer) commit(ctx context.Context, b *Batch) error {
 		}
 	}
 	b.Position.Time = w.o.Now().UTC()
+	b.Position.State.ExportsOnly = exportsOnly(w.stream.SharedConfig())
 	if last := w.stream.DurableState().Last; w.leads() { // a sequence of the next epoch would look like a restore
 		b.Position.State.Last = last
 	}

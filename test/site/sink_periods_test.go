@@ -238,6 +238,30 @@ func TestSinkPeriodsWaitAfterARestoreFromBeforeTheStream(t *testing.T) {
 	})
 }
 
+func TestSinkTellsABackupWithoutItsStreamFromADeletion(t *testing.T) {
+	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+		hub := a.hubs[0]
+		backup, err := hub.Backup()
+		s.Must("back up", err)
+		ely := a.join(s.Edge("", "ely"))
+		a.want(a.sell(ely), "ely complete", 1)
+		hub.Kill()
+		day := a.sell(ely)
+		hub.Restore(backup)
+		hub.Start()
+		time.Sleep(time.Minute)
+		a.join(ely)
+		a.want(day, "ely complete", 2)
+		wantCheck(s, hub, "")
+		awaitSink(s, hub, "the note", func(st *fleet.Sink) bool { return st.Conditions.Has(health.SinkRestore) })
+
+		s.Must("delete the stream", a.js(hub).DeleteStream("SALES"))
+		a.sell(ely)
+		awaitSink(s, hub, "the alarm", func(st *fleet.Sink) bool { return st.Conditions.Failing().Has(health.SinkRestore) })
+		wantCheck(s, hub, "the stream was recreated")
+	})
+}
+
 func TestSinkPeriodsWaitForAMistypedShop(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		runAudited(t, nodes, func(s *site.Site, a *audited) {
