@@ -38,7 +38,7 @@ func TestExpectFollowsDays(t *testing.T) {
 			t.Errorf("%v at %s: missed %v, %v", e, c.now.Format("Mon 15:04"), got, err)
 		}
 	}
-	for _, bad := range []string{"", "Mo-Sa", "Mon-", "Mon Tue", "weekdays"} {
+	for _, bad := range []string{"", "M-S", "Mon-", "Mon Tue", "weekdays"} {
 		if days, err := plan.ParseDays(bad); err == nil {
 			t.Errorf("%q gives %q", bad, days)
 		}

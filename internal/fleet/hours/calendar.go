@@ -7,7 +7,8 @@ import (
 	"iter"
 	"slices"
 	"time"
-	_ "time/tzdata" // a container has no files of time zones
+
+	"petiole/internal/fleet/localtime"
 )
 
 // Entry is one entry of a fleet file's list `hours`.
@@ -31,7 +32,7 @@ type Calendar struct {
 	By string
 	At time.Time
 
-	rules []rule
+	rules ruleList
 }
 
 // maxRules limits a calendar, because each rule is tried on each day of a rest.
@@ -62,8 +63,8 @@ func (e Entry) Calendar() (*Calendar, error) {
 
 // ParseZone returns the time zone with a name. It refuses "Local", on which the nodes of a cluster may disagree.
 func ParseZone(name string) (*time.Location, error) {
-	zone, err := time.LoadLocation(name)
-	if err != nil || name == "" || name == "Local" {
+	zone, ok := localtime.Zone(name)
+	if !ok || name == "" || zone == time.Local {
 		return nil, errors.New(`it names no time zone; write a name such as "Europe/London"`)
 	}
 	return zone, nil
@@ -71,27 +72,28 @@ func ParseZone(name string) (*time.Location, error) {
 
 // spansOn returns the hours that begin on a day, which is a midnight in UTC. The last rule for the day wins.
 func (c *Calendar) spansOn(day time.Time) []span {
-	d, weekday := dateOf(day), day.Weekday()
-	for i := range slices.Backward(c.rules) {
-		if r := &c.rules[i]; r.selects(d, weekday) {
-			return r.spans
-		}
+	if r := c.rules.last(dateOf(day), day.Weekday()); r != nil {
+		return r.spans
 	}
 	return nil
+}
+
+// dayOf returns the local day of t, as a midnight in UTC.
+func (c *Calendar) dayOf(t time.Time) time.Time {
+	y, m, d := t.In(c.Zone).Date()
+	return time.Date(y, m, d, 0, 0, 0, 0, time.UTC)
 }
 
 // openings yields the start and end of the hours that end after from, and begin before limit. They come in the
 // order of their starts, and may overlap.
 func (c *Calendar) openings(from, limit time.Time) iter.Seq2[time.Time, time.Time] {
-	dayOf := func(t time.Time) time.Time {
-		y, m, d := t.In(c.Zone).Date()
-		return time.Date(y, m, d, 0, 0, 0, 0, time.UTC)
-	}
 	return func(yield func(start, end time.Time) bool) {
-		for day, last := dayOf(from).Add(-oneDay), dayOf(limit); !day.After(last); day = day.Add(oneDay) {
+		first, last := c.dayOf(from).Add(-oneDay), c.dayOf(limit)
+		for day := first; !day.After(last); day = day.Add(oneDay) {
 			y, m, d := day.Date()
 			for _, s := range c.spansOn(day) {
-				start, end := time.Date(y, m, d, 0, s.from, 0, 0, c.Zone), time.Date(y, m, d, 0, s.to, 0, 0, c.Zone)
+				start := localtime.At(y, m, d, s.from, c.Zone)
+				end := localtime.At(y, m, d, s.to, c.Zone)
 				skipped := !end.After(start) // by the start of summer time
 				if !skipped && end.After(from) && start.Before(limit) && !yield(start, end) {
 					return

@@ -2,6 +2,7 @@ package hours
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -120,7 +121,9 @@ func TestErrorsNameTheForm(t *testing.T) {
 		"Mo 24:00-26:00":                     "24:00 is out of range",
 		"Mo 08:00-08:00":                     "begins when it ends",
 		"Mo 8-20":                            `"8" is unknown`,
-		"Monday":                             `"Monday" is unknown`,
+		"Montag":                             `"Montag" is unknown`,
+		"Mo 08:00-12:00, Mo 14:00-18:00":     "all its hours in one rule",
+		"2027-02-30 off":                     "February has no day 30",
 		"Mo Dec 24":                          `"Dec" is unknown or out of place`,
 		"Mo-":                                "ends too early",
 		" ; ":                                "no rule",
@@ -132,9 +135,103 @@ func TestErrorsNameTheForm(t *testing.T) {
 			t.Errorf("%.40q: %v, want %s", rules, err, want)
 		}
 	}
-	for _, zone := range []string{"", "Local", "London", "../etc/passwd"} {
+	for _, zone := range []string{"", "Local", "local", "London", "../etc/passwd"} {
 		if _, err := ParseZone(zone); err == nil {
 			t.Errorf("%q is a zone", zone)
+		}
+	}
+}
+
+func TestRespell(t *testing.T) {
+	for typed, want := range map[string]string{
+		"Monday-Friday 09:00-17:00":     "Mo-Fr 09:00-17:00",
+		"Mon-Fri: 09:00-17:00":          "Mon-Fri 09:00-17:00",
+		"tues,THURS:9:00-17:00":         "Tu,Th 9:00-17:00",
+		"2027-12-24-2028-01-02: off":    "2027 Dec 24-2028 Jan 02: off",
+		"December 25,Sept 01 closed":    "Dec 25,Sep 01 closed",
+		"Jul-Aug : sat–Su  10:00-16:00": "Jul-Aug : sat–Su  10:00-16:00",
+		"24/7 open; 2027 Mar 26-29 off": "24/7 open; 2027 Mar 26-29 off",
+	} {
+		if got, err := Respell(typed), Check(typed); got != want || err != nil {
+			t.Errorf("%q: %q, %v; want %q", typed, got, err, want)
+		}
+	}
+}
+
+func TestHiddenRules(t *testing.T) {
+	for rules, want := range map[string]string{
+		"Mo-Su 08:00-13:00; Mo-Su 15:00-18:00":        "Mo-Su 08:00-13:00",
+		"Mo-Fr 08:00-12:00; 14:00-18:00":              "Mo-Fr 08:00-12:00",
+		"Sa,Su 08:00-12:00; Sa 09:00-12:00; Su off":   "Sa,Su 08:00-12:00",
+		"Mo; Oct-Mar 09:00-12:00; Apr-Sep off":        "Mo",
+		"Dec 25 off; 2027 Mar 29 off; Mo-Sa":          "Dec 25 off|2027 Mar 29 off",
+		"2027 Dec 24 09:00-12:00; Mo-Fr":              "2027 Dec 24 09:00-12:00", // a Friday
+		"24/7; Dec 24 09:00-12:00; Dec 24-Jan 02 off": "Dec 24 09:00-12:00",
+
+		"Mo-Sa 08:00-20:00; We 08:00-12:00; Su off":    "",
+		"Mo-Sa; 2027 Dec 26 off":                       "", // a Sunday
+		"Mo-Sa; Dec 24-26 off; Dec 24 09:00-12:00":     "",
+		"Feb 29 09:00-12:00; Tu-Su":                    "",
+		"Dec 24 09:00-12:00; 2027 Dec 24 off":          "",
+		"2027 Jan-2040 Dec; 2027 Jan-Dec,2040 Jan-Dec": "",
+		"2027 Feb 01-Feb 02; Tu-Su":                    "",
+	} {
+		var got []string
+		for _, h := range calendar(t, rules).HiddenRules() {
+			got = append(got, h.Rule)
+		}
+		if strings.Join(got, "|") != want {
+			t.Errorf("%q: %q, want %q", rules, got, want)
+		}
+	}
+}
+
+func TestDescribe(t *testing.T) {
+	c := calendar(t, "May 03 off; Mo-Fr 08:00-13:00,14:00-20:00; Sa 9:00-5:00", "Jul-Aug Su 10:00-16:00; Dec 25; Dec 31-Jan 01 off; 2020 Jan 06 off; 2029 Apr 02 off")
+	want := []string{
+		"Europe/London is UTC+00:00, from 2027-03-28 UTC+01:00, from 2027-10-31 UTC+00:00",
+		"Mon-Fri: open 08:00-13:00, 14:00-20:00",
+		"Sat: open 09:00 to 05:00 of the next day",
+		"Sun: shut",
+		`2027-05-03 (Mon): open 08:00-13:00, 14:00-20:00, because "Mo-Fr 08:00-13:00,14:00-20:00" replaces "May 03 off"`,
+		"2027-07-04 to 2027-08-29 (Sun): open 10:00-16:00",
+		"2027-12-25 (Sat): open all day",
+		"2027-12-31 to 2028-01-01 (Fri-Sat): shut",
+		"2029-04-02 (Mon): shut",
+	}
+	if got := c.Describe(at("03-01 12:00")); !slices.Equal(got, want) {
+		t.Errorf("got\n%s", strings.Join(got, "\n"))
+	}
+	for zone, want := range map[string]string{
+		"EST":              "EST is UTC-05:00 all year, without summer time",
+		"Etc/GMT+1":        "Etc/GMT+1 is UTC-01:00 all year, without summer time",
+		"australia/sydney": "Australia/Sydney is UTC+11:00, from 2041-04-07 UTC+10:00, from 2041-10-06 UTC+11:00",
+	} {
+		c, err := Entry{Zone: zone, Open: []string{"24/7"}}.Calendar()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := c.Describe(time.Date(2040, 12, 1, 0, 0, 0, 0, time.UTC))[0]; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestSkippedTimesMeanTheJump(t *testing.T) {
+	for _, x := range []struct{ zone, until, since, jump string }{
+		{"America/New_York", "18:00-02:00", "02:30-12:00", "2027-03-14 07:00"},
+		{"America/Santiago", "18:00-24:00", "00:00-12:00", "2027-09-05 04:00"},
+		{"Europe/London", "18:00-01:30", "01:30-12:00", "2027-03-28 01:00"},
+	} {
+		jump, _ := time.Parse("2006-01-02 15:04", x.jump)
+		for rules, opens := range map[string]bool{x.until: false, x.since: true} {
+			c, err := Entry{Zone: x.zone, Open: []string{rules}}.Calendar()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if before, after := c.Shut(jump.Add(-time.Second)), c.Shut(jump); before != opens || after == opens {
+				t.Errorf("%s in %s: shut before the jump %v, and after it %v", rules, x.zone, before, after)
+			}
 		}
 	}
 }

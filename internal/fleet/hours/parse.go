@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet/localtime"
 	"petiole/internal/input/lazyregexp"
 )
 
@@ -21,7 +22,7 @@ import (
 //	weekdays = weekday [ "-" weekday ] { "," weekday [ "-" weekday ] }
 //	spans    = time "-" time { "," time "-" time }
 //
-// Each error has the form "cause; remedy".
+// [Respell] first turns other spellings into it. Each error has the form "cause; remedy".
 
 // maxText limits one text of rules, in bytes.
 const maxText = 8 << 10
@@ -42,7 +43,7 @@ var unsupported = map[string]string{
 	"[":       `numbered weekdays, such as Su[1], are not supported; write their dates`,
 	"+":       `open ends and offsets (+) are not supported; write both ends, such as "18:00-23:00"`,
 	"/":       `repeats (/) are not supported; write each date or span`,
-	"||":      `fallback rules (||) are not supported; separate rules with a semicolon`,
+	"||":      `fallback rules (||) are not supported; write the usual hours first, and the exceptions after a semicolon`,
 	`"`:       `comments are not supported; put them after a # outside the text`,
 }
 
@@ -55,6 +56,7 @@ func Check(text string) error {
 }
 
 func parseRules(text string) (rules []rule, _ error) {
+	text = Respell(text)
 	if len(text) > maxText {
 		return nil, fmt.Errorf("it has more than %d bytes; remove the rules of past years", maxText)
 	}
@@ -68,10 +70,12 @@ func parseRules(text string) (rules []rule, _ error) {
 		if len(p.tokens) == 0 {
 			continue
 		}
-		rules = append(rules, p.rule())
+		r := p.rule()
 		if p.err != nil {
 			return nil, p.err
 		}
+		r.text = strings.TrimSpace(part)
+		rules = append(rules, r)
 	}
 	if len(rules) == 0 {
 		return nil, errors.New(`it has no rule; write one such as "Mo-Sa 08:00-20:00"`)
@@ -133,9 +137,10 @@ func (p *parser) rule() (r rule) {
 		if p.list(func(t string) bool { return isYear(t) || monthOf(t) > 0 }, func() { r.dates = append(r.dates, p.dateRange()) }) {
 			p.take(":")
 		}
-		p.list(func(t string) bool { return weekdayOf(t) >= 0 }, func() { r.weekdays |= p.weekdays() })
+		p.list(isWeekday, func() { r.weekdays |= p.weekdays() })
 		p.list(isTime, func() { r.spans = append(r.spans, p.span()) })
 	}
+	r.weekdays = cmp.Or(r.weekdays, localtime.EveryDay)
 	slices.SortFunc(r.spans, func(a, b span) int { return a.from - b.from })
 	shut := p.take("off") || p.take("closed")
 	if !shut {
@@ -146,7 +151,7 @@ func (p *parser) rule() (r rule) {
 	case p.peek(0) == "," && isDay(p.peek(1)):
 		p.fail(`a day in a list lacks its month; write "Dec 24,Dec 31"`)
 	case p.peek(0) == "," && (shut || len(r.spans) > 0):
-		p.fail("additional rules (after a comma) are not supported; separate rules with a semicolon")
+		p.fail(`additional rules (after a comma) are not supported; give each day all its hours in one rule, as in "Mo-Fr 08:00-13:00,15:00-18:00; Sa 09:00-12:00"`)
 	case len(p.tokens) > 0:
 		p.unexpected()
 	case shut && len(r.spans) > 0:
@@ -179,31 +184,23 @@ func monthOf(t string) int {
 	return 0
 }
 
-// weekdayOf returns the [time.Weekday] of "Mo" or "Mon", or -1.
-func weekdayOf(t string) int {
-	for d := time.Sunday; d <= time.Saturday; d++ {
-		if strings.EqualFold(t, d.String()[:2]) || strings.EqualFold(t, d.String()[:3]) {
-			return int(d)
-		}
-	}
-	return -1
+func isWeekday(t string) bool {
+	_, ok := localtime.ParseWeekday(t)
+	return ok
 }
 
-func (p *parser) weekdays() (bits uint8) {
-	first := weekdayOf(p.next())
-	last := first
+// weekdays reads a day or a range.
+func (p *parser) weekdays() localtime.Days {
+	text := p.next()
 	if p.take("-") {
-		last = weekdayOf(p.peek(0))
-		if last < 0 {
+		if !isWeekday(p.peek(0)) {
 			p.unexpected()
 			return 0
 		}
-		p.next()
+		text += "-" + p.next()
 	}
-	for d := first; d != last; d = (d + 1) % 7 {
-		bits |= 1 << d
-	}
-	return bits | 1<<last
+	days, _ := localtime.ParseDays(text) // both ends are weekdays
+	return days
 }
 
 func (p *parser) dateRange() (r dateRange) {

@@ -3,13 +3,16 @@ package hours
 import (
 	"slices"
 	"time"
+
+	"petiole/internal/fleet/localtime"
 )
 
 // rule gives some days their hours.
 type rule struct {
+	text     string      // for messages
 	dates    []dateRange // empty: all dates
-	weekdays uint8       // a bit for each [time.Weekday]; 0: all days
-	spans    []span      // by their start; empty: shut
+	weekdays localtime.Days
+	spans    []span // by their start; empty: shut
 }
 
 // span is a part of a day, in minutes after its midnight. It may end on the next day.
@@ -40,7 +43,24 @@ func (r dateRange) has(d date) bool {
 	return !d.before(r.first) && !r.last.before(d)
 }
 
-func (r *rule) selects(d date, weekday time.Weekday) bool {
-	onWeekday := r.weekdays == 0 || r.weekdays&(1<<weekday) != 0
-	return onWeekday && (len(r.dates) == 0 || slices.ContainsFunc(r.dates, func(dates dateRange) bool { return dates.has(d) }))
+func (r *rule) hasDates() bool { return len(r.dates) > 0 }
+
+func (r *rule) hasDate(d date) bool {
+	return !r.hasDates() || slices.ContainsFunc(r.dates, func(dates dateRange) bool { return dates.has(d) })
+}
+
+// opens reports whether the rule has hours. r may be nil, because a day without a rule is shut.
+func (r *rule) opens() bool { return r != nil && len(r.spans) > 0 }
+
+// ruleList has rules in the order in which they are written.
+type ruleList []rule
+
+// last returns the rule that wins on a day, or nil.
+func (l ruleList) last(d date, weekday time.Weekday) *rule {
+	for i := len(l) - 1; i >= 0; i-- {
+		if r := &l[i]; r.weekdays.Has(weekday) && r.hasDate(d) {
+			return r
+		}
+	}
+	return nil
 }

@@ -1,12 +1,12 @@
 package plan
 
 import (
-	"errors"
 	"fmt"
 	"math"
-	"strconv"
 	"strings"
 	"time"
+
+	"petiole/internal/fleet/localtime"
 )
 
 // Duration is a duration as it was typed, such as "7d" or "168h". A plan's hash depends on the spelling.
@@ -30,20 +30,13 @@ func (d Duration) Value() time.Duration {
 	return v
 }
 
-var errDuration = errors.New("accepted: a duration such as 90m, 24h or 7d")
-
-// ParseDuration parses a duration such as "90m", or whole days such as "7d".
-func ParseDuration(text string) (time.Duration, error) {
-	if n, ok := strings.CutSuffix(text, "d"); ok {
-		days, err := strconv.ParseUint(n, 10, 16)
-		if err != nil {
-			return 0, errDuration
-		}
-		return time.Duration(days) * 24 * time.Hour, nil
+// Portable returns a spelling that every release reads. Only weeks need another, because 0.7 lacks them.
+func (d Duration) Portable() Duration {
+	if v := d.Value(); v > 0 && strings.HasSuffix(string(d), "w") {
+		return DurationOf(v)
 	}
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		return 0, errDuration
-	}
-	return d, nil
+	return d
 }
+
+// ParseDuration parses a duration such as "90m", "7d" or "2w".
+func ParseDuration(text string) (time.Duration, error) { return localtime.ParseDuration(text) }

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"time"
+
+	"petiole/internal/fleet/localtime"
 )
 
 // Expect is how long an export may get no message before an operator should check it. The zero value
@@ -58,10 +60,11 @@ func (e Expect) Applies(now time.Time) bool { return e.Hours.Open(now) && e.Days
 // dayStart returns when the hours last began, or without hours the day.
 func (e Expect) dayStart(now time.Time) time.Time {
 	from, _, _ := e.Hours.minutes() // 0 without hours
+	year, month, day := now.Date()
 	if 60*now.Hour()+now.Minute() < from {
-		now = now.AddDate(0, 0, -1)
+		day--
 	}
-	return time.Date(now.Year(), now.Month(), now.Day(), 0, from, 0, 0, now.Location())
+	return localtime.At(year, month, day, from, now.Location())
 }
 
 // Missed reports whether a silence since that time is too long. now is in the edge's time zone. Only
@@ -72,10 +75,11 @@ func (e Expect) Missed(since, now time.Time) bool {
 	}
 	opened := e.dayStart(now)
 	for range 7 {
-		if before := opened.Add(-time.Minute); !e.Applies(before) {
+		before := opened.Add(-time.Minute)
+		if !e.Applies(before) {
 			return now.Sub(opened) >= e.Within
 		}
-		opened = opened.AddDate(0, 0, -1)
+		opened = e.dayStart(before)
 	}
 	return true // it never closes
 }

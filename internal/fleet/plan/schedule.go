@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet/localtime"
 	"petiole/internal/input/lazyregexp"
 )
 
@@ -24,6 +25,11 @@ func ParseSchedule(text string) (Schedule, error) {
 	text = strings.TrimSpace(text)
 	if strings.EqualFold(text, "none") {
 		return "", nil
+	}
+	if i := strings.IndexAny(text, "0123456789"); i > 0 {
+		if _, err := localtime.ParseDays(text[:i]); err == nil {
+			return "", errors.New(`it applies on every day; write only the times, such as "22:00-06:00"`)
+		}
 	}
 	from, to, err := Schedule(text).minutes()
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/fleet/localtime"
 	"petiole/internal/fleet/reduce/decimal"
 	"petiole/internal/input/spelling"
 	"petiole/internal/jetstream/cron"
@@ -196,12 +197,7 @@ func (r *Rule) setShifts(value string) error {
 }
 
 func parseDuration(text string, least, most time.Duration) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
-	if number, ok := strings.CutSuffix(text, "d"); ok {
-		var days uint64
-		days, err = strconv.ParseUint(number, 10, 16)
-		d = time.Duration(days) * Day
-	}
+	d, err := localtime.ParseDuration(text)
 	if err != nil || d < least || d > most || d%time.Second != 0 {
 		return 0, fmt.Errorf("accepted: a duration such as 30s, 5m or 1h, in whole seconds from %s to %s", formatDuration(least), formatDuration(most))
 	}
