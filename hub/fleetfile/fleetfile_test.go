@@ -1,6 +1,7 @@
 package fleetfile
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -58,17 +59,62 @@ func TestMistakesNameTheirLine(t *testing.T) {
 		`edges: [a], exports: [A], exports: [B]`:        "f:2: exports: is set on line 2 too; write it once",
 		`edges: [a], export: [A]`:                       `f:2: groups[0].export: unknown key; did you mean "exports"?`,
 		"edges: [a], exports: [{ stream: \"A\"\u00a0}]": "f:2: the line has a no-break space",
-		`exports: [A]`:                                         "f:2: groups[0]: edges is missing",
-		`edges: [“*”]`:                                         "f:2: is enclosed in typographic quotes",
-		"edges: [\"K\xf6ln\"]":                                 "f:2: holds characters that are not in UTF-8",
-		`edges: [a], exports: [$sale]`:                         "f:2: variable reference for 'sale'",
-		`edges: [a], expect: "1h Mo-Sa"`:                       "it has an unknown day",
-		`edges: [a], link { deny: x }`:                         "f:2: groups[0].link.deny: unknown key",
-		`edges: [a], exports: [{ stream: A, account: B }]`:     "f:2: groups[0]: an export has `account`",
-		"edges: [a] }]\nexpect: \"1h\"\nothers: [{ edges: [b]": "f:3: expect: is neither `groups` nor a variable in use",
+		`exports: [A]`:                                                        "f:2: groups[0]: edges is missing",
+		`edges: [“*”]`:                                                        "f:2: is enclosed in typographic quotes",
+		"edges: [\"K\xf6ln\"]":                                                "f:2: holds characters that are not in UTF-8",
+		`edges: [a], exports: [$sale]`:                                        "f:2: variable reference for 'sale'",
+		`edges: [a], expect: "1h Mo-So"`:                                      "it has an unknown day",
+		`edges: [a], link { monthly: 1,000MB }`:                               `f:2: a value with a point, a comma or a blank needs quotes; write monthly: "1000MB"`,
+		`edges: [a], link { monthly: 1,000,000kB, manage: true }`:             `write monthly: "1000000kB"`,
+		`edges: [a], link { monthly: 1,5GB }`:                                 `write monthly: "1,5GB"`,
+		`edges: [a], imports: [{ stream: A, max_bytes: 1,000MB }]`:            "f:2: a number ends at its first comma",
+		`edges: [a], imports: [{ max_bytes: 1,000MB, stream: A }]`:            "f:2: Parse error: a number ends at its first comma",
+		`edges: [a], exports: [{ stream: A, origin }]`:                        "f:2: origin: has no value",
+		"edges: [a], expect: \"1h\u00a0open\"":                                "has the invisible character U+00A0",
+		`edges: [a], exports: [{ stream: A, schedule: "Mo-Fr 22:00-06:00" }]`: "it applies on every day",
+		`edges: [a], link { deny: x }`:                                        "f:2: groups[0].link.deny: unknown key",
+		`edges: [a], exports: [{ stream: A, account: B }]`:                    "f:2: groups[0]: an export has `account`",
+		"edges: [a] }]\nexpect: \"1h\"\nothers: [{ edges: [b]":                "f:3: expect: is neither `groups` nor a variable in use",
 	} {
 		if _, err := read(t, "groups: [\n{ "+group+" }\n]\n"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", group, err, want)
+		}
+	}
+}
+
+// Release 0.7 applies these files, so they get no error.
+func TestSlipsGetAWarning(t *testing.T) {
+	for line, want := range map[string]string{
+		"secrets:\u00a0keys":                     "f:2: secrets: has the invisible character U+00A0",
+		"secrets:\u00a0\"keys\"":                 "f:2: secrets: has the invisible character U+00A0",
+		`export_defaults { keep: "7d", origin }`: "f:2: origin: has no value",
+		`hours: [{ edges: [a], zone: UTC, open: ["Mo-Su 08:00-13:00", "Mo-Su 15:00-18:00"] }]`: `f:2: hours[0]: "Mo-Su 08:00-13:00" has no effect`,
+		`hours: [{ edges: [a], zone: UTC, open: "Dec 25 off; Mo-Sa 08:00-20:00" }]`:            "put special days after the usual week",
+	} {
+		path := filepath.Join(t.TempDir(), "f")
+		if err := os.WriteFile(path, []byte("groups: []\n"+line+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, warnings, err := Read(path); err != nil || len(warnings) == 0 || !strings.Contains(warnings[0].String(), want) {
+			t.Errorf("%s: %v, %v; want %s", line, warnings, err, want)
+		}
+	}
+}
+
+func TestTypedFormsGetTheSpellingOf07(t *testing.T) {
+	const form = `groups: [{ edges: [a], expect: %[1]q, exports: [{ subjects: a, to: A, keep: %[2]q, expect_each: %[1]q }, { subjects: b, to: B, reduce: "changes heartbeat=%[2]s" }] }]
+		hours: [{ edges: [a], zone: %[3]q, open: %[4]q }]`
+	typed, err := read(t, fmt.Sprintf(form, "1h Mo-Friday: 9:00-17:00", "1w", "utc", "Monday-Friday: 09:00-17:00; 2027-12-25 off"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	printed := Format(typed.Groups, 0, typed.Defaults) + FormatHours(typed.Hours)
+	for _, want := range []string{
+		`expect: "1h Mon-Fri 09:00-17:00"`, `expect_each: "1h Mon-Fri 09:00-17:00"`, `keep: "7d"`, "heartbeat=7d",
+		`zone: "UTC"`, `"Mo-Fr 09:00-17:00; 2027 Dec 25 off"`,
+	} {
+		if !strings.Contains(printed, want) {
+			t.Errorf("%s is missing from\n%s", want, printed)
 		}
 	}
 }

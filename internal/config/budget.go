@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/input"
 )
 
 func rateKey(to *plan.Rate) key {
@@ -51,7 +52,10 @@ func parsedKey[T any](to *T, parse func(string) (T, error)) func(*decoder, value
 		}
 		var err error
 		if *to, err = parse(text); err != nil {
-			what, remedy, _ := strings.Cut(err.Error(), "; ")
+			what, remedy := input.Unseen(text)
+			if what == "" {
+				what, remedy, _ = strings.Cut(err.Error(), "; ")
+			}
 			d.fail(v, show(text)+": "+what, "", remedy)
 		}
 	}

@@ -179,7 +179,7 @@ func (d *decoder) block(v value, keys []key) bool {
 			cut := d.cut.at(c.file, c.line)
 			if cut.restOfSecret(name) {
 				c.key = v.key
-				d.fail(c, "a password or token without quotes ends at its first comma or semicolon", "", "put it in quotes")
+				d.fail(c, secretIsCut, "", "put it in quotes")
 				continue
 			}
 			if cut.amount != nil { // the parser took the decimals for a key

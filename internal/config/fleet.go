@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"petiole/internal/access/secret"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/input/lazyregexp"
@@ -57,7 +58,8 @@ func LoadFleet(path string) (f Fleet, warnings []*Problem, _ error) {
 	}
 	d, top := &decoder{program: Edge, placeholders: true}, value{raw: tree, file: path}
 	d.variables(tree)
-	d.refuseSlips(d.scan(path, text), map[*node]bool{})
+	nodes := d.scan(path, text)
+	d.refuseSlips(nodes, map[*node]bool{})
 	d.takeExportDefaults(top, tree)
 	f.Defaults, f.Hours = d.exportDefaults, d.takeHours(top, tree)
 	secrets, hasSecrets := takeKey(top, tree, secretsKey)
@@ -66,16 +68,49 @@ func LoadFleet(path string) (f Fleet, warnings []*Problem, _ error) {
 	}}}
 	d.block(top, append(keys, strayKeys(tree)...))
 	if hasSecrets {
+		d.checkPasted(secrets)
 		f.Secrets = d.readSecrets(secrets, f.Groups)
 	}
 	if _, ok := d.where["groups"]; !ok {
 		top.line = 1
 		d.fail(top, "groups is missing", acceptsGroups, "`hub fleet show` prints a file to start from")
 	}
-	if len(d.problems) > 0 {
-		return Fleet{}, nil, (&Error{Problems: d.problems}).sorted()
+	bare := d.bareKeys(nodes, map[*node]bool{})
+	switch {
+	case len(d.problems) == 0:
+		return f, append(bare, d.warnings...), nil
+	case len(bare) > 0: // the other problems follow from these
+		return Fleet{}, nil, (&Error{Problems: bare}).sorted()
 	}
-	return f, d.warnings, nil
+	return Fleet{}, nil, (&Error{Problems: d.problems}).sorted()
+}
+
+// bareKeys reports each key without a value, such as the end of 1,000MB. The parser accepts one at the end of a block,
+// and then gives each enclosing block the name of the one inside it.
+func (d *decoder) bareKeys(block *node, visited map[*node]bool) (problems []*Problem) {
+	for _, n := range block.items {
+		if visited[n] { // variables share their items
+			continue
+		}
+		visited[n] = true
+		problems = append(problems, d.bareKeys(n, visited)...)
+		if !n.bare {
+			continue
+		}
+		p := &Problem{File: n.file, Line: n.line}
+		switch cut := d.cut.at(n.file, n.line); {
+		case cut.restOfSecret(n.key):
+			p.What, p.Remedy = secretIsCut, "put it in quotes"
+		case strings.IndexAny(n.key, "0123456789") != 0:
+			p.Key, p.What, p.Remedy = secret.MaskKeys(n.key), "has no value", "give it one, or put a value with a comma in quotes"
+		case cut.amount != nil:
+			p.What, p.Remedy = needsQuotes, quoteAmount(cut.amount)
+		default:
+			p.What, p.Remedy = numberIsCut, writeWithoutComma
+		}
+		problems = append(problems, p)
+	}
+	return problems
 }
 
 func readFleetFile(path string) ([]byte, *Problem) {

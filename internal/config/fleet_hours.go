@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"strings"
 
 	"petiole/internal/fleet/hours"
@@ -20,10 +21,13 @@ func (d *decoder) takeHours(top value, tree map[string]any) (list []hours.Entry)
 
 func (d *decoder) hoursEntry(v value) (e hours.Entry) {
 	zone := func(name string) (string, error) {
-		_, err := hours.ParseZone(name)
-		return name, err
+		zone, err := hours.ParseZone(name)
+		if err != nil {
+			return "", err
+		}
+		return zone.String(), nil
 	}
-	rules := func(text string) ([]string, error) { return append(e.Open, text), hours.Check(text) }
+	rules := func(text string) ([]string, error) { return append(e.Open, hours.Respell(text)), hours.Check(text) }
 	var open func(d *decoder, v value, accepts string)
 	open = func(d *decoder, v value, accepts string) { // a variable may hold a list
 		if _, isList := v.raw.([]any); isList {
@@ -46,10 +50,23 @@ func (d *decoder) hoursEntry(v value) (e hours.Entry) {
 	case e.Zone == "":
 		d.fail(v, "zone is missing", "", `add the shops' time zone, such as zone: "Europe/London"`)
 	default:
-		if _, err := e.Calendar(); err != nil {
-			what, remedy, _ := strings.Cut(err.Error(), "; ")
-			d.fail(v, what, "", remedy)
-		}
+		d.checkCalendar(v, e)
 	}
 	return e
+}
+
+// checkCalendar checks the rules of an entry together. A hidden rule is only a warning, because 0.7 accepts it.
+func (d *decoder) checkCalendar(v value, e hours.Entry) {
+	calendar, err := e.Calendar()
+	if err != nil {
+		d.failIf(v, err)
+		return
+	}
+	for _, h := range calendar.HiddenRules() {
+		remedy := `give each day all its hours in one rule, as in "Mo-Fr 08:00-13:00,15:00-18:00", and put exceptions last`
+		if h.Special {
+			remedy = "put special days after the usual week"
+		}
+		d.warn(v, fmt.Sprintf("%q has no effect, because later rules such as %q replace it", h.Rule, h.By), remedy)
+	}
 }

@@ -24,6 +24,7 @@ type node struct {
 	text     string  // a scalar as written; empty for a block or a list
 	items    []*node // of a block or a list
 	variable bool    // a $reference uses it
+	bare     bool    // a key without a value, at the end of its block
 }
 
 // scanner reads one file.
@@ -111,7 +112,8 @@ func (s *scanner) block(b *node, top bool) {
 			b.items = append(b.items, s.include(n)...)
 		default:
 			n.key = strings.Trim(key, `"'`)
-			if s.text[s.pos] != '}' {
+			n.bare = s.text[s.pos] == '}'
+			if !n.bare {
 				s.value(n)
 			}
 			b.items = append(b.items, n)

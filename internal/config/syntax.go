@@ -78,11 +78,16 @@ func syntax(path string, err error) *Problem {
 	}
 	if line, m := findLine(path, p.Line, unquotedAmount()); line > 0 {
 		p.Line, p.What, p.Remedy = line, "Parse error: "+needsQuotes, quoteAmount(m)
+	} else if line, _ := findLine(path, p.Line, numberWithComma()); line > 0 {
+		p.Line, p.What, p.Remedy = line, "Parse error: "+numberIsCut, writeWithoutComma
 	} else if line, _ := findLine(path, p.Line, numberAtListEnd()); line > 0 {
 		p.Line, p.What, p.Remedy = line, "Parse error: a number cannot touch the ] of a list", "put a blank between them"
 	}
 	return p
 }
+
+// numberWithComma matches a key whose value begins like 1,000, outside quotes and comments.
+var numberWithComma = lazyregexp.New(`^(?:[^#"']|"[^"]*")*[A-Za-z_][ \t]*[:=][ \t]*\d+,\d`)
 
 // numberAtListEnd matches a list that ends with a number. The parser takes the bracket for a part of the value.
 var numberAtListEnd = lazyregexp.New(`^[^#"']*\[(?:[^#"'\]]*[, \t])?\d+\]`)
@@ -100,12 +105,26 @@ func findLine(path string, last int, pattern *regexp.Regexp) (line int, match []
 }
 
 // unquotedAmount matches a budget whose number ends for the parser at a point, a comma or a blank.
-var unquotedAmount = lazyregexp.New(`^[^#]*?\b(monthly|rate)[ \t]*[:=]?[ \t]*(\d+(?:[.,]\d+ ?| )[A-Za-z/]+)`)
+var unquotedAmount = lazyregexp.New(`^[^#]*?\b(monthly|rate)[ \t]*[:=]?[ \t]*(\d+(?:(?:[.,]\d+)+ ?| )[A-Za-z/]+)`)
 
-const needsQuotes = "a value with a point, a comma or a blank needs quotes"
+const (
+	needsQuotes       = "a value with a point, a comma or a blank needs quotes"
+	numberIsCut       = "a number ends at its first comma"
+	writeWithoutComma = "write it without one, in a smaller unit if it has decimals"
+	secretIsCut       = "a password or token without quotes ends at its first comma or semicolon"
+)
+
+// thousands matches an amount such as 1,000MB.
+var thousands = lazyregexp.New(`^[1-9]\d{0,2}(?:,\d{3})+\D+$`)
 
 // quoteAmount returns the remedy for a match of [unquotedAmount].
-func quoteAmount(match []string) string { return fmt.Sprintf("write %s: %q", match[1], match[2]) }
+func quoteAmount(match []string) string {
+	key, amount := match[1], match[2]
+	if thousands().MatchString(amount) { // in quotes, the commas would still be ambiguous
+		amount = strings.ReplaceAll(amount, ",", "")
+	}
+	return fmt.Sprintf("write %s: %q", key, amount)
+}
 
 // These match the parser's errors for single values, which quote the value even if it is a secret.
 var (
