@@ -206,6 +206,10 @@ func writeFleetResult(out io.Writer, r *planning.FleetResult) {
 	cli.WriteLines(out, "", r.Defaults)
 	writeChanges(out, r.Changes)
 	writeChanges(out, r.Hours)
+	writeSome(out, r.Calendars, func(s change.Summary) {
+		cli.WriteLines(out, "the hours of ", []string{change.Names(s.Edges) + " would be"})
+		cli.WriteLines(out, "  ", s.Lines)
+	})
 	remarks := func(kind string, list []change.Summary) {
 		writeSome(out, list, func(s change.Summary) {
 			cli.WriteLines(out, kind+" "+change.NamesUpTo(maxListed, s.Edges)+": ", s.Lines)
@@ -217,6 +221,9 @@ func writeFleetResult(out io.Writer, r *planning.FleetResult) {
 	remarks("skipped", r.Skipped)
 	remarks("note for", r.Notes)
 	cli.WriteLines(out, "", r.Warnings[:min(len(r.Warnings), maxKinds)])
+	if more := len(r.Warnings) - maxKinds; more > 0 {
+		fmt.Fprintf(out, "and %d more about the file; --json lists all\n", more)
+	}
 	writeHarms(out, "", r.Harms)
 	remarks("refused for", r.Refusals)
 }

@@ -44,7 +44,7 @@ func reconcileCommand(f *cli.Flags) *cobra.Command {
 or its stream if that has no sink. The period is yesterday, unless flags name another. In
 PATTERN, * is any text. The command lists the edges that are not complete.
 
-A time is a date such as 2027-01-02, '2027-01-02 08:00', 2027-01-02T08:00:00Z, or now. A date
+A time is 2027-01-02, '2027-01-02 08:00', 'yesterday 04:00', 2027-01-02T08:00:00Z, or now. A date
 means the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is January.
 
 The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, a cluster

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/localtime"
 )
 
 // rangeFlags name a period.
@@ -21,10 +22,8 @@ const (
 
 // resolve returns the period and its zone. The period has no end if that is "now", which the hub's clock decides.
 func (f rangeFlags) resolve(now time.Time) (v book.Interval, zone *time.Location, err error) {
-	if strings.EqualFold(f.zone, "UTC") {
-		f.zone = "UTC"
-	}
-	if zone, err = time.LoadLocation(cmp.Or(f.zone, "Local")); err != nil {
+	zone, known := localtime.Zone(cmp.Or(f.zone, "Local"))
+	if !known {
 		return v, nil, usage("--zone %.64q is no time zone: write it like Europe/London, America/New_York or UTC", f.zone)
 	}
 	now = now.In(zone)
@@ -61,7 +60,7 @@ func parseTime(flag, text string, now time.Time) (time.Time, error) {
 	if t, err := time.Parse(time.RFC3339, text); err == nil && t.Year() >= 1970 {
 		return t, nil
 	}
-	if t, ok := parseLocal(text, now); ok {
+	if t, ok := parseLocal(withDate(text, now), now); ok {
 		return t, nil
 	}
 	if text == "now" {
@@ -93,13 +92,23 @@ func parseLocal(text string, now time.Time) (time.Time, bool) {
 	return time.Time{}, false
 }
 
+// namedDays has the distance of each from today.
+var namedDays = map[string]int{"yesterday": -1, "today": 0, "tomorrow": 1}
+
+// withDate replaces the name of a day at the start of a text, as in "yesterday 04:00", with its date.
+func withDate(text string, now time.Time) string {
+	name, _, _ := strings.Cut(text, " ")
+	days, ok := namedDays[strings.ToLower(name)]
+	if !ok {
+		return text
+	}
+	return midnight(now, days).Format(time.DateOnly) + text[len(name):]
+}
+
 // parseDay returns the start of a day in the zone of now.
 func parseDay(text string, now time.Time) (time.Time, bool) {
-	switch text {
-	case "today":
-		return midnight(now, 0), true
-	case "yesterday":
-		return midnight(now, -1), true
+	if days, ok := namedDays[strings.ToLower(text)]; ok {
+		return midnight(now, days), true
 	}
 	noon, err := time.ParseInLocation(time.DateOnly+" 15", text+" 12", now.Location())
 	return midnight(noon, 0), err == nil && noon.Year() >= 1970

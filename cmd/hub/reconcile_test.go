@@ -27,6 +27,7 @@ func TestRanges(t *testing.T) {
 		{zone: "UTC", from: "2026-12-01", to: "2027-01-01"}: "12-01 00:00 744h0m0s",
 
 		{zone: "utc", from: "2026-12-01 08:15", to: "2026-12-01 09:00:30"}:                    "12-01 08:15 45m30s",
+		{zone: "america/new_york", from: "yesterday 04:00", to: "Today 4:00"}:                 "12-31 09:00 24h0m0s",
 		{zone: "CET", from: "12-31 08:15", to: "01-03 00:00"}:                                 "12-31 07:15 63h45m0s",
 		{zone: "Asia/Tokyo", from: "2026-12-01 09:00 JST", to: "2026-12-01 10:00 Asia/Tokyo"}: "12-01 00:00 1h0m0s",
 	} {

@@ -50,7 +50,7 @@ func (r *rightsFlags) define(c *cobra.Command) {
 	parsedOption(fl, &r.last.Reduce, "reduce", plan.ParseRule, "`rule` by which this command's exports send only changes or summaries, such as 'changes deadband=2' or every=1h; or none")
 	fl.Var(&optionFlag[string]{&r.last.RawTo, parseNone, "string"}, "raw-to", "second `stream` of the hub, which gets the unchanged readings of an export with a rule; or none")
 	boolOption(fl, &r.last.Origin, "origin", "add headers at the hub that identify the source of each exported message")
-	fl.Var(&optionFlag[string]{&r.last.Keep, parseNone, "string"}, "keep", "`duration` for which the edge keeps delivered messages, such as 7d, or none; a hub restored from a backup fetches them again")
+	fl.Var(&optionFlag[string]{&r.last.Keep, parseKeep, "string"}, "keep", "`duration` for which the edge keeps delivered messages, such as 7d, or none; a hub restored from a backup fetches them again")
 	parsedOption(fl, &r.last.DuplicateWindow, "duplicate-window", parseWindow, "`duration` for which the edge ignores a repeated Nats-Msg-Id on exported subjects, such as 2d; or none")
 	textOption(fl, &r.last.OnFull, "on-full", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
 	boolOption(fl, &r.last.Outbox, "outbox", "make the edge remove delivered messages from an exported work queue that has no consumer")
@@ -120,6 +120,11 @@ func parseNone(text string) (string, error) {
 		return "", nil
 	}
 	return text, nil
+}
+
+// parseKeep is parseNone for a duration, which older edges must be able to read.
+func parseKeep(text string) (string, error) {
+	return parseNone(string(plan.Duration(text).Portable()))
 }
 
 func parseWindow(text string) (plan.Duration, error) {

@@ -58,11 +58,9 @@ func (c *fleetChange) checkUsable(g *devices.Group, sample *devices.Rights) erro
 // applyToNamed invites the edges that the file names, and tries the file on them. It reports one mistake for each group.
 func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mistakes []error) {
 	var requests []devices.Request
-	var listed []devices.Target // a pattern stands for the names that it matches
 	for i := range c.req.Groups {
 		g := &c.req.Groups[i]
 		for _, edge := range slices.Compact(slices.Sorted(slices.Values(g.Edges))) {
-			listed = append(listed, devices.Target{Name: edge})
 			if !strings.Contains(edge, "*") && c.groupOf(edge) == i {
 				requests = append(requests, devices.Request{Name: edge, Rights: devices.Rights{Account: g.Account}, Valid: time.Hour})
 			}
@@ -71,7 +69,7 @@ func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mista
 	if _, err := c.Registry.Invite(requests...); err != nil {
 		return result, []error{err}
 	}
-	result.Warnings, mistakes = c.idleNames(listed, "taken by an earlier group"), make([]error, len(c.req.Groups))
+	result.Warnings, mistakes = c.shadowWarnings(), make([]error, len(c.req.Groups))
 	edit := c.editor(ctx)
 	err := c.Registry.Apply(c.req.Groups, c.req.Defaults, devices.Update{
 		Secrets: assumeSecrets(&c.req.File),

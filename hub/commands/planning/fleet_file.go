@@ -79,6 +79,8 @@ type FleetResult struct {
 	Defaults []string         `json:"export_defaults_changes,omitempty"`
 	Hours    []change.Summary `json:"hours_changes,omitempty"`
 	Advice   []string         `json:"advice,omitempty"` // on the settings that new exports lack, and on new password hashes
+	// Calendars has what each changed entry of `hours` results in, with the entry's names and patterns. Only a dry run has it.
+	Calendars []change.Summary `json:"calendars,omitempty"`
 }
 
 // The values of [FleetResult.Needs].
@@ -341,8 +343,11 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	}
 	r.Changes, r.Skipped, r.Notes, r.Unmatched = change.Summarise(changes), change.Summarise(skipped), change.Summarise(notes), slices.Compact(r.Unmatched)
 	if c.groupOf != nil {
-		r.Regroups, r.Warnings = c.regroups(len(changes) > 0), c.idleNames(c.Targets, "not invited yet, or taken by an earlier group")
-		r.Warnings = append(r.Warnings, hoursWarnings(c.Proposal)...)
+		r.Regroups = c.regroups(len(changes) > 0)
+		r.Warnings = slices.Concat(c.shadowWarnings(), c.idleWarnings(), hoursWarnings(c.Proposal))
+	}
+	if c.DryRun {
+		r.Calendars = changedCalendars(c.Proposal)
 	}
 	if r.Regroups || len(changes) > 0 {
 		r.Advice = append(adviceOn(c.Proposal), adviceOnHashes(c.Proposal)...)
@@ -363,23 +368,4 @@ func (c *fleetChange) regroups(plansChange bool) bool {
 	}
 	shown, _ := change.Groups(c.Groups, c.Targets)
 	return !devices.SameGroups(c.req.Groups, shown)
-}
-
-// idleNames warns of the file's names and groups that give no edge its plan. They may be mistyped, or follow "*".
-func (c *fleetChange) idleNames(targets []devices.Target, why string) (warnings []string) {
-	served, used := map[string]int{}, map[int]bool{}
-	for i := range targets {
-		k := c.groupOf(targets[i].Name)
-		served[targets[i].Name], used[k] = k, true
-	}
-	for i := range c.req.Groups {
-		idle := slices.DeleteFunc(slices.Clone(c.req.Groups[i].Edges), func(edge string) bool {
-			k, known := served[edge]
-			return known && k == i || edge == "*" || used[i] && strings.Contains(edge, "*")
-		})
-		if len(idle) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s: %s: %s", c.req.Position(i), why, change.Names(idle)))
-		}
-	}
-	return warnings
 }

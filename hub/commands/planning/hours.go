@@ -36,6 +36,24 @@ func hoursChanges(p *devices.Proposal) []change.Summary {
 	return change.Summarise(list)
 }
 
+// changedCalendars describes the entries with new hours or new edges, also those that match no edge yet.
+func changedCalendars(p *devices.Proposal) (list []change.Summary) {
+	key := func(e hours.Entry) string { return fmt.Sprintf("%q %q %q", e.Edges, e.Zone, e.Open) }
+	unchanged := map[string]bool{}
+	for _, e := range p.Hours {
+		unchanged[key(e)] = true
+	}
+	for _, e := range p.NextHours {
+		if unchanged[key(e)] {
+			continue
+		}
+		if calendar, err := e.Calendar(); err == nil { // an undo may restore an entry that this node cannot read
+			list = append(list, change.Summary{Edges: e.Edges, Lines: calendar.Describe(p.Time)})
+		}
+	}
+	return list
+}
+
 // describeHours returns a function that lists what the entries say about an edge.
 func describeHours(entries []hours.Entry) func(name string) []string {
 	entryOf := devices.HoursFinder(entries)
@@ -67,7 +85,8 @@ func hoursWarnings(p *devices.Proposal) (warnings []string) {
 	for i, e := range p.NextHours {
 		for _, edge := range e.Edges {
 			named := func(t devices.Target) bool { return t.Name == edge || strings.Contains(edge, "*") }
-			if edge != "*" && !slices.ContainsFunc(byEntry[i], named) {
+			isShadowed := entryOf(edge) < i // which has its own warning
+			if edge != "*" && !isShadowed && !slices.ContainsFunc(byEntry[i], named) {
 				warnings = append(warnings, fmt.Sprintf("hours[%d]: not invited yet, or taken by an earlier entry: %s", i, edge))
 			}
 		}
