@@ -38,6 +38,7 @@ func (n *Node) tryRule(ctx context.Context, request []byte) (any, error) {
 	}
 	run, last := dryrun.New(r, q.Show), s.State().Last
 	run.UseCertificates(export.CertificatesOf(n.Engine, s.Account()))
+	run.SetSelection(export.SelectionOf(s, []string{filter}))
 	err = s.RangeApplied(1, func(m storage.Message) bool {
 		control := stream.IsControl(m.Header, m.Data)
 		if subject.Matches(filter, m.Subject) && (r.Changes || !control) { // as the export does

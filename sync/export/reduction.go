@@ -38,7 +38,7 @@ const (
 	fullResults = 4096
 )
 
-const _ = uint(command.MaxReducedMsgs - fullResults - reduce.MaxResults) // the results of one more message fit
+const _ = uint(command.MaxReducedMsgs - fullResults - reduce.MaxResults) // the results of one more message or death fit
 
 // Reduction applies a rule to readings, and stores the results and its state in a derived stream.
 // After an error other than [ErrNoRoom] it must be opened again. It is not safe for concurrent use.

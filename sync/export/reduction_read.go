@@ -322,7 +322,7 @@ func (r *Reduction) Horizon() (int64, error) {
 	return horizon, r.derived.Commit() // all streams share the log
 }
 
-// UntilDue returns the time until the next window is due, or false if none is open.
+// UntilDue returns the time until the next window or disputed death is due, or false if none waits.
 func (r *Reduction) UntilDue() (time.Duration, bool) {
 	due, open := r.core.NextDue()
 	return time.Unix(0, due).Add(reduce.TickLag).Sub(r.derived.Now()), open

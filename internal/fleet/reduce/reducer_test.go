@@ -85,6 +85,7 @@ func (d *driver) restart() {
 	}
 	r.LoadExtras(maps.All(d.extras), func(key string) []byte { return d.state[key] })
 	r.maxKeys = d.maxKeys
+	r.SetSelection(d.births.selection)
 	d.Reducer = r
 }
 

@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-var recordUpgrade = flag.Bool("record-upgrade", false, "write testdata/sparkplug-0.6.json; run this file in version 0.6")
+var recordUpgrade = flag.String("record-upgrade", "", "write testdata/sparkplug-VERSION.json; run this file in that version")
 
-// upgradeRecord is what version 0.6 has stored before a step, and the summaries that it has sent from there on.
+// upgradeRecord is what an earlier version has stored before a step, and the summaries that it has sent from there on.
 type upgradeRecord struct {
 	Rule          string
 	Step          int
@@ -37,10 +37,33 @@ var upgradeSteps = []spStep{
 	17: {topic: "NDEATH.n", data: spSession(2)},
 }
 
-func (d *driver) playUpgrade(from, to int) {
+// unmarkedSteps has a late will, and history that comes twice and lacks is_historical.
+var unmarkedSteps = []spStep{
+	0:  {topic: "NBIRTH.n", data: spSent(0) + spSeq(0) + spSession(1)},
+	1:  {topic: "DBIRTH.n.d", data: spSent(1) + spSeq(1) + spBorn("parts", 1, 100, spAt(1))},
+	2:  {topic: "DDATA.n.d", data: spSent(2) + spSeq(2) + spData(1, 110, spAt(2))},
+	11: {topic: "NBIRTH.n", data: spSent(11) + spSeq(0) + spSession(2)},
+	12: {topic: "DBIRTH.n.d", data: spSent(12) + spSeq(1) + spBorn("parts", 1, 150, spAt(12))},
+	13: {topic: "NDEATH.n", data: spSession(1)},
+	14: {topic: "DDATA.n.d", data: spSent(14) + spSeq(2) + spData(1, 110, spAt(2)) + spData(1, 130, spAt(6))},
+	15: {topic: "DDATA.n.d", data: spSent(15) + spSeq(3) + spData(1, 160, spAt(15))},
+	16: {topic: "DDATA.n.d", data: spSent(16) + spSeq(4) + spData(1, 140, spAt(9))},
+	17: {topic: "NDEATH.n", data: spSession(2)},
+}
+
+// upgrades has each version's script, and for each rule the steps before which the program changes.
+var upgrades = map[string]struct {
+	script []spStep
+	cuts   map[string][]int
+}{
+	"0.6": {upgradeSteps, map[string][]int{"every=5m time=tag stats=sum,increase": {3, 13, 14}, "every=1h hold=1h stats=last,increase": {16}}},
+	"0.7": {unmarkedSteps, map[string][]int{"every=5m time=tag stats=sum,increase": {3, 13, 16}, "every=1h hold=1h stats=last,increase": {3, 12, 13, 15}}},
+}
+
+func (d *driver) playUpgrade(steps []spStep, from, to int) {
 	d.sent = nil
 	for i := from; i < to; i++ {
-		if step := upgradeSteps[i]; step.topic != "" {
+		if step := steps[i]; step.topic != "" {
 			d.add(time.Duration(i)*time.Minute, spGroup+step.topic, step.data)
 		}
 		d.commit()
@@ -48,8 +71,8 @@ func (d *driver) playUpgrade(from, to int) {
 	}
 }
 
-func (d *driver) summariesFrom(step int) (list []string) {
-	d.playUpgrade(step, len(upgradeSteps))
+func (d *driver) summariesFrom(steps []spStep, step int) (list []string) {
+	d.playUpgrade(steps, step, len(steps))
 	d.finish()
 	for _, m := range d.sent {
 		list = append(list, fmt.Sprintf("%s%s", m.Header[len(headerStart):], m.Data))
@@ -58,9 +81,15 @@ func (d *driver) summariesFrom(step int) (list []string) {
 }
 
 func TestUpgradeChangesNoSummaryOfSparkplug(t *testing.T) {
-	const path = "testdata/sparkplug-0.6.json"
-	if *recordUpgrade {
-		os.WriteFile(path, recordUpgrades(t), 0o644)
+	for version := range upgrades {
+		t.Run(version, func(t *testing.T) { checkUpgrade(t, version) })
+	}
+}
+
+func checkUpgrade(t *testing.T, version string) {
+	path := "testdata/sparkplug-" + version + ".json"
+	if *recordUpgrade == version {
+		os.WriteFile(path, recordUpgrades(t, version), 0o644)
 	}
 	var records []upgradeRecord
 	if file, _ := os.ReadFile(path); json.Unmarshal(file, &records) != nil || len(records) == 0 {
@@ -70,19 +99,20 @@ func TestUpgradeChangesNoSummaryOfSparkplug(t *testing.T) {
 		d := newDriver(t, r.Rule)
 		d.stored, d.state, d.extras = r.Head, fromPairs(r.State), fromPairs(r.Extras)
 		d.restart()
-		if got := d.summariesFrom(r.Step); !reflect.DeepEqual(got, r.Summaries) || d.Counts().Unreadable > 0 {
+		if got := d.summariesFrom(upgrades[version].script, r.Step); !reflect.DeepEqual(got, r.Summaries) || d.Counts().Unreadable > 0 {
 			t.Errorf("%s from step %d: got\n%q, want\n%q", r.Rule, r.Step, got, r.Summaries)
 		}
 	}
 }
 
-func recordUpgrades(t *testing.T) (file []byte) {
-	for text, steps := range map[string][]int{"every=5m time=tag stats=sum,increase": {3, 13, 14}, "every=1h hold=1h stats=last,increase": {16}} {
+func recordUpgrades(t *testing.T, version string) (file []byte) {
+	script := upgrades[version].script
+	for text, steps := range upgrades[version].cuts {
 		for _, step := range steps {
 			d := newDriver(t, text+" read=sparkplug")
-			d.playUpgrade(0, step)
+			d.playUpgrade(script, 0, step)
 			r := upgradeRecord{d.Rule().String(), step, d.stored, toPairs(d.state), toPairs(d.extras), nil}
-			r.Summaries = d.summariesFrom(step)
+			r.Summaries = d.summariesFrom(script, step)
 			line, _ := json.Marshal(r)
 			file = slices.Concat(file, []byte(",\n"), line)
 		}

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/fleet/reduce/rule"
 	"petiole/internal/fleet/reduce/sparkplug"
 	"petiole/internal/fleet/sources"
+	"petiole/internal/subject"
 )
 
 // Command is the admin command that tries a rule on a stream. It takes a [Request], and returns a [Report].
@@ -118,6 +119,9 @@ func New(r *rule.Rule, show uint) *Run {
 
 // UseCertificates lets the rule look up the births of Sparkplug that precede the messages.
 func (r *Run) UseCertificates(c reduce.Certificates) { r.reducer.UseCertificates(c) }
+
+// SetSelection is [reduce.Reducer.SetSelection].
+func (r *Run) SetSelection(s subject.Set) { r.reducer.SetSelection(s) }
 
 // Add takes a stream's message, which arrives at its timestamp.
 func (r *Run) Add(m reduce.Reading) { r.add(m, "sequence", m.Seq) }

@@ -10,10 +10,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
+	"petiole/internal/ops/dryrun"
 	"petiole/internal/testkit/effort"
 	"petiole/storage"
 )
@@ -112,6 +115,71 @@ func TestNodeThatNeverReturnsAfterACrashDies(t *testing.T) {
 		p.edge.PowerCut()
 		p.start()
 		time.Sleep(2 * time.Minute)
+		if got := p.stored(); len(got) != 2 || !bytes.Contains(got[1].Data, []byte(`"Batch","value":null`)) {
+			p.T.Fatalf("the hub has %d results, and no death", len(got))
+		}
+	})
+}
+
+// The node's seq skips 2, which the device "other" has used, and then 4, which is lost.
+func TestHoleInSeqCountsIfTheRuleGetsTheWholeNode(t *testing.T) {
+	const (
+		rule  = "changes read=sparkplug"
+		group = "spBv1//0.g."
+		other = group + "*.n.other"
+	)
+	for _, c := range []struct {
+		export  string
+		streams map[string][]string
+		holes   uint64
+	}{
+		{export: `subjects: "spBv1//0.>"`, holes: 1},
+		{export: `subjects: "spBv1//0.>", except: "` + other + `"`, streams: map[string][]string{"REST": {other}}},
+		{export: `subjects: "spBv1//0.g.>"`, streams: map[string][]string{"ALL": {"spBv1//0.>"}}, holes: 1},
+		{export: `subjects: "spBv1//0.g.*.n"`, streams: map[string][]string{"ALL": {"spBv1//0.>"}}},
+		{export: `stream: APP`, streams: map[string][]string{"APP": {group + ">"}}, holes: 1},
+		{export: `stream: APP`, streams: map[string][]string{"APP": {group + "*.n"}, "REST": {other}}},
+	} {
+		run(t, raw, func(p *plant) {
+			for name, subjects := range c.streams {
+				p.addStream(nats.StreamConfig{Name: name, Subjects: subjects})
+			}
+			p.export(`{` + c.export + `, to: OUT, reduce: "` + rule + `"}`)
+			for seq, name := range []string{"NBIRTH.n", "NDATA.n", "DBIRTH.n.other", "NDATA.n", "", "NDATA.n"} {
+				if name != "" {
+					p.publishOn(group+name, string([]byte{0x18, byte(seq)}))
+				}
+			}
+			if got := p.await(counts{reduced: 4 + c.holes}).Readings.Unreadable.Msgs; got != c.holes {
+				p.T.Errorf("%+v: %d holes", c, got)
+			}
+			if c.streams["APP"] == nil {
+				return
+			}
+			var tried dryrun.Report
+			p.Must("try the rule", p.edge.Do(dryrun.Command, dryrun.Request{Rule: rule, Stream: "APP"}, &tried))
+			if tried.Ledger.Unreadable != c.holes {
+				p.T.Errorf("%+v: a try finds %d holes", c, tried.Ledger.Unreadable)
+			}
+		})
+	}
+}
+
+// No message follows the death, and the rule has no window that would wake it.
+func TestDeathWithAnotherBdSeqOutlastsAPowerCut(t *testing.T) {
+	const death = "\x12\x0b\x0a\x05bdSeq\x20\x04\x58\x63" // bdSeq is 99
+	sample := sparkplugSample(t)
+	run(t, `{subjects: "spBv1//0.>", to: OUT, reduce: "changes read=sparkplug"}`, func(p *plant) {
+		p.publishOn(string(topic.AppendSubject(nil, sample[0].Topic)), sample[0].Payload)
+		p.publishOn(string(topic.AppendSubject(nil, sample[3].Topic)), death)
+		time.Sleep(time.Minute)
+		if got := p.stored(); len(got) != 1 {
+			p.T.Fatalf("the hub has %d results before the death counts", len(got))
+		}
+		p.edge.PowerCut()
+		p.start()
+		p.advance(6 * time.Second)
+		time.Sleep(time.Minute)
 		if got := p.stored(); len(got) != 2 || !bytes.Contains(got[1].Data, []byte(`"Batch","value":null`)) {
 			p.T.Fatalf("the hub has %d results, and no death", len(got))
 		}
