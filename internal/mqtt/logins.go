@@ -138,10 +138,20 @@ func (l *logins) find(account, name string) (user *broker.User) {
 	return user
 }
 
+// configures reports whether the configuration alone decides the login of a session's user.
+func (l *logins) configures(s *mqttsession.Session) bool {
+	return l.decides(s.Owner) || s.Grant == byConfiguration
+}
+
+// ownerless implements [mqttsession.Options.Ownerless]. The user of a JWT or an auth callout may return with another one.
+func (l *logins) ownerless(account string, s *mqttsession.Session) bool {
+	return l.configures(s) && l.find(account, s.Owner) == nil
+}
+
 // ownerOf returns the user of a session, or nil if its login has ended. known is false if only the client's credentials
 // could tell.
 func (l *logins) ownerOf(account string, s *mqttsession.Session) (user *broker.User, known bool) {
-	if l.decides(s.Owner) || s.Grant == byConfiguration {
+	if l.configures(s) {
 		return l.find(account, s.Owner), true
 	}
 	if s.Grant.Expires != 0 && time.Now().Unix() >= s.Grant.Expires {

@@ -202,6 +202,31 @@ func TestSessionsBacklogsCountTogether(t *testing.T) {
 	})
 }
 
+func TestSessionOfRemovedUserFreesItsClientID(t *testing.T) {
+	for _, successor := range []mqtttest.Connect{lasting("fridge"), {ClientID: "fridge"}} {
+		inEachLogin(t, func(w *world, set login, listed bool) {
+			set("", nil)
+			w.subscribe(w.dial(asUser(lasting("fridge")), false), "a", 1).Disconnect()
+			send(w, "a", "a")
+			w.equal("CONNACK beside the user", w.open().Connect(asAdmin(successor)).Reason, packet.NotAuthorized)
+
+			set("", broker.ErrRevoked)
+			if !listed {
+				w.equal("CONNACK without a list of users", w.open().Connect(asAdmin(successor)).Reason, packet.NotAuthorized)
+				return
+			}
+			c := w.dial(asAdmin(successor), false)
+			send(w, "a")
+			c.Quiet(time.Second)
+			w.equal("the losses", w.node.takeLosses(), []mqtt.Drop{mqtt.DropDiscarded, mqtt.DropDiscarded})
+			c.Disconnect()
+			if successor.Resume {
+				w.dial(asAdmin(successor), true).Quiet(time.Second)
+			}
+		})
+	}
+}
+
 func TestImposedEndOfSessionIsALoss(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.node.opts.SessionExpiry = time.Minute

@@ -136,11 +136,13 @@ func (s *Server) Reload(o Options) {
 // and after each reload of the broker.
 func (s *Server) SessionOptions(limits mqttsession.Limits) mqttsession.Options {
 	s.maxQueue.Store(cmp.Or(limits.MaxStore, mqttsession.DefaultMaxStore))
+	users := newLogins(s.broker.Settings(), s.opts.Load().Grants)
 	o := mqttsession.Options{
 		Limits:      limits,
 		PublishWill: s.PublishWill,
 		Lost:        func() { s.lost(DropQueueFull) },
-		Access:      newLogins(s.broker.Settings(), s.opts.Load().Grants).access,
+		Access:      users.access,
+		Ownerless:   users.ownerless,
 		Discarded:   s.discarded,
 		RouteBroken: s.routeBroken,
 		MaxPending:  s.broker.Settings().MaxPending,

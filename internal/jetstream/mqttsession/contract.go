@@ -261,6 +261,8 @@ type Options struct {
 	// Access returns a function that gives the access of a session's subscriptions by the configuration, or by
 	// its grant. It returns nil if neither can tell. The subscriptions then keep their access.
 	Access func(account string, s *Session) func(*Subscription) guard.Access
+	// Ownerless reports whether the configuration shows that a session's user no longer exists.
+	Ownerless func(account string, s *Session) bool
 	// Lost is called for each acknowledged message that a limit has dropped.
 	Lost func()
 	// Discarded is like Lost, for the other reasons.

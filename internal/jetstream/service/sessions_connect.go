@@ -141,12 +141,13 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 	defer q.r.Unlock()
 	c, s := q.conns[req.ClientID], q.m.Get(req.ClientID)
 	stored := s != nil && !s.WillOnly
+	foreign := stored && !mayClaim(req, s)
 	switch {
 	case q.closed:
 		return old, mqttsession.ErrUnavailable
 	case req.Again && (c != nil || stored):
 		return old, mqttsession.ErrTakenOver
-	case c != nil && !owns(req, c.owner), stored && !mayClaim(req, s):
+	case c != nil && !owns(req, c.owner), foreign && !q.ownerless(s):
 		return old, mqttsession.ErrNotOwner
 	case stored || req.Expiry == 0:
 	case q.m.Persistent()+q.creating >= cmp.Or(q.options().MaxSessions, mqttsession.DefaultMaxSessions):
@@ -158,9 +159,13 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 	if s != nil {
 		end, ends := q.sessionEnd(s)
 		old.epoch, old.will, old.willEpoch = s.Epoch, s.Will, s.Epoch
-		old.resumed = stored && !req.Clean && s.Expiry > 0 && (!ends || end > now)
-		if stored && ends && end <= now { // its timer has not run yet
+		expired := ends && end <= now // its timer has not run yet
+		old.resumed = stored && !foreign && !req.Clean && s.Expiry > 0 && !expired
+		switch {
+		case stored && expired:
 			q.countExpired(s)
+		case foreign:
+			q.discardAll(s.Owed(), "the user of its session no longer exists, and another user has taken the client ID")
 		}
 	}
 	if c != nil {
@@ -188,6 +193,12 @@ func owns(req *mqttsession.Connect, owner string) bool {
 // mayClaim reports whether a client may resume or end a stored session.
 func mayClaim(req *mqttsession.Connect, s *mqttsession.Session) bool {
 	return owns(req, s.Owner) || req.Former != "" && s.Owner == req.Former && s.Grant == (mqttsession.Grant{})
+}
+
+// ownerless reports whether the user of a session is gone. Such a session does not block its client ID.
+func (q *Sessions) ownerless(s *mqttsession.Session) bool {
+	ownerless := q.options().Ownerless
+	return ownerless != nil && ownerless(q.acc.Name(), s)
 }
 
 // options returns the engine's options for sessions, which are empty until it serves MQTT.
