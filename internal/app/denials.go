@@ -2,8 +2,10 @@ package app
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -23,11 +25,25 @@ type denials struct {
 }
 
 type denial struct {
-	user, subject string
-	first, last   time.Time
+	user        string
+	lacks       lackedRight // for the latest request
+	first, last time.Time
 }
 
-func (ds *denials) add(user, subject string, now time.Time) {
+// lackedRight is a subject to which a user may not publish, or an inbox to which it may not subscribe.
+type lackedRight struct {
+	subject string
+	inbox   bool
+}
+
+func (r lackedRight) advice() string {
+	if r.inbox {
+		return fmt.Sprintf("whose replies it cannot get, because its subscription was denied: add %.200q to its `subscribe` and restart the client", r.subject)
+	}
+	return fmt.Sprintf("to %.200q without the permission: add that subject to its `publish`", r.subject)
+}
+
+func (ds *denials) add(user string, lacks lackedRight, now time.Time) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	d, ok := ds.byUser[user]
@@ -37,7 +53,7 @@ func (ds *denials) add(user, subject string, now time.Time) {
 	if ds.byUser == nil {
 		ds.byUser = map[string]denial{}
 	}
-	d.subject, d.last = subject, now
+	d.lacks, d.last = lacks, now
 	ds.byUser[user] = d
 }
 
@@ -59,13 +75,24 @@ func (ds *denials) problems(now time.Time) health.List {
 		return nil
 	}
 	d := slices.MaxFunc(lasting, func(a, b denial) int { return cmp.Or(a.first.Compare(b.first), cmp.Compare(a.user, b.user)) })
-	return health.List{health.RequestDenied.New("user %q keeps sending requests to %.200q without the permission: "+
-		"add that subject to its `publish`, or acknowledge this if you meant it", d.user, d.subject).Occurred(1, d.first)}
+	return health.List{health.RequestDenied.New("user %q keeps sending requests %s, or acknowledge this if you meant it", d.user, d.lacks.advice()).Occurred(1, d.first)}
 }
 
 // noteDenied implements [broker.Options.OnDenied]. An export has its own alarm for its subjects.
 func (n *Node) noteDenied(c *broker.ClientInfo, m *wire.Event) {
 	if counted := n.countRefused(c.Account, m.Subject); !counted && len(m.Reply) > 0 && n.Config().Link.Clients {
-		n.denials.add(c.User, string(m.Subject), time.Now())
+		n.denials.add(c.User, lackedRight{subject: string(m.Subject)}, time.Now())
 	}
+}
+
+// noteInboxDenied implements [broker.Options.OnInboxDenied]. An inbox is random after its prefix.
+func (n *Node) noteInboxDenied(c *broker.ClientInfo, reply string) {
+	if !n.Config().Link.Clients {
+		return
+	}
+	inboxes := reply
+	if prefix, _, ok := strings.Cut(reply, "."); ok {
+		inboxes = prefix + ".>"
+	}
+	n.denials.add(c.User, lackedRight{subject: inboxes, inbox: true}, time.Now())
 }

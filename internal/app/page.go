@@ -182,6 +182,12 @@ func (o pageAuthorizer) Admit(ctx context.Context, c *page.Credentials) (*page.V
 	return v, nil
 }
 
+// Lists implements [page.Login].
+func (o pageAuthorizer) Lists(user string) bool {
+	_, isStaff := o.n.Config().FindStaff(user)
+	return isStaff || o.n.Broker.ListsUser(user)
+}
+
 // errSentinel refuses a viewer of the page who was admitted only as the default_sentinel user. That
 // user needs no credentials, so the login proves nothing.
 var errSentinel = errors.New("user and password were not checked: the account of default_sentinel has no authorization service")

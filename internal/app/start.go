@@ -68,7 +68,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	}
 	opts.Admit = n.admit(cfg)
 	opts.Unanswered = n.noteUnanswered
-	opts.Known, opts.OnDenied = n.knownClients, n.noteDenied
+	opts.Known, opts.OnDenied, opts.OnInboxDenied = n.knownClients, n.noteDenied, n.noteInboxDenied
 	opts.AfterRead = func() {
 		if n.Engine != nil {
 			n.Engine.AfterRead()

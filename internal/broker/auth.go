@@ -126,6 +126,8 @@ type identity struct {
 	cert   *x509.Certificate
 	kind   string // the connection type, such as ConnStandard
 	proved proof
+	// compareSlow compares a secret of the client with a slow hash, when its turn comes. If it is nil, there is no queue.
+	compareSlow func(hash, got string) bool
 	// password is the name of the one of [User.Passwords] that has admitted the client.
 	password string
 }
@@ -136,16 +138,43 @@ type proof struct{ secret, got string }
 // knows reports whether got, the password or token that the client sent, matches the configured
 // secret. It caches a match, because bcrypt is slow on purpose and a reload checks all clients
 // again.
-func (id *identity) knows(secret, got string) bool {
-	now := proof{secret, got}
-	if secret != "" && id.proved == now {
+func (id *identity) knows(configured, got string) bool {
+	now := proof{configured, got}
+	if configured != "" && id.proved == now {
 		return true
 	}
-	if !matches(secret, got) {
+	compare := matches
+	if id.compareSlow != nil && secret.IsSlow(configured) {
+		compare = id.compareSlow
+	}
+	if !compare(configured, got) {
 		return false
 	}
 	id.proved = now
 	return true
+}
+
+// lists reports whether a user of that name or nkey is configured.
+func (a *auth) lists(user string) bool {
+	inPasswordFile := a.mqtt != nil && a.mqtt.Passwords[user] != ""
+	return a.users[user] != nil || a.nkeys[user] != nil || inPasswordFile || a.second != nil && a.second.lists(user)
+}
+
+// ListsUser reports whether any port has a user of that name or nkey in its configuration.
+func (s *Server) ListsUser(name string) bool {
+	for _, l := range s.set.Load().listeners {
+		if l.auth.lists(name) {
+			return true
+		}
+	}
+	return false
+}
+
+// claimedName returns what the log may show of the name that a client has sent, but not proved. Without logins,
+// that name is only a label.
+func (c *client) claimedName(name string) string {
+	isLabel := !c.listener(c.srv.set.Load()).auth.on()
+	return secret.Claimed(name, isLabel || c.srv.ListsUser(name))
 }
 
 // has reports whether there is a user of that name or nkey.
@@ -223,16 +252,25 @@ func (a *auth) check(id *identity) (*User, bool) {
 	return u, id.knows(u.Password, arg.Pass)
 }
 
-// knowsOne reports whether the client has one of the passwords, and notes which.
+// knowsOne reports whether the client has one of the passwords, and notes which. It tries the cheap ones first.
 func (a *auth) knowsOne(id *identity, passwords []Password) bool {
-	for _, p := range passwords {
-		byCertificate := p.Secret == "" && id.arg.Pass == "" && a.mapUsers
-		if byCertificate || p.Secret != "" && id.knows(p.Secret, id.arg.Pass) {
-			id.password = p.Name
-			return true
+	for _, slowPass := range [...]bool{false, true} {
+		for _, p := range passwords {
+			slow := p.Secret != id.proved.secret && secret.IsSlow(p.Secret)
+			if slow == slowPass && a.knowsPassword(id, p) {
+				id.password = p.Name
+				return true
+			}
 		}
 	}
 	return false
+}
+
+func (a *auth) knowsPassword(id *identity, p Password) bool {
+	if p.Secret == "" { // the certificate is the login
+		return id.arg.Pass == "" && a.mapUsers
+	}
+	return id.knows(p.Secret, id.arg.Pass)
 }
 
 // account returns the name of the user's account. A nil user is in the global account.

@@ -164,6 +164,9 @@ type Options struct {
 	// OnDenied, if set, is called on a client's read loop for each publish that its permissions deny, and
 	// that is not acknowledged. It must not keep m.
 	OnDenied func(c *ClientInfo, m *wire.Event)
+	// OnInboxDenied, if set, is called on a client's read loop for each request whose reply the client cannot get,
+	// because its permissions have refused or ended the subscription.
+	OnInboxDenied func(c *ClientInfo, reply string)
 }
 
 // TLSOptions control the TLS handshake with clients. They apply only if [Options.TLS] is set.

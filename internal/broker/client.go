@@ -69,6 +69,8 @@ type client struct {
 	changed   atomic.Uint64              // incremented when another goroutine replaces perms, so that the read loop clears its subject cache
 	seen      uint64                     // the value that client.changed had when the read loop last cleared its subject cache
 
+	deniedSubs deniedSubs
+
 	authMu  sync.Mutex // held while a login is applied and while permissions are replaced
 	proved  proof      // the last successful password check, to avoid repeating bcrypt; guarded by authMu
 	mu      sync.Mutex // guards subs and pings

@@ -165,7 +165,7 @@ func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *A
 		}
 		c.srv.authErrors.Add(1)
 		c.noteRefusal(arg)
-		c.log.Warn("client failed to authenticate", "user", secret.Mask(arg.User), "nkey", secret.Mask(arg.NKey), "addr", c.addr(), "reason", err)
+		c.log.Warn("client failed to authenticate", "user", c.claimedName(arg.User), "nkey", c.claimedName(arg.NKey), "addr", c.addr(), "reason", err)
 		c.fail(wire.ErrAuthorization)
 		return true, false
 	}
@@ -215,5 +215,5 @@ func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *A
 }
 
 func (c *client) identity(arg *connectArg) *identity {
-	return &identity{arg: arg, nonce: c.nonce, cert: c.cert.Load(), kind: c.connType()}
+	return &identity{arg: arg, nonce: c.nonce, cert: c.cert.Load(), kind: c.connType(), compareSlow: c.slowComparison(justWait)}
 }

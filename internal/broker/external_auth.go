@@ -21,7 +21,7 @@ func (s *Server) Admit(ctx context.Context, l *Login) (*Admission, error) {
 	if set.Admit == nil {
 		return nil, ErrNoAdmit
 	}
-	l.prepareExternal(s, set)
+	l.prepareExternal(ctx, s, set)
 	adm, err := set.Admit(ctx, l)
 	if err == nil && adm == nil {
 		err = ErrNotAuthorized
@@ -39,7 +39,7 @@ func (s *Server) Identify(ctx context.Context, l *Login) (*Admission, error) {
 	}
 	decide := s.Admit
 	if set.Admit == nil {
-		l.prepareExternal(s, set)
+		l.prepareExternal(ctx, s, set)
 		decide = func(context.Context, *Login) (*Admission, error) { return l.Listed() }
 	}
 	adm, err := decide(ctx, l)
@@ -51,7 +51,7 @@ func (s *Server) Identify(ctx context.Context, l *Login) (*Admission, error) {
 
 // prepareExternal makes l, the login of a caller that is not a NATS client, use the server's
 // current settings. It keeps the cached result of an earlier password check.
-func (l *Login) prepareExternal(s *Server, set *settings) {
+func (l *Login) prepareExternal(ctx context.Context, s *Server, set *settings) {
 	var before proof
 	if l.id != nil {
 		before = l.id.proved
@@ -60,6 +60,7 @@ func (l *Login) prepareExternal(s *Server, set *settings) {
 	l.id = &identity{
 		arg:   &connectArg{User: l.User, Pass: l.Password, Token: l.Token, NKey: l.NKey, JWT: l.JWT, Sig: l.Signature, Name: l.Name},
 		nonce: l.Nonce, cert: l.Cert, kind: l.ConnType, proved: before,
+		compareSlow: func(hash, got string) bool { return s.hashes.compare(ctx, hash, got, justWait) },
 	}
 }
 

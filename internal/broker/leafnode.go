@@ -181,7 +181,7 @@ func NewLeafLogins(users []User, mapUsers bool) (*LeafLogins, error) {
 // same l, though not concurrently.
 func (s *Server) AdmitLeaf(ctx context.Context, logins *LeafLogins, l *Login, state *tls.ConnectionState) (*Admission, error) {
 	set := s.set.Load()
-	l.prepareExternal(s, set)
+	l.prepareExternal(ctx, s, set)
 	ln, users := *l.ln, *set.auth
 	if logins.own != nil {
 		users = *logins.own

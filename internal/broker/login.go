@@ -136,16 +136,24 @@ func (c *client) decideByServer(set *settings, id *identity, before *Admission) 
 	return adm, err
 }
 
-// awaitDecision calls decide from the client's read loop. It keeps reading meanwhile, so that the
-// decision is cancelled if the client leaves. rest is the input that has not been processed yet.
+// awaitDecision calls decide from the client's read loop. The decision is cancelled if the client leaves while it
+// waits. rest is the input that has not been processed yet.
 func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *Admission, err error) {
 	if set.Admit == nil {
+		id.compareSlow = c.slowComparison(func(wait func()) { c.readDuring(rest, wait) })
 		return c.decide(set, id, nil)
 	}
+	c.readDuring(rest, func() { adm, err = c.decide(set, id, nil) })
+	return adm, err
+}
+
+// readDuring runs work, and keeps reading meanwhile, so that the client's context ends if it leaves.
+// Only the read loop may call it.
+func (c *client) readDuring(rest []byte, work func()) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		adm, err = c.decide(set, id, nil)
+		work()
 		_ = c.sock.SetReadDeadline(time.Unix(1, 0)) // a deadline in the past interrupts the read below
 	}()
 	var buf [512]byte
@@ -176,7 +184,6 @@ func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *A
 	if c.closing.Load() { // the connection is closing, and the line above may have cleared the read deadline that halfClose set, so set it again
 		_ = c.sock.SetReadDeadline(time.Now().Add(lingerTime))
 	}
-	return adm, err
 }
 
 // maxAhead limits how many bytes are read from a client while its login is being decided. It can be

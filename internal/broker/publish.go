@@ -124,8 +124,11 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 				delivered = c.pub.route(e, msg)
 			}
 		}
-		if !delivered && len(m.Reply) > 0 {
-			c.unanswered(m)
+		if len(m.Reply) > 0 {
+			c.checkInbox(m.Reply)
+			if !delivered {
+				c.unanswered(m)
+			}
 		}
 	case droppedByMapping:
 		if c.noResp && len(m.Reply) > 0 {

@@ -18,7 +18,7 @@ var ErrNeedsRestart = errors.New("needs a restart")
 
 // Reload replaces the options of a running server. If Host, Port, ServerName or JetStream is set to
 // another value, the error wraps [ErrNeedsRestart]. NoListen, Domain, Version, GitCommit, APILevel,
-// Network, Log, AfterRead, Unanswered, Known and OnDenied keep their values. After an error nothing has changed.
+// Network, Log, AfterRead, Unanswered, Known, OnDenied and OnInboxDenied keep their values. After an error nothing has changed.
 //
 // Clients are treated as in nats-server. A client is disconnected if:
 //   - its user was removed or moved to another account;
@@ -52,7 +52,7 @@ func (s *Server) Reload(opts Options) error {
 	opts.NoListen, opts.Network, opts.Domain = old.NoListen, old.Network, old.Domain
 	opts.Version, opts.GitCommit, opts.APILevel, opts.Log, opts.AfterRead = old.Version, old.GitCommit, old.APILevel, old.Log, old.AfterRead
 	opts.Unanswered = old.Unanswered
-	opts.Known, opts.OnDenied = old.Known, old.OnDenied
+	opts.Known, opts.OnDenied, opts.OnInboxDenied = old.Known, old.OnDenied, old.OnInboxDenied
 	set, err := newSettings(opts)
 	if err != nil {
 		return err
@@ -260,6 +260,7 @@ func (c *client) recheck(sub *clientSub) {
 		return
 	}
 	c.unsubscribe(sub, true)
+	c.deniedSubs.add(sub.subject)
 	text := "Permissions Violation for Subscription to " + strconv.Quote(sub.subject)
 	if sub.queue != "" {
 		text += " using queue " + strconv.Quote(sub.queue)

@@ -45,6 +45,8 @@ type Server struct {
 	log   *slog.Logger
 	start time.Time
 
+	hashes hashQueue
+
 	// These fields say when and how long a publisher waits for a slow client. They default to the
 	// constants of the same names. Tests change them, and so does a small MaxPending.
 	stallFrom            int64
@@ -354,7 +356,11 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	c.left(why) // report the disconnect only after the client's removal, so that CONNZ no longer lists it when the event arrives
 
 	info := c.info.Load()
-	l := s.log.With("cid", id, "name", info.Name, "user", secret.Mask(info.User), "addr", c.addr())
+	user := secret.Mask(info.User)
+	if info.Admission == nil && user != secret.Redacted { // its login has failed, if it has tried one
+		user = c.claimedName(info.User)
+	}
+	l := s.log.With("cid", id, "name", info.Name, "user", user, "addr", c.addr())
 	if info.MQTTVersion != "" {
 		l = l.With("mqtt_client", info.MQTTClient)
 	}

@@ -54,11 +54,13 @@ func (c *client) onSub(ev *wire.Event) {
 			if sub.queue != "" {
 				text += " using queue " + strconv.Quote(sub.queue)
 			}
+			c.deniedSubs.add(sub.subject)
 			c.violation(text)
 			return
 		}
 		sub.filter.Store(filter)
 	}
+	c.deniedSubs.remove(sub.subject)
 	if m := c.srv.set.Load().MaxSubTokens; m > 0 && subject.NumTokens(sub.subject) > m {
 		c.violation("Permissions Violation for Subscription to " + strconv.Quote(sub.subject) + ", too many tokens")
 		return

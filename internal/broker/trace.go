@@ -33,8 +33,8 @@ var connectShown = []string{
 	"new_account",
 }
 
-// traceConnect returns the argument of CONNECT without secrets.
-func traceConnect(arg []byte) string {
+// traceConnect returns the argument of CONNECT without secrets. showUser returns what it may show of a user.
+func traceConnect(arg []byte, showUser func(string) string) string {
 	var doc map[string]any
 	if json.Unmarshal(arg, &doc) != nil {
 		return "(malformed)" // do not log the text, because it may contain secrets
@@ -46,6 +46,8 @@ func traceConnect(arg []byte) string {
 		case v == nil:
 		case !shown:
 			doc[field] = secret.Redacted
+		case isText && (strings.EqualFold(field, "user") || strings.EqualFold(field, "nkey")):
+			doc[field] = showUser(text)
 		case isText:
 			doc[field] = secret.Mask(text)
 		}
@@ -94,7 +96,7 @@ func (c *client) traceIn(ev *wire.Event) {
 	case wire.OpPong:
 		b = append(b, "PONG"...)
 	case wire.OpConnect:
-		b = append(append(b, "CONNECT "...), traceConnect(ev.Arg)...)
+		b = append(append(b, "CONNECT "...), traceConnect(ev.Arg, c.claimedName)...)
 	case wire.OpOK:
 		b = append(b, "+OK"...)
 	case wire.OpInfo:

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"petiole/internal/access/secret"
 )
 
 type logLines struct {
@@ -63,13 +65,13 @@ func TestTrace(t *testing.T) {
 // JSON decoding accepts many spellings of a field of CONNECT. The trace must redact all of them.
 func TestTraceShowsNoSecrets(t *testing.T) {
 	for _, field := range []string{"pass", "PASS", "Pass", `pa\u0073s`, "pa\u017fs", "auth_token", "AUTH_TO\u212aEN", "jwt", "SIG", "password", "token", "proxy_sig"} {
-		got := traceConnect([]byte(`{"user":"u","` + field + `":"hidden","pass":null}`))
+		got := traceConnect([]byte(`{"user":"u","`+field+`":"hidden","pass":null}`), secret.Mask)
 		if strings.Contains(got, "hidden") || !strings.Contains(got, `"user":"u"`) {
 			t.Errorf("%s: %s", field, got)
 		}
 	}
 	const seed = "SUAIBDPBAUTWCWBKIO6XHQNINK5FWJW4OHLXC3HQ2KFE4PEJUA44CNHTC4"
-	if got := traceConnect([]byte(`{"USER":"` + seed + `","nkey":"` + seed + `"}`)); strings.Contains(got, seed) {
+	if got := traceConnect([]byte(`{"USER":"`+seed+`","nkey":"`+seed+`"}`), secret.Mask); strings.Contains(got, seed) {
 		t.Error(got)
 	}
 }

@@ -155,7 +155,7 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 		u, ok := v.users[h.User]
 		if !v.password(u.Password, h.User, h.Password) || !ok {
 			if !ok {
-				return refuse(refusedPassword, fmt.Sprintf("unknown user %q", h.User))
+				return refuse(refusedPassword, "unknown user") // the name may be a password
 			}
 			return refuse(refusedPassword, fmt.Sprintf("wrong password of user %q", h.User))
 		}

@@ -29,6 +29,9 @@ func Unverifiable(s string) bool {
 	return strings.Contains(s, "$") && pasted().MatchString(s) && !IsHash(s)
 }
 
+// slowIterations of PBKDF2 take a few milliseconds. mosquitto_passwd uses far fewer, unless it is told otherwise.
+const slowIterations = 5000
+
 // maxIterations bounds the work of one login.
 const maxIterations = 10_000_000
 

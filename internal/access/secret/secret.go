@@ -47,6 +47,18 @@ func Mask(value string) string {
 	return MaskKeys(query().ReplaceAllString(value, "${1}"+Redacted))
 }
 
+// UnknownUser stands for a name that [Claimed] hides.
+const UnknownUser = "[UNKNOWN]"
+
+// Claimed returns what a log may show of the user of a failed login. Devices put passwords into that field, so it
+// shows only the name of a user who exists, or a public key.
+func Claimed(name string, exists bool) string {
+	if name == "" || exists || nkeys.IsValidPublicUserKey(name) {
+		return Mask(name)
+	}
+	return UnknownUser
+}
+
 // MaskKeys hides the secrets in a text that can be recognized by their form: seeds, hashes and the
 // logins and passwords of URLs.
 func MaskKeys(text string) string {
@@ -67,6 +79,14 @@ func HasKey(text string) bool { return seed().MatchString(text) }
 
 // IsHash reports whether a configured secret is a hash of bcrypt or of mosquitto_passwd.
 func IsHash(s string) bool { return hash().MatchString(s) || parseMosquitto(s) != nil }
+
+// IsSlow reports whether a comparison with a configured secret takes milliseconds or longer.
+func IsSlow(s string) bool {
+	if h := parseMosquitto(s); h != nil {
+		return h.iterations >= slowIterations
+	}
+	return hash().MatchString(s)
+}
 
 // ErrHash reports a configured secret that begins like a bcrypt hash but is not valid. Treating it
 // as plain text would set a password that the user did not intend.

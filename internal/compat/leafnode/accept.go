@@ -258,7 +258,7 @@ func (c *conn) logIn(said *connect, nonce string) error {
 	}
 	adm, account, err := l.decide(c.ctx)
 	if err != nil {
-		name := secret.Mask(cmp.Or(said.NKey, said.User))
+		name := secret.Claimed(cmp.Or(said.NKey, said.User), adm != nil)
 		if said.User != "" && said.Pass == "" { // a URL with a token has it in the user's place
 			name = secret.Redacted
 		}
@@ -288,7 +288,7 @@ func (l *login) decide(ctx context.Context) (adm *broker.Admission, account stri
 	}
 	l.given.Admitted = l.admitted.Load()
 	if adm, err = l.c.s.broker.AdmitLeaf(ctx, set.logins, &l.given, l.c.tls); err != nil {
-		return nil, "", err
+		return adm, "", err // adm is set if the user exists
 	}
 	if adm.User != nil {
 		account = adm.User.Account

@@ -16,6 +16,8 @@ type Login interface {
 	// Admit authenticates the credentials. A [RefusalError] is shown to the user. Any other error
 	// is only logged.
 	Admit(ctx context.Context, c *Credentials) (*Visitor, error)
+	// Lists reports whether a user exists, so that the log may name it after a failed login.
+	Lists(user string) bool
 }
 
 // Ways lists the kinds of credentials that a login accepts.

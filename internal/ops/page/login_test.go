@@ -21,6 +21,8 @@ type gate struct{ closed bool }
 
 func (*gate) Ways() page.Ways { return page.Ways{Password: true} }
 
+func (*gate) Lists(string) bool { return false }
+
 func (g *gate) Admit(_ context.Context, c *page.Credentials) (*page.Visitor, error) {
 	switch c.Password {
 	case "slow":

@@ -108,7 +108,7 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 		return nil // the client has disconnected, perhaps before the rate limit applied, so do not log it
 	}
 	if err != nil {
-		s.log.Warn("login to the page refused", "user", secret.Mask(c.User), "ip", c.IP, "reason", err)
+		s.log.Warn("login to the page refused", "user", secret.Claimed(c.User, s.authorizer.Lists(c.User)), "ip", c.IP, "reason", err)
 		select {
 		case <-time.After(time.Until(began.Add(refusalTime))):
 		case <-r.Context().Done():

@@ -110,6 +110,8 @@ type keeper struct{}
 
 func (keeper) Ways() page.Ways { return page.Ways{Password: true, File: true} }
 
+func (keeper) Lists(string) bool { return false }
+
 func (keeper) Admit(_ context.Context, c *page.Credentials) (*page.Visitor, error) {
 	ok := c.User == "ada" && c.Password == "correct horse"
 	if c.Signature != "" {

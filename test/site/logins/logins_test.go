@@ -215,6 +215,40 @@ func TestDeniedRequestsFailTheCheck(t *testing.T) {
 	})
 }
 
+// A library subscribes to its inbox once, so the requests are the only lasting sign.
+func TestDeniedInboxFailsTheCheck(t *testing.T) {
+	run(t, func(c *chain) {
+		right := everyShop(till("jan"))
+		mistyped := strings.Replace(right, `"_INBOX.>"`, `"INBOX.>"`, 1)
+		c.apply(mistyped)
+		shop := c.open("leeds", consent)
+		nc := c.stay(shop, password("jan", "leeds", "till"))
+		sell := func(want error) {
+			for range 3 {
+				if _, err := nc.Request("pos.sale", nil, time.Second); !errors.Is(err, want) {
+					c.T.Errorf("the sale gets %v, want %v", err, want)
+				}
+				time.Sleep(20 * time.Second)
+			}
+		}
+		sell(nats.ErrTimeout)
+		c.wantAlarms("request_denied")
+
+		c.apply(right, "--yes")
+		sell(nats.ErrTimeout)
+		c.wantAlarms("request_denied") // until the till subscribes again
+		nc.Close()
+		nc = c.stay(shop, password("jan", "leeds", "till"))
+		time.Sleep(10 * time.Minute)
+		sell(nil)
+		c.wantAlarms("")
+
+		c.apply(mistyped, "--yes") // this ends the subscription
+		sell(nats.ErrTimeout)
+		c.wantAlarms("request_denied")
+	})
+}
+
 func reconfigure(c *chain, m *site.Machine, settings string) {
 	m.Configure(settings, "")
 	c.Must("reload "+m.Name, m.Reload())
