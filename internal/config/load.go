@@ -59,6 +59,7 @@ func loadText(path string, text []byte, p Program, with []func(*Config)) (*Confi
 	}
 	d := decodeTree(tree, path, p, cfg)
 	top := d.scan(path, text)
+	d.keepConsent(cfg, top)
 	cfg.Link.Deny = input.Denied(append(d.checkRepeats(top), cfg.Link.Deny...))
 	if len(d.problems) == 0 {
 		for _, f := range with {
@@ -784,8 +785,14 @@ func decodeTree(tree map[string]any, path string, p Program, cfg *Config) *decod
 	d := &decoder{program: p}
 	d.variables(tree)
 	d.block(value{raw: tree, file: path}, topKeys(cfg))
-	if _, said := d.where["jetstream"]; !said && (len(cfg.Exports) > 0 || cfg.UsesLink() || cfg.Edges != nil || cfg.MQTT != nil) {
-		cfg.JetStream.Enabled = true // MQTT and both ends of a link need JetStream
-	}
+	d.implyJetStream(cfg)
 	return d
+}
+
+// implyJetStream turns JetStream on for MQTT and both ends of a link, unless the file has that key.
+func (d *decoder) implyJetStream(cfg *Config) {
+	needed := len(cfg.Exports) > 0 || cfg.UsesLink() || cfg.Edges != nil || cfg.MQTT != nil
+	if _, said := d.where["jetstream"]; !said && needed {
+		cfg.JetStream.Enabled = true
+	}
 }

@@ -211,6 +211,29 @@ func (d *decoder) addDenial(to *[]string, n *node) {
 	}
 }
 
+// keepConsent applies the last `link { clients }` if a later block without that key has replaced it. Otherwise
+// that block would open every port.
+func (d *decoder) keepConsent(c *Config, top *node) {
+	const key = "link.clients"
+	if _, kept := d.where[key]; kept {
+		return
+	}
+	for _, block := range slices.Backward(top.items) {
+		for _, n := range slices.Backward(block.items) {
+			if !strings.EqualFold(block.key, "link") || !strings.EqualFold(n.key, "clients") {
+				continue
+			}
+			v := n.parse(key)
+			if v.raw == true {
+				c.Link.Clients = true
+				d.where[key] = position{v.file, v.line, digest(v.raw)}
+				d.implyJetStream(c)
+			}
+			return
+		}
+	}
+}
+
 // parse returns the value of a scalar that the parser has dropped.
 func (n *node) parse(key string) value {
 	tree, _ := conf.ParseWithChecks("key: " + n.text + "\n") // the parser has accepted the value before
@@ -283,7 +306,7 @@ func (d *decoder) warnRepeat(key string, replaced, kept *node) {
 	what := fmt.Sprintf("is set on %s and again on line %d, and only the last counts", earlier, kept.line)
 	switch strings.ToLower(key) {
 	case "link":
-		what += ", except that `deny` adds up"
+		what += ", except that `deny` adds up and `clients` stays"
 	case "link.deny":
 		what = fmt.Sprintf("is set on %s and again on line %d, and both count", earlier, kept.line)
 	}
