@@ -48,3 +48,24 @@ func TestAdviceKeepsPlaceholders(t *testing.T) {
 		}
 	}
 }
+
+func TestPastedACL(t *testing.T) {
+	for subject, want := range map[string]string{
+		"topic read cmd/%u/#":   "write \"topic cmd/{user}/#\" in `subscribe`",
+		"topic write m/{user}":  "write \"topic m/{user}\" in `publish`",
+		"topic readwrite m/+":   "write \"topic m/+\" in both",
+		"topic deny m/secret":   "write \"topic m/secret\" in the lists `deny`",
+		"topic m/%c/#":          `write "topic m/{user}/#", and name each device's user like its client ID`,
+		"cmd/%u/#":              `write "topic cmd/{user}/#"`,
+		"cmd.%u.>":              `write "cmd.{user}.>"`,
+		"pattern cmd/%u":        `write "topic cmd/{user}"`,
+		"topic read/{user}/#":   "",
+		"topic reading room/#":  "",
+		"topic humidity/100%/#": "",
+	} {
+		warnings, err := loadClients(t, fmt.Sprintf(`users: [{ user: u, passwords: jan }, { user: v, passwords: jan }], default_permissions { publish: a, subscribe: %q }`, subject))
+		if err != nil || len(warnings) != min(len(want), 1) || !strings.Contains(fmt.Sprint(warnings), want) {
+			t.Errorf("%s: got %v, %v, want %s", subject, warnings, err, want)
+		}
+	}
+}

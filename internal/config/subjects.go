@@ -27,6 +27,7 @@ func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value,
 	return func(d *decoder, v value, accepts string) {
 		d.list(v, func(item value) {
 			typed, _ := item.raw.(string) // advice must keep {user}
+			pasted := d.plannedUser != "" && d.warnPastedACL(item, typed)
 			if d.plannedUser != "" && (!d.fillUser(&item) || d.topic(item, to)) {
 				return
 			}
@@ -35,7 +36,9 @@ func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value,
 				d.wrong(item, accepts)
 				return
 			}
-			d.warnSlip(item, input.CheckPermission(cmp.Or(typed, text)), "")
+			if !pasted {
+				d.warnSlip(item, input.CheckPermission(cmp.Or(typed, text)), "")
+			}
 			if plan.HasPlaceholder(strings.ToLower(text)) {
 				d.checkBraces(item, text)
 			}
