@@ -62,17 +62,20 @@ func templatesOf(t *devices.Target) (groups []devices.Group) {
 }
 
 // Skipped returns a condition if some of the laggards need an operator: they are too old for their group's plan,
-// or could now take it. An unready edge only needs time.
+// or could now take it. An unready edge only needs time, and gets a note.
 func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge) (list health.List) {
-	var ready, old, advice []string
+	var ready, unready, old, advice []string
 	var needs plan.Version
 	for i := range laggards {
 		switch t, report := &laggards[i], reports[laggards[i].Key]; {
 		case report == nil:
+			unready = append(unready, t.Name)
 		case CheckVersion(&plan.Plan{}, &t.Plan, report) != nil:
 			old, needs = append(old, t.Name), max(needs, t.Plan.Needs())
 		case CheckReady(&t.Before.Plan, &t.Plan, report, nil) == nil:
 			ready = append(ready, t.Name)
+		default:
+			unready = append(unready, t.Name)
 		}
 	}
 	if len(ready) > 0 {
@@ -83,6 +86,9 @@ func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge) (list h
 	}
 	if len(advice) > 0 {
 		list.Add(health.PlanSkipped.New("%s", strings.Join(advice, " ")))
+	}
+	if len(unready) > 0 {
+		list.Add(health.PlanDeferred.New("`hub fleet apply` has skipped %s, which cannot take the change yet: `hub fleet diff FILE` says why.", Names(unready)))
 	}
 	return list
 }

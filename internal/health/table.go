@@ -297,6 +297,10 @@ var (
 		Code: "plan_skipped", Severity: Warning, Traits: Minor,
 		Title: "An edge has missed a change of the fleet file, because it was revoked, too old or not ready", Remedy: "Upgrade the edge if it is too old for its group, and run `hub fleet apply` again.",
 	})
+	PlanDeferred = define(Kind{
+		Code: "plan_deferred", Severity: Note,
+		Title: "An edge keeps its former plan, because it is not ready for a change of the fleet file", Remedy: "Run `hub fleet diff FILE`, which says what the edge waits for.",
+	})
 	PlanMistake = define(Kind{
 		Code: "plan_mistake", Severity: Warning, After: settle, Traits: Link | Minor,
 		Title: "The edge's configuration file conflicts with its plan", Remedy: "Run `edge plan` at the edge, and correct the setting that it names.",

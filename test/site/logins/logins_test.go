@@ -286,6 +286,9 @@ func TestRotationWithAShopOffline(t *testing.T) {
 			hull.Start()
 			c.wantSale(true, hull, password("jan", "hull", "till"))
 			c.wantAlarms("") // it only needs time
+			if shown := c.answer(c.hub, overview.EdgesCommand, nil); !strings.Contains(shown, "plan_deferred") {
+				c.T.Errorf("the hub does not show the skipped shop: %s", shown)
+			}
 			c.wantSale(true, hull, password("feb", "hull", "till"))
 			c.wantAlarms("plan_skipped")
 			c.apply(everyShop(till("feb")))
