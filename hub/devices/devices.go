@@ -311,14 +311,15 @@ func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) 
 			i.Rights = s.devices[i.Name].Rights // a repeated join gets the device's current rights, which may have changed since the first one
 		}
 		w = &invite.Welcome{Name: i.Name, Exports: i.fallbackExports(), Time: now, Plan: string(i.Encode())}
-		w.Clients = i.Clients.WithHashes(i.Name, s.secrets).Encode()
+		removed, removals := s.removed.after(i.Name, s.devices[i.Name].Clients, i.Clients)
+		w.Clients = i.Clients.Following(removed).WithHashes(i.Name, s.secrets).Encode()
 		if token := i.TokenOf(i.Name); token != i.Name && i.UsesToken(i.Name) {
 			w.NameToken = token
 		}
 		if again {
 			return nil, nil
 		}
-		return s.join(hash, key, r.keepsNamed(), site, now), nil
+		return append(s.join(hash, key, r.keepsNamed(), site, now), removals...), nil
 	})
 	if err != nil {
 		return nil, err

@@ -68,6 +68,9 @@ func (r *Registry) Laggards() (updates []Updated) {
 	return updates
 }
 
+// Lags reports whether a device differs from its group only because that has changed without it.
+func (r *Registry) Lags(d *Device) bool { return r.state.Load().fleet.laggards.has(d.Name, &d.Rights) }
+
 // termsDigest leaves out what only an invitation says.
 func termsDigest(r *Rights) string { return plan.HashOf([]byte(strings.Join(r.Terms(), "\n"))) }
 

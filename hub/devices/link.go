@@ -47,12 +47,14 @@ func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 	if d.Key == h.Key {
 		i.Swap.Away = d.Away
 	}
+	s := e.b.state.Load() // a later state has all the secrets of an earlier one
 	if !d.holds(h.Key) {
 		i.Plan, i.CollectUntil = d.collectedPlan(), d.Collection.Until
 		i.Rights, i.Outdated = i.Plan.Rights(plan.Rights{Read: d.Extra.Read}), false
 	} else {
-		i.Secrets = e.b.state.Load().secrets // a later state has all the secrets of an earlier one
+		i.Secrets = s.secrets
 	}
+	i.Plan.Clients = i.Plan.Clients.Following(s.removed[d.Name])
 	return i, nil
 }
 

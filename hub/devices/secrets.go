@@ -4,13 +4,15 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 
 	"petiole/internal/fleet/logins"
 )
 
 // secretKey is the key prefix of the secrets from which clients get their passwords. The secret's name follows it.
-// No secret is ever shown, changed or removed, so a name means the same in each plan, and after each undo.
+// No secret is ever shown or removed, and its passwords stay. So a name means the same in each plan, and after each undo.
+// Only a restored hub can have taken a wrong file for a name, which [Update.Disputed] corrects.
 const secretKey = "secret/"
 
 // SecretError says why a fleet file's secrets do not fit its users, or those that the hub has.
@@ -41,28 +43,60 @@ func applySecrets(before logins.Secrets, changes []Entry) logins.Secrets {
 	return next
 }
 
-// addSecrets returns the changes that store the groups' new secrets. given has the texts of their files, by name.
-func (s *state) addSecrets(groups []Group, given map[string]string) (changes []Entry, _ error) {
+// addSecrets returns the changes that store the groups' new and corrected secrets.
+func (s *state) addSecrets(groups []Group, u *Update, targets []Target) (changes []Entry, _ error) {
 	done := map[string]bool{}
 	for i := range groups {
 		for _, name := range groups[i].Clients.SecretNames() {
-			text, hasFile := given[name]
+			text, hasFile := u.Secrets[name]
 			if !hasFile || done[name] {
 				continue
 			}
 			done[name] = true
+			stored := s.secrets[name]
 			switch secret, err := logins.ParseSecret(text); {
 			case err != nil:
 				return nil, SecretError{fmt.Errorf("the secret %s: %w", name, err)}
-			case s.secrets[name] == nil:
+			case stored != nil && stored.Text() == secret.Text():
+			case stored == nil, secret.DropsName(stored), u.Disputed != nil && u.Disputed(name, targets):
 				changes = append(changes, entry(secretKey+name, secret.Text()))
-			case s.secrets[name].Text() != secret.Text():
+			default:
 				return nil, SecretError{fmt.Errorf("the file of the secret %s differs from what the hub has, and a secret never changes: "+
 					"give the new file a new name, and add that to `passwords`", name)}
 			}
 		}
 	}
 	return changes, nil
+}
+
+// correctedSecrets names the set's secrets that give other passwords in next than the stored ones.
+func (s *state) correctedSecrets(next logins.Secrets, set *logins.Set) []string {
+	return slices.DeleteFunc(set.SecretNames(), func(name string) bool {
+		stored, secret := s.secrets[name], next[name]
+		return stored == nil || secret == stored || secret.DropsName(stored)
+	})
+}
+
+// checkSoleLines is [logins.Secrets.CheckSoleLines] for each edge that the groups may ever match. With a pattern, a
+// placeholder stands for many users, and so fits no single line.
+func checkSoleLines(secrets logins.Secrets, groups []Group) error {
+	for i := range groups {
+		g := &groups[i]
+		mistake := secrets.CheckSoleLines(g.Clients)
+		if mistake == nil {
+			continue
+		}
+		for _, edge := range g.Edges {
+			r, err := g.Expand(edge)
+			if err != nil || strings.Contains(edge, "*") {
+				return SecretError{mistake}
+			}
+			if err := secrets.CheckSoleLines(r.Clients); err != nil {
+				return SecretError{err}
+			}
+		}
+	}
+	return nil
 }
 
 // checkSecrets returns an error unless each user of the groups and the updates gets all its passwords.

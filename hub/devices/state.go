@@ -83,6 +83,7 @@ type state struct {
 	departures  map[string]time.Time  // by device key
 	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
 	secrets     logins.Secrets
+	removed     removedUsers
 	history     []Entry // the encoded events, oldest first
 	acks        health.Acks
 	fleet       fleetState
@@ -109,11 +110,15 @@ func (s *state) apply(changes []Entry) (*state, error) {
 	if err != nil {
 		return s, err
 	}
+	removed, err := s.removed.apply(changes)
+	if err != nil {
+		return s, err
+	}
 	next := &state{
 		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
 		replyKey: s.replyKey, acks: s.acks, history: applyLog(historyKey, s.history, changes), rollout: rollout, superseded: make(chan struct{}),
 		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays), departures: maps.Clone(s.departures), accepted: s.accepted,
-		secrets: applySecrets(s.secrets, changes),
+		secrets: applySecrets(s.secrets, changes), removed: removed,
 	}
 	for _, c := range changes {
 		var err error

@@ -101,6 +101,9 @@ func (r *Registry) Undo(u Update) error {
 		groups := s.fleet.applied()
 		if step.Groups != nil {
 			groups = *step.Groups
+			if err := checkSoleLines(s.secrets, groups.Groups); err != nil {
+				return nil, err
+			}
 		}
 		p := &Proposal{Time: now, Targets: s.targets(now), Secrets: s.secrets, Undoes: &step.Step}
 		chosen := slices.DeleteFunc(slices.Clone(p.Targets), func(t Target) bool { return step.Edges[t.Name] == nil })

@@ -34,6 +34,11 @@ type Update struct {
 	// Behind reports whether an edge runs a newer plan than the registry's, as after a restore of the hub.
 	// Without Renew its plan keeps its time, so that the edge goes on refusing it. Behind may be nil.
 	Behind func(Target) bool
+	// Disputed reports whether edges have other passwords from a secret than the stored one gives. [Registry.Apply]
+	// then takes the secret's file in its place. Disputed may be nil.
+	Disputed func(secret string, targets []Target) bool
+	// Running has the plans that offline edges surely run, by device key.
+	Running map[string]*plan.Plan
 	// UniqueToken makes the update fail if the placeholder {name} would expand to the same subject
 	// token for two edges of one account, as in [Request].
 	UniqueToken bool
@@ -62,6 +67,17 @@ type Updated struct {
 	Before  Rights // the previous rights
 	Changed bool
 	Skipped bool // see [Update.Skip]
+	// Corrected names the target's secrets that the update replaces; see [Update.Disputed].
+	Corrected []string
+}
+
+// Changes describes the update in lines.
+func (u *Updated) Changes() []string {
+	lines := u.ChangesFrom(&u.Before)
+	for _, name := range u.Corrected {
+		lines = append(lines, "the passwords of "+name+" now come from the given file")
+	}
+	return lines
 }
 
 // Update changes all matching edges and open invitations, or none. It returns them sorted by name.
@@ -95,11 +111,15 @@ func (r *Registry) Apply(groups []Group, defaults plan.ExportDefaults, u Update)
 		if err := cmp.Or(r.defaultsReady(defaults), r.hoursReady(u.Hours)); err != nil {
 			return nil, err
 		}
-		secrets, err := s.addSecrets(groups, u.Secrets)
+		targets := s.targets(now)
+		secrets, err := s.addSecrets(groups, &u, targets)
 		if err != nil {
 			return nil, err
 		}
-		p := &Proposal{Time: now, Targets: s.targets(now), Secrets: applySecrets(s.secrets, secrets)}
+		p := &Proposal{Time: now, Targets: targets, Secrets: applySecrets(s.secrets, secrets)}
+		if err := checkSoleLines(p.Secrets, groups); err != nil {
+			return nil, err
+		}
 		file := storedGroups{Groups: groups, Defaults: defaults, Hours: storedHours{Entries: u.Hours}}
 		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, file)
 		return append(changes, secrets...), cmp.Or(err, r.requireFor("a fleet file", GroupsNeed(groups).Release().Protocol))
@@ -122,18 +142,22 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 			p.Updates, skipped[t.Name] = append(p.Updates, Updated{Target: t, Before: t.Rights, Skipped: true}), true
 			continue
 		}
+		corrected := s.correctedSecrets(p.Secrets, next.Clients)
 		if u.Renew || !next.Same(&t.Plan) && (u.Behind == nil || !u.Behind(t)) {
 			if joined := s.devices[t.Name].Joined; t.Key != "" && next.Changed.Before(joined) { // Device.Outdated compares the two
 				next.Changed = joined.UTC().Truncate(time.Millisecond)
 			}
 			next.Touch(p.Time)
+		} else if len(corrected) > 0 {
+			next.Touch(next.Changed) // the plan is sent again, but stays older than an edge's newer one
 		}
-		result := Updated{Target: t, Before: t.Rights, Changed: !next.equal(&t.Rights)}
+		result := Updated{Target: t, Before: t.Rights, Changed: !next.equal(&t.Rights), Corrected: corrected}
 		result.Rights = next
 		p.Updates = append(p.Updates, result)
 		if result.Changed {
-			event.add(t.Name, next.ChangesFrom(&t.Rights)...)
+			event.add(t.Name, result.Changes()...)
 			changes = append(changes, s.store(result.Target))
+			changes = append(changes, s.storeRemovals(u, &result)...)
 		}
 	}
 	if err := checkSecrets(p.Secrets, file.Groups, p.Updates); err != nil {

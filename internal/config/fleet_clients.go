@@ -146,6 +146,9 @@ func (d *decoder) readSecrets(v value, groups []Group) map[string]string {
 		switch s, err := ReadSecret(filepath.Join(dir, name)); {
 		case err == nil:
 			texts[name] = s.Text()
+			if what, remedy := s.Doubt(); what != "" {
+				d.warn(v, "the secret "+name+" "+what, remedy)
+			}
 		case errors.Is(err, fs.ErrNotExist):
 		case errors.Is(err, fs.ErrPermission):
 			d.warn(v, err.Error(), "if the hub does not have that secret yet, run the command as a user who may read it")

@@ -74,6 +74,14 @@ func (c *Config) ReplacedUsers() []string {
 	})
 }
 
+// ReplacesMore reports whether a plan would decide for a user of the file for which the present one does not.
+func (c *Config) ReplacesMore(p *plan.Plan) bool {
+	next := *c
+	next.Plan = p
+	replaced := c.ReplacedUsers()
+	return slices.ContainsFunc(next.ReplacedUsers(), func(name string) bool { return !slices.Contains(replaced, name) })
+}
+
 func (c *Config) ownUserNames() (names []string) {
 	for _, u := range append(slices.Clip(c.Auth.Users), User{Name: c.Auth.User}) {
 		if u.Name != "" {

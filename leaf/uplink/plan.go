@@ -14,6 +14,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/escape"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/storage/vfs"
 	"petiole/sync/plans"
@@ -183,13 +184,14 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 		st.State, st.Reason = plan.Refused, escape.Line(err.Error())
 	case p.Beyond(version) != "":
 		st.State, st.Reason = plan.TooNew, "the edge is on trial, and its previous version does not know `"+p.Beyond(version)+"`; it takes the plan after the upgrade"
-	case c.Plan != nil && config.SamePlan(p, c.Plan):
+	case c.Plan != nil && config.SamePlan(p, c.Plan) && !c.ReplacesMore(p):
 		if p.Changed.After(c.Plan.Changed) {
 			return p, st
 		}
 	case c.Plan != nil && p.Changed.Before(c.Plan.Changed):
-		st.State, st.Reason = plan.Refused, fmt.Sprintf(plan.ReasonOlder+" of %s, as after a restore of the hub; "+
-			"repeat the lost changes with `hub fleet apply` or `hub edges set`, or send this plan with `hub edges set NAME --force`", c.Plan.Changed.UTC().Format("2006-01-02 15:04 MST"))
+		st.State, st.Reason = plan.Refused, olderReason(c.Plan, p)
+	case c.Plan != nil && p.Clients.OtherSecret(c.Plan.Clients) != "":
+		st.State, st.Reason = plan.Refused, plan.ReasonOtherSecret(p.Clients.OtherSecret(c.Plan.Clients))
 	case c.Plan != nil && forgetsClients(c.Plan, p, data):
 		st.State, st.Reason = plan.Refused, "it lacks the edge's users, as after a downgrade of the hub; upgrade the hub to 0.7, and run `hub fleet apply`"
 	case c.Link.Plan != plan.Accept && accepted != st.ID:
@@ -198,6 +200,18 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 		return p, st
 	}
 	return nil, st
+}
+
+// olderReason says why the edge refuses an older plan. It offers --force only if that ends no password.
+func olderReason(present, older *plan.Plan) string {
+	if name := older.Clients.OtherSecret(present.Clients); name != "" {
+		return plan.ReasonOlder + ", and " + plan.ReasonOtherSecret(name)
+	}
+	reason := fmt.Sprintf("%s of %s, as after a restore of the hub; ", plan.ReasonOlder, present.Changed.UTC().Format("2006-01-02 15:04 MST"))
+	if password := logins.Compare("", present.Clients, older.Clients).Removal(); password != "" {
+		return reason + "apply the newest fleet file with its original secrets, because this plan lacks " + password
+	}
+	return reason + "repeat the lost changes with `hub fleet apply` or `hub edges set`, or send this plan with `hub edges set NAME --force`"
 }
 
 // idOf returns the hash of a packed plan, which need not be valid.

@@ -102,7 +102,7 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 	}
 	req.DryRun = name != FleetApplyCommand && name != FleetUndoCommand
 	c := &fleetChange{req: req, review: p.newReview(req.Intent), skipped: map[string]string{}}
-	update := devices.Update{By: admin.CallerOf(ctx), Behind: c.behind, Skip: c.skip, Review: c.judge(c.decide)}
+	update := devices.Update{By: admin.CallerOf(ctx), Behind: c.behind, Disputed: c.disputed, Running: c.running, Skip: c.skip, Review: c.judge(c.decide)}
 	var err error
 	if name == FleetUndoCommand || name == FleetUndoDryRunCommand {
 		err = p.Registry.Undo(update)
@@ -324,7 +324,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 		}
 		switch {
 		case u.Changed:
-			changes = append(changes, about(u, u.ChangesFrom(&u.Before)...))
+			changes = append(changes, about(u, u.Changes()...))
 			for _, note := range append(targetNotes(&u.Rights, &u.Before), c.effects[i].Notes...) {
 				notes = append(notes, about(u, note))
 			}
@@ -338,7 +338,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 			notes = append(notes, about(u, note))
 		}
 		if c.behind(u.Target) {
-			notes = append(notes, about(u, noteBehind))
+			notes = append(notes, about(u, c.behindNote(u)))
 		}
 	}
 	r.Changes, r.Skipped, r.Notes, r.Unmatched = change.Summarise(changes), change.Summarise(skipped), change.Summarise(notes), slices.Compact(r.Unmatched)
@@ -350,7 +350,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 		r.Calendars = changedCalendars(c.Proposal)
 	}
 	if r.Regroups || len(changes) > 0 {
-		r.Advice = append(adviceOn(c.Proposal), adviceOnHashes(c.Proposal)...)
+		r.Advice = slices.Concat(adviceOn(c.Proposal), adviceOnSecrets(c.Proposal))
 	}
 	return r
 }

@@ -176,19 +176,29 @@ func (i *InviteRequest) account() string {
 func (p *Planner) request(i *InviteRequest, name string) (devices.Request, error) {
 	r, err := i.tokens.expand(name, &devices.Rights{Account: i.account()}, i.expandRights)
 	d, unknown := p.Registry.Device(name)
+	var inherited devices.Rights
+	var fromGroup bool
+	if unknown == nil {
+		inherited, fromGroup = p.inherited(i, &d)
+	}
 	if unknown == nil && r.Empty() {
 		account := cmp.Or(r.Account, d.Account)
-		r = d.Rights
+		r = inherited
 		r.Account = account
 		i.Options.SetSwitches(&r)
 	} else if unknown == nil && err == nil && !d.Revoked.IsZero() {
-		r = i.Options.Readmit(d.Rights, r)
+		r = i.Options.Readmit(inherited, r)
 		err = checkReinvited(&d, &r.Plan)
 	} else if g := i.groupOf(name); g != nil && i.Empty() {
 		return i.fromGroup(name, g)
 	}
-	return i.request(name, r, d.Exports), err
+	request := i.request(name, r, inherited.Exports)
+	request.UniqueToken = request.UniqueToken || (fromGroup && needsUniqueToken(i.groupOf(name)))
+	return request, err
 }
+
+// needsUniqueToken is [devices.Request.UniqueToken] for the rights of a group.
+func needsUniqueToken(g *devices.Group) bool { return !g.ExportsOnly() && mentions(g.Rights, "{name}") }
 
 // fromGroup returns the request that invites an edge as if the command had named the group's entries.
 func (i *InviteRequest) fromGroup(name string, g *devices.Group) (devices.Request, error) {
@@ -200,7 +210,7 @@ func (i *InviteRequest) fromGroup(name string, g *devices.Group) (devices.Reques
 	r.Prefix = r.FirstPrefix()
 	i.Options.SetSwitches(&r)
 	request := i.request(name, r, nil)
-	request.UniqueToken = !g.ExportsOnly() && mentions(g.Rights, "{name}")
+	request.UniqueToken = needsUniqueToken(g)
 	return request, err
 }
 
@@ -260,12 +270,14 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 	if err != nil {
 		return nil, err
 	}
-	given, err := i.tokens.expand(i.Name, &d.Rights, i.expandRights)
+	inherited, fromGroup := p.inherited(i, &d)
+	given, err := i.tokens.expand(i.Name, &inherited, i.expandRights)
 	if err != nil {
 		return nil, err
 	}
-	request := i.request(i.Name, i.Options.Succeed(d.Rights, given), d.Exports)
-	for _, l := range i.Options.Leftovers(&d.Rights, &request.Rights) {
+	request := i.request(i.Name, i.Options.Succeed(inherited, given), inherited.Exports)
+	request.UniqueToken = request.UniqueToken || (fromGroup && needsUniqueToken(i.groupOf(i.Name)))
+	for _, l := range i.Options.Leftovers(&inherited, &request.Rights) {
 		out.Warnings = append(out.Warnings, fmt.Sprintf("%q still has %s; to move that to the new prefix, repeat the command with --%s '%s'", i.Name, l.HubSubject(), l.Direction(), l.Subject()))
 	}
 	if err := cmp.Or(p.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {

@@ -58,9 +58,6 @@ type SetResult struct {
 	Advice []string `json:"advice,omitempty"`
 }
 
-const noteBehind = "the edge has a newer plan, as after a restore of the hub, and keeps it until this one is the same; " +
-	"compare with `edge plan` there and repeat the other lost changes, or send this plan with `hub edges set NAME --force`, which ends all that it lacks"
-
 // set changes the plan and the rights of all edges and invitations that match the request. If one
 // change fails, it changes none.
 func (p *Planner) set(ctx context.Context, req *SetRequest) ([]SetResult, error) {
@@ -113,6 +110,9 @@ func (r *SetRequest) decide(v *review) error {
 			return fmt.Errorf("edge %q: %w", name, e.Risk)
 		case e.Unready != nil && !r.Force:
 			return fmt.Errorf("edge %q: %s; nothing is changed: wait, or add --force, and %s", name, e.Unready.Cause, e.Unready.Loss)
+		case r.Force && !r.Yes && v.lostPassword(&v.Updates[i]) != "":
+			return fmt.Errorf("edge %q has a newer plan, as after a restore of the hub, whose %s; nothing is changed: %s, or add --yes, and those clients are locked out",
+				name, v.lostPassword(&v.Updates[i]), applyNewest)
 		case r.Edit.Remove: // it ends only what it names
 			e.Harms = slices.DeleteFunc(e.Harms, func(h devices.Harm) bool { return h.Code == health.ExportEnded })
 		}
@@ -130,7 +130,7 @@ func (r *SetRequest) results(ctx context.Context, v *review, tokens map[string]s
 		u := &v.Updates[i]
 		notes := r.editNotes(u, cmp.Or(tokens[u.Name], u.Name))
 		if v.behind(u.Target) && !r.Force {
-			notes = append(notes, noteBehind)
+			notes = append(notes, v.behindNote(u))
 		}
 		results = append(results, SetResult{
 			Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: u.ChangesFrom(&u.Before), NameToken: tokens[u.Name],

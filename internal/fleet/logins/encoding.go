@@ -109,23 +109,30 @@ func (s *Set) Inherit(former *Set) *Set {
 	})
 }
 
-// Removed returns the users of the edge's file that an earlier set has replaced, and that this one lacks. They must
-// not return with their old passwords.
-func (s *Set) Removed() []string {
-	if s == nil {
-		return nil
+// OtherSecret names a secret from which both sets have a password of one user, but not the same. A secret never
+// changes, so one of them comes from a substitute. The result is "" if there is none.
+func (s *Set) OtherSecret(former *Set) string {
+	if s == nil || former == nil || s.Shop != former.Shop {
+		return ""
 	}
-	return s.removed
+	for _, u := range s.Users {
+		for _, name := range u.Passwords {
+			hash, had := s.Hash(u.Name, name), former.Hash(u.Name, name)
+			if hash != "" && had != "" && hash != had {
+				return name
+			}
+		}
+	}
+	return ""
 }
 
-// Following returns the set as it follows one that has replaced these users of the edge's file.
-func (s *Set) Following(replaced []string) *Set {
-	if s == nil {
+// Lacks returns the uses whose clients the set would not admit. usage may be nil.
+func (s *Set) Lacks(usage *Usage) []Use {
+	if usage == nil {
 		return nil
 	}
-	out, listed := *s, s.byName()
-	out.removed = slices.DeleteFunc(slices.Clone(replaced), func(name string) bool { return listed[name] != nil })
-	return &out
+	listed := s.byName()
+	return slices.DeleteFunc(slices.Clone(usage.Uses), func(u Use) bool { return listed[u.User].admits(u.Way) })
 }
 
 func (s *Set) withHashes(hashOf func(user, secretName string) string) *Set {

@@ -40,7 +40,7 @@ type Set struct {
 	Users []User `json:"users"`
 
 	hashes  map[string]string // by hashKey; unexported, so that no output has them
-	removed []string          // only an edge sets it; see [Set.Removed]
+	removed []string          // see [Set.Removed]
 }
 
 // User is a login for an edge's clients.
@@ -133,10 +133,18 @@ func (s *Set) Validate() error {
 	return nil
 }
 
+// CheckUserName returns an error unless a plan's user may have that name.
+func CheckUserName(name string) error {
+	if name == "" || name[0] == '$' || !showable(name, maxName) || secret.Mask(name) != name {
+		return fmt.Errorf("%.80q is no name for a user; use up to %d bytes, such as letters, digits and hyphens", secret.Mask(name), maxName)
+	}
+	return nil
+}
+
 // Validate is [Set.Validate] for one user.
 func (u *User) Validate() error {
-	if u.Name == "" || u.Name[0] == '$' || !showable(u.Name, maxName) || secret.Mask(u.Name) != u.Name {
-		return fmt.Errorf("%.80q is no name for a user; use up to %d bytes, such as letters, digits and hyphens", secret.Mask(u.Name), maxName)
+	if err := CheckUserName(u.Name); err != nil {
+		return err
 	}
 	if err := cmp.Or(checkPasswords(u.Passwords), u.Permissions.validate()); err != nil {
 		return fmt.Errorf("user %q: %w", u.Name, err)

@@ -46,7 +46,7 @@ func TestParseSecret(t *testing.T) {
 		"a:" + hash + "\n" + key:              "line 2 has no hash",
 		"a:" + hash + "\na:" + hash:           "line 2 has a second hash",
 		hash:                                  "",
-		"# scales\nscale:" + hash + "\n":      "",
+		"# tills\ntill:" + hash + "\n":        "",
 		"a:" + hash + "\r\ntill:" + hash:      "",
 	} {
 		switch s, err := ParseSecret(text); {

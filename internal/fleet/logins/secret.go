@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -27,6 +28,9 @@ var (
 	secretName = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
 	// hashLike matches a line that is meant to hold a hash, of whatever scheme.
 	hashLike = lazyregexp.New(`(?m)(?:^|[:\s"'])\$[0-9a-z-]{1,16}\$`)
+	// comment matches what its author means as one. It is part of a key all the same.
+	comment    = lazyregexp.New(`(?s)(?:^|\s)(?:#|//\s).*`)
+	plainLogin = lazyregexp.New(`^[\pL\pN_.@ -]+:.`)
 )
 
 // ValidSecretName reports whether a secret may have that name. A valid name is safe as that of a file.
@@ -60,7 +64,7 @@ func ParseSecret(text string) (*Secret, error) {
 	return s, nil
 }
 
-// parseHashes reads one hash, or the lines "user:hash" of mosquitto's password file. A single line serves every user.
+// parseHashes reads one hash, or the lines "user:hash" of mosquitto's password file.
 func parseHashes(text string) (map[string]string, error) {
 	hashes := map[string]string{}
 	for i, line := range strings.Split(text, "\n") {
@@ -80,12 +84,48 @@ func parseHashes(text string) (map[string]string, error) {
 		}
 		hashes[user] = hash
 	}
-	if len(hashes) == 1 {
-		for _, hash := range hashes {
-			return map[string]string{"": hash}, nil
+	return hashes, nil
+}
+
+// soleUser returns the name in a password file of one line, or "".
+func (s *Secret) soleUser() string {
+	if s != nil && len(s.hashes) == 1 {
+		for user := range s.hashes {
+			return user
 		}
 	}
-	return hashes, nil
+	return ""
+}
+
+// DropsName reports whether s is the former secret's only line without its name, and so serves every user.
+func (s *Secret) DropsName(former *Secret) bool {
+	user := former.soleUser()
+	return user != "" && len(s.hashes) == 1 && s.hashes[""] == former.hashes[user]
+}
+
+// Doubt says why a key may not be what its author means, and what to do. It returns "" if there is no doubt.
+// The results do not quote the secret.
+func (s *Secret) Doubt() (what, remedy string) {
+	if s.IsHash() {
+		return "", ""
+	}
+	const rename = "; if the hub has this secret already, give the new file a new name"
+	var lines []string
+	for line := range strings.Lines(s.text) {
+		if line = strings.TrimSpace(comment().ReplaceAllString(line, "")); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	oneField := func(line string) bool { return !strings.ContainsAny(line, ",; \t") }
+	isTable := len(lines) > 1 && !slices.ContainsFunc(lines, oneField)
+	switch {
+	case isTable || slices.ContainsFunc(lines, plainLogin().MatchString):
+		return "looks like a password file without hashes, but counts as one key, so its passwords will not work",
+			"write lines of user:password, and hash them with `mosquitto_passwd -U FILE`" + rename
+	case utf8.RuneCountInString(strings.Join(lines, "")) < minKey:
+		return fmt.Sprintf("has fewer than %d characters apart from its comments, so its passwords can be guessed", minKey), MakeSecret + rename
+	}
+	return "", ""
 }
 
 // Text returns what [ParseSecret] reads as the same secret.
@@ -105,7 +145,8 @@ func (s *Secret) Password(shop, user string) string {
 	return hex.EncodeToString(mac.Sum(nil)[:16])
 }
 
-// hash returns "" if the secret is nil, or has no hash for the user.
+// hash returns "" if the secret is nil, or has no hash for the user. A file's only line serves every user, as the
+// plans that 0.7 has stored expect. [Secrets.CheckSoleLines] keeps a newer plan from relying on that.
 func (s *Secret) hash(shop, user string) string {
 	switch {
 	case s == nil:
@@ -115,14 +156,15 @@ func (s *Secret) hash(shop, user string) string {
 	case s.hashes[user] != "":
 		return s.hashes[user]
 	}
-	return s.hashes[""]
+	return s.hashes[s.soleUser()]
 }
 
 // CheckNames returns an error if the set names a secret that is missing.
 func (all Secrets) CheckNames(set *Set) error {
 	for _, name := range set.SecretNames() {
 		if all[name] == nil {
-			return fmt.Errorf("the hub has no secret %s, and the fleet file's folder `secrets` has no file of that name: correct the name, or %s", name, MakeSecret)
+			return fmt.Errorf("the hub has no secret %s, and the fleet file's folder `secrets` has no file of that name: correct the name, or put the file there. "+
+				"If edges have passwords from it already, as after a restore of the hub, only the original file works; otherwise %s", name, MakeSecret)
 		}
 	}
 	return nil
@@ -134,6 +176,19 @@ func (all Secrets) CheckUsers(set *Set) error {
 		for _, name := range u.Passwords {
 			if s := all[name]; s != nil && s.IsHash() && s.hash("", u.Name) == "" {
 				return fmt.Errorf("the secret %s has no line for user %q: give the user another secret", name, u.Name)
+			}
+		}
+	}
+	return nil
+}
+
+// CheckSoleLines returns an error if a user has a password file whose only line names another user.
+func (all Secrets) CheckSoleLines(set *Set) error {
+	for _, u := range set.All() {
+		for _, name := range u.Passwords {
+			if named := all[name].soleUser(); named != "" && named != u.Name {
+				return fmt.Errorf("the secret %s has no line for user %q, and its only line serves the user that it names: give %[2]q another secret, "+
+					"or if the users are to share that password, remove the name and its colon from the file", name, u.Name)
 			}
 		}
 	}

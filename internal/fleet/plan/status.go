@@ -37,6 +37,17 @@ func (s *Status) HasNewer() bool {
 	return s != nil && s.State == Refused && strings.HasPrefix(s.Reason, ReasonOlder)
 }
 
+// ReasonOtherSecret is the reason, or its end, for which an edge refuses a plan that would change the passwords
+// of a secret. The hub recognizes the text, so it must not change.
+func ReasonOtherSecret(name string) string {
+	return "the hub's secret " + name + " is not the one that gave the edge its passwords; apply the fleet file with that secret's original file, or use a secret with a new name"
+}
+
+// HasOtherSecret reports whether the edge has refused the plan for [ReasonOtherSecret]. s may be nil.
+func (s *Status) HasOtherSecret(name string) bool {
+	return s != nil && s.State == Refused && strings.HasSuffix(s.Reason, ReasonOtherSecret(name))
+}
+
 // HashOf returns the [Plan.Hash] of an encoded plan, which need not be valid.
 func HashOf(encoded []byte) string {
 	sum := sha256.Sum256(encoded)

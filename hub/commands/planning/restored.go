@@ -1,0 +1,54 @@
+package planning
+
+import (
+	"slices"
+
+	"petiole/hub/devices"
+	"petiole/internal/fleet/plan"
+)
+
+// This file keeps a restored hub from locking out the clients of edges that have a newer plan.
+
+const applyNewest = "apply the newest fleet file with its original secrets"
+
+// behindNote says what to do about an edge that has a newer plan.
+func (r *review) behindNote(u *devices.Updated) string {
+	const note = "the edge has a newer plan, as after a restore of the hub, and keeps it until this one is the same; "
+	if use := r.lostPassword(u); use != "" {
+		return note + applyNewest + ", because its " + use
+	}
+	const repeat = "compare with `edge plan` there and repeat the other lost changes"
+	if u.Clients != nil { // its secrets may be substitutes
+		return note + repeat + ", with the original files of the secrets"
+	}
+	return note + repeat + ", or send this plan with `hub edges set NAME --force`, which ends all that it lacks"
+}
+
+// lostPassword describes a password in use that only an edge's newer plan has, or returns "".
+func (r *review) lostPassword(u *devices.Updated) string {
+	if !r.behind(u.Target) {
+		return ""
+	}
+	if uses := u.Clients.Lacks(r.reports[u.Key].Logins); len(uses) > 0 {
+		return uses[0].String()
+	}
+	return ""
+}
+
+// disputed is [devices.Update.Disputed]. An edge before 0.8 only says that its plan is newer. That counts
+// while no edge has taken a plan with the stored secret.
+func (r *review) disputed(secret string, targets []devices.Target) bool {
+	var refused, taken bool
+	for i := range targets {
+		t, report := &targets[i], r.reports[targets[i].Key]
+		if report == nil || report.Plan == nil || !slices.Contains(t.Clients.SecretNames(), secret) {
+			continue
+		}
+		if report.Plan.HasOtherSecret(secret) {
+			return true
+		}
+		refused = refused || (report.Plan.HasNewer() && report.PlanVersion < plan.Version08)
+		taken = taken || (report.Plan.State == plan.Applied && report.Plan.ID == t.Hash())
+	}
+	return refused && !taken
+}
