@@ -4,12 +4,18 @@ import (
 	"encoding/csv"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
+	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/input"
 )
 
 // derivedPassword is a row of `hub fleet secret`.
@@ -38,16 +44,22 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 				return usage("%s needs a secret's file, --user, and shops or --names", cmd.CommandPath())
 			}
 			shops := args[1:]
+			if err := checkTypedNames(cmd, shops, users); err != nil {
+				return app.Exit(app.ExitUsage, err)
+			}
 			if namesFile != "" {
 				names, err := readNames(cmd, namesFile)
 				if err != nil {
 					return err
 				}
 				for _, n := range names {
+					if err := devices.CheckName(n.Name); err != nil {
+						return app.Exit(app.ExitData, fmt.Errorf("--names, line %d: %w", n.Line, err))
+					}
 					shops = append(shops, n.Name)
 				}
 			}
-			rows, err := derivePasswords(args[0], shops, users)
+			rows, err := derivePasswords(cmd, args[0], shops, users)
 			if err != nil {
 				return app.Exit(app.ExitConfig, err)
 			}
@@ -62,7 +74,34 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 	return c
 }
 
-func derivePasswords(path string, shops, users []string) (rows []derivedPassword, _ error) {
+// checkTypedNames refuses the names that no edge or user can have, and warns of those that differ from what they look like.
+func checkTypedNames(cmd *cobra.Command, shops, users []string) error {
+	for _, name := range slices.Concat(shops, users) {
+		if what, remedy := input.Unseen(name); what != "" {
+			warnOfSecret(cmd, fmt.Sprintf("the name %q %s", name, what), remedy)
+		}
+	}
+	for _, shop := range shops {
+		if err := devices.CheckName(shop); err != nil {
+			return err
+		}
+	}
+	for _, user := range users {
+		if err := logins.CheckUserName(user); err != nil {
+			return fmt.Errorf("--user: %w", err)
+		}
+		if strings.TrimSpace(user) != user {
+			warnOfSecret(cmd, fmt.Sprintf("the blank is part of the user's name %q", user), "write no blanks around the commas")
+		}
+	}
+	return nil
+}
+
+func warnOfSecret(cmd *cobra.Command, what, remedy string) {
+	cli.WriteLines(cmd.ErrOrStderr(), cmd.Root().Name()+": warning: ", []string{what + "; " + remedy})
+}
+
+func derivePasswords(cmd *cobra.Command, path string, shops, users []string) (rows []derivedPassword, _ error) {
 	secret, err := config.ReadSecret(path)
 	if err != nil {
 		return nil, err
@@ -70,8 +109,15 @@ func derivePasswords(path string, shops, users []string) (rows []derivedPassword
 	if secret.IsHash() {
 		return nil, fmt.Errorf("%s has a password hash, so nothing is derived: the password is the one from which it was made", path)
 	}
+	if what, remedy := secret.Doubt(); what != "" {
+		warnOfSecret(cmd, path+" "+what, remedy)
+	}
 	for _, shop := range shops {
-		for _, user := range users {
+		for _, typed := range users {
+			user, err := plan.Expand(typed, shop)
+			if err != nil {
+				return nil, fmt.Errorf("--user: %w", err)
+			}
 			rows = append(rows, derivedPassword{shop, user, secret.Password(shop, user)})
 		}
 	}
