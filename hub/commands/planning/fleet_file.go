@@ -102,7 +102,14 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 	}
 	req.DryRun = name != FleetApplyCommand && name != FleetUndoCommand
 	c := &fleetChange{req: req, review: p.newReview(req.Intent), skipped: map[string]string{}}
-	update := devices.Update{By: admin.CallerOf(ctx), Behind: c.behind, Disputed: c.disputed, Running: c.running, Skip: c.skip, Review: c.judge(c.decide)}
+	update := devices.Update{
+		By:       admin.CallerOf(ctx),
+		Behind:   c.behind,
+		Disputed: c.disputed,
+		Running:  c.running,
+		Skip:     c.skip,
+		Review:   c.judge(c.decide),
+	}
 	var err error
 	if name == FleetUndoCommand || name == FleetUndoDryRunCommand {
 		err = p.Registry.Undo(update)

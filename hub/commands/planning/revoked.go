@@ -16,7 +16,8 @@ func (p *Planner) inherited(i *InviteRequest, d *devices.Device) (_ devices.Righ
 		return d.Rights, false
 	}
 	t := &devices.Target{Name: d.Name, Rights: d.Rights}
-	next, err := i.tokens.forGroup(g, t.Verbatim()).expand(d.Name, &d.Rights, func(word string) (devices.Rights, error) { return g.For(t, word) })
+	build := func(word string) (devices.Rights, error) { return g.For(t, word) }
+	next, err := i.tokens.forGroup(g, t.Verbatim()).expand(d.Name, &d.Rights, build)
 	switch {
 	case err != nil: // the next apply reports it
 	case p.Registry.Lags(d):

@@ -112,7 +112,8 @@ func (s *Secret) Doubt() (what, remedy string) {
 	const rename = "; if the hub has this secret already, give the new file a new name"
 	var lines []string
 	for line := range strings.Lines(s.text) {
-		if line = strings.TrimSpace(comment().ReplaceAllString(line, "")); line != "" {
+		line = strings.TrimSpace(comment().ReplaceAllString(line, ""))
+		if line != "" {
 			lines = append(lines, line)
 		}
 	}
