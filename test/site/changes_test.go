@@ -293,7 +293,7 @@ func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
 	})
 }
 
-func TestSkippedShopNeedsAnotherApply(t *testing.T) {
+func TestRevokedShopNeedsNoSecondApply(t *testing.T) {
 	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
 		file := p.shown()
 		p.fleet(planning.FleetApplyCommand, file)
@@ -307,9 +307,12 @@ func TestSkippedShopNeedsAnotherApply(t *testing.T) {
 		token, err := p.hub.Replace(shop.Name)
 		p.Must("replace", err)
 		p.Must("join", p.Edge("", "spare").Join(token))
-		wantAlarms(p.Site, "plan_skipped", hubs...)
-		p.fleet(planning.FleetApplyCommand, file)
 		wantAlarms(p.Site, "", hubs...)
+		var view planning.PlanView
+		p.Must("show the plan", p.hub.Do(planning.PlanCommand, shop.Name, &view))
+		if view.Skipped || view.Exports[0].Keep != "7d" {
+			p.T.Errorf("the new computer has %+v", view)
+		}
 	})
 }
 

@@ -176,6 +176,7 @@ func TestReadmittedShopKeepsAnExportThatMayHaveABacklog(t *testing.T) {
 		if st, ok := c.hub.Node().Engine.StreamOf("$G", "SALES"); !ok || st.DurableState().Msgs != 1 {
 			c.T.Error("the hub lacks the sale")
 		}
+		c.wantAlarms("plan_skipped")
 	})
 }
 
