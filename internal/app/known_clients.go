@@ -12,7 +12,10 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/broker/known"
+	"petiole/internal/config"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/health"
 	"petiole/internal/retry"
 	"petiole/storage"
@@ -30,7 +33,9 @@ type clientKeeper struct {
 	table *known.Table
 	meta  *metadb.DB
 	log   *slog.Logger
-	saved []known.Record
+
+	saving sync.Mutex
+	saved  []known.Record
 
 	stop    context.CancelFunc
 	running sync.WaitGroup
@@ -51,15 +56,12 @@ func openClientKeeper(meta *metadb.DB, log *slog.Logger) *clientKeeper {
 }
 
 // start expires and saves the clients until close is called.
-func (k *clientKeeper) start(acks func() health.Acks) {
+func (k *clientKeeper) start(expire func(now time.Time)) {
 	ctx, stop := context.WithCancel(context.Background())
 	k.stop = stop
 	k.running.Go(func() {
 		for retry.Sleep(ctx, saveClientsEvery) {
-			now := time.Now()
-			lockedOut := k.table.LockedOut(now)
-			acknowledged := len(lockedOut) > 0 && acks().Cover(lockoutEvent(lockedOut, acks(), now))
-			k.table.Expire(now, acknowledged)
+			expire(time.Now())
 			k.save()
 		}
 	})
@@ -72,6 +74,8 @@ func (k *clientKeeper) close() {
 }
 
 func (k *clientKeeper) save() {
+	k.saving.Lock()
+	defer k.saving.Unlock()
 	records := k.table.Records(time.Now())
 	if slices.Equal(records, k.saved) {
 		return
@@ -94,14 +98,61 @@ func (n *Node) knownClients() *known.Table {
 	return n.clients.table
 }
 
+// expireClients keeps the clients that are locked out until an operator has acknowledged them.
+func (n *Node) expireClients(now time.Time) {
+	lockedOut, _ := n.lockedOut(n.clients.table, now)
+	acks, isRemoved := n.acks(), removedBy(n.Config())
+	acknowledged := len(lockedOut) > 0 && acks.Cover(lockoutEvent(lockedOut, acks, now))
+	n.clients.table.Expire(now, func(r known.Record) bool { return acknowledged || isRemoved(r) })
+}
+
+// lockedOut returns the known clients that no longer get in. Those whose user the plan has removed are apart.
+func (n *Node) lockedOut(table *known.Table, now time.Time) (lockedOut, removed []known.Record) {
+	all := table.LockedOut(now)
+	if len(all) == 0 {
+		return nil, nil
+	}
+	isRemoved := removedBy(n.Config())
+	for _, l := range all {
+		if isRemoved(l.Record) {
+			removed = append(removed, l.Record)
+		} else {
+			lockedOut = append(lockedOut, l.Record)
+		}
+	}
+	return lockedOut, removed
+}
+
+// removedBy returns a function that reports whether the plan has removed a client's user.
+func removedBy(c *config.Config) func(known.Record) bool {
+	if !c.Link.Clients || c.Plan == nil {
+		return func(known.Record) bool { return false }
+	}
+	planned, inFile, replaced := c.Plan.Clients.All(), ownUsers(c), c.ReplacedUsers()
+	return func(r known.Record) bool {
+		switch {
+		case slices.ContainsFunc(planned, func(u logins.User) bool { return u.Name == r.User }):
+			return false
+		case slices.ContainsFunc(inFile, func(u broker.User) bool { return u.Name == r.User }):
+			return slices.Contains(replaced, r.User)
+		}
+		return r.Password != "" // only a plan has named passwords
+	}
+}
+
 // lockoutProblems reports the known clients that no longer get in.
 func (n *Node) lockoutProblems() (list health.List) {
 	table, now := n.knownClients(), time.Now()
 	if table == nil {
 		return nil
 	}
-	if lockedOut := table.LockedOut(now); len(lockedOut) > 0 {
+	lockedOut, removed := n.lockedOut(table, now)
+	if len(lockedOut) > 0 {
 		list.Add(lockoutEvent(lockedOut, n.acks(), now))
+	}
+	if len(removed) > 0 {
+		list.Add(health.LoginRemoved.New("clients whose user the plan has removed are kept out (%s): "+
+			"give them another login, or switch them off", clientNames(removed)))
 	}
 	return list
 }
@@ -109,10 +160,10 @@ func (n *Node) lockoutProblems() (list health.List) {
 // Lockouts describes the clients whose logins fail.
 func (n *Node) Lockouts() health.List {
 	all := append(n.portProblems(), n.lockoutProblems()...)
-	return all.Filter(func(c health.Condition) bool { return c.Code == health.LoginFailing })
+	return all.Filter(func(c health.Condition) bool { return c.Code == health.LoginFailing || c.Code == health.LoginRemoved })
 }
 
-// lockoutEvent returns one event for a result of [known.Table.LockedOut], which must not be empty.
+// lockoutEvent returns one event for one or more clients, the latest first.
 func lockoutEvent(lockedOut []known.Record, acks health.Acks, now time.Time) health.Condition {
 	// An event whose time goes back is news. So it keeps the acknowledged time when its latest client logs in.
 	last := lockedOut[0].Refused
@@ -121,19 +172,23 @@ func lockoutEvent(lockedOut []known.Record, acks health.Acks, now time.Time) hea
 			last = a.Last
 		}
 	}
+	return health.LoginFailing.New("clients that used to log in are locked out (%s), and the log says why: "+
+		"correct the login and restart them, or acknowledge this if you meant it", clientNames(lockedOut)).Occurred(1, last)
+}
+
+func clientNames(clients []known.Record) string {
 	var names []string
-	for _, r := range lockedOut[:min(len(lockedOut), shownLockouts)] {
-		name := cmp.Or(r.IP, "this process")
+	for _, r := range clients[:min(len(clients), shownLockouts)] {
+		name := cmp.Or(r.IP, logins.InProcess)
 		if r.User != "" {
 			name = fmt.Sprintf("%q at %s", r.User, name)
 		}
 		names = append(names, name)
 	}
-	if more := len(lockedOut) - len(names); more > 0 {
+	if more := len(clients) - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("and %d more", more))
 	}
-	return health.LoginFailing.New("clients that used to log in are locked out (%s), and the log says why: "+
-		"correct the login and restart them, or acknowledge this if you meant it", strings.Join(names, ", ")).Occurred(1, last)
+	return strings.Join(names, ", ")
 }
 
 // countRefused counts a message that no stream got as a refusal by the stream that has its subject, and reports

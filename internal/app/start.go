@@ -159,7 +159,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		n.docs.Store(monitor.NewDocuments(n.source()))
 	}
 	if n.clients != nil {
-		n.clients.start(n.acks)
+		n.clients.start(n.expireClients)
 	}
 	call(n.hooks.Started)
 	n.ready.Store(int64(max(time.Since(n.start), 1))) // store at least 1: a coarse clock may measure 0, which means "still starting"

@@ -1,13 +1,10 @@
 package app
 
 import (
-	"cmp"
 	"reflect"
 	"slices"
-	"time"
 
 	"petiole/internal/broker"
-	"petiole/internal/broker/known"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
@@ -114,23 +111,4 @@ func (n *Node) ApplyUsersLocked() {
 	if n.Ready() != 0 {
 		n.reloadLeafs(n.leafOptions(c))
 	}
-}
-
-// Logins returns the logins of the node's known clients. It is empty unless the plan may give them users.
-func (n *Node) Logins(now time.Time) (list []logins.Login) {
-	table := n.knownClients()
-	if table == nil || !n.Config().Link.Clients {
-		return nil
-	}
-	add := func(records []known.Record, open bool) {
-		for _, r := range records {
-			way := logins.Way{User: r.User, Secret: cmp.Or(r.Password, logins.Own), Type: r.Type}
-			list = append(list, logins.Login{Way: way, Addr: cmp.Or(r.IP, "this process"), Seen: r.Seen, Open: open, LockedOut: !open && !r.Refused.IsZero()})
-		}
-	}
-	last, open := table.Logins(now)
-	add(last, false)
-	add(open, true)
-	add(slices.DeleteFunc(table.LockedOut(now), func(r known.Record) bool { return r.User == "" }), false)
-	return list
 }

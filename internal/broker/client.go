@@ -63,6 +63,7 @@ type client struct {
 	perms     atomic.Pointer[perms]      // nil permits everything
 	cred      atomic.Pointer[connectArg] // the credentials of the login; nil before it
 	known     atomic.Pointer[knownLogin] // nil unless the login is in a table of known clients
+	judged    atomic.Bool                // a login or a failure of the connection has been recorded
 	awaiting  atomic.Bool                // the client has yet to authenticate
 	async     atomic.Bool                // the server may send INFO updates to the client from now on
 	protocol  int                        // protocol level from CONNECT

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"hash/maphash"
 	"io"
 	"net"
 	"time"
@@ -36,7 +37,15 @@ func (c *client) knownAs(arg *connectArg) known.Client {
 	return known.Client{IP: c.info.Load().IP, User: fmt.Sprintf("%.64s", user)}
 }
 
+// credentialsSeed keeps a fingerprint from being of use outside the process.
+var credentialsSeed = maphash.MakeSeed()
+
+func (c *client) credentials(arg *connectArg) known.Credentials {
+	return known.Credentials(maphash.Comparable(credentialsSeed, [3]string{c.connType(), arg.Pass, arg.Token}))
+}
+
 func (c *client) noteLogin(id *identity) {
+	c.judged.Store(true)
 	arg := id.arg
 	c.srv.lockouts.succeeded(c.info.Load().IP, cmp.Or(arg.NKey, arg.User))
 	c.noteLogout() // a client may repeat CONNECT
@@ -45,7 +54,7 @@ func (c *client) noteLogin(id *identity) {
 		return
 	}
 	l := &knownLogin{table, c.knownAs(arg), known.Way{Password: id.password, Type: id.kind}}
-	if table.LoggedIn(l.client, l.way, time.Now()) {
+	if table.LoggedIn(l.client, l.way, c.credentials(arg), time.Now()) {
 		c.known.Store(l)
 	}
 }
@@ -72,8 +81,9 @@ func (c *client) noteLogout() {
 // noteRefusal records a failed login. A known client does not also count in [lockouts], whose alarm an
 // operator cannot acknowledge.
 func (c *client) noteRefusal(arg *connectArg) {
+	c.judged.Store(true)
 	table := c.srv.knownClients()
-	isKnown := table != nil && table.Refused(c.knownAs(arg), time.Now())
+	isKnown := table != nil && table.Refused(c.knownAs(arg), c.credentials(arg), time.Now())
 	if !isKnown {
 		c.srv.lockouts.failed(c.info.Load().IP, cmp.Or(arg.NKey, arg.User), c.sock.LocalAddr().String())
 	}
@@ -81,16 +91,35 @@ func (c *client) noteRefusal(arg *connectArg) {
 
 // noteExpulsion must run before the connection closes, so that the client's next login comes after it.
 func (c *client) noteExpulsion() {
-	if l := c.known.Load(); l != nil {
-		l.table.Refused(l.client, time.Now())
+	if l := c.known.Swap(nil); l != nil {
+		l.table.Expelled(l.client, l.way, time.Now())
 	}
 }
 
-// noteFailedHandshake ignores a peer that has sent nothing, such as a probe of the port.
+// noteFailedHandshake leaves a peer that has sent nothing to [client.noteEnd].
 func (c *client) noteFailedHandshake(tc *tls.Conn, err error) {
 	_, broken := errors.AsType[net.Error](err)
 	silent := tc.ConnectionState().Version == 0 && (broken || errors.Is(err, io.EOF))
 	if table := c.srv.knownClients(); table != nil && !silent && !c.closing.Load() {
+		c.judged.Store(true)
 		table.HandshakeFailed(c.info.Load().IP, time.Now())
+	}
+}
+
+// noteEnd records that the connection has ended for this reason.
+func (c *client) noteEnd(why error) {
+	c.noteLogout()
+	served := c.inMsgs.Load() > 0 // an open port needs no CONNECT
+	if c.judged.Load() || served || errors.Is(why, errShutdown) {
+		return
+	}
+	if table := c.srv.knownClients(); table != nil {
+		table.HungUp(c.info.Load().IP, time.Now())
+	}
+}
+
+func (s *Server) noteReload() {
+	if table := s.knownClients(); table != nil {
+		table.Reloaded()
 	}
 }

@@ -68,6 +68,7 @@ func (s *Server) Reload(opts Options) error {
 	s.mu.Unlock()
 	s.reload.Unlock()
 	s.accountsChanged()
+	s.noteReload()
 	members := make(map[string]int)
 	for i, c := range clients {
 		if i < len(clients)-max(set.MaxConn, 0) {

@@ -346,7 +346,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 		k.closed(why)
 	}
 	c.leave()
-	c.noteLogout()
+	c.noteEnd(why)
 	c.forget()
 	s.mu.Lock()
 	delete(s.clients, id)

@@ -129,6 +129,10 @@ var (
 		Code: "login_failing", Severity: Warning,
 		Title: "A client is locked out", Remedy: "Correct the login of the device that `status` names, and restart it. If you have removed its login on purpose, acknowledge the alarm. Switch off a device that never had one.",
 	})
+	LoginRemoved = define(Kind{
+		Code: "login_removed", Severity: Note,
+		Title: "A client whose user the plan has removed is kept out", Remedy: "Give the device another login, or switch it off. `hub edges show` has its address.",
+	})
 	RequestDenied = define(Kind{
 		Code: "request_denied", Severity: Warning,
 		Title: "A client keeps sending requests without the permission", Remedy: "Add the subject that `status` names to the user's permissions in the fleet file. If the client must not use it, acknowledge the alarm.",

@@ -41,12 +41,25 @@ type Record struct {
 	Seen time.Time `json:"seen"`
 	// Refused is the time of the first refusal since the last login, or zero.
 	Refused time.Time `json:"refused,omitzero"`
+	// Unprobed says that nothing at the address checked the port while the client worked. Only then do hang-ups count.
+	Unprobed bool `json:"unprobed,omitempty"`
+}
+
+// Lockout describes a client that no longer gets in, since its time Refused.
+type Lockout struct {
+	Record
+	// Shared says that another client with the same address and user does get in.
+	Shared bool
 }
 
 type entry struct {
 	Record
 	connections int
 	ways        map[Way]int // the connections, by their way; devices behind one router may differ
+	logins      uint64      // since the start
+	proven      bool        // it has logged in under the server's present settings
+	refusals    refusals
+	handshakes  streak // the failed ones since the last login
 }
 
 func (e *entry) count(w Way, n int) {
@@ -71,20 +84,37 @@ func (e *entry) refuse(now time.Time) {
 type Table struct {
 	mu      sync.Mutex
 	clients map[Client]*entry
+	hangUps map[string]hangUps // by address
 }
 
 // New returns a table with the result of an earlier [Table.Records].
 func New(records []Record) *Table {
-	t := &Table{clients: map[Client]*entry{}}
-	for _, r := range records[:min(len(records), maxClients)] {
-		t.clients[r.Client] = &entry{Record: r}
-	}
+	t := &Table{clients: map[Client]*entry{}, hangUps: map[string]hangUps{}}
+	t.Inherit(records)
 	return t
 }
 
+// Inherit adds the clients that the table lacks, while it has room.
+func (t *Table) Inherit(records []Record) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, r := range records {
+		if t.clients[r.Client] == nil && len(t.clients) < maxClients {
+			t.clients[r.Client] = &entry{Record: r}
+		}
+	}
+}
+
+// Forget removes the clients at an address, except those that are connected.
+func (t *Table) Forget(ip string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	maps.DeleteFunc(t.clients, func(c Client, e *entry) bool { return c.IP == ip && e.connections == 0 })
+}
+
 // LoggedIn records a login, and reports whether the table had room. If so, the caller must call
-// [Table.Left] when the connection ends.
-func (t *Table) LoggedIn(c Client, w Way, now time.Time) bool {
+// [Table.Left] or [Table.Expelled] when the connection ends.
+func (t *Table) LoggedIn(c Client, w Way, with Credentials, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if nameless := t.clients[Client{IP: c.IP}]; nameless != nil && c.User != "" { // the device has got a user name
@@ -101,7 +131,11 @@ func (t *Table) LoggedIn(c Client, w Way, now time.Time) bool {
 		e = &entry{}
 		t.clients[c] = e
 	}
-	e.Record = Record{Client: c, Way: w, Seen: now}
+	e.Record = Record{Client: c, Way: w, Seen: now, Unprobed: !t.probed(c.IP, now)}
+	e.logins++
+	e.proven = true
+	e.handshakes = streak{}
+	e.refusals.loggedIn(with)
 	e.count(w, 1)
 	return true
 }
@@ -143,49 +177,37 @@ func (t *Table) Left(c Client, w Way, now time.Time) {
 	e := t.clients[c]
 	e.Seen = now
 	e.count(w, -1)
+	if e.connections == 0 && e.refusals.precede(now) {
+		e.refuse(now)
+	}
 }
 
-// Refused records that a client was refused or expelled, and reports whether it is known.
-func (t *Table) Refused(c Client, now time.Time) bool {
+// Expelled records that the server has ended a connection, because its login is no longer valid.
+func (t *Table) Expelled(c Client, w Way, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e := t.clients[c]
-	if e != nil {
-		e.refuse(now)
-	}
-	return e != nil
+	e.count(w, -1)
+	e.refuse(now)
 }
 
-// HandshakeFailed records a failure before the client could name its user. It counts against the
-// latest client from that address, unless one is connected from there.
-func (t *Table) HandshakeFailed(ip string, now time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var latest *entry
-	for _, e := range t.clients {
-		switch {
-		case e.IP != ip:
-		case e.connections > 0:
-			return
-		case latest == nil || e.Seen.After(latest.Seen):
-			latest = e
-		}
-	}
-	if latest != nil {
-		latest.refuse(now)
-	}
-}
-
-// LockedOut returns the clients that have not logged in soon after a refusal, the latest first.
-func (t *Table) LockedOut(now time.Time) (list []Record) {
+// LockedOut returns the clients that have not logged in soon after a refusal, or that keep being refused beside a
+// working one. The latest come first.
+func (t *Table) LockedOut(now time.Time) (list []Lockout) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, e := range t.clients {
-		if !e.Refused.IsZero() && now.Sub(e.Refused).Abs() >= grace { // the clock may have gone back
-			list = append(list, e.Record)
+		l := Lockout{Record: e.Record}
+		if since := e.refusals.persistSince(now); !since.IsZero() {
+			l.Refused, l.Shared = since, true
+		}
+		if !l.Refused.IsZero() && now.Sub(l.Refused).Abs() >= grace { // the clock may have gone back
+			list = append(list, l)
 		}
 	}
-	slices.SortFunc(list, func(a, b Record) int { return cmp.Or(b.Refused.Compare(a.Refused), byClient(a, b)) })
+	slices.SortFunc(list, func(a, b Lockout) int {
+		return cmp.Or(b.Refused.Compare(a.Refused), byClient(a.Record, b.Record))
+	})
 	return list
 }
 
@@ -211,14 +233,16 @@ func (t *Table) Logins(now time.Time) (last, open []Record) {
 	return last, open
 }
 
-// Expire forgets the clients that have stayed away. It keeps refused ones unless an operator has acknowledged them.
-func (t *Table) Expire(now time.Time, acknowledged bool) {
+// Expire forgets the clients that have stayed away. It keeps refused ones unless they are settled, as by an
+// operator's acknowledgement. Call it every few minutes.
+func (t *Table) Expire(now time.Time, settled func(Record) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.clients, func(_ Client, e *entry) bool {
 		gone := e.connections == 0 && now.Sub(e.Seen.Truncate(day)) > day+retention
-		return gone && (e.Refused.IsZero() || acknowledged)
+		return gone && (e.Refused.IsZero() || settled(e.Record))
 	})
+	t.expireProbes(now)
 }
 
 // Records returns the state to store. Seen has only the day, so that the state rarely changes.

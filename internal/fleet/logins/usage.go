@@ -11,13 +11,17 @@ import (
 
 // Limits of a [Usage].
 const (
-	maxAddrs     = 3
-	maxLockedOut = 8 // uses
+	maxAddrs     = 1024 // of one use
+	shownAddrs   = 3    // in a sentence
+	maxLockedOut = 8    // uses
 	// MaxUsage bounds the result of [Usage.Encode], in bytes. It fits a control frame.
 	MaxUsage = 60 << 10
 )
 
 const day = 24 * time.Hour
+
+// InProcess is the address of a client within the edge's process.
+const InProcess = "this process"
 
 // Way says how a client logs in.
 type Way struct {
@@ -34,6 +38,10 @@ type Login struct {
 	Open bool      `json:"open,omitempty"`
 	// LockedOut says that the client has been refused since.
 	LockedOut bool `json:"locked_out,omitempty"`
+	// Shared says that the client is locked out beside a working one with the same address and user.
+	Shared bool `json:"shared,omitempty"`
+	// Probed says that something at the address may check the port, so its hang-ups are no failures.
+	Probed bool `json:"probed,omitempty"`
 }
 
 // Usage says how an edge's known clients log in. It is immutable.
@@ -43,29 +51,35 @@ type Usage struct {
 	LockedOut []Use `json:"locked_out,omitempty"`
 	// Partial says that the edge has more uses than it can report.
 	Partial bool `json:"partial,omitempty"`
+	// Inherited is the [Handover.From] that the edge has taken since its start.
+	Inherited string `json:"inherited,omitempty"`
 }
 
 // Use counts the addresses from which clients log in one way.
 type Use struct {
 	Way
 	Clients int      `json:"clients"`
-	Addrs   []string `json:"addrs,omitempty"` // the first few
+	Addrs   []string `json:"addrs,omitempty"`  // only the first few before 0.8, or if all would not fit
+	Probed  []string `json:"probed,omitempty"` // the addresses with [Login.Probed]
 	// Day is the last day with such a client, in UTC. It is zero for today, so that a steady shop's usage never changes.
 	Day time.Time `json:"day,omitzero"`
 }
 
 // Summarise returns the usage of a server's logins, or of those on all nodes of a cluster.
 func Summarise(all []Login, now time.Time) *Usage {
-	var counted []Login
+	var counted, lockedOut []Login
 	latest := map[[2]string]Login{} // a client that has moved to another node has left an older login behind
 	for _, l := range all {
-		if client := [2]string{l.Addr, l.User}; l.Open {
+		client := [2]string{l.Addr, l.User}
+		switch before, ok := latest[client]; {
+		case l.Open:
 			counted = append(counted, l)
-		} else if before, ok := latest[client]; !ok || l.Seen.After(before.Seen) {
+		case l.Shared:
+			lockedOut = append(lockedOut, l)
+		case !ok || l.Seen.After(before.Seen):
 			latest[client] = l
 		}
 	}
-	var lockedOut []Login
 	for _, l := range latest {
 		if l.LockedOut {
 			lockedOut = append(lockedOut, l)
@@ -98,13 +112,18 @@ func usesOf(all []Login, now time.Time) []Use {
 
 // useOf sums up logins of one way.
 func useOf(list []Login, now time.Time) Use {
-	var addrs []string
+	var addrs, probed []string
 	for _, l := range list {
 		addrs = append(addrs, l.Addr)
+		if l.Probed {
+			probed = append(probed, l.Addr)
+		}
 	}
 	slices.Sort(addrs)
+	slices.Sort(probed)
 	addrs = slices.Compact(addrs)
-	use := Use{Way: list[0].Way, Clients: len(addrs), Addrs: addrs[:min(len(addrs), maxAddrs)]}
+	use := Use{Way: list[0].Way, Clients: len(addrs), Addrs: addrs, Probed: slices.Compact(probed)}
+	use.limitAddrs(maxAddrs)
 	last := slices.MaxFunc(list, func(a, b Login) int { return a.Seen.Compare(b.Seen) }).Seen.Truncate(day)
 	if last.Before(now.Truncate(day)) {
 		use.Day = last.UTC()
@@ -112,20 +131,34 @@ func useOf(list []Login, now time.Time) Use {
 	return use
 }
 
-// Encode returns the usage as JSON. If that would be too long, it leaves out the addresses, and then some uses.
-func (u *Usage) Encode() []byte {
-	data := marshal(u)
-	if len(data) <= MaxUsage {
-		return data
+// limitAddrs keeps the first n addresses.
+func (u *Use) limitAddrs(n int) {
+	u.Addrs = u.Addrs[:min(len(u.Addrs), n)]
+	u.Probed = u.Probed[:min(len(u.Probed), n)]
+}
+
+// Encode returns the usage as JSON. If that would be too long, it leaves out addresses, and then some uses.
+func (u *Usage) Encode() []byte { return marshal(u.fitted()) }
+
+// fitted returns a copy whose JSON has at most [MaxUsage] bytes.
+func (u *Usage) fitted() *Usage {
+	short := *u
+	short.Uses, short.LockedOut = slices.Clone(u.Uses), slices.Clone(u.LockedOut)
+	for n := maxAddrs / 2; len(marshal(short)) > MaxUsage; n /= 2 {
+		for i := range short.Uses {
+			short.Uses[i].limitAddrs(n)
+		}
+		for i := range short.LockedOut {
+			short.LockedOut[i].limitAddrs(max(n, shownAddrs))
+		}
+		if n == 0 {
+			break
+		}
 	}
-	short := Usage{Uses: slices.Clone(u.Uses), LockedOut: u.LockedOut, Partial: u.Partial}
-	for i := range short.Uses {
-		short.Uses[i].Addrs = nil
-	}
-	for data = marshal(short); len(data) > MaxUsage; data = marshal(short) {
+	for len(short.Uses) > 0 && len(marshal(short)) > MaxUsage {
 		short.Uses, short.Partial = short.Uses[:len(short.Uses)*7/8], true
 	}
-	return data
+	return &short
 }
 
 // Clean passes each text of a usage from a peer through f, and bounds its other values. u may be nil.
@@ -134,6 +167,7 @@ func (u *Usage) Clean(f func(string) string) {
 		return
 	}
 	u.LockedOut = u.LockedOut[:min(len(u.LockedOut), maxLockedOut)]
+	u.Inherited = f(u.Inherited)
 	cleanUses(u.Uses, f)
 	cleanUses(u.LockedOut, f)
 }
@@ -142,9 +176,11 @@ func cleanUses(uses []Use, f func(string) string) {
 	for i := range uses {
 		use := &uses[i]
 		use.Way = Way{f(use.User), f(use.Secret), f(use.Type)}
-		use.Addrs = use.Addrs[:min(len(use.Addrs), maxAddrs)]
-		for k, addr := range use.Addrs {
-			use.Addrs[k] = f(addr)
+		use.limitAddrs(maxAddrs)
+		for _, addrs := range [][]string{use.Addrs, use.Probed} {
+			for k, addr := range addrs {
+				addrs[k] = f(addr)
+			}
 		}
 		use.Day = use.Day.UTC()
 		if use.Day.Year() < 1 || use.Day.Year() > 9999 { // JSON could not store it
@@ -182,13 +218,14 @@ func (u *Usage) Lines() (lines []string) {
 		lines = append(lines, "user "+user+": "+strings.Join(parts, ", "))
 	}
 	for _, use := range u.LockedOut {
-		lines = append(lines, "user "+use.User+": locked out: "+use.who())
+		lines = append(lines, "user "+use.User+": locked out: "+use.Who(shownAddrs))
 	}
 	return lines
 }
 
-// who names the clients.
-func (u Use) who() string {
+// Who names the clients by up to n addresses.
+func (u Use) Who(n int) string {
+	u.limitAddrs(n)
 	who := strings.Join(u.Addrs, ", ")
 	switch more := u.Clients - len(u.Addrs); {
 	case who == "" && u.Clients == 1:
@@ -210,5 +247,23 @@ func (u Use) String() string {
 	if !u.Day.IsZero() {
 		when = "on " + u.Day.Format(time.DateOnly)
 	}
-	return fmt.Sprintf("%s is in use%s by %s, last seen %s", passwordText(u.Secret, u.User), over, u.who(), when)
+	return fmt.Sprintf("%s is in use%s by %s, last seen %s", passwordText(u.Secret, u.User), over, u.Who(shownAddrs), when)
+}
+
+// WithPassword returns the part of the usage that concerns a password's name, or nil if there is none. u may be nil.
+// A partial usage always has such a part, because it may lack some uses.
+func (u *Usage) WithPassword(name string) *Usage {
+	if u == nil {
+		return nil
+	}
+	other := func(use Use) bool { return use.Secret != name }
+	part := &Usage{
+		Uses:      slices.DeleteFunc(slices.Clone(u.Uses), other),
+		LockedOut: slices.DeleteFunc(slices.Clone(u.LockedOut), other),
+		Partial:   u.Partial,
+	}
+	if len(part.Uses)+len(part.LockedOut) == 0 && !u.Partial {
+		return nil
+	}
+	return part
 }
