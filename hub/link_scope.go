@@ -14,6 +14,7 @@ import (
 	"petiole/hub/ingest"
 	"petiole/internal/app"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/jetstream"
 	"petiole/internal/ops/admin"
 	"petiole/sync/link"
@@ -62,7 +63,8 @@ func (e edgeServer) openScope() (edgeScope, error) {
 		return singleScope{edges.Open(edges.Options{
 			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
 			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles, RecordEvent: n.RecordEvent,
-			Books: &edges.BookOptions{Registry: e.invited, Ask: e.Hub.NotifyMarks}, Calendar: e.invited.Calendar,
+			NotifyClients: e.Hub.NotifyClients,
+			Books:         &edges.BookOptions{Registry: e.invited, Ask: e.Hub.NotifyMarks}, Calendar: e.invited.Calendar,
 		}), n.Engine, e.Hub, local.Why}, nil
 	}
 	urls, _, err := e.urls(nil)
@@ -104,6 +106,10 @@ func (s singleScope) Why(q admin.WhyRequest) [][]admin.Path { return [][]admin.P
 
 func (s singleScope) AskSources(ctx context.Context, _ string, c link.SourcesCall) ([]byte, error) {
 	return s.hub.AskSources(ctx, c)
+}
+
+func (s singleScope) ForgetAddress(ctx context.Context, _ string, c link.ForgetCall) (logins.ForgetResult, error) {
+	return s.hub.ForgetAddress(ctx, c)
 }
 
 func (s singleScope) Measure(streams []fleet.Stream) []fleet.Stream {

@@ -283,5 +283,6 @@ func ReportsByKey(edges []fleet.Edge) map[string]*fleet.Edge {
 			reports[e.ID] = e
 		}
 	}
+	fleet.LinkCollected(reports)
 	return reports
 }

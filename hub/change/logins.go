@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petiole/hub/devices"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
@@ -21,17 +22,38 @@ func checkLogins(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan
 	if report == nil {
 		report = &fleet.Edge{}
 	}
-	if running != nil && running.Clients.Digest() == next.Clients.Digest() { // it takes back what the edge never got
-		return nil
-	}
 	c := logins.Compare(report.Name, before.Clients, next.Clients)
+	neverGot := running != nil && running.Clients.Digest() == next.Clients.Digest() // the change takes that back
+	if unready := checkUsage(c, report); unready != nil && !neverGot {
+		return unready
+	}
+	return checkCollected(c, report)
+}
+
+// checkUsage is checkLogins for one computer.
+func checkUsage(c logins.Change, report *fleet.Edge) *Unready {
 	if refused := c.Refused(report.Logins); len(refused) > 0 {
-		return &Unready{usesText(refused), "those clients are locked out", "no client uses that password"}
+		const until = "no client uses that password (`hub edges forget NAME --address IP` forgets one that is gone)"
+		return &Unready{usesText(refused), "those clients are locked out", until}
 	}
 	if why, removal := unknownUsage(report), c.Removal(); why != "" && removal != "" {
 		return &Unready{fmt.Sprintf("%s may be in use, because %s", removal, why), "clients that use it are locked out", "it is linked"}
 	}
 	return nil
+}
+
+// checkCollected is checkLogins for the shop's old computer. That follows the plan too, and may serve until it is stopped.
+func checkCollected(c logins.Change, report *fleet.Edge) *Unready {
+	old := report.Collected
+	if old == nil || old.Stopped && !old.Online {
+		return nil
+	}
+	unready := checkUsage(c, old)
+	if unready != nil {
+		unready.Cause = fmt.Sprintf("at its old computer, %s (stop that computer, or run `hub edges collect %s --end`)", unready.Cause, escape.ShellWord(report.Name))
+		unready.Until = "only the new computer serves"
+	}
+	return unready
 }
 
 func usesText(refused []logins.Use) string {
@@ -58,6 +80,8 @@ func unknownUsage(e *fleet.Edge) string {
 		return "the edge has not reported its clients yet"
 	case e.Logins == nil: // it ignores the plan's users
 		return ""
+	case e.AwaitsClients():
+		return "the edge has not got the clients of its old computer yet"
 	case e.Logins.Partial:
 		return "the edge has more clients than it can report"
 	case e.Budget.StopsLive():

@@ -89,12 +89,13 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	return edges.Options{
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created, Shares: l.shares, Count: l.count, Measure: l.Measure, NotifyDamage: l.notifyDamage,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Elsewhere: l.m.o.LinkedElsewhere, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log, NotifyUse: l.notifyUse,
-		Books:        &edges.BookOptions{Registry: l.m.Devices, Ask: l.notifyMarks, Inspect: l.inspect},
-		RecordEvent:  l.m.o.RecordEvent,
-		NotifyAcks:   func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
-		Profiles:     l.m.Devices.Profiles,
-		Calendar:     l.m.Devices.Calendar,
-		RemoteShares: l.m.remoteShares, RemoteCreated: l.m.remoteCreated, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
+		Books:         &edges.BookOptions{Registry: l.m.Devices, Ask: l.notifyMarks, Inspect: l.inspect},
+		RecordEvent:   l.m.o.RecordEvent,
+		NotifyAcks:    func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
+		NotifyClients: l.notifyClients,
+		Profiles:      l.m.Devices.Profiles,
+		Calendar:      l.m.Devices.Calendar,
+		RemoteShares:  l.m.remoteShares, RemoteCreated: l.m.remoteCreated, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }
 

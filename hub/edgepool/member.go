@@ -131,6 +131,7 @@ func NewMember(o Options) (*Member, error) {
 	m.serveBuckets(booksBucket)
 	m.serveBooks()
 	m.serveSources()
+	m.serveKnownClients()
 	m.serveNodes()
 	m.serveReleases()
 	return m, nil

@@ -60,6 +60,7 @@ func (t *Tracker) separateCollected(now time.Time, invited map[id]standing) {
 		}
 		if next != nil && next != e {
 			next.edge.AwaitSources(now, &e.edge)
+			next.edge.InheritClients(now, &e.edge)
 		}
 	}
 }

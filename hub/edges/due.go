@@ -91,6 +91,7 @@ func alikeDetails(had, is *fleet.Edge) bool {
 		is.LostBelow.Msgs == had.LostBelow.Msgs && is.LostBelow.Heard.Equal(had.LostBelow.Heard) &&
 		is.Refilled.Equal(had.Refilled) &&
 		reflect.DeepEqual(is.FormerSources, had.FormerSources) &&
+		reflect.DeepEqual(is.FormerClients, had.FormerClients) &&
 		reflect.DeepEqual(is.Plan, had.Plan) &&
 		reflect.DeepEqual(is.Logins, had.Logins) &&
 		reflect.DeepEqual(is.Upgrade.WithoutDetail(), had.Upgrade.WithoutDetail()) &&

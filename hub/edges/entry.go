@@ -132,6 +132,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	rememberAcks(&e.edge, is)
 	rememberRefill(is)
 	is.SettleSources()
+	is.FormerClients = is.FormerClients.Settled(is.Logins, now)
 	rememberRelease(is)
 	rememberCrashes(now, &e.edge, is)
 	rememberUse(now, is)

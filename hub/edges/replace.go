@@ -59,6 +59,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		e.show(x)
 	}
 	e.edge.AwaitSources(now, &former.edge)
+	e.edge.InheritClients(now, &former.edge)
 	rememberLosses(now, &former.edge, &e.edge)
 	rememberConditions(now, &former.edge, &e.edge)
 	e.edge.Acks = former.edge.Acks.Add(e.edge.Acks)
@@ -69,6 +70,11 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		}
 	}
 	former.exports, e.wrote = nil, time.Time{} // force a write of the new edge, so that the bucket gets it together with the old edge's removal
+}
+
+// clientsNotice passes the known clients of replaced hardware to its successor.
+func clientsNotice(e *fleet.Edge) (_ fleet.ClientsNotice, due bool) {
+	return fleet.ClientsNotice{Account: e.Account, Edge: e.ID, Handover: e.FormerClients}, e.Online && e.AwaitsClients()
 }
 
 // justReplaced reports whether replaced hardware had the export within the last day. It may have lost

@@ -34,6 +34,7 @@ func (t *Tracker) scan(now time.Time, pause time.Duration) {
 	t.notifyDamage(r.Edges)
 	t.notifyUse(now, r.Edges)
 	t.sentAcks.send(r.Edges, t.o.NotifyAcks, ackNotice)
+	t.sentClients.send(r.Edges, t.o.NotifyClients, clientsNotice)
 	t.countImports(now)
 	t.reportRewinds(now)
 	if t.o.Buckets.Deleted() {

@@ -66,6 +66,8 @@ type Options struct {
 	NotifyUse func(fleet.UseNotice) bool
 	// NotifyAcks does the same for acknowledged events.
 	NotifyAcks func(fleet.AckNotice) bool
+	// NotifyClients does the same for the known clients of a replaced computer.
+	NotifyClients func(fleet.ClientsNotice) bool
 	// RecordEvent counts an event of the hub. It must not block, and may be nil.
 	RecordEvent func(health.Condition)
 	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
@@ -118,6 +120,7 @@ type Tracker struct {
 	nextCount     time.Time            // the earliest time at which to count what imports lack
 	sentDamage    notices[fleet.DamageNotice]
 	sentAcks      notices[fleet.AckNotice]
+	sentClients   notices[fleet.ClientsNotice]
 	sentUse       notices[fleet.UseNotice]
 
 	mu      sync.Mutex // guards the fields below; never held during I/O
@@ -276,6 +279,7 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		e.Revoked, e.Expect = invited[idOf(e)].revokedAt(e), invited[idOf(e)].expect
+		e.Collects = invited[idOf(e)].collects
 		t.followTimetable(now, e)
 		_, here := invited[idOf(e)]
 		if !here {
@@ -347,6 +351,7 @@ type standing struct {
 	joined  time.Time
 
 	replaces  bool        // the edge has had another device
+	collects  string      // the key of its old device, while that is collected
 	collected *collection // nil unless only a collection admits the device
 }
 
@@ -367,6 +372,11 @@ func (t *Tracker) devices(now time.Time) (invited map[id]standing, replaced []re
 		if d.Collecting(now) {
 			old := collectedStanding(&d, next)
 			invited[old.id] = old
+			if old.id != next {
+				s := invited[next]
+				s.collects = old.id.device
+				invited[next] = s
+			}
 		}
 		for _, key := range d.Former {
 			replaced = append(replaced, replacement{id{next.account, key}, next})

@@ -24,12 +24,14 @@ type peer struct {
 	conditions health.List
 	mqttLoss   *fleet.MQTTLoss
 	logins     []logins.Login
+	forgotten  []string                  // the addresses that the node has yet to forget
 	since      map[health.Code]time.Time // when each kind began
 }
 
 func (p *peer) fresh() bool { return time.Since(p.heard) < staleAfter }
 
-func (ps *peers) note(name string, p peer) {
+// note records a heartbeat, and returns the addresses that its node must forget.
+func (ps *peers) note(name string, p peer) (forget []string) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.byName == nil {
@@ -43,7 +45,31 @@ func (ps *peers) note(name string, p peer) {
 			p.since[c.Code] = cmp.Or(before.since[c.Code], p.heard)
 		}
 	}
+	for _, addr := range before.forgotten {
+		p.forget(addr)
+	}
+	forget, p.forgotten = p.forgotten, nil
 	ps.byName[name] = p
+	return forget
+}
+
+// forget removes an address from the logins of the other nodes.
+func (ps *peers) forget(addr string) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	for name, p := range ps.byName {
+		p.forget(addr)
+		ps.byName[name] = p
+	}
+}
+
+// forget hides the closed logins from an address, until the node has learned of that.
+func (p *peer) forget(addr string) {
+	had := len(p.logins)
+	p.logins = slices.DeleteFunc(p.logins, func(l logins.Login) bool { return l.Addr == addr && !l.Open })
+	if len(p.logins) < had {
+		p.forgotten = append(p.forgotten, addr)
+	}
 }
 
 // clockOffset returns how far a node's clock is ahead, or 0 if that is unknown.

@@ -33,6 +33,7 @@ type view struct {
 	Report   fleet.Report
 	Problems health.List
 	Acks     health.Acks // those from head office
+	Forget   []string    // the addresses of clients that are gone
 
 	heard time.Time
 }
@@ -42,8 +43,9 @@ func (m *member) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
 	if t == nil || l == nil || h.Node == m.node().Mesh.Name() { // its own heartbeats end as it takes over
 		return nil, errNoHolder
 	}
-	t.peers.note(h.Node, peer{ahead: h.Clock.Sub(m.app.Engine.Now()), conditions: h.Conditions, mqttLoss: h.MQTTLoss, logins: h.Logins})
-	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks()}
+	ahead := h.Clock.Sub(m.app.Engine.Now())
+	forget := t.peers.note(h.Node, peer{ahead: ahead, conditions: h.Conditions, mqttLoss: h.MQTTLoss, logins: h.Logins})
+	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks(), Forget: forget}
 	l.Describe(&v.Status)
 	return v, nil
 }
@@ -101,6 +103,9 @@ func (m *member) sendHeartbeat(ctx context.Context, conditions health.List) {
 	v, err := call[view](ctx, m.node().Mesh, holderOf(m.node().Cluster), heartbeatService, h)
 	if err != nil {
 		return
+	}
+	for _, addr := range v.Forget {
+		m.app.ForgetLogins(addr)
 	}
 	v.heard = time.Now()
 	if before := m.view.Swap(&v); len(v.Acks) > 0 && (before == nil || !reflect.DeepEqual(before.Acks, v.Acks)) {

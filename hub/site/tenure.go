@@ -73,6 +73,9 @@ func (t *tenure) WithOtherNodes(own health.List) health.List { return t.peers.ad
 // OtherLogins implements [uplink.Home].
 func (t *tenure) OtherLogins() []logins.Login { return t.peers.logins() }
 
+// ForgetLogins implements [uplink.Home].
+func (t *tenure) ForgetLogins(addr string) { t.peers.forget(addr) }
+
 // extend adds the cluster's part to the holder's link.
 func (t *tenure) extend(l *app.Link) {
 	own := *l

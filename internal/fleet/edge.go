@@ -68,6 +68,10 @@ type Edge struct {
 	Plan *plan.Status `json:"plan,omitempty"`
 	// Logins says how the edge's clients log in. It is nil unless its owner lets the plan give them users. Only a hub sets it.
 	Logins *logins.Usage `json:"logins,omitempty"`
+	// Collects is the device key of the shop's old computer, while the hub collects that. Only a hub sets it.
+	Collects string `json:"collects,omitempty"`
+	// Collected is that computer, in a list that [LinkCollected] has seen.
+	Collected *Edge `json:"-"`
 	// Upgrade is nil for an edge that has said nothing about upgrades from the hub.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// Crashes is nil unless the edge shares its log, and that has a crash. Only a hub sets it.
@@ -147,6 +151,8 @@ type EdgeRecord struct {
 	Handovers []Handover `json:"handovers,omitempty"`
 	// FormerSources is nil unless the edge has replaced a computer that watched sources.
 	FormerSources *FormerSources `json:"former_sources,omitempty"`
+	// FormerClients is nil unless the edge has replaced a computer that reported its logins.
+	FormerClients *logins.Handover `json:"former_clients,omitempty"`
 	// LostBelow is [Below.Lost] at its latest rise. Heard is when this hub learned of that.
 	LostBelow Count `json:"lost_below,omitzero"`
 	// Refilled is when a site's first unacknowledged refill began, by this hub's clock.

@@ -172,6 +172,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 	live.GuardBuckets(imports.GuardRemoval)
 	live.RefuseReadOnly(imports.ReadOnly)
 	meter := budget.New(states, u.node.Log)
+	clients := u.newKnownClients(c, home)
 	via := u.node.Machine().Network
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config:   lc,
@@ -183,11 +184,14 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Refused:  handleRefusal(cache),
 		Linked:   func(up bool) { u.hubState.set(token, up) },
 		Pins:     func(pins []string) { u.notePins(c.Uplink, pins) },
-		Services: []func(*session.Session){meter.Attach, live.Attach, imports.Attach, u.logService(meter.Fleet), u.planService(c), u.upgrades.attach(c, meter.Fleet)},
-		Live:     live.Fleet,
-		Imports:  imports.Fleet,
-		Origins:  imports.Origins,
-		Copies:   imports.FailingCopy,
+		Services: []func(*session.Session){
+			meter.Attach, live.Attach, imports.Attach, u.logService(meter.Fleet),
+			u.planService(c), clients.attach, u.upgrades.attach(c, meter.Fleet),
+		},
+		Live:    live.Fleet,
+		Imports: imports.Fleet,
+		Origins: imports.Origins,
+		Copies:  imports.FailingCopy,
 
 		SharesLog:  func() bool { return u.node.Config().Consent().Logs },
 		Detail:     func(text string) string { return logPolicy(u.node.Config()).Detail(text) },
@@ -217,7 +221,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 	unmeter := u.followSettings(meter.Set)
 	live.stop = u.followSettings(live.Set)
 	imports.unfollow = u.followSettings(imports.Set)
-	unreport := u.reportUsage(c, home)
+	unreport := clients.start()
 	edge.Start()
 	l := &hubLink{
 		Edge: edge, uplink: u, live: live, imports: imports, meter: meter,

@@ -79,6 +79,8 @@ type Home interface {
 	MQTTLoss() *fleet.MQTTLoss
 	// OtherLogins returns the [app.Node.Logins] of the other nodes.
 	OtherLogins() []logins.Login
+	// ForgetLogins is [app.Node.ForgetLogins] on the other nodes. It does not wait for them.
+	ForgetLogins(addr string)
 	// Confirm returns an error unless a majority still regards this node as the holder.
 	Confirm(context.Context) error
 	// WithOtherNodes adds the conditions that only other nodes have.

@@ -23,12 +23,16 @@ type SourcesCall struct {
 
 // AskSources sends a request to an edge that is linked to this node, and returns its response.
 func (h *Hub) AskSources(ctx context.Context, call SourcesCall) ([]byte, error) {
+	return h.askEdge(ctx, login{call.Account, call.Edge}, watch.Topic, call.Data)
+}
+
+func (h *Hub) askEdge(ctx context.Context, edge login, topic string, data []byte) ([]byte, error) {
 	h.mu.Lock()
-	c := h.edges[login{call.Account, call.Edge}]
+	c := h.edges[edge]
 	linked := c != nil && c.welcomed
 	h.mu.Unlock()
 	if !linked {
 		return nil, session.ErrNoLink
 	}
-	return c.Request(ctx, watch.Topic, call.Data)
+	return c.Request(ctx, topic, data)
 }
