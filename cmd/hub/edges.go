@@ -17,6 +17,7 @@ import (
 	"petiole/internal/cli"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
 )
 
 // redraw is the refresh interval of --watch.
@@ -26,6 +27,7 @@ const redraw = 2 * time.Second
 type selection struct {
 	behind, offline bool
 	stream          string // show only the imports of this stream
+	secret          string // show only the clients that use a password from this secret
 	brief           bool   // show only the columns for a terminal
 }
 
@@ -44,9 +46,13 @@ age of each export's backlog, what each import lacks, and what to do about it. T
 finds the running hub as "hub status" does, or on another machine with --hub. The edges
 of other clusters follow in tables of their own.
 
-"hub edges --import KV_PRICES" shows which edges have all of that stream.`,
+"hub edges --import KV_PRICES" shows which edges have all of that stream.
+"hub edges --secret first" shows which addresses still log in with a password from that secret.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := cmd.OutOrStdout()
+			if cmd.Flags().Changed("secret") && !logins.ValidSecretName(which.secret) {
+				return usage("--secret takes the name of a secret in the fleet file, such as first, or own")
+			}
 			which.brief = !wide && cli.OnScreen(out)
 			show := func() error {
 				var r overview.EdgeList
@@ -75,6 +81,8 @@ of other clusters follow in tables of their own.
 	c.Flags().BoolVar(&which.behind, "behind", false, "only edges whose messages have waited for more than a minute")
 	c.Flags().BoolVar(&which.offline, "offline", false, "only edges that are not connected (with --behind: both kinds)")
 	c.Flags().StringVar(&which.stream, "import", "", "show what each edge lacks of this `stream`, such as KV_PRICES")
+	c.Flags().StringVar(&which.secret, "secret", "", "show the clients that use a password from the secret of this `name`, or own")
+	c.MarkFlagsMutuallyExclusive("import", "secret")
 	c.Flags().BoolVar(&wide, "wide", false, "show all columns, and a row for each export and import (default unless at a terminal)")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	c.Flags().BoolVar(&watch, "watch", false, "refresh every two seconds until interrupted")
@@ -124,6 +132,9 @@ func (s selection) of(all []fleet.Edge) []fleet.Edge {
 	list := slices.DeleteFunc(slices.Clone(all), func(e fleet.Edge) bool {
 		return (s.behind || s.offline) && (!s.behind || e.State != fleet.Behind) && (!s.offline || e.Online)
 	})
+	if s.secret != "" {
+		list = withPassword(list, s.secret)
+	}
 	for i := range list {
 		list[i].Imports = slices.DeleteFunc(slices.Clone(list[i].Imports), func(im fleet.Import) bool { return s.stream != "" && im.Stream != s.stream })
 	}

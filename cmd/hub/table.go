@@ -17,6 +17,9 @@ import (
 
 // writeEdges prints the table of `hub edges`.
 func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
+	if which.secret != "" {
+		return writePasswordUses(out, r, which)
+	}
 	if which.stream != "" {
 		return writeImports(out, r.Time, which.of(r.Edges), which.stream)
 	}

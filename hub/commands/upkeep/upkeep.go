@@ -12,6 +12,7 @@ import (
 	"petiole/hub/impact"
 	"petiole/hub/rollout"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/ops/admin"
 	"petiole/sync/feed"
 	"petiole/sync/link"
@@ -36,6 +37,7 @@ type Scope interface {
 	RefusedEdges() []fleet.Edge
 	Sync(context.Context) error
 	AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error)
+	ForgetAddress(ctx context.Context, node string, c link.ForgetCall) (logins.ForgetResult, error)
 	Forget(name string) (int, error)
 	Acknowledge(edges.AckRequest) (edges.AckResult, error)
 }
@@ -56,5 +58,6 @@ func (s *Service) Commands() commands.Table {
 	t.Add(admin.Admin, commands.Typed(s.revoke), RevokeCommand)
 	t.Add(admin.Admin, commands.Typed(s.revokeSigned), RevokeSignedCommand)
 	t.Add(admin.Admin, commands.Typed(s.forget), ForgetCommand)
+	t.Add(admin.Admin, commands.Typed(s.forgetAddress), ForgetAddressCommand)
 	return t
 }
