@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/hours"
 )
 
 // timetable returns the calendar and the pause of an edge.
@@ -21,25 +22,29 @@ func (t *Tracker) timetable(name string) (table book.Timetable) {
 // followTimetable sets an edge's profile and hours.
 func (t *Tracker) followTimetable(now time.Time, e *fleet.Edge) {
 	table := t.timetable(e.Name)
-	var answered time.Time
+	var away fleet.Absence
 	if table.Calendar != nil && !e.Online {
-		answered = t.books.answered(e)
+		away = t.books.absence(e, table.Calendar)
 	}
 	e.Profile = table.Profile.At(now)
-	e.FollowHours(now, table.Calendar, table.Profile, answered)
+	e.FollowHours(now, table.Calendar, table.Profile, away)
 }
 
-// answered returns the latest question that an edge has answered for all of its streams.
-func (bs *books) answered(e *fleet.Edge) time.Time {
+// absence joins what the books of all streams know about an edge without a link. So the list of edges calls a shop
+// closed only if its periods do.
+func (bs *books) absence(e *fleet.Edge, c *hours.Calendar) fleet.Absence {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
-	all := e.Seen
+	all := fleet.Absence{Answered: e.Seen}
 	for _, b := range bs.byShop[shop{idOf(e).account, e.Name}] {
-		if l := b.Line(e.ID); l != nil {
-			if answered, expected := l.Answered(); expected {
-				all = fleet.Earlier(all, answered)
-			}
+		l := b.Line(e.ID)
+		if l == nil {
+			continue
 		}
+		if answered, expected := l.Answered(); expected {
+			all.Answered = fleet.Earlier(all.Answered, answered)
+		}
+		l.JudgeAbsence(&all, c)
 	}
 	return all
 }

@@ -63,6 +63,8 @@ func startYear(t *testing.T, first time.Time) *year {
 		y.shops = append(y.shops, s)
 		invited = append(invited, devices.Device{Name: e.Name, Key: e.ID, Rights: devices.Rights{Expect: map[string]plan.Expect{"SALES": {Within: time.Hour, Open: true}}}})
 	}
+	clustered := y.shops[len(y.shops)-1]
+	clustered.Site, clustered.Below = true, &fleet.Below{}
 	calendar, err := hours.Entry{Zone: "Europe/London", Open: []string{chainHours}, Close: []string{"SALES"}}.Calendar()
 	if err != nil {
 		t.Fatal(err)
@@ -94,6 +96,9 @@ func (y *year) answer(n fleet.MarkNotice) []fleet.Link {
 	for _, s := range y.shops {
 		if s.Online && slices.ContainsFunc(n.Links, func(l fleet.Link) bool { return l.Edge == s.ID }) {
 			s.Exports[0].Mark = fleet.Mark{Asked: n.Time, Through: n.Time}
+			if s.Site {
+				s.Exports[0].Mark.Basis = &fleet.Basis{}
+			}
 		}
 	}
 	return n.Links
@@ -114,6 +119,10 @@ func (y *year) cut(s *modelShop) { s.Online, s.ended, s.Seen = false, true, y.no
 
 func (y *year) stop(s *modelShop) {
 	y.cut(s)
+	if s.Site { // its stop gives no last mark
+		s.Stopped = true
+		return
+	}
 	s.Stopped, s.Marking.Final, s.Exports[0].Mark = true, y.now, fleet.Mark{Asked: y.now, Through: y.now}
 }
 
@@ -140,7 +149,7 @@ func (y *year) planDay(s *modelShop, opens, closes time.Time) {
 		y.at(from.Add(y.minutes(2, 200)), "end of an outage", func() { y.sellOffline(s); y.link(s) })
 	}
 	switch n := y.rand.IntN(10); {
-	case n < 2:
+	case n < 2 && !s.Site:
 		s.trading.Until = closes.Add(-y.minutes(0, 30))
 		y.at(s.trading.Until, "early stop", func() { y.stop(s) })
 	case n < 5:
@@ -202,6 +211,9 @@ func (y *year) checkDay(day book.Interval) {
 	for _, s := range y.shops {
 		periods := book.Periods(y.books.statements(y.now, book.Query{Pattern: s.Name}))
 		state := book.Worst(periods, day)
+		if s.Site && state == book.Closed {
+			y.seen["rest of a cluster"]++
+		}
 		if y.seen[string(state)]++; !state.Final() || state == book.Assumed || day.Overlaps(s.trading) && book.Worst(periods, s.trading) != book.Complete {
 			y.t.Fatalf("%v: %s has %+v", y.now, s.Name, periods)
 		}
@@ -238,7 +250,7 @@ func runDays(t *testing.T, stretches []stretch, strays bool) {
 				day = next
 			}
 			t.Log(y.seen)
-			for _, what := range []string{"outage", "alarm", "early stop", "stop", "wall switch", "closed", "complete"} {
+			for _, what := range []string{"rest of a cluster", "outage", "alarm", "early stop", "stop", "wall switch", "closed", "complete"} {
 				if y.seen[what] == 0 || strays && y.seen["stray sale"] == 0 {
 					t.Fatalf("the shops have had too little: %v", y.seen)
 				}

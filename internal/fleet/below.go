@@ -59,6 +59,9 @@ func (r *Report) Below() *Below {
 	return b
 }
 
+// HasEdges reports whether e is a site that has edges, or may have some. They can sell while it is away, so it never rests.
+func (e *Edge) HasEdges() bool { return e.Site && (e.Below == nil || e.Below.Edges > 0) }
+
 // Label returns a heading such as "its 12 edges".
 func (b *Below) Label() string { return "its " + Plural(uint64(b.Edges), "edge", "edges") }
 

@@ -60,6 +60,8 @@ func TestRestingEdges(t *testing.T) {
 		"nor in the next night":   {Edge{Seen: evening}, Profile{}, onDay(8, 22, 0), Silent},
 		"a backlog":               {Edge{Seen: evening, Exports: []Export{{ExportReport: ExportReport{Waiting: 1}}}}, Profile{}, sunday, Silent},
 		"a site":                  {Edge{Seen: evening, Site: true}, Profile{}, sunday, Silent},
+		"a site with an edge":     {Edge{Seen: evening, Site: true, EdgeReport: EdgeReport{Below: &Below{Edges: 1}}}, Profile{}, sunday, Silent},
+		"a clustered shop":        {Edge{Seen: evening, Site: true, EdgeReport: EdgeReport{Below: &Below{}}}, Profile{}, sunday, Closed},
 		"a fridge has no hours":   {Edge{Seen: evening, Expect: expects(plan.Expect{Within: time.Hour})}, Profile{}, sunday, Silent},
 		"an early stop":           {Edge{Seen: onDay(6, 19, 40), Stopped: true, Expect: expects(plan.Expect{Within: time.Hour, Open: true})}, Profile{}, onDay(6, 19, 50), Closed},
 		"the night after a pause": {Edge{Seen: onDay(1, 12, 0)}, Profile{Paused: true, Until: onDay(7, 0, 0)}, sunday, Closed},
@@ -68,7 +70,7 @@ func TestRestingEdges(t *testing.T) {
 		"quiet while open":        {Edge{Online: true, Connected: evening, Expect: expects(plan.Expect{Within: time.Hour, Open: true})}, Profile{}, onDay(8, 9, 0), Check},
 	} {
 		c.edge.Profile = c.profile.At(c.now)
-		c.edge.FollowHours(c.now, calendar, c.profile, c.edge.Seen)
+		c.edge.FollowHours(c.now, calendar, c.profile, Absence{Answered: c.edge.Seen})
 		r := Report{Time: c.now, Edges: []Edge{c.edge}}
 		if r.Judge(); r.Edges[0].State != c.state {
 			t.Errorf("%s: %+v", name, r.Edges[0].Verdict)

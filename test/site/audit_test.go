@@ -257,18 +257,6 @@ func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
 			defer reconfigure(w.s, w.gw, machineLogins)
 			return w.publish("mach/1", 90)
 		},
-		"spare beside its predecessor": func(w *works) book.Interval {
-			w.invite(machinesBySubject)
-			token, err := w.hub.Replace("gw")
-			w.s.Must("replace", err)
-			old := w.gw
-			w.gw = w.s.Edge(machineLogins, "spare")
-			lost := w.publish("mach/1", 5)
-			old.Stop()
-			time.Sleep(5 * time.Second)
-			w.s.Must("join", w.gw.Join(token))
-			return lost
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runWorks(t, func(w *works) {
@@ -283,15 +271,30 @@ func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
 				if began := r.Blocks[0].Shops[0].Started; name == "owner accepts late" && began.Sub(lost.Until).Abs() > 5*time.Second {
 					t.Errorf("the export began at %v, want %v", began, lost.Until)
 				}
-				w.wantCondition(w.hub, health.ExportLost, strings.HasPrefix(name, "spare"))
-				if strings.HasPrefix(name, "spare") {
-					w.s.Must("acknowledge", w.hub.AckEdges("gw", ""))
-					time.Sleep(10 * time.Second)
-					w.wantCondition(w.hub, health.ExportLost, false)
-				}
+				w.wantCondition(w.hub, health.ExportLost, false)
 			})
 		})
 	}
+}
+
+func TestSpareBesideItsPredecessorHasAGap(t *testing.T) {
+	runWorks(t, func(w *works) {
+		w.invite(machinesBySubject)
+		token, err := w.hub.Replace("gw")
+		w.s.Must("replace", err)
+		old := w.gw
+		w.gw = w.s.Edge(machineLogins, "spare")
+		lost := w.publish("mach/1", 5)
+		w.wantOpen("")
+		old.Stop()
+		time.Sleep(5 * time.Second)
+		w.s.Must("join", w.gw.Join(token))
+		got := w.wantOpen("gap no_stream 5")[0]
+		if got.Since.Sub(lost.Since).Abs() > time.Second || got.Until.Sub(lost.Until).Abs() > time.Second {
+			t.Errorf("got %v, want %v", got.Interval, lost)
+		}
+		w.wantCondition(w.hub, health.ExportLost, true)
+	})
 }
 
 func TestLinkedEdgeGainsAnExportWhileMachinesPublish(t *testing.T) {

@@ -24,8 +24,8 @@ func (b *Book) awaitsStart(l *Line) bool {
 	return added && left
 }
 
-// findGuide returns the line that knows most about the absence of l's computer, or nil. A site has none. Nor has an
-// export that may have had another target, because its earlier messages are then missing here.
+// findGuide returns the line that knows most about the absence of l's computer, or nil. A site with edges has none.
+// Nor has an export that may have had another target, because its earlier messages are then missing here.
 func (b *Book) findGuide(l *Line, books []*Book, asked time.Time) (guide *Line) {
 	if !b.awaitsStart(l) || len(b.plan.MistakenFor) > 0 {
 		return nil
@@ -34,7 +34,7 @@ func (b *Book) findGuide(l *Line, books []*Book, asked time.Time) (guide *Line) 
 	for _, other := range books {
 		switch o := other.Line(l.Device); {
 		case o == nil || !o.away():
-		case other.Intent == dropped, o.Below != nil:
+		case other.Intent == dropped, o.Below != nil && !o.Rest.Empty:
 			return nil
 		case len(o.Marks) == 0, o.reopened(), relinks && o.Stopped.IsZero():
 		case guide == nil, o.accountedUntil().After(guide.accountedUntil()):
