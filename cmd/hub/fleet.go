@@ -168,6 +168,9 @@ func (c *fleetCall) send(cmd *cobra.Command, command string) error {
 	if !c.asked || !c.result.Done {
 		writeFleetResult(cmd.OutOrStdout(), &c.result)
 	}
+	if from := c.result.ClosesFrom; !from.IsZero() {
+		fmt.Fprintf(cmd.OutOrStdout(), "the changed hours close time from %s on\n", from.Local().Format(minuteLayout))
+	}
 	writeFleetCounts(cmd.OutOrStdout(), &c.result)
 	return nil
 }

@@ -191,6 +191,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	}
 	cli.WriteLines(cmd.ErrOrStderr(), "hub: ", append(rights.RuleBypasses(), got.Warnings...))
 	writeAdvice(cmd, got.Advice)
+	writeSignedFrom(cmd.ErrOrStderr(), "hub: ", got.ClosedFrom, time.Local)
 	writeHarms(cmd.ErrOrStderr(), "hub: ", change.Warnings(got.Harms))
 	writeOutcome(cmd, i.Intent, got.Harms, "correct the command and repeat it")
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
@@ -252,6 +253,7 @@ func writeRevocation(out io.Writer, r upkeep.Revocation, name string) {
 	if r.Closed {
 		fmt.Fprintln(out, "its time since it left is closed, unless its computer dials again")
 	}
+	writeSignedFrom(out, "", r.ClosedFrom, time.Local)
 	if r.Unsent > 0 {
 		fmt.Fprintf(out, "%d of its messages have not reached the hub, or await their summary. If the machine is still yours, run `hub edges collect %s`, and leave it on until they have arrived\n", r.Unsent, escape.ShellWord(name))
 	}

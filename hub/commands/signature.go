@@ -36,24 +36,25 @@ type Books interface {
 	ClosePeriods([]book.Closing) error
 }
 
-// SignOff returns the caller's signature for the remaining time of an edge's present computer. It is given before
-// any gap is listed, so it needs a computer that has left nothing behind.
-func SignOff(ctx context.Context, books Books, d *devices.Device, reason string) (none devices.SignOff, _ error) {
+// SignOff returns the caller's signature for the remaining time of an edge's present computer, and where that
+// time begins. It is given before any gap is listed, so it needs a computer that has left nothing behind.
+func SignOff(ctx context.Context, books Books, d *devices.Device, reason string) (none devices.SignOff, from time.Time, _ error) {
 	if err := CheckReason(reason); err != nil {
-		return none, err
+		return none, from, err
 	}
 	if err := books.ClosePeriods(nil); err != nil {
-		return none, err
+		return none, from, err
 	}
 	edges := books.Report().Edges
-	switch i := slices.IndexFunc(edges, func(e fleet.Edge) bool { return e.ID == d.Key }); {
+	i := slices.IndexFunc(edges, func(e fleet.Edge) bool { return e.ID == d.Key })
+	switch {
 	case i >= 0 && edges[i].Online:
-		return none, fmt.Errorf("the computer of %q is linked, so nothing is changed: stop its edge, and repeat the command", d.Name)
+		return none, from, fmt.Errorf("the computer of %q is linked, so nothing is changed: stop its edge, and repeat the command", d.Name)
 	case i < 0 || !MaySignOff(&edges[i]):
-		return none, fmt.Errorf("the computer of %q has not stopped cleanly with nothing left, nor left outside its hours, so nothing is changed: leave out --close, "+
+		return none, from, fmt.Errorf("the computer of %q has not stopped cleanly with nothing left, nor left outside its hours, so nothing is changed: leave out --close, "+
 			"and then fill or close the gap that `hub reconcile %s` shows", d.Name, escape.ShellWord(d.Name))
 	}
-	return devices.SignOff{Key: d.Key, Signature: Sign(ctx, reason, time.Now())}, nil
+	return devices.SignOff{Key: d.Key, Signature: Sign(ctx, reason, time.Now())}, edges[i].WaitsSince(), nil
 }
 
 // MaySignOff reports whether [SignOff] accepts a computer.

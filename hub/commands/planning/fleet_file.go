@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/hub/change"
 	"petiole/hub/commands"
@@ -79,6 +80,8 @@ type FleetResult struct {
 	Defaults []string         `json:"export_defaults_changes,omitempty"`
 	Hours    []change.Summary `json:"hours_changes,omitempty"`
 	Advice   []string         `json:"advice,omitempty"` // on the settings that new exports lack, and on new password hashes
+	// ClosesFrom is from when changed hours close time. It is zero if they close none, and unless the change is done.
+	ClosesFrom time.Time `json:"closes_from,omitzero"`
 	// Calendars has what each changed entry of `hours` results in, with the entry's names and patterns. Only a dry run has it.
 	Calendars []change.Summary `json:"calendars,omitempty"`
 }
@@ -122,6 +125,7 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 	result := c.result(ctx)
 	result.Done = err == nil
 	if result.Done {
+		result.ClosesFrom = closesFrom(c.Proposal, result.Hours)
 		c.announce(name)
 	}
 	return result, nil
@@ -322,7 +326,8 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r.Needs = append([]string{}, slices.Sorted(maps.Keys(c.needs))...)
 	r.Harms = append(r.Harms, c.unstoredHarms()...)
 	r.Defaults, r.Hours = defaultsChanges(c.Defaults, c.NextDefaults), hoursChanges(c.Proposal)
-	var changes, skipped, notes []change.Summary
+	var changes, skipped []change.Summary
+	notes := c.hoursNotes(r.Hours)
 	targetNotes := c.targetNotes(ctx)
 	for i := range c.Updates {
 		u := &c.Updates[i]

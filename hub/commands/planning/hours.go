@@ -5,10 +5,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"petiole/hub/change"
 	"petiole/hub/devices"
 	"petiole/internal/app"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 )
@@ -34,6 +36,53 @@ func hoursChanges(p *devices.Proposal) []change.Summary {
 		return nil
 	}
 	return change.Summarise(list)
+}
+
+// closesFrom returns from when the changes of [hoursChanges] sign for time, or zero.
+func closesFrom(p *devices.Proposal, changes []change.Summary) (from time.Time) {
+	if len(changes) > 0 && slices.ContainsFunc(p.NextHours, func(e hours.Entry) bool { return len(e.Close) > 0 }) {
+		return p.Time
+	}
+	return from
+}
+
+// hoursNotes names the edges whose time stays open, although the changes of [hoursChanges] seem to close it.
+func (r *review) hoursNotes(changes []change.Summary) (notes []change.Summary) {
+	changed := map[string]bool{}
+	for _, s := range changes {
+		for _, name := range s.Edges {
+			changed[name] = true
+		}
+	}
+	entryOf := devices.HoursFinder(r.NextHours)
+	shut := make([]bool, len(r.NextHours))
+	for i, entry := range r.NextHours {
+		calendar, err := entry.Calendar()
+		shut[i] = err == nil && calendar.Shut(r.Time)
+	}
+	for _, t := range r.Targets {
+		e, i := r.reports[t.Key], entryOf(t.Name)
+		if e == nil || i < 0 || !changed[t.Name] {
+			continue
+		}
+		if note := staysOpen(e, shut[i]); note != "" {
+			notes = append(notes, change.Summary{Edges: []string{t.Name}, Lines: []string{note}})
+		}
+	}
+	return notes
+}
+
+// staysOpen says why an edge does not rest under its new hours, or returns "". shut is what those say of the present.
+func staysOpen(e *fleet.Edge, shut bool) string {
+	away := !e.Online && !e.Seen.IsZero()
+	excused := e.Paused || e.Hours != nil && e.Hours.Rests
+	switch {
+	case e.HasEdges():
+		return "its time stays open, because it is a site with edges: give those their hours at the site"
+	case away && shut && !excused:
+		return "it is away already, so its time stays open: if it is shut, run `hub edges pause NAME --until TIME --close REASON`"
+	}
+	return ""
 }
 
 // changedCalendars describes the entries with new hours or new edges, also those that match no edge yet.

@@ -69,6 +69,8 @@ type InviteResponse struct {
 	Warnings []string       `json:"warnings,omitempty"`
 	Harms    []devices.Harm `json:"harms,omitempty"`
 	Advice   []string       `json:"advice,omitempty"` // on the settings that new exports lack
+	// ClosedFrom is where the time begins that a replacement has signed for, or zero.
+	ClosedFrom time.Time `json:"closed_from,omitzero"`
 	// Plans says what a dry run would grant.
 	Plans []change.Summary `json:"plans,omitempty"`
 }
@@ -285,7 +287,7 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 	}
 	request.Retirement.Collect = i.Collect
 	if i.Close != "" {
-		if request.Retirement.SignOff, err = commands.SignOff(ctx, p.Scope, &d, i.Close); err != nil {
+		if request.Retirement.SignOff, out.ClosedFrom, err = commands.SignOff(ctx, p.Scope, &d, i.Close); err != nil {
 			return nil, err
 		}
 	}

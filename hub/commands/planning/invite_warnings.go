@@ -89,7 +89,8 @@ func (i *InviteRequest) backlogWarnings(d *devices.Device, old *fleet.Edge) []st
 	case i.Collect, i.Close != "", old.Seen.IsZero(), !old.Online && !d.Revoked.IsZero():
 		return nil
 	case old.Online:
-		return []string{fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, repeat the command with --collect", d.Name)}
+		return []string{fmt.Sprintf("the old computer of %q is linked: if it goes on taking messages after the new one has joined, repeat the command with --collect. "+
+			"Otherwise stop it within the hour before that join", d.Name)}
 	}
 	warning := fmt.Sprintf("the old computer of %q was last heard at %s: what it has taken since is only on its disk, so keep that; `hub edges collect` lets it deliver",
 		d.Name, old.Seen.UTC().Format(time.DateTime+" MST"))

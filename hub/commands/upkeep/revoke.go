@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"petiole/hub/change"
 	"petiole/hub/commands"
@@ -32,11 +33,15 @@ func (s *Service) revokeSigned(ctx context.Context, req SignedRevocation) (*Revo
 	if err != nil {
 		return nil, err
 	}
-	signOff, err := commands.SignOff(ctx, s.Scope, &d, req.Reason)
+	signOff, from, err := commands.SignOff(ctx, s.Scope, &d, req.Reason)
 	if err != nil {
 		return nil, err
 	}
-	return s.revokeWith(ctx, req.Name, signOff)
+	done, err := s.revokeWith(ctx, req.Name, signOff)
+	if err == nil {
+		done.ClosedFrom = from
+	}
+	return done, err
 }
 
 // revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
@@ -77,6 +82,8 @@ type Revocation struct {
 	Before     bool `json:"before,omitempty"`     // the edge was revoked before
 	Invitation bool `json:"invitation,omitempty"` // an invitation is withdrawn
 	Closed     bool `json:"closed,omitempty"`     // its time up to the revocation is signed for
+	// ClosedFrom is where that time begins. It is zero if the edge has no mark.
+	ClosedFrom time.Time `json:"closed_from,omitzero"`
 
 	Unsent uint64 `json:"unsent_msgs,omitempty"` // at the edge's last report
 }
