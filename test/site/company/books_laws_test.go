@@ -42,6 +42,7 @@ func (x absentee) time() book.Interval {
 // watch checks each second that "complete" is true. It does not delay the steps.
 func (b *books) watch() {
 	for ; b.c.ctx.Err() == nil && !b.c.T.Failed(); time.Sleep(time.Second) {
+		b.days.awaitMorning()
 		asked := time.Now()
 		r, err := b.ask(book.Request{AtHub: true})
 		if err != nil || b.mayLag(asked) {
@@ -63,7 +64,7 @@ func (b *books) mayLag(asked time.Time) bool {
 // verify compares the hub's periods with its streams, and the sink's periods with its files.
 func (b *books) verify(atHub []book.Block, settled bool) error {
 	for _, block := range atHub {
-		if err := b.compare(block, b.absentAtHub(block.Stream), settled); err != nil {
+		if err := cmp.Or(checkPatterns(block), b.compare(block, b.absentAtHub(block.Stream), settled)); err != nil {
 			return err
 		}
 	}
@@ -248,6 +249,9 @@ func (b *books) check() error {
 	}
 	if b.dir != "" {
 		r.Blocks = append(r.Blocks, b.writtenPeriods())
+	}
+	if err := b.days.checkSpares(r.Blocks); err != nil {
+		return err
 	}
 	var open error
 	gaps := false

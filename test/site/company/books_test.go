@@ -2,6 +2,7 @@ package company
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -28,6 +29,7 @@ type books struct {
 	stream  *origin
 	dir     string // of the sink, or ""
 	presses presses
+	days    days
 
 	changed  map[*machine]bool // the shop's export is paused, redirected or removed
 	harmed   map[*machine]bool // something has happened to the shop's receipts that may need a signature
@@ -40,7 +42,7 @@ type books struct {
 }
 
 func (b *books) verbs() []verb {
-	return append([]verb{
+	return slices.Concat([]verb{
 		{"ring-up", 14, "at=SHOP count=1|5|20 every=0s|5ms|700ms", b.ringUp},
 		{"reconcile", 8, "", func(args) { b.c.spawn(b.reconcile) }},
 		{"close-gap", 1, "of=all|SHOP", func(a args) { _ = b.sign(a["of"], false) }},
@@ -48,12 +50,12 @@ func (b *books) verbs() []verb {
 		{"redirect-export", 1, "at=SHOP to=MISTYPED|nothing for=20s|3s|500ms|70s", b.redirect},
 		{"swap-cleanly", 1, "at=SHOP collect=no|no|yes serving=no|yes", b.swap},
 		{"restore-stream", 2, snapshotParams, b.restoreStream},
-	}, b.presses.verbs()...)
+	}, b.presses.verbs(), b.days.verbs())
 }
 
 func (b *books) configure(c *company, options args) {
 	b.c, b.options, b.changed, b.harmed = c, options, map[*machine]bool{}, map[*machine]bool{}
-	b.presses.books = b
+	b.presses.books, b.days.books = b, b
 	b.stream = c.hubOrigin(jetstream.StreamConfig{Name: receipts}, options.yes("replicated"))
 	if !options.yes("sink") {
 		return
@@ -210,13 +212,9 @@ func (b *books) swap(a args) {
 	defer c.begin(stopped, m)()
 	if a.yes("collect") && c.only("books") { // the other models know one computer for each shop
 		m.PowerCut()
-		old := c.AddEdge(fmt.Sprint("old", len(c.eventsOf(replaced))))
-		image := simdisk.Image{}
-		for name, content := range m.Snapshot() {
-			image[old.Disk.Dir+strings.TrimPrefix(name, m.Disk.Dir)] = content
-		}
-		old.ReplaceDisk(image)
-		defer b.collect(m, &machine{Machine: old, isShop: true, settings: m.settings})
+		old := &machine{Machine: c.AddEdge(fmt.Sprint("old", len(c.eventsOf(replaced)))), isShop: true, settings: m.settings}
+		old.ReplaceDisk(imageFor(old, m))
+		defer b.collect(m, old)
 	} else {
 		c.spawn(func() { _ = b.publish(m, 5, 3*c.options.duration("delay")) }) // the second sale meets the last report
 		time.Sleep(time.Millisecond)
@@ -231,6 +229,15 @@ func (b *books) swap(a args) {
 		b.presses.reachSpare(m)
 	}
 	c.join(m, func() (string, error) { return token, nil })
+}
+
+// imageFor returns the disk of one machine, with the paths of another.
+func imageFor(to, from *machine) simdisk.Image {
+	image := simdisk.Image{}
+	for name, content := range from.Snapshot() {
+		image[to.Disk.Dir+strings.TrimPrefix(name, from.Disk.Dir)] = content
+	}
+	return image
 }
 
 // stop stops a shop's old computer. Trouble at that time may keep its last report from the books.

@@ -42,7 +42,7 @@ const controlRuns = 10
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // fixedSeeds together take every verb and activity. Each must pass in every order of goroutines.
-var fixedSeeds = []uint64{476, 484, 681, 749, 1004, 1299, 1841, 2707, 4960}
+var fixedSeeds = []uint64{476, 484, 681, 749, 1004, 1299, 1841, 2707, 2930, 4960}
 
 func TestFixedSeedsTakeEveryVerb(t *testing.T) {
 	missing := grammar()

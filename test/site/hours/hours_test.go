@@ -181,10 +181,86 @@ func TestPlantRestsWithItsGateways(t *testing.T) {
 		second.Start()
 		office.want("plant complete")
 
-		office.open("12:00-13:00")
+		if got := fmt.Sprint(office.open("12:00-13:00").Notes); !strings.Contains(got, "its time stays open") {
+			t.Errorf("the notes are %s", got)
+		}
 		plant.hub().Stop()
 		time.Sleep(time.Minute)
 		office.want("plant waiting", "edge plant: Call the site")
+		if got := office.pause("plant", "03-31 00:00")[0]; !got.StaysOpen {
+			t.Errorf("the pause gives %+v", got)
+		}
+		office.want("plant waiting")
+	})
+}
+
+func TestClusteredShopRests(t *testing.T) {
+	runEvening(t, func(s *site.Site) {
+		c := newChain(s, "hub")
+		c.open(lateHours)
+		nodes := s.Hubs("", "york", "york-2", "york-3")
+		c.sell(c.admit(nodes[0]), 1)
+		sleepUntil("03-29 23:51")
+		for _, node := range nodes {
+			node.Stop()
+		}
+		sleepUntil("03-30 00:05")
+		c.want("york closed")
+		c.hub().Kill()
+		c.hubs[0].Start()
+		c.want("york closed")
+		sleepUntil("03-30 00:21")
+		c.want("york waiting", "edge york: Call the site")
+		for _, node := range nodes {
+			node.Start()
+		}
+		c.want("york complete")
+	})
+}
+
+// The check, the list of edges and the periods follow the hours that were in force at each moment.
+func TestHoursChangeDuringAnAbsence(t *testing.T) {
+	runEvening(t, func(s *site.Site) {
+		c := newChain(s, "hub")
+		c.open(lateHours)
+		york := c.addShop("york")
+		sleepUntil("03-29 23:51")
+		york.Stop()
+		sleepUntil("03-30 00:05")
+		c.open("00:20-24:00")
+		c.want("york closed")
+
+		sleepUntil("03-30 00:31")
+		const alarm = "edge york: Call the shop"
+		c.want("york waiting", alarm)
+		notes := c.open(lateHours + "; Mar 30 off").Notes
+		if got := fmt.Sprint(notes); !strings.Contains(got, "it is away already") {
+			t.Errorf("the notes are %s", got)
+		}
+		time.Sleep(time.Minute)
+		c.want("york waiting", alarm)
+		if got := c.pause("york", "03-31 00:00")[0].ClosesFrom; got.Sub(at("03-29 23:51")).Abs() > time.Second {
+			t.Errorf("the pause signs from %v", got)
+		}
+		c.want("york closed")
+	})
+}
+
+func TestPatternSignsNoEarlierOutage(t *testing.T) {
+	runEvening(t, func(s *site.Site) {
+		c := newChain(s, "hub")
+		c.open(lateHours)
+		hull, york := c.addShop("hull"), c.addShop("york")
+		sleepUntil("03-29 23:46")
+		hull.PowerCut()
+		sleepUntil("03-29 23:51")
+		york.PowerCut()
+		sleepUntil("03-29 23:55")
+		if got := c.pause("*", "03-31 00:00")[0].ClosesFrom; got.Before(at("03-29 23:55")) {
+			t.Errorf("the pause signs from %v", got)
+		}
+		sleepUntil("03-30 00:21")
+		c.want("hull waiting, york closed")
 	})
 }
 

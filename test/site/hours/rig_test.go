@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/commands/planning"
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/hub/fleetfile"
 	"petiole/internal/fleet/book"
@@ -56,19 +57,27 @@ func (c *chain) hub() *site.Machine {
 }
 
 // open applies a fleet file with these hours for all shops.
-func (c *chain) open(rules string) {
-	c.apply(fmt.Sprintf(`
+func (c *chain) open(rules string) planning.FleetResult {
+	return c.apply(fmt.Sprintf(`
 groups: [{ edges: ["*"], exports: [{ subjects: ["pos.>"], to: SALES, keep: "7d", origin: true, expect: "3h open" }] }]
 hours: [{ edges: ["*"], zone: "Europe/London", open: %q, close: [SALES] }]`, rules))
 }
 
-func (c *chain) apply(text string) {
+func (c *chain) apply(text string) (result planning.FleetResult) {
 	path := filepath.Join(c.T.TempDir(), "fleet.conf")
 	c.Must("write the fleet file", os.WriteFile(path, []byte(text), 0o600))
 	file, _, err := fleetfile.Read(path)
 	c.Must("read the fleet file", err)
 	req := planning.FleetRequest{File: file, Intent: planning.Intent{Yes: true}}
-	c.Await("apply", func() error { return c.hub().Do(req.Command(planning.FleetApplyCommand), req, &planning.FleetResult{}) })
+	c.Await("apply", func() error { return c.hub().Do(req.Command(planning.FleetApplyCommand), req, &result) })
+	return result
+}
+
+// pause does what `hub edges pause PATTERN --until TIME --close` does.
+func (c *chain) pause(pattern, until string) (results []upkeep.ProfileResult) {
+	req := upkeep.ProfileRequest{Pattern: pattern, Until: at(until), Close: new("holiday")}
+	c.Must("pause", c.hub().Do(req.Command(upkeep.PauseCommand), req, &results))
+	return results
 }
 
 // admit lets a machine join. Without exports, it gets those of the fleet file.
