@@ -236,7 +236,7 @@ func TestReplacement(t *testing.T) {
 		old.replace(0)
 		s.step("complete 1 gap:edge_replaced 2 waiting")
 		old.link()
-		old.Collected, old.ledger.Waiting = true, 30
+		old.Standing.Collected, old.ledger.Waiting = true, 30
 		s.step("complete 1 waiting")
 		old.ledger.Waiting = 0
 		old.stop()
