@@ -120,7 +120,8 @@ func (b *Book) NoteArrivals(now time.Time, l *Line, e *fleet.Edge, c *hours.Cale
 	}
 	hit := stored.Within(span(closed))
 	day := func(t time.Time) string { return t.In(zone).Format(time.DateOnly) }
-	r.Late = late{arrived.Msgs, day(hit.Since), day(hit.Until.Add(-time.Microsecond)), Stamp(now), l.Connected}
+	last := hit.Until.Add(-time.Microsecond)
+	r.Late = late{arrived.Msgs, day(hit.Since), day(last), Stamp(now), l.Connected}
 	b.Touch(Event)
 }
 
