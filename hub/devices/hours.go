@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub/internal/introduced"
 	"petiole/internal/fleet/hours"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 )
 
@@ -146,5 +147,5 @@ func (r *Rights) ExpectsOpen() bool {
 			return true
 		}
 	}
-	return false
+	return slices.ContainsFunc(r.Exports, func(x plan.Export) bool { return x.ExpectEach.Value().Open })
 }

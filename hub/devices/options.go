@@ -76,6 +76,9 @@ func (e *Edit) Needs() (v plan.Version) {
 	if e.Linger != nil {
 		v = plan.Version07
 	}
+	if e.ExpectEach != nil && e.ExpectEach.Value().Open {
+		v = plan.Version08
+	}
 	for _, own := range slices.Concat(e.PerExport, e.PerImport, e.PerLive) {
 		v = max(v, plan.Version05, own.Needs())
 	}

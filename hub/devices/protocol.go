@@ -34,10 +34,11 @@ func (r *Registry) fleetReady(what string) error {
 
 // fieldsReady returns an error while some node would drop a part of the named edge's next rights.
 func (r *Registry) fieldsReady(name string, before, next *Rights) error {
-	if next.ExpectsOpen() {
+	v := next.Needs()
+	if next.ExpectsOpen() && v <= plan.Version07 {
 		return r.requireFor(`"open" in expect`, introduced.Hours)
 	}
-	if v := next.Needs(); v > plan.Version04 {
+	if v > plan.Version04 {
 		return r.requireFor(next.Beyond(v-1), v.Release().Protocol)
 	}
 	for _, e := range next.Expect {

@@ -32,9 +32,7 @@ func expectKey(to *plan.Expect) key {
 	return key{names: []string{"expect"}, accepts: `a duration such as "1h", or "1h 08:00-20:00"`, set: func(d *decoder, v value, accepts string) {
 		if _, isText := v.raw.(string); isText {
 			parsedKey(to, plan.ParseExpect)(d, v, accepts)
-			if to.Open && !d.placeholders {
-				d.fail(v, `only the hub knows when an edge is open`, "", `move the setting into the fleet file, or write "1h Mon-Sat 08:00-20:00"`)
-			}
+			d.checkOpen(v, *to)
 		} else {
 			ownDurationKey(&to.Within, time.Second)(d, v, accepts)
 		}
@@ -58,5 +56,20 @@ func parsedKey[T any](to *T, parse func(string) (T, error)) func(*decoder, value
 			}
 			d.fail(v, show(text)+": "+what, "", remedy)
 		}
+	}
+}
+
+func expectEachKey(to *plan.ExpectEach) key {
+	set := func(d *decoder, v value, accepts string) {
+		parsedKey(to, plan.ParseExpectEach)(d, v, accepts)
+		d.checkOpen(v, to.Value().Expect)
+	}
+	return key{names: []string{"expect_each"}, accepts: `a duration such as "10m", or "10m 06:00-22:00 tokens=1,2"`, set: set}
+}
+
+// checkOpen refuses the word "open" in an edge's own file.
+func (d *decoder) checkOpen(v value, e plan.Expect) {
+	if e.Open && !d.placeholders && !d.planned {
+		d.fail(v, `only the hub knows when an edge is open`, "", `move the setting into the fleet file, or write "1h Mon-Sat 08:00-20:00"`)
 	}
 }

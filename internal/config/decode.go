@@ -68,6 +68,7 @@ type decoder struct {
 
 	keepCommas   bool // a comma never separates subjects
 	placeholders bool // {name} and {n} count in all texts, as in a fleet file
+	planned      bool // the text is from a hub's plan
 
 	exportDefaults plan.ExportDefaults // of a fleet file
 	plannedUser    string              // the user of a fleet file whose permissions are being decoded

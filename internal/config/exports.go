@@ -37,7 +37,7 @@ func exportKeys(e *Export) []key {
 		{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&e.Priority)},
 		scheduleKey(&e.Schedule),
 		expectKey(&e.Expect),
-		{names: []string{"expect_each"}, accepts: `a duration such as "10m", or "10m 06:00-22:00 tokens=1,2"`, set: parsedKey(&e.ExpectEach, plan.ParseExpectEach)},
+		expectEachKey(&e.ExpectEach),
 		reduceKey(&e.Reduce),
 		{names: []string{"raw_to"}, accepts: acceptsStream, set: nonEmpty(&e.RawTo)},
 		{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},

@@ -23,7 +23,7 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	}
 	c := Default()
 	var edge string
-	d := &decoder{program: Edge, keepCommas: true}
+	d := &decoder{program: Edge, keepCommas: true, planned: true}
 	top := value{raw: tree, file: name}
 	d.block(top, []key{
 		{names: []string{"name"}, accepts: "the edge's name at the hub", set: nonEmpty(&edge)},

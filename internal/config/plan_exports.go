@@ -15,7 +15,7 @@ import (
 // configuration file. It returns them in their original order, with canonical settings.
 func ParseExports(list []plan.Export) ([]Export, error) {
 	var exports exportList
-	d := &decoder{program: Edge, keepCommas: true}
+	d := &decoder{program: Edge, keepCommas: true, planned: true}
 	for i, x := range list {
 		block := blockOf(x)
 		if unwritable(slices.Collect(maps.Values(block))) {

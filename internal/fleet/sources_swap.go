@@ -73,7 +73,13 @@ func (r *Report) unmovedSources(e *Edge) (list health.List) {
 		return nil
 	}
 	for _, to := range slices.Sorted(maps.Keys(f.Awaited)) {
-		if c := e.census(to); c.Learnt < f.Awaited[to] && c.Settled(f.Since, r.localTime(e)) {
+		c := e.census(to)
+		open := c.Learning()
+		if sources.Waited(f.Since, r.Time) {
+			open = c.Expect
+		}
+		hadTime := c.Settled(f.Since, r.localTime(e)) && !e.suspends(open, r.Time)
+		if c.Learnt < f.Awaited[to] && hadTime {
 			list.Add(e.unmovedCondition(to))
 		}
 	}

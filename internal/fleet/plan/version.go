@@ -95,9 +95,11 @@ func (p *Plan) Beyond(v Version) (key string) {
 	return key
 }
 
-// syntaxBeyond is [Plan.Beyond] for the export's subjects and the words of its rule.
+// syntaxBeyond is [Plan.Beyond] for the export's subjects, and the words of its rule and of expect_each.
 func (x Export) syntaxBeyond(v Version) string {
 	switch {
+	case v < Version08 && x.ExpectEach.Value().Open:
+		return "expect_each: open"
 	case v >= Version07:
 	case v >= Version05:
 		if r, err := rule.Parse(x.Reduce); err == nil && v == Version05 {

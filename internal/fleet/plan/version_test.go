@@ -88,3 +88,12 @@ func TestEveryOptionHasARow(t *testing.T) {
 		}
 	}
 }
+
+func TestVersionOfExpectEach(t *testing.T) {
+	for each, want := range map[ExpectEach]Version{"10m Mon-Fri": Version06, "10m open tokens=1": Version08} {
+		p := Plan{Exports: []Export{{ExportSettings: ExportSettings{ExpectEach: each}}}}
+		if got := p.Needs(); got != want {
+			t.Errorf("%q needs %s", each, got.Release().Name)
+		}
+	}
+}
