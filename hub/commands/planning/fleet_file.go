@@ -356,7 +356,7 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 	r.Changes, r.Skipped, r.Notes, r.Unmatched = change.Summarise(changes), change.Summarise(skipped), change.Summarise(notes), slices.Compact(r.Unmatched)
 	if c.groupOf != nil {
 		r.Regroups = c.regroups(len(changes) > 0)
-		r.Warnings = slices.Concat(c.shadowWarnings(), c.idleWarnings(), hoursWarnings(c.Proposal))
+		r.Warnings = slices.Concat(c.shadowWarnings(), c.idleWarnings(), hoursWarnings(c.Proposal), lingerWarnings(c.Proposal))
 	}
 	if c.DryRun {
 		r.Calendars = changedCalendars(c.Proposal)
