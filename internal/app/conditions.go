@@ -33,7 +33,7 @@ func (n *Node) surveyWith(links []*Link, settled bool, mqtt *admin.MQTT, tlsFile
 	s := &survey{status: n.describe(links, mqtt), acks: n.acks()}
 	s.report, s.linked = n.Fleet()
 	problems := slices.Concat(n.problems(s.status.Expiries, tlsFiles), n.settingProblems(), n.lockoutProblems(), n.denials.problems(time.Now()),
-		n.journal.conditions(), fleetProblems(n.Config(), n.listener.Load(), &s.report))
+		n.journal.conditions(), n.abandonedConditions(), fleetProblems(n.Config(), n.listener.Load(), &s.report))
 	if !settled {
 		problems.Add(health.LinkRestarting.New("the link restarts to apply a change, so its state is unknown: if that lasts, check the disk"))
 	}

@@ -53,6 +53,7 @@ type Node struct {
 	load       atomic.Pointer[func() (*config.Config, error)] // rereads the configuration; see SetLoader
 	leaving    atomic.Pointer[time.Time]                      // when Stop began
 	failed     chan error                                     // receives the first storage failure
+	abandoned  abandoned                                      // held MQTT messages whose clients have left
 	restart    chan struct{}                                  // see Restart
 
 	tls      atomic.Pointer[tls.Config]    // TLS configuration for clients; nil without TLS

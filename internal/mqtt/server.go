@@ -58,7 +58,7 @@ type Options struct {
 	// it reports true, the acknowledgement waits until another goroutine calls saved.
 	Unstored func(e unstored.Entry, saved func()) (wait bool)
 	// Abandoned, if set, is called for each message that a stream still refused when its client left.
-	Abandoned func(account string, subject []byte)
+	Abandoned func(stream broker.StreamID, subject []byte)
 	// Unsure, if set, is called when a cluster may have lost acknowledged messages. It must not block.
 	Unsure func()
 	// Lent, if set, is called with 1 when a client without a persistent session takes messages from the backlog of a

@@ -1,7 +1,6 @@
 package mqtt
 
 import (
-	"slices"
 	"time"
 
 	"petiole/internal/broker"
@@ -41,16 +40,21 @@ func (q *ackQueue) reportAbandoned() {
 	if q.c.stored != nil || q.c.opts.Abandoned == nil {
 		return
 	}
-	refuses := func(l broker.Lack) bool { return l.Cause == broker.RetryLater && !l.Internal() }
-	var subjects [][]byte
+	type refusal struct {
+		stream  broker.StreamID
+		subject []byte
+	}
+	var refusals []refusal
 	q.mu.Lock()
 	for _, p := range q.list {
-		if p.held && slices.ContainsFunc(p.lacks, refuses) {
-			subjects = append(subjects, p.msg.Subject)
+		for _, l := range p.lacks {
+			if p.held && l.Cause == broker.RetryLater && !l.Internal() {
+				refusals = append(refusals, refusal{l.Stream, p.msg.Subject})
+			}
 		}
 	}
 	q.mu.Unlock()
-	for _, subj := range subjects {
-		q.c.opts.Abandoned(q.c.acc.Name(), subj)
+	for _, r := range refusals {
+		q.c.opts.Abandoned(r.stream, r.subject)
 	}
 }

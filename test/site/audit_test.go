@@ -470,7 +470,7 @@ func TestWhyNamesDevicesThatGetNoAnswer(t *testing.T) {
 	})
 }
 
-func TestDeviceThatGivesUpOnAFullStreamFailsBothChecks(t *testing.T) {
+func TestDeviceThatGivesUpOnAFullStreamFailsBothChecksUntilItStores(t *testing.T) {
 	runWorks(t, func(w *works) {
 		w.create(nats.StreamConfig{MaxMsgs: 1, Discard: nats.DiscardNew})
 		w.invite(machinesByName)
@@ -481,10 +481,16 @@ func TestDeviceThatGivesUpOnAFullStreamFailsBothChecks(t *testing.T) {
 			machine.Quiet(10 * time.Second)
 			machine.Disconnect()
 			time.Sleep(10 * time.Second)
-			w.wantCondition(w.gw, health.ExportRefusing, true)
+			w.wantCondition(w.gw, health.ExportRefused, true)
 		})
 		w.wantOpen("")
 		w.wantCondition(w.hub, health.ExportRefused, true)
+
+		w.s.Must("purge", w.js(w.gw).PurgeStream("SP"))
+		w.publish("mach/1", 1)
+		time.Sleep(10 * time.Second)
+		w.wantCondition(w.gw, health.ExportRefused, false)
+		w.wantCondition(w.hub, health.ExportRefused, false)
 	})
 }
 
