@@ -42,7 +42,7 @@ type clusterBooks struct {
 // newReconciler returns the service behind `hub reconcile`. e is zero at a node that accepts no edges.
 func newReconciler(n *app.Node, e edgeServer, sinks *sinks) reconcile.Service {
 	return reconcile.Service{
-		Scope: e.scope, History: e.invited, Sinks: sinks.periods, Count: sinks.count, Log: n.Log,
+		Scope: e.scope, History: e.invited, Sinks: sinks.periods, Count: sinks.count, Fleet: n.Fleet, Log: n.Log,
 		Books: func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
 	}
 }

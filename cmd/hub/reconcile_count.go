@@ -125,6 +125,8 @@ func (v *periodView) countProblem(b *book.Block) string {
 		return ""
 	case c == nil:
 		return "not counted, because it has only just appeared: repeat the command"
+	case c.Problem != "" && b.Deleted:
+		return "not counted, because the stream does not exist: select the others with --stream or --sink"
 	case c.Problem != "":
 		return "not counted: " + c.Problem
 	case !c.Trimmed.IsZero():

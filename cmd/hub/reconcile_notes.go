@@ -11,7 +11,7 @@ import (
 	"petiole/internal/fleet/book"
 )
 
-// note names a time that is complete only because no export was due. A zero time is an open end.
+// note names a time in which the answer may omit messages, because no export was due for them. A zero time is an open end.
 type note struct {
 	Name  string    `json:"name"` // as in [periodRow]
 	Edge  string    `json:"edge"`
@@ -25,6 +25,7 @@ type noteKind string
 const (
 	beganToExport    noteKind = "began_to_export"
 	notStored        noteKind = "not_stored"
+	dropped          noteKind = "dropped"
 	noLongerExported noteKind = "no_longer_exported"
 )
 
@@ -41,6 +42,9 @@ func (v *periodView) notes(b *book.Block) []note {
 		}
 		if !s.Undue.Until.IsZero() {
 			list = append(list, newNote(notStored, s.Undue.Since, s.Undue.Until))
+		}
+		if !s.Drops.Until.IsZero() {
+			list = append(list, newNote(dropped, s.Drops.Since, s.Drops.Until))
 		}
 		if n := len(s.Periods); s.Unexported && n > 0 && s.Periods[n-1].Cause == book.Ended {
 			removed = append(removed, newNote(noLongerExported, s.Periods[n-1].Since, time.Time{}))
@@ -66,8 +70,9 @@ func (v *periodView) writeNotes(out io.Writer, b *book.Block) {
 	}
 	write(beganToExport, "began to export: %s. The answer omits what was not stored before.",
 		func(n note) string { return "at " + v.short(n.Until) })
-	write(notStored, "not stored: %s. The answer omits these acknowledged messages, whose export was due only later.",
-		func(n note) string { return "from " + v.short(n.Since) + " to " + v.short(n.Until) })
+	span := func(n note) string { return "from " + v.short(n.Since) + " to " + v.short(n.Until) }
+	write(notStored, "not stored: %s. The answer omits these acknowledged messages, whose export was due only later.", span)
+	write(dropped, "dropped: %s. MQTT messages were acknowledged, but denied or too large. The answer omits those outside every export: `edge status` there names the topics.", span)
 	write(noLongerExported, "no longer exported: %s. The answer omits later messages. If that is a mistake, put the export back.",
 		func(n note) string { return "since " + v.short(n.Since) })
 }

@@ -183,6 +183,7 @@ func TestReconcileHasItsNotesInJSON(t *testing.T) {
 	at := func(hour int) time.Time { return v.Since.Add(time.Duration(hour) * time.Hour) }
 	v.Blocks[0].Shops = []book.Shop{{
 		Edge: "ely", Started: at(1), Undue: book.Interval{Since: at(2), Until: at(3)}, Unexported: true,
+		Drops:   book.Interval{Since: at(3), Until: at(4)},
 		Periods: []book.Period{{Interval: book.Interval{Since: at(4)}, State: book.Complete, Cause: book.Ended}},
 	}}
 	var out bytes.Buffer
@@ -194,9 +195,35 @@ func TestReconcileHasItsNotesInJSON(t *testing.T) {
 	want := []map[string]string{
 		{"name": name, "edge": "ely", "kind": "began_to_export", "until": stamp(1)},
 		{"name": name, "edge": "ely", "kind": "not_stored", "since": stamp(2), "until": stamp(3)},
+		{"name": name, "edge": "ely", "kind": "dropped", "since": stamp(3), "until": stamp(4)},
 		{"name": name, "edge": "ely", "kind": "no_longer_exported", "since": stamp(4)},
 	}
 	if !reflect.DeepEqual(doc.Notes, want) {
 		t.Errorf("got %v, want %v", doc.Notes, want)
+	}
+}
+
+func TestReconcileOmitsSettledDeletedStreams(t *testing.T) {
+	for _, c := range []struct {
+		deleted, all, shown bool
+		first               book.State
+		endless             bool
+	}{
+		{deleted: true, first: book.Closed, endless: true},
+		{deleted: true, first: book.Closed, endless: true, all: true, shown: true},
+		{deleted: true, first: book.Gap, endless: true, shown: true},
+		{deleted: true, first: book.Complete, shown: true},
+		{first: book.Closed, endless: true, shown: true},
+	} {
+		v := chainView()
+		noon := v.Since.Add(12 * time.Hour)
+		periods := []book.Period{{Interval: book.Interval{Until: noon}, State: c.first}, {Interval: book.Interval{Since: noon}, State: book.Complete}}
+		if !c.endless {
+			periods[1].Until = v.Time
+		}
+		v.all, v.Blocks = c.all, append(v.Blocks, book.Block{Stream: "SALE", Deleted: c.deleted, Shops: []book.Shop{{Edge: "ely", Periods: periods}}})
+		if shown := len(v.shown()) == 2; shown != c.shown {
+			t.Errorf("%+v: shown is %t", c, shown)
+		}
 	}
 }

@@ -240,6 +240,9 @@ func (bs *books) describe(edges []fleet.Edge) {
 		for _, b := range bs.byShop[s] {
 			summary := b.Summary()
 			summary.SharedWith, summary.MaySignOff = bs.sharedWith(b), b.MaySignOff(e.ID)
+			if summary.Alarm != nil && b.RepeatsAlarm(bs.byShop[s]) {
+				summary.Alarm = nil
+			}
 			e.Books = append(e.Books, summary)
 			d := bs.roster.byShop[s]
 			successor := d != nil && d.Key == e.ID && len(d.Former) > 0

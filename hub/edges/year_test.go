@@ -65,6 +65,7 @@ func startYear(t *testing.T, first time.Time) *year {
 	}
 	clustered := y.shops[len(y.shops)-1]
 	clustered.Site, clustered.Below = true, &fleet.Below{}
+	y.shops[1].Clock = 90 * time.Second
 	calendar, err := hours.Entry{Zone: "Europe/London", Open: []string{chainHours}, Close: []string{"SALES"}}.Calendar()
 	if err != nil {
 		t.Fatal(err)
@@ -98,6 +99,10 @@ func (y *year) answer(n fleet.MarkNotice) []fleet.Link {
 			s.Exports[0].Mark = fleet.Mark{Asked: n.Time, Through: n.Time}
 			if s.Site {
 				s.Exports[0].Mark.Basis = &fleet.Basis{}
+			}
+			if s.Clock != 0 && s.trading.Contains(n.Time.Add(-time.Minute)) {
+				s.Exports[0].Mark.Mistimed = n.Time
+				y.seen["wrong time"]++
 			}
 		}
 	}
@@ -143,7 +148,7 @@ func (y *year) planDay(s *modelShop, opens, closes time.Time) {
 	s.trading = book.Interval{Since: opens, Until: closes}
 	y.at(opens.Add(-y.minutes(1, 20)), "start", func() { y.link(s) })
 	y.at(closes, "closing time", func() {})
-	if y.rand.IntN(10) == 0 {
+	if y.rand.IntN(10) == 0 && s.Clock == 0 { // the hub must watch a wrong clock
 		from := opens.Add(y.minutes(1, 200))
 		y.at(from, "outage", func() { y.cut(s); s.outage = true; y.sellOffline(s) })
 		y.at(from.Add(y.minutes(2, 200)), "end of an outage", func() { y.sellOffline(s); y.link(s) })
@@ -187,7 +192,7 @@ func (y *year) checkAlarms() {
 	for _, e := range r.Edges {
 		s := y.shops[slices.IndexFunc(y.shops, func(s *modelShop) bool { return s.ID == e.ID })]
 		s.ended = false
-		alarms := e.Conditions.Failing()
+		alarms := e.Conditions.Failing().Filter(func(c health.Condition) bool { return c.Code != health.ClockWrong || s.Clock == 0 })
 		if late := y.now.Sub(s.late) <= health.Day; late != alarms.Has(health.ExportLate) {
 			y.t.Fatalf("%v: %s has %v, and its last late sale arrived at %v", y.now, s.Name, alarms, s.late)
 		}
@@ -250,7 +255,7 @@ func runDays(t *testing.T, stretches []stretch, strays bool) {
 				day = next
 			}
 			t.Log(y.seen)
-			for _, what := range []string{"rest of a cluster", "outage", "alarm", "early stop", "stop", "wall switch", "closed", "complete"} {
+			for _, what := range []string{"rest of a cluster", "outage", "alarm", "early stop", "stop", "wall switch", "wrong time", "closed", "complete"} {
 				if y.seen[what] == 0 || strays && y.seen["stray sale"] == 0 {
 					t.Fatalf("the shops have had too little: %v", y.seen)
 				}

@@ -237,7 +237,8 @@ func (x *exporter) auditIntake(src export.Source, lists map[string][]unstored.En
 	a.changed(edited, 0)
 }
 
-// Unstored returns those entries of this node's list that concern the hub. MQTT messages outside every export do not.
+// Unstored returns those entries of this node's list that concern the hub. MQTT messages outside every export do not,
+// unless they were acknowledged and dropped.
 func (s *Sender) Unstored(now time.Time) []unstored.Entry {
 	entries := unstored.Shown(s.opts.Unstored(), now)
 	if len(entries) == 0 {
@@ -249,6 +250,6 @@ func (s *Sender) Unstored(now time.Time) []unstored.Entry {
 	}
 	return slices.DeleteFunc(entries, func(e unstored.Entry) bool {
 		exported := slices.ContainsFunc(scopes, func(s audit.Scope) bool { return e.Within(s.Account, s.Set) })
-		return !exported && e.Cause != unstored.NoResponders
+		return !exported && !e.Dropped() && e.Cause != unstored.NoResponders
 	})
 }
