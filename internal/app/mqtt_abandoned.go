@@ -79,7 +79,8 @@ func (n *Node) abandonedConditions() (list health.List) {
 		}
 		c := health.ExportRefused.New("MQTT clients have left without an acknowledgement for %s, and stream %s has stored nothing since: make room in it, or bring it online",
 			fleet.Plural(a.msgs, "message", "messages"), id.Name)
-		list.Add(c.Of(health.Object{Type: "stream", Account: displayAccount(id.Account), Name: id.Name}).Occurred(a.msgs, a.last))
+		stream := health.Object{Type: "stream", Account: displayAccount(id.Account), Name: id.Name}
+		list.Add(c.Of(stream).Occurred(a.msgs, a.last))
 	}
 	slices.SortFunc(list, func(a, b health.Condition) int { return b.Last.Compare(a.Last) })
 	return list
