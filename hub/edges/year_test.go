@@ -65,7 +65,7 @@ func startYear(t *testing.T, first time.Time) *year {
 	}
 	clustered := y.shops[len(y.shops)-1]
 	clustered.Site, clustered.Below = true, &fleet.Below{}
-	y.shops[1].Clock = 90 * time.Second
+	y.shops[1].Clock, y.shops[1].Connected = 90*time.Second, y.now
 	calendar, err := hours.Entry{Zone: "Europe/London", Open: []string{chainHours}, Close: []string{"SALES"}}.Calendar()
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +100,9 @@ func (y *year) answer(n fleet.MarkNotice) []fleet.Link {
 			if s.Site {
 				s.Exports[0].Mark.Basis = &fleet.Basis{}
 			}
-			if s.Clock != 0 && s.trading.Contains(n.Time.Add(-time.Minute)) {
+			sold := !s.trading.Since.IsZero() && s.trading.Contains(n.Time.Add(-time.Minute))
+			nearMidnight := n.Time.Local().Add(time.Hour).Hour() < 2 // at the hub, which has this machine's zone
+			if s.Clock != 0 && sold && !nearMidnight {
 				s.Exports[0].Mark.Mistimed = n.Time
 				y.seen["wrong time"]++
 			}
