@@ -39,7 +39,7 @@ func TestSourcesFollowTheCalendar(t *testing.T) {
 		}
 		e.Exports = []Export{x}
 		if !c.noCalendar {
-			e.FollowHours(c.now, calendar, Profile{}, c.now)
+			e.FollowHours(c.now, calendar, Profile{}, Absence{Answered: c.now})
 		}
 		r := Report{Time: c.now, Edges: []Edge{e}}
 		if c.here {
