@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/fleet/logins"
@@ -60,6 +61,24 @@ func (c *Config) PlannedUsers() (users []logins.User, refused []plan.Refusal) {
 		}
 	}
 	return users, refused
+}
+
+// OwnPasswordWarning names the planned users whose password `own` the file lacks, or returns "". It is no mistake
+// unless a client still has that password, so it raises no alarm.
+func (c *Config) OwnPasswordWarning() string {
+	users, _ := c.PlannedUsers()
+	own := c.ownUserNames()
+	var lacking []string
+	for _, u := range users {
+		if slices.Contains(u.Passwords, logins.Own) && !slices.Contains(own, u.Name) {
+			lacking = append(lacking, u.Name)
+		}
+	}
+	if len(lacking) == 0 {
+		return ""
+	}
+	return "the password `own` does not work for " + strings.Join(lacking, ", ") + ", because the edge's file has no such user; " +
+		"if a client still uses that password, add its user to `authorization` and reload"
 }
 
 // ReplacedUsers returns the file's users for which the plan decides: those that it lists, and those that it has removed.

@@ -363,7 +363,8 @@ func ReportPlan(c *config.Config) (*PlanReport, error) {
 	case !c.Joined():
 		return nil, app.Exit(app.ExitConfig, errors.New("this edge has no plan, because it has joined no hub: `hub invite` prints the command for that"))
 	}
-	return &PlanReport{Plan: c.Plan, Refused: c.PlanRefusals(), Warning: c.PlanWarning(), Consent: c.Link.Plan, Latest: appliedStatus(c)}, nil
+	warning := cmp.Or(c.PlanWarning(), c.OwnPasswordWarning())
+	return &PlanReport{Plan: c.Plan, Refused: c.PlanRefusals(), Warning: warning, Consent: c.Link.Plan, Latest: appliedStatus(c)}, nil
 }
 
 // planCommand runs [PlanCommand] or [AcceptPlanCommand], within [app.Node.Reconfigure].
