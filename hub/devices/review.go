@@ -24,6 +24,7 @@ type Proposal struct {
 
 	// These describe the registry before the change.
 	Targets  []Target
+	Revoked  []string // the names of the revoked edges
 	Groups   []Group
 	Harms    []Harm
 	laggards laggards
@@ -42,6 +43,11 @@ func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
 	}
 	p.Groups, p.Harms, p.laggards = s.fleet.groups, s.fleet.allHarms(), s.fleet.laggards
 	p.Defaults, p.Hours = s.fleet.defaults, s.fleet.hours.Entries
+	for name, d := range s.devices {
+		if !d.Revoked.IsZero() {
+			p.Revoked = append(p.Revoked, name)
+		}
+	}
 	harms, err := judge(p)
 	return s.fleet.setHarms(harms), err
 }

@@ -132,11 +132,12 @@ func hoursWarnings(p *devices.Proposal) (warnings []string) {
 		}
 	}
 	for i, e := range p.NextHours {
+		revoked := slices.DeleteFunc(slices.Clone(p.Revoked), func(name string) bool { return entryOf(name) != i })
 		for _, edge := range e.Edges {
 			named := func(t devices.Target) bool { return t.Name == edge || strings.Contains(edge, "*") }
 			isShadowed := entryOf(edge) < i // which has its own warning
 			if edge != "*" && !isShadowed && !slices.ContainsFunc(byEntry[i], named) {
-				warnings = append(warnings, fmt.Sprintf("hours[%d]: not invited yet, or taken by an earlier entry: %s", i, edge))
+				warnings = append(warnings, explainIdle(fmt.Sprintf("hours[%d]", i), "entry", []string{edge}, revoked)...)
 			}
 		}
 		for _, stream := range e.Close {

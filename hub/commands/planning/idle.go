@@ -63,9 +63,8 @@ func (c *fleetChange) idleWarnings() (warnings []string) {
 			servesSome := edge == "*" || used[i] && strings.Contains(edge, "*")
 			return invited[edge] || servesSome || c.groupOf(edge) < i
 		})
-		if len(idle) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s: not invited yet, or taken by an earlier group: %s", c.req.Position(i), change.Names(idle)))
-		}
+		revoked := slices.DeleteFunc(slices.Clone(c.Revoked), func(name string) bool { return c.groupOf(name) != i })
+		warnings = append(warnings, explainIdle(c.req.Position(i), "group", idle, revoked)...)
 		if used[i] {
 			continue
 		}
@@ -74,6 +73,26 @@ func (c *fleetChange) idleWarnings() (warnings []string) {
 		}
 	}
 	return append(unusable, warnings...)
+}
+
+// explainIdle says why these names and patterns of a group or an entry serve no edge. revoked has the revoked edges
+// that belong to it.
+func explainIdle(position, kind string, idle, revoked []string) (warnings []string) {
+	var shutOut, unknown []string
+	for _, edge := range idle {
+		if len(revoked) > 0 && slices.ContainsFunc(revoked, devices.Matcher(edge, false)) {
+			shutOut = append(shutOut, edge)
+		} else {
+			unknown = append(unknown, edge)
+		}
+	}
+	if len(shutOut) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s: revoked, so this %s applies only after `hub edges replace`: %s", position, kind, change.Names(shutOut)))
+	}
+	if len(unknown) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s: not invited yet, or taken by an earlier %s: %s", position, kind, change.Names(unknown)))
+	}
+	return warnings
 }
 
 // checkFutureDeliveries checks the imports of a group without edges, for a name that it matches. A failure does not
