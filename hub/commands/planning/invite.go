@@ -183,6 +183,9 @@ func (p *Planner) request(i *InviteRequest, name string) (devices.Request, error
 	if unknown == nil {
 		inherited, fromGroup = p.inherited(i, &d)
 	}
+	if !d.Revoked.IsZero() && err == nil {
+		err = p.checkOutdatedUsers(i, &d)
+	}
 	if unknown == nil && r.Empty() {
 		account := cmp.Or(r.Account, d.Account)
 		r = inherited
@@ -283,6 +286,9 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 		out.Warnings = append(out.Warnings, fmt.Sprintf("%q still has %s; to move that to the new prefix, repeat the command with --%s '%s'", i.Name, l.HubSubject(), l.Direction(), l.Subject()))
 	}
 	if err := cmp.Or(p.check(i.Name, &request.Rights), checkReinvited(&d, &request.Plan)); err != nil {
+		return nil, err
+	}
+	if err := p.checkOutdatedUsers(i, &d); err != nil {
 		return nil, err
 	}
 	request.Retirement.Collect = i.Collect

@@ -1,6 +1,7 @@
 package planning
 
 import (
+	"fmt"
 	"slices"
 
 	"petiole/hub/devices"
@@ -33,6 +34,16 @@ func (r *review) lostPassword(u *devices.Updated) string {
 		return uses[0].String()
 	}
 	return ""
+}
+
+// checkOutdatedUsers refuses to invite an edge again while the hub's users may be older than those of its computer.
+// A join replaces even a newer plan.
+func (p *Planner) checkOutdatedUsers(i *InviteRequest, d *devices.Device) error {
+	if i.Yes || d.Clients == nil || !p.reportOf(d).Plan.HasNewer() {
+		return nil
+	}
+	return fmt.Errorf("edge %q has reported a newer plan, as after a restore of the hub, so this invitation may bring back withdrawn passwords; "+
+		"nothing is changed: %s, and then repeat the command with --yes", d.Name, applyNewest)
 }
 
 // disputed is [devices.Update.Disputed]. An edge before 0.8 only says that its plan is newer. That counts
