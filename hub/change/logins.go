@@ -24,7 +24,8 @@ func checkLogins(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan
 	}
 	c := logins.Compare(report.Name, before.Clients, next.Clients)
 	neverGot := running != nil && running.Clients.Digest() == next.Clients.Digest() // the change takes that back
-	if unready := checkUsage(c, report); unready != nil && !neverGot {
+	harmless := neverGot && len(next.Clients.Removed()) == 0
+	if unready := checkUsage(c, report); unready != nil && !harmless {
 		return unready
 	}
 	return checkCollected(c, report)

@@ -311,7 +311,8 @@ func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) 
 			i.Rights = s.devices[i.Name].Rights // a repeated join gets the device's current rights, which may have changed since the first one
 		}
 		w = &invite.Welcome{Name: i.Name, Exports: i.fallbackExports(), Time: now, Plan: string(i.Encode())}
-		removed, removals := s.removed.after(i.Name, s.devices[i.Name].Clients, i.Clients)
+		clients := i.Clients.Following(s.removedFromGroup(Target{Name: i.Name, Rights: i.Rights}))
+		removed, removals := s.removed.after(i.Name, s.devices[i.Name].Clients, clients)
 		w.Clients = i.Clients.Following(removed).WithHashes(i.Name, s.secrets).Encode()
 		if token := i.TokenOf(i.Name); token != i.Name && i.UsesToken(i.Name) {
 			w.NameToken = token

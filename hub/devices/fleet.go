@@ -17,13 +17,14 @@ const (
 	harmsKey   = "harms/"   // followed by an edge's name, or by nothing for the hub's own
 )
 
-// fleetState is the part of a [state] that serves the operator. No edge's access depends on it, so an unreadable
+// fleetState is the part of a [state] that serves the operator. No edge's link depends on it, so an unreadable
 // entry counts as absent.
 type fleetState struct {
 	groups   []Group
 	defaults plan.ExportDefaults
 	hours    calendars
 	laggards laggards
+	removed  groupRemovals
 	undo     []Entry // the encoded steps, oldest first
 	profiles map[string]fleet.Profile
 	harms    map[string][]Harm
@@ -33,11 +34,12 @@ type fleetState struct {
 type storedGroups struct {
 	Groups   []Group             `json:"groups"`
 	Laggards laggards            `json:"laggards,omitempty"`
+	Removed  groupRemovals       `json:"removed_users,omitempty"`
 	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
 	Hours    storedHours         `json:"hours,omitzero"`
 }
 
-// applied returns what the last fleet file has stored, without the laggards.
+// applied returns what the last fleet file has stored, without the laggards and the removals.
 func (f *fleetState) applied() storedGroups {
 	return storedGroups{Groups: f.groups, Defaults: f.defaults, Hours: f.hours.storedHours}
 }
@@ -104,7 +106,9 @@ func lacksOnlyLinger(t Target, g *Group) bool {
 }
 
 func (f fleetState) apply(changes []Entry) fleetState {
-	next := fleetState{f.groups, f.defaults, f.hours, f.laggards, applyLog(undoKey, f.undo, changes), map[string]fleet.Profile{}, map[string][]Harm{}}
+	next := f
+	next.undo = applyLog(undoKey, f.undo, changes)
+	next.profiles, next.harms = map[string]fleet.Profile{}, map[string][]Harm{}
 	maps.Copy(next.profiles, f.profiles)
 	maps.Copy(next.harms, f.harms)
 	for _, c := range changes {
@@ -116,7 +120,7 @@ func (f fleetState) apply(changes []Entry) fleetState {
 			var stored storedGroups
 			_ = unpack(c.Value, &stored)
 			next.groups, next.defaults, next.laggards = stored.Groups, stored.Defaults, stored.Laggards
-			next.hours = stored.Hours.parse()
+			next.hours, next.removed = stored.Hours.parse(), stored.Removed
 		}
 	}
 	return next

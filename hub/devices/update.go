@@ -74,6 +74,9 @@ type Updated struct {
 // Changes describes the update in lines.
 func (u *Updated) Changes() []string {
 	lines := u.ChangesFrom(&u.Before)
+	for _, name := range u.Clients.Removed() {
+		lines = append(lines, "its group has removed user "+name+", who now stays out also if its file has that user")
+	}
 	for _, name := range u.Corrected {
 		lines = append(lines, "the passwords of "+name+" now come from the given file")
 	}
@@ -120,6 +123,8 @@ func (r *Registry) Apply(groups []Group, defaults plan.ExportDefaults, u Update)
 		if err := checkSoleLines(p.Secrets, groups); err != nil {
 			return nil, err
 		}
+		u := u // the change may be repeated
+		u.Edit = s.withRemovals(u.Edit, groups, targets)
 		file := storedGroups{Groups: groups, Defaults: defaults, Hours: storedHours{Entries: u.Hours}}
 		changes, err := r.update(s, &u, p, p.Targets, Event{By: u.By, Command: "apply"}, file)
 		return append(changes, secrets...), cmp.Or(err, r.requireFor("a fleet file", GroupsNeed(groups).Release().Protocol))
@@ -143,7 +148,8 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 			continue
 		}
 		corrected := s.correctedSecrets(p.Secrets, next.Clients)
-		if u.Renew || !next.Same(&t.Plan) && (u.Behind == nil || !u.Behind(t)) {
+		differs := !next.Same(&t.Plan) || len(next.Clients.Removed()) > 0
+		if u.Renew || differs && (u.Behind == nil || !u.Behind(t)) {
 			if joined := s.devices[t.Name].Joined; t.Key != "" && next.Changed.Before(joined) { // Device.Outdated compares the two
 				next.Changed = joined.UTC().Truncate(time.Millisecond)
 			}
@@ -175,6 +181,7 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 			event.Changes = append(append(event.Changes, "hours changed"), plan.Changes(s.fleet.hours.lines(), file.Hours.lines())...)
 		}
 		file.Laggards = s.laggardsAfter(&event, file.Groups, p)
+		file.Removed = s.removalsAfter(file.Groups, p.Targets)
 		changes = append(changes, Entry{groupsKey, pack(file)})
 	}
 	p.NextGroups, p.NextDefaults, p.NextHours = file.Groups, file.Defaults, file.Hours.Entries

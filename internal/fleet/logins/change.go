@@ -12,13 +12,14 @@ import (
 type Change struct {
 	users        []User // before the change
 	before, next map[string]*User
-	otherShop    bool // all derived passwords change
-	toFile       bool // no set is left, so all users of the edge's file apply again
+	otherShop    bool     // all derived passwords change
+	toFile       bool     // no set is left, so all users of the edge's file apply again
+	removed      []string // see [Set.Removed]
 }
 
 // Compare returns the change for the named edge. Either set may be nil.
 func Compare(edge string, before, next *Set) Change {
-	return Change{before.All(), before.byName(), next.byName(), before.shopOf(edge) != next.shopOf(edge), next == nil}
+	return Change{before.All(), before.byName(), next.byName(), before.shopOf(edge) != next.shopOf(edge), next == nil, next.Removed()}
 }
 
 // admits reports whether a planned user may log in that way. Without one, the edge's file decides.
@@ -33,7 +34,8 @@ func (u *User) admits(w Way) bool {
 func (c Change) ends(w Way) bool {
 	renewed := c.otherShop && w.Secret != Own
 	before, next := c.before[w.User], c.next[w.User]
-	removed := before != nil && next == nil && !c.toFile
+	named := before != nil || slices.Contains(c.removed, w.User)
+	removed := named && next == nil && !c.toFile
 	return before.admits(w) && (renewed || removed || !next.admits(w))
 }
 

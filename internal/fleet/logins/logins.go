@@ -75,6 +75,14 @@ func (s *Set) All() []User {
 	return s.Users
 }
 
+// Names returns the names of the users.
+func (s *Set) Names() (names []string) {
+	for _, u := range s.All() {
+		names = append(names, u.Name)
+	}
+	return names
+}
+
 // byName indexes the users.
 func (s *Set) byName() map[string]*User {
 	index := make(map[string]*User, len(s.All()))

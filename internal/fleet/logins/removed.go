@@ -37,10 +37,6 @@ func (s *Set) Following(named []string) *Set {
 // RemovedAfter returns a shop's removed users once next has replaced before. Without next there are none, because
 // the edge's file decides again. The earliest names stay at the limit: the users of that file are named first.
 func RemovedAfter(removed []string, before, next *Set) []string {
-	named := slices.Clone(removed)
-	for _, u := range before.All() {
-		named = append(named, u.Name)
-	}
-	removed = next.Following(named).Removed()
+	removed = next.Following(slices.Concat(removed, before.Names())).Removed()
 	return removed[:min(len(removed), maxRemoved)]
 }

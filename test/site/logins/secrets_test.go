@@ -61,6 +61,102 @@ func TestRemovalReachesASpare(t *testing.T) {
 	}
 }
 
+// group returns a group that gives some edges these users.
+func group(edges string, users ...string) string {
+	return strings.Replace(everyShop(users...), `"*"`, edges, 1) + "\n"
+}
+
+func TestRemovalReachesLaterShopsOfTheGroup(t *testing.T) {
+	const oven = "{ user: oven, passwords: [jan] }"
+	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
+		runWith(t, nodes, func(c *chain) {
+			c.apply(group("leeds", till("own"), scale) + group("plant", oven))
+			c.open("leeds", ownTill)
+			plant := c.open("plant", ownTill)
+			c.apply(group("leeds", scale) + group("plant", oven))
+			c.hub.PowerCut()
+			c.hub.Start()
+			time.Sleep(time.Minute)
+
+			c.apply(group("plant", oven) + everyShop(scale))
+			york := c.open("york", ownTill)
+			c.wantSale(false, york, "mine")
+			_, err := c.login(york, "manager", "his")
+			c.Must("log in as a user whom no plan has named", err)
+
+			c.apply(group("plant, leeds", oven) + everyShop(scale))
+			c.wantSale(true, plant, "mine") // a shop brings no removals into another group
+		})
+	}
+}
+
+func TestRemovalReachesAShopThatIsMoved(t *testing.T) {
+	run(t, func(c *chain) {
+		c.apply(group("plant", scale) + everyShop(till("own"), scale))
+		plant := c.open("plant", ownTill)
+		c.apply(group("plant", scale) + everyShop(scale))
+		c.wantSale(true, plant, "mine")
+
+		c.wantRefusal(everyShop(scale), "--skip-unready", "password own of till is in use by")
+		c.apply(everyShop(scale), "--skip-unready")
+		c.wantSale(true, plant, "mine")
+		if r := c.apply(everyShop(scale), "--force"); !strings.Contains(fmt.Sprint(r.Changes), "has removed user till") {
+			c.T.Errorf("changes: %v", r.Changes)
+		}
+		c.wantSale(false, plant, "mine")
+		if r := c.apply(everyShop(scale)); len(r.Changes) > 0 {
+			c.T.Errorf("a second apply: %v", r.Changes)
+		}
+	})
+}
+
+func TestRestoredHubGivesASpareNoWithdrawnPassword(t *testing.T) {
+	for _, revoked := range []bool{false, true} {
+		run(t, func(c *chain) {
+			c.apply(everyShop(till("jan")))
+			shop := c.open("leeds", consent)
+			backup, err := c.hub.Backup()
+			c.Must("back up", err)
+			c.apply(everyShop(till("feb")))
+			c.hub.Stop()
+			c.hub.Restore(backup)
+			c.hub.Start()
+			c.wantAlarms("plan_unapplied")
+			shop.Stop()
+			if revoked {
+				c.answer(c.hub, upkeep.RevokeCommand, "leeds")
+			}
+			req := planning.InviteRequest{Name: "leeds", Replace: !revoked, Valid: time.Hour}
+			var got planning.InviteResponse
+			if err := c.hub.Do(req.Command(), req, &got); !strings.Contains(fmt.Sprint(err), "apply the newest fleet file") {
+				c.T.Fatalf("got %v, want a refusal", err)
+			}
+
+			c.apply(everyShop(till("feb")), "--force")
+			req.Yes = true
+			c.Must("invite", c.hub.Do(req.Command(), req, &got))
+			spare := c.Edge(consent, "spare")
+			c.Must("join", spare.Join(got.Tokens[0].Token))
+			time.Sleep(settle)
+			c.wantSale(false, spare, password("jan", "leeds", "till"))
+			c.wantSale(true, spare, password("feb", "leeds", "till"))
+		})
+	}
+}
+
+func TestGroupOfARevokedShopIsExplained(t *testing.T) {
+	run(t, func(c *chain) {
+		c.apply(everyShop(till("jan")))
+		c.open("hull", consent)
+		c.answer(c.hub, upkeep.RevokeCommand, "hull")
+		w := c.apply(group("hull, york", till("feb"))).Warnings
+		if len(w) != 2 || !strings.HasSuffix(w[0], "only after `hub edges replace`: hull") || !strings.HasSuffix(w[1], "an earlier group: york") {
+			c.T.Errorf("warnings: %q", w)
+		}
+		c.wantSale(true, c.replace("hull", consent), password("feb", "hull", "till"))
+	})
+}
+
 func TestRemovalReachesARestoredEdge(t *testing.T) {
 	for _, asks := range []bool{false, true} {
 		run(t, func(c *chain) {
