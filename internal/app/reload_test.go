@@ -37,6 +37,7 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 		"Path": true, "Plan": true, "Warnings": true, "TLS.Config": true, "Edges.TLS.Config": true, "Operator.TLS.Config": true,
 		"WebSocket.ClientPort.TLS.Config": true, "MQTT.ClientPort.TLS.Config": true, "LeafNodes.TLS.Config": true,
 		"Cluster.Listener.TLS.Config": true, "Cluster.Listener.TLS.Digest": true, "Gateway.Listener.TLS.Config": true, "Gateway.Listener.TLS.Digest": true,
+		"Cluster.Listener.TLS.Authorities": true, "Gateway.Listener.TLS.Authorities": true,
 	}
 	var walk func(path string, get func(*config.Config) reflect.Value)
 	walk = func(path string, get func(*config.Config) reflect.Value) {
