@@ -57,6 +57,9 @@ func (c *client) noteLogin(id *identity) {
 	if table.LoggedIn(l.client, l.way, c.credentials(arg), time.Now()) {
 		c.known.Store(l)
 	}
+	if arg.mqttClient != "" {
+		table.Identified(l.client, arg.mqttClient)
+	}
 }
 
 // notePassword records that a connected client's password has got another name.

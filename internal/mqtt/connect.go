@@ -98,7 +98,7 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	return nil
 }
 
-const notOwnerRemedy = "; give the client an ID of its own, or remove the session with `mqtt sessions rm`"
+const notOwnerRemedy = "; give the client an ID of its own, remove the old user if the device has a new one, or remove the session with `mqtt sessions rm`"
 
 // refuse closes the connection of a client that cannot get its session.
 func (c *conn) refuse(why error) {

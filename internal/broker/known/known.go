@@ -60,6 +60,7 @@ type entry struct {
 	proven      bool        // it has logged in under the server's present settings
 	refusals    refusals
 	handshakes  streak // the failed ones since the last login
+	clientID    string // MQTT's, at the last login since the start
 }
 
 func (e *entry) count(w Way, n int) {
@@ -138,6 +139,22 @@ func (t *Table) LoggedIn(c Client, w Way, with Credentials, now time.Time) bool 
 	e.refusals.loggedIn(with)
 	e.count(w, 1)
 	return true
+}
+
+// Identified records the MQTT client ID of a login. If another user has last sent that ID from the same address,
+// and is not connected, then the device has got a new user, and the table forgets the old one.
+func (t *Table) Identified(c Client, clientID string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for other, e := range t.clients {
+		sameDevice := other.IP == c.IP && e.clientID == clientID
+		switch {
+		case other == c:
+			e.clientID = clientID
+		case sameDevice && e.connections == 0:
+			delete(t.clients, other)
+		}
+	}
 }
 
 // Renamed records that a connection's login now counts as another way.

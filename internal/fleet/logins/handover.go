@@ -1,6 +1,7 @@
 package logins
 
 import (
+	"maps"
 	"slices"
 	"time"
 )
@@ -69,22 +70,22 @@ func (u *Usage) Logins(now time.Time) (list []Login) {
 
 // ForgetResult is an edge's answer when it is asked to forget an address.
 type ForgetResult struct {
-	// Users have logged in from the address. It has at most [MaxUsers] names.
+	// Users have logged in from the address, and are not connected. It has at most [MaxUsers] names.
 	Users []string `json:"users"`
-	// Connected says that one of them is connected, and that nothing is forgotten.
+	// Connected says that the address has only connected users, so that nothing is forgotten.
 	Connected bool `json:"connected,omitempty"`
 }
 
 // AtAddress returns what forgetting an address would do to these logins.
 func AtAddress(all []Login, addr string) (r ForgetResult) {
+	connected := map[string]bool{} // by user
 	for _, l := range all {
 		if l.Addr == addr {
-			r.Users = append(r.Users, l.User)
-			r.Connected = r.Connected || l.Open
+			connected[l.User] = connected[l.User] || l.Open
 		}
 	}
-	slices.Sort(r.Users)
-	r.Users = slices.Compact(r.Users)
+	r.Users = slices.DeleteFunc(slices.Sorted(maps.Keys(connected)), func(user string) bool { return connected[user] })
+	r.Connected = len(connected) > 0 && len(r.Users) == 0
 	r.Users = r.Users[:min(len(r.Users), MaxUsers)]
 	return r
 }

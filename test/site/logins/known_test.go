@@ -15,6 +15,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/health"
+	"petiole/internal/mqtt/packet"
 	"petiole/test/site"
 )
 
@@ -279,6 +280,47 @@ func TestForgetAnAddress(t *testing.T) {
 		shop.Stop()
 		time.Sleep(settle)
 		c.wantError(c.forget("leeds", leedsAddr), "is not linked")
+	})
+}
+
+func TestRenamedUser(t *testing.T) {
+	const dairy, milk = "{ user: dairy, passwords: [jan] }", "{ user: milk, passwords: [jan] }"
+	run(t, func(c *chain) {
+		c.apply(everyShop(dairy, milk))
+		shop := c.open("leeds", consent+mqttPort)
+		visit := func(id, user string, admitted bool) {
+			c.T.Helper()
+			client, ack := c.deviceWithID(shop, id, user, password("jan", "leeds", user))
+			if (ack.Reason == packet.Success) != admitted {
+				c.T.Fatalf("%s as %s: got %v", id, user, ack.Reason)
+			}
+			if admitted {
+				client.Disconnect()
+			}
+			time.Sleep(settle)
+		}
+		visit("fridge", "dairy", true)
+		visit("scale", "milk", true) // another device at that address
+		c.wantRefusal(everyShop(milk), "--skip-unready", "password jan of dairy is in use")
+		visit("fridge", "milk", false)
+		c.apply(everyShop(milk))
+		visit("fridge", "milk", true)
+		c.wantAlarms("")
+		c.wantUsage("user milk: 1 client with jan")
+	})
+}
+
+func TestForgetKeepsTheConnectedUser(t *testing.T) {
+	run(t, func(c *chain) {
+		c.apply(everyShop(till("jan"), "{ user: old, passwords: [jan] }"))
+		shop := c.open("leeds", consent)
+		nc, err := c.login(shop, "old", password("jan", "leeds", "old"))
+		c.Must("log in", err)
+		nc.Close()
+		c.stay(shop, leeds("jan"))
+		c.Must("forget", c.forget("leeds", leedsAddr))
+		c.wantUsage("user till: 1 client with jan")
+		c.apply(everyShop(till("jan")))
 	})
 }
 

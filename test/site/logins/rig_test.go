@@ -187,11 +187,16 @@ func (c *chain) wantSale(want bool, m *site.Machine, password string) {
 // device returns an MQTT client with a persistent session, and its CONNACK.
 func (c *chain) device(m *site.Machine, user, password string) (*mqtttest.Client, mqtttest.Packet) {
 	c.T.Helper()
+	return c.deviceWithID(m, "id-"+user, user, password)
+}
+
+func (c *chain) deviceWithID(m *site.Machine, id, user, password string) (*mqtttest.Client, mqtttest.Packet) {
+	c.T.Helper()
 	socket, err := m.Dial(1883)
 	c.Must("dial "+m.Name, err)
 	client := mqtttest.New(c.T, socket, packet.V5)
 	return client, client.Connect(mqtttest.Connect{
-		ClientID: "id-" + user, Username: user, Password: password, Resume: true, Properties: mqtttest.Int(packet.SessionExpiry, 86400),
+		ClientID: id, Username: user, Password: password, Resume: true, Properties: mqtttest.Int(packet.SessionExpiry, 86400),
 	})
 }
 
