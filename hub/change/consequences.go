@@ -76,7 +76,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		if u.Key != "" {
 			e.Unable = CheckVersion(&u.Before.Plan, &u.Plan, report)
 			e.Risk = checkRules(&u.Before.Plan, &u.Plan, report)
-			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key])
+			e.Unready = CheckReady(&u.Before.Plan, &u.Plan, report, f.Running[u.Key], p.Secrets)
 		}
 		e.Risk = cmp.Or(e.Risk, narrowedDelivery(u), clusterRisk(u, report))
 		e.Omission = endedImport(u, report)

@@ -7,6 +7,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 )
@@ -63,7 +64,7 @@ func templatesOf(t *devices.Target) (groups []devices.Group) {
 
 // Skipped returns a condition if some of the laggards need an operator: they are too old for their group's plan,
 // or could now take it. An unready edge only needs time, and gets a note.
-func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge) (list health.List) {
+func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge, secrets logins.Secrets) (list health.List) {
 	var ready, unready, old, advice []string
 	var needs plan.Version
 	for i := range laggards {
@@ -72,7 +73,7 @@ func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge) (list h
 			unready = append(unready, t.Name)
 		case CheckVersion(&plan.Plan{}, &t.Plan, report) != nil:
 			old, needs = append(old, t.Name), max(needs, t.Plan.Needs())
-		case CheckReady(&t.Before.Plan, &t.Plan, report, nil) == nil:
+		case CheckReady(&t.Before.Plan, &t.Plan, report, nil, secrets) == nil:
 			ready = append(ready, t.Name)
 		default:
 			unready = append(unready, t.Name)

@@ -13,7 +13,7 @@ func TestUnreadyEdgeGetsANote(t *testing.T) {
 	var u devices.Updated
 	u.Name, u.Key, u.Before.Exports = "hull", "key", []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}
 	for _, reports := range []map[string]*fleet.Edge{nil, {u.Key: {}}} {
-		list := Skipped([]devices.Updated{u}, reports)
+		list := Skipped([]devices.Updated{u}, reports, nil)
 		if len(list) != 1 || list[0].Fails() || !strings.Contains(list[0].Text, "skipped hull") {
 			t.Errorf("got %v", list)
 		}
@@ -24,7 +24,7 @@ func TestSkippedEdgeFailsTheCheckBeforeAndAfterItsUpgrade(t *testing.T) {
 	var u devices.Updated
 	u.Name, u.Key, u.Imports = "hull", "key", []plan.Import{{Stream: "KV_NORTH", As: "KV_P"}}
 	for version, want := range map[plan.Version]string{plan.Version05: "Upgrade hull to 0.6", plan.Version06: "skipped hull, which can now"} {
-		list := Skipped([]devices.Updated{u}, map[string]*fleet.Edge{u.Key: {PlanVersion: version}})
+		list := Skipped([]devices.Updated{u}, map[string]*fleet.Edge{u.Key: {PlanVersion: version}}, nil)
 		if len(list) != 1 || !list[0].Fails() || !strings.Contains(list[0].Text, want) {
 			t.Errorf("got %v, want %q", list, want)
 		}

@@ -15,14 +15,14 @@ import (
 const shownUses = 3
 
 // checkLogins is [CheckReady] for the edge's clients.
-func checkLogins(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan) *Unready {
+func checkLogins(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan, secrets logins.Secrets) *Unready {
 	if before.Clients == nil && next.Clients == nil {
 		return nil
 	}
 	if report == nil {
 		report = &fleet.Edge{}
 	}
-	c := logins.Compare(report.Name, before.Clients, next.Clients)
+	c := logins.Compare(report.Name, before.Clients, next.Clients, secrets)
 	neverGot := running != nil && running.Clients.Digest() == next.Clients.Digest() // the change takes that back
 	harmless := neverGot && len(next.Clients.Removed()) == 0
 	if unready := checkUsage(c, report); unready != nil && !harmless {
@@ -107,7 +107,7 @@ func Narrowed(updates []devices.Updated) []Summary {
 		if !u.Changed || u.Key == "" {
 			continue
 		}
-		if users := logins.Compare(u.Name, u.Before.Clients, u.Clients).Narrowed(); len(users) > 0 {
+		if users := logins.Compare(u.Name, u.Before.Clients, u.Clients, nil).Narrowed(); len(users) > 0 {
 			single = append(single, Summary{Edges: []string{u.Name}, Lines: []string{usersText(users)}})
 		}
 	}

@@ -34,12 +34,12 @@ func TestEditFromChangesToSummariesNeedsForce(t *testing.T) {
 		"consent":         {&fleet.Edge{Online: true, Exports: []fleet.Export{{ExportReport: fleet.ExportReport{To: "TEMPS"}}}, Plan: &plan.Status{Asks: true}}, "its owner accepts"},
 		"another backlog": {linked(fleet.Export{ExportReport: fleet.ExportReport{To: "TEMPS"}}, fleet.Export{ExportReport: fleet.ExportReport{To: "SALES", Waiting: 3}}), ""},
 	} {
-		err := CheckReady(with("changes"), with("every=1h"), c.report, nil)
+		err := CheckReady(with("changes"), with("every=1h"), c.report, nil, nil)
 		if (err == nil) != (c.want == "") || err != nil && (!strings.Contains(err.Cause, c.want) || !strings.Contains(err.Loss, "lost")) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
 		for before, next := range map[string]string{"changes": "changes deadband=2", "every=1h": "every=1m"} {
-			if err := checkRules(with(before), with(next), c.report); err != nil || CheckReady(with(before), with(next), c.report, nil) != nil {
+			if err := checkRules(with(before), with(next), c.report); err != nil || CheckReady(with(before), with(next), c.report, nil, nil) != nil {
 				t.Errorf("%s: from %q to %q: %v", name, before, next, err)
 			}
 		}

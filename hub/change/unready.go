@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 )
 
@@ -21,8 +22,8 @@ type Unready struct {
 
 // CheckReady returns nil if a joined edge can take its next plan without a loss. running is the edge's
 // entry in [OfflinePlans.Known]. It and report may be nil.
-func CheckReady(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan) *Unready {
-	a, b := checkBacklog(before, next, report, running), checkLogins(before, next, report, running)
+func CheckReady(before, next *plan.Plan, report *fleet.Edge, running *plan.Plan, secrets logins.Secrets) *Unready {
+	a, b := checkBacklog(before, next, report, running), checkLogins(before, next, report, running, secrets)
 	if a == nil || b == nil {
 		return cmp.Or(a, b)
 	}

@@ -18,6 +18,9 @@ const secretKey = "secret/"
 // SecretError says why a fleet file's secrets do not fit its users, or those that the hub has.
 type SecretError struct{ error }
 
+// Secrets returns the stored secrets.
+func (r *Registry) Secrets() logins.Secrets { return r.state.Load().secrets }
+
 // applySecrets returns the secrets after the changes. An unreadable one counts as absent.
 func applySecrets(before logins.Secrets, changes []Entry) logins.Secrets {
 	var next logins.Secrets

@@ -13,6 +13,7 @@ import (
 	"petiole/hub/internal/introduced"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 )
@@ -26,7 +27,7 @@ type Update struct {
 	Edit func(Target) (Rights, error)
 	// Skip reports whether an edge keeps its rights instead of getting the next ones. The invitation for its
 	// replacement then keeps them too. Skip may be nil.
-	Skip func(t Target, next *Rights) bool
+	Skip func(t Target, next *Rights, secrets logins.Secrets) bool
 	// Renew updates the modification time of the edges' plans (their configurations) even if the
 	// plans are unchanged. That makes an edge accept its plan from a hub that was restored from a
 	// backup.
@@ -143,7 +144,7 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 		if err != nil {
 			return nil, fmt.Errorf("edge %q: %w", t.Name, err)
 		}
-		if skipped[t.Name] || u.Skip != nil && u.Skip(t, &next) {
+		if skipped[t.Name] || u.Skip != nil && u.Skip(t, &next, p.Secrets) {
 			p.Updates, skipped[t.Name] = append(p.Updates, Updated{Target: t, Before: t.Rights, Skipped: true}), true
 			continue
 		}

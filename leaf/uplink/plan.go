@@ -208,7 +208,7 @@ func olderReason(present, older *plan.Plan) string {
 		return plan.ReasonOlder + ", and " + plan.ReasonOtherSecret(name)
 	}
 	reason := fmt.Sprintf("%s of %s, as after a restore of the hub; ", plan.ReasonOlder, present.Changed.UTC().Format("2006-01-02 15:04 MST"))
-	if password := logins.Compare("", present.Clients, older.Clients).Removal(); password != "" {
+	if password := logins.Compare("", present.Clients, older.Clients, nil).Removal(); password != "" {
 		return reason + "apply the newest fleet file with its original secrets, because this plan lacks " + password
 	}
 	return reason + "repeat the lost changes with `hub fleet apply` or `hub edges set`, or send this plan with `hub edges set NAME --force`"

@@ -19,7 +19,7 @@ func (b *Builder) Report() fleet.Report {
 	edges.MarkStale(r.Edges, b.Scope.Outlines)
 	r.Harms = change.Conditions(b.Impact.Alarming(&r))
 	if laggards := b.Registry.Laggards(); len(laggards) > 0 {
-		r.Harms = append(r.Harms, change.Skipped(laggards, change.ReportsByKey(r.Edges))...)
+		r.Harms = append(r.Harms, change.Skipped(laggards, change.ReportsByKey(r.Edges), b.Registry.Secrets())...)
 	}
 	r.Harms = append(r.Harms, b.distrust(&r)...)
 	b.markPending(&r)

@@ -17,6 +17,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/fleet/hours"
+	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
 )
@@ -245,11 +246,11 @@ func (c *fleetChange) forVersion(t *devices.Target, next devices.Rights) devices
 }
 
 // skip is [devices.Update.Skip].
-func (c *fleetChange) skip(t devices.Target, next *devices.Rights) bool {
+func (c *fleetChange) skip(t devices.Target, next *devices.Rights, secrets logins.Secrets) bool {
 	if !c.req.SkipUnready || t.Key == "" {
 		return false
 	}
-	unready := change.CheckReady(&t.Plan, &next.Plan, c.reports[t.Key], c.running[t.Key])
+	unready := change.CheckReady(&t.Plan, &next.Plan, c.reports[t.Key], c.running[t.Key], secrets)
 	if unready != nil {
 		c.skipped[t.Name] = unready.Cause + "; it keeps its plan: repeat the command, with the same flags, once " + unready.Until
 	}

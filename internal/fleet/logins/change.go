@@ -12,14 +12,26 @@ import (
 type Change struct {
 	users        []User // before the change
 	before, next map[string]*User
-	otherShop    bool     // all derived passwords change
+	shop         string // before the change
+	nextShop     string // if it differs, all derived passwords change
+	secrets      Secrets
 	toFile       bool     // no set is left, so all users of the edge's file apply again
 	removed      []string // see [Set.Removed]
 }
 
-// Compare returns the change for the named edge. Either set may be nil.
-func Compare(edge string, before, next *Set) Change {
-	return Change{before.All(), before.byName(), next.byName(), before.shopOf(edge) != next.shopOf(edge), next == nil, next.Removed()}
+// Compare returns the change for the named edge. Either set may be nil. Without secrets, passwords with different
+// names count as different.
+func Compare(edge string, before, next *Set, secrets Secrets) Change {
+	return Change{
+		users:    before.All(),
+		before:   before.byName(),
+		next:     next.byName(),
+		shop:     before.shopOf(edge),
+		nextShop: next.shopOf(edge),
+		secrets:  secrets,
+		toFile:   next == nil,
+		removed:  next.Removed(),
+	}
 }
 
 // admits reports whether a planned user may log in that way. Without one, the edge's file decides.
@@ -30,13 +42,30 @@ func (u *User) admits(w Way) bool {
 	return slices.Contains(u.Passwords, w.Secret) && (len(u.Types) == 0 || slices.Contains(u.Types, w.Type))
 }
 
+// current returns w with the name that the user now has for its password. Another secret may give the same hash, as
+// a password file does that has gained a line. u may be nil.
+func (u *User) current(w Way, shop string, secrets Secrets) Way {
+	if u == nil || slices.Contains(u.Passwords, w.Secret) {
+		return w
+	}
+	hash := secrets[w.Secret].hash(shop, u.Name)
+	i := slices.IndexFunc(u.Passwords, func(name string) bool { return secrets[name].hash(shop, u.Name) == hash })
+	if hash != "" && i >= 0 {
+		w.Secret = u.Passwords[i]
+	}
+	return w
+}
+
 // ends reports whether a login works before the change, but not after it.
 func (c Change) ends(w Way) bool {
-	renewed := c.otherShop && w.Secret != Own
+	sameInAllShops := w.Secret == Own || c.secrets[w.Secret].IsHash()
+	renewed := c.shop != c.nextShop && !sameInAllShops
 	before, next := c.before[w.User], c.next[w.User]
 	named := before != nil || slices.Contains(c.removed, w.User)
 	removed := named && next == nil && !c.toFile
-	return before.admits(w) && (renewed || removed || !next.admits(w))
+	worked := before.admits(before.current(w, c.shop, c.secrets))
+	works := next.admits(next.current(w, c.nextShop, c.secrets))
+	return worked && (renewed || removed || !works)
 }
 
 // Refused returns the uses whose clients the change would lock out. usage may be nil.

@@ -151,7 +151,13 @@ func FuzzDecode(f *testing.F) {
 }
 
 func TestChange(t *testing.T) {
-	usage := &Usage{Uses: []Use{{Way: Way{"till", "jan", "STANDARD"}}, {Way: Way{"scale", Own, "MQTT"}}}}
+	usage := &Usage{Uses: []Use{{Way: Way{"till", "jan", "STANDARD"}}, {Way: Way{"scale", Own, "MQTT"}}, {Way: Way{"oven", "m1", "MQTT"}}}}
+	line := "oven:" + secret.FastHash("warm")
+	secrets := Secrets{
+		"m1": mustParse(t, line),
+		"m2": mustParse(t, line+"\ndeli:"+secret.FastHash("cold")),
+		"m3": mustParse(t, "oven:"+secret.FastHash("hot")),
+	}
 	for _, c := range []struct{ before, next, refused, removal string }{
 		{"till:jan", "till:jan,feb", "", ""},
 		{"till:jan,feb", "till:jan", "", "password feb of till"},
@@ -166,8 +172,14 @@ func TestChange(t *testing.T) {
 		{"", "scale:jan", "scale", ""},
 		{"", "scale:own,jan", "", ""},
 		{"scale:own", "", "", ""},
+		{"oven:m1", "oven:m2", "", ""},
+		{"oven:m1,m2", "oven:m3,m2", "", ""},
+		{"oven:m1", "oven:m1 @york", "", ""},
+		{"oven:m1", "oven:m2/STANDARD", "oven", "password m1 of oven"},
+		{"oven:m1", "oven:m3", "oven", "password m1 of oven"},
+		{"oven:m2", "oven:m3", "oven", "password m2 of oven"}, // it has not logged in since m1
 	} {
-		change, refused := Compare("leeds", setOf(c.before), setOf(c.next)), ""
+		change, refused := Compare("leeds", setOf(c.before), setOf(c.next), secrets), ""
 		for _, u := range change.Refused(usage) {
 			refused += u.User
 		}
@@ -197,7 +209,7 @@ func TestNarrowed(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := Compare("leeds", sets[0], sets[1]).Narrowed() != nil; got != want {
+		if got := Compare("leeds", sets[0], sets[1], nil).Narrowed() != nil; got != want {
 			t.Errorf("%s: narrower: %v", change, got)
 		}
 	}

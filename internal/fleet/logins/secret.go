@@ -135,8 +135,8 @@ func (s *Secret) Text() string { return s.text }
 // String keeps the secret out of logs.
 func (*Secret) String() string { return secret.Redacted }
 
-// IsHash reports whether the secret has hashes, which are the same in every shop.
-func (s *Secret) IsHash() bool { return s.hashes != nil }
+// IsHash reports whether the secret has hashes, which are the same in every shop. s may be nil.
+func (s *Secret) IsHash() bool { return s != nil && s.hashes != nil }
 
 // Password derives a user's password in a shop from a secret that is no hash. Tills store the result, and the
 // manual publishes the formula, so it must never change.
@@ -175,7 +175,7 @@ func (all Secrets) CheckNames(set *Set) error {
 func (all Secrets) CheckUsers(set *Set) error {
 	for _, u := range set.All() {
 		for _, name := range u.Passwords {
-			if s := all[name]; s != nil && s.IsHash() && s.hash("", u.Name) == "" {
+			if s := all[name]; s.IsHash() && s.hash("", u.Name) == "" {
 				return fmt.Errorf("the secret %s has no line for user %q: give the user another secret", name, u.Name)
 			}
 		}
