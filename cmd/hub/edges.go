@@ -59,6 +59,9 @@ of other clusters follow in tables of their own.
 				if err := f.Do(cmd, overview.EdgesCommand, struct{}{}, &r); err != nil {
 					return err
 				}
+				if err := checkSecretName(&r, which.secret); err != nil {
+					return err
+				}
 				if asJSON {
 					which.selectEdges(&r)
 					return cli.WriteJSON(out, r)

@@ -8,10 +8,38 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"petiole/hub/commands/overview"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 )
+
+// checkSecretName keeps a mistyped name from looking like a password that nobody uses. name may be empty.
+func checkSecretName(list *overview.EdgeList, name string) error {
+	if name == "" || name == logins.Own {
+		return nil
+	}
+	var known []string
+	for _, c := range append([]overview.ClusterEdges{{Report: &list.Report}}, list.Others...) {
+		if c.Report == nil {
+			continue
+		}
+		known = append(known, c.Secrets...)
+		for i := range c.Edges { // a restored hub may lack their secrets
+			if u := c.Edges[i].Logins; u != nil {
+				for _, use := range slices.Concat(u.Uses, u.LockedOut) {
+					known = append(known, use.Secret)
+				}
+			}
+		}
+	}
+	if slices.Contains(known, name) {
+		return nil
+	}
+	known = append(known, logins.Own)
+	slices.Sort(known)
+	return usage("the hub knows no secret %s: give one of %s", name, escape.Line(strings.Join(slices.Compact(known), ", ")))
+}
 
 // withPassword returns the edges at which clients use a password, each with only those logins.
 func withPassword(edges []fleet.Edge, name string) []fleet.Edge {

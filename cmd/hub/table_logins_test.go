@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub/commands/overview"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 )
@@ -34,5 +35,22 @@ Offline edges (1) may have other clients than at their last report: ` + "`hub ed
 	var got strings.Builder
 	if err := writeEdges(&got, &r, selection{secret: "jan"}); err != nil || got.String() != want {
 		t.Errorf("got %v and\n%s", err, &got)
+	}
+}
+
+func TestUnknownSecretIsAnError(t *testing.T) {
+	usage := &logins.Usage{Uses: []logins.Use{{Way: logins.Way{User: "till", Secret: "mar"}}}, Partial: true}
+	list := &overview.EdgeList{
+		Report: fleet.Report{Secrets: []string{"jan"}, Edges: []fleet.Edge{{Logins: usage}, {}}},
+		Others: []overview.ClusterEdges{{Silent: "it does not answer"}, {Report: &fleet.Report{Secrets: []string{"feb", "jan"}}}},
+	}
+	for _, name := range []string{"", "own", "jan", "feb", "mar"} {
+		if err := checkSecretName(list, name); err != nil {
+			t.Errorf("%q: %v", name, err)
+		}
+	}
+	const want = "the hub knows no secret jna: give one of feb, jan, mar, own"
+	if err := checkSecretName(list, "jna"); err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %q", err, want)
 	}
 }

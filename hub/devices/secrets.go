@@ -21,6 +21,11 @@ type SecretError struct{ error }
 // Secrets returns the stored secrets.
 func (r *Registry) Secrets() logins.Secrets { return r.state.Load().secrets }
 
+// Clients returns a device's users, with those that its plans have removed.
+func (r *Registry) Clients(d *Device) *logins.Set {
+	return d.Clients.Following(r.state.Load().removed[d.Name])
+}
+
 // applySecrets returns the secrets after the changes. An unreadable one counts as absent.
 func applySecrets(before logins.Secrets, changes []Entry) logins.Secrets {
 	var next logins.Secrets

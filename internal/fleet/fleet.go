@@ -29,6 +29,8 @@ type Report struct {
 	Unsaved string `json:"unsaved,omitempty"`
 	// Invitations lists the unused invitations, sorted by name. They do not count as edges.
 	Invitations []Invitation `json:"invitations,omitempty"`
+	// Secrets has the sorted names of the hub's secrets.
+	Secrets []string `json:"secret_names,omitempty"`
 	// ExampleHasGroup says that the fleet file has a group for [ExampleEdge], whose invitation then needs no flags.
 	ExampleHasGroup bool `json:"example_has_group,omitempty"`
 	// MoreStrangers counts the edges that were refused, have never connected successfully, and are

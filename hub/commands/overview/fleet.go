@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -22,7 +23,8 @@ func (b *Builder) Report() fleet.Report {
 		r.Harms = append(r.Harms, change.Skipped(laggards, change.ReportsByKey(r.Edges), b.Registry.Secrets())...)
 	}
 	r.Harms = append(r.Harms, b.distrust(&r)...)
-	b.markPending(&r)
+	b.applyPlans(&r)
+	r.Secrets = slices.Sorted(maps.Keys(b.Registry.Secrets()))
 	b.addRollout(&r)
 	strays, forgotten := b.Registry.Strays()
 	departed := departures(b.Registry.Departures())
@@ -94,13 +96,20 @@ func (b *Builder) distrust(r *fleet.Report) (list health.List) {
 	return list
 }
 
-// markPending marks the edges that have not yet responded to the latest version of their plan, the
-// configuration from the hub.
-func (b *Builder) markPending(r *fleet.Report) {
+// applyPlans marks the edges that have not yet responded to the latest version of their plan. At those that run it,
+// it marks the clients whose logins have ended.
+func (b *Builder) applyPlans(r *fleet.Report) {
 	for i := range r.Edges {
 		edge := &r.Edges[i]
-		if d, err := b.Registry.Device(edge.Name); err == nil && d.Key == edge.ID && edge.Plan != nil && edge.Plan.ID != d.Hash() {
+		switch d, err := b.Registry.Device(edge.Name); {
+		case err != nil || d.Key != edge.ID || edge.Plan == nil:
+		case edge.Plan.ID != d.Hash():
 			edge.Plan = &plan.Status{ID: d.Hash(), State: plan.Pending}
+		case edge.Plan.State == plan.Applied:
+			refused := func(user string) bool {
+				return slices.ContainsFunc(edge.Plan.Refused, func(r plan.Refusal) bool { return r.Entry == "user "+user })
+			}
+			edge.Logins = edge.Logins.Under(d.Name, b.Registry.Clients(&d), b.Registry.Secrets(), refused)
 		}
 	}
 }

@@ -250,6 +250,28 @@ func (u Use) String() string {
 	return fmt.Sprintf("%s is in use%s by %s, last seen %s", passwordText(u.Secret, u.User), over, u.Who(shownAddrs), when)
 }
 
+// Under returns the usage at an edge that runs the set. An edge remembers each client's last login, which may be
+// older than its plan. The result has the set's names for the passwords, and counts the clients that the set does
+// not admit as locked out, before they try. For a user that the edge has refused, its file decides. u and set may be nil.
+func (u *Usage) Under(edge string, set *Set, secrets Secrets, refused func(user string) bool) *Usage {
+	if u == nil {
+		return nil
+	}
+	out, listed := *u, set.byName()
+	out.Uses, out.LockedOut = make([]Use, 0, len(u.Uses)), slices.Clone(u.LockedOut)
+	for _, use := range u.Uses {
+		user := listed[use.User]
+		use.Way = user.current(use.Way, set.shopOf(edge), secrets)
+		admitted := user.admits(use.Way) && !slices.Contains(set.Removed(), use.User)
+		if admitted || refused(use.User) {
+			out.Uses = append(out.Uses, use)
+		} else {
+			out.LockedOut = append(out.LockedOut, use)
+		}
+	}
+	return &out
+}
+
 // WithPassword returns the part of the usage that concerns a password's name, or nil if there is none. u may be nil.
 // A partial usage always has such a part, because it may lack some uses.
 func (u *Usage) WithPassword(name string) *Usage {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"crypto/tls"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
+	"petiole/internal/access/secret"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/health"
@@ -322,6 +324,44 @@ func TestForgetKeepsTheConnectedUser(t *testing.T) {
 		c.wantUsage("user till: 1 client with jan")
 		c.apply(everyShop(till("jan")))
 	})
+}
+
+func TestPasswordFileGrows(t *testing.T) {
+	run(t, func(c *chain) {
+		line := "till:" + secret.FastHash("listed")
+		c.saveSecret("m1", line)
+		c.saveSecret("m2", line+"\ndeli:"+secret.FastHash("other"))
+		c.apply(everyShop(till("m1")))
+		shop := c.open("leeds", consent)
+		c.wantSale(true, shop, "listed")
+		c.apply(everyShop(till("m2")), "--skip-unready")
+		c.wantUsage("user till: 1 client with m2")
+		c.wantRefusal(everyShop(till("jan")), "--skip-unready", "of till is in use by "+leedsAddr)
+		c.wantSale(true, shop, "listed")
+	})
+}
+
+func TestEndedLoginIsShownAsLockedOut(t *testing.T) {
+	for _, tt := range []struct{ planned, word, next string }{
+		{"jan", leeds("jan"), till("feb")},
+		{"own", "mine", till("feb")},
+		{"own", "mine", "{ user: scale, passwords: [feb] }"},
+	} {
+		run(t, func(c *chain) {
+			c.apply(everyShop(till(tt.planned)))
+			shop := c.open("leeds", consent+"authorization { users: [{ user: till, password: mine }] }")
+			c.wantSale(true, shop, tt.word)
+			shop.Stop()
+			c.apply(everyShop(tt.next), "--force")
+			c.wantUsage("user till: 1 client with " + tt.planned) // the shop still has that password
+			shop.Start()
+			c.wantAlarms("") // the till has not tried
+			c.wantUsage("user till: locked out: " + leedsAddr)
+			if r, err := c.hub.Edges(); err != nil || !slices.Contains(r.Secrets, "feb") {
+				c.T.Errorf("the hub lists the secrets %v: %v", r.Secrets, err)
+			}
+		})
+	}
 }
 
 func TestClusteredSiteForgetsOnAllNodes(t *testing.T) {
