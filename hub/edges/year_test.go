@@ -96,13 +96,14 @@ func (y *year) links(now time.Time) (list []fleet.Edge) {
 func (y *year) answer(n fleet.MarkNotice) []fleet.Link {
 	for _, s := range y.shops {
 		if s.Online && slices.ContainsFunc(n.Links, func(l fleet.Link) bool { return l.Edge == s.ID }) {
+			soldBeforeLink := s.Exports[0].Mark.Asked.IsZero() && s.Exports[0].Arrivals.Msgs > 0
 			s.Exports[0].Mark = fleet.Mark{Asked: n.Time, Through: n.Time}
 			if s.Site {
 				s.Exports[0].Mark.Basis = &fleet.Basis{}
 			}
 			sold := !s.trading.Since.IsZero() && s.trading.Contains(n.Time.Add(-time.Minute))
 			nearMidnight := n.Time.Local().Add(time.Hour).Hour() < 2 // at the hub, which has this machine's zone
-			if s.Clock != 0 && sold && !nearMidnight {
+			if s.Clock != 0 && (sold || soldBeforeLink) && !nearMidnight {
 				s.Exports[0].Mark.Mistimed = n.Time
 				y.seen["wrong time"]++
 			}
@@ -120,6 +121,15 @@ func (y *year) link(s *modelShop) {
 	}
 	s.Online, s.Stopped, s.outage, s.Connected, s.Marking.Final = true, false, false, y.now, time.Time{}
 	s.Exports[0].Mark, s.Exports[0].Arrivals, s.backlog = fleet.Mark{}, s.backlog, fleet.Arrivals{}
+}
+
+// start links a shop in the morning. The one with the wrong clock has just sold something.
+func (y *year) start(s *modelShop) {
+	sells := s.Clock != 0 && !s.Online && s.backlog.Msgs == 0
+	y.link(s)
+	if sells {
+		s.Exports[0].Arrivals = fleet.Arrivals{Msgs: 1, First: y.now, Last: y.now}
+	}
 }
 
 func (y *year) cut(s *modelShop) { s.Online, s.ended, s.Seen = false, true, y.now }
@@ -148,9 +158,9 @@ func (y *year) minutes(least, most int) time.Duration {
 // planDay decides what a shop does on a trading day.
 func (y *year) planDay(s *modelShop, opens, closes time.Time) {
 	s.trading = book.Interval{Since: opens, Until: closes}
-	y.at(opens.Add(-y.minutes(1, 20)), "start", func() { y.link(s) })
+	y.at(opens.Add(-y.minutes(1, 20)), "start", func() { y.start(s) })
 	y.at(closes, "closing time", func() {})
-	if y.rand.IntN(10) == 0 && s.Clock == 0 { // the hub must watch a wrong clock
+	if y.rand.IntN(10) == 0 && s.Clock == 0 { // a backlog may span the hub's midnight
 		from := opens.Add(y.minutes(1, 200))
 		y.at(from, "outage", func() { y.cut(s); s.outage = true; y.sellOffline(s) })
 		y.at(from.Add(y.minutes(2, 200)), "end of an outage", func() { y.sellOffline(s); y.link(s) })
