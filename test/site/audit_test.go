@@ -277,6 +277,37 @@ func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
 	}
 }
 
+func TestSubjectThatIsPutBackHasAGap(t *testing.T) {
+	mistyped := plan.Export{Subjects: []string{"mcah.>"}, To: "MACH"}
+	remove := func(w *works) {
+		w.s.Must("remove the export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesBySubject), Remove: true}))
+		time.Sleep(10 * time.Second)
+	}
+	for name, withdraw := range map[string]func(*works){
+		"a typo":    func(w *works) { w.add(mistyped); remove(w) },
+		"a removal": remove,
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorks(t, func(w *works) {
+				w.invite(machinesBySubject)
+				withdraw(w)
+				lost := w.publish("mach/1", 5)
+				w.wantOpen("")
+				w.add(machinesBySubject)
+				got := w.wantOpen("gap no_stream 5")[0]
+				if got.Since.Sub(lost.Since).Abs() > time.Second || got.Until.Sub(lost.Until).Abs() > time.Second {
+					t.Errorf("got %v, want %v", got.Interval, lost)
+				}
+				w.wantCondition(w.hub, health.ExportLost, true)
+
+				withdraw(w) // this time nothing is lost
+				w.add(machinesBySubject)
+				w.wantOpen("gap no_stream 5")
+			})
+		})
+	}
+}
+
 func TestSpareBesideItsPredecessorHasAGap(t *testing.T) {
 	runWorks(t, func(w *works) {
 		w.invite(machinesBySubject)

@@ -2,7 +2,6 @@ package book
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"petiole/internal/fleet"
@@ -67,7 +66,7 @@ func (b *Book) closeUndue(l *Line, t *Timetable) {
 	if l.guide == nil {
 		return
 	}
-	named := slices.ContainsFunc(b.Takes, func(s string) bool { return strings.HasPrefix(s, streamSource) })
+	named := slices.ContainsFunc(b.Takes, namesStream)
 	signedFor := t.Calendar != nil && t.Calendar.Closes(b.Stream) || t.signsAfter(l.Due.Since)
 	if !named || signedFor {
 		until := fleet.Earlier(l.Due.Since, fleet.Later(l.guide.through(), l.Rest.Until))
