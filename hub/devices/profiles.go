@@ -14,13 +14,13 @@ func (r *Registry) Profiles() map[string]fleet.Profile { return r.state.Load().f
 
 // EditProfiles changes the profiles of the named edges, and records that as event. It returns the names of those
 // that have changed.
-func (r *Registry) EditProfiles(names []string, event Event, edit func(p *fleet.Profile, now time.Time)) (changed []string, _ error) {
+func (r *Registry) EditProfiles(names []string, event Event, edit func(name string, p *fleet.Profile, now time.Time)) (changed []string, _ error) {
 	err := r.change(func(s *state, now time.Time) (changes []Entry, _ error) {
 		event := event
 		for _, name := range names {
 			before := s.fleet.profiles[name].At(now)
 			next := before
-			edit(&next, now)
+			edit(name, &next, now)
 			if err := r.pauseReady(next); err != nil {
 				return nil, err
 			}

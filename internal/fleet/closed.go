@@ -19,6 +19,8 @@ type Profile struct {
 	Until  time.Time `json:"paused_until,omitzero"`
 	// Signed is zero unless the pause closes the time in which the edge is away.
 	Signed Signature `json:"pause_closes,omitzero"`
+	// Pattern has given the pause. It is empty if the edge was named, or the hub was older than 0.8.
+	Pattern string `json:"pause_pattern,omitempty"`
 }
 
 // Signature says who has signed a pause, when and why.
@@ -43,6 +45,17 @@ func (p Profile) ended(now time.Time) bool { return !p.Until.IsZero() && !now.Be
 
 // Start returns when a signed pause begins.
 func (p Profile) Start() time.Time { return Later(p.From, p.Signed.At) }
+
+// Covers reports whether p's pause does all that o's would still do. Neither may have ended.
+func (p Profile) Covers(o Profile, now time.Time) bool {
+	if !o.Paused && o.From.IsZero() {
+		return true
+	}
+	begins := p.Paused || (!p.From.IsZero() && !p.From.After(Later(o.From, now)))
+	lasts := p.Until.IsZero() || (!o.Until.IsZero() && !p.Until.Before(o.Until))
+	signs := p.Signed.Reason != "" || o.Signed.Reason == ""
+	return begins && lasts && signs
+}
 
 // PauseText returns "paused" with the times of the pause, or "".
 func (p Profile) PauseText() string {
