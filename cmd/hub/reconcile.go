@@ -30,6 +30,7 @@ type reconcileFlags struct {
 	wait       input.DurationFlag
 	by, reason string
 	json, csv  bool
+	names      []string // several edges in place of the pattern
 
 	count, refill bool
 }
@@ -55,8 +56,8 @@ or a sink does not answer, or nothing matches. Otherwise it is 0.
 
 --close accepts the listed gaps, and records who did so, when and why. With a PATTERN, such
 as '*', it also accepts the period's unknown time. If PATTERN is an edge's name, it accepts
-that edge's waiting time up to now as well.`,
-		Args: optionalArg(&o.Pattern, "pattern"),
+that edge's waiting time up to now as well. --close also takes several names.`,
+		Args: o.takeArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return o.run(cmd, f) },
 	}
 	flags := c.Flags()
@@ -76,6 +77,15 @@ that edge's waiting time up to now as well.`,
 	flags.BoolVar(&o.csv, "csv", false, "print all periods, or the counts, as CSV")
 	flags.StringVar(&o.by, "by", "", "split the periods at midnight; the only `unit` is day")
 	return c
+}
+
+// takeArgs reads a pattern, or several names for --close.
+func (o *reconcileFlags) takeArgs(cmd *cobra.Command, args []string) error {
+	if len(args) > 1 && cmd.Flags().Changed("close") {
+		o.names = args
+		return nil
+	}
+	return optionalArg(&o.Pattern, "pattern")(cmd, args)
 }
 
 func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
@@ -158,7 +168,7 @@ func (o *reconcileFlags) check(cmd *cobra.Command) error {
 		return err
 	}
 	switch {
-	case cmd.Flags().NArg() > 0 && o.Pattern == "":
+	case cmd.Flags().NArg() == 1 && o.Pattern == "":
 		return usage("the pattern is empty: give an edge's name, or leave it out for all edges")
 	case given("by") && o.by != "day":
 		return usage("--by %q: the only unit is day", o.by)
@@ -252,8 +262,14 @@ func verdict(r *book.Report) error {
 
 func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Location) error {
 	var done reconcile.CloseResult
-	if err := askHub(cmd, f, reconcile.CloseCommand, reconcile.CloseRequest{Request: o.Request, Reason: o.reason}, &done); err != nil {
+	req, began := reconcile.CloseRequest{Request: o.Request, Reason: o.reason, Names: o.names}, time.Now()
+	if err := askHub(cmd, f, req.Command(), req, &done); err != nil {
 		return err
+	}
+	if cmd.Flags().NArg() == 0 || strings.Contains(o.Pattern, "*") {
+		past := o.Request
+		past.Interval = o.Within(book.Interval{Until: began})
+		defer adviseWaiting(cmd, f, past, o.reason, zone)
 	}
 	if len(done.Elsewhere) > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: each cluster closes the periods of its own edges, so run this command also in: %s\n", strings.Join(done.Elsewhere, ", "))

@@ -123,7 +123,7 @@ func mergeWhere(list []Finding, selects func(i int, previous, f *Finding) bool) 
 			continue
 		}
 		m := &merged[n-1]
-		m.Interval = m.join(f.Interval)
+		m.Interval = m.Join(f.Interval)
 		m.Missing = sum(m.Missing, f.Missing)
 		m.Reopens = m.Reopens || f.Reopens
 		m.Found = fleet.Later(m.Found, f.Found)

@@ -179,7 +179,7 @@ func revise(now time.Time, old, news []Finding) []Finding {
 
 // partOf reports whether f says nothing worse than old.
 func (f *Finding) partOf(old Finding) bool {
-	within := old.join(f.Interval) == old.Interval
+	within := old.Join(f.Interval) == old.Interval
 	lacksNoMore := old.Missing == nil || f.Missing != nil && *f.Missing <= *old.Missing
 	return sameKind(f, &old) && within && lacksNoMore
 }

@@ -49,7 +49,7 @@ func (l *Line) watchClock(now time.Time, e *fleet.Edge, rows []*fleet.Export) {
 	stored := Interval{fleet.Later(answered, l.Connected), now}
 	for _, x := range rows {
 		if backlog := x.Arrivals; backlog.Msgs > 0 && answered.Before(l.Connected) {
-			stored = stored.join(Interval{backlog.First.Add(-arrivalMargin), backlog.Last.Add(arrivalMargin)})
+			stored = stored.Join(Interval{backlog.First.Add(-arrivalMargin), backlog.Last.Add(arrivalMargin)})
 		}
 	}
 	d.midnight = d.midnight || nearMidnight(stored, d.worst, e)

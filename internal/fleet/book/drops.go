@@ -53,7 +53,7 @@ func (b *Book) addDrops(v Interval) {
 		if pause(nearest) > dropPause && len(list) <= maxDrops {
 			break
 		}
-		list[nearest-1] = list[nearest-1].join(list[nearest])
+		list[nearest-1] = list[nearest-1].Join(list[nearest])
 		list = slices.Delete(list, nearest, nearest+1)
 	}
 	if len(list) > len(b.Drops) {
@@ -72,7 +72,7 @@ func DropsWithin(statements []Statement, within Interval) (span Interval) {
 			case span.Until.IsZero():
 				span = v.Within(within)
 			default:
-				span = span.join(v.Within(within))
+				span = span.Join(v.Within(within))
 			}
 		}
 	}

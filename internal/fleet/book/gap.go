@@ -55,7 +55,7 @@ func (b *Book) add(g gap) {
 		old := &b.Gaps[i]
 		adjacent := old.Overlaps(g.Interval) || !g.Since.IsZero() && old.Until.Equal(g.Since)
 		if adjacent && old.State == g.State && old.Cause == g.Cause && old.Device == g.Device && !b.closed(old) {
-			g.Interval, g.Missing, g.Reopens = g.join(old.Interval), sum(g.Missing, old.Missing), g.Reopens || old.Reopens
+			g.Interval, g.Missing, g.Reopens = g.Join(old.Interval), sum(g.Missing, old.Missing), g.Reopens || old.Reopens
 			b.Gaps = slices.Delete(b.Gaps, i, i+1)
 			break
 		}

@@ -48,7 +48,7 @@ func (l *Line) appendUnmarked(list []Interval, v Interval) []Interval {
 func span(list []Interval) Interval {
 	all := list[0]
 	for _, v := range list[1:] {
-		all = all.join(v)
+		all = all.Join(v)
 	}
 	return all
 }

@@ -84,7 +84,7 @@ func (b *Book) spreadLosses(now time.Time, l *Line) {
 		if g.Device == l.Device && g.State == Gap && (g.Cause == causeOf(fleet.HubDeleted) || g.Cause == causeOf(fleet.HubRestored)) {
 			was := g.Interval
 			*g = b.lostAtHub(now, l, g.Cause, g.Missing)
-			g.Interval = g.join(was)
+			g.Interval = g.Join(was)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub/commands/reconcile"
 	"petiole/hub/commands/upkeep"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -261,6 +262,23 @@ func TestPatternSignsNoEarlierOutage(t *testing.T) {
 		}
 		sleepUntil("03-30 00:21")
 		c.want("hull waiting, york closed")
+	})
+}
+
+func TestSeveralNamesSignTheirWaitingTime(t *testing.T) {
+	runEvening(t, func(s *site.Site) {
+		c := newChain(s, "hub")
+		c.open(lateHours)
+		shops := []*site.Machine{c.addShop("ely"), c.addShop("hull"), c.addShop("york")}
+		sleepUntil("03-29 23:46")
+		for _, shop := range shops {
+			shop.PowerCut()
+		}
+		sleepUntil("03-29 23:55")
+		c.pause("*", "03-31 00:00")
+		req := reconcile.CloseRequest{Names: []string{"ely", "york"}, Reason: "holiday"}
+		c.Must("close", c.hub().Do(req.Command(), req, &reconcile.CloseResult{}))
+		c.want("ely closed, hull waiting, york closed")
 	})
 }
 
