@@ -311,9 +311,8 @@ func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Loca
 		text += fmt.Sprintf("\nleft open: %s %s to %s", escape.Line(g.Edge), short(g.Since), short(g.Until))
 	}
 	_, err := fmt.Fprintln(cmd.OutOrStdout(), text)
-	writeSignedFrom(cmd.OutOrStdout(), "", done.From, zone)
-	if done.From.IsZero() && done.Gaps+len(states) > 0 {
-		fmt.Fprintln(cmd.OutOrStdout(), "the signature covers time from the beginning on")
+	if done.Gaps+len(states) > 0 {
+		writeSignedSpan(cmd.OutOrStdout(), done.From, done.Until, zone)
 	}
 	return err
 }

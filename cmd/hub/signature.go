@@ -12,3 +12,15 @@ func writeSignedFrom(out io.Writer, prefix string, from time.Time, zone *time.Lo
 		fmt.Fprintf(out, "%sthe signature covers time from %s on\n", prefix, from.In(zone).Format(minuteLayout))
 	}
 }
+
+// writeSignedSpan tells the operator what time a signature covers. A zero time leaves that end open.
+func writeSignedSpan(out io.Writer, from, until time.Time, zone *time.Location) {
+	start, end := "the beginning", "on"
+	if !from.IsZero() {
+		start = from.In(zone).Format(minuteLayout)
+	}
+	if !until.IsZero() {
+		end = "to " + until.In(zone).Format(minuteLayout)
+	}
+	fmt.Fprintf(out, "the signature covers time from %s %s\n", start, end)
+}

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,5 +46,24 @@ func TestClosureSparesUnlistedGaps(t *testing.T) {
 	}
 	if want := []OpenGap{{name, hours(2, 3)}, {name, hours(5, 6)}}; !slices.Equal(c.LeftOpen, want) || c.Gaps != 1 {
 		t.Errorf("got %+v, want 1 gap and %v", c.CloseResult, want)
+	}
+}
+
+func TestHistoryHasTheSignedSpan(t *testing.T) {
+	day := func(n int) time.Time { return time.Date(2027, 1, n, 0, 0, 0, 0, time.UTC) }
+	name, signature := book.Name{Stream: "SALES", Edge: "leeds"}, book.Signature{At: day(9), Reason: "till roll"}
+	signed := func(since int, s book.Signature) book.Finding {
+		return book.Finding{Period: book.Period{Interval: book.Interval{Since: day(since), Until: s.At}, State: book.Closed, Signature: s}}
+	}
+	gap := book.Period{Interval: book.Interval{Since: day(4), Until: day(5)}, State: book.Gap, Cause: book.Replaced}
+	c := closer{signature: signature, taken: []takenPeriod{{name, gap}}}
+	c.From = gap.Since
+	c.describe([]book.Statement{{Name: name, Findings: []book.Finding{signed(1, book.Signature{At: day(6)}), signed(4, signature)}}})
+	if !c.From.Equal(day(4)) || !c.Until.Equal(day(9)) {
+		t.Errorf("signed from %v to %v", c.From, c.Until)
+	}
+	const want = "SALES from 2027-01-04 00:00 UTC to 2027-01-09 00:00 UTC"
+	if got := c.history["leeds"]; len(got) != 1 || !strings.HasPrefix(got[0], want) {
+		t.Errorf("the history has %q", got)
 	}
 }

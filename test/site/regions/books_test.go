@@ -51,7 +51,7 @@ func TestBooksOfTwoRegions(t *testing.T) {
 		for i, m := range []*site.Machine{w.north.nodes[1], w.south.nodes[1]} {
 			var done reconcile.CloseResult
 			w.Must("close", m.Do(reconcile.CloseCommand, reconcile.CloseRequest{Request: book.Request{AtHub: true}, Reason: "burnt"}, &done))
-			want := []reconcile.CloseResult{{Elsewhere: []string{"south"}}, {Gaps: 1, From: done.From}}[i]
+			want := []reconcile.CloseResult{{Elsewhere: []string{"south"}}, {Gaps: 1, From: done.From, Until: done.Until}}[i]
 			if fmt.Sprint(done) != fmt.Sprint(want) {
 				t.Fatalf("%s has done %+v", m.Name, done)
 			}
