@@ -62,6 +62,9 @@ func (d *decoder) checkCalendar(v value, e hours.Entry) {
 		d.failIf(v, err)
 		return
 	}
+	for _, rule := range calendar.UnsortedRules() {
+		d.warn(v, fmt.Sprintf("in %q, a span begins before the one in front of it", rule), `use the 24-hour clock, and put the spans in order, as in "09:00-12:30,13:30-17:30"`)
+	}
 	for _, h := range calendar.HiddenRules() {
 		remedy := `give each day all its hours in one rule, as in "Mo-Fr 08:00-13:00,15:00-18:00", and put exceptions last`
 		if h.Special {

@@ -29,6 +29,16 @@ func (c *Calendar) HiddenRules() (hidden []HiddenRule) {
 	return hidden
 }
 
+// UnsortedRules returns the rules in which a span begins before the one in front of it, as in "9:00-12:30,1:30-5:30".
+func (c *Calendar) UnsortedRules() (texts []string) {
+	for i := range c.rules {
+		if r := &c.rules[i]; r.unsorted {
+			texts = append(texts, r.text)
+		}
+	}
+	return texts
+}
+
 // hiddenBy returns a rule that replaces the one with index i, or nil if that has an effect on some day.
 func (c *Calendar) hiddenBy(i int, years map[int]bool) (by *rule) {
 	r := &c.rules[i]

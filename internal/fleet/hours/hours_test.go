@@ -186,6 +186,13 @@ func TestHiddenRules(t *testing.T) {
 	}
 }
 
+func TestUnsortedRules(t *testing.T) {
+	got := calendar(t, "Mo 9:00-12:30,1:30-5:30; Tu 09:00-12:30,13:30-17:30; We 11:00-14:00,18:00-01:00").UnsortedRules()
+	if len(got) != 1 || !strings.HasPrefix(got[0], "Mo ") {
+		t.Errorf("got %q, want Monday's rule", got)
+	}
+}
+
 func TestDescribe(t *testing.T) {
 	c := calendar(t, "May 03 off; Mo-Fr 08:00-13:00,14:00-20:00; Sa 9:00-5:00", "Jul-Aug Su 10:00-16:00; Dec 25; Dec 31-Jan 01 off; 2020 Jan 06 off; 2029 Apr 02 off")
 	want := []string{

@@ -141,7 +141,9 @@ func (p *parser) rule() (r rule) {
 		p.list(isTime, func() { r.spans = append(r.spans, p.span()) })
 	}
 	r.weekdays = cmp.Or(r.weekdays, localtime.EveryDay)
-	slices.SortFunc(r.spans, func(a, b span) int { return a.from - b.from })
+	byStart := func(a, b span) int { return a.from - b.from }
+	r.unsorted = !slices.IsSortedFunc(r.spans, byStart)
+	slices.SortFunc(r.spans, byStart)
 	shut := p.take("off") || p.take("closed")
 	if !shut {
 		p.take("open")

@@ -13,6 +13,7 @@ type rule struct {
 	dates    []dateRange // empty: all dates
 	weekdays localtime.Days
 	spans    []span // by their start; empty: shut
+	unsorted bool   // the text has its spans in another order
 }
 
 // span is a part of a day, in minutes after its midnight. It may end on the next day.
