@@ -9,9 +9,9 @@ import (
 
 func TestLinkAtAChange(t *testing.T) {
 	change := time.Now()
-	at := func(seconds time.Duration) time.Time { return change.Add(seconds * time.Second) }
-	up := func(from time.Duration) *fleet.Edge { return &fleet.Edge{Connected: at(from), Online: true} }
-	ended := func(from, to time.Duration) *fleet.Edge { return &fleet.Edge{Connected: at(from), Seen: at(to)} }
+	at := func(seconds int) time.Time { return change.Add(time.Duration(seconds) * time.Second) }
+	up := func(from int) *fleet.Edge { return &fleet.Edge{Connected: at(from), Online: true} }
+	ended := func(from, to int) *fleet.Edge { return &fleet.Edge{Connected: at(from), Seen: at(to)} }
 	earlier := &question{Link: fleet.Link{Connected: at(-60)}}
 	for name, c := range map[string]struct {
 		present  []*fleet.Edge
