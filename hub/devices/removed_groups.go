@@ -44,7 +44,8 @@ func (s *state) removalsAfter(groups []Group, all []Target) groupRemovals {
 	next := groupRemovals{}
 	for i := range groups {
 		for _, k := range groups[i].closest(former, sources[i]) {
-			if removed := logins.RemovedAfter(slices.Concat(next[i], s.fleet.removed[k]), former[k].Clients, groups[i].Clients); len(removed) > 0 {
+			earlier := slices.Concat(next[i], s.fleet.removed[k])
+			if removed := logins.RemovedAfter(earlier, former[k].Clients, groups[i].Clients); len(removed) > 0 {
 				next[i] = removed
 			}
 		}
@@ -57,7 +58,8 @@ func (s *state) removalsAfter(groups []Group, all []Target) groupRemovals {
 func (g *Group) closest(former []Group, indexes []int) (closest []int) {
 	var least []int
 	for _, k := range slices.Sorted(slices.Values(indexes)) {
-		distance := []int{unshared(g.Clients.Names(), former[k].Clients.Names()), unshared(g.Edges, former[k].Edges)}
+		users := unshared(g.Clients.Names(), former[k].Clients.Names())
+		distance := []int{users, unshared(g.Edges, former[k].Edges)}
 		switch order := slices.Compare(distance, least); {
 		case least == nil || order < 0:
 			least, closest = distance, []int{k}

@@ -157,7 +157,8 @@ func (id *identity) knows(configured, got string) bool {
 // lists reports whether a user of that name or nkey is configured.
 func (a *auth) lists(user string) bool {
 	inPasswordFile := a.mqtt != nil && a.mqtt.Passwords[user] != ""
-	return a.users[user] != nil || a.nkeys[user] != nil || inPasswordFile || a.second != nil && a.second.lists(user)
+	inSecond := a.second != nil && a.second.lists(user)
+	return a.users[user] != nil || a.nkeys[user] != nil || inPasswordFile || inSecond
 }
 
 // ListsUser reports whether any port has a user of that name or nkey in its configuration.

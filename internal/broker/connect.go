@@ -215,5 +215,11 @@ func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *A
 }
 
 func (c *client) identity(arg *connectArg) *identity {
-	return &identity{arg: arg, nonce: c.nonce, cert: c.cert.Load(), kind: c.connType(), compareSlow: c.slowComparison(justWait)}
+	return &identity{
+		arg:         arg,
+		nonce:       c.nonce,
+		cert:        c.cert.Load(),
+		kind:        c.connType(),
+		compareSlow: c.slowComparison(justWait),
+	}
 }
