@@ -139,7 +139,7 @@ func newDestination(c *config.Sink, m app.Machine) (sink.Destination, error) {
 	if c.Postgres != "" {
 		return postgres.New(postgres.Options{
 			URL: c.Postgres, Schema: c.Schema, Table: c.Table, Network: m.Network,
-			Deduplicate: c.Deduplicate, AcrossEdges: c.AcrossEdges,
+			Deduplicate: c.Deduplicate, AcrossEdges: c.AcrossEdges, Remember: c.Remember,
 		})
 	}
 	return files.New(files.Options{Directory: c.Directory, Every: c.Every, Disk: m.Disk, Now: m.Now})

@@ -47,6 +47,13 @@ type Table interface {
 	LookUp(ctx context.Context, rows []Row) ([]Presence, error)
 }
 
+// Recorder is a [Table] that can keep records of the changes that people make to its rows.
+type Recorder interface {
+	// Remember follows Open. It creates what the records lack, and returns nil if each change is recorded now.
+	// After [ErrForgets] and [ErrNoRecords] the table still takes rows.
+	Remember(ctx context.Context) error
+}
+
 // Presence is what a [Table] has of one message.
 type Presence struct {
 	Row       bool   // a row has its time and ID
@@ -64,6 +71,12 @@ var ErrConflict = errors.New("another writer or a restore has changed the sink's
 
 // ErrNoPeriods means that a destination has refused to read or write periods. It has changed nothing, and still takes rows.
 var ErrNoPeriods = errors.New("the sink writes rows, but no periods")
+
+// ErrForgets means that a sink lacks the setting remember.
+var ErrForgets = errors.New("the sink does not record changes of its rows: give it `remember: true`, and reload")
+
+// ErrNoRecords means that a sink has the setting remember, but its table's trigger or records do not work.
+var ErrNoRecords = errors.New("the sink writes rows, but cannot remember their changes")
 
 // RowError means that a destination cannot store the row with the sequence Seq.
 type RowError struct {

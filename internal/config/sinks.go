@@ -25,6 +25,7 @@ type Sink struct {
 
 	Deduplicate bool // the table gets one row for equal messages with a Nats-Msg-Id
 	AcrossEdges bool // also if they come from different edges
+	Remember    bool // a trigger records changes of the rows, and the sink undoes none of them
 
 	Directory string
 	Every     time.Duration
@@ -52,6 +53,7 @@ func (c *Config) sinks(d *decoder, v value, _ string) {
 			{names: []string{"schema"}, accepts: acceptsIdentifier, set: nonEmpty(&s.Schema)},
 			{names: []string{"table"}, accepts: acceptsIdentifier, set: nonEmpty(&s.Table)},
 			{names: []string{"deduplicate"}, accepts: "true, false or across_edges", set: s.deduplicate},
+			{names: []string{"remember"}, accepts: "true or false", set: boolKey(&s.Remember)},
 			{names: []string{"directory"}, accepts: "a directory that exists", set: nonEmpty(&s.Directory)},
 			{names: []string{"every"}, accepts: `a duration of at least "1s", such as "5m"`, set: ownDurationKey(&s.Every, time.Second)},
 		})
@@ -97,6 +99,8 @@ func (d *decoder) checkSink(item value, s *Sink) {
 		d.fail(item, "schema and table apply only to postgres", "", "remove them")
 	case s.Directory != "" && s.Deduplicate:
 		d.fail(item, "deduplicate applies only to postgres", "", "remove it, and let the files' readers skip repeated values of Nats-Msg-Id")
+	case s.Directory != "" && s.Remember:
+		d.fail(item, "remember applies only to postgres", "", "remove it: files have no rows to correct")
 	case strings.Contains(s.Directory, "://"):
 		d.fail(item, "directory is a URL", "", "name a directory of this machine, and copy its files with a tool such as rclone")
 	case s.Schema == "" && strings.Contains(s.Table, "."):

@@ -61,6 +61,7 @@ func TestMistakesInSinksHidePasswords(t *testing.T) {
 		{`{ stream: S, every: "1m", ` + db + ` }`, "only to a directory"},
 		{`{ stream: S, directory: d, table: t }`, "only to postgres"},
 		{`{ stream: S, directory: d, deduplicate: true }`, "deduplicate applies only to postgres"},
+		{`{ stream: S, directory: d, remember: true }`, "remember applies only to postgres"},
 		{`{ stream: S, deduplicate: [edges], ` + db + ` }`, "true, false or across_edges"},
 		{`{ stream: S, directory: d, every: 5m }`, "put it in quotes"},
 		{`{ stream: S, directory: "s3://u:hush@bucket" }`, "directory is a URL"},

@@ -52,7 +52,7 @@ SELECT name FROM moved`
 func (t *Table) createPeriods() []string {
 	name := t.qualify(periodsTable)
 	return []string{
-		"CREATE TABLE IF NOT EXISTS " + name + strings.NewReplacer(timestamptz, "timestamptz", " ,", ",", " )", ")").Replace(periodsShape.definition()),
+		"CREATE TABLE IF NOT EXISTS " + name + periodsShape.shortDefinition(),
 		"CREATE INDEX IF NOT EXISTS petiole_periods_edge ON " + name + " (name, edge)",
 		"ALTER TABLE " + name + " REPLICA IDENTITY FULL", // in a publication, it would refuse deletions
 	}

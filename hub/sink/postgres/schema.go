@@ -79,6 +79,11 @@ func (s shape) definition() string {
 	return " (" + strings.Join(parts, ", ") + ")"
 }
 
+// shortDefinition is for statements that an operator may have to read.
+func (s shape) shortDefinition() string {
+	return strings.NewReplacer(timestamptz, "timestamptz", " ,", ",", " )", ")").Replace(s.definition())
+}
+
 // lacks lists the missing columns. It demands exact types, because the server would silently round or cut values for similar ones.
 func (s shape) lacks(found columnTypes) string {
 	var wanted []string

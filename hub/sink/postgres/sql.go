@@ -7,6 +7,7 @@ const (
 	positionsTable = "petiole_sinks"
 	eventsTable    = "petiole_sink_events"
 	periodsTable   = "petiole_periods"
+	changesTable   = "petiole_changes"
 )
 
 // describeTables finds the schema: $1, or that of the table $2, or the one in which a new table would
@@ -151,6 +152,7 @@ func (t *Table) expand(sql string) string {
 		"{positions}", t.qualify(positionsTable),
 		"{events}", t.qualify(eventsTable),
 		"{periods}", t.qualify(periodsTable),
+		"{changes}", t.qualify(changesTable),
 	).Replace(sql)
 }
 

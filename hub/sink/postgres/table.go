@@ -36,19 +36,22 @@ type Options struct {
 
 	Deduplicate bool // skip a message whose edge, subject, Nats-Msg-Id and payload equal those of a row
 	AcrossEdges bool // with Deduplicate: ignore the edge
+	Remember    bool // let a trigger record changes of the rows, and skip the messages that a record names
 }
 
 // Table is a [sink.Destination].
 type Table struct {
-	options  Options
-	conn     *pgconn.PgConn // nil before the first call, and after an error
-	user     string         // of the last login
-	schema   string         // as the server resolved it
-	newest   newestRow      // of the position that Open or Commit last returned
-	exports  []byte         // of that position too
-	arrays   arrays
-	index    idIndex
-	draining bool // the last batch was large and had no repeats, so the next probably has none
+	options Options
+	conn    *pgconn.PgConn // nil before the first call, and after an error
+	user    string         // of the last login
+	schema  string         // as the server resolved it
+	newest  newestRow      // of the position that Open or Commit last returned
+	exports []byte         // of that position too
+	arrays  arrays
+	index   idIndex
+	// hasRecords says that the sink has the setting remember, and reads the table of changes.
+	hasRecords bool
+	draining   bool // the last batch was large and had no repeats, so the next probably has none
 	// refused has the form of each row that the server has refused, by ID, during one call of Commit.
 	refused map[[16]byte]form
 	refusal error // why the server refused the last of them
@@ -68,7 +71,7 @@ var _ sink.Destination = (*Table)(nil)
 
 // New checks the options. It does not connect, and accepts a URL whose files are missing.
 func New(o Options) (*Table, error) {
-	if o.Table == "" || o.Table == positionsTable || o.Table == eventsTable {
+	if o.Table == "" || o.Table == positionsTable || o.Table == eventsTable || o.Remember && o.Table == changesTable {
 		return nil, fmt.Errorf("a sink's table cannot have the name %q; choose another", o.Table)
 	}
 	for _, name := range []string{o.Schema, o.Table} {
@@ -90,6 +93,9 @@ func (t *Table) Limits() sink.Limits { return sink.Limits{Rows: t.maxRows, Bytes
 func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event, err error) {
 	defer t.finish(&err)
 	if err := t.prepareIndexed(ctx); err != nil {
+		return p, nil, err
+	}
+	if err := t.prepareRecords(ctx); err != nil && !errors.Is(err, sink.ErrNoRecords) {
 		return p, nil, err
 	}
 	if _, err := t.query(ctx, nil, t.expand(addPosition), t.options.Table, rand.Text()); err != nil {

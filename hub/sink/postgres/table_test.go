@@ -56,6 +56,7 @@ func TestServer(t *testing.T) {
 		{"periods", testPeriods},
 		{"refused periods", testRefusedPeriods},
 		{"published periods", testPublishedPeriods},
+		{"records", testRecords},
 		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"repairs", testRepairs},
