@@ -174,6 +174,7 @@ func (n *Node) Start(m *mesh.Mesh) {
 	serve(m, settleService, membersOnly(n, n.serveSettle))
 	serve(m, stepDownService, membersOnly(n, n.serveStepDown))
 	serve(m, reportService, membersOnly(n, n.serveReport))
+	serve(m, erasureService, membersOnly(n, n.serveErasure))
 	serve(m, digestService, membersOnly(n, n.serveDigest))
 	serve(m, donationService, membersOnly(n, n.serveDonation))
 	serve(m, historyService, membersOnly(n, n.history.serveRunReport))

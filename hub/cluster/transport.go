@@ -22,6 +22,7 @@ const (
 	stepDownService  = "cluster.stepdown"
 	reportService    = "cluster.report"
 	digestService    = "cluster.digest"
+	erasureService   = "cluster.erasure"
 	donationService  = "cluster.donation"
 	historyService   = "cluster.history"
 	sizeService      = "cluster.size"

@@ -56,6 +56,8 @@ type ExportReport struct {
 	Mark Mark `json:"mark,omitzero"`
 	// Audit is set in the first export to each stream of the hub, from 0.7 on. It goes only to the books too.
 	Audit *Audit `json:"audit,omitempty"`
+	// Remains is nil for edges before 0.8.
+	Remains *Remains `json:"remains,omitempty"`
 	// StreamMissing says that the edge lacks the stream that the export names.
 	StreamMissing bool `json:"stream_missing,omitempty"`
 	// Uncounted is the time of the latest loss that no count shows, by the edge's clock. It does not expire.

@@ -31,7 +31,7 @@ func (r *request) msgDelete() (any, error) {
 			return nil, api.MoveInProgress(s.Name())
 		}
 	}
-	res, err := s.propose((&command.DeleteMsg{Seq: req.Seq, Erase: !req.NoErase}).AppendTo(nil))
+	res, err := s.propose((&command.DeleteMsg{Seq: req.Seq, Erase: !req.NoErase && req.Seq != 0}).AppendTo(nil))
 	if err := proposal.Err(res, err); err != nil {
 		return nil, err
 	}

@@ -52,6 +52,7 @@ type streamEnv struct {
 		remove(*Stream) error
 		configure(*Stream, *api.StreamConfig) error
 		reconfigure(*Stream, func(*api.StreamConfig)) error
+		cluster() Cluster
 	}
 }
 

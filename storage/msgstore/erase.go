@@ -3,6 +3,7 @@ package msgstore
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"slices"
 	"sync"
@@ -34,13 +35,13 @@ const eraseStep = 4 << 20
 // ascending order. Their deletion must have been checkpointed: a message that still exists
 // according to the file is skipped. Erase blocks checkpoints for one step at a time. Between steps
 // it calls pace with the bytes read in the last step, and stops if pace returns an error. After any
-// error, Erase must be repeated.
+// error, Erase must be repeated. The list may include [AllRemoved].
 func (s *Store) Erase(seqs []uint64, pace func(nbytes int) error) error {
 	fail := func(err error) error { return fmt.Errorf("erase messages in %s: %w", s.disk.path, err) }
 	if err := s.Install(); err != nil {
 		return fail(err)
 	}
-	if err := s.dropRecords(seqs); err != nil {
+	if err := s.drop(seqs, pace); err != nil {
 		return fail(err)
 	}
 	for from := uint64(0); ; {
@@ -56,6 +57,20 @@ func (s *Store) Erase(seqs []uint64, pace func(nbytes int) error) error {
 		}
 		from = next
 	}
+}
+
+// drop is dropRecords for a list that may begin with AllRemoved.
+func (s *Store) drop(seqs []uint64, pace func(nbytes int) error) error {
+	if !slices.Contains(seqs, AllRemoved) {
+		return s.dropRecords(seqs)
+	}
+	if err := s.Reclaim(math.MaxInt64); err != nil { // this frees whole chunks with less work
+		return err
+	}
+	if err := s.dropRecords(seqs); err != nil { // this tells a compaction, which could otherwise swap the file after the search
+		return err
+	}
+	return s.dropRemoved(pace)
 }
 
 // dropRecords removes the deleted messages seqs from the chunks that still contain them.
@@ -131,6 +146,12 @@ func (c *compaction) erase() error {
 	}
 	if err := c.w.chunks.flush(); err != nil {
 		return err
+	}
+	if seqs[0] == AllRemoved {
+		var err error
+		if seqs, err = c.withRemoved(seqs); err != nil {
+			return err
+		}
 	}
 	for again := true; again; { // commit once more at the end, so that neither meta page leads to the erased data
 		again = len(seqs) > 0

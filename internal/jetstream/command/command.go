@@ -288,14 +288,27 @@ type DeleteMsg struct {
 	Seq uint64
 	// Erase requests that the message be overwritten on disk. It is encoded as a byte after the
 	// sequence, which older versions ignore.
+	// With the sequence 0, which no message has, it concerns all removed messages.
 	Erase bool
+	// Receipt, with the sequence 0 and without Erase, says what all replicas have overwritten.
+	// Older versions ignore it too.
+	Receipt []byte
 }
+
+// The values of the byte after the sequence of a DeleteMsg.
+const (
+	deleteErase   = 1
+	deleteReceipt = 2
+)
 
 // AppendTo appends the record to dst.
 func (c *DeleteMsg) AppendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, byte(KindDeleteMsg)), c.Seq)
 	if c.Erase {
-		dst = append(dst, 1)
+		return append(dst, deleteErase)
+	}
+	if c.Receipt != nil {
+		return append(append(dst, deleteReceipt), c.Receipt...)
 	}
 	return dst
 }
@@ -304,7 +317,11 @@ func (c *DeleteMsg) AppendTo(dst []byte) []byte {
 func (c *DeleteMsg) Decode(b []byte) error {
 	r := newReader(b, KindDeleteMsg)
 	c.Seq = r.Uint()
-	c.Erase = r.Len() > 0 && r.Rest()[0] == 1
+	rest := r.Rest()
+	c.Erase, c.Receipt = len(rest) > 0 && rest[0] == deleteErase, nil
+	if len(rest) > 0 && rest[0] == deleteReceipt {
+		c.Receipt = rest[1:]
+	}
 	if r.Failed() {
 		return malformed(KindDeleteMsg)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
+	"petiole/storage/msgstore"
 )
 
 // Key is the key under which a stream's store saves its List. The value holds the sequences in
@@ -24,12 +25,31 @@ type List struct {
 	msgs  []message
 	wiped int  // 1 if msgs[0] is already erased from the stream's file, and remains only until it and all earlier entries are erased from the log; else 0
 	dirty bool // the list has changed since the last checkpoint
+
+	receipt        Receipt
+	receiptUnsaved bool
 }
 
 type message struct {
 	seq uint64
 	at  storage.LSN // the LSN of the message's deletion, or a later LSN; only log records before it can contain the message
 }
+
+// Apply takes note of the deletion c, which has the LSN at. removed says whether it has removed a message.
+func (l *List) Apply(c *command.DeleteMsg, removed bool, at storage.LSN) {
+	switch {
+	case c.Erase && (removed || c.Seq == msgstore.AllRemoved):
+		l.Add(c.Seq, at)
+	case c.Receipt != nil && l.receipt.Decode(c.Receipt) == nil:
+		l.receiptUnsaved = true
+	}
+}
+
+// Receipt returns the stream's latest receipt, or zero.
+func (l *List) Receipt() Receipt { return l.receipt }
+
+// RestoreReceipt loads the value that a checkpoint has saved under KeyReceipt.
+func (l *List) RestoreReceipt(value []byte) error { return l.receipt.Decode(value) }
 
 // Add adds a message that was deleted by the log record with the LSN at.
 func (l *List) Add(seq uint64, at storage.LSN) {
@@ -43,7 +63,7 @@ func (l *List) Repeat(at storage.LSN) bool {
 	if !l.used || len(l.msgs) > 0 {
 		return false
 	}
-	l.Add(0, at) // a placeholder entry: no message has sequence 0
+	l.Add(msgstore.AllRemoved, at)
 	return true
 }
 
@@ -108,6 +128,9 @@ func (l *List) Restore(value []byte, at storage.LSN) error {
 
 // Changes appends the list to kvs if it has changed since the last checkpoint.
 func (l *List) Changes(kvs []storage.KV) []storage.KV {
+	if l.receiptUnsaved {
+		kvs = append(kvs, storage.KV{Key: KeyReceipt, Value: l.receipt.Encode()})
+	}
 	if !l.dirty {
 		return kvs
 	}
@@ -124,10 +147,10 @@ func (l *List) Changes(kvs []storage.KV) []storage.KV {
 }
 
 // Saved records that the next checkpoint includes the current list.
-func (l *List) Saved() { l.dirty = false }
+func (l *List) Saved() { l.dirty, l.receiptUnsaved = false, false }
 
 // Touch marks the list as changed, so that the next checkpoint writes it.
-func (l *List) Touch() { l.dirty = true }
+func (l *List) Touch() { l.dirty, l.receiptUnsaved = true, l.receipt != Receipt{} }
 
 // Settled reports whether the list is empty and a checkpoint has recorded that.
 func (l *List) Settled() bool { return len(l.msgs) == 0 && !l.dirty }

@@ -101,8 +101,8 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 		}
 	case command.KindDeleteMsg:
 		var c command.DeleteMsg
-		if res.Removed > 0 && !r.Memory && c.Decode(cmd) == nil && c.Erase {
-			r.erasures.Add(c.Seq, r.applied)
+		if !r.Memory && c.Decode(cmd) == nil {
+			r.erasures.Apply(&c, res.Removed > 0, r.applied)
 		}
 	case command.KindSetConfig:
 		return r.reconfigure()

@@ -257,8 +257,7 @@ func pieceStart(cmd []byte) time.Time {
 func (s *Service) react(cmd []byte, res *stream.Result, began time.Time) error {
 	switch res.Kind {
 	case command.KindDeleteMsg:
-		var c command.DeleteMsg
-		if res.Removed > 0 && !s.r.Memory && c.Decode(cmd) == nil && c.Erase {
+		if s.r.ErasuresLocked().Len() > 0 {
 			s.env.WakeEraser()
 		}
 	case command.KindSetConfig:

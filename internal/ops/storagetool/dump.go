@@ -120,7 +120,12 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 	case command.KindDeleteMsg:
 		var c command.DeleteMsg
 		err = c.Decode(b)
-		if c.Erase {
+		switch {
+		case c.Receipt != nil:
+			return "delete-msg", "removed messages have been overwritten", err
+		case c.Erase && c.Seq == 0:
+			return "delete-msg", "all removed messages are to be overwritten", err
+		case c.Erase:
 			return "delete-msg", fmt.Sprintf("seq %d, to be overwritten", c.Seq), err
 		}
 		return "delete-msg", fmt.Sprintf("seq %d", c.Seq), err

@@ -1,0 +1,51 @@
+package fleet
+
+import (
+	"cmp"
+	"time"
+)
+
+// Remains says which of the messages that an edge has exported may still be in its files.
+// For a site it covers the site's edges too. A value is never changed once an [Export] has it.
+type Remains struct {
+	// GoneBefore is the time before which no bytes of a message remain. It is zero if that is unknown.
+	GoneBefore time.Time `json:"gone_before,omitzero"`
+	// Keep is how long a delivered message stays. It is overwritten within a further day.
+	Keep time.Duration `json:"keep_ns,omitempty"`
+	// Stay says why Keep is no limit, as in "its stream SALES has no maximum age". It is the edge's text.
+	Stay string `json:"stay,omitempty"`
+}
+
+// Gone reports whether the message with the time t has left the edge's files. For a message that has
+// come through a site, t must be the later of its own time and the time in the hub's stream.
+func (r *Remains) Gone(t time.Time) bool { return t.Before(r.GoneBefore) }
+
+// Due returns when a message that was delivered at t should be gone, if the edge runs and Stay is empty.
+func (r *Remains) Due(t time.Time) time.Time { return t.Add(r.Keep).Add(24 * time.Hour) }
+
+// And returns what holds for the places of both r and other.
+func (r *Remains) And(other *Remains) *Remains {
+	both := &Remains{GoneBefore: r.GoneBefore, Keep: max(r.Keep, other.Keep), Stay: cmp.Or(r.Stay, other.Stay)}
+	if other.GoneBefore.Before(r.GoneBefore) {
+		both.GoneBefore = other.GoneBefore
+	}
+	return both
+}
+
+// Remains returns the edge's latest answer about its exports to the hub's stream to. exports is
+// false if it has no such export. Otherwise nil means that it is too old to say, or has not reported yet.
+func (e *Edge) Remains(to string) (all *Remains, exports bool) {
+	for i := range e.Exports {
+		x := &e.Exports[i]
+		switch {
+		case x.To != to:
+		case x.Remains == nil:
+			return nil, true
+		case all == nil:
+			all = x.Remains
+		default:
+			all = all.And(x.Remains)
+		}
+	}
+	return all, all != nil
+}

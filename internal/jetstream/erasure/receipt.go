@@ -1,0 +1,83 @@
+package erasure
+
+import (
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/varint"
+	"petiole/storage"
+)
+
+// KeyReceipt is the key under which a stream's store saves its [Receipt]. Older versions leave it alone.
+const KeyReceipt = "overwritten"
+
+// Receipt records that all replicas have overwritten the messages that a stream had removed by some
+// moment. It stays true, whatever happens to the stream later.
+type Receipt struct {
+	Removed uint64 // how many sequences had no message
+	Before  int64  // all messages with an earlier time, in Unix nanoseconds, were among them
+}
+
+// ReceiptFor returns the receipt that is due once all that st lacks has been overwritten.
+func ReceiptFor(st *storage.State, now time.Time) Receipt {
+	r := Receipt{Removed: st.Last - st.Msgs, Before: st.FirstTime}
+	if st.Msgs == 0 {
+		// An idle stream must not hold back a site's answer. Whole days keep reports rare.
+		r.Before = max(st.LastTime+1, now.Truncate(Every).UnixNano())
+	}
+	return r
+}
+
+// Covers reports whether nothing has been removed between r and the later receipt due.
+func (r Receipt) Covers(due Receipt) bool { return r.Removed >= due.Removed }
+
+// GoneBefore returns the time before which no message of a stream in the state st is left in any
+// file. It is zero if that is unknown.
+func (r Receipt) GoneBefore(st *storage.State, now time.Time) time.Time {
+	due := ReceiptFor(st, now)
+	before := due.Before
+	if !r.Covers(due) {
+		before = min(before, r.Before)
+	}
+	if before <= 0 {
+		return time.Time{}
+	}
+	return time.Unix(0, before).UTC()
+}
+
+// Encode returns the receipt as a record and the store hold it.
+func (r Receipt) Encode() []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(nil, r.Removed), uint64(r.Before))
+}
+
+// Decode reads the output of Encode. After an error, r is unchanged.
+func (r *Receipt) Decode(b []byte) error {
+	in := varint.NewReader(b)
+	got := Receipt{Removed: in.Uint(), Before: int64(in.Uint())}
+	if in.Failed() {
+		return fmt.Errorf("%w: the receipt of an erasure", command.ErrMalformed)
+	}
+	*r = got
+	return nil
+}
+
+// Every is how often an edge overwrites the messages that its streams have removed.
+const Every = 24 * time.Hour
+
+// Waiting is the error that says why an erasure cannot begin, or has not ended. Try again later.
+type Waiting struct {
+	Node string // the node that it waits for; empty on a single server
+	Why  string // completes a sentence about that node, as in "is not current"
+}
+
+func (w *Waiting) Error() string {
+	if w.Node == "" {
+		return "the server " + w.Why
+	}
+	return "node " + w.Node + " " + w.Why
+}
+
+// Unfinished is [Waiting.Why] while a node's eraser has work for the stream.
+const Unfinished = "is still overwriting"
