@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub/change"
 	"petiole/hub/commands/reconcile"
 	"petiole/hub/sink"
 	"petiole/internal/app"
@@ -24,7 +25,7 @@ type blockID struct{ account, stream, sink string }
 func idOf(b *book.Block) blockID { return blockID{b.Account, b.Stream, b.Sink} }
 
 // counts has the result of each block's count. It is nil without --count.
-type counts map[blockID]*sink.Count
+type counts map[blockID]*blockCount
 
 // checkCount refuses flags that do not fit a count.
 func (o *reconcileFlags) checkCount(given func(flag string) bool) error {
@@ -48,12 +49,56 @@ func (o *reconcileFlags) countAll(cmd *cobra.Command, f *cli.Flags, v *periodVie
 	v.counts = counts{}
 	for i := range blocks {
 		b := &blocks[i]
-		if v.counts[idOf(b)], err = pollCount(cmd, f, b.Label, o.countRequest(b, v)); err != nil {
+		if v.counts[idOf(b)], err = o.countBlock(cmd, f, b, v); err != nil {
 			return err
 		}
 	}
 	v.Report, err = o.await(cmd, f, 0)
 	return err
+}
+
+// countBlock counts before it refills. So the gaps are on record, even if the table refuses their rows.
+func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *book.Block, v *periodView) (_ *blockCount, err error) {
+	c := &blockCount{Count: &sink.Count{Done: true}}
+	if b.Deleted {
+		return c, nil
+	}
+	if b.Sink != "" {
+		if c.atHub, err = o.streamPeriods(cmd, f, b, v); err != nil {
+			return nil, err
+		}
+	}
+	if c.Count, err = pollCount(cmd, f, b.Label, o.countRequest(b, v)); err != nil {
+		return nil, err
+	}
+	lacksRows := slices.ContainsFunc(c.Tallies, func(t sink.Tally) bool { return t.Missing > 0 })
+	if o.refill && lacksRows {
+		req := o.countRequest(b, v)
+		req.Refill = true
+		c.Count, err = pollCount(cmd, f, b.Label, req)
+	}
+	return c, err
+}
+
+// streamPeriods returns the periods of a sink's stream. After a restore, edges may still be sending what the sink has.
+// It waits for them as long as --wait allows.
+func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book.Block, v *periodView) (map[string][]book.Period, error) {
+	atHub := reconcileFlags{Request: book.Request{Pattern: o.Pattern, Stream: b.Stream, Interval: v.Interval, AtHub: true}}
+	r := &book.Report{}
+	err := askHub(cmd, f, book.ReportCommand, atHub.Request, r)
+	left := time.Duration(o.wait) - time.Since(v.now)
+	if err == nil && left > 0 && awaited(r) != "" {
+		r, err = atHub.await(cmd, f, left)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i := range r.Blocks {
+		if r.Blocks[i].Account == b.Account {
+			return periodsByEdge(&r.Blocks[i]), nil
+		}
+	}
+	return map[string][]book.Period{}, nil
 }
 
 func (o *reconcileFlags) countRequest(b *book.Block, v *periodView) sink.CountRequest {
@@ -62,7 +107,7 @@ func (o *reconcileFlags) countRequest(b *book.Block, v *periodView) sink.CountRe
 		Exact: slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Edge == o.Pattern }),
 	}
 	if b.Table != "" {
-		req.Sink, req.Refill = b.Sink, o.refill
+		req.Sink = b.Sink
 	}
 	return req
 }
@@ -125,12 +170,28 @@ func (v *periodView) countProblem(b *book.Block) string {
 		return ""
 	case c == nil:
 		return "not counted, because it has only just appeared: repeat the command"
-	case c.Problem != "" && b.Deleted:
-		return "not counted, because the stream does not exist: select the others with --stream or --sink"
+	case b.Deleted: // it has no sink, so nothing can lack rows
+		return ""
 	case c.Problem != "":
 		return "not counted: " + c.Problem
 	case !c.Trimmed.IsZero():
 		return fmt.Sprintf("not counted before %s: stream %s has removed those messages", v.short(c.Trimmed), b.Stream)
 	}
-	return ""
+	return v.takenProblem(b)
+}
+
+// takenProblem names the edges whose messages a restore or a deletion has taken from a block's stream, or returns "".
+func (v *periodView) takenProblem(b *book.Block) string {
+	var edges []string
+	for _, row := range v.sheet(b) {
+		if row.taken {
+			edges = append(edges, cmp.Or(row.Edge, "the hub's own clients"))
+		}
+	}
+	if len(edges) == 0 {
+		return ""
+	}
+	const format = "not counted for %s: a restore or a deletion has taken messages from before %s out of stream %s; " +
+		"count again once the edges have sent them again, or check the rows against another record"
+	return fmt.Sprintf(format, change.Names(slices.Compact(edges)), v.short(v.counts[idOf(b)].Rewound), b.Stream)
 }

@@ -18,19 +18,19 @@ func countedView(t *testing.T) (*periodView, *sink.Count) {
 	}
 	complete := []book.Period{{State: book.Complete}}
 	b := book.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales", Shops: []book.Shop{{Edge: "=ely", Periods: complete}, {Edge: "hull", Periods: complete}}}
-	c := &sink.Count{Done: true, Compared: true, Tallies: []sink.Tally{
+	c := &sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.Tally{
 		{Edge: "=ely", Since: within.Since, Messages: 1790, Rows: 1786, Duplicates: 1, Missing: 3, NoData: 2},
 		{Edge: "hull", Since: within.Since.Add(25 * time.Hour), Messages: 12, Rows: 12, Refilled: 12},
 	}}
-	return &periodView{Report: &book.Report{Interval: within, Blocks: []book.Block{b}}, zone: zone, byDay: true, counts: counts{idOf(&b): c}}, c
+	return &periodView{Report: &book.Report{Interval: within, Blocks: []book.Block{b}}, zone: zone, byDay: true, counts: counts{idOf(&b): {Count: c}}}, c
 }
 
 func TestCountAsCSV(t *testing.T) {
-	const want = `name,edge,since,until,messages,rows,duplicates,missing,no_data
-sales,'=ely,2026-10-25T00:00:00+01:00,2026-10-26T00:00:00Z,1790,1786,1,3,2
-sales,'=ely,2026-10-26T00:00:00Z,2026-10-27T00:00:00Z,0,0,0,0,0
-sales,hull,2026-10-25T00:00:00+01:00,2026-10-26T00:00:00Z,0,0,0,0,0
-sales,hull,2026-10-26T00:00:00Z,2026-10-27T00:00:00Z,12,12,0,0,0
+	const want = `name,edge,since,until,messages,rows,duplicates,missing,no_data,state,reason,acknowledged,lost,deleted,corrected,erased,doubled,extra
+sales,'=ely,2026-10-25T00:00:00+01:00,2026-10-26T00:00:00Z,1790,1786,1,3,2,complete,,1790,0,,,,,0
+sales,'=ely,2026-10-26T00:00:00Z,2026-10-27T00:00:00Z,0,0,0,0,0,complete,,0,0,,,,,0
+sales,hull,2026-10-25T00:00:00+01:00,2026-10-26T00:00:00Z,0,0,0,0,0,complete,,0,0,,,,,0
+sales,hull,2026-10-26T00:00:00Z,2026-10-27T00:00:00Z,12,12,0,0,0,complete,,12,0,,,,,0
 `
 	v, c := countedView(t)
 	var out strings.Builder
@@ -39,7 +39,7 @@ sales,hull,2026-10-26T00:00:00Z,2026-10-27T00:00:00Z,12,12,0,0,0
 	}
 	out.Reset()
 	c.Compared = false
-	if err := v.writeCountCSV(&out); err != nil || !strings.HasSuffix(out.String(), "Z,12,,,,\n") {
+	if err := v.writeCountCSV(&out); err != nil || !strings.HasSuffix(out.String(), "Z,12,,,,,complete,,12,0,,,,,\n") {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 }

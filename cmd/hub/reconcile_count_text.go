@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strconv"
 	"time"
 
 	"petiole/hub/sink"
@@ -14,96 +13,36 @@ import (
 	"petiole/internal/fleet/book"
 )
 
-// countRow is a line of a count's CSV. Without a table, the numbers after Messages are nil.
-type countRow struct {
-	Name       string    `json:"name"` // as in [periodRow]
-	Edge       string    `json:"edge"` // empty for messages that name none
-	Since      time.Time `json:"since"`
-	Until      time.Time `json:"until"`
-	Messages   uint64    `json:"messages"`
-	Rows       *uint64   `json:"rows"`
-	Duplicates *uint64   `json:"duplicates"`
-	Missing    *uint64   `json:"missing"`
-	NoData     *uint64   `json:"no_data"`
-	Refilled   uint64    `json:"refilled,omitempty"`
-	Sink       string    `json:"sink,omitempty"` // as in [periodRow]
-}
-
-// countRows yields a row for each edge and day, also for those without messages. It leaves out days that were not counted.
-func (v *periodView) countRows(yield func(countRow) bool) {
-	cuts := []time.Time{v.Since, v.Until}
-	if v.byDay {
-		cuts = slices.Insert(cuts, 1, v.midnights()...)
-	}
-	ambiguous := v.ambiguous()
-	for _, b := range v.shown() {
-		c := v.counts[idOf(&b)]
-		if c == nil || c.Problem != "" {
-			continue
-		}
-		tallies := c.Tallies
-		for _, edge := range countedEdges(&b, c) {
-			for i, since := range cuts[:len(cuts)-1] {
-				var t sink.Tally
-				if len(tallies) > 0 && tallies[0].Edge == edge && tallies[0].Since.Equal(since) {
-					t, tallies = tallies[0], tallies[1:]
-				} else if !cuts[i+1].After(c.Trimmed) {
-					continue
-				}
-				row := countRow{Name: rowName(&b), Edge: edge, Since: since.In(v.zone), Until: cuts[i+1].In(v.zone), Messages: t.Messages, Refilled: t.Refilled}
-				if c.Compared {
-					row.Rows, row.Duplicates, row.Missing, row.NoData = &t.Rows, &t.Duplicates, &t.Missing, &t.NoData
-				}
-				if ambiguous {
-					row.Sink = b.Sink
-				}
-				if !yield(row) {
-					return
-				}
-			}
-		}
-	}
-}
-
-// countedEdges returns the sorted names of the edges that have periods or messages.
-func countedEdges(b *book.Block, c *sink.Count) (edges []string) {
-	for i := range b.Shops {
-		edges = append(edges, b.Shops[i].Edge)
-	}
-	for i := range c.Tallies {
-		edges = append(edges, c.Tallies[i].Edge)
-	}
-	slices.Sort(edges)
-	return slices.Compact(edges)
-}
-
-// writeProblemsBesideCounts prints the whole answer if it is not well, because a count's CSV has no states.
+// writeProblemsBesideCounts prints the whole answer if it is not well, because the sheet has no remedies.
+// It also does so if the stream has removed messages that may belong to the sheet.
 func (v *periodView) writeProblemsBesideCounts(out io.Writer) error {
-	if v.verdict() == nil {
+	holes := false
+	for _, c := range v.counts {
+		holes = holes || c.Holes > 0
+	}
+	if v.verdict() == nil && !holes {
 		return nil
 	}
 	return v.writeText(out)
 }
 
 func (v *periodView) writeCountCSV(out io.Writer) error {
-	w := csv.NewWriter(out)
-	number := func(n *uint64) string {
-		if n == nil {
-			return ""
+	w, ambiguous := csv.NewWriter(out), v.ambiguous()
+	write := func(first []string, sinkName string, last ...string) {
+		if ambiguous {
+			first = append(first, sinkName)
 		}
-		return strconv.FormatUint(*n, 10)
+		_ = w.Write(append(first, last...)) // w keeps the error
 	}
-	header := []string{"name", "edge", "since", "until", "messages", "rows", "duplicates", "missing", "no_data"}
-	if v.ambiguous() {
-		header = append(header, "sink")
-	}
-	_ = w.Write(header) // w keeps the error
+	write([]string{"name", "edge", "since", "until", "messages", "rows", "duplicates", "missing", "no_data"}, "sink",
+		"state", "reason", "acknowledged", "lost", "deleted", "corrected", "erased", "doubled", "extra")
 	for r := range v.countRows {
-		cells := []string{
+		first := []string{
 			cell(&r.Name), cell(&r.Edge), r.Since.Format(time.RFC3339Nano), r.Until.Format(time.RFC3339Nano),
-			number(&r.Messages), number(r.Rows), number(r.Duplicates), number(r.Missing), number(r.NoData), cell(&r.Sink),
+			r.Messages.String(), r.Rows.String(), r.Duplicates.String(), r.Missing.String(), r.NoData.String(),
 		}
-		_ = w.Write(cells[:len(header)])
+		write(first, cell(&r.Sink), string(r.State), cell(r.Reason), r.Acknowledged.String(), r.Lost.String(),
+			r.Deleted.String(), r.Corrected.String(), r.Erased.String(), r.Doubled.String(), r.Extra.String())
 	}
 	w.Flush()
 	return w.Error()
@@ -114,6 +53,14 @@ func (v *periodView) writeCount(out io.Writer, b *book.Block) {
 	c := v.counts[idOf(b)]
 	if c == nil || c.Problem != "" {
 		return
+	}
+	if b.Deleted {
+		fmt.Fprintln(out, "not counted, because the stream does not exist")
+		return
+	}
+	var extra uint64
+	for _, row := range v.sheet(b) {
+		extra += uint64(max(row.Extra.n, 0))
 	}
 	var sum sink.Tally
 	var unlisted uint64 // missing rows of edges without periods
@@ -133,9 +80,12 @@ func (v *periodView) writeCount(out io.Writer, b *book.Block) {
 		line += ": " + fleet.Plural(sum.Rows, "row", "rows")
 	}
 	add(sum.Refilled, ", "+fleet.Number(sum.Refilled)+" of them written again")
+	add(extra, ", "+fleet.Number(extra)+" of them without a message")
 	add(sum.Duplicates, ", "+fleet.Plural(sum.Duplicates, "duplicate", "duplicates"))
+	add(sum.Deleted, ", "+fleet.Number(sum.Deleted)+" deleted on purpose")
 	add(sum.Missing, ", "+fleet.Number(sum.Missing)+" missing")
 	add(sum.Missing-c.Unsigned, " ("+fleet.Number(sum.Missing-c.Unsigned)+" signed for)")
+	add(sum.Doubled, "\ntotals may have "+fleet.Plural(sum.Doubled, "sale", "sales")+" twice: a row has the Nats-Msg-Id of a changed row, but other content")
 	add(sum.NoData, "\ntotals omit "+fleet.Plural(sum.NoData, "row", "rows")+" without `data`: the column `raw` has the payload")
 	add(unlisted, "\nno period shows "+fleet.Plural(unlisted, "missing row", "missing rows")+", because no edge has exported them directly: use '*' with --refill")
 	add(c.Unnamed, "\nthe count omits "+fleet.Plural(c.Unnamed, "message", "messages")+" without an edge's name")

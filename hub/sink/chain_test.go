@@ -38,6 +38,7 @@ type memoryTable struct {
 
 	lookedUp int
 	lookUp   func() error // runs before each lookup
+	tally    func()       // runs before each tally
 }
 
 func (*memoryTable) Limits() Limits { return Limits{Rows: 50, Bytes: 1 << 20} }
@@ -128,6 +129,29 @@ func (d *memoryTable) LookUp(_ context.Context, rows []Row) (found []Presence, _
 		found = append(found, Presence{Row: has && r.ID == rows[i].ID, Duplicate: has && r.ID != rows[i].ID, Seq: r.Seq})
 	}
 	return found, nil
+}
+
+// Tally ends a slice after the time of its hundredth row.
+func (d *memoryTable) Tally(_ context.Context, within book.Interval) (Slice, error) {
+	d.mu.Lock()
+	before := d.tally
+	d.mu.Unlock()
+	if before != nil {
+		before()
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	slice := Slice{Until: within.Until}
+	for _, r := range slices.SortedFunc(maps.Values(d.rows), func(a, b Row) int { return a.Time.Compare(b.Time) }) {
+		if r.Time.Before(within.Since) || !r.Time.Before(slice.Until) {
+			continue
+		}
+		slice.Edges = append(slice.Edges, Tally{Edge: r.Edge, Rows: 1})
+		if len(slice.Edges) == 100 {
+			slice.Until = r.Time.Add(time.Microsecond)
+		}
+	}
+	return slice, nil
 }
 
 // with runs fn under the table's lock.
@@ -225,6 +249,18 @@ func (c *chain) publish(number int, s sale) uint64 {
 	ack, err := c.js.PublishMsg(&nats.Msg{Subject: "pos", Header: header, Data: fmt.Append(nil, number)})
 	c.must(err)
 	return ack.Sequence
+}
+
+// rewind restarts the sink as if it had gone back after a restore.
+func (c *chain) rewind() {
+	c.Stop()
+	c.table.with(func() {
+		p := c.table.stored()
+		p.State.Abandoned, p.State.Rewound = 1, time.Now()
+		c.table.store(p)
+	})
+	c.Sink = Start(c.o)
+	time.Sleep(time.Second)
 }
 
 // drop deletes the rows of n sales.

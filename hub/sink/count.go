@@ -53,6 +53,19 @@ func (r *CountRequest) dayOf(t time.Time) time.Time {
 	return r.Since
 }
 
+// tallyIn returns the tally of an edge at a time, which it adds to all if that lacks it.
+func (r *CountRequest) tallyIn(all map[section]*Tally, edge string, at time.Time) *Tally {
+	since := r.Since
+	if r.ByDay {
+		since = r.dayOf(at)
+	}
+	key := section{edge, since.UnixMicro()}
+	if all[key] == nil {
+		all[key] = &Tally{Edge: edge, Since: since}
+	}
+	return all[key]
+}
+
 // Count is the state of a count. It has its results once it is done.
 type Count struct {
 	Begun bool `json:"begun,omitempty"` // it is false while another count of the sink runs
@@ -63,9 +76,13 @@ type Count struct {
 	// Problem says why the count has ended without results, and what to do.
 	Problem string `json:"problem,omitempty"`
 
-	Tallies []Tally `json:"tallies,omitempty"` // by edge and time; only those with messages
+	Tallies []Tally `json:"tallies,omitempty"` // by edge and time; only those with messages or rows
 	// Compared says that the messages were looked up in a table.
 	Compared bool `json:"compared,omitempty"`
+	// Tallied says that the rows were counted in the table. Releases before 0.8 count only those of the messages.
+	Tallied bool `json:"tallied,omitempty"`
+	// Remembered says that the table records its changes, and that the tallies have them.
+	Remembered bool `json:"remembered,omitempty"`
 	// Unsigned counts the missing rows that no signature covers.
 	Unsigned uint64 `json:"unsigned,omitempty"`
 	// Unnamed counts the period's messages that the pattern has left out because they name no edge.
@@ -74,20 +91,35 @@ type Count struct {
 	Holes uint64 `json:"holes,omitempty"`
 	// Trimmed is set if the stream has lost the period's beginning. It has no earlier message.
 	Trimmed time.Time `json:"trimmed,omitzero"`
+	// Rewound is the latest time at which a restore or a deletion may have taken messages from the stream, or zero.
+	Rewound time.Time `json:"rewound,omitzero"`
 }
 
-// Tally counts the messages of one edge or site, in the whole period or in one day.
+// Tally counts the messages and rows of one edge or site, in the whole period or in one day.
 type Tally struct {
 	Edge  string    `json:"edge"`
 	Since time.Time `json:"since"`
 
-	Messages   uint64 `json:"messages"` // the sum of the next three, if the count has compared them
-	Rows       uint64 `json:"rows,omitempty"`
+	// These come from the stream.
+	Messages   uint64 `json:"messages"` // with the erased ones
 	Duplicates uint64 `json:"duplicates,omitempty"`
 	Missing    uint64 `json:"missing,omitempty"`
+	Refilled   uint64 `json:"refilled,omitempty"` // rows that the count has written
 
-	NoData   uint64 `json:"no_data,omitempty"`  // rows whose column data is NULL
-	Refilled uint64 `json:"refilled,omitempty"` // rows that the count has written
+	// These come from the table.
+	Rows   uint64 `json:"rows,omitempty"`
+	NoData uint64 `json:"no_data,omitempty"` // rows whose column data is NULL
+
+	// These come from the table's records of changes.
+	Deleted   uint64 `json:"deleted,omitempty"`
+	Corrected uint64 `json:"corrected,omitempty"`
+	Erased    uint64 `json:"erased,omitempty"`  // each is also one of the former two
+	Doubled   uint64 `json:"doubled,omitempty"` // rows with the message ID of a changed row, but other content
+}
+
+// Extra counts the rows that have no message. It is negative if rows have got another edge, or have gone during the count.
+func (t *Tally) Extra() int64 {
+	return int64(t.Rows + t.Duplicates + t.Deleted + t.Missing - t.Messages)
 }
 
 // Add adds the numbers of o.
@@ -98,6 +130,10 @@ func (t *Tally) Add(o Tally) {
 	t.Missing += o.Missing
 	t.NoData += o.NoData
 	t.Refilled += o.Refilled
+	t.Deleted += o.Deleted
+	t.Corrected += o.Corrected
+	t.Erased += o.Erased
+	t.Doubled += o.Doubled
 }
 
 // order is a command's wish for a count.

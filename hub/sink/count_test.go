@@ -124,14 +124,7 @@ func TestOnlyProofEndsAGapOfRows(t *testing.T) {
 func TestCountProvesOnlyTheTimeAfterARestore(t *testing.T) {
 	runChain(t, func(c *chain) {
 		early := c.sell("ely", 2)
-		c.Stop()
-		c.table.with(func() {
-			p := c.table.stored()
-			p.State.Abandoned, p.State.Rewound = 1, time.Now()
-			c.table.store(p)
-		})
-		c.Sink = Start(c.o)
-		time.Sleep(time.Second)
+		c.rewind()
 		late := c.sell("hull", 2)
 		var saved [2]Row
 		c.table.with(func() { saved = [2]Row{c.table.rows[early], c.table.rows[late]} })

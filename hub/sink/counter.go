@@ -81,7 +81,13 @@ func (w *writer) nextCounter() counter {
 		w.desk.post(o, failedCount(err))
 		return nil
 	}
-	return &orderedCount{w: w, order: o, scan: s, found: newFindings(w.keeper.stored, o.dayOf)}
+	return &orderedCount{
+		w:      w,
+		order:  o,
+		scan:   s,
+		census: newCensus(&o.CountRequest),
+		found:  newFindings(w.keeper.stored, o.dayOf),
+	}
 }
 
 // raiseFindings commits the alarm of a count that has read all.
@@ -164,10 +170,11 @@ func (w *writer) refillAdvice(since string) string {
 
 // orderedCount is the count or refill of a command.
 type orderedCount struct {
-	w     *writer
-	order *order
-	scan  *scan
-	found *findings
+	w      *writer
+	order  *order
+	scan   *scan
+	census *census
+	found  *findings
 }
 
 func (c *orderedCount) findings() *findings { return c.found }
@@ -191,6 +198,9 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	}
 	if c.scan.next <= w.position.Sequence {
 		return false, nil
+	}
+	if err := c.countSlice(ctx); err != nil || !c.census.done() {
+		return false, err
 	}
 	if c.scan.holes == 0 {
 		c.found.proven, c.found.matches = c.order.Interval, c.order.matches
@@ -253,6 +263,7 @@ func (c *orderedCount) refill(ctx context.Context, rows []Row) error {
 func (c *orderedCount) add(r *Row, p Presence, written bool) {
 	t := c.scan.tally(r.exporter, r.Time)
 	t.Messages++
+	c.census.exporters[r.Edge] = r.exporter
 	switch {
 	case p.Missing():
 		t.Missing++
@@ -261,10 +272,7 @@ func (c *orderedCount) add(r *Row, p Presence, written bool) {
 	case p.Duplicate, p.Seq != r.Seq && c.w.hasMessage(p.Seq, r.ID):
 		t.Duplicates++
 	default:
-		t.Rows++
-		if p.NoData {
-			t.NoData++
-		}
+		c.countLateRow(r, p)
 		if written {
 			t.Refilled++
 		}
@@ -291,8 +299,12 @@ func (c *orderedCount) raise(b *Batch, opened bool) {
 }
 
 func (c *orderedCount) end(err error) {
+	for _, t := range c.census.tallies {
+		c.order.tallyIn(c.scan.tallies, t.Edge, t.Since).Add(*t)
+	}
 	result := c.scan.result()
-	result.Compared, result.Unsigned = true, c.found.unsigned()
+	result.Compared, result.Tallied = true, true
+	result.Unsigned, result.Rewound = c.found.unsigned(), c.w.rewound()
 	if errors.Is(err, errEnded) || errors.Is(err, ErrConflict) {
 		err = errors.New(interrupted)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 )
 
 // Destination is a table or a directory. One goroutine at a time calls its methods, but other nodes
@@ -45,6 +46,8 @@ type Table interface {
 	Destination
 	// LookUp says for each of some rows whether the table has it. The rows are as in a [Batch], and there is at least one.
 	LookUp(ctx context.Context, rows []Row) ([]Presence, error)
+	// Tally counts the rows from the start of an interval. It ends early if there are many, but it always advances.
+	Tally(ctx context.Context, within book.Interval) (Slice, error)
 }
 
 // Recorder is a [Table] that can keep records of the changes that people make to its rows.

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
@@ -109,7 +111,7 @@ func newScan(st *jetstream.Stream, req *CountRequest, matches func(string) bool)
 // selects returns the tally of a message, or nil if the request leaves it out.
 func (s *scan) selects(m *storage.Message) *Tally {
 	from := originOf(m.Header)
-	at := from.timeOf(m)
+	at := book.Stamp(from.timeOf(m)) // as in its row
 	if !s.request.Contains(at) {
 		return nil
 	}
@@ -129,15 +131,7 @@ func (s *scan) selects(m *storage.Message) *Tally {
 }
 
 func (s *scan) tally(edge string, at time.Time) *Tally {
-	since := s.request.Since
-	if s.request.ByDay {
-		since = s.request.dayOf(at)
-	}
-	key := section{edge, since.UnixMicro()}
-	if s.tallies[key] == nil {
-		s.tallies[key] = &Tally{Edge: edge, Since: since}
-	}
-	return s.tallies[key]
+	return s.request.tallyIn(s.tallies, edge, book.Stamp(at))
 }
 
 // progress returns the state of a scan that ends with the sequence last.
@@ -177,7 +171,9 @@ func (all *StreamCounts) Count(ctx context.Context, engine *jetstream.Engine, re
 	for began := time.Now(); err == nil; {
 		last := st.State().Last
 		if s.next > last {
-			return new(s.result())
+			c := s.result()
+			c.Rewound = fleet.Later(st.Created(), restoredAt(st, engine.RestoredAt()))
+			return &c
 		}
 		if time.Since(began) >= countPoll || ctx.Err() != nil {
 			all.pause(s)

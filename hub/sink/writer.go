@@ -255,8 +255,8 @@ func (w *writer) history() (*streamView, error) {
 		replicated:  w.stream.Replicated(),
 		memo:        w.progress.remembered(),
 		storedAt:    w.storedAt,
-		restored:    w.restored(w.o.Engine.RestoredAt()),
-		hotRestored: w.restored(w.o.Engine.HotRestoredAt()),
+		restored:    restoredAt(w.stream, w.o.Engine.RestoredAt()),
+		hotRestored: restoredAt(w.stream, w.o.Engine.HotRestoredAt()),
 		exportsOnly: exportsOnly(w.stream.SharedConfig()),
 		created:     w.stream.Created(),
 	}, w.stream.AwaitDurable()
@@ -279,10 +279,10 @@ func (w *writer) storedAt(seq uint64) (at time.Time) {
 	return at
 }
 
-// restored returns when the stream last came from a backup, or the zero time. store is when the whole store did.
-func (w *writer) restored(store time.Time) (latest time.Time) {
+// restoredAt returns when a stream last came from a backup, or the zero time. store is when the whole store did.
+func restoredAt(st *jetstream.Stream, store time.Time) (latest time.Time) {
 	times := []time.Time{store}
-	for _, r := range w.stream.Lineage().Restores {
+	for _, r := range st.Lineage().Restores {
 		times = append(times, time.Unix(0, r.Time))
 	}
 	for _, t := range times {

@@ -37,6 +37,7 @@ func TestServer(t *testing.T) {
 		{"refill", testRefill},
 		{"lookups", testLookUp},
 		{"lookups in partitions", testLookUpInPartitions},
+		{"tally", testTally},
 		{"hidden rows", testHiddenRows},
 		{"triggers", testTriggers},
 		{"constraints", testConstraints},

@@ -10,8 +10,8 @@ import (
 // An export that is added while its computer is away has no mark, and its line has not seen the computer leave.
 // So it follows a guide: the computer's line in another book of the edge.
 
-// beforeExport is the reason of the closed time before an added export was due.
-const beforeExport = "before its export began"
+// BeforeExport is the reason of the closed time before an added export was due.
+const BeforeExport = "before its export began"
 
 // awaitsStart reports whether the computer has left before it could start an export that was added, or put back.
 func (b *Book) awaitsStart(l *Line) bool {
@@ -70,6 +70,6 @@ func (b *Book) closeUndue(l *Line, t *Timetable) {
 	signedFor := t.Calendar != nil && t.Calendar.Closes(b.Stream) || t.signsAfter(l.Due.Since)
 	if !named || signedFor {
 		until := fleet.Earlier(l.Due.Since, fleet.Later(l.guide.through(), l.Rest.Until))
-		b.closeRest(l, Interval{Until: until}, Signature{By: "the hub", At: l.Due.Since, Reason: beforeExport})
+		b.closeRest(l, Interval{Until: until}, Signature{By: "the hub", At: l.Due.Since, Reason: BeforeExport})
 	}
 }

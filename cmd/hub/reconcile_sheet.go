@@ -1,0 +1,261 @@
+package main
+
+import (
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"petiole/hub/sink"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+)
+
+// This file joins a count with the periods, into one line for each edge and day. It does no I/O.
+
+// figure is a number of the sheet. The zero value does not apply, as the rows of a stream without a table.
+type figure struct {
+	n              int64
+	known, unknown bool
+}
+
+var unknownFigure = figure{unknown: true}
+
+func figureOf[N int64 | uint64](n N) figure { return figure{n: int64(n), known: true} }
+
+func (f figure) plus(o figure) figure {
+	if !f.known || !o.known {
+		return unknownFigure
+	}
+	return figureOf(f.n + o.n)
+}
+
+// String returns the figure's cell.
+func (f figure) String() string {
+	switch {
+	case f.known:
+		return strconv.FormatInt(f.n, 10)
+	case f.unknown:
+		return "unknown"
+	}
+	return ""
+}
+
+// MarshalJSON returns a number, or null.
+func (f figure) MarshalJSON() ([]byte, error) {
+	if !f.known {
+		return []byte("null"), nil
+	}
+	return json.Marshal(f.n)
+}
+
+// countRow is a line of the sheet. With a table, and if all is known:
+//
+//	Acknowledged + Extra = Rows + Duplicates + Deleted + Missing + Lost
+type countRow struct {
+	Name       string    `json:"name"` // as in [periodRow]
+	Edge       string    `json:"edge"` // empty for messages that name none
+	Since      time.Time `json:"since"`
+	Until      time.Time `json:"until"`
+	Messages   figure    `json:"messages"`
+	Rows       figure    `json:"rows"`
+	Duplicates figure    `json:"duplicates"`
+	Missing    figure    `json:"missing"`
+	NoData     figure    `json:"no_data"`
+	Refilled   uint64    `json:"refilled,omitempty"`
+	Sink       string    `json:"sink,omitempty"` // as in [periodRow]
+
+	State        book.State `json:"state"`
+	Reason       *string    `json:"reason"`
+	Acknowledged figure     `json:"acknowledged"`
+	Lost         figure     `json:"lost"`
+	Deleted      figure     `json:"deleted"`
+	Corrected    figure     `json:"corrected"`
+	Erased       figure     `json:"erased"`
+	Doubled      figure     `json:"doubled"`
+	Extra        figure     `json:"extra"`
+
+	taken bool // a restore or a deletion of the stream has taken messages of the line
+}
+
+// blockCount is a block's count.
+type blockCount struct {
+	*sink.Count
+	// atHub has each edge's periods in the stream of a sink, from just before the count.
+	atHub map[string][]book.Period
+}
+
+// countRows yields the lines of all blocks.
+func (v *periodView) countRows(yield func(countRow) bool) {
+	ambiguous := v.ambiguous()
+	for _, b := range v.shown() {
+		for _, row := range v.sheet(&b) {
+			if ambiguous {
+				row.Sink = b.Sink
+			}
+			if !yield(row) {
+				return
+			}
+		}
+	}
+}
+
+// sheet returns a line for each edge and day, also for those without messages. A failed count has none.
+func (v *periodView) sheet(b *book.Block) (rows []countRow) {
+	c := v.counts[idOf(b)]
+	if c == nil || c.Problem != "" {
+		return nil
+	}
+	cuts := []time.Time{v.Since, v.Until}
+	if v.byDay {
+		cuts = slices.Insert(cuts, 1, v.midnights()...)
+	}
+	periods, tallies := periodsByEdge(b), c.Tallies
+	for _, edge := range countedEdges(b, c.Count) {
+		losses := lossesOf(periods[edge], c.atHub[edge])
+		for i, since := range cuts[:len(cuts)-1] {
+			t := sink.Tally{Edge: edge}
+			if len(tallies) > 0 && tallies[0].Edge == edge && tallies[0].Since.Equal(since) {
+				t, tallies = tallies[0], tallies[1:]
+			}
+			day := book.Interval{Since: since.In(v.zone), Until: cuts[i+1].In(v.zone)}
+			row := countRow{
+				Name:     rowName(b),
+				Edge:     edge,
+				Since:    day.Since,
+				Until:    day.Until,
+				Refilled: t.Refilled,
+				State:    book.Worst(periods[edge], day),
+				Reason:   sink.OrNull(reasonsWithin(periods[edge], day)),
+				Lost:     lostWithin(losses, day, v.Since),
+				taken:    b.Sink != "" && c.taken(&t, periods[edge], day),
+			}
+			trimmed := !c.Trimmed.IsZero() && !since.After(c.Trimmed)
+			row.fill(c.Count, &t, !trimmed && !row.taken && !b.Deleted)
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+// fill sets the figures of a count. whole says that the stream has the line's messages.
+func (r *countRow) fill(c *sink.Count, t *sink.Tally, whole bool) {
+	ofStream := func(f figure) figure {
+		if whole {
+			return f
+		}
+		return unknownFigure
+	}
+	r.Messages = ofStream(figureOf(t.Messages))
+	r.Acknowledged = r.Messages.plus(r.Lost)
+	if !c.Compared {
+		return
+	}
+	r.Rows, r.NoData = figureOf(t.Rows), figureOf(t.NoData)
+	r.Duplicates, r.Missing = ofStream(figureOf(t.Duplicates)), ofStream(figureOf(t.Missing))
+	r.Extra = ofStream(figureOf(t.Extra()))
+	if !c.Tallied { // a leader before 0.8 counts only the rows of the stream's messages
+		r.Rows, r.NoData, r.Extra = ofStream(r.Rows), ofStream(r.NoData), unknownFigure
+	}
+	if c.Remembered {
+		r.Deleted, r.Corrected = figureOf(t.Deleted), figureOf(t.Corrected)
+		r.Erased, r.Doubled = figureOf(t.Erased), figureOf(t.Doubled)
+	}
+}
+
+func periodsByEdge(b *book.Block) map[string][]book.Period {
+	periods := map[string][]book.Period{}
+	for i := range b.Shops {
+		periods[b.Shops[i].Edge] = b.Shops[i].Periods
+	}
+	return periods
+}
+
+// countedEdges returns the sorted names of the edges that have periods, messages or rows.
+func countedEdges(b *book.Block, c *sink.Count) (edges []string) {
+	for i := range b.Shops {
+		edges = append(edges, b.Shops[i].Edge)
+	}
+	for i := range c.Tallies {
+		edges = append(edges, c.Tallies[i].Edge)
+	}
+	slices.Sort(edges)
+	return slices.Compact(edges)
+}
+
+// taken reports whether a restore or a deletion of the stream has taken messages of an edge's day, and they are not back.
+// Then rows lack their messages, or the stream's periods do not prove what the sink's have proven.
+func (c *blockCount) taken(t *sink.Tally, periods []book.Period, day book.Interval) bool {
+	if !day.Since.Before(c.Rewound) {
+		return false
+	}
+	if c.Tallied && t.Extra() > 0 {
+		return true
+	}
+	day = day.Within(book.Interval{Until: c.Rewound})
+	return slices.ContainsFunc(periods, func(p book.Period) bool {
+		return arrived(p.State) && p.Overlaps(day) && !arrived(book.Worst(c.atHub[t.Edge], p.Within(day)))
+	})
+}
+
+func arrived(s book.State) bool { return s == book.Complete || s == book.Assumed }
+
+// reasonsWithin joins the reasons of a day's signatures.
+func reasonsWithin(periods []book.Period, day book.Interval) string {
+	var reasons []string
+	for _, p := range periods {
+		if p.Overlaps(day) && p.Reason != "" && !slices.Contains(reasons, p.Reason) {
+			reasons = append(reasons, p.Reason)
+		}
+	}
+	return strings.Join(reasons, "; ")
+}
+
+// lossesOf returns the periods in which an edge's messages may have failed to arrive.
+// A gap of rows hides or splits those of the stream, so these come from atHub.
+func lossesOf(periods, atHub []book.Period) (losses []book.Period) {
+	if len(periods) == 0 {
+		return []book.Period{{State: book.Unknown}}
+	}
+	for _, p := range atHub {
+		hides := func(o book.Period) bool { return o.Cause == book.SinkMissing && o.Overlaps(p.Interval) }
+		if p.Cause != "" && mayLose(p) && slices.ContainsFunc(periods, hides) {
+			losses = append(losses, p)
+		}
+	}
+	hidden := slices.Clone(losses)
+	for _, p := range periods {
+		includes := func(o book.Period) bool { return o.Cause == p.Cause && o.Overlaps(p.Interval) }
+		if mayLose(p) && !slices.ContainsFunc(hidden, includes) {
+			losses = append(losses, p)
+		}
+	}
+	return losses
+}
+
+// mayLose reports whether messages of a period may have failed to arrive.
+func mayLose(p book.Period) bool {
+	switch {
+	case p.State == book.Waiting, p.State == book.Unknown:
+		return true
+	case arrived(p.State), isShut(p), p.Cause == "" && p.Reason == book.BeforeExport:
+		return false
+	}
+	return p.Cause != book.SinkMissing && p.Cause != book.Clock
+}
+
+// lostWithin adds up a day's losses. Each counts on its first day since start.
+func lostWithin(losses []book.Period, day book.Interval, start time.Time) figure {
+	lost := figure{known: true}
+	for _, p := range losses {
+		switch {
+		case !p.Overlaps(day):
+		case p.Missing == nil, p.State == book.Waiting:
+			return unknownFigure
+		case day.Contains(fleet.Later(p.Since, start)):
+			lost = lost.plus(figureOf(*p.Missing))
+		}
+	}
+	return lost
+}

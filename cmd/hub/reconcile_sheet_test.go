@@ -1,0 +1,202 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/hub/sink"
+	"petiole/internal/app"
+	"petiole/internal/fleet/book"
+)
+
+// hour returns a time since the start of the first of two days.
+func hour(n int) time.Time { return time.Date(2027, 1, 1, n, 0, 0, 0, time.UTC) }
+
+func period(since, until int, state book.State, cause book.Cause, missing ...uint64) book.Period {
+	p := book.Period{Interval: book.Interval{Since: hour(since), Until: hour(until)}, State: state, Cause: cause}
+	if len(missing) > 0 {
+		p.Missing = &missing[0]
+	}
+	if state == book.Closed {
+		p.Signature = book.Signature{By: "anna", At: hour(60), Reason: "till roll"}
+	}
+	return p
+}
+
+func complete(since, until int) book.Period { return period(since, until, book.Complete, "") }
+
+// twoDays is the input of a sheet with one edge, which has sold 10 receipts on each day.
+type twoDays struct {
+	block          book.Block
+	count          sink.Count
+	periods, atHub []book.Period
+}
+
+func (d *twoDays) view() *periodView {
+	d.block.Shops = []book.Shop{{Edge: "ely", Periods: d.periods}}
+	report := &book.Report{Interval: book.Interval{Since: hour(0), Until: hour(48)}, Blocks: []book.Block{d.block}}
+	c := &blockCount{Count: &d.count, atHub: map[string][]book.Period{"ely": d.atHub}}
+	return &periodView{Report: report, zone: time.UTC, byDay: true, counts: counts{idOf(&d.block): c}}
+}
+
+func newTwoDays() *twoDays {
+	return &twoDays{
+		block: book.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales"},
+		count: sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.Tally{
+			{Edge: "ely", Since: hour(0), Messages: 10, Rows: 10},
+			{Edge: "ely", Since: hour(24), Messages: 10, Rows: 10},
+		}},
+		periods: []book.Period{complete(0, 48)},
+		atHub:   []book.Period{complete(0, 48)},
+	}
+}
+
+func TestSheet(t *testing.T) {
+	// The cells are messages, rows, duplicates, missing, no_data, state, reason, acknowledged, lost,
+	// deleted, corrected, erased, doubled and extra. A question mark stands for "unknown".
+	const plain = "10,10,0,0,0,complete,,10,0,,,,,0"
+	for name, c := range map[string]struct {
+		change        func(*twoDays)
+		first, second string
+		code          int
+	}{
+		"each kind of difference": {
+			func(d *twoDays) {
+				d.count.Remembered = true
+				d.count.Tallies[0] = sink.Tally{
+					Edge: "ely", Since: hour(0), Messages: 30, Rows: 27, Duplicates: 2, NoData: 1, Deleted: 5, Corrected: 6, Erased: 7, Doubled: 8,
+				}
+				d.periods = []book.Period{complete(0, 8), period(8, 9, book.Closed, "dropped", 3), complete(9, 48)}
+			},
+			"30,27,2,0,1,closed,till roll,33,3,5,6,7,8,4", "10,10,0,0,0,complete,,10,0,0,0,0,0,0", 0,
+		},
+		"a gap across midnight": {
+			func(d *twoDays) {
+				d.periods = []book.Period{complete(0, 20), period(20, 30, book.Gap, "dropped", 7), complete(30, 48)}
+			},
+			"10,10,0,0,0,gap,,17,7,,,,,0", "10,10,0,0,0,gap,,10,0,,,,,0", app.ExitNotWell,
+		},
+		"a gap from before the range": {
+			func(d *twoDays) { d.periods = []book.Period{period(-5, 3, book.Closed, "dropped", 7), complete(3, 48)} },
+			"10,10,0,0,0,closed,till roll,17,7,,,,,0", plain, 0,
+		},
+		"a loss without a number": {
+			func(d *twoDays) {
+				d.periods = []book.Period{complete(0, 20), period(20, 48, book.Closed, book.Replaced)}
+			},
+			"10,10,0,0,0,closed,till roll,?,?,,,,,0", "10,10,0,0,0,closed,till roll,?,?,,,,,0", 0,
+		},
+		"waiting time": {
+			func(d *twoDays) { d.periods = []book.Period{complete(0, 30), period(30, 48, book.Waiting, "")} },
+			plain, "10,10,0,0,0,waiting,,?,?,,,,,0", app.ExitFailure,
+		},
+		"a wrong clock, and a night": {
+			func(d *twoDays) {
+				d.periods = []book.Period{period(0, 24, book.Closed, book.Clock, 4), period(24, 48, book.Closed, "")}
+				d.periods[1].Reason = book.OutsideHours
+			},
+			"10,10,0,0,0,closed,till roll,10,0,,,,,0", "10,10,0,0,0,closed,outside its hours,10,0,,,,,0", 0,
+		},
+		"missing rows within a loss": {
+			func(d *twoDays) {
+				d.count.Tallies[0].Rows, d.count.Tallies[0].Missing = 8, 2
+				d.atHub = []book.Period{period(0, 9, book.Closed, "dropped", 3), complete(9, 48)}
+				d.periods = []book.Period{
+					period(0, 2, book.Closed, "dropped", 3), period(2, 4, book.Gap, book.SinkMissing, 2), period(4, 9, book.Closed, "dropped", 3), complete(9, 48),
+				}
+			},
+			"10,8,0,2,0,gap,till roll,13,3,,,,,0", plain, app.ExitNotWell,
+		},
+		"a day that the stream has dropped": {
+			func(d *twoDays) { d.count.Trimmed, d.count.Tallies[0].Messages = hour(23), 1 },
+			"?,10,?,?,0,complete,,?,0,,,,,?", plain, app.ExitFailure,
+		},
+		"a restore has taken the messages of rows": {
+			func(d *twoDays) { d.count.Rewound, d.count.Tallies[0].Messages = hour(50), 1 },
+			"?,10,?,?,0,complete,,?,0,,,,,?", plain, app.ExitFailure,
+		},
+		"a restore has taken messages whose rows are gone too": {
+			func(d *twoDays) {
+				d.count.Rewound = hour(50)
+				d.atHub = []book.Period{complete(0, 30), period(30, 48, book.Waiting, "")}
+			},
+			plain, "?,10,?,?,0,complete,,?,0,,,,,?", app.ExitFailure,
+		},
+		"all messages are back after a restore": {
+			func(d *twoDays) { d.count.Rewound, d.count.Tallies[1].Rows = hour(20), 11 },
+			plain, "10,11,0,0,0,complete,,10,0,,,,,1", 0,
+		},
+		"a restore, and a sink into files": {
+			func(d *twoDays) {
+				d.block.Table, d.count.Compared, d.count.Tallied = "", false, false
+				d.count.Rewound = hour(50)
+				d.atHub = []book.Period{complete(0, 30), period(30, 48, book.Gap, "hub_restored", 5)}
+			},
+			"10,,,,,complete,,10,0,,,,,", "?,,,,,complete,,?,0,,,,,", app.ExitFailure,
+		},
+		"a deleted stream without a sink": {
+			func(d *twoDays) { d.block, d.count = book.Block{Stream: "OLD", Deleted: true}, sink.Count{Done: true} },
+			"?,,,,,complete,,?,0,,,,,", "?,,,,,complete,,?,0,,,,,", 0,
+		},
+		"a leader before 0.8": {
+			func(d *twoDays) { d.count.Tallied, d.count.Trimmed = false, hour(5) },
+			"?,?,?,?,?,complete,,?,0,,,,,?", "10,10,0,0,0,complete,,10,0,,,,,?", app.ExitFailure,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newTwoDays()
+			c.change(d)
+			v := d.view()
+			var out, problems strings.Builder
+			if err := v.writeCountCSV(&out); err != nil {
+				t.Fatal(err)
+			}
+			lines := strings.Split(strings.ReplaceAll(out.String(), "unknown", "?"), "\n")
+			for i, want := range []string{c.first, c.second} {
+				if got := strings.SplitN(lines[i+1], ",", 5)[4]; got != want {
+					t.Errorf("day %d has %s, want %s", i+1, got, want)
+				}
+			}
+			v.writeProblems(&problems)
+			uncounted := c.code != 0 && (c.first[0] == '?' || c.second[0] == '?')
+			if code := app.ExitCode(v.verdict()); code != c.code || strings.Contains(problems.String(), "not counted") != uncounted {
+				t.Errorf("the exit code is %d, want %d; the problems are %q", code, c.code, &problems)
+			}
+		})
+	}
+}
+
+func TestSheetAsJSON(t *testing.T) {
+	d := newTwoDays()
+	d.count.Trimmed = hour(23)
+	var out strings.Builder
+	if err := d.view().writeJSON(&out); err != nil {
+		t.Fatal(err)
+	}
+	var doc struct{ Counts []map[string]any }
+	if err := json.Unmarshal([]byte(out.String()), &doc); err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []string{"<nil> 10 <nil> <nil> 0 <nil> complete", "10 10 0 10 0 0 complete"} {
+		c := doc.Counts[i]
+		got := fmt.Sprintln(c["messages"], c["rows"], c["missing"], c["acknowledged"], c["lost"], c["extra"], c["state"])
+		if got != want+"\n" {
+			t.Errorf("day %d has %s, want %s", i+1, got, want)
+		}
+	}
+}
+
+func TestSheetKeepsThePlaceOfTheColumnSink(t *testing.T) {
+	v := newTwoDays().view()
+	other := v.Blocks[0]
+	other.Sink = "COPY"
+	v.Blocks = append(v.Blocks, other)
+	var out strings.Builder
+	err := v.writeCountCSV(&out)
+	if got := out.String(); err != nil || !strings.Contains(got, ",no_data,sink,state,") || !strings.Contains(got, ",0,SALES,complete,") {
+		t.Errorf("%v\n%s", err, got)
+	}
+}
