@@ -23,11 +23,12 @@ type board struct {
 }
 
 type posting struct {
-	periods   Periods
-	confirmed time.Time // see [coverage]
-	current   bool      // a writer runs, and has compared the periods with the books
-	exported  bool      // the stream has books
-	refusal   error     // an [ErrNoPeriods], or nil
+	periods    Periods
+	confirmed  time.Time // see [coverage]
+	current    bool      // a writer runs, and has compared the periods with the books
+	exported   bool      // the stream has books
+	refusal    error     // an [ErrNoPeriods], or nil
+	forgetting string    // the text of an [ErrNoRecords], or ""
 
 	demanded, served uint64
 	replaced         chan struct{} // closed by the next update
@@ -69,8 +70,13 @@ func (b *board) demand(ctx context.Context) bool {
 }
 
 // conditions has a note if edges export to the stream, and the destination refuses their periods.
+// It has a warning if a table should record changes, and does not.
 func (b *board) conditions() (list health.List) {
-	if v := b.read(); v.refusal != nil && v.exported {
+	v := b.read()
+	if v.forgetting != "" {
+		list.Add(health.SinkNoRecords.New("%s", v.forgetting))
+	}
+	if v.refusal != nil && v.exported {
 		list.Add(health.SinkNoPeriods.New("%s", escape.Line(v.refusal.Error())))
 	}
 	return list

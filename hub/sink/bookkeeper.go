@@ -154,7 +154,9 @@ func (k *bookkeeper) advance(ctx context.Context) error {
 		k.waiting = append(k.waiting[:min(len(k.waiting), 1)], f)
 	}
 	counted := k.w.count.scanned
-	if k.w.position.State.Periods.Suspect > 0 && !counted { // nothing is proven before the check has ended
+	state := &k.w.position.State
+	checkDue := state.Periods.Suspect > 0 || state.Vanished.Last > 0
+	if checkDue && !counted { // nothing is proven before the check has ended
 		return nil
 	}
 	for i := len(k.waiting) - 1; i >= 0; i-- {

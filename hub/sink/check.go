@@ -32,14 +32,15 @@ type check struct {
 	gaveUp   bool
 }
 
+func localMidnight(t time.Time) time.Time {
+	year, month, day := t.Local().Date()
+	return time.Date(year, month, day, 0, 0, 0, 0, time.Local)
+}
+
 func (w *writer) newCheck() *check {
-	midnight := func(t time.Time) time.Time {
-		year, month, day := t.Local().Date()
-		return time.Date(year, month, day, 0, 0, 0, 0, time.Local)
-	}
 	c := &check{
 		w:       w,
-		found:   newFindings(w.keeper.stored, midnight),
+		found:   newFindings(w.keeper.stored, localMidnight),
 		suspect: w.position.State.Periods.Suspect,
 		cursor:  cursor{stream: w.stream},
 	}

@@ -68,6 +68,9 @@ func (w *writer) nextCounter() counter {
 	if w.position.State.Periods.Suspect > 0 {
 		return w.newCheck()
 	}
+	if w.position.State.Vanished.Last > 0 {
+		return w.newVanishedCheck()
+	}
 	posted := w.board.read()
 	if !posted.current && posted.refusal == nil && w.o.Books != nil {
 		return nil
@@ -220,7 +223,7 @@ func (c *orderedCount) compare(ctx context.Context, rows []Row) error {
 	var wanted []Row
 	for i := range rows {
 		r := &rows[i]
-		if c.order.Refill && found[i].Missing() && !c.deletedOnPurpose(r) {
+		if c.order.Refill && found[i].Writable() && !c.deletedOnPurpose(r) {
 			wanted = append(wanted, *r)
 		} else {
 			c.add(r, found[i], false)
@@ -265,6 +268,7 @@ func (c *orderedCount) add(r *Row, p Presence, written bool) {
 	t.Messages++
 	c.census.exporters[r.Edge] = r.exporter
 	switch {
+	case p.Deleted:
 	case p.Missing():
 		t.Missing++
 		c.found.miss(r.exporter, r.Time)
@@ -327,7 +331,7 @@ func (w *writer) warnOfReturns(ctx context.Context, b *Batch) error {
 		}
 	}
 	found, err := w.lookUp(ctx, old)
-	if i := slices.IndexFunc(found, Presence.Missing); err == nil && i >= 0 {
+	if i := slices.IndexFunc(found, Presence.Writable); err == nil && i >= 0 {
 		b.Position.State.Resent = time.Time{}
 		b.Report(Event{
 			Time:  w.o.Now().UTC(),

@@ -63,10 +63,18 @@ type Presence struct {
 	Seq       uint64 // of that row
 	NoData    bool   // that row has no data
 	Duplicate bool   // there is no such row, but an equal one makes the table skip the message
+
+	// These come from the records of a [Recorder].
+	Deleted  bool // the row was deleted with a reason, or lives on under another key
+	Vanished bool // the row was corrected, and then lost without a record
+	Erased   bool // the message belongs to a row that `hub erase` has marked, or is a copy of it
 }
 
-// Missing reports whether a commit would write the message.
-func (p Presence) Missing() bool { return !p.Row && !p.Duplicate }
+// Missing reports whether the table should have a row for the message, and has none.
+func (p Presence) Missing() bool { return !p.Row && !p.Duplicate && !p.Deleted }
+
+// Writable reports whether a commit would write the message. The original of a corrected row may name a customer.
+func (p Presence) Writable() bool { return p.Missing() && !p.Vanished }
 
 // ErrConflict means that the stored position is not the one that the writer read. Another writer has
 // committed, or the destination was restored or deleted.
@@ -209,6 +217,7 @@ const (
 	// Repeats means that Count rows between First and Last may have the ID of an earlier row.
 	Repeats EventKind = "repeats"
 	// Doubles means that rows around the sequence First may have the message of an earlier row, under another ID.
+	// With a Count, so many rows between First and Last have the Nats-Msg-Id of a changed row.
 	Doubles EventKind = "doubles"
 	// Clock means that an edge's rows from the sequence First on have a time that is ahead, and stands still.
 	Clock EventKind = "clock"

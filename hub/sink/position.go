@@ -50,6 +50,8 @@ type State struct {
 	ExportsOnly bool `json:"exports_only,omitempty"`
 	// Periods names the periods that the position covers.
 	Periods coverage `json:"periods,omitzero"`
+	// Vanished spans the messages that commits have skipped for [Presence.Vanished], until the periods have their gaps.
+	Vanished sequences `json:"vanished,omitzero"`
 
 	Control uint64 `json:"control,omitzero"` // schedules and delete markers, which become no rows
 	NoEdge  uint64 `json:"no_edge,omitzero"` // exported or copied messages without origin headers

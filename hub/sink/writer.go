@@ -91,6 +91,7 @@ type writer struct {
 	keeper    *bookkeeper
 	table     Table // the destination, or nil if it is none
 	count     counting
+	records   recordsWatch
 }
 
 // write runs a writer, and returns why it has ended.
@@ -112,6 +113,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	epochs, _ := st.Epochs() // they must begin even if the destination is down; history handles the error
 	w := &writer{Sink: s, stream: st, limits: s.o.Destination.Limits(), changed: lifecycle.NewSignal()}
 	w.table, _ = s.o.Destination.(Table)
+	w.records.recorder, _ = s.o.Destination.(Recorder)
 	depose := func() {
 		w.deposed.Store(true)
 		w.changed.Wake()
@@ -308,6 +310,10 @@ func (w *writer) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	nextWatch, err := w.watchRecords(ctx)
+	if err != nil {
+		return err
+	}
 	wait := heartbeat - w.o.Now().Sub(w.committed)
 	if w.pending.through > w.position.Sequence {
 		due := w.pending.patience(w.limits.Every, w.stream.SharedConfig(), w.stream.State()) - w.sample()
@@ -328,7 +334,7 @@ func (w *writer) step(ctx context.Context) error {
 	select {
 	case <-w.changed:
 	case <-w.desk.placed:
-	case <-time.After(wait):
+	case <-time.After(min(wait, nextWatch)):
 	case <-w.stopping:
 	}
 	return nil

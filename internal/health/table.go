@@ -573,6 +573,10 @@ var (
 		Code: "sink_no_periods", Severity: Note,
 		Title: "A sink writes its rows, but cannot record which periods are complete", Remedy: "Run the SQL, or mend the cause, that `hub status` names.",
 	})
+	SinkNoRecords = define(Kind{
+		Code: "sink_no_records", Severity: Warning,
+		Title: "A sink writes its rows, but cannot remember how people change them", Remedy: "Run the SQL, or mend the cause, that `hub status` names.",
+	})
 	SinkClock = define(Kind{
 		Code: "sink_clock", Severity: Warning, Lasts: Day,
 		Title: "A sink has written an edge's messages with a wrong time", Remedy: "Correct the edge's clock.",

@@ -10,6 +10,7 @@ import (
 
 // The OIDs of the element types, from pg_type.
 const (
+	booleanOID     = 16
 	byteaOID       = 17
 	bigintOID      = 20
 	textOID        = 25
@@ -19,6 +20,7 @@ const (
 )
 
 const (
+	textFormat   = 0
 	binaryFormat = 1
 	jsonbVersion = 1
 	year2000     = 946_684_800_000_000 // PostgreSQL's epoch, in Unix microseconds
@@ -135,6 +137,14 @@ func (a *array) addNull() { a.addWord(math.MaxUint32) }
 func (a *array) addBytes(b []byte) {
 	a.addWord(uint32(len(b)))
 	*a = append(*a, b...)
+}
+
+func (a *array) addBoolean(b bool) {
+	value := []byte{0}
+	if b {
+		value[0] = 1
+	}
+	a.addBytes(value)
 }
 
 func (a *array) addBigint(n uint64) {

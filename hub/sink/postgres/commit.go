@@ -29,19 +29,24 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	}
 	defer func() { t.resize(len(b.Rows), err) }()
 	defer clear(t.refused)
-	large, statement := len(b.Rows) >= largeBatch, commitBatch
+	large, sql := len(b.Rows) >= largeBatch, commitBatch
 	if large && t.draining {
-		statement = commitNewRows
+		sql = commitNewRows
 	}
 	rows := b.Rows
-	attempt := func(statement string) (err error) {
-		if rows, err = t.withoutDuplicates(ctx, rows); err == nil {
-			p, err = t.commit(ctx, statement, b, rows)
+	var recalled sink.Recalled
+	attempt := func(sql string) (err error) {
+		if rows, err = t.withoutDuplicates(ctx, rows); err != nil {
+			return err
 		}
+		if rows, err = t.withoutRecorded(ctx, rows, &recalled); err != nil {
+			return err
+		}
+		p, err = t.commit(ctx, sql, b, rows, recalled)
 		return err
 	}
-	err = t.reconnecting(ctx, func() error { return attempt(statement) }) // the token keeps a second attempt from storing b twice
-	if statement == commitNewRows && hasState(err, uniqueViolation) {
+	err = t.reconnecting(ctx, func() error { return attempt(sql) }) // the token keeps a second attempt from storing b twice
+	if sql == commitNewRows && hasState(err, uniqueViolation) {
 		err = attempt(commitBatch)
 	}
 	// Each search moves the refused rows to their next form. The last finds a row that fails in all.
@@ -110,8 +115,9 @@ func (t *Table) refusalText(e *sink.Event, wrapped bool) string {
 }
 
 // commit stores batch, but only these of its rows. The others count as repeats.
-func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch, rows []sink.Row) (sink.Position, error) {
+func (t *Table) commit(ctx context.Context, sql string, batch *sink.Batch, rows []sink.Row, recalled sink.Recalled) (sink.Position, error) {
 	b := t.withRefusals(*batch, rows) // a copy, because this attempt may fail
+	b.Recall(recalled)
 	p := b.Position
 	p.Token = rand.Text()
 	state, err1 := json.Marshal(p.State)
@@ -134,7 +140,10 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch,
 	for i := range arrays {
 		formats[i] = binaryFormat
 	}
-	result, err := t.readCommitted(ctx, t.expand(statement), params, formats)
+	results, err := t.transact(ctx, append([]statement{{t.expand(sql), params, formats}}, t.guards(b.Rows)...))
+	if wasOvertaken(err) {
+		return sink.Position{}, sink.ErrConflict
+	}
 	if err != nil && len(b.Rows) > 0 {
 		err = withoutData(err)
 	}
@@ -145,7 +154,7 @@ func (t *Table) commit(ctx context.Context, statement string, batch *sink.Batch,
 		sink.Counts
 		newestRow
 	}
-	if found, err := decode(result, &stored); !found {
+	if found, err := decode(results[0], &stored); !found {
 		return sink.Position{}, cmp.Or(err, sink.ErrConflict)
 	}
 	p.Counts, t.newest = sink.Counts{Written: stored.Written, Raw: stored.Raw, Repeated: stored.Repeated, Missed: p.Missed}, stored.newestRow
@@ -164,16 +173,35 @@ func (t *Table) optionalParams(p *sink.Position) (newest, exports []byte) {
 	return newest, exports
 }
 
-// readCommitted runs a statement in a transaction of its own. At a stricter level of isolation, sinks
+// statement is SQL with its parameters.
+type statement struct {
+	sql     string
+	params  [][]byte
+	formats []int16
+}
+
+// readCommitted runs a statement in a transaction of its own, after some settings.
+func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, formats []int16, settings ...string) (*pgconn.Result, error) {
+	var all []statement
+	for _, set := range settings {
+		all = append(all, statement{sql: set})
+	}
+	results, err := t.transact(ctx, append(all, statement{sql, params, formats}))
+	if err != nil {
+		return nil, err
+	}
+	return results[len(settings)], nil
+}
+
+// transact runs statements in one transaction, and returns their results. At a stricter level of isolation, sinks
 // that share the table of positions would fail each other. The statements travel together, so no lock
 // waits for this node.
-func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, formats []int16, settings ...string) (*pgconn.Result, error) {
+func (t *Table) transact(ctx context.Context, statements []statement) ([]*pgconn.Result, error) {
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED", nil, nil, nil, nil)
-	for _, set := range settings {
-		batch.ExecParams(set, nil, nil, nil, nil)
+	for _, s := range statements {
+		batch.ExecParams(s.sql, s.params, nil, s.formats, nil)
 	}
-	batch.ExecParams(sql, params, nil, formats, nil)
 	batch.ExecParams("COMMIT", nil, nil, nil, nil)
 	results, err := t.conn.ExecBatch(ctx, &batch).ReadAll()
 	switch {
@@ -182,10 +210,10 @@ func (t *Table) readCommitted(ctx context.Context, sql string, params [][]byte, 
 		return nil, err
 	case err != nil:
 		return nil, err
-	case len(results) != 3+len(settings):
+	case len(results) != 2+len(statements):
 		return nil, errors.New("the server's answer is incomplete; see the database's log")
 	}
-	return results[1+len(settings)], nil
+	return results[1 : 1+len(statements)], nil
 }
 
 // findRefused gives the rows that the server refuses their next form. It fails at a row that no form

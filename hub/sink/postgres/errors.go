@@ -208,6 +208,8 @@ func (t *Table) remedy(err error) string {
 		return "GRANT USAGE on that sequence TO " + user
 	case hasState(err, missingRight) && raisedIn(err, "ExecWithCheckOptions"):
 		return "CREATE POLICY on that table, so that " + user + " may read and write all rows"
+	case hasState(err, missingRight) && strings.Contains(err.Error(), changesTable):
+		return "without its records the sink could undo a change, so the rows wait; run " + t.grantChanges()
 	case hasState(err, missingRight):
 		return fmt.Sprintf("besides what triggers use, the sink needs GRANT USAGE, CREATE ON SCHEMA %s TO %s, and for tables of another owner %s TO %[2]s",
 			quoteName(t.schema), user, t.expand("GRANT SELECT, INSERT, UPDATE, DELETE ON {table}, {positions}, {events}"))

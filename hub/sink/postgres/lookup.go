@@ -30,7 +30,10 @@ func (t *Table) LookUp(ctx context.Context, rows []sink.Row) (found []sink.Prese
 		if found, err = t.findKeys(ctx, rows); err != nil {
 			return err
 		}
-		return t.markDuplicates(ctx, rows, found)
+		if err := t.markDuplicates(ctx, rows, found); err != nil {
+			return err
+		}
+		return t.markRecorded(ctx, rows, found)
 	})
 	return found, err
 }

@@ -58,6 +58,8 @@ func TestServer(t *testing.T) {
 		{"refused periods", testRefusedPeriods},
 		{"published periods", testPublishedPeriods},
 		{"records", testRecords},
+		{"recorded copies", testRecordedCopies},
+		{"overtaken commit", testOvertakenCommit},
 		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"repairs", testRepairs},

@@ -1,0 +1,153 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/internal/escape"
+	"petiole/internal/fleet"
+	"petiole/storage"
+)
+
+// This file has the writer's part of the setting remember. The table keeps the records, and skips what they name.
+
+// recordsInterval is how often a writer checks that its table records changes.
+const recordsInterval = 10 * time.Second
+
+// Recalled lists the sequences of a batch's messages that a table's records have shown to need a person.
+type Recalled struct {
+	Vanished []uint64 // see [Presence.Vanished]
+	Doubles  []uint64 // they get rows, although a changed row has their Nats-Msg-Id
+}
+
+// Recall adds the findings to b. The gaps for vanished rows follow its commit.
+func (b *Batch) Recall(found Recalled) {
+	if len(found.Vanished) > 0 {
+		s := &b.Position.State.Vanished
+		first := slices.Min(found.Vanished)
+		s.First, s.Last = min(cmp.Or(s.First, first), first), max(s.Last, slices.Max(found.Vanished))
+	}
+	if len(found.Doubles) == 0 {
+		return
+	}
+	e := Event{
+		Time:  b.Position.Time,
+		Kind:  Doubles,
+		First: slices.Min(found.Doubles),
+		Last:  slices.Max(found.Doubles),
+		Count: uint64(len(found.Doubles)),
+	}
+	e.Text = fmt.Sprintf("the sink has written %s, whose Nats-Msg-Id is that of a corrected or deleted row, but whose content differs: "+
+		"find the rows by `seq`, and delete them with a reason if they repeat a sale", e.Messages())
+	b.Report(e)
+}
+
+// sequences is a range that includes its ends. The zero value is empty.
+type sequences struct {
+	First uint64 `json:"first"`
+	Last  uint64 `json:"last"`
+}
+
+// recordsWatch is a writer's schedule for [Recorder.Remember].
+type recordsWatch struct {
+	recorder Recorder // nil if the destination keeps no records
+	checked  time.Time
+}
+
+// watchRecords checks the table's trigger if that is due, and returns how long the next check can wait.
+func (w *writer) watchRecords(ctx context.Context) (wait time.Duration, _ error) {
+	watch := &w.records
+	if watch.recorder == nil {
+		return heartbeat, nil
+	}
+	if age := w.o.Now().Sub(watch.checked).Abs(); age < recordsInterval {
+		return recordsInterval - age, nil
+	}
+	watch.checked = w.o.Now()
+	var problem string
+	err := w.call(ctx, func(ctx context.Context) error {
+		err := watch.recorder.Remember(ctx)
+		switch {
+		case errors.Is(err, ErrForgets):
+			watch.recorder = nil
+		case errors.Is(err, ErrNoRecords):
+			problem = escape.Line(err.Error())
+		default:
+			return err
+		}
+		return nil
+	})
+	if err == nil && problem != w.board.read().forgetting {
+		w.board.update(func(v *posting) { v.forgetting = problem })
+		if problem != "" {
+			w.o.Log.Warn("a sink's table does not record changes", "error", problem)
+		}
+	}
+	return recordsInterval, err
+}
+
+// vanishedCheck opens the gaps for the messages in [State.Vanished].
+type vanishedCheck struct {
+	w     *writer
+	found *findings
+	cursor
+	last uint64
+}
+
+func (w *writer) newVanishedCheck() *vanishedCheck {
+	due := w.position.State.Vanished
+	return &vanishedCheck{
+		w:      w,
+		found:  newFindings(w.keeper.stored, localMidnight),
+		cursor: cursor{stream: w.stream, next: due.First},
+		last:   due.Last,
+	}
+}
+
+func (c *vanishedCheck) findings() *findings { return c.found }
+
+func (c *vanishedCheck) step(ctx context.Context) (last bool, _ error) {
+	through := min(c.last, c.w.position.Sequence) // after a restore, the commits find the others again
+	rows, err := c.w.readRows(&c.cursor, through, func(*storage.Message) bool { return true })
+	if err != nil {
+		return false, err
+	}
+	found, err := c.w.lookUp(ctx, rows)
+	for i, p := range found {
+		if p.Vanished {
+			c.found.miss(rows[i].exporter, rows[i].Time)
+		}
+	}
+	return err == nil && c.next > through, err
+}
+
+func (c *vanishedCheck) raise(b *Batch, _ bool) {
+	n := c.found.unsigned()
+	if n == 0 {
+		return
+	}
+	b.Report(Event{
+		Time:  c.w.o.Now().UTC(),
+		Kind:  Lacking,
+		Count: n,
+		Text:  fmt.Sprintf("the table has lost %s, and the sink does not write the originals: %s", fleet.Plural(n, "corrected row", "corrected rows"), vanishedAdvice),
+	})
+}
+
+// vanishedAdvice says what to do about [Presence.Vanished].
+const vanishedAdvice = "copy the rows from a backup and count again, or delete their records in petiole_changes and refill; `hub reconcile` lists the gaps"
+
+// end leaves the messages that commits have added meanwhile to the next check. The next commit stores that.
+func (c *vanishedCheck) end(err error) {
+	switch due := &c.w.position.State.Vanished; {
+	case err != nil:
+	case due.Last > c.last:
+		due.First = c.last + 1
+	default:
+		*due = sequences{}
+	}
+}
