@@ -75,6 +75,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	serveRoom(n, m.node)
 	m.sinks.servePeriods(m.node)
 	m.sinks.serveCounts(m.node)
+	m.sinks.serveErasures(m.node)
 	serveOmissions(n, m.node.Mesh)
 	if m.node.Gateway != nil {
 		overview.Serve(n, m.node.Gateway)

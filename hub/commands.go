@@ -7,6 +7,7 @@ import (
 	"os/user"
 
 	"petiole/hub/commands"
+	"petiole/hub/commands/erase"
 	"petiole/hub/commands/explain"
 	"petiole/hub/commands/overview"
 	"petiole/hub/commands/planning"
@@ -25,6 +26,7 @@ type edgeCommands struct {
 	overview  overview.Builder
 	explainer explain.Explainer
 	periods   reconcile.Service
+	erasures  erase.Service
 }
 
 func newEdgeCommands(e edgeServer, sinks *sinks) *edgeCommands {
@@ -43,6 +45,7 @@ func newEdgeCommands(e edgeServer, sinks *sinks) *edgeCommands {
 		},
 		explainer: explain.Explainer{Node: n, Scope: e.scope, Streams: streamsOf(n), Deliverers: n.Deliverers},
 		periods:   newReconciler(n, e, sinks),
+		erasures:  erase.Service{Sinks: sinks.erase},
 	}
 }
 
@@ -55,6 +58,7 @@ func (c *edgeCommands) table() commands.Table {
 	maps.Copy(t, c.planner.Commands())
 	maps.Copy(t, c.upkeep.Commands())
 	maps.Copy(t, c.periods.Commands())
+	maps.Copy(t, c.erasures.Commands())
 	return t
 }
 
@@ -108,6 +112,10 @@ func commandWithoutEdges(ctx context.Context, n *app.Node, sinks *sinks, name st
 	}
 	if (name == book.ReportCommand || name == reconcile.CountCommand) && clusterNode(n) != nil { // other nodes or clusters may accept edges
 		s := newReconciler(n, edgeServer{}, sinks)
+		return s.Commands()[name].Run(withUserName(ctx), name, request)
+	}
+	if name == erase.Command && clusterNode(n) != nil {
+		s := erase.Service{Sinks: sinks.erase}
 		return s.Commands()[name].Run(withUserName(ctx), name, request)
 	}
 	if name == overview.EdgesCommand {

@@ -51,7 +51,7 @@ func (s *sinks) apply() {
 		if e.sink != nil {
 			e.sink.Reloaded()
 		} else {
-			e.sink, e.err = startSink(s.node, &c)
+			e.sink, e.err = s.start(&c)
 		}
 		next = append(next, e)
 	}
@@ -114,7 +114,8 @@ func (e *sinkEntry) status() fleet.Sink {
 	return unstarted
 }
 
-func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
+func (s *sinks) start(c *config.Sink) (*sink.Sink, error) {
+	n := s.node
 	to, err := newDestination(c, n.Machine())
 	if err != nil {
 		return nil, err
@@ -122,8 +123,10 @@ func startSink(n *app.Node, c *config.Sink) (*sink.Sink, error) {
 	o := sink.Options{
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
 		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
-		Config: streamsOf(n).Config,
-		Books:  func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
+		Config:  streamsOf(n).Config,
+		Books:   func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
+		Awaited: func(m sink.Erasable) string { return s.awaited(c, m) },
+		History: erasureHistory{n, c},
 		Planned: func() bool {
 			registry := registryOf(n)
 			return registry != nil && registry.PlansFor(c.Account, c.Stream)

@@ -61,7 +61,7 @@ each message once, in the edge's order, across outages of either side.
 			root.AddCommand(initCommand())
 			root.AddCommand(uplinkcli.SiteCommands(f)...)
 			root.AddCommand(withRemote(f, reconcileCommand(f)), verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
-			root.AddCommand(tailCommand(f))
+			root.AddCommand(tailCommand(f), withRemote(f, eraseCommand(f)))
 		},
 	}
 }

@@ -39,6 +39,7 @@ type Event struct {
 	Changes []string            `json:"changes,omitempty"`
 	ByEdge  map[string][]string `json:"changes_by_edge,omitempty"`
 	Evicted int                 `json:"evicted,omitempty"` // old events that were removed to make room for this one
+	Erasure *Erasure            `json:"erasure,omitempty"`
 }
 
 // add notes changes of one edge.

@@ -45,7 +45,7 @@ type Cluster interface {
 	RequireArrivals() error
 }
 
-// Options configure a sink. Only Account, Cluster, Home, Planned and Books may be zero.
+// Options configure a sink. Only Account, Cluster, Home, Planned, Books and History may be zero.
 type Options struct {
 	Name, Account, Stream string
 
@@ -63,6 +63,9 @@ type Options struct {
 	Planned func() bool
 	// Books asks all clusters. Without it the sink writes no periods.
 	Books func(context.Context, book.Query) book.Answer
+	// Awaited names a sink or an export that still needs a message of the stream, or returns "". Only an [Eraser] needs it.
+	Awaited func(Erasable) string
+	History History
 	// Config returns the configuration of a stream on any node, or nil.
 	Config func(account, stream string) *api.StreamConfig
 	Now    func() time.Time
@@ -79,6 +82,7 @@ type Sink struct {
 	progress progress
 	board    *board
 	desk     desk
+	erasures eraseDesk
 
 	sampling  sync.Mutex       // keeps samples in order
 	wake      lifecycle.Signal // ends the pause between two attempts
@@ -117,6 +121,7 @@ func Start(o Options) *Sink {
 		logged:   map[EventKind]time.Time{},
 		board:    newBoard(),
 		desk:     desk{now: o.Now, placed: lifecycle.NewSignal()},
+		erasures: eraseDesk{calls: make(chan eraseCall, maxEraseCalls)},
 	}
 	s.progress.memo = s.loadMemo()
 	s.sample()
@@ -174,6 +179,7 @@ func (s *Sink) Status() fleet.Sink {
 		st.SetConditions(health.List{health.SinkAwaitsEdge.New("%s waits for the first edge", st.Destination)})
 	}
 	if st.Writer {
+		st.Conditions = append(st.Conditions, s.erasures.conditions()...)
 		st.SetConditions(append(st.Conditions, s.board.conditions()...))
 	}
 	return st

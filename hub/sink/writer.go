@@ -92,6 +92,7 @@ type writer struct {
 	table     Table // the destination, or nil if it is none
 	count     counting
 	records   recordsWatch
+	sweep     *sweep // nil unless the destination is an [Eraser]
 }
 
 // write runs a writer, and returns why it has ended.
@@ -131,6 +132,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 		return err
 	}
 	defer w.startBookkeeper(ctx)()
+	defer w.startSweep(ctx)()
 	for err == nil {
 		err = w.step(ctx)
 	}
@@ -314,6 +316,10 @@ func (w *writer) step(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	sweeps, err := w.sweep.step(ctx)
+	if err != nil {
+		return err
+	}
 	wait := heartbeat - w.o.Now().Sub(w.committed)
 	if w.pending.through > w.position.Sequence {
 		due := w.pending.patience(w.limits.Every, w.stream.SharedConfig(), w.stream.State()) - w.sample()
@@ -328,7 +334,7 @@ func (w *writer) step(ctx context.Context) error {
 		return w.commit(ctx, b)
 	}
 	w.report(nil) // not earlier: a destination may take a position, and refuse rows
-	if counts {
+	if counts || sweeps {
 		return nil
 	}
 	select {

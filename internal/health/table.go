@@ -577,6 +577,10 @@ var (
 		Code: "sink_no_records", Severity: Warning,
 		Title: "A sink writes its rows, but cannot remember how people change them", Remedy: "Run the SQL, or mend the cause, that `hub status` names.",
 	})
+	SinkErasure = define(Kind{
+		Code: "sink_erasure", Severity: Warning,
+		Title: "A table has lost an erasure, or an erasure cannot go on", Remedy: "Follow the advice in `hub status`. After a restore of the database, erase the customer again.",
+	})
 	SinkClock = define(Kind{
 		Code: "sink_clock", Severity: Warning, Lasts: Day,
 		Title: "A sink has written an edge's messages with a wrong time", Remedy: "Correct the edge's clock.",

@@ -1,0 +1,121 @@
+package erase
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petiole/hub/sink"
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
+)
+
+// This file judges the copies that edges have of erased messages. It does no I/O.
+
+// CopyState says whether an edge still has bytes of the messages.
+type CopyState string
+
+// The states, from the best to the worst. Only an edge's own report makes its copies [Gone].
+const (
+	Gone     CopyState = "gone"
+	Expiring CopyState = "expiring"
+	Overdue  CopyState = "overdue"
+	Unknown  CopyState = "unknown"
+	Staying  CopyState = "staying"
+)
+
+var copyStates = []CopyState{Gone, Expiring, Overdue, Unknown, Staying}
+
+// Copies describes what one edge or site has of the messages.
+type Copies struct {
+	Edge  string    `json:"edge"`
+	State CopyState `json:"state"`
+	// Due is when expiring or overdue copies should be gone.
+	Due time.Time `json:"due,omitzero"`
+	// Why says why the copies stay, or why their state is unknown.
+	Why string `json:"why,omitempty"`
+	// Unlinked is the last contact with an edge that has no link.
+	Unlinked time.Time `json:"unlinked_since,omitzero"`
+	// Replaced says that the edge has had another computer, which may have the messages too.
+	Replaced bool `json:"replaced_computer,omitempty"`
+}
+
+// JudgeCopies returns the state of each edge that has sent one of a table's erased messages. edges has all
+// that the hub's clusters know.
+func JudgeCopies(t *Table, edges []fleet.Edge, now time.Time) []Copies {
+	byName := map[string][]*fleet.Edge{}
+	for i := range edges {
+		if e := &edges[i]; cmp.Or(e.Account, accounts.Global) == t.Account && !e.Stranger {
+			byName[e.Name] = append(byName[e.Name], e)
+		}
+	}
+	list := []Copies{}
+	for _, sent := range t.Edges {
+		if sent.Edge != "" {
+			list = append(list, judgeName(sent, byName[sent.Edge], t.Feeders, now))
+		}
+	}
+	return list
+}
+
+// judgeName returns the worst state among the computers that have an edge's name.
+func judgeName(sent sink.EdgeCopies, computers []*fleet.Edge, streams []string, now time.Time) Copies {
+	if len(computers) == 0 {
+		return Copies{Edge: sent.Edge, State: Unknown, Why: "the hub lists no edge with this name"}
+	}
+	var all []Copies
+	for _, e := range computers {
+		all = append(all, judgeComputer(sent, e, streams, now))
+	}
+	worst := slices.MaxFunc(all, func(a, b Copies) int {
+		return cmp.Or(slices.Index(copyStates, a.State)-slices.Index(copyStates, b.State), a.Due.Compare(b.Due))
+	})
+	worst.Replaced = slices.ContainsFunc(all, func(c Copies) bool { return c.Replaced })
+	return worst
+}
+
+func judgeComputer(sent sink.EdgeCopies, e *fleet.Edge, streams []string, now time.Time) Copies {
+	c := Copies{Edge: sent.Edge}
+	if !e.Online {
+		c.Unlinked = e.Seen
+	}
+	c.Replaced = slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return len(x.Replaced) > 0 })
+	delivered, latest := fleet.Later(sent.Latest, sent.Stored), sent.Latest
+	if e.Site {
+		latest = delivered
+	}
+	switch remains, why := remainsOf(e, streams); {
+	case remains == nil:
+		c.State, c.Why = Unknown, why
+	case remains.Gone(latest):
+		c.State = Gone
+	case !e.Revoked.IsZero():
+		c.State, c.Why = Unknown, "it is revoked, and reports no more"
+	case remains.Stay != "":
+		c.State, c.Why = Staying, remains.Stay
+	case remains.Due(delivered).After(now):
+		c.State, c.Due = Expiring, remains.Due(delivered)
+	default:
+		c.State, c.Due = Overdue, remains.Due(delivered)
+	}
+	return c
+}
+
+// remainsOf returns an edge's answer for all its exports to some streams, or why there is none.
+func remainsOf(e *fleet.Edge, streams []string) (all *fleet.Remains, why string) {
+	for _, stream := range streams {
+		switch remains, exports := e.Remains(stream); {
+		case !exports:
+		case remains == nil:
+			return nil, "it has not said, which needs version 0.8 and a link"
+		case all == nil:
+			all = remains
+		default:
+			all = all.And(remains)
+		}
+	}
+	if all == nil {
+		return nil, "it reports no export to the stream"
+	}
+	return all, ""
+}

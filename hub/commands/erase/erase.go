@@ -1,0 +1,69 @@
+// Package erase serves `hub erase`. It passes the command to the sinks, and judges the copies that edges have.
+package erase
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"unicode/utf8"
+
+	"petiole/hub/commands"
+	"petiole/hub/sink"
+	"petiole/internal/app"
+	"petiole/internal/fleet/book"
+	"petiole/internal/ops/admin"
+)
+
+// Command takes a [sink.EraseRequest], and returns an [Answer]. The caller may repeat it.
+const Command = "erase"
+
+// Answer has the state of one reason.
+type Answer struct {
+	// Tables has each sink with the setting remember, also those whose table lacks the reason.
+	Tables []Table `json:"tables"`
+	// Silent names the nodes and clusters that may have other such sinks.
+	Silent []string `json:"silent,omitempty"`
+}
+
+// Table is the state of a reason in the table of one sink.
+type Table struct {
+	Account string `json:"account"`
+	Stream  string `json:"stream"`
+	Sink    string `json:"sink"`
+	Label   string `json:"label"` // such as "table sales"
+	sink.Erasure
+	// Feeders has the stream, and those that it copies. Edges may export to any of them.
+	Feeders []string `json:"feeders,omitempty"`
+	// Others names the sinks, streams and servers that get the stream's messages too.
+	Others []string `json:"other_copies,omitempty"`
+}
+
+// Service runs the command.
+type Service struct {
+	// Sinks asks all nodes of all clusters.
+	Sinks func(context.Context, sink.EraseRequest) Answer
+}
+
+// Commands lists the package's admin commands.
+func (s *Service) Commands() commands.Table {
+	return commands.Table{Command: {Role: admin.Admin, Run: commands.Typed(s.erase)}}
+}
+
+var errNoTable = errors.New("no sink records the changes of its table, so nothing is erased: give the sink into PostgreSQL `remember: true`, " +
+	"reload the hub, and then repeat your SQL")
+
+func (s *Service) erase(ctx context.Context, req sink.EraseRequest) (Answer, error) {
+	isText := utf8.ValidString(req.Reason) && !strings.ContainsRune(req.Reason, 0)
+	if !isText || req.Reason == "" || len(req.Reason) > book.MaxReason {
+		return Answer{}, commands.Usage("give the reason that your SQL has set as petiole.reason, of up to %d bytes in UTF-8", book.MaxReason)
+	}
+	if req.Action != sink.Look && req.Action != sink.Mark && req.Action != sink.Forget {
+		return Answer{}, commands.Usage("this hub does not know the action %.20q: upgrade it", req.Action)
+	}
+	req.By = admin.CallerOf(ctx)
+	a := s.Sinks(ctx, req)
+	if len(a.Tables)+len(a.Silent) == 0 {
+		return a, app.Exit(app.ExitConfig, errNoTable)
+	}
+	return a, nil
+}

@@ -1,0 +1,236 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/hub/commands/erase"
+	"petiole/hub/devices"
+	"petiole/hub/internal/peering"
+	"petiole/hub/node"
+	"petiole/hub/sink"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/ops/admin"
+)
+
+// `hub erase` asks all nodes of all clusters, and prefers the answers of writers.
+
+const eraseService = "sinks.erase"
+
+// tableAnswer is one node's answer for a sink.
+type tableAnswer struct {
+	erase.Table
+	Writer bool `json:"writer,omitempty"`
+}
+
+// eraseAnswer is the answer of a node, or of several.
+type eraseAnswer struct {
+	Tables []tableAnswer `json:"tables,omitempty"`
+	Silent []string      `json:"silent,omitempty"`
+}
+
+func (a *eraseAnswer) add(more eraseAnswer) {
+	a.Silent = append(a.Silent, more.Silent...)
+	for _, t := range more.Tables {
+		i := slices.IndexFunc(a.Tables, func(o tableAnswer) bool { return o.Account == t.Account && o.Stream == t.Stream && o.Sink == t.Sink })
+		if i < 0 {
+			a.Tables = append(a.Tables, t)
+		} else if t.Writer {
+			a.Tables[i] = t
+		}
+	}
+}
+
+// gatherErasures runs all questions at once, and joins their answers in order.
+func gatherErasures(questions []func() eraseAnswer) (all eraseAnswer) {
+	answers := make([]eraseAnswer, len(questions))
+	var asking sync.WaitGroup
+	for i, ask := range questions {
+		asking.Go(func() { answers[i] = ask() })
+	}
+	asking.Wait()
+	for _, a := range answers {
+		all.add(a)
+	}
+	return all
+}
+
+// serveErasures must run before the mesh and the gateway start.
+func (s *sinks) serveErasures(member *node.Node) {
+	serve := func(answer func(context.Context, sink.EraseRequest) eraseAnswer) func(context.Context, string, []byte) ([]byte, error) {
+		return func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+			var req sink.EraseRequest
+			if err := json.Unmarshal(request, &req); err != nil {
+				return nil, err
+			}
+			return json.Marshal(answer(ctx, req))
+		}
+	}
+	member.Mesh.Serve(eraseService, serve(s.nodeErase))
+	if member.Gateway != nil {
+		member.Gateway.Serve(eraseService, serve(s.clusterErase))
+	}
+}
+
+// erase is [erase.Service.Sinks].
+func (s *sinks) erase(ctx context.Context, req sink.EraseRequest) erase.Answer {
+	ctx, cancel := context.WithTimeout(ctx, sink.ErasePatience+2*time.Second)
+	defer cancel()
+	questions := []func() eraseAnswer{func() eraseAnswer { return s.clusterErase(ctx, req) }}
+	if g := gatewayOf(s.node); g != nil {
+		for _, cluster := range g.Known() {
+			questions = append(questions, func() eraseAnswer { return callErase(ctx, g.Call, "cluster", cluster, req) })
+		}
+	}
+	all := gatherErasures(questions)
+	a := erase.Answer{Silent: all.Silent}
+	for _, t := range all.Tables {
+		a.Tables = append(a.Tables, t.Table)
+	}
+	return a
+}
+
+// clusterErase tolerates a silent node if others have answered for a sink, because all nodes should have the same.
+func (s *sinks) clusterErase(ctx context.Context, req sink.EraseRequest) eraseAnswer {
+	ctx, cancel := context.WithTimeout(ctx, sink.ErasePatience+time.Second)
+	defer cancel()
+	questions := []func() eraseAnswer{func() eraseAnswer { return s.nodeErase(ctx, req) }}
+	if member := clusterNode(s.node); member != nil {
+		for _, p := range member.Mesh.Peers() {
+			questions = append(questions, func() eraseAnswer { return callErase(ctx, member.Mesh.Call, "node", p.Name, req) })
+		}
+	}
+	a := gatherErasures(questions)
+	if len(a.Tables) > 0 {
+		a.Silent = nil
+	}
+	return a
+}
+
+// callErase asks a node or a cluster. One that lacks the service has no sink with the setting remember.
+func callErase(ctx context.Context, call peerCall, kind, peer string, req sink.EraseRequest) (a eraseAnswer) {
+	request, _ := json.Marshal(req) // the peer refuses an empty request
+	doc, err := call(ctx, peer, eraseService, request)
+	if err == nil {
+		err = json.Unmarshal(doc, &a)
+	}
+	if err != nil && !errors.Is(err, peering.ErrNoService) {
+		return eraseAnswer{Silent: []string{kind + " " + peer}}
+	}
+	return a
+}
+
+func (s *sinks) nodeErase(ctx context.Context, req sink.EraseRequest) eraseAnswer {
+	entries := s.list()
+	if entries == nil && len(s.node.Config().Sinks) > 0 {
+		return eraseAnswer{Silent: []string{"a node that is starting or stopping"}}
+	}
+	var questions []func() eraseAnswer
+	for _, e := range entries {
+		if e.config.Remember {
+			questions = append(questions, func() eraseAnswer { return eraseAnswer{Tables: []tableAnswer{s.tableErase(ctx, &e, req)}} })
+		}
+	}
+	return gatherErasures(questions)
+}
+
+func (s *sinks) tableErase(ctx context.Context, e *sinkEntry, req sink.EraseRequest) tableAnswer {
+	c := &e.config
+	t := erase.Table{Account: cmp.Or(c.Account, accounts.Global), Stream: c.Stream, Sink: c.Name, Label: destinationLabel(c)}
+	var state *sink.Erasure
+	if e.sink != nil {
+		state = e.sink.Erase(ctx, req)
+	}
+	if state == nil {
+		t.Problem = cmp.Or(e.status().Error, "the stream's leader does not answer for this sink: see `hub status`, and give all nodes the same `sinks`")
+		return tableAnswer{Table: t}
+	}
+	t.Erasure, t.Feeders = *state, streamsOf(s.node).Feeders(c.Account, c.Stream)
+	t.Others = s.otherCopies(c, t.Feeders)
+	return tableAnswer{t, true}
+}
+
+// otherCopies returns [erase.Table.Others] for a sink whose stream has these feeders.
+func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
+	related := slices.Clone(feeders)
+	for _, st := range streamNames(s.node) {
+		shared := func(name string) bool { return slices.Contains(feeders, name) }
+		if st.Account == c.Account && !shared(st.Name) && slices.ContainsFunc(streamsOf(s.node).Feeders(st.Account, st.Name), shared) {
+			related = append(related, st.Name)
+		}
+	}
+	for _, name := range slices.Sorted(slices.Values(related[1:])) {
+		names = append(names, "stream "+name)
+	}
+	for _, e := range s.list() {
+		if o := &e.config; *o != *c && o.Account == c.Account && slices.Contains(related, o.Stream) {
+			names = append(names, destinationLabel(o))
+		}
+	}
+	if s.node.Config().Joined() {
+		names = append(names, "head office")
+	}
+	return names
+}
+
+// awaited is [sink.Options.Awaited] for the sink c.
+func (s *sinks) awaited(c *config.Sink, m sink.Erasable) string {
+	entries := s.list()
+	if entries == nil {
+		return "the start of the sinks"
+	}
+	for _, e := range entries {
+		sameStream := e.config.Account == c.Account && e.config.Stream == c.Stream
+		if sameStream && (e.sink == nil || !e.sink.Passed(m.Seq)) {
+			return destinationLabel(&e.config) + ", whose sink has not passed a message yet"
+		}
+	}
+	return awaitedExport(s.node, c, m)
+}
+
+// awaitedExport names an export of a site that has not delivered a message of the sink's stream, or returns "".
+func awaitedExport(n *app.Node, c *config.Sink, m sink.Erasable) string {
+	if !n.Config().Joined() || cmp.Or(n.Config().Link.Account, accounts.Global) != cmp.Or(c.Account, accounts.Global) {
+		return ""
+	}
+	r, ok := n.UplinkReport()
+	if !ok {
+		return "the link to head office, which has not started"
+	}
+	later := m.Stored.Add(time.Second) // the report's times are estimates
+	for _, x := range r.Edges[0].Exports {
+		if x.Stream == c.Stream && x.Waiting > 0 && !x.Oldest.After(later) {
+			return "the export to " + x.To + ", which has not delivered a message yet"
+		}
+	}
+	return ""
+}
+
+// erasureHistory is the [sink.History] of one sink.
+type erasureHistory struct {
+	node *app.Node
+	sink *config.Sink
+}
+
+func (h erasureHistory) Erasures() map[string]uint64 {
+	if registry := registryOf(h.node); registry != nil {
+		return registry.Erasures(h.sink.Account, h.sink.Name)
+	}
+	return nil
+}
+
+func (h erasureHistory) Record(reason string, rows uint64, by admin.Caller) error {
+	registry := registryOf(h.node)
+	if registry == nil {
+		return errSinksOff
+	}
+	e := devices.Erasure{Account: h.sink.Account, Sink: h.sink.Name, Reason: reason, Rows: rows}
+	return registry.RecordErasure(e, destinationLabel(h.sink), by)
+}
