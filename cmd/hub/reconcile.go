@@ -51,7 +51,7 @@ means the midnight at which it begins, so --from 2027-01-01 --to 2027-02-01 is J
 The exit code is 2 if a gap is open. It is 1 if anything is waiting or unknown, a cluster
 or a sink does not answer, or nothing matches. Otherwise it is 0.
 
---count looks up each of the period's messages in its table, and lists missing rows as gaps.
+--count counts the table's rows, looks up each message there, and lists missing rows as gaps.
 --refill also writes them again, unless their gap was closed. It needs a PATTERN, such as '*'.
 
 --close accepts the listed gaps, and records who did so, when and why. With a PATTERN, such
@@ -285,8 +285,10 @@ func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Loca
 			a.Code, escape.ShellWord(a.Edge))
 	}
 	if o.json {
+		o.recordSigned(cmd, f, io.Discard)
 		return cli.WriteJSON(cmd.OutOrStdout(), done)
 	}
+	defer o.recordSigned(cmd, f, cmd.OutOrStdout())
 	text := fmt.Sprintf("closed %s gaps", fleet.Number(uint64(done.Gaps)))
 	if done.Gaps == 1 {
 		text = "closed 1 gap"

@@ -68,13 +68,14 @@ func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *book.Bl
 			return nil, err
 		}
 	}
-	if c.Count, err = pollCount(cmd, f, b.Label, o.countRequest(b, v)); err != nil {
+	req := o.countRequest(b, v.Interval)
+	req.Midnights, req.ByDay = midnights(v.Interval, v.zone), v.byDay
+	if c.Count, err = pollCount(cmd, f, b.Label, req); err != nil {
 		return nil, err
 	}
 	lacksRows := slices.ContainsFunc(c.Tallies, func(t sink.Tally) bool { return t.Missing > 0 })
 	if o.refill && lacksRows {
-		req := o.countRequest(b, v)
-		req.Refill = true
+		req.ID, req.Refill = rand.Text(), true
 		c.Count, err = pollCount(cmd, f, b.Label, req)
 	}
 	return c, err
@@ -101,9 +102,9 @@ func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book
 	return map[string][]book.Period{}, nil
 }
 
-func (o *reconcileFlags) countRequest(b *book.Block, v *periodView) sink.CountRequest {
+func (o *reconcileFlags) countRequest(b *book.Block, within book.Interval) sink.CountRequest {
 	req := sink.CountRequest{
-		ID: rand.Text(), Account: b.Account, Stream: b.Stream, Pattern: o.Pattern, Interval: v.Interval, Midnights: v.midnights(), ByDay: v.byDay,
+		ID: rand.Text(), Account: b.Account, Stream: b.Stream, Pattern: o.Pattern, Interval: within,
 		Exact: slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Edge == o.Pattern }),
 	}
 	if b.Table != "" {
@@ -112,13 +113,13 @@ func (o *reconcileFlags) countRequest(b *book.Block, v *periodView) sink.CountRe
 	return req
 }
 
-// midnights returns the starts of the range's days after the first. Of a very long range, it returns the latest.
-func (v *periodView) midnights() (list []time.Time) {
+// midnights returns the starts of a range's days after the first. Of a very long range, it returns the latest.
+func midnights(v book.Interval, zone *time.Location) (list []time.Time) {
 	day := v.Since
 	if earliest := v.Until.Add(-2 * maxSplit); earliest.After(day) {
 		day = earliest
 	}
-	for day = midnight(day.In(v.zone), 1); day.Before(v.Until); day = midnight(day, 1) {
+	for day = midnight(day.In(zone), 1); day.Before(v.Until); day = midnight(day, 1) {
 		list = append(list, day)
 	}
 	return list

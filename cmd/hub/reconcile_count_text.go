@@ -85,6 +85,8 @@ func (v *periodView) writeCount(out io.Writer, b *book.Block) {
 	add(sum.Deleted, ", "+fleet.Number(sum.Deleted)+" deleted on purpose")
 	add(sum.Missing, ", "+fleet.Number(sum.Missing)+" missing")
 	add(sum.Missing-c.Unsigned, " ("+fleet.Number(sum.Missing-c.Unsigned)+" signed for)")
+	add(c.Vanished, "\nno refill writes "+fleet.Plural(c.Vanished, "missing row", "missing rows")+" that someone had corrected: "+
+		"copy them from a backup of the database, or delete their records in petiole_changes to get the originals")
 	add(sum.Doubled, "\ntotals may have "+fleet.Plural(sum.Doubled, "sale", "sales")+" twice: a row has the Nats-Msg-Id of a changed row, but other content")
 	add(sum.NoData, "\ntotals omit "+fleet.Plural(sum.NoData, "row", "rows")+" without `data`: the column `raw` has the payload")
 	add(unlisted, "\nno period shows "+fleet.Plural(unlisted, "missing row", "missing rows")+", because no edge has exported them directly: use '*' with --refill")

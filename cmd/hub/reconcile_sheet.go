@@ -109,7 +109,7 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 	}
 	cuts := []time.Time{v.Since, v.Until}
 	if v.byDay {
-		cuts = slices.Insert(cuts, 1, v.midnights()...)
+		cuts = slices.Insert(cuts, 1, midnights(v.Interval, v.zone)...)
 	}
 	periods, tallies := periodsByEdge(b), c.Tallies
 	for _, edge := range countedEdges(b, c.Count) {

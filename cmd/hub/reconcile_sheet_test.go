@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -198,5 +199,33 @@ func TestSheetKeepsThePlaceOfTheColumnSink(t *testing.T) {
 	err := v.writeCountCSV(&out)
 	if got := out.String(); err != nil || !strings.Contains(got, ",no_data,sink,state,") || !strings.Contains(got, ",0,SALES,complete,") {
 		t.Errorf("%v\n%s", err, got)
+	}
+}
+
+// If the losses are exact, the sheet acknowledges what the till's journal has, however the gaps lie.
+func TestLawOfTheJournal(t *testing.T) {
+	for seed := range uint64(200) {
+		random, d := rand.New(rand.NewPCG(seed, 1)), newTwoDays()
+		journal := int64(20)
+		d.periods = nil
+		for since := -random.IntN(3); since < 48; {
+			until := max(since+1+random.IntN(20), 1)
+			p := complete(since, until)
+			if lost := random.Uint64N(3); lost > 0 {
+				p = period(since, until, []book.State{book.Gap, book.Closed}[random.IntN(2)], "dropped", lost)
+				journal += int64(lost)
+			}
+			d.periods, since = append(d.periods, p), until
+		}
+		var acknowledged int64
+		for r := range d.view().countRows {
+			acknowledged += r.Acknowledged.n
+			if r.Acknowledged.n+r.Extra.n != r.Rows.n+r.Duplicates.n+r.Deleted.n+r.Missing.n+r.Lost.n {
+				t.Errorf("seed %d: the line does not add up: %+v", seed, r)
+			}
+		}
+		if acknowledged != journal {
+			t.Fatalf("seed %d: the sheet has %d sales, and the journal %d", seed, acknowledged, journal)
+		}
 	}
 }

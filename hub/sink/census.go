@@ -2,11 +2,9 @@ package sink
 
 import (
 	"context"
-	"slices"
 	"strings"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 )
 
@@ -15,7 +13,12 @@ import (
 // Slice has a table's figures for some time.
 type Slice struct {
 	Until time.Time // the end of that time
-	Edges []Tally   // by the column edge; they lack the stream's figures
+	// Edges are by the column edge, which may recur. Of the stream's figures, they have those of the erased messages.
+	Edges []Tally
+
+	Remembered bool // the table has records of its changes
+	// Vanished has the time, ID and edge of each row whose message is erased, and that has gone without a record.
+	Vanished []Row
 }
 
 // census is a count's pass through the table. It advances only while the pass through the stream is at the
@@ -24,6 +27,10 @@ type census struct {
 	request *CountRequest
 	next    time.Time // the rows before it are counted
 	tallies map[section]*Tally
+
+	remembered bool   // see [Slice]
+	vanished   []Row  // likewise
+	erased     uint64 // the erased messages that the tallies count
 
 	// exporters has the names that periods have for the values of the column edge, as far as messages have shown them.
 	exporters map[string]string
@@ -35,18 +42,11 @@ func newCensus(req *CountRequest) *census {
 	return c
 }
 
-func (c *census) restart() { c.next, c.tallies = c.request.Since, map[section]*Tally{} }
+func (c *census) restart() {
+	*c = census{request: c.request, next: c.request.Since, tallies: map[section]*Tally{}, exporters: c.exporters}
+}
 
 func (c *census) done() bool { return !c.next.Before(c.request.Until) }
-
-// rest returns the time that the next slice may cover. It has at most one day, and so locks few partitions.
-func (c *census) rest() book.Interval {
-	rest := book.Interval{Since: c.next, Until: c.request.Until}
-	if i := slices.IndexFunc(c.request.Midnights, c.next.Before); i >= 0 {
-		rest.Until = fleet.Earlier(rest.Until, c.request.Midnights[i])
-	}
-	return rest
-}
 
 // add counts rows of an edge at a time.
 func (c *census) add(edge string, at time.Time, t Tally) {
@@ -58,6 +58,11 @@ func (c *census) exporter(edge string, periods Periods) string {
 	if name, seen := c.exporters[edge]; seen {
 		return name
 	}
+	return exporterOf(edge, periods)
+}
+
+// exporterOf returns the site in an edge's name, unless the edge has periods of its own.
+func exporterOf(edge string, periods Periods) string {
 	if periods[edge] != nil {
 		return edge
 	}
@@ -65,24 +70,48 @@ func (c *census) exporter(edge string, periods Periods) string {
 	return site
 }
 
-// countSlice adds the next slice of the table to the census.
-func (c *orderedCount) countSlice(ctx context.Context) error {
-	var slice Slice
-	rest := c.census.rest()
-	err := c.w.call(ctx, func(ctx context.Context) (err error) {
-		slice, err = c.w.table.Tally(ctx, rest)
+// tally returns the first slice of some time.
+func (w *writer) tally(ctx context.Context, within book.Interval) (slice Slice, err error) {
+	err = w.call(ctx, func(ctx context.Context) (err error) {
+		slice, err = w.table.Tally(ctx, within)
 		return err
 	})
+	return slice, err
+}
+
+// countSlice adds the next slice of the table to the census.
+func (c *orderedCount) countSlice(ctx context.Context) error {
+	since := c.census.next
+	slice, err := c.w.tally(ctx, c.order.restOfDay(since))
 	if err != nil {
 		return err
 	}
 	for _, t := range slice.Edges {
+		c.census.erased += t.Messages
 		if edge := c.census.exporter(t.Edge, c.w.keeper.stored); c.order.matches(edge) {
-			c.census.add(edge, rest.Since, t)
+			c.census.add(edge, since, t)
 		}
 	}
-	c.census.next = slice.Until
+	c.census.vanished = append(c.census.vanished, slice.Vanished...)
+	c.census.next, c.census.remembered = slice.Until, slice.Remembered
 	return nil
+}
+
+// addCensus adds the finished census to the count.
+func (c *orderedCount) addCensus() {
+	for _, t := range c.census.tallies {
+		c.scan.tally(t.Edge, t.Since).Add(*t)
+	}
+	for _, r := range c.census.vanished {
+		r.exporter = c.census.exporter(r.Edge, c.w.keeper.stored)
+		if c.order.matches(r.exporter) && r.Time.After(c.scan.trimmed) { // earlier rows may have gone for their age
+			c.miss(&r, Presence{Vanished: true})
+		}
+	}
+	if c.scan.trimmed.IsZero() && c.order.Since.After(c.w.rewound()) { // so the stream has had each erased message
+		overwritten := c.census.erased - min(c.census.erased, c.marked)
+		c.scan.holes -= min(c.scan.holes, overwritten)
+	}
 }
 
 // countLateRow adds a message's row to the census, if that has passed its time.

@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/access/secret"
 	"petiole/internal/escape"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/jetstream/lifecycle"
 )
@@ -39,6 +40,8 @@ type CountRequest struct {
 	ByDay     bool        `json:"by_day,omitempty"`
 	Refill    bool        `json:"refill,omitempty"`
 	By        string      `json:"by,omitempty"` // the hub sets the caller's login
+	// Record is a reason. The count then only records the rows of the period's gaps that were closed with it.
+	Record string `json:"record,omitempty"`
 }
 
 // dayOf returns the start of the day that has t, within the period.
@@ -53,11 +56,20 @@ func (r *CountRequest) dayOf(t time.Time) time.Time {
 	return r.Since
 }
 
+// restOfDay returns the period from t up to the next midnight. A slice of a table then locks few partitions.
+func (r *CountRequest) restOfDay(t time.Time) book.Interval {
+	rest := book.Interval{Since: t, Until: r.Until}
+	if i := slices.IndexFunc(r.Midnights, t.Before); i >= 0 {
+		rest.Until = fleet.Earlier(rest.Until, r.Midnights[i])
+	}
+	return rest
+}
+
 // tallyIn returns the tally of an edge at a time, which it adds to all if that lacks it.
 func (r *CountRequest) tallyIn(all map[section]*Tally, edge string, at time.Time) *Tally {
 	since := r.Since
 	if r.ByDay {
-		since = r.dayOf(at)
+		since = r.dayOf(book.Stamp(at))
 	}
 	key := section{edge, since.UnixMicro()}
 	if all[key] == nil {
@@ -85,6 +97,10 @@ type Count struct {
 	Remembered bool `json:"remembered,omitempty"`
 	// Unsigned counts the missing rows that no signature covers.
 	Unsigned uint64 `json:"unsigned,omitempty"`
+	// Vanished counts the missing rows that no refill writes; see [Presence.Vanished].
+	Vanished uint64 `json:"vanished,omitempty"`
+	// Recorded counts the records that a request with a reason has written.
+	Recorded uint64 `json:"recorded,omitempty"`
 	// Unnamed counts the period's messages that the pattern has left out because they name no edge.
 	Unnamed uint64 `json:"unnamed,omitempty"`
 	// Holes counts the later messages that have left the stream. Some may belong to the period.

@@ -84,6 +84,9 @@ func (w *writer) nextCounter() counter {
 		w.desk.post(o, failedCount(err))
 		return nil
 	}
+	if o.Record != "" {
+		return w.newSigning(o, s)
+	}
 	return &orderedCount{
 		w:      w,
 		order:  o,
@@ -178,6 +181,9 @@ type orderedCount struct {
 	scan   *scan
 	census *census
 	found  *findings
+
+	vanished uint64 // see [Count]
+	marked   uint64 // the messages that the census counts as erased, and that the stream still has
 }
 
 func (c *orderedCount) findings() *findings { return c.found }
@@ -205,6 +211,7 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	if err := c.countSlice(ctx); err != nil || !c.census.done() {
 		return false, err
 	}
+	c.addCensus()
 	if c.scan.holes == 0 {
 		c.found.proven, c.found.matches = c.order.Interval, c.order.matches
 		if unseen := fleet.Later(c.scan.trimmed, w.rewound()); !unseen.IsZero() {
@@ -264,14 +271,17 @@ func (c *orderedCount) refill(ctx context.Context, rows []Row) error {
 
 // add counts one message. written says that a refill has just offered its row to the table.
 func (c *orderedCount) add(r *Row, p Presence, written bool) {
+	c.census.exporters[r.Edge] = r.exporter
+	if p.Erased {
+		c.marked++
+		return
+	}
 	t := c.scan.tally(r.exporter, r.Time)
 	t.Messages++
-	c.census.exporters[r.Edge] = r.exporter
 	switch {
 	case p.Deleted:
 	case p.Missing():
-		t.Missing++
-		c.found.miss(r.exporter, r.Time)
+		c.miss(r, p)
 		return
 	case p.Duplicate, p.Seq != r.Seq && c.w.hasMessage(p.Seq, r.ID):
 		t.Duplicates++
@@ -283,6 +293,15 @@ func (c *orderedCount) add(r *Row, p Presence, written bool) {
 	}
 	if written {
 		c.found.refill(r.exporter, r.Time)
+	}
+}
+
+// miss counts a missing row.
+func (c *orderedCount) miss(r *Row, p Presence) {
+	c.scan.tally(r.exporter, r.Time).Missing++
+	c.found.miss(r.exporter, r.Time)
+	if p.Vanished {
+		c.vanished++
 	}
 }
 
@@ -303,19 +322,22 @@ func (c *orderedCount) raise(b *Batch, opened bool) {
 }
 
 func (c *orderedCount) end(err error) {
-	for _, t := range c.census.tallies {
-		c.order.tallyIn(c.scan.tallies, t.Edge, t.Since).Add(*t)
-	}
 	result := c.scan.result()
-	result.Compared, result.Tallied = true, true
-	result.Unsigned, result.Rewound = c.found.unsigned(), c.w.rewound()
+	result.Compared, result.Tallied, result.Remembered = true, true, c.census.remembered
+	result.Unsigned, result.Vanished = c.found.unsigned(), c.vanished
+	result.Rewound = c.w.rewound()
+	c.w.finish(c.order, result, err)
+}
+
+// finish ends an order with its result, or with an error.
+func (w *writer) finish(o *order, result Count, err error) {
 	if errors.Is(err, errEnded) || errors.Is(err, ErrConflict) {
 		err = errors.New(interrupted)
 	}
 	if err != nil {
 		result = failedCount(err)
 	}
-	c.w.desk.post(c.order, result)
+	w.desk.post(o, result)
 }
 
 // warnOfReturns raises an alarm in b if it inserts a row that the table may have had before a restore of the hub.

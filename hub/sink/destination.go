@@ -55,6 +55,8 @@ type Recorder interface {
 	// Remember follows Open. It creates what the records lack, and returns nil if each change is recorded now.
 	// After [ErrForgets] and [ErrNoRecords] the table still takes rows.
 	Remember(ctx context.Context) error
+	// RecordDeleted records that a login has accepted the loss of rows. A row may lack all but its time, ID and edge.
+	RecordDeleted(ctx context.Context, rows []Row, by, reason string) error
 }
 
 // Presence is what a [Table] has of one message.

@@ -14,8 +14,9 @@ import (
 // lostRows reports whether p is an open gap of the destination's rows.
 func lostRows(p book.Period) bool { return p.State == book.Gap && p.Cause == book.SinkMissing }
 
-// countedRows reports whether p is an open or closed gap that a count has found.
-func countedRows(p book.Period) bool { return p.Cause == book.SinkMissing && p.Missing != nil }
+// countedRows reports whether p is an open or closed gap that a count has found. A closed one
+// whose rows all have records is none any more.
+func countedRows(p book.Period) bool { return p.Cause == book.SinkMissing && orZero(p.Missing) > 0 }
 
 // signedDeletion reports whether someone has signed for missing rows of p. If further rows go, it is a gap
 // again. But it keeps the signature, because a refill could not tell those rows from the signed ones.
@@ -27,7 +28,8 @@ type findings struct {
 	dayOf   func(time.Time) time.Time
 
 	gaps     map[section]*book.Period
-	refilled map[section]uint64 // by the start of a period
+	refilled map[section]uint64  // by the start of a period
+	released map[section]*uint64 // likewise; the new counts of signed gaps whose rows have got records
 
 	// If the count has seen all messages of some edges in some time, no other row is missing there.
 	proven  book.Interval
@@ -40,6 +42,7 @@ func newFindings(periods Periods, dayOf func(time.Time) time.Time) *findings {
 		dayOf:    dayOf,
 		gaps:     map[section]*book.Period{},
 		refilled: map[section]uint64{},
+		released: map[section]*uint64{},
 	}
 }
 
@@ -85,6 +88,20 @@ func (f *findings) refill(edge string, at time.Time) {
 	}
 }
 
+// missing counts the missing rows of a signed gap.
+func (f *findings) missing(key section) uint64 {
+	if gap := f.gaps[key]; gap != nil {
+		return *gap.Missing
+	}
+	return 0
+}
+
+// release says that the missing rows of a signed gap have got records, and how many others its signature still covers.
+func (f *findings) release(key section, rest uint64) {
+	delete(f.gaps, key)
+	f.released[key] = &rest
+}
+
 // unsigned counts the missing rows that no signature covers.
 func (f *findings) unsigned() (n uint64) {
 	for key, gap := range f.gaps {
@@ -106,7 +123,8 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 	s.periods = maps.Clone(s.periods)
 	for edge, list := range s.periods {
 		gaps := byEdge[edge]
-		if book.Bookless(list) || gaps == nil && !slices.ContainsFunc(list, lostRows) {
+		unchanged := gaps == nil && len(f.released) == 0 && !slices.ContainsFunc(list, lostRows)
+		if book.Bookless(list) || unchanged {
 			continue
 		}
 		slices.SortFunc(gaps, func(a, b book.Period) int { return a.Since.Compare(b.Since) })
@@ -130,6 +148,10 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 
 // judge returns the state of an edge at a time, or that its gap has ended. found is the count's gap at that time, if any.
 func (f *findings) judge(edge string, t time.Time, old, found book.Period) (_ book.Period, ended bool) {
+	if rest := f.released[section{edge, old.Since.UnixMicro()}]; rest != nil && signedDeletion(old) {
+		old.Missing = rest
+		return old, false
+	}
 	proven := f.matches != nil && f.matches(edge) && f.proven.Contains(t)
 	if found.State != book.Gap {
 		filled := countedRows(old) && f.refilled[section{edge, old.Since.UnixMicro()}] >= *old.Missing

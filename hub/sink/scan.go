@@ -131,7 +131,7 @@ func (s *scan) selects(m *storage.Message) *Tally {
 }
 
 func (s *scan) tally(edge string, at time.Time) *Tally {
-	return s.request.tallyIn(s.tallies, edge, book.Stamp(at))
+	return s.request.tallyIn(s.tallies, edge, at)
 }
 
 // progress returns the state of a scan that ends with the sequence last.

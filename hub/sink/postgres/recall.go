@@ -111,7 +111,7 @@ func (t *Table) markRecorded(ctx context.Context, rows []sink.Row, presences []s
 	found, err := t.recall(ctx, rows)
 	for _, c := range found {
 		p := &presences[c.Index]
-		p.Erased = c.Erased
+		p.Erased = c.Erased && (c.Own || !c.Row) // a copy with a row of its own stays
 		switch {
 		case p.Row, !c.skipped():
 		case c.Deleted && c.Explained:

@@ -38,6 +38,8 @@ func TestServer(t *testing.T) {
 		{"lookups", testLookUp},
 		{"lookups in partitions", testLookUpInPartitions},
 		{"tally", testTally},
+		{"tally of changes", testTallyOfChanges},
+		{"signed rows", testRecordDeleted},
 		{"hidden rows", testHiddenRows},
 		{"triggers", testTriggers},
 		{"constraints", testConstraints},

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	"petiole/hub/sink"
@@ -16,6 +17,9 @@ const sliceRows = 50_000
 const findSliceEnd = `
 SELECT to_json((extract(epoch FROM time) * 1e6)::bigint)
 FROM (SELECT time FROM {table} WHERE time >= $1 AND time < $2 ORDER BY time OFFSET $3 LIMIT 1) r`
+
+// findRecordsEnd is like findSliceEnd for the records of the table $4.
+var findRecordsEnd = strings.Replace(findSliceEnd, "{table} WHERE", "{changes} WHERE name = $4 AND", 1)
 
 // tallyRows counts each edge's rows from $1 up to $2.
 const tallyRows = `
@@ -39,15 +43,25 @@ func (t *Table) Tally(ctx context.Context, within book.Interval) (slice sink.Sli
 func (t *Table) tally(ctx context.Context, within book.Interval, maxRows int) (sink.Slice, error) {
 	slice := sink.Slice{Until: within.Until}
 	since := boundOf(within.Since)
-	var last int64
-	cut, err := t.query(ctx, &last, t.expand(findSliceEnd), since, boundOf(within.Until), strconv.Itoa(maxRows))
-	if err != nil {
-		return slice, err
+	shorten := func(sql string, more ...string) error {
+		var last int64
+		args := append([]string{since, boundOf(slice.Until), strconv.Itoa(maxRows)}, more...)
+		cut, err := t.query(ctx, &last, t.expand(sql), args...)
+		if cut { // rows with one time stay together, so each slice advances
+			slice.Until = time.UnixMicro(last + 1)
+		}
+		return err
 	}
-	if cut { // rows with one time stay together, so each slice advances
-		slice.Until = time.UnixMicro(last + 1)
+	err := shorten(findSliceEnd)
+	if err == nil && t.hasRecords {
+		err = shorten(findRecordsEnd, t.options.Table)
 	}
-	_, err = t.query(ctx, &slice.Edges, t.expand(tallyRows), since, boundOf(slice.Until))
+	if err == nil {
+		_, err = t.query(ctx, &slice.Edges, t.expand(tallyRows), since, boundOf(slice.Until))
+	}
+	if err == nil && t.hasRecords {
+		err = t.tallyChanges(ctx, within.Since, &slice)
+	}
 	return slice, err
 }
 
