@@ -12,12 +12,13 @@ import (
 	"petiole/internal/testkit/pgtest"
 )
 
-var tableRows = flag.Uint64("rows", 100_000, "the rows that the table has before BenchmarkDeduplicate")
+var tableRows = flag.Uint64("rows", 100_000, "the rows that the table has before a benchmark")
+
+const invoice = `{"InvoiceNo":"%s","StockCode":"85123A","Description":"WHITE HANGING HEART T-LIGHT HOLDER","Quantity":6,"UnitPrice":2.55,"CustomerID":17850,"Country":"United Kingdom"}`
 
 // BenchmarkDeduplicate writes a backlog of 100 shops into a filled table: without deduplicate, with it, and once more
 // as duplicates. The server has its default settings. Run it with -benchtime 1x.
 func BenchmarkDeduplicate(b *testing.B) {
-	const payload = `{"InvoiceNo":"%s","StockCode":"85123A","Description":"WHITE HANGING HEART T-LIGHT HOLDER","Quantity":6,"UnitPrice":2.55,"CustomerID":17850,"Country":"United Kingdom"}`
 	for _, ids := range []struct {
 		name, sql string
 		of        func(n uint64) string
@@ -47,7 +48,7 @@ func BenchmarkDeduplicate(b *testing.B) {
 				var rows []sink.Row
 				for n := first; n < first+backlog; n++ {
 					last++
-					r := sale(last, ids.of(n), fmt.Sprintf(payload, fmt.Sprint(n)))
+					r := sale(last, ids.of(n), fmt.Sprintf(invoice, fmt.Sprint(n)))
 					r.Edge = fmt.Sprint("shop", n%100)
 					r.Subject = r.Edge + ".pos.sale"
 					rows = append(rows, r)
@@ -62,7 +63,7 @@ func BenchmarkDeduplicate(b *testing.B) {
 			}
 			w := open(false)
 			sql(fmt.Sprintf(`INSERT INTO sales SELECT to_timestamp(n), md5(n::text)::uuid, 'shop' || n %% 100, 'shop' || n %% 100 || '.pos.sale',
-				format('%s', n)::jsonb, NULL, jsonb_build_object('Nats-Msg-Id', %s), n, now() FROM generate_series(1, %d) n; VACUUM ANALYZE sales`, payload, ids.sql, last))
+				format('%s', n)::jsonb, NULL, jsonb_build_object('Nats-Msg-Id', %s), n, now() FROM generate_series(1, %d) n; VACUUM ANALYZE sales`, invoice, ids.sql, last))
 			drain(w, "off", last+1)
 			began := time.Now()
 			w = open(true)
@@ -73,5 +74,58 @@ func BenchmarkDeduplicate(b *testing.B) {
 				b.Fatal(w.position.Counts)
 			}
 		})
+	}
+}
+
+// BenchmarkRemember compares the server's processor time for a sale with and without remember. It writes into two equal
+// tables by turns, so a busy machine slows both alike. Records name a tenth of the earlier rows. Run it with -benchtime 1x.
+func BenchmarkRemember(b *testing.B) {
+	const turns = 12
+	server, err := pgtest.New()
+	must(b, err)
+	defer server.Close()
+	must(b, server.CreateDatabase("shop"))
+	var last uint64
+	sell := func(count int) []sink.Row {
+		rows := make([]sink.Row, count)
+		for i := range rows {
+			last++
+			rows[i] = sale(last, fmt.Sprint("till1-", 1_000_000_000+last/100), fmt.Sprintf(invoice, fmt.Sprint(last)))
+			rows[i].Edge = fmt.Sprint("shop", last%100)
+			rows[i].Subject = rows[i].Edge + ".pos.sale"
+		}
+		return rows
+	}
+	for _, deduplicate := range []bool{true, false} {
+		var writers [2]*writer
+		for i := range writers {
+			name := fmt.Sprintf("sales_%v_%d", deduplicate, i)
+			table, err := New(Options{URL: server.URL("shop"), Table: name, Deduplicate: deduplicate, Remember: i == 1})
+			must(b, err)
+			defer table.Close()
+			writers[i] = &writer{Table: table, ctx: b.Context()}
+			must(b, writers[i].openAndWrite(sell(int(*tableRows))...))
+			_, err = server.SQL("shop", "UPDATE "+name+" SET data = data - 'CustomerID' WHERE seq % 10 = 0; VACUUM ANALYZE")
+			must(b, err)
+		}
+		for _, c := range []struct{ size, commits int }{{batchRows, 2}, {100, 40}, {1, 100}} {
+			b.Run(fmt.Sprintf("deduplicate=%v/batch=%d", deduplicate, c.size), func(b *testing.B) {
+				var spent [2]time.Duration
+				for range turns {
+					rows := sell(c.size * c.commits)
+					for i, w := range writers {
+						before := server.CPU()
+						for batch := range slices.Chunk(rows, c.size) {
+							must(b, w.write(batch...))
+						}
+						spent[i] += server.CPU() - before
+					}
+				}
+				sales := float64(turns * c.size * c.commits)
+				b.ReportMetric(float64(spent[0].Microseconds())/sales, "off-server-µs/row")
+				b.ReportMetric(float64(spent[1].Microseconds())/sales, "on-server-µs/row")
+				b.ReportMetric(float64(spent[1])/float64(spent[0]), "ratio")
+			})
+		}
 	}
 }

@@ -159,6 +159,7 @@ func (t *Table) commit(ctx context.Context, sql string, batch *sink.Batch, rows 
 	}
 	p.Counts, t.newest = sink.Counts{Written: stored.Written, Raw: stored.Raw, Repeated: stored.Repeated, Missed: p.Missed}, stored.newestRow
 	batch.Events, t.exports = b.Events, p.Exports
+	t.horizon.advance(batch.Rows)
 	return p, nil
 }
 

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -20,15 +21,15 @@ import (
 // This file finds the messages that a record names, so that no commit undoes a change.
 
 // namedKeys selects the records of the table $1 that have one of the keys ($2, $3). Their times lie between $4 and $5.
-// New messages are younger than most changed rows, so these bounds usually leave nothing to compare.
 const namedKeys = `
 FROM {changes} WHERE name = $1 AND time BETWEEN $4 AND $5 AND (time, id) IN (SELECT unnest($2::timestamptz[]), unnest($3::uuid[]))`
 
-// findNamed returns the IDs of [namedKeys], and those of the receipts $6 that a record has. So the server
-// need not parse the payloads of the other messages. The subquery spares the planner a look at each receipt.
-const findNamed = `
-SELECT uuid_send(id) ` + namedKeys + `
-UNION ALL SELECT receipt FROM {changes} WHERE receipt = ANY((SELECT $6::bytea[])::bytea[])`
+// These find the suspects, so that the server need not parse the payloads of the other messages.
+const (
+	findNamedKeys = `SELECT uuid_send(id) ` + namedKeys
+	// The subquery spares the planner a look at each of the receipts $1.
+	findReceipts = `SELECT receipt FROM {changes} WHERE receipt = ANY((SELECT $1::bytea[])::bytea[])`
+)
 
 // refuseNamed fails a commit that has written a row whose key a record names. That happens if someone deletes the
 // row after the search, or commits the deletion only then. Only a later statement of the transaction can see that.
@@ -87,6 +88,12 @@ func (c *recollection) doubles() bool { return !c.skipped() && !c.Row }
 // withoutRecorded returns the rows that no record names, and adds to findings what needs a person. It must follow the search
 // for duplicates: then one of the two sees a row that is edited meanwhile. After an error it returns all rows.
 func (t *Table) withoutRecorded(ctx context.Context, rows []sink.Row, findings *sink.Recalled) ([]sink.Row, error) {
+	if reads, err := t.readsRecords(ctx); !reads || len(rows) == 0 {
+		return rows, err
+	}
+	if err := t.loadHorizon(ctx); err != nil {
+		return rows, err
+	}
 	found, err := t.recall(ctx, rows)
 	if len(found) == 0 {
 		return rows, err
@@ -108,6 +115,10 @@ func (t *Table) withoutRecorded(ctx context.Context, rows []sink.Row, findings *
 
 // markRecorded adds what the records say to the results of a lookup, which already have the duplicates.
 func (t *Table) markRecorded(ctx context.Context, rows []sink.Row, presences []sink.Presence) error {
+	if reads, err := t.readsRecords(ctx); !reads {
+		return err
+	}
+	t.horizon = horizon{} // a count may go on to record rows that the table has lost
 	found, err := t.recall(ctx, rows)
 	for _, c := range found {
 		p := &presences[c.Index]
@@ -127,7 +138,7 @@ func (t *Table) markRecorded(ctx context.Context, rows []sink.Row, presences []s
 
 // recall returns what the records say about those of the rows whose key or receipt they have.
 func (t *Table) recall(ctx context.Context, rows []sink.Row) ([]recollection, error) {
-	indexes, err := t.findNamed(ctx, rows)
+	indexes, err := t.suspects(ctx, rows)
 	if len(indexes) == 0 {
 		return nil, err
 	}
@@ -161,38 +172,43 @@ func (t *Table) recall(ctx context.Context, rows []sink.Row) ([]recollection, er
 	return found, nil
 }
 
-// findNamed returns the indexes of the rows that a record may name.
-func (t *Table) findNamed(ctx context.Context, rows []sink.Row) (indexes []uint, _ error) {
-	if !t.options.Remember || len(rows) == 0 {
-		return nil, nil
-	}
-	if !t.hasRecords { // an administrator may just have created them
-		if _, err := t.inspectRecords(ctx); !t.hasRecords {
-			return nil, err
-		}
-	}
+// suspects returns the indexes of the rows that a record may name.
+func (t *Table) suspects(ctx context.Context, rows []sink.Row) (indexes []uint, _ error) {
 	receipts := make([][]byte, len(rows))
 	for i := range rows {
 		if t.deduplicates(&rows[i]) {
 			receipts[i] = receipt(&rows[i])
 		}
 	}
-	params := append(t.keyParams(rows), encodeReceipts(receipts))
-	result := t.conn.ExecParams(ctx, t.expand(findNamed), params, nil, []int16{binaryFormat}, []int16{binaryFormat}).Read()
-	if result.Err != nil {
-		return nil, result.Err
+	ids, err := t.readSet(ctx, findNamedKeys, t.keyParams(rows))
+	if err != nil {
+		return nil, err
 	}
-	named := map[string]bool{}
-	for _, columns := range result.Rows {
-		named[string(slices.Concat(columns...))] = true
+	known, err := t.readSet(ctx, findReceipts, receiptParams(receipts))
+	if err != nil {
+		return nil, err
 	}
 	for i := range rows {
 		unsure := receipts[i] == nil && t.deduplicates(&rows[i])
-		if unsure || named[string(rows[i].ID[:])] || named[string(receipts[i])] {
+		if unsure || ids[string(rows[i].ID[:])] || known[string(receipts[i])] {
 			indexes = append(indexes, uint(i))
 		}
 	}
 	return indexes, nil
+}
+
+// readSet returns the values of a binary query with one column. Without parameters there is nothing to ask.
+func (t *Table) readSet(ctx context.Context, sql string, params [][]byte) (map[string]bool, error) {
+	if params == nil {
+		return nil, nil
+	}
+	formats := []int16{binaryFormat}
+	result := t.conn.ExecParams(ctx, t.expand(sql), params, nil, formats, formats).Read()
+	set := map[string]bool{}
+	for _, columns := range result.Rows {
+		set[string(slices.Concat(columns...))] = true
+	}
+	return set, result.Err
 }
 
 // receipt computes [receiptOf], which saves the server the work. It returns nil if the header has several values,
@@ -208,38 +224,55 @@ func receipt(r *sink.Row) []byte {
 	return digest[:]
 }
 
-// encodeReceipts leaves out those that are nil.
-func encodeReceipts(receipts [][]byte) (a array) {
+// receiptParams returns the parameter of [findReceipts], or nil if all receipts are.
+func receiptParams(receipts [][]byte) [][]byte {
 	present := slices.DeleteFunc(slices.Clone(receipts), func(r []byte) bool { return r == nil })
-	slices.SortFunc(present, slices.Compare) // the server sorts them too, and is then done at once
-	a.reset(byteaOID, len(present))
-	for _, r := range present {
-		a.addBytes(r)
+	if len(present) == 0 {
+		return nil
 	}
-	return a
+	slices.SortFunc(present, bytes.Compare) // the server sorts them too, and is then done at once
+	var list array
+	list.reset(byteaOID, len(present))
+	for _, r := range present {
+		list.addBytes(r)
+	}
+	return [][]byte{list}
 }
 
-// keyParams returns the binary parameters of [namedKeys]. There is at least one row.
+// keyParams returns the parameters of [namedKeys] for the rows within the horizon, or nil if there are none.
 func (t *Table) keyParams(rows []sink.Row) [][]byte {
-	var times, ids array
-	times.reset(timestamptzOID, len(rows))
-	ids.reset(uuidOID, len(rows))
-	first, last := rows[0].Time, rows[0].Time
+	var old []*sink.Row
 	for i := range rows {
-		times.addTime(rows[i].Time)
-		ids.addBytes(rows[i].ID[:])
-		first, last = fleet.Earlier(first, rows[i].Time), fleet.Later(last, rows[i].Time)
+		if t.horizon.mayHaveHadRow(&rows[i]) {
+			old = append(old, &rows[i])
+		}
 	}
-	bound := func(t time.Time) []byte { return binary.BigEndian.AppendUint64(nil, timestamp(t)) }
+	if len(old) == 0 {
+		return nil
+	}
+	var times, ids array
+	times.reset(timestamptzOID, len(old))
+	ids.reset(uuidOID, len(old))
+	first, last := old[0].Time, old[0].Time
+	for _, r := range old {
+		times.addTime(r.Time)
+		ids.addBytes(r.ID[:])
+		first, last = fleet.Earlier(first, r.Time), fleet.Later(last, r.Time)
+	}
+	bound := func(at time.Time) []byte { return binary.BigEndian.AppendUint64(nil, timestamp(at)) }
 	return [][]byte{[]byte(t.options.Table), times, ids, bound(first), bound(last)}
 }
 
 // guards returns the statements that must follow the insertion of rows, in its transaction.
 func (t *Table) guards(rows []sink.Row) []statement {
-	if !t.hasRecords || len(rows) == 0 {
+	if !t.hasRecords {
 		return nil
 	}
-	return []statement{{t.expand(refuseNamed), t.keyParams(rows), []int16{binaryFormat}}}
+	params := t.keyParams(rows)
+	if params == nil {
+		return nil
+	}
+	return []statement{{t.expand(refuseNamed), params, []int16{binaryFormat}}}
 }
 
 // wasOvertaken reports whether err comes from [refuseNamed].

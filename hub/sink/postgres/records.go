@@ -23,8 +23,7 @@ SELECT json_build_object(
 	'columns', (SELECT json_object_agg(attname, format_type(atttypid, atttypmod)) FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped),
 	'triggers', (SELECT count(*) FROM pg_trigger WHERE tgrelid = t.oid AND tgfoid = f.oid AND tgname IN ('` + updateTrigger + `', '` + deleteTrigger + `')
 		AND tgargs = convert_to($2, getdatabaseencoding()) || decode('00', 'hex')),
-	'enable', (SELECT min(format('ALTER TABLE %s.%I ENABLE TRIGGER ` + updateTrigger + `, ENABLE TRIGGER ` + deleteTrigger + `', relnamespace::regnamespace, relname))
-		FROM pg_trigger JOIN parts ON parts.oid = tgrelid JOIN pg_class p ON p.oid = tgrelid WHERE tgfoid = f.oid AND tgenabled NOT IN ('O', 'A')),
+	'disabled', EXISTS (SELECT FROM pg_trigger JOIN parts ON parts.oid = tgrelid WHERE tgfoid = f.oid AND tgenabled NOT IN ('O', 'A')),
 	'owner', pg_get_userbyid(coalesce(f.proowner, c.relowner)),
 	'candidate', (SELECT rolname FROM pg_roles WHERE oid = t.relowner AND NOT rolsuper),
 	'readable', has_table_privilege(c.oid, 'SELECT'),
@@ -40,7 +39,7 @@ type recordsState struct {
 	Function bool        // it exists
 	Columns  columnTypes // of the table of changes, or nil
 	Triggers int         // those that call the function with the table's present name
-	Enable   string      // the statement that enables a disabled trigger, or ""
+	Disabled bool // one of them is, perhaps only in a partition
 
 	Owner     string // of the function or the table of changes, if one exists
 	Candidate string // the owner of the sink's table, unless that is a superuser
@@ -74,6 +73,14 @@ func (t *Table) Remember(ctx context.Context) error {
 		t.finish(&err)
 	}
 	return err
+}
+
+// readsRecords reports whether the sink must ask the records about a message.
+func (t *Table) readsRecords(ctx context.Context) (_ bool, err error) {
+	if t.options.Remember && !t.hasRecords { // an administrator may just have created them
+		_, err = t.inspectRecords(ctx)
+	}
+	return t.hasRecords, err
 }
 
 // inspectRecords describes the records, and sets t.hasRecords.
@@ -110,8 +117,8 @@ func (t *Table) prepareRecords(ctx context.Context) error {
 		}
 	}
 	switch {
-	case s.Enable != "":
-		return noRecords("a trigger is disabled; run %s", s.Enable)
+	case s.Disabled:
+		return noRecords("a trigger is disabled; run ALTER TABLE %s ENABLE TRIGGER %s, ENABLE TRIGGER %s", t.qualify(t.options.Table), updateTrigger, deleteTrigger)
 	case !s.Readable || !s.Writable:
 		return noRecords("its user lacks a right; run %s", t.grantChanges())
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/hub/sink"
+	"petiole/internal/testkit/pgtest"
 )
 
 // remembering opens the table sales in a new schema, after a script that may create it.
@@ -174,4 +175,121 @@ func testOvertakenCommit(f fixture) {
 	}
 	must(f, w.openAndWrite(row(1, "1"), row(3, "3")))
 	f.wantRows(w, "2 3")
+}
+
+// forgets demands that the records have a problem, and that rows go on. It returns the last SQL of the error.
+func (f fixture) forgets(w *writer, cause string) (remedy string) {
+	f.Helper()
+	err := w.Remember(w.ctx)
+	wantError(f, err, sink.ErrNoRecords.Error(), cause)
+	must(f, w.write(row(w.position.Sequence+1, "1")))
+	parts := strings.Split(fmt.Sprint(err), " run ")
+	return parts[len(parts)-1]
+}
+
+// voids demands that a deletion with a reason outlasts the row's message.
+func (f fixture) voids(w *writer) {
+	f.Helper()
+	must(f, w.Remember(w.ctx))
+	r := row(w.position.Sequence+1, "1")
+	must(f, w.write(r))
+	must(f, w.write(row(r.Seq+1, "2")))
+	table := w.qualify(w.options.Table)
+	f.sql(fmt.Sprintf("SET petiole.reason = 'void'; DELETE FROM %s WHERE seq = %d", table, r.Seq), "")
+	must(f, w.write(r, row(r.Seq+2, "3")))
+	f.sql(fmt.Sprintf("SELECT count(*) FROM %s WHERE seq = %d", table, r.Seq), "0")
+}
+
+// The sink may only read and insert rows, and a clerk may only change them. The table's owner is a role or a superuser.
+func testRecordsRights(f fixture) {
+	f.sql("CREATE USER narrow PASSWORD '"+pgtest.Password+"'; CREATE ROLE cashier; CREATE ROLE keeper", "")
+	for tableOwner, recordsOwner := range map[string]string{"keeper": "keeper", "postgres": "narrow"} {
+		schema := "narrow_" + tableOwner
+		f.sql(fmt.Sprintf(`CREATE SCHEMA %[1]s AUTHORIZATION %[2]s; SET ROLE %[2]s; SET search_path = %[1]s;
+			CREATE TABLE sales %[3]s; CREATE TABLE petiole_sinks %[4]s; CREATE TABLE petiole_sink_events %[5]s;
+			GRANT USAGE ON SCHEMA %[1]s TO narrow, cashier; GRANT SELECT, UPDATE, DELETE ON sales TO cashier;
+			GRANT SELECT, INSERT ON sales TO narrow; GRANT ALL ON petiole_sinks, petiole_sink_events TO narrow`,
+			schema, tableOwner, rowsShape.definition(), positionsShape.definition(), eventsShape.definition()), "")
+		w := f.writer(Options{URL: strings.Replace(f.server.URL("shop"), pgtest.User, "narrow", 1), Schema: schema, Table: "sales", Remember: true})
+		must(f, w.open())
+		f.sql(f.forgets(w, "may not create"), "")
+		f.voids(w)
+		f.in(w, `SELECT relowner::regrole, proowner::regrole FROM pg_class, pg_proc
+			WHERE pg_class.oid = 'petiole_changes'::regclass AND pg_proc.oid = 'petiole_remember'::regproc`, recordsOwner+"|"+recordsOwner)
+		f.in(w, `SET SESSION AUTHORIZATION cashier; UPDATE sales SET data = '7' WHERE seq = 1;
+			SELECT has_table_privilege('petiole_changes', 'SELECT, INSERT, UPDATE, DELETE'), has_function_privilege('petiole_remember()', 'EXECUTE');
+			RESET SESSION AUTHORIZATION; SELECT changed_by FROM petiole_changes WHERE change = 'corrected'`, "f|f\ncashier")
+
+		f.in(w, "REVOKE UPDATE ON petiole_changes FROM narrow", "")
+		f.sql(f.forgets(w, "lacks a right"), "")
+		f.in(w, "REVOKE SELECT ON petiole_changes FROM narrow", "")
+		err := w.openAndWrite(row(1, "1"))
+		wantError(f, err, "the rows wait; run GRANT")
+		_, remedy, _ := strings.Cut(fmt.Sprint(err), "; run ")
+		f.sql(remedy, "")
+		must(f, w.openAndWrite(row(100, "1")))
+		f.voids(w)
+	}
+}
+
+// The sink mends what it can, and each remedy for the rest works.
+func testRecordsFaults(f fixture) {
+	w := f.remembering("faults", partitioned)
+	for _, loss := range []string{"DROP TRIGGER petiole_delete ON sales", "DROP FUNCTION petiole_remember CASCADE", "DROP TABLE petiole_changes"} {
+		f.in(w, loss, "")
+		f.voids(w)
+	}
+	for _, change := range []string{"sales DISABLE TRIGGER petiole_update", "early DISABLE TRIGGER petiole_delete", "sales ENABLE REPLICA TRIGGER petiole_delete"} {
+		f.in(w, "ALTER TABLE "+change, "")
+		f.sql(f.forgets(w, "disabled"), "")
+		f.voids(w)
+	}
+
+	f.in(w, "DROP TRIGGER petiole_update ON sales", "")
+	clerk := f.writer(Options{Table: "clerk"})
+	must(f, clerk.connect(clerk.ctx))
+	must(f, clerk.conn.Exec(clerk.ctx, "BEGIN; LOCK faults.sales IN ROW EXCLUSIVE MODE").Close())
+	f.forgets(w, "lock timeout")
+	clerk.Close()
+	f.voids(w)
+
+	f.in(w, "ALTER TABLE sales RENAME TO receipts; SET ROLE petiole; CREATE VIEW shown AS TABLE receipts", "")
+	renamed := f.writer(Options{Schema: "faults", Table: "receipts", Remember: true})
+	must(f, renamed.openAndWrite(row(100, "1")))
+	f.voids(renamed)
+	view := f.writer(Options{Schema: "faults", Table: "shown", Remember: true})
+	must(f, view.openAndWrite(row(200, "1")))
+	f.forgets(view, "is a view")
+	f.in(w, "ALTER TABLE petiole_changes DROP receipt", "")
+	f.forgets(renamed, "receipt bytea")
+}
+
+// Only a publication that takes new tables withholds the records.
+func testPublishedRecords(f fixture) {
+	for published, withheld := range map[string]bool{"ALL TABLES": true, "TABLES IN SCHEMA published": true, "TABLE published.sales": false} {
+		f.sql("CREATE SCHEMA published AUTHORIZATION petiole", "")
+		o := Options{Schema: "published", Table: "sales"}
+		must(f, f.writer(o).open())
+		f.sql("SET client_min_messages = error; CREATE PUBLICATION reports FOR "+published, "")
+		o.Remember = true
+		w := f.writer(o)
+		must(f, w.open())
+		if withheld {
+			remedy := f.forgets(w, `"reports"; first at each subscriber, run CREATE TABLE`)
+			f.sql("SELECT to_regclass('published.petiole_changes'); "+remedy, "")
+		}
+		f.voids(w)
+		f.sql("UPDATE published.petiole_changes SET erased_by = 'anna'", "")
+		f.sql("SET client_min_messages = error; DROP PUBLICATION reports; DROP SCHEMA published CASCADE", "")
+	}
+}
+
+// Names stay text, and the sinks of a schema share the records without mixing them up.
+func testRecordsNames(f fixture) {
+	const schema = `a$$ $q$'"\ {changes}`
+	f.voids(f.remembering(schema, ""))
+	other := f.writer(Options{Schema: schema, Table: `é'); "$$ \{table}`, Remember: true})
+	must(f, other.openAndWrite(row(1, "1")))
+	f.wantRows(other, "1")
+	f.voids(other)
 }

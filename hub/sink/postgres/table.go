@@ -51,6 +51,7 @@ type Table struct {
 	index   idIndex
 	// hasRecords says that the sink has the setting remember, and reads the table of changes.
 	hasRecords bool
+	horizon    horizon
 	draining   bool // the last batch was large and had no repeats, so the next probably has none
 	// refused has the form of each row that the server has refused, by ID, during one call of Commit.
 	refused map[[16]byte]form
@@ -110,6 +111,7 @@ func (t *Table) Open(ctx context.Context) (p sink.Position, events []sink.Event,
 		return p, nil, err
 	}
 	t.newest, t.exports = stored.newestRow, stored.Exports
+	t.horizon = horizon{}
 	stored.Latest, _ = time.Parse(time.RFC3339, stored.LatestTime) // it may be NULL
 	if stored.Stream == "" {
 		events, err = t.findRefill(ctx)
