@@ -7,12 +7,14 @@
 // The case "periods" compares `hub reconcile`, the table petiole_periods and the page with the tills' receipts.
 // The cases "twins-*" send sales twice, to a table with the setting deduplicate.
 // The cases "count" and "refill" delete rows, and let `hub reconcile` find them and write them again.
+// The case "records" corrects and voids rows of a table with the setting remember.
 package main
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -33,6 +35,7 @@ type scenario struct {
 // The slowest come first.
 var scenarios = []scenario{
 	{"leaders", changeLeaders, 3, false},
+	{"records", changeRows, 3, false},
 	{"periods", auditPeriods, 1, false},
 	{"refill", refillThroughElection, 3, false},
 	{"count", deduplicating(countRows), 1, false},
@@ -54,6 +57,7 @@ type settings struct {
 	programs rig.Programs
 	sales    []sale
 	rounds   int
+	seed     uint64
 	pooled   bool
 	server   *pgtest.Server
 }
@@ -83,6 +87,7 @@ func run(ctx context.Context, args []string) error {
 	c.Choice(&chosen, "cases", all, "the cases")
 	csv := c.String("csv", "", "`pattern` of CSV files whose rows are the sales (default: the samples)")
 	rounds := c.Int("rounds", 10, "how often to kill each program, and to pause the leader")
+	seed := c.Uint64("seed", rand.Uint64(), "chooses the steps of the case records")
 	parallel := c.Int("parallel", 5, "cases at a time")
 	pooled := c.Bool("pgbouncer", false, "put PgBouncer before the database; the cases periods and gaps need its own errors")
 	speed := c.Int("speed", 0, "only measure how fast a backlog of so many `rows` is written")
@@ -95,7 +100,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	fmt.Printf("sinks: %d sales, of which %d equal an earlier one\n", len(sales), countEqual(sales))
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
-		set := settings{programs: p, sales: sales, rounds: max(*rounds, 1), pooled: *pooled}
+		set := settings{programs: p, sales: sales, rounds: max(*rounds, 1), seed: *seed, pooled: *pooled}
 		if set.server, err = set.newServer(); err != nil {
 			return err
 		}
