@@ -83,7 +83,7 @@ func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *book.Bl
 
 // streamPeriods returns the periods of a sink's stream. After a restore, edges may still be sending what the sink has.
 // It waits for them as long as --wait allows.
-func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book.Block, v *periodView) (map[string][]book.Period, error) {
+func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book.Block, v *periodView) (edgePeriods, error) {
 	atHub := reconcileFlags{Request: book.Request{Pattern: o.Pattern, Stream: b.Stream, Interval: v.Interval, AtHub: true}}
 	r := &book.Report{}
 	err := askHub(cmd, f, book.ReportCommand, atHub.Request, r)
@@ -99,7 +99,7 @@ func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book
 			return periodsByEdge(&r.Blocks[i]), nil
 		}
 	}
-	return map[string][]book.Period{}, nil
+	return edgePeriods{}, nil
 }
 
 func (o *reconcileFlags) countRequest(b *book.Block, within book.Interval) sink.CountRequest {

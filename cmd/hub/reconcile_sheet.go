@@ -79,11 +79,14 @@ type countRow struct {
 	taken bool // a restore or a deletion of the stream has taken messages of the line
 }
 
+// edgePeriods has the periods of each edge.
+type edgePeriods map[string][]book.Period
+
 // blockCount is a block's count.
 type blockCount struct {
 	*sink.Count
 	// atHub has each edge's periods in the stream of a sink, from just before the count.
-	atHub map[string][]book.Period
+	atHub edgePeriods
 }
 
 // countRows yields the lines of all blocks.
@@ -164,8 +167,8 @@ func (r *countRow) fill(c *sink.Count, t *sink.Tally, whole bool) {
 	}
 }
 
-func periodsByEdge(b *book.Block) map[string][]book.Period {
-	periods := map[string][]book.Period{}
+func periodsByEdge(b *book.Block) edgePeriods {
+	periods := edgePeriods{}
 	for i := range b.Shops {
 		periods[b.Shops[i].Edge] = b.Shops[i].Periods
 	}

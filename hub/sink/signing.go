@@ -147,7 +147,8 @@ func (c *signing) miss(r *Row, seq uint64) {
 	}
 	c.found.miss(r.exporter, r.Time)
 	if !c.hasGrown(r) {
-		c.missing = append(c.missing, Row{Time: r.Time, ID: r.ID, Edge: r.Edge, Seq: seq, exporter: r.exporter})
+		key := Row{Time: r.Time, ID: r.ID, Edge: r.Edge, Seq: seq, exporter: r.exporter}
+		c.missing = append(c.missing, key)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"petiole/hub/sink"
-	"petiole/internal/fleet/book"
 )
 
 // This file counts the records of changes, and writes those of a signature.
@@ -103,7 +102,8 @@ func (t *Table) tallyChanges(ctx context.Context, since time.Time, slice *sink.S
 		if err != nil || len(id) != 16 {
 			return errors.New("the server's list of erased rows is unreadable; see the database's log")
 		}
-		slice.Vanished = append(slice.Vanished, sink.Row{Time: book.Stamp(time.UnixMicro(key.Time)), ID: [16]byte(id), Edge: key.Edge})
+		at := time.UnixMicro(key.Time).UTC()
+		slice.Vanished = append(slice.Vanished, sink.Row{Time: at, ID: [16]byte(id), Edge: key.Edge})
 	}
 	return nil
 }

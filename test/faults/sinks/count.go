@@ -14,6 +14,7 @@ import (
 // counted has the sums of an answer of `hub reconcile --count`, and its exit code.
 type counted struct {
 	Messages, Rows, Duplicates, Missing, Refilled int
+	Deleted, Corrected, Extra                     int
 	NoData                                        int `json:"no_data"`
 	exitCode                                      int
 }
@@ -27,7 +28,15 @@ func (w *world) count(n *rig.Node, flags ...string) (sum counted, _ error) {
 		return counted{exitCode: rig.ExitCode(err)}, fmt.Errorf("reconcile prints %q: %w", out, err)
 	}
 	for _, c := range answer.Counts {
-		sum = counted{sum.Messages + c.Messages, sum.Rows + c.Rows, sum.Duplicates + c.Duplicates, sum.Missing + c.Missing, sum.Refilled + c.Refilled, sum.NoData + c.NoData, 0}
+		sum.Messages += c.Messages
+		sum.Rows += c.Rows
+		sum.Duplicates += c.Duplicates
+		sum.Missing += c.Missing
+		sum.Refilled += c.Refilled
+		sum.Deleted += c.Deleted
+		sum.Corrected += c.Corrected
+		sum.Extra += c.Extra
+		sum.NoData += c.NoData
 	}
 	sum.exitCode = rig.ExitCode(err)
 	return sum, nil
@@ -44,7 +53,7 @@ func (w *world) wantCount(flag string, want counted) {
 	got, err := w.count(w.node(), flag, "--sink", table)
 	w.must(err)
 	want.Messages, want.Rows, want.NoData = w.sold, w.number("SELECT count(*) FROM sales"), w.number("SELECT count(*) FROM sales WHERE data IS NULL")
-	want.Duplicates = want.Messages - want.Rows - want.Missing
+	want.Duplicates = want.Messages + want.Extra - want.Rows - want.Deleted - want.Missing
 	if got != want {
 		w.must(fmt.Errorf("%s gives %+v, want %+v", flag, got, want))
 	}
@@ -78,4 +87,39 @@ func (w *world) blockInserts() (reached, release func()) {
 		})
 	}
 	return reached, func() { w.sql("DELETE FROM gate") }
+}
+
+// closeSheet changes rows in each way, and signs for some through a node that does not write.
+// Under the next leader, an accident between the signed rows is an ordinary gap.
+func closeSheet(w *world) {
+	w.settle(table)
+	w.tableOptions = ", remember: true"
+	for i, n := range w.hub.Nodes {
+		w.restartNode(n, w.edgesBlocks[i]+w.sinksBlock(stream))
+	}
+	w.sell(100)
+	w.verify()
+	w.sql(`REVOKE UPDATE, DELETE, TRUNCATE ON sales FROM petiole;
+		UPDATE sales SET data = '{}' WHERE seq = 4;
+		UPDATE sales SET time = time + '1 microsecond' WHERE seq = 5;
+		SET LOCAL petiole.reason = 'void'; DELETE FROM sales WHERE seq = 7`)
+	want := counted{Deleted: 2, Corrected: 1, Extra: 1}
+	w.wantCount("--count", want)
+
+	gone := w.deleteRows()
+	want.Missing, want.exitCode = gone, 2
+	w.wantCount("--count", want)
+	leader := w.leader()
+	args := rig.ReconcileArgs(w.began, time.Now(), "*", "--close", "training", "-c", w.hub.Config(w.hub.Others(leader)[0]))
+	_, err := rig.Output(w.ctx, w.programs.Hub, args...)
+	w.must(err)
+	want = counted{Deleted: 2 + gone, Corrected: 1, Extra: 1}
+	w.wantCount("--count", want)
+
+	w.kill(leader)
+	w.sql("DELETE FROM sales WHERE seq = 50")
+	w.succeed(rig.ReconcileArgs(w.began, time.Now(), "*", "--wait", "30s")...)
+	want.Refilled = 1
+	w.wantCount("--refill", want)
+	w.succeed("status", "--check")
 }

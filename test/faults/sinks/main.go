@@ -38,6 +38,7 @@ var scenarios = []scenario{
 	{"records", changeRows, 3, false},
 	{"periods", auditPeriods, 1, false},
 	{"refill", refillThroughElection, 3, false},
+	{"sheet", closeSheet, 3, false},
 	{"count", deduplicating(countRows), 1, false},
 	{"hang", hangDatabase, 1, true},
 	{"kills", killAll, 1, true},

@@ -130,9 +130,13 @@ func (w *world) node() *rig.Node { return w.hub.Nodes[0] }
 
 // restart stops the hub cleanly, and starts it with another configuration.
 func (w *world) restart(configuration string) {
-	w.must(w.node().Stop(rig.StopTimeout))
-	w.node().More = configuration
-	w.must(w.hub.Start(w.node()))
+	w.restartNode(w.node(), configuration)
+}
+
+func (w *world) restartNode(n *rig.Node, configuration string) {
+	w.must(n.Stop(rig.StopTimeout))
+	n.More = configuration
+	w.must(w.hub.Start(n))
 }
 
 func (w *world) command(args ...string) (string, error) {
