@@ -58,6 +58,8 @@ type Hooks struct {
 	MayBeDenied func(stored []byte) bool
 	// BeforeCopy is called before a stream's schedule copies a message, which may precede Prepare. It may block.
 	BeforeCopy func(account, stream, source, target string)
+	// ErasesRemoved is [jetstream.Options.ErasesRemoved]. It runs at any time.
+	ErasesRemoved func() bool
 	// HoldWrites delays the messages that need a link. The node calls it before clients can connect
 	// and before a link restarts, and calls release after StartLink. At a stop it never calls release.
 	HoldWrites func() (release func())

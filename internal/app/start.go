@@ -231,6 +231,7 @@ func (n *Node) openStore() error {
 		CompressExports: cfg.JetStream.CompressExports,
 		Clustered:       n.cluster != nil,
 		BeforeCopy:      n.hooks.BeforeCopy,
+		ErasesRemoved:   n.hooks.ErasesRemoved,
 		BeforeDelete:    n.noteDeletion,
 		Withholds: func(account string, to []byte, stored ...[]byte) bool {
 			c := n.Config()

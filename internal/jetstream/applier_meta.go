@@ -121,8 +121,10 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	}
 	s := a.groups[storage.GroupID(c.Group)]
 	if s != nil {
-		if s.replica.Erasing() {
+		if leaves, urgent := s.leavesMessages(); urgent {
 			a.adoptErasure(r.LSN)
+		} else if leaves {
+			a.catalog.AdoptErasure(r.LSN, false)
 		}
 		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // do this before a.remove, so that a concurrent Trim never drops log records that the stream still needs
 		a.remove(s, s.stopDeleted)

@@ -267,6 +267,10 @@ func (e *Engine) start() error {
 	}
 	e.applier.startRepairs()
 	e.frontend.stager.removeUnfinished()
+	if e.o.ErasesRemoved != nil {
+		daily := &dailyErasure{streams: e.streams, eraser: e.eraser, wanted: e.o.ErasesRemoved, log: e.log}
+		e.life.Go(func() { daily.run(e.life.Context()) })
+	}
 	e.accounts.Serve(e.frontend.subscribe)
 	close(e.feeds.Serving)
 	return nil

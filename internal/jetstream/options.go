@@ -55,6 +55,9 @@ type Options struct {
 	BeforeCopy func(account, stream, source, target string)
 	// BeforeDelete, if set, is called before a stream of this node is deleted. It must not block.
 	BeforeDelete func(*Stream)
+	// ErasesRemoved, if set, says whether removed messages are overwritten after a start and once a
+	// day. It must not block.
+	ErasesRemoved func() bool
 
 	ServerName func() string
 	Version    string

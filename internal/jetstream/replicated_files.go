@@ -114,19 +114,22 @@ func (r *Replicated) PrepareRemoval(unapplied [][]byte) {
 			r.erasing.Store(true)
 		}
 	}
-	if r.adoptErasure() {
+	if adopted, _ := r.adoptErasure(); adopted {
 		_ = r.env.saveCatalog() // the error can be ignored: Remove saves the catalog again
 	}
 }
 
 // adoptErasure reports whether the replica has deleted messages that still have to be overwritten
-// on disk. If so, the catalog tracks that work from now on.
-func (r *Replicated) adoptErasure() bool {
-	if s := r.current.Load().stream; s != nil && !r.erasing.Load() && !s.replica.Erasing() {
-		return false
+// on disk. If so, the catalog tracks that work from now on. urgent is as in [Stream.leavesMessages].
+func (r *Replicated) adoptErasure() (adopted, urgent bool) {
+	adopted, urgent = true, true
+	if s := r.current.Load().stream; s != nil && !r.erasing.Load() {
+		adopted, urgent = s.leavesMessages()
 	}
-	r.env.catalog.AdoptErasure(r.env.journal.Applied(), true)
-	return true
+	if adopted {
+		r.env.catalog.AdoptErasure(r.env.journal.Applied(), true)
+	}
+	return adopted, urgent
 }
 
 // Remove durably removes the replica and its files. The Raft log must have stopped calling the
@@ -137,7 +140,7 @@ func (r *Replicated) Remove() error {
 		g := r.current.Load()
 		r.end((*service.Service).RemoveLocked)
 		r.retire(g)
-		if r.adoptErasure() {
+		if _, urgent := r.adoptErasure(); urgent {
 			r.env.factory.services.WakeEraser()
 		}
 		r.env.catalog.Remove(g.record.Group, g.files(), 0, 0)

@@ -24,6 +24,7 @@ var samples = []decoder{
 	&Produced{Producer{"p", Sequence{1 << 50, 7}, Sequence{3, 4}}, Publish{Time: 1, Steady: 2, Subject: "a", Header: []byte("h"), Data: []byte("x")}},
 	&DeleteMsg{Seq: 1 << 40},
 	&DeleteMsg{Seq: 300, Erase: true},
+	&DeleteMsg{Receipt: []byte{7, 9}},
 	&Purge{Subject: "a.*", Seq: 7, Keep: 1},
 	&SetConfig{JSON: []byte(`{"name":"S"}`)},
 	&Expire{Now: 1700000000000000000},

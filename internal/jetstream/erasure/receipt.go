@@ -21,25 +21,27 @@ type Receipt struct {
 }
 
 // ReceiptFor returns the receipt that is due once all that st lacks has been overwritten.
-func ReceiptFor(st *storage.State, now time.Time) Receipt {
+func ReceiptFor(st *storage.State) Receipt {
 	r := Receipt{Removed: st.Last - st.Msgs, Before: st.FirstTime}
 	if st.Msgs == 0 {
-		// An idle stream must not hold back a site's answer. Whole days keep reports rare.
-		r.Before = max(st.LastTime+1, now.Truncate(Every).UnixNano())
+		r.Before = st.LastTime // the next message may get the same time
 	}
 	return r
 }
 
 // Covers reports whether nothing has been removed between r and the later receipt due.
-func (r Receipt) Covers(due Receipt) bool { return r.Removed >= due.Removed }
+func (r Receipt) Covers(due Receipt) bool { return r.Removed == due.Removed }
 
 // GoneBefore returns the time before which no message of a stream in the state st is left in any
 // file. It is zero if that is unknown.
 func (r Receipt) GoneBefore(st *storage.State, now time.Time) time.Time {
-	due := ReceiptFor(st, now)
+	due := ReceiptFor(st)
 	before := due.Before
-	if !r.Covers(due) {
+	switch {
+	case !r.Covers(due):
 		before = min(before, r.Before)
+	case st.Msgs == 0: // an idle stream must not hold back a site's answer; whole days keep reports rare
+		before = max(before+1, now.Truncate(Every).UnixNano())
 	}
 	if before <= 0 {
 		return time.Time{}

@@ -96,6 +96,24 @@ func (d Dir) GroupsAside() []storage.GroupID {
 	return groups
 }
 
+// Quarantined returns the path, relative to Root, of a directory with quarantined files that may contain
+// messages of the group g. It returns "" if there is none.
+func (d Dir) Quarantined(g storage.GroupID) string {
+	for _, place := range []struct{ dir, infix string }{
+		{filepath.Join(d.Root, QuarantineDir), ""},
+		{filepath.Join(d.Streams(), QuarantineDir), ""},
+		{d.Stream(g), ".damaged-"},
+		{d.Log(), ".damaged-"},
+	} {
+		entries, _ := os.ReadDir(place.dir) // most of them do not exist
+		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.Contains(e.Name(), place.infix) }) {
+			rel, _ := filepath.Rel(d.Root, place.dir) // cannot fail for a path below Root
+			return rel
+		}
+	}
+	return ""
+}
+
 // Write writes a new file, durably.
 func (d Dir) Write(path string, b []byte) error {
 	f, err := d.FS.Open(path, true)

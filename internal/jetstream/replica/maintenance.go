@@ -1,6 +1,9 @@
 package replica
 
-import "petiole/storage"
+import (
+	"petiole/internal/jetstream/erasure"
+	"petiole/storage"
+)
 
 // Compactable is the compactor's view of a replica.
 type Compactable struct{ *Replica }
@@ -27,6 +30,17 @@ func (r *Replica) Erasing() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.erasures.Len() > 0
+}
+
+// Receipt returns the stream's latest receipt, and its present state.
+func (r *Replica) Receipt() (erasure.Receipt, storage.State) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	st := r.Store.State()
+	if r.Memory { // no file has ever had its messages
+		return erasure.ReceiptFor(&st), st
+	}
+	return r.erasures.Receipt(), st
 }
 
 // Erasable is the eraser's view of a replica.

@@ -1,0 +1,37 @@
+package erasure
+
+import (
+	"testing"
+	"time"
+
+	"petiole/storage"
+)
+
+func TestGoneBefore(t *testing.T) {
+	const day = int64(Every)
+	now := time.Unix(0, 10*day+5)
+	holding := storage.State{Msgs: 3, First: 8, Last: 10, FirstTime: 700, LastTime: 900}
+	empty := storage.State{First: 11, Last: 10, LastTime: 900}
+	for name, c := range map[string]struct {
+		receipt Receipt
+		state   storage.State
+		want    int64
+	}{
+		"nothing was ever removed":    {Receipt{}, storage.State{Msgs: 3, First: 1, Last: 3, FirstTime: 100}, 100},
+		"nothing is overwritten":      {Receipt{}, holding, 0},
+		"more was removed since":      {Receipt{Removed: 5, Before: 500}, holding, 500},
+		"all removed is overwritten":  {ReceiptFor(&holding), holding, 700},
+		"an idle stream follows days": {ReceiptFor(&empty), empty, 10 * day},
+		"emptied today":               {Receipt{Removed: 10}, storage.State{Last: 10, LastTime: 10*day + 2}, 10*day + 3},
+		// A backlog gets the time of the stream's last message.
+		"a late message has come and gone": {ReceiptFor(&empty), storage.State{First: 12, Last: 11, LastTime: 900}, 900},
+	} {
+		var saved Receipt
+		if err := saved.Decode(c.receipt.Encode()); err != nil {
+			t.Fatal(err)
+		}
+		if got := saved.GoneBefore(&c.state, now); got.IsZero() != (c.want == 0) || !got.IsZero() && got.UnixNano() != c.want {
+			t.Errorf("%s: got %v, want %d ns", name, got, c.want)
+		}
+	}
+}
