@@ -23,6 +23,7 @@ func siteHooks(n *app.Node, d *deliveries) app.Hooks {
 		Deliver:    d.setImports,
 		Exporting:  siteEdges{n}.judgePlans,
 		Below:      belowOf(n),
+		Remains:    siteEdges{n}.remains,
 	}
 	if c := n.Config(); c.Cluster != nil && c.JetStream.Enabled {
 		return site.Hooks(n, s, func() *node.Node { return clusterNode(n) })

@@ -114,7 +114,7 @@ func alike(a, b fleet.Export) bool {
 	sameReadings := x.Readings.Unmatched == y.Readings.Unmatched &&
 		x.Readings.Unreadable.Msgs == y.Readings.Unreadable.Msgs &&
 		x.Readings.Doubtful.Msgs == y.Readings.Doubtful.Msgs
-	return sameExport && sameState && sameLosses && sameExcess && sameReadings
+	return sameExport && sameState && sameLosses && sameExcess && sameReadings && a.Remains.Equal(b.Remains)
 }
 
 // sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting,

@@ -136,7 +136,7 @@ func mergeActivity(now, connected time.Time, was, x *fleet.Export) {
 		x.LastMessage = was.LastMessage
 	}
 	if x.Inferred {
-		x.Census = was.Census
+		x.Census, x.Remains = was.Census, was.Remains
 	}
 	x.Watched = time.Time{}
 	if x.LastMessage.IsZero() && x.Began.IsZero() {

@@ -23,8 +23,19 @@ func (r *Remains) Gone(t time.Time) bool { return t.Before(r.GoneBefore) }
 // Due returns when a message that was delivered at t should be gone, if the edge runs and Stay is empty.
 func (r *Remains) Due(t time.Time) time.Time { return t.Add(r.Keep).Add(24 * time.Hour) }
 
-// And returns what holds for the places of both r and other.
+// Equal reports whether r and other say the same. Either may be nil.
+func (r *Remains) Equal(other *Remains) bool {
+	if r == nil || other == nil {
+		return r == other
+	}
+	return r.GoneBefore.Equal(other.GoneBefore) && r.Keep == other.Keep && r.Stay == other.Stay
+}
+
+// And returns what holds for the places of both r and other. Either may be nil, for no place.
 func (r *Remains) And(other *Remains) *Remains {
+	if r == nil || other == nil {
+		return cmp.Or(r, other)
+	}
 	both := &Remains{GoneBefore: r.GoneBefore, Keep: max(r.Keep, other.Keep), Stay: cmp.Or(r.Stay, other.Stay)}
 	if other.GoneBefore.Before(r.GoneBefore) {
 		both.GoneBefore = other.GoneBefore
@@ -38,11 +49,9 @@ func (e *Edge) Remains(to string) (all *Remains, exports bool) {
 	for i := range e.Exports {
 		x := &e.Exports[i]
 		switch {
-		case x.To != to:
+		case x.To != to, x.Retired && x.Remains == nil:
 		case x.Remains == nil:
 			return nil, true
-		case all == nil:
-			all = x.Remains
 		default:
 			all = all.And(x.Remains)
 		}

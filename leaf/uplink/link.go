@@ -196,6 +196,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		SharesLog:  func() bool { return u.node.Config().Consent().Logs },
 		Detail:     func(text string) string { return logPolicy(u.node.Config()).Detail(text) },
 		Unstored:   u.node.Unstored,
+		Remains:    u.remains,
 		TakesEdges: func() bool { return u.node.Edges() != nil },
 
 		Budget:   meter.Fleet,

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
@@ -41,6 +42,8 @@ type Site struct {
 	Exporting func(added []config.Export)
 	// Below describes the hub's own edges.
 	Below *report.Below
+	// Remains joins the answers of the edges that fill each of these streams. An entry is nil if none does. It may block.
+	Remains func(exported []book.Source) []*fleet.Remains
 	// Cluster is nil at a single hub, which keeps everything where an edge does.
 	Cluster Cluster
 }

@@ -68,6 +68,8 @@ func (u *Uplink) Hooks() app.Hooks {
 		Reloaded:    u.reloaded,
 		Stop:        u.stop,
 		Ended:       u.logs.Close,
+
+		ErasesRemoved: u.erasesRemoved,
 	}
 	if u.site == nil { // a site shows its edges, and only one node of its cluster knows its own link
 		hooks.Links = &u.hubState

@@ -63,6 +63,8 @@ type EdgeOptions struct {
 	// Unstored is as in [transfer.SenderOptions], and Detail as in [report.Options].
 	Unstored func() []unstored.Entry
 	Detail   func(text string) string
+	// Remains is as in [report.Options].
+	Remains func([]transfer.ExportStatus) map[string]*fleet.Remains
 	// TakesEdges reports whether a site listens for edges. It may be nil.
 	TakesEdges func() bool
 	// Live describes the live entries, for the status and for reports. It may be nil.
@@ -255,6 +257,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		Conditions:  o.Conditions,
 		Acknowledge: o.Acknowledge,
 		Below:       o.Below,
+		Remains:     o.Remains,
 		Detail:      o.Detail,
 	})
 	return e, nil

@@ -101,6 +101,7 @@ func (t *Collector) onReport(rest []byte) error {
 	x.Stream, x.To, x.Error = display.Printable(x.Stream), display.Printable(x.To), display.Readable(x.Error)
 	x.Paused, x.Reduce, x.Key = display.Readable(x.Paused), display.Readable(x.Reduce), display.Readable(x.Key)
 	acceptAudit(x.Audit)
+	acceptRemains(x.Remains)
 	if !plausible(x.Uncounted) {
 		x.Uncounted = time.Time{}
 	}

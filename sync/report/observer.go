@@ -89,6 +89,8 @@ type Options struct {
 	Acknowledge func(health.Acks)
 	// Below is nil unless the edge is a site.
 	Below *Below
+	// Remains says what is left on disk of the messages for each stream of the hub. It may block, and may be nil.
+	Remains func([]transfer.ExportStatus) map[string]*fleet.Remains
 	// Detail returns as much of a text as the hub may see, which may be nothing. It may be nil.
 	Detail func(text string) string
 }
@@ -100,6 +102,8 @@ type Observer struct {
 	marker  atomic.Pointer[transfer.Marker] // its marker
 	acked   atomic.Bool                     // an acknowledgement has come since the last look at the conditions
 	below   atomic.Pointer[fleet.Below]     // the latest sums of a site's edges
+
+	remains atomic.Pointer[map[string]*fleet.Remains] // the latest result of Options.Remains
 
 	sending   lifecycle.Lock   // guards the fields up to mu
 	to        *session.Session // the session that has got the reports so far
@@ -145,6 +149,9 @@ func (o *Observer) Run(ctx context.Context) {
 	if o.opts.Below != nil {
 		watching.Go(func() { o.watchEdges(ctx) })
 		watching.Go(func() { o.watchBooks(ctx) })
+	}
+	if o.opts.Remains != nil {
+		watching.Go(func() { o.watchRemains(ctx) })
 	}
 	step := o.opts.Step
 	tick := time.NewTicker(step)
@@ -318,7 +325,7 @@ func (o *Observer) state(now time.Time, exact bool) []*document {
 		}
 		x.DischargeDamage()
 		x.KnownDamage = v.KnownDamage
-		x.Audit = exports[i].Audit
+		x.Audit, x.Remains = exports[i].Audit, o.remainsOf(&x)
 		// Subtract the messages that the hub has rejected. An older hub reads these summary fields
 		// and adds that number itself, so it would count them twice.
 		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}

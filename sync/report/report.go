@@ -120,7 +120,9 @@ func (r *document) changeSince(r0 *document) int {
 		return max(readingsChange(r0, r), sourcesChange(r0, r), auditChange(r0.Status, r.Status))
 	}
 	if r.Status != nil {
-		return max(exportChange(r0.Status, r.Status), ledgerChange(r0, r), sourcesChange(r0, r), auditChange(r0.Status, r.Status))
+		return max(
+			exportChange(r0.Status, r.Status), ledgerChange(r0, r), sourcesChange(r0, r),
+			auditChange(r0.Status, r.Status), remainsChange(r0.Status.Remains, r.Status.Remains))
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()

@@ -211,6 +211,8 @@ var invented = []bug{
 	failing("restopening", "internal/fleet/book", "TestRest"),
 	failing("restassumed", "internal/fleet/book", "TestRest"),
 	failing("pausesigns", "internal/fleet/book", "TestPause"),
+	failing("goneearly", "test/site/tiers", "TestGoneMeansNoFileHasIt"),
+	failing("goneatsite", "test/site/tiers", "TestGoneMeansNoFileHasIt"),
 	failing("openports", "test/site/logins", "TestPortsAreClosedWithoutAPlan"),
 	admitting("anyshop"),
 	admitting("sparedlogin"),

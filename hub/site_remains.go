@@ -1,0 +1,61 @@
+package hub
+
+import (
+	"cmp"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
+)
+
+// remains is [uplink.Site.Remains].
+func (s siteEdges) remains(exported []book.Source) []*fleet.Remains {
+	report, known := s.node.Fleet()
+	filled := remainsByStream(report.Edges)
+	list := make([]*fleet.Remains, len(exported))
+	for i, x := range exported {
+		if !known && s.node.Config().Edges != nil {
+			list[i] = &fleet.Remains{}
+		}
+		list[i] = list[i].And(filled[filledStream{x.Account, x.Stream}])
+		for f := range filled {
+			if s.copies(x, f) {
+				list[i] = list[i].And(&fleet.Remains{Stay: "its stream " + x.Stream + " copies other streams"})
+			}
+		}
+	}
+	return list
+}
+
+// remainsByStream joins the answers of the edges that fill each stream.
+func remainsByStream(edges []fleet.Edge) map[filledStream]*fleet.Remains {
+	all := map[filledStream]*fleet.Remains{}
+	for i := range edges {
+		e := &edges[i]
+		add := func(to string, r *fleet.Remains) {
+			f := filledStream{cmp.Or(e.Account, accounts.Global), to}
+			all[f] = all[f].And(r)
+		}
+		for _, b := range e.Books {
+			if _, exports := e.Remains(b.Stream); b.Ended && !exports {
+				add(b.Stream, &fleet.Remains{Stay: "its edge " + e.Name + " no longer exports to " + b.Stream + ", and so cannot say"})
+			}
+		}
+		for j := range e.Exports {
+			to := e.Exports[j].Target()
+			r, exports := e.Remains(to)
+			switch {
+			case !exports:
+				continue
+			case r == nil && e.Exports[j].Inferred:
+				r = &fleet.Remains{} // its first report is on its way
+			case r == nil:
+				r = &fleet.Remains{Stay: "its edge " + e.Name + " is too old to say"}
+			case r.Stay != "":
+				r = &fleet.Remains{GoneBefore: r.GoneBefore, Keep: r.Keep, Stay: "at its edge " + e.Name + ", " + r.Stay}
+			}
+			add(to, r)
+		}
+	}
+	return all
+}
