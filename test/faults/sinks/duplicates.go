@@ -9,11 +9,11 @@ import (
 
 // deduplicating runs a case with tills that send sales to two shops. The table must
 // have either copy of a sale, and the directory both.
-func deduplicating(run func(*world)) func(*world) {
+func deduplicating(keys string, run func(*world)) func(*world) {
 	return func(w *world) {
 		w.sales = withTwins(w.sales)
 		w.settle(table)
-		w.tableOptions = ", deduplicate: across_edges"
+		w.tableOptions = keys
 		w.restart(w.edgesBlocks[0] + w.sinksBlock(stream))
 		run(w)
 		s, err := w.status(w.node(), table)

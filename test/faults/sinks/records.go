@@ -14,6 +14,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
+// Further keys for the table's sink.
 const (
 	forgetting  = ", deduplicate: across_edges"
 	remembering = forgetting + ", remember: true"
@@ -123,7 +124,7 @@ func (l *ledger) followRemedy(cause string) {
 	out, err := rig.Output(l.ctx, l.programs.Hub, "status", "-c", l.hub.Config(l.leader()))
 	l.must(err)
 	_, line, _ := strings.Cut(out, cause)
-	line, _, _ = strings.Cut(line, "\n")
+	line, _, _ = strings.Cut(line, " [sink_no_records]")
 	_, remedy, _ := strings.Cut(line, " run ")
 	l.sql(remedy)
 	l.check(true)
