@@ -41,6 +41,8 @@ http_default: "127.0.0.1:8223"
 edges { listen: "0.0.0.0:7423" }
 
 # A sink writes a stream into a PostgreSQL table of the same name, which it creates.
+# Add "remember: true" to a sink if people correct or void its rows. A trigger then records
+# their changes in the table petiole_changes, and no refill or restore of the hub undoes them.
 `
 
 // setup is what `hub init` is asked for.
