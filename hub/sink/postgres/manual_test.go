@@ -7,10 +7,10 @@ import (
 	"petiole/hub/sink"
 )
 
-// testManual runs the columns and the view of the manual.
+// testManual runs the columns, the view and the partitions of the manual.
 func testManual(f fixture) {
 	f.sql("CREATE SCHEMA manual AUTHORIZATION petiole", "")
-	sales := f.writer(Options{Schema: "manual", Table: "sales"})
+	sales := f.writer(Options{Schema: "manual", Table: "sales", Deduplicate: true, Remember: true})
 	must(f, sales.openAndWrite(row(1, `{"total":2.55,"sold_at":"2010-12-01T00:59:00+01:00"}`)))
 	summary := func(seq uint64, id, rest string) sink.Row {
 		r := row(seq, `{"start":"2010-12-01T08:00:00Z",`+rest+`}`)
@@ -37,4 +37,6 @@ func testManual(f fixture) {
 		row(2, `{"total":"-0.30","sold_at":"2010-11-30 12:00"}`), row(3, `{"total":"six","sold_at":"2010-02-31T00:00:00Z"}`), row(4, `{"total":[],"sold_at":{}}`), row(5, "\xff"),
 	))
 	f.sql("SELECT sold::date, sum(total), count(*), count(data) FROM manual.sales GROUP BY 1 ORDER BY 1", "2010-11-30|2.55|1|1\n2010-12-01|-0.30|4|3")
+	f.voids(sales)
+	f.sql("SELECT count(*) FROM pg_trigger WHERE tgrelid = 'manual.sales_2027'::regclass", "2")
 }
