@@ -124,12 +124,15 @@ func (c *check) raise(b *Batch, _ bool) {
 	}
 }
 
-func (c *check) end(err error) {
+func (c *check) end(err error) { c.w.noteCheck(err) }
+
+// noteCheck counts the checks that have failed in a row.
+func (w *writer) noteCheck(err error) {
 	switch {
 	case err == nil:
-		c.w.checkFailures = 0
+		w.checkFailures = 0
 	case !errors.Is(err, errEnded):
-		c.w.checkFailures++
+		w.checkFailures++
 	}
 }
 

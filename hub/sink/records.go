@@ -95,7 +95,8 @@ type vanishedCheck struct {
 	w     *writer
 	found *findings
 	cursor
-	last uint64
+	last   uint64
+	gaveUp bool // see [maxCheckFailures]
 }
 
 func (w *writer) newVanishedCheck() *vanishedCheck {
@@ -111,6 +112,10 @@ func (w *writer) newVanishedCheck() *vanishedCheck {
 func (c *vanishedCheck) findings() *findings { return c.found }
 
 func (c *vanishedCheck) step(ctx context.Context) (last bool, _ error) {
+	c.gaveUp = c.w.checkFailures >= maxCheckFailures
+	if c.gaveUp {
+		return true, nil
+	}
 	through := min(c.last, c.w.position.Sequence) // after a restore, the commits find the others again
 	rows, err := c.w.readRows(&c.cursor, through, func(*storage.Message) bool { return true })
 	if err != nil {
@@ -126,24 +131,27 @@ func (c *vanishedCheck) step(ctx context.Context) (last bool, _ error) {
 }
 
 func (c *vanishedCheck) raise(b *Batch, _ bool) {
+	const advice = "copy the rows from a backup and count again, or delete their records in petiole_changes and refill"
 	n := c.found.unsigned()
-	if n == 0 {
+	lost := fleet.Plural(n, "corrected row", "corrected rows")
+	if c.gaveUp {
+		lost = "corrected rows"
+	} else if n == 0 {
 		return
 	}
 	b.Report(Event{
 		Time:  c.w.o.Now().UTC(),
 		Kind:  Lacking,
 		Count: n,
-		Text:  fmt.Sprintf("the table has lost %s, and the sink does not write the originals: %s", fleet.Plural(n, "corrected row", "corrected rows"), vanishedAdvice),
+		Text:  fmt.Sprintf("the table has lost %s, and the sink does not write the originals: `hub reconcile --count` lists the gaps; %s", lost, advice),
 	})
 }
 
-// vanishedAdvice says what to do about [Presence.Vanished].
-const vanishedAdvice = "copy the rows from a backup and count again, or delete their records in petiole_changes and refill; `hub reconcile` lists the gaps"
-
 // end leaves the messages that commits have added meanwhile to the next check. The next commit stores that.
 func (c *vanishedCheck) end(err error) {
-	switch due := &c.w.position.State.Vanished; {
+	c.w.noteCheck(err)
+	due := &c.w.position.State.Vanished
+	switch {
 	case err != nil:
 	case due.Last > c.last:
 		due.First = c.last + 1

@@ -39,7 +39,7 @@ type recordsState struct {
 	Function bool        // it exists
 	Columns  columnTypes // of the table of changes, or nil
 	Triggers int         // those that call the function with the table's present name
-	Disabled bool // one of them is, perhaps only in a partition
+	Disabled bool        // one of them is, perhaps only in a partition
 
 	Owner     string // of the function or the table of changes, if one exists
 	Candidate string // the owner of the sink's table, unless that is a superuser
