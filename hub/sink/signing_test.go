@@ -215,6 +215,12 @@ func (h *sheetHistory) step() {
 		h.delete(number, lostByAccident)
 	case verb < 6:
 		h.delete(number, deletedWithReason)
+	case verb < 7: // the gap surrounds a row
+		first := h.sell(shop, 3)
+		h.delete(first, lostByAccident)
+		h.delete(first+2, lostByAccident)
+		h.check(h.count("*"))
+		h.close(shop, first+1)
 	case verb < 8:
 		h.close(h.sales[number].shop, number)
 	case verb < 9:

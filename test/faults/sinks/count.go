@@ -102,7 +102,7 @@ func closeSheet(w *world) {
 	w.sql(`REVOKE UPDATE, DELETE, TRUNCATE ON sales FROM petiole;
 		UPDATE sales SET data = '{}' WHERE seq = 4;
 		UPDATE sales SET time = time + '1 microsecond' WHERE seq = 5;
-		SET LOCAL petiole.reason = 'void'; DELETE FROM sales WHERE seq = 7`)
+		BEGIN; SET LOCAL petiole.reason = 'void'; DELETE FROM sales WHERE seq = 7; COMMIT`)
 	want := counted{Deleted: 2, Corrected: 1, Extra: 1}
 	w.wantCount("--count", want)
 
