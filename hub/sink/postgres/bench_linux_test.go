@@ -80,7 +80,7 @@ func BenchmarkDeduplicate(b *testing.B) {
 // BenchmarkRemember compares the server's processor time for a sale with and without remember. It writes into two equal
 // tables by turns, so a busy machine slows both alike. Records name a tenth of the earlier rows. Run it with -benchtime 1x.
 func BenchmarkRemember(b *testing.B) {
-	const turns = 12
+	const turns = 30
 	server, err := pgtest.New()
 	must(b, err)
 	defer server.Close()

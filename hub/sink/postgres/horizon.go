@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"slices"
 
 	"petiole/hub/sink"
 )
@@ -50,15 +51,16 @@ func (t *Table) loadHorizon(ctx context.Context) error {
 		return nil
 	}
 	result := t.conn.ExecParams(ctx, t.expand(readHorizon), textParams(t.options.Table), nil, nil, []int16{binaryFormat}).Read()
+	answer := slices.Concat(slices.Concat(result.Rows...)...)
 	latest := int64(math.MaxInt64)
 	switch {
 	case hasState(result.Err, outOfMemory): // too many partitions to lock, so each commit asks
 	case result.Err != nil:
 		return result.Err
-	case len(result.Rows) != 1 || len(result.Rows[0]) != 1 || len(result.Rows[0][0]) != 8:
+	case len(answer) != 8:
 		return errors.New("the server's latest time is unreadable; see the database's log")
 	default:
-		latest = int64(binary.BigEndian.Uint64(result.Rows[0][0]))
+		latest = int64(binary.BigEndian.Uint64(answer))
 	}
 	t.horizon = horizon{all: latest, edges: map[string]int64{}}
 	return nil

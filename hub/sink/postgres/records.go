@@ -86,7 +86,8 @@ func (t *Table) readsRecords(ctx context.Context) (_ bool, err error) {
 // inspectRecords describes the records, and sets t.hasRecords.
 func (t *Table) inspectRecords(ctx context.Context) (*recordsState, error) {
 	var s recordsState
-	found, err := t.query(ctx, &s, describeRecords, t.qualify(t.options.Table), t.options.Table, t.qualify(changesTable), t.function())
+	table := t.options.Table
+	found, err := t.query(ctx, &s, describeRecords, t.qualify(table), table, t.qualify(changesTable), t.function())
 	if !found {
 		return nil, cmp.Or(err, sink.ErrConflict) // the writer opens the table again, and so creates it
 	}
