@@ -102,14 +102,26 @@ func (c *orderedCount) addCensus() {
 	for _, t := range c.census.tallies {
 		c.scan.tally(t.Edge, t.Since).Add(*t)
 	}
+	c.discountErased()
 	for _, r := range c.census.vanished {
 		r.exporter = c.census.exporter(r.Edge, c.w.keeper.stored)
 		if c.order.matches(r.exporter) && r.Time.After(c.scan.trimmed) { // earlier rows may have gone for their age
 			c.miss(&r, Presence{Vanished: true})
 		}
 	}
-	if c.scan.trimmed.IsZero() && c.order.Since.After(c.w.rewound()) { // so the stream has had each erased message
-		overwritten := c.census.erased - min(c.census.erased, c.marked)
+}
+
+// discountErased takes the erased messages out of those that the scan could not see, because the census has counted them.
+func (c *orderedCount) discountErased() {
+	if !c.order.Since.After(c.w.rewound()) { // the stream may never have had some of them
+		return
+	}
+	overwritten := c.census.erased - min(c.census.erased, c.marked)
+	r := replicaOf(c.w.stream)
+	if r.Last-r.Msgs-r.unused() == overwritten { // it lacks no others, so only an erasure can have taken its beginning
+		c.scan.trimmed = time.Time{}
+	}
+	if c.scan.trimmed.IsZero() {
 		c.scan.holes -= min(c.scan.holes, overwritten)
 	}
 }
