@@ -30,6 +30,10 @@ type tableAnswer struct {
 	Writer bool `json:"writer,omitempty"`
 }
 
+func (t *tableAnswer) sameSink(o tableAnswer) bool {
+	return o.Account == t.Account && o.Stream == t.Stream && o.Sink == t.Sink
+}
+
 // eraseAnswer is the answer of a node, or of several.
 type eraseAnswer struct {
 	Tables []tableAnswer `json:"tables,omitempty"`
@@ -39,7 +43,7 @@ type eraseAnswer struct {
 func (a *eraseAnswer) add(more eraseAnswer) {
 	a.Silent = append(a.Silent, more.Silent...)
 	for _, t := range more.Tables {
-		i := slices.IndexFunc(a.Tables, func(o tableAnswer) bool { return o.Account == t.Account && o.Stream == t.Stream && o.Sink == t.Sink })
+		i := slices.IndexFunc(a.Tables, t.sameSink)
 		if i < 0 {
 			a.Tables = append(a.Tables, t)
 		} else if t.Writer {
@@ -160,9 +164,12 @@ func (s *sinks) tableErase(ctx context.Context, e *sinkEntry, req sink.EraseRequ
 // otherCopies returns [erase.Table.Others] for a sink whose stream has these feeders.
 func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
 	related := slices.Clone(feeders)
+	shared := func(name string) bool { return slices.Contains(feeders, name) }
 	for _, st := range streamNames(s.node) {
-		shared := func(name string) bool { return slices.Contains(feeders, name) }
-		if st.Account == c.Account && !shared(st.Name) && slices.ContainsFunc(streamsOf(s.node).Feeders(st.Account, st.Name), shared) {
+		if st.Account != c.Account || shared(st.Name) {
+			continue
+		}
+		if slices.ContainsFunc(streamsOf(s.node).Feeders(st.Account, st.Name), shared) {
 			related = append(related, st.Name)
 		}
 	}
@@ -170,7 +177,8 @@ func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
 		names = append(names, "stream "+name)
 	}
 	for _, e := range s.list() {
-		if o := &e.config; *o != *c && o.Account == c.Account && slices.Contains(related, o.Stream) {
+		o := &e.config
+		if *o != *c && o.Account == c.Account && slices.Contains(related, o.Stream) {
 			names = append(names, destinationLabel(o))
 		}
 	}
@@ -197,7 +205,8 @@ func (s *sinks) awaited(c *config.Sink, m sink.Erasable) string {
 
 // awaitedExport names an export of a site that has not delivered a message of the sink's stream, or returns "".
 func awaitedExport(n *app.Node, c *config.Sink, m sink.Erasable) string {
-	if !n.Config().Joined() || cmp.Or(n.Config().Link.Account, accounts.Global) != cmp.Or(c.Account, accounts.Global) {
+	exported := cmp.Or(n.Config().Link.Account, accounts.Global)
+	if !n.Config().Joined() || exported != cmp.Or(c.Account, accounts.Global) {
 		return ""
 	}
 	r, ok := n.UplinkReport()

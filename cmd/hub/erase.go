@@ -4,21 +4,17 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
+	"io"
 	"time"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"petiole/hub/commands/erase"
-	"petiole/hub/commands/overview"
 	"petiole/hub/sink"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/escape"
-	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
 	"petiole/internal/retry"
 )
 
@@ -88,61 +84,12 @@ the command. If no row needs that, --forget ends the alarm.`,
 	return c
 }
 
-// erasureReport is the result of `hub erase`.
-type erasureReport struct {
-	Reason string        `json:"reason"`
-	Time   time.Time     `json:"time"`
-	Tables []erasedTable `json:"tables"`           // those that know the reason, or cannot tell
-	Silent []string      `json:"silent,omitempty"` // as in [erase.Answer]
-	Gone   bool          `json:"gone"`             // the hub and the edges have no copy
-	Yours  []string      `json:"still_yours"`      // the places that the command does not reach
-
-	action sink.EraseAction
-}
-
-type erasedTable struct {
-	erase.Table
-	Copies []erase.Copies `json:"copies"`
-	// Complete is the time up to which the table has all that the edges have acknowledged, apart from gaps.
-	// It is zero if that is unknown.
-	Complete time.Time `json:"complete_through,omitzero"`
-	// Awaited has the edges that may have later sales without a row, the slowest first.
-	Awaited []string `json:"awaited_edges,omitempty"`
-}
-
-var errUnknownReason = errors.New("no row was changed with this reason: run your UPDATE or DELETE after SET LOCAL petiole.reason = '…', in one transaction")
-
-// runErasure runs a request, and adds what the hub knows about the edges.
-func runErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erasureReport, error) {
-	a, err := awaitErasure(cmd, f, req)
-	if err != nil {
-		return nil, err
-	}
-	r := &erasureReport{Reason: req.Reason, Time: time.Now(), Tables: []erasedTable{}, Silent: a.Silent, action: req.Action}
-	for _, t := range a.Tables {
-		if t.Rows+t.Lost > 0 || t.Forgotten || t.Problem != "" {
-			r.Tables = append(r.Tables, erasedTable{Table: t, Copies: []erase.Copies{}})
-		}
-	}
-	if len(r.Tables)+len(r.Silent) == 0 {
-		return nil, app.Exit(app.ExitData, errUnknownReason)
-	}
-	if slices.ContainsFunc(r.Tables, func(t erasedTable) bool { return t.Rows > 0 }) {
-		if err := r.addEdges(cmd, f); err != nil {
-			return nil, fmt.Errorf("the hub does not list its edges, so repeat the command: %w", err)
-		}
-	}
-	r.Gone, r.Yours = r.allGone(), r.stillYours()
-	return r, nil
-}
-
 // awaitErasure repeats a request while marked messages wait. A new leader takes each request as the first.
 func awaitErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erase.Answer, error) {
-	show := cli.ShowStatus(cmd)
-	defer show("")
+	notice := waitNotice{out: cmd.ErrOrStderr(), status: cli.ShowStatus(cmd)}
+	defer notice.status("")
 	began := time.Now()
-	var working time.Time // when the hub last had work, and no problem
-	announced := map[string]bool{}
+	var working time.Time // when the hub last said what it waits for, without a problem
 	for {
 		a := &erase.Answer{}
 		err := askHub(cmd, f, erase.Command, req, a)
@@ -150,22 +97,42 @@ func awaitErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*era
 		switch {
 		case req.Action == sink.Forget, req.Action == sink.Look && time.Since(began) >= lookPatience:
 			return a, err
-		case err == nil && waits != "":
+		case err != nil || troubled:
+			if time.Since(working) >= erasePatience {
+				return a, err
+			}
+		case waits == "":
+			return a, nil
+		default:
 			working = time.Now()
-		case err == nil && !troubled, time.Since(working) >= erasePatience:
-			return a, err
 		}
-		show("waiting for " + cmp.Or(waits, "the hub"))
-		subject, _, _ := strings.Cut(waits, ", which") // a percentage follows
-		if waits != "" && !announced[subject] && time.Since(began) >= announceAfter {
-			announced[subject] = true
-			show("")
-			fmt.Fprintln(cmd.ErrOrStderr(), "waiting for "+escape.Line(waits))
-		}
+		notice.show(cmp.Or(waits, "the hub"))
 		if !retry.Sleep(cmd.Context(), min(time.Second/2+time.Since(began)/20, 5*time.Second)) {
-			return nil, errors.New("interrupted, but the hub goes on: repeat the command to see how far it is")
+			return nil, cmd.Context().Err()
 		}
 	}
+}
+
+// waitNotice says what a command waits for: at once on a terminal, and in a line of its own if that lasts.
+type waitNotice struct {
+	out    io.Writer
+	status func(string)
+
+	subject string
+	since   time.Time // zero once the subject has its line
+}
+
+func (n *waitNotice) show(subject string) {
+	if subject != n.subject {
+		n.subject, n.since = subject, time.Now()
+	}
+	text := "waiting for " + escape.Line(subject)
+	if !n.since.IsZero() && time.Since(n.since) >= announceAfter {
+		n.since = time.Time{}
+		n.status("")
+		fmt.Fprintln(n.out, text)
+	}
+	n.status(text)
 }
 
 // progressOf returns what an erasure waits for, and whether a part of the hub cannot tell.
@@ -175,96 +142,4 @@ func progressOf(a *erase.Answer) (waits string, troubled bool) {
 		troubled = troubled || a.Tables[i].Problem != ""
 	}
 	return waits, troubled || len(a.Silent) > 0
-}
-
-// addEdges adds the edges' copies, and how far each table is complete.
-func (r *erasureReport) addEdges(cmd *cobra.Command, f *cli.Flags) error {
-	var periods book.Report
-	req := book.Request{Interval: book.Interval{Since: time.Unix(0, 0)}, Fresh: true} // the edges' answers bring their reports too
-	if err := askHub(cmd, f, book.ReportCommand, req, &periods); err != nil {
-		return err
-	}
-	var list overview.EdgeList
-	if err := askHub(cmd, f, overview.EdgesCommand, nil, &list); err != nil {
-		return err
-	}
-	edges := list.Edges
-	for _, other := range list.Others {
-		if other.Report != nil {
-			edges = append(edges, other.Edges...)
-		} else if name := "cluster " + other.Cluster; !slices.Contains(r.Silent, name) {
-			r.Silent = append(r.Silent, name)
-		}
-	}
-	for i := range r.Tables {
-		t := &r.Tables[i]
-		t.Copies = erase.JudgeCopies(&t.Table, edges, r.Time)
-		t.setComplete(&periods)
-	}
-	return nil
-}
-
-// setComplete sets Complete and Awaited.
-func (t *erasedTable) setComplete(periods *book.Report) {
-	i := slices.IndexFunc(periods.Blocks, func(b book.Block) bool { return idOf(&b) == blockID{t.Account, t.Stream, t.Sink} })
-	if i < 0 || len(periods.Silent) > 0 {
-		return
-	}
-	t.Complete = periods.Until
-	since := map[string]time.Time{}
-	for _, shop := range periods.Blocks[i].Shops {
-		if k := slices.IndexFunc(shop.Periods, func(p book.Period) bool { return p.State == book.Waiting }); k >= 0 {
-			since[shop.Edge] = shop.Periods[k].Since
-			t.Complete = fleet.Earlier(t.Complete, since[shop.Edge])
-			t.Awaited = append(t.Awaited, shop.Edge)
-		}
-	}
-	slices.SortStableFunc(t.Awaited, func(a, b string) int { return since[a].Compare(since[b]) })
-}
-
-// everyTable reports whether all sinks have answered, and ok accepts each table.
-func (r *erasureReport) everyTable(ok func(*erasedTable) bool) bool {
-	return len(r.Silent) == 0 && !slices.ContainsFunc(r.Tables, func(t erasedTable) bool { return t.Problem != "" || t.Lost > 0 || !ok(&t) })
-}
-
-func (r *erasureReport) allGone() bool {
-	return r.everyTable(func(t *erasedTable) bool {
-		return t.Overwritten && !slices.ContainsFunc(t.Copies, func(c erase.Copies) bool { return c.State != erase.Gone })
-	})
-}
-
-// succeeded reports whether the exit code is 0.
-func (r *erasureReport) succeeded() bool {
-	switch r.action {
-	case sink.Mark:
-		return r.everyTable(func(t *erasedTable) bool { return t.Overwritten })
-	case sink.Forget:
-		return r.everyTable(func(*erasedTable) bool { return true })
-	}
-	return r.Gone
-}
-
-// stillYours returns the field Yours.
-func (r *erasureReport) stillYours() []string {
-	places := []string{"backups", "VACUUM", "tills"}
-	add := func(place string) {
-		if !slices.Contains(places, place) {
-			places = append(places, place)
-		}
-	}
-	for i := range r.Tables {
-		t := &r.Tables[i]
-		for _, other := range t.Others {
-			add(other)
-		}
-		for _, c := range t.Copies {
-			if c.Replaced {
-				add("the replaced computer of " + c.Edge)
-			}
-		}
-		if len(t.Edges) > len(t.Copies) {
-			add("the senders of rows without an edge's name")
-		}
-	}
-	return places
 }

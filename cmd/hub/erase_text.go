@@ -85,6 +85,9 @@ func (t *erasedTable) writeCopies(out io.Writer, now time.Time) error {
 func copiesText(c *erase.Copies, now time.Time) (text string) {
 	switch c.State {
 	case erase.Gone:
+		if c.Replaced {
+			return "gone from its present computer"
+		}
 		return "gone"
 	case erase.Expiring:
 		text = "go by " + shortTime(c.Due, now) + ", if it runs"
@@ -106,7 +109,11 @@ func (t *erasedTable) completeness(now time.Time) string {
 	if t.Complete.Unix() <= 0 {
 		return "The hub cannot say how far the table is complete: see `hub reconcile`. A sale without a row is not erased."
 	}
-	text := "The table is complete up to " + shortTime(t.Complete, now) + "."
+	text := "The table is complete up to " + shortTime(t.Complete, now)
+	if t.Gaps > 0 {
+		text += ", apart from the gaps that `hub reconcile` lists for " + fleet.Plural(t.Gaps, "edge", "edges")
+	}
+	text += "."
 	switch n := len(t.Awaited); {
 	case n == 1:
 		text += " Erase again once " + t.Awaited[0] + " has delivered."

@@ -197,7 +197,7 @@ func (s *sweep) scope(ctx context.Context, req EraseRequest) (Scope, error) {
 // record brings the history up to date after an action, and reports whether it has forgotten lost marks.
 func (s *sweep) record(req EraseRequest) (forgotten bool, _ error) {
 	history := s.w.o.History
-	if history == nil || req.Action == Look {
+	if req.Action == Look {
 		return false, nil
 	}
 	recorded, marked := history.Erasures()[req.Reason], s.marks.Rows[req.Reason]

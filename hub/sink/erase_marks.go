@@ -40,8 +40,8 @@ type Scope struct {
 // EdgeCopies describes the messages that one edge or site has exported.
 type EdgeCopies struct {
 	Edge   string    `json:"edge"`
-	Latest time.Time `json:"latest"` // by the edge's clock
-	// Stored is when the hub's stream got the last of them, or a later time.
+	Latest time.Time `json:"latest"` // by the edge's clock, cut to microseconds
+	// Stored is the latest of their timestamps in the hub's stream, or a later time.
 	Stored time.Time `json:"stored"`
 }
 
@@ -93,5 +93,8 @@ func (k *Marks) Suspects(m *storage.Message) bool {
 	if ids != 1 {
 		return ids > 1 // the digest of a list depends on how the table prints it
 	}
-	return k.receipts[sha256.Sum256([]byte(text([]byte(m.Subject))+" "+text(id)))]
+	return k.receipts[Receipt(text([]byte(m.Subject)), text(id))]
 }
+
+// Receipt returns the digest of a row's subject and Nats-Msg-Id, as a record has it.
+func Receipt(subject, id string) [sha256.Size]byte { return sha256.Sum256([]byte(subject + " " + id)) }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -118,17 +119,22 @@ func (q *eraseQueue) run(ctx context.Context) {
 
 // attempt does as much of the work as it may. It returns the reader that the next message waits for.
 func (q *eraseQueue) attempt(ctx context.Context, work *eraseWork) (reader string, _ error) {
-	var passed []uint64
-	for _, m := range work.messages {
-		reader = q.awaited(m)
-		if reader != "" {
-			break
-		}
-		passed = append(passed, m.Seq)
+	n := sort.Search(len(work.messages), func(i int) bool { // readers pass the messages in order
+		awaited := q.awaited(work.messages[i])
+		reader = cmp.Or(awaited, reader)
+		return awaited != ""
+	})
+	passed := make([]uint64, n)
+	for i := range passed {
+		passed[i] = work.messages[i].Seq
 	}
 	if len(passed) > 0 {
-		if _, err := q.stream.Erase(ctx, passed); err != nil {
+		deleted, err := q.stream.Erase(ctx, passed)
+		if err != nil {
 			return "", err
+		}
+		if deleted < uint64(len(passed)) { // the others have expired meanwhile
+			work.remains = true
 		}
 		work.messages = work.messages[len(passed):]
 	}

@@ -171,14 +171,17 @@ func (s *sweep) state() (waits, problem string) {
 // review compares the marks with the history, and posts the alarms.
 func (s *sweep) review() {
 	s.reviewed = s.w.o.Now()
-	if s.marks == nil { // the sink lacks the setting, or has an alarm for its records
+	if errors.Is(s.refusal, ErrForgets) {
 		return
 	}
-	if s.w.o.History != nil {
-		s.recorded = s.w.o.History.Erasures()
+	s.recorded = s.w.o.History.Erasures()
+	var alarms health.List
+	erases := len(s.recorded) > 0
+	if s.marks != nil {
+		alarms = undone(s.w.o.Label, s.recorded, s.marks.Rows)
+		erases = !s.marks.empty()
 	}
-	alarms := undone(s.w.o.Label, s.recorded, s.marks.Rows)
-	if _, problem := s.state(); problem != "" {
+	if _, problem := s.state(); erases && problem != "" {
 		alarms.Add(health.SinkErasure.New("the stream may still have messages of erased rows of %s: %s", escape.Line(s.w.o.Label), problem))
 	}
 	s.w.erasures.post(alarms)

@@ -45,7 +45,7 @@ type Cluster interface {
 	RequireArrivals() error
 }
 
-// Options configure a sink. Only Account, Cluster, Home, Planned, Books and History may be zero.
+// Options configure a sink. Only Account, Cluster, Home, Planned and Books may be zero.
 type Options struct {
 	Name, Account, Stream string
 
@@ -63,7 +63,8 @@ type Options struct {
 	Planned func() bool
 	// Books asks all clusters. Without it the sink writes no periods.
 	Books func(context.Context, book.Query) book.Answer
-	// Awaited names a sink or an export that still needs a message of the stream, or returns "". Only an [Eraser] needs it.
+	// Awaited names a sink or an export that still needs a message of the stream, or returns "".
+	// Only an [Eraser] needs it, and History.
 	Awaited func(Erasable) string
 	History History
 	// Config returns the configuration of a stream on any node, or nil.

@@ -45,7 +45,8 @@ type Copies struct {
 func JudgeCopies(t *Table, edges []fleet.Edge, now time.Time) []Copies {
 	byName := map[string][]*fleet.Edge{}
 	for i := range edges {
-		if e := &edges[i]; cmp.Or(e.Account, accounts.Global) == t.Account && !e.Stranger {
+		e := &edges[i]
+		if t.reaches(e) {
 			byName[e.Name] = append(byName[e.Name], e)
 		}
 	}
@@ -56,6 +57,22 @@ func JudgeCopies(t *Table, edges []fleet.Edge, now time.Time) []Copies {
 		}
 	}
 	return list
+}
+
+func (t *Table) reaches(e *fleet.Edge) bool {
+	return cmp.Or(e.Account, accounts.Global) == t.Account && !e.Stranger
+}
+
+// Importers names the edges that copy a table's streams from the hub. They report nothing about those copies.
+func Importers(t *Table, edges []fleet.Edge) (names []string) {
+	for _, stream := range t.Feeders {
+		isStream := func(im fleet.Import) bool { return im.Stream == stream }
+		imports := func(e fleet.Edge) bool { return t.reaches(&e) && slices.ContainsFunc(e.Imports, isStream) }
+		if slices.ContainsFunc(edges, imports) {
+			names = append(names, "the edges that import "+stream)
+		}
+	}
+	return names
 }
 
 // judgeName returns the worst state among the computers that have an edge's name.
@@ -84,7 +101,9 @@ func judgeComputer(sent sink.EdgeCopies, e *fleet.Edge, streams []string, now ti
 	if e.Site {
 		latest = delivered
 	}
-	switch remains, why := remainsOf(e, streams); {
+	latest = latest.Add(time.Microsecond - 1) // the table has cut off the nanoseconds
+	remains, why := remainsOf(e, streams)
+	switch {
 	case remains == nil:
 		c.State, c.Why = Unknown, why
 	case remains.Gone(latest):
@@ -104,15 +123,11 @@ func judgeComputer(sent sink.EdgeCopies, e *fleet.Edge, streams []string, now ti
 // remainsOf returns an edge's answer for all its exports to some streams, or why there is none.
 func remainsOf(e *fleet.Edge, streams []string) (all *fleet.Remains, why string) {
 	for _, stream := range streams {
-		switch remains, exports := e.Remains(stream); {
-		case !exports:
-		case remains == nil:
+		remains, exports := e.Remains(stream)
+		if exports && remains == nil {
 			return nil, "it has not said, which needs version 0.8 and a link"
-		case all == nil:
-			all = remains
-		default:
-			all = all.And(remains)
 		}
+		all = all.And(remains)
 	}
 	if all == nil {
 		return nil, "it reports no export to the stream"

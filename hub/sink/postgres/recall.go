@@ -3,7 +3,6 @@ package postgres
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -220,7 +219,7 @@ func receipt(r *sink.Row) []byte {
 	if !single {
 		return nil
 	}
-	digest := sha256.Sum256([]byte(r.Subject + " " + id))
+	digest := sink.Receipt(r.Subject, id)
 	return digest[:]
 }
 

@@ -66,6 +66,8 @@ func TestServer(t *testing.T) {
 		{"published records", testPublishedRecords},
 		{"records' names", testRecordsNames},
 		{"overtaken commit", testOvertakenCommit},
+		{"erasure", testErasure},
+		{"erasure with narrow rights", testErasureWithNarrowRights},
 		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"repairs", testRepairs},

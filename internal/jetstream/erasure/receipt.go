@@ -41,7 +41,8 @@ func (r Receipt) GoneBefore(st *storage.State, now time.Time) time.Time {
 	case !r.Covers(due):
 		before = min(before, r.Before)
 	case st.Msgs == 0: // an idle stream must not hold back a site's answer; whole days keep reports rare
-		before = max(before+1, now.Truncate(Every).UnixNano())
+		nextMicrosecond := time.Unix(0, before).Truncate(time.Microsecond).Add(time.Microsecond) // a sink's table knows no finer time
+		before = max(nextMicrosecond.UnixNano(), now.Truncate(Every).UnixNano())
 	}
 	if before <= 0 {
 		return time.Time{}

@@ -22,7 +22,7 @@ func TestGoneBefore(t *testing.T) {
 		"more was removed since":      {Receipt{Removed: 5, Before: 500}, holding, 500},
 		"all removed is overwritten":  {ReceiptFor(&holding), holding, 700},
 		"an idle stream follows days": {ReceiptFor(&empty), empty, 10 * day},
-		"emptied today":               {Receipt{Removed: 10}, storage.State{Last: 10, LastTime: 10*day + 2}, 10*day + 3},
+		"emptied today":               {Receipt{Removed: 10}, storage.State{Last: 10, LastTime: 10*day + 2}, 10*day + 1000},
 		// A backlog gets the time of the stream's last message.
 		"a late message has come and gone": {ReceiptFor(&empty), storage.State{First: 12, Last: 11, LastTime: 900}, 900},
 	} {

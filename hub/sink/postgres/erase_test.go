@@ -1,0 +1,103 @@
+package postgres
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"petiole/hub/sink"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// exported returns the n-th message that an edge has sent, one in each second.
+func exported(n uint64, edge, id, payload string) *storage.Message {
+	header := fmt.Sprintf("NATS/1.0\r\nNats-Msg-Id: %s\r\n%s: %s\r\n%s: %d\r\n%s: %s\r\n\r\n", id, command.HeaderEdge, edge,
+		command.HeaderSequence, n, command.HeaderTime, morning.Add(time.Duration(n)*time.Second+999).Format(time.RFC3339Nano))
+	return &storage.Message{Seq: n, Time: morning.UnixNano(), Subject: "pos", Header: []byte(header), Data: []byte(payload)}
+}
+
+// wantScope compares the rows, unmarked rows and messages of a reason, and the second of each edge's latest one.
+func (f fixture) wantScope(w *writer, reason, want string) {
+	f.Helper()
+	s, err := w.Scope(w.ctx, reason)
+	must(f, err)
+	got := fmt.Sprint(s.Rows, s.Unmarked, s.Messages)
+	for _, e := range s.Edges {
+		got += fmt.Sprintf(", %s %.0f", e.Edge, e.Latest.Sub(morning).Seconds())
+	}
+	marks, err := w.Marks(w.ctx)
+	must(f, err)
+	if got != want || marks.Version != s.Version || marks.Rows[reason] != s.Rows-s.Unmarked {
+		f.Fatalf("got %q with the version %q, want %q; the marks are %+v", got, s.Version, want, marks)
+	}
+}
+
+func testErasure(f fixture) {
+	const reason = `it's "14"; \ {changes} $1 --`
+	w := f.remembering("erasure", partitioned)
+	messages := []*storage.Message{
+		exported(1, "ely", "a", `{"total": 1, "customer": "C-1"}`),
+		exported(2, "plant / gw", "b", `{"total": 2, "customer": "C-1"}`), // is moved first
+		exported(3, "hull", "c", `{"total": 3, "customer": "C-1"}`),       // is deleted
+		exported(4, "york", "a", `{"total": 1, "customer": "C-2"}`),
+		exported(5, "ely", "a", `{"total": 1, "customer": "C-1"}`), // a duplicate
+		exported(6, "ely", "d", `{"total": 1, "customer": "C-2"}`),
+	}
+	var rows []sink.Row
+	for _, m := range messages {
+		rows = append(rows, sink.NewRow(m))
+	}
+	must(f, w.write(rows...))
+	f.in(w, `UPDATE sales SET time = time + '2 days', edge = 'other' WHERE seq = 2; UPDATE sales SET data = '{}' WHERE seq = 4;
+		SET petiole.reason = $$`+reason+`$$; DELETE FROM sales WHERE seq = 3;
+		UPDATE sales SET data = data - 'customer' WHERE data->>'customer' = 'C-1'`, "")
+	f.wantScope(w, "another", "0 0 0")
+	f.wantScope(w, reason, "3 3 3, ely 1, hull 3, plant 2")
+
+	must(f, w.Mark(w.ctx, reason, "an'na"))
+	f.wantScope(w, reason, "3 0 3, ely 1, hull 3, plant 2")
+	f.in(w, "SELECT erased_by, count(*) FROM petiole_changes GROUP BY 1 ORDER BY 1", "an'na|4\n|1")
+	for _, want := range []string{"named named named suspect suspect -", "named named named suspect named -"} {
+		marks, err := w.Marks(w.ctx)
+		must(f, err)
+		var got []string
+		for _, m := range messages {
+			got = append(got, describeMark(marks, m))
+		}
+		if strings.Join(got, " ") != want {
+			f.Fatalf("the messages are %q, want %q", got, want)
+		}
+		must(f, w.MarkCopies(w.ctx, []sink.Row{rows[4], rows[4]}))
+		f.wantScope(w, reason, "3 0 4, ely 5, hull 3, plant 2")
+	}
+	f.in(w, "SELECT count(*) FROM petiole_changes WHERE change = 'copy'", "1")
+}
+
+func describeMark(marks *sink.Marks, m *storage.Message) string {
+	switch {
+	case marks.Names(m):
+		return "named"
+	case marks.Suspects(m):
+		return "suspect"
+	}
+	return "-"
+}
+
+// The rights that the status names are enough. A refusal names them, and keeps the connection.
+func testErasureWithNarrowRights(f fixture) {
+	w := f.remembering("narrow erasure", "")
+	original, duplicate := sink.NewRow(exported(1, "ely", "a", "1")), sink.NewRow(exported(2, "ely", "a", "1"))
+	must(f, w.write(original, duplicate))
+	f.in(w, `ALTER TABLE petiole_changes OWNER TO CURRENT_USER; ALTER FUNCTION petiole_remember OWNER TO CURRENT_USER; ALTER TABLE sales OWNER TO CURRENT_USER;
+		GRANT SELECT, INSERT ON sales, petiole_changes TO petiole; SET petiole.reason = 'r'; UPDATE sales SET data = '2'`, "")
+	err := w.Mark(w.ctx, "r", "anna")
+	wantError(f, err, sink.ErrNoRecords.Error(), "; run GRANT")
+	must(f, w.write(sink.NewRow(exported(3, "ely", "b", "3"))))
+	_, remedy, _ := strings.Cut(err.Error(), "; run ")
+	f.sql(remedy, "")
+	must(f, w.Remember(w.ctx))
+	must(f, w.Mark(w.ctx, "r", "anna"))
+	must(f, w.MarkCopies(w.ctx, []sink.Row{duplicate}))
+	f.wantScope(w, "r", "1 0 2, ely 2")
+}
