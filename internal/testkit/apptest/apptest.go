@@ -30,7 +30,12 @@ const await = time.Minute
 //	                    fail each time, and its errors count as output
 func Run(t *testing.T, dir string) {
 	t.Helper()
-	testscript.Run(t, testscript.Params{
+	testscript.Run(t, Params(dir))
+}
+
+// Params returns what [Run] uses, for a test that adds commands.
+func Params(dir string) testscript.Params {
+	return testscript.Params{
 		Dir:                 dir,
 		RequireExplicitExec: true,
 		Deadline:            time.Now().Add(6 * await), // for all scripts together; it kills a program that should have exited
@@ -45,7 +50,7 @@ func Run(t *testing.T, dir string) {
 			"poll":     cmdPoll,
 			"retry":    cmdRetry,
 		},
-	})
+	}
 }
 
 func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
