@@ -34,6 +34,7 @@ Look       edges      Which edges need you? Also change, replace or revoke one
            why        Where does a subject go?
 Maintain   ack        End an alarm that you have dealt with
            check      Check a configuration file
+           erase      Erase the messages of rows that you have changed
            reload     Apply a changed configuration file
            storage    Back up, restore or repair the store
 Cluster    drain, rebalance, recover, remove, verify
