@@ -30,7 +30,7 @@ const module = "petiole"
 // parent's place.
 var layers = [][]string{
 	{"storage/vfs", "internal/health", "internal/testkit/simnet", "internal/testkit/bubble", "internal/testkit/testwait", "internal/testkit/effort", "internal/testkit/markdown", "internal/access/pending", "internal/protocol/httpproxy", "internal/protocol/network", "internal/subject", "internal/access/guard", "internal/access/secret", "internal/access/certs", "internal/mqtt/mqttheader", "internal/escape", "internal/varint", "internal/retry", "internal/input/spelling", "internal/input/lazyregexp", "internal/jetstream/cron", "internal/fleet/plan", "internal/fleet", "internal/compat/natsformat"},
-	{"storage", "internal/protocol/wire", "internal/protocol/websocket", "internal/mqtt/packet", "internal/mqtt/topic", "internal/mqtt/mosquitto", "internal/access/accounts", "internal/access/callout", "internal/fleet/invite", "internal/input"},
+	{"storage", "internal/protocol/wire", "internal/protocol/websocket", "internal/mqtt/packet", "internal/mqtt/topic", "internal/mqtt/mosquitto", "internal/access/accounts", "internal/access/callout", "internal/fleet/invite", "internal/fleet/order", "internal/input"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/access/resolver"},
 	{"storage/image"},
 	{"internal/broker", "internal/config", "sync/frame"},
@@ -61,7 +61,7 @@ var layers = [][]string{
 	{"internal/jetstream/service"},
 	{"internal/jetstream/backup", "internal/jetstream/imports"},
 	{"internal/jetstream"},
-	{"internal/jetstream/deliverer", "internal/testkit/enginetest"},
+	{"internal/jetstream/deliverer", "internal/jetstream/dispatcher", "internal/testkit/enginetest"},
 	{"sync/export", "sync/inflight", "sync/carrier", "sync/internal", "internal/testkit/simnet/simcarrier"},
 	{"sync/priority"},
 	{"sync/auth", "sync/session"},
@@ -73,7 +73,7 @@ var layers = [][]string{
 	{"sync/live/lanes", "sync/live/domain", "sync/live/retained", "sync/live/flight"},
 	{"sync/live/writes", "sync/live/absent"},
 	{"sync/live", "internal/compat/leafnode"},
-	{"hub/internal", "hub/mesh", "hub/group", "hub/ingest", "hub/sink", "hub/waves", "hub/devices", "hub/edges", "hub/edgelogs", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
+	{"hub/internal", "hub/mesh", "hub/group", "hub/ingest", "hub/sink", "hub/orders", "hub/waves", "hub/devices", "hub/edges", "hub/edgelogs", "internal/ops/admin", "internal/ops/monitor", "internal/access/operator", "internal/access/callout/caller"},
 	{"hub/meta", "hub/change", "hub/fleetfile", "hub/rollout", "hub/gateway"},
 	{"hub/cluster", "hub/handover", "hub/impact"},
 	{"hub/mover"},

@@ -27,6 +27,7 @@ import (
 type clusterMember struct {
 	interest *mesh.Interest
 	sinks    *sinks
+	orders   *orderDesk
 	app      *app.Node    // nil before Open
 	node     *node.Node   // nil before Open
 	idle     *idleReaders // nil without a gateway
@@ -36,11 +37,11 @@ type clusterMember struct {
 
 // newClusterMember returns the hub's implementation of [app.Cluster], or nil for a single server.
 // A hub that has a gateway but no cluster block runs as a cluster of one node.
-func newClusterMember(c *config.Config, sinks *sinks) app.Cluster {
+func newClusterMember(c *config.Config, sinks *sinks, orders *orderDesk) app.Cluster {
 	if c.Cluster == nil && c.Gateway == nil {
 		return nil
 	}
-	return &clusterMember{interest: mesh.NewInterest(), sinks: sinks}
+	return &clusterMember{interest: mesh.NewInterest(), sinks: sinks, orders: orders}
 }
 
 // clusterNode returns the hub's cluster node, or nil if the hub is not part of a cluster.
@@ -76,6 +77,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	m.sinks.servePeriods(m.node)
 	m.sinks.serveCounts(m.node)
 	m.sinks.serveErasures(m.node)
+	m.orders.serve(m.node)
 	serveOmissions(n, m.node.Mesh)
 	if m.node.Gateway != nil {
 		overview.Serve(n, m.node.Gateway)

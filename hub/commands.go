@@ -29,13 +29,13 @@ type edgeCommands struct {
 	erasures  erase.Service
 }
 
-func newEdgeCommands(e edgeServer, sinks *sinks) *edgeCommands {
+func newEdgeCommands(e edgeServer, sinks *sinks, desk *orderDesk) *edgeCommands {
 	n := e.node
 	return &edgeCommands{
 		node: n,
 		planner: planning.Planner{
 			Node: n, Engine: n.Engine, Link: e.Hub, Scope: e.scope, Streams: streamsOf(n), URLs: e.urls,
-			Registry: e.invited, Impact: e.impact, Logs: e.logs, Log: n.Log,
+			Registry: e.invited, Impact: e.impact, Logs: e.logs, Orders: desk.running, Log: n.Log,
 		},
 		upkeep: upkeep.Service{
 			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Feeds: e.feeds, Logs: e.logs, Rollout: e.rollout, Log: n.Log,
@@ -74,7 +74,9 @@ func (c *edgeCommands) run(ctx context.Context, name string, request []byte) (an
 // remoteRoles returns [app.Hooks.RemoteRoles]. They hold also while the hub accepts no edges.
 func remoteRoles() map[string]admin.Role {
 	roles := map[string]admin.Role{admin.StatusCommand: admin.Viewer, admin.AckCommand: admin.Admin}
-	for name, command := range new(edgeCommands).table() {
+	table := new(edgeCommands).table()
+	maps.Copy(table, new(orderDesk).commands())
+	for name, command := range table {
 		if command.Role != 0 {
 			roles[name] = command.Role
 		}

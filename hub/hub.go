@@ -20,19 +20,24 @@ func Program() app.Program {
 func hooks(n *app.Node) app.Hooks {
 	warnOfEdgeStore(n)
 	sinks, deliveries, kept := &sinks{node: n}, &deliveries{node: n}, new(keptForRestart)
+	desk := &orderDesk{node: n}
 	up := siteHooks(n, deliveries)
 	h := up
-	h.Cluster = newClusterMember(n.Config(), sinks)
-	h.StartListener = func() (*app.Link, error) { return startLink(n, kept, sinks) }
+	h.Cluster = newClusterMember(n.Config(), sinks, desk)
+	h.StartListener = func() (*app.Link, error) { return startLink(n, kept, sinks, desk) }
 	h.Command = func(ctx context.Context, name string, request []byte) (any, error) {
 		return commandWithoutEdges(ctx, n, sinks, name, request)
 	}
 	h.Commands = withTail(n, up.Commands)
+	for name, command := range desk.commands() { // so they also run on a node that accepts no edges
+		h.Commands[name] = command.Run
+	}
+	h.Orders = desk.status
 	h.SharedAcks = func() app.AckStore { return sharedAcks(n) }
 	h.RemoteRoles, h.Sinks, h.Inventory = remoteRoles(), sinks.status, inventory(n)
-	h.Started = func() { up.Started(); sinks.apply() } // the uplink starts the deliveries, with those of its imports
+	h.Started = func() { up.Started(); sinks.apply(); desk.start() } // the uplink starts the deliveries, with those of its imports
 	h.Reloaded = func() { up.Reloaded(); sinks.reloaded(); deliveries.apply() }
-	h.Stop = func() { up.Stop(); deliveries.stop(); sinks.stop() }
+	h.Stop = func() { up.Stop(); deliveries.stop(); sinks.stop(); desk.stop() }
 	return h
 }
 

@@ -57,7 +57,7 @@ type keptForRestart struct {
 const suspendTime = 5 * time.Second
 
 // startLink listens for edges.
-func startLink(n *app.Node, kept *keptForRestart, sinks *sinks) (*app.Link, error) {
+func startLink(n *app.Node, kept *keptForRestart, sinks *sinks, desk *orderDesk) (*app.Link, error) {
 	c := n.Config()
 	if c.Edges == nil {
 		if c.Cluster == nil && c.Uplink == nil {
@@ -159,7 +159,7 @@ func startLink(n *app.Node, kept *keptForRestart, sinks *sinks) (*app.Link, erro
 	e.unwatch = watchLogins(n.Broker, hub)
 	e.ungate = stopOrphans(liveHub, invited)
 	e.impact = &impact.Monitor{Node: n, Scope: e.scope, Streams: streamsOf(n), Registry: invited, SinkLabel: destinationLabel, Log: n.Log}
-	served := newEdgeCommands(e, sinks)
+	served := newEdgeCommands(e, sinks, desk)
 	return &app.Link{
 		Describe: e.Describe, Fleet: served.overview.Report, Command: served.run, Edges: e, Probe: e.Probe, Review: func() { hub.Review() }, Finish: liveHub.Finish, Close: e.Close,
 		Suspend: e.suspend, Orphans: liveHub.Orphans,

@@ -26,7 +26,7 @@ func TestReloadToATakenPort(t *testing.T) {
 	p := Program()
 	p.Hooks = func(n *app.Node) app.Hooks {
 		return app.Hooks{StartListener: func() (*app.Link, error) {
-			l, err := startLink(n, new(keptForRestart), &sinks{node: n})
+			l, err := startLink(n, new(keptForRestart), &sinks{node: n}, &orderDesk{node: n})
 			if l != nil {
 				links = append(links, l.Edges.(edgeServer))
 			}

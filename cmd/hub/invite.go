@@ -106,7 +106,7 @@ and the options that you do not give. The current hardware may also use the invi
 	i.define(c)
 	c.Flags().BoolVar(&i.Collect, "collect", false, "let the old computer deliver after the join, until it stops with nothing left, for at most seven days")
 	c.Flags().StringVar(&i.Close, "close", "", "sign with this `reason` that the old computer has taken no messages since it left")
-	cli.ShowOnlyFlags(c, "collect", "close", "url", "expires", "json")
+	cli.ShowOnlyFlags(c, "collect", "close", "yes", "url", "expires", "json")
 	return c
 }
 

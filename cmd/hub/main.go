@@ -30,6 +30,7 @@ Set up     init       Write a configuration; then run "hub -c hub.conf"
 Look       edges      Which edges need you? Also change, replace or revoke one
            tail       What is arriving?
            reconcile  Has everything arrived?
+           orders     Has the machine got its order?
            status     Is all well? (--check for scripts)
            why        Where does a subject go?
 Maintain   ack        End an alarm that you have dealt with
@@ -62,7 +63,7 @@ each message once, in the edge's order, across outages of either side.
 			root.AddCommand(initCommand())
 			root.AddCommand(uplinkcli.SiteCommands(f)...)
 			root.AddCommand(withRemote(f, reconcileCommand(f)), verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
-			root.AddCommand(tailCommand(f), withRemote(f, eraseCommand(f)))
+			root.AddCommand(tailCommand(f), withRemote(f, eraseCommand(f)), withRemote(f, ordersCommand(f)))
 		},
 	}
 }

@@ -120,6 +120,7 @@ func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
 	site := j.Reports[u.Key] != nil && j.Reports[u.Key].Site
 	for _, x := range u.Exports {
 		switch h := j.harm(health.ExportNoSource, u, x); {
+		case u.SendsReceipts(x): // the edge creates that stream
 		case x.Stream == "", j.Undoes != nil, covered(x, u.Before.Exports), hasStream(j.Reports[u.Key], x.Stream):
 		case hadStream(j.Reports[u.Key], x.Stream): // it may have been deleted since
 			doubts = append(doubts, h)

@@ -2,6 +2,7 @@ package devices
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"petiole/internal/fleet/plan"
@@ -90,13 +91,19 @@ func (e *Edit) Apply(name string, r Rights) (Rights, error) {
 	if err != nil {
 		return r, err
 	}
+	for _, im := range r.OrderImports() {
+		if slices.ContainsFunc(given.Imports, im.Conflicts) || slices.ContainsFunc(given.Exports, im.Receipts().Conflicts) {
+			return r, fmt.Errorf("only the fleet file changes the orders from %s: edit its key `orders`, and apply it", im.From())
+		}
+	}
 	next := r
-	next.Plan = *r.Clone()
+	next.Plan = r.WithoutOrders()
 	if e.Remove {
 		e.remove(&next, &given)
 	} else {
 		e.add(&next, &given)
 	}
+	next.AddOrders(r.OrderImports()...)
 	if e.Remove {
 		given.Streams = nil
 	}

@@ -19,7 +19,10 @@ func (e *Edit) Succeed(r, given Rights) Rights {
 	next.Linger = cmp.Or(given.Linger, r.Linger)
 	e.SetSwitches(&next)
 
-	next.Streams, next.Exports, next.Imports = orElse(given.Streams, r.Streams), orElse(given.Exports, r.Exports), orElse(given.Imports, r.Imports)
+	plain := r.WithoutOrders()
+	next.Streams = orElse(given.Streams, r.Streams)
+	next.Exports, next.Imports = orElse(given.Exports, plain.Exports), orElse(given.Imports, plain.Imports)
+	next.AddOrders(r.OrderImports()...)
 	next.Live = append(slices.DeleteFunc(slices.Clone(r.Live), func(l plan.Live) bool {
 		return slices.ContainsFunc(given.Live, func(g plan.Live) bool { return g.Direction() == l.Direction() })
 	}), given.Live...)

@@ -85,6 +85,8 @@ func FormatHours(list []hours.Entry) string {
 
 func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string) {
 	r := g.Essence()
+	orders := r.OrderImports()
+	r.Plan = r.WithoutOrders()
 	add := func(key, value string) {
 		if !slices.Contains([]string{`""`, "[]", "{  }"}, value) {
 			lines = append(lines, key+": "+value)
@@ -94,6 +96,7 @@ func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string)
 	add("account", literal(r.Account))
 	add("exports", entries(r.Exports, func(x plan.Export) string { return exportBlock(x, r.Expect[x.To], defaults) }))
 	add("imports", entries(r.Imports, func(i plan.Import) string { return block(i) }))
+	add("orders", entries(orders, ordersBlock))
 	add("live", entries(r.Live, func(l plan.Live) string { return block(l) }))
 	add("expect", literal(r.Expect[""]))
 	add("link", block(link{r.Manage, r.HubAPI, r.Budget.Rate, r.Budget.Monthly, r.Linger}))
@@ -106,6 +109,17 @@ func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string)
 	}
 	add("read", literal(read))
 	return append(lines, clientsLines(r.Clients)...)
+}
+
+// ordersBlock returns the entry of `orders` for an import.
+func ordersBlock(im plan.Import) string {
+	var start struct {
+		From string `json:"from"`
+	}
+	if im.From() != plan.DefaultOrdersFrom {
+		start.From = im.From()
+	}
+	return block(start, im.Orders)
 }
 
 // link is the block of that name.

@@ -80,6 +80,8 @@ func (m *Mover) check(ctx context.Context, s *meta.Stream, cfg *api.StreamConfig
 		return state.Move(k).Refusal()
 	case s.Config.IsMQTT() || edges.IsBucket(&s.Config):
 		return refuse("stream %s cannot move, because each cluster keeps its own; connect its clients or edges to the other cluster", k)
+	case s.Config.IsOrders() || s.Config.IsReceipts():
+		return refuse("stream %s cannot move, because only this cluster's fleet file has its orders; give the other cluster's orders their own `from`", k)
 	case s.Group == 0 && s.Config.Storage == api.MemoryStorage:
 		return refuse("stream %s cannot move, because it is in the memory of one node; first raise its replicas, or use a backup", k)
 	case !requests.SameConfig(&s.Config, &rest):

@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/dispatcher"
 	"petiole/internal/ops/admin"
 )
 
@@ -32,8 +33,16 @@ func (n *Node) survey(mqtt *admin.MQTT) *survey {
 func (n *Node) surveyWith(links []*Link, settled bool, mqtt *admin.MQTT, tlsFiles health.List) *survey {
 	s := &survey{status: n.describe(links, mqtt), acks: n.acks()}
 	s.report, s.linked = n.Fleet()
-	problems := slices.Concat(n.problems(s.status.Expiries, tlsFiles), n.settingProblems(), n.lockoutProblems(), n.denials.problems(time.Now()),
-		n.journal.conditions(), n.abandonedConditions(), fleetProblems(n.Config(), n.listener.Load(), &s.report))
+	problems := slices.Concat(
+		n.surveyOrders(s),
+		n.problems(s.status.Expiries, tlsFiles),
+		n.settingProblems(),
+		n.lockoutProblems(),
+		n.denials.problems(time.Now()),
+		n.journal.conditions(),
+		n.abandonedConditions(),
+		fleetProblems(n.Config(), n.listener.Load(), &s.report),
+	)
 	if !settled {
 		problems.Add(health.LinkRestarting.New("the link restarts to apply a change, so its state is unknown: if that lasts, check the disk"))
 	}
@@ -48,6 +57,15 @@ func (n *Node) surveyWith(links []*Link, settled bool, mqtt *admin.MQTT, tlsFile
 	s.addUplink(n.siteReport())
 	st.Conditions.Sort()
 	return s
+}
+
+// surveyOrders adds the counts of orders to s, and returns their problems.
+func (n *Node) surveyOrders(s *survey) (list health.List) {
+	if n.hooks.Orders != nil {
+		s.status.Orders, list = n.hooks.Orders()
+		s.report.Orders = s.status.Orders
+	}
+	return append(list, dispatcher.Conditions(s.status.Dispatch)...)
 }
 
 func (s *survey) addSinks() {

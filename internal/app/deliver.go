@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/health"
 	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/jetstream/dispatcher"
 )
 
 func (n *Node) newDeliverers() *deliverer.Set {
@@ -13,6 +14,16 @@ func (n *Node) newDeliverers() *deliverer.Set {
 		n.journal.record(c)
 		n.journal.flush()
 	}})
+}
+
+func (n *Node) newDispatchers() *dispatcher.Set {
+	clients := func() dispatcher.Clients {
+		if n.mqtt == nil {
+			return nil
+		}
+		return n.mqtt.server
+	}
+	return dispatcher.NewSet(dispatcher.Options{Engine: n.Engine, Clients: clients, Now: n.Machine().Now, Log: n.Log})
 }
 
 // stopDeliverers runs while the node still leads its streams, so that their next leaders repeat nothing.

@@ -17,6 +17,7 @@ import (
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/jetstream/dispatcher"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/storagetool"
@@ -32,6 +33,8 @@ type Node struct {
 	Names  *names.Directory  // decides which edge or leaf node has a name
 	// Deliverers take stored messages to subscribers. The program says which. It is nil if JetStream is off.
 	Deliverers *deliverer.Set
+	// Dispatchers offer orders to their addressees. It is nil like Deliverers.
+	Dispatchers *dispatcher.Set
 
 	program    Program
 	hooks      Hooks

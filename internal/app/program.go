@@ -74,6 +74,8 @@ type Hooks struct {
 	Started func()
 	// Sinks describes the node's sinks. It does not wait.
 	Sinks func() []fleet.Sink
+	// Orders counts a hub's open orders, and lists their problems. It may wait briefly for other nodes.
+	Orders func() ([]fleet.Orders, health.List)
 	// Inventory is [page.Options.Inventory].
 	Inventory func(ctx context.Context, region string) page.Inventory
 	// SharedAcks returns where a hub keeps acknowledgements with their history. If it returns nil, the node's

@@ -256,6 +256,6 @@ func (n *Node) openStore() error {
 	n.unstored = openUnstored(engine.Meta(), n.Log)
 	n.noteEmptied()
 	n.clients = openClientKeeper(engine.Meta(), n.Log)
-	n.Deliverers = n.newDeliverers()
+	n.Deliverers, n.Dispatchers = n.newDeliverers(), n.newDispatchers()
 	return n.refuseNodeStore()
 }

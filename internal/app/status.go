@@ -69,7 +69,7 @@ func (n *Node) describe(links []*Link, mqtt *admin.MQTT) admin.Status {
 		link.Describe(&st)
 	}
 	st.Sinks, st.NameConflicts = n.Sinks(), n.Names.Conflicts()
-	st.Deliver = n.Deliverers.Status()
+	st.Deliver, st.Dispatch = n.Deliverers.Status(), n.Dispatchers.Status()
 	n.describePorts(&st)
 	n.surveyCluster(&st)
 	return st

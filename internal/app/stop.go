@@ -30,6 +30,9 @@ func (n *Node) Stop() error {
 	n.lockForStop()
 	n.holdWrites() // for good: clients can publish after the link has closed
 	call(n.hooks.Stop)
+	if n.Dispatchers != nil { // while the link can still send their last receipts
+		n.Dispatchers.Close()
+	}
 	listener, uplink := n.listener.Swap(nil), n.uplink.Swap(nil)
 	n.changing.Unlock()
 	n.stopAcknowledging()

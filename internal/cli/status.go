@@ -192,6 +192,7 @@ func writeLinkRows(row rowWriter, st *admin.Status) {
 	for _, d := range st.Deliver {
 		row("deliver "+accounts.Label(d.Account, d.Stream), "%s: %s", strings.Join(d.Subjects, " "), d.Summary)
 	}
+	writeOrderRows(row, st)
 	for i := range st.Sinks {
 		s := &st.Sinks[i]
 		row("sink "+accounts.Label(s.Account, s.Name), "%s: %s", s.Destination, s.Summary)

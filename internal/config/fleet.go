@@ -186,6 +186,7 @@ func (d *decoder) group(v value) Group {
 	g := Group{Expect: map[string]plan.Expect{}}
 	var entries Config
 	var expect plan.Expect
+	var orders []plan.Import
 	keys := []key{
 		{names: []string{"edges"}, accepts: `a list of names and patterns, such as [depot, "store-*"]`, set: func(d *decoder, v value, accepts string) {
 			g.Position = fmt.Sprintf("%s:%d", v.file, v.line)
@@ -195,6 +196,7 @@ func (d *decoder) group(v value) Group {
 		{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "{name}"`, set: prefixKey(&g.Prefix)},
 		{names: []string{"exports"}, accepts: "a list of " + acceptsExport, set: commaLists(&entries.Exports, entries.exports)},
 		{names: []string{"imports"}, accepts: "a list of " + acceptsImport, set: entries.imports},
+		ordersKey(&orders),
 		{names: []string{"live"}, accepts: "a list of " + acceptsLive, set: entries.live},
 		{names: []string{"link"}, accepts: "a block { manage, hub_api, rate, monthly, linger }", set: g.link},
 		{names: []string{"clients"}, accepts: "a block { users, default_permissions, shop }", set: g.clients},
@@ -213,6 +215,7 @@ func (d *decoder) group(v value) Group {
 	}
 	g.expect("", expect)
 	g.addEntries(&entries)
+	g.Plan.AddOrders(orders...)
 	return g
 }
 

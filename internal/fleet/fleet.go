@@ -36,6 +36,8 @@ type Report struct {
 	// MoreStrangers counts the edges that were refused, have never connected successfully, and are
 	// not listed in Edges.
 	MoreStrangers int `json:"more_strangers,omitempty"`
+	// Orders counts the open orders of a hub. Only a report with the hub's own conditions has it.
+	Orders []Orders `json:"orders,omitempty"`
 	// Rollout is the latest upgrade of edges that was ordered at the hub, or nil.
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// Uplink is the report of a site on its own link to head office, as an edge makes it. It is nil elsewhere.

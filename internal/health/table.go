@@ -467,11 +467,23 @@ var (
 	})
 	DeliveryRepeats = define(Kind{
 		Code: "delivery_repeats", Severity: Warning, Lasts: Day,
-		Title: "A stream with the setting `deliver` was restored, so subscribers may get messages again", Remedy: "Check whether the subscribers have done any work twice.",
+		Title: "An order has run twice or after its cancellation, or a stream with the setting `deliver` was restored, so subscribers may get messages again", Remedy: "Check whether the subscribers have done any work twice.",
 	})
 	DeliveryLeft = define(Kind{
 		Code: "delivery_left", Severity: Warning,
 		Title: "The setting `deliver` was removed, and undelivered messages pile up", Remedy: "Set `deliver` again, or delete the stream's consumer `petiole-deliver`.",
+	})
+	OrderUndelivered = define(Kind{
+		Code: "order_undelivered", Severity: Warning,
+		Title: "An order is overdue, was refused, or has no way to its addressee", Remedy: "Cancel it with `hub orders cancel`, and then send it again if it is still due.",
+	})
+	OrderBlocked = define(Kind{
+		Code: "order_blocked", Severity: Note, After: settle,
+		Title: "A machine is connected, but cannot get its orders", Remedy: "Let it subscribe to their topics at QoS 1. `edge status` names the cause.",
+	})
+	OrdersFailing = define(Kind{
+		Code: "orders_failing", Severity: Warning, After: settle,
+		Title: "Orders cannot be offered or followed", Remedy: "Mend the cause that `status` names. The orders wait in their stream.",
 	})
 	LiveDenied = define(Kind{
 		Code: "live_denied", Severity: Note,

@@ -62,6 +62,14 @@ func (r *request) removeAtHub(s *Stream, purge bool) (err error) {
 	return err
 }
 
+// mayRemove returns why the request must not remove messages from s, or nil.
+func (r *request) mayRemove(s *Stream) error {
+	if s.SharedConfig().IsOrders() {
+		return api.ErrOrderRemoval
+	}
+	return r.expectedHistory(s)
+}
+
 // expectedHistory refuses a removal that an edge has decided on another history than that of s.
 func (r *request) expectedHistory(s *Stream) error {
 	newest, asked := wire.HeaderValue(r.header, api.HeaderNewestCopied)

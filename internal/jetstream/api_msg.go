@@ -23,7 +23,7 @@ func (r *request) msgDelete() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.expectedHistory(s); err != nil {
+	if err := r.mayRemove(s); err != nil {
 		return nil, err
 	}
 	if !req.NoErase { // the copies of a move have no log, and so cannot complete an erasure

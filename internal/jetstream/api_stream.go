@@ -160,7 +160,7 @@ func (r *request) streamPurge() (any, error) {
 	if err := requests.CheckPurge(&req); err != nil {
 		return nil, err
 	}
-	if err := r.expectedHistory(s); err != nil {
+	if err := r.mayRemove(s); err != nil {
 		return nil, err
 	}
 	if kept, err := r.keepsChunks(s, req.Subject); kept || err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -59,12 +60,14 @@ type conn struct {
 	draft       draft
 	aliases     map[uint16][]byte
 	origin      string                   // the value of mqttheader.Origin in the client's messages, or empty
-	subs        map[string]*subscription // by filter
-	filterBytes int                      // the length of those filters
+	subs        map[string]*subscription // by filter; changes, and other goroutines, hold subsMu
+	subsMu      sync.Mutex
+	filterBytes int // the length of those filters
 
 	acks    ackQueue // messages from the client
 	catchUp catchUp
 	outbox  outbox // messages to the client
+	offers  offers // orders to the client
 }
 
 func (s *Server) open(client *broker.Conn) broker.Protocol {
@@ -282,6 +285,7 @@ func (c *conn) PermissionsChanged() {
 	if c.resumed.Load() {
 		c.stored.recheck()
 	}
+	c.announce()
 }
 
 // expulsions are the causes of a close that the client has not brought about by leaving, by silence or by a bad packet.
@@ -296,6 +300,7 @@ func expels(why error) bool {
 
 // Closed implements [broker.Protocol].
 func (c *conn) Closed(why error) {
+	c.offers.close()
 	c.recheckWill(why)
 	c.keepOwedPasses()
 	c.acks.close()

@@ -209,4 +209,6 @@ func (c *conn) accept(fields *packet.ConnectFields, sessionPresent bool) {
 	c.accepted = true
 	c.acc.conns.Add(1)
 	c.client.Accept(packet.AppendConnack(nil, c.version, sessionPresent, packet.Success, props))
+	c.offers.begin()
+	c.announce()
 }

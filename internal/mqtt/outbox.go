@@ -47,8 +47,9 @@ type waiter struct {
 
 // flight is a message at QoS 1 or 2 that the client has not fully acknowledged.
 type flight struct {
-	awaits packet.Type // PUBACK, PUBREC or PUBCOMP
-	live   bool        // the message is no retained one, and the client has not confirmed it
+	awaits  packet.Type // PUBACK, PUBREC or PUBCOMP
+	live    bool        // the message is no retained one, and the client has not confirmed it
+	isOffer bool        // see offers.go
 	// The other fields serve resends and shared subscriptions, until PUBACK or PUBREC.
 	msg      *message
 	queue    string // see delivery
@@ -217,6 +218,9 @@ func (o *outbox) launchWaiting(i int) {
 
 // drain sends the waiting messages for which the window has room. The caller holds o.mu.
 func (o *outbox) drain() {
+	if o.holds == 0 {
+		o.launchOffers()
+	}
 	for o.holds == 0 && len(o.waiting) > 0 {
 		first := &o.waiting[0]
 		if !o.takes(&first.delivery) || !o.merger.admits(first) {
@@ -268,6 +272,9 @@ func (o *outbox) onAck(p *packet.Packet) error {
 	case p.Type != f.awaits && !repeatsPubrec:
 		return breach(packet.ProtocolError, "the client sent %v for a message that awaits %v", p.Type, f.awaits)
 	}
+	if f.isOffer {
+		o.c.offers.answer(p)
+	}
 	if f.msg != nil {
 		o.flightBytes -= f.msg.size()
 	}
@@ -296,7 +303,7 @@ func (o *outbox) resendOverdue() {
 	for _, id := range o.inOrder() {
 		f := o.flights[id]
 		switch left := wait - now.Sub(f.sent); {
-		case f.awaits != packet.Puback:
+		case f.awaits != packet.Puback, f.isOffer:
 			continue
 		case left > 0:
 			next = min(next, max(left, wait/8))

@@ -27,15 +27,20 @@ type outbound struct {
 	changed signal                  // pump has stopped, or a copy is sent or acknowledged
 	closed  bool
 
+	// See offers.go.
+	fetched bool   // the session has given its first packets
+	lastID  uint16 // the identifier of its latest one
+
 	// See persistent_copies.go.
 	copies map[uint16]int64 // the sizes of the retained messages in flight
 	unsent int              // pushed messages that pump has yet to send
 }
 
 type storedFlight struct {
-	awaits packet.Type // PUBACK, PUBREC or PUBCOMP; PUBREL while the client's PUBREC is not durable
-	order  uint64
-	sent   time.Time
+	awaits  packet.Type // PUBACK, PUBREC or PUBCOMP; PUBREL while the client's PUBREC is not durable
+	order   uint64
+	sent    time.Time
+	isOffer bool // the session does not know it; see offers.go
 }
 
 // wake makes pump look for deliveries.
@@ -58,6 +63,7 @@ func (o *outbound) pump() {
 	c := o.c
 	for c.client.AwaitRoom() {
 		o.mu.Lock()
+		o.launchOffers()
 		room := c.window() - len(o.flights)
 		overdue := o.overdue
 		o.again, o.overdue = false, nil
@@ -87,8 +93,9 @@ func (o *outbound) pump() {
 func (o *outbound) rest(room int) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.fetched = true
 	windowOpened := room <= 0 && len(o.flights) < o.c.window()
-	if o.again || windowOpened {
+	if o.again || windowOpened || o.hasRoomForOffer() {
 		return false
 	}
 	o.pumping, o.full = false, room <= 0
@@ -133,6 +140,11 @@ func (o *outbound) send(d *mqttsession.Delivery, u *mqttsession.Update) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	if o.flights[d.Packet].isOffer { // the session has gone half its circle since; a new connection has neither flight
+		o.c.Ended(mqttsession.ErrUnavailable)
+		return
+	}
+	o.fetched, o.lastID = true, cmp.Or(d.Packet, o.lastID)
 	sent := out != nil && o.c.send(out)
 	if d.Retained {
 		o.noteCopy(d, sent)
@@ -249,8 +261,12 @@ func (o *outbound) onAck(p *packet.Packet, u *mqttsession.Update) error {
 		o.track(p.ID, packet.Pubrel)
 		u.Received = append(u.Received, p.ID)
 	default:
-		o.releaseCopy(p.ID)
-		u.Completed = append(u.Completed, p.ID)
+		if f.isOffer {
+			o.c.offers.answer(p)
+		} else {
+			o.releaseCopy(p.ID)
+			u.Completed = append(u.Completed, p.ID)
+		}
 		delete(o.flights, p.ID)
 		if o.full {
 			o.wakeLocked()
@@ -283,7 +299,7 @@ func (o *outbound) findOverdue() {
 	next := wait
 	var due []uint16
 	for id, f := range o.flights {
-		if f.awaits != packet.Puback {
+		if f.awaits != packet.Puback || f.isOffer {
 			continue
 		}
 		if left := wait - time.Since(f.sent); left > 0 {

@@ -83,6 +83,8 @@ type Server struct {
 	counters counters
 	exposure exposure
 	gate     gate
+
+	onReceiver atomic.Pointer[func(account, user, clientID string)] // see WatchReceivers
 }
 
 // account is what the connections of one account share.

@@ -105,6 +105,7 @@ func (c *conn) onSubscribe(p *packet.Packet) error {
 	c.markLive(wantRetained)
 	c.client.Send(packet.AppendSuback(nil, c.version, p.ID, results, nil))
 	c.catchUp.add(c, wantRetained)
+	c.announce()
 	return nil
 }
 
@@ -171,9 +172,6 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 			return nil, err
 		}
 	}
-	if c.subs == nil {
-		c.subs = make(map[string]*subscription)
-	}
 	if c.subs[text] == nil {
 		c.filterBytes += len(text)
 		if topic.BrokerStatus(f.Subject) {
@@ -181,8 +179,22 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 			c.refreshStatus(sub, nil)
 		}
 	}
-	c.subs[text] = sub
+	c.setSubscription(text, sub)
 	return sub, nil
+}
+
+// setSubscription changes c.subs. A nil sub removes the filter.
+func (c *conn) setSubscription(text string, sub *subscription) {
+	c.subsMu.Lock()
+	defer c.subsMu.Unlock()
+	switch {
+	case sub == nil:
+		delete(c.subs, text)
+	case c.subs == nil:
+		c.subs = map[string]*subscription{text: sub}
+	default:
+		c.subs[text] = sub
+	}
 }
 
 // permittedFilter maps a filter that the client may subscribe to. The result has no Parent if the
@@ -243,7 +255,7 @@ func (c *conn) unsubscribe(text string) bool {
 	sub := c.subs[text]
 	if sub != nil {
 		sub.close()
-		delete(c.subs, text)
+		c.setSubscription(text, nil)
 		c.filterBytes -= len(text)
 	}
 	return sub != nil

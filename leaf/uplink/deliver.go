@@ -15,7 +15,7 @@ import (
 	"petiole/sync/live"
 )
 
-// startDeliverers makes the deliverers follow the imports. They also run without a link.
+// startDeliverers makes the deliverers and the dispatchers follow the imports. They also run without a link.
 func (u *Uplink) startDeliverers() {
 	if u.node.Engine == nil {
 		return
@@ -32,6 +32,7 @@ func (u *Uplink) startDeliverers() {
 			}
 		}
 		apply(specs)
+		u.node.Dispatchers.Apply(u.dispatcherSpecs(s))
 	})
 }
 

@@ -95,6 +95,7 @@ func (u *Uplink) settleExports(c *config.Config) {
 		exports, choices := exportsOf(c)
 		home.Settle(choices, byName(exports))
 	} else if u.shapesStreams() && c.HubUnknown == "" && u.checkOwnFile(c) == nil && (c.Path != "" || c.Uplink != nil) {
+		u.prepareReceipts(c)
 		exports, choices := exportsOf(c)
 		export.SettleRules(u.node.Engine, transfer.Rules(exports), transfer.Heirs(exports), u.node.Log)
 		exports = withLeftovers(u.node.Engine, exports)

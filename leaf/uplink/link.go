@@ -84,6 +84,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 		u.settleExports(c)
 	}
 	u.settled = nil
+	exports = u.withoutForeignReceipts(c, exports)
 	if c.Uplink == nil {
 		u.endLive()
 		u.deleteImports(c)
@@ -182,6 +183,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Software: app.Version,
 		Respond:  handleAccountUpdates(cache),
 		Refused:  handleRefusal(cache),
+		Retired:  u.node.Dispatchers.Retired,
 		Linked:   func(up bool) { u.hubState.set(token, up) },
 		Pins:     func(pins []string) { u.notePins(c.Uplink, pins) },
 		Services: []func(*session.Session){

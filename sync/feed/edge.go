@@ -19,6 +19,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/jetstream/dispatcher"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/service"
@@ -75,6 +76,8 @@ type EdgeOptions struct {
 	Exports []Export
 	// Deliverers learn where the hub's streams end. Only imports that deliver need them.
 	Deliverers *deliverer.Set
+	// Dispatchers learn what the hub says about orders. Only imports of orders need them.
+	Dispatchers *dispatcher.Set
 	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.
 	ServerID string
 	// Mirrors is nil unless the link is that of a clustered site.

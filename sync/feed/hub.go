@@ -241,6 +241,7 @@ func (e *hubSession) onWant(content []byte) error {
 	}
 	if g := e.id.Grant(); g != nil && w.Import {
 		req.Away, req.Succeeded = g.Swap.Away, g.Swap.Succeeded()
+		req.Collected = e.id.Collected()
 	}
 	req.MaxBatch = int(min(e.s.Window().Limits().Allowance, maxBatch))
 	ctx, end := context.WithCancelCause(e.s.Context())

@@ -198,7 +198,7 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 
 // suits reports whether an open feed may go on under the import's present settings.
 func (f *edgeFeed) suits(im plan.Import) bool {
-	sameSettings := f.priority == im.Priority && f.protect == im.Protect && f.delivers == im.Deliver
+	sameSettings := f.priority == im.Priority && f.protect == im.Protect && f.delivers == im.Deliver && f.orders == im.Orders
 	return sameSettings && f.filter == im.Subject() && im.Schedule.Open(time.Now())
 }
 
@@ -278,6 +278,7 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 		e.importOf(im.Name()).feed = f
 		f.priority, w.Priority = im.Priority, im.Priority
 		f.delivers, f.filter = im.Deliver, im.Subject()
+		f.orders, w.Orders = im.Orders, im.HasOrders()
 		if f.replicated() {
 			w.Filters = (&api.StreamSource{FilterSubject: f.filter}).Filters()
 		}
@@ -432,6 +433,9 @@ func (e *Edge) setArriving(f *edgeFeed, arriving bool) {
 // closed unregisters a feed that has ended. If the feed failed, closed keeps the retry state for
 // the next attempt.
 func (e *Edge) closed(f *edgeFeed) {
+	if f.dispatches() {
+		e.o.Dispatchers.Ended(f.streamID())
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if state := e.imports[f.req.Config.Name]; state != nil && state.feed == f {

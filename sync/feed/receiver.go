@@ -54,6 +54,7 @@ type edgeFeed struct {
 	priority plan.Priority
 	delivers bool
 	protect  bool
+	orders   plan.Orders
 	filter   string // the import's in the settings, as a subject of the hub's stream
 
 	// These fields are set before the feed is requested from the hub.
@@ -84,6 +85,7 @@ type edgeFeed struct {
 	mu        sync.Mutex // guards the fields below, which a timer uses too
 	search    search
 	nextStart time.Time   // earliest time for the next search for messages that the hub has removed
+	searched  uint64      // the stream's version at the start of the last search
 	timer     *time.Timer // starts that search; nil if none is scheduled
 }
 
@@ -164,6 +166,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	f.noteOrders(g)
 	if err := f.awaitAcceptance(w, g); err != nil {
 		return err
 	}
@@ -249,6 +252,7 @@ func (f *edgeFeed) configure(g *grant) error {
 	settings, _, _ := f.edge.state()
 	im, _ := listed(settings, f.stream)
 	own := api.ImportConfig(f.req.Config.Name, f.req.Source.FilterSubject, cfg).CopyOf(f.hubStream())
+	own.Import.OrdersWithin = f.ordersWithin(g)
 	if err := f.stream.Import().SetConfig(own, needsApproval(settings, im)); err != nil || !f.stream.Hidden() {
 		return err
 	}
@@ -314,6 +318,7 @@ func (f *edgeFeed) Next(ctx context.Context) (*origin.Batch, error) {
 			var g *grant
 			if g, _, err = decodeGrant(content, f.epochs); err == nil {
 				f.hubLost, f.gaps = g.lost(), g.Gaps
+				f.noteOrders(g)
 				err = f.configure(g)
 			}
 		case t == typeCheck:
@@ -460,7 +465,12 @@ func (f *edgeFeed) overgrown() bool {
 
 // Confirm implements [origin.Feed].
 func (f *edgeFeed) Confirm(command.CopyPosition) {
-	f.link.s.Send(control(typeHave, f.id, nil))
+	have := control(typeHave, f.id, nil)
+	if f.orders == (plan.Orders{}) {
+		f.link.s.Send(have)
+	} else { // see orders.go
+		defer f.link.s.Send(have)
+	}
 	var err error
 	if f.isImport {
 		err = f.compare()
@@ -501,6 +511,9 @@ func (f *edgeFeed) compare() error {
 	if err := f.edge.stored(f, equal && whole); err != nil || !c.current {
 		return err
 	}
+	if equal && f.dispatches() && !f.stream.Hidden() {
+		f.edge.o.Dispatchers.Current(f.streamID())
+	}
 	return f.local(func(store storage.Store) error {
 		if f.search.answered {
 			f.search.advance(store)
@@ -512,6 +525,10 @@ func (f *edgeFeed) compare() error {
 		}
 		if !f.search.asked {
 			f.ask(store)
+		}
+		if f.orders != (plan.Orders{}) && c.version != f.searched && !f.search.active() { // a cancelled order must go at once
+			f.searched = c.version
+			f.beginSearch(store)
 		}
 		if !f.search.active() && f.timer == nil {
 			f.timer = time.AfterFunc(time.Until(f.nextStart), f.startSearch)
@@ -525,15 +542,22 @@ func (f *edgeFeed) compare() error {
 func (f *edgeFeed) startSearch() {
 	err := f.local(func(store storage.Store) error {
 		f.timer = nil
-		if st := store.State(); f.ctx.Err() == nil && !f.search.active() && st.Msgs > 0 {
-			f.nextStart = time.Now().Add(searchEvery)
-			f.search.queue = split(nil, storage.Span{First: st.First, Last: st.Last})
-			f.ask(store)
+		if f.ctx.Err() == nil && !f.search.active() {
+			f.beginSearch(store)
 		}
 		return nil
 	})
 	if err != nil {
 		f.end(err)
+	}
+}
+
+// beginSearch is the part of startSearch for which the caller holds mu.
+func (f *edgeFeed) beginSearch(store storage.Store) {
+	if st := store.State(); st.Msgs > 0 {
+		f.nextStart = time.Now().Add(searchEvery)
+		f.search.queue = split(nil, storage.Span{First: st.First, Last: st.Last})
+		f.ask(store)
 	}
 }
 

@@ -51,6 +51,7 @@ type request struct {
 	// Away and Succeeded are passed on in the grant.
 	Away      auth.Absence `json:"away,omitzero"`
 	Succeeded int64        `json:"succeeded,omitempty"`
+	Collected bool         `json:"collected,omitempty"`
 
 	id *auth.Identity // only the edge's node has it; nil for the hub's own request
 }
@@ -118,6 +119,8 @@ type sender struct {
 	pending     uint64 // number of matching messages after the last batch read
 	confirmed   progress
 	stored      atomic.Uint64 // the edge needs no message up to this sequence
+
+	toldClock, toldAt time.Time // grant.Now of the last grant, and when that was sent
 }
 
 // sent describes a batch that the edge has yet to confirm.
@@ -273,6 +276,7 @@ func (s *sender) grant(g *grant) error {
 		s.lost = lostSpans(s.stream)
 		s.unmatched = s.filterMisses()
 	}
+	s.describeOrders(g)
 	g.Unmatched = s.unmatched
 	g.Mirrors = s.mirrors()
 	g.Config = s.granted.Shown()
@@ -325,6 +329,7 @@ func (s *sender) run(ctx context.Context) error {
 		})
 		defer removeReader()
 	}
+	defer s.forgetSynced()
 	var turnOver <-chan struct{}
 	endTurn := func() {}
 	defer func() { endTurn() }()
@@ -336,6 +341,7 @@ func (s *sender) run(ctx context.Context) error {
 			changed = nil
 		}
 		if changed != nil || len(s.unconfirmed) == window {
+			s.noteSynced()
 			select {
 			case <-changed:
 				changed = nil
@@ -453,7 +459,7 @@ func (s *sender) send(ctx context.Context) (current bool, _ error) {
 
 // grantOutdated reports whether the stream has changed in something that the last grant describes.
 func (s *sender) grantOutdated() bool {
-	if s.stream.SharedConfig() != s.granted {
+	if s.stream.SharedConfig() != s.granted || s.clockWasSet() {
 		return true
 	}
 	if s.unmatched && !s.filterMisses() {

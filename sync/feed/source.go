@@ -36,7 +36,8 @@ type source struct {
 	dirty   bool          // the stream has changed since the last tick
 	changed chan struct{} // closed and replaced by tick if the stream has changed
 	batches map[batchKey]*batch
-	bytes   int // total size of the cached batches
+	bytes   int                       // total size of the cached batches
+	synced  map[*sender]syncedVersion // of the imports of orders
 }
 
 // batchKey is a query in a form that can be a map key.
@@ -58,7 +59,7 @@ type batch struct {
 }
 
 func newSource(st *jetstream.Stream) *source {
-	s := &source{stream: st, turns: make(chan struct{}, maxBuilders), changed: make(chan struct{})}
+	s := &source{stream: st, turns: make(chan struct{}, maxBuilders), changed: make(chan struct{}), synced: map[*sender]syncedVersion{}}
 	version, config := uint64(0), st.SharedConfig()
 	s.unwatch = st.WatchApplied(func() {
 		state := st.State()

@@ -65,6 +65,8 @@ type want struct {
 	RemovalsOnly bool `json:"removals_only,omitempty"`
 	// Consumed says that the import has durable consumers.
 	Consumed bool `json:"consumed,omitempty"`
+	// Orders says that the import brings orders; see orders.go.
+	Orders bool `json:"orders,omitempty"`
 
 	position
 	// Protected is the position of the copy that clients see, if the import has `protect`. During a
@@ -148,6 +150,11 @@ type grant struct {
 	Away auth.Absence `json:"away,omitzero"`
 	// Succeeded tells an import when its computer has replaced another, in Unix nanoseconds. Hubs before 0.7 leave it out.
 	Succeeded int64 `json:"succeeded,omitempty"`
+
+	// Only an import of orders gets these fields.
+	Now          int64         `json:"now,omitempty"`           // the hub's clock, in Unix nanoseconds
+	Collected    bool          `json:"collected,omitempty"`     // another computer has replaced this one
+	OrdersWithin time.Duration `json:"orders_within,omitempty"` // see [api.Import]
 }
 
 // decodeGrant decodes a grant frame, and also returns the hub's complete list of the stream's

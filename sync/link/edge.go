@@ -46,6 +46,8 @@ type EdgeOptions struct {
 	Limiter func() inflight.Limiter
 	// Respond handles the hub's requests and notices that no service has registered. It may be nil.
 	Respond session.Responder
+	// Retired is called when the hub says that it has replaced or revoked this computer. It may be nil.
+	Retired func()
 	// Refused gets the text with which the hub has refused the edge's login or account. It may be nil.
 	Refused func(text string)
 	// Linked is told when a hub has welcomed the edge, and when that connection has ended. It must not block, and may be nil.
@@ -105,6 +107,7 @@ type Edge struct {
 	software string
 	respond  session.Responder
 	refused  func(text string)
+	retired  func()
 	pins     func([]string)
 	linked   func(up bool)
 	mayGreet func(context.Context) error
@@ -166,6 +169,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		software:   o.Software,
 		respond:    o.Respond,
 		refused:    o.Refused,
+		retired:    o.Retired,
 		pins:       o.Pins,
 		mayGreet:   o.BeforeHello,
 		services:   o.Services,
@@ -462,6 +466,9 @@ func (e *Edge) sessionEnded(t *target, welcomed bool, began time.Time, err error
 	}
 	if e.refused != nil && (code == frame.CodeAuth || code == frame.CodeDenied) {
 		e.refused(fe.Text)
+	}
+	if e.retired != nil && code == frame.CodeAuth && fe.RetryAfter > 0 { // no other refusal of a login names a delay
+		e.retired()
 	}
 	if code == frame.CodeAuth && fe.Text == auth.OldHub {
 		err = fmt.Errorf("%w%s", err, auth.OldHubRemedy)

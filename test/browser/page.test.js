@@ -115,6 +115,15 @@ test('a sink has a row, with its error behind it', async t => {
   assert.equal(await text(page, 'h1'), '1 silent');
 });
 
+test('orders have a line for each stream, and an unknown count is no zero', async t => {
+  const page = await visit(t, 'usual/');
+  assert.equal(await page.locator('#orders').isVisible(), false);
+  await rewrite(page, report => { report.orders = [{ stream: 'ORDERS', known: true, open: 1200, undelivered: 3 }]; });
+  assert.match(await text(page, '#orders'), /^Orders: 1,200 open, 3 undelivered\. hub orders lists them\.$/);
+  await rewrite(page, report => { report.orders = [{ stream: '<b>A', known: true, open: 0, undelivered: 0 }, { stream: 'B', known: false }]; });
+  assert.deepEqual(await page.locator('#orders li').allInnerTexts(), ['Orders of <b>A: 0 open, 0 undelivered.', 'Orders of B: unknown']);
+});
+
 test('a server without a name or a hub says so briefly', async t => {
   const page = await visit(t, 'alone/');
   await rewrite(page, ({ hub }) => { hub.name = 'N'.repeat(56); });

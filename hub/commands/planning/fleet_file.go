@@ -112,7 +112,7 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 		Disputed: c.disputed,
 		Running:  c.running,
 		Skip:     c.skip,
-		Review:   c.judge(c.decide),
+		Review:   c.judge(func() error { return c.decide(ctx) }),
 	}
 	var err error
 	if name == FleetUndoCommand || name == FleetUndoDryRunCommand {
@@ -270,7 +270,7 @@ func (c *fleetChange) rightsFrom(g *devices.Group, t *devices.Target, tokens *to
 }
 
 // decide withholds a change that needs a flag.
-func (c *fleetChange) decide() error {
+func (c *fleetChange) decide(ctx context.Context) error {
 	if c.req.Step != nil && c.Undoes != nil && !c.req.Step.Time.Equal(c.Undoes.Time) {
 		return fmt.Errorf("the last change is now the %v, so nothing is undone: repeat the command", c.Undoes)
 	}
@@ -297,7 +297,11 @@ func (c *fleetChange) decide() error {
 	if len(c.harms())+len(c.unstoredHarms()) > 0 && !c.Yes {
 		c.needs[NeedsYes] = true
 	}
-	if len(c.refusals)+len(c.needs) > 0 {
+	withheld := len(c.refusals)+len(c.needs) > 0
+	if err := c.prepareOrders(ctx, !withheld && !c.DryRun); err != nil {
+		return err
+	}
+	if withheld {
 		return errWithheld
 	}
 	return nil

@@ -121,6 +121,9 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 	r := &review{Planner: p, given: i.Rights, Intent: i.Intent}
 	i.by, i.review, i.groupOf = admin.CallerOf(ctx), r.judge(ctx.Err), p.groupFinder()
 	i.Options.Defaults = p.Registry.ExportDefaults()
+	if err := p.checkReadmitted(ctx, i, out); err != nil {
+		return nil, err
+	}
 	var made []devices.Invited
 	switch {
 	case i.Replace:
@@ -231,7 +234,7 @@ func (i *InviteRequest) request(name string, r devices.Rights, former []plan.Exp
 	if len(i.Exports) > 0 {
 		r.Exports = slices.Clone(r.Exports)
 		i.Options.FillDefaults(r.Exports, former)
-		streams = targets(r.Exports, name)
+		streams = targets(r.WithoutOrders().Exports, name)
 	}
 	i.Options.SetExpect(&r, i.Expected, streams)
 	if r.Account == accounts.Global {
@@ -297,6 +300,11 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 			return nil, err
 		}
 	}
+	fetched, err := p.checkFetchedOrders(ctx, i, &d)
+	if err != nil {
+		return nil, err
+	}
+	out.Warnings = append(out.Warnings, fetched...)
 	old := p.reportOf(&d)
 	request.Unlinked = old.Seen.IsZero()
 	out.Warnings = append(out.Warnings, slices.Concat(i.backlogWarnings(&d, old), p.oldDeviceWarnings(&d, old))...)

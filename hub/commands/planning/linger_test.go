@@ -46,7 +46,7 @@ func TestOlderEdgeGetsItsPlanWithoutLinger(t *testing.T) {
 		c.req.Groups = []devices.Group{{Edges: []string{"*"}, Rights: rights(step.keep, "1s")}}
 		err := c.apply(t.Context(), devices.Update{Review: func(p *devices.Proposal) ([]devices.Harm, error) {
 			c.Proposal, c.effects = p, change.Consequences(p, change.Facts{Reports: c.reports})
-			return nil, c.decide()
+			return nil, c.decide(t.Context())
 		}})
 		if err != nil {
 			t.Fatalf("%+v: %v %v", step, err, c.refusals)

@@ -11,6 +11,7 @@ import (
 	"petiole/hub/edgelogs"
 	"petiole/hub/edges"
 	"petiole/hub/impact"
+	"petiole/hub/orders"
 	"petiole/internal/config"
 	"petiole/internal/ops/admin"
 )
@@ -28,7 +29,9 @@ type Planner struct {
 	Registry *devices.Registry
 	Impact   *impact.Monitor
 	Logs     *edgelogs.Keeper
-	Log      *slog.Logger
+	// Orders returns the service that follows orders, or why it does not run.
+	Orders func() (*orders.Service, error)
+	Log    *slog.Logger
 
 	offline change.OfflinePlans
 }

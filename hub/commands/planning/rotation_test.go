@@ -40,7 +40,7 @@ func rotator(tb testing.TB, shops int) (rotate func()) {
 		c.req.Groups, c.req.Secrets = []devices.Group{{Edges: []string{"*"}, Rights: rights}}, map[string]string{name: strings.Repeat(name, 8)}
 		err := c.apply(tb.Context(), devices.Update{Skip: c.skip, Review: func(p *devices.Proposal) ([]devices.Harm, error) {
 			c.Proposal, c.effects = p, change.Consequences(p, change.Facts{})
-			return nil, c.decide()
+			return nil, c.decide(tb.Context())
 		}})
 		if err != nil || c.result(tb.Context()).Unchanged > 0 {
 			tb.Fatalf("the password is not rotated: %v", err)

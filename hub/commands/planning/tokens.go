@@ -96,6 +96,14 @@ func mentions(request any, placeholder string) bool {
 // would give all edges the same subjects. An invitation with nothing but exports may have other words
 // in braces, as in earlier releases, but no other spelling of {name} or {n}.
 func checkPlaceholders(request any, exportsOnly bool) error {
+	if r, ok := request.(devices.Rights); ok { // `to` has placeholders of its own, and only `from` takes these
+		var from []string
+		for _, im := range r.OrderImports() {
+			from = append(from, im.From())
+		}
+		r.Plan = r.WithoutOrders()
+		request = []any{r, from}
+	}
 	text, _ := json.Marshal(request) // cannot fail: the request was decoded from JSON
 	for _, m := range plan.BracedWord().FindAllStringSubmatch(string(text), -1) {
 		misspelled := plan.HasPlaceholder("{" + strings.ToLower(m[1]) + "}")

@@ -47,3 +47,8 @@ const (
 	Repeats        = 7 // stream.RulesFifth
 	SitePlans      = 7 // an earlier holder would stop a site's exports by subject, and its imports
 )
+
+// The abilities of 0.8.
+const (
+	Orders = 8 // an earlier leader would remove no order, and would let clients do so
+)

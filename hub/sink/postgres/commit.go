@@ -140,7 +140,8 @@ func (t *Table) commit(ctx context.Context, sql string, batch *sink.Batch, rows 
 	for i := range arrays {
 		formats[i] = binaryFormat
 	}
-	results, err := t.transact(ctx, append([]statement{{t.expand(sql), params, formats}}, t.guards(b.Rows)...))
+	write := statement{t.expand(sql), params, formats}
+	results, err := t.transact(ctx, append([]statement{write}, t.guards(b.Rows)...))
 	if wasOvertaken(err) {
 		return sink.Position{}, sink.ErrConflict
 	}

@@ -72,7 +72,8 @@ var _ sink.Destination = (*Table)(nil)
 
 // New checks the options. It does not connect, and accepts a URL whose files are missing.
 func New(o Options) (*Table, error) {
-	if o.Table == "" || o.Table == positionsTable || o.Table == eventsTable || o.Remember && o.Table == changesTable {
+	isReserved := o.Table == positionsTable || o.Table == eventsTable || o.Remember && o.Table == changesTable
+	if o.Table == "" || isReserved {
 		return nil, fmt.Errorf("a sink's table cannot have the name %q; choose another", o.Table)
 	}
 	for _, name := range []string{o.Schema, o.Table} {

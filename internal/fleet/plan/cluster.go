@@ -55,6 +55,8 @@ func (c *Cluster) refusesExport(x Export) string {
 func (c *Cluster) refusesImport(i Import) string {
 	switch {
 	case c == nil:
+	case i.HasOrders():
+		return "a cluster takes no orders from head office: publish them at the site, or let its edges join head office"
 	case !strings.HasPrefix(i.Stream, BucketPrefix): // a rebuild would lose its consumers
 		return fmt.Sprintf("a cluster imports only key-value buckets: grant --read %s, and mirror it from the domain hub", i.Stream)
 	case i.As != "" || i.Deliver || i.MaxBytes != 0:

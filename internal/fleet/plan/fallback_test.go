@@ -49,6 +49,9 @@ func isBeyond(typ reflect.Type, field reflect.StructField) bool {
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 	default:
+		if o, ok := v.Addr().Interface().(*Orders); ok {
+			o.Within = "1d"
+		}
 	}
 	var p Plan
 	switch e := entry.Interface().(type) {

@@ -32,6 +32,7 @@ type Import struct {
 	Deliver  bool     `json:"deliver,omitempty"`   // its messages also reach the edge's subscribers
 	Prefix   string   `json:"prefix,omitempty"`    // delivery removes it from the subjects that have it
 	As       string   `json:"as,omitempty"`        // the copy's name, if it is not Stream; see [Import.SetName]
+	Orders   Orders   `json:"orders,omitzero"`     // only the fleet file's key `orders` sets it
 }
 
 // ParseImport splits "STREAM" or "STREAM:FILTER". It does not validate the parts, because they may
@@ -104,7 +105,7 @@ func (i Import) Validate() error {
 			return err
 		}
 	}
-	return errors.Join(i.Priority.validate(), i.Schedule.validate(), i.validateDelivery(), i.validateName())
+	return errors.Join(i.Priority.validate(), i.Schedule.validate(), i.validateDelivery(), i.validateName(), i.validateOrders())
 }
 
 // Conflicts reports whether both imports name the same stream, at the hub or at the edge.

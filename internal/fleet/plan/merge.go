@@ -150,6 +150,12 @@ func Merge(own *Local, p *Plan) *Settings {
 		s.denier = &Local{Deny: own.Deny, Imports: own.Imports}
 	}
 	for _, x := range p.Exports {
+		if p.SendsReceipts(x) { // they say only what has become of the hub's own messages, so `deny` does not apply
+			if own.Cluster == nil {
+				s.Exports = append(s.Exports, x)
+			}
+			continue
+		}
 		if name := "export " + x.String(); permitted(name, own.deniesExport(x)) && supported(name, own.Cluster.refusesExport(x)) {
 			s.Exports = append(s.Exports, x)
 		}

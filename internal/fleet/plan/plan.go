@@ -80,6 +80,9 @@ func (p *Plan) Validate() error {
 	if err := CheckDeliveries(p.Imports, p.Live...); err != nil {
 		return err
 	}
+	if err := p.validateOrders(); err != nil {
+		return err
+	}
 	if err := p.Clients.Validate(); err != nil {
 		return fmt.Errorf("clients: %w", err)
 	}

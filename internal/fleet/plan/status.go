@@ -62,12 +62,16 @@ func (p *Plan) Lines() (lines []string) {
 		}
 		lines = append(lines, entry)
 	}
-	for _, x := range p.Exports {
+	plain := p.WithoutOrders()
+	for _, x := range plain.Exports {
 		likeStream := len(x.Subjects) == 1 && !strings.ContainsAny(x.Subjects[0], ".*>")
 		add("export "+x.String(), flag("a subject", likeStream), flag("except "+strings.Join(x.Except, ","), len(x.Except) > 0), optionsText(&x.ExportSettings))
 	}
-	for _, i := range p.Imports {
+	for _, i := range plain.Imports {
 		add("import "+i.String(), optionsText(&i))
+	}
+	for _, i := range p.OrderImports() {
+		add(i.ordersLine())
 	}
 	for _, l := range p.Live {
 		add(l.String(), optionsText(&l))

@@ -76,6 +76,9 @@ func (p *Plan) Beyond(v Version) (key string) {
 		return ""
 	}
 	unknown := func(o Option) bool { return o.Since > v }
+	if len(p.OrderImports()) > 0 && v < Version08 {
+		return "orders"
+	}
 	for _, x := range p.Exports {
 		key = cmp.Or(key, x.syntaxBeyond(v), firstGiven(&x.ExportSettings, unknown))
 	}

@@ -75,7 +75,7 @@ func TestEveryOptionHasARow(t *testing.T) {
 	for kind, c := range map[Kinds]struct {
 		entry  any
 		others string
-	}{OfExport: {Export{}, "subjects except stream to"}, OfImport: {Import{}, "stream filter prefix"}, OfLive: {Live{}, "up down broadcast"}} {
+	}{OfExport: {Export{}, "subjects except stream to"}, OfImport: {Import{}, "stream filter prefix orders"}, OfLive: {Live{}, "up down broadcast"}} {
 		var unlisted []string
 		for _, field := range reflect.VisibleFields(reflect.TypeOf(c.entry)) {
 			key, _, _ := strings.Cut(field.Tag.Get("json"), ",")

@@ -49,6 +49,8 @@ type Import struct {
 	Relayed bool `json:"relayed,omitempty"`
 	// RenamedFrom is the name of the hub's stream, if the import has another.
 	RenamedFrom string `json:"renamed_from,omitempty"`
+	// OrdersWithin is how long head office lets the orders wait that pass a site. The site and its edges have it.
+	OrdersWithin time.Duration `json:"orders_within,omitempty"`
 
 	Local ImportState `json:"local,omitzero"`
 }

@@ -155,7 +155,7 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 				outcomes <- outcome{it, lacks}
 			},
 		}
-		header, it.expired = appendHeader(header[:0], it.Message, now)
+		header, it.expired = AppendHeader(header[:0], it.Message, now)
 		if it.expired {
 			if spec.Misdated != nil && spec.Misdated(it.from.Edge, firstStored(it.Message)) {
 				it.lost = lostToClock

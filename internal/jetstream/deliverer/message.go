@@ -58,9 +58,9 @@ func firstStored(m *storage.Message) time.Time {
 	return time.Unix(0, m.Time)
 }
 
-// appendHeader appends the header with which subscribers get m at the given time. It has what remains of the Message
+// AppendHeader appends the header with which subscribers get m at the given time. It has what remains of the Message
 // Expiry, and nothing that instructs a server.
-func appendHeader(dst []byte, m *storage.Message, now time.Time) (_ []byte, expired bool) {
+func AppendHeader(dst []byte, m *storage.Message, now time.Time) (_ []byte, expired bool) {
 	const first = "NATS/1.0\r\n"
 	b := append(dst, first...)
 	for key, value := range wire.Headers(m.Header) {

@@ -79,7 +79,7 @@ func (d *deliverer) loadValues(spec *Spec, page service.Page, seqs []uint64, roo
 	b := d.newBatch(spec, page, true)
 	b.stored = nil // the cursor is beyond them
 	b.items = slices.DeleteFunc(b.items, func(it item) bool {
-		_, expired := appendHeader(nil, it.Message, d.set.o.Now())
+		_, expired := AppendHeader(nil, it.Message, d.set.o.Now())
 		return it.done || expired || len(it.Data) == 0
 	})
 	return b, settled, nil

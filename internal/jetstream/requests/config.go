@@ -120,7 +120,8 @@ func normalize(in *api.StreamConfig, replicas int) (*api.StreamConfig, *api.Erro
 	if cfg.Import != nil {
 		return nil, api.Unsupported("creating or changing an import through the API")
 	}
-	if len(cfg.Subjects) == 0 && !cfg.IsCopy() && !cfg.IsMQTT() && !cfg.IsDerived() && cfg.Metadata[api.MetaIngest] != "true" {
+	filledByServer := cfg.IsMQTT() || cfg.IsDerived() || cfg.IsReceipts() || cfg.Metadata[api.MetaIngest] == "true"
+	if len(cfg.Subjects) == 0 && !cfg.IsCopy() && !filledByServer {
 		cfg.Subjects = []string{cfg.Name}
 	}
 	if e := checkSubjects(&cfg); e != nil {
@@ -337,6 +338,9 @@ func CheckUpdate(old, cfg *api.StreamConfig) *api.Error {
 		return Invalid("message schedules can not be disabled")
 	case old.PersistMode != cfg.PersistMode:
 		return Invalid("stream configuration update can not change persist mode")
+	}
+	if refused := old.CheckOrdersUpdate(cfg); refused != nil {
+		return refused
 	}
 	if cfg.Sealed {
 		cfg.MaxAge = 0

@@ -58,6 +58,9 @@ func (in *Intake) Store(part *broker.Part, subj, header, data []byte) {
 	}
 }
 
+// Kick commits what Store has proposed. A publisher's read loop does that by itself.
+func (in *Intake) Kick() { in.order.Kick() }
+
 func (in *Intake) store(part *broker.Part, subj, header, data []byte) {
 	producer := ProducerOf(part)
 	header, outdated := in.expectedHistory(header)

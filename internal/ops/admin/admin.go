@@ -28,6 +28,7 @@ import (
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/jetstream/dispatcher"
 	"petiole/internal/protocol/network"
 	"petiole/storage/vfs"
 	"petiole/sync/feed"
@@ -100,6 +101,9 @@ type Status struct {
 	Sinks []fleet.Sink `json:"sinks,omitempty"`
 	// Deliver describes the streams and imports whose messages reach subscribers.
 	Deliver []deliverer.Status `json:"deliver,omitempty"`
+	// Dispatch describes the orders that wait at an edge, and Orders those of a hub.
+	Dispatch []dispatcher.Status `json:"dispatch,omitempty"`
+	Orders   []fleet.Orders      `json:"orders,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.

@@ -7,6 +7,7 @@ import { $, announce, figure, put, set } from './draw.js';
 import { drawHere, drawPanel } from './edge.js';
 import { drawFilters } from './filters.js';
 import * as login from './login.js';
+import { drawOrders } from './orders.js';
 import { drawIll, drawInvitations, drawServer, illNodes, ofLink, problems } from './server.js';
 import { chosenSink, drawSinks } from './sinks.js';
 import { clearTable, drawTable, rowOf, updateRows } from './table.js';
@@ -56,6 +57,7 @@ function drawHead() {
   $('views').hidden = offered.length < 2;
   document.body.classList.toggle('at-edge', Boolean(fleet.here));
   views[view]();
+  drawOrders(view);
   drawSinks(view);
   if (!fleet.here) drawIll();
   for (const a of $('views').children) {
@@ -102,11 +104,11 @@ async function lock() {
   asked = null;
   forgetWarnings();
   forgetCalendar();
-  for (const id of ['views', 'edges', 'days', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill', 'sinks']) $(id).hidden = true;
+  for (const id of ['views', 'edges', 'days', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill', 'orders', 'sinks']) $(id).hidden = true;
   for (const part of document.querySelectorAll('header, main')) part.inert = false;
   document.body.classList.remove('open', 'at-edge');
   clearTable();
-  for (const id of ['details', 'here', 'hub', 'invited', 'ill', 'versions', 'sink-rows', 'group', 'region', 'place']) $(id).replaceChildren();
+  for (const id of ['details', 'here', 'hub', 'invited', 'ill', 'orders', 'versions', 'sink-rows', 'group', 'region', 'place']) $(id).replaceChildren();
   put($('clock'), '');
   if ($('login').hidden) await login.show();
 }

@@ -57,6 +57,9 @@ var definitions = []definition{
 	{"sink_recent_events", "account sink", "Number of different kinds of events, such as gaps and restores, that the sink has recorded within a day."},
 	{"sink_messages_total", "account sink outcome", "Messages that the sink has written as JSON, written as raw bytes, skipped as repeats, or missed. All nodes report the same totals."},
 
+	{"orders_open", "account stream", "Orders that are neither received nor cancelled. All nodes report the same number."},
+	{"orders_undelivered", "account stream", "Open orders that are overdue, refused or without a route."},
+
 	{"streams", "", "Number of streams, including those that are out of service."},
 	{"stream_up", "account stream", "1 if the stream is available, 0 if its files are damaged."},
 	{"stream_messages", "account stream", "Messages that the stream holds."},

@@ -111,6 +111,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	for i := range st.Sinks {
 		s.sink(&st.Sinks[i])
 	}
+	for _, o := range st.Orders {
+		s.orders(o)
+	}
 	s.cluster(&st)
 	if r, ok := src.Fleet(); ok {
 		s.fleet(&r)

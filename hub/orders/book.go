@@ -1,0 +1,150 @@
+package orders
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+	"unique"
+
+	"petiole/internal/fleet/order"
+)
+
+// book has the orders of one stream, as far as they were read. It is pure.
+type book struct {
+	entries map[uint64]*entry // by number
+	through uint64            // the last sequence that was read
+	changes uint64            // counts the changes, for the cache of the summary
+
+	// paths caches the path of each subject, for these routes and this limit of head office.
+	paths  map[string]order.Path
+	plans  *plans
+	routes order.Routes
+	office time.Duration
+}
+
+// entry is an order that is still in the stream.
+type entry struct {
+	order.Order
+	// closed says that it has its receipt. At a site it stays until head office removes it.
+	closed bool
+	// failure is the verdict that a receipt has given without closing it, or nil.
+	failure *order.Verdict
+}
+
+func newBook() *book { return &book{entries: map[uint64]*entry{}} }
+
+func (b *book) add(o order.Order) {
+	o.Subject = unique.Make(o.Subject).Value() // many orders share it
+	b.entries[o.Number] = &entry{Order: o}
+	b.through = o.Number
+	b.changes++
+}
+
+func (b *book) remove(number uint64) {
+	delete(b.entries, number)
+	b.changes++
+}
+
+// usePlans makes the book judge by the given routes.
+func (b *book) usePlans(p *plans, routes order.Routes, office time.Duration) {
+	if p != b.plans || office != b.office || len(b.paths) > 2*len(b.entries)+1000 {
+		b.plans, b.routes, b.office, b.paths = p, routes, office, map[string]order.Path{}
+		b.changes++
+	}
+}
+
+func (b *book) path(subj string) order.Path {
+	p, known := b.paths[subj]
+	if !known {
+		p = b.routes.Path(subj, b.office)
+		b.paths[subj] = p
+	}
+	return p
+}
+
+// effect is what a receipt does to the book.
+type effect int
+
+const (
+	noEffect effect = iota
+	closes
+	mayRepeat // its order is closed or gone, so another receipt may have come first
+)
+
+// apply enters a receipt.
+func (b *book) apply(r *record) effect {
+	e := b.entries[r.Number]
+	isOpen := e != nil && e.ID == r.ID() && e.Subject == r.Subject && !e.closed
+	if !isOpen && r.Closes() {
+		return mayRepeat
+	}
+	if !isOpen {
+		return noEffect
+	}
+	b.changes++
+	isOwnCancellation := r.Sender == "" && r.Outcome == order.Withdrawn
+	if !isOwnCancellation && !b.routes.Covers(r.Sender, r.Subject) {
+		why := fmt.Sprintf("%s says that it was %s, but does not take this subject", cmp.Or(r.Sender, "an unnamed edge"), r.Outcome)
+		e.failure = cmp.Or(e.failure, &order.Verdict{State: order.NotDelivered, Why: why, Fails: true})
+		return noEffect
+	}
+	if r.Closes() {
+		e.closed = true
+		return closes
+	}
+	refused, _ := order.Settle([]order.Receipt{r.Receipt})
+	e.failure = &refused
+	return noEffect
+}
+
+// open returns the orders without a receipt that closes them, in no order.
+func (b *book) open(yield func(*entry) bool) {
+	for e := range maps.Values(b.entries) {
+		if !e.closed && !yield(e) {
+			return
+		}
+	}
+}
+
+// judge returns the verdict on an open order.
+func (e *entry) judge(path order.Path, now time.Time, linkOf func(edge string) order.Link) order.Verdict {
+	if e.failure != nil {
+		return *e.failure
+	}
+	return path.Judge(e.Order, now, linkOf)
+}
+
+// tally counts the open orders at one time.
+type tally struct {
+	open, failing uint64
+	oldest        []uint64  // the numbers of the first failing ones
+	until         time.Time // the next deadline; zero if there is none
+	ahead         time.Time // the time of an order that the clock has not nearly reached; zero if there is none
+}
+
+// maxNamed limits the orders that an alarm names.
+const maxNamed = 20
+
+func (b *book) tally(now time.Time) (t tally) {
+	for e := range b.open {
+		t.open++
+		if e.SentAt().Sub(now) > order.MaxAhead {
+			t.ahead = e.SentAt()
+		}
+		deadline := b.path(e.Subject).Deadline(e.Order)
+		if e.failure == nil && now.Before(deadline) {
+			if t.until.IsZero() || deadline.Before(t.until) {
+				t.until = deadline
+			}
+			continue
+		}
+		t.failing++
+		if i, _ := slices.BinarySearch(t.oldest, e.Number); i < maxNamed {
+			t.oldest = slices.Insert(t.oldest, i, e.Number)
+			t.oldest = t.oldest[:min(len(t.oldest), maxNamed)]
+		}
+	}
+	return t
+}

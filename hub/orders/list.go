@@ -1,0 +1,175 @@
+package orders
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/broker"
+	"petiole/internal/fleet/order"
+	"petiole/storage"
+)
+
+// MaxRows limits the orders that a listing has of one stream.
+const MaxRows = 10_000
+
+// Row describes one order.
+type Row struct {
+	Account string    `json:"account,omitempty"`
+	Stream  string    `json:"stream"`
+	Number  uint64    `json:"order"`
+	Sent    time.Time `json:"sent"`
+	Subject string    `json:"subject"`
+	Text    string    `json:"text"` // the beginning of its payload
+	order.Verdict
+	// Due is when the order is overdue. It is zero unless the order is open, and has a route.
+	Due time.Time `json:"due,omitzero"`
+	// At is when it was received, refused or cancelled.
+	At time.Time `json:"at,omitzero"`
+}
+
+// Selection limits a command to some streams. An empty field selects all.
+type Selection struct {
+	Account string `json:"account,omitempty"`
+	Stream  string `json:"stream,omitempty"`
+}
+
+// ListRequest is the request of `hub orders`.
+type ListRequest struct {
+	Selection
+	Text string `json:"text,omitempty"` // without one, the open orders are listed
+}
+
+// Listing is the result of `hub orders`.
+type Listing struct {
+	Orders []Row `json:"orders"` // by stream, oldest first
+	// Cut says that a stream has over [MaxRows] such orders. The listing has those that fail the check, and the latest.
+	Cut bool `json:"cut,omitempty"`
+}
+
+// ErrNone is the error of a command at a hub without orders.
+var ErrNone = errors.New("this hub follows no orders: give a group of the fleet file the key `orders`, and apply the file")
+
+// selected returns the streams of a selection.
+func (s *Service) selected(sel Selection) ([]broker.StreamID, error) {
+	all := s.followed()
+	if len(all) == 0 {
+		return nil, ErrNone
+	}
+	list := slices.DeleteFunc(slices.Clone(all), func(id broker.StreamID) bool {
+		return cmp.Or(sel.Account, id.Account) != id.Account || cmp.Or(sel.Stream, id.Name) != id.Name
+	})
+	if len(list) == 0 {
+		return nil, fmt.Errorf("no stream of orders fits --stream and --account; there is %s", accounts.Label(shownAccount(all[0]), all[0].Name))
+	}
+	return list, nil
+}
+
+// List runs `hub orders`.
+func (s *Service) List(ctx context.Context, q ListRequest) (Listing, error) {
+	all := Listing{Orders: []Row{}}
+	streams, err := s.selected(q.Selection)
+	if err != nil {
+		return all, err
+	}
+	for _, id := range streams {
+		part, err := s.listCall().at(ctx, s, id, q.Text)
+		if err != nil {
+			return all, err
+		}
+		all.Orders, all.Cut = append(all.Orders, part.Orders...), all.Cut || part.Cut
+	}
+	return all, nil
+}
+
+func (s *Service) listCall() call[string, Listing] { return termCall(s, "list", (*term).list) }
+
+// list reads the open orders before the receipts. So it has an order that is closed in between, once.
+func (t *term) list(ctx context.Context, text string) (l Listing, _ error) {
+	q := newQuery(text)
+	if _, err := t.catchUp(ctx); err != nil {
+		return l, err
+	}
+	rows, err := t.openRows(func(e *entry, m *storage.Message) bool {
+		return !e.closed && (text == "" || q.matches(m.Seq, m.Subject, order.TextOf(m.Data)))
+	})
+	if err != nil {
+		return l, err
+	}
+	if text != "" {
+		f, err := searchCall.at(ctx, t.Service, t.receipts, text)
+		if err != nil {
+			return l, err
+		}
+		rows, l.Cut = append(rows, t.closedRows(f.Records, rows)...), f.Cut
+	}
+	if len(rows) > MaxRows {
+		slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(compareBools(b.Fails, a.Fails), b.Sent.Compare(a.Sent)) })
+		rows, l.Cut = rows[:MaxRows], true
+	}
+	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(a.Sent.Compare(b.Sent), cmp.Compare(a.Number, b.Number)) })
+	l.Orders = rows
+	return l, nil
+}
+
+func compareBools(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
+}
+
+// openRows returns a row for each order of the stream that keep selects, oldest first. keep may use the book.
+func (t *term) openRows(keep func(*entry, *storage.Message) bool) (rows []Row, _ error) {
+	now, linkOf := t.o.Now(), t.links()
+	linkOf("") // asks other nodes, which must not happen under the book's lock
+	var failure error
+	err := t.withBook(func(b *book) {
+		failure = t.stream.Scan(1, func(m storage.Message) bool {
+			e := b.entries[m.Seq]
+			if e == nil || !keep(e, &m) {
+				return true
+			}
+			path := b.path(e.Subject)
+			row := t.row(e.ID, e.Subject, order.TextOf(m.Data), e.judge(path, now, linkOf))
+			row.Due = path.Deadline(e.Order)
+			rows = append(rows, row)
+			return true
+		})
+	})
+	return rows, cmp.Or(err, failure)
+}
+
+func (t *term) row(id order.ID, subj, text string, v order.Verdict) Row {
+	return Row{Account: shownAccount(t.id), Stream: t.id.Name, Number: id.Number, Sent: id.SentAt(), Subject: subj, Text: text, Verdict: v}
+}
+
+// closedRows returns a row for each order that has receipts among the records, unless it is among the open ones.
+func (t *term) closedRows(records []record, open []Row) (rows []Row) {
+	receipts := map[orderKey][]order.Receipt{}
+	for i := range records {
+		r := &records[i]
+		receipts[r.key()] = append(receipts[r.key()], r.Receipt)
+	}
+	isOpen := map[order.ID]bool{}
+	for _, r := range open {
+		isOpen[order.ID{Number: r.Number, Sent: r.Sent.UnixNano()}] = true
+	}
+	for key, list := range receipts {
+		if !isOpen[key.ID] {
+			v, decisive := order.Settle(list)
+			v.Fails = false // the stream no longer has it, so nothing could cancel it
+			row := t.row(key.ID, key.subject, decisive.Text, v)
+			row.At = decisive.At
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}

@@ -1,0 +1,197 @@
+package order
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
+)
+
+// State is what the hub says about an order.
+type State string
+
+// The states.
+const (
+	Waiting      State = "waiting"
+	Received     State = "received"
+	NotDelivered State = "not delivered"
+	Cancelled    State = "cancelled" // it is not delivered, and an operator has accepted that
+)
+
+// Verdict is an order's state, with the reason.
+type Verdict struct {
+	State State  `json:"state"`
+	Why   string `json:"why"`
+	Fails bool   `json:"fails_check,omitempty"`
+}
+
+// Route is an import of orders in the plan of an edge, or of an invitation.
+type Route struct {
+	Edge    string
+	Import  plan.Import
+	Clients *logins.Set // the planned users, or nil
+	Plain   bool        // the edge has joined, and is no site
+	Revoked bool        // it takes no orders, but may still send receipts
+}
+
+// Routes has the routes of one stream, by [plan.Import.From].
+type Routes map[string][]Route
+
+// Add adds a route.
+func (rs Routes) Add(r Route) { rs[r.Import.From()] = append(rs[r.Import.From()], r) }
+
+// covering returns the routes whose filters match a subject.
+func (rs Routes) covering(subj string) (list []Route) {
+	for i := range len(subj) {
+		if subj[i] == '.' {
+			list = append(list, rs[subj[:i]]...)
+		}
+	}
+	return list
+}
+
+// Covers reports whether the named edge may send receipts for the orders on a subject.
+func (rs Routes) Covers(edge, subj string) bool {
+	return slices.ContainsFunc(rs.covering(subj), func(r Route) bool { return r.Edge == edge })
+}
+
+// Stop is an edge that takes the orders on a subject.
+type Stop struct {
+	Edge      string
+	Addressee string // is empty at a site, which passes them on
+	Within    time.Duration
+}
+
+// Path has the edges that take the orders on one subject.
+type Path struct {
+	Stops []Stop
+	Dead  string // says why there are none
+}
+
+// Path returns the path for a subject. office is as for [Within].
+func (rs Routes) Path(subj string, office time.Duration) Path {
+	p := Path{Dead: "no edge takes this subject"}
+	for _, r := range rs.covering(subj) {
+		to, addressed := AddresseeOf(r.Import, subj)
+		switch passes := r.Import.PassesOrders(); {
+		case r.Revoked:
+		case passes && r.Plain:
+			p.Dead = r.Edge + " is no site, and its entry in `orders` lacks `to`"
+		case !passes && !addressed:
+			p.Dead = fmt.Sprintf("its subject names no addressee, because it does not match %s.%s", r.Import.From(), r.Import.Orders.To)
+		case !passes && r.lacks(to.User):
+			p.Dead = fmt.Sprintf("%s has no user %s", r.Edge, to.User)
+		case !slices.ContainsFunc(p.Stops, func(s Stop) bool { return s.Edge == r.Edge }): // a successor's invitation has the same name
+			p.Stops = append(p.Stops, Stop{r.Edge, to.String(), Within(r.Import, office)})
+		}
+	}
+	return p
+}
+
+// lacks reports whether the plan gives the edge its users, and not this one.
+func (r *Route) lacks(user string) bool {
+	return user != "" && r.Clients != nil && !slices.ContainsFunc(r.Clients.Users, func(u logins.User) bool { return u.Name == user })
+}
+
+// Deadline returns the time from which no edge offers the order. It is zero if the path is dead.
+func (p Path) Deadline(o Order) (last time.Time) {
+	for _, s := range p.Stops {
+		if t := o.Deadline(s.Within); t.After(last) {
+			last = t
+		}
+	}
+	return last
+}
+
+// Link is what the hub knows about an edge's copy of the orders.
+type Link struct {
+	Online  bool
+	Held    bool      // the copy gets no changes, because the hub was restored
+	Through uint64    // the last sequence that the edge has confirmed
+	Seen    time.Time // the last contact
+}
+
+// Has reports whether the edge has confirmed the order.
+func (l Link) Has(o Order) bool { return !l.Held && l.Through >= o.Number }
+
+// MayHave reports whether the edge may have fetched the order. A broken link may have lost the confirmation.
+func (l Link) MayHave(o Order) bool { return l.Has(o) || !o.SentAt().After(l.Seen) }
+
+// Judge returns the verdict on an order without a receipt. linkOf returns the link of the named edge.
+func (p Path) Judge(o Order, now time.Time, linkOf func(edge string) Link) Verdict {
+	if len(p.Stops) == 0 {
+		return Verdict{NotDelivered, p.Dead, true}
+	}
+	var holders, offline, all []string
+	for _, s := range p.Stops {
+		l := linkOf(s.Edge)
+		all = append(all, s.Edge)
+		if l.Has(o) {
+			holders = append(holders, s.Edge)
+		}
+		if l.MayHave(o) && !l.Online {
+			offline = append(offline, s.Edge)
+		}
+	}
+	to, due := p.Stops[0].Addressee, now.Before(p.Deadline(o))
+	switch {
+	case due && len(holders) == 0:
+		return Verdict{Waiting, "at the hub, for " + either(all), false}
+	case due && to == "":
+		return Verdict{Waiting, "at " + either(holders), false}
+	case due:
+		return Verdict{Waiting, fmt.Sprintf("at %s, for %s", either(holders), to), false}
+	case len(offline) > 0: // a receipt may be there
+		return Verdict{Waiting, fmt.Sprintf("for the answer of %s, which is offline; its time is over", either(offline)), true}
+	case len(holders) == 0:
+		return Verdict{NotDelivered, either(all) + " did not fetch it in time", true}
+	case to == "":
+		return Verdict{NotDelivered, either(holders) + " has sent no receipt in time", true}
+	}
+	return Verdict{NotDelivered, fmt.Sprintf("%s did not acknowledge it in time at %s", to, either(holders)), true}
+}
+
+// either names a few of the edges.
+func either(edges []string) string {
+	if len(edges) > 3 {
+		return fmt.Sprintf("%s or %d other edges", edges[0], len(edges)-1)
+	}
+	return strings.Join(edges, " or ")
+}
+
+// Who names the party that a receipt comes from.
+func (r *Receipt) Who() string {
+	if r.Outcome == Withdrawn {
+		return "by " + r.By
+	}
+	return fmt.Sprintf("by %s at %s", r.Addressee, r.Edge)
+}
+
+// Settle returns the verdict on an order that has these receipts, in the order of their arrival, and the receipt that
+// decides it. An acknowledgement always wins.
+func Settle(receipts []Receipt) (Verdict, *Receipt) {
+	first := func(o Outcome) int {
+		return slices.IndexFunc(receipts, func(r Receipt) bool { return r.Outcome == o })
+	}
+	ran, cancelled := first(Acknowledged), first(Withdrawn)
+	if ran < 0 && cancelled >= 0 {
+		return Verdict{State: Cancelled, Why: receipts[cancelled].Who()}, &receipts[cancelled]
+	}
+	if ran < 0 {
+		r := &receipts[0]
+		return Verdict{NotDelivered, fmt.Sprintf("refused %s, with code %d", r.Who(), r.Code), true}, r
+	}
+	r := &receipts[ran]
+	v := Verdict{State: Received, Why: r.Who()}
+	again := slices.IndexFunc(receipts, func(other Receipt) bool { return other.Outcome == Acknowledged && other.Repeats(r) })
+	if again >= 0 {
+		v.Why += ", and again " + receipts[again].Who()
+	}
+	if cancelled >= 0 {
+		v.Why += ", although it was cancelled " + receipts[cancelled].Who()
+	}
+	return v, r
+}

@@ -1,0 +1,99 @@
+package feed
+
+import (
+	"time"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/dispatcher"
+)
+
+// An import of orders is a protected import with three additions. Its grant has the hub's clock. It follows a removal
+// at once. And it confirms a batch only after it has asked for the removals, so the hub knows when it has them.
+
+// dispatches reports whether the edge itself offers the orders of the feed's import.
+func (f *edgeFeed) dispatches() bool { return f.orders.To != "" }
+
+// noteOrders tells the import's dispatcher what a grant says.
+func (f *edgeFeed) noteOrders(g *grant) {
+	if !f.dispatches() {
+		return
+	}
+	c := dispatcher.Contact{Held: g.Verdict == verdictHold, Collected: g.Collected}
+	if g.Now != 0 {
+		c.HubTime = time.Unix(0, g.Now)
+	}
+	f.edge.o.Dispatchers.Granted(f.streamID(), c)
+}
+
+// ordersWithin returns [api.Import.OrdersWithin] for the feed's import.
+func (f *edgeFeed) ordersWithin(g *grant) time.Duration {
+	if f.dispatches() {
+		return g.OrdersWithin
+	}
+	return f.orders.Within.Value()
+}
+
+// describeOrders adds to a grant what an import of orders needs.
+func (s *sender) describeOrders(g *grant) {
+	if !s.req.Orders {
+		return
+	}
+	now := s.stream.Now()
+	s.toldClock, s.toldAt = now.Round(0), time.Now()
+	g.Now, g.Collected = now.UnixNano(), s.req.Collected
+	if im := s.granted.Import; im != nil {
+		g.OrdersWithin = im.OrdersWithin
+	}
+}
+
+// clockWasSet reports whether an import of orders goes by a time that the hub's clock no longer has.
+func (s *sender) clockWasSet() bool {
+	return s.req.Orders && (s.stream.Now().Round(0).Sub(s.toldClock)-time.Since(s.toldAt)).Abs() > time.Second
+}
+
+// noteSynced records the stream's version if the edge has all changes up to that.
+func (s *sender) noteSynced() {
+	if !s.req.Orders || s.req.Collected {
+		return
+	}
+	synced := s.confirmed.current && len(s.unconfirmed) == 0 && !s.owed
+	s.source.mu.Lock()
+	defer s.source.mu.Unlock()
+	state := s.source.synced[s]
+	if synced {
+		state = syncedVersion{s.version, true}
+	}
+	s.source.synced[s] = state
+}
+
+// forgetSynced undoes noteSynced, when the feed ends.
+func (s *sender) forgetSynced() {
+	s.source.mu.Lock()
+	defer s.source.mu.Unlock()
+	delete(s.source.synced, s)
+}
+
+// syncedVersion is the latest version of a stream of which an import is known to be an exact copy.
+type syncedVersion struct {
+	version uint64
+	known   bool
+}
+
+// Synced returns an entry for each edge that reads the orders of st now. It is true if the edge has confirmed all
+// changes up to a version, removals included. Only the stream's leader knows that.
+func (h *Hub) Synced(st *jetstream.Stream, version uint64) map[string]bool {
+	h.mu.Lock()
+	src := h.sources[st]
+	h.mu.Unlock()
+	if src == nil {
+		return nil
+	}
+	src.mu.Lock()
+	defer src.mu.Unlock()
+	edges := map[string]bool{}
+	for s, state := range src.synced {
+		edges[s.req.Edge] = edges[s.req.Edge] || state.known && !command.Newer(version, state.version)
+	}
+	return edges
+}
