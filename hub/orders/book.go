@@ -65,38 +65,32 @@ func (b *book) path(subj string) order.Path {
 }
 
 // effect is what a receipt does to the book.
-type effect int
-
-const (
-	noEffect effect = iota
-	closes
-	mayRepeat // its order is closed or gone, so another receipt may have come first
-)
+type effect struct {
+	closes    bool
+	mayRepeat bool // another receipt may have come first
+}
 
 // apply enters a receipt.
 func (b *book) apply(r *record) effect {
 	e := b.entries[r.Number]
 	isOpen := e != nil && e.ID == r.ID() && e.Subject == r.Subject && !e.closed
-	if !isOpen && r.Closes() {
-		return mayRepeat
-	}
 	if !isOpen {
-		return noEffect
+		return effect{mayRepeat: r.Closes()}
 	}
 	b.changes++
 	isOwnCancellation := r.Sender == "" && r.Outcome == order.Withdrawn
 	if !isOwnCancellation && !b.routes.Covers(r.Sender, r.Subject) {
 		why := fmt.Sprintf("%s says that it was %s, but does not take this subject", cmp.Or(r.Sender, "an unnamed edge"), r.Outcome)
 		e.failure = cmp.Or(e.failure, &order.Verdict{State: order.NotDelivered, Why: why, Fails: true})
-		return noEffect
+		return effect{}
 	}
 	if r.Closes() {
 		e.closed = true
-		return closes
+		return effect{closes: true, mayRepeat: e.failure != nil}
 	}
-	refused, _ := order.Settle([]order.Receipt{r.Receipt})
+	refused, _ := order.Settle([]order.Receipt{r.attributed()})
 	e.failure = &refused
-	return noEffect
+	return effect{}
 }
 
 // open returns the orders without a receipt that closes them, in no order.

@@ -156,7 +156,7 @@ func (t *term) closedRows(records []record, open []Row) (rows []Row) {
 	receipts := map[orderKey][]order.Receipt{}
 	for i := range records {
 		r := &records[i]
-		receipts[r.key()] = append(receipts[r.key()], r.Receipt)
+		receipts[r.key()] = append(receipts[r.key()], r.attributed())
 	}
 	isOpen := map[order.ID]bool{}
 	for _, r := range open {

@@ -42,6 +42,15 @@ func recordIn(m *storage.Message) (r record, ok bool) {
 	return r, ok
 }
 
+// attributed returns the receipt with its sender. An edge can write any name into a receipt.
+func (r *record) attributed() order.Receipt {
+	receipt := r.Receipt
+	if r.Sender != r.Edge || r.Outcome == order.Withdrawn {
+		receipt.Through = r.Sender
+	}
+	return receipt
+}
+
 // position is a place in a stream of receipts.
 type position struct {
 	Identity string `json:"identity"`
@@ -192,7 +201,7 @@ func findRepeats(ctx context.Context, st *jetstream.Stream, w window) (list []re
 		if !ok {
 			return
 		}
-		all, repeats := addReceipt(earlier[r.key()], r.Receipt)
+		all, repeats := addReceipt(earlier[r.key()], r.attributed())
 		earlier[r.key()] = all
 		if repeats && m.Seq >= inside.First {
 			v, _ := order.Settle(all)

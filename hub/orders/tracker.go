@@ -233,15 +233,16 @@ func (t *term) read(ctx context.Context) (page, error) {
 func (t *term) enter(p page) error {
 	return t.withBook(func(b *book) {
 		for i := range p.Records {
-			switch r := &p.Records[i]; b.apply(r) {
-			case closes:
+			r := &p.Records[i]
+			effect := b.apply(r)
+			if effect.closes {
 				t.unremoved = append(t.unremoved, r.Number)
-			case mayRepeat:
+			}
+			if effect.mayRepeat {
 				if t.unchecked == (window{}) {
 					t.unchecked.After = t.position.Seq
 				}
 				t.unchecked.Through = p.End.Seq
-			case noEffect:
 			}
 		}
 		t.position = p.End

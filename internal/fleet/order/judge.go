@@ -164,10 +164,14 @@ func either(edges []string) string {
 
 // Who names the party that a receipt comes from.
 func (r *Receipt) Who() string {
+	who := fmt.Sprintf("by %s at %s", r.Addressee, r.Edge)
 	if r.Outcome == Withdrawn {
-		return "by " + r.By
+		who = "by " + r.By
 	}
-	return fmt.Sprintf("by %s at %s", r.Addressee, r.Edge)
+	if r.Through != "" {
+		who += " through " + r.Through
+	}
+	return who
 }
 
 // Settle returns the verdict on an order that has these receipts, in the order of their arrival, and the receipt that

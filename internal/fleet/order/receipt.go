@@ -36,6 +36,9 @@ type Receipt struct {
 	By        string `json:"by,omitempty"`   // the operator who has cancelled
 
 	Text string `json:"text"` // see TextOf
+
+	// Through is the site or the edge that has sent the receipt, if that is not Edge. It is not stored.
+	Through string `json:"-"`
 }
 
 // NewReceipt returns the receipt for the order m.
