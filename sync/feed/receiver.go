@@ -353,7 +353,8 @@ func (f *edgeFeed) onCheck(content []byte) error {
 
 // toBatch converts a batch received from the hub into the batch that the engine stores.
 func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
-	b := &origin.Batch{Pending: c.pending, Size: c.bytes, Repeatable: true, Gaps: f.gaps, Extent: f.extent}
+	b := &origin.Batch{Pending: c.pending, Size: c.bytes, Gaps: f.gaps, Extent: f.extent}
+	b.Repeatable = f.orders == plan.Orders{} // a confirmed cancellation must outlast a power cut
 	if f.batch == nil || !f.batch.current { // a current feed has passed all that its filter does not select
 		b.Oldest = c.first
 	}
