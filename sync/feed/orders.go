@@ -21,7 +21,7 @@ func (f *edgeFeed) noteOrders(g *grant) {
 	}
 	c := dispatcher.Contact{Held: g.Verdict == verdictHold, Collected: g.Collected}
 	if g.Now != 0 {
-		c.HubTime = time.Unix(0, g.Now)
+		c.HubTime, c.Delay = time.Unix(0, g.Now), f.roundTrip
 	}
 	f.edge.o.Dispatchers.Granted(f.streamID(), c)
 }

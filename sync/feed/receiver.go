@@ -81,6 +81,7 @@ type edgeFeed struct {
 	newest    command.CopyMark // the last message that has arrived
 	through   uint64           // the position of a filtered mirror
 	refused   bool             // the hub has ended the feed with an error
+	roundTrip time.Duration    // from the request until its grant
 
 	mu        sync.Mutex // guards the fields below, which a timer uses too
 	search    search
@@ -166,6 +167,7 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	f.roundTrip = time.Since(f.state.askedAt)
 	f.noteOrders(g)
 	if err := f.awaitAcceptance(w, g); err != nil {
 		return err
@@ -355,7 +357,7 @@ func (f *edgeFeed) onCheck(content []byte) error {
 func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	b := &origin.Batch{Pending: c.pending, Size: c.bytes, Gaps: f.gaps, Extent: f.extent}
 	b.Repeatable = f.orders == plan.Orders{} // a confirmed cancellation must outlast a power cut
-	if f.batch == nil || !f.batch.current { // a current feed has passed all that its filter does not select
+	if f.batch == nil || !f.batch.current {  // a current feed has passed all that its filter does not select
 		b.Oldest = c.first
 	}
 	if !f.isImport && c.count > 0 && c.count < c.first {

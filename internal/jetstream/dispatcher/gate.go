@@ -67,12 +67,25 @@ func (g *gate) granted(c Contact) {
 		g.feeding, g.collected = true, c.Collected
 		g.record.Retired = g.record.Retired || c.Collected
 		if !c.HubTime.IsZero() {
-			g.hubTime, g.heardAt = c.HubTime, time.Now()
+			g.hubTime, g.heardAt = c.hubTime(g.o.Now()), time.Now()
 		}
 		if c.Held { // it will hear no more
 			g.open()
 		}
 	})
+}
+
+// maxDelay limits [Contact.Delay]. After that time the link would have ended, so the hub has waited with its answer.
+const maxDelay = time.Minute
+
+// hubTime returns the hub's present time. That is the edge's own if it may be right, and otherwise the latest possible
+// one, so that no order runs late.
+func (c Contact) hubTime(own time.Time) time.Time {
+	latest := c.HubTime.Add(min(c.Delay, maxDelay))
+	if own.Before(c.HubTime) || own.After(latest) {
+		return latest
+	}
+	return own.Round(0)
 }
 
 func (g *gate) current() { g.change(g.open) }

@@ -142,8 +142,9 @@ func (s *Set) gateOf(id broker.StreamID) *gate {
 // Contact is what the hub says when it opens the feed of an import of orders.
 type Contact struct {
 	HubTime   time.Time
-	Held      bool // the import gets no changes, because the hub was restored
-	Collected bool // another computer has replaced this one
+	Delay     time.Duration // HubTime may be this old
+	Held      bool          // the import gets no changes, because the hub was restored
+	Collected bool          // another computer has replaced this one
 }
 
 // Granted notes that the hub has opened an import's feed, or has described it again.
