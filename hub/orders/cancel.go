@@ -190,23 +190,23 @@ const confirmWithin = 5 * time.Second
 // confirm waits until the linked edges that take the cancelled orders have dropped them. It returns the fields
 // Unconfirmed and Sites of the [Cancellation].
 func (t *term) confirm(ctx context.Context, rows []Row) (unconfirmed, sites []string, _ error) {
-	oldest, isSite := map[string]order.Order{}, map[string]bool{} // by edge
+	isSite := map[string]bool{} // by edge
 	err := t.withBook(func(b *book) {
-		for _, row := range slices.Backward(rows) {
+		for _, row := range rows {
 			for _, stop := range b.path(row.Subject).Stops {
-				oldest[stop.Edge] = order.Order{ID: order.ID{Number: row.Number, Sent: row.Sent.UnixNano()}}
-				isSite[stop.Edge] = stop.Addressee == ""
+				if b.routes.Joined(stop.Edge, row.Subject) {
+					isSite[stop.Edge] = stop.Addressee == ""
+				}
 			}
 		}
 	})
-	edges := slices.Sorted(maps.Keys(oldest))
-	synced, linkOf := t.awaitSynced(ctx, rows, edges), t.links()
+	edges := slices.Sorted(maps.Keys(isSite))
+	synced := t.awaitSynced(ctx, rows, edges)
 	for _, edge := range edges {
-		confirmed, linked := synced[edge]
-		switch mayHave := linked || linkOf(edge).MayHave(oldest[edge]); {
-		case mayHave && !confirmed:
+		switch {
+		case !synced[edge]: // its last contact proves nothing, because a crash of the hub may have lost a later one
 			unconfirmed = append(unconfirmed, edge)
-		case mayHave && isSite[edge]:
+		case isSite[edge]:
 			sites = append(sites, edge)
 		}
 	}

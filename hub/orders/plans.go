@@ -50,7 +50,7 @@ func readPlans(registry *devices.Registry) *plans {
 		p.add(&d.Rights, order.Route{Edge: d.Name, Plain: !d.Site, Revoked: !d.Revoked.IsZero()})
 	}
 	for _, i := range registry.Unused() {
-		p.add(&i.Rights, order.Route{Edge: i.Name})
+		p.add(&i.Rights, order.Route{Edge: i.Name, Invited: true})
 	}
 	return p
 }

@@ -34,6 +34,7 @@ type Route struct {
 	Import  plan.Import
 	Clients *logins.Set // the planned users, or nil
 	Plain   bool        // the edge has joined, and is no site
+	Invited bool        // the edge has yet to join
 	Revoked bool        // it takes no orders, but may still send receipts
 }
 
@@ -56,6 +57,11 @@ func (rs Routes) covering(subj string) (list []Route) {
 // Covers reports whether the named edge may send receipts for the orders on a subject.
 func (rs Routes) Covers(edge, subj string) bool {
 	return slices.ContainsFunc(rs.covering(subj), func(r Route) bool { return r.Edge == edge })
+}
+
+// Joined reports whether a computer of the named edge takes the orders on a subject, and not only an invitation.
+func (rs Routes) Joined(edge, subj string) bool {
+	return slices.ContainsFunc(rs.covering(subj), func(r Route) bool { return r.Edge == edge && !r.Invited })
 }
 
 // Stop is an edge that takes the orders on a subject.
