@@ -26,7 +26,7 @@ type bug struct {
 const goTest = "go test"
 
 // mutants lists all mutants.
-var mutants = slices.Concat(invented, regressions)
+var mutants = slices.Concat(invented, misordered, regressions)
 
 // sets are the groups of mutants that the flag -set selects.
 var sets = map[string][]bug{"all": mutants, "regressions": regressions}
@@ -50,6 +50,22 @@ var regressions = []bug{
 	failing("ackwhensent", "sync/live", "TestMQTTWriteToImport"),
 	failing("absentasconnected", "internal/mqtt", "TestSharePrefersConnectedMember"),
 	failing("queuedeliveries", "internal/mqtt", "TestSessionQueuesOnlyPublications"),
+}
+
+// misordered are the bugs that break the law for orders.
+var misordered = []bug{
+	unlawful("orderreceiptatsending", "invented"),
+	unlawful("orderanysubscriber", "misdelivered"),
+	unlawful("ordernextbeforedurable", "repeated"),
+	unlawful("orderforgottenreceipts", "repeated"),
+	unlawful("ordernotdeleted", "undeleted"),
+	unlawful("orderoverdue", "late"),
+	unlawful("ordercancelhides", "unreceived"),
+	failing("orderatonce", "test/site/orders", "TestStartedEdgeWaitsAMinuteForItsHub"),
+	failing("orderunprotected", "test/site/orders", "TestRestoredHubIsHeldUntilAccepted"),
+	failing("orderbynumber", "test/site/orders", "TestReusedNumberIsANewOrder"),
+	failing("ordernewestreceipt", "test/site/orders", "TestNewLeaderReadsEarlierReceipts"),
+	failing("orderforeignreceipt", "test/site/orders", "TestAnotherEdgesReceiptClosesNoOrder"),
 }
 
 // invented are the bugs that were made up to check a rig or a test.
@@ -288,5 +304,13 @@ func misimported(name string) bug {
 	return bug{
 		name: name, rig: goTest, pkg: "sync/feed", args: []string{"-test.failfast", "-test.run", "^TestRandomHistories$", "-seeds", "100"},
 		evidence: `--- FAIL: TestRandomHistories/\d+`,
+	}
+}
+
+// unlawful returns a mutant that the random histories of orders must find. breach names the part of the law.
+func unlawful(name, breach string) bug {
+	return bug{
+		name: name, rig: goTest, pkg: "test/site/orders", args: []string{"-test.failfast", "-test.run", "^TestLaw$"},
+		evidence: "the law is broken: " + breach,
 	}
 }
