@@ -108,22 +108,26 @@ func (t *term) list(ctx context.Context, text string) (l Listing, _ error) {
 		rows, l.Cut = append(rows, t.closedRows(f.Records, rows)...), f.Cut
 	}
 	if len(rows) > MaxRows {
-		slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(compareBools(b.Fails, a.Fails), b.Sent.Compare(a.Sent)) })
+		slices.SortFunc(rows, failingThenNewest)
 		rows, l.Cut = rows[:MaxRows], true
 	}
-	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(a.Sent.Compare(b.Sent), cmp.Compare(a.Number, b.Number)) })
+	slices.SortFunc(rows, oldestFirst)
 	l.Orders = rows
 	return l, nil
 }
 
-func compareBools(a, b bool) int {
+func oldestFirst(a, b Row) int {
+	return cmp.Or(a.Sent.Compare(b.Sent), cmp.Compare(a.Number, b.Number))
+}
+
+func failingThenNewest(a, b Row) int {
 	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
+	case a.Fails == b.Fails:
+		return oldestFirst(b, a)
+	case a.Fails:
+		return -1
 	}
-	return -1
+	return 1
 }
 
 // openRows returns a row for each order of the stream that keep selects, oldest first. keep may use the book.
@@ -148,7 +152,15 @@ func (t *term) openRows(keep func(*entry, *storage.Message) bool) (rows []Row, _
 }
 
 func (t *term) row(id order.ID, subj, text string, v order.Verdict) Row {
-	return Row{Account: shownAccount(t.id), Stream: t.id.Name, Number: id.Number, Sent: id.SentAt(), Subject: subj, Text: text, Verdict: v}
+	return Row{
+		Account: shownAccount(t.id),
+		Stream:  t.id.Name,
+		Number:  id.Number,
+		Sent:    id.SentAt(),
+		Subject: subj,
+		Text:    text,
+		Verdict: v,
+	}
 }
 
 // closedRows returns a row for each order that has receipts among the records, unless it is among the open ones.

@@ -182,7 +182,8 @@ func findRepeats(ctx context.Context, st *jetstream.Stream, w window) (list []re
 	if err != nil || len(counts) == 0 {
 		return nil, err
 	}
-	related := storage.Span{First: min(inside.First, seqAt(st, time.Unix(0, oldest).Add(-order.MaxAhead))), Last: w.Through}
+	earliest := time.Unix(0, oldest).Add(-order.MaxAhead)
+	related := storage.Span{First: min(inside.First, seqAt(st, earliest)), Last: w.Through}
 	err = scan(ctx, st, related, func(m *storage.Message) {
 		n := order.NumberIn(m.Data)
 		if _, wanted := counts[n]; wanted {

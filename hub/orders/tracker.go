@@ -125,7 +125,14 @@ type term struct {
 
 func newTerm(s *Service, st *jetstream.Stream) *term {
 	id := broker.StreamID{Account: st.Account(), Name: st.Name()}
-	return &term{Service: s, stream: st, id: id, receipts: receiptsOf(id), reading: make(chan struct{}, 1), book: newBook()}
+	return &term{
+		Service:  s,
+		stream:   st,
+		id:       id,
+		receipts: receiptsOf(id),
+		reading:  make(chan struct{}, 1),
+		book:     newBook(),
+	}
 }
 
 // atSite reports whether the stream is a site's import. Only head office removes those orders.

@@ -49,7 +49,12 @@ func (s *sender) describeOrders(g *grant) {
 
 // clockWasSet reports whether an import of orders goes by a time that the hub's clock no longer has.
 func (s *sender) clockWasSet() bool {
-	return s.req.Orders && (s.stream.Now().Round(0).Sub(s.toldClock)-time.Since(s.toldAt)).Abs() > time.Second
+	if !s.req.Orders {
+		return false
+	}
+	advanced := s.stream.Now().Round(0).Sub(s.toldClock)
+	elapsed := time.Since(s.toldAt)
+	return (advanced - elapsed).Abs() > time.Second
 }
 
 // noteSynced records the stream's version if the edge has all changes up to that.
