@@ -3,6 +3,7 @@ package orders
 import (
 	"cmp"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -91,5 +92,27 @@ func (s *Service) linkOf(e *fleet.Edge, stream string) order.Link {
 	if im := e.Import(stream); im != nil {
 		l.Through, l.Held = im.Through, im.Held || e.Conditions.Has(health.ImportHeld)
 	}
+	l.Refusal, l.Owes = refusalOf(e, stream), !hasSentReceipts(e, stream)
 	return l
+}
+
+// refusalOf returns why an edge refuses its plan's import of a stream, or "".
+func refusalOf(e *fleet.Edge, stream string) string {
+	if e.Plan == nil {
+		return ""
+	}
+	for _, r := range e.Plan.Refused {
+		if r.IsImportOf(stream) {
+			return r.Reason
+		}
+	}
+	return ""
+}
+
+// hasSentReceipts reports whether an edge runs the export of its receipts for a stream of orders, and none waits.
+func hasSentReceipts(e *fleet.Edge, stream string) bool {
+	return slices.ContainsFunc(e.Exports, func(x fleet.Export) bool {
+		runs := !x.Retired && !x.StreamMissing && x.Error == ""
+		return x.To == plan.ReceiptsStream(stream) && runs && x.Waiting == 0
+	})
 }

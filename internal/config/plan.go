@@ -202,7 +202,11 @@ func (c *Config) SetJoined(h *JoinedHub) {
 	c.warnOfOwnEntries(h.File)
 	var permitted []Export
 	for i, e := range h.Exports {
-		if len(plan.Merge(&c.Link, PlanOf(h.Exports[i:i+1])).Exports) == 0 {
+		single := PlanOf(h.Exports[i : i+1])
+		if h.Plan != nil {
+			single.Imports = h.Plan.OrderImports() // they permit the exports of their receipts
+		}
+		if len(plan.Merge(&c.Link, single).Exports) == 0 {
 			continue
 		}
 		if e.Account == "" {

@@ -118,6 +118,8 @@ type Link struct {
 	Held    bool      // the copy gets no changes, because the hub was restored
 	Through uint64    // the last sequence that the edge has confirmed
 	Seen    time.Time // the last contact
+	Refusal string    // why the edge takes no orders, although its plan has them
+	Owes    bool      // the edge may have receipts that the hub lacks, even if it is online
 }
 
 // Has reports whether the edge has confirmed the order.
@@ -131,9 +133,14 @@ func (p Path) Judge(o Order, now time.Time, linkOf func(edge string) Link) Verdi
 	if len(p.Stops) == 0 {
 		return Verdict{NotDelivered, p.Dead, true}
 	}
-	var holders, offline, all []string
+	var holders, offline, owing, all []string
+	var refusal string
 	for _, s := range p.Stops {
 		l := linkOf(s.Edge)
+		if l.Refusal != "" {
+			refusal = fmt.Sprintf("%s refuses orders: %s", s.Edge, l.Refusal)
+			continue
+		}
 		all = append(all, s.Edge)
 		if l.Has(o) {
 			holders = append(holders, s.Edge)
@@ -141,9 +148,16 @@ func (p Path) Judge(o Order, now time.Time, linkOf func(edge string) Link) Verdi
 		if l.MayHave(o) && !l.Online {
 			offline = append(offline, s.Edge)
 		}
+		if l.Has(o) && l.Owes {
+			owing = append(owing, s.Edge)
+		}
 	}
 	to, due := p.Stops[0].Addressee, now.Before(p.Deadline(o))
 	switch {
+	case len(all) == 0 && due:
+		return Verdict{Waiting, "at the hub, because " + refusal, false}
+	case len(all) == 0:
+		return Verdict{NotDelivered, refusal, true}
 	case due && len(holders) == 0:
 		return Verdict{Waiting, "at the hub, for " + either(all), false}
 	case due && to == "":
@@ -152,6 +166,8 @@ func (p Path) Judge(o Order, now time.Time, linkOf func(edge string) Link) Verdi
 		return Verdict{Waiting, fmt.Sprintf("at %s, for %s", either(holders), to), false}
 	case len(offline) > 0: // a receipt may be there
 		return Verdict{Waiting, fmt.Sprintf("for the answer of %s, which is offline; its time is over", either(offline)), true}
+	case len(owing) > 0:
+		return Verdict{Waiting, fmt.Sprintf("for the answer of %s, whose receipts have not all arrived; its time is over", either(owing)), true}
 	case len(holders) == 0:
 		return Verdict{NotDelivered, either(all) + " did not fetch it in time", true}
 	case to == "":

@@ -283,7 +283,17 @@ func readings(item, pattern string) []string {
 
 // deniesImport returns the reason why Deny forbids the import's subjects at either end, or "".
 func (own *Local) deniesImport(i Import) string {
-	return cmp.Or(own.denies(i.Bound(), subject.Overlaps), own.denies(i.AtEdge().Bound(), subject.Overlaps))
+	return cmp.Or(own.denies(i.Bound(), subject.Overlaps), own.denies(i.AtEdge().Bound(), subject.Overlaps), own.deniesOrders(i))
+}
+
+// deniesOrders returns the reason why Deny forbids every order of an import, or "". If it forbids only some, the edge
+// offers the others.
+func (own *Local) deniesOrders(i Import) string {
+	if !i.HasOrders() || i.PassesOrders() {
+		return ""
+	}
+	pattern, _, _ := i.Orders.Pattern()
+	return own.denies(pattern, subject.Subset)
 }
 
 // deniesExport returns the reason why Deny forbids the export, or "". If Deny has any entry, it

@@ -39,7 +39,7 @@ func TestOrderEndsAtTheShorterWithin(t *testing.T) {
 func TestClusteredSitePassesNoOrders(t *testing.T) {
 	run(t, 1, layout{nodes: 1, officeWithin: time.Minute, plantNodes: 3, within: time.Minute}, func(w *world) {
 		j := w.send("press")
-		w.says(j, "not delivered: hull did not fetch it in time")
+		w.says(j, "not delivered: hull refuses orders: a cluster takes no orders")
 		w.alarms(w.office[0], health.PlanUnapplied, "a cluster takes no orders from head office")
 	})
 }
