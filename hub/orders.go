@@ -9,7 +9,6 @@ import (
 
 	"petiole/hub/commands"
 	"petiole/hub/devices"
-	"petiole/hub/ingest"
 	"petiole/hub/internal/introduced"
 	"petiole/hub/node"
 	"petiole/hub/orders"
@@ -169,7 +168,6 @@ func (o orderStreams) Create(ctx context.Context, account string, cfg api.Stream
 		_, err := o.node.Engine.EnsureStreamOf(account, cfg)
 		return err
 	}
-	cfg.Replicas = min(len(member.Cluster.State().Nodes), ingest.SafeReplicas)
 	normal, refused := requests.NormalizeClustered(&cfg)
 	if refused != nil {
 		return refused

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"petiole/hub/group"
 	"petiole/internal/jetstream/api"
@@ -191,7 +192,7 @@ func TestLeavingNodeMayRestart(t *testing.T) {
 func TestGrowth(t *testing.T) {
 	d := newDriver(t, "a", "b", "c")
 	spec := d.spec("S", 1)
-	spec.Config.Metadata = map[string]string{KeyGrow: "true"}
+	spec.Config.Metadata = map[string]string{api.MetaGrow: "true"}
 	d.do(Command{Adopt: &Adopt{spec, "c"}})
 	for _, c := range []struct{ asked, want int }{{1, 3}, {0, 3}, {1, 1}, {0, 1}} {
 		spec.Config.Replicas = c.asked
@@ -199,6 +200,20 @@ func TestGrowth(t *testing.T) {
 		d.do(Command{Repair: true})
 		if s := d.State().Stream("A", "S"); len(s.Nodes()) != c.want || s.Config.Replicas != c.want {
 			t.Fatalf("%+v: got %+v", c, s)
+		}
+	}
+}
+
+// The fleet file has made these streams, so their operator does not know to give them replicas.
+func TestStreamsOfOrdersGrow(t *testing.T) {
+	for _, cfg := range []api.StreamConfig{api.OrdersConfig("S", "orders.>"), api.ReceiptsConfig("S", time.Hour, true)} {
+		d := newDriver(t, "a", "b", "c")
+		spec := d.spec("S", 1)
+		spec.Config.Metadata = cfg.Metadata
+		d.do(Command{Adopt: &Adopt{spec, "c"}})
+		d.do(Command{Repair: true})
+		if s := d.State().Stream("A", "S"); len(s.Nodes()) != 3 {
+			t.Errorf("%s: got %+v", cfg.Description, s)
 		}
 	}
 }

@@ -25,7 +25,7 @@ func (d *driver) anyCommand(t *rapid.T) Command {
 	cfg.Subjects = []string{pick(t, "subject", cfg.Name, "s.1", "s.*")}
 	cfg.MaxBytes = pick[int64](t, "bytes", -1, 10)
 	cfg.Placement = pick(t, "placement", nil, &api.Placement{Tags: []string{"t"}}, &api.Placement{Preferred: node})
-	cfg.Metadata = pick(t, "metadata", nil, map[string]string{KeyGrow: "true"})
+	cfg.Metadata = pick(t, "metadata", nil, map[string]string{api.MetaGrow: "true"})
 	limits := Limits{MaxStore: 70}
 	commands := []Command{{Create: &Create{spec, limits, node}}}
 	if s := d.State().Stream(k.Account, k.Name); s != nil {

@@ -11,15 +11,10 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// KeyGrow is a key in a stream's metadata. With the value "true", it makes the stream grow to three
-// replicas once there are three suitable nodes. [api.MetaIngest] does the same. The stream no longer
-// grows after a client has changed its number of replicas.
-const KeyGrow = "petiole.grow"
-
 const grownReplicas = 3
 
 func grows(cfg *api.StreamConfig) bool {
-	return cfg.Replicas == 1 && (cfg.Metadata[api.MetaIngest] == "true" || cfg.Metadata[KeyGrow] == "true")
+	return cfg.Replicas == 1 && (cfg.Metadata[api.MetaIngest] == "true" || cfg.Metadata[api.MetaGrow] == "true")
 }
 
 // PlannedReplicas returns how many replicas a stream gets if there are enough nodes.

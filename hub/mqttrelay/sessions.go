@@ -175,10 +175,10 @@ func (s *serving) withReplicas(cfg api.StreamConfig, otherwise int) *api.StreamC
 	cfg.Replicas = cmp.Or(s.replicas, otherwise)
 	if s.replicas == 0 {
 		cfg.Metadata = maps.Clone(cfg.Metadata)
-		cfg.Metadata[meta.KeyGrow] = "true"
-	} else if _, grows := cfg.Metadata[meta.KeyGrow]; grows {
+		cfg.Metadata[api.MetaGrow] = "true"
+	} else if _, grows := cfg.Metadata[api.MetaGrow]; grows {
 		cfg.Metadata = maps.Clone(cfg.Metadata)
-		delete(cfg.Metadata, meta.KeyGrow)
+		delete(cfg.Metadata, api.MetaGrow)
 	}
 	return &cfg
 }

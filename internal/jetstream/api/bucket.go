@@ -64,6 +64,11 @@ func (c *StreamConfig) BucketFrom(source string) {
 // therefore needs no subjects.
 const MetaIngest = "petiole.ingest"
 
+// MetaGrow is a metadata key. The value "true" makes a stream grow to three replicas once there are three
+// suitable nodes. [MetaIngest] does the same. The stream no longer grows after a client has changed its number
+// of replicas.
+const MetaGrow = "petiole.grow"
+
 // EdgesBucket is the key-value bucket in which a hub stores the edges' health.
 const EdgesBucket = "petiole-edges"
 

@@ -33,7 +33,7 @@ func OrdersConfig(name, subject string) StreamConfig {
 		MaxMsgsPer:    MaxOrdersPerSubject,
 		Discard:       DiscardNew,
 		DiscardNewPer: true,
-		Metadata:      map[string]string{MetaOrders: markOrders},
+		Metadata:      map[string]string{MetaOrders: markOrders, MetaGrow: "true"},
 	}
 }
 
