@@ -36,12 +36,13 @@ func eraseCommand(f *cli.Flags) *cobra.Command {
 		Long: `Erase the messages of the rows that your SQL has changed or deleted after
 SET LOCAL petiole.reason = 'REASON'. The table's sink needs the setting remember.
 
-With --yes the hub overwrites those messages and their duplicates, which cannot be undone.
-It does so again after a restore. The exit code is 0 once they are overwritten. If you
-interrupt the command, the hub goes on. The copies at the edges expire by themselves.
+With --yes the hub overwrites those messages and their duplicates, and does so again after
+a restore. It can then never write their rows again, so back up the database after your SQL
+and before --yes. The exit code is 0 once they are overwritten. If you interrupt the command,
+the hub goes on. The copies at the edges expire by themselves.
 
 Without --yes the command only looks. The exit code is 0 once the edges' copies have
-gone too, and otherwise 1.
+gone too, and otherwise 1. It does not wait for a revoked or forgotten edge.
 
 A restore of the database can undo an erasure, and the check then fails. Repeat your SQL and
 the command. If no row needs that, --forget ends the alarm.`,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,7 +24,7 @@ type erasureReport struct {
 	Time   time.Time     `json:"time"`
 	Tables []erasedTable `json:"tables"`           // those that know the reason, or cannot tell
 	Silent []string      `json:"silent,omitempty"` // as in [erase.Answer]
-	Gone   bool          `json:"gone"`             // the hub and the edges have no copy
+	Gone   bool          `json:"gone"`             // the hub has no copy, nor has an edge that can report
 	Yours  []string      `json:"still_yours"`      // the places that the command does not reach
 
 	action sink.EraseAction
@@ -35,7 +36,7 @@ type erasedTable struct {
 	// Complete is the time up to which the table has all that the edges have acknowledged, apart from gaps.
 	// It is zero if that is unknown.
 	Complete time.Time `json:"complete_through,omitzero"`
-	// Awaited has the edges that may have later sales without a row, the slowest first.
+	// Awaited has the edges that may have later sales without a row, and can deliver them. The slowest is first.
 	Awaited []string `json:"awaited_edges,omitempty"`
 	// Gaps counts the edges with an open gap.
 	Gaps uint64 `json:"edges_with_gaps,omitempty"`
@@ -90,13 +91,13 @@ func (r *erasureReport) addEdges(cmd *cobra.Command, f *cli.Flags) error {
 		t := &r.Tables[i]
 		t.Copies = erase.JudgeCopies(&t.Table, edges, r.Time)
 		t.Others = append(t.Others, erase.Importers(&t.Table, edges)...)
-		t.setComplete(&periods)
+		t.setComplete(&periods, erase.Admitted(&t.Table, edges))
 	}
 	return nil
 }
 
 // setComplete sets Complete, Awaited and Gaps.
-func (t *erasedTable) setComplete(periods *book.Report) {
+func (t *erasedTable) setComplete(periods *book.Report, admitted map[string]bool) {
 	id := blockID{t.Account, t.Stream, t.Sink}
 	i := slices.IndexFunc(periods.Blocks, func(b book.Block) bool { return idOf(&b) == id })
 	if i < 0 || len(periods.Silent) > 0 {
@@ -109,9 +110,13 @@ func (t *erasedTable) setComplete(periods *book.Report) {
 			t.Gaps++
 		}
 		k := slices.IndexFunc(shop.Periods, func(p book.Period) bool { return p.State == book.Waiting })
-		if k >= 0 {
-			since[shop.Edge] = shop.Periods[k].Since
-			t.Complete = fleet.Earlier(t.Complete, since[shop.Edge])
+		if k < 0 {
+			continue
+		}
+		since[shop.Edge] = shop.Periods[k].Since
+		t.Complete = fleet.Earlier(t.Complete, since[shop.Edge])
+		name, _, _ := strings.Cut(shop.Edge, " / ") // a site delivers for its edges
+		if admitted[name] {
 			t.Awaited = append(t.Awaited, shop.Edge)
 		}
 	}
@@ -126,7 +131,7 @@ func (r *erasureReport) everyTable(ok func(*erasedTable) bool) bool {
 
 func (r *erasureReport) allGone() bool {
 	return r.everyTable(func(t *erasedTable) bool {
-		return t.Overwritten && !slices.ContainsFunc(t.Copies, func(c erase.Copies) bool { return c.State != erase.Gone })
+		return t.Overwritten && !slices.ContainsFunc(t.Copies, func(c erase.Copies) bool { return c.State.Pending() })
 	})
 }
 
@@ -141,6 +146,27 @@ func (r *erasureReport) succeeded() bool {
 	return r.Gone
 }
 
+// uncovered returns t.Others without the tables that have rows of this erasure, and without their streams.
+// Tables in two databases may have one label, so each takes only one entry away.
+func (r *erasureReport) uncovered(t *erasedTable) []string {
+	places := slices.Clone(t.Others)
+	remove := func(place string) {
+		if i := slices.Index(places, place); i >= 0 {
+			places = slices.Delete(places, i, i+1)
+		}
+	}
+	for i := range r.Tables {
+		other := &r.Tables[i]
+		stream := "stream " + other.Stream
+		related := other.Account == t.Account && (other.Stream == t.Stream || slices.Contains(t.Others, stream))
+		if other != t && related && other.Rows > 0 {
+			remove(other.Label)
+			remove(stream)
+		}
+	}
+	return places
+}
+
 // stillYours returns the field Yours.
 func (r *erasureReport) stillYours() []string {
 	places := []string{"backups", "VACUUM", "tills"}
@@ -151,10 +177,13 @@ func (r *erasureReport) stillYours() []string {
 	}
 	for i := range r.Tables {
 		t := &r.Tables[i]
-		for _, other := range t.Others {
+		for _, other := range r.uncovered(t) {
 			add(other)
 		}
 		for _, c := range t.Copies {
+			if c.State == erase.Yours {
+				add("the computer of " + c.Edge)
+			}
 			if c.Replaced {
 				add("the replaced computer of " + c.Edge)
 			}

@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"petiole/hub/commands/erase"
-	"petiole/hub/sink"
 	"petiole/internal/fleet"
 )
 
 // write prints the report. It leaves out the reason, which the caller has typed.
 func (r *erasureReport) write(out io.Writer) error {
-	hasRows := false
+	hasRows, unmarked := false, false
 	for i := range r.Tables {
 		t := &r.Tables[i]
 		hasRows = hasRows || t.Rows > 0
+		unmarked = unmarked || t.Unmarked > 0
 		for _, line := range t.headlines() {
 			fmt.Fprintf(out, "%s: %s\n", t.Label, line)
 		}
@@ -35,8 +35,8 @@ func (r *erasureReport) write(out io.Writer) error {
 	if hasRows {
 		fmt.Fprintf(verbatim(out), "Still yours: %s.\n", listInWords(r.Yours))
 	}
-	if hasRows && r.action == sink.Mark {
-		fmt.Fprintln(out, "Back up the database now.")
+	if unmarked {
+		fmt.Fprintln(out, "Back up the database before you add --yes, because the hub cannot write these rows again afterwards.")
 	}
 	return nil
 }
@@ -93,6 +93,8 @@ func copiesText(c *erase.Copies, now time.Time) (text string) {
 		text = "go by " + shortTime(c.Due, now) + ", if it runs"
 	case erase.Overdue:
 		text = "due since " + shortTime(c.Due, now)
+	case erase.Yours:
+		text = "are yours to erase, because " + c.Why
 	case erase.Staying:
 		text = "stay, because " + c.Why
 	default:

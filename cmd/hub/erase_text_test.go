@@ -1,12 +1,15 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"petiole/hub/commands/erase"
 	"petiole/hub/sink"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/book"
 )
 
 func erasedSales(copies ...erase.Copies) *erasureReport {
@@ -18,6 +21,7 @@ func erasedSales(copies ...erase.Copies) *erasureReport {
 func TestErasureText(t *testing.T) {
 	day := func(n int) time.Time { return time.Date(2027, 1, n, 9, 0, 0, 0, time.UTC) }
 	r := erasedSales(
+		erase.Copies{Edge: "bath", State: erase.Yours, Why: "it is revoked"},
 		erase.Copies{Edge: "hull", State: erase.Overdue, Due: day(3), Unlinked: day(1)},
 		erase.Copies{Edge: "leeds", State: erase.Expiring, Due: day(12)},
 		erase.Copies{Edge: "plant-1", State: erase.Staying, Why: "its stream SALES has no maximum age"},
@@ -27,13 +31,13 @@ func TestErasureText(t *testing.T) {
 	r.action, r.Yours = sink.Mark, r.stillYours()
 	const want = `table sales: 9 rows; 11 messages of stream SALES are overwritten
 EDGE     ITS COPIES
+bath     are yours to erase, because it is revoked
 hull     due since 01-03 09:00; no link since 01-01 09:00
 leeds    go by 01-12 09:00, if it runs
 plant-1  stay, because its stream SALES has no maximum age
 york     gone from its present computer
 The table is complete up to 01-01 09:00, apart from the gaps that ` + "`hub reconcile`" + ` lists for 1 edge. Erase again once hull and 1 more have delivered.
-Still yours: backups, VACUUM, tills, and the replaced computer of york.
-Back up the database now.
+Still yours: backups, VACUUM, tills, the computer of bath, and the replaced computer of york.
 `
 	var out strings.Builder
 	if err := r.write(&out); err != nil || out.String() != want {
@@ -41,8 +45,47 @@ Back up the database now.
 	}
 }
 
+func TestErasureAwaitsOnlyEdgesThatCanDeliver(t *testing.T) {
+	r := erasedSales()
+	table := &r.Tables[0]
+	table.Account = "A"
+	block := book.Block{Account: "A", Stream: "SALES"}
+	for _, name := range []string{"forgotten", "open", "revoked"} {
+		block.Shops = append(block.Shops, book.Shop{Edge: name, Periods: []book.Period{{State: book.Waiting}}})
+	}
+	edges := []fleet.Edge{{Name: "open", Account: "A"}, {Name: "revoked", Account: "A", Revoked: r.Time}}
+	table.setComplete(&book.Report{Blocks: []book.Block{block}}, erase.Admitted(&table.Table, edges))
+	if !slices.Equal(table.Awaited, []string{"open"}) {
+		t.Errorf("it awaits %q", table.Awaited)
+	}
+}
+
+func TestCoveredTablesAreNotYours(t *testing.T) {
+	table := func(stream, name string, rows uint64, others ...string) erasedTable {
+		e := erasedTable{Table: erase.Table{Stream: stream, Label: "table " + name, Others: others}}
+		e.Rows = rows
+		return e
+	}
+	for name, c := range map[string]struct {
+		tables []erasedTable
+		want   string
+	}{
+		"both":                {[]erasedTable{table("S", "a", 1, "table b"), table("S", "b", 1, "table a")}, ""},
+		"one without the SQL": {[]erasedTable{table("S", "a", 1, "table b"), table("S", "b", 0)}, "table b"},
+		"a mirror's table":    {[]erasedTable{table("S", "a", 1, "stream M", "table b"), table("M", "b", 1, "stream S", "table a")}, ""},
+		"a second database":   {[]erasedTable{table("S", "a", 1, "table a")}, "table a"},
+		"a third database":    {[]erasedTable{table("S", "a", 1, "table a", "table a"), table("S", "a", 1, "table a", "table a")}, "table a"},
+		"an unrelated stream": {[]erasedTable{table("S", "a", 1, "table b"), table("T", "b", 1)}, "table b"},
+	} {
+		r := erasureReport{Tables: c.tables}
+		if got := strings.Join(r.stillYours()[3:], ", "); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
 func TestErasureIsGoneOnlyWithProof(t *testing.T) {
-	if !erasedSales(erase.Copies{State: erase.Gone}).allGone() {
+	if !erasedSales(erase.Copies{State: erase.Gone}, erase.Copies{State: erase.Yours}).allGone() {
 		t.Error("an erasure never ends")
 	}
 	for name, doubt := range map[string]func(*erasureReport){

@@ -18,13 +18,17 @@ type CopyState string
 // The states, from the best to the worst. Only an edge's own report makes its copies [Gone].
 const (
 	Gone     CopyState = "gone"
+	Yours    CopyState = "yours" // the edge can never report, so its computer is the operator's task
 	Expiring CopyState = "expiring"
 	Overdue  CopyState = "overdue"
 	Unknown  CopyState = "unknown"
 	Staying  CopyState = "staying"
 )
 
-var copyStates = []CopyState{Gone, Expiring, Overdue, Unknown, Staying}
+var copyStates = []CopyState{Gone, Yours, Expiring, Overdue, Unknown, Staying}
+
+// Pending reports whether an erasure still waits for the edge.
+func (s CopyState) Pending() bool { return s != Gone && s != Yours }
 
 // Copies describes what one edge or site has of the messages.
 type Copies struct {
@@ -32,7 +36,7 @@ type Copies struct {
 	State CopyState `json:"state"`
 	// Due is when expiring or overdue copies should be gone.
 	Due time.Time `json:"due,omitzero"`
-	// Why says why the copies stay, or why their state is unknown.
+	// Why says why the copies stay or are the operator's, or why their state is unknown.
 	Why string `json:"why,omitempty"`
 	// Unlinked is the last contact with an edge that has no link.
 	Unlinked time.Time `json:"unlinked_since,omitzero"`
@@ -63,6 +67,17 @@ func (t *Table) reaches(e *fleet.Edge) bool {
 	return cmp.Or(e.Account, accounts.Global) == t.Account && !e.Stranger
 }
 
+// Admitted returns the names of the edges that can still deliver to a table. The others are revoked or forgotten.
+func Admitted(t *Table, edges []fleet.Edge) map[string]bool {
+	names := map[string]bool{}
+	for i := range edges {
+		if e := &edges[i]; t.reaches(e) && e.Revoked.IsZero() {
+			names[e.Name] = true
+		}
+	}
+	return names
+}
+
 // Importers names the edges that copy a table's streams from the hub. They report nothing about those copies.
 func Importers(t *Table, edges []fleet.Edge) (names []string) {
 	for _, stream := range t.Feeders {
@@ -78,7 +93,7 @@ func Importers(t *Table, edges []fleet.Edge) (names []string) {
 // judgeName returns the worst state among the computers that have an edge's name.
 func judgeName(sent sink.EdgeCopies, computers []*fleet.Edge, streams []string, now time.Time) Copies {
 	if len(computers) == 0 {
-		return Copies{Edge: sent.Edge, State: Unknown, Why: "the hub lists no edge with this name"}
+		return Copies{Edge: sent.Edge, State: Yours, Why: "the hub lists no edge with this name"}
 	}
 	var all []Copies
 	for _, e := range computers {
@@ -87,7 +102,10 @@ func judgeName(sent sink.EdgeCopies, computers []*fleet.Edge, streams []string, 
 	worst := slices.MaxFunc(all, func(a, b Copies) int {
 		return cmp.Or(slices.Index(copyStates, a.State)-slices.Index(copyStates, b.State), a.Due.Compare(b.Due))
 	})
-	worst.Replaced = slices.ContainsFunc(all, func(c Copies) bool { return c.Replaced })
+	worst.Replaced = slices.ContainsFunc(all, func(c Copies) bool {
+		outranked := c.State == Yours && worst.State != Yours
+		return c.Replaced || outranked
+	})
 	return worst
 }
 
@@ -104,12 +122,12 @@ func judgeComputer(sent sink.EdgeCopies, e *fleet.Edge, streams []string, now ti
 	latest = latest.Add(time.Microsecond - 1) // the table has cut off the nanoseconds
 	remains, why := remainsOf(e, streams)
 	switch {
-	case remains == nil:
-		c.State, c.Why = Unknown, why
-	case remains.Gone(latest):
+	case remains != nil && remains.Gone(latest):
 		c.State = Gone
 	case !e.Revoked.IsZero():
-		c.State, c.Why = Unknown, "it is revoked, and reports no more"
+		c.State, c.Why = Yours, "it is revoked, and reports no more"
+	case remains == nil:
+		c.State, c.Why = Unknown, why
 	case remains.Stay != "":
 		c.State, c.Why = Staying, remains.Stay
 	case remains.Due(delivered).After(now):

@@ -23,6 +23,7 @@ func TestJudgeCopies(t *testing.T) {
 		change(&e)
 		return e
 	}
+	revoke := func(e *fleet.Edge) { e.Revoked = now }
 	gone := export("SALES", &fleet.Remains{GoneBefore: sold.Add(time.Microsecond), Keep: 7 * day})
 	// The message itself may have that time, because its row has only microseconds.
 	kept := export("SALES", &fleet.Remains{GoneBefore: sold.Add(999), Keep: 7 * day})
@@ -38,9 +39,12 @@ func TestJudgeCopies(t *testing.T) {
 		"too old to say":         {[]fleet.Edge{shop(export("SALES", nil))}, Unknown, time.Time{}},
 		"another stream":         {[]fleet.Edge{shop(export("STOCK", gone.Remains))}, Unknown, time.Time{}},
 		"a feeder has them":      {[]fleet.Edge{shop(gone, export("NORTH", kept.Remains))}, Expiring, stored.Add(8 * day)},
-		"forgotten":              {nil, Unknown, time.Time{}},
-		"another account":        {[]fleet.Edge{with(shop(gone), func(e *fleet.Edge) { e.Account = "B" })}, Unknown, time.Time{}},
-		"revoked":                {[]fleet.Edge{with(shop(kept), func(e *fleet.Edge) { e.Revoked = now })}, Unknown, time.Time{}},
+		"forgotten":              {nil, Yours, time.Time{}},
+		"another account":        {[]fleet.Edge{with(shop(gone), func(e *fleet.Edge) { e.Account = "B" })}, Yours, time.Time{}},
+		"revoked":                {[]fleet.Edge{with(shop(kept), revoke)}, Yours, time.Time{}},
+		"revoked, never said":    {[]fleet.Edge{with(shop(export("SALES", nil)), revoke)}, Yours, time.Time{}},
+		"revoked afterwards":     {[]fleet.Edge{with(shop(gone), revoke)}, Gone, time.Time{}},
+		"one of two is revoked":  {[]fleet.Edge{with(shop(kept), revoke), shop(kept)}, Expiring, stored.Add(8 * day)},
 		"a site got them later":  {[]fleet.Edge{with(shop(gone), func(e *fleet.Edge) { e.Site = true })}, Expiring, stored.Add(8 * day)},
 		"two computers":          {[]fleet.Edge{shop(gone), shop(kept)}, Expiring, stored.Add(8 * day)},
 	} {
