@@ -20,11 +20,24 @@ const MetaExport = api.MetaExport
 // Hold sets an export's retention hold, which makes the stream keep messages until the hub has
 // stored them. It returns when the command is applied.
 func (s *Stream) Hold(h *command.Hold) error {
+	if back, needed := s.rewind(h); needed {
+		if err := s.Confirm(&back); err != nil {
+			return err
+		}
+	}
 	s.markDelivery(h)
 	if err := proposal.Err(s.propose(h.AppendTo(nil))); err != nil {
 		return fmt.Errorf("stream %q cannot keep messages for the export to %s: %w", s.Name(), h.To, err)
 	}
 	return nil
+}
+
+// rewind returns the record that lets a shorter keep duration apply at once to the latest delivery.
+func (s *Stream) rewind(h *command.Hold) (_ command.Hold, needed bool) {
+	now := s.env.clock.Aged(s.env.clock.Now())
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.Holds().Rewind(h, now)
 }
 
 // Confirm updates an export's retention hold, like Hold, but does not wait for the command to be

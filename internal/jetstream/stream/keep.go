@@ -75,6 +75,31 @@ func (k *keepTimes) deliver(c *command.Hold, now int64) {
 	}
 }
 
+// Rewind returns a Hold record that must precede c, if c shortens a keep duration. The time of the latest delivery
+// is rounded up by a step of the old duration, which may exceed all of the new one. The record takes that delivery
+// back, so that c records it again. All versions apply such a record alike, which a change to deliver would not
+// ensure. now is the time on the age clock.
+func (hs *Holds) Rewind(c *command.Hold, now int64) (_ command.Hold, needed bool) {
+	h, keep := hs.find(c.To), c.Rules.Keep()
+	if h == nil || keep == 0 || keep >= h.Rules.Keep() {
+		return command.Hold{}, false
+	}
+	deliveries := h.keep.deliveries
+	last := len(deliveries) - 1
+	if last < 0 || deliveries[last].at <= after(now, keep/keepSteps) {
+		return command.Hold{}, false
+	}
+	back := h.Hold
+	if last > 0 {
+		back.Through = deliveries[last-1].through
+		return back, true
+	}
+	// Only a record without a keep duration removes the first delivery. At this position it releases nothing.
+	back.Through = h.keep.released
+	back.Rules &^= command.HoldKeep(h.Rules.Keep())
+	return back, true
+}
+
 // nextRelease returns the next age clock time at which the keep duration ends for messages that the
 // hub already has.
 func (hs *Holds) nextRelease() (next int64, ok bool) {
