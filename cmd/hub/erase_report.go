@@ -129,9 +129,12 @@ func (r *erasureReport) everyTable(ok func(*erasedTable) bool) bool {
 	return len(r.Silent) == 0 && !slices.ContainsFunc(r.Tables, fails)
 }
 
+// erased reports whether the hub has no message of the rows, and the table no second row that may repeat one.
+func (t *erasedTable) erased() bool { return t.Overwritten && len(t.Doubles) == 0 }
+
 func (r *erasureReport) allGone() bool {
 	return r.everyTable(func(t *erasedTable) bool {
-		return t.Overwritten && !slices.ContainsFunc(t.Copies, func(c erase.Copies) bool { return c.State.Pending() })
+		return t.erased() && !slices.ContainsFunc(t.Copies, func(c erase.Copies) bool { return c.State.Pending() })
 	})
 }
 
@@ -139,7 +142,7 @@ func (r *erasureReport) allGone() bool {
 func (r *erasureReport) succeeded() bool {
 	switch r.action {
 	case sink.Mark:
-		return r.everyTable(func(t *erasedTable) bool { return t.Overwritten })
+		return r.everyTable((*erasedTable).erased)
 	case sink.Forget:
 		return r.everyTable(func(*erasedTable) bool { return true })
 	}

@@ -57,6 +57,10 @@ func (t *erasedTable) headlines() (lines []string) {
 	case t.Waits != "":
 		lines = append(lines, fmt.Sprintf("%s; the erasure waits for %s", rows, t.Waits))
 	}
+	if len(t.Doubles) > 0 {
+		lines = append(lines, "later rows have the Nats-Msg-Id of an erased one, and may name the customer: change or delete them with this reason, "+
+			"and add --yes; for another sale, SET data = data is enough. Their `id`: "+strings.Join(t.Doubles, ", "))
+	}
 	if t.Lost > 0 {
 		lines = append(lines, fmt.Sprintf("it has lost the erasure of %s, as after a restore of the database: repeat your SQL, and add --yes; "+
 			"if no row needs it, add --forget", fleet.Plural(t.Lost, "row", "rows")))

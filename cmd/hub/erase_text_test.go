@@ -93,6 +93,7 @@ func TestErasureIsGoneOnlyWithProof(t *testing.T) {
 		"a failing sink":     func(r *erasureReport) { r.Tables[0].Problem = "down" },
 		"lost marks":         func(r *erasureReport) { r.Tables[0].Lost = 1 },
 		"the hub's files":    func(r *erasureReport) { r.Tables[0].Overwritten = false },
+		"a doubled row":      func(r *erasureReport) { r.Tables[0].Doubles = []string{"id"} },
 		"an edge's copies":   func(r *erasureReport) { r.Tables[0].Copies[0].State = erase.Overdue },
 		"an unknown outcome": func(r *erasureReport) { r.Tables[0].Copies[0].State = erase.Unknown },
 	} {

@@ -22,6 +22,9 @@ type Eraser interface {
 	Scope(ctx context.Context, reason string) (Scope, error)
 	// Marks returns all marks.
 	Marks(ctx context.Context) (*Marks, error)
+	// Amend adds to the marked records what only messages can tell: the original of a row that had changed
+	// before its first record, and the later rows with its Nats-Msg-Id. There is at least one message.
+	Amend(ctx context.Context, rows []Row) error
 	// MarkCopies marks messages that have no row because they repeat an erased one. There is at least one.
 	MarkCopies(ctx context.Context, rows []Row) error
 }
@@ -33,6 +36,8 @@ type Scope struct {
 	Unmarked uint64 `json:"unmarked,omitempty"` // the rows that no erasure covers yet
 	// Edges is sorted by name. The name is empty for rows that have none.
 	Edges []EdgeCopies `json:"edges,omitempty"`
+	// Doubles has the IDs of up to ten later rows that have the Nats-Msg-Id of an erased one, and that no erasure covers.
+	Doubles []string `json:"doubles,omitempty"`
 	// Version is the present [Marks.Version].
 	Version string `json:"version,omitempty"`
 }
@@ -82,18 +87,30 @@ func (k *Marks) Suspects(m *storage.Message) bool {
 	if len(k.receipts) == 0 {
 		return false
 	}
+	receipt, ids := receiptOf(m)
+	if ids != 1 {
+		return ids > 1 // the digest of a list depends on how the table prints it
+	}
+	return k.receipts[receipt]
+}
+
+// addOriginal makes the copies of a marked message suspects. Its row may have lost the Nats-Msg-Id before its first record.
+func (k *Marks) addOriginal(m *storage.Message) {
+	if receipt, ids := receiptOf(m); ids > 0 {
+		put(&k.receipts, receipt, true)
+	}
+}
+
+// receiptOf returns the [Receipt] for the last Nats-Msg-Id of a message, and how many it has.
+func receiptOf(m *storage.Message) (_ [sha256.Size]byte, ids int) {
 	var id []byte
-	ids := 0
 	for key, value := range wire.Headers(m.Header) {
 		if string(key) == "Nats-Msg-Id" {
 			id = value
 			ids++
 		}
 	}
-	if ids != 1 {
-		return ids > 1 // the digest of a list depends on how the table prints it
-	}
-	return k.receipts[Receipt(text([]byte(m.Subject)), text(id))]
+	return Receipt(text([]byte(m.Subject)), text(id)), ids
 }
 
 // Receipt returns the digest of a row's subject and Nats-Msg-Id, as a record has it.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -118,14 +119,16 @@ var errUnreadable = errors.New("the sink cannot search its stream")
 
 // search returns the next batch's messages that have a mark, and the copies that it marks.
 func (s *sweep) search(ctx context.Context) (found []Erasable, _ error) {
-	var suspects pending
+	var named, suspects pending
 	err := s.read(s.w.position.Sequence, func(m *storage.Message) bool {
 		if s.marks.Names(m) {
 			found = append(found, Erasable{m.Seq, time.Unix(0, m.Time)})
+			named.addRow(m, s.w.stream.SharedConfig())
+			s.marks.addOriginal(m)
 		} else if s.marks.Suspects(m) {
 			suspects.addRow(m, s.w.stream.SharedConfig())
 		}
-		return !suspects.full(s.w.limits)
+		return !named.full(s.w.limits) && !suspects.full(s.w.limits)
 	})
 	switch {
 	case s.w.ended(): // the messages may belong to the next epoch
@@ -133,11 +136,22 @@ func (s *sweep) search(ctx context.Context) (found []Erasable, _ error) {
 	case err != nil:
 		return nil, fmt.Errorf("%w: %w", errUnreadable, errors.Unwrap(err))
 	}
+	if err := s.amend(ctx, slices.Concat(named.rows, suspects.rows)); err != nil {
+		return nil, err
+	}
 	copies, err := s.markCopies(ctx, suspects.rows)
 	for i := range copies {
 		found = append(found, Erasable{copies[i].Seq, copies[i].Stored})
 	}
 	return found, err
+}
+
+// amend shows messages to the table while the stream still has them. The search for copies relies on the result.
+func (s *sweep) amend(ctx context.Context, rows []Row) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	return s.w.call(ctx, func(ctx context.Context) error { return s.table.Amend(ctx, rows) })
 }
 
 // markCopies returns the suspects that repeat an erased row. Their records precede their erasure, because only

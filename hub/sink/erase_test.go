@@ -81,6 +81,8 @@ func (d *erasingTable) Marks(context.Context) (*Marks, error) {
 	return marks, d.refusal
 }
 
+func (*erasingTable) Amend(context.Context, []Row) error { return nil }
+
 func (d *erasingTable) MarkCopies(_ context.Context, rows []Row) error {
 	d.with(func() {
 		for _, r := range rows {

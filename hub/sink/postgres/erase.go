@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -27,13 +28,13 @@ const markChanged = withChanged + `
 UPDATE {changes} c SET erased_at = now(), erased_by = $3 FROM keys k
 WHERE (c.name, c.time, c.id) = ($1, k.time, k.id) AND c.erased_at IS NULL`
 
-// marksVersion leaves out the copies, because the sink adds those by itself.
+// marksVersion counts keys and leaves out the copies, because the sink adds records by itself.
 const marksVersion = `(
-	SELECT count(*) || ' ' || extract(epoch FROM max(erased_at)) FROM {changes} WHERE name = $1 AND erased_at IS NOT NULL AND change <> 'copy')`
+	SELECT count(DISTINCT (time, id)) || ' ' || extract(epoch FROM max(erased_at)) FROM {changes} WHERE name = $1 AND erased_at IS NOT NULL AND change <> 'copy')`
 
 // describeScope returns a [sink.Scope]. A row's first record has the edge and the time of its message, because
 // a change may have altered both. $3 says that duplicates may come from any edge.
-const describeScope = withChanged + `, messages AS (
+var describeScope = withChanged + `, messages AS (
 	SELECT id, edge, time, changed_at FROM (SELECT *, rank() OVER (PARTITION BY id ORDER BY changed_at) FROM changed) c WHERE rank = 1
 	UNION
 	SELECT copy.id, copy.edge, copy.time, copy.changed_at FROM changed c JOIN {changes} copy USING (name, receipt)
@@ -47,6 +48,11 @@ SELECT json_build_object(
 		SELECT split_part(coalesce(edge, ''), ' / ', 1) AS edge, max(time) AS latest,
 			max(coalesce((SELECT stored FROM {table} r WHERE r.time = m.time AND r.id = m.id LIMIT 1), changed_at)) AS stored
 		FROM messages m GROUP BY 1) e),
+	'doubles', (SELECT json_agg(id) FROM (
+		SELECT DISTINCT r.id FROM changed c, unnest(c.doubles) d(time), LATERAL (SELECT * FROM {table} WHERE time = d.time OFFSET 0) r
+		WHERE ` + receiptOf("r") + ` = c.receipt AND ($3 OR r.edge IS NOT DISTINCT FROM c.edge) AND NOT EXISTS (
+			SELECT FROM {changes} o WHERE (o.name, o.time, o.id) = ($1, r.time, r.id) AND (o.erased_at IS NOT NULL OR o.reason = $2))
+		ORDER BY 1 LIMIT 10) d),
 	'version', ` + marksVersion + `)
 FROM {changes} WHERE name = $1 AND reason = $2`
 
@@ -70,6 +76,40 @@ WITH copies AS (
 INSERT INTO {changes} (name, time, id, edge, change, receipt, changed_by, erased_at, erased_by)
 SELECT $1, time, id, edge, 'copy', receipt, session_user, now(), session_user FROM copies m
 WHERE NOT EXISTS (SELECT FROM {changes} c WHERE (c.name, c.time, c.id) = ($1, m.time, m.id))`
+
+// withMessages defines messages from the arrays $2 to $8, which are as in [insertRows].
+var withMessages = `
+WITH messages AS (
+	SELECT m.*, ` + receiptOf("m") + ` AS receipt
+	FROM unnest($2::timestamptz[], $3::uuid[], $4::text[], $5::text[], $6::jsonb[], $7::bytea[], $8::jsonb[]) m(time, id, edge, subject, data, raw, headers))`
+
+// recordOriginals gives the marked rows of [withMessages] a record of the message itself, unless they have one. The
+// trigger knows only the row, which may have changed before without a record. The new record stands for that change,
+// so it precedes the others. It leaves out the fields that the row has lost, unless no other would remain.
+var recordOriginals = withMessages + `
+INSERT INTO {changes} (name, time, id, edge, change, receipt, removed, content, changed_at, changed_by, erased_at, erased_by)
+SELECT DISTINCT $1, m.time, m.id, m.edge, 'corrected', m.receipt, lost.fields, digest, c.changed_at - interval '1 microsecond', session_user, c.erased_at, c.erased_by
+FROM messages m, LATERAL (
+	SELECT * FROM {changes} WHERE (name, time, id) = ($1, m.time, m.id) AND change <> 'copy' AND erased_at IS NOT NULL ORDER BY changed_at LIMIT 1
+) c, LATERAL (
+	SELECT CASE WHEN bool_and(gone) THEN '{}' ELSE coalesce(array_agg(k) FILTER (WHERE gone), '{}') END AS fields
+	FROM jsonb_object_keys(CASE jsonb_typeof(m.data) WHEN 'object' THEN m.data END) k, LATERAL (
+		SELECT EXISTS (SELECT FROM {table} r WHERE r.time = m.time AND r.id = m.id AND NOT r.data ? k)
+			OR EXISTS (SELECT FROM {changes} WHERE (name, time, id) = ($1, m.time, m.id) AND k = ANY(removed)) AS gone) g
+) lost, ` + contentOf("m", "lost.fields") + ` digest
+WHERE m.receipt IS NOT NULL AND NOT EXISTS (
+	SELECT FROM {changes} o WHERE (o.name, o.time, o.id, o.receipt, o.content) = ($1, m.time, m.id, m.receipt, digest)
+		AND o.removed @> lost.fields AND o.edge IS NOT DISTINCT FROM m.edge)`
+
+// noteDoubles adds to each marked record the times of the later rows of [withMessages] that have its receipt. $9 ignores
+// the edge. No index leads from a receipt to its rows, so only these times let [describeScope] find them.
+var noteDoubles = withMessages + `, doubles AS (
+	SELECT c.time, c.id, c.receipt, array_agg(DISTINCT m.time) AS times FROM messages m JOIN {changes} c USING (receipt)
+	WHERE c.name = $1 AND c.time < m.time AND ($9 OR c.edge IS NOT DISTINCT FROM m.edge)
+		AND (SELECT true FROM {table} r WHERE r.time = m.time AND r.id = m.id LIMIT 1)
+	GROUP BY 1, 2, 3)
+UPDATE {changes} c SET doubles = ARRAY(SELECT DISTINCT unnest(c.doubles || d.times)) FROM doubles d
+WHERE (c.name, c.time, c.id, c.receipt) = ($1, d.time, d.id, d.receipt) AND c.erased_at IS NOT NULL AND (c.doubles @> d.times) IS NOT TRUE`
 
 var _ sink.Eraser = (*Table)(nil)
 
@@ -106,6 +146,18 @@ func (t *Table) Marks(ctx context.Context) (*sink.Marks, error) {
 		found.Add(time.UnixMicro(r.Time), [16]byte(id), receipt)
 	}
 	return new(found.Marks), nil
+}
+
+// Amend implements [sink.Eraser].
+func (t *Table) Amend(ctx context.Context, rows []sink.Row) error {
+	const upToHeaders = 7
+	params := slices.Concat(textParams(t.options.Table), t.arrays.encode(rows, nil, jsonbOID)[:upToHeaders])
+	formats := slices.Repeat([]int16{binaryFormat}, len(params)) // text is the same in both formats
+	if err := t.onRecords(ctx, nil, recordOriginals, params, formats); err != nil {
+		return err
+	}
+	params = append(params, textParams(strconv.FormatBool(t.options.AcrossEdges))...)
+	return t.onRecords(ctx, nil, noteDoubles, params, append(formats, textFormat))
 }
 
 // MarkCopies implements [sink.Eraser].

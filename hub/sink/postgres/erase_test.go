@@ -74,6 +74,51 @@ func testErasure(f fixture) {
 	f.in(w, "SELECT count(*) FROM petiole_changes WHERE change = 'copy'", "1")
 }
 
+// A row has changed without a record before its erasure. Then a till sends a message with its ID.
+func testErasureAfterUnrecordedChanges(f fixture) {
+	const (
+		original = `{"total": 1, "customer": "C-1"}`
+		redact   = `UPDATE sales SET data = data - 'customer'`
+		touch    = `UPDATE sales SET data = data`
+	)
+	for i, c := range []struct {
+		unrecorded, recorded, resent string
+		added, doubles               int
+	}{
+		{touch, redact, original, 0, 0},
+		{touch, `DELETE FROM sales`, original, 0, 0},
+		{redact, touch, original, 1, 0},
+		{redact, touch, `{"total": 1, "customer": null}`, 1, 0},
+		{redact, touch, `{"total": 2, "customer": "C-1"}`, 1, 1},
+		{redact, `DELETE FROM sales`, original, 1, 0},
+		{redact, `DELETE FROM sales`, `7`, 1, 1},
+		{`UPDATE sales SET data = data || '{"customer": "x"}'`, touch, original, 1, 0},
+		{`UPDATE sales SET data = data || '{"total": 3}'`, redact, `{"total": 1}`, 1, 0},
+		{`UPDATE sales SET data = '{}'`, touch, original, 1, 0},
+		{`UPDATE sales SET data = '{}'`, touch, `{"total": 2}`, 1, 1},
+		{`UPDATE sales SET headers = '{}'`, redact, original, 1, 0},
+		{`UPDATE sales SET edge = 'other'`, redact, original, 1, 0},
+	} {
+		w := f.remembering(fmt.Sprint("unrecorded ", i), "")
+		first, second := sink.NewRow(exported(1, "ely", "a", original)), sink.NewRow(exported(2, "ely", "a", c.resent))
+		elsewhere := sink.NewRow(exported(3, "york", "a", original))
+		must(f, w.write(first))
+		f.in(w, c.unrecorded+"; DELETE FROM petiole_changes; SET petiole.reason = r; "+c.recorded, "")
+		must(f, w.Mark(w.ctx, "r", "anna"))
+		before, err := w.Scope(w.ctx, "r")
+		must(f, err)
+		must(f, w.Amend(w.ctx, []sink.Row{first, first}))
+		must(f, w.openAndWrite(second, elsewhere)) // the newest row may be gone
+		must(f, w.Amend(w.ctx, []sink.Row{first, second, elsewhere}))
+		f.in(w, "SELECT count(*) - 1, (SELECT count(*) FROM sales WHERE seq = 2) FROM petiole_changes", fmt.Sprint(c.added, "|", c.doubles))
+		after, err := w.Scope(w.ctx, "r")
+		must(f, err)
+		if len(after.Doubles) != c.doubles || after.Version != before.Version || after.Rows != 1 || after.Messages != 1 {
+			f.Fatalf("%+v: the scope was %+v, and is %+v", c, before, after)
+		}
+	}
+}
+
 func describeMark(marks *sink.Marks, m *storage.Message) string {
 	switch {
 	case marks.Names(m):

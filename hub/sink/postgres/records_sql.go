@@ -24,6 +24,7 @@ var changesShape = shape{columns: []column{
 	{"reason", "text", ""},
 	{"erased_at", timestamptz, ""},
 	{"erased_by", "text", ""},
+	{"doubles", timestamptz + "[]", ""}, // see [noteDoubles]
 }}
 
 const (

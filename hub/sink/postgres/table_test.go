@@ -67,6 +67,7 @@ func TestServer(t *testing.T) {
 		{"records' names", testRecordsNames},
 		{"overtaken commit", testOvertakenCommit},
 		{"erasure", testErasure},
+		{"erasure after unrecorded changes", testErasureAfterUnrecordedChanges},
 		{"erasure with narrow rights", testErasureWithNarrowRights},
 		{"schemas", testSchemas},
 		{"hang", testHang},
