@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 )
 
@@ -30,7 +31,7 @@ type census struct {
 
 	remembered bool   // see [Slice]
 	vanished   []Row  // likewise
-	erased     uint64 // the erased messages that the tallies count
+	erased     uint64 // the erased messages from the period's start up to next
 
 	// exporters has the names that periods have for the values of the column edge, as far as messages have shown them.
 	exporters map[string]string
@@ -45,8 +46,6 @@ func newCensus(req *CountRequest) *census {
 func (c *census) restart() {
 	*c = census{request: c.request, next: c.request.Since, tallies: map[section]*Tally{}, exporters: c.exporters}
 }
-
-func (c *census) done() bool { return !c.next.Before(c.request.Until) }
 
 // add counts rows of an edge at a time.
 func (c *census) add(edge string, at time.Time, t Tally) {
@@ -79,6 +78,17 @@ func (w *writer) tally(ctx context.Context, within book.Interval) (slice Slice, 
 	return slice, err
 }
 
+// censusDone reports whether the census has all that the count needs. The scan reads beyond the period,
+// so the census goes on while later erasures may explain what the stream lacks.
+func (c *orderedCount) censusDone() bool {
+	end := c.order.Until
+	unexplained := c.scan.front+c.scan.holes > c.overwritten()
+	if unexplained && c.census.remembered {
+		end = fleet.Later(end, c.order.placed)
+	}
+	return !c.census.next.Before(end)
+}
+
 // countSlice adds the next slice of the table to the census.
 func (c *orderedCount) countSlice(ctx context.Context) error {
 	since := c.census.next
@@ -86,14 +96,19 @@ func (c *orderedCount) countSlice(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	c.census.next, c.census.remembered = slice.Until, slice.Remembered
 	for _, t := range slice.Edges {
 		c.census.erased += t.Messages
+	}
+	if !since.Before(c.order.Until) {
+		return nil
+	}
+	for _, t := range slice.Edges {
 		if edge := c.census.exporter(t.Edge, c.w.keeper.stored); c.order.matches(edge) {
 			c.census.add(edge, since, t)
 		}
 	}
 	c.census.vanished = append(c.census.vanished, slice.Vanished...)
-	c.census.next, c.census.remembered = slice.Until, slice.Remembered
 	return nil
 }
 
@@ -111,18 +126,16 @@ func (c *orderedCount) addCensus() {
 	}
 }
 
+// overwritten counts the erased messages that the stream lacks.
+func (c *orderedCount) overwritten() uint64 { return c.census.erased - min(c.census.erased, c.marked) }
+
 // discountErased takes the erased messages out of those that the scan could not see, because the census has counted them.
 func (c *orderedCount) discountErased() {
-	if !c.order.Since.After(c.w.rewound()) { // the stream may never have had some of them
-		return
-	}
-	overwritten := c.census.erased - min(c.census.erased, c.marked)
-	r := replicaOf(c.w.stream)
-	if r.Last-r.Msgs-r.unused() == overwritten { // it lacks no others, so only an erasure can have taken its beginning
-		c.scan.trimmed = time.Time{}
-	}
-	if c.scan.trimmed.IsZero() {
-		c.scan.holes -= min(c.scan.holes, overwritten)
+	s, overwritten := c.scan, c.overwritten()
+	if s.front <= overwritten { // erasures may have taken the stream's beginning, so it counts like other holes
+		s.holes += s.front
+		s.holes -= min(s.holes, overwritten)
+		s.trimmed = time.Time{}
 	}
 }
 

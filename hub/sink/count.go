@@ -57,7 +57,11 @@ func (r *CountRequest) dayOf(t time.Time) time.Time {
 }
 
 // restOfDay returns the period from t up to the next midnight. A slice of a table then locks few partitions.
+// After the request's period, it returns 24 hours.
 func (r *CountRequest) restOfDay(t time.Time) book.Interval {
+	if !t.Before(r.Until) {
+		return book.Interval{Since: t, Until: t.Add(24 * time.Hour)}
+	}
 	rest := book.Interval{Since: t, Until: r.Until}
 	if i := slices.IndexFunc(r.Midnights, t.Before); i >= 0 {
 		rest.Until = fleet.Earlier(rest.Until, r.Midnights[i])
@@ -103,7 +107,7 @@ type Count struct {
 	Recorded uint64 `json:"recorded,omitempty"`
 	// Unnamed counts the period's messages that the pattern has left out because they name no edge.
 	Unnamed uint64 `json:"unnamed,omitempty"`
-	// Holes counts the later messages that have left the stream. Some may belong to the period.
+	// Holes counts the later messages that have left the stream, without those that the table has erased. Some may belong to the period.
 	Holes uint64 `json:"holes,omitempty"`
 	// Trimmed is set if the stream has lost the period's beginning. It has no earlier message.
 	Trimmed time.Time `json:"trimmed,omitzero"`

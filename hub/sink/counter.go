@@ -183,7 +183,7 @@ type orderedCount struct {
 	found  *findings
 
 	vanished uint64 // see [Count]
-	marked   uint64 // the messages that the census counts as erased, and that the stream still has
+	marked   uint64 // the erased messages that the stream still has
 }
 
 func (c *orderedCount) findings() *findings { return c.found }
@@ -193,8 +193,7 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	if !w.desk.post(c.order, c.scan.progress(w.position.Sequence)) {
 		return false, errAbandoned
 	}
-	selected := func(m *storage.Message) bool { return c.scan.selects(m) != nil }
-	rows, err := w.readRows(&c.scan.cursor, w.position.Sequence, selected)
+	rows, err := w.readRows(&c.scan.cursor, w.position.Sequence, c.selects)
 	if refusal := w.board.read().refusal; err == nil && refusal != nil && c.order.Refill {
 		err = fmt.Errorf("a refill needs the periods, which say whether rows were deleted on purpose: %w", refusal)
 	}
@@ -208,17 +207,30 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	if c.scan.next <= w.position.Sequence {
 		return false, nil
 	}
-	if err := c.countSlice(ctx); err != nil || !c.census.done() {
+	if err := c.countSlice(ctx); err != nil || !c.censusDone() {
 		return false, err
 	}
 	c.addCensus()
-	if c.scan.holes == 0 {
+	// A restored stream may never have had an erased message, whose record then hides another hole.
+	mayHideHoles := c.overwritten() > 0 && !c.order.Since.After(w.rewound())
+	if c.scan.holes == 0 && !mayHideHoles {
 		c.found.proven, c.found.matches = c.order.Interval, c.order.matches
 		if unseen := fleet.Later(c.scan.trimmed, w.rewound()); !unseen.IsZero() {
 			c.found.proven.Since = fleet.Later(c.order.Since, book.Stamp(unseen).Add(time.Microsecond))
 		}
 	}
 	return true, nil
+}
+
+// selects reports whether the count looks a message up. The others may be marked too.
+func (c *orderedCount) selects(m *storage.Message) bool {
+	if c.scan.selects(m) != nil {
+		return true
+	}
+	if s := c.w.sweep; s != nil && s.marks != nil && !s.marks.empty() && s.marks.Names(m) {
+		c.marked++
+	}
+	return false
 }
 
 // compare adds up a batch, after it has written the rows that a refill should.

@@ -67,6 +67,7 @@ type scan struct {
 
 	first   uint64
 	trimmed time.Time // see [Count]
+	front   uint64    // if trimmed is set, the messages that the stream has lost before first
 	unnamed uint64
 	tallies map[section]*Tally
 }
@@ -97,7 +98,7 @@ func newScan(st *jetstream.Stream, req *CountRequest, matches func(string) bool)
 		lostUntil := time.Unix(0, cmp.Or(state.FirstTime, state.LastTime))
 		s.first = max(s.first, state.First)
 		if s.first > unused+1 && !lostUntil.Before(req.Since) {
-			s.trimmed = lostUntil.UTC()
+			s.trimmed, s.front = lostUntil.UTC(), s.first-1-unused
 		}
 		return nil
 	})

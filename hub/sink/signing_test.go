@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -297,7 +298,7 @@ func (h *sheetHistory) check(count *Count) {
 	}
 }
 
-// markingTable is a [memoryTable] whose first sales are erased.
+// markingTable is a [memoryTable] with erased sales.
 type markingTable struct {
 	*memoryTable
 	erased []Row
@@ -306,7 +307,7 @@ type markingTable struct {
 func (d *markingTable) LookUp(ctx context.Context, rows []Row) ([]Presence, error) {
 	found, err := d.memoryTable.LookUp(ctx, rows)
 	for i := range found {
-		found[i].Erased = numberOf(&rows[i]) <= len(d.erased)
+		found[i].Erased = slices.ContainsFunc(d.erased, func(r Row) bool { return r.ID == rows[i].ID })
 	}
 	return found, err
 }
@@ -314,7 +315,11 @@ func (d *markingTable) LookUp(ctx context.Context, rows []Row) ([]Presence, erro
 func (d *markingTable) Tally(ctx context.Context, within book.Interval) (Slice, error) {
 	slice, err := d.memoryTable.Tally(ctx, within)
 	d.with(func() {
+		slice.Remembered = true
 		for _, r := range d.erased {
+			if r.Time.Before(within.Since) || !r.Time.Before(slice.Until) {
+				continue
+			}
 			slice.Edges = append(slice.Edges, Tally{Edge: r.Edge, Messages: 1, Corrected: 1, Erased: 1})
 			if _, has := d.rows[numberOf(&r)]; !has {
 				slice.Vanished = append(slice.Vanished, r)
