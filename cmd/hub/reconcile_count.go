@@ -186,7 +186,7 @@ func (v *periodView) takenProblem(b *book.Block) string {
 	var edges []string
 	for _, row := range v.sheet(b) {
 		if row.taken {
-			edges = append(edges, cmp.Or(row.Edge, "the hub's own clients"))
+			edges = append(edges, row.edgeText())
 		}
 	}
 	if len(edges) == 0 {

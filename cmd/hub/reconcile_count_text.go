@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/hub/change"
 	"petiole/hub/sink"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
@@ -59,8 +60,12 @@ func (v *periodView) writeCount(out io.Writer, b *book.Block) {
 		return
 	}
 	var extra uint64
+	var inDoubt []string
 	for _, row := range v.sheet(b) {
 		extra += uint64(max(row.Extra.n, 0))
+		if row.inDoubt {
+			inDoubt = append(inDoubt, row.edgeText())
+		}
 	}
 	var sum sink.Tally
 	var unlisted uint64 // missing rows of edges without periods
@@ -93,4 +98,16 @@ func (v *periodView) writeCount(out io.Writer, b *book.Block) {
 	add(c.Unnamed, "\nthe count omits "+fleet.Plural(c.Unnamed, "message", "messages")+" without an edge's name")
 	add(c.Holes, fmt.Sprintf("\nthe count cannot see %s that stream %s has removed since the period began", fleet.Plural(c.Holes, "message", "messages"), escape.Line(b.Stream)))
 	fmt.Fprintln(out, line)
+	if len(inDoubt) > 0 {
+		fmt.Fprintln(out, doubtAdvice(slices.Compact(inDoubt), c.Compared))
+	}
+}
+
+// doubtAdvice follows the number of the stream's holes. It explains the lines of some edges that these put in doubt.
+func doubtAdvice(edges []string, hasTable bool) string {
+	if !hasTable {
+		return "so `acknowledged` is unknown: take it from the sheet of a table, if the stream has one"
+	}
+	return "rows of " + escape.Line(change.Names(edges)) + " lack a message, so `acknowledged` and `extra` are unknown there. " +
+		"If another table's erasure or a person has removed it, update the row in this table with a reason, and run `hub erase REASON --yes`"
 }

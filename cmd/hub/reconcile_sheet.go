@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strconv"
@@ -76,8 +77,12 @@ type countRow struct {
 	Doubled      figure     `json:"doubled"`
 	Extra        figure     `json:"extra"`
 
-	taken bool // a restore or a deletion of the stream has taken messages of the line
+	taken   bool // a restore or a deletion of the stream has taken messages of the line
+	inDoubt bool // the stream has holes that may be messages of the line
 }
+
+// edgeText names the line's edge in a sentence.
+func (r *countRow) edgeText() string { return cmp.Or(r.Edge, "the hub's own clients") }
 
 // edgePeriods has the periods of each edge.
 type edgePeriods map[string][]book.Period
@@ -135,6 +140,8 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 				taken:    b.Sink != "" && c.taken(&t, periods[edge], day),
 			}
 			trimmed := !c.Trimmed.IsZero() && !since.After(c.Trimmed)
+			mayLackMessages := !c.Compared || t.Extra() > 0 // without a table, any line may
+			row.inDoubt = c.Holes > 0 && mayLackMessages && !trimmed
 			row.fill(c.Count, &t, !trimmed && !row.taken && !b.Deleted)
 			rows = append(rows, row)
 		}
@@ -151,13 +158,19 @@ func (r *countRow) fill(c *sink.Count, t *sink.Tally, whole bool) {
 		return unknownFigure
 	}
 	r.Messages = ofStream(figureOf(t.Messages))
-	r.Acknowledged = r.Messages.plus(r.Lost)
+	certain := func(f figure) figure {
+		if r.inDoubt {
+			return unknownFigure
+		}
+		return ofStream(f)
+	}
+	r.Acknowledged = certain(r.Messages.plus(r.Lost))
 	if !c.Compared {
 		return
 	}
 	r.Rows, r.NoData = figureOf(t.Rows), figureOf(t.NoData)
 	r.Duplicates, r.Missing = ofStream(figureOf(t.Duplicates)), ofStream(figureOf(t.Missing))
-	r.Extra = ofStream(figureOf(t.Extra()))
+	r.Extra = certain(figureOf(t.Extra()))
 	if !c.Tallied { // a leader before 0.8 counts only the rows of the stream's messages
 		r.Rows, r.NoData, r.Extra = ofStream(r.Rows), ofStream(r.NoData), unknownFigure
 	}

@@ -115,6 +115,23 @@ func TestSheet(t *testing.T) {
 			func(d *twoDays) { d.count.Trimmed, d.count.Tallies[0].Messages = hour(23), 1 },
 			"?,10,?,?,0,complete,,?,0,,,,,?", plain, app.ExitFailure,
 		},
+		"a hole may be the message of a row": {
+			func(d *twoDays) { d.count.Holes, d.count.Tallies[0].Messages = 1, 9 },
+			"9,10,0,0,0,complete,,?,0,,,,,?", plain, 0,
+		},
+		"a hole may be the message of a deleted row": {
+			func(d *twoDays) {
+				d.count.Holes, d.count.Remembered = 1, true
+				d.count.Tallies[1] = sink.Tally{Edge: "ely", Since: hour(24), Messages: 9, Rows: 9, Deleted: 1}
+			},
+			"10,10,0,0,0,complete,,10,0,0,0,0,0,0", "9,9,0,0,0,complete,,?,0,1,0,0,0,?", 0,
+		},
+		"a hole, and a sink into files": {
+			func(d *twoDays) {
+				d.block.Table, d.count.Compared, d.count.Tallied, d.count.Holes = "", false, false, 1
+			},
+			"10,,,,,complete,,?,0,,,,,", "10,,,,,complete,,?,0,,,,,", 0,
+		},
 		"a restore has taken the messages of rows": {
 			func(d *twoDays) { d.count.Rewound, d.count.Tallies[0].Messages = hour(50), 1 },
 			"?,10,?,?,0,complete,,?,0,,,,,?", plain, app.ExitFailure,
