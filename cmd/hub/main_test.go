@@ -45,6 +45,7 @@ func TestScripts(t *testing.T) { apptest.Run(t, "testdata/script") }
 // client is the command
 //
 //	client URL stream NAME SUBJECT     make a stream
+//	client URL mirror NAME ORIGIN      make a mirror
 //	client URL publish SUBJECT DATA... publish messages, each acknowledged
 //	client URL insist SUBJECT DATA...  likewise, repeating each until a leader takes it
 //	client URL replicas NAME NUMBER    scale a stream
@@ -95,6 +96,9 @@ func clientDo(url, verb, name string, args []string) error {
 		return err
 	case "stream":
 		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: args})
+		return err
+	case "mirror":
+		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Mirror: &jetstream.StreamSource{Name: args[0]}})
 		return err
 	case "last":
 		s, err := js.Stream(ctx, name)

@@ -380,8 +380,15 @@ func (g gap) event(kind EventKind, before, after string, now time.Time) Event {
 	return e
 }
 
+// The remedies for a gap.
+const (
+	raiseLimits  = "unless a purge, a deletion or damage was the cause, raise the stream's limits"
+	resendErased = "first let the edges send what they have kept, as `hub reconcile` says; the sales return with their personal data, so repeat the erasure afterwards"
+)
+
 // addGap counts and records a gap. The part that is older than the sink fails no check.
-func (b *Batch) addGap(g gap, remedy string, now time.Time) {
+// erased says that the table has lost the records of an erasure, which may have removed the messages.
+func (b *Batch) addGap(g gap, erased bool, now time.Time) {
 	p := &b.Position
 	p.Missed += g.count
 	old, rest := p.State.Before.split(g)
@@ -391,10 +398,12 @@ func (b *Batch) addGap(g gap, remedy string, now time.Time) {
 	}
 	switch {
 	case rest.count == 0:
+	case erased:
+		b.Report(rest.event(Gap, "a gap: ", " left the stream, probably through an erasure that the table has lost: "+resendErased, now))
 	case rest.last <= p.State.Former:
 		b.Report(rest.event(Gap, "a gap: ", " left the stream, so the sink cannot refill the restored or replaced destination: look for the rows in the former table or directory", now))
 	default:
-		b.Report(rest.event(Gap, "a gap: ", " left the stream too early for the sink, and got no row: "+remedy, now))
+		b.Report(rest.event(Gap, "a gap: ", " left the stream too early for the sink, and got no row: "+raiseLimits, now))
 	}
 }
 

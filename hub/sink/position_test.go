@@ -219,8 +219,8 @@ func TestRewindRemembersWhatWasWritten(t *testing.T) {
 
 func TestSmallGapHidesNoLargeOne(t *testing.T) {
 	var b Batch
-	b.addGap(gap{1, 90, 90}, "", noon)
-	b.addGap(gap{95, 95, 1}, "", noon)
+	b.addGap(gap{1, 90, 90}, false, noon)
+	b.addGap(gap{95, 95, 1}, false, noon)
 	if list := b.Position.recent(noon); len(list) != 1 || !strings.Contains(list[0].Text, "91 messages") || b.Events[1].Count != 1 {
 		t.Errorf("%+v", b)
 	}
@@ -265,7 +265,7 @@ func TestOverwritten(t *testing.T) {
 func TestOnlyGapsOlderThanTheSinkPassTheCheck(t *testing.T) {
 	b := &Batch{Position: Position{State: State{Before: holes{Through: 100, Count: 12}}}}
 	for i, g := range []gap{{1, 10, 10}, {20, 30, 2}, {40, 40, 1}} {
-		b.addGap(g, "", noon)
+		b.addGap(g, false, noon)
 		if fails := len(b.Position.recent(noon)) > 0; fails != (i == 2) {
 			t.Errorf("after %v the check fails: %v", g, fails)
 		}
@@ -277,7 +277,7 @@ func TestOnlyGapsOlderThanTheSinkPassTheCheck(t *testing.T) {
 
 func TestFirstGapBlamesOnlyWhatLeftLater(t *testing.T) {
 	b := &Batch{Position: Position{State: State{Before: holes{Through: 1000, Count: 900}}}}
-	b.addGap(gap{1, 905, 905}, "", noon)
+	b.addGap(gap{1, 905, 905}, false, noon)
 	if list := b.Position.recent(noon); len(list) != 1 || list[0].Count != 5 || b.Events[0].Count != 900 || b.Position.Missed != 905 {
 		t.Errorf("batch %+v", b)
 	}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -425,7 +426,7 @@ func (w *writer) flush(ctx context.Context) error {
 		b.Position.State.Periods.doubt(w.o.Now())
 	}
 	if w.pending.gap.count > 0 {
-		b.addGap(w.pending.gap, "unless a purge, a deletion or damage was the cause, raise the stream's limits", w.o.Now().UTC())
+		b.addGap(w.pending.gap, w.erasures.conditions().Has(health.SinkErasure), w.o.Now().UTC())
 	}
 	if err := w.warnOfReturns(ctx, b); err != nil {
 		return err
