@@ -201,7 +201,7 @@ func (s *sweep) record(req EraseRequest) (forgotten bool, _ error) {
 		return false, nil
 	}
 	recorded, marked := history.Erasures()[req.Reason], s.marks.Rows[req.Reason]
-	erases := req.Action == Mark && marked > 0 && marked != recorded
+	erases := req.Action == Mark && marked > recorded
 	forgets := req.Action == Forget && marked < recorded
 	if !erases && !forgets {
 		return false, nil
