@@ -46,6 +46,8 @@ type Import struct {
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
 	// the hub's stream has removed them by its limits, was restored or recreated without them, or the import was filtered or removed.
 	Lost uint64 `json:"lost_msgs,omitempty"`
+	// LostOrders is true if Lost counts orders that a site passes on. Its edges may still have them.
+	LostOrders bool `json:"lost_orders,omitempty"`
 	// LostAt and RepeatsAt are when Lost and Repeats last rose. They are zero at a hub.
 	LostAt, RepeatsAt time.Time `json:"-"`
 	// LostHeard is when the hub learned of the last rise of Lost. It is zero at an edge.
@@ -190,6 +192,11 @@ func (i *Import) lossText() string {
 	if s := i.Skipped; s.Last > 0 {
 		return fmt.Sprintf("its computer was replaced, and it is without %s; a new computer runs no old commands, so see those of the sequences %d to %d with `%s`, and publish again what is still due once the devices have subscribed",
 			Plural(i.Lost, "message", "messages"), s.First, s.Last, s.command(i.Stream))
+	}
+	if i.LostOrders {
+		return fmt.Sprintf("head office was restored or has lost its stream, and the site has dropped %s; an edge of the site that is offline or held may still deliver them, "+
+			"so wait until `hub edges --import %s` at the site shows each edge as current, and then send again those that `hub orders` does not list as received",
+			Plural(i.Lost, "forgotten order", "forgotten orders"), escape.ShellWord(i.Stream))
 	}
 	if i.Removed {
 		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", Plural(i.Lost, "message", "messages"))

@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"slices"
 	"time"
 
 	"petiole/internal/jetstream"
@@ -45,6 +46,13 @@ func (s *sender) describeOrders(g *grant) {
 	if im := s.granted.Import; im != nil {
 		g.OrdersWithin = im.OrdersWithin
 	}
+}
+
+// superseded reports whether p is a position in a stream of orders that this site has replaced by head office's. That
+// was no restore of the site, and head office has held the site until its own was accepted.
+func (s *sender) superseded(p *position) bool {
+	im := s.stream.SharedConfig().Import
+	return s.req.Orders && im != nil && slices.Contains(im.Local.Superseded, p.Epoch)
 }
 
 // clockWasSet reports whether an import of orders goes by a time that the hub's clock no longer has.

@@ -82,6 +82,9 @@ func (s *sender) wentBack(p *position, epochs history.List, st *storage.State) (
 
 // accepted reports whether an operator has let an import at p follow the stream.
 func (s *sender) accepted(p *position, epochs history.List, st *storage.State) bool {
+	if s.superseded(p) {
+		return true
+	}
 	return slices.ContainsFunc(s.hub.acceptances(s.req), func(a Acceptance) bool {
 		return a.covers(p, s.stream.Identity(), epochs, st)
 	})

@@ -30,7 +30,8 @@ type importReport struct {
 	Held     bool   `json:"held,omitempty"`
 	Emptied  bool   `json:"emptied,omitempty"`
 
-	Read fleet.ReadProgress `json:"read,omitzero"`
+	LostOrders bool               `json:"lost_orders,omitempty"`
+	Read       fleet.ReadProgress `json:"read,omitzero"`
 }
 
 // stalled reports whether the import fails, is paused or emptied, or has lost or may repeat messages.
@@ -44,7 +45,7 @@ func reportImports(all []fleet.Import) []importReport {
 	for _, im := range all {
 		r := importReport{
 			im.Stream, im.Filter, im.Pending, bounded(im.Error), im.Paused, im.Lost,
-			im.Removed, im.Kept, im.Withheld, im.Repeats, im.Held, im.Emptied, im.Read,
+			im.Removed, im.Kept, im.Withheld, im.Repeats, im.Held, im.Emptied, im.LostOrders, im.Read,
 		}
 		if r.stalled() {
 			stalled = append(stalled, r)
@@ -112,7 +113,7 @@ func addImports(e *fleet.Edge, reported []importReport) {
 			*im = fleet.Import{Stream: r.Stream, Removed: true}
 		}
 		im.Kept, im.Withheld, im.Repeats, im.Emptied, im.Read = r.Kept, r.Withheld, r.Repeats, r.Emptied, r.Read
-		im.Pending, im.Paused, im.Lost = r.Pending, r.Paused, r.Lost
+		im.Pending, im.Paused, im.Lost, im.LostOrders = r.Pending, r.Paused, r.Lost, r.LostOrders
 		if im.Error == "" && r.Error != "" {
 			im.Error, im.Held, im.Current = r.Error, r.Held, false
 		}

@@ -98,6 +98,9 @@ type ImportState struct {
 	Former []FormerImport `json:"former,omitempty"`
 	// Forks has the rebuilds that have left a history of the same identity, oldest first.
 	Forks []ImportFork `json:"forks,omitempty"`
+	// Superseded has the epochs of the streams that an import of head office's orders has replaced, oldest first. Head
+	// office has agreed to each such step, so an edge whose copy is from one of them needs no acceptance at the site.
+	Superseded []uint64 `json:"superseded,omitempty"`
 	// Approved has the subjects that the hub's stream had when the edge's owner approved its import. Only they take
 	// writes. It is nil if the import needs no approval, or if its filter or its name bounds the subjects.
 	Approved []string `json:"approved,omitzero"`

@@ -150,6 +150,7 @@ func (s *Import) inherit(old *Import, c Continuity) (lost uint64, err error) {
 	}
 	local.HadMessages = local.Protected && (local.HadMessages || old.replica.Store.State().Msgs > 0)
 	local.Forks = s.forksAfter(old, c, local.Identity)
+	local.Superseded = s.supersededAfter(old.stream)
 	if lost > 0 {
 		local.AddLost(lost, time.Now())
 		local.Filtered = old.filterLoss(old.filter(), s.filter(), c.Shared, readers)

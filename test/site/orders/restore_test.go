@@ -83,7 +83,7 @@ func TestReusedNumberIsANewOrder(t *testing.T) {
 }
 
 func TestRestoredSiteRepeatsNothing(t *testing.T) {
-	run(t, 1, layout{nodes: 1, within: time.Hour, plantNodes: 1, officeWithin: time.Hour}, func(w *world) {
+	run(t, 1, withPlant, func(w *world) {
 		first := w.send("press")
 		restore := w.backUp(w.plant[0])
 		press := w.start("press")
@@ -94,6 +94,59 @@ func TestRestoredSiteRepeatsNothing(t *testing.T) {
 		w.accept(w.plant[0])
 		press.gets(2*time.Minute, later)
 		w.checkLaw()
+	})
+}
+
+func TestAcceptanceReachesThroughASite(t *testing.T) {
+	for name, offline := range map[string]bool{"linked gateway": false, "offline gateway": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 1, withPlant, func(w *world) {
+				office, plant, gw := w.office[0], w.plant[0], w.gateways[0]
+				kept := w.send("press")
+				restore := w.backUp(office)
+				w.send("press") // head office forgets it
+				restore()
+				if offline {
+					w.cutOff(gw.computer)
+				}
+				w.alarms(office, health.ImportHeld, ordersStream)
+				w.accept(office)
+				w.alarms(office, health.ImportLost, "an edge of the site that is offline or held may still deliver them")
+				if offline {
+					plant.Stop()
+					plant.Start()
+					w.Net.Heal()
+				}
+				again := w.send("press")
+				time.Sleep(2 * time.Minute)
+				w.start("press").gets(moment, kept, again)
+				if held := w.failing(plant, health.ImportHeld); len(held) > 0 {
+					t.Errorf("the site holds its edges: %s", messages(held))
+				}
+			})
+		})
+	}
+}
+
+// The site's backup has head office's acceptance. It must not bring back an order that was cancelled later.
+func TestAcceptanceDoesNotCoverALaterRestoreOfTheSite(t *testing.T) {
+	run(t, 1, withPlant, func(w *world) {
+		office, plant := w.office[0], w.plant[0]
+		cancelled := w.send("press")
+		restoreOffice := w.backUp(office)
+		w.send("press")
+		restoreOffice()
+		w.alarms(office, health.ImportHeld, ordersStream)
+		w.accept(office)
+		time.Sleep(time.Minute)
+
+		restorePlant := w.backUp(plant)
+		w.cancel(cancelled)
+		time.Sleep(moment)
+		w.Cut(plant, office)
+		restorePlant()
+		w.alarms(plant, health.ImportHeld, ordersStream)
+		w.start("press").gets(2 * time.Minute)
 	})
 }
 

@@ -48,7 +48,10 @@ type layout struct {
 	gatewayStore string        // the gateways' block `jetstream`
 }
 
-var single = layout{nodes: 1, within: time.Hour}
+var (
+	single    = layout{nodes: 1, within: time.Hour}
+	withPlant = layout{nodes: 1, within: time.Hour, plantNodes: 1, officeWithin: time.Hour}
+)
 
 // world is a company, and the record of what its publishers and machines have seen.
 type world struct {
