@@ -99,5 +99,23 @@ func (r *request) streamDelete(ctx context.Context) (any, error) {
 	if err := r.here(ctx); err != nil {
 		return nil, err
 	}
+	if refused := r.checkOpenOrders(ctx); refused != nil {
+		return nil, refused
+	}
 	return success(engineCluster{r.o.Cluster, r.Router}.DeleteStream(ctx, r.acc.Name(), r.Stream))
+}
+
+// checkOpenOrders refuses the deletion of a stream whose leader has open orders. A stream that finds no leader may be
+// deleted, because its replicas may be lost.
+func (r *request) checkOpenOrders(ctx context.Context) *api.Error {
+	listed := r.o.Cluster.State().Stream(r.acc.Name(), r.Stream)
+	if listed == nil || !listed.Config.IsOrders() {
+		return nil
+	}
+	found := r.describe(ctx, &query{Account: r.acc.Name(), Streams: []string{r.Stream}, Wait: leaderTimeout})
+	info := found[r.Stream].Info
+	if info == nil {
+		return nil
+	}
+	return listed.Config.CheckOrdersDelete(info.State.Msgs)
 }

@@ -142,6 +142,11 @@ func (r *request) streamDelete() (any, error) {
 	if err := requests.CheckEmpty(r.data); err != nil {
 		return nil, err
 	}
+	if s, ok := r.front.streams.find(r.acc.Name(), r.args[0]); ok {
+		if refused := s.SharedConfig().CheckOrdersDelete(s.State().Msgs); refused != nil {
+			return nil, refused
+		}
+	}
 	if err := r.front.admin.removeNamed(r.acc, r.args[0], false); err != nil {
 		return nil, err
 	}

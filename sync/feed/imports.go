@@ -242,6 +242,9 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	case building:
 	case !following:
 		cfg := api.ImportConfig(im.Name(), im.AtEdge().Subject(), &api.StreamConfig{})
+		if im.PassesOrders() { // it may then replace the site's own stream of orders
+			cfg.Import.OrdersWithin = im.Orders.Within.Value()
+		}
 		err = e.o.Engine.Importer().Build(account, cfg.CopyOf(im.Stream))
 	case hidden != nil: // the visible stream is usable again because the import was changed back, so its replacement is not needed
 		err = hidden.Delete()

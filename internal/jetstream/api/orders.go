@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"slices"
 	"time"
 )
@@ -55,6 +56,15 @@ func ReceiptsConfig(name string, maxAge time.Duration, ingests bool) StreamConfi
 
 // ErrOrderRemoval is the error for a client that tries to delete or purge orders.
 var ErrOrderRemoval = ErrStreamMsgDeleteFailed.With("err", "only a receipt removes an order: withdraw it with `hub orders cancel`")
+
+// CheckOrdersDelete refuses a client's deletion of the stream c, which has msgs messages, if those are open orders.
+func (c *StreamConfig) CheckOrdersDelete(msgs uint64) *Error {
+	if !c.IsOrders() || msgs == 0 {
+		return nil
+	}
+	return ErrStreamDelete.With("err", fmt.Sprintf("the stream has open orders (%d), which the edges would still deliver: "+
+		"let them be received, or withdraw them with `hub orders cancel`", msgs))
+}
 
 // CheckOrdersUpdate refuses an update of c by which orders could vanish, or come from elsewhere, or by which
 // clients could write receipts.

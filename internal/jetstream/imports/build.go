@@ -42,14 +42,18 @@ func (s *Import) Check() error {
 	return err
 }
 
-// predecessor returns the existing imported stream that a newly built import with the configuration
-// cfg will replace, or nil. It fails if one of the edge's own streams has the same name or
-// overlapping subjects. The caller holds Options.Changes.
+// predecessor returns the stream that a newly built import with the configuration cfg will replace, or nil.
+// That is an import, or a site's empty stream of orders. It fails if another of the edge's own streams has the
+// same name or overlapping subjects. The caller holds Options.Changes.
 func (ip *Importer) predecessor(account string, cfg *api.StreamConfig) (Stream, error) {
 	old, offline := ip.o.Streams.Lookup(catalog.ID{Account: account, Name: cfg.Name})
 	switch {
 	case offline != nil:
 		return nil, offline
+	case old != nil && takesOver(cfg, old):
+		return old, checkClosed(old)
+	case old != nil && old.Replica().Config().IsOrders():
+		return nil, fmt.Errorf("this site's stream %q has its orders, so the import waits: give the site an entry in `orders` without `to` at head office, or begin the site's `from` with another word", cfg.Name)
 	case old != nil && old.Replica().Config().Import == nil:
 		return nil, fmt.Errorf("this edge has a stream %q of its own, so the import waits: delete that stream at the edge", cfg.Name)
 	case old != nil:

@@ -1,6 +1,11 @@
 package imports
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+)
 
 // This file has what a site's import of orders adds to a swap.
 
@@ -28,4 +33,40 @@ func (s *Import) supersededAfter(old Stream) (ids []uint64) {
 		}
 	}
 	return ids[max(len(ids)-maxSuperseded, 0):]
+}
+
+// takesOver reports whether the import cfg may replace the site's own stream of that name. `fleet apply` creates one
+// if the site has not heard of head office's orders yet.
+func takesOver(cfg *api.StreamConfig, own Stream) bool {
+	return cfg.Import.OrdersWithin > 0 && own.Replica().Config().IsOrders()
+}
+
+// checkClosed returns an error if the site's own stream has open orders.
+func checkClosed(own Stream) error {
+	r := own.Replica()
+	st := r.Store.State()
+	if st.Msgs == 0 {
+		return nil
+	}
+	return fmt.Errorf("head office's orders wait until the site's own are closed (open: %d, the oldest is order %d): let them be received, "+
+		"or run `hub orders cancel` at the site; `hub orders` lists them there", st.Msgs, st.First)
+}
+
+// takeOver prepares s to replace the site's own stream of orders, which then takes no publishes. The caller holds the
+// consumers' lock, and calls resume after the swap, also after a failure.
+func (s *Import) takeOver(own Stream) (resume func(), _ error) {
+	svc := own.Serving()
+	if svc == nil {
+		return func() {}, ErrNotSwapped
+	}
+	svc.Intake.Withdraw()
+	resume = func() { _ = svc.Intake.Resubscribe() } // the subjects are valid, and a replaced stream ignores it
+	if err := s.importer.o.Order.Commit(); err != nil {
+		return resume, err
+	}
+	if err := checkClosed(own); err != nil {
+		return resume, err
+	}
+	superseded := s.supersededAfter(own)
+	return resume, s.updateLocked(func(cfg *api.StreamConfig) { cfg.Import.Local.Superseded = superseded })
 }

@@ -62,7 +62,16 @@ func (s *Import) Swap(c Continuity) error {
 	}
 	swap, lost := command.StreamSwap{New: uint64(s.replica.Group)}, uint64(0)
 	var old *Import
-	if replaced != nil {
+	switch {
+	case replaced == nil:
+	case takesOver(s.replica.Config(), replaced):
+		swap.Old = uint64(replaced.Replica().Group)
+		resume, err := s.takeOver(replaced)
+		defer resume()
+		if err != nil {
+			return err
+		}
+	default:
 		old = s.importer.Of(replaced)
 		swap.Old = uint64(old.replica.Group)
 		old.stream.ConsumersLock().Lock()

@@ -45,7 +45,8 @@ func (in *Intake) Offer(m *broker.Msg) bool { return in.gate.pass(in.onPublish, 
 
 // gated puts a handler behind the gate. The broker gives a declined message to the stream's next subscription.
 func (in *Intake) gated(h broker.Handler) broker.Handler {
-	if !in.acc.Clustered() {
+	mayWithdraw := in.acc.Clustered() || in.r.Machine.Config().IsOrders() // a site's import may take orders over
+	if !mayWithdraw {
 		return h
 	}
 	return func(m *broker.Msg) {

@@ -42,6 +42,7 @@ const (
 type layout struct {
 	nodes        int  // of head office
 	plantNodes   int  // of the site "hull" between head office and the gateways; 0: there is none
+	joinsLater   bool // the script lets the site join
 	pair         bool // the gateways share their orders
 	within       time.Duration
 	officeWithin time.Duration // for the site
@@ -104,7 +105,9 @@ func (w *world) open() {
 	if w.plantNodes > 0 {
 		w.plant = w.Hubs(hubSettings, []string{"p", "q", "r"}[:w.plantNodes]...)
 		w.apply(w.office[0], fmt.Sprintf(`{ within: %q }`, w.officeWithin))
-		w.join(w.plant[0], w.office[0], "hull")
+		if !w.joinsLater {
+			w.join(w.plant[0], w.office[0], "hull")
+		}
 	}
 	w.apply(w.hubs()[0], fmt.Sprintf(`{ from: %q, to: "cmd.{user}.>", within: %q }`, w.from("{name}"), w.within))
 	for _, name := range []string{"gw1", "gw2"} {
