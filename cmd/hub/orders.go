@@ -16,6 +16,7 @@ import (
 	"petiole/hub/orders"
 	"petiole/internal/access/accounts"
 	"petiole/internal/cli"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 )
 
@@ -159,6 +160,16 @@ func writeCancellation(out io.Writer, done orders.Cancellation) {
 		fmt.Fprintf(out, "An offline edge may still deliver one, or may have done so, and %s has not confirmed the cancellation. %s\n", change.Names(done.Unconfirmed), alarm)
 	}
 	if len(done.Sites) > 0 {
-		fmt.Fprintf(out, "An offline edge of %s may still deliver one, or may have done so. %s\n", change.Names(done.Sites), alarm)
+		fmt.Fprintf(out, "The edges of %s may still deliver one, or may have done so, because a site does not confirm for them. %s\n", change.Names(done.Sites), alarm)
+		fmt.Fprintf(out, "A linked edge follows within seconds. Before you send one again, wait until `hub edges --import %s` at the site shows each edge as in step and current.\n", streamWord(done.Orders))
 	}
+}
+
+// streamWord returns the stream of the rows for a command line, or a placeholder unless they have exactly one.
+func streamWord(rows []orders.Row) string {
+	differs := func(r orders.Row) bool { return r.Stream != rows[0].Stream }
+	if len(rows) == 0 || slices.ContainsFunc(rows, differs) {
+		return "STREAM"
+	}
+	return escape.ShellWord(rows[0].Stream)
 }

@@ -195,7 +195,7 @@ func (i *Import) lossText() string {
 	}
 	if i.LostOrders {
 		return fmt.Sprintf("head office was restored or has lost its stream, and the site has dropped %s; an edge of the site that is offline or held may still deliver them, "+
-			"so wait until `hub edges --import %s` at the site shows each edge as current, and then send again those that `hub orders` does not list as received",
+			"so wait until `hub edges --import %s` at the site shows each edge as in step and current, and then send again those that `hub orders TEXT` does not find",
 			Plural(i.Lost, "forgotten order", "forgotten orders"), escape.ShellWord(i.Stream))
 	}
 	if i.Removed {

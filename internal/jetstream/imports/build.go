@@ -53,7 +53,7 @@ func (ip *Importer) predecessor(account string, cfg *api.StreamConfig) (Stream, 
 	case old != nil && takesOver(cfg, old):
 		return old, checkClosed(old)
 	case old != nil && old.Replica().Config().IsOrders():
-		return nil, fmt.Errorf("this site's stream %q has its orders, so the import waits: give the site an entry in `orders` without `to` at head office, or begin the site's `from` with another word", cfg.Name)
+		return nil, fmt.Errorf("this site's stream %q has its orders, so the import waits: at head office, replace the import by an entry in `orders` without `to`, or remove it", cfg.Name)
 	case old != nil && old.Replica().Config().Import == nil:
 		return nil, fmt.Errorf("this edge has a stream %q of its own, so the import waits: delete that stream at the edge", cfg.Name)
 	case old != nil:

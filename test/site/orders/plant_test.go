@@ -1,6 +1,8 @@
 package orders
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -45,6 +47,54 @@ func TestPlantClosesItsOwnOrdersFirst(t *testing.T) {
 		if failing := append(w.failing(office), w.failing(plant)...); len(failing) > 0 {
 			t.Errorf("the checks fail: %s", messages(failing))
 		}
+	})
+}
+
+// awaitCurrentBelow does what head office advises before an order is sent again.
+func (w *world) awaitCurrentBelow() {
+	w.T.Helper()
+	w.Await("linked and current gateways", func() error {
+		report, _ := w.plant[0].Node().Fleet()
+		for _, e := range report.Edges {
+			if im := e.Import(ordersStream); !e.Online || im == nil || !im.Current {
+				return fmt.Errorf("%s has %+v", e.Name, im)
+			}
+		}
+		return nil
+	})
+}
+
+func TestCancellationReachesThroughASite(t *testing.T) {
+	run(t, 1, withPlant, func(w *world) {
+		j := w.send("press")
+		time.Sleep(moment)
+		w.cutOff(w.gateways[0].computer)
+		if c := w.cancel(j); !slices.Equal(c.Sites, []string{"hull"}) {
+			t.Errorf("the cancellation names the sites %v, want hull", c.Sites)
+		}
+		time.Sleep(time.Minute)
+		w.Net.Heal()
+		w.awaitCurrentBelow()
+		w.start("press").gets(time.Minute)
+		w.checkLaw()
+	})
+}
+
+// Head office must find a forgotten order that an offline gateway has delivered, or the operator would send it again.
+func TestForgottenOrderIsFoundByItsReceipt(t *testing.T) {
+	run(t, 1, withPlant, func(w *world) {
+		office := w.office[0]
+		restore := w.backUp(office)
+		forgotten := w.send("press")
+		restore()
+		w.cutOff(w.gateways[0].computer)
+		w.alarms(office, health.ImportHeld, ordersStream)
+		w.accept(office)
+		w.alarms(office, health.ImportLost, "shows each edge as in step and current")
+		w.start("press").gets(moment, forgotten)
+		w.Net.Heal()
+		w.awaitCurrentBelow()
+		w.says(forgotten, "received: by press at gw1")
 	})
 }
 
