@@ -29,14 +29,14 @@ func (n *Node) Erasing(ctx context.Context, account, name string, index uint64) 
 	case s == nil:
 		return nil, api.ErrStreamNotFound
 	case state.Move(s.Key()) != nil: // the copies of a move have no log, and so cannot complete an erasure
-		return nil, &erasure.Waiting{Node: n.o.Name, Why: "moves the stream to another cluster"}
+		return nil, &erasure.WaitError{Node: n.o.Name, Why: "moves the stream to another cluster"}
 	}
 	ctx, cancel := context.WithTimeout(ctx, erasureTimeout)
 	defer cancel()
 	for _, node := range s.Nodes() {
 		erasing, err := call[bool](ctx, n, node, erasureService, erasureRequest{s.Key(), index})
 		if err != nil {
-			return nil, &erasure.Waiting{Node: node, Why: "is down, lags behind, or runs a version before 0.8"}
+			return nil, &erasure.WaitError{Node: node, Why: "is down, lags behind, or runs a version before 0.8"}
 		}
 		if erasing {
 			busy = append(busy, node)

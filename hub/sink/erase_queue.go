@@ -86,7 +86,7 @@ func (q *eraseQueue) take(work *eraseWork) {
 func (q *eraseQueue) settle(reader string, err error) (done bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	node, waiting := errors.AsType[*erasure.Waiting](err)
+	node, waiting := errors.AsType[*erasure.WaitError](err)
 	switch {
 	case waiting:
 		q.waits, q.err = "the stream's files, because "+node.Error(), nil

@@ -35,7 +35,7 @@ type Cluster interface {
 	DeleteStream(ctx context.Context, account, name string) error
 	PurgeAccount(ctx context.Context, account string) error
 	// Erasing asks all replicas of a stream, and returns the nodes that have unfinished erasures. The
-	// error is an [erasure.Waiting] unless each has applied the entry index.
+	// error is an [erasure.WaitError] unless each has applied the entry index.
 	Erasing(ctx context.Context, account, stream string, index uint64) (nodes []string, err error)
 	erasure.ReplicaLog
 }

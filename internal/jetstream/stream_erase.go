@@ -12,7 +12,7 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// The methods here are for the stream's leader. An error of the type [erasure.Waiting] names a node that
+// The methods here are for the stream's leader. An error of the type [erasure.WaitError] names a node that
 // they wait for. Each may be repeated.
 
 // Erase deletes the messages seqs, and returns how many of them existed. All replicas then overwrite
@@ -58,7 +58,7 @@ func (s *Stream) proposeWithoutMessage(c *command.DeleteMsg) error {
 func (s *Stream) Erased(ctx context.Context) error {
 	busy, err := s.erasingNodes(ctx)
 	if err == nil && len(busy) > 0 {
-		return &erasure.Waiting{Node: busy[0], Why: erasure.Unfinished}
+		return &erasure.WaitError{Node: busy[0], Why: erasure.Unfinished}
 	}
 	return err
 }

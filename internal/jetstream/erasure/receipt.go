@@ -69,18 +69,18 @@ func (r *Receipt) Decode(b []byte) error {
 // Every is how often an edge overwrites the messages that its streams have removed.
 const Every = 24 * time.Hour
 
-// Waiting is the error that says why an erasure cannot begin, or has not ended. Try again later.
-type Waiting struct {
+// WaitError is the error that says why an erasure cannot begin, or has not ended. Try again later.
+type WaitError struct {
 	Node string // the node that it waits for; empty on a single server
 	Why  string // completes a sentence about that node, as in "is not current"
 }
 
-func (w *Waiting) Error() string {
+func (w *WaitError) Error() string {
 	if w.Node == "" {
 		return "the server " + w.Why
 	}
 	return "node " + w.Node + " " + w.Why
 }
 
-// Unfinished is [Waiting.Why] while a node's eraser has work for the stream.
+// Unfinished is [WaitError.Why] while a node's eraser has work for the stream.
 const Unfinished = "is still overwriting"

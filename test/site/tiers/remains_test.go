@@ -274,7 +274,7 @@ func TestErasureWaitsForAllReplicas(t *testing.T) {
 		absent.Stop()
 		ctx, st := context.Background(), s.replica(leader)
 		for _, err := range []error{errorOf(st.Erase(ctx, []uint64{2})), st.EraseRemoved(ctx), st.Erased(ctx)} {
-			if waiting, ok := errors.AsType[*erasure.Waiting](err); !ok || waiting.Node != absent.Name {
+			if waiting, ok := errors.AsType[*erasure.WaitError](err); !ok || waiting.Node != absent.Name {
 				t.Fatalf("got %v, want to wait for node %s", err, absent.Name)
 			}
 		}
