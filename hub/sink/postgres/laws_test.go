@@ -170,6 +170,7 @@ func (h *history) deliver(from, to int) {
 // commit opens the table again if its newest row is gone, as a writer does.
 func (h *history) commit(rows []sink.Row, refill bool) {
 	w := h.w
+	w.position.Stream, w.position.Time = "SALES", morning
 	p, err := w.Commit(w.ctx, &sink.Batch{Rows: rows, Events: w.events, Position: w.position, Refill: refill})
 	if errors.Is(err, sink.ErrConflict) {
 		must(h, w.openAndWrite())
@@ -177,7 +178,6 @@ func (h *history) commit(rows []sink.Row, refill bool) {
 	}
 	must(h, err)
 	w.position, w.events = p, nil
-	w.position.Stream, w.position.Time = "SALES", morning
 }
 
 // refill counts, and then offers the table all that is missing.
