@@ -80,6 +80,7 @@ func source(t *testing.T) *metrics.Source {
 			return r, ok
 		},
 		Status: func() (st admin.Status) {
+			st.Orders = []fleet.Orders{{Stream: "A", Known: true, Open: 5, Undelivered: 2}, {Stream: "UNKNOWN"}}
 			st.Sinks = []fleet.Sink{{Name: "SALES", Committed: sample.Start, Waiting: 1450, Lag: 180, Error: "connection refused"}}
 			st.MQTT = &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}}
 			st.LeafNodes = &admin.LeafNodes{Dropped: map[string]uint64{"denied": 1}, Failures: map[string]uint64{"loop": 1}}
@@ -141,6 +142,7 @@ func TestMetrics(t *testing.T) {
 		"petiole_rollout_needs_attention": 1, "petiole_healthy": 1, "petiole_client_connections": 1, "petiole_streams": 1, "petiole_stream_messages": 3, "petiole_stream_last_sequence": 3,
 		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0, "petiole_copy_lag_messages": 0,
 		"petiole_condition": 2, "petiole_expiry_timestamp_seconds": 700,
+		"petiole_orders_open": 5, "petiole_orders_undelivered": 2,
 		"petiole_copy_missed_messages_total": 0, "petiole_copy_skipped_messages_total": 0,
 		"petiole_sink_waiting_messages": 1450, "petiole_sink_lag_seconds": 180, "petiole_sink_failing": 1, "petiole_sink_overdue": 0,
 		"petiole_edge_budget_used_ratio": 0.25, "petiole_export_late_readings_total": 3, "petiole_export_partial_summaries_total": 2,
