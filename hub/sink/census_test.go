@@ -120,7 +120,9 @@ func TestErasureBeforeARestoreEndsNoGap(t *testing.T) {
 		c.sell("ely", 1)
 		erased := Row{Edge: "ely", Time: time.Now(), Payload: []byte("-1")}
 		c.table.with(func() { c.table.rows[-1] = erased })
+		c.Stop()
 		c.o.Destination = &markingTable{c.table, []Row{erased}}
+		c.Sink = Start(c.o)
 		time.Sleep(time.Second)
 		c.rewind()
 		lost := c.sell("hull", 2)
