@@ -36,10 +36,11 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	rows := b.Rows
 	var recalled sink.Recalled
 	attempt := func(sql string) (err error) {
-		if rows, err = t.withoutDuplicates(ctx, rows); err != nil {
+		var suspects seqSet
+		if rows, suspects, err = t.withoutDuplicates(ctx, rows); err != nil {
 			return err
 		}
-		if rows, err = t.withoutRecorded(ctx, rows, &recalled); err != nil {
+		if rows, err = t.withoutRecorded(ctx, rows, suspects, &recalled); err != nil {
 			return err
 		}
 		p, err = t.commit(ctx, sql, b, rows, recalled)
@@ -59,7 +60,9 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	if len(b.Rows) > 0 && blamesRow(err) {
 		err = fmt.Errorf("the table refuses messages %d to %d together, so all later ones wait: %w", b.Rows[0].Seq, b.Rows[len(b.Rows)-1].Seq, err)
 	}
-	t.draining = err == nil && large && p.Repeated == b.Position.Repeated+uint64(len(b.Rows)-len(rows))
+	skipped := uint64(len(b.Rows) - len(rows))
+	allNew := p.Repeated == b.Position.Repeated+skipped
+	t.draining = err == nil && large && allNew
 	return p, err
 }
 

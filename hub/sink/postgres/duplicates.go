@@ -36,10 +36,17 @@ const sameID = `SELECT true FROM {table} r WHERE ` + hasID + ` AND ` + subjectKe
 const findSuspects = `
 SELECT to_json(ARRAY(
 	SELECT seq FROM (
-		SELECT seq, ` + subjectKey + ` AS subject_key, ` + idKey + ` AS id_key, count(*) OVER (PARTITION BY ` + subjectKey + `, ` + idKey + `) AS copies
+		SELECT *, ` + subjectKey + ` AS subject_key, ` + idKey + ` AS id_key, count(*) OVER (PARTITION BY ` + subjectKey + `, ` + idKey + `) AS copies
 		FROM (SELECT unnest($1::bigint[]) AS seq, unnest($2::text[]) AS subject, unnest($3::jsonb[]) AS headers) batch WHERE ` + hasID + `) m
 	WHERE copies > 1 OR (` + sameID + ` LIMIT 1) ORDER BY seq))
 WHERE to_regclass($4) IS NOT NULL`
+
+// findSuspectsAndRecorded also returns the messages whose receipts $5 a record has, or that have none.
+// A statement of its own would cost a small commit twice as much.
+var findSuspectsAndRecorded = strings.NewReplacer(
+	"AS headers", "AS headers, unnest($5::bytea[]) AS receipt",
+	"copies > 1", "copies > 1 OR m.receipt IS NULL OR m.receipt IN ("+recordedReceipts("$5")+")",
+).Replace(findSuspects)
 
 // findDuplicates is like findSuspects, but also compares the edges $5 and the payloads, and spares the first of equal
 // messages. A row has either the JSON $6 or the bytes $7, so it looks for both. A message whose own row still has
@@ -72,25 +79,61 @@ var (
 var errIndexGone = errors.New("the index for deduplicate is gone, so the sink creates it again")
 
 // withoutDuplicates returns the rows that the table should get. After an error it returns all. It does not modify rows.
-func (t *Table) withoutDuplicates(ctx context.Context, rows []sink.Row) (_ []sink.Row, err error) {
-	var found []*sink.Row
+// Only the suspects may share their subject and ID with a row or a record.
+func (t *Table) withoutDuplicates(ctx context.Context, rows []sink.Row) (_ []sink.Row, suspects seqSet, _ error) {
+	found, err := t.suspectsOfCommit(ctx, selected(rows, t.deduplicates))
+	if len(found) == 0 {
+		return rows, nil, err
+	}
+	suspects = seqsOf(found)
+	if found, err = t.duplicatesAmong(ctx, found, withRowsAndBatch); err != nil {
+		return rows, nil, err
+	}
+	return seqsOf(found).removedFrom(rows), suspects, nil
+}
+
+// suspectsOfCommit reduces rows to those that may share their subject and ID with a row, a record or each other.
+func (t *Table) suspectsOfCommit(ctx context.Context, rows []*sink.Row) ([]*sink.Row, error) {
+	reads, err := t.readsRecords(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case reads:
+		sorted, list := receiptsOf(rows).sorted()
+		return t.search(ctx, findSuspectsAndRecorded, sorted, list)
+	}
+	return t.search(ctx, findSuspects, rows)
+}
+
+// selected returns the rows for which keep is true.
+func selected(rows []sink.Row, keep func(*sink.Row) bool) (found []*sink.Row) {
 	for i := range rows {
-		if t.deduplicates(&rows[i]) {
+		if keep(&rows[i]) {
 			found = append(found, &rows[i])
 		}
 	}
-	if found, err = t.duplicatesAmong(ctx, found, withRowsAndBatch); len(found) == 0 {
-		return rows, err
+	return found
+}
+
+// seqSet is a set of messages, by their sequences.
+type seqSet map[uint64]bool
+
+func seqsOf(rows []*sink.Row) seqSet {
+	set := seqSet{}
+	for _, r := range rows {
+		set[r.Seq] = true
 	}
-	kept := make([]sink.Row, 0, len(rows)-len(found))
-	for i := range rows {
-		if len(found) > 0 && found[0] == &rows[i] {
-			found = found[1:]
-		} else {
-			kept = append(kept, rows[i])
-		}
+	return set
+}
+
+func (s seqSet) has(r *sink.Row) bool { return s[r.Seq] }
+
+// removedFrom returns the rows outside the set. It does not modify rows.
+func (s seqSet) removedFrom(rows []sink.Row) []sink.Row {
+	if len(s) == 0 {
+		return rows
 	}
-	return kept, nil
+	return slices.DeleteFunc(slices.Clone(rows), func(r sink.Row) bool { return s[r.Seq] })
 }
 
 // deduplicates reports whether the table skips r if it has an equal row. Two unknown edges may be two shops, and a
@@ -99,12 +142,8 @@ func (t *Table) deduplicates(r *sink.Row) bool {
 	return t.options.Deduplicate && bytes.Contains(r.Headers, []byte(`"Nats-Msg-Id"`)) && (!r.UnknownEdge || t.options.AcrossEdges)
 }
 
-// duplicatesAmong reduces rows to those that a form of [findDuplicates] selects.
+// duplicatesAmong reduces rows, which are suspects, to those that a form of [findDuplicates] selects.
 func (t *Table) duplicatesAmong(ctx context.Context, rows []*sink.Row, statement string) ([]*sink.Row, error) {
-	rows, err := t.search(ctx, findSuspects, rows)
-	if len(rows) == 0 {
-		return nil, err
-	}
 	if t.options.AcrossEdges {
 		statement = acrossEdges.Replace(statement)
 	}

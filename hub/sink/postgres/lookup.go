@@ -77,7 +77,11 @@ func (t *Table) markDuplicates(ctx context.Context, rows []sink.Row, found []sin
 			rowless = append(rowless, &rows[i])
 		}
 	}
-	duplicates, err := t.duplicatesAmong(ctx, rowless, withRows)
+	suspects, err := t.search(ctx, findSuspects, rowless)
+	if err != nil {
+		return err
+	}
+	duplicates, err := t.duplicatesAmong(ctx, suspects, withRows)
 	for i := range rows {
 		if len(duplicates) > 0 && duplicates[0] == &rows[i] {
 			found[i].Duplicate, duplicates = true, duplicates[1:]

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,12 +24,16 @@ import (
 const namedKeys = `
 FROM {changes} WHERE name = $1 AND time BETWEEN $4 AND $5 AND (time, id) IN (SELECT unnest($2::timestamptz[]), unnest($3::uuid[]))`
 
-// These find the suspects, so that the server need not parse the payloads of the other messages.
-const (
+// These find the messages that a record may name, so that the server need not parse the payloads of the others.
+var (
 	findNamedKeys = `SELECT uuid_send(id) ` + namedKeys
-	// The subquery spares the planner a look at each of the receipts $1.
-	findReceipts = `SELECT receipt FROM {changes} WHERE receipt = ANY((SELECT $1::bytea[])::bytea[])`
+	findReceipts  = recordedReceipts("$1")
 )
+
+// recordedReceipts selects those of the receipts in a parameter that a record has. The subquery spares the planner a look at each.
+func recordedReceipts(param string) string {
+	return `SELECT receipt FROM {changes} WHERE receipt = ANY((SELECT ` + param + `::bytea[])::bytea[])`
+}
 
 // refuseNamed fails a commit that has written a row whose key a record names. That happens if someone deletes the
 // row after the search, or commits the deletion only then. Only a later statement of the transaction can see that.
@@ -85,19 +90,19 @@ func (c *recollection) vanished() bool { return c.skipped() && !c.Row && !c.Expl
 func (c *recollection) doubles() bool { return !c.skipped() && !c.Row }
 
 // withoutRecorded returns the rows that no record names, and adds to findings what needs a person. It must follow the search
-// for duplicates: then one of the two sees a row that is edited meanwhile. After an error it returns all rows.
-func (t *Table) withoutRecorded(ctx context.Context, rows []sink.Row, findings *sink.Recalled) ([]sink.Row, error) {
-	if reads, err := t.readsRecords(ctx); !reads || len(rows) == 0 {
-		return rows, err
+// for duplicates, which gives the suspects: then one of the two sees a row that is edited meanwhile. After an error it returns all rows.
+func (t *Table) withoutRecorded(ctx context.Context, rows []sink.Row, suspects seqSet, findings *sink.Recalled) ([]sink.Row, error) {
+	if !t.hasRecords || len(rows) == 0 {
+		return rows, nil
 	}
 	if err := t.loadHorizon(ctx); err != nil {
 		return rows, err
 	}
-	found, err := t.recall(ctx, rows)
+	found, err := t.recall(ctx, rows, suspects.has)
 	if len(found) == 0 {
 		return rows, err
 	}
-	skipped := map[uint64]bool{}
+	skipped := seqSet{}
 	findings.Doubles = nil // an earlier attempt has found them too
 	for _, c := range found {
 		seq := rows[c.Index].Seq
@@ -109,7 +114,7 @@ func (t *Table) withoutRecorded(ctx context.Context, rows []sink.Row, findings *
 			findings.Doubles = append(findings.Doubles, seq)
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(rows), func(r sink.Row) bool { return skipped[r.Seq] }), nil
+	return skipped.removedFrom(rows), nil
 }
 
 // markRecorded adds what the records say to the results of a lookup, which already have the duplicates.
@@ -118,7 +123,7 @@ func (t *Table) markRecorded(ctx context.Context, rows []sink.Row, presences []s
 		return err
 	}
 	t.horizon = horizon{} // a count may go on to record rows that the table has lost
-	found, err := t.recall(ctx, rows)
+	found, err := t.recall(ctx, rows, t.deduplicates)
 	for _, c := range found {
 		p := &presences[c.Index]
 		p.Erased = c.Erased && (c.Own || !c.Row) // a copy with a row of its own stays
@@ -136,8 +141,9 @@ func (t *Table) markRecorded(ctx context.Context, rows []sink.Row, presences []s
 }
 
 // recall returns what the records say about those of the rows whose key or receipt they have.
-func (t *Table) recall(ctx context.Context, rows []sink.Row) ([]recollection, error) {
-	indexes, err := t.suspects(ctx, rows)
+// It looks for the receipts of only those rows that byReceipt selects.
+func (t *Table) recall(ctx context.Context, rows []sink.Row, byReceipt func(*sink.Row) bool) ([]recollection, error) {
+	indexes, err := t.suspects(ctx, rows, byReceipt)
 	if len(indexes) == 0 {
 		return nil, err
 	}
@@ -172,24 +178,20 @@ func (t *Table) recall(ctx context.Context, rows []sink.Row) ([]recollection, er
 }
 
 // suspects returns the indexes of the rows that a record may name.
-func (t *Table) suspects(ctx context.Context, rows []sink.Row) (indexes []uint, _ error) {
-	receipts := make([][]byte, len(rows))
-	for i := range rows {
-		if t.deduplicates(&rows[i]) {
-			receipts[i] = receipt(&rows[i])
-		}
-	}
+func (t *Table) suspects(ctx context.Context, rows []sink.Row, byReceipt func(*sink.Row) bool) (indexes []uint, _ error) {
+	receipts := receiptsOf(selected(rows, byReceipt))
 	ids, err := t.readSet(ctx, findNamedKeys, t.keyParams(rows))
 	if err != nil {
 		return nil, err
 	}
-	known, err := t.readSet(ctx, findReceipts, receiptParams(receipts))
+	known, err := t.readSet(ctx, findReceipts, receipts.params())
 	if err != nil {
 		return nil, err
 	}
 	for i := range rows {
-		unsure := receipts[i] == nil && t.deduplicates(&rows[i])
-		if unsure || ids[string(rows[i].ID[:])] || known[string(receipts[i])] {
+		digest, compared := receipts[&rows[i]]
+		unsure := compared && digest == nil
+		if unsure || ids[string(rows[i].ID[:])] || known[string(digest)] {
 			indexes = append(indexes, uint(i))
 		}
 	}
@@ -223,29 +225,45 @@ func receipt(r *sink.Row) []byte {
 	return digest[:]
 }
 
-// receiptParams returns the parameter of [findReceipts], or nil if all receipts are.
-func receiptParams(receipts [][]byte) [][]byte {
-	present := slices.DeleteFunc(slices.Clone(receipts), func(r []byte) bool { return r == nil })
-	if len(present) == 0 {
+// receipts has the [receipt] of some rows.
+type receipts map[*sink.Row][]byte
+
+func receiptsOf(rows []*sink.Row) receipts {
+	all := make(receipts, len(rows))
+	for _, r := range rows {
+		all[r] = receipt(r)
+	}
+	return all
+}
+
+// sorted returns the rows in the order of their receipts, and these as a parameter. The server sorts them too,
+// and is then done at once.
+func (all receipts) sorted() (rows []*sink.Row, param []byte) {
+	rows = slices.SortedFunc(maps.Keys(all), func(a, b *sink.Row) int { return bytes.Compare(all[a], all[b]) })
+	var list array
+	list.reset(byteaOID, len(rows))
+	for _, r := range rows {
+		if all[r] == nil {
+			list.addNull()
+		} else {
+			list.addBytes(all[r])
+		}
+	}
+	return rows, list
+}
+
+// params returns the parameter of [findReceipts], or nil if there is nothing to ask.
+func (all receipts) params() [][]byte {
+	if len(all) == 0 {
 		return nil
 	}
-	slices.SortFunc(present, bytes.Compare) // the server sorts them too, and is then done at once
-	var list array
-	list.reset(byteaOID, len(present))
-	for _, r := range present {
-		list.addBytes(r)
-	}
+	_, list := all.sorted()
 	return [][]byte{list}
 }
 
 // keyParams returns the parameters of [namedKeys] for the rows within the horizon, or nil if there are none.
 func (t *Table) keyParams(rows []sink.Row) [][]byte {
-	var old []*sink.Row
-	for i := range rows {
-		if t.horizon.mayHaveHadRow(&rows[i]) {
-			old = append(old, &rows[i])
-		}
-	}
+	old := selected(rows, t.horizon.mayHaveHadRow)
 	if len(old) == 0 {
 		return nil
 	}
