@@ -59,7 +59,12 @@ type batch struct {
 }
 
 func newSource(st *jetstream.Stream) *source {
-	s := &source{stream: st, turns: make(chan struct{}, maxBuilders), changed: make(chan struct{}), synced: map[*sender]syncedVersion{}}
+	s := &source{
+		stream:  st,
+		turns:   make(chan struct{}, maxBuilders),
+		changed: make(chan struct{}),
+		synced:  map[*sender]syncedVersion{},
+	}
 	version, config := uint64(0), st.SharedConfig()
 	s.unwatch = st.WatchApplied(func() {
 		state := st.State()

@@ -50,7 +50,8 @@ func (t *Table) loadHorizon(ctx context.Context) error {
 	if t.horizon.edges != nil {
 		return nil
 	}
-	result := t.conn.ExecParams(ctx, t.expand(readHorizon), textParams(t.options.Table), nil, nil, []int16{binaryFormat}).Read()
+	sql, params := t.expand(readHorizon), textParams(t.options.Table)
+	result := t.conn.ExecParams(ctx, sql, params, nil, nil, []int16{binaryFormat}).Read()
 	answer := slices.Concat(slices.Concat(result.Rows...)...)
 	latest := int64(math.MaxInt64)
 	switch {

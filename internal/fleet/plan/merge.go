@@ -283,7 +283,9 @@ func readings(item, pattern string) []string {
 
 // deniesImport returns the reason why Deny forbids the import's subjects at either end, or "".
 func (own *Local) deniesImport(i Import) string {
-	return cmp.Or(own.denies(i.Bound(), subject.Overlaps), own.denies(i.AtEdge().Bound(), subject.Overlaps), own.deniesOrders(i))
+	atHub := own.denies(i.Bound(), subject.Overlaps)
+	atEdge := own.denies(i.AtEdge().Bound(), subject.Overlaps)
+	return cmp.Or(atHub, atEdge, own.deniesOrders(i))
 }
 
 // deniesOrders returns the reason why Deny forbids every order of an import, or "". If it forbids only some, the edge
