@@ -203,9 +203,6 @@ var pingresp = packet.AppendPingresp(nil)
 // none, so that only helps a client that discards messages.
 func (c *conn) resends() bool { return c.opts.AckWait > 0 && c.version != packet.V5 }
 
-// window returns the most messages that may be in flight to the client.
-func (c *conn) window() int { return min(c.outbox.window, c.srv.opts.Load().MaxAckPending) }
-
 // breach returns an error that closes the connection with the given reason code.
 func breach(reason packet.Reason, format string, args ...any) error {
 	return &packet.Error{Reason: reason, Text: fmt.Sprintf(format, args...)}

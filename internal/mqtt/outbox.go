@@ -149,6 +149,9 @@ func (o *outbox) takes(d *delivery) bool {
 	if d.qos == 0 {
 		return true
 	}
+	if d.qos == 2 && !takesQoS2(o.c, o.flights) {
+		return false
+	}
 	return len(o.flights) < o.c.window() && o.flightBytes <= o.c.client.MaxPending()/2
 }
 

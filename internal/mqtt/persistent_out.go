@@ -24,7 +24,7 @@ type outbound struct {
 	full    bool                    // pump has stopped because the window is full
 	overdue []uint16                // the messages that pump has to send again
 	resend  *time.Timer             // set while packets in flight may need a resend
-	changed signal                  // pump has stopped, or a copy is sent or acknowledged
+	changed signal                  // pump has stopped, a copy is sent or acknowledged, or a QoS 2 flight has ended
 	closed  bool
 
 	// See offers.go.
@@ -115,11 +115,33 @@ func (o *outbound) awaitDrained() bool {
 func (o *outbound) sendAll(list []mqttsession.Delivery, asked time.Time) {
 	var u mqttsession.Update
 	for i := range list {
+		if !o.awaitTurn(&list[i], &u) {
+			return
+		}
 		o.c.outbox.merger.before(&list[i], asked)
 		o.send(&list[i], &u)
 		o.c.outbox.merger.after(&list[i], asked)
 	}
 	o.propose(&u)
+}
+
+// awaitTurn blocks while d would exceed [qos2Window]. It first proposes u, whose flights cannot end otherwise.
+// It reports false if the connection has ended.
+func (o *outbound) awaitTurn(d *mqttsession.Delivery, u *mqttsession.Update) bool {
+	if d.QoS != 2 || d.Step != mqttsession.StepPublish {
+		return true
+	}
+	hasRoom := func() bool { return takesQoS2(o.c, o.flights) }
+	o.mu.Lock()
+	due := hasRoom()
+	o.mu.Unlock()
+	if due {
+		return true
+	}
+	skipped := *u
+	*u = mqttsession.Update{}
+	o.propose(&skipped)
+	return o.changed.await(&o.mu, hasRoom, o.c.client.Context().Done())
 }
 
 // propose records the deliveries that were skipped.
@@ -268,6 +290,9 @@ func (o *outbound) onAck(p *packet.Packet, u *mqttsession.Update) error {
 			u.Completed = append(u.Completed, p.ID)
 		}
 		delete(o.flights, p.ID)
+		if f.isQoS2() {
+			o.changed.raise()
+		}
 		if o.full {
 			o.wakeLocked()
 		}

@@ -31,6 +31,7 @@ type Options struct {
 	// connection; 0 is never.
 	AckWait time.Duration
 	// MaxAckPending limits the unacknowledged deliveries to one client; at most 65535.
+	// Without it, an MQTT 3 client also has at most 20 at QoS 2.
 	MaxAckPending int
 	// ReceiveMaximum is the number of one client's messages that may wait for streams before reading pauses; at most 65535.
 	ReceiveMaximum int
@@ -46,6 +47,8 @@ type Options struct {
 	RejectQoS2 bool
 	// DowngradeQoS2 grants QoS 1 to a subscription that asks for QoS 2.
 	DowngradeQoS2 bool
+	// limitsQoS2 is set by Reload; see [qos2Window].
+	limitsQoS2 bool
 	// Version is the message on $SYS/broker/version.
 	Version string
 	// Links, if set, adds the edges to $SYS/broker/connection/.
@@ -125,6 +128,7 @@ func (s *Server) UseSessions(service mqttsession.Service) { s.sessions.Store(&se
 // These keep the others, because CONNACK has told their clients some of them.
 func (s *Server) Reload(o Options) {
 	const most = 1<<16 - 1
+	o.limitsQoS2 = o.MaxAckPending == 0
 	o.MaxAckPending = min(cmp.Or(o.MaxAckPending, DefaultMaxAckPending), most)
 	o.ReceiveMaximum = min(cmp.Or(o.ReceiveMaximum, DefaultReceiveMaximum), most)
 	o.MaxTopicAliases = min(max(cmp.Or(o.MaxTopicAliases, DefaultMaxTopicAliases), 0), most)
