@@ -87,7 +87,8 @@ func (d *deliveries) stop() {
 func deliverSpec(n *app.Node, c config.Delivery) deliverer.Spec {
 	spec := deliverer.Spec{
 		Stream: broker.StreamID{Account: cmp.Or(c.Account, accounts.Global), Name: c.Stream}, Subjects: c.Subjects,
-		Check: func(cfg *api.StreamConfig) error { return checkDelivery(n, c, cfg) },
+		Queues: c.QoS == 1,
+		Check:  func(cfg *api.StreamConfig) error { return checkDelivery(n, c, cfg) },
 		// The right to export is no right to make the hub's clients publish.
 		Confine:  func(header []byte) []byte { return live.ConfineResponse(header, func([]byte) bool { return false }) },
 		FromHub:  func(cfg *api.StreamConfig) bool { return n.Config().Joined() && cfg.MirrorsHub() },

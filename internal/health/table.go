@@ -431,11 +431,11 @@ var (
 	})
 	ImportLost = define(Kind{
 		Code: "import_lost", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "An import has lost messages that the edge's programs had not processed yet", Remedy: "Publish the lost messages again at the hub.",
+		Title: "An import, or an exported stream at the hub, has lost messages that programs had not processed yet", Remedy: "Publish the lost messages again at the hub.",
 	})
 	ImportRepeats = define(Kind{
 		Code: "import_repeats", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "An import may deliver messages a second time, although the edge's programs have processed them", Remedy: "Check whether those programs have done any work twice.",
+		Title: "An import, or a restored stream at the hub, may deliver messages a second time, although programs have processed them", Remedy: "Check whether those programs have done any work twice.",
 	})
 	ImportSkipped = define(Kind{
 		Code: "import_skipped", Severity: Warning, Lasts: Day,
@@ -468,6 +468,10 @@ var (
 	DeliveryRepeats = define(Kind{
 		Code: "delivery_repeats", Severity: Warning, Lasts: Day,
 		Title: "An order has run twice or after its cancellation, or a stream with the setting `deliver` was restored, so subscribers may get messages again", Remedy: "Check whether the subscribers have done any work twice.",
+	})
+	DeliveryUnqueued = define(Kind{
+		Code: "delivery_unqueued", Severity: Note,
+		Title: "A persistent session misses delivered messages while its client is absent, because they have no QoS", Remedy: "If the client needs all messages, add `qos: 1` to the stream's entry in `deliver`.",
 	})
 	DeliveryLeft = define(Kind{
 		Code: "delivery_left", Severity: Warning,

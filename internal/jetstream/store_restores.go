@@ -137,3 +137,12 @@ func (s *Stream) RestoredAt() (at time.Time) {
 	}
 	return at
 }
+
+// WentBack returns when a restore has set the consumers of s back, if that was within the last day. A disk image
+// leaves no trace, and the backup of a stopped program may be a move.
+func (e *Engine) WentBack(s *Stream) (at time.Time, ok bool) {
+	at = s.RestoredAt()
+	moved := at.Equal(e.RestoredAt()) && !at.Equal(e.HotRestoredAt())
+	recent := time.Since(at).Abs() < 24*time.Hour
+	return at, !moved && recent
+}

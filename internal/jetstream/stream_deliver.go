@@ -71,6 +71,15 @@ func (e *Engine) SessionRoom(account string, subjects []string) (service.Room, b
 	return q.Room(subjects), true
 }
 
+// AbsentSession is [service.Sessions.Absent]. It returns "" unless this node leads the account's queue.
+func (e *Engine) AbsentSession(account string, subjects []string) string {
+	q, err := e.queue(account)
+	if err != nil {
+		return ""
+	}
+	return q.Absent(subjects)
+}
+
 // SessionInterests is [service.Sessions.Interests]. It fails if the account has a queue that this node does not lead.
 func (e *Engine) SessionInterests(account string) ([]mqttsession.Interest, error) {
 	switch q, err := e.queue(account); {

@@ -69,6 +69,9 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 		if fromHub {
 			from = broker.LinkEnd{Hub: true}
 		}
+		if spec.Queues && lacksQoS(m.Header) {
+			m.Header = withQoS1(m.Header)
+		}
 		if m.Seq > through { // a restore uses sequences again, and those must not pass for repeats
 			epoch, through = epochOf(page.Epochs, m.Seq)
 			name = fmt.Sprintf("\x00deliver %s %s %x", d.id.Account, d.id.Name, epoch)

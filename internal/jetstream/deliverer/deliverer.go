@@ -31,6 +31,7 @@ type deliverer struct {
 	begun chan struct{}
 
 	failing, paused, differs obstacle
+	absentee                 absentee
 
 	// These fields belong to the goroutine of run.
 	acc     *broker.Account
@@ -189,6 +190,7 @@ func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error)
 	info, err := d.attach(spec)
 	if info == nil || err != nil || spec.Check(d.stream.SharedConfig()) != nil { // the status shows a refusal
 		d.differs.set("")
+		d.absentee.Store(nil)
 		return false, err
 	}
 	t := &d.term
@@ -231,8 +233,8 @@ func (d *deliverer) next(ctx context.Context, spec *Spec, passed uint64) (_ *bat
 		return d.nextRestored(ctx, spec, page, passed)
 	}
 	if len(page.Msgs) == 0 {
-		if d.differs.get().cause != "" {
-			err = d.askRoom(ctx, spec, nil)
+		if d.differs.get().cause != "" || d.absentee.Load() != nil {
+			err = d.askRoom(ctx, spec, &batch{})
 		}
 		return nil, false, err
 	}

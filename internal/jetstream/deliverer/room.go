@@ -15,6 +15,8 @@ import (
 type Query struct {
 	Stream   broker.StreamID     `json:"stream"`
 	Subjects map[string][]string `json:"subjects"` // of the batch, by account
+	// WithoutQoS has subjects of messages that wait for no session, by account. See [service.Room.Absent].
+	WithoutQoS map[string][]string `json:"without_qos,omitempty"`
 }
 
 // Answer is a node's response to a [Query].
@@ -23,6 +25,7 @@ type Answer struct {
 	Node     string   `json:"node"`
 	Queues   []string `json:"queues,omitempty"`   // the accounts whose sessions it covers
 	Delivers []string `json:"delivers,omitempty"` // the node's own [Spec.Subjects] for the stream
+	QoS1     bool     `json:"qos1,omitempty"`     // the node's own [Spec.Queues]
 	Replica  bool     `json:"replica,omitempty"`  // the node has the stream
 }
 
@@ -31,10 +34,11 @@ func fullRoom() service.Room { return service.Room{Msgs: 1024, Bytes: 1 << 20} }
 
 func narrow(a, b service.Room) service.Room {
 	return service.Room{
-		Slow:  cmp.Or(a.Slow, b.Slow),
-		Msgs:  min(a.Msgs, b.Msgs),
-		Bytes: min(a.Bytes, b.Bytes),
-		Heard: a.Heard || b.Heard,
+		Slow:   cmp.Or(a.Slow, b.Slow),
+		Msgs:   min(a.Msgs, b.Msgs),
+		Bytes:  min(a.Bytes, b.Bytes),
+		Heard:  a.Heard || b.Heard,
+		Absent: cmp.Or(a.Absent, b.Absent),
 	}
 }
 
@@ -59,9 +63,13 @@ func (s *Set) Answer(q *Query) Answer {
 			a.Queues = append(a.Queues, account)
 		}
 	}
+	for account, subjects := range q.WithoutQoS {
+		a.Absent = cmp.Or(a.Absent, s.o.Engine.AbsentSession(account, subjects))
+	}
 	_, a.Replica = s.o.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
 	if d := s.find(q.Stream); d != nil {
-		a.Delivers = d.spec.Load().Subjects
+		spec := d.spec.Load()
+		a.Delivers, a.QoS1 = spec.Subjects, spec.Queues
 	}
 	return a
 }
@@ -70,9 +78,13 @@ func (s *Set) Answer(q *Query) Answer {
 // before the clients are back: Paho's pause between two attempts grows to two minutes.
 const returnWithin = 150 * time.Second
 
-// askRoom sets d.room from the answers of all nodes.
-func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) error {
+// askRoom sets d.room from the answers of all nodes about a batch.
+func (d *deliverer) askRoom(ctx context.Context, spec *Spec, b *batch) error {
+	subjects, watched := b.subjects(), d.absentee.watched(spec, b)
 	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects)}
+	if len(watched) > 0 {
+		q.WithoutQoS = d.acc.WithImports(watched)
+	}
 	room := d.set.Answer(q).Room
 	differs := ""
 	if spec.AskNodes != nil {
@@ -82,7 +94,8 @@ func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) 
 		}
 		for _, a := range answers {
 			room = narrow(room, a.Room)
-			if a.Replica && !slices.Equal(a.Delivers, spec.Subjects) {
+			same := slices.Equal(a.Delivers, spec.Subjects) && a.QoS1 == spec.Queues
+			if a.Replica && !same {
 				differs = a.Node
 			}
 		}
@@ -95,14 +108,15 @@ func (d *deliverer) askRoom(ctx context.Context, spec *Spec, subjects []string) 
 	d.room = room
 	d.paused.set(room.Slow)
 	d.differs.set(differs)
+	d.absentee.note(room, watched)
 	return nil
 }
 
 // awaitRoom repeats askRoom while a subscriber is slow. It gives up after a second, because the stream may have changed.
-func (d *deliverer) awaitRoom(ctx context.Context, spec *Spec, subjects []string) error {
+func (d *deliverer) awaitRoom(ctx context.Context, spec *Spec, b *batch) error {
 	var pause retry.Backoff
 	for began := time.Now(); ; {
-		err := d.askRoom(ctx, spec, subjects)
+		err := d.askRoom(ctx, spec, b)
 		if err != nil || d.room.Slow == "" {
 			return err
 		}
@@ -118,7 +132,7 @@ func (d *deliverer) awaitRoom(ctx context.Context, spec *Spec, subjects []string
 // fits reports whether the subscribers have room for a batch that was cut to d.room.
 func (d *deliverer) fits(ctx context.Context, spec *Spec, b *batch) (bool, error) {
 	limits := d.room
-	if err := d.awaitRoom(ctx, spec, b.subjects()); err != nil {
+	if err := d.awaitRoom(ctx, spec, b); err != nil {
 		return false, err
 	}
 	shrunk := d.room.Msgs < limits.Msgs || d.room.Bytes < limits.Bytes

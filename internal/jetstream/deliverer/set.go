@@ -12,6 +12,7 @@
 //	absence.go    skips what another computer has delivered
 //	deliverer.go  follows the stream, and counts what it loses
 //	room.go       waits for slow subscribers
+//	unqueued.go   gives messages a QoS, or names a session that misses them
 //	batch.go      publishes, and tries again
 //	unreceived.go reports the commands that no receiver takes
 //	latecomers.go reports those that a device misses at a new computer
@@ -50,6 +51,8 @@ type Spec struct {
 	Stream   broker.StreamID
 	Subjects []string // select stored messages
 	Prefix   string   // is removed from the subjects that have it
+	// Queues gives QoS 1 to the stored messages that have no QoS, so that they wait for absent sessions.
+	Queues bool
 	// Edge is this edge's name at its hub if the stream is an import, and empty at a hub.
 	Edge string
 

@@ -127,6 +127,7 @@ func (s *Set) Conditions() (list health.List) {
 		if client := d.paused.after(pausedAfter); client != "" {
 			list.Add(condition(health.DeliveryPaused, d.id, "has waited five minutes to deliver to %s: make that read faster, or end its subscription", client))
 		}
+		list = append(list, d.absenteeNotes()...)
 		if at, ok := d.wentBack(); ok {
 			list.Add(condition(health.DeliveryRepeats, d.id, "was restored, so subscribers may get the messages since the backup again: check for repeated work").Occurred(1, at))
 		}
@@ -154,20 +155,16 @@ func (s *Set) Refilled(account, stream string) {
 	}
 }
 
-// wentBack reports whether a restore has set the position back within the last day. A disk image leaves no
-// trace, and the backup of a stopped program may be a move.
+// wentBack reports whether a restore has set the position back within the last day.
 func (d *deliverer) wentBack() (at time.Time, ok bool) {
 	e := d.set.o.Engine
 	st, ok := e.StreamOf(d.id.Account, d.id.Name)
 	if !ok || !st.Leading() {
 		return at, false
 	}
-	at = st.RestoredAt()
+	at, ok = e.WentBack(st)
 	info := st.DeliverInfo()
-	moved := at.Equal(e.RestoredAt()) && !at.Equal(e.HotRestoredAt())
-	deliveredBefore := info != nil && info.Created.Before(at)
-	recent := time.Since(at).Abs() < health.Day
-	return at, !moved && deliveredBefore && recent
+	return at, ok && info != nil && info.Created.Before(at)
 }
 
 // condition returns a condition whose text begins with the stream.

@@ -35,6 +35,21 @@ func (m *Machine) Readers(subjects []string) iter.Seq2[*Session, bool] {
 	}
 }
 
+// Absent returns the client ID of a disconnected session for which messages on the subjects would wait at QoS 1,
+// or "". A shared subscription counts only if all its sessions are disconnected.
+func (m *Machine) Absent(subjects []string) (clientID string) {
+	for b := range m.backlogsFor(subjects) {
+		if len(b.online) == len(b.members) || b.group != "" && len(b.online) > 0 {
+			continue
+		}
+		i := slices.IndexFunc(b.members, func(sub *subscription) bool { return !sub.session.Connected })
+		if i >= 0 && (clientID == "" || b.members[i].session.ClientID < clientID) {
+			clientID = b.members[i].session.ClientID
+		}
+	}
+	return clientID
+}
+
 // backlogsFor returns the backlogs that may get messages on the subjects.
 func (m *Machine) backlogsFor(subjects []string) map[*backlog]struct{} {
 	found := map[*backlog]struct{}{}

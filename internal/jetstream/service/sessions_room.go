@@ -23,6 +23,8 @@ type Room struct {
 	Bytes uint64 `json:"bytes"`
 	// Heard says that a subscriber is connected.
 	Heard bool `json:"heard,omitempty"`
+	// Absent is the result of [Sessions.Absent] for the messages without a QoS.
+	Absent string `json:"absent,omitempty"`
 }
 
 // Room judges the sessions that subscribe to the subjects.
@@ -41,6 +43,13 @@ func (q *Sessions) Room(subjects []string) Room {
 		}
 	}
 	return room
+}
+
+// Absent is [mqttsession.Machine.Absent].
+func (q *Sessions) Absent(subjects []string) string {
+	q.r.Lock()
+	defer q.r.Unlock()
+	return q.m.Absent(subjects)
 }
 
 // Interests is [mqttsession.Machine.Interests].
