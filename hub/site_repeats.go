@@ -14,7 +14,7 @@ import (
 // because a restored plan may lack an export, and because other streams may copy this one.
 func reportRefill(n *app.Node) func(account, stream string) {
 	return func(account, stream string) {
-		n.Deliverers.Refilled(account, stream)
+		n.NoteRefill(account, stream)
 		if n.Config().Uplink == nil {
 			return
 		}

@@ -86,7 +86,7 @@ func (m *member) sendHeartbeats(ctx context.Context) {
 	for {
 		list, _ := conditions()
 		m.sendHeartbeat(ctx, list.Filter(func(c health.Condition) bool { // the holder knows its link better
-			return c.Fails() && !c.Code.Has(health.Link) && c.Code != health.LinkRestarting
+			return c.Fails() && !c.OfLink() && c.Code != health.LinkRestarting
 		}))
 		if !retry.Sleep(ctx, tick) {
 			return

@@ -16,7 +16,7 @@ import (
 // includes the list, and a start or a reload warns of it. tlsFiles is the result of [renewalProblems].
 func (n *Node) problems(expiries []admin.Expiry, tlsFiles health.List) health.List {
 	return slices.Concat(n.diskProblems(), n.storeNotes, n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.senderProblems(),
-		certificateProblems(expiries), tlsFiles, n.linkProblems(), n.Deliverers.Conditions())
+		certificateProblems(expiries), tlsFiles, n.linkProblems(), n.Deliverers.Conditions(), n.readerProblems())
 }
 
 func (n *Node) linkProblems() (list health.List) {

@@ -215,6 +215,8 @@ func (n *Node) openStore() error {
 		n.Broker.StopHubsConsumers(func(string, broker.PushConsumer) bool { return true })
 	}
 	limits := cfg.JetStream.Limits
+	opened := make(chan struct{})
+	defer close(opened)
 	engine, err := jetstream.Open(jetstream.Options{
 		Account:      n.Broker.Account(),
 		Dir:          cfg.JetStream.StoreDir,
@@ -233,6 +235,7 @@ func (n *Node) openStore() error {
 		BeforeCopy:      n.hooks.BeforeCopy,
 		ErasesRemoved:   n.hooks.ErasesRemoved,
 		BeforeDelete:    n.noteDeletion,
+		Missed:          n.missReporter(opened),
 		Withholds: func(account string, to []byte, stored ...[]byte) bool {
 			c := n.Config()
 			renamed := func(subj []byte) bool { return string(subj) != string(to) && n.hooks.MayBeDenied(subj) }

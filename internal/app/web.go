@@ -71,7 +71,7 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 func (n *Node) exportProblems() health.List {
 	list := n.acks().Apply(n.linkProblems())
 	if r := n.siteReport(); r != nil {
-		list = append(list, r.Edges[0].Conditions.Filter(func(c health.Condition) bool { return c.Code.Has(health.Link) })...)
+		list = append(list, r.Edges[0].Conditions.Filter(func(c health.Condition) bool { return c.OfLink() })...)
 	}
 	return list
 }

@@ -59,7 +59,7 @@ func withFacts(st *admin.Status) *admin.Status {
 // FactFirst returns the text of an edge's condition. The texts about a link begin with advice, so it puts the
 // title before them.
 func FactFirst(c health.Condition) string {
-	if !c.Code.Has(health.Link) || strings.Contains(c.Text, c.Title) {
+	if !c.OfLink() || strings.Contains(c.Text, c.Title) {
 		return c.Text
 	}
 	return c.Title + ". " + c.Text

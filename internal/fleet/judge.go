@@ -155,7 +155,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) 
 // followWorst completes the verdict from its worst condition. Of the notes, only those about the link count.
 func (v *Verdict) followWorst() {
 	i := slices.IndexFunc(v.Conditions, func(c health.Condition) bool {
-		return c.Fails() || c.Code.Has(health.Link) && !c.IsEvent() && c.Code != health.SourceUnusable
+		return c.Fails() || c.OfLink() && !c.IsEvent() && c.Code != health.SourceUnusable
 	})
 	if i < 0 {
 		return

@@ -15,6 +15,12 @@ type Object struct {
 	Part    string `json:"part,omitempty"` // such as the origin of a stream's source
 }
 
+// ConsumerObject is the type of a durable consumer at a hub. Name is its stream, and Part the consumer.
+const ConsumerObject = "consumer"
+
+// OfLink reports whether c has the trait [Link]. A hub's consumers share the codes of imports, but not that trait.
+func (c Condition) OfLink() bool { return c.Code.Has(Link) && c.Object.Type != ConsumerObject }
+
 // Occurrences says how often an event has happened, and when last.
 type Occurrences struct {
 	Count   uint64    `json:"count,omitempty"`

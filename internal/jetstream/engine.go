@@ -199,6 +199,7 @@ func (e *Engine) recover() error {
 		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches), Acks: new(service.Gate),
 		Reclaimer: e.reclaimer, Inherits: e.admin.inherits, Exports: e.admin.isExported, Feeds: &e.feeds, Mirrors: &e.mirrors, MQTT: &e.mqtt,
 		Linger: &e.linger, Limit: e.o.Limit, RestoredSteps: e.restoredSteps, Withholds: e.o.Withholds, BeforeCopy: e.o.BeforeCopy, ImportRoom: e.importer.Room,
+		Missed: e.o.Missed,
 	}
 	return r.run()
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/compaction"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/filestore"
@@ -53,6 +54,8 @@ type Options struct {
 	Withholds func(account string, to []byte, stored ...[]byte) bool
 	// BeforeCopy is [service.Env.BeforeCopy].
 	BeforeCopy func(account, stream, source, target string)
+	// Missed is [service.Env.Missed].
+	Missed func(id catalog.ID, consumer string, n uint64)
 	// BeforeDelete, if set, is called before a stream of this node is deleted. It must not block.
 	BeforeDelete func(*Stream)
 	// ErasesRemoved, if set, says whether removed messages are overwritten after a start and once a

@@ -9,8 +9,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// A work queue or an interest stream keeps its messages for the durable consumer of each copy. This file
-// reports the copies that do not take them.
+// This file describes a stream's readers. A work queue or an interest stream keeps its messages for the durable
+// consumer of each copy, so it reports the copies that do not take them.
 
 const (
 	// maxUnread is how long such a consumer may be without its copy. Only the copy deletes it, and may be
@@ -27,6 +27,23 @@ type refusedCopy struct {
 }
 
 func (c *refusedCopy) recent() bool { return c != nil && time.Since(c.at) < refusalShown }
+
+// Readers returns the sorted names of the consumers through which programs read a stream of exports, and that
+// were created before the given time. Only the stream's leader has any.
+func (s *Stream) Readers(before time.Time) (names []string) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if s.activeLocked() == nil || !s.replica.Machine.LogsExports() {
+		return nil
+	}
+	for name, c := range s.replica.Consumers.All() {
+		if c.Machine.IsReader() && c.Machine.Created().Before(before) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
 
 // ReaderProblems describes the mirrors and sources for which the stream keeps messages in vain.
 func (s *Stream) ReaderProblems() (list []string) {

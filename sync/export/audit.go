@@ -24,11 +24,9 @@ func Intake(src Source) subject.Set {
 	return subject.Set{}
 }
 
-// supersedes reports whether a stream's owner wants messages to give way to newer ones, or to expire. A limit of
-// several messages for each subject only bounds the stream's size.
+// supersedes reports whether a stream's owner wants messages to give way to newer ones, or to expire.
 func supersedes(cfg *api.StreamConfig) bool {
-	keepsLast := cfg.MaxMsgsPer == 1 || cfg.MaxMsgsPer > 1 && cfg.Bucket() != ""
-	return keepsLast || cfg.AllowRollup || cfg.AllowMsgTTL
+	return cfg.KeepsLastValues() || cfg.AllowRollup || cfg.AllowMsgTTL
 }
 
 // Inspect describes a stream that the export begins to read.

@@ -67,7 +67,7 @@ func (l *lookout) see(now time.Time, list health.List) {
 		}
 		key := conditionKey{c.Code, c.Object}
 		since[key] = cmp.Or(l.since[key], now)
-		if now.Sub(since[key]) < c.Code.Kind().After || !c.Fails() && c.Code.Has(health.Link) { // the hub has its own notes on the link
+		if now.Sub(since[key]) < c.Code.Kind().After || !c.Fails() && c.OfLink() { // the hub has its own notes on the link
 			continue
 		}
 		sent := condition{

@@ -44,6 +44,10 @@ func (c *StreamConfig) RebaseSubject(subject string) string {
 	return subject
 }
 
+// KeepsLastValues reports whether the stream is meant to replace its messages with newer ones. A limit of several
+// messages for each subject only bounds the size of a stream that is no bucket.
+func (c *StreamConfig) KeepsLastValues() bool { return c.MaxMsgsPer == 1 || c.Bucket() != "" }
+
 // BucketFrom adds the settings that clients require of a key-value bucket or an object store, such
 // as rollups and direct gets. It does so only if this stream and the stream named source are, by
 // their names, both key-value buckets or both object stores.

@@ -111,7 +111,7 @@ type Machine struct {
 	fcSize    int   // bytes that the response to the outstanding flow control request will confirm
 	fcID      string
 	fcCount   uint64
-	removed   int64 // undelivered messages that the stream has removed; see api.HeaderRemoved
+	removed   int64 // messages that the stream has removed before their delivery or redelivery; see TakeMissed
 	fcAt      int64 // when to send the flow control request that asks for acknowledgements; see needsFlowAck
 	rate      limiter
 	pace      bool // replaying at the original pace

@@ -62,6 +62,7 @@ func (m *Machine) MsgRemoved(seq uint64, subject string) {
 // lost drops a pending message that the stream no longer has.
 func (m *Machine) lost(seq uint64, p pending) {
 	n := m.redeliv[seq] + 1
+	m.countOverdue(seq)
 	m.forget(seq)
 	delete(m.redeliv, seq)
 	m.dirty = true
@@ -146,6 +147,7 @@ func (m *Machine) Drop(span storage.Span, gone func(seq uint64) bool) {
 	}
 	slices.Sort(m.expired)
 	for _, seq := range m.expired {
+		m.countOverdue(seq)
 		m.forget(seq)
 		delete(m.redeliv, seq)
 	}

@@ -93,6 +93,7 @@ func (d *Delivery) finishCount(c *liveConsumer, f storage.Filter, from uint64, f
 	d.tallies.catchUp(c)
 	c.m.Counted(f, from, d.r.Consumers.WithoutConsumed(f, from, n))
 	c.markCounted(d.r.Store.State().Last)
+	d.reportMissed()
 	if _, _, waits := c.m.Uncounted(); !waits {
 		d.counts.pop()
 	}

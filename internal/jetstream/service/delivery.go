@@ -23,6 +23,7 @@ type Delivery struct {
 	tallies   tallies
 	acks      atomic.Uint32
 	paused    bool // set during a leadership transfer
+	removals  bool // the stream has removed messages since the last call of reportMissed
 
 	wake    lifecycle.Signal
 	pumping bool

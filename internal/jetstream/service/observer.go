@@ -28,6 +28,7 @@ func (d *Delivery) Removed(seq uint64, subject string) {
 	if d.tallies.remove(seq, subject) {
 		return
 	}
+	d.removals = true
 	for _, c := range d.consumers {
 		c.m.MsgRemoved(seq, subject)
 	}
@@ -35,6 +36,7 @@ func (d *Delivery) Removed(seq uint64, subject string) {
 
 // Purged implements [replica.Observer].
 func (d *Delivery) Purged() {
+	d.removals = true
 	d.tallies.flush()
 	last := d.r.Store.State().Last
 	for _, c := range d.consumers {
@@ -54,6 +56,7 @@ func (d *Delivery) RangeRemoving(name string, span storage.Span) {
 
 // RangeRemoved implements [replica.Observer].
 func (d *Delivery) RangeRemoved(name string, span storage.Span) {
+	d.removals = true
 	for _, c := range d.consumers {
 		c.m.RangeRemoved(name, span)
 	}
@@ -163,8 +166,21 @@ func (d *Delivery) reconfigure() {
 // It wakes the consumers if the stream's messages have changed. The caller holds the lock.
 func (d *Delivery) settle(st storage.State) {
 	d.tallies.flush()
+	if d.removals {
+		d.reportMissed()
+	}
 	if st != d.pumped { // if the stream's messages have not changed, the other consumers need not be woken
 		d.pumped = st
 		d.wakePump(nil)
+	}
+}
+
+// reportMissed calls [Env.Missed] for the consumers that removals have overtaken. The caller holds the lock.
+func (d *Delivery) reportMissed() {
+	d.removals = false
+	for name, c := range d.consumers {
+		if n := c.m.TakeMissed(); n > 0 && d.env.Missed != nil && d.r.Machine.LogsExports() {
+			d.env.Missed(d.r.ID, name, n)
+		}
 	}
 }

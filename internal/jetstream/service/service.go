@@ -91,6 +91,9 @@ type Env struct {
 	Withholds func(account string, to []byte, stored ...[]byte) bool
 	// BeforeCopy is called before a schedule copies a message to another subject. It may block, and may be nil.
 	BeforeCopy func(account, stream, source, target string)
+	// Missed is called when a stream of exports has removed n messages that a durable consumer had yet to read.
+	// It must not block, and may be nil.
+	Missed func(id catalog.ID, consumer string, n uint64)
 	// RestoredSteps returns a stream's [command.Lineage.Steps] in the backup that the whole store comes from, if any.
 	RestoredSteps func(storage.GroupID) map[string]uint64
 }

@@ -37,6 +37,9 @@ func (m *Machine) Past(edge string, uid [16]byte) []command.IncarnationEnd {
 	return m.past[posKey(edge, uid)]
 }
 
+// LogsExports reports whether edges export to the stream, and its readers need each message.
+func (m *Machine) LogsExports() bool { return len(m.positions) > 0 && !m.Config().KeepsLastValues() }
+
 // Positions calls fn for every edge's position, in no particular order.
 func (m *Machine) Positions(fn func(edge string, uid [16]byte, p *command.Position)) {
 	for k, p := range m.positions {

@@ -82,7 +82,7 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 		}
 		known = true
 		ofLink := func(c health.Condition) bool {
-			return c.Code.Has(health.Link) || c.Code == health.CopyFailing || c.Code == health.CopyMissed || c.Code == health.CopyRepeats
+			return c.OfLink() || c.Code == health.CopyFailing || c.Code == health.CopyMissed || c.Code == health.CopyRepeats
 		}
 		if list := e.Conditions.Failing().Filter(ofLink); len(list) > 0 {
 			doc.Errors = append(doc.Errors, exportProblem{"EXPORT", e.Name, e.State, list[0].Text})
