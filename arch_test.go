@@ -30,7 +30,7 @@ const module = "petiole"
 // parent's place.
 var layers = [][]string{
 	{"storage/vfs", "internal/health", "internal/testkit/simnet", "internal/testkit/bubble", "internal/testkit/testwait", "internal/testkit/effort", "internal/testkit/markdown", "internal/access/pending", "internal/protocol/httpproxy", "internal/protocol/network", "internal/subject", "internal/access/guard", "internal/access/secret", "internal/access/certs", "internal/mqtt/mqttheader", "internal/escape", "internal/varint", "internal/retry", "internal/input/spelling", "internal/input/lazyregexp", "internal/jetstream/cron", "internal/fleet/plan", "internal/fleet", "internal/compat/natsformat"},
-	{"storage", "internal/protocol/wire", "internal/protocol/websocket", "internal/mqtt/packet", "internal/mqtt/topic", "internal/mqtt/mosquitto", "internal/access/accounts", "internal/access/callout", "internal/fleet/invite", "internal/fleet/order", "internal/input"},
+	{"storage", "internal/protocol/wire", "internal/protocol/websocket", "internal/protocol/httpapi", "internal/mqtt/packet", "internal/mqtt/topic", "internal/mqtt/mosquitto", "internal/access/accounts", "internal/access/callout", "internal/fleet/invite", "internal/fleet/order", "internal/input"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/access/resolver"},
 	{"storage/image"},
 	{"internal/broker", "internal/config", "sync/frame"},

@@ -31,7 +31,7 @@ func addPorts(o *broker.Options, c *config.Config) {
 	if w := c.WebSocket; w != nil {
 		o.WebSocket = &broker.WebSocketOptions{
 			ListenerOptions: *listenerOptions(&w.ClientPort),
-			Upgrade:         websocket.Options{SameOrigin: w.SameOrigin, Origins: w.Origins, Compression: w.Compression, Headers: w.Headers},
+			Upgrade:         websocket.Options{SameOrigin: w.SameOrigin, Origins: w.Origins, Compression: w.Compression, Headers: w.Headers, Plain: w.HTTP},
 			Advertise:       w.Advertise, HandshakeTimeout: w.HandshakeTimeout, PingInterval: w.PingInterval,
 			JWTCookie: w.JWTCookie, UserCookie: w.UserCookie, PasswordCookie: w.PasswordCookie, TokenCookie: w.TokenCookie,
 		}

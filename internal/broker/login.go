@@ -58,9 +58,7 @@ func (l *Login) TLS() *tls.ConnectionState {
 	if l.c == nil {
 		return l.tls
 	}
-	l.c.out.mu.Lock()
-	conn, ok := l.c.conn.(*tls.Conn)
-	l.c.out.mu.Unlock()
+	conn, ok := l.c.tlsConn()
 	if !ok {
 		return nil
 	}

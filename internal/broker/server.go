@@ -226,6 +226,9 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok {
 		info.IP, info.Port = a.IP.String(), a.Port
 	}
+	if p, ok := conn.(*httpPipe); ok {
+		p.inherit(c, info)
+	}
 	c.info.Store(info)
 	c.activity.Store(c.start.UnixNano())
 	c.out.low = s.stallFrom / 2
@@ -241,7 +244,7 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 		return false
 	}
 	set, full, ok := s.set.Load(), false, false
-	if kind == ConnWebSocket {
+	if c.awaitsUpgrade() {
 		ok = s.awaitUpgradeLocked(c)
 	} else {
 		full, ok = s.admitLocked(c, set)
@@ -296,9 +299,11 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	id := c.info.Load().ID
 	var pre []byte
 	var err error
-	if c.kind == ConnWebSocket {
+	switch {
+	case c.awaitsUpgrade():
 		full, err = c.openWebSocket(set)
-	} else { // an MQTT client is refused after its CONNECT, which names the version for the answer
+	case c.kind == ConnWebSocket: // the client of an HTTP request needs no INFO
+	default: // an MQTT client is refused after its CONNECT, which names the version for the answer
 		pre, err = c.open(set, full && c.kind != ConnMQTT)
 	}
 	if errors.Is(err, errHandedOver) {

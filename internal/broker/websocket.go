@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"io"
+	"net/http"
 	"time"
 
 	"petiole/internal/protocol/websocket"
@@ -45,8 +46,8 @@ type wsConn struct {
 	control []byte
 }
 
-// errHandedOver says that a connection is a leaf node's, and no longer belongs to the client.
-var errHandedOver = errors.New("the connection is a leaf node's")
+// errHandedOver says that a connection is a leaf node's or an HTTP request's, and no longer belongs to the client.
+var errHandedOver = errors.New("the connection was handed over")
 
 // openWebSocket is [client.open] for the WebSocket port. It completes the handshakes even if the
 // server is full, because the client could not read the error otherwise.
@@ -54,6 +55,10 @@ func (c *client) openWebSocket(set *settings) (full bool, err error) {
 	h, err := c.upgrade(set)
 	if err != nil {
 		return false, err
+	}
+	if h.Plain != nil {
+		c.serveHTTP(set, h)
+		return false, errHandedOver
 	}
 	s, o := c.srv, set.WebSocket
 	s.mu.Lock()
@@ -105,20 +110,8 @@ func (c *client) upgrade(set *settings) (*websocket.Handshake, error) {
 
 // startWebSocket begins the client's protocol after the upgrade.
 func (c *client) startWebSocket(set *settings, o *WebSocketOptions, h *websocket.Handshake) error {
-	ws := &wsConn{compress: h.Compression, page: h.Page}
+	ws := &wsConn{compress: h.Compression, page: h.Page, cookies: o.loginIn(h.Cookies)}
 	ws.in = websocket.Decoder{Compression: h.Compression, Unmasked: h.Unmasked, BinaryOnly: h.MQTT, Ping: c.onWebSocketPing}
-	for _, cookie := range h.Cookies {
-		switch cookie.Name {
-		case o.JWTCookie:
-			ws.cookies.JWT = cookie.Value
-		case o.UserCookie:
-			ws.cookies.User = cookie.Value
-		case o.PasswordCookie:
-			ws.cookies.Pass = cookie.Value
-		case o.TokenCookie:
-			ws.cookies.Token = cookie.Value
-		}
-	}
 	info := *c.info.Load()
 	info.ForwardedFor = h.ForwardedFor
 	c.info.Store(&info)
@@ -152,6 +145,23 @@ func (c *client) checkOrigin(set *settings) string {
 		return ""
 	}
 	return set.WebSocket.Upgrade.CheckOrigin(ws.page)
+}
+
+// loginIn returns the credentials among a request's cookies.
+func (o *WebSocketOptions) loginIn(cookies []*http.Cookie) (login connectArg) {
+	for _, cookie := range cookies {
+		switch cookie.Name {
+		case o.JWTCookie:
+			login.JWT = cookie.Value
+		case o.UserCookie:
+			login.User = cookie.Value
+		case o.PasswordCookie:
+			login.Pass = cookie.Value
+		case o.TokenCookie:
+			login.Token = cookie.Value
+		}
+	}
+	return login
 }
 
 // addCookies fills in the credentials that arg lacks.

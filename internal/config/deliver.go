@@ -37,7 +37,7 @@ func (c *Config) deliver(d *decoder, v value, _ string) {
 		switch ok := d.cleanBlock(item, []key{
 			{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&x.Stream)},
 			{names: []string{"subjects", "subject"}, accepts: acceptsSubjects, set: exportSubjectsKey(&x.Subjects)},
-			{names: []string{"qos"}, accepts: "0 or 1", set: intKey(&x.QoS, 0, 1)},
+			{names: []string{"qos"}, accepts: "0 or 1", mayBeVariable: true, set: intKey(&x.QoS, 0, 1)},
 			{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&x.Account)},
 		}); {
 		case !ok:

@@ -15,6 +15,8 @@ type WebSocket struct {
 	NoTLS     bool   // no_tls: the port may lack TLS
 	Advertise string // "host" or "host:port" that a cluster offers to WebSocket clients
 
+	HTTP bool // http: plain requests may publish, and read buckets
+
 	SameOrigin  bool
 	Origins     []websocket.Origin // allowed_origins; empty: all
 	Compression bool
@@ -34,6 +36,7 @@ func (c *Config) webSocket(d *decoder, v value, _ string) {
 	if w.decode(d, v, DefaultTLSTimeout, []key{
 		{names: []string{"no_tls"}, accepts: "true or false", set: boolKey(&w.NoTLS)},
 		{names: []string{"advertise"}, accepts: advertiseAccepted, set: nonEmpty(&w.Advertise)},
+		{names: []string{"http"}, accepts: "true or false", mayBeVariable: true, set: boolKey(&w.HTTP)},
 		{names: []string{"same_origin"}, accepts: "true or false", set: boolKey(&w.SameOrigin)},
 		{
 			names:   []string{"allowed_origins", "allowed_origin", "allow_origins", "allow_origin", "origins", "origin"},

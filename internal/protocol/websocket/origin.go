@@ -53,3 +53,18 @@ func (o *Options) CheckOrigin(p Page) string {
 	}
 	return ""
 }
+
+// checkPlain is [Options.CheckOrigin] for a plain request. A browser adds its saved login to that, so a page
+// from another origin must be named.
+func (o *Options) checkPlain(p Page) *RefusedError {
+	if reason := o.CheckOrigin(p); reason != "" {
+		return &RefusedError{http.StatusForbidden, reason}
+	}
+	page, ok := ParseOrigin(p.origin)
+	own, _ := ParseOrigin(p.listener)
+	trusted := ok && (page == own || slices.Contains(o.Origins, page))
+	if p.origin != "" && !trusted {
+		return &RefusedError{http.StatusForbidden, fmt.Sprintf("a page from the origin %.100q may use HTTP only if allowed_origins names it", p.origin)}
+	}
+	return nil
+}

@@ -22,6 +22,7 @@ type Options struct {
 	Headers     map[string]string // added to the response
 	MQTT        bool              // MQTT is served
 	Leaf        bool              // leaf nodes are served
+	Plain       bool              // requests that ask for no upgrade are served
 }
 
 // Handshake is the result of a successful [Upgrade].
@@ -34,6 +35,8 @@ type Handshake struct {
 	ForwardedFor string
 	Cookies      []*http.Cookie
 	Page         Page
+	// Plain is set for a request that asks for no upgrade. It has no answer yet, and its body is unread.
+	Plain *http.Request
 }
 
 // RefusedError says why [Upgrade] has answered with an HTTP error.
@@ -57,6 +60,11 @@ func Upgrade(conn io.ReadWriter, secure bool, o *Options) (*Handshake, error) {
 	req, err := http.ReadRequest(buffered)
 	var refused *RefusedError
 	switch {
+	case err == nil && o.Plain && !asksForUpgrade(req):
+		if refused = o.checkPlain(pageOf(req, secure)); refused == nil {
+			in.unlimited = true
+			return &Handshake{Plain: req, Cookies: req.Cookies(), ForwardedFor: forwardedFor(req)}, nil
+		}
 	case err == nil:
 		refused = o.check(req, secure)
 	case in.size >= maxRequest:
@@ -86,10 +94,12 @@ type requestReader struct {
 	conn io.Reader
 	size int
 	err  error
+	// unlimited is set for the body of a plain request, which has a limit of its own.
+	unlimited bool
 }
 
 func (r *requestReader) Read(p []byte) (n int, err error) {
-	if r.size >= maxRequest {
+	if r.size >= maxRequest && !r.unlimited {
 		return 0, errors.New("request too large")
 	}
 	n, r.err = r.conn.Read(p)
@@ -103,6 +113,8 @@ func (o *Options) check(req *http.Request, secure bool) *RefusedError {
 	switch {
 	case wantsMQTT(req) && !o.MQTT:
 		return &RefusedError{http.StatusNotFound, "the client asks for MQTT; add an `mqtt` block to serve it"}
+	case req.Method == http.MethodPost && !asksForUpgrade(req):
+		return &RefusedError{http.StatusMethodNotAllowed, "the method is not GET; to publish by HTTP, add `http: true` to the block `websocket`"}
 	case req.Method != http.MethodGet:
 		return &RefusedError{http.StatusMethodNotAllowed, "the method is not GET"}
 	case req.Host == "":
@@ -125,16 +137,12 @@ func (o *Options) check(req *http.Request, secure bool) *RefusedError {
 // accept returns the agreed parameters and the response for a valid request.
 func (o *Options) accept(req *http.Request) (*Handshake, string) {
 	h := &Handshake{
-		MQTT:        wantsMQTT(req),
-		Leaf:        isLeaf(req),
-		Compression: o.Compression && slices.ContainsFunc(tokens(req, "Sec-Websocket-Extensions"), canCompress),
-		Unmasked:    req.Header.Get("Nats-No-Masking") == "true",
-		Cookies:     req.Cookies(),
-	}
-	if chain := tokens(req, "X-Forwarded-For"); len(chain) > 0 {
-		if addr, err := netip.ParseAddr(chain[0]); err == nil {
-			h.ForwardedFor = addr.WithZone("").String()
-		}
+		MQTT:         wantsMQTT(req),
+		Leaf:         isLeaf(req),
+		Compression:  o.Compression && slices.ContainsFunc(tokens(req, "Sec-Websocket-Extensions"), canCompress),
+		Unmasked:     req.Header.Get("Nats-No-Masking") == "true",
+		Cookies:      req.Cookies(),
+		ForwardedFor: forwardedFor(req),
 	}
 	lines := []string{
 		"HTTP/1.1 101 Switching Protocols", "Upgrade: websocket", "Connection: Upgrade",
@@ -163,6 +171,21 @@ const compressionHeader = "Sec-WebSocket-Extensions: permessage-deflate; server_
 func acceptKey(key string) string {
 	sum := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11")) //nolint:gosec // see the import
 	return base64.StdEncoding.EncodeToString(sum[:])
+}
+
+// asksForUpgrade also recognizes a handshake from which a proxy has removed the header Upgrade.
+func asksForUpgrade(req *http.Request) bool {
+	return hasToken(req, "Upgrade", "websocket") || req.Header.Get("Sec-Websocket-Key") != ""
+}
+
+// forwardedFor returns [Handshake.ForwardedFor].
+func forwardedFor(req *http.Request) string {
+	if chain := tokens(req, "X-Forwarded-For"); len(chain) > 0 {
+		if addr, err := netip.ParseAddr(chain[0]); err == nil {
+			return addr.WithZone("").String()
+		}
+	}
+	return ""
 }
 
 func isLeaf(req *http.Request) bool { return strings.HasSuffix(req.URL.EscapedPath(), LeafPath) }

@@ -1,0 +1,105 @@
+// Package httpapi lets a client that speaks only HTTP store a message and read a bucket's key.
+//
+//	POST /pub/SUBJECT      with the header Nats-Msg-Id
+//	GET  /kv/BUCKET/KEY
+//
+// Each request becomes one NATS request of an ordinary client. So the broker decides on logins, permissions and limits,
+// and this package only translates.
+//
+//	serve.go     the steps of a request
+//	route.go     what a request asks for, and what the reply means
+//	nats.go      the NATS client
+//	response.go  the HTTP response
+package httpapi
+
+import (
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+)
+
+// answerWithin limits the wait for a login, for a stream's reply, and for the client to take the response.
+const answerWithin = 10 * time.Second
+
+// Login has the credentials of a NATS CONNECT.
+type Login struct {
+	User     string `json:"user,omitempty"`
+	Password string `json:"pass,omitempty"`
+	Token    string `json:"auth_token,omitempty"`
+	JWT      string `json:"jwt,omitempty"`
+}
+
+// Options describe the server for one request.
+type Options struct {
+	// Connect returns a new NATS connection that has the address and the certificate of the HTTP client.
+	Connect func() net.Conn
+	// Cookies is the login of a request without the header Authorization.
+	Cookies     Login
+	MaxPayload  int
+	BodyTimeout time.Duration     // begins after the login
+	Headers     map[string]string // are added to the response
+}
+
+// Serve answers a request whose head was read from conn, and whose origin the caller has checked.
+// The caller closes conn afterwards.
+func Serve(conn net.Conn, req *http.Request, o *Options) {
+	call, refusal := route(req, o.MaxPayload)
+	if refusal != nil {
+		refusal.send(conn, req, o.Headers)
+		return
+	}
+	client := newClient(o.Connect())
+	defer client.close() // only then does the connection stop counting against the broker's limit
+	exchange(conn, req, call, client, o).send(conn, req, o.Headers)
+}
+
+// exchange logs in before it reads the body. So a stranger cannot fill the memory.
+func exchange(conn net.Conn, req *http.Request, call call, client *client, o *Options) *response {
+	if refusal := client.login(loginOf(req, o.Cookies)); refusal != nil {
+		return refusal
+	}
+	var body []byte
+	if req.Method == http.MethodPost {
+		var refusal *response
+		if body, refusal = readBody(conn, req, o); refusal != nil {
+			return refusal
+		}
+	}
+	return client.request(call, body)
+}
+
+func loginOf(req *http.Request, cookies Login) Login {
+	if user, password, ok := req.BasicAuth(); ok {
+		return Login{User: user, Password: password}
+	}
+	scheme, token, _ := strings.Cut(req.Header.Get("Authorization"), " ")
+	switch {
+	case !strings.EqualFold(scheme, "Bearer"):
+		return cookies
+	case strings.HasPrefix(token, "eyJ"): // every JWT begins with these characters, but so may a token
+		return Login{Token: token, JWT: token}
+	}
+	return Login{Token: token}
+}
+
+func readBody(conn net.Conn, req *http.Request, o *Options) ([]byte, *response) {
+	if req.ProtoAtLeast(1, 1) && strings.EqualFold(req.Header.Get("Expect"), "100-continue") {
+		_ = conn.SetWriteDeadline(time.Now().Add(answerWithin))
+		_, _ = io.WriteString(conn, "HTTP/1.1 100 Continue\r\n\r\n") // if it fails, so does the read
+	}
+	_ = conn.SetReadDeadline(time.Now().Add(o.BodyTimeout))
+	body, err := io.ReadAll(io.LimitReader(req.Body, int64(o.MaxPayload)+1))
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil, refuse(http.StatusRequestTimeout, "the body has not arrived in time (handshake_timeout is %v); send it again", o.BodyTimeout)
+	case err != nil:
+		return nil, refuse(http.StatusBadRequest, "the body is incomplete or malformed; send it again")
+	case len(body) > o.MaxPayload:
+		return nil, tooLarge()
+	}
+	return body, nil
+}
