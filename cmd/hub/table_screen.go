@@ -26,11 +26,32 @@ func writeScreenTable(out io.Writer, r *fleet.Report, edges []fleet.Edge) error 
 	}
 	rows := strings.Split(table.String(), "\n")
 	fmt.Fprintln(out, rows[0])
-	for i := range edges {
-		fmt.Fprintln(out, rows[i+1])
-		cli.WriteLines(out, "  ", screenLines(r.Time, &edges[i]))
+	for i := 0; i < len(edges); {
+		run := 1 + sameAdvice(edges[i:])
+		for j := i; j < i+run; j++ {
+			lines := screenLines(r.Time, &edges[j])
+			if j > i {
+				lines = lines[1:]
+			} else if run > 1 {
+				lines[0] += " The same goes for the next " + fleet.Plural(uint64(run-1), "edge", "edges") + "."
+			}
+			fmt.Fprintln(out, rows[j+1])
+			cli.WriteLines(out, "  ", lines)
+		}
+		i += run
 	}
 	return nil
+}
+
+// sameAdvice counts the edges directly after the first that repeat its advice.
+func sameAdvice(edges []fleet.Edge) (n int) {
+	for i := range edges {
+		if e := &edges[i]; e.Advice == "" || e.Shared || e.Advice != edges[0].Advice {
+			break
+		}
+		n = i
+	}
+	return n
 }
 
 // waitingCell sums the backlogs. An edge without a link may have collected more since its last report.

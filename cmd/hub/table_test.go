@@ -30,3 +30,23 @@ func TestImportTableShowsWhatDevicesLack(t *testing.T) {
 		}
 	}
 }
+
+func TestScreenTableGivesEqualAdviceOnce(t *testing.T) {
+	r := &fleet.Report{}
+	for _, advice := range []string{"Resend.", "Call.", "Call.", "Call.", "", "", "Call."} {
+		r.Edges = append(r.Edges, fleet.Edge{Name: "shop", Verdict: fleet.Verdict{Advice: advice}})
+	}
+	var out strings.Builder
+	if err := writeScreenTable(&out, r, r.Edges); err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for line := range strings.Lines(out.String()) {
+		first, _, _ := strings.Cut(strings.TrimSpace(line), "  ")
+		got = append(got, first)
+	}
+	const want = "EDGE|shop|Resend.|shop|Call. The same goes for the next 2 edges.|shop|shop|shop|shop|shop|Call."
+	if strings.Join(got, "|") != want {
+		t.Error(&out)
+	}
+}

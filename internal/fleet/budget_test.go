@@ -40,7 +40,7 @@ func TestBudgetAdvice(t *testing.T) {
 func TestLossDoesNotHideTheBudget(t *testing.T) {
 	r := Report{Time: time.Now()}
 	e := &Edge{Online: true, EdgeReport: EdgeReport{Budget: &Budget{Budget: plan.Budget{Monthly: 100}, Used: 100}, MQTTLoss: &MQTTLoss{Msgs: 1, Last: r.Time}}}
-	if got := r.judge(e, false, 0); !strings.HasPrefix(got.Advice, "Raise its monthly budget") || len(got.Conditions) != 2 || got.Conditions[1].Text != e.MQTTLoss.Advice(r.Time) {
+	if got := r.judge(e, false, 0); got.Advice != e.MQTTLoss.Advice(r.Time) || len(got.Conditions) != 2 || !strings.HasPrefix(got.Conditions[1].Text, "Raise its monthly budget") {
 		t.Errorf("the verdict is %+v", got)
 	}
 }

@@ -5,15 +5,10 @@ import (
 	"testing"
 )
 
-func TestFailingImportComesBeforeLoss(t *testing.T) {
-	lost, failing := Import{Stream: "A", Removed: true, Lost: 1}, Import{Stream: "B", Error: "no stream"}
-	for want, e := range map[string]*Edge{
-		"of A: it was removed": {Imports: []Import{lost}},
-		"of B: no stream":      {Imports: []Import{lost, failing}},
-	} {
-		e.Online = true
-		if got := new(Report).judge(e, false, 0).Advice; !strings.Contains(got, want) {
-			t.Errorf("got %q, want %q", got, want)
-		}
+func TestLossDoesNotHideFailingImport(t *testing.T) {
+	e := &Edge{Online: true, Imports: []Import{{Stream: "A", Removed: true, Lost: 1}, {Stream: "B", Error: "no stream"}}}
+	got := new(Report).judge(e, false, 0).Conditions
+	if len(got) != 2 || !strings.Contains(got[0].Text, "of A: it was removed") || !strings.Contains(got[1].Text, "of B: no stream") {
+		t.Errorf("got %+v", got)
 	}
 }

@@ -24,6 +24,19 @@ const (
 	InStep  State = "step"
 )
 
+// The values of [Verdict.Rank]. The page and older programs know these numbers.
+const (
+	rankLoss = iota - 1
+	rankSevere
+	rankSilent
+	rankWarning
+	rankMinor
+	rankNote
+	rankAwaited
+	rankWell
+	rankRevoked
+)
+
 // Verdict is the assessment of an edge: its state, and advice for the operator.
 type Verdict struct {
 	State State `json:"state"`
@@ -128,19 +141,19 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) 
 	losses, closure := e.losses(r.Time), r.closure(e)
 	switch {
 	case !e.Revoked.IsZero():
-		v = Verdict{State: Revoked, Since: e.Revoked, Rank: 7, Conditions: r.complete(e, e.revokedConditions(r.Time), losses)}
+		v = Verdict{State: Revoked, Since: e.Revoked, Rank: rankRevoked, Conditions: r.complete(e, e.revokedConditions(r.Time), losses)}
 	case e.Stranger: // it ranks after the known edges that need help
-		v = Verdict{State: Silent, Since: e.Seen, Rank: 3, Conditions: health.List{e.strangerCondition()}}
+		v = Verdict{State: Silent, Since: e.Seen, Rank: rankMinor, Conditions: health.List{e.strangerCondition()}}
 	case closure != "":
-		v = Verdict{State: Closed, Since: e.Seen, Advice: closure, Rank: 6, Conditions: r.complete(e, losses)}
+		v = Verdict{State: Closed, Since: e.Seen, Advice: closure, Rank: rankWell, Conditions: r.complete(e, losses)}
 	case !e.Online && r.Here == "" && r.awaits(e):
-		v = Verdict{State: Awaited, Rank: 5, Conditions: r.complete(e, losses)}
-	case !e.Online: // the missing link comes first, whatever else is wrong
-		v = Verdict{State: Silent, Since: e.Seen, Rank: 1}
-		v.Conditions = append(health.List{r.silence(e, neighbours, len(losses) > 0)}, r.complete(e, losses, r.sourceConditions(e))...)
+		v = Verdict{State: Awaited, Rank: rankAwaited, Conditions: r.complete(e, losses)}
+	case !e.Online:
+		v = Verdict{State: Silent, Since: e.Seen, Rank: rankSilent}
+		v.Conditions = r.withSilence(r.complete(e, losses, r.sourceConditions(e)), r.silence(e, neighbours, len(losses) > 0))
 	default:
 		b, blocks := r.backlogOf(e), e.blocks()
-		v = Verdict{State: InStep, Since: b.since, Rank: 6}
+		v = Verdict{State: InStep, Since: b.since, Rank: rankWell}
 		v.Conditions = r.complete(e, blocks, e.importFailures(), losses, b.conditions(e, r.Time, len(blocks) > 0), e.liveConditions(r.Time), e.copyConditions(),
 			r.planConditions(e), e.Upgrade.conditions(r.Time), e.crashConditions(r.Time), r.quietConditions(e), r.sourceConditions(e), r.unmovedSources(e),
 			e.clockConditions(off), e.Below.Conditions())
@@ -150,6 +163,16 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) (v Verdict) 
 	}
 	v.followWorst()
 	return v
+}
+
+// withSilence adds the condition of a missing link to a sorted list. At a hub it follows the losses. At the edge
+// it comes first, because the person there can end it.
+func (r *Report) withSilence(list health.List, silence health.Condition) health.List {
+	at := 0
+	for r.Here == "" && at < len(list) && list[at].IsLoss() {
+		at++
+	}
+	return slices.Insert(list, at, silence)
 }
 
 // followWorst completes the verdict from its worst condition. Of the notes, only those about the link count.
@@ -166,15 +189,17 @@ func (v *Verdict) followWorst() {
 		v.State = Check
 	}
 	switch {
+	case slices.ContainsFunc(v.Conditions, health.Condition.IsLoss):
+		v.Rank = rankLoss
 	case v.State == Silent, v.State == Awaited, v.State == Revoked && !v.Act:
 	case !v.Act:
-		v.Rank = 4
+		v.Rank = rankNote
 	case worst.Severity == health.Severe:
-		v.Rank = 0
+		v.Rank = rankSevere
 	case worst.Code.Has(health.Minor):
-		v.Rank = 3
+		v.Rank = rankMinor
 	default:
-		v.Rank = 2
+		v.Rank = rankWarning
 	}
 }
 

@@ -100,8 +100,9 @@ func (r *Report) shareSilence() {
 		return
 	}
 	for _, e := range silent {
-		e.Shared, e.Advice = true, "Check the hub's network first: most edges fell silent together."
-		e.Conditions[0].Shared, e.Conditions[0].Text = true, e.Advice
+		i := slices.IndexFunc(e.Conditions, func(c health.Condition) bool { return c.Code == health.LinkDown })
+		e.Conditions[i].Shared, e.Conditions[i].Text = true, "Check the hub's network first: most edges fell silent together."
+		e.Shared, e.Advice = e.Conditions[0].Shared, e.Conditions[0].Text
 	}
 	r.Conditions.Add(health.SharedCause.New("Check the hub's own network, address, firewall and name: %s edges fell silent together.", Number(uint64(len(silent)))))
 }

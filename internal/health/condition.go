@@ -93,6 +93,9 @@ func (c Condition) AsNote() Condition {
 // Fails reports whether the condition fails the check.
 func (c Condition) Fails() bool { return c.Severity != Note }
 
+// IsLoss reports whether the condition is a [Loss] that fails the check.
+func (c Condition) IsLoss() bool { return c.Fails() && c.Code.Has(Loss) }
+
 // IsEvent reports whether the condition can be acknowledged. Among unknown kinds, events have a time.
 func (c Condition) IsEvent() bool { return c.Code.Kind().Lasts > 0 || !c.Last.IsZero() }
 
@@ -162,13 +165,15 @@ func (l List) Sort() {
 func (c Condition) order() int {
 	switch {
 	case c.Acknowledged:
-		return 4
+		return 5
 	case c.Severity == Note:
-		return 3
+		return 4
 	case c.Severity == Severe:
 		return 0
+	case c.IsLoss():
+		return 1
 	case c.Code.Has(Minor):
-		return 2
+		return 3
 	}
-	return 1
+	return 2
 }

@@ -39,6 +39,8 @@ const (
 	Trial
 	// Minor warnings come after the others.
 	Minor
+	// Loss kinds say that acknowledged messages are missing. They come before the other warnings.
+	Loss
 )
 
 // Values of [Kind.Lasts].

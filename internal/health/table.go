@@ -54,7 +54,7 @@ var (
 		Title: "A stream is unavailable, because JetStream is off for its account", Remedy: "Enable JetStream for the account again.",
 	})
 	StreamDamaged = define(Kind{
-		Code: "stream_damaged", Severity: Warning, Lasts: Day,
+		Code: "stream_damaged", Severity: Warning, Lasts: Day, Traits: Loss,
 		Title: "A stream has lost messages, because its files are damaged", Remedy: "Check the disk, and publish the messages again if you have them.",
 	})
 	StreamUnread = define(Kind{
@@ -70,7 +70,7 @@ var (
 		Title: "A mirror or source has stopped copying", Remedy: "Mend the cause that `nats stream info` shows.",
 	})
 	CopyMissed = define(Kind{
-		Code: "copy_missed", Severity: Warning, Lasts: Day,
+		Code: "copy_missed", Severity: Warning, Lasts: Day, Traits: Loss,
 		Title: "A mirror or source has missed messages", Remedy: "If you need every message, raise the limits of the stream that the mirror or source copies from.",
 	})
 	CopyRepeats = define(Kind{
@@ -78,7 +78,7 @@ var (
 		Title: "A source may have copied messages twice", Remedy: "The stream that the source copies from was restored or recreated. Look for duplicates among the messages copied since then.",
 	})
 	CopyLost = define(Kind{
-		Code: "copy_lost", Severity: Warning, Lasts: Day,
+		Code: "copy_lost", Severity: Warning, Lasts: Day, Traits: Loss,
 		Title: "A restored mirror or source has lost messages", Remedy: "Publish the lost messages again, because the stream that they were copied from has removed them.",
 	})
 	ConsumerStopped = define(Kind{
@@ -174,7 +174,7 @@ var (
 		Title: "A replaced computer still had messages for MQTT clients", Remedy: "Publish again only what a client has missed before it moved to the new computer, and run `hub ack`.",
 	})
 	MQTTLost = define(Kind{
-		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link,
+		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "Acknowledged MQTT messages were dropped, or may be lost", Remedy: "Follow the advice of `status`, which depends on the cause.",
 	})
 )
@@ -250,7 +250,7 @@ var (
 		Title: "The hub knows no edge, and edges reject its certificate", Remedy: "If the hub has started with an empty store directory, stop it, and mount or restore the right one.",
 	})
 	RevokedBacklog = define(Kind{
-		Code: "revoked_backlog", Severity: Warning, Lasts: Day, Traits: Link,
+		Code: "revoked_backlog", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "A revoked edge has messages that have not reached the hub", Remedy: "Invite the edge again so that it can deliver the messages, or keep its disk so that they are not lost.",
 	})
 	RevokedDials = define(Kind{
@@ -346,11 +346,11 @@ var (
 		Title: "Messages wait at the edge, and have not reached the hub yet", Remedy: "If this lasts, check the edge's network connection.",
 	})
 	ExportLost = define(Kind{
-		Code: "export_lost", Severity: Warning, Lasts: Day, Traits: Link,
+		Code: "export_lost", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "Messages were lost", Remedy: "Follow the advice of `status`, which depends on the cause.",
 	})
 	ExportDamaged = define(Kind{
-		Code: "export_damaged", Severity: Warning, Lasts: Day, Traits: Link,
+		Code: "export_damaged", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "Messages were lost on the hub's disk", Remedy: "Check the hub's disk.",
 	})
 	ExportRefused = define(Kind{
@@ -358,7 +358,7 @@ var (
 		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream at the edge is full, sealed or offline, or has a size limit, and whether the publishers have the permission for its subjects.",
 	})
 	ExportReusedID = define(Kind{
-		Code: "export_reused_id", Severity: Warning, Lasts: Day, Traits: Link,
+		Code: "export_reused_id", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "The edge has not stored messages that had the ID of a different message", Remedy: "Give each message a `Nats-Msg-Id` of its own, and send these messages again with new IDs.",
 	})
 	ExportLate = define(Kind{
@@ -430,7 +430,7 @@ var (
 		Title: "An import has not learned its subjects from the hub yet, so MQTT messages for it are not stored", Remedy: "Give the import a subject filter, or wait until the edge has reached the hub.",
 	})
 	ImportLost = define(Kind{
-		Code: "import_lost", Severity: Warning, Lasts: Day, Traits: Link,
+		Code: "import_lost", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "An import, or an exported stream at the hub, has lost messages that programs had not processed yet", Remedy: "Publish the lost messages again at the hub.",
 	})
 	ImportRepeats = define(Kind{
@@ -462,7 +462,7 @@ var (
 		Title: "A stream with the setting `deliver` has waited five minutes for a slow subscriber", Remedy: "Check the client that `status` names.",
 	})
 	DeliveryLost = define(Kind{
-		Code: "delivery_lost", Severity: Warning, Lasts: Day,
+		Code: "delivery_lost", Severity: Warning, Lasts: Day, Traits: Loss,
 		Title: "A stream with the setting `deliver` has lost messages before subscribers got them", Remedy: "Publish them again, and mend the cause that `status` names.",
 	})
 	DeliveryRepeats = define(Kind{
@@ -570,7 +570,7 @@ var (
 		Title: "A sink is behind", Remedy: "Check the load on the sink's database or disk, and on the hub.",
 	})
 	SinkGap = define(Kind{
-		Code: "sink_gap", Severity: Warning, Lasts: Day,
+		Code: "sink_gap", Severity: Warning, Lasts: Day, Traits: Loss,
 		Title: "Messages are missing, or may be missing, from a sink's table or files", Remedy: "Fill or close the gaps that `hub reconcile` lists, which ends the alarm. `hub status` has the details.",
 	})
 	SinkRepeats = define(Kind{
@@ -610,7 +610,7 @@ var (
 		Title: "Edges of a site fail the site's check", Remedy: "Run `hub edges` at the site, and mend or acknowledge their problems there.",
 	})
 	LostBelow = define(Kind{
-		Code: "lost_below", Severity: Warning, Lasts: Day, Traits: Link,
+		Code: "lost_below", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "Edges of a site have lost messages", Remedy: "Run `hub edges` and `hub reconcile` at the site, which name the edges.",
 	})
 	SiteRepeats = define(Kind{
@@ -674,7 +674,7 @@ var (
 		Title: "A stream's move has failed, and the stream stays in its cluster", Remedy: "Mend the cause that `status` names, and move the stream again.",
 	})
 	MoveDropped = define(Kind{
-		Code: "move_dropped", Severity: Warning, Lasts: Day,
+		Code: "move_dropped", Severity: Warning, Lasts: Day, Traits: Loss,
 		Title: "Messages were dropped while their stream moved to another cluster", Remedy: "Publish the messages again, and make publishers wait for acknowledgements.",
 	})
 	GatewayHolds = define(Kind{

@@ -35,8 +35,8 @@ const until = (page, selector, wanted) => page.waitForFunction(
 
 test('the verdict comes first, then the worst edge', async t => {
   const page = await visit(t, 'usual/');
-  assert.equal(await text(page, 'h1'), 'New messages are refused, because the disk is full');
-  assert.equal(await text(page, '#place'), 'At Usine Saint-Étienne / Atelier 3');
+  assert.equal(await text(page, 'h1'), 'Messages were lost');
+  assert.equal(await text(page, '#place'), 'At Filiale Köln Hauptbahnhof');
   assert.equal(await text(page, '#rest'), 'Edges: 3 silent, 12 behind, 1 to check, 384 in step.');
   assert.equal(await text(page, '#summary'), '8 need you, worst first.');
   const { edges } = await (await fetch(url + 'usual/fleet.json')).json();
@@ -48,6 +48,16 @@ test('the verdict comes first, then the worst edge', async t => {
   const colours = await page.locator('#rows tr').evaluateAll(rows => rows.map(row => [row.matches('.act'), getComputedStyle(row.cells[1]).color]));
   const accent = colours[0][1];
   for (const [act, colour] of colours) assert.equal(colour === accent, act);
+});
+
+test('losses come before silent edges, whose advice is shown once', async t => {
+  const page = await visit(t, 'losses/');
+  assert.equal(await text(page, 'h1'), 'Messages were lost');
+  assert.match(await text(page, '#place'), / and 9 more$/);
+  const shown = await page.locator('#rows .advice:visible').allInnerTexts();
+  assert.equal(shown.length, 11);
+  assert.ok(shown.slice(0, 10).every(advice => advice.includes('dropped')));
+  assert.equal(await page.locator('#rows .advice:visible').last().getAttribute('data-more'), ' The same goes for the next 29 edges.');
 });
 
 test('both pages show every kind of condition', async t => {
@@ -62,8 +72,8 @@ test('both pages show every kind of condition', async t => {
 
 test('each trouble is told in plain words, to its end', async t => {
   for (const [path, headline, ...wanted] of [
-    ['restored/', '1 silent, 1 behind', '1 more to check. 2 of 5 edges are in step.', 'All 5', 'Revoked 1', 'invite it with hub invite', 'not joined yet: 2'],
-    ['restored/#edge=Shop+Leeds', '1 silent, 1 behind', '800 lost: missing since the hub was restored', '21,500 of 22,300', '37 refused', 'An unknown number lost'],
+    ['restored/', 'Messages were lost', 'Edges: 1 silent, 1 behind, 1 to check, 2 in step.', 'All 5', 'Revoked 1', 'invite it with hub invite', 'not joined yet: 2'],
+    ['restored/#edge=Shop+Leeds', 'Messages were lost', '800 lost: missing since the hub was restored', '21,500 of 22,300', '37 refused', 'An unknown number lost'],
     ['nodes/', '2 of 3 nodes need you', 'zurich-3: it is not connected', 'zurich-2: its streams have reached max_file'],
     ['sinks/', 'Sink SALES cannot write', '1,450 messages are not written yet.', 'Edges: 1 silent, 6 in step.', 'Site with 12 edges: 1 behind, 11 in step'],
     ['sinks/#edge=Shop+Hull', 'Sink SALES cannot write', 'to SALES\nnothing waiting ', 'min ago. More messages may be waiting'],

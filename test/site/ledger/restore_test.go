@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/sync/transfer"
@@ -342,7 +343,8 @@ func TestRestoredCopies(t *testing.T) {
 			r.expectAll(t, "[1 2 3]", 0)
 			restore()
 			r.expectAll(t, "[1 2 2 3 3]", 2)
-			if e := r.atHub(); !e.Act || !strings.Contains(e.Advice, "duplicates in ALL") {
+			duplicates := func(c health.Condition) bool { return strings.Contains(c.Text, "duplicates in ALL") }
+			if e := r.atHub(); !e.Act || len(e.Conditions.Failing().Filter(duplicates)) != 1 {
 				t.Errorf("the verdict is %+v", e.Verdict)
 			}
 		})

@@ -73,11 +73,26 @@ function passTime(row, edge) {
   put(row.cells[5], lastMessage(edge));
 }
 
+// foldAdvice shows equal advice once for a run of rows. Advice with NAME gets each edge's name, so it is never equal.
+function foldAdvice() {
+  const edges = listed(), shown = order.filter(key => rows.has(key) && edges.has(key)), adviceAt = i => edges.get(shown[i])?.advice;
+  for (let from = 0, to; from < shown.length; from = to) {
+    const advice = adviceAt(from), folds = advice && !advice.includes('NAME');
+    for (to = from + 1; folds && adviceAt(to) === advice;) to++;
+    for (let i = from; i < to; i++) {
+      const cell = rows.get(shown[i]).lastChild, more = i === from && to - from - 1;
+      cell.classList.toggle('repeated', i > from);
+      set(cell, { 'data-more': more ? ` The same goes for the next ${plural(more, 'edge')}.` : null });
+    }
+  }
+}
+
 // updateRows shows what has changed, and leaves each row where it is. It returns how many edges
 // would move if the rows were sorted again.
 export function updateRows(changed) {
   for (const edge of changed) if (rows.has(edge.key)) fillRow(rows.get(edge.key), edge);
   showColumns(true);
+  foldAdvice();
   const edges = listed();
   let moved = 0;
   for (const edge of edges.values()) {
@@ -102,6 +117,7 @@ function place(from, count) {
   const edges = listed(), next = order.slice(from, from + count).filter(key => edges.has(key)).map(showRow), more = from + count < order.length;
   from ? $('rows').append(...next) : $('rows').replaceChildren(...next);
   set($('rows'), { 'aria-busy': more ? 'true' : null });
+  foldAdvice();
   if (more) coming = setTimeout(place, 0, from + count, moreRows);
 }
 
@@ -121,6 +137,7 @@ export function drawTable() {
   } else for (const key of order) if (rows.has(key)) showRow(key);
 
   showColumns(false);
+  foldAdvice();
   placed.clear();
   for (const edge of edges.values()) placed.set(edge.key, edge.rank);
   for (const { dataset, parentNode } of document.querySelectorAll('[data-sort]')) {

@@ -1,4 +1,5 @@
-// The headline. As in `hub status --check`, the hub's own problems come before those of its edges, unless they are minor.
+// The headline. As in `hub status --check`, the hub's own problems come before those of its edges, unless they are minor,
+// or an edge has a loss.
 import { edges, fails, fleet, minor, now } from './data.js';
 import { $, announce, put, sign } from './draw.js';
 import { linkHeadline } from './edge.js';
@@ -46,10 +47,11 @@ export function announceFleet() {
   const lagging = [silent && `${number(silent)} silent`, behind && `${number(behind)} behind`].filter(Boolean);
   const troubled = [...lagging, check && `${number(check)} to check`, awaited && `${number(awaited)} reconnecting`].filter(Boolean).join(', ');
   const tally = troubled ? `Edges: ${troubled}, ${number(step)} in step.` : members && inStep;
+  const hubFirst = worst?.rank < 0 ? urgent()?.severity === 'severe' : urgent();  // a rank below 0 is a loss
 
-  if (illNodes().length || urgent() || hubIsIll() && !act) {
+  if (illNodes().length || hubFirst || hubIsIll() && !act) {
     announceHub(tally);
-  } else if (worst && (worst.rank === 0 || !['silent', 'behind'].includes(worst.state))) {  // its state would not name the problem
+  } else if (worst && (worst.rank <= 0 || !['silent', 'behind'].includes(worst.state))) {  // its state would not name the problem
     announceWorst(worst, all, need, tally);
   } else if (!members && invited) {
     announce('', 'No edge yet', `${plural(invited, 'invitation')} ${invited === 1 ? 'is' : 'are'} unused.`, 'An edge appears here as soon as it has linked.');

@@ -22,7 +22,7 @@ type Fleet struct {
 }
 
 // Fleets lists the names of the example fleets that [New] accepts.
-var Fleets = []string{"usual", "well", "small", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds", "site", "site-alone"}
+var Fleets = []string{"usual", "well", "small", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds", "site", "site-alone", "losses"}
 
 // New returns the named fleet, or nil if the name is not in [Fleets].
 func New(name string) *Fleet {
@@ -64,6 +64,15 @@ func New(name string) *Fleet {
 			{Export: x.To, Source: "plant.<m07>", LastMessage: since, LastUsable: since, State: "quiet", Quiet: true},
 			{Export: x.To, Source: "plant.m01", LastMessage: Start, State: "learning"},
 		}}
+	case "losses":
+		bad := map[string]trouble{}
+		for i, name := range names(60)[:40] {
+			bad[name] = trouble{silent: time.Minute}
+			if i >= 30 {
+				bad[name] = trouble{lost: uint64(i)}
+			}
+		}
+		r.Edges = edges(60, bad)
 	case "restored":
 		restored(&r)
 	case "nodes":
