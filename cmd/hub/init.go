@@ -174,6 +174,8 @@ On the edge's machine, run the printed line, and start the edge:
   %[2]s -a 127.0.0.1 &
 Publish there with any NATS client, on port 4222. See here what arrives:
   %[1]s tail %[3]s
+Once messages arrive, limit each stream, or it fills the hub's disk:
+  nats -s 127.0.0.1:4223 stream edit %[3]s --max-age %[4]s
 `
 
 const packagedNote = `The installed service reads /etc/petiole/hub.conf. To use it, start no second hub:
@@ -182,7 +184,7 @@ copy any sinks into that file, and run %s reload.
 
 func (s *setup) writeNextSteps(out io.Writer) error {
 	hubName := app.CommandName(config.Hub)
-	text := fmt.Sprintf(nextSteps, hubName, app.CommandName(config.Edge), escape.ShellWord(s.exports[0].To))
+	text := fmt.Sprintf(nextSteps, hubName, app.CommandName(config.Edge), escape.ShellWord(s.exports[0].To), app.AdvisedAge)
 	if app.IsPackaged() {
 		text += fmt.Sprintf(packagedNote, hubName)
 	}

@@ -90,6 +90,14 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
           description: "Make room on it, or lower the limits of its streams."
+      # Whole days even out the opening hours. A hub needs a day of samples first.
+      - alert: PetioleHubFillsUp
+        expr: predict_linear(petiole_store_free_bytes[3d], 7 * 86400) < 0 and petiole_store_free_bytes offset 1d and on (job, instance) petiole_build_info{program="hub"}
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a week"
+          description: "Enlarge it, or limit its streams, as with `nats stream edit SALES --max-age 45d`."
       - alert: PetioleDiskStalls
         expr: petiole_log_stall_seconds > 0
         for: 30s

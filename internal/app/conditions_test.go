@@ -10,25 +10,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/config"
-	"petiole/internal/jetstream/space"
 )
-
-func TestLowSpace(t *testing.T) {
-	for _, c := range []struct {
-		size  int64
-		keeps bool
-		want  int64
-	}{
-		{0, false, space.LowWater},
-		{400 << 20, false, 20 << 20},
-		{1 << 40, false, 1 << 30},
-		{1 << 40, true, 8 << 20},
-	} {
-		if got := lowSpace(c.size, c.keeps); got != c.want {
-			t.Errorf("%+v: %d", c, got)
-		}
-	}
-}
 
 func TestCredentialsExpiry(t *testing.T) {
 	account, _ := nkeys.CreateAccount()

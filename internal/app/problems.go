@@ -5,9 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/config"
 	"petiole/internal/health"
-	"petiole/internal/jetstream/space"
 	"petiole/internal/ops/admin"
 	"petiole/storage/vfs"
 )
@@ -55,32 +53,12 @@ func (n *Node) warnOfProblems() (warnings []string) {
 	return warnings
 }
 
-// diskProblems warns of a disk that will soon be full. The engine finds that only when it writes.
-func (n *Node) diskProblems() (list health.List) {
-	d := n.Disk()
-	keeps := slices.ContainsFunc(n.Config().Exports, func(x config.Export) bool { return x.Keep.Value() > 0 || x.Reduce != "" })
-	if !d.Full && d.Free >= 0 && d.Free < lowSpace(d.Size, keeps) {
-		list.Add(health.DiskLow.New("the disk has only %d MiB free, so messages will soon be refused: make room", d.Free>>20))
-	}
-	return list
-}
-
 // StoreNotes reports a store directory that a reboot would erase. That fails no check, because people test there.
 func StoreNotes(disk vfs.Disk, dir string) (list health.List) {
 	if disk.InMemory(dir) {
 		list.Add(health.StoreInMemory.New("the store %s is in memory, so a reboot loses its messages: unless this is a test, put store_dir on a disk", dir))
 	}
 	return list
-}
-
-// lowSpace returns the free bytes below which a disk is nearly full. If exports keep delivered messages, those
-// may fill the disk down to the engine's margin, and give way when the space is needed.
-func lowSpace(size int64, keeps bool) int64 {
-	most := int64(1 << 30)
-	if keeps {
-		most = space.Margin / 2
-	}
-	return max(min(size/20, most), space.LowWater)
 }
 
 // leftoverProblems lists what an unfinished restore or import had left at the start, until it is removed.

@@ -72,6 +72,8 @@ type Hooks struct {
 	Links mqtt.Links
 	// Started runs when the start can no longer fail, so Stop will follow.
 	Started func()
+	// StoreGrows says that the store collects a fleet's messages. The node then warns of its disk and limits earlier.
+	StoreGrows bool
 	// Sinks describes the node's sinks. It does not wait.
 	Sinks func() []fleet.Sink
 	// Orders counts a hub's open orders, and lists their problems. It may wait briefly for other nodes.

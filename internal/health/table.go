@@ -33,6 +33,10 @@ var (
 		Code: "store_limit", Severity: Severe, Traits: Link | Trial,
 		Title: "New messages are refused, because the streams have reached the storage limit", Remedy: "Raise `max_file` or `max_mem`, whichever `status` names, or delete or purge streams.",
 	})
+	StoreLow = define(Kind{
+		Code: "store_low", Severity: Warning,
+		Title: "A hub's streams have nearly reached a storage limit", Remedy: "Raise the limit that `status` names, or limit the streams.",
+	})
 	AccountFull = define(Kind{
 		Code: "account_full", Severity: Severe,
 		Title: "The streams of an account have reached the account's storage limit", Remedy: "Raise the account's limit, or delete or purge its streams.",

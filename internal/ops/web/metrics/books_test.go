@@ -62,3 +62,23 @@ func TestEdgesOfASite(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// The disks lose 4 GB a day. A hub warns a week ahead.
+func TestAlertAboutHubsDisk(t *testing.T) {
+	var series []object
+	for instance, s := range map[string]struct{ program, free string }{
+		"filling": {"hub", "28000-2.8x2000"}, "ample": {"hub", "50000-2.8x2000"}, "shop": {"edge", "28000-2.8x2000"},
+	} {
+		series = append(series,
+			object{"series": fmt.Sprintf(`petiole_store_free_bytes{job="j",instance=%q}`, instance), "values": s.free},
+			object{"series": fmt.Sprintf(`petiole_build_info{job="j",instance=%q,program=%q}`, instance, s.program), "values": "1x2000"})
+	}
+	rules, err := filepath.Abs("../../../../configs/grafana/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	runPromtool(t, series, []object{{
+		"expr": `count by (instance) (ALERTS{alertname="PetioleHubFillsUp",alertstate="firing"})`, "eval_time": "30h",
+		"exp_samples": []object{{"labels": `{instance="filling"}`, "value": 1}},
+	}}, rules)
+}
