@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
@@ -11,6 +10,7 @@ import (
 	"petiole/internal/cli"
 	"petiole/internal/escape"
 	"petiole/internal/fleet/logins"
+	"petiole/internal/ops/admin"
 )
 
 func forgetCommand(f *cli.Flags) *cobra.Command {
@@ -43,7 +43,7 @@ keep a password in use or count as locked out. The edge must be linked.`,
 
 func forgetAddress(f *cli.Flags, cmd *cobra.Command, req upkeep.AddressRequest) error {
 	var done logins.ForgetResult
-	ctx, cancel := context.WithTimeout(cmd.Context(), upkeep.SourcesTimeout)
+	ctx, cancel := admin.WithPatience(cmd.Context(), upkeep.SourcesTimeout)
 	defer cancel()
 	if err := f.DoContext(ctx, cmd, upkeep.ForgetAddressCommand, req, &done); err != nil {
 		return err

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"petiole/internal/cli"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
 )
 
 func logsCommand(f *cli.Flags) *cobra.Command {
@@ -34,7 +34,7 @@ Times are UTC, by the edge's clock. NAME may be a device key.`,
 			if cmd.Flags().Changed("lines") && q.Lines < 1 {
 				return app.Exit(app.ExitUsage, errors.New("--lines: accepted: 1 or more"))
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), edgelogs.FetchTimeout+cli.CommandTimeout)
+			ctx, cancel := admin.WithPatience(cmd.Context(), edgelogs.FetchTimeout+cli.CommandTimeout)
 			defer cancel()
 			q.Edge = args[0]
 			var raw json.RawMessage // DoContext would escape the line breaks of a stack

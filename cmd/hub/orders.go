@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"petiole/internal/cli"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/ops/admin"
 )
 
 // ordersTimeout leaves time to search a month of receipts, or to cancel a full stream.
@@ -94,7 +94,7 @@ still deliver one.
 }
 
 func (o *ordersFlags) ask(cmd *cobra.Command, f *cli.Flags, command string, request, response any) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), ordersTimeout)
+	ctx, cancel := admin.WithPatience(cmd.Context(), ordersTimeout)
 	defer cancel()
 	return f.DoContext(ctx, cmd, command, request, response)
 }

@@ -61,8 +61,8 @@ func (h *remoteHub) do(ctx context.Context, name string, request, answer any) er
 	if len(body) > largeRequest {
 		req.Header.Set("Expect", "100-continue")
 	}
-	resp, err := h.transport.RoundTrip(req)
-	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+	resp, err := admin.RoundTrip(h.transport, req)
+	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return fmt.Errorf("no answer from %s in time: check the line, and the hub's load and log; %s", h.url, mayHaveRun)
 	}
 	if err != nil {

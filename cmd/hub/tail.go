@@ -15,6 +15,7 @@ import (
 	"petiole/hub/commands/tail"
 	"petiole/internal/cli"
 	"petiole/internal/escape"
+	"petiole/internal/ops/admin"
 )
 
 // followEvery is how often `hub tail -f` asks for new messages.
@@ -123,7 +124,7 @@ func (o *tailFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 }
 
 func (o *tailFlags) ask(ctx context.Context, cmd *cobra.Command, f *cli.Flags) (page tail.Page, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*cli.CommandTimeout)
+	ctx, cancel := admin.WithPatience(ctx, 2*cli.CommandTimeout)
 	defer cancel()
 	var raw json.RawMessage // DoContext would escape the payloads, and so change their sizes
 	if err := f.DoContext(ctx, cmd, tail.Command, o.Request, &raw); err != nil {

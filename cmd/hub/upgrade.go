@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"os"
@@ -17,6 +16,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
+	"petiole/internal/ops/admin"
 )
 
 // uploadTimeout limits each request of an upload, which may come from a laptop on a slow line.
@@ -93,7 +93,7 @@ func startUpgrade(f *cli.Flags, cmd *cobra.Command, pattern, path, hours string)
 		return nil, usage("%s: %v", path, err)
 	}
 	return upkeep.StartUpgrade(func(command string, request, answer any) error {
-		ctx, cancel := context.WithTimeout(cmd.Context(), uploadTimeout)
+		ctx, cancel := admin.WithPatience(cmd.Context(), uploadTimeout)
 		defer cancel()
 		return f.DoContext(ctx, cmd, command, request, answer)
 	}, file, pattern, hours)

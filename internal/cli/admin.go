@@ -17,6 +17,8 @@ import (
 	"petiole/internal/ops/admin"
 )
 
+// These timeouts limit a program's silence, and not its work: see [admin.WithPatience].
+
 // askTimeout limits a request to a running program.
 const askTimeout = 5 * time.Second
 
@@ -40,7 +42,7 @@ func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	if err != nil {
 		return admin.Status{}, err
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), askTimeout)
+	ctx, cancel := admin.WithPatience(cmd.Context(), askTimeout)
 	defer cancel()
 	st, err := admin.Socket{Path: path}.Ask(ctx)
 	escapeAnswer(cmd, &st)
@@ -54,7 +56,7 @@ func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
 	if f.Remote != nil {
 		timeout = remoteTimeout
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+	ctx, cancel := admin.WithPatience(cmd.Context(), timeout)
 	defer cancel()
 	return f.DoContext(ctx, cmd, name, request, answer)
 }
@@ -75,7 +77,7 @@ func (f *Flags) DoWhenReady(cmd *cobra.Command, name string, request, answer any
 
 // Reconfigure is like Do, with [ReconfigureTimeout].
 func (f *Flags) Reconfigure(cmd *cobra.Command, name string, request, answer any) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), ReconfigureTimeout)
+	ctx, cancel := admin.WithPatience(cmd.Context(), ReconfigureTimeout)
 	defer cancel()
 	return f.DoContext(ctx, cmd, name, request, answer)
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -38,7 +37,7 @@ Forget a source to end its alarm and its held values. The edge learns it again i
 			if len(args) > 0 {
 				q.Edge = args[0]
 			}
-			ctx, cancel := context.WithTimeout(cmd.Context(), fetch+CommandTimeout)
+			ctx, cancel := admin.WithPatience(cmd.Context(), fetch+CommandTimeout)
 			defer cancel()
 			var l sources.Listing
 			if err := f.DoContext(ctx, cmd, name, q, &l); err != nil {

@@ -265,7 +265,7 @@ func usesAmbientProxy(urls []string) bool {
 // linkNow asks the edge to connect to the hub that it has just joined, and prints the outcome. name
 // is the edge's name at that hub. The edge need not be running.
 func linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), cli.ReconfigureTimeout)
+	ctx, cancel := admin.WithPatience(cmd.Context(), cli.ReconfigureTimeout)
 	defer cancel()
 	out := cmd.OutOrStdout()
 	var st uplink.LinkResult

@@ -2,7 +2,6 @@ package uplinkcli
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 
@@ -56,7 +55,7 @@ unless you pass --ask. At a single hub, --deny keeps subjects out of every plan.
 }
 
 func joinSite(f *cli.Flags, cmd *cobra.Command, q *uplink.JoinRequest) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), q.Timeout+cli.ReconfigureTimeout)
+	ctx, cancel := admin.WithPatience(cmd.Context(), q.Timeout+cli.ReconfigureTimeout)
 	defer cancel()
 	var r uplink.JoinResult
 	if err := f.DoContext(ctx, cmd, uplink.JoinCommand, q, &r); errors.Is(err, admin.ErrNotRunning) {

@@ -205,6 +205,7 @@ func (c *fleetChange) editor(ctx context.Context) func(devices.Target) (devices.
 	tokens := c.newTokenChooser(false, false, "", nil)
 	fits := map[string]bool{}
 	return func(t devices.Target) (devices.Rights, error) {
+		admin.Progress(ctx)
 		i := c.groupOf(t.Name)
 		if i < 0 || t.Key == "" && fits[t.Name] { // a replacement follows only a change of its device
 			return t.Rights, nil

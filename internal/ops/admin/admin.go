@@ -172,6 +172,9 @@ func FromBroker(s broker.Stats) Broker {
 	}
 }
 
+// statusStall is the [StallLimit] of a status. It is short, because monitors wait for the check.
+const statusStall = 20 * time.Second
+
 // Server serves the admin socket.
 type Server struct {
 	http *http.Server
@@ -210,8 +213,10 @@ func (at Socket) Serve(status func() (Status, error), log *slog.Logger) (*Server
 		return nil, fmt.Errorf("admin socket %s: %w", at.Path, err)
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+statusPath, func(w http.ResponseWriter, _ *http.Request) {
-		st, err := status()
+	mux.HandleFunc("GET "+statusPath, func(w http.ResponseWriter, r *http.Request) {
+		var st Status
+		var err error
+		w = withHeartbeats(w, r, statusStall, func(context.Context) { st, err = status() })
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
@@ -273,7 +278,7 @@ func (at Socket) call(ctx context.Context, method, path string, body io.Reader, 
 		return err
 	}
 	req.Header.Set(sudoHeader, url.QueryEscape(os.Getenv("SUDO_USER")))
-	resp, err := tr.RoundTrip(req)
+	resp, err := RoundTrip(tr, req)
 	if err != nil {
 		if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, fs.ErrNotExist) || errors.As(err, new(*fs.PathError)) {
 			return fmt.Errorf("%w on %s: %w", ErrNotRunning, at.Path, err)

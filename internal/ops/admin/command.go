@@ -78,10 +78,10 @@ func ServeCommand(w http.ResponseWriter, r *http.Request, by Caller, log *slog.L
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	// No deadline: some commands read whole streams. They end when the caller disconnects.
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
-	answer, err := run(WithCaller(r.Context(), by), r.PathValue("name"), request)
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(answerTimeout))
+	var answer any
+	w = withHeartbeats(w, r, StallLimit, func(ctx context.Context) {
+		answer, err = run(WithCaller(ctx, by), r.PathValue("name"), request)
+	})
 	if errors.Is(err, ErrBusy) {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
