@@ -125,7 +125,10 @@ func (e *sinkEntry) block(ctx context.Context, req book.Request) sinkBlock {
 	b := book.Block{Account: cmp.Or(c.Account, accounts.Global), Stream: c.Stream, Sink: c.Name, Table: c.Table, Label: st.Destination, Problem: st.Error}
 	if e.sink != nil {
 		var all sink.Periods
-		all, b.Problem = e.sink.Periods(ctx, req.Fresh)
+		all, b.Problem = e.sink.Periods(ctx, req)
+		if b.Problem == sink.LateProblem {
+			b.Late = &book.Late{Sequence: e.status().Sequence}
+		}
 		b.Shops = all.Shops(devices.Matcher(cmp.Or(req.Pattern, "*"), all[req.Pattern] != nil), req.Interval)
 	}
 	return sinkBlock{b, st.Writer, st.Home != ""}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +19,7 @@ import (
 	"petiole/internal/fleet/book"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
+	"petiole/internal/ops/admin"
 	"petiole/internal/retry"
 )
 
@@ -182,22 +182,32 @@ func (o *reconcileFlags) check(cmd *cobra.Command) error {
 
 // askHub sends a command that waits for edges, other clusters and sinks.
 func askHub(cmd *cobra.Command, f *cli.Flags, name string, request, answer any) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Minute)
+	ctx, cancel := admin.WithPatience(cmd.Context(), 2*time.Minute)
 	defer cancel()
 	return f.DoContext(ctx, cmd, name, request, answer)
 }
 
 // await asks until nothing waits, or the time is over. Once the hub has answered, it may restart meanwhile.
+// Without --wait, it asks again only for a late sink that makes progress.
 func (o *reconcileFlags) await(cmd *cobra.Command, f *cli.Flags, wait time.Duration) (*book.Report, error) {
 	show, began, answered := cli.ShowStatus(cmd), time.Now(), false
 	defer show("")
 	o.Fresh = true
+	var late lateSinks
 	for {
-		r := &book.Report{}
-		err := askHub(cmd, f, book.ReportCommand, o.Request, r)
+		r, req := &book.Report{}, o.Request
+		req.ID = late.requestID()
+		err := askHub(cmd, f, book.ReportCommand, req, r)
 		left, progress := wait-time.Since(began), "the hub does not answer"
 		if err == nil {
 			o.Until, answered, progress = r.Until, true, awaited(r)
+		}
+		if advancing := late.observe(r, time.Now()); advancing && !cmd.Flags().Changed("wait") {
+			show("waiting for a sink")
+			if !retry.Sleep(cmd.Context(), time.Second) {
+				return nil, cmd.Context().Err()
+			}
+			continue
 		}
 		if left <= 0 || progress == "" || err != nil && (!answered || app.ExitCode(err) != app.ExitUnavailable) {
 			return r, err

@@ -14,12 +14,19 @@ import (
 // DemandPatience is how long [Sink.Periods] waits for the writer.
 const DemandPatience = 4 * time.Second
 
+// LateProblem is the problem of a sink that is [book.Late].
+const LateProblem = "the sink has not caught up yet: try again, or see `hub status`"
+
+// maxRequests is how many IDs a board remembers. A forgotten request makes a new demand.
+const maxRequests = 256
+
 // board passes the stored periods from a sink's writers to commands, and the commands' demands back.
 type board struct {
 	demands lifecycle.Signal
 
 	mu     sync.Mutex
 	posted posting
+	byID   map[uint64]uint64 // the numbers of recent demands, by [book.Request.ID]
 }
 
 type posting struct {
@@ -35,7 +42,7 @@ type posting struct {
 }
 
 func newBoard() *board {
-	return &board{demands: lifecycle.NewSignal(), posted: posting{replaced: make(chan struct{})}}
+	return &board{demands: lifecycle.NewSignal(), posted: posting{replaced: make(chan struct{})}, byID: map[uint64]uint64{}}
 }
 
 func (b *board) read() posting {
@@ -53,13 +60,24 @@ func (b *board) update(change func(*posting)) posting {
 	return b.posted
 }
 
-// demand reports whether the writer has brought the periods up to date in time.
-func (b *board) demand(ctx context.Context) bool {
+// demand reports whether the writer has brought the periods up to date in time. A repeated id waits for its first
+// demand, because a slow writer would be late for each new one.
+func (b *board) demand(ctx context.Context, id uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, DemandPatience)
 	defer cancel()
-	v := b.update(func(v *posting) { v.demanded++ })
-	b.demands.Wake()
-	for own := v.demanded; v.served < own; v = b.read() {
+	var own uint64
+	v := b.update(func(v *posting) {
+		if own = b.byID[id]; own > 0 && id != 0 {
+			return
+		}
+		if len(b.byID) >= maxRequests {
+			clear(b.byID)
+		}
+		v.demanded++
+		own, b.byID[id] = v.demanded, v.demanded
+		b.demands.Wake()
+	})
+	for ; v.served < own; v = b.read() {
 		select {
 		case <-v.replaced:
 		case <-ctx.Done():
@@ -83,12 +101,12 @@ func (b *board) conditions() (list health.List) {
 }
 
 // Periods returns the periods that this node has last seen in the destination, and [book.Block.Problem].
-// With fresh, the writer first fetches the books, and commits the rows that they need.
-func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem string) {
-	late := false
+// For a fresh request, the writer first fetches the books, and commits the rows that they need.
+func (s *Sink) Periods(ctx context.Context, req book.Request) (_ Periods, problem string) {
+	fresh, late := req.Fresh, false
 	if fresh && s.led() != nil {
 		s.wake.Wake() // the destination may be back
-		late = !s.board.demand(ctx)
+		late = !s.board.demand(ctx, req.ID)
 	}
 	v := s.board.read()
 	_, exists := s.leader()
@@ -107,7 +125,7 @@ func (s *Sink) Periods(ctx context.Context, fresh bool) (_ Periods, problem stri
 	case v.refusal != nil:
 		return nil, escape.Line(v.refusal.Error())
 	case late:
-		problem = "the sink has not caught up yet: try again, or see `hub status`"
+		problem = LateProblem
 	case v.current:
 		return v.periods, ""
 	}

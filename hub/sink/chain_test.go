@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,6 +37,7 @@ type memoryTable struct {
 	periods  []PeriodRow
 	events   []Event
 
+	delay    atomic.Int64 // of each write, in nanoseconds
 	lookedUp int
 	lookUp   func() error // runs before each lookup
 	tally    func()       // runs before each tally
@@ -77,6 +79,7 @@ func (d *memoryTable) Peek(ctx context.Context) (Position, error) {
 }
 
 func (d *memoryTable) Commit(_ context.Context, b *Batch) (Position, error) {
+	time.Sleep(time.Duration(d.delay.Load()))
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if hasKind(b.Events, Missing) {
@@ -103,6 +106,7 @@ func (d *memoryTable) ReadPeriods(context.Context) (Periods, error) {
 }
 
 func (d *memoryTable) WritePeriods(_ context.Context, p Position, all Periods, _ []string) (Position, error) {
+	time.Sleep(time.Duration(d.delay.Load()))
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.intact() || d.stored().Token != p.Token {
@@ -278,7 +282,7 @@ func (c *chain) has(number int) (has bool) {
 // periods is like `hub reconcile`.
 func (c *chain) periods() Periods {
 	c.Helper()
-	all, problem := c.Periods(c.Context(), true)
+	all, problem := c.Periods(c.Context(), book.Request{Fresh: true})
 	if problem != "" {
 		c.Fatal(problem)
 	}

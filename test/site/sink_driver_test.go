@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/sink"
+	"petiole/internal/fleet/book"
 	"petiole/internal/jetstream/api"
 	"petiole/storage/vfs"
 	"petiole/test/site"
@@ -106,7 +107,7 @@ func TestNewSinkMissesItsStreamBeforeTheDestinationAnswers(t *testing.T) {
 			StoreDir: t.TempDir(), Disk: vfs.OSDisk, Config: func(string, string) *api.StreamConfig { return nil },
 		})
 		defer k.Stop()
-		if _, problem := k.Periods(context.Background(), true); !strings.Contains(problem, "there is no stream SALES") {
+		if _, problem := k.Periods(context.Background(), book.Request{Fresh: true}); !strings.Contains(problem, "there is no stream SALES") {
 			t.Errorf("the sink's problem is %q", problem)
 		}
 	})
