@@ -20,8 +20,9 @@ import (
 // and no operation is incomplete, so idle clients hold none. A message that does not fit gets a
 // larger buffer.
 const (
-	readSize    = 64 << 10
-	readSizeTLS = 16 << 10 // the read buffer size with TLS, which fits the largest TLS record; the buffer is kept even while a read blocks
+	readSize     = 64 << 10
+	readSizeBusy = 128 << 10 // after a read that has filled the buffer; it halves a fast publisher's system calls
+	readSizeTLS  = 16 << 10  // the read buffer size with TLS, which fits the largest TLS record; the buffer is kept even while a read blocks
 )
 
 // client is one connection. Fields that are neither atomic nor guarded by a lock belong to its read
@@ -185,7 +186,7 @@ func (c *client) readLoop() error {
 			c.spoke.Store(true)
 			c.parsing.Store(true)
 			in.w += n
-			r := 0
+			r, filled := 0, in.w == len(in.buf)
 			switch {
 			case in.w < need:
 			case mqtt != nil:
@@ -204,6 +205,8 @@ func (c *client) readLoop() error {
 			switch {
 			case in.w == len(in.buf), need > len(in.buf) && in.w > len(in.buf)/2:
 				in.grow(grown(len(in.buf), in.w, need))
+			case filled && c.raw != nil && len(in.buf) < readSizeBusy:
+				in.grow(readSizeBusy)
 			case in.w == 0 && c.raw == nil && len(in.buf) > readSizeTLS:
 				in.free()
 			}
