@@ -9,7 +9,13 @@ require (
 	github.com/Masterminds/semver/v3 v3.5.0
 	github.com/goreleaser/nfpm/v2 v2.48.0
 	github.com/nats-io/nats.go v1.55.0
+	github.com/spf13/cobra v1.10.2
 	golang.org/x/sys v0.50.0
+)
+
+require (
+	github.com/inconshreveable/mousetrap v1.1.0 // indirect
+	github.com/spf13/pflag v1.0.10 // indirect
 )
 
 require (

@@ -35,7 +35,7 @@ RestartForceExitStatus=75
 // linuxPackages makes the packages of a program for Debian's and RPM's package managers.
 func (r *release) linuxPackages(t target, p *program) error {
 	for kind, format := range map[string]nfpm.Packager{"deb": deb.Default, "rpm": rpm.DefaultRPM} {
-		info, err := r.describe(t, p) // describe the package again for each format, because the packagers modify the description
+		info, err := r.describe(t, p, kind) // describe the package again for each format, because the packagers modify the description
 		if err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func (r *release) linuxPackages(t target, p *program) error {
 }
 
 // describe says what is in a package.
-func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
+func (r *release) describe(t target, p *program, kind string) (*nfpm.Info, error) {
 	fill := strings.NewReplacer("@role@", p.role, "@capabilities@", capabilities[p.role], "@upgrades@", upgrades[p.role])
 	own := make(map[string]string) // paths of the files from linux/, filled in for this program
 	for _, name := range []string{"unit.service", "preinst", "postinst", "prerm", "postrm"} {
@@ -70,14 +70,18 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 		}
 	}
 	doc, store := "/usr/share/doc/"+p.name, "/var/lib/petiole"
-	content := func(kind, from, to, owner, group string, mode os.FileMode) *files.Content {
+	content := func(fileType, from, to, owner, group string, mode os.FileMode) *files.Content {
 		return &files.Content{
-			Type: kind, Source: from, Destination: to,
+			Type: fileType, Source: from, Destination: to,
 			FileInfo: &files.ContentFileInfo{Owner: owner, Group: group, Mode: mode, MTime: r.when},
 		}
 	}
 	file := func(from, to string, mode os.FileMode) *files.Content {
 		return content(files.TypeFile, from, to, "root", "root", mode)
+	}
+	scripts, err := completions(kind, p)
+	if err != nil {
+		return nil, err
 	}
 	var samples files.Contents
 	if p.role == "edge" {
@@ -93,7 +97,7 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 			Scripts: nfpm.Scripts{
 				PreInstall: own["preinst"], PostInstall: own["postinst"], PreRemove: own["prerm"], PostRemove: own["postrm"],
 			},
-			Contents: slices.Concat(r.pages(file, doc), samples, files.Contents{
+			Contents: slices.Concat(installed(r.manual, doc+"/", file), installed(scripts, "", file), samples, files.Contents{
 				file(p.path, "/usr/bin/"+p.name, 0o755),
 				file(own["unit.service"], "/usr/lib/systemd/system/"+p.name+".service", 0o644),
 				file(p.copyright, doc+"/copyright", 0o644),
@@ -112,11 +116,11 @@ func (r *release) describe(t target, p *program) (*nfpm.Info, error) {
 	}), nil
 }
 
-// pages returns the manual's pages, to be installed below doc.
-func (r *release) pages(file func(from, to string, mode os.FileMode) *files.Content, doc string) files.Contents {
+// installed returns the entries as a package's files, with a prefix before their names.
+func installed(entries []entry, prefix string, file func(from, to string, mode os.FileMode) *files.Content) files.Contents {
 	var list files.Contents
-	for _, page := range r.manual {
-		list = append(list, file(page.from, doc+"/"+page.name, page.mode))
+	for _, e := range entries {
+		list = append(list, file(e.from, prefix+e.name, e.mode))
 	}
 	return list
 }

@@ -30,3 +30,24 @@ func TestInstalledManual(t *testing.T) {
 		}
 	}
 }
+
+// The installed completions are those that the installed programs print.
+func TestInstalledCompletions(t *testing.T) {
+	if _, err := exec.LookPath("dpkg"); err != nil {
+		t.Skip("dpkg is missing")
+	}
+	for _, role := range roles {
+		name, root := "petiole-"+role, t.TempDir()
+		command(t, "dpkg", "-x", filepath.Join(packages(t), name+"_1.2.3~rc.1-1_amd64.deb"), root)
+		for shell, path := range map[string]string{
+			"bash": "bash-completion/completions/" + name,
+			"zsh":  "zsh/vendor-completions/_" + name,
+			"fish": "fish/vendor_completions.d/" + name + ".fish",
+		} {
+			installed := command(t, "cat", filepath.Join(root, "usr/share", path))
+			if printed := command(t, filepath.Join(root, "usr/bin", name), "completion", shell); installed != printed {
+				t.Errorf("%s prints another completion for %s than its package has", name, shell)
+			}
+		}
+	}
+}
