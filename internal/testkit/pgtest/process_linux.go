@@ -2,9 +2,11 @@ package pgtest
 
 import (
 	"bytes"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -63,6 +65,21 @@ func (s *Server) signalAll(signal syscall.Signal) {
 func (s *Server) CPU() (sum time.Duration) {
 	for _, used := range s.processes() {
 		sum += used
+	}
+	return sum
+}
+
+// PIDs returns the IDs of the server's process and of its children.
+func (s *Server) PIDs() []int { return slices.Collect(maps.Keys(s.processes())) }
+
+// BytesRead returns how much the server has read from the disk, and not from the kernel's cache.
+func (s *Server) BytesRead() (sum int64) {
+	for _, pid := range s.PIDs() {
+		counts, _ := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "io")) // the process may just have ended
+		_, rest, _ := strings.Cut(string(counts), "\nread_bytes: ")
+		number, _, _ := strings.Cut(rest, "\n")
+		n, _ := strconv.ParseInt(number, 10, 64)
+		sum += n
 	}
 	return sum
 }
