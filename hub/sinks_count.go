@@ -3,10 +3,10 @@ package hub
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"slices"
 
 	"petiole/hub/devices"
+	"petiole/hub/mesh"
 	"petiole/hub/node"
 	"petiole/hub/sink"
 	"petiole/internal/access/accounts"
@@ -17,30 +17,15 @@ import (
 
 const countService = "sinks.count"
 
-type peerCall func(ctx context.Context, peer, service string, request []byte) ([]byte, error)
-
-// serveCounts must run before the mesh and the gateway start.
 func (s *sinks) serveCounts(member *node.Node) {
-	serve := func(answer func(context.Context, sink.CountRequest) *sink.Count) func(context.Context, string, []byte) ([]byte, error) {
-		return func(ctx context.Context, _ string, request []byte) ([]byte, error) {
-			var req sink.CountRequest
-			if err := json.Unmarshal(request, &req); err != nil {
-				return nil, err
-			}
-			return json.Marshal(answer(ctx, req))
-		}
-	}
-	member.Mesh.Serve(countService, serve(s.nodeCount))
-	if member.Gateway != nil {
-		member.Gateway.Serve(countService, serve(s.clusterCount))
-	}
+	serveSinks(member, countService, infallible(s.nodeCount), infallible(s.clusterCount))
 }
 
 // count is the field Count of the service behind `hub reconcile`.
 func (s *sinks) count(ctx context.Context, req sink.CountRequest) *sink.Count {
 	c := s.clusterCount(ctx, req)
 	if g := gatewayOf(s.node); c == nil && g != nil {
-		c = firstCount(ctx, g.Call, g.Known(), req)
+		c = firstCount(ctx, g, g.Known(), req)
 	}
 	if c == nil && streamsOf(s.node).Absent(req.Account, req.Stream) {
 		name := escape.Line(accounts.Label(req.Account, req.Stream))
@@ -54,11 +39,7 @@ func (s *sinks) clusterCount(ctx context.Context, req sink.CountRequest) *sink.C
 	if c != nil || member == nil {
 		return c
 	}
-	var peers []string
-	for _, p := range member.Mesh.Peers() {
-		peers = append(peers, p.Name)
-	}
-	return firstCount(ctx, member.Mesh.Call, peers, req)
+	return firstCount(ctx, member.Mesh, member.Mesh.PeerNames(), req)
 }
 
 func (s *sinks) nodeCount(ctx context.Context, req sink.CountRequest) *sink.Count {
@@ -80,15 +61,14 @@ func (s *sinks) nodeCount(ctx context.Context, req sink.CountRequest) *sink.Coun
 }
 
 // firstCount asks all peers at once, and returns the first count that one has, or nil.
-func firstCount(ctx context.Context, call peerCall, peers []string, req sink.CountRequest) *sink.Count {
+func firstCount(ctx context.Context, via mesh.Caller, peers []string, req sink.CountRequest) *sink.Count {
 	ctx, cancel := context.WithTimeout(ctx, nodePatience)
 	defer cancel()
-	request, _ := json.Marshal(req) // the peer refuses an empty request
 	answers := make(chan *sink.Count, len(peers))
 	for _, peer := range peers {
 		go func() {
-			var c *sink.Count
-			if doc, err := call(ctx, peer, countService, request); err != nil || json.Unmarshal(doc, &c) != nil {
+			c, err := mesh.CallJSON[*sink.Count](ctx, via, peer, countService, req)
+			if err != nil {
 				c = nil
 			}
 			answers <- c

@@ -3,15 +3,14 @@ package hub
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"petiole/hub/commands/erase"
 	"petiole/hub/devices"
 	"petiole/hub/internal/peering"
+	"petiole/hub/mesh"
 	"petiole/hub/node"
 	"petiole/hub/sink"
 	"petiole/internal/access/accounts"
@@ -54,33 +53,14 @@ func (a *eraseAnswer) add(more eraseAnswer) {
 
 // gatherErasures runs all questions at once, and joins their answers in order.
 func gatherErasures(questions []func() eraseAnswer) (all eraseAnswer) {
-	answers := make([]eraseAnswer, len(questions))
-	var asking sync.WaitGroup
-	for i, ask := range questions {
-		asking.Go(func() { answers[i] = ask() })
-	}
-	asking.Wait()
-	for _, a := range answers {
+	for _, a := range askAll(questions, func(ask func() eraseAnswer) eraseAnswer { return ask() }) {
 		all.add(a)
 	}
 	return all
 }
 
-// serveErasures must run before the mesh and the gateway start.
 func (s *sinks) serveErasures(member *node.Node) {
-	serve := func(answer func(context.Context, sink.EraseRequest) eraseAnswer) func(context.Context, string, []byte) ([]byte, error) {
-		return func(ctx context.Context, _ string, request []byte) ([]byte, error) {
-			var req sink.EraseRequest
-			if err := json.Unmarshal(request, &req); err != nil {
-				return nil, err
-			}
-			return json.Marshal(answer(ctx, req))
-		}
-	}
-	member.Mesh.Serve(eraseService, serve(s.nodeErase))
-	if member.Gateway != nil {
-		member.Gateway.Serve(eraseService, serve(s.clusterErase))
-	}
+	serveSinks(member, eraseService, infallible(s.nodeErase), infallible(s.clusterErase))
 }
 
 // erase is [erase.Service.Sinks].
@@ -90,7 +70,7 @@ func (s *sinks) erase(ctx context.Context, req sink.EraseRequest) erase.Answer {
 	questions := []func() eraseAnswer{func() eraseAnswer { return s.clusterErase(ctx, req) }}
 	if g := gatewayOf(s.node); g != nil {
 		for _, cluster := range g.Known() {
-			questions = append(questions, func() eraseAnswer { return callErase(ctx, g.Call, "cluster", cluster, req) })
+			questions = append(questions, func() eraseAnswer { return callErase(ctx, g, "cluster", cluster, req) })
 		}
 	}
 	all := gatherErasures(questions)
@@ -107,8 +87,8 @@ func (s *sinks) clusterErase(ctx context.Context, req sink.EraseRequest) eraseAn
 	defer cancel()
 	questions := []func() eraseAnswer{func() eraseAnswer { return s.nodeErase(ctx, req) }}
 	if member := clusterNode(s.node); member != nil {
-		for _, p := range member.Mesh.Peers() {
-			questions = append(questions, func() eraseAnswer { return callErase(ctx, member.Mesh.Call, "node", p.Name, req) })
+		for _, name := range member.Mesh.PeerNames() {
+			questions = append(questions, func() eraseAnswer { return callErase(ctx, member.Mesh, "node", name, req) })
 		}
 	}
 	a := gatherErasures(questions)
@@ -119,12 +99,8 @@ func (s *sinks) clusterErase(ctx context.Context, req sink.EraseRequest) eraseAn
 }
 
 // callErase asks a node or a cluster. One that lacks the service has no sink with the setting remember.
-func callErase(ctx context.Context, call peerCall, kind, peer string, req sink.EraseRequest) (a eraseAnswer) {
-	request, _ := json.Marshal(req) // the peer refuses an empty request
-	doc, err := call(ctx, peer, eraseService, request)
-	if err == nil {
-		err = json.Unmarshal(doc, &a)
-	}
+func callErase(ctx context.Context, via mesh.Caller, kind, peer string, req sink.EraseRequest) eraseAnswer {
+	a, err := mesh.CallJSON[eraseAnswer](ctx, via, peer, eraseService, req)
 	if err != nil && !errors.Is(err, peering.ErrNoService) {
 		return eraseAnswer{Silent: []string{kind + " " + peer}}
 	}

@@ -3,13 +3,12 @@ package hub
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"petiole/hub/devices"
+	"petiole/hub/mesh"
 	"petiole/hub/node"
 	"petiole/hub/sink"
 	"petiole/internal/access/accounts"
@@ -42,25 +41,8 @@ func (b *sinkBlock) outranks(o *sinkBlock) bool {
 	return b.Problem == "" || o.Problem != "" && len(b.Shops) > len(o.Shops)
 }
 
-// servePeriods must run before the mesh and the gateway start.
 func (s *sinks) servePeriods(member *node.Node) {
-	serve := func(answer func(context.Context, book.Request) ([]sinkBlock, error)) func(context.Context, string, []byte) ([]byte, error) {
-		return func(ctx context.Context, _ string, request []byte) ([]byte, error) {
-			var req book.Request
-			if err := json.Unmarshal(request, &req); err != nil {
-				return nil, err
-			}
-			blocks, err := answer(ctx, req)
-			if err != nil {
-				return nil, err
-			}
-			return json.Marshal(blocks)
-		}
-	}
-	member.Mesh.Serve(periodsService, serve(s.nodeBlocks))
-	if member.Gateway != nil {
-		member.Gateway.Serve(periodsService, serve(s.clusterBlocks))
-	}
+	serveSinks(member, periodsService, s.nodeBlocks, s.clusterBlocks)
 }
 
 // periods is the field Sinks of the service behind `hub reconcile`.
@@ -75,7 +57,7 @@ func (s *sinks) periods(ctx context.Context, req book.Request) (blocks []book.Bl
 		if cluster == "" {
 			return s.clusterBlocks(ctx, req)
 		}
-		return callForBlocks(ctx, g.Call, cluster, req)
+		return mesh.CallJSON[[]sinkBlock](ctx, g, cluster, periodsService, req)
 	})
 	for _, b := range best {
 		blocks = append(blocks, b.Block)
@@ -95,11 +77,10 @@ func (s *sinks) clusterBlocks(ctx context.Context, req book.Request) ([]sinkBloc
 	}
 	ctx, cancel := context.WithTimeout(ctx, nodePatience)
 	defer cancel()
-	nodes := []string{member.Mesh.Name()}
-	for _, p := range member.Mesh.Peers() {
-		nodes = append(nodes, p.Name)
-	}
-	best, failed := gatherBlocks(nodes, func(name string) ([]sinkBlock, error) { return callForBlocks(ctx, member.Mesh.Call, name, req) })
+	nodes := append([]string{member.Mesh.Name()}, member.Mesh.PeerNames()...)
+	best, failed := gatherBlocks(nodes, func(name string) ([]sinkBlock, error) {
+		return mesh.CallJSON[[]sinkBlock](ctx, member.Mesh, name, periodsService, req)
+	})
 	if len(best) == 0 && len(failed) > 0 {
 		return nil, errors.New("node " + failed[0] + " does not answer")
 	}
@@ -136,18 +117,23 @@ func (e *sinkEntry) block(ctx context.Context, req book.Request) sinkBlock {
 
 // gatherBlocks asks all sources at once, and returns the best answer for each sink.
 func gatherBlocks[S any](sources []S, ask func(S) ([]sinkBlock, error)) (best []sinkBlock, failed []S) {
-	answers, errs := make([][]sinkBlock, len(sources)), make([]error, len(sources))
-	var asking sync.WaitGroup
-	for i, source := range sources {
-		asking.Go(func() { answers[i], errs[i] = ask(source) })
+	type answer struct {
+		blocks []sinkBlock
+		err    error
 	}
-	asking.Wait()
-	for i, err := range errs {
-		if err != nil {
-			answers[i], failed = nil, append(failed, sources[i])
+	var all []sinkBlock
+	answers := askAll(sources, func(source S) answer {
+		blocks, err := ask(source)
+		return answer{blocks, err}
+	})
+	for i, a := range answers {
+		if a.err != nil {
+			failed = append(failed, sources[i])
+		} else {
+			all = append(all, a.blocks...)
 		}
 	}
-	for _, b := range slices.Concat(answers...) {
+	for _, b := range all {
 		i := slices.IndexFunc(best, func(o sinkBlock) bool { return o.Account == b.Account && o.Stream == b.Stream && o.Sink == b.Sink })
 		if i < 0 {
 			best = append(best, b)
@@ -156,13 +142,4 @@ func gatherBlocks[S any](sources []S, ask func(S) ([]sinkBlock, error)) (best []
 		}
 	}
 	return best, failed
-}
-
-func callForBlocks(ctx context.Context, call peerCall, peer string, req book.Request) (blocks []sinkBlock, _ error) {
-	request, _ := json.Marshal(req) // the peer refuses an empty request
-	doc, err := call(ctx, peer, periodsService, request)
-	if err == nil {
-		err = json.Unmarshal(doc, &blocks)
-	}
-	return blocks, err
 }

@@ -23,8 +23,13 @@ func CallJSON[A any](ctx context.Context, via Caller, to, service string, req an
 	return resp, err
 }
 
+// Server is the other end of a [Caller].
+type Server interface {
+	Serve(service string, fn func(ctx context.Context, from string, req []byte) ([]byte, error))
+}
+
 // ServeJSON registers a service for [CallJSON].
-func ServeJSON[Q, A any](m *Mesh, service string, fn func(context.Context, Q) (A, error)) {
+func ServeJSON[Q, A any](m Server, service string, fn func(context.Context, Q) (A, error)) {
 	m.Serve(service, func(ctx context.Context, from string, doc []byte) ([]byte, error) {
 		var req Q
 		if err := json.Unmarshal(doc, &req); err != nil {
