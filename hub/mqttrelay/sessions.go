@@ -7,6 +7,7 @@
 //	retained.go   stores and reads retained messages
 //	expected.go   keeps the broker's expectations equal to the meta state
 //	gateways.go   confirms the queues' filters for other clusters
+//	bridges.go    chooses the node that dials for a bridge, and shares its state
 //	link.go       the calling end of a connection to a leader
 //	serve.go      the leader's end
 //	wire.go       what the two exchange
@@ -27,6 +28,7 @@ import (
 	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/internal/broker"
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
@@ -59,6 +61,7 @@ type Relay struct {
 	serving  atomic.Pointer[serving] // nil until Serve
 	synced   atomic.Bool             // the meta state has caught up since the start
 	expected expectations
+	bridges  atomic.Pointer[func() []fleet.Bridge] // nil until ServeBridges
 
 	mu    sync.Mutex
 	links map[linkKey]*link
@@ -81,6 +84,7 @@ func New(o Options) *Relay {
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	o.Mesh.Accept(service, r.accept)
 	o.Mesh.Serve(ServiceConfirm, r.serveConfirm)
+	o.Mesh.Serve(serviceBridges, r.serveBridges)
 	return r
 }
 

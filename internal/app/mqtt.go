@@ -11,9 +11,11 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/config"
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/mqtt/bridge"
 	"petiole/internal/ops/admin"
 )
 
@@ -23,6 +25,7 @@ type mqttService struct {
 	sessions mqttsession.Service
 	retained mqtt.RetainedStore
 	loans    *mqttLoans
+	bridges  *bridge.Set
 	wills    chan struct{} // is closed when the stored wills may be published
 }
 
@@ -71,6 +74,9 @@ func (n *Node) sendWills(link *Link) {
 type MQTTRelay interface {
 	mqttsession.Service
 	mqtt.RetainedStore
+	bridge.Cluster
+	// ServeBridges sets the function that describes this node's bridges to the others.
+	ServeBridges(describe func() []fleet.Bridge)
 	// Serve makes the node serve MQTT. A later call changes the settings.
 	Serve(o mqttsession.Options, maxRetained int64, replicas int)
 	// Settle is [mqtt.Options.Settle].
@@ -95,8 +101,34 @@ func (n *Node) startMQTT(c *config.MQTT) {
 	m := &mqttService{server: server, retained: retained, loans: loans, wills: make(chan struct{})}
 	n.watchGrants()
 	m.sessions = n.limitMQTT(c, m)
+	m.bridges = n.newBridges(m.sessions)
 	n.mqtt = m
 	server.UseSessions(m.sessions)
+}
+
+func (n *Node) newBridges(sessions mqttsession.Service) *bridge.Set {
+	host := bridge.Host{Broker: n.Broker, Sessions: n.Engine.BridgeSessions, Remove: sessions.Remove, Record: n.RecordEvent, Log: n.Log}
+	if n.cluster != nil {
+		host.Cluster = n.cluster.MQTT()
+	}
+	return bridge.NewSet(host)
+}
+
+// applyBridges runs the bridges of the present configuration. The caller holds n.changing.
+func (n *Node) applyBridges() {
+	if n.mqtt == nil {
+		return
+	}
+	n.mqtt.bridges.Apply(n.Config().Bridges())
+	if n.cluster != nil { // not earlier, or another node would take a bridge for removed
+		n.cluster.MQTT().ServeBridges(n.mqtt.bridges.Describe)
+	}
+}
+
+func (n *Node) stopBridges() {
+	if n.mqtt != nil {
+		n.mqtt.bridges.Stop()
+	}
 }
 
 // Retained returns the retained messages, or nil if MQTT is off.
@@ -164,7 +196,7 @@ func (n *Node) mqttTotals() *admin.MQTT {
 	st := n.mqtt.server.Stats()
 	doc := &admin.MQTT{
 		URL: n.Broker.URL(broker.ConnMQTT), Connections: st.Connections, Held: st.Held, Refused: st.Refused,
-		Dropped: map[string]uint64{dropQueueFull: 0}, Loss: n.MQTTLoss(),
+		Dropped: map[string]uint64{dropQueueFull: 0}, Loss: n.MQTTLoss(), Bridges: n.mqtt.bridges.Describe(),
 	}
 	for cause, count := range st.Dropped {
 		doc.Dropped[string(cause)] = count

@@ -43,6 +43,9 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 				}
 			}
 			r.Hub.Sinks = s.status.Sinks
+			if m := s.status.MQTT; m != nil {
+				r.Hub.Bridges = m.Bridges
+			}
 			if link := n.uplink.Load(); link != nil && link.Sources != nil {
 				r.Sources = new(link.Sources().Limit(maxPageSources))
 			}

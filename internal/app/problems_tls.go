@@ -47,6 +47,9 @@ func (n *Node) expiries() []admin.Expiry {
 	if set.MQTT != nil && cfg.MQTT != nil {
 		list.addServed("mqtt { tls }", set.MQTT.TLS, cfg.MQTT.TLS)
 	}
+	for _, b := range cfg.Bridges() {
+		list.addLoaded("mqtt { bridges }", b.TLS)
+	}
 	list.addRenewing("leafnodes { tls }", cfg.LeafNodes.TLS)
 	for i := range cfg.LeafNodes.Remotes {
 		remote := &cfg.LeafNodes.Remotes[i]
@@ -150,6 +153,9 @@ func renewalProblems(cfg *config.Config) (list health.List) {
 	}
 	if cfg.MQTT != nil {
 		check("mqtt { tls }", cfg.MQTT.TLS)
+	}
+	for _, b := range cfg.Bridges() {
+		check("mqtt { bridges }", b.TLS)
 	}
 	check("leafnodes { tls }", cfg.LeafNodes.TLS)
 	for i := range cfg.LeafNodes.Remotes {

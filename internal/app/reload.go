@@ -72,7 +72,10 @@ var settings = []setting{
 			return nil
 		}
 		m := *c.MQTT
-		m.ClientPort = comparablePort(m.ClientPort)
+		m.ClientPort, m.Bridges = comparablePort(m.ClientPort), nil
+		for _, b := range c.MQTT.Bridges {
+			m.Bridges = append(m.Bridges, b.Comparable())
+		}
 		return m
 	}},
 	{"leafnodes.listen", restarts, func(c *config.Config) any {
@@ -475,6 +478,7 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if n.cluster != nil {
 		n.cluster.Reload(next)
 	}
+	n.applyBridges()
 	call(n.hooks.Reloaded)
 	for _, link := range n.links() {
 		call(link.Review)

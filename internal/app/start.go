@@ -161,6 +161,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.clients != nil {
 		n.clients.start(n.expireClients)
 	}
+	n.applyBridges() // before the deliveries, which a new bridge would miss
 	call(n.hooks.Started)
 	n.ready.Store(int64(max(time.Since(n.start), 1))) // store at least 1: a coarse clock may measure 0, which means "still starting"
 	return n, nil

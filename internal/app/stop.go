@@ -28,6 +28,7 @@ func (n *Node) Stop() error {
 	n.handOver(context.Background()) // hand over the Raft leaderships first, while the node can still answer clients and edges
 	n.closeHTTP()                    // close HTTP before the components that it reports on
 	n.lockForStop()
+	n.stopBridges()
 	n.holdWrites() // for good: clients can publish after the link has closed
 	call(n.hooks.Stop)
 	if n.Dispatchers != nil { // while the link can still send their last receipts

@@ -35,6 +35,7 @@ type client struct {
 	raw       *directWriter // writes to the socket without blocking; nil with TLS
 	kind      string        // the connection type of the port, or ConnInProcess; see connType
 	plainPort bool          // the client has come through the port of Options.MQTTPlain
+	attached  bool          // see attached.go
 	ws        *wsConn       // nil without WebSocket; set under out.mu before the read loop starts
 	log       *slog.Logger
 	start     time.Time

@@ -46,6 +46,9 @@ func (c *client) credentials(arg *connectArg) known.Credentials {
 
 func (c *client) noteLogin(id *identity) {
 	c.judged.Store(true)
+	if c.attached {
+		return
+	}
 	arg := id.arg
 	c.srv.lockouts.succeeded(c.info.Load().IP, cmp.Or(arg.NKey, arg.User))
 	c.noteLogout() // a client may repeat CONNECT
@@ -85,6 +88,9 @@ func (c *client) noteLogout() {
 // operator cannot acknowledge.
 func (c *client) noteRefusal(arg *connectArg) {
 	c.judged.Store(true)
+	if c.attached {
+		return
+	}
 	table := c.srv.knownClients()
 	isKnown := table != nil && table.Refused(c.knownAs(arg), c.credentials(arg), time.Now())
 	if !isKnown {

@@ -159,6 +159,9 @@ func (c *client) connType() string {
 // listener returns the TLS and login options that the given settings have for the client's
 // connection type.
 func (c *client) listener(set *settings) *listener {
+	if c.attached {
+		return set.listeners[ConnInProcess]
+	}
 	if c.plainPort {
 		return set.listeners[PortMQTTPlain]
 	}

@@ -104,6 +104,9 @@ var (
 // decide checks a client's credentials. It blocks as long as Options.Admit does, so the caller must
 // hold no lock of the broker.
 func (c *client) decide(set *settings, id *identity, before *Admission) (*Admission, error) {
+	if c.attached {
+		return admitAttached(set, id)
+	}
 	logins := c.listener(set).auth
 	adm, decided, err := logins.mqtt.admit(logins, id)
 	if !decided {

@@ -214,13 +214,13 @@ const surplusWait = 2 * time.Second
 // accept serves a new connection of the given type in the background. It reports false if the
 // server has stopped accepting clients.
 func (s *Server) accept(conn net.Conn, kind string) bool {
-	plainPort := kind == PortMQTTPlain
-	if plainPort {
+	plainPort, attached := kind == PortMQTTPlain, kind == portAttached
+	if plainPort || attached {
 		kind = ConnMQTT
 	}
 	c := &client{
 		srv: s, acc: s.acc, sock: conn, conn: conn, kind: kind, plainPort: plainPort, log: s.log, start: time.Now(), echo: true, verbose: true, pedantic: true,
-		subs: make(map[string]*clientSub),
+		subs: make(map[string]*clientSub), attached: attached,
 	}
 	info := &ClientInfo{ID: s.lastID.Add(1), Account: s.acc.name, WebSocket: kind == ConnWebSocket, c: c}
 	if a, ok := conn.RemoteAddr().(*net.TCPAddr); ok {

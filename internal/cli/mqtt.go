@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/broker"
+	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
 )
 
@@ -95,6 +96,23 @@ func sessionState(s *admin.Session) string {
 	return "offline"
 }
 
+func bridgeState(b *fleet.Bridge) string {
+	state := "not connected"
+	if b.Connected {
+		state = "connected"
+	}
+	text := fmt.Sprintf("%s to %s: %s, %d waiting", b.Name, b.URL, state, b.Waiting)
+	if !b.Standby {
+		text += fmt.Sprintf(", %d sent, %d received", b.Sent, b.Received)
+	} else if b.Node != "" {
+		text += ", on node " + b.Node
+	}
+	if b.Error != "" {
+		text += ": " + b.Error
+	}
+	return text
+}
+
 // writeMQTT prints the rows of a status about MQTT.
 func writeMQTT(row func(name, format string, args ...any), m *admin.MQTT, inCluster bool) {
 	sessions := count(uint64(m.Sessions), "persistent session")
@@ -110,6 +128,9 @@ func writeMQTT(row func(name, format string, args ...any), m *admin.MQTT, inClus
 	}
 	for _, s := range m.Longest {
 		row("mqtt queue", "%s for %s, %s", count(uint64(s.Queued), "message"), clientLabel(s.Account, s.ClientID), sessionState(&s))
+	}
+	for i := range m.Bridges {
+		row("mqtt bridge", "%s", bridgeState(&m.Bridges[i]))
 	}
 	var drops []string
 	for _, cause := range slices.Sorted(maps.Keys(m.Dropped)) {

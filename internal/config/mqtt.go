@@ -21,6 +21,7 @@ type MQTT struct {
 	PlainHost string // plain_listen: a second port, without TLS
 	PlainPort int    // 0: none
 	Logins    MQTTLogins
+	Bridges   []Bridge // see [Config.Bridges]
 
 	AckWait         time.Duration // ack_wait: time until a QoS 1 delivery to an MQTT 3 client is sent again; 0: never
 	MaxAckPending   int           // max_ack_pending: unacknowledged deliveries to one client
@@ -74,8 +75,11 @@ func (c *Config) mqtt(d *decoder, v value, _ string) {
 		{names: []string{"max_queue_store"}, accepts: size, set: intKey(&m.MaxQueueStore, 1e6, math.MaxInt64)},
 		{names: []string{"max_retained_store"}, accepts: size, set: intKey(&m.MaxRetainedStore, 1e6, math.MaxInt64)},
 		{names: []string{"stream_replicas"}, accepts: "1 to 5, or 0 for the number of nodes, at most 3", set: intKey(&m.Replicas, 0, 5)},
+		{names: []string{"bridges"}, accepts: "a list of { url, out, in, ... }", set: m.bridges, mayBeVariable: true},
 	}, m.mosquittoKeys(), ignored(mqttIgnored))) {
 		c.MQTT = m
+	} else if m.Port == 0 && len(m.Bridges) > 0 {
+		d.fail(v, "bridges need MQTT, which is off without a port", "", `add listen: "127.0.0.1:1883"`)
 	}
 }
 
@@ -85,6 +89,7 @@ func (d *decoder) checkMQTT(c *Config, at func(string) value) {
 		return
 	}
 	d.checkMosquitto(c, at)
+	d.checkBridges(c)
 	d.warnWithoutTopic(at("mappings"), c.Mappings)
 	for i := range c.Accounts {
 		d.warnWithoutTopic(at("accounts"), c.Accounts[i].Mappings)

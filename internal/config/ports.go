@@ -131,7 +131,8 @@ func (c *Config) needsPassword(user string) bool {
 	if l := &c.LeafNodes; l.Port != 0 && len(l.Users) == 0 {
 		ports = append(ports, namedPort{ClientPort: &ClientPort{TLS: l.TLS}})
 	}
-	if c.MQTT != nil && c.MQTT.Logins.CommonName {
+	forBridge := func(b Bridge) bool { return b.As == user }
+	if c.MQTT != nil && (c.MQTT.Logins.CommonName || slices.ContainsFunc(c.MQTT.Bridges, forBridge)) {
 		return false
 	}
 	return !slices.ContainsFunc(ports, func(p namedPort) bool { return p.NoAuthUser == user || p.TLS != nil && p.TLS.Map })

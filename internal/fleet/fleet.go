@@ -70,7 +70,8 @@ type Hub struct {
 	History []*int64 `json:"history"`
 	Streams []Stream `json:"streams"`
 	Nodes   []Node   `json:"nodes"`
-	Sinks   []Sink   `json:"sinks,omitempty"` // as the reporting node sees them; only the page has them
+	Sinks   []Sink   `json:"sinks,omitempty"`   // as the reporting node sees them; only the page has them
+	Bridges []Bridge `json:"bridges,omitempty"` // only the page has them
 	// Standalone names the program, if no link or leaf node is configured. Only the page has it.
 	Standalone string `json:"standalone,omitempty"`
 }

@@ -177,6 +177,18 @@ var (
 		Code: "mqtt_left_behind", Severity: Warning, Lasts: Day,
 		Title: "A replaced computer still had messages for MQTT clients", Remedy: "Publish again only what a client has missed before it moved to the new computer, and run `hub ack`.",
 	})
+	BridgeFailing = define(Kind{
+		Code: "bridge_failing", Severity: Warning,
+		Title: "A bridge to another MQTT broker has no connection, lacks a subscription, or is stuck", Remedy: "Mend the cause that `status` names.",
+	})
+	BridgeDropped = define(Kind{
+		Code: "bridge_dropped", Severity: Warning, Lasts: Day,
+		Title: "A bridge has dropped MQTT messages", Remedy: "Mend the cause that `status` names, and publish them again.",
+	})
+	BridgeSessionLost = define(Kind{
+		Code: "bridge_session_lost", Severity: Warning, Lasts: Day,
+		Title: "The other broker has lost the session of a bridge", Remedy: "Publish there again what the bridge has missed while it was away.",
+	})
 	MQTTLost = define(Kind{
 		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link | Loss,
 		Title: "Acknowledged MQTT messages were dropped, or may be lost", Remedy: "Follow the advice of `status`, which depends on the cause.",

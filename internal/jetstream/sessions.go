@@ -65,6 +65,17 @@ func (e *Engine) SessionStats() map[string]mqttsession.Stats {
 	return stats
 }
 
+// BridgeSessions describes the sessions of bridges in the queues that this node leads.
+func (e *Engine) BridgeSessions() (list []mqttsession.Bridge) {
+	for account, q := range e.queues() {
+		for _, b := range q.Bridges() {
+			b.Account = account
+			list = append(list, b)
+		}
+	}
+	return list
+}
+
 // AwaitsMQTTClient reports whether [service.Sessions.AwaitsClient] holds for a queue that this node leads.
 func (e *Engine) AwaitsMQTTClient() bool {
 	for _, q := range e.queues() {

@@ -1,13 +1,31 @@
 package mqtt
 
 import (
+	"strings"
+
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
 	"petiole/internal/subject"
 )
 
-// This file serves the bridges of mosquitto.
+// This file serves the bridges of mosquitto, and the server's own.
+
+// RemoteFilterPrefix begins a stored subscription by which one of the server's own bridges remembers a filter that it
+// has at the other broker. Such a subscription matches nothing, and needs no permission.
+const RemoteFilterPrefix = "$SYS/broker/bridge/in/"
+
+func (c *conn) isRemoteFilter(text string) bool {
+	return c.client.Attached() && strings.HasPrefix(text, RemoteFilterPrefix)
+}
+
+// checkBridgeID keeps other clients from the sessions of the server's own bridges.
+func (c *conn) checkBridgeID() error {
+	if mqttsession.IsBridge(c.id) && !c.client.Attached() {
+		return breach(packet.ClientIDInvalid, "client IDs that begin with %s belong to the server's bridges", mqttsession.BridgePrefix)
+	}
+	return nil
+}
 
 // bridgeStates matches the subjects on which bridges retain 1 when they connect, and 0 by their will.
 // Clients may publish nowhere else below $SYS.

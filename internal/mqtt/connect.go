@@ -26,6 +26,9 @@ func (c *conn) onConnect(p *packet.Packet, rest []byte) error {
 	if most := c.client.Limits().ControlLine; len(c.id) > most {
 		return breach(packet.ClientIDInvalid, "the client ID is longer than max_control_line, %d bytes", most)
 	}
+	if err := c.checkBridgeID(); err != nil {
+		return err
+	}
 	if c.id == "" {
 		c.id = rand.Text()[:23] // every server must accept an ID of this length
 	}

@@ -151,6 +151,9 @@ func (l *logins) ownerless(account string, s *mqttsession.Session) bool {
 // ownerOf returns the user of a session, or nil if its login has ended. known is false if only the client's credentials
 // could tell.
 func (l *logins) ownerOf(account string, s *mqttsession.Session) (user *broker.User, known bool) {
+	if mqttsession.IsBridge(s.ClientID) {
+		return l.AttachedUser(s.Owner), true
+	}
 	if l.configures(s) {
 		return l.find(account, s.Owner), true
 	}

@@ -174,7 +174,7 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 	}
 	if c.subs[text] == nil {
 		c.filterBytes += len(text)
-		if topic.BrokerStatus(f.Subject) {
+		if topic.BrokerStatus(f.Subject) && !c.isRemoteFilter(text) {
 			sub.links = c.watchLinks(sub)
 			c.refreshStatus(sub, nil)
 		}
@@ -202,7 +202,7 @@ func (c *conn) setSubscription(text string, sub *subscription) {
 func (c *conn) permittedFilter(text string) (topic.Filter, error) {
 	f, err := topic.ParseFilter(text)
 	switch {
-	case err != nil:
+	case err != nil, c.isRemoteFilter(text):
 	case len(f.Subject)+len(f.Share) > c.client.Limits().ControlLine:
 		err = errLongFilter
 	case topic.Reserved(f.Subject) && (!topic.BrokerStatus(f.Subject) || f.Share != ""):

@@ -188,6 +188,13 @@ func (q *Sessions) List() []mqttsession.Info {
 	return list
 }
 
+// Bridges is [mqttsession.Machine.Bridges].
+func (q *Sessions) Bridges() []mqttsession.Bridge {
+	q.r.Lock()
+	defer q.r.Unlock()
+	return q.m.Bridges()
+}
+
 // Stats returns the queue's totals.
 func (q *Sessions) Stats() mqttsession.Stats {
 	q.r.Lock()

@@ -185,9 +185,9 @@ func (q *Sessions) takeOver(req *mqttsession.Connect, full bool) (old predecesso
 	return old, nil
 }
 
-// owns reports whether a client may replace a connection of that owner.
+// owns reports whether a client may replace a connection of that owner. A bridge keeps its session when its user changes.
 func owns(req *mqttsession.Connect, owner string) bool {
-	return owner == req.Owner || owner == "" && req.Adopts
+	return owner == req.Owner || owner == "" && req.Adopts || mqttsession.IsBridge(req.ClientID)
 }
 
 // mayClaim reports whether a client may resume or end a stored session.

@@ -1,5 +1,6 @@
 // Package packet is the server's side of the wire format of MQTT 3.1, 3.1.1 and 5. [Next] reads
-// what a client sends, and the Append functions write what a server sends.
+// what a client sends, and the Append functions write what a server sends. client.go has the
+// client's side, for bridges.
 //
 // The package keeps no state and copies nothing: the slices of a [Packet] point into the buffer that
 // it was read from. Next checks every rule that one packet can break by itself, except the syntax

@@ -58,7 +58,8 @@ type MQTT struct {
 	SharedID *MQTTRefusal `json:"shared_client_id,omitempty"`
 	Longest  []Session    `json:"longest_queues,omitempty"` // the longest first
 	// Cluster is absent on a single node, and while the leader of a queue does not answer.
-	Cluster *MQTTTotals `json:"cluster,omitempty"`
+	Cluster *MQTTTotals    `json:"cluster,omitempty"`
+	Bridges []fleet.Bridge `json:"bridges,omitempty"`
 }
 
 // MQTTTotals counts the sessions of a whole cluster.
@@ -107,6 +108,9 @@ func (m *MQTT) conditions(imports []feed.Status) (list health.List) {
 			list.Add(health.ImportUnready.New("import %s has not learned its subjects from the hub yet, so MQTT messages for it are acknowledged "+
 				"and not stored: give the import a filter, or wait for the hub", im.Stream).Of(health.Object{Type: "import", Name: im.Stream}))
 		}
+	}
+	for i := range m.Bridges {
+		list = append(list, m.Bridges[i].Conditions()...)
 	}
 	if m.Loss != nil {
 		list = append(list, m.Loss.Conditions(m.Loss.Last).About("mqtt")...)

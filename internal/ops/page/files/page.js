@@ -8,7 +8,7 @@ import { drawHere, drawPanel } from './edge.js';
 import { drawFilters } from './filters.js';
 import * as login from './login.js';
 import { drawOrders } from './orders.js';
-import { drawIll, drawInvitations, drawServer, illNodes, ofLink, problems } from './server.js';
+import { drawBridges, drawIll, drawInvitations, drawServer, illNodes, ofLink, problems } from './server.js';
 import { chosenSink, drawSinks } from './sinks.js';
 import { clearTable, drawTable, rowOf, updateRows } from './table.js';
 import { announceFleet, announceServer } from './verdict.js';
@@ -58,6 +58,7 @@ function drawHead() {
   document.body.classList.toggle('at-edge', Boolean(fleet.here));
   views[view]();
   drawOrders(view);
+  drawBridges();
   drawSinks(view);
   if (!fleet.here) drawIll();
   for (const a of $('views').children) {
@@ -104,11 +105,11 @@ async function lock() {
   asked = null;
   forgetWarnings();
   forgetCalendar();
-  for (const id of ['views', 'edges', 'days', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill', 'orders', 'sinks']) $(id).hidden = true;
+  for (const id of ['views', 'edges', 'days', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill', 'orders', 'bridges', 'sinks']) $(id).hidden = true;
   for (const part of document.querySelectorAll('header, main')) part.inert = false;
   document.body.classList.remove('open', 'at-edge');
   clearTable();
-  for (const id of ['details', 'here', 'hub', 'invited', 'ill', 'orders', 'versions', 'sink-rows', 'group', 'region', 'place']) $(id).replaceChildren();
+  for (const id of ['details', 'here', 'hub', 'invited', 'ill', 'orders', 'bridges', 'versions', 'sink-rows', 'group', 'region', 'place']) $(id).replaceChildren();
   put($('clock'), '');
   if ($('login').hidden) await login.show();
 }

@@ -37,6 +37,14 @@ export function drawIll() {
   $('ill').hidden = !$('ill').children.length;
 }
 
+// drawBridges gives each bridge a line. The list of problems has the reason of a failing one.
+export function drawBridges() {
+  const all = fleet.hub.bridges || [];
+  renew($('bridges'), ...all.map(b => html('li', html('strong', `Bridge ${b.name}`), ` to ${b.url}: `,
+    html(b.problem ? 'span.act' : 'span', b.connected ? 'connected' : 'not connected'), `, ${number(b.waiting)} waiting.`)));
+  $('bridges').hidden = !all.length;
+}
+
 export function drawInvitations() {
   const line = ({ name, expires }) => html('li', html('strong', name), ' ', html('span.soft', ...prose(expires > now
     ? `Run its \`edge join\` command in the shop, by ${when(expires)}.` : `The invitation ended ${span(now - expires)} ago. Invite it again, or withdraw it with \`hub edges revoke\`.`)));

@@ -90,6 +90,12 @@ func (s *scrape) mqtt(m *admin.MQTT) {
 	for cause, n := range m.Dropped {
 		s.put("mqtt_dropped_total", float64(n), cause)
 	}
+	for _, b := range m.Bridges {
+		s.put("mqtt_bridge_connected", boolValue(b.Connected), b.Name)
+		s.put("mqtt_bridge_waiting_messages", float64(b.Waiting), b.Name)
+		s.put("mqtt_bridge_messages_total", float64(b.Sent), b.Name, "out")
+		s.put("mqtt_bridge_messages_total", float64(b.Received), b.Name, "in")
+	}
 }
 
 // leafNodes reports the connections to nats-servers.

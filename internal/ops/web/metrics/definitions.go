@@ -31,6 +31,9 @@ var definitions = []definition{
 	{"mqtt_held_messages", "", "Messages from MQTT clients that are not acknowledged, because a stream refuses them."},
 	{"mqtt_refused_total", "", "Messages from MQTT clients that a stream refused on the first attempt to store them."},
 	{"mqtt_dropped_total", "cause", "Messages from or to MQTT clients that were dropped."},
+	{"mqtt_bridge_connected", "bridge", "1 while the bridge is connected to the other broker, on any node."},
+	{"mqtt_bridge_waiting_messages", "bridge", "Messages that the other broker has not acknowledged yet."},
+	{"mqtt_bridge_messages_total", "bridge direction", "Messages that this node has passed out or in."},
 
 	{"leafnode_connections", "", "Open leaf node connections to nats-servers: from a hub's leaf nodes, and to remotes."},
 	{"leafnode_connections_total", "", "Leaf node connections that have been established."},

@@ -1,0 +1,239 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strings"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/input/lazyregexp"
+	"petiole/internal/mqtt/packet"
+	"petiole/internal/mqtt/topic"
+	"petiole/internal/subject"
+	"petiole/internal/subject/transform"
+)
+
+// DefaultBridgeWindow is what mosquitto has in flight by default. AWS IoT Core and Azure Event Grid allow 100.
+const DefaultBridgeWindow = 20
+
+// Bridge connects a persistent session to another MQTT broker.
+type Bridge struct {
+	Name string   // names the session here
+	URL  *url.URL // has a port, the scheme mqtt or mqtts, and nothing else
+	TLS  *TLS     // its Config is that of a client; may be nil with mqtts too
+	ALPN []string
+
+	User, Password string // the login at the other broker
+	ClientID       string // empty: a default
+
+	As      string // the user here; empty on a server without users
+	Account string // that user's account; never empty
+	Cluster string // the only cluster that runs the bridge; empty without gateways
+
+	Out, In       []string // topic filters
+	Window        int
+	MaxPacketSize int  // of a message to the other broker; 0: unlimited
+	Retain        bool // messages to the other broker keep the flag RETAIN
+
+	at      value
+	program Program
+}
+
+var bridgeName = lazyregexp.New(`^[A-Za-z0-9_-]{1,64}$`)
+
+// bridges decodes the list of bridges.
+func (m *MQTT) bridges(d *decoder, v value, _ string) {
+	v.hidden = true // an element may be a URL with a password
+	d.list(v, func(item value) {
+		b := Bridge{Name: "main", Window: DefaultBridgeWindow, Retain: true, program: d.program}
+		b.at = value{file: item.file, line: item.line, key: item.key}
+		if d.cleanBlock(item, b.keys()) && b.check(d, m.Bridges) {
+			m.Bridges = append(m.Bridges, b)
+		}
+	})
+}
+
+func (b *Bridge) keys() []key {
+	const filters = `an MQTT filter such as "+/data/#", or a list of them`
+	validFilter := func(text string) bool {
+		_, err := topic.ParseFilter(text)
+		return err == nil
+	}
+	validProtocol := func(name string) bool { return len(name) <= math.MaxUint8 }
+	return []key{
+		{names: []string{"name"}, accepts: "up to 64 letters, digits, - and _", set: nonEmpty(&b.Name)},
+		{names: []string{"url"}, accepts: `"mqtts://host:port", or "mqtt://host:port" without TLS`, hidden: true, set: b.url},
+		{names: []string{"tls"}, accepts: "a block { ca_file, cert_file, key_file, ... }", set: dialTLSKey(&b.TLS)},
+		{names: []string{"alpn"}, accepts: "the name of a protocol", set: stringsKey(&b.ALPN, validProtocol)},
+		{names: []string{"user", "username"}, accepts: "a user name", set: loginKey(&b.User)},
+		{names: []string{"password", "pass"}, accepts: "a password", hidden: true, set: loginKey(&b.Password)},
+		{names: []string{"client_id"}, accepts: "a client ID", set: nonEmpty(&b.ClientID)},
+		{names: []string{"as"}, accepts: "the name of a user of this server", set: loginKey(&b.As)},
+		{names: []string{"cluster"}, accepts: "the name of a cluster", set: nonEmpty(&b.Cluster)},
+		{names: []string{"out"}, accepts: filters, set: stringsKey(&b.Out, validFilter)},
+		{names: []string{"in"}, accepts: filters, set: stringsKey(&b.In, validFilter)},
+		{names: []string{"window"}, accepts: "1 to 1024 messages", set: intKey(&b.Window, 1, 1024)},
+		{names: []string{"max_packet_size"}, accepts: "bytes, 1KB to 256MB", set: intKey(&b.MaxPacketSize, 1000, packet.MaxSize)},
+		{names: []string{"retain"}, accepts: "true or false", set: boolKey(&b.Retain)},
+	}
+}
+
+func (b *Bridge) url(d *decoder, v value, accepts string) {
+	text, _ := v.raw.(string)
+	if strings.Contains(text, "@") {
+		d.fail(v, "has a login", "", "move it to the keys `user` and `password`")
+		return
+	}
+	u, err := url.Parse(text)
+	if err != nil {
+		d.wrong(v, accepts)
+		return
+	}
+	port := map[string]string{"mqtt": "1883", "mqtts": "8883"}[u.Scheme]
+	hasMore := strings.Trim(u.Path, "/")+u.RawQuery+u.Fragment != ""
+	if port == "" || hasMore || !completePort(u, port) {
+		d.wrong(v, accepts)
+		return
+	}
+	b.URL = &url.URL{Scheme: u.Scheme, Host: strings.ToLower(u.Host)}
+}
+
+// check reports whether the keys fit each other, and the earlier bridges.
+func (b *Bridge) check(d *decoder, earlier []Bridge) bool {
+	refuse := func(what, remedy string) bool {
+		d.fail(b.at, what, "", remedy)
+		return false
+	}
+	sendable := len(b.Password) <= packet.MaxString && packet.ValidString([]byte(b.User+b.ClientID))
+	switch {
+	case b.URL == nil:
+		return refuse("url is missing", `name the other broker, as in url: "mqtts://broker.example.com"`)
+	case !bridgeName().MatchString(b.Name):
+		return refuse(show(b.Name)+" cannot be the name of a bridge", "use up to 64 letters, digits, - and _")
+	case len(b.In)+len(b.Out) == 0:
+		return refuse("the bridge carries nothing", "add `out` or `in`")
+	case b.URL.Scheme == "mqtt" && (b.TLS != nil || b.ALPN != nil):
+		return refuse("tls and alpn need a URL that begins with mqtts://", "change the URL")
+	case b.User == "" && b.Password != "":
+		return refuse("password without user", "add user")
+	case !sendable:
+		return refuse("user, password or client_id is not valid in MQTT", "use less than 64 KB of UTF-8")
+	case slices.ContainsFunc(earlier, func(o Bridge) bool { return o.Name == b.Name }):
+		return refuse("two bridges have the name "+show(b.Name), "give the new one another `name`")
+	case slices.ContainsFunc(earlier, func(o Bridge) bool { return o.SharesSession(b) && o.Cluster == b.Cluster }):
+		return refuse("two bridges have the same broker and client ID, and would disconnect each other", "give the new one another `client_id`")
+	}
+	return true
+}
+
+// SharesSession reports whether two bridges have the same session at the other broker.
+func (b *Bridge) SharesSession(o *Bridge) bool {
+	return b.URL.Host == o.URL.Host && b.ClientID == o.ClientID
+}
+
+// checkBridges validates the bridges against the other settings. It gives QoS 1 to the deliveries that they carry.
+func (d *decoder) checkBridges(c *Config) {
+	for i := range c.MQTT.Bridges {
+		b := &c.MQTT.Bridges[i]
+		d.findBridgeAccount(c, b)
+		d.checkBridgeLoops(c, b)
+		if c.Gateway != nil && b.Cluster == "" {
+			d.fail(b.at, "each cluster with this bridge would carry the same messages", "", "name the one that runs it, as in `cluster: "+c.ClusterName()+"`")
+		} else if c.Gateway == nil && b.Cluster != "" {
+			d.fail(b.at, "`cluster` chooses among clusters that gateways join, and there is no `gateway`", "", "remove `cluster`")
+		}
+		for k := range c.Deliver {
+			x := &c.Deliver[k]
+			if cmp.Or(x.Account, accounts.Global) == b.Account && subject.AnyOverlap(x.Subjects, filterSubjects(b.Out...)) {
+				x.QoS = 1
+			}
+		}
+	}
+}
+
+func (d *decoder) findBridgeAccount(c *Config, b *Bridge) {
+	listed := c.user(b.As)
+	hasUsers := len(c.Auth.Users) > 0 && !c.Auth.Guests || c.Link.Clients
+	switch {
+	case c.Operator != nil:
+		d.fail(b.at, "cannot be combined with an operator, because `as` needs a user of this file", "", "remove the bridge")
+	case b.As == "" && hasUsers:
+		d.fail(b.at, "`as` is missing", "", "name the user whose permissions limit the other broker")
+	case listed != nil:
+		b.Account = listed.Account
+	case c.MQTT.Logins.Passwords[b.As] != "":
+		b.Account = c.MQTT.Logins.Account
+	case c.Link.Clients: // the plan may bring the user
+		b.Account = c.Link.Account
+	case b.As != "":
+		d.fail(b.at, "there is no user "+show(b.As), "a name from authorization.users or of an account", "on a server without users, leave `as` out")
+	}
+	b.Account = cmp.Or(b.Account, accounts.Global)
+}
+
+// checkBridgeLoops refuses what b brings in, if any bridge would carry it out. Two URLs may lead to one broker, and
+// two accounts may share subjects, so it ignores both.
+func (d *decoder) checkBridgeLoops(c *Config, b *Bridge) {
+	mappings := c.Mappings
+	if i := slices.IndexFunc(c.Accounts, func(a Account) bool { return a.Name == b.Account }); i >= 0 {
+		mappings = c.Accounts[i].Mappings
+	}
+	maps, _ := transform.NewMap(mappings, c.ClusterName()) // their key reports the error
+	for _, in := range b.In {
+		written := filterSubjects(in)
+		var mapped []string
+		for _, s := range written {
+			mapped = append(mapped, maps.Images(s)...)
+		}
+		for _, other := range c.MQTT.Bridges {
+			for _, out := range other.Out {
+				const circles = "`in` %q %s `out` %q of the bridge %s, so messages could circle"
+				if subject.AnyOverlap(written, filterSubjects(out)) {
+					d.fail(b.at, fmt.Sprintf(circles, in, "overlaps", out, other.Name), "", "give each direction its own topics")
+				} else if subject.AnyOverlap(mapped, filterSubjects(out)) {
+					d.fail(b.at, fmt.Sprintf(circles, in, "is mapped to", out, other.Name), "", "change the mapping or a filter")
+				}
+			}
+		}
+	}
+}
+
+// filterSubjects returns the subjects of valid topic filters.
+func filterSubjects(filters ...string) (subjects []string) {
+	for _, text := range filters {
+		f, _ := topic.ParseFilter(text)
+		subjects = append(subjects, f.Subjects()...)
+	}
+	return subjects
+}
+
+// Bridges returns the bridges that the node's cluster runs, each with its client ID.
+func (c *Config) Bridges() (list []Bridge) {
+	if c.MQTT == nil {
+		return nil
+	}
+	var joinedAs string // many edges have the same file
+	if c.Uplink != nil {
+		joinedAs = c.Uplink.Name
+	}
+	for _, b := range c.MQTT.Bridges {
+		if b.Cluster == "" || b.Cluster == c.ClusterName() {
+			b.ClientID = cmp.Or(b.ClientID, "petiole-"+cmp.Or(joinedAs, b.program.String()))
+			list = append(list, b)
+		}
+	}
+	return list
+}
+
+// Comparable returns b without its place in the file and its loaded certificates, for which TLS.Digest stands.
+func (b Bridge) Comparable() Bridge {
+	b.at = value{}
+	if b.TLS != nil {
+		b.TLS = new(*b.TLS)
+		b.TLS.Config = nil
+	}
+	return b
+}

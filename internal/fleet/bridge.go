@@ -1,0 +1,29 @@
+package fleet
+
+import "petiole/internal/health"
+
+// Bridge is the state of a bridge to another MQTT broker.
+type Bridge struct {
+	Name     string `json:"name"`
+	URL      string `json:"url"`
+	ClientID string `json:"client_id"`
+	// Standby says that another node of the cluster has to dial. Node names it, if it has answered.
+	Standby   bool   `json:"standby,omitempty"`
+	Node      string `json:"node,omitempty"`
+	Connected bool   `json:"connected"`
+	Waiting   int    `json:"waiting"` // messages that the other broker has not acknowledged
+	// Sent and Received count the messages that the reporting node has passed on since its start.
+	Sent     uint64 `json:"sent"`
+	Received uint64 `json:"received"`
+	Error    string `json:"error,omitempty"`   // why the bridge is not connected
+	Problem  string `json:"problem,omitempty"` // why it fails the check
+}
+
+// Conditions returns the bridge's problem, if it has one.
+func (b *Bridge) Conditions() health.List {
+	if b.Problem == "" {
+		return nil
+	}
+	c := health.BridgeFailing.New("bridge %s to %s %s", b.Name, b.URL, b.Problem)
+	return health.List{c.Of(health.Object{Type: "bridge", Name: b.Name})}
+}

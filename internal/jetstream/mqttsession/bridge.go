@@ -1,0 +1,31 @@
+package mqttsession
+
+import "strings"
+
+// BridgePrefix begins the client ID of the session of one of the server's own bridges. No other client may use it.
+const BridgePrefix = "$bridge/"
+
+// IsBridge reports whether a client ID begins with [BridgePrefix].
+func IsBridge(clientID string) bool { return strings.HasPrefix(clientID, BridgePrefix) }
+
+// Bridge describes the session of a bridge.
+type Bridge struct {
+	Info
+	Account string // the caller of [Machine.Bridges] fills it in
+	Filters []string
+}
+
+// Bridges describes the sessions of the bridges, in no particular order.
+func (m *Machine) Bridges() (list []Bridge) {
+	for s := range m.All() {
+		if !IsBridge(s.ClientID) {
+			continue
+		}
+		b := Bridge{Info: m.Info(s)}
+		for _, sub := range s.Subscriptions() {
+			b.Filters = append(b.Filters, sub.Filter)
+		}
+		list = append(list, b)
+	}
+	return list
+}

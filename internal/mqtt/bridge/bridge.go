@@ -1,0 +1,141 @@
+// Package bridge connects persistent MQTT sessions to other brokers. A bridge is a client of both, and stores
+// nothing: the queue, its limits and its replicas are those of its session. README.md has the design.
+package bridge
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"time"
+
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/health"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/retry"
+)
+
+const (
+	// The pause between two attempts.
+	minPause, maxPause = 500 * time.Millisecond, 30 * time.Second
+	// standbyEvery is how often the other nodes of a cluster look whether it is their turn.
+	standbyEvery = 2 * time.Second
+)
+
+// bridge runs one entry of the configuration, until the next reload.
+type bridge struct {
+	config.Bridge
+	host   *Host
+	log    *slog.Logger
+	state  *state
+	settle func() // reports that the session queues messages, or that an attempt has failed
+	logged time.Time
+}
+
+func (b *bridge) sessionID() string { return mqttsession.BridgePrefix + b.Name }
+
+func (b *bridge) owns(s mqttsession.Bridge) bool {
+	return s.Account == b.Account && s.ClientID == b.sessionID()
+}
+
+// session describes the bridge's session. It is empty unless this node leads it.
+func (b *bridge) session() mqttsession.Bridge {
+	all := b.host.Sessions()
+	if i := slices.IndexFunc(all, b.owns); i >= 0 {
+		return all[i]
+	}
+	return mqttsession.Bridge{}
+}
+
+func (b *bridge) waiting() int {
+	s := b.session()
+	return s.Queued + s.InFlight
+}
+
+// run connects again and again, until ctx ends.
+func (b *bridge) run(ctx context.Context) {
+	var backoff retry.Backoff
+	for pause := time.Duration(0); retry.Sleep(ctx, pause); {
+		dials, err := b.takeTurn(ctx)
+		if dials {
+			err = b.connect(ctx)
+		}
+		b.settle()
+		if ctx.Err() != nil || errors.Is(err, errRenew) {
+			err = nil
+		}
+		sound, news := b.state.disconnect(time.Now(), err)
+		b.state.observe(time.Now(), b.waiting())
+		if news {
+			b.log.Warn("MQTT bridge is not connected, and tries again", "reason", err)
+		}
+		if sound || !dials {
+			backoff = 0
+		}
+		pause = standbyEvery
+		if dials {
+			pause = backoff.Next(minPause, maxPause)
+		}
+	}
+}
+
+// takeTurn reports whether this node has to dial. In a cluster that is the leader of the sessions. A new leader ends
+// the sessions' connections, and with them the splice of the former one.
+func (b *bridge) takeTurn(ctx context.Context) (bool, error) {
+	cluster := b.host.Cluster
+	if cluster == nil {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	leads, err := cluster.LeadsSessions(ctx, b.Account)
+	if leads || err != nil {
+		b.state.assign(time.Now(), !leads, nil)
+		return leads, err
+	}
+	peers, _ := cluster.PeerBridges(ctx)
+	i := slices.IndexFunc(peers, func(p fleet.Bridge) bool { return p.Name == b.Name && !p.Standby })
+	if i < 0 {
+		b.state.assign(time.Now(), true, nil)
+		return false, errors.New("the node that leads $MQTT_msgs does not run the bridge; give all nodes the same release and the same bridges")
+	}
+	b.state.assign(time.Now(), true, &peers[i])
+	return false, nil
+}
+
+func (b *bridge) dial(ctx context.Context) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout-time.Second) // its error says more than the lack of a CONNACK
+	defer cancel()
+	conn, err := b.host.Broker.Network().Dial(ctx, b.URL.Host)
+	if err != nil || b.URL.Scheme == "mqtt" {
+		return conn, err
+	}
+	settings := b.TLS.ClientConfig(b.URL.Hostname())
+	settings.NextProtos = b.ALPN
+	secure := tls.Client(conn, settings)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, fmt.Errorf("the TLS handshake has failed: %w; check the URL and `tls`", err)
+	}
+	return secure, nil
+}
+
+// report records the loss of count messages, or of an unknown number if count is 0.
+func (b *bridge) report(c health.Condition, count uint64) {
+	const logEvery = 10 * time.Second
+	b.host.Record(c.Of(health.Object{Type: "bridge", Name: b.Name}).Occurred(count, time.Now()))
+	if time.Since(b.logged) >= logEvery {
+		b.logged = time.Now()
+		b.log.Warn("MQTT bridge has lost messages", "reason", c.Text)
+	}
+}
+
+func (b *bridge) describe() fleet.Bridge {
+	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.ClientID, Waiting: b.waiting()}
+	b.state.describe(time.Now(), &d)
+	return d
+}
