@@ -83,6 +83,7 @@ func source(t *testing.T) *metrics.Source {
 			st.Orders = []fleet.Orders{{Stream: "A", Known: true, Open: 5, Undelivered: 2}, {Stream: "UNKNOWN"}}
 			st.Sinks = []fleet.Sink{{Name: "SALES", Committed: sample.Start, Waiting: 1450, Lag: 180, Error: "connection refused"}}
 			st.MQTT = &admin.MQTT{Queued: 5, Dropped: map[string]uint64{"denied": 2}}
+			st.MQTT.Bridges = []fleet.Bridge{{Name: "main", Connected: true, Waiting: 7, Sent: 3, Received: 1}}
 			st.LeafNodes = &admin.LeafNodes{Dropped: map[string]uint64{"denied": 1}, Failures: map[string]uint64{"loop": 1}}
 			st.Conditions = health.List{health.SinkFailing.Plain(), health.SinkFailing.Plain()}
 			st.Expiries = []admin.Expiry{{Block: "tls", NotAfter: time.Unix(900, 0)}, {Block: "tls", NotAfter: time.Unix(700, 0)}}
@@ -147,6 +148,7 @@ func TestMetrics(t *testing.T) {
 		"petiole_sink_waiting_messages": 1450, "petiole_sink_lag_seconds": 180, "petiole_sink_failing": 1, "petiole_sink_overdue": 0,
 		"petiole_edge_budget_used_ratio": 0.25, "petiole_export_late_readings_total": 3, "petiole_export_partial_summaries_total": 2,
 		"petiole_mqtt_queued_messages": 5, "petiole_mqtt_dropped_total": 2, "petiole_cluster_log_bytes": 900, "petiole_cluster_log_syncs_total": 12,
+		"petiole_mqtt_bridge_connected": 1, "petiole_mqtt_bridge_waiting_messages": 7,
 		"petiole_replica_copy_remaining_bytes": 30, "petiole_cluster_has_leader": 0, "petiole_cluster_led_streams": 1, "petiole_cluster_leaderless_streams": 1,
 		"petiole_cluster_under_replicated_streams": 1, "petiole_replica_lag_entries": 7, "petiole_gateway_dropped_messages_total": 4,
 	} {
