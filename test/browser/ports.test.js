@@ -1,45 +1,31 @@
 // A page in a real browser subscribes at an edge, with NATS and with MQTT over WebSocket.
 import assert from 'node:assert/strict';
-import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
-import { tmpdir } from 'node:os';
-import { join } from 'node:path';
-import { createInterface } from 'node:readline';
 import { after, before, test } from 'node:test';
-import { launch } from './start.js';
+import { buildEdge, launch } from './start.js';
 
-const dir = mkdtempSync(join(tmpdir(), 'petiole-ports-'));
 const site = createServer((_, response) => response.setHeader('Set-Cookie', 'login=secret; HttpOnly').end('<!doctype html><title>Panel</title>'));
 let edge, browser, url;
 
 before(async () => {
   await once(site.listen(0, '127.0.0.1'), 'listening');
-  const program = join(dir, 'edge'), conf = join(dir, 'edge.conf');
-  execFileSync('go', ['build', '-o', program, '../../cmd/edge'], { cwd: import.meta.dirname, stdio: 'inherit' });
-  writeFileSync(conf, `
-    listen: "127.0.0.1:-1", store_dir: "${join(dir, 'store')}", log_format: json
+  edge = buildEdge();
+  const ready = await edge.start(`
     authorization { token: secret, timeout: "10m" }
     mqtt { listen: "127.0.0.1:-1", js_api_timeout: "10m" }
     websocket {
       listen: "127.0.0.1:-1", no_tls: true, compression: true, handshake_timeout: "10m"
       token_cookie: login, allowed_origins: "http://127.0.0.1:${site.address().port}"
     }`);
-  edge = spawn(program, ['-c', conf], { stdio: ['ignore', 'ignore', 'pipe'] });
-  url = await new Promise((resolve, reject) => {
-    let log = '';
-    createInterface(edge.stderr).on('line', line => line.includes('edge is ready') ? resolve(JSON.parse(line).websocket) : log += line);
-    edge.once('close', code => reject(new Error(`the edge has ended with ${code}: ${log}`)));
-  });
+  url = ready.websocket;
   browser = await launch();
 });
 
 after(async () => {
   await browser?.close();
   site.close();
-  if (edge?.kill()) await once(edge, 'exit');
-  rmSync(dir, { recursive: true });
+  await edge?.remove();
 });
 
 // exchange runs in the page. It subscribes with both protocols, and then publishes with each.

@@ -1,6 +1,7 @@
-// Starts what the tests need: the page with invented fleets, and a browser.
+// Starts what the tests need: the page with invented fleets, an edge, and a browser.
 import { execFileSync, spawn } from 'node:child_process';
-import { accessSync, constants, mkdtempSync, rmSync } from 'node:fs';
+import { once } from 'node:events';
+import { accessSync, constants, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { tmpdir } from 'node:os';
 import { createInterface } from 'node:readline';
@@ -36,6 +37,32 @@ export async function start() {
     async stop() {
       await browser.close();
       server.kill();
+      rmSync(dir, { recursive: true });
+    },
+  };
+}
+
+// buildEdge returns an edge that keeps its store from one start to the next.
+export function buildEdge() {
+  const dir = mkdtempSync(join(tmpdir(), 'petiole-edge-')), program = join(dir, 'edge'), conf = join(dir, 'edge.conf');
+  execFileSync('go', ['build', '-o', program, '../../cmd/edge'], { cwd: import.meta.dirname, stdio: 'inherit' });
+  let edge;
+  return {
+    // start returns the fields of the log line that has the edge's addresses.
+    start(settings) {
+      writeFileSync(conf, `listen: "127.0.0.1:-1", store_dir: "${join(dir, 'store')}", log_format: json\n${settings}`);
+      edge = spawn(program, ['-c', conf], { stdio: ['ignore', 'ignore', 'pipe'] });
+      return new Promise((resolve, reject) => {
+        let log = '';
+        createInterface(edge.stderr).on('line', line => line.includes('edge is ready') ? resolve(JSON.parse(line)) : log += line);
+        edge.once('close', code => reject(new Error(`the edge has ended with ${code}: ${log}`)));
+      });
+    },
+    async kill() {
+      if (edge?.kill('SIGKILL')) await once(edge, 'exit');
+    },
+    async remove() {
+      await this.kill();
       rmSync(dir, { recursive: true });
     },
   };
