@@ -82,6 +82,7 @@ need() {
 		[gcc]='gcc libc6-dev' [mkfs.ext4]=e2fsprogs [mkfs.xfs]=xfsprogs [ip]=iproute2 [tinyproxy]=tinyproxy-bin
 		[mosquitto_pub]=mosquitto-clients [initdb]=postgresql [qemu-system-x86_64]=qemu-system-x86 [qemu-arm]=qemu-user
 		[/usr/lib/wine/wine64]=wine64 [x86_64-w64-mingw32-gcc]=gcc-mingw-w64-x86-64 [promtool]=prometheus
+		[mariadbd]=mariadb-server
 	)
 	local program missing='' postgres
 	postgres=$(printf ':%s' /usr/lib/postgresql/*/bin)
