@@ -3,6 +3,7 @@ package hub
 import (
 	"context"
 	"errors"
+	"time"
 
 	"petiole/hub/edgepool"
 	"petiole/hub/internal/peering"
@@ -30,7 +31,7 @@ func ownOmissions(ctx context.Context, n *app.Node) ([]book.Omission, error) {
 	if len(list) == 0 {
 		return nil, err
 	}
-	all, err := ownStatements(ctx, n, book.Query{})
+	all, err := ownStatements(ctx, n, book.Query{From: time.Now()}) // only their names count
 	return book.Unexplained(list, all), err
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"petiole/hub/devices"
@@ -21,7 +22,8 @@ import (
 
 // belowOf returns what a site's link needs to know about the site's edges.
 func belowOf(n *app.Node) *report.Below {
-	return &report.Below{Edges: siteEdges{n}.sums, Books: siteEdges{n}.supplies}
+	books := &siteBooks{siteEdges: siteEdges{n}}
+	return &report.Below{Edges: siteEdges{n}.sums, Books: books.supplies}
 }
 
 // siteEdges reads the state of a site's edges. Their listener may restart, or run on another node.
@@ -42,10 +44,28 @@ func (s siteEdges) judgePlans(added []config.Export) {
 	}
 }
 
-func (s siteEdges) supplies(ctx context.Context, fresh time.Time, exported [][]book.Source) ([]book.Supply, error) {
+// siteBooks reads a site's books, and keeps their pasts.
+type siteBooks struct {
+	siteEdges
+
+	mu    sync.Mutex // an old link may still be reading
+	pasts book.Pasts
+}
+
+func (s *siteBooks) read(ctx context.Context, fresh time.Time) ([]book.Statement, []book.Omission, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, booksTimeout)
 	defer cancel()
-	statements, omissions, err := readBooks(ctx, s.node, book.Query{Fresh: fresh})
+	statements, omissions, err := readBooks(ctx, s.node, book.Query{Fresh: fresh, Split: true, Pasts: s.pasts.IDs()})
+	if err == nil {
+		s.pasts = s.pasts.Complete(statements)
+	}
+	return statements, omissions, err
+}
+
+func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]book.Source) ([]book.Supply, error) {
+	statements, omissions, err := s.read(ctx, fresh)
 	if err != nil {
 		return nil, err
 	}

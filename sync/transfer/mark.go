@@ -103,7 +103,7 @@ type Marker struct {
 
 // NewMarker returns the marker of a connection that has not made an offer yet. books is nil unless the edge is a site.
 func (s *Sender) NewMarker(books Books) *Marker {
-	m := &Marker{sender: s, books: books, survey: survey{readOut: make([]readMark, len(s.dests))}, surveyed: map[int]fleet.Mark{}}
+	m := &Marker{sender: s, books: books, survey: newSurvey(len(s.dests)), surveyed: map[int]fleet.Mark{}}
 	for _, d := range s.dests {
 		d.offer.Store(0)
 		m.queues = append(m.queues, markQueue{destination: d, sender: s})

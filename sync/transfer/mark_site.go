@@ -31,6 +31,12 @@ type survey struct {
 	question
 	read    time.Time  // when the books were last read
 	readOut []readMark // by destination
+
+	condensed []book.Condensed // likewise
+}
+
+func newSurvey(destinations int) survey {
+	return survey{readOut: make([]readMark, destinations), condensed: make([]book.Condensed, destinations)}
 }
 
 // readMark is the last mark that the books have given a destination.
@@ -77,7 +83,7 @@ func (m *Marker) Survey(ctx context.Context) {
 		next := s.void("the site cannot read its books: run `hub reconcile` there")
 		next.Basis.Brief = young
 		if err == nil {
-			next = s.markOf(&supplies[i])
+			next = s.markOf(&supplies[i], &s.condensed[i])
 		}
 		if sources[i] != nil && s.readOut[i].take(now, next) {
 			m.mu.Lock()
@@ -102,7 +108,7 @@ func (q *question) void(why string) fleet.Mark {
 }
 
 // markOf lowers the question to what the edges have answered, by both clocks.
-func (q *question) markOf(supply *book.Supply) fleet.Mark {
+func (q *question) markOf(supply *book.Supply, last *book.Condensed) fleet.Mark {
 	if len(supply.Statements) > 0 && q.skew.Abs() > maxSkew {
 		return q.void("the site's clock is over a minute off")
 	}
@@ -110,7 +116,7 @@ func (q *question) markOf(supply *book.Supply) fleet.Mark {
 		return q.void(supply.Doubt + ": run `hub reconcile` there")
 	}
 	ahead := max(q.skew, 0).Truncate(time.Second) // the line's delay must not keep a window that ends at midnight from completing its day
-	through, basis := supply.Basis(q.Through.Add(ahead))
+	through, basis := supply.Basis(q.Through.Add(ahead), last)
 	if !through.IsZero() {
 		through = through.Add(-ahead)
 	}

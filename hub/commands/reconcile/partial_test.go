@@ -72,8 +72,8 @@ func TestARangeGivesTheSamePeriods(t *testing.T) {
 			answer := book.Answer{Statements: map[string][]book.Statement{}}
 			for cluster, list := range books {
 				statement := list[0]
-				if !older[cluster] {
-					statement = statement.From(q.From)
+				if !older[cluster] && !q.From.IsZero() {
+					statement = statement.Around(book.Interval{Since: q.From, Until: q.Until})
 				}
 				answer.Statements[cluster] = []book.Statement{statement}
 				if len(books) == 1 {
@@ -97,7 +97,7 @@ func TestARangeGivesTheSamePeriods(t *testing.T) {
 			t.Fatalf("within %v:\n got %s\nwant %s", within, gotText, wantText)
 		}
 	}
-	if sent > whole*4/5 || repeats == 0 {
+	if sent > whole/2 || repeats == 0 {
 		t.Errorf("%d of %d entries were sent, and %d questions repeated", sent, whole, repeats)
 	}
 }

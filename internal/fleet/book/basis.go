@@ -32,20 +32,17 @@ type Supply struct {
 const maxBasis = 32
 
 // Basis returns the time up to which no edge waits, but at most limit, and the exceptions. Times are the site's.
-func (s *Supply) Basis(limit time.Time) (through time.Time, _ *fleet.Basis) {
-	through, basis := limit, &fleet.Basis{Trimmed: s.Trimmed}
-	var findings []Finding
-	if s.Indirect {
-		findings = append(findings, Finding{Period: Period{State: Unknown, Cause: Indirect}})
-	}
+// It reads the pasts of split statements only if c does not have the exceptions yet.
+func (s *Supply) Basis(limit time.Time, c *Condensed) (through time.Time, _ *fleet.Basis) {
+	through, basis := limit, &fleet.Basis{Trimmed: s.Trimmed, Books: len(s.Statements)}
+	var pasts []uint64
 	for i := range s.Statements {
 		st := &s.Statements[i]
-		basis.Books++
-		for _, f := range applyClosures(mergeFindings(s.Statements[i:i+1]), st.Closures) {
+		if st.Past != nil {
+			pasts = append(pasts, st.Past.ID)
+		}
+		for _, f := range st.signedFindings() {
 			if f.State != Waiting {
-				if f.Cause != Ended {
-					findings = append(findings, Finding{Period: f.Period})
-				}
 				continue
 			}
 			_, marked := st.Marks[f.Device]
@@ -58,15 +55,64 @@ func (s *Supply) Basis(limit time.Time) (through time.Time, _ *fleet.Basis) {
 			}
 		}
 	}
+	recent := s.exceptions(func(st Statement) Statement { return st })
+	if !c.holds(pasts, recent, through) {
+		*c = Condensed{pasts: pasts, recent: recent, through: through}
+		c.condense(s.exceptions(Statement.Whole))
+	}
+	basis.Periods = c.periods
+	return through, basis
+}
+
+func (s Statement) signedFindings() []Finding {
+	return applyClosures(mergeFindings([]Statement{s}), s.Closures)
+}
+
+// exceptions returns the findings that head office needs, of a part of each statement.
+func (s *Supply) exceptions(part func(Statement) Statement) (list []Finding) {
+	if s.Indirect {
+		list = append(list, Finding{Period: Period{State: Unknown, Cause: Indirect}})
+	}
+	for _, st := range s.Statements {
+		for _, f := range part(st).signedFindings() {
+			if f.State != Waiting && f.Cause != Ended {
+				list = append(list, Finding{Period: f.Period})
+			}
+		}
+	}
+	return list
+}
+
+// Condensed keeps the periods of a site's last basis, and what they follow from. Most marks change none of that.
+type Condensed struct {
+	periods []json.RawMessage
+
+	pasts   []uint64
+	recent  []Finding
+	through time.Time
+	assumed []time.Time // the ends of the assumed findings
+}
+
+func (c *Condensed) holds(pasts []uint64, recent []Finding, through time.Time) bool {
+	same := func(a, b Finding) bool { return a.Equal(b.Period) }
+	passed := func(end time.Time) bool { return end.Before(through) != end.Before(c.through) }
+	return slices.Equal(pasts, c.pasts) && slices.EqualFunc(recent, c.recent, same) && !slices.ContainsFunc(c.assumed, passed)
+}
+
+func (c *Condensed) condense(findings []Finding) {
 	for i := range findings {
-		if f := &findings[i]; f.State == Assumed && !f.Until.Before(through) { // so it need not be sent with each mark
+		f := &findings[i]
+		if f.State != Assumed {
+			continue
+		}
+		c.assumed = append(c.assumed, f.Until)
+		if !f.Until.Before(c.through) { // so it need not be sent with each mark
 			f.Until = time.Time{}
 		}
 	}
 	for _, f := range condense(findings, maxBasis) {
-		basis.Periods = append(basis.Periods, encodePeriod(f.Period))
+		c.periods = append(c.periods, encodePeriod(f.Period))
 	}
-	return through, basis
 }
 
 // maxEncoded is the size in bytes of a period that fits a report.

@@ -214,15 +214,20 @@ func (l *Line) findingsBelow() (list []Finding) {
 }
 
 // SettledBelow returns the latest news of a gap of a site's edges that is filled or closed, or zero.
-func (b *Book) SettledBelow() (at time.Time) {
-	for _, l := range b.Lines {
-		for _, f := range applyClosures(l.findingsBelow(), b.Closures) {
-			if wasGap := f.Cause != "" && f.Cause != Unproven; wasGap && f.State.Final() {
-				at = fleet.Later(at, f.Found)
-			}
+func (b *Book) SettledBelow() time.Time { return b.review().settledBelow }
+
+// reviewBelow adds the findings of a site's edges to a review.
+func (b *Book) reviewBelow(r *review, findings []Finding) {
+	for _, f := range findings {
+		if g := (gap{Finding: f, Acked: true}); f.State == Gap && !b.closed(&g) { // the site raises their alarms
+			r.open = append(r.open, &g)
 		}
 	}
-	return at
+	for _, f := range applyClosures(findings, b.Closures) {
+		if wasGap := f.Cause != "" && f.Cause != Unproven; wasGap && f.State.Final() {
+			r.settledBelow = fleet.Later(r.settledBelow, f.Found)
+		}
+	}
 }
 
 // hasEdges reports whether edges may hold messages for the export of a site.

@@ -31,7 +31,7 @@ func (x *tiers) step(want string) {
 	x.plant.now = x.plant.now.Add(time.Hour)
 	x.plant.scan()
 	supply := x.more
-	supply.Statements = append(slices.Clip(supply.Statements), x.plant.Statement())
+	supply.Statements = append(slices.Clip(supply.Statements), x.plant.Split())
 	x.site.supply = &supply
 	x.office.step(want)
 }
@@ -86,7 +86,7 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 		x.step("complete 1 waiting")
 		x.gateway.lose(fleet.Deleted, 1)
 		x.step("complete 1 gap:deleted:1 2 waiting")
-		x.plant.Gaps, x.more = nil, Supply{}
+		x.plant.Gaps, x.plant.memo, x.more = nil, memo{}, Supply{}
 		x.step("complete 1 gap:deleted:1 2 gap:edges_missing 3 waiting")
 		x.step("complete 1 gap:deleted:1 2 gap:edges_missing 4 waiting")
 		x.office.closeGaps()
@@ -227,7 +227,7 @@ func TestSiteBlamesOnlyAnEdgeThatIsSlow(t *testing.T) {
 	asked := Delay{Text: "asked", Brief: true}
 	for want, second := range map[string]Delay{"some of its edges: asked": asked, "its edge b: no link": {Text: "no link"}} {
 		s := Supply{Statements: []Statement{waits("a", asked), waits("b", second), waits("c", asked)}}
-		if _, basis := s.Basis(start.Add(day)); basis.Delay != want {
+		if _, basis := s.Basis(start.Add(day), &Condensed{}); basis.Delay != want {
 			t.Errorf("got %q, want %q", basis.Delay, want)
 		}
 	}

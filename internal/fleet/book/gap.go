@@ -113,26 +113,16 @@ func (b *Book) closed(g *gap) bool {
 }
 
 // openGaps returns the gaps that are neither filled nor closed.
-func (b *Book) openGaps() (open []*gap) {
-	for i := range b.Gaps {
-		open = append(open, &b.Gaps[i])
-	}
+func (b *Book) openGaps() []*gap {
+	open := slices.Clone(b.review().open)
 	for _, l := range b.Lines {
-		open = append(open, l.gaps()...)
-		for _, f := range l.findingsBelow() {
-			open = append(open, &gap{Finding: f, Acked: true}) // the site raises their alarms
-		}
+		open = append(open, slices.DeleteFunc(l.gaps(), b.closed)...)
 	}
-	return slices.DeleteFunc(open, func(g *gap) bool { return g.State != Gap || b.closed(g) })
+	return open
 }
 
 // endless returns the gap of an export that has ended and not returned, or nil.
-func (b *Book) endless() *gap {
-	if i := slices.IndexFunc(b.Gaps, func(g gap) bool { return g.Until.IsZero() }); i >= 0 {
-		return &b.Gaps[i]
-	}
-	return nil
-}
+func (b *Book) endless() *gap { return b.review().endless }
 
 // bound drops the oldest tenth of a full book. That time becomes unknown.
 func (b *Book) bound() {

@@ -3,6 +3,7 @@ package book
 import (
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -35,7 +36,8 @@ type computer struct {
 	row      fleet.ExportReport
 	arrivals fleet.Arrivals
 	supply   *Supply // of a site
-	ended    bool    // the hub has yet to see the end of its link
+	basis    Condensed
+	ended    bool // the hub has yet to see the end of its link
 }
 
 // scenario runs a test on a book that stays in memory, and on one that is read from its record after each step.
@@ -93,7 +95,7 @@ func (pc *computer) answer() {
 	if pc.ledger.Waiting == 0 && pc.Marking.Offered {
 		pc.row.Mark.Asked, pc.row.Mark.Through = pc.Seen, pc.Seen
 		if pc.Site {
-			pc.row.Mark.Through, pc.row.Mark.Basis = pc.supply.Basis(pc.Seen)
+			pc.row.Mark.Through, pc.row.Mark.Basis = pc.supply.Basis(pc.Seen, &pc.basis)
 		}
 	}
 }
@@ -137,6 +139,21 @@ func (s *shop) scan() {
 	Rest(append([]*Book{s.Book}, s.others...), &s.timetable, s.now)
 	for _, l := range s.Lines {
 		s.checkInvariants(l)
+	}
+	if len(s.Gaps) < 50 { // it is slow
+		s.checkMemo()
+	}
+}
+
+// checkMemo compares what the book remembers with what it would work out now.
+func (s *shop) checkMemo() {
+	fresh := *s.Book
+	fresh.memo = memo{}
+	if got, want := s.review(), fresh.review(); !reflect.DeepEqual(got, want) {
+		s.t.Fatalf("the review is %+v, not %+v", got, want)
+	}
+	if got, want := Periods([]Statement{s.Split().Whole()}), Periods([]Statement{s.Statement()}); !reflect.DeepEqual(got, want) {
+		s.t.Fatalf("the split statement gives\n%s, not\n%s", format(got), format(want))
 	}
 }
 

@@ -17,10 +17,8 @@ func (b *Book) signedTime(l *Line) (list []Interval) {
 	for i := range l.Rest.Closed {
 		list = l.appendUnmarked(list, l.Rest.Closed[i].Interval)
 	}
-	for i := range b.Closures {
-		if c := &b.Closures[i]; c.Waiting {
-			list = l.appendUnmarked(list, c.Interval)
-		}
+	for _, v := range b.review().waiting {
+		list = l.appendUnmarked(list, v)
 	}
 	return list
 }
@@ -28,10 +26,8 @@ func (b *Book) signedTime(l *Line) (list []Interval) {
 // signedEnds returns the closed gaps in which a computer's export had ended. The export may bring their messages
 // when it returns.
 func (b *Book) signedEnds(l *Line) (list []Interval) {
-	for i := range b.Gaps {
-		if g := &b.Gaps[i]; g.Cause == ExportEnded && b.closed(g) {
-			list = l.appendUnmarked(list, g.Interval)
-		}
+	for _, v := range b.review().signedEnds {
+		list = l.appendUnmarked(list, v)
 	}
 	return list
 }
