@@ -2,10 +2,12 @@ package sink
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
 	"petiole/internal/escape"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/lifecycle"
@@ -38,7 +40,19 @@ type posting struct {
 	forgetting string    // the text of an [ErrNoRecords], or ""
 
 	demanded, served uint64
+	asked            book.Interval // spans the times of the demands that are not served
 	replaced         chan struct{} // closed by the next update
+}
+
+func (v *posting) addDemand(asked book.Interval) {
+	// A database refuses times before the year 1.
+	asked.Since = fleet.Later(asked.Since, time.Time{})
+	asked.Until = fleet.Later(asked.Until, time.Time{})
+	if v.demanded > v.served {
+		asked = asked.Join(v.asked)
+	}
+	v.asked = asked
+	v.demanded++
 }
 
 func newBoard() *board {
@@ -62,7 +76,7 @@ func (b *board) update(change func(*posting)) posting {
 
 // demand reports whether the writer has brought the periods up to date in time. A repeated id waits for its first
 // demand, because a slow writer would be late for each new one.
-func (b *board) demand(ctx context.Context, id uint64) bool {
+func (b *board) demand(ctx context.Context, id uint64, asked book.Interval) bool {
 	ctx, cancel := context.WithTimeout(ctx, DemandPatience)
 	defer cancel()
 	var own uint64
@@ -73,7 +87,7 @@ func (b *board) demand(ctx context.Context, id uint64) bool {
 		if len(b.byID) >= maxRequests {
 			clear(b.byID)
 		}
-		v.demanded++
+		v.addDemand(asked)
 		own, b.byID[id] = v.demanded, v.demanded
 		b.demands.Wake()
 	})
@@ -101,12 +115,13 @@ func (b *board) conditions() (list health.List) {
 }
 
 // Periods returns the periods that this node has last seen in the destination, and [book.Block.Problem].
-// For a fresh request, the writer first fetches the books, and commits the rows that they need.
+// For a fresh request, the writer first looks for edits of its time, fetches the books, and commits
+// the rows that they need.
 func (s *Sink) Periods(ctx context.Context, req book.Request) (_ Periods, problem string) {
 	fresh, late := req.Fresh, false
 	if fresh && s.led() != nil {
 		s.wake.Wake() // the destination may be back
-		late = !s.board.demand(ctx, req.ID)
+		late = !s.board.demand(ctx, req.ID, req.Interval)
 	}
 	v := s.board.read()
 	_, exists := s.leader()
@@ -142,16 +157,9 @@ func (s *Sink) Periods(ctx context.Context, req book.Request) (_ Periods, proble
 // Shops returns the periods that overlap an interval, of the edges that match.
 func (all Periods) Shops(matches func(edge string) bool, within book.Interval) (shops []book.Shop) {
 	for _, edge := range all.Edges() {
-		if !matches(edge) {
-			continue
+		if matches(edge) {
+			shops = append(shops, book.Shop{Edge: edge, Periods: slices.Clone(timeline(all[edge]).within(within))})
 		}
-		shop := book.Shop{Edge: edge}
-		for _, p := range all[edge] {
-			if p.Overlaps(within) {
-				shop.Periods = append(shop.Periods, p)
-			}
-		}
-		shops = append(shops, shop)
 	}
 	return shops
 }

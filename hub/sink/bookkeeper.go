@@ -4,20 +4,27 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"petiole/internal/fleet/book"
 )
 
-// demandedFetch is how long the clusters may take for their books while a command waits.
-const demandedFetch = DemandPatience - time.Second
+const (
+	// demandedFetch is how long the clusters may take for their books while a command waits.
+	demandedFetch = DemandPatience - time.Second
+	// rereadEvery is how long an edit of the stored periods can go unnoticed, unless a command asks for its time.
+	rereadEvery = time.Hour
+)
 
 // fetched is an answer of the clusters.
 type fetched struct {
 	books
 	last   uint64 // the stream's last sequence after the answer
 	demand uint64 // the number of demands before the question
+
+	asked book.Interval // see [posting]
 }
 
 // bookkeeper copies the books into the destination, behind the rows of its writer.
@@ -27,6 +34,7 @@ type bookkeeper struct {
 
 	stored Periods   // nil while the destination refuses periods
 	read   time.Time // when they were last read
+	heads  map[string]head
 	// waiting has the oldest and the newest answer that wait for their rows. So a lasting backlog still advances.
 	waiting []*fetched
 }
@@ -56,7 +64,7 @@ func (k *bookkeeper) fetch(ctx context.Context) {
 		}
 		now := book.Stamp(w.o.Now())
 		asking, cancel := context.WithTimeout(ctx, timeout)
-		a := w.o.Books(asking, book.Query{Account: w.account, Stream: w.o.Stream, Unless: cache.versions})
+		a := w.o.Books(asking, cache.query(w.account, w.o.Stream))
 		cancel()
 		b := books{
 			account:   w.account,
@@ -67,7 +75,7 @@ func (k *bookkeeper) fetch(ctx context.Context) {
 			omissions: a.Omissions,
 		}
 		select {
-		case k.answers <- &fetched{b, w.stream.State().Last, posted.demanded}:
+		case k.answers <- &fetched{b, w.stream.State().Last, posted.demanded, posted.asked}:
 			w.changed.Wake()
 		case <-ctx.Done():
 			return
@@ -86,6 +94,12 @@ type bookCache struct {
 	versions  map[string]string
 	byCluster map[string][]book.Statement
 	byEdge    map[string][]book.Statement
+	pasts     book.Pasts
+}
+
+// query asks for what the cache lacks.
+func (c *bookCache) query(account, stream string) book.Query {
+	return book.Query{Account: account, Stream: stream, Unless: c.versions, Split: true, Pasts: c.pasts.IDs()}
 }
 
 // add takes an answer, and returns [books.edges].
@@ -93,13 +107,14 @@ func (c *bookCache) add(a book.Answer) map[string][]book.Statement {
 	if len(a.Statements) == 0 && maps.Equal(a.Versions, c.versions) {
 		return c.byEdge
 	}
-	next := bookCache{a.Versions, map[string][]book.Statement{}, map[string][]book.Statement{}}
+	next := bookCache{versions: a.Versions, byCluster: map[string][]book.Statement{}, byEdge: map[string][]book.Statement{}}
 	for cluster, version := range a.Versions {
 		if version == c.versions[cluster] {
 			next.byCluster[cluster] = c.byCluster[cluster]
 		}
 	}
 	maps.Copy(next.byCluster, a.Statements)
+	next.pasts = c.pasts.Complete(slices.Collect(maps.Values(next.byCluster))...)
 	for edge := range c.byEdge {
 		next.byEdge[edge] = nil
 	}
@@ -144,11 +159,8 @@ func (k *bookkeeper) advance(ctx context.Context) error {
 		k.w.board.update(func(v *posting) { v.exported = len(f.edges) > 0 })
 	default:
 	}
-	neverRead := k.read.IsZero()
-	if neverRead || (f != nil && k.needsReload()) {
-		if err := k.load(ctx); err != nil {
-			return err
-		}
+	if err := k.refresh(ctx, f); err != nil {
+		return err
 	}
 	if f != nil {
 		k.waiting = append(k.waiting[:min(len(k.waiting), 1)], f)
@@ -170,7 +182,7 @@ func (k *bookkeeper) advance(ctx context.Context) error {
 			continue
 		}
 		next := k.sheet().after(&due.books, k.w.position.epoch())
-		if written || len(next.periods.changedSince(k.stored)) == 0 { // then no file has to come early
+		if written || next.periods.Equal(k.stored) { // then no file has to come early
 			k.waiting = k.waiting[i+1:]
 			return k.settle(ctx, next, due)
 		}
@@ -179,7 +191,30 @@ func (k *bookkeeper) advance(ctx context.Context) error {
 }
 
 func (k *bookkeeper) sheet() sheet {
-	return sheet{k.w.position.State.Periods, k.stored, k.w.exports.Rosters}
+	return sheet{k.w.position.State.Periods, k.stored, k.w.exports.Rosters, k.heads}
+}
+
+// refresh loads the periods if the keeper has none, if that is due, or if those that a command asks for were edited.
+// f may be nil. A restore or another writer changes the position's token, and so ends this writer.
+func (k *bookkeeper) refresh(ctx context.Context, f *fetched) error {
+	switch {
+	case k.read.IsZero():
+	case f == nil:
+		return nil
+	case k.stored == nil, k.w.o.Now().Sub(k.read).Abs() >= rereadEvery:
+	case !k.demanded(f):
+		return nil
+	default:
+		var same bool
+		err := k.w.call(ctx, func(ctx context.Context) (err error) {
+			same, err = k.w.o.Destination.HasPeriods(ctx, k.stored, f.asked)
+			return err
+		})
+		if same || err != nil {
+			return err
+		}
+	}
+	return k.load(ctx)
 }
 
 // load reads the periods, and takes back those that the position does not cover.
@@ -239,19 +274,21 @@ func (k *bookkeeper) store(ctx context.Context, next sheet) error {
 	w := k.w
 	p, marks := w.position, *w.exports
 	p.State.Periods = next.coverage
-	p.State.endAlarms(k.stored, next.periods)
-	changed, sameRosters := next.periods.changedSince(k.stored), maps.EqualFunc(next.rosters, marks.Rosters, roster.equal)
+	changed, sameRosters := !next.periods.Equal(k.stored), maps.EqualFunc(next.rosters, marks.Rosters, roster.equal)
+	if changed {
+		p.State.endAlarms(k.stored, next.periods)
+	}
 	if !sameRosters {
 		marks.Rosters = next.rosters
 		marks.save(&p, w.o.Now().UTC())
 	}
-	if len(changed) > 0 || !sameRosters {
+	if changed || !sameRosters {
 		if w.ended() { // the noted sequence may belong to the next epoch
 			return nil
 		}
 		p.State.Periods.Digest = next.periods.digest()
 		err := w.call(ctx, func(ctx context.Context) (err error) {
-			p, err = w.o.Destination.WritePeriods(ctx, p, next.periods, changed)
+			p, err = w.o.Destination.WritePeriods(ctx, p, next.periods, k.stored)
 			return err
 		})
 		if err != nil {
@@ -260,13 +297,8 @@ func (k *bookkeeper) store(ctx context.Context, next sheet) error {
 	}
 	w.position = p
 	*w.exports = marks
-	k.stored = next.periods
+	k.stored, k.heads = next.periods, next.heads
 	w.progress.setPosition(&p) // an alarm may have ended
 	w.board.update(func(v *posting) { v.periods, v.confirmed = next.periods, next.Confirmed })
 	return nil
-}
-
-// needsReload reports whether the keeper has no periods, or has not read them for a heartbeat.
-func (k *bookkeeper) needsReload() bool {
-	return k.stored == nil || k.w.o.Now().Sub(k.read).Abs() >= heartbeat
 }

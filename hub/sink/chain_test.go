@@ -37,6 +37,8 @@ type memoryTable struct {
 	periods  []PeriodRow
 	events   []Event
 
+	periodsRead int // rows
+
 	delay    atomic.Int64 // of each write, in nanoseconds
 	lookedUp int
 	lookUp   func() error // runs before each lookup
@@ -102,17 +104,29 @@ func (d *memoryTable) Commit(_ context.Context, b *Batch) (Position, error) {
 func (d *memoryTable) ReadPeriods(context.Context) (Periods, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.periodsRead += len(d.periods)
 	return PeriodsOf(d.periods), nil
 }
 
-func (d *memoryTable) WritePeriods(_ context.Context, p Position, all Periods, _ []string) (Position, error) {
+func (d *memoryTable) HasPeriods(_ context.Context, all Periods, within book.Interval) (bool, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	since, until := Bounds(within)
+	rows := slices.DeleteFunc(slices.Clone(d.periods), func(r PeriodRow) bool { return r.Until < since || r.Since > until })
+	d.periodsRead += len(rows)
+	return PeriodsOf(rows).Equal(all.Touching(within)), nil
+}
+
+func (d *memoryTable) WritePeriods(_ context.Context, p Position, all, stored Periods) (Position, error) {
 	time.Sleep(time.Duration(d.delay.Load()))
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.intact() || d.stored().Token != p.Token {
 		return p, ErrConflict
 	}
-	d.periods = all.Rows(all.Edges())
+	edit := all.EditOf(stored)
+	goes := func(r PeriodRow) bool { return edit.Delete[r.Edge] != "" && r.Until >= edit.Delete[r.Edge] }
+	d.periods = append(slices.DeleteFunc(d.periods, goes), edit.Insert...)
 	return d.store(p), nil
 }
 

@@ -123,6 +123,7 @@ type sheet struct {
 	coverage
 	periods Periods
 	rosters map[string]roster
+	heads   map[string]head // are not stored; any other change of the periods than [sheet.after] drops them
 }
 
 // verified takes back the final periods, unless the position covers exactly these. The books then prove them again.
@@ -134,7 +135,7 @@ func (s sheet) verified() sheet {
 	if !covered && s.Digest != newPosition {
 		s.doubt(fleet.Later(s.Lost, s.Found)) // the periods may have lost the sink's gaps
 	}
-	s.periods = maps.Clone(s.periods)
+	s.periods, s.heads = maps.Clone(s.periods), nil
 	for edge, list := range s.periods {
 		if book.Bookless(list) { // it needs no rows
 			continue
@@ -153,10 +154,13 @@ func (s sheet) verified() sheet {
 func (s sheet) after(b *books, epoch uint64) sheet {
 	stored := s.periods
 	s.periods = stored.booked()
-	next := sheet{s.coverage, make(Periods, len(s.periods)), make(map[string]roster, len(s.rosters))}
+	next := sheet{s.coverage, make(Periods, len(s.periods)), make(map[string]roster, len(s.rosters)), make(map[string]head, len(s.heads))}
 	next.Unwritten, next.Whole = loss{}, len(b.silent) == 0 && len(b.edges) > 0
 	update := func(edge string) {
-		list, r := s.edgeAfter(edge, b, epoch)
+		list, r, h := s.followEdge(edge, b, epoch)
+		if h != (head{}) {
+			next.heads[edge] = h
+		}
 		if list != nil {
 			next.periods[edge] = list
 		}
@@ -183,24 +187,26 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 	return next
 }
 
-func (s sheet) edgeAfter(edge string, b *books, epoch uint64) (timeline, roster) {
-	list, r := timeline(s.periods[edge]), s.rosters[edge]
+// edgeAfter returns the periods of an edge that follow from list and all its statements. routine says that no loss,
+// silence or doubt has had a part in them.
+func (s sheet) edgeAfter(edge string, list timeline, all []book.Statement, b *books, epoch uint64) (_ timeline, _ roster, routine bool) {
+	r := s.rosters[edge]
 	lost := s.Unwritten
 	if list == nil {
 		lost = s.Unlisted
 	}
-	all, listed := b.edges[edge]
+	_, listed := b.edges[edge]
 	proofs := slices.DeleteFunc(slices.Clone(all), lacksLines)
 	silent := func(cluster string) bool { _, ok := b.silent[cluster]; return ok }
 	ofOtherEpoch := func(st book.Statement) bool { return st.Epoch != epoch }
 	// A silent cluster may have the books of an edge that is new, or of which a computer is missing.
 	mayBeInSilentCluster := len(b.silent) > 0 && (len(r.Clusters) == 0 || len(proofs) == 0 || r.loses(r.after(proofs)))
 	if mayBeInSilentCluster || slices.ContainsFunc(r.Clusters, silent) || slices.ContainsFunc(proofs, ofOtherEpoch) {
-		return list.expire(s.Confirmed).lose(lost), r
+		return list.expire(s.Confirmed).lose(lost), r, false
 	}
 	owesNothing := listed && len(all)+len(r.Awaited) == 0
 	if owesNothing && len(list) <= 1 && list.last().State == book.Waiting {
-		return nil, roster{} // the export has ended before it ran
+		return nil, roster{}, false // the export has ended before it ran
 	}
 
 	e := s.weigh(all, proofs, b.time)
@@ -212,7 +218,7 @@ func (s sheet) edgeAfter(edge string, b *books, epoch uint64) (timeline, roster)
 	e.periods = b.doubted(edge, e.periods)
 	next := r.after(proofs)
 	e.whole = len(proofs) > 0 && len(next.Lost) == 0
-	if !samePeriod(list.last(), storable(e.periods.last())) {
+	if !list.last().Equal(storable(e.periods.last())) {
 		list = list.expire(s.Confirmed)
 	}
 	list = list.lose(lost)
@@ -223,7 +229,8 @@ func (s sheet) edgeAfter(edge string, b *books, epoch uint64) (timeline, roster)
 	if len(b.silent) > 0 { // the name may have returned there
 		list = list.expire(s.Confirmed)
 	}
-	return list, next
+	omitted := slices.ContainsFunc(b.omissions, func(o book.Omission) bool { return o.Edge == edge })
+	return list, next, e.whole && lost.Time.IsZero() && len(b.silent) == 0 && !omitted
 }
 
 // weigh takes the closures of all statements, and the rest from proofs.

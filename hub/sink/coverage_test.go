@@ -2,7 +2,6 @@ package sink
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -315,7 +314,8 @@ func TestOnlyChangedShopsAreRewritten(t *testing.T) {
 	}
 	before := sheet{}.after(b, 1)
 	b.edges["7"] = []book.Statement{marked("pc", 3)}
-	if changed := before.after(b, 1).periods.changedSince(before.periods); !slices.Equal(changed, []string{"7"}) {
-		t.Errorf("changed: %v", changed)
+	edit := before.after(b, 1).periods.EditOf(before.periods)
+	if len(edit.Delete) != 1 || len(edit.Insert) != 2 || edit.Insert[0].Edge != "7" {
+		t.Errorf("the edit is %v", edit)
 	}
 }

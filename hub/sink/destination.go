@@ -34,9 +34,12 @@ type Destination interface {
 	Commit(ctx context.Context, b *Batch) (Position, error)
 	// ReadPeriods returns the stored periods, which are never nil. It follows Open, and creates what is missing.
 	ReadPeriods(ctx context.Context) (Periods, error)
-	// WritePeriods is like a Commit of p without rows, which also makes all the stored periods. These differ only in
-	// the edges that changed names, and p only in State and Exports.
-	WritePeriods(ctx context.Context, p Position, all Periods, changed []string) (Position, error)
+	// HasPeriods reports whether the stored periods that overlap an interval are those of all. If they are, it may
+	// still report false for an edit of another time.
+	HasPeriods(ctx context.Context, all Periods, within book.Interval) (bool, error)
+	// WritePeriods is like a Commit of p without rows, which also makes all the stored periods. stored has those
+	// that were last read or written. p has changed only in State and Exports.
+	WritePeriods(ctx context.Context, p Position, all, stored Periods) (Position, error)
 	// Close releases connections and files, and does not wait for a server.
 	Close()
 }

@@ -120,7 +120,7 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 	for key, gap := range f.gaps {
 		byEdge[key.edge] = append(byEdge[key.edge], *gap)
 	}
-	s.periods = maps.Clone(s.periods)
+	s.periods, s.heads = maps.Clone(s.periods), nil
 	for edge, list := range s.periods {
 		gaps := byEdge[edge]
 		unchanged := gaps == nil && len(f.released) == 0 && !slices.ContainsFunc(list, lostRows)

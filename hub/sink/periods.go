@@ -1,9 +1,6 @@
 package sink
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"maps"
 	"math"
 	"slices"
@@ -76,33 +73,67 @@ func PeriodsOf(rows []PeriodRow) Periods {
 	return all
 }
 
-func (all Periods) digest() string {
-	h := sha256.New()
-	_ = json.NewEncoder(h).Encode(all.Rows(all.Edges())) // cannot fail for strings and numbers
-	return hex.EncodeToString(h.Sum(nil)[:12])
-}
-
-// changedSince returns the edges that are new, are gone or have other periods.
-func (all Periods) changedSince(old Periods) (edges []string) {
+// Touching returns the periods that overlap or touch an interval.
+func (all Periods) Touching(v book.Interval) Periods {
+	v.Since = book.Stamp(v.Since).Add(-time.Microsecond)
+	if !v.Until.IsZero() {
+		v.Until = book.Stamp(v.Until).Add(time.Microsecond)
+	}
+	part := make(Periods, len(all))
 	for edge, list := range all {
-		if !slices.EqualFunc(list, old[edge], samePeriod) {
-			edges = append(edges, edge)
-		}
+		part[edge] = timeline(list).within(v)
 	}
-	for edge := range old {
-		if all[edge] == nil {
-			edges = append(edges, edge)
-		}
-	}
-	slices.Sort(edges)
-	return edges
+	return part
 }
 
-func samePeriod(a, b book.Period) bool {
-	if a.Missing != nil && b.Missing != nil && *a.Missing == *b.Missing {
-		a.Missing = b.Missing
+// Equal reports whether the same edges have the same periods.
+func (all Periods) Equal(o Periods) bool { return maps.EqualFunc(all, o, samePeriods) }
+
+func samePeriods(a, b []book.Period) bool { return len(a) == len(b) && commonPeriods(a, b) == len(a) }
+
+// commonPeriods returns how many of the first periods are the same.
+func commonPeriods(a, b []book.Period) (n int) {
+	shorter := min(len(a), len(b))
+	if shorter > 0 && &a[0] == &b[0] {
+		return shorter
 	}
-	return a == b
+	for n < shorter && a[n].Equal(b[n]) {
+		n++
+	}
+	return n
+}
+
+// Edit turns the rows of some periods into those of others.
+type Edit struct {
+	// Delete has a value of Until for each edge that loses rows. Those with that or a later one go.
+	Delete map[string]string
+	Insert []PeriodRow
+}
+
+// EditOf returns the edit that leaves each edge's first unchanged rows.
+func (all Periods) EditOf(stored Periods) Edit {
+	edit, tails := Edit{Delete: map[string]string{}}, maps.Clone(all)
+	for edge, old := range stored {
+		if samePeriods(old, all[edge]) {
+			delete(tails, edge)
+			continue
+		}
+		edit.Delete[edge] = "-infinity"
+		if timeline(old).coversAllTime() { // otherwise its rows were edited, and may end at any time
+			kept := min(commonPeriods(old, all[edge]), len(old)-1)
+			edit.Delete[edge] = formatTime(old[kept].Until, "infinity")
+			if kept > 0 {
+				tails[edge] = all[edge][kept:]
+			}
+		}
+	}
+	edit.Insert = tails.Rows(tails.Edges())
+	return edit
+}
+
+// Bounds returns the ends of an interval as a [PeriodRow] has them.
+func Bounds(v book.Interval) (since, until string) {
+	return formatTime(v.Since, "-infinity"), formatTime(v.Until, "infinity")
 }
 
 // storable returns p as every destination will return it.
@@ -118,12 +149,14 @@ func storable(p book.Period) book.Period {
 	return p
 }
 
-// formatTime has a fixed width, so that times sort as text.
+// timeLayout has a fixed width, so that times sort as text.
+const timeLayout = "2006-01-02T15:04:05.000000Z"
+
 func formatTime(t time.Time, zero string) string {
 	if t.IsZero() {
 		return zero
 	}
-	return t.UTC().Format("2006-01-02T15:04:05.000000Z")
+	return t.UTC().Format(timeLayout)
 }
 
 func parseTime(s string) time.Time {

@@ -24,6 +24,30 @@ func (l timeline) at(t time.Time) book.Period {
 	return book.Period{State: book.Waiting}
 }
 
+// search returns the index of the first period that ends after t.
+func (l timeline) search(t time.Time) int {
+	return sort.Search(len(l), func(i int) bool { return l[i].Until.IsZero() || l[i].Until.After(t) })
+}
+
+// within returns the periods that overlap an interval.
+func (l timeline) within(v book.Interval) timeline {
+	rest := l[l.search(v.Since):]
+	n := sort.Search(len(rest), func(i int) bool { return !rest[i].Overlaps(v) })
+	return rest[:n:n]
+}
+
+// coversAllTime reports whether each time has exactly one period.
+func (l timeline) coversAllTime() bool {
+	var end time.Time
+	for i, p := range l {
+		if !p.Since.Equal(end) || i < len(l)-1 && !p.Since.Before(p.Until) {
+			return false
+		}
+		end = p.Until
+	}
+	return len(l) > 0 && end.IsZero()
+}
+
 func (l timeline) last() book.Period {
 	if len(l) == 0 {
 		return book.Period{State: book.Waiting}

@@ -20,7 +20,7 @@ func (d *Directory) Commit(ctx context.Context, b *sink.Batch) (sink.Position, e
 }
 
 // commit also replaces the periods, unless they are nil.
-func (d *Directory) commit(ctx context.Context, b *sink.Batch, periods []sink.PeriodRow) (p sink.Position, err error) {
+func (d *Directory) commit(ctx context.Context, b *sink.Batch, periods sink.Periods) (p sink.Position, err error) {
 	defer explain(&err)
 	if d.head.Token == "" || d.head.Token != b.Position.Token {
 		return p, sink.ErrConflict
@@ -94,7 +94,7 @@ func (r record) after(b *sink.Batch, rows []*sink.Row, now time.Time) record {
 }
 
 // stage writes the files of a commit durably, under private names.
-func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, events []sink.Event, periods []sink.PeriodRow) error {
+func (d *Directory) stage(ctx context.Context, next *record, rows []*sink.Row, events []sink.Event, periods sink.Periods) error {
 	base := d.private(next.Token)
 	if len(rows) > 0 {
 		if err := d.write(base+rowsSuffix, func(w io.Writer) error { return encodeRows(ctx, w, rows) }); err != nil {

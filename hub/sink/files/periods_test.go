@@ -11,7 +11,7 @@ import (
 // writePeriods gives one shop a state, and names that in the position.
 func (w *writer) writePeriods(state book.State) (err error) {
 	w.position.State.Periods.Digest = string(state)
-	w.position, err = w.WritePeriods(w.t.Context(), w.position, sink.Periods{"ely": {{State: state}}}, []string{"ely"})
+	w.position, err = w.WritePeriods(w.t.Context(), w.position, sink.Periods{"ely": {{State: state}}}, nil)
 	return err
 }
 
@@ -31,6 +31,17 @@ func TestPeriodsChangeWithTheirPosition(t *testing.T) {
 			if err != nil || len(all["ely"]) != 1 || all["ely"][0].State != want || done && want != book.Complete {
 				t.Fatalf("step %d, seed %d: read %v, %v; the position has %s", step, seed, all, err, want)
 			}
+		}
+	}
+}
+
+func TestOtherPeriodsAreNoticed(t *testing.T) {
+	w := newWriter(t, newDisk(t, 1))
+	must(t, w.fill(1))
+	must(t, w.writePeriods(book.Waiting))
+	for state, want := range map[book.State]bool{book.Waiting: true, book.Complete: false} {
+		if got, err := w.HasPeriods(t.Context(), sink.Periods{"ely": {{State: state}}}, book.Interval{}); err != nil || got != want {
+			t.Errorf("%s: got %v, %v", state, got, err)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"petiole/hub/sink"
+	"petiole/internal/fleet/book"
 )
 
 // periodsShape names its columns like the JSON fields of sink.PeriodRow. It has no key, because one statement
@@ -28,20 +29,20 @@ var periodsShape = shape{columns: []column{
 
 const (
 	periodColumns = `edge, since, until, state, cause, missing, closed_by, closed_at, reason`
-	readPeriods   = `SELECT to_json(r) FROM (SELECT ` + periodColumns + ` FROM {periods} WHERE name = $1) r`
+	readPeriods   = `SELECT to_json(r) FROM (SELECT ` + periodColumns + ` FROM {periods} WHERE name = $1 AND until >= $2 AND since <= $3) r`
 	// impatient keeps a lock on the periods from holding up the rows.
 	impatient = `SET LOCAL lock_timeout = '2s'`
 )
 
 // writePeriods gives the position of table $1 the token $3, the state $4 and, unless it is NULL, $8, if it has the
-// token $2. Only then does it replace the periods of the edges $5 with $6. $7 is the time for [intact].
-// IS TRUE makes the server hash the edges. With stale statistics, a join would parse them again for each row.
+// token $2. Only then does it apply a [sink.Edit], which deletes $5 and inserts $6. $7 is the time for [intact].
+// $9 is the earliest time in $5, with which the index skips older rows.
 var writePeriods = `
 WITH moved AS (
 	UPDATE {positions} p SET token = $3, state = $4, exports = coalesce($8::json, p.exports)
 	WHERE name = $1 AND token = $2 AND ` + strings.Replace(intact, "$21", "$7", 1) + ` RETURNING name
 ), deleted AS (
-	DELETE FROM {periods} WHERE name = $1 AND (edge IN (SELECT json_array_elements_text($5))) IS TRUE AND EXISTS (SELECT FROM moved)
+	DELETE FROM {periods} WHERE name = $1 AND until >= $9 AND until >= ($5::jsonb->>edge)::timestamptz AND EXISTS (SELECT FROM moved)
 ), inserted AS (
 	INSERT INTO {periods} (name, ` + periodColumns + `)
 	SELECT moved.name, ` + periodColumns + ` FROM moved, json_populate_recordset(NULL::{periods}, $6)
@@ -53,13 +54,24 @@ func (t *Table) createPeriods() []string {
 	name := t.qualify(periodsTable)
 	return []string{
 		"CREATE TABLE IF NOT EXISTS " + name + periodsShape.shortDefinition(),
-		"CREATE INDEX IF NOT EXISTS petiole_periods_edge ON " + name + " (name, edge)",
+		"CREATE INDEX IF NOT EXISTS petiole_periods_until ON " + name + " (name, until)",
 		"ALTER TABLE " + name + " REPLICA IDENTITY FULL", // in a publication, it would refuse deletions
 	}
 }
 
 // ReadPeriods implements [sink.Destination].
-func (t *Table) ReadPeriods(ctx context.Context) (all sink.Periods, err error) {
+func (t *Table) ReadPeriods(ctx context.Context) (sink.Periods, error) {
+	return t.readPeriods(ctx, book.Interval{})
+}
+
+// HasPeriods implements [sink.Destination].
+func (t *Table) HasPeriods(ctx context.Context, all sink.Periods, within book.Interval) (bool, error) {
+	found, err := t.readPeriods(ctx, within)
+	return err == nil && found.Equal(all.Touching(within)), err
+}
+
+// readPeriods returns the periods that overlap or touch an interval.
+func (t *Table) readPeriods(ctx context.Context, within book.Interval) (all sink.Periods, err error) {
 	defer t.finishPeriods(&err)
 	if t.conn == nil {
 		return nil, sink.ErrConflict
@@ -67,7 +79,8 @@ func (t *Table) ReadPeriods(ctx context.Context) (all sink.Periods, err error) {
 	if err := t.reconnecting(ctx, func() error { return t.preparePeriods(ctx) }); err != nil {
 		return nil, err
 	}
-	result, err := t.readCommitted(ctx, t.expand(readPeriods), textParams(t.options.Table), nil, impatient)
+	since, until := sink.Bounds(within)
+	result, err := t.readCommitted(ctx, t.expand(readPeriods), textParams(t.options.Table, since, until), nil, impatient)
 	if err != nil {
 		return nil, err
 	}
@@ -116,20 +129,24 @@ func (t *Table) grantPeriods() string {
 }
 
 // WritePeriods implements [sink.Destination].
-func (t *Table) WritePeriods(ctx context.Context, p sink.Position, all sink.Periods, changed []string) (_ sink.Position, err error) {
+func (t *Table) WritePeriods(ctx context.Context, p sink.Position, all, stored sink.Periods) (_ sink.Position, err error) {
 	defer t.finishPeriods(&err)
 	if t.conn == nil {
 		return p, sink.ErrConflict
 	}
+	edit, earliest := all.EditOf(stored), "infinity"
+	for _, until := range edit.Delete {
+		earliest = min(earliest, until) // "-infinity" and "infinity" sort as text too
+	}
 	state, err1 := json.Marshal(p.State)
-	edges, err2 := json.Marshal(append([]string{}, changed...)) // never null
-	rows, err3 := json.Marshal(all.Rows(changed))
+	edges, err2 := json.Marshal(edit.Delete)
+	rows, err3 := json.Marshal(edit.Insert)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return p, err
 	}
 	token := rand.Text()
 	newest, exports := t.optionalParams(&p)
-	params := append(textParams(t.options.Table, p.Token, token), state, edges, rows, newest, exports)
+	params := append(textParams(t.options.Table, p.Token, token), state, edges, rows, newest, exports, []byte(earliest))
 	err = t.reconnecting(ctx, func() error {
 		result, err := t.readCommitted(ctx, t.expand(writePeriods), params, nil, impatient)
 		if err == nil && len(result.Rows) == 0 {

@@ -57,6 +57,7 @@ func TestServer(t *testing.T) {
 		{"sessions", testSessions},
 		{"rights", testRights},
 		{"periods", testPeriods},
+		{"old periods", testOldPeriods},
 		{"refused periods", testRefusedPeriods},
 		{"published periods", testPublishedPeriods},
 		{"records", testRecords},
