@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
@@ -72,7 +73,7 @@ func TestARangeGivesTheSamePeriods(t *testing.T) {
 			answer := book.Answer{Statements: map[string][]book.Statement{}}
 			for cluster, list := range books {
 				statement := list[0]
-				if !older[cluster] && !q.From.IsZero() {
+				if !older[cluster] && !slices.Contains(q.Whole, statement.Edge) {
 					statement = statement.Around(book.Interval{Since: q.From, Until: q.Until})
 				}
 				answer.Statements[cluster] = []book.Statement{statement}
@@ -80,7 +81,7 @@ func TestARangeGivesTheSamePeriods(t *testing.T) {
 					whole, sent = whole+size(list[0]), sent+size(statement)
 				}
 			}
-			if q.From.IsZero() {
+			if len(q.Whole) > 0 {
 				repeats++
 			}
 			return answer

@@ -20,7 +20,7 @@ func (b *Book) Answer(q *Query) Statement {
 			s.Past = &Past{ID: s.Past.ID, Until: s.Past.Until}
 		}
 		return s
-	case !q.From.IsZero():
+	case !q.From.IsZero() && !slices.Contains(q.Whole, b.Edge):
 		return b.Split().Around(Interval{q.From, q.Until})
 	}
 	return b.Statement()
