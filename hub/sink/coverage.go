@@ -123,7 +123,7 @@ type sheet struct {
 	coverage
 	periods Periods
 	rosters map[string]roster
-	heads   map[string]head // are not stored; any other change of the periods than [sheet.after] drops them
+	heads   map[string]head // are not stored; only [sheet.after] may change an edge's periods and keep its head
 }
 
 // verified takes back the final periods, unless the position covers exactly these. The books then prove them again.

@@ -120,13 +120,14 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 	for key, gap := range f.gaps {
 		byEdge[key.edge] = append(byEdge[key.edge], *gap)
 	}
-	s.periods, s.heads = maps.Clone(s.periods), nil
+	s.periods, s.heads = maps.Clone(s.periods), maps.Clone(s.heads)
 	for edge, list := range s.periods {
 		gaps := byEdge[edge]
 		unchanged := gaps == nil && len(f.released) == 0 && !slices.ContainsFunc(list, lostRows)
 		if book.Bookless(list) || unchanged {
 			continue
 		}
+		delete(s.heads, edge)
 		slices.SortFunc(gaps, func(a, b book.Period) int { return a.Since.Compare(b.Since) })
 		s.periods[edge] = timeline(list).rewrite(func(t time.Time, old book.Period) book.Period {
 			next, ended := f.judge(edge, t, old, gaps.at(t))
