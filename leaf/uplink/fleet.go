@@ -47,8 +47,8 @@ func (u *Uplink) conditionsForHub(home Home) func() (health.List, bool) {
 		// The hub finds this note in the figures. An acknowledged one would arrive there as an alarm.
 		list = list.Filter(func(c health.Condition) bool { return c.Object.Part != fleet.AfterPause })
 		for i, c := range list {
-			known := c.OfLink() && c.IsEvent() || c.Text == c.Code.Plain().Text // from the figures, or from the table
-			if !known && c.Code != health.SourceQuiet && c.Code != health.SourceUnusable {   // the figures have the names that the hub may see
+			known := c.OfLink() && c.IsEvent() || c.Text == c.Code.Plain().Text            // from the figures, or from the table
+			if !known && c.Code != health.SourceQuiet && c.Code != health.SourceUnusable { // the figures have the names that the hub may see
 				list[i].Detail = logPolicy(u.node.Config()).Detail(c.Text)
 			}
 		}
