@@ -5,7 +5,7 @@
 // The case "once" sends messages at QoS 2 in both directions, cuts the link, and kills edge and hub while they
 // deliver. Each must arrive once and in order. In the case "backlog" a slow subscriber must get a whole backlog,
 // and the hub must need little more memory for it than for half of it. With -soak, three nodes, a site and twenty edges
-// also run a rule, sinks and `hub reconcile`, through cuts. A fleet file gives them linger, opening hours and logins.
+// also run a rule, orders, a bridge, sinks with `remember` and `hub reconcile`, through cuts. A fleet file gives them linger, opening hours and logins.
 // Their memory, goroutines, descriptors, disk and books must level off.
 //
 //	go run ./test/faults/bridge

@@ -28,13 +28,14 @@ type server struct {
 	login                                      []string // the arguments of mosquitto's clients; only the soak's plants need them
 }
 
-func newServer(dir, name, program string, maxQueued int, more string) (*server, error) {
+// newServer writes a configuration. mqttKeys go into its block mqtt, and more to its top level.
+func newServer(dir, name, program string, maxQueued int, more string, mqttKeys ...string) (*server, error) {
 	port, err1 := rig.FreePort()
 	mqtt, err2 := rig.FreePort()
 	http, err3 := rig.FreePort()
 	s := &server{program: program, store: filepath.Join(dir, name), addr: rig.Addr(port), http: rig.Addr(http), mqttPort: strconv.Itoa(mqtt)}
-	conf, err4 := rig.WriteFile(dir, name+".conf", fmt.Sprintf("listen: %q\nhttp: %q\njetstream { store_dir: %q }\nmqtt { listen: %q, max_queued: %d }\n%s\n",
-		s.addr, s.http, s.store, rig.Addr(mqtt), maxQueued, more))
+	conf, err4 := rig.WriteFile(dir, name+".conf", fmt.Sprintf("listen: %q\nhttp: %q\njetstream { store_dir: %q }\nmqtt { listen: %q, max_queued: %d\n%s }\n%s\n",
+		s.addr, s.http, s.store, rig.Addr(mqtt), maxQueued, strings.Join(mqttKeys, "\n"), more))
 	s.conf = conf
 	return s, errors.Join(err1, err2, err3, err4)
 }

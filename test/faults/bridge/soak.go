@@ -37,6 +37,7 @@ type company struct {
 	lines    []*udprelay.Relay // to each node, and to the site
 	plants   []plant
 	postgres *pgtest.Server
+	broker   *server // mosquitto
 	closing  closing
 	secret   string // the file from which the plants' passwords derive
 }
@@ -45,6 +46,8 @@ type company struct {
 type plant struct {
 	origin                   string // its name in the tables
 	data, commands, readings *flow
+	orders                   *flow // from the plant's own hub
+	onward                   *flow // only subscribes, to the data at the other end of the bridge
 }
 
 // soak runs a company for d. The counts must then be exact, and no program's needs may still grow.
@@ -53,6 +56,9 @@ func soak(ctx context.Context, dir string, p rig.Programs, d time.Duration) erro
 	defer cancel()
 	c := new(company)
 	defer c.close()
+	if err := c.startBroker(ctx, dir); err != nil {
+		return err
+	}
 	if err := c.startHub(ctx, dir, p.Hub); err != nil {
 		return err
 	}
@@ -75,6 +81,9 @@ func soak(ctx context.Context, dir string, p rig.Programs, d time.Duration) erro
 		c.cut(n)
 		if n%askEvery == 0 {
 			if _, err := c.reconcile(ctx); err != nil {
+				return err
+			}
+			if err := c.correct(); err != nil {
 				return err
 			}
 		}
@@ -102,8 +111,12 @@ func (c *company) startHub(ctx context.Context, dir, program string) error {
 			return err
 		}
 	}
+	var commands []string // a leading wildcard would overlap the orders
+	for i := range plants {
+		commands = append(commands, fmt.Sprintf("plant%d.cmd.>", i))
+	}
 	return cluster.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
-		for _, cfg := range []jetstream.StreamConfig{{Name: "DATA"}, {Name: "SUMS"}, {Name: "CMD", Subjects: []string{"*.cmd.>"}, NoAck: true}} {
+		for _, cfg := range []jetstream.StreamConfig{{Name: "DATA"}, {Name: "SUMS"}, {Name: "CMD", Subjects: commands, NoAck: true}} {
 			cfg.Replicas, cfg.MaxAge = len(c.nodes), keep
 			if _, err := js.CreateStream(ctx, cfg); err != nil {
 				return err
@@ -123,8 +136,8 @@ func (c *company) startNode(cluster *rig.Cluster, n *rig.Node) error {
 cluster { name: soak, listen: %q, routes: [%q, %q] }
 %s
 deliver: [{ stream: DATA, subjects: "*.data.>" }]
-sinks: [{ stream: DATA, postgres: %[6]q, table: data }, { stream: SUMS, postgres: %[6]q, table: sums }]`,
-		n.Name, n.RouteAddr, others[0].RouteAddr, others[1].RouteAddr, edges, c.postgres.URL(database)))
+sinks: [{ stream: DATA, postgres: %[6]q, table: data, remember: true }, { stream: SUMS, postgres: %[6]q, table: sums }]`,
+		n.Name, n.RouteAddr, others[0].RouteAddr, others[1].RouteAddr, edges, c.postgres.URL(database)), c.bridgeKey())
 	if err != nil {
 		return err
 	}
@@ -151,6 +164,8 @@ func (c *company) openPlant(ctx context.Context, dir, program string, i int) err
 		data:     &flow{from: edge, to: node, topic: "data/a", filter: name + "/data/#", qos: "2", size: size},
 		commands: &flow{from: node, to: edge, topic: name + "/cmd/a", filter: "cmd/#", qos: "2"},
 		readings: &flow{from: edge, topic: "temp/a", qos: "1"},
+		orders:   &flow{from: hub, to: edge, topic: "orders/" + name + "/job/" + plantUser + "/a", filter: "job/#", qos: "1"},
+		onward:   &flow{to: c.broker, filter: name + "/data/#", qos: "1"},
 	}
 	c.plants = append(c.plants, p)
 	token, err := hub.command(ctx, `edge join (\S+)`, "invite", name)
@@ -164,7 +179,7 @@ func (c *company) openPlant(ctx context.Context, dir, program string, i int) err
 		return err
 	}
 	_, err = edge.command(ctx, "has reduced", "status")
-	return errors.Join(err, p.data.subscribe(ctx), p.commands.subscribe(ctx))
+	return errors.Join(err, p.data.subscribe(ctx), p.commands.subscribe(ctx), p.orders.subscribe(ctx), p.onward.subscribe(ctx))
 }
 
 func hasCut(n int) bool { return n%cutEvery >= cutEvery-cutRounds }
@@ -189,7 +204,7 @@ func (c *company) publish(ctx context.Context) error {
 	done := make(chan error)
 	for _, p := range c.plants {
 		go func() {
-			done <- errors.Join(p.data.publish(ctx, 30), p.commands.publish(ctx, 2), p.readings.publish(ctx, 30))
+			done <- errors.Join(p.data.publish(ctx, 30), p.commands.publish(ctx, 2), p.readings.publish(ctx, 30), p.orders.publish(ctx, 1))
 		}()
 	}
 	var err error
@@ -206,7 +221,8 @@ func (c *company) verify(ctx context.Context) error {
 	}
 	fmt.Printf("bridge: reconcile has said complete %d times, closed %d times, and waiting %d times\n", c.closing.complete, c.closing.closed, c.closing.waiting)
 	for _, p := range c.plants {
-		for _, f := range []*flow{p.data, p.commands} {
+		p.onward.sent = p.data.sent
+		for _, f := range []*flow{p.data, p.commands, p.orders, p.onward} {
 			if err := f.await(ctx, f.sent, func() {}); err != nil {
 				return err
 			}
@@ -225,8 +241,9 @@ func (c *company) verify(ctx context.Context) error {
 		}
 	}
 	p := c.plants[0]
-	fmt.Printf("bridge: each of %d plants has exactly its %d messages, %d commands and %d readings\n", plants, p.data.sent, p.commands.sent, p.readings.sent)
-	return nil
+	fmt.Printf("bridge: each of %d plants has exactly its %d messages, also beyond the bridge, %d commands, %d orders and %d readings\n",
+		plants, p.data.sent, p.commands.sent, p.orders.sent, p.readings.sent)
+	return c.verifyCorrections()
 }
 
 func (c *company) awaitTotals(ctx context.Context, totals, table, edge string, want ...any) error {
@@ -252,6 +269,7 @@ func (c *company) close() {
 	for _, s := range c.servers() {
 		s.close()
 	}
+	c.broker.close()
 	for _, line := range c.lines {
 		_ = line.Close()
 	}

@@ -34,7 +34,8 @@ groups: [
       { subjects: "temp.>", to: SUMS, origin: true, keep: %[4]q, reduce: "every=10s stats=sum" }
     ]
     imports: [{ stream: CMD, filter: "{name}.cmd.>", deliver: true }]
-    clients { users: [{ user: %[5]s, passwords: [%[6]s], permissions { publish: ["data.>", "temp.>"], subscribe: ["cmd", "cmd.>"] } }] } }
+    orders: [{ to: "job.{user}.>", within: "1h" }]
+    clients { users: [{ user: %[5]s, passwords: [%[6]s], permissions { publish: ["data.>", "temp.>"], subscribe: ["cmd", "cmd.>", "job", "job.>"] } }] } }
 ]
 `
 
