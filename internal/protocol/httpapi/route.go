@@ -60,8 +60,8 @@ type publish struct{ subject, id string }
 
 func routePublish(subj string, ids []string) (call, *response) {
 	switch {
-	case !isLiteral(subj):
-		return nil, refuse(http.StatusBadRequest, "the path must end with a subject without wildcards or spaces, as in /pub/pos.sale")
+	case !isLiteral(subj) || strings.Contains(subj, "/"):
+		return nil, refuse(http.StatusBadRequest, "the path must end with a subject without wildcards, spaces or slashes, as in /pub/pos.sale")
 	case subj[0] == '$' || guard.Classify(subj) != guard.Ordinary || guard.HasPrefix(subj, inboxPrefix):
 		return nil, refuse(http.StatusBadRequest, "this subject is reserved for servers and buckets; use a NATS client")
 	case len(ids) != 1 || ids[0] == "":
@@ -102,7 +102,7 @@ func statusOfRefusal(code int) int {
 
 func (p publish) unanswered(certain bool) *response {
 	if certain {
-		return refuse(http.StatusServiceUnavailable, "no stream stores the subject %q; check its spelling with dots, and the edge's exports", p.subject)
+		return refuse(http.StatusServiceUnavailable, "no stream stores the subject %q; check its spelling, and the edge's exports", p.subject)
 	}
 	return refuse(http.StatusGatewayTimeout, "no stream has acknowledged the message; send it again with the same ID, and check that a stream stores %q", p.subject)
 }

@@ -143,6 +143,7 @@ func TestHTTPRequests(t *testing.T) {
 			{posting("/pub/pos.*", "till", "4", "x"), 400, "wildcards"},
 			{posting("/pub/pos.a%20b", "till", "4", "x"), 400, "spaces"},
 			{posting("/pub/pos.a%0D%0APUB", "till", "4", "x"), 400, "spaces"},
+			{posting("/pub/pos.sale/", "till", "4", "x"), 400, "slashes"},
 			{posting("/pub/", "till", "4", "x"), 400, "a subject"},
 			{posting("/pub/$KV.PRICES.tea", "admin", "4", "x"), 400, "reserved"},
 			{posting("/pub/$JS.API.STREAM.PURGE.EXPORT_SALES", "admin", "4", ""), 400, "reserved"},
