@@ -90,10 +90,11 @@ func deliverSpec(n *app.Node, c config.Delivery) deliverer.Spec {
 		Queues: c.QoS == 1,
 		Check:  func(cfg *api.StreamConfig) error { return checkDelivery(n, c, cfg) },
 		// The right to export is no right to make the hub's clients publish.
-		Confine:  func(header []byte) []byte { return live.ConfineResponse(header, func([]byte) bool { return false }) },
-		FromHub:  func(cfg *api.StreamConfig) bool { return n.Config().Joined() && cfg.MirrorsHub() },
-		Misdated: (&edgeClocks{node: n, account: c.Account}).misdated,
-		Mismatch: (&subjectCheck{node: n, Delivery: c}).mismatch,
+		Confine:      func(header []byte) []byte { return live.ConfineResponse(header, func([]byte) bool { return false }) },
+		FromHub:      func(cfg *api.StreamConfig) bool { return n.Config().Joined() && cfg.MirrorsHub() },
+		Misdated:     (&edgeClocks{node: n, account: c.Account}).misdated,
+		CheckBridges: checkBridgesOf(n, c),
+		Mismatch:     (&subjectCheck{node: n, Delivery: c}).mismatch,
 	}
 	if member := clusterNode(n); member != nil {
 		spec.AskNodes = func(ctx context.Context, q *deliverer.Query) ([]deliverer.Answer, error) {

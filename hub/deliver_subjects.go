@@ -53,11 +53,17 @@ func (c *subjectCheck) readPlans() {
 			if x.Stream != "" || x.Reduce != "" { // only the edge knows these subjects
 				x.Subjects = []string{">"}
 			}
-			for _, s := range x.Subjects {
-				c.reached = c.reached || subject.AnyOverlap(c.Subjects, []string{strings.TrimPrefix(x.Prefix+"."+s, ".")})
-			}
+			c.reached = c.reached || subject.AnyOverlap(c.Subjects, subjectsAtHub(x))
 		}
 	}
+}
+
+// subjectsAtHub returns an export's subjects with its prefix.
+func subjectsAtHub(x plan.Export) (list []string) {
+	for _, s := range x.Subjects {
+		list = append(list, strings.TrimPrefix(x.Prefix+"."+s, "."))
+	}
+	return list
 }
 
 // differsInPrefix reports whether a subject would match with another prefix. Edges with a login have no plan.

@@ -35,7 +35,7 @@ func hooks(n *app.Node) app.Hooks {
 	h.Orders = desk.status
 	h.SharedAcks = func() app.AckStore { return sharedAcks(n) }
 	h.RemoteRoles, h.Sinks, h.Inventory = remoteRoles(), sinks.status, inventory(n)
-	h.StoreGrows = true
+	h.StoreGrows, h.Problems = true, (&undeliveredExports{node: n}).conditions
 	h.Started = func() { up.Started(); sinks.apply(); desk.start() } // the uplink starts the deliveries, with those of its imports
 	h.Reloaded = func() { up.Reloaded(); sinks.reloaded(); deliveries.apply() }
 	h.Stop = func() { up.Stop(); deliveries.stop(); sinks.stop(); desk.stop() }

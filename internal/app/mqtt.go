@@ -125,6 +125,14 @@ func (n *Node) applyBridges() {
 	}
 }
 
+// Bridges describes the node's bridges. It does not wait.
+func (n *Node) Bridges() []fleet.Bridge {
+	if n.mqtt == nil {
+		return nil
+	}
+	return n.mqtt.bridges.Describe()
+}
+
 func (n *Node) stopBridges() {
 	if n.mqtt != nil {
 		n.mqtt.bridges.Stop()
@@ -196,7 +204,7 @@ func (n *Node) mqttTotals() *admin.MQTT {
 	st := n.mqtt.server.Stats()
 	doc := &admin.MQTT{
 		URL: n.Broker.URL(broker.ConnMQTT), Connections: st.Connections, Held: st.Held, Refused: st.Refused,
-		Dropped: map[string]uint64{dropQueueFull: 0}, Loss: n.MQTTLoss(), Bridges: n.mqtt.bridges.Describe(),
+		Dropped: map[string]uint64{dropQueueFull: 0}, Loss: n.MQTTLoss(), Bridges: n.Bridges(),
 	}
 	for cause, count := range st.Dropped {
 		doc.Dropped[string(cause)] = count

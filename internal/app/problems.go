@@ -14,7 +14,14 @@ import (
 // includes the list, and a start or a reload warns of it. tlsFiles is the result of [renewalProblems].
 func (n *Node) problems(expiries []admin.Expiry, tlsFiles health.List) health.List {
 	return slices.Concat(n.diskProblems(), n.storeNotes, n.leftoverProblems(), n.accountProblems(), n.portProblems(), n.senderProblems(),
-		certificateProblems(expiries), tlsFiles, n.linkProblems(), n.Deliverers.Conditions(), n.readerProblems())
+		certificateProblems(expiries), tlsFiles, n.linkProblems(), n.Deliverers.Conditions(), n.readerProblems(), n.programProblems())
+}
+
+func (n *Node) programProblems() health.List {
+	if n.hooks.Problems == nil {
+		return nil
+	}
+	return n.hooks.Problems()
 }
 
 func (n *Node) linkProblems() (list health.List) {
@@ -44,9 +51,10 @@ func (n *Node) accountProblems() (list health.List) {
 	return list
 }
 
-// warnOfProblems logs and returns the texts of [Node.problems].
+// warnOfProblems logs and returns the texts of [Node.problems] that are not acknowledged.
 func (n *Node) warnOfProblems() (warnings []string) {
-	for _, p := range n.problems(n.expiries(), renewalProblems(n.Config())).Failing() {
+	problems := n.problems(n.expiries(), renewalProblems(n.Config()))
+	for _, p := range n.acks().Apply(problems).Failing() {
 		n.Log.Warn("the status reports a problem", "problem", p.Text)
 		warnings = append(warnings, p.Text)
 	}

@@ -74,6 +74,8 @@ type Hooks struct {
 	Started func()
 	// StoreGrows says that the store collects a fleet's messages. The node then warns of its disk and limits earlier.
 	StoreGrows bool
+	// Problems lists further problems of the program's settings. It does not wait.
+	Problems func() health.List
 	// Sinks describes the node's sinks. It does not wait.
 	Sinks func() []fleet.Sink
 	// Orders counts a hub's open orders, and lists their problems. It may wait briefly for other nodes.

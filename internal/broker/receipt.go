@@ -43,6 +43,8 @@ type Receipt struct {
 	internalOnly bool // only internal streams take the message; see Publisher.PublishStored
 	relayed      bool // the receipt stands for one on another node; Only then lists its streams even if it is empty
 
+	delivered bool // a receiver has taken the message; set before the receipt is sealed
+
 	served []StreamID // the shared subscriptions, by account, whose copy went to a client or a leaf of this server
 
 	// These fields serve gateways; see receipt_gateway.go. Only the routing goroutine uses them.
@@ -263,6 +265,9 @@ func (r *Receipt) Uncaptured(awaited []Lack) bool {
 	asked := len(r.Only) == 0 || slices.ContainsFunc(r.Only, bySubject)
 	return asked && !slices.ContainsFunc(r.parts, captures) && !slices.ContainsFunc(awaited, bySubject)
 }
+
+// Unheard reports whether no subscriber, session or stream has taken the message. Call it from Done.
+func (r *Receipt) Unheard() bool { return !r.delivered && !r.streamsOnly() }
 
 // seal ends the routing of the message.
 func (r *Receipt) seal() {

@@ -13,7 +13,7 @@ func (p *Publisher) publishWithReceipt(m *message) {
 	if p.acc.srv.wantsRetain(m.hdr) && p.cache.Lookup(m.to).Note&noteLiteral != 0 {
 		p.retain(m)
 	}
-	p.routeWithReceipt(m)
+	m.src.receipt.delivered = p.routeWithReceipt(m)
 	p.copyForSessions(m)
 	m.src.receipt.expectRemote()
 	m.src.receipt.seal()

@@ -147,7 +147,7 @@ func (d *decoder) checkBridges(c *Config) {
 		}
 		for k := range c.Deliver {
 			x := &c.Deliver[k]
-			if cmp.Or(x.Account, accounts.Global) == b.Account && subject.AnyOverlap(x.Subjects, filterSubjects(b.Out...)) {
+			if cmp.Or(x.Account, accounts.Global) == b.Account && subject.AnyOverlap(x.Subjects, FilterSubjects(b.Out...)) {
 				x.QoS = 1
 			}
 		}
@@ -183,7 +183,7 @@ func (d *decoder) checkBridgeLoops(c *Config, b *Bridge) {
 	}
 	maps, _ := transform.NewMap(mappings, c.ClusterName()) // their key reports the error
 	for _, in := range b.In {
-		written := filterSubjects(in)
+		written := FilterSubjects(in)
 		var mapped []string
 		for _, s := range written {
 			mapped = append(mapped, maps.Images(s)...)
@@ -191,9 +191,10 @@ func (d *decoder) checkBridgeLoops(c *Config, b *Bridge) {
 		for _, other := range c.MQTT.Bridges {
 			for _, out := range other.Out {
 				const circles = "`in` %q %s `out` %q of the bridge %s, so messages could circle"
-				if subject.AnyOverlap(written, filterSubjects(out)) {
+				harmless := other.Name == b.Name && namesAnEdge(in, out)
+				if !harmless && subject.AnyOverlap(written, FilterSubjects(out)) {
 					d.fail(b.at, fmt.Sprintf(circles, in, "overlaps", out, other.Name), "", "give each direction its own topics")
-				} else if subject.AnyOverlap(mapped, filterSubjects(out)) {
+				} else if subject.AnyOverlap(mapped, FilterSubjects(out)) {
 					d.fail(b.at, fmt.Sprintf(circles, in, "is mapped to", out, other.Name), "", "change the mapping or a filter")
 				}
 			}
@@ -201,11 +202,20 @@ func (d *decoder) checkBridgeLoops(c *Config, b *Bridge) {
 	}
 }
 
-// filterSubjects returns the subjects of valid topic filters.
-func filterSubjects(filters ...string) (subjects []string) {
+// namesAnEdge reports whether the filters are like orders/+/cmd/# and +/pos/#, which overlap only for edges that are
+// called "orders" or "pos". The bridge sends no such message out.
+func namesAnEdge(in, out string) bool {
+	a, b := strings.Split(in, "/"), strings.Split(out, "/")
+	literal := func(level string) bool { return level != "+" && level != "#" }
+	return len(a) > 2 && len(b) > 2 && literal(a[0]) && a[1] == "+" && b[0] == "+" && literal(b[1])
+}
+
+// FilterSubjects returns the subjects of topic filters. An invalid one has none.
+func FilterSubjects(filters ...string) (subjects []string) {
 	for _, text := range filters {
-		f, _ := topic.ParseFilter(text)
-		subjects = append(subjects, f.Subjects()...)
+		if f, err := topic.ParseFilter(text); err == nil {
+			subjects = append(subjects, f.Subjects()...)
+		}
 	}
 	return subjects
 }

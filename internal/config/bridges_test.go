@@ -37,6 +37,8 @@ func TestBridgeMistakes(t *testing.T) {
 		{`{ ` + to + `out: a }`, users, "`as` is missing"},
 		{`{ ` + to + `out: a, as: v }`, users, `there is no user "v"`},
 		{`{ ` + to + `out: "a/#", in: a }`, "", "could circle"},
+		{`{ ` + to + `out: "+/pos/#", in: "york/#" }`, "", "could circle"},
+		{`{ ` + to + `out: "+/pos/#" }, { url: "mqtts://c", name: x, in: "orders/+/cmd/#" }`, "", "could circle"},
 		{`{ ` + to + `out: "+/b", in: "$share/g/a/+" }`, "", "could circle"},
 		{`{ ` + to + `out: a }, { url: "mqtts://c", name: x, in: a }`, "", "of the bridge main"},
 		{`{ ` + to + `out: "a/+", in: "b/+" }`, `mappings { "b.*": "a.$1" }`, "is mapped to"},

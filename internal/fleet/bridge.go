@@ -17,6 +17,8 @@ type Bridge struct {
 	Received uint64 `json:"received"`
 	Error    string `json:"error,omitempty"`   // why the bridge is not connected
 	Problem  string `json:"problem,omitempty"` // why it fails the check
+	// Unreadable has the filters of `out` that the bridge's user may not read.
+	Unreadable []string `json:"unreadable,omitempty"`
 }
 
 // Conditions returns the bridge's problem, if it has one.

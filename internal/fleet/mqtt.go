@@ -53,7 +53,7 @@ var mqttRemedies = map[string]string{
 	"shared":     "Give the members of shared MQTT subscriptions equal permissions, or upgrade the other end",
 	"rejected":   "Check the limits of the streams that store MQTT messages",
 	"will":       "Check the streams that store MQTT wills",
-	"too_large":  "Raise the Maximum Packet Size of the MQTT subscribers",
+	"too_large":  "Raise the Maximum Packet Size of the MQTT subscribers, or a bridge's `max_packet_size`; the log names the topic",
 	"no_topic":   "Avoid /, + and # in the mappings and prefixes that lead to MQTT subscribers",
 	"unsaved":    "Keep room on its disk, which was too full to record a loss",
 }

@@ -185,6 +185,10 @@ var (
 		Code: "bridge_dropped", Severity: Warning, Lasts: Day,
 		Title: "A bridge has dropped MQTT messages", Remedy: "Mend the cause that `status` names, and publish them again.",
 	})
+	BridgeIdle = define(Kind{
+		Code: "bridge_idle", Severity: Note,
+		Title: "A bridge's filters match none of a delivered stream's messages, which only other subscribers get", Remedy: "Unless those messages are not meant for the bridge, correct `out`.",
+	})
 	BridgeSessionLost = define(Kind{
 		Code: "bridge_session_lost", Severity: Warning, Lasts: Day,
 		Title: "The other broker has lost the session of a bridge", Remedy: "Publish there again what the bridge has missed while it was away.",

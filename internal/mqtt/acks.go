@@ -243,6 +243,9 @@ func (q *ackQueue) attempt(p *publication, skip []broker.StreamID) *broker.Recei
 				if p.receipt.Uncaptured(lacks) {
 					p.unstored = unstored.NoStream
 				}
+				if unheard := accepted && p.unstored != "" && p.receipt.Unheard(); unheard && q.c.client.Attached() {
+					p.reason = packet.NoMatchingSubscribers // a bridge reports that as a loss
+				}
 				q.endAttempt(p)
 				p.lacks = lacks
 				if p.routed {

@@ -30,8 +30,8 @@ type deliverer struct {
 	// begun is closed when the deliverer first has no retained values to fill at once, or ends.
 	begun chan struct{}
 
-	failing, paused, differs obstacle
-	absentee                 absentee
+	failing, paused, differs, unbridged obstacle
+	absentee                            absentee
 
 	// These fields belong to the goroutine of run.
 	acc     *broker.Account
@@ -247,6 +247,9 @@ func (d *deliverer) next(ctx context.Context, spec *Spec, passed uint64) (_ *bat
 	}
 	if fits, err := d.fits(ctx, spec, b); !fits {
 		return nil, true, err
+	}
+	if err := d.awaitBridges(spec, b); err != nil {
+		return nil, false, err
 	}
 	if err := d.withholdSuperseded(b); err != nil {
 		return nil, false, err

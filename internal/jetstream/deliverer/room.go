@@ -17,6 +17,8 @@ type Query struct {
 	Subjects map[string][]string `json:"subjects"` // of the batch, by account
 	// WithoutQoS has subjects of messages that wait for no session, by account. See [service.Room.Absent].
 	WithoutQoS map[string][]string `json:"without_qos,omitempty"`
+	// Absentees asks for [service.Room.Awaited].
+	Absentees bool `json:"absentees,omitempty"`
 }
 
 // Answer is a node's response to a [Query].
@@ -34,11 +36,12 @@ func fullRoom() service.Room { return service.Room{Msgs: 1024, Bytes: 1 << 20} }
 
 func narrow(a, b service.Room) service.Room {
 	return service.Room{
-		Slow:   cmp.Or(a.Slow, b.Slow),
-		Msgs:   min(a.Msgs, b.Msgs),
-		Bytes:  min(a.Bytes, b.Bytes),
-		Heard:  a.Heard || b.Heard,
-		Absent: cmp.Or(a.Absent, b.Absent),
+		Slow:    cmp.Or(a.Slow, b.Slow),
+		Msgs:    min(a.Msgs, b.Msgs),
+		Bytes:   min(a.Bytes, b.Bytes),
+		Heard:   a.Heard || b.Heard,
+		Awaited: a.Awaited || b.Awaited,
+		Absent:  cmp.Or(a.Absent, b.Absent),
 	}
 }
 
@@ -59,6 +62,7 @@ func (s *Set) Answer(q *Query) Answer {
 	a := AnswerForClients(s.o.Broker, q)
 	for account, subjects := range q.Subjects {
 		if room, ok := s.o.Engine.SessionRoom(account, subjects); ok {
+			room.Awaited = q.Absentees && s.o.Engine.AbsentSession(account, subjects) != ""
 			a.Room = narrow(room, a.Room)
 			a.Queues = append(a.Queues, account)
 		}
@@ -81,7 +85,7 @@ const returnWithin = 150 * time.Second
 // askRoom sets d.room from the answers of all nodes about a batch.
 func (d *deliverer) askRoom(ctx context.Context, spec *Spec, b *batch) error {
 	subjects, watched := b.subjects(), d.absentee.watched(spec, b)
-	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects)}
+	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects), Absentees: spec.CheckBridges != nil}
 	if len(watched) > 0 {
 		q.WithoutQoS = d.acc.WithImports(watched)
 	}

@@ -13,6 +13,7 @@
 //	deliverer.go  follows the stream, and counts what it loses
 //	room.go       waits for slow subscribers
 //	unqueued.go   gives messages a QoS, or names a session that misses them
+//	bridged.go    waits for the correction of a bridge
 //	batch.go      publishes, and tries again
 //	unreceived.go reports the commands that no receiver takes
 //	latecomers.go reports those that a device misses at a new computer
@@ -61,6 +62,9 @@ type Spec struct {
 	// Mismatch returns why Subjects seem to be a mistake, given a stored subject that they miss, or nil. The deliverer then
 	// passes no message until one matches. It may be nil.
 	Mismatch func(missed string) error
+	// CheckBridges returns why bridges would miss the messages on these subjects, or nil. It is nil if no bridge is
+	// meant to get the stream's messages.
+	CheckBridges func(subjects []string) error
 	// FromHub reports whether a stream with that configuration copies one of a site's head office. It may be nil.
 	FromHub func(*api.StreamConfig) bool
 	// Denies reports whether the sender may not reach a subject. It may be nil.

@@ -23,6 +23,8 @@ type Room struct {
 	Bytes uint64 `json:"bytes"`
 	// Heard says that a subscriber is connected.
 	Heard bool `json:"heard,omitempty"`
+	// Awaited says that a disconnected session subscribes, if the question has asked for that.
+	Awaited bool `json:"awaited,omitempty"`
 	// Absent is the result of [Sessions.Absent] for the messages without a QoS.
 	Absent string `json:"absent,omitempty"`
 }

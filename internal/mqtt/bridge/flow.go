@@ -60,10 +60,12 @@ func (o *outbound) start() {
 }
 
 func (o *outbound) onPublish(p *packet.FromServer) error {
-	switch {
-	case !o.filters.match(topic.AppendSubject(nil, p.Topic)): // its filter was removed
+	switch subj := topic.AppendSubject(nil, p.Topic); {
+	case !o.filters.match(subj): // its filter was removed
 	case o.returns(p):
 		o.s.drop(p, "it has come from that broker, and would circle: give each direction its own topics")
+	case o.s.in.filters.match(subj):
+		o.s.drop(p, "`in` would bring it back: give each direction its own topics")
 	case p.QoS == 0 && o.heldBytes > maxHeld:
 	default:
 		o.held = append(o.held, p)
@@ -219,6 +221,8 @@ func (in *inbound) onAck(ack *packet.FromServer) error {
 		return nil
 	}
 	switch p := in.owed[i].FromServer; {
+	case ack.Reason == packet.NoMatchingSubscribers:
+		in.s.drop(p, "no stream stores it, and nothing subscribes to it: send it as an order, or narrow `in`")
 	case ack.Reason == packet.NotAuthorized:
 		in.s.drop(p, "the user `as` may not publish it: permit that, or narrow `in`")
 	case ack.Reason == packet.ImplementationError:

@@ -267,20 +267,21 @@ func (s *splice) change(ctx context.Context, e *end, t packet.Type, filters []st
 	return results, nil
 }
 
-// subscribe subscribes at QoS 1, and notes what e does not grant.
-func (s *splice) subscribe(ctx context.Context, e *end, filters []string, options packet.Options, remedy string) error {
+// subscribe subscribes at QoS 1, and notes what e does not grant. It returns the filters that e refuses.
+func (s *splice) subscribe(ctx context.Context, e *end, filters []string, options packet.Options, remedy string) (refused []string, _ error) {
 	results, err := s.change(ctx, e, packet.Subscribe, filters, atQoS1|options)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, filter := range filters {
 		if result, answered := results[filter]; !answered || result.Failed() {
+			refused = append(refused, filter)
 			s.refused = append(s.refused, fmt.Sprintf("%s refuses the subscription to %q: %s", e.name, filter, remedy))
 		} else if result == packet.Success {
 			s.refused = append(s.refused, fmt.Sprintf("%s grants only QoS 0 for %q, so an outage loses messages: allow QoS 1 there", e.name, filter))
 		}
 	}
-	return nil
+	return refused, nil
 }
 
 // subscribeOut gets retained messages only for a new filter, so that a reconnection repeats none.
@@ -289,9 +290,11 @@ func (s *splice) subscribeOut(ctx context.Context) error {
 	if s.Retain {
 		options = retainAsPublished | retainedIfNew
 	}
-	if err := s.subscribe(ctx, &s.local, s.Out, options, "let the user `as` read it"); err != nil {
+	unreadable, err := s.subscribe(ctx, &s.local, s.Out, options, "let the user `as` read it")
+	if err != nil {
 		return err
 	}
+	s.state.subscribe(unreadable)
 	return s.pruneOut(ctx)
 }
 
@@ -332,7 +335,7 @@ func (s *splice) subscribeIn(ctx context.Context, resumed bool) error {
 		return err
 	}
 	// Subscribe even in a resumed session: the connection that created it may have ended before its SUBSCRIBE.
-	if err := s.subscribe(ctx, &s.remote, s.In, 0, "permit it there"); err != nil {
+	if _, err := s.subscribe(ctx, &s.remote, s.In, 0, "permit it there"); err != nil {
 		return err
 	}
 	if _, err := s.change(ctx, &s.remote, packet.Unsubscribe, stale, 0); err != nil {

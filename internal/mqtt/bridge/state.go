@@ -23,15 +23,23 @@ const (
 type state struct {
 	sent, received atomic.Uint64
 
-	mu        sync.Mutex
-	outage    time.Time // when the last sound connection ended, or the bridge began
-	connected time.Time // zero without a connection
-	brief     int       // the connections since the last sound one
-	stuck     time.Time // since when the backlog has not moved, or zero
-	err       string    // why the last attempt has ended
-	refused   string    // what the present connection lacks
-	standby   bool
-	peer      *fleet.Bridge // the view of the node that dials in place of this one, or nil
+	mu         sync.Mutex
+	outage     time.Time // when the last sound connection ended, or the bridge began
+	connected  time.Time // zero without a connection
+	brief      int       // the connections since the last sound one
+	stuck      time.Time // since when the backlog has not moved, or zero
+	err        string    // why the last attempt has ended
+	refused    string    // what the present connection lacks
+	unreadable []string  // see [fleet.Bridge]
+	standby    bool
+	peer       *fleet.Bridge // the view of the node that dials in place of this one, or nil
+}
+
+// subscribe records the filters of `out` that this server has refused.
+func (s *state) subscribe(unreadable []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unreadable = unreadable
 }
 
 func (s *state) connect(now time.Time, refused string) {
@@ -91,8 +99,10 @@ func (s *state) describe(now time.Time, b *fleet.Bridge) {
 	b.Standby, b.Sent, b.Received = s.standby, s.sent.Load(), s.received.Load()
 	if p := s.peer; p != nil {
 		b.Node, b.Connected, b.Waiting, b.Error, b.Problem = p.Node, p.Connected, p.Waiting, p.Error, p.Problem
+		b.Unreadable = p.Unreadable
 		return
 	}
+	b.Unreadable = s.unreadable
 	b.Connected = !s.connected.IsZero()
 	if !b.Connected {
 		b.Error = s.err

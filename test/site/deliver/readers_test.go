@@ -2,6 +2,7 @@ package deliver
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -190,6 +191,13 @@ func TestRestoredReader(t *testing.T) {
 				if got := w.alarmed(health.ImportRepeats); len(got) > 0 {
 					w.T.Fatalf("after the acknowledgement the check names %v", got)
 				}
+				w.hub.Logged = func(line string) {
+					if strings.Contains(line, "consumer kafka") {
+						w.T.Errorf("a start repeats the acknowledged alarm: %s", line)
+					}
+				}
+				w.hub.Stop()
+				w.hub.Start()
 			})
 		})
 	}

@@ -1,0 +1,134 @@
+package hub
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/health"
+	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/subject"
+)
+
+// An exported message reaches a bridge only if `deliver`, `out` and the rights of `as` agree. This file finds where they do not.
+
+// bridgeFeed is an entry of `deliver` that is meant for bridges. Only its deliverer calls it.
+type bridgeFeed struct {
+	config.Delivery
+	node    *app.Node
+	filters []string // of `out`
+	matched bool     // one of them has matched a message of the stream
+}
+
+// checkBridgesOf returns [deliverer.Spec.CheckBridges].
+func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
+	feed := &bridgeFeed{Delivery: c, node: n}
+	for _, b := range n.Config().Bridges() {
+		for _, filter := range b.Out {
+			withPrefix := config.FilterSubjects("+/" + filter) // the edges' prefix is easily forgotten
+			meant := subject.AnyOverlap(c.Subjects, append(withPrefix, config.FilterSubjects(filter)...))
+			if meant && b.Account == cmp.Or(c.Account, accounts.Global) {
+				feed.filters = append(feed.filters, filter)
+			}
+		}
+	}
+	if len(feed.filters) == 0 {
+		return nil
+	}
+	return feed.check
+}
+
+func (f *bridgeFeed) check(subjects []string) error {
+	for _, b := range f.node.Bridges() {
+		for _, filter := range b.Unreadable {
+			if slices.Contains(f.filters, filter) && subject.AnyOverlap(subjects, config.FilterSubjects(filter)) {
+				return fmt.Errorf("its messages wait for bridge %s, whose user `as` may not read %q: permit that, and reload", b.Name, filter)
+			}
+		}
+	}
+	if st, ok := f.node.Engine.StreamOf(cmp.Or(f.Account, accounts.Global), f.Stream); ok && !f.matched {
+		patterns := config.FilterSubjects(f.filters...)
+		stored, _ := st.Pending(patterns, 0)
+		f.matched = stored > 0 || subject.AnyOverlap(subjects, patterns) // a mapping may lead there
+	}
+	if f.matched {
+		return nil
+	}
+	return deliverer.UnbridgedError(fmt.Sprintf("the filters %q of `out` match none of its messages, such as those on %.100q: correct `out` or narrow `subjects`, and reload", f.filters, subjects[0]))
+}
+
+// undeliveredExports finds the exports that a bridge's `out` names, and that nothing publishes at the hub.
+type undeliveredExports struct {
+	node *app.Node
+
+	mu     sync.Mutex
+	config *config.Config  // from which list follows
+	stale  <-chan struct{} // is closed when the plans change
+	list   health.List
+}
+
+func (u *undeliveredExports) conditions() health.List {
+	cfg, registry := u.node.Config(), registryOf(u.node)
+	if registry == nil || len(cfg.Bridges()) == 0 {
+		return nil
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	select {
+	case <-u.stale:
+		u.config = nil
+	default:
+	}
+	if u.config != cfg {
+		u.config, u.stale = cfg, registry.Changed()
+		u.list = u.find(cfg, registry.Targets())
+	}
+	return u.list
+}
+
+func (u *undeliveredExports) find(cfg *config.Config, targets []devices.Target) (list health.List) {
+	const text = "bridge %s gets nothing for %q from stream %s: add that stream and those subjects to `deliver`, or narrow `out`, and reload"
+	for _, b := range cfg.Bridges() {
+		filters := map[string]string{} // by stream
+		for _, filter := range b.Out {
+			patterns := config.FilterSubjects(filter)
+			for i := range targets {
+				for _, stream := range unpublished(cfg, b.Account, &targets[i], patterns) {
+					filters[stream] = filter
+				}
+			}
+		}
+		for _, stream := range slices.Sorted(maps.Keys(filters)) {
+			if c := streamsOf(u.node).Config(b.Account, stream); c == nil || c.RePublish == nil && c.SubjectTransform == nil {
+				list.Add(health.BridgeFailing.New(text, b.Name, filters[stream], stream).Of(health.Object{Type: "bridge", Name: b.Name, Part: stream}))
+			}
+		}
+	}
+	return list
+}
+
+// unpublished returns the streams to which an edge of the account exports subjects of the patterns, if neither
+// `deliver` nor a live entry brings those to the hub's subscribers.
+func unpublished(cfg *config.Config, account string, t *devices.Target, patterns []string) (streams []string) {
+	if cmp.Or(t.Account, accounts.Global) != account {
+		return nil
+	}
+	for _, x := range t.Exports {
+		named := subject.Intersection(subjectsAtHub(x), patterns)
+		published := func(pattern string) bool {
+			live := func(l plan.Live) bool { return l.IsUp() && subject.Overlaps(l.HubSubject(), pattern) }
+			return cfg.Deliver.Overlaps(account, "", pattern) || slices.ContainsFunc(t.Live, live)
+		}
+		if x.IsPlain() && len(named) > 0 && !slices.ContainsFunc(named, published) {
+			streams = append(streams, x.To)
+		}
+	}
+	return streams
+}
