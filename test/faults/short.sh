@@ -89,6 +89,11 @@ group=large
 rig large 1500 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 rig large 1500 -cases stream -megabytes 10000 "${programs[@]}"
 
+group=years
+rig years 1200 -hub "$bin/hub"
+rig years 1200 -cluster -hub "$bin/hub"
+rig years 900 -cases growth -busy 4 -hub "$bin/hub"
+
 group=latency
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"
 rig badinput 150 -noise 1s -conns 300 "${programs[@]}"
