@@ -98,13 +98,17 @@ func officeWithin(cfg *api.StreamConfig) time.Duration {
 	return cfg.Import.OrdersWithin
 }
 
+// supervisePace spaces out the walks over all streams, which often come in thousands.
+var supervisePace = retry.Pace{Least: 100 * time.Millisecond, PerItem: 250 * time.Microsecond, Most: 2 * time.Second}
+
 // supervise makes the trackers follow the node's streams.
 func (s *Service) supervise() {
 	changed := lifecycle.NewSignal()
 	defer s.o.Engine.WatchStreams(changed.Wake)()
 	for {
 		present := map[*jetstream.Stream]bool{}
-		for _, st := range s.o.Engine.Streams() {
+		streams := s.o.Engine.Streams()
+		for _, st := range streams {
 			if isFollowed(st.SharedConfig()) {
 				present[st] = true
 				s.trackerOf(st)
@@ -116,7 +120,7 @@ func (s *Service) supervise() {
 		case <-s.ctx.Done():
 			return
 		}
-		retry.Sleep(s.ctx, 100*time.Millisecond) // streams often come in thousands
+		retry.Sleep(s.ctx, supervisePace.Pause(len(streams)))
 	}
 }
 

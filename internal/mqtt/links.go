@@ -21,8 +21,8 @@ type Links interface {
 	Links(account string) (map[string]bool, <-chan struct{})
 }
 
-// linksPause is the least time between two updates for a subscriber, so that a wave of edges takes few.
-const linksPause = 20 * time.Millisecond
+// linksPace spaces out the updates for a subscriber, so that a wave of edges takes few.
+var linksPace = retry.Pace{Least: 20 * time.Millisecond, PerItem: 200 * time.Microsecond, Most: time.Second}
 
 // linkWatch sends one subscription the states of the links. One goroutine sends all, which keeps their order.
 type linkWatch struct {
@@ -54,7 +54,7 @@ func (c *conn) watchLinks(sub *subscription) *linkWatch {
 			}
 			states, changed = c.opts.Links.Links(c.acc.Name())
 			c.sendLinks(sub, changedLinks(sent, states), retained)
-			for retry.Sleep(ctx, linksPause) && c.client.Congested() {
+			for retry.Sleep(ctx, linksPace.Pause(len(states))) && c.client.Congested() {
 			}
 		}
 	}()

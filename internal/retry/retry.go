@@ -20,6 +20,15 @@ func (b *Backoff) Next(least, most time.Duration) time.Duration {
 // Last returns the delay after the latest failure, or 0.
 func (b Backoff) Last() time.Duration { return time.Duration(b) }
 
+// Pace spaces out a walk over many items that a timer or a change repeats. The pause grows with their number, so the
+// walks take a fixed share of the time. With a fixed pause, n items that arrive one by one would cost n squared.
+type Pace struct{ Least, PerItem, Most time.Duration }
+
+// Pause returns the time between two walks over that many items.
+func (p Pace) Pause(items int) time.Duration {
+	return min(max(time.Duration(items)*p.PerItem, p.Least), p.Most)
+}
+
 // Sleep waits for d, or until ctx ends. It returns false if ctx has ended.
 func Sleep(ctx context.Context, d time.Duration) bool { return SleepOrWake(ctx, d, nil) }
 

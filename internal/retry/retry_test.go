@@ -45,3 +45,12 @@ func TestSleepEndsAtTheFirstEvent(t *testing.T) {
 		check("all at once", retry.SleepOrWake(ctx, 0, wake), false, 3*time.Second)
 	})
 }
+
+func TestPaceGrowsWithinItsBounds(t *testing.T) {
+	p := retry.Pace{Least: 20, PerItem: 2, Most: 50}
+	for items, want := range map[int]time.Duration{0: 20, 10: 20, 15: 30, 25: 50, 1000: 50} {
+		if got := p.Pause(items); got != want {
+			t.Errorf("%d items get a pause of %d, want %d", items, got, want)
+		}
+	}
+}
