@@ -133,21 +133,21 @@ func (t *step) newID(n group.NodeID) group.ReplicaID {
 // pending order to remove the stream (a tombstone), so that the node keeps its copy.
 func (t *step) store(s *Stream) {
 	k := s.Key()
-	if old := t.streams.get(k.path()); old != nil {
+	if old := t.streams.Get(k.path()); old != nil {
 		t.drop(old)
 	} else {
 		t.changed = append(t.changed, k)
 	}
-	t.streams = t.streams.with(k.path(), s)
+	t.streams = t.streams.With(k.path(), s)
 	t.count(1, s)
 	t.machine.claim(s)
 	for _, r := range s.Replicas {
-		t.tombstones = t.tombstones.without((&Tombstone{Node: r.Node, Key: k, UID: s.UID}).path())
+		t.tombstones = t.tombstones.Without((&Tombstone{Node: r.Node, Key: k, UID: s.UID}).path())
 	}
 }
 
 func (t *step) drop(s *Stream) {
-	t.streams = t.streams.without(s.Key().path())
+	t.streams = t.streams.Without(s.Key().path())
 	t.count(-1, s)
 	t.machine.release(s)
 	t.changed = append(t.changed, s.Key())

@@ -123,19 +123,19 @@ func checkState(t *rapid.T, s *State) {
 			}
 		}
 	}
-	if len(s.Nodes) == 0 || !maps.Equal(maps.Collect(s.loads.all("")), maps.Collect(recount.loads.all(""))) || s.Usage("A") != recount.Usage("A") {
+	if len(s.Nodes) == 0 || !maps.Equal(maps.Collect(s.loads.All("")), maps.Collect(recount.loads.All(""))) || s.Usage("A") != recount.Usage("A") {
 		t.Fatal("no node is left, or the totals are wrong")
 	}
 }
 
 func checkChange(t *rapid.T, c Command, before, after *State, changed []Key, ids map[group.ReplicaID]bool) {
-	for stone := range after.tombstones.values("") {
-		if stone.Rev == after.Rev && c.Delete == nil && (c.Settle == nil || c.Settle.Rev != before.streams.get(c.Settle.path()).MembersRev) {
+	for stone := range after.tombstones.Values("") {
+		if stone.Rev == after.Rev && c.Delete == nil && (c.Settle == nil || c.Settle.Rev != before.streams.Get(c.Settle.path()).MembersRev) {
 			t.Fatalf("a tombstone without a deletion or a current report: %+v", stone)
 		}
 	}
 	for old := range before.All() {
-		now := after.streams.get(old.Key().path())
+		now := after.streams.Get(old.Key().path())
 		if now != old && !slices.Contains(changed, old.Key()) {
 			t.Fatalf("the change of %v is not reported", old.Key())
 		}

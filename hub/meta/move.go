@@ -74,18 +74,18 @@ func (s *State) Move(k Key) *Move {
 	if s.moves == nil {
 		return nil
 	}
-	return s.moves.get(k.path())
+	return s.moves.Get(k.path())
 }
 
 // Moves yields the latest move of each name.
-func (s *State) Moves() iter.Seq[*Move] { return s.moves.values("") }
+func (s *State) Moves() iter.Seq[*Move] { return s.moves.Values("") }
 
 // LastMove returns the highest number that a move of this name has had, as far as this cluster knows.
 func (s *State) LastMove(k Key) (number uint64) {
 	if m := s.Move(k); m != nil {
 		number = m.Number
 	}
-	if st := s.streams.get(k.path()); st != nil {
+	if st := s.streams.Get(k.path()); st != nil {
 		number = max(number, st.Moves)
 	}
 	return number
@@ -93,14 +93,14 @@ func (s *State) LastMove(k Key) (number uint64) {
 
 // Elsewhere reports whether a stream belongs to another cluster, so that no copy of it may serve here.
 func (s *State) Elsewhere(k Key, uid [16]byte) bool {
-	m, st := s.Move(k), s.streams.get(k.path())
+	m, st := s.Move(k), s.streams.Get(k.path())
 	return m != nil && m.UID == uid && (st == nil || st.UID != uid) && !s.Deleted(uid)
 }
 
 // ArrivalObstacle returns why no stream of this name can begin to move here, or "".
 func (s *State) ArrivalObstacle(k Key) string {
 	switch m := s.Move(k); {
-	case s.streams.get(k.path()) != nil:
+	case s.streams.Get(k.path()) != nil:
 		return "has a stream of that name; delete one of the two, or wait until the last move is complete"
 	case m.In(Arriving):
 		return fmt.Sprintf("has the copies of an earlier move; if they stay, run `%s` there", RecoverCommand(k, "--discard"))
@@ -127,7 +127,7 @@ func RecoverCommand(k Key, flags ...string) string {
 // moveOn returns a running move that needs a node, or nil.
 func (s *State) moveOn(node string) *Move {
 	for m := range s.Moves() {
-		if m.Running() && cmp.Or(s.streams.get(m.path()), m.Stream).On(node) != nil {
+		if m.Running() && cmp.Or(s.streams.Get(m.path()), m.Stream).On(node) != nil {
 			return m
 		}
 	}
@@ -142,5 +142,5 @@ func (s *State) setMove(m *Move) {
 	if m.In(Arriving) {
 		s.count(1, m.Stream)
 	}
-	s.moves = s.moves.with(m.path(), m)
+	s.moves = s.moves.With(m.path(), m)
 }

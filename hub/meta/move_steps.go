@@ -53,7 +53,7 @@ type MoveStep struct {
 }
 
 func (t *step) moveStep(c *MoveStep) Result {
-	old, s := t.Move(c.Key), t.streams.get(c.path())
+	old, s := t.Move(c.Key), t.streams.Get(c.path())
 	m := *cmp.Or(old, &Move{})
 	fresh := Move{MoveID: c.MoveID, Cluster: c.Cluster, Taken: m.Taken, Began: c.Time}
 	listed, unused := s != nil && s.UID == c.UID, c.Number > t.LastMove(c.Key)
@@ -185,7 +185,7 @@ func (t *step) seize(m *Move, c *Recover, number uint64) *api.Error {
 	if err := t.refound(c); err != nil {
 		return err
 	}
-	s := t.streams.get(m.path()).clone()
+	s := t.streams.Get(m.path()).clone()
 	s.Moves = number
 	t.setConfig(s, &s.Config)
 	t.store(s)
@@ -196,7 +196,7 @@ func (t *step) seize(m *Move, c *Recover, number uint64) *api.Error {
 func (t *step) discard(m *Move) {
 	for _, n := range t.Nodes {
 		stone := &Tombstone{Node: n.Name, Key: m.Key, UID: m.UID, Rev: t.Rev}
-		t.tombstones = t.tombstones.with(stone.path(), stone)
+		t.tombstones = t.tombstones.With(stone.path(), stone)
 	}
 	m.Phase = Over
 }

@@ -29,7 +29,7 @@ func TestTargetIgnoresLateCalls(t *testing.T) {
 			if op != "tidy" {
 				d.do(Command{Move: &MoveStep{Op: op, MoveID: MoveID{s.Key(), s.UID, number}, Stream: s, Index: 7}})
 			} else {
-				for stone := range d.State().tombstones.values("") {
+				for stone := range d.State().tombstones.Values("") {
 					d.do(Command{CopyRemoved: stone})
 				}
 			}

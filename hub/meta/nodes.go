@@ -49,7 +49,7 @@ func (t *step) admit(c *Admit) Result {
 // its node reports it again.
 func (t *step) revoke() {
 	t.Recovered = t.Rev
-	for stone := range t.tombstones.values("") {
+	for stone := range t.tombstones.Values("") {
 		if !stone.Deleted {
 			t.dropTombstone(stone)
 		}

@@ -138,7 +138,7 @@ func (p *placement) fill(chosen []string, n int) []string {
 	nodes := slices.SortedStableFunc(slices.Values(p.Nodes), func(x, y *Node) int {
 		a, b := x.Name, y.Name
 		return cmp.Or(favor(a, b, p.online), favor(a, b, p.accepts), favor(a, b, is(p.rule().Preferred)), favor(a, b, holds),
-			p.loads.get(a).streams-p.loads.get(b).streams, favor(a, b, is(p.near)))
+			p.loads.Get(a).streams-p.loads.Get(b).streams, favor(a, b, is(p.near)))
 	})
 	for _, node := range nodes {
 		if len(chosen) < n && !slices.Contains(chosen, node.Name) && p.objection(node, chosen) == "" {
@@ -199,6 +199,6 @@ func (p *placement) retain(present []string) (kept []string) {
 func (p *placement) leaderFirst(nodes []string) []string {
 	return slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int {
 		return cmp.Or(favor(a, b, p.online), favor(a, b, p.accepts), favor(a, b, is(p.rule().Preferred)),
-			p.loads.get(a).firsts-p.loads.get(b).firsts, favor(a, b, is(p.near)))
+			p.loads.Get(a).firsts-p.loads.Get(b).firsts, favor(a, b, is(p.near)))
 	})
 }

@@ -71,7 +71,7 @@ func (t *step) rebalance() (moved int) {
 			if (s.Group == 0) != local || !s.Settled || offline || t.Move(s.Key()).Running() {
 				continue
 			}
-			for t.moveToIdlest(t.streams.get(s.Key().path())) {
+			for t.moveToIdlest(t.streams.Get(s.Key().path())) {
 				moved++
 			}
 		}
@@ -83,7 +83,7 @@ func (t *step) rebalance() (moved int) {
 // whose numbers of replicas differ most.
 func (t *step) moveToIdlest(s *Stream) bool {
 	p := t.mover(t.view, s)
-	count := func(name string) int { return t.loads.get(name).streams }
+	count := func(name string) int { return t.loads.Get(name).streams }
 	var best []string
 	gain := 1
 	for _, from := range except(s.Nodes(), p.rule().Preferred) {

@@ -57,7 +57,7 @@ func (t *step) move(old *Stream, nodes []string) {
 }
 
 func (t *step) removePeer(c *RemovePeer) *api.Error {
-	old := t.streams.get(c.path())
+	old := t.streams.Get(c.path())
 	if old == nil {
 		return api.ErrStreamNotFound
 	}
@@ -80,7 +80,7 @@ func (t *step) removePeer(c *RemovePeer) *api.Error {
 }
 
 func (t *step) replace(c *Replace) bool {
-	old, n := t.streams.get(c.path()), t.Numbered(c.New.Node())
+	old, n := t.streams.Get(c.path()), t.Numbered(c.New.Node())
 	if old == nil || old.Group == 0 || n == nil {
 		return false
 	}
@@ -100,7 +100,7 @@ func (t *step) replace(c *Replace) bool {
 }
 
 func (t *step) settle(c *Settle) bool {
-	old := t.streams.get(c.path())
+	old := t.streams.Get(c.path())
 	if old == nil || old.MembersRev != c.Rev {
 		return false
 	}

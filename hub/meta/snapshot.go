@@ -5,6 +5,8 @@ import (
 	"errors"
 	"maps"
 	"slices"
+
+	"petiole/hub/internal/treap"
 )
 
 // snapshot is a State as JSON.
@@ -23,7 +25,7 @@ func (s *State) Encode() ([]byte, error) {
 	return json.Marshal(&snapshot{
 		State:      *s,
 		Streams:    slices.Collect(s.All()),
-		Tombstones: slices.Collect(s.tombstones.values("")),
+		Tombstones: slices.Collect(s.tombstones.Values("")),
 		Moves:      slices.Collect(s.Moves()),
 		Values:     maps.Collect(s.Values("")),
 		Results:    s.results.generations(),
@@ -51,15 +53,15 @@ func Decode(b []byte, known int) (*State, error) {
 	}
 	s := snap.State
 	for _, st := range snap.Streams {
-		s.streams = s.streams.with(st.Key().path(), st)
+		s.streams = s.streams.With(st.Key().path(), st)
 		s.count(1, st)
 	}
 	for _, m := range snap.Moves {
 		s.setMove(m)
 	}
 	for _, t := range snap.Tombstones {
-		s.tombstones = s.tombstones.with(t.path(), t)
+		s.tombstones = s.tombstones.With(t.path(), t)
 	}
-	s.values, s.results, s.deleted = treeOf(snap.Values), recentOf(snap.Results), recentOf(snap.Deleted)
+	s.values, s.results, s.deleted = treap.Of(snap.Values), recentOf(snap.Results), recentOf(snap.Deleted)
 	return &s, nil
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"petiole/hub/group"
+	"petiole/hub/internal/treap"
 	"petiole/internal/access/accounts"
 	"petiole/internal/jetstream/api"
 )
@@ -41,16 +42,16 @@ type State struct {
 	// recovery may have lost commands, so entries from earlier revisions may be outdated.
 	Recovered uint64 `json:",omitempty"`
 
-	streams    *tree[*Stream]
-	tombstones *tree[*Tombstone]
-	moves      *tree[*Move]
-	values     *tree[Value]
+	streams    *treap.Map[*Stream]
+	tombstones *treap.Map[*Tombstone]
+	moves      *treap.Map[*Move]
+	values     *treap.Map[Value]
 	results    recent[*Result] // the results of recent commands, by command ID
 	deleted    recent[bool]    // the UIDs of deleted streams, in hex
 
 	// These usage totals are computed from the field streams.
-	accounts *tree[load]
-	loads    *tree[load] // the usage totals of each node
+	accounts *treap.Map[load]
+	loads    *treap.Map[load] // the usage totals of each node
 }
 
 // Profile is a node's description of itself.
@@ -282,24 +283,24 @@ func (s *State) Voters(id group.ID) (ids []group.ReplicaID) {
 
 // Stream returns an account's stream, or nil.
 func (s *State) Stream(account, name string) *Stream {
-	return s.streams.get(Key{account, name}.path())
+	return s.streams.Get(Key{account, name}.path())
 }
 
 // Streams yields an account's streams, sorted by name.
-func (s *State) Streams(account string) iter.Seq[*Stream] { return s.streams.values(account + "\x00") }
+func (s *State) Streams(account string) iter.Seq[*Stream] { return s.streams.Values(account + "\x00") }
 
 // All yields all streams, sorted by account and name.
-func (s *State) All() iter.Seq[*Stream] { return s.streams.values("") }
+func (s *State) All() iter.Seq[*Stream] { return s.streams.Values("") }
 
 // Deleted reports whether a stream was deleted recently.
 func (s *State) Deleted(uid [16]byte) bool { return s.deleted.get(hex.EncodeToString(uid[:])) }
 
 // Tombstones yields the pending orders for a node to remove its copies of streams.
 func (s *State) Tombstones(node string) iter.Seq[*Tombstone] {
-	return s.tombstones.values(node + "\x00")
+	return s.tombstones.Values(node + "\x00")
 }
 
 // TombstonesOf yields the pending orders for a node to remove its copies of streams with one name.
 func (s *State) TombstonesOf(node string, k Key) iter.Seq[*Tombstone] {
-	return s.tombstones.values(node + "\x00" + k.path() + "\x00")
+	return s.tombstones.Values(node + "\x00" + k.path() + "\x00")
 }

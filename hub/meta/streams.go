@@ -81,7 +81,7 @@ func (t *step) create(c *Create) Result {
 // name that a node may still have, whatever the nodes' clocks say. That matters because, if two
 // streams have the same name, messages go to the one that was created in a later second.
 func (t *step) postdate(s *Stream) {
-	for stone := range t.tombstones.values("") {
+	for stone := range t.tombstones.Values("") {
 		if stone.Key == s.Key() && stone.Created.Unix() >= s.Created.Unix() {
 			s.Created = time.Unix(stone.Created.Unix()+1, 0).UTC()
 		}
@@ -168,7 +168,7 @@ func (t *step) setConfig(s *Stream, cfg *api.StreamConfig) {
 
 // configured replaces the listed configuration with the one that the stream actually has.
 func (t *step) configured(c *Configured) bool {
-	old := t.streams.get(c.path())
+	old := t.streams.Get(c.path())
 	if old == nil || old.ConfigRev != c.Rev || c.Config.Name != c.Name {
 		return false
 	}
@@ -186,7 +186,7 @@ func (t *step) configured(c *Configured) bool {
 }
 
 func (t *step) delete(c *Delete) *api.Error {
-	doomed := []*Stream{t.streams.get(c.path())}
+	doomed := []*Stream{t.streams.Get(c.path())}
 	if c.All {
 		doomed = slices.Collect(t.Streams(c.Account))
 	} else if doomed[0] == nil {
@@ -209,28 +209,28 @@ func (t *step) delete(c *Delete) *api.Error {
 
 func (t *step) addTombstone(node string, s *Stream, deleted bool) {
 	stone := &Tombstone{Node: node, Key: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Created: s.Created}
-	t.tombstones = t.tombstones.with(stone.path(), stone)
+	t.tombstones = t.tombstones.With(stone.path(), stone)
 }
 
 func (t *step) orderRemoval(c *Tombstone) bool {
-	if s := t.streams.get(c.Key.path()); !t.Deleted(c.UID) || s != nil && s.UID == c.UID {
+	if s := t.streams.Get(c.Key.path()); !t.Deleted(c.UID) || s != nil && s.UID == c.UID {
 		return false
 	}
 	c.Rev, c.Deleted = t.Rev, true
-	t.tombstones = t.tombstones.with(c.path(), c)
+	t.tombstones = t.tombstones.With(c.path(), c)
 	t.changed = append(t.changed, c.Key)
 	return true
 }
 
 func (t *step) hasTombstone(node string, s *Spec) bool {
-	return t.tombstones.get((&Tombstone{Node: node, Key: s.Key(), UID: s.UID}).path()) != nil
+	return t.tombstones.Get((&Tombstone{Node: node, Key: s.Key(), UID: s.UID}).path()) != nil
 }
 
 func (t *step) dropTombstone(c *Tombstone) bool {
-	if have := t.tombstones.get(c.path()); have == nil || have.Rev != c.Rev {
+	if have := t.tombstones.Get(c.path()); have == nil || have.Rev != c.Rev {
 		return false
 	}
-	t.tombstones = t.tombstones.without(c.path())
+	t.tombstones = t.tombstones.Without(c.path())
 	t.changed = append(t.changed, c.Key)
 	return true
 }

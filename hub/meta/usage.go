@@ -4,6 +4,7 @@ import (
 	"math"
 	"math/bits"
 
+	"petiole/hub/internal/treap"
 	"petiole/internal/jetstream/api"
 )
 
@@ -14,10 +15,10 @@ type Usage struct {
 }
 
 // Usage returns an account's usage. Each replica reserves its own bytes.
-func (s *State) Usage(account string) Usage { return s.accounts.get(account).usage() }
+func (s *State) Usage(account string) Usage { return s.accounts.Get(account).usage() }
 
 // Load returns the usage of the replicas that are assigned to a node.
-func (s *State) Load(node string) Usage { return s.loads.get(node).usage() }
+func (s *State) Load(node string) Usage { return s.loads.Get(node).usage() }
 
 // load is the running total of the streams, and of the bytes that they reserve, for an account or a
 // node.
@@ -74,9 +75,9 @@ func (t *total) value() int64 {
 
 // count adds a stream to the totals, or subtracts it if sign is -1.
 func (s *State) count(sign int, st *Stream) {
-	s.accounts = withLoad(s.accounts, st.Account, s.accounts.get(st.Account).plus(sign, &st.Config, st.Config.Replicas))
+	s.accounts = withLoad(s.accounts, st.Account, s.accounts.Get(st.Account).plus(sign, &st.Config, st.Config.Replicas))
 	for i, node := range st.Nodes() {
-		l := s.loads.get(node).plus(sign, &st.Config, 1)
+		l := s.loads.Get(node).plus(sign, &st.Config, 1)
 		if i == 0 {
 			l.firsts += sign
 		}
@@ -84,11 +85,11 @@ func (s *State) count(sign int, st *Stream) {
 	}
 }
 
-func withLoad(t *tree[load], key string, l load) *tree[load] {
+func withLoad(t *treap.Map[load], key string, l load) *treap.Map[load] {
 	if l.streams == 0 {
-		return t.without(key)
+		return t.Without(key)
 	}
-	return t.with(key, l)
+	return t.With(key, l)
 }
 
 // Limits holds those limits of an account that can only be checked together with the account's
@@ -137,7 +138,7 @@ func (s *State) checkLimits(account string, cfg *api.StreamConfig, old *Stream, 
 	if cfg.IsMQTT() {
 		return nil
 	}
-	before := s.accounts.get(account)
+	before := s.accounts.Get(account)
 	if limits.Tiered {
 		before = s.tierLoad(account, limits.payer(cfg), limits)
 	}
@@ -171,7 +172,7 @@ func (s *State) exceedsAssets(n *Node, cfg *api.StreamConfig, old *Stream) bool 
 // loadWith returns a node's usage totals before and after it gets a replica of the stream that cfg
 // configures.
 func (s *State) loadWith(n *Node, cfg *api.StreamConfig, old *Stream) (before, after load) {
-	before = s.loads.get(n.Name)
+	before = s.loads.Get(n.Name)
 	after = before.plus(1, cfg, 1)
 	if old != nil {
 		if r := old.On(n.Name); r != nil && !r.Leaving {

@@ -1,9 +1,13 @@
 package meta
 
 import (
+	"bytes"
 	"errors"
 	"iter"
 	"math"
+	"slices"
+
+	"petiole/hub/internal/treap"
 )
 
 // Value is a value in the meta state's key-value store, with the revision at which it was set.
@@ -28,15 +32,32 @@ const Absent uint64 = math.MaxUint64
 var ErrRevision = errors.New("the value has changed meanwhile")
 
 // Value returns a key's value.
-func (s *State) Value(key string) Value { return s.values.get(key) }
+func (s *State) Value(key string) Value { return s.values.Get(key) }
 
 // Values yields the values whose keys have the prefix, sorted by key.
-func (s *State) Values(prefix string) iter.Seq2[string, Value] { return s.values.all(prefix) }
+func (s *State) Values(prefix string) iter.Seq2[string, Value] { return s.values.All(prefix) }
+
+// ChangedValues returns the keys whose values were set or deleted since an earlier state, which may be nil.
+func (s *State) ChangedValues(since *State) []string {
+	var before *treap.Map[Value]
+	if since != nil {
+		before = since.values
+	}
+	return treap.Changed(before, s.values, func(a, b Value) bool { return a.Rev == b.Rev && bytes.Equal(a.Data, b.Data) })
+}
+
+// DiffersOnlyInValues reports whether nothing but values has changed since an earlier state.
+func (s *State) DiffersOnlyInValues(since *State) bool {
+	sameStreams := s.streams == since.streams && s.tombstones == since.tombstones && s.moves == since.moves
+	sameMembers := slices.Equal(s.Nodes, since.Nodes) && slices.Equal(s.Removed, since.Removed)
+	sameEra := s.Version == since.Version && s.Recovered == since.Recovered
+	return s.values != since.values && sameStreams && sameMembers && sameEra
+}
 
 // put applies all changes or none.
 func (t *step) put(changes []Change) Result {
 	for _, c := range changes {
-		have := t.values.get(c.Key).Rev
+		have := t.values.Get(c.Key).Rev
 		if have == 0 {
 			have = Absent
 		}
@@ -46,9 +67,9 @@ func (t *step) put(changes []Change) Result {
 	}
 	for _, c := range changes {
 		if c.Value == nil {
-			t.values = t.values.without(c.Key)
+			t.values = t.values.Without(c.Key)
 		} else {
-			t.values = t.values.with(c.Key, Value{c.Value, t.Rev})
+			t.values = t.values.With(c.Key, Value{c.Value, t.Rev})
 		}
 	}
 	return Result{}
