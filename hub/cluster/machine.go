@@ -17,19 +17,20 @@ import (
 	"petiole/storage/replication"
 )
 
-const (
-	stateFile = "state"
-	saveDelay = time.Second
-)
+const stateFile = "state"
+
+// savePace spaces out the saves by the bytes of the state, which has the registry of invited edges.
+var savePace = retry.Pace{Least: time.Second, PerItem: time.Second / (512 << 10), Most: 5 * time.Second}
 
 // machine applies the meta group's log to a [meta.Machine], and saves the state in one file.
 type machine struct {
 	disk     files
 	version  int
-	onChange func(keys []meta.Key, all bool)
+	onChange func(stateChange)
 
 	core         *meta.Machine // only Apply and Install use this field
 	state, saved atomic.Pointer[meta.State]
+	savedBytes   atomic.Int64
 	term         atomic.Uint64 // the term in which this node leads, or 0
 	unsaved      lifecycle.Signal
 	writing      chan struct{} // a channel used as a lock, held while the state file is written
@@ -39,7 +40,14 @@ type machine struct {
 // tag. It is closed without a value if the proposal is lost.
 type proposalResult chan metaResponse
 
-func newMachine(disk files, version int, onChange func([]meta.Key, bool)) *machine {
+// stateChange says what a new meta state has changed.
+type stateChange struct {
+	keys       []meta.Key // the streams
+	all        bool       // any stream may be affected
+	onlyValues bool
+}
+
+func newMachine(disk files, version int, onChange func(stateChange)) *machine {
 	m := &machine{disk: disk, version: version, onChange: onChange, unsaved: lifecycle.NewSignal(), writing: make(chan struct{}, 1)}
 	m.reset(new(meta.State))
 	return m
@@ -113,8 +121,13 @@ func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
 		}
 		results, changed = append(results, res), append(changed, keys...)
 	}
-	m.state.Store(m.core.State())
-	m.onChange(changed, !slices.Equal(before.Nodes, m.core.State().Nodes))
+	after := m.core.State()
+	m.state.Store(after)
+	m.onChange(stateChange{
+		keys:       changed,
+		all:        !slices.Equal(before.Nodes, after.Nodes),
+		onlyValues: len(changed) == 0 && after.DiffersOnlyInValues(before),
+	})
 	m.unsaved.Wake()
 	return results, nil
 }
@@ -132,6 +145,7 @@ func (m *machine) Save() error {
 	}
 	if err == nil {
 		m.saved.Store(s)
+		m.savedBytes.Store(int64(len(b)))
 	}
 	return err
 }
@@ -140,7 +154,7 @@ func (m *machine) Save() error {
 // node that restarts without the other nodes cannot tell whether its last entries are committed.
 // autosave spends at most 5% of the time saving.
 func (m *machine) autosave(ctx context.Context) {
-	for delay := saveDelay; ; {
+	for delay := savePace.Least; ; {
 		select {
 		case <-m.unsaved:
 		case <-ctx.Done():
@@ -150,7 +164,7 @@ func (m *machine) autosave(ctx context.Context) {
 		}
 		start := time.Now()
 		_ = m.Save() // the error is ignored: an I/O error stops the node anyway, and on a full disk the Raft log keeps the unsaved entries
-		delay = max(saveDelay, 20*time.Since(start))
+		delay = max(savePace.Pause(int(m.savedBytes.Load())), 20*time.Since(start))
 	}
 }
 
@@ -192,6 +206,6 @@ func (s *snapshot) Install() error {
 		return err
 	}
 	s.m.reset(s.state)
-	s.m.onChange(nil, true)
+	s.m.onChange(stateChange{all: true})
 	return nil
 }

@@ -234,7 +234,10 @@ func (n *Node) Host() *group.Host { return n.host }
 
 // Watch calls fn after the state, the leaders or the connected nodes have changed. Several changes
 // may be coalesced into one call. fn must not block.
-func (n *Node) Watch(fn func()) (cancel func()) { return n.changes.watch(fn) }
+func (n *Node) Watch(fn func()) (cancel func()) { return n.changes.watch(allChanges, fn) }
+
+// WatchStreams is like Watch, but skips changes of values alone. Each edge that joins makes one.
+func (n *Node) WatchStreams(fn func()) (cancel func()) { return n.changes.watch(exceptValues, fn) }
 
 // Value returns the value that the meta state stores under key, and its revision. The revision is 0
 // if the key does not exist.
@@ -268,11 +271,15 @@ func (n *Node) Put(ctx context.Context, changes ...meta.Change) error {
 
 // stateChanged is called when the meta state has changed for the given streams. If all is true, any
 // stream may have changed.
-func (n *Node) stateChanged(keys []meta.Key, all bool) {
-	if all {
+func (n *Node) stateChanged(c stateChange) {
+	if c.onlyValues {
+		n.changes.raiseValues()
+		return
+	}
+	if c.all {
 		n.local.markAll()
 	}
-	n.local.queue.add(keys...)
+	n.local.queue.add(c.keys...)
 	n.changes.raise()
 }
 

@@ -8,7 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"petiole/hub/cluster"
@@ -273,6 +275,26 @@ func TestValues(t *testing.T) {
 		if _, rev := r.node(2).Value("k0"); !errors.Is(err, meta.ErrRevision) || rev == 0 {
 			r.t.Fatalf("got %v, and revision %d", err, rev)
 		}
+	})
+}
+
+func TestValuesWakeNoWatcherOfStreams(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.converged("A", 3, 1)
+		time.Sleep(time.Minute) // the nodes have announced their leaders
+		var all, ofStreams atomic.Int32
+		defer r.node(1).Watch(func() { all.Add(1) })()
+		defer r.node(1).WatchStreams(func() { ofStreams.Add(1) })()
+		for i := range 20 {
+			r.must(r.node(1).Put(r.ctx, meta.Change{Key: fmt.Sprint("k", i), Value: []byte("v")}))
+			synctest.Wait()
+		}
+		if all.Load() < 20 || ofStreams.Load() > 0 {
+			r.t.Errorf("20 values cause %d calls, and %d of a watcher of streams", all.Load(), ofStreams.Load())
+		}
+		r.create("B", 1, on("n0"))
+		r.Await("a new stream wakes the watcher", func() bool { return ofStreams.Load() > 0 })
 	})
 }
 

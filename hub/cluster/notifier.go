@@ -2,28 +2,42 @@ package cluster
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
+	"sync/atomic"
 
 	"petiole/internal/jetstream/lifecycle"
 )
 
 // notifier wakes waiters and watchers after a change. It coalesces changes in quick succession.
 type notifier struct {
-	raised lifecycle.Signal
+	raised       lifecycle.Signal
+	beyondValues atomic.Bool // a change since the last release was not one of values alone
 
 	mu       sync.Mutex
 	wake     chan struct{}
-	watchers map[*func()]struct{}
+	watchers map[*func()]topics
 }
 
+// topics says which changes a watcher wants.
+type topics int
+
+const (
+	allChanges topics = iota
+	exceptValues
+)
+
 func newNotifier() *notifier {
-	return &notifier{raised: lifecycle.NewSignal(), wake: make(chan struct{}), watchers: map[*func()]struct{}{}}
+	return &notifier{raised: lifecycle.NewSignal(), wake: make(chan struct{}), watchers: map[*func()]topics{}}
 }
 
 // raise signals a change. It never blocks, and may be called under any lock.
-func (n *notifier) raise() { n.raised.Wake() }
+func (n *notifier) raise() {
+	n.beyondValues.Store(true)
+	n.raised.Wake()
+}
+
+// raiseValues is like raise, for a change of the meta state's values alone.
+func (n *notifier) raiseValues() { n.raised.Wake() }
 
 // next returns a channel that is closed after the next change.
 func (n *notifier) next() <-chan struct{} {
@@ -32,10 +46,10 @@ func (n *notifier) next() <-chan struct{} {
 	return n.wake
 }
 
-func (n *notifier) watch(fn func()) (cancel func()) {
+func (n *notifier) watch(wants topics, fn func()) (cancel func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.watchers[&fn] = struct{}{}
+	n.watchers[&fn] = wants
 	return func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -64,5 +78,11 @@ func (n *notifier) release() (watchers []*func()) {
 	defer n.mu.Unlock()
 	close(n.wake)
 	n.wake = make(chan struct{})
-	return slices.Collect(maps.Keys(n.watchers))
+	beyondValues := n.beyondValues.Swap(false)
+	for fn, wants := range n.watchers {
+		if beyondValues || wants == allChanges {
+			watchers = append(watchers, fn)
+		}
+	}
+	return watchers
 }

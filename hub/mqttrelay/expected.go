@@ -26,7 +26,7 @@ type expectedStream struct {
 // followStreams updates the expectations after each change, until Close.
 func (r *Relay) followStreams() {
 	changed := lifecycle.NewSignal()
-	defer r.o.Cluster.Watch(changed.Wake)()
+	defer r.o.Cluster.WatchStreams(changed.Wake)()
 	for {
 		r.expectStreams()
 		select {

@@ -51,7 +51,7 @@ func (r *Router) startCatalog() {
 	}))
 	r.life.Go(func() {
 		ctx, changed := r.life.Context(), lifecycle.NewSignal()
-		defer r.o.Cluster.Watch(changed.Wake)()
+		defer r.o.Cluster.WatchStreams(changed.Wake)()
 		var poll <-chan time.Time
 		if r.o.Engine == nil {
 			poll = time.Tick(catalogPoll)

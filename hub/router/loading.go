@@ -75,7 +75,7 @@ func (a *account) awaitEnabled(ctx context.Context) error {
 // account is loaded.
 func (r *Router) loadOwners() {
 	ctx, changed := r.life.Context(), lifecycle.NewSignal()
-	defer r.o.Cluster.Watch(changed.Wake)()
+	defer r.o.Cluster.WatchStreams(changed.Wake)()
 	for scanned := uint64(0); retry.Sleep(ctx, scanPause); {
 		if state, last := r.o.Cluster.State(), ""; state.Index != scanned {
 			scanned = state.Index
