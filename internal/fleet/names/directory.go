@@ -2,6 +2,7 @@ package names
 
 import (
 	"bytes"
+	"container/list"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -27,8 +28,9 @@ type entry struct {
 	entryID
 	seq     uint64    // the directory's sequence at the latest change
 	changed time.Time // by this node's clock
-	deleted bool      // kept so that other nodes learn of the deletion
-	lease   *Lease    // set while a connection of this node makes the claim
+	inFeed  *list.Element
+	deleted bool   // kept so that other nodes learn of the deletion
+	lease   *Lease // set while a connection of this node makes the claim
 }
 
 // Directory holds the claims that one node knows. It is safe for concurrent use.
@@ -101,6 +103,7 @@ func (d *Directory) put(id entryID, c Claim) *entry {
 	}
 	if old != nil {
 		d.remove(old)
+		d.order.Remove(old.inFeed)
 		d.tombstones--
 	}
 	e, k := &entry{Claim: c, entryID: id}, key{c.Account, c.Name}
@@ -271,13 +274,37 @@ func (l *Lease) end(how func(*entry)) {
 
 // SetInvited replaces the claims of this cluster's invited edges and open invitations.
 func (d *Directory) SetInvited(claims []Claim) {
-	all := make(map[string]Claim, len(claims))
+	d.change(func() { d.replace(registry, d.registryClaims(claims)) })
+}
+
+// ChangeInvited is like SetInvited, but replaces only the claims with these labels.
+func (d *Directory) ChangeInvited(labels []string, claims []Claim) {
+	next := d.registryClaims(claims)
+	d.change(func() {
+		for _, label := range labels {
+			for _, kind := range []Kind{Invitation, Invited} {
+				id := entryID{registry, registryID(kind, label)}
+				if c, wanted := next[id.id]; wanted {
+					d.put(id, c)
+				} else if e := d.entries[id]; e != nil {
+					d.remove(e)
+				}
+			}
+		}
+	})
+}
+
+// registryClaims returns the claims by ID.
+func (d *Directory) registryClaims(claims []Claim) map[string]Claim {
+	byID := make(map[string]Claim, len(claims))
 	for _, c := range claims {
 		c.Cluster = d.cluster
-		all[fmt.Sprint(c.Kind, " ", c.Label)] = c
+		byID[registryID(c.Kind, c.Label)] = c
 	}
-	d.change(func() { d.replace(registry, all) })
+	return byID
 }
+
+func registryID(kind Kind, label string) string { return fmt.Sprint(kind, " ", label) }
 
 // OnInvited sets the function that gets the names which other clusters have given out or withdrawn.
 // It must not block. nil removes it.

@@ -1,8 +1,8 @@
 package names
 
 import (
+	"container/list"
 	"context"
-	"maps"
 )
 
 // Source says where a directory has a claim from.
@@ -54,6 +54,7 @@ type feed struct {
 	latest     [ClusterClaims + 1]uint64 // by scope, the sequence of the latest change
 	floor      uint64                    // deletions up to this sequence are forgotten
 	tombstones int
+	order      list.List     // the entries by sequence, so that a reader costs only what has changed
 	wake       chan struct{} // closed at the next change; nil if no reader waits
 }
 
@@ -61,6 +62,10 @@ type feed struct {
 func (d *Directory) publish(e *entry) {
 	d.seq++
 	e.seq = d.seq
+	if e.inFeed == nil {
+		e.inFeed = d.order.PushBack(e)
+	}
+	d.order.MoveToBack(e.inFeed)
 	for scope := range ClusterClaims + 1 {
 		if scope.covers(e.source) {
 			d.latest[scope] = d.seq
@@ -83,7 +88,12 @@ func (d *Directory) nextChange() <-chan struct{} {
 // prune forgets the deletions once they outnumber the claims.
 func (d *Directory) prune() {
 	if d.tombstones > minTombstones && 2*d.tombstones > len(d.entries) {
-		maps.DeleteFunc(d.entries, func(_ entryID, e *entry) bool { return e.deleted })
+		for id, e := range d.entries {
+			if e.deleted {
+				delete(d.entries, id)
+				d.order.Remove(e.inFeed)
+			}
+		}
 		d.floor, d.tombstones = d.seq, 0
 	}
 }
@@ -110,13 +120,16 @@ func (d *Directory) changesAfter(scope Scope, after Cursor) (*Changes, <-chan st
 		return nil, d.nextChange()
 	}
 	c := &Changes{Cursor: Cursor{d.epoch, d.seq}, Reset: after.Epoch != d.epoch || after.Seq < d.floor, Put: map[string]Claim{}}
-	for id, e := range d.entries {
+	for at := d.order.Back(); at != nil; at = at.Prev() {
+		e := at.Value.(*entry)
 		switch {
-		case !scope.covers(id.source), e.seq <= after.Seq && !c.Reset:
+		case e.seq <= after.Seq && !c.Reset:
+			return c, nil
+		case !scope.covers(e.source):
 		case !e.deleted:
-			c.Put[id.source.Node+"/"+id.id] = e.Claim
+			c.Put[e.source.Node+"/"+e.id] = e.Claim
 		case !c.Reset:
-			c.Delete = append(c.Delete, id.source.Node+"/"+id.id)
+			c.Delete = append(c.Delete, e.source.Node+"/"+e.id)
 		}
 	}
 	return c, nil

@@ -269,8 +269,8 @@ func TestDeletionsAreBounded(t *testing.T) {
 	}
 	c, _ = d.changesAfter(OwnClaims, c.Cursor)
 	reader.Apply(src, c)
-	if len(d.entries) > minTombstones+1 || len(reader.byName) > 0 {
-		t.Errorf("%d entries remain, and the reader has %d names", len(d.entries), len(reader.byName))
+	if len(d.entries) > minTombstones+1 || d.order.Len() != len(d.entries) || len(reader.byName) > 0 {
+		t.Errorf("%d entries remain, %d in the feed, and the reader has %d names", len(d.entries), d.order.Len(), len(reader.byName))
 	}
 }
 
