@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
+	"time"
 
 	"petiole/hub/devices"
 	"petiole/hub/edgelogs"
@@ -14,9 +14,9 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/fleet/names"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/retry"
 	"petiole/sync/auth"
 	"petiole/sync/feed"
 	"petiole/sync/live"
@@ -37,18 +37,7 @@ func newLive(n *app.Node, invited *devices.Registry) *live.Hub {
 			name, _ := invited.Revoked(key)
 			return name != ""
 		},
-		RightsOf: func(match func(key string) bool) *plan.Rights {
-			for _, d := range invited.List() {
-				switch {
-				case !match(d.Key) && !slices.ContainsFunc(d.Former, match):
-				case d.Revoked.IsZero():
-					return d.Plan.Rights(d.Extra)
-				default:
-					return new(plan.Rights)
-				}
-			}
-			return nil
-		},
+		RightsOf: invited.RightsOf,
 	}
 	member := clusterNode(n)
 	if member == nil {
@@ -73,10 +62,11 @@ func stopOrphans(h *live.Hub, invited *devices.Registry) (stop func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for ctx.Err() == nil {
-			changed := invited.Changed()
+			changed, edited := invited.Changed(), invited.Edited()
 			h.StopOrphans()
 			select {
 			case <-changed:
+				retry.SleepOrWake(ctx, time.Second, edited) // each round wakes all push consumers, and a whole fleet may join
 			case <-ctx.Done():
 			}
 		}

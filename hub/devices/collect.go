@@ -77,9 +77,9 @@ type Collected struct {
 // Collect begins or ends the collection of an edge's old device.
 func (r *Registry) Collect(req CollectRequest, by admin.Caller) (done Collected, err error) {
 	err = r.change(func(s *state, now time.Time) ([]Entry, error) {
-		d, ok := s.devices[req.Edge]
+		d, ok := s.devices.lookup(req.Edge)
 		if !ok {
-			d, ok = s.devices[s.names[req.Edge]]
+			d, ok = s.deviceOf(req.Edge)
 		}
 		if !ok {
 			return nil, unknown(req.Edge)
@@ -141,8 +141,8 @@ func (d *Device) collectionTaken() error {
 
 // invitedUntil returns when the unused invitations for a name expire, or zero.
 func (s *state) invitedUntil(name string) (until time.Time) {
-	for _, hash := range s.unused[name] {
-		if i := s.invitations[hash]; i.Expires.After(until) {
+	for _, hash := range s.unused.get(name) {
+		if i := s.invitations.get(hash); i.Expires.After(until) {
 			until = i.Expires
 		}
 	}
@@ -160,7 +160,7 @@ func (s *state) oldDevice(d *Device, now time.Time) string {
 	}
 	key := d.Former[0]
 	m := s.strays[Stray{Code: health.RefusedDeviceRuns, Key: key, Name: d.Name}.id()]
-	if s.names[key] == d.Name && !m.Forgotten && (m.runs(now) || now.Sub(d.Joined) < collectFor) {
+	if s.nameOf(key) == d.Name && !m.Forgotten && (m.runs(now) || now.Sub(d.Joined) < collectFor) {
 		return key
 	}
 	return ""
@@ -169,7 +169,7 @@ func (s *state) oldDevice(d *Device, now time.Time) string {
 // CollectAs returns the name of a device's edge if a collection takes that for the device, and else the key.
 func (r *Registry) CollectAs(key string) string {
 	s := r.state.Load()
-	if d := s.devices[s.names[key]]; s.oldDevice(&d, r.now()) == key {
+	if d := s.devices.get(s.nameOf(key)); s.oldDevice(&d, r.now()) == key {
 		return d.Name
 	}
 	return key

@@ -25,7 +25,7 @@ func (r *Registry) Departures() map[string]time.Time {
 func (r *Registry) departures(s *state) map[string]time.Time {
 	all := map[string]time.Time{}
 	add := func(key string, at time.Time) {
-		d, known := s.devices[s.names[key]]
+		d, known := s.deviceOf(key)
 		if returned := d.Key == key && d.Joined.After(at); known && !returned && at.After(all[key]) {
 			all[key] = at
 		}

@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -19,6 +18,7 @@ import (
 
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/names"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/ops/admin"
 	"petiole/sync/frame"
@@ -120,7 +120,7 @@ func CheckName(name string) error {
 func (r *Registry) CheckNew(name string) error { return r.state.Load().checkNew(name) }
 
 func (s *state) checkNew(name string) error {
-	if d, ok := s.devices[name]; ok && d.Revoked.IsZero() {
+	if d, ok := s.devices.lookup(name); ok && d.Revoked.IsZero() {
 		return fmt.Errorf("edge %q %w, joined on %s: `hub edges replace` invites new hardware in its place, `hub edges revoke` shuts it out",
 			name, ErrTaken, day(d.Joined))
 	}
@@ -201,7 +201,7 @@ func (r *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]In
 func (r *Registry) Replace(req Request) (Invited, error) {
 	var made Invited
 	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
-		d, ok := s.devices[req.Name]
+		d, ok := s.devices.lookup(req.Name)
 		if !ok {
 			return nil, unknown(req.Name)
 		}
@@ -226,7 +226,7 @@ func (r *Registry) Revoke(name string, by admin.Caller, signOff SignOff) error {
 		if len(changes) > 0 {
 			event.add(name, "- invitation")
 		}
-		d, ok := s.devices[name]
+		d, ok := s.devices.lookup(name)
 		changed := d.endCollection(&event, now)
 		if ok && d.Revoked.IsZero() {
 			event.add(name, "- device "+d.Key)
@@ -258,7 +258,7 @@ func unknown(name string) error {
 
 // Device returns the edge of that name, or an error that wraps [ErrUnknown].
 func (r *Registry) Device(name string) (Device, error) {
-	d, ok := r.state.Load().devices[name]
+	d, ok := r.state.Load().devices.lookup(name)
 	if !ok {
 		return d, unknown(name)
 	}
@@ -267,7 +267,12 @@ func (r *Registry) Device(name string) (Device, error) {
 
 // List returns all devices, sorted by name.
 func (r *Registry) List() []Device {
-	return slices.SortedFunc(maps.Values(r.state.Load().devices), func(a, b Device) int { return cmp.Compare(a.Name, b.Name) })
+	records := slices.Collect(r.state.Load().devices.records.Values(""))
+	list := slices.Grow([]Device(nil), len(records)) // a Device is too large for a list that grows
+	for _, d := range records {
+		list = append(list, *d)
+	}
+	return list
 }
 
 // Unused returns the invitations that were neither used nor withdrawn, sorted by name. It includes
@@ -275,17 +280,17 @@ func (r *Registry) List() []Device {
 // joined.
 func (r *Registry) Unused() (list []Invitation) {
 	s, now := r.state.Load(), r.now()
-	for _, name := range slices.Sorted(maps.Keys(s.unused)) {
+	for name, hashes := range s.unused.all() {
 		var latest Invitation
-		for _, hash := range s.unused[name] {
-			if i := s.invitations[hash]; i.Made.After(latest.Made) {
+		for _, hash := range hashes {
+			if i := s.invitations.get(hash); i.Made.After(latest.Made) {
 				latest = i
 			}
 		}
 		// Skip an unused invitation if the device has already joined with a newer one. Such
 		// leftovers exist because older versions did not withdraw an expired invitation when they
 		// created the next one.
-		if d := s.devices[name]; !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= invitationRetention {
+		if d := s.devices.get(name); !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= invitationRetention {
 			list = append(list, latest)
 		}
 	}
@@ -302,17 +307,17 @@ func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) 
 	hash := invite.Hash(secret)
 	var w *invite.Welcome
 	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
-		i, ok := s.invitations[hash]
-		again := ok && !i.Used.IsZero() && i.Key == key && s.devices[i.Name].Key == key && s.devices[i.Name].Revoked.IsZero()
+		i, ok := s.invitations.lookup(hash)
+		again := ok && !i.Used.IsZero() && i.Key == key && s.devices.get(i.Name).Key == key && s.devices.get(i.Name).Revoked.IsZero()
 		if why := i.refusal(ok, now); why != "" && !again {
 			return nil, &frame.Error{Code: frame.CodeAuth, Text: why}
 		}
 		if again {
-			i.Rights = s.devices[i.Name].Rights // a repeated join gets the device's current rights, which may have changed since the first one
+			i.Rights = s.devices.get(i.Name).Rights // a repeated join gets the device's current rights, which may have changed since the first one
 		}
 		w = &invite.Welcome{Name: i.Name, Exports: i.fallbackExports(), Time: now, Plan: string(i.Encode())}
 		clients := i.Clients.Following(s.removedFromGroup(Target{Name: i.Name, Rights: i.Rights}))
-		removed, removals := s.removed.after(i.Name, s.devices[i.Name].Clients, clients)
+		removed, removals := s.removed.after(i.Name, s.devices.get(i.Name).Clients, clients)
 		w.Clients = i.Clients.Following(removed).WithHashes(i.Name, s.secrets).Encode()
 		if token := i.TokenOf(i.Name); token != i.Name && i.UsesToken(i.Name) {
 			w.NameToken = token
@@ -360,7 +365,7 @@ func replacedRetry(ago time.Duration) uint32 {
 func (r *Registry) Find(key string) (*Device, error) { return r.state.Load().find(key, r.now()) }
 
 func (s *state) find(key string, now time.Time) (*Device, error) {
-	d, ok := s.devices[s.names[key]]
+	d, ok := s.deviceOf(key)
 	switch {
 	case !ok:
 		return nil, nil
@@ -375,11 +380,25 @@ func (s *state) find(key string, now time.Time) (*Device, error) {
 	return &d, nil
 }
 
+// RightsOf returns the rights of the edge that has or had a device key with this prefix, or nil if there is none.
+// Those of a revoked edge are empty.
+func (r *Registry) RightsOf(keyPrefix string) *plan.Rights {
+	s := r.state.Load()
+	for key := range s.byKey.keys.All(keyPrefix) {
+		d, _ := s.deviceOf(key)
+		if !d.Revoked.IsZero() {
+			return new(plan.Rights)
+		}
+		return d.Plan.Rights(d.Extra)
+	}
+	return nil
+}
+
 // Revoked returns the name under which a device had joined, and when it was revoked or replaced. The
 // name is empty for any other key.
 func (r *Registry) Revoked(key string) (name string, since time.Time) {
 	s := r.state.Load()
-	switch d, ok := s.devices[s.names[key]]; {
+	switch d, ok := s.deviceOf(key); {
 	case ok && d.Key != key:
 		return d.Name, d.Joined
 	case ok && !d.Revoked.IsZero():

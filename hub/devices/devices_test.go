@@ -3,6 +3,7 @@ package devices
 import (
 	"errors"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -130,7 +131,7 @@ func TestInvitationEnds(t *testing.T) {
 		// Invitations are pruned after the retention period.
 		time.Sleep(invitationRetention + 48*time.Hour)
 		invited(t, b, "store-2")
-		if n := len(b.state.Load().invitations); n != 1 {
+		if n := len(maps.Collect(b.state.Load().invitations.all())); n != 1 {
 			t.Errorf("%d invitations are kept", n)
 		}
 	})

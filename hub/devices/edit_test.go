@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"petiole/hub/internal/introduced"
+	"petiole/hub/internal/treap"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/ops/admin"
@@ -357,17 +357,17 @@ func TestPrefixForCommandsIsAToken(t *testing.T) {
 
 // oneNode implements [Shared] for a cluster with one node.
 type oneNode struct {
-	entries map[string][]byte
+	entries *treap.Map[[]byte]
 	version uint64
 }
 
-func (*oneNode) Sync(context.Context) error             { return nil }
-func (n *oneNode) Version() uint64                      { return n.version }
-func (n *oneNode) Entries() (map[string][]byte, uint64) { return maps.Clone(n.entries), n.version }
+func (*oneNode) Sync(context.Context) error              { return nil }
+func (n *oneNode) Version() uint64                       { return n.version }
+func (n *oneNode) Entries() (*treap.Map[[]byte], uint64) { return n.entries, n.version }
 
 func (n *oneNode) Swap(_ context.Context, _ uint64, changes []Entry) error {
 	for _, c := range changes {
-		n.entries[c.Key] = c.Value
+		n.entries = n.entries.With(c.Key, c.Value)
 	}
 	n.version++
 	return nil
@@ -378,7 +378,7 @@ func (n *oneNode) Swap(_ context.Context, _ uint64, changes []Entry) error {
 func TestPlansWaitForAllNodes(t *testing.T) {
 	older, reviews := errors.New("upgrade b"), 0
 	b, err := OpenShared(SharedOptions{
-		Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) { reviews++ }, Require: lacking(introduced.Plans, &older),
+		Shared: &oneNode{}, Former: &memory{}, Changed: func(string) { reviews++ }, Require: lacking(introduced.Plans, &older),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -412,7 +412,7 @@ func TestNewFieldsWaitForAllNodes(t *testing.T) {
 	} {
 		older := errors.New("upgrade b")
 		b, err := OpenShared(SharedOptions{
-			Shared: &oneNode{entries: map[string][]byte{}}, Former: &memory{}, Changed: func(string) {}, Require: lacking(introduced.PlanFields, &older),
+			Shared: &oneNode{}, Former: &memory{}, Changed: func(string) {}, Require: lacking(introduced.PlanFields, &older),
 		})
 		if err != nil {
 			t.Fatal(err)

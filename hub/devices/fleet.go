@@ -55,7 +55,7 @@ func (r *Registry) Laggards() (updates []Updated) {
 	var list []Target
 	s := r.state.Load()
 	for _, name := range slices.Sorted(maps.Keys(s.fleet.laggards)) {
-		if d, ok := s.devices[name]; ok && d.Revoked.IsZero() && s.fleet.laggards.has(name, &d.Rights) {
+		if d, ok := s.devices.lookup(name); ok && d.Revoked.IsZero() && s.fleet.laggards.has(name, &d.Rights) {
 			list = append(list, Target{Name: name, Key: d.Key, Rights: d.Rights})
 		}
 	}
@@ -79,7 +79,7 @@ func termsDigest(r *Rights) string { return plan.HashOf([]byte(strings.Join(r.Te
 // laggardsAfter returns the laggards once an event has stored these groups.
 func (s *state) laggardsAfter(e *Event, groups []Group, p *Proposal) laggards {
 	formerOf, groupOf, next := GroupFinder(s.fleet.groups, p.Targets), GroupFinder(groups, p.Targets), laggards{}
-	for name, d := range s.devices {
+	for name, d := range s.devices.all() {
 		t := &Target{Name: name, Key: d.Key, Rights: d.Rights}
 		_, changed := e.ByEdge[name]
 		if k := groupOf(name); changed || k < 0 || groups[k].Fits(t) {
@@ -108,9 +108,7 @@ func lacksOnlyLinger(t Target, g *Group) bool {
 func (f fleetState) apply(changes []Entry) fleetState {
 	next := f
 	next.undo = applyLog(undoKey, f.undo, changes)
-	next.profiles, next.harms = map[string]fleet.Profile{}, map[string][]Harm{}
-	maps.Copy(next.profiles, f.profiles)
-	maps.Copy(next.harms, f.harms)
+	next.profiles, next.harms = cloneFor(changes, profileKey, f.profiles), cloneFor(changes, harmsKey, f.harms)
 	for _, c := range changes {
 		if name, ok := strings.CutPrefix(c.Key, profileKey); ok {
 			_ = set(next.profiles, name, c.Value)

@@ -17,7 +17,7 @@ import (
 // conflicts reports whether a hello has another name than its key has here. An edge that takes no plans may
 // choose its name. So may one that has used another name since before 0.5.
 func (s *state) conflicts(h auth.Hello, now time.Time) bool {
-	d, known := s.devices[s.names[h.Key]]
+	d, known := s.deviceOf(h.Key)
 	return known && h.TakesPlans && h.Name != d.Name && (d.Named || d.Key != h.Key || d.collects(h.Key, now))
 }
 
@@ -26,14 +26,14 @@ func (s *state) admit(h auth.Hello, now time.Time) (*Device, error) {
 	if s.conflicts(h, now) {
 		return nil, &frame.Error{Code: frame.CodeAuth, Text: fmt.Sprintf(
 			"this edge has joined as %.128q, but the hub knows its key as %q, as after a copy of its disk or a restore; its messages wait here, and `hub edges` says what to do",
-			h.Name, s.names[h.Key])}
+			h.Name, s.nameOf(h.Key))}
 	}
 	return s.find(h.Key, now)
 }
 
 // learn returns the changes that a hello causes. Most cause none.
 func (r *Registry) learn(s *state, h auth.Hello, now time.Time) []Entry {
-	refused := Stray{Code: health.RefusedDeviceRuns, Key: h.Key, Name: s.names[h.Key], Addr: h.Addr, Version: h.Version}
+	refused := Stray{Code: health.RefusedDeviceRuns, Key: h.Key, Name: s.nameOf(h.Key), Addr: h.Addr, Version: h.Version}
 	conflict := refused
 	conflict.Code, conflict.Name = health.NameConflict, h.Name
 	if CheckName(h.Name) != nil {

@@ -123,11 +123,11 @@ func (r *Rights) GrantsFrom(before *Rights) []string {
 // that only they or the replaced device have.
 func (s *state) describe(r *Request, now time.Time) (lines []string) {
 	var ended []string
-	if d, ok := s.devices[r.Name]; ok && d.Revoked.IsZero() {
+	if d, ok := s.devices.lookup(r.Name); ok && d.Revoked.IsZero() {
 		ended = d.grants()
 	}
-	for _, hash := range s.unused[r.Name] {
-		if i := s.invitations[hash]; now.Before(i.Expires) {
+	for _, hash := range s.unused.get(r.Name) {
+		if i := s.invitations.get(hash); now.Before(i.Expires) {
 			lines, ended = append(lines, "- invitation until "+day(i.Expires)), append(ended, i.grants()...)
 		}
 	}

@@ -107,7 +107,7 @@ func TestHistoryKeepsTheNewest(t *testing.T) {
 
 // Hubs that form a cluster bring their histories, and every node reads all of them.
 func TestHistoryInACluster(t *testing.T) {
-	shared := &oneNode{entries: map[string][]byte{}}
+	shared := &oneNode{}
 	var nodes []*Registry
 	for i, name := range []string{"a", "b"} {
 		former := &memory{}

@@ -3,6 +3,7 @@ package devices
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,37 +17,53 @@ import (
 // respect those of other clusters. Call it before the registry is used.
 func (r *Registry) Announce(d *names.Directory) {
 	r.names = d
-	r.setState(r.state.Load())
+	s := r.state.Load()
+	d.SetInvited(s.claims(s.changedNames(emptyState())))
 }
 
 // setState makes s the current state. Calls must not overlap.
 func (r *Registry) setState(s *state) {
 	before := r.state.Swap(s)
-	if before != nil && before != s {
-		close(before.superseded)
-	}
-	if r.names == nil {
+	if before == nil {
 		return
 	}
-	var claims []names.Claim
-	for name, d := range s.devices {
-		if d.Revoked.IsZero() {
+	before.closeReplaced(s.signals)
+	if r.names != nil {
+		changed := s.changedNames(before)
+		r.names.ChangeInvited(changed, s.claims(changed))
+	}
+}
+
+// changedNames returns the names of the edges whose device or invitations have changed since an earlier state.
+func (s *state) changedNames(before *state) []string {
+	changed := s.devices.changedSince(before.devices)
+	for _, hash := range s.invitations.changedSince(before.invitations) {
+		changed = append(changed, cmp.Or(s.invitations.get(hash).Name, before.invitations.get(hash).Name))
+	}
+	slices.Sort(changed)
+	return slices.Compact(changed)
+}
+
+// claims returns those of the named edges and of their open invitations.
+func (s *state) claims(edges []string) (claims []names.Claim) {
+	for _, name := range edges {
+		if d, ok := s.devices.lookup(name); ok && d.Revoked.IsZero() {
 			c := d.claim(name)
 			c.Kind, c.Holder, c.Since = names.Invited, d.Key, d.Joined.UnixNano()
 			claims = append(claims, c)
 		}
-	}
-	for name, hashes := range s.unused {
-		var c names.Claim
-		for _, hash := range hashes {
-			if i := s.invitations[hash]; i.Expires.UnixNano() > c.Until {
-				c = i.claim(name)
-				c.Kind, c.Until = names.Invitation, i.Expires.UnixNano()
+		var latest names.Claim
+		for _, hash := range s.unused.get(name) {
+			if i := s.invitations.get(hash); i.Expires.UnixNano() > latest.Until {
+				latest = i.claim(name)
+				latest.Kind, latest.Until = names.Invitation, i.Expires.UnixNano()
 			}
 		}
-		claims = append(claims, c)
+		if latest.Kind == names.Invitation {
+			claims = append(claims, latest)
+		}
 	}
-	r.names.SetInvited(claims)
+	return claims
 }
 
 // claim returns the claim of the named edge with these rights, without its kind and holder.
@@ -84,12 +101,12 @@ func (r *Registry) checkElsewhere(req *Request) error {
 
 // inUse reports whether a name belongs to a device or to an open invitation.
 func (s *state) inUse(name string, now time.Time) bool {
-	for _, hash := range s.unused[name] {
-		if now.Before(s.invitations[hash].Expires) {
+	for _, hash := range s.unused.get(name) {
+		if now.Before(s.invitations.get(hash).Expires) {
 			return true
 		}
 	}
-	_, taken := s.devices[name]
+	_, taken := s.devices.lookup(name)
 	return taken
 }
 

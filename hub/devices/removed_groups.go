@@ -1,7 +1,6 @@
 package devices
 
 import (
-	"maps"
 	"slices"
 
 	"petiole/internal/fleet/logins"
@@ -30,7 +29,10 @@ func (s *state) removedFromGroup(t Target) []string {
 // removalsAfter returns the removals once these groups have replaced the stored ones.
 func (s *state) removalsAfter(groups []Group, all []Target) groupRemovals {
 	former := s.fleet.groups
-	names := slices.Collect(maps.Keys(s.devices))
+	var names []string
+	for name := range s.devices.all() {
+		names = append(names, name)
+	}
 	for k := range former {
 		names = append(names, former[k].Edges...)
 	}

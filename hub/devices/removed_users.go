@@ -2,7 +2,6 @@ package devices
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -17,11 +16,7 @@ const removedKey = "removed-users/"
 type removedUsers map[string][]string
 
 func (r removedUsers) apply(changes []Entry) (removedUsers, error) {
-	if !slices.ContainsFunc(changes, func(c Entry) bool { return strings.HasPrefix(c.Key, removedKey) }) {
-		return r, nil
-	}
-	next := removedUsers{}
-	maps.Copy(next, r)
+	next := cloneFor(changes, removedKey, r)
 	for _, c := range changes {
 		name, ok := strings.CutPrefix(c.Key, removedKey)
 		if !ok {

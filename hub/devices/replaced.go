@@ -6,9 +6,9 @@ import "slices"
 // leaves out those that have joined again under another name.
 func (r *Registry) Replaced(key string) []string {
 	s := r.state.Load()
-	d := s.devices[s.names[key]]
+	d := s.devices.get(s.nameOf(key))
 	if d.Key != key {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(d.Former), func(former string) bool { return s.names[former] != d.Name })
+	return slices.DeleteFunc(slices.Clone(d.Former), func(former string) bool { return s.nameOf(former) != d.Name })
 }

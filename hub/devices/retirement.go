@@ -68,7 +68,7 @@ func (d *Device) retire(before *Device, how Retirement) {
 // Dismiss ends the collection of a device, if that has only waited for its farewell.
 func (r *Registry) Dismiss(name, key string) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
-		d, event := s.devices[name], Event{Command: "collect"}
+		d, event := s.devices.get(name), Event{Command: "collect"}
 		if d.Collection.Key != key || !d.Collection.UntilFarewell || !d.endCollection(&event, now) {
 			return nil, nil
 		}

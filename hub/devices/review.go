@@ -43,7 +43,7 @@ func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
 	}
 	p.Groups, p.Harms, p.laggards = s.fleet.groups, s.fleet.allHarms(), s.fleet.laggards
 	p.Defaults, p.Hours = s.fleet.defaults, s.fleet.hours.Entries
-	for name, d := range s.devices {
+	for name, d := range s.devices.all() {
 		if !d.Revoked.IsZero() {
 			p.Revoked = append(p.Revoked, name)
 		}

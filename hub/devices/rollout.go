@@ -65,14 +65,17 @@ func (s *state) rolloutEntries(c waves.Change, now time.Time) (entries []Entry) 
 	return entries
 }
 
-// Rollout returns the rollout as this node knows it, and a channel that the registry's next change closes.
+// Rollout returns the rollout as this node knows it, and a channel that its next change closes.
 func (r *Registry) Rollout() (*waves.Rollout, <-chan struct{}) {
 	s := r.state.Load()
-	return s.rollout, s.superseded
+	return s.rollout, s.rolloutSuperseded
 }
 
 // Changed returns a channel that the registry's next change closes.
 func (r *Registry) Changed() <-chan struct{} { return r.state.Load().superseded }
+
+// Edited returns a channel that the next change of a known device closes. The join of a new edge leaves it open.
+func (r *Registry) Edited() <-chan struct{} { return r.state.Load().deviceSuperseded }
 
 // SyncRollout catches up with the cluster, and reports whether that has succeeded.
 func (r *Registry) SyncRollout() bool { return r.catchUp() }

@@ -2,6 +2,7 @@ package devices
 
 import (
 	"errors"
+	"maps"
 	"testing"
 	"time"
 
@@ -49,17 +50,17 @@ func TestRulesWaitForAllNodes(t *testing.T) {
 		single:    func(b *Registry) error { return b.Adopt(t.Context()) },
 		&memory{}: func(b *Registry) error { _, err := b.Invite(request); return err },
 	} {
-		older, shared := errors.New("upgrade b"), &oneNode{entries: map[string][]byte{}}
+		older, shared := errors.New("upgrade b"), &oneNode{}
 		b, err := OpenShared(SharedOptions{Shared: shared, Former: former, Changed: func(string) {}, Require: lacking(introduced.Rules, &older)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := add(b); !errors.Is(err, older) || len(shared.entries) > 0 {
-			t.Errorf("with an older node: %v, %d entries", err, len(shared.entries))
+		if err := add(b); !errors.Is(err, older) || len(maps.Collect(shared.entries.All(""))) > 0 {
+			t.Errorf("with an older node: %v, %d entries", err, len(maps.Collect(shared.entries.All(""))))
 		}
 		older = nil
-		if err := add(b); err != nil || len(shared.entries) == 0 {
-			t.Errorf("after its upgrade: %v, %d entries", err, len(shared.entries))
+		if err := add(b); err != nil || len(maps.Collect(shared.entries.All(""))) == 0 {
+			t.Errorf("after its upgrade: %v, %d entries", err, len(maps.Collect(shared.entries.All(""))))
 		}
 	}
 }

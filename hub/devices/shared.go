@@ -10,6 +10,8 @@ import (
 	"reflect"
 	"sync"
 	"time"
+
+	"petiole/hub/internal/treap"
 )
 
 // Shared stores the registry's entries for all nodes of a cluster. A node computes a change from
@@ -21,8 +23,9 @@ type Shared interface {
 	// Version returns the version of the entries that this node has. It is 0 before the first
 	// change.
 	Version() uint64
-	// Entries returns a new map of the entries that this node has, and their version.
-	Entries() (map[string][]byte, uint64)
+	// Entries returns the entries that this node has, and their version. A result that is made from the
+	// previous one saves work. Calls do not overlap.
+	Entries() (*treap.Map[[]byte], uint64)
 	// Swap applies the changes atomically. It returns [ErrConflict] if version is not the latest.
 	Swap(ctx context.Context, version uint64, changes []Entry) error
 }
@@ -65,7 +68,7 @@ type replica struct {
 	writing chan struct{}
 
 	mu      sync.Mutex
-	entries map[string][]byte // the registry entries from which the in-memory state was built; nil before the first refresh
+	entries *treap.Map[[]byte] // the registry entries from which the in-memory state was built
 	view    view
 }
 
@@ -130,11 +133,11 @@ func (r *Registry) refresh() (view, error) {
 	rep := r.replica
 	rep.mu.Lock()
 	defer rep.mu.Unlock()
-	if rep.entries != nil && rep.Shared.Version() == rep.view.version {
+	if r.state.Load() != nil && rep.Shared.Version() == rep.view.version {
 		return rep.view, nil
 	}
 	entries, version := rep.Shared.Entries()
-	unadopted := rep.addFormer(entries)
+	entries, unadopted := rep.withFormer(entries)
 	before := rep.view.state
 	next, err := before.apply(difference(rep.entries, entries))
 	if err != nil {
@@ -143,47 +146,39 @@ func (r *Registry) refresh() (view, error) {
 	rep.entries, rep.view = entries, view{next, version, unadopted}
 	r.setState(next)
 	changed := map[string]bool{}
-	for name, was := range before.devices {
-		if !changed[was.Account] && !reflect.DeepEqual(next.devices[name], was) {
+	for _, name := range next.devices.changedSince(before.devices) {
+		was, known := before.devices.lookup(name)
+		switch {
+		case !known && rep.Joined != nil:
+			rep.Joined(name)
+		case known && !changed[was.Account] && !reflect.DeepEqual(next.devices.get(name), was):
 			changed[was.Account] = true
 			rep.Changed(was.Account)
-		}
-	}
-	for name := range next.devices {
-		if _, known := before.devices[name]; !known && rep.Joined != nil {
-			rep.Joined(name)
 		}
 	}
 	return rep.view, nil
 }
 
-// addFormer adds to entries those entries from the node's time as a single hub that are not yet
+// withFormer adds to entries those entries from the node's time as a single hub that are not yet
 // copied into the cluster, and returns the added ones.
-func (r *replica) addFormer(entries map[string][]byte) (added []Entry) {
-	if len(r.former) == 0 || entries[r.former[len(r.former)-1].Key] != nil {
-		return nil
+func (r *replica) withFormer(entries *treap.Map[[]byte]) (_ *treap.Map[[]byte], added []Entry) {
+	if len(r.former) == 0 || entries.Get(r.former[len(r.former)-1].Key) != nil {
+		return entries, nil
 	}
 	for _, e := range r.former {
-		if has := entries[e.Key]; has == nil {
-			entries[e.Key], added = e.Value, append(added, e)
+		if has := entries.Get(e.Key); has == nil {
+			entries, added = entries.With(e.Key, e.Value), append(added, e)
 		} else if !bytes.Equal(has, e.Value) {
 			r.Log.Warn("the cluster has an invited edge of the same name as this node had alone, and keeps its own; invite the other one under a new name", "entry", e.Key)
 		}
 	}
-	return added
+	return entries, added
 }
 
 // difference returns the changes that turn one set of entries into another.
-func difference(from, to map[string][]byte) (changes []Entry) {
-	for key, value := range to {
-		if !bytes.Equal(from[key], value) {
-			changes = append(changes, Entry{key, value})
-		}
-	}
-	for key := range from {
-		if to[key] == nil {
-			changes = append(changes, Entry{Key: key})
-		}
+func difference(from, to *treap.Map[[]byte]) (changes []Entry) {
+	for _, key := range treap.Changed(from, to, bytes.Equal) {
+		changes = append(changes, Entry{key, to.Get(key)})
 	}
 	return changes
 }

@@ -75,13 +75,14 @@ const (
 
 // state is an immutable snapshot of the registry.
 type state struct {
-	devices     map[string]Device     // by name
-	invitations map[string]Invitation // by the hash of their secret
-	names       map[string]string     // device names by public key, including the keys of replaced devices
-	unused      map[string][]string   // for each edge name, the secret hashes of its invitations that are neither used nor withdrawn
-	strays      map[string]Stray      // by [Stray.id]
-	departures  map[string]time.Time  // by device key
-	replyKey    []byte                // the secret of Registry.ReplyKey; nil until it is first needed
+	devices     table[Device]        // by name
+	invitations table[Invitation]    // by the hash of their secret
+	byKey       index                // device names by public key, including the keys of replaced devices
+	byToken     index                // device names by [Device.tokens]
+	unused      index                // for each edge name, the secret hashes of its invitations that are neither used nor withdrawn
+	strays      map[string]Stray     // by [Stray.id]
+	departures  map[string]time.Time // by device key
+	replyKey    []byte               // the secret of Registry.ReplyKey; nil until it is first needed
 	secrets     logins.Secrets
 	removed     removedUsers
 	history     []Entry // the encoded events, oldest first
@@ -89,13 +90,33 @@ type state struct {
 	fleet       fleetState
 	accepted    []accepted
 	rollout     *waves.Rollout
-	superseded  chan struct{} // closed when another state takes the place of this one
+	signals
+}
+
+// signals has the channels that the registry closes when a later state has replaced a part of this one. States
+// share a channel for as long as they share that part.
+type signals struct {
+	superseded        chan struct{} // any part
+	rolloutSuperseded chan struct{}
+	deviceSuperseded  chan struct{} // the record of a device; a new device replaces none
+}
+
+// closeReplaced closes those of the channels that next does not share.
+func (s signals) closeReplaced(next signals) {
+	close(s.superseded)
+	if s.rolloutSuperseded != next.rolloutSuperseded {
+		close(s.rolloutSuperseded)
+	}
+	if s.deviceSuperseded != next.deviceSuperseded {
+		close(s.deviceSuperseded)
+	}
 }
 
 func emptyState() *state {
 	return &state{
-		devices: map[string]Device{}, invitations: map[string]Invitation{}, strays: map[string]Stray{}, departures: map[string]time.Time{},
+		strays: map[string]Stray{}, departures: map[string]time.Time{},
 		rollout: &waves.Rollout{},
+		signals: signals{make(chan struct{}), make(chan struct{}), make(chan struct{})},
 	}
 }
 
@@ -114,18 +135,20 @@ func (s *state) apply(changes []Entry) (*state, error) {
 	if err != nil {
 		return s, err
 	}
-	next := &state{
-		devices: maps.Clone(s.devices), invitations: maps.Clone(s.invitations), names: map[string]string{}, unused: map[string][]string{},
-		replyKey: s.replyKey, acks: s.acks, history: applyLog(historyKey, s.history, changes), rollout: rollout, superseded: make(chan struct{}),
-		fleet: s.fleet.apply(changes), strays: maps.Clone(s.strays), departures: maps.Clone(s.departures), accepted: s.accepted,
-		secrets: applySecrets(s.secrets, changes), removed: removed,
+	next := *s
+	next.history, next.fleet = applyLog(historyKey, s.history, changes), s.fleet.apply(changes)
+	next.secrets, next.removed = applySecrets(s.secrets, changes), removed
+	next.superseded = make(chan struct{})
+	if rollout != s.rollout {
+		next.rollout, next.rolloutSuperseded = rollout, make(chan struct{})
 	}
+	next.strays, next.departures = cloneFor(changes, strayKey, s.strays), cloneFor(changes, departureKey, s.departures)
 	for _, c := range changes {
 		var err error
 		if name, ok := strings.CutPrefix(c.Key, deviceKey); ok {
-			err = set(next.devices, name, c.Value)
+			err = next.setDevice(name, c.Value)
 		} else if hash, ok := strings.CutPrefix(c.Key, invitationKey); ok {
-			err = set(next.invitations, hash, c.Value)
+			err = next.setInvitation(hash, c.Value)
 		} else if id, ok := strings.CutPrefix(c.Key, strayKey); ok {
 			err = set(next.strays, id, c.Value)
 		} else if key, ok := strings.CutPrefix(c.Key, departureKey); ok {
@@ -142,22 +165,66 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			return s, fmt.Errorf("%s: %w", c.Key, err)
 		}
 	}
-	for name, d := range next.devices {
-		for _, key := range d.Former {
-			next.names[key] = name
+	return &next, nil
+}
+
+func (s *state) setDevice(name string, value []byte) (err error) {
+	before, known := s.devices.lookup(name)
+	if known {
+		s.deviceSuperseded = make(chan struct{})
+	}
+	s.devices, err = s.devices.with(name, value)
+	after := s.devices.get(name)
+	s.byKey = s.byKey.update(name, before.keys(), after.keys())
+	s.byToken = s.byToken.update(name, before.tokens(), after.tokens())
+	return err
+}
+
+func (s *state) setInvitation(hash string, value []byte) (err error) {
+	before := s.invitations.get(hash)
+	s.invitations, err = s.invitations.with(hash, value)
+	after := s.invitations.get(hash)
+	s.unused = s.unused.update(hash, before.unusedName(), after.unusedName())
+	return err
+}
+
+// keys returns the public keys of the device and of those that it has replaced.
+func (d *Device) keys() []string {
+	if d.Key == "" {
+		return d.Former
+	}
+	return append([]string{d.Key}, d.Former...)
+}
+
+// unusedName returns the terms of an invitation in the index of unused ones: its name, or none.
+func (i *Invitation) unusedName() []string {
+	if i.Name == "" || !i.Used.IsZero() || !i.Withdrawn.IsZero() {
+		return nil
+	}
+	return []string{i.Name}
+}
+
+// nameOf returns the name of the edge that has a public key, or else of one that had it, or "".
+func (s *state) nameOf(key string) (name string) {
+	for _, name = range s.byKey.get(key) {
+		if s.devices.get(name).Key == key {
+			break
 		}
 	}
-	for name, d := range next.devices { // if a public key is both one device's current key and another's former key, the current one wins
-		if d.Key != "" {
-			next.names[d.Key] = name
-		}
+	return name
+}
+
+// deviceOf returns the edge that [state.nameOf] names, and whether there is one.
+func (s *state) deviceOf(key string) (Device, bool) { return s.devices.lookup(s.nameOf(key)) }
+
+// cloneFor returns a copy of m if a change has the key prefix, and otherwise m itself.
+func cloneFor[T any](changes []Entry, prefix string, m map[string]T) map[string]T {
+	if !slices.ContainsFunc(changes, func(c Entry) bool { return strings.HasPrefix(c.Key, prefix) }) {
+		return m
 	}
-	for hash, i := range next.invitations {
-		if i.Used.IsZero() && i.Withdrawn.IsZero() {
-			next.unused[i.Name] = append(next.unused[i.Name], hash)
-		}
-	}
-	return next, nil
+	clone := make(map[string]T, len(m))
+	maps.Copy(clone, m)
+	return clone
 }
 
 func set[T any](m map[string]T, key string, value []byte) error {
@@ -180,7 +247,7 @@ func (s *state) invite(hash string, i Invitation) []Entry {
 
 // forget returns the changes that delete the invitations older than invitationRetention.
 func (s *state) forget(now time.Time) (changes []Entry) {
-	for hash, i := range s.invitations {
+	for hash, i := range s.invitations.all() {
 		if now.Sub(i.Expires) > invitationRetention {
 			changes = append(changes, Entry{Key: invitationKey + hash})
 		}
@@ -191,8 +258,8 @@ func (s *state) forget(now time.Time) (changes []Entry) {
 // withdraw returns the changes that withdraw the unused invitations for a name, including expired
 // ones.
 func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
-	for _, hash := range s.unused[name] {
-		if i := s.invitations[hash]; now.Sub(i.Expires) <= invitationRetention {
+	for _, hash := range s.unused.get(name) {
+		if i := s.invitations.get(hash); now.Sub(i.Expires) <= invitationRetention {
 			i.Withdrawn = now
 			changes = append(changes, entry(invitationKey+hash, i))
 		}
@@ -202,9 +269,9 @@ func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
 
 // join returns the changes that record a device's use of a valid invitation. named and site are as in [Device].
 func (s *state) join(hash, key string, named, site bool, now time.Time) []Entry {
-	i := s.invitations[hash]
+	i := s.invitations.get(hash)
 	i.Used, i.Key = now, key
-	before := s.devices[i.Name]
+	before := s.devices.get(i.Name)
 	d := Device{Name: i.Name, Key: key, Rights: i.Rights, Invited: i.Made, Joined: now, Former: before.Former, Named: named, Site: site, Collection: before.collectionAfter(key, now)}
 	d.Away = before.absenceOf(key, i.Unlinked, now)
 	d.retire(&before, i.Retirement)
@@ -213,7 +280,7 @@ func (s *state) join(hash, key string, named, site bool, now time.Time) []Entry 
 	}
 	d.Former = slices.DeleteFunc(slices.Clone(d.Former), func(k string) bool { return k == key })
 	d.Former = d.Former[:min(len(d.Former), maxFormer)]
-	other, known := s.devices[s.names[key]]
+	other, known := s.deviceOf(key)
 	d.Renamed = known && other.Name != d.Name
 	changes := append(s.dropMendedStrays(key, d.Name), entry(invitationKey+hash, i), entry(deviceKey+d.Name, d))
 	if !d.Renamed {

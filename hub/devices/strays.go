@@ -72,7 +72,7 @@ func (s *state) dropStrays(matches func(Stray) bool) (changes []Entry) {
 
 func (s *state) dropEndedStrays(now time.Time) []Entry {
 	return s.dropStrays(func(m Stray) bool {
-		staysForgotten := m.Forgotten && (s.names[m.Key] != "" || m.Code == health.StrangerRefused)
+		staysForgotten := m.Forgotten && (s.nameOf(m.Key) != "" || m.Code == health.StrangerRefused)
 		return !m.runs(now) && !staysForgotten
 	})
 }
@@ -83,7 +83,7 @@ func (s *state) dropMendedStrays(key, name string) []Entry {
 		if m.Code != health.NameConflict {
 			return m.Key == key
 		}
-		return m.Name == name || m.Key == key && s.names[key] == name
+		return m.Name == name || m.Key == key && s.nameOf(key) == name
 	})
 }
 
@@ -103,7 +103,7 @@ func (r *Registry) Strays() (running []Stray, forgotten []string) {
 }
 
 // NameOf returns the name of the edge that has or had a device key, or "".
-func (r *Registry) NameOf(key string) string { return r.state.Load().names[key] }
+func (r *Registry) NameOf(key string) string { return r.state.Load().nameOf(key) }
 
 // Strangers returns those of the refused edges that the hub does not know, and that the operator has not forgotten.
 // Their names are unverified.
@@ -126,7 +126,7 @@ func (r *Registry) NoteStray(m Stray) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		// An original that takes its name back may dial before it has read its new join file. It then sees the
 		// traces of the copy once more.
-		if d := s.devices[m.Name]; d.Renamed && now.Sub(d.Joined).Abs() < conflictAfter {
+		if d := s.devices.get(m.Name); d.Renamed && now.Sub(d.Joined).Abs() < conflictAfter {
 			return nil, nil
 		}
 		return append(s.dropEndedStrays(now), s.seeStray(m, now)...), nil

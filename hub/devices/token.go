@@ -15,31 +15,34 @@ func (r *Rights) TokenOf(name string) string { return plan.Token(cmp.Or(r.Token,
 // HasToken reports whether this subject token addresses a joined edge of the account: as what the
 // placeholder {name} stands for, or as the edge's prefix for commands.
 func (r *Registry) HasToken(account, token string) bool {
-	for name, d := range r.state.Load().devices {
-		if d.Account == account && (d.TokenOf(name) == token || d.Revoked.IsZero() && d.commandedAs(token)) {
-			return true
-		}
-	}
-	return false
+	s := r.state.Load()
+	return slices.ContainsFunc(s.byToken.get(token), func(name string) bool { return s.devices.get(name).Account == account })
 }
 
-// commandedAs reports whether token is the edge's prefix, and that of a "down" entry.
-func (r *Rights) commandedAs(token string) bool {
-	return r.DefaultPrefix() == token && slices.ContainsFunc(r.Live, func(l plan.Live) bool { return l.Down != "" && l.Prefix == token })
+// tokens returns the subject tokens that address the device, as in [Registry.HasToken]. The zero Device has none.
+func (d *Device) tokens() []string {
+	if d.Name == "" {
+		return nil
+	}
+	list := []string{d.TokenOf(d.Name)}
+	prefix := d.DefaultPrefix()
+	commands := func(l plan.Live) bool { return l.Down != "" && l.Prefix == prefix }
+	if d.Revoked.IsZero() && slices.ContainsFunc(d.Live, commands) {
+		list = append(list, prefix)
+	}
+	return list
 }
 
 // SharesToken reports whether the account has another joined edge, not revoked, whose name gives the
 // same subject token as name. That is possible while no plan uses the token.
 func (r *Registry) SharesToken(account, name string) bool {
-	all := r.state.Load().devices
-	own := all[name]
+	s := r.state.Load()
+	own := s.devices.get(name)
 	token := own.TokenOf(name)
-	for other, d := range all {
-		if other != name && d.Account == account && d.Revoked.IsZero() && d.TokenOf(other) == token {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.byToken.get(token), func(other string) bool {
+		d := s.devices.get(other)
+		return other != name && d.Account == account && d.Revoked.IsZero() && d.TokenOf(other) == token
+	})
 }
 
 // UsesToken reports whether the rights address the named edge by the subject token of its name: as

@@ -94,7 +94,7 @@ func (r *Registry) Undo(u Update) error {
 			return nil, errors.New("the last change was too large to save, or its record is damaged; " + remedyForUndo)
 		}
 		for name := range step.Edges {
-			if s.devices[name].Revoked.After(step.Time) {
+			if s.devices.get(name).Revoked.After(step.Time) {
 				return nil, fmt.Errorf("edge %q was revoked after the %v, so nothing is undone; %s", name, &step.Step, remedyForUndo)
 			}
 		}

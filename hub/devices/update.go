@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -151,7 +150,7 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 		corrected := s.correctedSecrets(p.Secrets, next.Clients)
 		differs := !next.Same(&t.Plan) || len(next.Clients.Removed()) > 0
 		if u.Renew || differs && (u.Behind == nil || !u.Behind(t)) {
-			if joined := s.devices[t.Name].Joined; t.Key != "" && next.Changed.Before(joined) { // Device.Outdated compares the two
+			if joined := s.devices.get(t.Name).Joined; t.Key != "" && next.Changed.Before(joined) { // Device.Outdated compares the two
 				next.Changed = joined.UTC().Truncate(time.Millisecond)
 			}
 			next.Touch(p.Time)
@@ -214,11 +213,11 @@ func (r *Registry) checkEdit(u *Update, t *Target, next *Rights, tokens tokens, 
 // store returns the change that gives an edge or an invitation the rights in t.
 func (s *state) store(t Target) Entry {
 	if t.hash != "" {
-		i := s.invitations[t.hash]
+		i := s.invitations.get(t.hash)
 		i.Rights = t.Rights
 		return entry(invitationKey+t.hash, i)
 	}
-	d := s.devices[t.Name]
+	d := s.devices.get(t.Name)
 	d.Rights = t.Rights
 	return entry(deviceKey+t.Name, d)
 }
@@ -246,14 +245,14 @@ func (r *Registry) Targets() []Target { return r.state.Load().targets(r.now()) }
 // targets returns all edges and open invitations that can be updated, sorted by name. A device
 // comes before the invitation for its replacement.
 func (s *state) targets(now time.Time) (list []Target) {
-	for name, d := range s.devices {
+	for name, d := range s.devices.all() {
 		if d.Revoked.IsZero() {
 			list = append(list, Target{Name: name, Key: d.Key, Rights: d.Rights})
 		}
 	}
-	for hashes := range maps.Values(s.unused) {
+	for _, hashes := range s.unused.all() {
 		for _, hash := range hashes {
-			if i := s.invitations[hash]; now.Before(i.Expires) {
+			if i := s.invitations.get(hash); now.Before(i.Expires) {
 				list = append(list, Target{Name: i.Name, Rights: i.Rights, hash: hash})
 			}
 		}
@@ -295,7 +294,7 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 	event, p := Event{Command: command}, &Proposal{Time: now, Targets: all, NextGroups: s.fleet.groups, NextDefaults: s.fleet.defaults, NextHours: s.fleet.hours.Entries}
 	var review Review
 	for _, req := range requests {
-		former, claim := s.devices[req.Name], req.claim(req.Name)
+		former, claim := s.devices.get(req.Name), req.claim(req.Name)
 		if !req.ExportsOnly() {
 			err = r.require(introduced.Plans)
 		}

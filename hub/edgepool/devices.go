@@ -8,6 +8,7 @@ import (
 
 	"petiole/hub/cluster"
 	"petiole/hub/devices"
+	"petiole/hub/internal/treap"
 	"petiole/hub/meta"
 )
 
@@ -17,26 +18,34 @@ import (
 const devicesKey = "edges/devices/"
 
 // sharedDevices implements [devices.Shared].
-type sharedDevices struct{ *cluster.Node }
+type sharedDevices struct {
+	*cluster.Node
+	read    *meta.State // the state that entries reflects
+	entries *treap.Map[[]byte]
+}
 
-func (s sharedDevices) Version() uint64 {
+func (s *sharedDevices) Version() uint64 {
 	_, rev := s.Value(devicesKey)
 	return rev
 }
 
-func (s sharedDevices) Entries() (entries map[string][]byte, version uint64) {
-	entries = map[string][]byte{}
-	for key, v := range s.Values(devicesKey) {
-		if key == devicesKey {
-			version = v.Rev
-		} else {
-			entries[strings.TrimPrefix(key, devicesKey)] = v.Data
+func (s *sharedDevices) Entries() (entries *treap.Map[[]byte], version uint64) {
+	state := s.State()
+	for _, changed := range state.ChangedValues(s.read) {
+		key, isEntry := strings.CutPrefix(changed, devicesKey)
+		switch v := state.Value(changed); {
+		case !isEntry, key == "":
+		case v.Data == nil:
+			s.entries = s.entries.Without(key)
+		default:
+			s.entries = s.entries.With(key, v.Data)
 		}
 	}
-	return entries, version
+	s.read = state
+	return s.entries, state.Value(devicesKey).Rev
 }
 
-func (s sharedDevices) Swap(ctx context.Context, version uint64, entries []devices.Entry) error {
+func (s *sharedDevices) Swap(ctx context.Context, version uint64, entries []devices.Entry) error {
 	changes := []meta.Change{{Key: devicesKey, Value: []byte{1}, IfRev: cmp.Or(version, meta.Absent)}}
 	for _, e := range entries {
 		changes = append(changes, meta.Change{Key: devicesKey + e.Key, Value: e.Value})

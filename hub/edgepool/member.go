@@ -113,7 +113,7 @@ func NewMember(o Options) (*Member, error) {
 	m.surveyed.Store(&survey{})
 	var err error
 	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
-		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
+		Shared: &sharedDevices{Node: o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
 		Require: func(protocol int) error { return o.Cluster.State().Require(protocol) },
 	}); err != nil {
 		return nil, err
@@ -139,11 +139,12 @@ func NewMember(o Options) (*Member, error) {
 
 // Start starts the background work. The cluster must have been started.
 func (m *Member) Start() {
-	m.work.follow(func(context.Context) error {
+	m.work.followBy(m.o.Cluster.WatchStreams, func(context.Context) error {
 		m.Targets.Reroute()
 		m.Feeds.Reroute()
-		return m.Devices.Refresh()
+		return nil
 	})
+	m.work.follow(func(context.Context) error { return m.Devices.Refresh() })
 	m.work.follow(m.Devices.Adopt)
 	m.work.wg.Go(m.keepSurvey)
 }
@@ -194,9 +195,12 @@ func (w *workers) stop() {
 
 // follow runs fn now and after each change in the cluster. If fn returns an error, follow retries
 // it.
-func (w *workers) follow(fn func(context.Context) error) {
+func (w *workers) follow(fn func(context.Context) error) { w.followBy(w.o.Cluster.Watch, fn) }
+
+// followBy is like follow, for the changes that watch reports.
+func (w *workers) followBy(watch func(func()) (cancel func()), fn func(context.Context) error) {
 	changed := make(chan struct{}, 1)
-	unwatch := w.o.Cluster.Watch(func() {
+	unwatch := watch(func() {
 		select {
 		case changed <- struct{}{}:
 		default:

@@ -191,7 +191,8 @@ func (d *Driver) expireTrials(ctx context.Context) {
 		return c
 	}
 	for ctx.Err() == nil {
-		r, changed := d.o.Registry.Rollout()
+		changed := d.o.Registry.Changed() // a revocation ends a trial too
+		r, _ := d.o.Registry.Rollout()
 		if !expire(r, time.Now()).Empty() {
 			if _, err := d.advance(ctx, expire); err != nil {
 				relinked = time.Now().Add(relinkTime)

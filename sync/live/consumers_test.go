@@ -388,7 +388,7 @@ func TestConsumerForAnotherEdgeEndsWithItsRight(t *testing.T) {
 		r.rights.Store(permit("{name}.> s2.cmd.feed $JS.API.>", "{name}.> news.>"))
 		node := r.single()
 		var creator atomic.Pointer[plan.Rights]
-		node.live.js.RightsOf = func(func(string) bool) *plan.Rights { return creator.Load() }
+		node.live.js.RightsOf = func(string) *plan.Rights { return creator.Load() }
 		hub, fed := r.client(node.broker), must(r.client(r.shop("s2").broker).SubscribeSync("cmd.feed"))
 		hub.jobs("J")
 		r.client(r.opened("s1").broker).push("hub", "P", "s2.cmd.feed")
@@ -429,7 +429,7 @@ func TestConsumerOfReplacedLoginIsReported(t *testing.T) {
 		equal(t, "while it is only offline", len(node.live.Orphans(edges)), 0)
 		edges[1].Name = "s1"
 		contains(t, "beside its successor", fmt.Sprint(node.live.Orphans(edges)), "consumer P of stream J is stopped")
-		node.live.js.RightsOf = func(func(string) bool) *plan.Rights { return new(plan.Rights) }
+		node.live.js.RightsOf = func(string) *plan.Rights { return new(plan.Rights) }
 		equal(t, "if it was invited", len(node.live.Orphans(edges)), 0)
 	})
 }

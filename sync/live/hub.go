@@ -64,9 +64,9 @@ type HubOptions struct {
 	Meta traffic.Meta
 	// Revoked reports whether the device with that public key is revoked or replaced. It may be nil.
 	Revoked func(key string) bool
-	// RightsOf returns the rights of the invited edge that has or had a device key for which match is true.
+	// RightsOf returns the rights of the invited edge that has or had a device key with this prefix.
 	// A revoked edge has empty ones. It returns nil if there is no such edge, must not block, and may be nil.
-	RightsOf func(match func(key string) bool) *plan.Rights
+	RightsOf func(keyPrefix string) *plan.Rights
 	// Delivers reports whether the hub delivers a subject of pattern from that stream. It may be nil.
 	Delivers func(account, stream, pattern string) bool
 	// Site may be nil.

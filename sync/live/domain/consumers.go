@@ -151,10 +151,10 @@ func (h *Hub) outlivesCreator(pc broker.PushConsumer) bool {
 
 // rightsOf is Hub.RightsOf for the edge with that ID in its reply subjects.
 func (h *Hub) rightsOf(id string) *plan.Rights {
-	if h.RightsOf == nil {
+	if h.RightsOf == nil || len(id) != broker.LinkEdgeIDLen {
 		return nil
 	}
-	return h.RightsOf(func(key string) bool { return key != "" && traffic.ReplyID(key) == id })
+	return h.RightsOf(traffic.KeyPrefix(id))
 }
 
 // ask makes the peer announce its subscriptions to the sorted deliver subjects, and to no earlier ones.

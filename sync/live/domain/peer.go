@@ -75,7 +75,7 @@ type Hub struct {
 	Broker      *broker.Server
 	Invited     func(account, token string) bool
 	SharesToken func(account, name string) bool
-	RightsOf    func(match func(key string) bool) *plan.Rights
+	RightsOf    func(keyPrefix string) *plan.Rights
 
 	nodesLost atomic.Uint64
 	schedules scheduleGate

@@ -26,6 +26,9 @@ const (
 // with that device key.
 func ReplyID(device string) string { return device[1:min(len(device), 1+broker.LinkEdgeIDLen)] }
 
+// KeyPrefix returns how the device keys with a [ReplyID] begin. All are public keys of nkeys users.
+func KeyPrefix(id string) string { return "U" + id }
+
 // ReplyPrefix returns "_PR_.ID.".
 func ReplyPrefix(id string) string { return broker.LinkReplyPrefix + id + "." }
 
