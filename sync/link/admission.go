@@ -229,6 +229,7 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	switch older = h.edges[c.login()]; {
 	case older != nil:
 		c.turn = older.turn
+		h.index.remove(older)
 	case len(h.edges) >= h.conf.MaxEdges:
 		refusal = &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("the hub has its %d edges: raise max_edges", h.conf.MaxEdges)}
 	case c.limits.Edges != 0 && h.perAccount[c.id.Account] >= c.limits.Edges: // other edges were admitted since the limit was checked
@@ -239,6 +240,7 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	}
 	if refusal == nil {
 		h.edges[c.login()] = c
+		h.index.add(c)
 		delete(h.refusedEdges, c.id.EdgeID)
 	}
 	h.mu.Unlock()
@@ -257,6 +259,7 @@ func (h *Hub) unregister(c *edgeConn) {
 		return
 	}
 	delete(h.edges, c.login())
+	h.index.remove(c)
 	h.keepEnded(login{last.Account, last.ID}, &last)
 	h.turns.release(c.turn)
 	h.perAccount[c.id.Account]--

@@ -408,7 +408,7 @@ func TestRefusalsAreBounded(t *testing.T) {
 // Edges that connect at the same time cannot exceed the limit.
 func TestMaxEdgesAtOnce(t *testing.T) {
 	var log linktest.Log
-	h := &Hub{conf: HubConfig{MaxEdges: 3}, log: log.Logger(), edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}}
+	h := &Hub{conf: HubConfig{MaxEdges: 3}, log: log.Logger(), edges: map[login]*edgeConn{}, index: newConnIndex(), perAccount: map[string]int{}, logged: map[string]*refusals{}}
 	var admitted atomic.Int64
 	var wg sync.WaitGroup
 	for i := range 50 {

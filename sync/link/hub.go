@@ -102,6 +102,7 @@ type Hub struct {
 
 	mu           sync.Mutex
 	edges        map[login]*edgeConn
+	index        connIndex            // of edges
 	ended        map[login]fleet.Edge // see FleetAndEnded
 	perAccount   map[string]int       // number of edges by account
 	turns        turns
@@ -129,6 +130,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 		log:           cmp.Or(o.Log, slog.New(slog.DiscardHandler)),
 		large:         transfer.NewBudget(c.MaxMessage),
 		edges:         map[login]*edgeConn{},
+		index:         newConnIndex(),
 		perAccount:    map[string]int{},
 		logged:        map[string]*refusals{},
 		pendingLogins: pending.NewSet(maxPendingLogins, pendingGrace),

@@ -49,12 +49,14 @@ func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
 // those that the new edge replaces: an invited edge with the same name, or the same device under
 // another name. An edge that was not invited loses its rights if its name now addresses the new edge.
 func (h *Hub) reviewReplaced(id *auth.Identity) {
+	for _, c := range h.invitedConns(id.User, id.EdgeID) {
+		h.review(c)
+	}
 	isNamesake := namesakesOf(id.Name)
-	for _, c := range h.conns() {
-		replaced := c.id.Invited() && (c.id.User == id.User || c.id.EdgeID == id.EdgeID)
-		hasOwnRights := !c.id.Invited() && !c.id.Rights().IsZero()
+	for _, c := range h.uninvitedConns() {
+		hasOwnRights := !c.id.Rights().IsZero()
 		displaced := hasOwnRights && h.opts.Rights != nil && h.opts.Rights(c.id) == nil // it may be named like the prefix
-		if replaced || displaced || isNamesake(c.id) {
+		if displaced || isNamesake(c.id) {
 			h.review(c)
 		}
 	}
@@ -64,20 +66,20 @@ func (h *Hub) reviewReplaced(id *auth.Identity) {
 // of an invited edge. They lose the rights that come with that name.
 func (h *Hub) ReviewNamesakes(names ...string) {
 	isNamesake := namesakesOf(names...)
-	for _, c := range h.conns() {
+	for _, c := range h.uninvitedConns() {
 		if isNamesake(c.id) {
 			h.review(c)
 		}
 	}
 }
 
-// namesakesOf returns a predicate for the edges that were not invited, but use one of the names.
+// namesakesOf returns a predicate for the edges that use one of the names.
 func namesakesOf(names ...string) func(*auth.Identity) bool {
 	tokens := map[string]bool{}
 	for _, name := range names {
 		tokens[plan.Token(name)], tokens[plan.Spell(name)] = true, true
 	}
-	return func(id *auth.Identity) bool { return !id.Invited() && tokens[plan.Token(id.Name)] }
+	return func(id *auth.Identity) bool { return tokens[plan.Token(id.Name)] }
 }
 
 // JoinOptions say how an edge joins a hub.

@@ -119,6 +119,15 @@ func TestJoin(t *testing.T) {
 		b.set(func() { b.who.Streams, b.why = []string{"PLANT"}, nil })
 		r.stream.AddN(10, 8)
 		r.targets.WaitCount(t, "PLANT", 20)
+
+		// A join reviews only the connections that the index has for it.
+		concerned := func(name, key string) int { return len(r.hub.invitedConns(name, key)) + len(r.hub.uninvitedConns()) }
+		key := e.Status().EdgeID
+		if byName, byKey, other := concerned("store-1", "U"), concerned("store-2", key), concerned("store-2", "U"); byName != 1 || byKey != 1 || other != 0 {
+			t.Errorf("a join concerns %d connections by name, %d by key, and %d by neither", byName, byKey, other)
+		}
+		e.Close()
+		testwait.Until(t, "index emptied", func() bool { return concerned("store-1", key) == 0 })
 	})
 }
 
