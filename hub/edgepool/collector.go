@@ -17,7 +17,8 @@ type connected struct {
 	Refused map[string]string `json:"refused"`         // why the node refuses edges, by device key
 	Uptime  time.Duration     `json:"uptime_ns"`       // how long the node has been listening for edges
 
-	at time.Time // when the response arrived
+	at   time.Time // when the response arrived
+	late int       // how many later calls have got none
 }
 
 // connection describes an edge that is connected to one node.
@@ -62,7 +63,7 @@ func (l *Listener) Starts() map[string]time.Time {
 }
 
 // responseTTL is how long a node's last list of connected edges is still used when its next
-// response is late.
+// response is late. One late response never ends it, because a large fleet is asked rarely.
 const responseTTL = 6 * time.Second
 
 // collector collects the connected edges of all nodes.
@@ -113,10 +114,14 @@ func (c *collector) ask(now time.Time) []connected {
 	responses, peers := callAll[connected](c.l, serviceConnected, nil), m.Peers()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.nodes, func(node string, a connected) bool {
+	for node, a := range c.nodes {
 		up := node == m.Name() || slices.ContainsFunc(peers, func(p mesh.Peer) bool { return p.Name == node })
-		return !up || now.Sub(a.at) > responseTTL
-	})
+		a.late++
+		c.nodes[node] = a
+		if expired := a.late > 1 && now.Sub(a.at) > responseTTL; !up || expired {
+			delete(c.nodes, node)
+		}
+	}
 	for node, a := range responses {
 		a.at = now
 		c.nodes[node] = a

@@ -80,7 +80,7 @@ type Options struct {
 }
 
 const (
-	// scanInterval is how often the tracker checks the edges for changes to persist.
+	// scanInterval is how often the tracker checks a small fleet for changes to persist.
 	scanInterval = 2 * time.Second
 	// heartbeatInterval is how often the hub records that it is running.
 	heartbeatInterval = time.Minute
@@ -112,6 +112,7 @@ type Tracker struct {
 	done    chan struct{}
 	calls   chan func() // run on the tracker's goroutine, so that no write follows its end
 	books   *books
+	scans   scanSchedule
 
 	writing       sync.Mutex           // held while the key-value buckets are written
 	failed        map[string]time.Time // when a write error was last logged, by account
@@ -148,13 +149,22 @@ func Open(o Options) *Tracker {
 			case <-ctx.Done():
 				return
 			case now := <-tick.C:
-				t.scan(now, minWriteInterval)
+				if t.scans.tick(now, t.size()) {
+					t.scan(now, minWriteInterval)
+				}
 			case call := <-t.calls:
 				call()
 			}
 		}
 	}()
 	return t
+}
+
+// size returns the number of edges.
+func (t *Tracker) size() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.edges)
 }
 
 func newTracker(o Options, now time.Time) *Tracker {
@@ -362,15 +372,17 @@ func (t *Tracker) devices(now time.Time) (invited map[id]standing, replaced []re
 	if t.o.Devices == nil {
 		return nil, nil
 	}
-	invited = map[id]standing{}
-	for _, d := range t.o.Devices() {
+	list := t.o.Devices()
+	invited = make(map[id]standing, len(list))
+	for i := range list {
+		d := &list[i]
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
 		invited[next] = standing{
 			revoked: d.Revoked, expect: d.Expect, imports: d.Imports,
 			id: next, joined: d.Joined, replaces: len(d.Former) > 0,
 		}
 		if d.Collecting(now) {
-			old := collectedStanding(&d, next)
+			old := collectedStanding(d, next)
 			invited[old.id] = old
 			if old.id != next {
 				s := invited[next]
