@@ -37,9 +37,7 @@ func (w *world) age() {
 	w.ageBooks()
 	w.sql("TRUNCATE petiole_periods")
 	w.startHub()
-	w.eachSite((*site).start)
-	w.sell()
-	w.awaitSales()
+	w.startSites()
 	w.Must(w.poll(func() error {
 		closed := int(w.number("SELECT count(*) FROM petiole_periods WHERE cause = 'reused_id'"))
 		if closed < gaps*len(w.fleet) {

@@ -37,6 +37,10 @@ type options struct {
 	hub         string
 }
 
+// yielding runs the hub and its competitors below the sites. Real sites have their own processors. Thousands that
+// starve in one process would miss their own deadlines, and dial again and again.
+var yielding = []string{"nice", "-n", "10"}
+
 func main() { rig.Main("years", run) }
 
 func run(ctx context.Context, args []string) error {
@@ -47,7 +51,7 @@ func run(ctx context.Context, args []string) error {
 	c.Choice(&o.cases, "cases", []string{"growth", "young", "aged"}, "the cases")
 	c.IntVar(&o.sites, "sites", aimSites, "the number of sites")
 	c.BoolVar(&o.cluster, "cluster", false, "run three nodes, and add up their figures")
-	c.IntVar(&o.busy, "busy", 0, "the number of processes that keep the machine busy")
+	c.IntVar(&o.busy, "busy", 0, "the number of processes that compete with the hub for the processors")
 	c.DurationVar(&o.idle, "idle", time.Minute, "how long the hub is watched without links")
 	if err := c.Parse(args); err != nil {
 		return err
@@ -59,7 +63,8 @@ func run(ctx context.Context, args []string) error {
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
 		o.hub = p.Hub
 		for range o.busy {
-			spinner, err := rig.Start("spinner", filepath.Join(dir, "busy.log"), "sh", "-c", "while :; do :; done")
+			spin := slices.Concat(yielding, []string{"sh", "-c", "while :; do :; done"})
+			spinner, err := rig.Start("spinner", filepath.Join(dir, "busy.log"), spin[0], spin[1:]...)
 			if err != nil {
 				return err
 			}

@@ -24,21 +24,21 @@ func report(what string, got float64, unit string) { fmt.Printf("  %-56s %9.2f %
 // reportAim scales the aim to the number of sites.
 func (w *world) reportAim(what string, got, aim float64, unit string) {
 	aim *= float64(len(w.fleet)) / aimSites
-	unit = fmt.Sprintf("%s, aim %.3g", unit, aim)
-	if got > aim {
-		unit += ": MISSED"
+	switch {
+	case w.cluster:
+	case got > aim:
+		unit = fmt.Sprintf("%s, aim %.3g: MISSED", unit, aim)
+	default:
+		unit = fmt.Sprintf("%s, aim %.3g", unit, aim)
 	}
 	report(what, got, unit)
 }
 
-// join starts all sites. It returns the hub's processor time until each has its prices and has delivered a sale.
+// join returns the hub's processor time for the first start of the sites.
 func (w *world) join() time.Duration {
 	fmt.Printf("%d sites\n", len(w.fleet))
 	before, began := w.usage(), time.Now()
-	w.eachSite((*site).start)
-	w.sell()
-	w.eachSite(func(s *site) error { return w.poll(s.checkPrices) })
-	w.awaitSales()
+	w.startSites()
 	used := w.usage().CPU - before.CPU
 	report(fmt.Sprintf("processor time while they join (%.0f s)", time.Since(began).Seconds()), used.Seconds(), "s")
 	return used

@@ -124,7 +124,7 @@ func (s *site) checkPrices() error {
 func each(ctx context.Context, fleet []*site, do func(*site) error) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	const workers = 32
+	const workers = 64
 	var running sync.WaitGroup
 	for first := range workers {
 		running.Go(func() {

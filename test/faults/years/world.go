@@ -66,6 +66,9 @@ func (w *world) open(n int) {
 		nodes = 3
 	}
 	w.office = w.NewHub("office", w.hub, nodes)
+	for _, node := range w.office.Nodes {
+		node.Wrapper = yielding
+	}
 	w.Must(w.office.StartHubs(w.sinksOfInit()))
 	w.createPrices()
 	secret := w.applyFleetFile()
@@ -145,6 +148,18 @@ func (w *world) invite(n int, secret string) {
 }
 
 func (w *world) eachSite(do func(*site) error) { w.Must(each(w.Ctx, w.fleet, do)) }
+
+// startSites returns when each site has its prices, and has delivered a sale.
+func (w *world) startSites() {
+	w.eachSite(func(s *site) error {
+		if err := s.start(); err != nil {
+			return err
+		}
+		return errors.Join(w.poll(s.sell), w.poll(s.checkPrices))
+	})
+	w.sold += uint64(len(w.fleet))
+	w.awaitSales()
+}
 
 // sell stores a sale at each site.
 func (w *world) sell() {
