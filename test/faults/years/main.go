@@ -8,7 +8,8 @@
 //	aged     the same with 33 gaps and 3 swaps in each book
 //
 // A missed aim is only reported. The run fails if ten times the sites cost more than 15 times the processor time.
-// The sites run in this process, with their stores in /dev/shm. Each needs 2 MB of memory and 7 file descriptors.
+// The sites run in this process, with their stores in /dev/shm. Each needs 2 MB of memory and 9 file descriptors.
+// This program's own hub ages the books. So a cluster of an earlier release cannot run the case aged.
 //
 //	go run ./test/faults/years
 //	go run ./test/faults/years -cluster
@@ -58,6 +59,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	if o.sites < 10 || o.idle < time.Second {
 		return errors.New("-sites must be at least 10, and -idle at least 1s")
+	}
+	if needed := o.sites*filesPerSite + 4*spareFiles; needed > maxFiles() {
+		return fmt.Errorf("%d sites need %d open files, and the limit is %d: raise ulimit -n, or lower -sites", o.sites, needed, maxFiles())
 	}
 	debug.SetGCPercent(200) // real sites do not share a garbage collector
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {

@@ -3,14 +3,13 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
 	"net"
-	"net/netip"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -30,13 +29,14 @@ type site struct {
 
 	store, password string
 	address         net.IP
+	offline         *atomic.Bool // as in [line]
 	sales           int
 	node            *app.Node // nil while it is stopped
 	stopJoining     func()
 }
 
-func (s *site) prepare(number int, stores, password string) {
-	s.store, s.password = filepath.Join(stores, s.Name), password
+func (s *site) prepare(number int, stores, password string, offline *atomic.Bool) {
+	s.store, s.password, s.offline = filepath.Join(stores, s.Name), password, offline
 	s.address = net.IPv4(127, 1, byte(number/250), byte(number%250+1))
 }
 
@@ -53,7 +53,7 @@ func (s *site) load() (*config.Config, error) {
 func (s *site) start() error {
 	var link *uplink.Uplink
 	edge := uplink.Edge()
-	edge.Machine = app.Machine{Disk: sparseDisk{vfs.OSDisk}, Network: ownAddress{network.System, s.address}}
+	edge.Machine = app.Machine{Disk: sparseDisk{vfs.OSDisk}, Network: line{network.System, s.address, s.offline}}
 	edge.Hooks = func(n *app.Node) app.Hooks {
 		link = uplink.New(n)
 		return link.Hooks()
@@ -138,62 +138,3 @@ func each(ctx context.Context, fleet []*site, do func(*site) error) error {
 	running.Wait()
 	return context.Cause(ctx)
 }
-
-// ownAddress gives a site its own address on loopback, because a hub limits the handshakes from each address.
-type ownAddress struct {
-	network.Network
-	ip net.IP
-}
-
-func (a ownAddress) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: a.ip}}
-	return dialer.DialContext(ctx, "tcp", addr)
-}
-
-func (a ownAddress) ListenPacket(string, string) (net.PacketConn, error) {
-	return net.ListenPacket("udp4", net.JoinHostPort(a.ip.String(), "0"))
-}
-
-func (a ownAddress) DialPacket(netip.AddrPort) (net.PacketConn, error) { return a.ListenPacket("", "") }
-
-// sparseDisk takes no space for the zeros of a new log, which are 6 MB for each site.
-type sparseDisk struct{ vfs.Disk }
-
-func (sparseDisk) InMemory(string) bool { return false }
-
-func (d sparseDisk) Open(name string, create bool) (vfs.File, error) {
-	f, err := d.Disk.Open(name, create)
-	if err != nil {
-		return nil, err
-	}
-	return sparseFile{f}, nil
-}
-
-type sparseFile struct{ vfs.File }
-
-func (f sparseFile) Preallocate(size int64) error {
-	if had, err := f.Size(); err != nil || had >= size {
-		return err
-	}
-	return f.Truncate(size)
-}
-
-func (f sparseFile) WriteAt(p []byte, off int64) (int, error) {
-	if isZero(p) && f.hasZeros(len(p), off) {
-		return len(p), nil
-	}
-	return f.File.WriteAt(p, off)
-}
-
-func (f sparseFile) hasZeros(n int, off int64) bool {
-	block := make([]byte, 16<<10)
-	for done := 0; done < n; done += len(block) {
-		part := block[:min(len(block), n-done)]
-		if _, err := f.ReadAt(part, off+int64(done)); err != nil || !isZero(part) {
-			return false
-		}
-	}
-	return true
-}
-
-func isZero(p []byte) bool { return bytes.Count(p, []byte{0}) == len(p) }

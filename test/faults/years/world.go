@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -49,6 +50,7 @@ type world struct {
 	stores   string // the directory of the sites' stores
 	fleet    []*site
 	sold     uint64
+	offline  atomic.Bool // the hub is stopped
 
 	emptyMemory int64 // the hub's anonymous memory before the first invitation
 }
@@ -142,7 +144,7 @@ func (w *world) invite(n int, secret string) {
 		passwords[row[0]] = row[2]
 	}
 	for i, s := range issued.Invitations {
-		s.prepare(i, w.stores, passwords[s.Name])
+		s.prepare(i, w.stores, passwords[s.Name], &w.offline)
 	}
 	w.fleet = issued.Invitations
 }
@@ -199,12 +201,16 @@ func (w *world) poll(condition func() error) error {
 }
 
 func (w *world) stopHub() {
+	w.offline.Store(true)
 	for _, n := range w.office.Nodes {
 		w.Must(n.Stop(rig.Patience))
 	}
 }
 
-func (w *world) startHub() { w.Must(w.office.Start(w.office.Nodes...)) }
+func (w *world) startHub() {
+	w.Must(w.office.Start(w.office.Nodes...))
+	w.offline.Store(false)
+}
 
 // usage adds up what the nodes have used since they started.
 func (w *world) usage() (sum rig.Usage) {
