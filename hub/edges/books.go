@@ -177,12 +177,25 @@ func (bs *books) observe(now time.Time, links []fleet.Edge) {
 
 func (bs *books) observeLink(now time.Time, e *fleet.Edge) {
 	s, d := bs.roster.shopOf(e)
-	var joined, asked time.Time
-	if d != nil {
-		joined = d.Joined
-	}
+	bs.admit(s, d, e)
+	var asked time.Time
 	if q := bs.links[idOf(e)]; q != nil {
 		asked = q.asked
+	}
+	table := bs.t.timetable(s.name)
+	for _, b := range bs.byShop[s] {
+		if l := b.Line(e.ID); l != nil {
+			b.Observe(now, l, e, asked)
+			b.NoteArrivals(now, l, e, table.Calendar)
+		}
+	}
+}
+
+// admit gives a computer a line in the book of each of its exports. d is nil if it has no invitation.
+func (bs *books) admit(s shop, d *devices.Device, e *fleet.Edge) {
+	var joined time.Time
+	if d != nil {
+		joined = d.Joined
 	}
 	for i := range e.Exports {
 		x := &e.Exports[i]
@@ -194,11 +207,20 @@ func (bs *books) observeLink(now time.Time, e *fleet.Edge) {
 			bs.add(s, x.Target()).Admit(e.ID, joined)
 		}
 	}
-	table := bs.t.timetable(s.name)
-	for _, b := range bs.byShop[s] {
-		if l := b.Line(e.ID); l != nil {
-			b.Observe(now, l, e, asked)
-			b.NoteArrivals(now, l, e, table.Calendar)
+}
+
+// admitUnscanned begins the books of edges that only a report has seen, because their node stopped before the next
+// scan. Their records would otherwise seem to precede the books. An invited edge has its books from its plan.
+func (bs *books) admitUnscanned(listed []fleet.Edge) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	for i := range listed {
+		e := &listed[i]
+		if e.Online || len(bs.byShop[shop{idOf(e).account, e.Name}]) > 0 {
+			continue
+		}
+		if s, d := bs.roster.shopOf(e); d == nil && e.Revoked.IsZero() {
+			bs.admit(s, nil, e)
 		}
 	}
 }
@@ -220,6 +242,7 @@ func dropMarks(links []fleet.Edge) {
 // update turns the observed answers into marks, and asks for the next. listed has the tracker's edges.
 func (bs *books) update(now time.Time, listed []fleet.Edge) {
 	if bs.kept() {
+		bs.admitUnscanned(listed)
 		bs.judge(now, listed)
 		bs.checkStreams(now)
 		bs.dismiss(now)

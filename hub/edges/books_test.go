@@ -93,6 +93,20 @@ func TestTimeBeforeTheBooksIsUnknown(t *testing.T) {
 	h.wantPeriods("unknown 12:05 complete 12:15 waiting")
 }
 
+// A status sees the edge, and its node stops before a scan does.
+func TestEdgeThatOnlyAReportHasSeenHasAKnownPast(t *testing.T) {
+	h := startShops(t, 1)
+	h.openBooks()
+	h.report(h.now)
+	linked := h.edges
+	h.edges = nil
+	h.pass(time.Minute, time.Minute)
+	h.edges = linked
+	h.openBooks()
+	h.pass(15*time.Minute, time.Minute)
+	h.wantPeriods("complete 12:15 waiting")
+}
+
 func TestAGapOutlastsADayAKillAndItsBucket(t *testing.T) {
 	h := startShops(t, 1)
 	h.openBooks()
