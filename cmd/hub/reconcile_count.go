@@ -53,8 +53,13 @@ func (o *reconcileFlags) countAll(cmd *cobra.Command, f *cli.Flags, v *periodVie
 			return err
 		}
 	}
-	v.Report, err = o.await(cmd, f, 0)
+	v.Report, err = o.await(cmd, f, o.waitLeft(v))
 	return err
+}
+
+// waitLeft returns what remains of --wait.
+func (o *reconcileFlags) waitLeft(v *periodView) time.Duration {
+	return time.Duration(o.wait) - time.Since(v.now)
 }
 
 // countBlock counts before it refills. So the gaps are on record, even if the table refuses their rows.
@@ -87,7 +92,7 @@ func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book
 	atHub := reconcileFlags{Request: book.Request{Pattern: o.Pattern, Stream: b.Stream, Interval: v.Interval, AtHub: true}}
 	r := &book.Report{}
 	err := askHub(cmd, f, book.ReportCommand, atHub.Request, r)
-	left := time.Duration(o.wait) - time.Since(v.now)
+	left := o.waitLeft(v)
 	if err == nil && left > 0 && awaited(r) != "" {
 		r, err = atHub.await(cmd, f, left)
 	}
