@@ -365,12 +365,37 @@ func (*oneNode) Sync(context.Context) error              { return nil }
 func (n *oneNode) Version() uint64                       { return n.version }
 func (n *oneNode) Entries() (*treap.Map[[]byte], uint64) { return n.entries, n.version }
 
-func (n *oneNode) Swap(_ context.Context, _ uint64, changes []Entry) error {
+func (n *oneNode) Swap(ctx context.Context, _ uint64, changes []Entry) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	for _, c := range changes {
 		n.entries = n.entries.With(c.Key, c.Value)
 	}
 	n.version++
 	return nil
+}
+
+func TestSlowDecisionIsNoTimeoutOfTheCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := OpenShared(SharedOptions{Shared: &oneNode{}, Former: &memory{}, Changed: func(string) {}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = b.InviteMany("shop", 2, func(name string) (Request, error) {
+			return Request{Name: name, Rights: exports("POS=SALES"), Valid: time.Hour}, nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = b.Update(Update{Pattern: "*", Edit: func(Target) (Rights, error) {
+			time.Sleep(changeTimeout)
+			return exports("A=B"), nil
+		}})
+		if err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // Until all nodes can store plans (edge configurations beyond exports), a cluster accepts only

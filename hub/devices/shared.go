@@ -187,21 +187,28 @@ func difference(from, to *treap.Map[[]byte]) (changes []Entry) {
 // registry meanwhile, it calls decide again.
 func (r *Registry) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
 	rep := r.replica
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	select {
-	case rep.writing <- struct{}{}:
-		defer func() { <-rep.writing }()
-	case <-ctx.Done():
+	deadline := time.Now().Add(changeTimeout)
+	await := func(step func(context.Context) error) error {
+		ctx, cancel := context.WithDeadline(ctx, deadline)
+		defer cancel()
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		return step(ctx)
 	}
-	for ctx.Err() == nil {
-		if err := rep.Shared.Sync(ctx); err != nil {
+	if err := await(rep.lockWriting); err != nil {
+		return unconfirmed(err)
+	}
+	defer func() { <-rep.writing }()
+	for first := true; ; first = false {
+		if err := await(rep.Shared.Sync); err != nil {
 			return unconfirmed(err)
 		}
 		v, err := r.refresh()
 		if err != nil {
 			return err
 		}
+		began := time.Now()
 		changes := v.unadopted
 		if len(changes) == 0 {
 			if changes, err = decide(v.state, r.now().Round(0)); err != nil || len(changes) == 0 {
@@ -211,7 +218,13 @@ func (r *Registry) changeShared(ctx context.Context, decide func(*state, time.Ti
 		if err := rep.checkRules(changes); err != nil {
 			return err
 		}
-		switch err := rep.Shared.Swap(ctx, v.version, changes); {
+		if first {
+			// A busy node needs long to decide on a large change, and that is no wait for the cluster.
+			// Later decisions count, so conflicts end.
+			deadline = deadline.Add(time.Since(began))
+		}
+		swap := func(ctx context.Context) error { return rep.Shared.Swap(ctx, v.version, changes) }
+		switch err := await(swap); {
 		case err == nil && len(v.unadopted) == 0:
 			r.catchUp()
 			return nil
@@ -219,7 +232,16 @@ func (r *Registry) changeShared(ctx context.Context, decide func(*state, time.Ti
 			return unconfirmed(err)
 		}
 	}
-	return unconfirmed(ctx.Err())
+}
+
+// lockWriting waits until this node makes no other change.
+func (r *replica) lockWriting(ctx context.Context) error {
+	select {
+	case r.writing <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 func unconfirmed(err error) error {
