@@ -106,9 +106,12 @@ func (u *undeliveredExports) find(cfg *config.Config, targets []devices.Target) 
 			}
 		}
 		for _, stream := range slices.Sorted(maps.Keys(filters)) {
-			if c := streamsOf(u.node).Config(b.Account, stream); c == nil || c.RePublish == nil && c.SubjectTransform == nil {
-				list.Add(health.BridgeFailing.New(text, b.Name, filters[stream], stream).Of(health.Object{Type: "bridge", Name: b.Name, Part: stream}))
+			c := streamsOf(u.node).Config(b.Account, stream)
+			if passesOn := c != nil && (c.RePublish != nil || c.SubjectTransform != nil); passesOn {
+				continue
 			}
+			object := health.Object{Type: "bridge", Name: b.Name, Part: stream}
+			list.Add(health.BridgeFailing.New(text, b.Name, filters[stream], stream).Of(object))
 		}
 	}
 	return list

@@ -308,7 +308,8 @@ func (r *Registry) join(key, secret string, site bool) (*invite.Welcome, error) 
 	var w *invite.Welcome
 	err := r.change(func(s *state, now time.Time) ([]Entry, error) {
 		i, ok := s.invitations.lookup(hash)
-		again := ok && !i.Used.IsZero() && i.Key == key && s.devices.get(i.Name).Key == key && s.devices.get(i.Name).Revoked.IsZero()
+		usedByKey := ok && !i.Used.IsZero() && i.Key == key
+		again := usedByKey && s.devices.get(i.Name).Key == key && s.devices.get(i.Name).Revoked.IsZero()
 		if why := i.refusal(ok, now); why != "" && !again {
 			return nil, &frame.Error{Code: frame.CodeAuth, Text: why}
 		}

@@ -113,7 +113,11 @@ func NewMember(o Options) (*Member, error) {
 	m.surveyed.Store(&survey{})
 	var err error
 	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
-		Shared: &sharedDevices{Node: o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Joined: m.reviewNamesakes, Log: o.Log,
+		Shared:  &sharedDevices{Node: o.Cluster},
+		Former:  devices.Meta(o.Engine.Meta(), o.Log),
+		Changed: m.review,
+		Joined:  m.reviewNamesakes,
+		Log:     o.Log,
 		Require: func(protocol int) error { return o.Cluster.State().Require(protocol) },
 	}); err != nil {
 		return nil, err

@@ -81,7 +81,8 @@ func (b *board) demand(ctx context.Context, id uint64, asked book.Interval) bool
 	defer cancel()
 	var own uint64
 	v := b.update(func(v *posting) {
-		if own = b.byID[id]; own > 0 && id != 0 {
+		own = b.byID[id]
+		if repeated := own > 0 && id != 0; repeated {
 			return
 		}
 		if len(b.byID) >= maxRequests {

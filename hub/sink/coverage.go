@@ -154,7 +154,12 @@ func (s sheet) verified() sheet {
 func (s sheet) after(b *books, epoch uint64) sheet {
 	stored := s.periods
 	s.periods = stored.booked()
-	next := sheet{s.coverage, make(Periods, len(s.periods)), make(map[string]roster, len(s.rosters)), make(map[string]head, len(s.heads))}
+	next := sheet{
+		coverage: s.coverage,
+		periods:  make(Periods, len(s.periods)),
+		rosters:  make(map[string]roster, len(s.rosters)),
+		heads:    make(map[string]head, len(s.heads)),
+	}
 	next.Unwritten, next.Whole = loss{}, len(b.silent) == 0 && len(b.edges) > 0
 	update := func(edge string) {
 		list, r, h := s.followEdge(edge, b, epoch)

@@ -123,7 +123,8 @@ func (s *survey) addUplink(r *fleet.Report) {
 	if r == nil {
 		return
 	}
-	list := r.Edges[0].Conditions.Filter(func(c health.Condition) bool { return c.OfLink() || !s.own.Has(c.Code) }).About("link to head office")
+	isNews := func(c health.Condition) bool { return c.OfLink() || !s.own.Has(c.Code) }
+	list := r.Edges[0].Conditions.Filter(isNews).About("link to head office")
 	s.status.Conditions = append(s.status.Conditions, list...)
 	s.report.Uplink, s.report.Conditions = r, append(s.report.Conditions, list...)
 	s.report.Conditions.Sort()

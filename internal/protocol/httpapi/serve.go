@@ -62,12 +62,12 @@ func exchange(conn net.Conn, req *http.Request, call call, client *client, o *Op
 	if refusal := client.login(loginOf(req, o.Cookies)); refusal != nil {
 		return refusal
 	}
-	var body []byte
-	if req.Method == http.MethodPost {
-		var refusal *response
-		if body, refusal = readBody(conn, req, o); refusal != nil {
-			return refusal
-		}
+	if req.Method != http.MethodPost {
+		return client.request(call, nil)
+	}
+	body, refusal := readBody(conn, req, o)
+	if refusal != nil {
+		return refusal
 	}
 	return client.request(call, body)
 }

@@ -61,7 +61,8 @@ func Upgrade(conn io.ReadWriter, secure bool, o *Options) (*Handshake, error) {
 	var refused *RefusedError
 	switch {
 	case err == nil && o.Plain && !asksForUpgrade(req):
-		if refused = o.checkPlain(pageOf(req, secure)); refused == nil {
+		refused = o.checkPlain(pageOf(req, secure))
+		if refused == nil {
 			in.unlimited = true
 			return &Handshake{Plain: req, Cookies: req.Cookies(), ForwardedFor: forwardedFor(req)}, nil
 		}
