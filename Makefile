@@ -1,7 +1,7 @@
 # Shortcuts; CONTRIBUTING.md explains them.
 VERSION ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/app/version.go)
 
-.PHONY: build test lint check manual packages profile
+.PHONY: build test lint check manual packages
 
 build:
 	CGO_ENABLED=0 go build -o bin/ ./cmd/...
@@ -22,7 +22,3 @@ manual:
 
 packages:
 	go run -C packaging . -version $(VERSION) -out "$(CURDIR)/bin/packages"
-
-profile:
-	go run -C test/interop ./cmd/peerbench -peers petiole -count 1 -duration 4s -profile "$(CURDIR)/packaging/cpu.pgo" \
-		-run '^(core-(1x1|4x4|1x10|request)|route-128B|link-128B-up|js-(sync-always|async-default|consume)|r3-async-default|mqtt-(1x1|100x1-qos1)|replay-quic-rows)$$'

@@ -40,7 +40,6 @@ func main() {
 type release struct {
 	version *semver.Version
 	source  string    // the repository's root
-	profile string    // the value of the compiler's flag -pgo
 	out     string    // where packages go
 	work    string    // directory for intermediate files
 	when    time.Time // the date of all files: the commit's
@@ -54,7 +53,6 @@ func run(ctx context.Context, args []string) error {
 	out := fs.String("out", "", "`directory` for the packages; made if there is none")
 	source := fs.String("source", "..", "the repository's root `directory`")
 	only := fs.String("targets", "", "make packages for these only, `names` with commas between: "+strings.Join(names(targets), ", "))
-	profile := fs.String("profile", "packaging/cpu.pgo", "the processor profile that guides the compiler, as a `path` in the repository; \"off\" builds faster")
 	keyFile := fs.String("new-key", "", "only write a new signing key to this `file`, and print its public key")
 	sign := fs.String("sign", "", "also write a release for \"hub edges upgrade\", signed with the key in this `file`")
 	trial := fs.Duration("trial", signed.DefaultTrial, "with -sign: how long an edge must be linked before it keeps the release")
@@ -79,7 +77,7 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	r := &release{version: v, profile: *profile}
+	r := &release{version: v}
 	switch {
 	case *sign == "" && (*trial != signed.DefaultTrial || *from != oldestFallback):
 		return errors.New("-trial and -from need -sign")

@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
-	"debug/buildinfo"
 	"errors"
 	"io"
 	"os"
@@ -22,10 +21,7 @@ import (
 
 const version = "1.2.3-rc.1"
 
-// shortArgs limit the packages to one target. Without a profile, they share their compilation with the other tests.
-var shortArgs = []string{"-targets", "linux-amd64", "-profile", "off"}
-
-// released builds the packages once for all tests.
+// released builds the packages once for all tests; with -short for one target only.
 var released = sync.OnceValues(func() (string, error) {
 	dir, err := os.MkdirTemp("", "petiole-packages-")
 	if err != nil {
@@ -33,7 +29,7 @@ var released = sync.OnceValues(func() (string, error) {
 	}
 	args := []string{"-version", version, "-out", dir}
 	if testing.Short() {
-		args = append(args, shortArgs...)
+		args = append(args, "-targets", "linux-amd64")
 	}
 	return dir, run(context.Background(), args)
 })
@@ -93,12 +89,12 @@ func made(t *testing.T, dir string) (names []string) {
 
 // Two builds of the same commit have the same bytes.
 func TestPackagesAreReproducible(t *testing.T) {
-	args := []string{"-targets", "linux-amd64,windows-amd64"}
-	if testing.Short() {
-		args = shortArgs
+	targets := "linux-amd64"
+	if !testing.Short() {
+		targets += ",windows-amd64"
 	}
 	once, again := packages(t), t.TempDir()
-	if err := run(t.Context(), append([]string{"-version", version, "-out", again}, args...)); err != nil {
+	if err := run(t.Context(), []string{"-version", version, "-out", again, "-targets", targets}); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range made(t, again) {
@@ -120,13 +116,6 @@ func TestArchiveHoldsPrograms(t *testing.T) {
 		cmd := exec.CommandContext(t.Context(), filepath.Join(root, name), "-v")
 		if out, err := cmd.CombinedOutput(); err != nil || !strings.HasPrefix(string(out), name+": v"+version+" (go") {
 			t.Errorf("%s -v: %v: %s", name, err, out)
-		}
-		info, err := buildinfo.ReadFile(filepath.Join(root, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if profile := setting(info, "-pgo"); !testing.Short() && profile != "cpu.pgo" {
-			t.Errorf("%s is built with the profile %q", name, profile)
 		}
 		f, err := os.Open(filepath.Join(root, name+".cdx.json"))
 		if err != nil {

@@ -57,7 +57,6 @@ type options struct {
 	edge       string
 	hub        string
 	packaged   bool
-	profile    string
 	natsServer string
 	mosquitto  string
 	peers      []string
@@ -102,8 +101,7 @@ func parse(args []string) (options, error) {
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is to be measured")
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
 	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-*, link-*, replay-* and trickle-* (default: built from this repository)")
-	fs.BoolVar(&o.packaged, "packaged", false, "measure the packages' edge and hub, which are built with a profile")
-	fs.StringVar(&o.profile, "profile", "", "write the processor profile of edge and hub to this `file`")
+	fs.BoolVar(&o.packaged, "packaged", false, "measure the packages' edge and hub")
 	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
 	fs.StringVar(&o.mosquitto, "mosquitto", peerMosquitto, "mosquitto binary, measured with nats-server in the cases mqtt-* and trickle-*")
 	peers := fs.String("peers", "nats-server,petiole", "servers to measure")
@@ -119,8 +117,8 @@ func parse(args []string) (options, error) {
 	if o.run, err = regexp.Compile(*run); err != nil {
 		return o, fmt.Errorf("-run: %w", err)
 	}
-	if named := o.edge != "" || o.hub != ""; o.packaged && named || o.profile != "" && (o.packaged || named) {
-		return o, errors.New("-packaged and -profile each build edge and hub, so they exclude each other, -edge and -hub")
+	if named := o.edge != "" || o.hub != ""; o.packaged && named {
+		return o, errors.New("-packaged builds edge and hub, so leave out -edge and -hub")
 	}
 	if o.limit <= 0 {
 		return o, errors.New("-limit must be above 0")
@@ -168,8 +166,11 @@ func mainErr(ctx context.Context, args []string) error {
 	}
 	defer os.RemoveAll(work)
 	bin := filepath.Join(work, "bin")
-	if err := buildVariant(ctx, &o, bin); err != nil {
-		return err
+	if o.packaged {
+		o.edge, o.hub, err = unpackPrograms(ctx, bin)
+		if err != nil {
+			return err
+		}
 	}
 	binaries, err := build(ctx, &o, bin)
 	if err != nil {
@@ -230,9 +231,6 @@ func mainErr(ctx context.Context, args []string) error {
 	}
 	if missed > 0 {
 		return fmt.Errorf("%d %w", missed, errMissed)
-	}
-	if o.profile != "" {
-		return mergeProfiles(bin, o.profile)
 	}
 	return nil
 }
