@@ -32,7 +32,8 @@ func (s *scanSchedule) tick(now time.Time, edges int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.skipped++
-	due := s.skipped >= int(scanPace.Pause(edges)/scanInterval) || now.Sub(s.asked) < hurryFor
+	paused := time.Duration(s.skipped) * scanInterval
+	due := paused >= scanPace.Pause(edges) || now.Sub(s.asked) < hurryFor
 	if due {
 		s.skipped = 0
 	}
