@@ -81,12 +81,8 @@ func run(ctx context.Context, args []string) error {
 func (o *options) measure(ctx context.Context, dir string) error {
 	var few, all arrival
 	if o.wants("growth") {
-		err := tiers.Play(ctx, filepath.Join(dir, "few"), func(c *tiers.Company) {
-			w := &world{Company: c, options: o}
-			defer w.close()
-			w.open(o.sites / 10)
-			few = arrival{w.join(), w.comeBack()}
-		})
+		var err error
+		few, err = o.measureFew(ctx, dir)
 		if err != nil {
 			return err
 		}
@@ -110,6 +106,26 @@ func (o *options) measure(ctx context.Context, dir string) error {
 		}
 	})
 	return errors.Join(missed, err)
+}
+
+// measureFew returns the medians of three runs with a tenth of the sites. Each is so short that they differ by a fifth.
+func (o *options) measureFew(ctx context.Context, dir string) (arrival, error) {
+	var joins, returns []time.Duration
+	for i := range 3 {
+		err := tiers.Play(ctx, filepath.Join(dir, fmt.Sprint("few-", i)), func(c *tiers.Company) {
+			w := &world{Company: c, options: o}
+			defer w.close()
+			w.open(o.sites / 10)
+			joins = append(joins, w.join())
+			returns = append(returns, w.comeBack())
+		})
+		if err != nil {
+			return arrival{}, err
+		}
+	}
+	slices.Sort(joins)
+	slices.Sort(returns)
+	return arrival{joins[1], returns[1]}, nil
 }
 
 func (o *options) wants(name string) bool { return slices.Contains(o.cases, name) }
