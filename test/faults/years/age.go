@@ -110,8 +110,9 @@ func aged(record []byte, start, now time.Time) ([]byte, error) {
 	}
 	newest := marks[len(marks)-1].(object)
 	dailyMarks := func(last time.Time) (list []object) {
-		for ago := range time.Duration(keptMarks) {
-			list = append(list, object{"t": last.Add((ago + 1 - keptMarks) * day), "e": newest["e"], "s": 1})
+		for i := range keptMarks {
+			ago := time.Duration(keptMarks-1-i) * day
+			list = append(list, object{"t": last.Add(-ago), "e": newest["e"], "s": 1})
 		}
 		return list
 	}
