@@ -209,14 +209,14 @@ func (bs *books) admit(s shop, d *devices.Device, e *fleet.Edge) {
 	}
 }
 
-// admitUnscanned begins the books of edges that only a report has seen, because their node stopped before the next
+// admitUnscanned begins the books of edges whose offer only a report has seen, because their link ended before the next
 // scan. Their records would otherwise seem to precede the books. An invited edge has its books from its plan.
 func (bs *books) admitUnscanned(listed []fleet.Edge) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	for i := range listed {
 		e := &listed[i]
-		if e.Online || len(bs.byShop[shop{idOf(e).account, e.Name}]) > 0 {
+		if len(bs.byShop[shop{idOf(e).account, e.Name}]) > 0 {
 			continue
 		}
 		if s, d := bs.roster.shopOf(e); d == nil && e.Revoked.IsZero() {

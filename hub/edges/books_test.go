@@ -2,6 +2,7 @@ package edges
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -93,18 +94,29 @@ func TestTimeBeforeTheBooksIsUnknown(t *testing.T) {
 	h.wantPeriods("unknown 12:05 complete 12:15 waiting")
 }
 
-// A status sees the edge, and its node stops before a scan does.
+// A status sees the edge's offer, and its node stops before a scan does.
 func TestEdgeThatOnlyAReportHasSeenHasAKnownPast(t *testing.T) {
-	h := startShops(t, 1)
-	h.openBooks()
-	h.report(h.now)
-	linked := h.edges
-	h.edges = nil
-	h.pass(time.Minute, time.Minute)
-	h.edges = linked
-	h.openBooks()
-	h.pass(15*time.Minute, time.Minute)
-	h.wantPeriods("complete 12:15 waiting")
+	for name, meanwhile := range map[string]func(e fleet.Edge) []fleet.Edge{
+		"it is away": func(fleet.Edge) []fleet.Edge { return nil },
+		"its next offer waits": func(e fleet.Edge) []fleet.Edge {
+			e.Exports = slices.Clone(e.Exports)
+			e.Exports[0].Accepted = false
+			return []fleet.Edge{e}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := startShops(t, 1)
+			h.openBooks()
+			h.report(h.now)
+			linked := h.edges
+			h.edges = meanwhile(linked[0])
+			h.pass(time.Minute, time.Minute)
+			h.edges = linked
+			h.openBooks()
+			h.pass(15*time.Minute, time.Minute)
+			h.wantPeriods("complete 12:15 waiting")
+		})
+	}
 }
 
 func TestAGapOutlastsADayAKillAndItsBucket(t *testing.T) {
