@@ -19,7 +19,7 @@ var (
 	generatedPart = regexp.MustCompile(`(?s)<!-- generated.*?<!-- end -->`)
 	// code matches a fenced block, an indented block, or a span.
 	code = regexp.MustCompile("(?m)^```\\w*\n((?s:.*?))^```$|^\n((?:    .*\n)+)|`([^`\n]+)`")
-	// planEntry matches an export, an import or a live entry. It also matches the entries of hubEntry.
+	// planEntry matches an export, an import, a live entry or one of orders. It also matches the entries of hubEntry.
 	planEntry = regexp.MustCompile(`\{ *(?:(?:subjects|to|bucket|up|down|broadcast): |stream: \w)(?:"[^"]*"|[^{}"])*\}`)
 	// hubEntry matches a sink, or an entry of the hub's deliver.
 	hubEntry     = regexp.MustCompile(`\b(?:postgres|directory|table):|stream:.*subjects:`)
@@ -149,6 +149,8 @@ func (s snippet) mergeInto(file string) (_ string, replaces bool) {
 			}
 		}
 		switch {
+		case strings.Contains(s.text, "orders: ["):
+			insert(`edges: ["*"]`, "orders: ["+e+"]")
 		case liveEntry.MatchString(e):
 			insert("live: [", e)
 		case strings.Contains(e, " to: "):
