@@ -87,8 +87,12 @@ func TestJoin(t *testing.T) {
 			t.Fatalf("a wrong secret: %v", err)
 		}
 		for range 2 { // the second join simulates a retry after the hub's response was lost
+			began := time.Now()
 			if w, err := r.join(t, "s3cret", nil); err != nil || string(w) != "welcome" {
 				t.Fatalf("%q, %v", w, err)
+			}
+			if took := time.Since(began); took >= closeWait {
+				t.Errorf("the join has taken %v: it waits for the hub after the response", took)
 			}
 		}
 		if n := len(r.hub.Status().Edges); n != 0 {
