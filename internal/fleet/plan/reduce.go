@@ -106,7 +106,8 @@ func (p *Plan) RuleBypasses() (warnings []string) {
 			}
 		}
 		for _, y := range p.Exports {
-			if Reveals(x.Reduce, y.Reduce) && x.Stream+y.Stream != "" && !HasKeys(y.Stream) {
+			mayHaveReadings := x.Stream+y.Stream != "" && !HasKeys(y.Stream) && !p.SendsReceipts(y)
+			if mayHaveReadings && Reveals(x.Reduce, y.Reduce) {
 				warn("the export %q still sends the readings of %q, if the edge stores them in its stream", y)
 			}
 		}

@@ -31,3 +31,11 @@ func TestRawToIsChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestReceiptsBypassNoRule(t *testing.T) {
+	p := Plan{Exports: []Export{{Subjects: []string{"plant.>"}, To: "TEMPS", ExportSettings: ExportSettings{Reduce: "every=1h"}}}}
+	p.AddOrders(OrdersImport("orders.gw", Orders{To: "cmd.{user}.>", Within: "3d"}))
+	if warnings := p.RuleBypasses(); len(warnings) > 0 {
+		t.Errorf("got %q", warnings)
+	}
+}
