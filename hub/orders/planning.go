@@ -119,10 +119,20 @@ func (s *Service) checkStreams(id broker.StreamID, d *demand, configs map[broker
 	}
 	for other, cfg := range configs {
 		if other != id && other.Account == id.Account && subject.AnyOverlap(cfg.Subjects, []string{all}) {
-			return fmt.Errorf("the stream %s has subjects within %s; change them, or %s", cfg.Name, all, otherWord)
+			return overlapError(cfg, all)
 		}
 	}
 	return nil
+}
+
+// overlapError says how to separate a stream's subjects from those of the orders.
+func overlapError(cfg *api.StreamConfig, orders string) error {
+	for _, pattern := range cfg.Subjects {
+		if subject.HasWildcard(subject.Token(pattern, 0)) { // it overlaps any other word too
+			return fmt.Errorf("the stream %s has subjects within %s, because %s begins with a wildcard; list its first tokens one by one, or delete the stream", cfg.Name, orders, pattern)
+		}
+	}
+	return fmt.Errorf("the stream %s has subjects within %s; change them, or %s", cfg.Name, orders, otherWord)
 }
 
 // checkPassed returns an error unless a site gets the orders of these imports from its head office.

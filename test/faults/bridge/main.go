@@ -1,6 +1,6 @@
 //go:build linux
 
-// Bridge checks `deliver` with mosquitto_pub and mosquitto_sub, and the commands of docs/reference/deliver.md.
+// Bridge checks `deliver` with mosquitto_pub and mosquitto_sub, in a set-up like that of docs/reference/deliver.md.
 //
 // The case "once" sends messages at QoS 2 in both directions, cuts the link, and kills edge and hub while they
 // deliver. Each must arrive once and in order. In the case "backlog" a slow subscriber must get a whole backlog,
