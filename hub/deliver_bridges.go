@@ -11,6 +11,7 @@ import (
 	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 	"petiole/internal/jetstream/deliverer"
@@ -32,8 +33,7 @@ func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
 	feed := &bridgeFeed{Delivery: c, node: n}
 	for _, b := range n.Config().Bridges() {
 		for _, filter := range b.Out {
-			withPrefix := config.FilterSubjects("+/" + filter) // the edges' prefix is easily forgotten
-			meant := subject.AnyOverlap(c.Subjects, append(withPrefix, config.FilterSubjects(filter)...))
+			meant := subject.AnyOverlap(c.Subjects, append(withPrefix(filter), config.FilterSubjects(filter)...))
 			if meant && b.Account == cmp.Or(c.Account, accounts.Global) {
 				feed.filters = append(feed.filters, filter)
 			}
@@ -44,6 +44,9 @@ func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
 	}
 	return feed.check
 }
+
+// withPrefix returns the subjects of a filter behind the edges' prefix, which is easily forgotten.
+func withPrefix(filter string) []string { return config.FilterSubjects("+/" + filter) }
 
 func (f *bridgeFeed) check(subjects []string) error {
 	for _, b := range f.node.Bridges() {
@@ -61,7 +64,12 @@ func (f *bridgeFeed) check(subjects []string) error {
 	if f.matched {
 		return nil
 	}
-	return deliverer.UnbridgedError(fmt.Sprintf("the filters %q of `out` match none of its messages, such as those on %.100q: correct `out` or narrow `subjects`, and reload", f.filters, subjects[0]))
+	for _, filter := range f.filters {
+		if subject.AnyOverlap(subjects, withPrefix(filter)) {
+			return fmt.Errorf("its messages wait, because the filter %q of `out` lacks the edges' prefix: write %q, and reload", filter, "+/"+filter)
+		}
+	}
+	return &deliverer.UnbridgedError{Filters: f.filters, Example: subjects[0]}
 }
 
 // undeliveredExports finds the exports that a bridge's `out` names, and that nothing publishes at the hub.
@@ -110,7 +118,8 @@ func (u *undeliveredExports) find(cfg *config.Config, targets []devices.Target) 
 			if passesOn := c != nil && (c.RePublish != nil || c.SubjectTransform != nil); passesOn {
 				continue
 			}
-			object := health.Object{Type: "bridge", Name: b.Name, Part: stream}
+			object := fleet.BridgeObject(b.Name)
+			object.Part = stream
 			list.Add(health.BridgeFailing.New(text, b.Name, filters[stream], stream).Of(object))
 		}
 	}

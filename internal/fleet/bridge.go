@@ -27,5 +27,8 @@ func (b *Bridge) Conditions() health.List {
 		return nil
 	}
 	c := health.BridgeFailing.New("bridge %s to %s %s", b.Name, b.URL, b.Problem)
-	return health.List{c.Of(health.Object{Type: "bridge", Name: b.Name})}
+	return health.List{c.Of(BridgeObject(b.Name))}
 }
+
+// BridgeObject returns the object of a bridge's conditions.
+func BridgeObject(name string) health.Object { return health.Object{Type: "bridge", Name: name} }

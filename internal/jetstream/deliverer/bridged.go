@@ -2,29 +2,45 @@ package deliverer
 
 import (
 	"errors"
+	"fmt"
+	"time"
 
 	"petiole/internal/health"
 )
 
-// UnbridgedError says why a bridge seems to be mistyped, and so gets none of a stream's messages.
-type UnbridgedError string
+// UnbridgedError says that bridges get none of a stream's messages, so their filters may be mistyped.
+type UnbridgedError struct {
+	Filters []string // of `out`
+	Example string   // the subject of a message
+}
 
-func (e UnbridgedError) Error() string { return string(e) }
+func (e *UnbridgedError) cause() string {
+	return fmt.Sprintf("the filters %q of `out` match none of its messages", e.Filters)
+}
+
+func (e *UnbridgedError) Error() string {
+	return fmt.Sprintf("%s, such as those on %.100q: correct `out` or narrow `subjects`, and reload", e.cause(), e.Example)
+}
 
 // awaitBridges returns an error if a batch must wait for the correction of a bridge. A filter that has never
-// matched may still be right, so other subscribers do not wait for that.
+// matched may still be right. So other subscribers do not wait for that, and it raises one alarm.
 func (d *deliverer) awaitBridges(spec *Spec, b *batch) error {
 	if spec.CheckBridges == nil || len(b.items) == 0 {
 		return nil
 	}
 	err := spec.CheckBridges(b.subjects())
-	cause, unbridged := errors.AsType[UnbridgedError](err)
-	d.unbridged.set("")
-	if unbridged && (d.room.Heard || d.room.Awaited) {
-		d.unbridged.set(string(cause))
-		return nil
+	unbridged, ok := errors.AsType[*UnbridgedError](err)
+	othersWait := d.room.Heard || d.room.Awaited
+	if !ok || !othersWait {
+		d.unbridged.set("")
+		return err
 	}
-	return err
+	if cause := unbridged.cause(); cause != d.unbridged.get().cause {
+		d.unbridged.set(cause)
+		const text = "passes its bridges by, because %s, such as those on %.100q: correct `out` and reload, or run `hub ack` if it is meant for rarer messages"
+		d.set.o.RecordEvent(condition(health.BridgeDropped, d.id, text, cause, unbridged.Example).Occurred(1, time.Now()))
+	}
+	return nil
 }
 
 func (d *deliverer) bridgeNotes() (list health.List) {

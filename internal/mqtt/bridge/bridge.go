@@ -127,7 +127,7 @@ func (b *bridge) dial(ctx context.Context) (net.Conn, error) {
 // report records the loss of count messages, or of an unknown number if count is 0.
 func (b *bridge) report(c health.Condition, count uint64) {
 	const logEvery = 10 * time.Second
-	b.host.Record(c.Of(health.Object{Type: "bridge", Name: b.Name}).Occurred(count, time.Now()))
+	b.host.Record(c.Of(fleet.BridgeObject(b.Name)).Occurred(count, time.Now()))
 	if time.Since(b.logged) >= logEvery {
 		b.logged = time.Now()
 		b.log.Warn("MQTT bridge has lost messages", "reason", c.Text)

@@ -148,7 +148,7 @@ func (s *Set) remove(ctx context.Context, session mqttsession.Bridge, bridges []
 	if waiting > 0 {
 		c := health.BridgeDropped.New("bridge %s was removed, renamed or moved to another account, and has dropped its backlog of %s",
 			name, fleet.Plural(waiting, "message", "messages"))
-		s.host.Record(c.Of(health.Object{Type: "bridge", Name: name}).Occurred(waiting, time.Now()))
+		s.host.Record(c.Of(fleet.BridgeObject(name)).Occurred(waiting, time.Now()))
 	}
 	former := s.known[name]
 	if former == nil || slices.ContainsFunc(bridges, func(b *bridge) bool { return b.SharesSession(&former.Bridge) }) {

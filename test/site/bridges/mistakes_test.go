@@ -61,7 +61,7 @@ func TestSalesWaitForTheCorrectionOfABridge(t *testing.T) {
 	right := ours(bothWays) + deliverSales
 	for name, c := range map[string]struct{ old, mistake, text string }{
 		"mistyped filter":  {"+/data/#", "+/data/sales", "match none of its messages"},
-		"forgotten prefix": {`out: "+/data/#", in: "+/cmd/#"`, `out: "data/#"`, "match none of its messages"},
+		"forgotten prefix": {`out: "+/data/#", in: "+/cmd/#"`, `out: "data/#"`, `write "+/data/#"`},
 		"mistyped right":   {`subscribe: { deny`, `subscribe: { allow: "*.dta.>", deny`, "may not read"},
 	} {
 		for _, nodes := range []int{1, 3} {
@@ -86,13 +86,32 @@ func TestSalesWaitForTheCorrectionOfABridge(t *testing.T) {
 	}
 }
 
-// A filter for rare messages is no mistake.
+func TestOtherSubscribersHideNoForgottenPrefix(t *testing.T) {
+	run(t, 1, ours(login+`as: onward, out: "data/#"`)+deliverSales, func(w *world) {
+		w.subscribe(w.hub, "+/data/#")
+		w.subscribe(w.cloud, "+/data/#")
+		w.openShop(plan.Plan{Exports: []plan.Export{exportOf("data.>", "SALES")}})("1", "2")
+		w.wantText(health.DeliveryFailing, `write "+/data/#"`)
+		w.reload(ours(login+`as: onward, out: "+/data/#"`)+deliverSales, w.hub)
+		w.expect(w.cloud, "1", "2")
+		w.expect(w.hub, "1", "2")
+	})
+}
+
+// A filter for rare messages is no mistake, but only a person can tell it from one.
 func TestOtherSubscribersDoNotWaitForAnIdleBridge(t *testing.T) {
 	run(t, 1, ours(login+`as: onward, out: "+/data/refund"`)+deliverSales, func(w *world) {
 		w.subscribe(w.hub, "+/data/#")
-		w.openShop(plan.Plan{Exports: []plan.Export{exportOf("data.>", "SALES")}})("1", "2")
+		sell := w.openShop(plan.Plan{Exports: []plan.Export{exportOf("data.>", "SALES")}})
+		sell("1", "2")
 		w.expect(w.hub, "1", "2")
 		w.wantText(health.DeliveryFailing, "")
+		w.wantText(health.BridgeDropped, "+/data/refund")
+
+		w.Must("acknowledge", w.hub.Ack(health.BridgeDropped))
+		w.reload(ours(login+`as: onward, out: "+/data/refund"`)+deliverSales, w.hub)
+		sell("3")
+		w.well(w.hub)
 		w.wantText(health.BridgeIdle, "+/data/refund")
 	})
 }
