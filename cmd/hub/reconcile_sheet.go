@@ -120,6 +120,7 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 		cuts = slices.Insert(cuts, 1, midnights(v.Interval, v.zone)...)
 	}
 	periods, tallies := periodsByEdge(b), c.Tallies
+	surplus := surplusOf(tallies)
 	for _, edge := range countedEdges(b, c.Count) {
 		losses := lossesOf(periods[edge], c.atHub[edge])
 		for i, since := range cuts[:len(cuts)-1] {
@@ -137,12 +138,19 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 				State:    book.Worst(periods[edge], day),
 				Reason:   sink.OrNull(reasonsWithin(periods[edge], day)),
 				Lost:     lostWithin(losses, day, v.Since),
-				taken:    b.Sink != "" && c.taken(&t, periods[edge], day),
+				taken:    b.Sink != "" && c.taken(&t, surplus, periods[edge], day),
 			}
 			trimmed := !c.Trimmed.IsZero() && !since.After(c.Trimmed)
 			mayLackMessages := !c.Compared || t.Extra() > 0 // without a table, any line may
 			row.inDoubt = c.Holes > 0 && mayLackMessages && !trimmed
-			row.fill(c.Count, &t, !trimmed && !row.taken && !b.Deleted)
+			whole := !trimmed && !row.taken && !b.Deleted
+			switch {
+			case edge == "" && whole && !row.inDoubt && c.provesOwn(&t, day):
+				row.State, row.Lost = book.Complete, figure{known: true}
+			case len(b.Shops) > 1 && sharesLoss(losses, day):
+				row.Lost = unknownFigure
+			}
+			row.fill(c.Count, &t, whole)
 			rows = append(rows, row)
 		}
 	}
@@ -202,17 +210,42 @@ func countedEdges(b *book.Block, c *sink.Count) (edges []string) {
 
 // taken reports whether a restore or a deletion of the stream has taken messages of an edge's day, and they are not back.
 // Then rows lack their messages, or the stream's periods do not prove what the sink's have proven.
-func (c *blockCount) taken(t *sink.Tally, periods []book.Period, day book.Interval) bool {
+func (c *blockCount) taken(t *sink.Tally, s surplus, periods []book.Period, day book.Interval) bool {
 	if !day.Since.Before(c.Rewound) {
 		return false
 	}
-	if c.Tallied && t.Extra() > 0 {
+	if c.Tallied && s.lacksMessages(t) {
 		return true
 	}
 	day = day.Within(book.Interval{Until: c.Rewound})
 	return slices.ContainsFunc(periods, func(p book.Period) bool {
 		return arrived(p.State) && p.Overlaps(day) && !arrived(book.Worst(c.atHub[t.Edge], p.Within(day)))
 	})
+}
+
+// unexplained counts the extra rows that no edit has moved to their time.
+func unexplained(t *sink.Tally) int64 { return t.Extra() - int64(t.Moved) }
+
+// surplus has the sum of all edges' unexplained rows, by the start of their day. A row with another edge cancels out.
+type surplus map[int64]int64
+
+func surplusOf(tallies []sink.Tally) surplus {
+	s := surplus{}
+	for i := range tallies {
+		s[tallies[i].Since.UnixNano()] += unexplained(&tallies[i])
+	}
+	return s
+}
+
+// lacksMessages reports whether a line has rows whose messages are on no line.
+func (s surplus) lacksMessages(t *sink.Tally) bool {
+	return unexplained(t) > 0 && s[t.Since.UnixNano()] > 0
+}
+
+// provesOwn reports whether the table has all that the hub and its own clients have stored on a day.
+// These have no marks, and only a restore can take their messages.
+func (c *blockCount) provesOwn(t *sink.Tally, day book.Interval) bool {
+	return c.Compared && t.Missing == 0 && !day.Since.Before(c.Rewound)
 }
 
 func arrived(s book.State) bool { return s == book.Complete || s == book.Assumed }
@@ -259,6 +292,11 @@ func mayLose(p book.Period) bool {
 		return false
 	}
 	return p.Cause != book.SinkMissing && p.Cause != book.Clock
+}
+
+// sharesLoss reports whether a day has a gap of the sink. Its number is that of all edges together.
+func sharesLoss(losses []book.Period, day book.Interval) bool {
+	return slices.ContainsFunc(losses, func(p book.Period) bool { return p.Cause == book.SinkGap && p.Overlaps(day) })
 }
 
 // lostWithin adds up a day's losses. Each counts on its first day since start.

@@ -34,10 +34,11 @@ type twoDays struct {
 	block          book.Block
 	count          sink.Count
 	periods, atHub []book.Period
+	otherShops     []book.Shop
 }
 
 func (d *twoDays) view() *periodView {
-	d.block.Shops = []book.Shop{{Edge: "ely", Periods: d.periods}}
+	d.block.Shops = append([]book.Shop{{Edge: "ely", Periods: d.periods}}, d.otherShops...)
 	report := &book.Report{Interval: book.Interval{Since: hour(0), Until: hour(48)}, Blocks: []book.Block{d.block}}
 	c := &blockCount{Count: &d.count, atHub: map[string][]book.Period{"ely": d.atHub}}
 	return &periodView{Report: report, zone: time.UTC, byDay: true, counts: counts{idOf(&d.block): c}}
@@ -79,6 +80,19 @@ func TestSheet(t *testing.T) {
 				d.periods = []book.Period{complete(0, 20), period(20, 30, book.Gap, "dropped", 7), complete(30, 48)}
 			},
 			"10,10,0,0,0,gap,,17,7,,,,,0", "10,10,0,0,0,gap,,10,0,,,,,0", app.ExitNotWell,
+		},
+		"a gap of the sink": {
+			func(d *twoDays) {
+				d.periods = []book.Period{period(0, 9, book.Closed, book.SinkGap, 7), complete(9, 48)}
+			},
+			"10,10,0,0,0,closed,till roll,17,7,,,,,0", plain, 0,
+		},
+		"a gap of the sink, which may be another shop's": {
+			func(d *twoDays) {
+				d.periods = []book.Period{period(0, 9, book.Closed, book.SinkGap, 7), complete(9, 48)}
+				d.otherShops = []book.Shop{{Edge: "york", Periods: d.periods}}
+			},
+			"10,10,0,0,0,closed,till roll,?,?,,,,,0", plain, 0,
 		},
 		"a gap from before the range": {
 			func(d *twoDays) { d.periods = []book.Period{period(-5, 3, book.Closed, "dropped", 7), complete(3, 48)} },
@@ -136,6 +150,21 @@ func TestSheet(t *testing.T) {
 			func(d *twoDays) { d.count.Rewound, d.count.Tallies[0].Messages = hour(50), 1 },
 			"?,10,?,?,0,complete,,?,0,,,,,?", plain, app.ExitFailure,
 		},
+		"a row has another time, and a restore has taken nothing": {
+			func(d *twoDays) {
+				d.count.Rewound, d.count.Remembered = hour(50), true
+				d.count.Tallies[0].Rows, d.count.Tallies[0].Deleted = 9, 1
+				d.count.Tallies[1].Rows, d.count.Tallies[1].Moved = 11, 1
+			},
+			"10,9,0,0,0,complete,,10,0,1,0,0,0,0", "10,11,0,0,0,complete,,10,0,0,0,0,0,1", 0,
+		},
+		"rows have another edge, and a restore has taken nothing": {
+			func(d *twoDays) {
+				d.count.Rewound, d.count.Tallies[0].Rows = hour(50), 12
+				d.count.Tallies = append(d.count.Tallies, sink.Tally{Edge: "york", Since: hour(0), Messages: 2})
+			},
+			"10,12,0,0,0,complete,,10,0,,,,,2", plain, 0,
+		},
 		"a restore has taken messages whose rows are gone too": {
 			func(d *twoDays) {
 				d.count.Rewound = hour(50)
@@ -184,6 +213,29 @@ func TestSheet(t *testing.T) {
 				t.Errorf("the exit code is %d, want %d; the problems are %q", code, c.code, &problems)
 			}
 		})
+	}
+}
+
+// The hub's own messages, such as the receipt of a cancelled order, have no periods. The count proves them.
+func TestSheetLineWithoutEdge(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*sink.Count)
+		want   string // state, acknowledged and lost
+	}{
+		"all have rows":      {func(*sink.Count) {}, "complete 4 0"},
+		"an earlier restore": {func(c *sink.Count) { c.Rewound = hour(-1) }, "complete 4 0"},
+		"a later restore":    {func(c *sink.Count) { c.Rewound = hour(30) }, "unknown unknown unknown"},
+		"a missing row":      {func(c *sink.Count) { c.Tallies[0].Rows, c.Tallies[0].Missing = 3, 1 }, "unknown unknown unknown"},
+		"a dropped day":      {func(c *sink.Count) { c.Trimmed = hour(5) }, "unknown unknown unknown"},
+		"no table":           {func(c *sink.Count) { c.Compared = false }, "unknown unknown unknown"},
+	} {
+		d := newTwoDays()
+		d.count.Tallies = append([]sink.Tally{{Since: hour(0), Messages: 4, Rows: 4}}, d.count.Tallies...)
+		c.change(&d.count)
+		row := d.view().sheet(&d.block)[0]
+		if got := fmt.Sprintf("%s %s %s", row.State, row.Acknowledged, row.Lost); row.Edge != "" || got != c.want {
+			t.Errorf("%s: the line of %q has %s, want %s", name, row.Edge, got, c.want)
+		}
 	}
 }
 

@@ -135,6 +135,7 @@ type Tally struct {
 	Corrected uint64 `json:"corrected,omitempty"`
 	Erased    uint64 `json:"erased,omitempty"`  // each is also one of the former two
 	Doubled   uint64 `json:"doubled,omitempty"` // rows with the message ID of a changed row, but other content
+	Moved     uint64 `json:"moved,omitempty"`   // rows that an edit has given this time
 }
 
 // Extra counts the rows that have no message. It is negative if rows have got another edge, or have gone during the count.
@@ -154,6 +155,7 @@ func (t *Tally) Add(o Tally) {
 	t.Corrected += o.Corrected
 	t.Erased += o.Erased
 	t.Doubled += o.Doubled
+	t.Moved += o.Moved
 }
 
 // order is a command's wish for a count.

@@ -64,6 +64,14 @@ SELECT coalesce(json_agg(t), '[]') FROM (
 		AND (time, id) NOT IN (SELECT new_time, new_id FROM {changes} WHERE name = $3 AND new_time >= $1 AND new_time < $2)
 	GROUP BY edge) t`
 
+// tallyMoved counts each edge's rows that an edit of the table $3 has moved to a time from $1 up to $2.
+const tallyMoved = `
+SELECT coalesce(json_agg(t), '[]') FROM (
+	SELECT r.edge, count(*) AS moved
+	FROM (SELECT DISTINCT new_time, new_id FROM {changes} WHERE name = $3 AND new_time >= $1 AND new_time < $2) a,
+		LATERAL (SELECT edge FROM {table} WHERE time = new_time AND id = new_id AND time >= $1 AND time < $2 LIMIT 1) r
+	GROUP BY r.edge) t`
+
 // recordDeleted records that the login $11 has signed for the rows of the table $10, with the reason $12.
 // They are as in [insertRows].
 var recordDeleted = `
@@ -79,14 +87,17 @@ const noJIT = "SET LOCAL jit = off"
 func (t *Table) tallyChanges(ctx context.Context, since time.Time, slice *sink.Slice) error {
 	params := textParams(boundOf(since), boundOf(slice.Until), t.options.Table)
 	acrossEdges := textParams(strconv.FormatBool(t.options.AcrossEdges))
-	var fates, doubled []sink.Tally
+	var fates, doubled, moved []sink.Tally
 	if err := t.readRecords(ctx, &fates, tallyFates, params); err != nil {
 		return err
 	}
 	if err := t.readRecords(ctx, &doubled, tallyDoubled, slices.Concat(params, acrossEdges)); err != nil {
 		return err
 	}
-	slice.Edges, slice.Remembered = slices.Concat(slice.Edges, fates, doubled), true
+	if err := t.readRecords(ctx, &moved, tallyMoved, params); err != nil {
+		return err
+	}
+	slice.Edges, slice.Remembered = slices.Concat(slice.Edges, fates, doubled, moved), true
 	if !slices.ContainsFunc(fates, func(t sink.Tally) bool { return t.Erased > 0 }) {
 		return nil
 	}
