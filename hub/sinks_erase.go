@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -145,7 +146,9 @@ func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
 		if st.Account != c.Account || shared(st.Name) {
 			continue
 		}
-		if slices.ContainsFunc(streamsOf(s.node).Feeders(st.Account, st.Name), shared) {
+		cfg := streamsOf(s.node).Config(cmp.Or(st.Account, accounts.Global), st.Name)
+		quotesOrders := cfg != nil && cfg.IsReceipts() // an order may name the same person
+		if quotesOrders || slices.ContainsFunc(streamsOf(s.node).Feeders(st.Account, st.Name), shared) {
 			related = append(related, st.Name)
 		}
 	}
@@ -154,14 +157,45 @@ func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
 	}
 	for _, e := range s.list() {
 		o := &e.config
-		if *o != *c && o.Account == c.Account && slices.Contains(related, o.Stream) {
+		switch {
+		case *o == *c, o.Account != c.Account:
+		case slices.Contains(related, o.Stream):
 			names = append(names, destinationLabel(o))
+		case o.Postgres != "" && !o.Remember: // the SQL may have changed its rows too
+			names = append(names, fmt.Sprintf("stream %s (%s has no `remember`)", o.Stream, destinationLabel(o)))
 		}
 	}
+	names = append(names, s.deliveredCopies(c.Account, related)...)
 	if s.node.Config().Joined() {
 		names = append(names, "head office")
 	}
 	return names
+}
+
+// deliveredCopies names those who get the messages of the streams through `deliver`.
+func (s *sinks) deliveredCopies(account string, streams []string) (names []string) {
+	cfg := s.node.Config()
+	delivered := func(pattern string) bool {
+		return slices.ContainsFunc(streams, func(stream string) bool { return cfg.Deliver.Overlaps(account, stream, pattern) })
+	}
+	if !delivered(">") {
+		return nil
+	}
+	waiting := map[string]int{}
+	for _, b := range s.node.Bridges() {
+		waiting[b.Name] = b.Waiting
+	}
+	for _, b := range cfg.Bridges() {
+		if b.Account != cmp.Or(account, accounts.Global) || !slices.ContainsFunc(config.FilterSubjects(b.Out...), delivered) {
+			continue
+		}
+		name := "the broker of bridge " + b.Name
+		if n := waiting[b.Name]; n > 0 {
+			name += fmt.Sprintf(" (once it has its backlog of %d)", n)
+		}
+		names = append(names, name)
+	}
+	return append(names, "the hub's subscribers")
 }
 
 // awaited is [sink.Options.Awaited] for the sink c.

@@ -183,6 +183,9 @@ func (r *erasureReport) stillYours() []string {
 		for _, other := range r.uncovered(t) {
 			add(other)
 		}
+		if t.Rows > 0 && t.Unsearched > 0 {
+			add(fmt.Sprintf("the originals of %s that you have voided or corrected (in stream %s)", fleet.Plural(t.Unsearched, "other row", "other rows"), t.Stream))
+		}
 		for _, c := range t.Copies {
 			if c.State == erase.Yours {
 				add("the computer of " + c.Edge)

@@ -38,6 +38,8 @@ type Scope struct {
 	Edges []EdgeCopies `json:"edges,omitempty"`
 	// Doubles has the IDs of up to ten later rows that have the Nats-Msg-Id of an erased one, and that no erasure covers.
 	Doubles []string `json:"doubles,omitempty"`
+	// Unsearched counts the other changed rows that are not erased. No SQL finds what their messages say.
+	Unsearched uint64 `json:"other_changed_rows,omitempty"`
 	// Version is the present [Marks.Version].
 	Version string `json:"version,omitempty"`
 }

@@ -34,7 +34,7 @@ type Table struct {
 	sink.Erasure
 	// Feeders has the stream, and those that it copies. Edges may export to any of them.
 	Feeders []string `json:"feeders,omitempty"`
-	// Others names the sinks, streams and servers that get the stream's messages too.
+	// Others names the sinks, streams and servers that get the stream's messages too, or may have the same data unnoticed.
 	Others []string `json:"other_copies,omitempty"`
 }
 

@@ -53,6 +53,8 @@ SELECT json_build_object(
 		WHERE ` + receiptOf("r") + ` = c.receipt AND ($3 OR r.edge IS NOT DISTINCT FROM c.edge) AND NOT EXISTS (
 			SELECT FROM {changes} o WHERE (o.name, o.time, o.id) = ($1, r.time, r.id) AND (o.erased_at IS NOT NULL OR o.reason = $2))
 		ORDER BY 1 LIMIT 10) d),
+	'other_changed_rows', (
+		SELECT count(DISTINCT id) FROM {changes} c WHERE name = $1 AND erased_at IS NULL AND (time, id) NOT IN (SELECT time, id FROM keys)),
 	'version', ` + marksVersion + `)
 FROM {changes} WHERE name = $1 AND reason = $2`
 
