@@ -54,8 +54,10 @@ func (t *term) summary(context.Context, struct{}) (s summary, _ error) {
 	var oldest entry
 	var path order.Path
 	var repeats []repeat
+	rollback, withholds := t.stream.LatestRollback(), false
 	err := t.withBook(func(b *book) {
 		counted = t.cached.of(b, now)
+		withholds = t.withholds(rollback, b)
 		if counted.failing > 0 {
 			oldest = *b.entries[counted.oldest[0]]
 			path = b.path(oldest.Subject)
@@ -67,6 +69,9 @@ func (t *term) summary(context.Context, struct{}) (s summary, _ error) {
 		}
 	})
 	s.Open, s.Undelivered = counted.open, counted.failing
+	if withholds {
+		s.Conditions.Add(t.rolledBack(rollback))
+	}
 	if counted.failing > 0 {
 		s.Conditions.Add(t.undelivered(&oldest, oldest.judge(path, now, t.links()), counted))
 	}

@@ -121,6 +121,7 @@ type term struct {
 	unchecked window
 	failure   error // why the last receipts are not in the book
 	cached    cachedTally
+	accepted  *plans // the latest under which all edges had an acceptance of the stream's rollback
 }
 
 func newTerm(s *Service, st *jetstream.Stream) *term {

@@ -276,6 +276,10 @@ and continues from the last point that both agree on.`,
 			if storagetool.IsNodeStore(dir) {
 				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", app.CommandName(f.kind()))
 			}
+			if m.HasOrders && f.kind() == config.Hub {
+				p.line("note: the backup lacks later orders and cancellations. Unless its cluster still has those, the hub sends the edges no orders "+
+					"until you have reviewed `%s orders` and accepted the restore; `%[1]s status --check` says how", app.CommandName(config.Hub))
+			}
 			if len(m.Behind) > 0 {
 				p.line("note: %s", behindText(&m.Manifest))
 			}

@@ -109,7 +109,7 @@ func TestRestore_OfTheStoreReusesSequences(t *testing.T) {
 		must(r.fill(jetstream.StreamConfig{Name: "S", Retention: jetstream.InterestPolicy}, 1, 1).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", DeliverPolicy: jetstream.DeliverNewPolicy}))
 		must(r.nc.Request("$JS.API.CONSUMER.CREATE.S", []byte(`{"stream_name":"S","config":{"name":"JS_SRC_x","deliver_subject":"to",`+
 			`"ack_policy":"none","flow_control":true,"idle_heartbeat":1000000000,"direct":true,"sourcing":true}}`), time.Second))
-		must(0, MarkRestored(r.e.meta))
+		must(0, MarkRestored(r.e.meta, time.Now()))
 		identity := must2(r.e.Stream("S")).Identity()
 		r.nc.Close()
 		r.stop()

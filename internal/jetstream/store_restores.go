@@ -21,7 +21,7 @@ import (
 
 const (
 	restoresBucket   = "restores"
-	keyRestored      = "restored" // exists from a restore until the next start
+	keyRestored      = "restored" // exists from a restore until the next start, and has the time of the backup
 	keyRestores      = "list"     // a []storeRestore in JSON, oldest first
 	maxStoreRestores = 8
 )
@@ -29,17 +29,19 @@ const (
 // storeRestore is one restore of the whole store.
 type storeRestore struct {
 	ID   uint64                     `json:"id"`
-	Time time.Time                  `json:"time,omitzero"` // of the first start after it
-	Last map[storage.GroupID]uint64 `json:"last"`          // each stream's last sequence in the backup
+	Time time.Time                  `json:"time,omitzero"`  // of the first start after it
+	AsOf time.Time                  `json:"as_of,omitzero"` // of the backup
+	Last map[storage.GroupID]uint64 `json:"last"`           // each stream's last sequence in the backup
 	// Steps is like [command.Lineage.Steps], for each stream that has origins.
 	Steps map[storage.GroupID]map[string]uint64 `json:"steps,omitempty"`
 	// Cold says that the backup was made after a clean stop.
 	Cold bool `json:"cold,omitempty"`
 }
 
-// MarkRestored records in the meta database of an unpacked backup that the store was restored.
-func MarkRestored(meta *metadb.DB) error {
-	return meta.Put(restoresBucket, metadb.KV{Key: keyRestored, Value: []byte{}})
+// MarkRestored records in the meta database of an unpacked backup that the store was restored. asOf is the
+// time of the backup.
+func MarkRestored(meta *metadb.DB, asOf time.Time) error {
+	return meta.Put(restoresBucket, metadb.KV{Key: keyRestored, Value: []byte(asOf.Format(time.RFC3339))})
 }
 
 // openRestores loads the store's restores. At the first start after one, it adds that one. last has
@@ -52,11 +54,13 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	if err != nil && !errors.Is(err, storage.ErrNotFound) {
 		e.log.Error("the list of restores is damaged; mirrors and sources notice them only by timestamps", "err", err)
 	}
-	if _, err := e.meta.Get(restoresBucket, keyRestored); err != nil {
+	mark, err := e.meta.Get(restoresBucket, keyRestored)
+	if err != nil {
 		return nil
 	}
+	asOf, _ := time.Parse(time.RFC3339, string(mark)) // versions before 0.8 leave the mark empty
 	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{
-		ID: rand.Uint64() | origin.StoreRestore, Time: time.Now(), Last: last, Steps: e.copySteps(), Cold: e.journal.WAL().WasClosed(),
+		ID: rand.Uint64() | origin.StoreRestore, Time: time.Now(), AsOf: asOf, Last: last, Steps: e.copySteps(), Cold: e.journal.WAL().WasClosed(),
 	})
 	if value, err = json.Marshal(e.restores); err != nil {
 		return err
@@ -136,6 +140,27 @@ func (s *Stream) RestoredAt() (at time.Time) {
 		}
 	}
 	return at
+}
+
+// Rollback is a restore of a stream's store, or a cluster's recovery of the stream from one replica.
+type Rollback struct {
+	ID   uint64    // is never 0
+	Last uint64    // the last sequence that the stream still had
+	AsOf time.Time // of the backup; zero for a recovery
+}
+
+// LatestRollback returns the latest rollback of s, or the zero value. A restored replica that catches up has none.
+func (s *Stream) LatestRollback() Rollback {
+	for _, r := range slices.Backward(s.env.restores) {
+		if last, ok := r.Last[s.replica.Group]; ok && !s.Replicated() {
+			return Rollback{ID: r.ID, Last: last, AsOf: r.AsOf}
+		}
+	}
+	if list := s.replica.LatestLineage().Recoveries; len(list) > 0 {
+		r := list[len(list)-1]
+		return Rollback{ID: r.ID, Last: r.Last}
+	}
+	return Rollback{}
 }
 
 // WentBack returns when a restore has set the consumers of s back, if that was within the last day. A disk image

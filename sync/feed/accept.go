@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
+	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/history"
 	"petiole/storage"
 )
@@ -20,6 +22,8 @@ type Acceptance struct {
 	Identity string `json:"identity"`
 	Epoch    uint64 `json:"epoch"`
 	Last     uint64 `json:"last"`
+	// Rollback is the ID of the stream's latest [jetstream.Rollback] at that time, or 0.
+	Rollback uint64 `json:"rollback,omitempty"`
 }
 
 // covers reports whether an import at p may follow the stream. The import must have no message from after
@@ -27,6 +31,12 @@ type Acceptance struct {
 func (a Acceptance) covers(p *position, identity string, epochs history.List, st *storage.State) bool {
 	accepted := &want{position: position{Origin: a.Identity, Epoch: a.Epoch, Through: a.Last}}
 	return p.NewestTime <= a.Time.UnixNano() && valid(accepted, identity, epochs, st)
+}
+
+// Unaccepted reports whether a stream has had the rollback r, and none of an edge's acceptances is from after it.
+// A stream of orders then gives that edge no further orders.
+func Unaccepted(r jetstream.Rollback, list []Acceptance) bool {
+	return r.ID != 0 && !slices.ContainsFunc(list, func(a Acceptance) bool { return a.Rollback == r.ID })
 }
 
 // AcceptanceStore has the acceptances of a whole hub.
@@ -63,6 +73,7 @@ func (h *Hub) NewAcceptance(ctx context.Context, account, stream string) (a Acce
 			Identity: g.Origin,
 			Epoch:    epochs[len(epochs)-1].ID,
 			Last:     g.Last,
+			Rollback: g.Rollback,
 		}
 		return granted
 	})

@@ -32,7 +32,7 @@ func (h *Hub) relayFar(ctx context.Context, home string, req request, in *inbox,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	req.Far = &farEdge{Accepted: h.acceptances(&req)}
-	if req.Protected != nil {
+	if req.Protected != nil || req.Orders {
 		watcher.Go(func() {
 			defer cancel() // the edge requests the feed again
 			h.awaitAcceptance(ctx, &req)

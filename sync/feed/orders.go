@@ -9,8 +9,9 @@ import (
 	"petiole/internal/jetstream/dispatcher"
 )
 
-// An import of orders is a protected import with three additions. Its grant has the hub's clock. It follows a removal
+// An import of orders is a protected import with four additions. Its grant has the hub's clock. It follows a removal
 // at once. And it confirms a batch only after it has asked for the removals, so the hub knows when it has them.
+// After a rollback of the stream it gets only removals, until an operator accepts that.
 
 // dispatches reports whether the edge itself offers the orders of the feed's import.
 func (f *edgeFeed) dispatches() bool { return f.orders.To != "" }
@@ -53,6 +54,25 @@ func (s *sender) describeOrders(g *grant) {
 func (s *sender) superseded(p *position) bool {
 	im := s.stream.SharedConfig().Import
 	return s.req.Orders && im != nil && slices.Contains(im.Local.Superseded, p.Epoch)
+}
+
+// awaitsAcceptance reports whether the feed must bring no further orders. The stream may have forgotten their
+// cancellations, and an edge that was off cannot know that.
+func (s *sender) awaitsAcceptance() bool {
+	return s.req.Orders && Unaccepted(s.stream.LatestRollback(), s.hub.acceptances(s.req))
+}
+
+// watchAcceptance returns errAccepted if the feed withholds orders, and need not any more. Otherwise it returns a
+// channel that is closed when that may have changed, or nil.
+func (s *sender) watchAcceptance() (<-chan struct{}, error) {
+	if !s.withholds {
+		return nil, nil
+	}
+	changed := s.hub.o.Accepted.Changed()
+	if !s.awaitsAcceptance() {
+		return nil, errAccepted
+	}
+	return changed, nil
 }
 
 // clockWasSet reports whether an import of orders goes by a time that the hub's clock no longer has.

@@ -505,7 +505,7 @@ func (f *edgeFeed) compare() error {
 	if f.keepsOldValues() {
 		return nil
 	}
-	whole := c.current && !f.req.RemovalsOnly // otherwise the import lacks the messages after its position
+	whole := c.current && c.pending == 0 && !f.req.RemovalsOnly // otherwise the import lacks the messages after its position
 	if whole && !f.replicated() {
 		if err := f.stream.Import().SetPartial(false); err != nil {
 			return err

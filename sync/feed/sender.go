@@ -107,6 +107,8 @@ type sender struct {
 	in    *inbox
 	out   output
 	query query
+	// withholds is the result of awaitsAcceptance at the feed's start.
+	withholds bool
 
 	granted     *api.StreamConfig // the stream configuration that was last sent to the edge
 	lost        [][2]uint64       // the same for grant.Lost
@@ -222,11 +224,15 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 			return false, frame.Errorf(frame.CodeTarget, "at the hub, %v", err)
 		}
 	}
+	s.withholds = s.awaitsAcceptance()
 	if g.Verdict, err = s.judge(epochs, &st); err != nil {
 		return false, err
 	}
 	g.Created = s.stream.Created().UnixNano()
 	g.Restored = len(s.stream.Lineage().Restores) > 0
+	if s.req.Edge == "" {
+		g.Rollback = s.stream.LatestRollback().ID
+	}
 	g.Refills = w.Building && (s.stream.SharedConfig().IsCopy() || len(s.stream.Positions()) > 0)
 	if !w.Import {
 		g.Extent = s.stream.Extent()
@@ -242,7 +248,7 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 		size:         s.hub.o.minBatch,
 		most:         min(s.hub.o.maxBatch, cmp.Or(s.req.MaxBatch, maxBatch)),
 		isImport:     w.Import,
-		removalsOnly: w.RemovalsOnly,
+		removalsOnly: w.RemovalsOnly || s.withholds,
 	}
 	err = s.stream.View(func(store storage.Store, _ sync.Locker) error {
 		knowsNewest := w.NewestSeq > 0 && w.NewestTime != command.UnknownTime
@@ -335,6 +341,10 @@ func (s *sender) run(ctx context.Context) error {
 	defer func() { endTurn() }()
 	var changed <-chan struct{} // signals the stream's next change once the edge has caught up; nil while more may be left to send
 	for building := s.req.Building; ; {
+		acceptances, err := s.watchAcceptance()
+		if err != nil {
+			return err
+		}
 		if answered, err := s.receive(); err != nil {
 			return err
 		} else if answered {
@@ -346,6 +356,7 @@ func (s *sender) run(ctx context.Context) error {
 			case <-changed:
 				changed = nil
 			case <-s.in.wake:
+			case <-acceptances:
 			case <-ctx.Done():
 				return context.Cause(ctx)
 			}
@@ -474,6 +485,6 @@ func (s *sender) progress() progress {
 	for _, b := range s.unconfirmed {
 		p.lacks += uint64(b.msgs)
 	}
-	p.current = p.current && len(s.unconfirmed) == 0 && !s.req.RemovalsOnly
+	p.current = p.current && len(s.unconfirmed) == 0 && s.pending == 0 && !s.req.RemovalsOnly
 	return p
 }

@@ -44,8 +44,9 @@ func (s *sender) judge(epochs history.List, st *storage.State) (verdict, error) 
 		return "", err
 	}
 	back = back && !s.accepted(shown, epochs, st)
+	wouldEmpty := s.withholds && (req.Building || !s.importContinues(shown, epochs, st)) // a new copy would get no orders
 	switch {
-	case req.Protected != nil && back:
+	case req.Protected != nil && (back || wouldEmpty):
 		return verdictHold, nil
 	case req.Protected != nil:
 		return verdictFollow, nil
@@ -101,7 +102,10 @@ func (s *sender) hold(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if s.accepted(s.req.Protected, epochs, &st) {
+		if _, err := s.watchAcceptance(); err != nil {
+			return err
+		}
+		if !s.withholds && s.accepted(s.req.Protected, epochs, &st) {
 			return errAccepted
 		}
 		select {

@@ -138,6 +138,8 @@ type grant struct {
 	Refills  bool     `json:"refills,omitempty"` // see [imports.Continuity]
 	Ingests  bool     `json:"ingests,omitempty"` // edges export to the stream
 	Gaps     api.Gaps `json:"gaps,omitempty"`
+	// Rollback is [Acceptance.Rollback]. Only the hub's own request gets it.
+	Rollback uint64 `json:"rollback,omitempty"`
 	// Mirrors has the [api.ShortHash] of each stream at the hub that the stream mirrors unchanged; see [Edge.Circles].
 	Mirrors []string `json:"mirrors,omitempty"`
 	// Unmatched tells an import that no publish to the stream can match its filter.

@@ -71,6 +71,9 @@ func (s *Service) importers(pattern, stream string) map[string][]string {
 	for _, d := range s.Registry.List() {
 		note(d.Account, d.Name, d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, func(im plan.Import) bool { return im.Stream == stream }))
 	}
+	for _, i := range s.Registry.Unused() { // a restored hub also withholds the orders of an edge that has yet to join
+		note(i.Account, i.Name, slices.ContainsFunc(i.OrderImports(), plan.ImportNamed(stream)))
+	}
 	matches := devices.Matcher(pattern, isName)
 	for account, names := range byAccount {
 		byAccount[account] = slices.DeleteFunc(names, func(name string) bool { return !matches(name) })

@@ -122,6 +122,7 @@ type Stream struct {
 	// Replicated is set if the stream's LSNs are Raft indexes, not positions in the local log.
 	Replicated bool
 	Compressed bool // see [Compressed]
+	Orders     bool // at a hub: it has orders, its own or head office's
 }
 
 // CompressedBucket marks the streams that have stored messages with compression on. It has an empty
@@ -150,9 +151,11 @@ func Streams(meta *metadb.DB) ([]Stream, error) {
 	var out []Stream
 	for _, r := range c.Records {
 		g := storage.GroupID(r.Group)
+		passesOrders := r.Config.Import != nil && r.Config.Import.OrdersWithin > 0
 		out = append(out, Stream{
 			Name: r.ID().String(), Group: g, Memory: r.InMemory(), Replicated: r.Replicated,
 			Dir: filepath.Join("streams", GroupDir(g)), Compressed: Compressed(meta, g),
+			Orders: r.Config.IsOrders() || passesOrders,
 		})
 	}
 	return out, nil

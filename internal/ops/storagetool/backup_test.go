@@ -16,6 +16,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"go.etcd.io/bbolt"
@@ -40,14 +41,14 @@ func kept(t *testing.T, dir string) map[string][]byte {
 
 // isRestored reports whether dir has the files of a store as a restore must leave them: with its mark in the
 // meta database. That file is compared by its entries, because bbolt puts the mark on a random free page.
-func isRestored(t *testing.T, files map[string][]byte, dir string) bool {
+func isRestored(t *testing.T, files map[string][]byte, dir string, asOf time.Time) bool {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "meta.db")
 	if err := os.WriteFile(path, files["meta.db"], 0o600); err != nil {
 		t.Fatal(err)
 	}
 	db := must(metadb.Open(path))
-	if err := errors.Join(engine.MarkRestored(db), db.Close()); err != nil {
+	if err := errors.Join(engine.MarkRestored(db, asOf), db.Close()); err != nil {
 		t.Fatal(err)
 	}
 	want, got := maps.Clone(files), kept(t, dir)
@@ -119,7 +120,7 @@ func TestBackupAndRestore(t *testing.T) {
 			if got.FileCount != len(m.Files) || got.FileBytes != m.Bytes() {
 				t.Errorf("restored %+v of %+v", got, m.Files)
 			}
-			if !isRestored(t, want, target) {
+			if !isRestored(t, want, target, m.Created) {
 				t.Errorf("restored are %v", slices.Sorted(maps.Keys(kept(t, target))))
 			}
 			if r := must(open(t, target).Verify()); len(r.Damage) > 0 || r.Messages != perStream-1 {
@@ -267,8 +268,8 @@ func TestBadBackups(t *testing.T) {
 	}...) {
 		parent := t.TempDir()
 		to := filepath.Join(parent, "store")
-		_, err := Restore(t.Context(), c.path, to, RestoreOptions{})
-		if err == nil && strings.HasPrefix(c.name, "a flipped bit") && isRestored(t, kept(t, s.dir), to) {
+		got, err := Restore(t.Context(), c.path, to, RestoreOptions{})
+		if err == nil && strings.HasPrefix(c.name, "a flipped bit") && isRestored(t, kept(t, s.dir), to, got.Created) {
 			continue // this flipped bit did not change the unpacked content, so no error is expected
 		}
 		if !errors.Is(err, c.want) {
@@ -351,10 +352,11 @@ func TestBackupOfLinks(t *testing.T) {
 		if err := os.Symlink(target, through); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Restore(t.Context(), to, through, RestoreOptions{}); err != nil {
+		got, err := Restore(t.Context(), to, through, RestoreOptions{})
+		if err != nil {
 			t.Fatal(err)
 		}
-		if !isRestored(t, want, target) {
+		if !isRestored(t, want, target, got.Created) {
 			t.Errorf("restored are %v", slices.Sorted(maps.Keys(kept(t, target))))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"petiole/internal/jetstream"
 	"petiole/storage/metadb"
@@ -13,7 +14,7 @@ import (
 )
 
 // markMeta marks the streams and the export ledgers of an unpacked backup as restored.
-func markMeta(store string) error {
+func markMeta(store string, asOf time.Time) error {
 	path := filepath.Join(store, "meta.db")
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -22,7 +23,7 @@ func markMeta(store string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(jetstream.MarkRestored(db), markLedgers(store, db), db.Close())
+	return errors.Join(jetstream.MarkRestored(db, asOf), markLedgers(store, db), db.Close())
 }
 
 func markLedgers(store string, db *metadb.DB) error {

@@ -16,12 +16,14 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
 
+	"petiole/internal/jetstream/catalog"
 	"petiole/storage"
 	"petiole/storage/vfs"
 )
@@ -43,6 +45,7 @@ type Restored struct {
 	Manifest
 	FileCount int
 	FileBytes int64
+	HasOrders bool // see [catalog.Stream.Orders]
 }
 
 // Restore unpacks the backup at from, in either form, into the directory dir, which must be empty
@@ -121,6 +124,8 @@ func restoreTo(ctx context.Context, from, tmp string, progress Progress) (*Resto
 		return nil, fmt.Errorf("%w: %w", ErrBadBackup, err)
 	}
 	s.Progress = progress
+	streams, _ := s.streams() // Verify reports the error
+	m.HasOrders = slices.ContainsFunc(streams, func(st catalog.Stream) bool { return st.Orders })
 	report, err := s.Verify()
 	if errors.Is(err, storage.ErrFormat) {
 		err = fmt.Errorf("%w; install version %.40q, which made the backup", err, m.Program)
@@ -133,7 +138,7 @@ func restoreTo(ctx context.Context, from, tmp string, progress Progress) (*Resto
 	if len(report.Damage) > 0 && !m.Damaged {
 		return nil, fmt.Errorf("%w: the store in it is damaged: %s", ErrBadBackup, report.Damage[0].Problem)
 	}
-	if err := markMeta(tmp); err != nil && !m.Damaged {
+	if err := markMeta(tmp, m.Created); err != nil && !m.Damaged {
 		return nil, err
 	}
 	return m, nil

@@ -88,7 +88,7 @@ func TestForgottenOrderIsFoundByItsReceipt(t *testing.T) {
 		forgotten := w.send("press")
 		restore()
 		w.cutOff(w.gateways[0].computer)
-		w.alarms(office, health.ImportHeld, ordersStream)
+		w.alarms(office, health.ImportHeld, heldCopy)
 		w.accept(office)
 		w.alarms(office, health.ImportLost, "shows each edge as in step and current")
 		w.start("press").gets(moment, forgotten)
