@@ -95,7 +95,9 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 		NotifyClients: l.notifyClients,
 		Profiles:      l.m.Devices.Profiles,
 		Calendar:      l.m.Devices.Calendar,
-		RemoteShares:  l.m.remoteShares, RemoteCreated: l.m.remoteCreated, Saved: func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
+		RemoteShares:  l.m.remoteShares,
+		RemoteCreated: l.m.remoteCreated,
+		Saved:         func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
 	}
 }
 

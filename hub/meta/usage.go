@@ -75,7 +75,8 @@ func (t *total) value() int64 {
 
 // count adds a stream to the totals, or subtracts it if sign is -1.
 func (s *State) count(sign int, st *Stream) {
-	s.accounts = withLoad(s.accounts, st.Account, s.accounts.Get(st.Account).plus(sign, &st.Config, st.Config.Replicas))
+	total := s.accounts.Get(st.Account).plus(sign, &st.Config, st.Config.Replicas)
+	s.accounts = withLoad(s.accounts, st.Account, total)
 	for i, node := range st.Nodes() {
 		l := s.loads.Get(node).plus(sign, &st.Config, 1)
 		if i == 0 {

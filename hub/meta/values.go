@@ -43,7 +43,8 @@ func (s *State) ChangedValues(since *State) []string {
 	if since != nil {
 		before = since.values
 	}
-	return treap.Changed(before, s.values, func(a, b Value) bool { return a.Rev == b.Rev && bytes.Equal(a.Data, b.Data) })
+	same := func(a, b Value) bool { return a.Rev == b.Rev && bytes.Equal(a.Data, b.Data) }
+	return treap.Changed(before, s.values, same)
 }
 
 // DiffersOnlyInValues reports whether nothing but values has changed since an earlier state.

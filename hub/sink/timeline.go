@@ -26,7 +26,8 @@ func (l timeline) at(t time.Time) book.Period {
 
 // search returns the index of the first period that ends after t.
 func (l timeline) search(t time.Time) int {
-	return sort.Search(len(l), func(i int) bool { return l[i].Until.IsZero() || l[i].Until.After(t) })
+	endsLater := func(i int) bool { return l[i].Until.IsZero() || l[i].Until.After(t) }
+	return sort.Search(len(l), endsLater)
 }
 
 // within returns the periods that overlap an interval.

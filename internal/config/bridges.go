@@ -207,7 +207,9 @@ func (d *decoder) checkBridgeLoops(c *Config, b *Bridge) {
 func namesAnEdge(in, out string) bool {
 	a, b := strings.Split(in, "/"), strings.Split(out, "/")
 	literal := func(level string) bool { return level != "+" && level != "#" }
-	return len(a) > 2 && len(b) > 2 && literal(a[0]) && a[1] == "+" && b[0] == "+" && literal(b[1])
+	wordThenEdge := len(a) > 2 && literal(a[0]) && a[1] == "+"
+	edgeThenWord := len(b) > 2 && b[0] == "+" && literal(b[1])
+	return wordThenEdge && edgeThenWord
 }
 
 // FilterSubjects returns the subjects of topic filters. An invalid one has none.

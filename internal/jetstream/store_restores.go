@@ -60,7 +60,12 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	}
 	asOf, _ := time.Parse(time.RFC3339, string(mark)) // versions before 0.8 leave the mark empty
 	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{
-		ID: rand.Uint64() | origin.StoreRestore, Time: time.Now(), AsOf: asOf, Last: last, Steps: e.copySteps(), Cold: e.journal.WAL().WasClosed(),
+		ID:    rand.Uint64() | origin.StoreRestore,
+		Time:  time.Now(),
+		AsOf:  asOf,
+		Last:  last,
+		Steps: e.copySteps(),
+		Cold:  e.journal.WAL().WasClosed(),
 	})
 	if value, err = json.Marshal(e.restores); err != nil {
 		return err

@@ -239,7 +239,8 @@ func receiptsOf(rows []*sink.Row) receipts {
 // sorted returns the rows in the order of their receipts, and these as a parameter. The server sorts them too,
 // and is then done at once.
 func (all receipts) sorted() (rows []*sink.Row, param []byte) {
-	rows = slices.SortedFunc(maps.Keys(all), func(a, b *sink.Row) int { return bytes.Compare(all[a], all[b]) })
+	byReceipt := func(a, b *sink.Row) int { return bytes.Compare(all[a], all[b]) }
+	rows = slices.SortedFunc(maps.Keys(all), byReceipt)
 	var list array
 	list.reset(byteaOID, len(rows))
 	for _, r := range rows {

@@ -30,7 +30,7 @@ const (
 	keptMarks   = 31
 )
 
-// age gives each book a past while the hub is stopped. The sink then writes its periods anew. All sites link again.
+// age gives each book a past while the hub is stopped. The sink then rebuilds its periods. All sites link again.
 func (w *world) age() {
 	w.eachSite((*site).stop)
 	w.stopHub()

@@ -22,7 +22,10 @@ type Fleet struct {
 }
 
 // Fleets lists the names of the example fleets that [New] accepts.
-var Fleets = []string{"usual", "well", "small", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored", "nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds", "site", "site-alone", "losses"}
+var Fleets = []string{
+	"usual", "well", "small", "big", "none", "started", "edge", "edge-well", "edge-sources", "alone", "restored",
+	"nodes", "sinks", "rollout", "edge-blocked", "edge-lost", "edge-refused", "kinds", "edge-kinds", "site", "site-alone", "losses",
+}
 
 // New returns the named fleet, or nil if the name is not in [Fleets].
 func New(name string) *Fleet {
