@@ -44,7 +44,7 @@ func (s *State) Kept(first uint64) uint64 {
 	if len(s.History) == 0 { // the incarnation may begin after sequences that no hub has had
 		through = min(through, s.Prior.End.Through)
 	}
-	if through < first {
+	if through < first || through <= s.Foreign.Delivered { // no hub gets those again; see Skip
 		return 0
 	}
 	return through

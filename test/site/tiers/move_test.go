@@ -78,3 +78,31 @@ func TestClusteredShopMovesBelowAPlant(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyAResendWarnsOfRepeats(t *testing.T) {
+	for _, noResend := range []bool{true, false} {
+		t.Run(fmt.Sprint(noResend), func(t *testing.T) {
+			run(t, func(w *world) {
+				gw := w.addPlainGateway("gw", w.office, plan.ExportSettings{Keep: "7d"})
+				plant := w.Hubs(`deliver: [{ stream: SALES, subjects: "*.pos.>" }]`, "plant")[0]
+				w.sell(gw, 3)
+				w.wantLedger(3, 0, 0)
+				w.join(plant, w.office, "plant", exporting("SALES"))
+				rights := exporting("", "pos.>")
+				rights.Exports[0].Keep = "7d"
+				token, err := plant.Invite("gw", rights)
+				w.Must("invite", err)
+				w.Must("join", gw.JoinWith(token, config.Choices{NoResend: noResend}))
+				w.sell(gw, 1)
+				quiesce()
+				if noResend {
+					w.wantCheck(plant, "[]")
+					w.Must("delete the stream", w.js(plant).DeleteStream("SALES")) // the new sale comes again
+					w.sell(gw, 1)
+				}
+				w.wantCheck(plant, "site_repeats")
+				w.wantCheck(plant, "delivery_repeats")
+			})
+		})
+	}
+}
