@@ -161,8 +161,9 @@ func endedImport(u *devices.Updated, report *fleet.Edge) error {
 		narrowed := i < 0 || !subject.Subset(before.AtEdge().Bound(), u.Imports[i].AtEdge().Bound())
 		switch {
 		case u.Key == "", unsupported(report, "import "+before.String()):
+		case i >= 0 && before.MovesOrders(u.Imports[i]): // the hub asks for the open orders
 		case before.HasOrders() && narrowed:
-			return fmt.Errorf("it would no longer get the orders from %s: keep that entry of `orders` in the file, or add --force", before.From())
+			return fmt.Errorf("it would no longer get the orders from %s: keep that entry of `orders` in the file as it was, or add --force", before.From())
 		case before.Protect && narrowed:
 			return fmt.Errorf("it would delete its protected copy of %s, or part of it: keep the import in the file, or add --force", before.String())
 		case before.Deliver && (i < 0 || !u.Imports[i].Deliver):

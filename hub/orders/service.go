@@ -215,7 +215,7 @@ func (s *Service) Serve(ctx context.Context, request []byte) ([]byte, error) {
 	}
 	handlers := []handler{
 		readCall, findCall, repeatsCall, searchCall, appendCall,
-		s.summaryCall(), s.listCall(), s.cancelCall(), s.fetchedCall(), s.revivedCall(),
+		s.summaryCall(), s.listCall(), s.cancelCall(), s.fetchedCall(), s.revivedCall(), s.openCall(),
 	}
 	for _, h := range handlers {
 		if h.is(e.Call) {

@@ -275,6 +275,9 @@ func (c *fleetChange) decide(ctx context.Context) error {
 	if c.req.Step != nil && c.Undoes != nil && !c.req.Step.Time.Equal(c.Undoes.Time) {
 		return fmt.Errorf("the last change is now the %v, so nothing is undone: repeat the command", c.Undoes)
 	}
+	if err := c.findStrandedOrders(ctx); err != nil {
+		return err
+	}
 	c.refusals, c.needs = nil, map[string]bool{}
 	storedGroupOf := devices.GroupFinder(c.Groups, c.Targets)
 	for i := range c.Updates {

@@ -1,6 +1,7 @@
 package planning
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,24 @@ func (c *fleetChange) prepareOrders(ctx context.Context, create bool) error {
 		return app.Exit(app.ExitConfig, fmt.Errorf("%s; nothing is changed", escape.Line(err.Error())))
 	}
 	return nil
+}
+
+// findStrandedOrders sets the Omission of each edge whose new `from` would leave open orders behind.
+func (c *fleetChange) findStrandedOrders(ctx context.Context) error {
+	if c.req.Force || !orders.Concern(c.Proposal) {
+		return nil
+	}
+	service, err := c.Orders()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, ordersTimeout)
+	defer cancel()
+	stranded, err := service.Stranded(ctx, c.Updates)
+	for i, reason := range stranded {
+		c.effects[i].Omission = cmp.Or(c.effects[i].Omission, reason)
+	}
+	return err
 }
 
 // maxListedOrders limits the orders that a warning lists.

@@ -55,6 +55,12 @@ func (i Import) HasOrders() bool { return i.Orders != Orders{} }
 // PassesOrders reports whether the import brings orders for the edges of a site.
 func (i Import) PassesOrders() bool { return i.HasOrders() && i.Orders.To == "" }
 
+// MovesOrders reports whether next replaces an edge's import of orders with another `from` in the same stream.
+func (i Import) MovesOrders(next Import) bool {
+	delivers := i.Orders.To != "" && next.Orders.To != ""
+	return delivers && i.Stream == next.Stream && !subject.Subset(i.Filter, next.Filter)
+}
+
 // From returns the beginning of the subjects of an import of orders.
 func (i Import) From() string { return strings.TrimSuffix(i.Filter, ".>") }
 

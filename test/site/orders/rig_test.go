@@ -149,19 +149,22 @@ func (w *world) from(gateway string) string {
 // apply does what `hub fleet apply` does, for a file that gives the gateways or the site one entry of `orders`.
 func (w *world) apply(at *site.Machine, entry string) {
 	w.T.Helper()
+	w.Await("apply the fleet file", func() error { return w.tryApply(at, entry) })
+}
+
+func (w *world) tryApply(at *site.Machine, entry string) error {
+	w.T.Helper()
 	path := filepath.Join(w.T.TempDir(), "fleet.conf")
 	w.Must("save the fleet file", os.WriteFile(path, fmt.Appendf(nil, `groups: [{ edges: ["gw*", "hull"], orders: [%s] }]`, entry), 0o600))
 	file, _, err := fleetfile.Read(path)
 	w.Must("read the fleet file", err)
 	request := planning.FleetRequest{File: file, Intent: planning.Intent{Yes: true}}
-	w.Await("apply the fleet file", func() error {
-		var r planning.FleetResult
-		err := at.Do(request.Command(planning.FleetApplyCommand), request, &r)
-		if err == nil && !r.Done {
-			return fmt.Errorf("%+v", r)
-		}
-		return err
-	})
+	var r planning.FleetResult
+	err = at.Do(request.Command(planning.FleetApplyCommand), request, &r)
+	if err == nil && !r.Done {
+		return fmt.Errorf("%+v", r)
+	}
+	return err
 }
 
 func (w *world) join(m, above *site.Machine, name string) {
