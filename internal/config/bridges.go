@@ -203,13 +203,15 @@ func (d *decoder) checkBridgeLoops(c *Config, b *Bridge) {
 }
 
 // namesAnEdge reports whether the filters are like orders/+/cmd/# and +/pos/#, which overlap only for edges that are
-// called "orders" or "pos". The bridge sends no such message out.
+// called "orders" or "pos". Likewise +/cmd/# overlaps +/+/pos/# for a site's edge "cmd". The bridge sends no such message out.
 func namesAnEdge(in, out string) bool {
 	a, b := strings.Split(in, "/"), strings.Split(out, "/")
 	literal := func(level string) bool { return level != "+" && level != "#" }
 	wordThenEdge := len(a) > 2 && literal(a[0]) && a[1] == "+"
 	edgeThenWord := len(b) > 2 && b[0] == "+" && literal(b[1])
-	return wordThenEdge && edgeThenWord
+	edgeThenCommand := len(a) > 2 && a[0] == "+" && literal(a[1])
+	belowSite := len(b) > 3 && b[0] == "+" && b[1] == "+" && literal(b[2])
+	return wordThenEdge && edgeThenWord || edgeThenCommand && belowSite
 }
 
 // FilterSubjects returns the subjects of topic filters. An invalid one has none.

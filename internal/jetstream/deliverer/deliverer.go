@@ -41,6 +41,8 @@ type deliverer struct {
 	room    service.Room // the latest answer
 	mixed   bool         // see broker.Position
 	term    term
+
+	reported map[Cause]bool // the oversights that have had their alarm
 }
 
 // term is what a deliverer knows while one leader serves one consumer.
@@ -80,6 +82,7 @@ func (d *deliverer) run(ctx context.Context) {
 	e := d.set.o.Engine
 	d.acc = e.BrokerAccount(d.id.Account)
 	d.room = fullRoom()
+	d.reported = map[Cause]bool{}
 	d.pub = d.acc.NewPublisher()
 	defer e.WatchStreams(d.wake.Wake)()
 	defer d.follow(nil)
@@ -254,6 +257,7 @@ func (d *deliverer) next(ctx context.Context, spec *Spec, passed uint64) (_ *bat
 	if err := d.withholdSuperseded(b); err != nil {
 		return nil, false, err
 	}
+	d.reportOversights(spec, b)
 	return b, true, nil
 }
 

@@ -14,6 +14,7 @@
 //	room.go       waits for slow subscribers
 //	unqueued.go   gives messages a QoS, or names a session that misses them
 //	bridged.go    waits for the correction of a bridge
+//	oversights.go reports the messages that patterns miss for a longer prefix
 //	batch.go      publishes, and tries again
 //	unreceived.go reports the commands that no receiver takes
 //	latecomers.go reports those that a device misses at a new computer
@@ -33,6 +34,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/storage"
 )
 
 // Options are the parts of a node that its deliverers use. All are required.
@@ -65,6 +67,8 @@ type Spec struct {
 	// CheckBridges returns why bridges would miss the messages on these subjects, or nil. It is nil if no bridge is
 	// meant to get the stream's messages.
 	CheckBridges func(subjects []string) error
+	// Oversights returns those that a batch shows. mapped applies the account's mappings. It may be nil.
+	Oversights func(msgs []storage.Message, mapped func(string) string) []Oversight
 	// FromHub reports whether a stream with that configuration copies one of a site's head office. It may be nil.
 	FromHub func(*api.StreamConfig) bool
 	// Denies reports whether the sender may not reach a subject. It may be nil.

@@ -1,0 +1,198 @@
+package hub
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/devices"
+	"petiole/internal/access/accounts"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/subject"
+	"petiole/storage"
+)
+
+// A wildcard for the edges' prefix stands for one token. So *.pos.> misses the edges below a site, and others with a
+// longer prefix, while the rest still match. This file finds that in `deliver`, and in the bridges' `out`.
+
+// selection is the `subjects` of an entry in `deliver`, or the `out` of a bridge.
+type selection struct {
+	bridge   string   // empty for `deliver`
+	written  []string // subjects, or a bridge's topic filters
+	subjects []string
+}
+
+// widening is a pattern that a selection needs for the messages of one export.
+type widening struct {
+	of       *selection
+	written  string
+	subjects []string
+	site     string // the edge that must be a site for this to apply; may be empty
+}
+
+// prefixCheck finds the messages that a selection misses only for the length of their prefix. Only its deliverer calls it.
+type prefixCheck struct {
+	config.Delivery
+	node       *app.Node
+	selections []*selection // that of `deliver` comes first
+
+	stale     <-chan struct{}       // is closed when the plans change
+	widenings map[string][]widening // by the export's prefix; nil until the plans are read
+
+	asked time.Time
+	sites map[string]bool // by the edge's name
+}
+
+func newPrefixCheck(n *app.Node, c config.Delivery) *prefixCheck {
+	selections := []*selection{{written: c.Subjects, subjects: c.Subjects}}
+	for _, b := range n.Config().Bridges() {
+		if b.Account == cmp.Or(c.Account, accounts.Global) {
+			selections = append(selections, &selection{b.Name, b.Out, config.FilterSubjects(b.Out...)})
+		}
+	}
+	return &prefixCheck{Delivery: c, node: n, selections: selections}
+}
+
+// oversights is [deliverer.Spec.Oversights].
+func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliverer.Oversight) {
+	c.followPlans()
+	if len(c.widenings) == 0 {
+		return nil
+	}
+	for i := range msgs {
+		subj := msgs[i].Subject
+		for end := range len(subj) {
+			if subj[end] == '.' {
+				list = c.appendOversights(list, subj[:end], subj, mapped)
+			}
+		}
+	}
+	return list
+}
+
+// appendOversights adds those that a message shows, unless list has them.
+func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix, subj string, mapped func(string) string) []deliverer.Oversight {
+	delivered := subject.MatchesAny(c.Subjects, subj)
+	for _, w := range c.widenings[prefix] {
+		seen := subj
+		if w.of.bridge != "" {
+			seen = mapped(subj)
+		}
+		if subject.MatchesAny(w.of.subjects, seen) || !subject.MatchesAny(w.subjects, seen) {
+			continue
+		}
+		if w.of.bridge != "" && !delivered && !c.meantForDelivery(prefix, subj) {
+			continue
+		}
+		cause := deliverer.Cause{Prefix: prefix, Bridge: w.of.bridge, Pattern: w.written}
+		listed := slices.ContainsFunc(list, func(o deliverer.Oversight) bool { return o.Cause == cause })
+		if !listed && (w.site == "" || c.isSite(w.site)) {
+			list = append(list, deliverer.Oversight{Cause: cause, Example: seen})
+		}
+	}
+	return list
+}
+
+// meantForDelivery reports whether a mended `deliver` would select a subject. The operator then learns of both
+// patterns at once.
+func (c *prefixCheck) meantForDelivery(prefix, subj string) bool {
+	return slices.ContainsFunc(c.widenings[prefix], func(w widening) bool {
+		return w.of.bridge == "" && subject.MatchesAny(w.subjects, subj)
+	})
+}
+
+func (c *prefixCheck) isSite(edge string) bool {
+	if !c.sites[edge] && time.Since(c.asked) > time.Second {
+		report, _ := c.node.Fleet()
+		c.asked, c.sites = time.Now(), map[string]bool{}
+		for i := range report.Edges {
+			if e := &report.Edges[i]; e.Site {
+				c.sites[e.Name] = true
+			}
+		}
+	}
+	return c.sites[edge]
+}
+
+func (c *prefixCheck) followPlans() {
+	select {
+	case <-c.stale:
+		c.widenings = nil
+	default:
+	}
+	if registry := registryOf(c.node); registry != nil && c.widenings == nil {
+		c.stale = registry.Changed()
+		c.readPlans(registry.Targets())
+	}
+}
+
+// prefixedExport is an export to the delivered stream.
+type prefixedExport struct {
+	prefix string
+	site   string // its edge, if it exports a stream by name, as a site does
+}
+
+func (c *prefixCheck) readPlans(targets []devices.Target) {
+	var exports []prefixedExport
+	for i := range targets {
+		t := &targets[i]
+		for _, x := range plan.WithUnreduced(t.Exports) {
+			if t.Account != c.Account || x.To != c.Stream || x.Prefix == "" {
+				continue
+			}
+			export := prefixedExport{prefix: x.Prefix}
+			if x.Stream != "" {
+				export.site = t.Name
+			}
+			exports = append(exports, export)
+		}
+	}
+	c.widenings = map[string][]widening{}
+	for _, s := range c.selections {
+		for _, written := range s.written {
+			c.addWidenings(s, written, exports)
+		}
+	}
+}
+
+// addWidenings adds what one pattern of a selection needs for each export.
+func (c *prefixCheck) addWidenings(s *selection, written string, exports []prefixedExport) {
+	separator, wildcard, subjectsOf := ".", "*", func(list ...string) []string { return list }
+	if s.bridge != "" {
+		separator, wildcard, subjectsOf = "/", "+", config.FilterSubjects
+	}
+	tokens := strings.Split(written, separator)
+	first := slices.Index(tokens, wildcard)
+	if first < 0 {
+		return
+	}
+	end := first // of the tokens that stand for a prefix
+	for end < len(tokens) && tokens[end] == wildcard {
+		end++
+	}
+	head := subjectsOf(strings.Join(tokens[:end], separator))
+	fitsHead := func(x prefixedExport) bool { return subject.MatchesAny(head, x.prefix) }
+	if first > 0 && !slices.ContainsFunc(exports, fitsHead) { // it names an edge, unlike shops.*.pos.>
+		return
+	}
+	for _, x := range exports {
+		add := func(at, wildcards int, site string) {
+			if wildcards > 0 {
+				wider := strings.Join(slices.Concat(tokens[:at], slices.Repeat([]string{wildcard}, wildcards), tokens[at:]), separator)
+				c.widenings[x.prefix] = append(c.widenings[x.prefix], widening{s, wider, subjectsOf(wider), site})
+			}
+		}
+		length := subject.NumTokens(x.prefix)
+		add(first, length-end, "")
+		if x.site != "" {
+			add(first, length+1-end, x.site) // the site's edges add their names
+		}
+		if x.site != "" && first > 0 {
+			add(0, length, x.site) // they have the same prefix as this hub's edges
+		}
+	}
+}
