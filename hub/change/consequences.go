@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"sync"
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
@@ -58,6 +59,8 @@ type judge struct {
 	Facts
 	senders map[sending]bool
 	read    map[string][]plan.Export // by account: the distinct sources that go to streams with readers
+
+	ofEdges, ofGroups func() routes // built at the first use
 }
 
 // sending is a stream that gets summaries, or other messages.
@@ -80,13 +83,14 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		}
 		e.Risk = cmp.Or(e.Risk, narrowedDelivery(u), clusterRisk(u, report))
 		e.Omission = endedImport(u, report)
+		stranded, strandedNotes := j.arriving(u)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports),
 			j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u),
-			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report))
+			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report), strandedNotes)
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
-		e.Harms = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes)
-		e.Doubts = doubts
+		e.Harms = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes, stranded)
+		e.Doubts = append(doubts, j.absent(u)...)
 		e.Clashes = notes
 	}
 	return effects
@@ -94,6 +98,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 
 func newJudge(p *devices.Proposal, f Facts) *judge {
 	j := &judge{Proposal: p, Facts: f, senders: map[sending]bool{}, read: map[string][]plan.Export{}}
+	j.ofEdges, j.ofGroups = sync.OnceValue(j.edgeRoutes), sync.OnceValue(j.groupRoutes)
 	listed := map[[3]string]bool{}
 	for i := range p.Targets {
 		t := &p.Targets[i]

@@ -181,6 +181,7 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 		}
 		to := Stream{h.Account, h.Export.To}
 		lasts, alarms := false, true
+		var used []string // the part of the harm's subjects that alarms, if not all
 		switch use := f.Streams[to]; {
 		case h.Edge == "":
 			lasts = !use.Sink && (use.Msgs > h.Had || Filled(to, targets, f))
@@ -189,6 +190,12 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 			lasts = lasts && h.With != ""
 		case h.Code == health.ExportEnded:
 			lasts = some(func(t *devices.Target, _ *fleet.Edge) bool { return !covered(h.Export, t.Exports) })
+		case h.Code == health.ExportMissing:
+			for _, t := range byName[h.Edge] {
+				stays, patterns := stillStranded(&h, t, f.Reports[t.Key])
+				lasts, used = lasts || stays, append(used, patterns...)
+			}
+			alarms = used != nil
 		case h.Code == health.ExportUnread:
 			diverting := func(t *devices.Target, e *fleet.Edge) bool { return diverts(t, e, h.Export) }
 			lasts = use.Reader == "" && (use.Unknown || use.Msgs > h.Had || some(diverting))
@@ -205,6 +212,9 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 		}
 		if lasts {
 			open = append(open, h)
+		}
+		if used != nil {
+			h.Export.Subjects = used
 		}
 		if lasts && alarms {
 			alarming = append(alarming, h)

@@ -167,6 +167,11 @@ func (h *harmClass) warning() []string {
 			fmt.Sprintf("%s export%s the stream %s, but never reported one of that name.", who, s, h.source),
 			fmt.Sprintf("For the MQTT topic or the subject, write --export 'topic %s=%s'.", h.source, to),
 		}
+	case h.Code == health.ExportMissing:
+		return []string{
+			fmt.Sprintf("%s get%s a user for %s, but no export. Other edges send that to the hub.", who, s, h.source),
+			"MQTT messages would be acknowledged and lost. Add the export, unless they are meant to stay at the edge.",
+		}
 	case h.Code == health.ExportFiltered:
 		return []string{fmt.Sprintf("%s send%s %s to %s with another prefix, which the filter of %s leaves out.", who, s, h.source, to, h.Reader)}
 	case h.Code == health.ExportEnded && len(h.Export.Except) > 0:
@@ -196,7 +201,7 @@ func (h *harmClass) readers() string {
 func Conditions(harms []devices.Harm) (list health.List) {
 	for _, h := range classifyHarms(harms) {
 		object := health.Object{Type: "export", Account: h.Account, Name: h.Export.To, Part: h.source}
-		if h.Code == health.SubjectsShared {
+		if h.Code == health.SubjectsShared || h.Code == health.ExportMissing {
 			object = health.Object{Type: "subjects", Account: h.Account, Name: h.source}
 		}
 		alarm := h.Code.New("%s If that is right, run `hub ack %s`.", h.advice(), h.Code)
@@ -214,6 +219,8 @@ func (h *harmClass) advice() string {
 		return fmt.Sprintf("Put the sink of %s back, and reload: edges fill that stream, and it no longer feeds %s.", to, h.Reader)
 	case h.Code == health.ExportEnded:
 		return fmt.Sprintf("Export %s again, as with `hub fleet undo`: a change has ended its export to %s at %s.", h.source, to, who)
+	case h.Code == health.ExportMissing:
+		return fmt.Sprintf("Export %s at %s, as other edges do: a client there may publish on that, and its messages do not reach the hub.", h.source, who)
 	case h.Code == health.ExportFiltered:
 		return fmt.Sprintf("Widen the filter of %s on %s, or put the former prefix back and deal with the messages since: a change of prefix has hidden %s of %s from it.", h.Reader, to, h.source, who)
 	case h.Code == health.ExportNoSource:

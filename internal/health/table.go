@@ -393,6 +393,10 @@ var (
 		Code: "export_ended", Severity: Warning, Lasts: UntilAcknowledged,
 		Title: "After a change of an edge's plan, some subjects are no longer exported", Remedy: "Undo the change with `hub fleet undo`. If you intended it, run `hub ack`.",
 	})
+	ExportMissing = define(Kind{
+		Code: "export_missing", Severity: Warning, Lasts: UntilAcknowledged,
+		Title: "A client has come to an edge that does not export its subjects, although other edges do", Remedy: "Add the export to the edge's group. If the messages are meant to stay at the edge, run `hub ack`.",
+	})
 	ExportUnread = define(Kind{
 		Code: "export_unread", Severity: Warning, Lasts: UntilAcknowledged,
 		Title: "After a change, exported messages go to a stream that nothing reads", Remedy: "Undo the change with `hub fleet undo`, or give the stream a consumer or a sink. If you intended the change, run `hub ack`.",

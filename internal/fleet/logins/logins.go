@@ -61,6 +61,15 @@ type Permissions struct {
 // PublishesAnywhere reports whether nothing restricts publishing. Responses alone would allow only responses.
 func (p *Permissions) PublishesAnywhere() bool { return p.Publish.IsZero() && p.Responses == nil }
 
+// Publishes returns the patterns on which the user may publish, apart from those of APIs and inboxes. A topic filter
+// "a/#" counts as "a.>" alone. Denials of a part of a pattern are ignored.
+func (u *User) Publishes() []string {
+	publish, _ := cmp.Or(u.Permissions, &Permissions{}).effective()
+	return slices.DeleteFunc(slices.Clone(publish.Allow), func(s string) bool {
+		return subject.Internal(s) || subject.Within(s, publish.Deny) || slices.Contains(publish.Allow, s+".>")
+	})
+}
+
 // Responses lets a user answer the requests that it gets. A negative value is no limit.
 type Responses struct {
 	Max     int           `json:"max"`

@@ -1,0 +1,129 @@
+package logins
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/health"
+	"petiole/internal/mqtt/mqtttest"
+	"petiole/test/site"
+)
+
+const (
+	oven        = `{ user: oven, passwords: [jan], permissions { publish: "topic oven/#", subscribe: "topic cmd/oven/#" } }`
+	screen      = `{ user: screen, passwords: [jan], permissions { publish: "topic alive/#", subscribe: "topic oven/#" } }`
+	ovenExports = `exports: [{ subjects: ["topic oven/#"], to: OVENS, prefix: "{name}" }, `
+)
+
+// withOvens adds the export of the oven's topics to a group.
+func withOvens(group string) string { return strings.Replace(group, "exports: [", ovenExports, 1) }
+
+// publishAtYork publishes one message at QoS 1.
+func (c *chain) publishAtYork(york *site.Machine, user, topic string) {
+	device, _ := c.device(york, user, password("jan", "york", user))
+	device.Publish(mqtttest.Message{Topic: topic, QoS: 1})
+	device.Disconnect()
+	time.Sleep(settle)
+}
+
+func (c *chain) wantOneBatch() {
+	c.T.Helper()
+	if st, ok := c.hub.Node().Engine.StreamOf("$G", "OVENS"); !ok || st.DurableState().Msgs != 1 {
+		c.T.Error("the hub lacks the oven's message")
+	}
+}
+
+func TestMovedUserNeedsItsExport(t *testing.T) {
+	run(t, func(c *chain) {
+		bakery := withOvens(group("leeds", oven, screen))
+		c.apply(bakery + everyShop(till("jan")))
+		c.open("leeds", consent)
+		york := c.open("york", consent+mqttPort)
+		c.apply(bakery + everyShop(till("jan"), screen))
+		c.publishAtYork(york, "screen", "alive/screen")
+		c.wantAlarms("")
+
+		moved := everyShop(till("jan"), screen, oven)
+		c.wantRefusal(bakery+moved, "--yes", "york gets a user for oven.>, but no export")
+		c.apply(bakery + withOvens(moved))
+		c.publishAtYork(york, "oven", "oven/batch")
+		c.wantOneBatch()
+		c.wantAlarms("")
+	})
+}
+
+func TestMachineMovesBetweenGroupsThatHaveItsUser(t *testing.T) {
+	for _, remedy := range []string{"export", "ack"} {
+		t.Run(remedy, func(t *testing.T) {
+			run(t, func(c *chain) {
+				bakery, others := withOvens(group("leeds", oven, screen)), everyShop(oven, screen)
+				c.apply(bakery + others)
+				york := c.open("york", consent+mqttPort)
+				c.publishAtYork(york, "screen", "alive/screen")
+				c.wantAlarms("")
+
+				c.publishAtYork(york, "oven", "oven/batch")
+				c.wantAlarms("export_missing")
+				if remedy == "export" {
+					c.apply(bakery + withOvens(others))
+					c.publishAtYork(york, "oven", "oven/batch")
+					c.wantOneBatch()
+				} else {
+					c.Must("acknowledge", c.hub.Ack(health.ExportMissing))
+					c.apply(bakery + everyShop(oven, screen, till("jan")))
+				}
+				c.wantAlarms("")
+			})
+		})
+	}
+}
+
+func TestWhichNewUsersAreQuestioned(t *testing.T) {
+	const users = `clients { users: [{ user: %s, passwords: [jan], permissions { publish: [%s], subscribe: "cmd.>" } }] }`
+	const ovens, confirm, note = `exports: [{ subjects: ["oven.>"], to: OVENS }]`, "--yes", "note"
+	for name, tt := range map[string]struct{ rights, leeds, york, want string }{
+		"one right of two":     {`"oven.>", "pos.>"`, ovens, sales, confirm},
+		"live at the old edge": {`"oven.>"`, `live: [{ up: "oven.>" }]`, sales, confirm},
+		"left out":             {`"oven.a.>"`, ovens, `exports: [{ subjects: ["oven.>"], except: ["oven.a.>"], to: OVENS }]`, confirm},
+		"wide rights":          {`">"`, ovens, sales, note},
+		"an exported stream":   {`"oven.>"`, ovens, `exports: [{ stream: OVENS, to: OVENS }]`, note},
+		"live at the new edge": {`"oven.>"`, ovens, `live: [{ up: "oven.>" }]`, ""},
+		"no parent topic":      {`"topic oven/#"`, `exports: [{ subjects: ["topic oven/#"], to: OVENS }]`, ovens, ""},
+		"a local heartbeat":    {`"oven.>", "alive.>", "$JS.API.INFO"`, ovens, ovens, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(c *chain) {
+				file := func(yorksUser string) string {
+					const groups = "{ edges: [leeds], %s, " + users + " }\n{ edges: [york], %s, " + users + " }"
+					return fmt.Sprintf(groups, tt.leeds, "oven", tt.rights, tt.york, yorksUser, tt.rights)
+				}
+				c.apply(file("other"))
+				c.open("leeds", consent)
+				c.open("york", consent)
+				r, err := c.try(file("oven"))
+				c.Must("apply", err)
+				got := strings.Join(r.Needs, " ")
+				if strings.Contains(fmt.Sprint(r.Notes), "user oven may publish on oven.>") {
+					got += note
+				}
+				if got != tt.want {
+					c.T.Errorf("got %q, want %q: %+v", got, tt.want, r)
+				}
+			})
+		})
+	}
+}
+
+func TestMovedUserWithTheEdgesNameInItsTopics(t *testing.T) {
+	run(t, func(c *chain) {
+		named := strings.NewReplacer("topic oven/#", "topic oven/{name}/#")
+		bakery := named.Replace(withOvens(group("leeds", oven)))
+		c.apply(bakery + everyShop(till("jan")))
+		york := c.open("york", consent+mqttPort)
+		c.apply(bakery + named.Replace(everyShop(till("jan"), oven)))
+		c.publishAtYork(york, "oven", "oven/york/batch")
+		c.wantAlarms("export_missing")
+	})
+}
