@@ -297,6 +297,7 @@ func TestPlanArrivesWhileANodeIsDown(t *testing.T) {
 		s := &shop{w, w.Hubs(systemAccount, "a", "b", "c")}
 		w.addPrices()
 		w.join(s.nodes[0], w.office, "leeds", devices.Rights{Plan: liveEntries(plan.Live{Up: "alarm.>"})})
+		s.wantWell() // the cluster has formed
 		holder, _, down := s.roles()
 		down.PowerCut()
 		quiesce()
