@@ -49,8 +49,8 @@ func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
 func withPrefix(filter string) []string { return config.FilterSubjects("+/" + filter) }
 
 func (f *bridgeFeed) check(subjects []string) error {
-	for _, b := range f.node.Bridges() {
-		for _, filter := range b.Unreadable {
+	for _, b := range f.node.Config().Bridges() {
+		for _, filter := range f.node.UnreadableFilters(b.Name) {
 			if slices.Contains(f.filters, filter) && subject.AnyOverlap(subjects, config.FilterSubjects(filter)) {
 				return fmt.Errorf("its messages wait for bridge %s, whose user `as` may not read %q: permit that, and reload", b.Name, filter)
 			}

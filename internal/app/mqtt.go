@@ -133,6 +133,14 @@ func (n *Node) Bridges() []fleet.Bridge {
 	return n.mqtt.bridges.Describe()
 }
 
+// UnreadableFilters returns the filters of a bridge's `out` that its user may not read.
+func (n *Node) UnreadableFilters(bridge string) []string {
+	if n.mqtt == nil {
+		return nil
+	}
+	return n.mqtt.bridges.Unreadable(bridge)
+}
+
 func (n *Node) stopBridges() {
 	if n.mqtt != nil {
 		n.mqtt.bridges.Stop()

@@ -112,6 +112,17 @@ func (s *Set) Describe() (list []fleet.Bridge) {
 	return list
 }
 
+// Unreadable returns [fleet.Bridge.Unreadable] of the named bridge. Unlike Describe, it reads no sessions.
+func (s *Set) Unreadable(name string) []string {
+	var d fleet.Bridge
+	for _, b := range *s.current.Load() {
+		if b.Name == name {
+			b.state.describe(time.Now(), &d)
+		}
+	}
+	return d.Unreadable
+}
+
 // sweep ends the sessions that belong to no bridge, which would fill up. In a cluster it goes on, because the node may
 // become their leader.
 func (s *Set) sweep(ctx context.Context, bridges []*bridge) {
