@@ -2,9 +2,11 @@ package site
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"petiole/hub/meta"
 	"petiole/internal/jetstream"
@@ -80,9 +82,13 @@ func (e *editor) Reconfigure(st *jetstream.Stream, change func(*api.StreamConfig
 
 // Create gives the stream a replica on each node. It has no limits, so it loses nothing before it has its holds.
 func (e *editor) Create(account string, cfg *api.StreamConfig, plan jetstream.Plan) error {
+	nodes, err := e.countNodes()
+	if err != nil {
+		return err
+	}
 	k := keyOf(account, cfg.Name)
 	everywhere := *cfg
-	everywhere.Replicas = min(len(e.tenure.node.Cluster.State().Nodes), requests.MaxReplicas)
+	everywhere.Replicas = min(nodes, requests.MaxReplicas)
 	normal, refused := requests.NormalizeClustered(&everywhere)
 	if refused != nil {
 		return refused
@@ -90,7 +96,7 @@ func (e *editor) Create(account string, cfg *api.StreamConfig, plan jetstream.Pl
 	if err := e.release(plan.Donors, normal); err != nil {
 		return err
 	}
-	err := e.edit(k, func(ctx context.Context) error {
+	err = e.edit(k, func(ctx context.Context) error {
 		_, err := e.tenure.node.Cluster.CreateStream(ctx, k.Account, normal)
 		return err
 	})
@@ -100,6 +106,18 @@ func (e *editor) Create(account string, cfg *api.StreamConfig, plan jetstream.Pl
 		}
 	}
 	return err
+}
+
+// countNodes first waits for the nodes that are joining a new cluster. Its founder holds the link before they are members.
+func (e *editor) countNodes() (int, error) {
+	select {
+	case <-e.tenure.node.Cluster.Ready():
+		return len(e.tenure.node.Cluster.State().Nodes), nil
+	case <-e.tenure.ctx.Done():
+		return 0, errDeposed
+	case <-time.After(callTimeout):
+		return 0, errors.New("the cluster's nodes are still joining")
+	}
 }
 
 func (e *editor) Delete(st *jetstream.Stream) error {
