@@ -20,7 +20,7 @@ func (t *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]
 		case next != nil && next.Connected.Equal(last.Connected): // it has ended during the poll
 			continue
 		case next != nil: // the edge has reconnected, and sends a new report
-		case known == nil && t.inherited(idOf(last), replaced):
+		case known == nil && t.inherited(last, replaced):
 		case known == nil, !last.Connected.Before(known.edge.Connected) && !endsWith(&known.edge, last):
 			t.entryOf(last).finish(now, last)
 			continue
@@ -34,13 +34,15 @@ func (t *Tracker) observeEnded(now time.Time, links []fleet.Edge, online map[id]
 // endsWith reports whether e has the last state of a link.
 func endsWith(e, last *fleet.Edge) bool { return !e.Online && e.Seen.Equal(last.Seen) }
 
-// inherited reports whether a device's counts have passed to its replacement.
-func (t *Tracker) inherited(device id, replaced []replacement) bool {
+// inherited reports whether a device's counts, if it has any, have passed to its replacement.
+func (t *Tracker) inherited(last *fleet.Edge, replaced []replacement) bool {
+	device := idOf(last)
 	lists := func(x fleet.Export) bool {
 		return slices.ContainsFunc(x.Replaced, func(m fleet.Replaced) bool { return m.ID == device.device })
 	}
 	return slices.ContainsFunc(replaced, func(r replacement) bool {
-		return r.former == device && t.edges[r.next] != nil && slices.ContainsFunc(t.edges[r.next].exports, lists)
+		next := t.edges[r.next]
+		return r.former == device && next != nil && (len(last.Exports) == 0 || slices.ContainsFunc(next.exports, lists))
 	})
 }
 
