@@ -32,7 +32,8 @@ func TestPlantBecomesACluster(t *testing.T) {
 		w.Must("invite again", err)
 		w.Must("join again", plant.Join(token))
 		w.wantSales()
-		w.wantCheck(w.office, "(replaced without a last report).]") // there is no computer to collect
+		w.wantCheck(w.office, "export_lost: edge plant") // for the swap, or for the messages that have aged out
+		w.wantCheck(w.office, ").]")                     // there is no computer to collect
 		time.Sleep(time.Minute)
 		request := reconcile.CloseRequest{Request: book.Request{Pattern: "plant"}, Reason: "clustered"}
 		w.Must("close", w.office.Do(reconcile.CloseCommand, request, &reconcile.CloseResult{}))
