@@ -104,7 +104,10 @@ func newJudge(p *devices.Proposal, f Facts) *judge {
 		t := &p.Targets[i]
 		for _, x := range t.Exports {
 			to, source := Stream{t.Account, x.To}, [3]string{t.Account, x.Stream, x.Set().String()}
-			j.senders[sending{to, plan.Summarises(x.Reduce)}] = true
+			summaries := plan.Summarises(x.Reduce)
+			if relays := f.Reports[t.Key] != nil && f.Reports[t.Key].Site; summaries || !relays { // a site may pass on either kind
+				j.senders[sending{to, summaries}] = true
+			}
 			if f.Streams[to].Reader != "" && !listed[source] {
 				j.read[t.Account], listed[source] = append(j.read[t.Account], x), true
 			}

@@ -47,10 +47,9 @@ func (up uplink) takes(pattern string) bool {
 	return slices.ContainsFunc(up.sets, subject.SetOf(pattern).Overlaps)
 }
 
-// strands reports whether the patterns name their subjects, and surely none of them reaches the hub.
-func (up uplink) strands(patterns ...string) bool {
-	return !up.unknown && !slices.ContainsFunc(patterns, subject.LeadingWildcard) && !slices.ContainsFunc(patterns, up.takes)
-}
+// judges reports whether a right to publish tells which of its subjects stay at the edge. A wide one says little
+// about what its client sends.
+func (up uplink) judges(pattern string) bool { return !up.unknown && !subject.LeadingWildcard(pattern) }
 
 // userOf names a planned user among the edges of one account.
 type userOf struct{ account, name string }
@@ -76,8 +75,9 @@ func (all routes) add(r *devices.Rights) {
 }
 
 // missing returns the sorted parts of a user's pattern that reach the hub from elsewhere, but not through up.
-func (all routes) missing(user userOf, pattern string, up uplink) (parts []string) {
-	for s := range all[user] {
+func (all routes) missing(u *devices.Updated, user, pattern string, up uplink) (parts []string) {
+	for route := range all[userOf{u.Account, user}] {
+		s := devices.ExpandVerbatim(route, u.Word())
 		if subject.Overlaps(s, pattern) && !up.takes(subject.Intersect(s, pattern)) {
 			parts = append(parts, subject.Intersect(s, pattern))
 		}
@@ -107,7 +107,7 @@ func (j *judge) groupRoutes() routes {
 	return all
 }
 
-// arriving judges the rights to publish that a joined edge gains. A right that may be served in part gets only a note.
+// arriving judges the rights to publish that a joined edge gains.
 func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []string) {
 	if !u.Changed || u.Key == "" || j.Undoes != nil {
 		return nil, nil
@@ -123,10 +123,10 @@ func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []stri
 			if subject.Within(pattern, had[user.Name]) {
 				continue
 			}
-			switch parts := j.ofEdges().missing(userOf{u.Account, user.Name}, pattern, up); {
+			switch parts := j.ofEdges().missing(u, user.Name, pattern, up); {
 			case len(parts) == 0:
-			case up.strands(pattern):
-				stranded = append(stranded, pattern)
+			case up.judges(pattern):
+				stranded = append(stranded, parts...)
 			default:
 				const note = "user %s may publish on %s, which other edges send to the hub; if it does, see that this edge exports that too"
 				notes = append(notes, fmt.Sprintf(note, user.Name, parts[0]))
@@ -136,25 +136,20 @@ func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []stri
 	return j.strandedHarm(u, stranded), notes
 }
 
-// absent returns a doubt about the users that have no client at the edge yet, and whose messages would all stay
+// absent returns a doubt about the users that have no client at the edge yet, and some of whose messages would stay
 // there. A machine may move between two groups that have its user, without a change of plans.
 func (j *judge) absent(u *devices.Updated) []devices.Harm {
 	report := j.Reports[u.Key]
 	up, before := uplinkOf(&u.Rights, report), uplinkOf(&u.Before, nil)
 	var stranded []string
 	for _, user := range u.Clients.All() {
-		rights := user.Publishes()
-		if !up.strands(rights...) || slices.ContainsFunc(rights, before.takes) || hasClient(report, user.Name) {
-			continue
-		}
-		routed := func(form string) bool { return len(j.ofGroups().missing(userOf{u.Account, user.Name}, form, up)) > 0 }
-		for _, pattern := range rights {
-			if slices.ContainsFunc(textForms(pattern, u.Word()), routed) {
-				stranded = append(stranded, pattern)
+		for _, pattern := range user.Publishes() {
+			if up.judges(pattern) && !hasClient(report, user.Name) {
+				stranded = append(stranded, j.ofGroups().missing(u, user.Name, pattern, up)...)
 			}
 		}
 	}
-	return j.strandedHarm(u, stranded)
+	return j.strandedHarm(u, slices.DeleteFunc(stranded, before.takes)) // an ended export is a harm of its own
 }
 
 // strandedHarm returns at most one harm, so that many users cannot displace an edge's other harms.
@@ -172,8 +167,9 @@ func stillStranded(h *devices.Harm, t *devices.Target, report *fleet.Edge) (last
 	up := uplinkOf(&t.Rights, report)
 	for _, user := range t.Clients.All() {
 		rights := user.Publishes()
-		listed := slices.DeleteFunc(slices.Clone(rights), func(s string) bool { return !slices.Contains(h.Export.Subjects, s) })
-		if len(listed) == 0 || !up.strands(rights...) {
+		mended := func(pattern string) bool { return up.takes(pattern) || !subject.AnyOverlap(rights, []string{pattern}) }
+		listed := slices.DeleteFunc(slices.Clone(h.Export.Subjects), mended)
+		if len(listed) == 0 || up.unknown {
 			continue
 		}
 		lasts = true

@@ -80,11 +80,26 @@ func TestMachineMovesBetweenGroupsThatHaveItsUser(t *testing.T) {
 	}
 }
 
+func TestMachineMovesToAGroupThatExportsAPart(t *testing.T) {
+	run(t, func(c *chain) {
+		selling := strings.Replace(oven, `publish: "topic oven/#"`, `publish: ["topic oven/#", "topic pos/#"]`, 1)
+		bakery := withOvens(group("leeds", selling))
+		c.apply(bakery + everyShop(selling))
+		york := c.open("york", consent+mqttPort)
+		c.publishAtYork(york, "oven", "oven/batch")
+		c.wantAlarms("export_missing")
+		c.apply(bakery + withOvens(everyShop(selling)))
+		c.wantAlarms("")
+	})
+}
+
 func TestWhichNewUsersAreQuestioned(t *testing.T) {
 	const users = `clients { users: [{ user: %s, passwords: [jan], permissions { publish: [%s], subscribe: "cmd.>" } }] }`
 	const ovens, confirm, note = `exports: [{ subjects: ["oven.>"], to: OVENS }]`, "--yes", "note"
+	const both = `exports: [{ subjects: ["oven.*.count", "oven.*.temp"], to: OVENS }]`
 	for name, tt := range map[string]struct{ rights, leeds, york, want string }{
 		"one right of two":     {`"oven.>", "pos.>"`, ovens, sales, confirm},
+		"one export of two":    {`"oven.a.>"`, both, `exports: [{ subjects: ["oven.*.count"], to: OVENS }]`, confirm},
 		"live at the old edge": {`"oven.>"`, `live: [{ up: "oven.>" }]`, sales, confirm},
 		"left out":             {`"oven.a.>"`, ovens, `exports: [{ subjects: ["oven.>"], except: ["oven.a.>"], to: OVENS }]`, confirm},
 		"wide rights":          {`">"`, ovens, sales, note},
