@@ -46,7 +46,7 @@ type Import struct {
 	// Lost is the number of unprocessed messages that the edge has dropped within the last day, because
 	// the hub's stream has removed them by its limits, was restored or recreated without them, or the import was filtered or removed.
 	Lost uint64 `json:"lost_msgs,omitempty"`
-	// LostOrders is true if Lost counts orders that a site passes on. Its edges may still have them.
+	// LostOrders is true if Lost counts orders. Some may have been received, and a site's edges may still have them.
 	LostOrders bool `json:"lost_orders,omitempty"`
 	// LostAt and RepeatsAt are when Lost and Repeats last rose. They are zero at a hub.
 	LostAt, RepeatsAt time.Time `json:"-"`
@@ -194,9 +194,9 @@ func (i *Import) lossText() string {
 			Plural(i.Lost, "message", "messages"), s.First, s.Last, s.command(i.Stream))
 	}
 	if i.LostOrders {
-		return fmt.Sprintf("head office was restored or has lost its stream, and the site has dropped %s; an edge of the site that is offline or held may still deliver them, "+
-			"so wait until `hub edges --import %s` at the site shows each edge as in step and current, and then send again those that `hub orders TEXT` does not find",
-			Plural(i.Lost, "forgotten order", "forgotten orders"), escape.ShellWord(i.Stream))
+		return fmt.Sprintf("it has dropped %s, as after a restore of the hub; some may have been received, so send again only those that `hub orders TEXT` does not find; "+
+			"if it is a site, first wait until `hub edges --import %s` there shows each edge as in step and current",
+			Plural(i.Lost, "order", "orders"), escape.ShellWord(i.Stream))
 	}
 	if i.Removed {
 		return fmt.Sprintf("it was removed with %s that the edge had not processed; import the stream again if the hub has them, or publish them again", Plural(i.Lost, "message", "messages"))

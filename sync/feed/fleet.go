@@ -85,7 +85,7 @@ func (e *Edge) Fleet() (list []fleet.Import) {
 			LostAt:    st.LostAt,
 			RepeatsAt: st.RepeatsAt,
 		}
-		im.LostOrders = st.Lost > 0 && st.PassesOrders
+		im.LostOrders = st.Lost > 0 && st.HasOrders && !im.Removed
 		if !im.Current {
 			im.Oldest = st.CurrentAt.Round(0)
 		}

@@ -500,7 +500,7 @@ type Status struct {
 	// These fields do not leave the program.
 	Cause             error     `json:"-"` // why the feed fails, if Error says that
 	LostAt, RepeatsAt time.Time `json:"-"`
-	PassesOrders      bool      `json:"-"`
+	HasOrders         bool      `json:"-"`
 }
 
 // lossShown is how long the status shows the messages that an import has lost.
@@ -584,7 +584,7 @@ func incomplete(st *jetstream.Stream, cause string) string {
 
 func (e *Edge) statusOf(account string, im plan.Import) Status {
 	s := Status{Stream: im.Stream, Filter: im.Filter, As: im.As, State: Waiting, Paused: e.paused(im)}
-	s.PassesOrders = im.PassesOrders()
+	s.HasOrders = im.HasOrders()
 	hidden, visible := e.streams(account, im.Name())
 	if visible != nil && !visible.SharedConfig().IsImport() {
 		visible = nil

@@ -300,7 +300,7 @@ func TestAcceptanceReachesThroughASite(t *testing.T) {
 				}
 				w.alarms(office, health.ImportHeld, heldCopy)
 				w.accept(office)
-				w.alarms(office, health.ImportLost, "an edge of the site that is offline or held may still deliver them")
+				w.alarms(office, health.ImportLost, "if it is a site, first wait until")
 				if offline {
 					plant.Stop()
 					plant.Start()
@@ -368,5 +368,21 @@ func TestRestoredEdgeWaitsForItsHub(t *testing.T) {
 		lathe.gets(time.Minute+moment, later)
 		w.Net.Heal()
 		w.checkLaw()
+	})
+}
+
+// The alarm must not tell the operator to repeat an order that has run.
+func TestForgottenOrderIsReceivedBeforeTheAcceptance(t *testing.T) {
+	run(t, 1, layout{nodes: 1, within: time.Hour}, func(w *world) {
+		office := w.office[0]
+		restore := w.backUp(office)
+		forgotten := w.send("press")
+		time.Sleep(moment)
+		restore()
+		w.alarms(office, health.ImportHeld, heldCopy)
+		w.start("press").gets(time.Minute, forgotten)
+		w.accept(office)
+		w.alarms(office, health.ImportLost, "send again only those that `hub orders TEXT` does not find")
+		w.says(forgotten, "received")
 	})
 }
