@@ -147,8 +147,8 @@ func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
 			continue
 		}
 		cfg := streamsOf(s.node).Config(cmp.Or(st.Account, accounts.Global), st.Name)
-		quotesOrders := cfg != nil && cfg.IsReceipts() // an order may name the same person
-		if quotesOrders || slices.ContainsFunc(streamsOf(s.node).Feeders(st.Account, st.Name), shared) {
+		hasOrders := cfg != nil && (cfg.IsOrders() || cfg.IsReceipts()) // an order may name the same person
+		if hasOrders || slices.ContainsFunc(streamsOf(s.node).Feeders(st.Account, st.Name), shared) {
 			related = append(related, st.Name)
 		}
 	}
