@@ -35,7 +35,8 @@ func (d *deliverer) reportOversights(spec *Spec, b *batch) {
 		if o.Bridge != "" {
 			code, receiver, setting = health.BridgeDropped, "bridge "+o.Bridge, "`out`"
 		}
-		const text = "skips messages such as those on %.100q for %s, because their prefix is longer: add %q to %s and reload, or run `hub ack` if that is intended"
+		const text = "skips messages such as those on %.100q for %s, because their prefix is longer: add %q to %s and reload, unless that is intended; " +
+			"then run `hub ack`. The skipped messages do not follow, but the stream has them"
 		c := condition(code, d.id, text, o.Example, receiver, o.Pattern, setting).Occurred(1, time.Now())
 		c.AtLeast = true
 		c.Object.Part = strings.TrimSpace(o.Bridge + " " + o.Pattern)
