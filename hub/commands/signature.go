@@ -51,8 +51,12 @@ func SignOff(ctx context.Context, books Books, d *devices.Device, reason string)
 	case i >= 0 && edges[i].Online:
 		return none, from, fmt.Errorf("the computer of %q is linked, so nothing is changed: stop its edge, and repeat the command", d.Name)
 	case i < 0 || !MaySignOff(&edges[i]):
-		return none, from, fmt.Errorf("the computer of %q has not stopped cleanly with nothing left, nor left outside its hours, so nothing is changed: leave out --close, "+
-			"and then fill or close the gap that `hub reconcile %s` shows", d.Name, escape.ShellWord(d.Name))
+		cause := "has not stopped cleanly without a backlog or an unfinished summary, nor left outside its hours"
+		if i >= 0 && edges[i].Site {
+			cause = "is a site, whose edges may still have messages"
+		}
+		return none, from, fmt.Errorf("the computer of %q %s, so nothing is changed: leave out --close, "+
+			"and then fill or close the gap that `hub reconcile %s` shows", d.Name, cause, escape.ShellWord(d.Name))
 	}
 	return devices.SignOff{Key: d.Key, Signature: Sign(ctx, reason, time.Now())}, edges[i].WaitsSince(), nil
 }
