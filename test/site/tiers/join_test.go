@@ -65,6 +65,7 @@ func TestLeaveAndJoinAgain(t *testing.T) {
 				m := s.holder()
 				w.sell(m, 3)
 				w.wantSales()
+				quiesce() // the site gets head office's confirmation
 				w.Cut(w.office, s.nodes...)
 				w.sell(m, 2)
 				w.wantError(m.Leave(false), "still wait for head office (2)")
