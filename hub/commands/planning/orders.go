@@ -66,6 +66,9 @@ const maxListedOrders = 1000
 // the old one may have delivered some without a link. It returns the warnings, or the error that asks for --yes.
 func (p *Planner) checkFetchedOrders(ctx context.Context, i *InviteRequest, d *devices.Device) ([]string, error) {
 	old := p.reportOf(d)
+	if old.Seen.IsZero() { // a crash may have taken the record of its first link
+		old = &fleet.Edge{Seen: d.Joined}
+	}
 	if len(d.OrderImports()) == 0 || old.Seen.IsZero() {
 		return nil, nil
 	}

@@ -107,6 +107,28 @@ func TestReplacementAfterACrashListsTheOrders(t *testing.T) {
 	})
 }
 
+func TestCrashTakesTheRecordOfAFirstLink(t *testing.T) {
+	run(t, 1, single, func(w *world) {
+		gw := w.gateways[0]
+		scrap := func() *computer {
+			gw.PowerCut()
+			gw.scrapped = true
+			return gw.computer
+		}
+		scrap()
+		w.swap(gw)
+		w.Must("publish an order", w.publish(w.office[0], &job{gateway: gw.name, addressee: "press"}))
+		time.Sleep(500 * time.Millisecond) // the hub has not saved the link yet
+		w.office[0].PowerCut()
+		spare := scrap()
+		w.office[0].Start()
+		w.swap(gw)
+		if !spare.listed[1] {
+			t.Error("`edges replace` does not list the order that the spare may have fetched")
+		}
+	})
+}
+
 // forge makes gw2 send a receipt for an order of gw1.
 func (w *world) forge(j *job, subj string) {
 	row := w.list(w.office[0], j.text)[0]
