@@ -123,6 +123,7 @@ type Table struct {
 	runs     runCache
 	matches  matchCache
 	counters counters
+	copier   copier
 }
 
 // New returns an empty table. disk must be an empty disk store, or nil to keep everything in
@@ -239,7 +240,8 @@ func (t *Table) append(m *storage.Message) (uint64, error) {
 	}
 	t.touch(s)
 	sl := t.active.add(seq)
-	sl.subj, sl.time, sl.header, sl.data = s, m.Time, m.Header, m.Data
+	sl.subj, sl.time = s, m.Time
+	sl.header, sl.data = t.copier.contents(m)
 	if len(sl.header) == 0 {
 		sl.header = nil
 	}
