@@ -15,10 +15,12 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"petiole/internal/testkit/apptest"
+	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/pgtest"
 )
 
-// Each script has a database behind PgBouncer, whose URL is $DATABASE, and these further commands:
+// Each script has a database whose URL is $DATABASE. In the full form it is behind PgBouncer.
+// The scripts have these further commands:
 //
 //	sql SCRIPT            run SQL as the superuser
 //	dump, undump          back up the database, and restore it
@@ -26,8 +28,10 @@ import (
 //	stores TEXT DIR       demand that a file below DIR has the text
 func TestErase(t *testing.T) {
 	server := pgtest.ForTest(t)
-	if err := server.StartPooler(); err != nil {
-		t.Fatal(err)
+	if effort.Full() {
+		if err := server.StartPooler(); err != nil {
+			t.Fatal(err)
+		}
 	}
 	params := apptest.Params("testdata/erase")
 	params.Setup = func(env *testscript.Env) error {
