@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -84,7 +85,8 @@ func (c *Command) Work(ctx context.Context, fn func(ctx context.Context, dir str
 	}
 	defer remove(&err)
 	p := c.Programs
-	if err := p.Missing(ctx, dir, c.NeedsHub, c.Tags...); err != nil {
+	built := filepath.Join(dir, "programs") // a rig may name its own directories hub or edge
+	if err := p.Missing(ctx, built, c.NeedsHub, c.Tags...); err != nil {
 		return err
 	}
 	return fn(ctx, dir, p)
