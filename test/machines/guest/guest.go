@@ -43,8 +43,10 @@ type Config struct {
 	Dir      string // for its disks and console.log
 	MemoryMB int    // 2048 by default
 	// SlowClock makes a busy guest's clock count instructions, so that a slow host causes no timeouts in
-	// the guest. The clock falls behind the host's.
+	// the guest. The clock falls behind a slow host's, and runs ahead of a fast one's.
 	SlowClock bool
+	// Paced makes a guest with a SlowClock wait for the host's clock. Otherwise a boot could set its clock back.
+	Paced bool
 }
 
 // Guest is a virtual machine with one processor. Only Run may be called concurrently.
@@ -116,7 +118,8 @@ func (g *Guest) Boot(ctx context.Context) error {
 func (g *Guest) flags() []string {
 	clock, args := "", kernelArgs
 	if g.cfg.SlowClock {
-		clock, args = "-icount shift=2 ", args+" highres=off" // 4 ns for each instruction, and fewer timer interrupts
+		clock = fmt.Sprintf("-icount shift=2,align=%t ", g.cfg.Paced) // 4 ns for each instruction
+		args += " highres=off"                                        // fewer timer interrupts
 	}
 	return append(strings.Fields(clock+`-accel tcg -cpu Westmere -nodefaults -no-reboot -display none -serial stdio -device virtio-rng-pci
 		-drive file=root.img,format=raw,cache=unsafe,if=none,id=root -device nvme,drive=root,serial=root

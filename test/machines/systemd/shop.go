@@ -24,7 +24,7 @@ type shop struct {
 
 func newShop(dir string, image guest.Image, built supplies, p rig.Programs) (_ *shop, err error) {
 	s := &shop{built: built}
-	if s.Guest, err = guest.New(guest.Config{Image: image, Dir: dir, SlowClock: true}); err != nil {
+	if s.Guest, err = guest.New(guest.Config{Image: image, Dir: dir, SlowClock: true, Paced: true}); err != nil {
 		return nil, err
 	}
 	if s.office, err = scenario.NewSite(dir, guest.HostIP, p); err != nil {
