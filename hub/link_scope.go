@@ -61,10 +61,21 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	if member == nil {
 		e.advertise()
 		return singleScope{edges.Open(edges.Options{
-			Engine: n.Engine, Links: e.Hub.FleetAndEnded, Saved: e.Hub.DropEnded, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
-			NotifyDamage: e.Hub.NotifyDamage, NotifyUse: e.Hub.NotifyUse, NotifyAcks: e.Hub.NotifyAcks, Profiles: e.invited.Profiles, RecordEvent: n.RecordEvent,
+			Engine:        n.Engine,
+			Links:         e.Hub.FleetAndEnded,
+			Saved:         e.Hub.DropEnded,
+			Refused:       e.Refused,
+			Hub:           n.Hub,
+			Devices:       e.invited.Records,
+			Log:           n.Log,
+			NotifyDamage:  e.Hub.NotifyDamage,
+			NotifyUse:     e.Hub.NotifyUse,
+			NotifyAcks:    e.Hub.NotifyAcks,
+			Profiles:      e.invited.Profiles,
+			RecordEvent:   n.RecordEvent,
 			NotifyClients: e.Hub.NotifyClients,
-			Books:         &edges.BookOptions{Registry: e.invited, Ask: e.Hub.NotifyMarks}, Calendar: e.invited.Calendar,
+			Books:         &edges.BookOptions{Registry: e.invited, Ask: e.Hub.NotifyMarks},
+			Calendar:      e.invited.Calendar,
 		}), n.Engine, e.Hub, local.Why}, nil
 	}
 	urls, _, err := e.urls(nil)

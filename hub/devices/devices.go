@@ -265,9 +265,14 @@ func (r *Registry) Device(name string) (Device, error) {
 	return d, nil
 }
 
-// List returns all devices, sorted by name.
+// Records returns all devices, sorted by name. The registry shares them, so the caller must not change them.
+func (r *Registry) Records() []*Device {
+	return slices.Collect(r.state.Load().devices.records.Values(""))
+}
+
+// List returns copies of all devices, sorted by name.
 func (r *Registry) List() []Device {
-	records := slices.Collect(r.state.Load().devices.records.Values(""))
+	records := r.Records()
 	list := slices.Grow([]Device(nil), len(records)) // a Device is too large for a list that grows
 	for _, d := range records {
 		list = append(list, *d)

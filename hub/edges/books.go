@@ -31,7 +31,7 @@ type BookOptions struct {
 
 // Registry has the invited edges. [devices.Registry] documents the methods.
 type Registry interface {
-	List() []devices.Device
+	Records() []*devices.Device
 	Harms() []devices.Harm
 	Strays() (running []devices.Stray, forgotten []string)
 	Departures() map[string]time.Time

@@ -21,10 +21,9 @@ type roster struct {
 }
 
 func readRoster(from Registry) roster {
-	list := from.List()
+	list := from.Records()
 	r := roster{make(map[shop]*devices.Device, len(list)), make(map[string]*devices.Device, len(list))}
-	for i := range list {
-		d := &list[i]
+	for _, d := range list {
 		r.byShop[shopOfDevice(d)], r.byKey[d.Key] = d, d
 		for _, key := range d.Former {
 			r.byKey[key] = cmp.Or(r.byKey[key], d)

@@ -16,7 +16,7 @@ import (
 
 type noInvitations struct{}
 
-func (noInvitations) List() []devices.Device              { return nil }
+func (noInvitations) Records() []*devices.Device          { return nil }
 func (noInvitations) Harms() []devices.Harm               { return nil }
 func (noInvitations) Strays() ([]devices.Stray, []string) { return nil, nil }
 func (noInvitations) Dismiss(string, string) error        { return nil }

@@ -128,16 +128,24 @@ func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 
 func byStream(a, b fleet.Import) int { return strings.Compare(a.Stream, b.Stream) }
 
-// eachUncounted calls fn for each import whose backlog must be counted. That is every import except
-// those that their connection proves to be current. fn may change the import.
+// needsCount reports whether an import's backlog must be counted. A connection can prove that it has none.
+func (e *entry) needsCount(im fleet.Import) bool {
+	provenCurrent := e.edge.Online && im.Current
+	return !e.gone && !im.Removed && !provenCurrent
+}
+
+// eachUncounted calls fn for each import that needs a count. fn may change the import.
 func (t *Tracker) eachUncounted(fn func(*entry, *fleet.Import, Position)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, e := range t.edges {
+		if !slices.ContainsFunc(e.edge.Imports, e.needsCount) {
+			continue
+		}
 		e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
 		for i := range e.edge.Imports {
 			im := &e.edge.Imports[i]
-			if e.gone || im.Removed || e.edge.Online && im.Current {
+			if !e.needsCount(*im) {
 				continue
 			}
 			p := positionOf(id.account, im)

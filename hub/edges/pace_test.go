@@ -22,7 +22,7 @@ func (noBuckets) Deleted() bool                      { return false }
 
 func TestLargeFleetIsScannedLessOften(t *testing.T) {
 	_, e := enginetest.Start(t, engine.Options{Dir: t.TempDir()})
-	for size, want := range map[int]int32{200: 10, 800: 5, 1600: 4, 2500: 4} {
+	for size, want := range map[int]int32{200: 10, 800: 4, 1600: 2, 2500: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			var scans atomic.Int32
 			links := func(now time.Time) []fleet.Edge {

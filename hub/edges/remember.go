@@ -33,6 +33,7 @@ func (e *entry) withdrawLosses(is *fleet.Edge) {
 
 // rememberLosses adds to is the losses of imports and of MQTT that had shows, until their day is over.
 // An edge that was restored or replaced no longer reports them. The losses of exports are in [carry].
+// It changes is.Imports in place.
 func rememberLosses(now time.Time, had, is *fleet.Edge) {
 	if old, l := had.MQTTLoss, is.MQTTLoss; old.Recent(now) && (l == nil || l.Msgs < old.Msgs) {
 		kept := *old
@@ -45,7 +46,6 @@ func rememberLosses(now time.Time, had, is *fleet.Edge) {
 		is.MQTTLoss = &kept
 	}
 
-	is.Imports = slices.Clone(is.Imports) // earlier reports may share the slice
 	for _, old := range had.Imports {
 		im := is.Import(old.Stream)
 		recent := fleet.Count{Msgs: old.Lost, Last: old.LostHeard}.Recent(now) && !old.LostHeard.IsZero()
@@ -75,7 +75,7 @@ func rememberRelease(is *fleet.Edge) {
 	}
 	if is.Confirmed != "" && release.Compare(is.Confirmed, cmp.Or(u.Missing, u.Running)) > 0 {
 		u.Missing = is.Confirmed
-		is.Upgrade = &u
+		is.Upgrade = new(u)
 	}
 }
 

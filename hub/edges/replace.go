@@ -60,6 +60,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 	}
 	e.edge.AwaitSources(now, &former.edge)
 	e.edge.InheritClients(now, &former.edge)
+	e.edge.Imports = slices.Clone(e.edge.Imports) // earlier reports share the slice
 	rememberLosses(now, &former.edge, &e.edge)
 	rememberConditions(now, &former.edge, &e.edge)
 	e.edge.Acks = former.edge.Acks.Add(e.edge.Acks)

@@ -40,7 +40,7 @@ type Options struct {
 	// Elsewhere reports whether an edge is connected to another cluster. It may be nil.
 	Elsewhere func(account, device string) bool
 	// Devices returns the invited edges. It may be nil.
-	Devices func() []devices.Device
+	Devices func() []*devices.Device
 	// Profiles returns the labels and pauses, by name. It may be nil.
 	Profiles func() map[string]fleet.Profile
 	// Calendar returns an edge's opening hours, or nil. The function may be nil.
@@ -270,7 +270,7 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	r := fleet.Report{Time: now, Hub: t.o.Hub()}
 	dropMarks(links)
 	invited, replaced := t.devices(now)
-	joined := joinedByKey(invited, replaced)
+	joined := sync.OnceValue(func() map[string]standing { return joinedByKey(invited, replaced) }) // few fleets need it
 	t.mu.Lock()
 	t.observe(now, links, replaced)
 	r.Unsaved = t.unsavedAdvice()
@@ -288,12 +288,11 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	t.mu.Unlock()
 	for i := range r.Edges {
 		e := &r.Edges[i]
-		e.Revoked, e.Expect = invited[idOf(e)].revokedAt(e), invited[idOf(e)].expect
-		e.Collects = invited[idOf(e)].collects
+		s, here := invited[idOf(e)]
+		e.Revoked, e.Expect, e.Collects = s.revokedAt(e), s.expect, s.collects
 		t.followTimetable(now, e)
-		_, here := invited[idOf(e)]
 		if !here {
-			e.Revoked = leftAccount(e, joined[e.ID])
+			e.Revoked = leftAccount(e, joined()[e.ID])
 		}
 		e.Moved = !here && !e.Revoked.IsZero()
 		e.Orphaned = !e.Online && t.o.Orphaned != nil && t.o.Orphaned(e)
@@ -374,8 +373,7 @@ func (t *Tracker) devices(now time.Time) (invited map[id]standing, replaced []re
 	}
 	list := t.o.Devices()
 	invited = make(map[id]standing, len(list))
-	for i := range list {
-		d := &list[i]
+	for _, d := range list {
 		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
 		invited[next] = standing{
 			revoked: d.Revoked, expect: d.Expect, imports: d.Imports,

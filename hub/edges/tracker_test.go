@@ -235,8 +235,8 @@ func TestDevices(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("old", 0), edge("out", 0))
 	h.pass(20*time.Second, scanInterval)
 	h.edges = nil
-	h.o.Devices = func() []devices.Device {
-		return []devices.Device{{Name: "till", Key: "UNEW", Former: []string{"UOLD"}}, {Name: "out", Key: "UOUT", Revoked: noon}}
+	h.o.Devices = func() []*devices.Device {
+		return []*devices.Device{{Name: "till", Key: "UNEW", Former: []string{"UOLD"}}, {Name: "out", Key: "UOUT", Revoked: noon}}
 	}
 	h.pass(20*time.Second, scanInterval)
 	expect := func(till string) {

@@ -18,10 +18,10 @@ func (t *Tracker) delivering() delivering {
 	if t.o.Devices == nil {
 		return nil
 	}
-	all, invited := delivering{}, t.o.Devices()
-	for i := range invited {
-		delivers := func(im plan.Import) bool { return im.Deliver }
-		if d := &invited[i]; d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, delivers) {
+	all := delivering{}
+	delivers := func(im plan.Import) bool { return im.Deliver }
+	for _, d := range t.o.Devices() {
+		if d.Revoked.IsZero() && slices.ContainsFunc(d.Imports, delivers) {
 			for _, key := range append(slices.Clip(d.Former), d.Key) {
 				all[key] = d
 			}

@@ -56,12 +56,12 @@ type modelShop struct {
 func startYear(t *testing.T, first time.Time) *year {
 	y := &year{hub: startShops(t, 20), rand: rand.New(rand.NewPCG(1, uint64(first.Unix()))), agenda: map[int64][]func(){}, seen: map[string]int{}}
 	y.now = first.Add(-time.Hour)
-	var invited []devices.Device
+	var invited []*devices.Device
 	for _, e := range y.edges {
 		s := &modelShop{Edge: e}
 		y.link(s)
 		y.shops = append(y.shops, s)
-		invited = append(invited, devices.Device{Name: e.Name, Key: e.ID, Rights: devices.Rights{Expect: map[string]plan.Expect{"SALES": {Within: time.Hour, Open: true}}}})
+		invited = append(invited, &devices.Device{Name: e.Name, Key: e.ID, Rights: devices.Rights{Expect: map[string]plan.Expect{"SALES": {Within: time.Hour, Open: true}}}})
 	}
 	clustered := y.shops[len(y.shops)-1]
 	clustered.Site, clustered.Below = true, &fleet.Below{}
@@ -71,7 +71,7 @@ func startYear(t *testing.T, first time.Time) *year {
 		t.Fatal(err)
 	}
 	o := y.o
-	o.Calendar, o.Devices = func(string) *hours.Calendar { return calendar }, func() []devices.Device { return invited }
+	o.Calendar, o.Devices = func(string) *hours.Calendar { return calendar }, func() []*devices.Device { return invited }
 	o.Links, o.Books = y.links, &BookOptions{Registry: noInvitations{}, Ask: y.answer}
 	y.Tracker = newTracker(o, y.now)
 	return y

@@ -26,19 +26,17 @@ type Activity struct {
 // Accept converts the activity that an edge has reported to the hub's clock, and drops impossible
 // values. ahead is how far the edge's clock is ahead.
 func (a *Activity) Accept(ahead time.Duration, now time.Time) {
-	times := []*time.Time{&a.LastMessage, &a.Began}
+	accept := func(t time.Time) time.Time {
+		here := t.Add(-ahead.Round(time.Minute)) // round, so that jitter does not change the time
+		if t.IsZero() || here.Year() < 1970 || here.After(now.Add(time.Minute)) {
+			return time.Time{}
+		}
+		return here
+	}
+	a.LastMessage, a.Began = accept(a.LastMessage), accept(a.Began)
 	if a.Sources != nil {
 		a.Sources = new(*a.Sources)
-		times = append(times, &a.Sources.Quiet.Since)
-	}
-	for _, t := range times {
-		switch here := t.Add(-ahead.Round(time.Minute)); { // round, so that jitter does not change the time
-		case t.IsZero():
-		case here.Year() < 1970, here.After(now.Add(time.Minute)):
-			*t = time.Time{}
-		default:
-			*t = here
-		}
+		a.Sources.Quiet.Since = accept(a.Sources.Quiet.Since)
 	}
 	if c := a.Census; c != (sources.Census{}) && (c.Learnt < 0 || c.Learnt > sources.Max || c.Expect.Validate() != nil) {
 		a.Census = sources.Census{}

@@ -40,10 +40,16 @@ func (h *Hub) keepEnded(of login, last *fleet.Edge) {
 	h.ended[of] = *last
 }
 
+// endedMeanwhile is the room for links that end while the others are described.
+const endedMeanwhile = 4
+
 // FleetAndEnded is [Hub.Fleet], followed by the last state of each edge's latest link that has ended.
 // Those are not online, and lack live entries. Of the imports they have only what the edge has reported.
 func (h *Hub) FleetAndEnded(now time.Time) []fleet.Edge {
-	list := h.Fleet(now) // first, so that a link that ends meanwhile is not missed
+	h.mu.Lock()
+	room := len(h.ended) + endedMeanwhile
+	h.mu.Unlock()
+	list := h.fleet(now, room) // first, so that a link that ends meanwhile is not missed
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	maps.DeleteFunc(h.ended, func(_ login, e fleet.Edge) bool { return now.Sub(e.Seen) > endedTTL })

@@ -179,9 +179,12 @@ func (e *Edge) Fleet() fleet.Edge {
 }
 
 // Fleet describes the edges that are connected.
-func (h *Hub) Fleet(now time.Time) []fleet.Edge {
+func (h *Hub) Fleet(now time.Time) []fleet.Edge { return h.fleet(now, 0) }
+
+// fleet is [Hub.Fleet] with room for more edges. An Edge is too large for a list that grows.
+func (h *Hub) fleet(now time.Time, room int) []fleet.Edge {
 	conns := h.conns()
-	list := make([]fleet.Edge, len(conns))
+	list := make([]fleet.Edge, len(conns), len(conns)+room)
 	for i, c := range conns {
 		<-c.Ready() // the welcome follows the registration at once; without its features, the edge would seem older than 0.4
 		e := &list[i]
