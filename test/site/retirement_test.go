@@ -78,6 +78,13 @@ func TestRetirement_ShopClosesWithOneCommand(t *testing.T) {
 		r.Must("revoke", r.closeDown("leeds"))
 		r.wantWell()
 		r.wantPast("leeds closed")
+		var report book.Report
+		r.Must("reconcile", r.anyNode().Do(book.ReportCommand, book.Request{Interval: book.Interval{Until: time.Now()}}, &report))
+		for _, p := range report.Blocks[0].Shops[0].Periods {
+			if p.Cause == book.Revoked && (p.Missing == nil || *p.Missing != 0) {
+				r.T.Errorf("the sheet has no total, because the signed time is %+v", p)
+			}
+		}
 		r.wantHistory("leeds", "closed for good")
 		_, err := r.anyNode().Retire("leeds", true, "")
 		r.wantRefusal(err, "may be stolen")

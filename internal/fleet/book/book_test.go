@@ -204,7 +204,7 @@ func TestReplacement(t *testing.T) {
 		old.SignOff = Signature{At: s.now, Reason: "dead"}
 		s.step("complete 1 waiting")
 		old.replace(1)
-		s.step("complete 1 closed:edge_replaced 3 complete 4 waiting")
+		s.step("complete 1 closed:edge_replaced:0 3 complete 4 waiting")
 		s.wantAlarm(false)
 		old.Dialed = s.now
 		s.step("complete 1 closed 3 waiting:returned")
