@@ -16,6 +16,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/retry"
 )
 
@@ -190,7 +191,8 @@ func (v *periodView) countProblem(b *book.Block) string {
 func (v *periodView) takenProblem(b *book.Block) string {
 	var edges []string
 	for _, row := range v.sheet(b) {
-		if row.taken {
+		cancellations := row.Edge == "" && plan.NamesReceipts(b.Stream) // nobody can send them again, and a restored hub has its own alarm
+		if row.taken && !cancellations {
 			edges = append(edges, row.edgeText())
 		}
 	}

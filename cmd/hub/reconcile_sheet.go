@@ -223,8 +223,8 @@ func (c *blockCount) taken(t *sink.Tally, s surplus, periods []book.Period, day 
 	})
 }
 
-// unexplained counts the extra rows that no edit has moved to their time.
-func unexplained(t *sink.Tally) int64 { return t.Extra() - int64(t.Moved) }
+// unexplained counts the extra rows that nobody has entered, or moved to their time.
+func unexplained(t *sink.Tally) int64 { return t.Extra() - int64(t.ByHand+t.Moved) }
 
 // surplus has the sum of all edges' unexplained rows, by the start of their day. A row with another edge cancels out.
 type surplus map[int64]int64

@@ -158,6 +158,12 @@ func TestSheet(t *testing.T) {
 			},
 			"10,9,0,0,0,complete,,10,0,1,0,0,0,0", "10,11,0,0,0,complete,,10,0,0,0,0,0,1", 0,
 		},
+		"a row was entered by hand, and a restore has taken nothing": {
+			func(d *twoDays) {
+				d.count.Rewound, d.count.Tallies[0].Rows, d.count.Tallies[0].ByHand = hour(50), 12, 2
+			},
+			"10,12,0,0,0,complete,,10,0,,,,,2", plain, 0,
+		},
 		"rows have another edge, and a restore has taken nothing": {
 			func(d *twoDays) {
 				d.count.Rewound, d.count.Tallies[0].Rows = hour(50), 12
@@ -235,6 +241,18 @@ func TestSheetLineWithoutEdge(t *testing.T) {
 		row := d.view().sheet(&d.block)[0]
 		if got := fmt.Sprintf("%s %s %s", row.State, row.Acknowledged, row.Lost); row.Edge != "" || got != c.want {
 			t.Errorf("%s: the line of %q has %s, want %s", name, row.Edge, got, c.want)
+		}
+	}
+}
+
+func TestRestoreTakesTheHubsOwnMessage(t *testing.T) {
+	for stream, want := range map[string]int{"SALES": app.ExitFailure, "ORDERS_RECEIPTS": 0} {
+		d := newTwoDays()
+		d.block.Stream, d.count.Rewound = stream, hour(30)
+		d.count.Tallies = append([]sink.Tally{{Since: hour(0), Messages: 3, Rows: 4}}, d.count.Tallies...)
+		v := d.view()
+		if code, row := app.ExitCode(v.verdict()), v.sheet(&d.block)[0]; code != want || row.Messages != unknownFigure {
+			t.Errorf("%s: the exit code is %d, want %d; the line is %+v", stream, code, want, row)
 		}
 	}
 }

@@ -129,6 +129,7 @@ type Tally struct {
 	// These come from the table.
 	Rows   uint64 `json:"rows,omitempty"`
 	NoData uint64 `json:"no_data,omitempty"` // rows whose column data is NULL
+	ByHand uint64 `json:"by_hand,omitempty"` // rows without a sequence, which no sink has written
 
 	// These come from the table's records of changes.
 	Deleted   uint64 `json:"deleted,omitempty"`
@@ -150,6 +151,7 @@ func (t *Tally) Add(o Tally) {
 	t.Duplicates += o.Duplicates
 	t.Missing += o.Missing
 	t.NoData += o.NoData
+	t.ByHand += o.ByHand
 	t.Refilled += o.Refilled
 	t.Deleted += o.Deleted
 	t.Corrected += o.Corrected

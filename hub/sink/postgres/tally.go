@@ -24,7 +24,7 @@ var findRecordsEnd = strings.Replace(findSliceEnd, "{table} WHERE", "{changes} W
 // tallyRows counts each edge's rows from $1 up to $2.
 const tallyRows = `
 SELECT coalesce(json_agg(t), '[]') FROM (
-	SELECT edge, count(*) AS rows, count(*) FILTER (WHERE data IS NULL) AS no_data
+	SELECT edge, count(*) AS rows, count(*) FILTER (WHERE data IS NULL) AS no_data, count(*) FILTER (WHERE coalesce(seq, 0) <= 0) AS by_hand
 	FROM {table} WHERE time >= $1 AND time < $2 GROUP BY edge) t`
 
 // Tally implements [sink.Table].

@@ -56,6 +56,11 @@ func testTallyOfChanges(f fixture) {
 		day, next           figures
 	}{
 		{name: "accident", change: remove},
+		{
+			name:   "another by hand",
+			change: `INSERT INTO sales SELECT time, gen_random_uuid(), edge, subject, data, raw, headers, 0, stored FROM sales`,
+			day:    of(sink.Tally{Rows: 2, ByHand: 1}),
+		},
 		{name: "voided", change: reason + remove, day: of(sink.Tally{Deleted: 1})},
 		{name: "corrected twice", change: reason + correct + correct, day: of(sink.Tally{Rows: 1, Corrected: 1})},
 		{name: "corrected and voided", change: correct + reason + remove, day: of(sink.Tally{Deleted: 1})},

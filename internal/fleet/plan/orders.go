@@ -47,7 +47,12 @@ func OrdersImport(from string, o Orders) Import {
 }
 
 // ReceiptsStream returns the name of the stream that has the receipts for a stream of orders.
-func ReceiptsStream(orders string) string { return orders + "_RECEIPTS" }
+func ReceiptsStream(orders string) string { return orders + receiptsSuffix }
+
+const receiptsSuffix = "_RECEIPTS"
+
+// NamesReceipts reports whether a stream's name is that of a [ReceiptsStream].
+func NamesReceipts(stream string) bool { return strings.HasSuffix(stream, receiptsSuffix) }
 
 // HasOrders reports whether the import brings orders.
 func (i Import) HasOrders() bool { return i.Orders != Orders{} }
