@@ -42,14 +42,15 @@ func uplinkOf(r *devices.Rights, report *fleet.Edge) uplink {
 	return up
 }
 
-// takes reports whether some subject of a pattern is known to reach the hub.
+// takes reports whether all subjects of a pattern are known to reach the hub, but for those that `except` picks out.
 func (up uplink) takes(pattern string) bool {
-	return slices.ContainsFunc(up.sets, subject.SetOf(pattern).Overlaps)
+	return slices.ContainsFunc(up.sets, func(s subject.Set) bool { return s.Names(pattern) })
 }
 
-// judges reports whether a right to publish tells which of its subjects stay at the edge. A wide one says little
-// about what its client sends.
-func (up uplink) judges(pattern string) bool { return !up.unknown && !subject.LeadingWildcard(pattern) }
+// isNarrow reports whether a right to publish tells what its client sends.
+func isNarrow(pattern string) bool {
+	return !subject.LeadingWildcard(pattern) && !subject.Internal(pattern)
+}
 
 // userOf names a planned user among the edges of one account.
 type userOf struct{ account, name string }
@@ -74,6 +75,20 @@ func (all routes) add(r *devices.Rights) {
 	}
 }
 
+// suppose adds the narrow rights at an edge that sends subjects which the hub does not know.
+func (all routes) suppose(r *devices.Rights) {
+	if !uplinkOf(r, nil).unknown {
+		return
+	}
+	for _, user := range r.Clients.All() {
+		for _, pattern := range user.Publishes() {
+			if isNarrow(pattern) {
+				all[userOf{r.Account, user.Name}][pattern] = true
+			}
+		}
+	}
+}
+
 // missing returns the sorted parts of a user's pattern that reach the hub from elsewhere, but not through up.
 func (all routes) missing(u *devices.Updated, user, pattern string, up uplink) (parts []string) {
 	for route := range all[userOf{u.Account, user}] {
@@ -91,6 +106,7 @@ func (j *judge) edgeRoutes() routes {
 	all := routes{}
 	for i := range j.Targets {
 		all.add(&j.Targets[i].Rights)
+		all.suppose(&j.Targets[i].Rights)
 	}
 	return all
 }
@@ -125,7 +141,7 @@ func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []stri
 			}
 			switch parts := j.ofEdges().missing(u, user.Name, pattern, up); {
 			case len(parts) == 0:
-			case up.judges(pattern):
+			case !up.unknown:
 				stranded = append(stranded, parts...)
 			default:
 				const note = "user %s may publish on %s, which other edges send to the hub; if it does, see that this edge exports that too"
@@ -137,14 +153,15 @@ func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []stri
 }
 
 // absent returns a doubt about the users that have no client at the edge yet, and some of whose messages would stay
-// there. A machine may move between two groups that have its user, without a change of plans.
+// there. A machine may move between two groups that have its user, without a change of plans. Each new edge
+// would have this doubt, so it needs a narrow right and a known route.
 func (j *judge) absent(u *devices.Updated) []devices.Harm {
 	report := j.Reports[u.Key]
 	up, before := uplinkOf(&u.Rights, report), uplinkOf(&u.Before, nil)
 	var stranded []string
 	for _, user := range u.Clients.All() {
 		for _, pattern := range user.Publishes() {
-			if up.judges(pattern) && !hasClient(report, user.Name) {
+			if !up.unknown && isNarrow(pattern) && !hasClient(report, user.Name) {
 				stranded = append(stranded, j.ofGroups().missing(u, user.Name, pattern, up)...)
 			}
 		}

@@ -93,6 +93,19 @@ func TestMachineMovesToAGroupThatExportsAPart(t *testing.T) {
 	})
 }
 
+func TestMachineMovesToAGroupWithANarrowerExport(t *testing.T) {
+	run(t, func(c *chain) {
+		bakery := withOvens(group("leeds", oven))
+		counting := strings.Replace(withOvens(everyShop(oven)), `subjects: ["topic oven/#"]`, `subjects: ["topic oven/count"]`, 1)
+		c.apply(bakery + counting)
+		york := c.open("york", consent+mqttPort)
+		c.publishAtYork(york, "oven", "oven/batch")
+		c.wantAlarms("export_missing")
+		c.apply(bakery + withOvens(everyShop(oven)))
+		c.wantAlarms("")
+	})
+}
+
 func TestWhichNewUsersAreQuestioned(t *testing.T) {
 	const users = `clients { users: [{ user: %s, passwords: [jan], permissions { publish: [%s], subscribe: "cmd.>" } }] }`
 	const ovens, confirm, note = `exports: [{ subjects: ["oven.>"], to: OVENS }]`, "--yes", "note"
@@ -102,7 +115,12 @@ func TestWhichNewUsersAreQuestioned(t *testing.T) {
 		"one export of two":    {`"oven.a.>"`, both, `exports: [{ subjects: ["oven.*.count"], to: OVENS }]`, confirm},
 		"live at the old edge": {`"oven.>"`, `live: [{ up: "oven.>" }]`, sales, confirm},
 		"left out":             {`"oven.a.>"`, ovens, `exports: [{ subjects: ["oven.>"], except: ["oven.a.>"], to: OVENS }]`, confirm},
-		"wide rights":          {`">"`, ovens, sales, note},
+		"a narrower export":    {`"oven.a.>"`, ovens, `exports: [{ subjects: ["oven.*.count"], to: OVENS }]`, confirm},
+		"wide rights":          {`">"`, ovens, sales, confirm},
+		"a stream before":      {`"oven.>"`, `exports: [{ stream: OVENS, to: OVENS }]`, sales, confirm},
+		"only the API before":  {`"$JS.API.>"`, `exports: [{ stream: OVENS, to: OVENS }]`, sales, ""},
+		"a part left out":      {`"oven.>"`, ovens, `exports: [{ subjects: ["oven.>"], except: ["oven.*.debug"], to: OVENS }]`, ""},
+		"wide, same exports":   {`">"`, ovens, ovens, ""},
 		"an exported stream":   {`"oven.>"`, ovens, `exports: [{ stream: OVENS, to: OVENS }]`, note},
 		"live at the new edge": {`"oven.>"`, ovens, `live: [{ up: "oven.>" }]`, ""},
 		"no parent topic":      {`"topic oven/#"`, `exports: [{ subjects: ["topic oven/#"], to: OVENS }]`, ovens, ""},
