@@ -76,8 +76,21 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 	for s, reader := range m.sunk(m.Node.Config().Sinks) {
 		add(s, reader, true)
 	}
+	addFilters := func(s change.Stream, reader string, filters []string) {
+		if use, wanted := streams[s]; wanted && len(filters) > 0 {
+			use.Filtered = append(use.Filtered, change.FilteredReader{Text: reader, Filters: filters})
+			streams[s] = use
+		}
+	}
 	for _, d := range m.Node.Config().Deliver {
-		add(change.Stream{Account: d.Account, Name: d.Stream}, "`deliver`", false)
+		s := change.Stream{Account: d.Account, Name: d.Stream}
+		add(s, "`deliver`", false)
+		addFilters(s, "`deliver`", d.Subjects)
+		for _, b := range m.Node.Config().Bridges() {
+			if b.Account == cmp.Or(d.Account, accounts.Global) {
+				addFilters(s, "bridge "+b.Name, config.FilterSubjects(b.Out...))
+			}
+		}
 	}
 	for _, x := range m.Node.Config().Exports { // only a site has any
 		add(change.Stream{Account: x.Account, Name: x.Stream}, headOffice, false)
@@ -87,10 +100,7 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 	for _, r := range readers {
 		s := change.Stream{Account: r.Account, Name: r.Stream}
 		add(s, r.Text, false)
-		if use, wanted := streams[s]; wanted && len(r.Filters) > 0 {
-			use.Filtered = append(use.Filtered, change.FilteredReader{Text: r.Text, Filters: r.Filters})
-			streams[s] = use
-		}
+		addFilters(s, r.Text, r.Filters)
 	}
 	for i := range targets {
 		for _, im := range targets[i].Imports {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
@@ -76,6 +77,25 @@ func TestPlantBehindPatternsForOnePrefix(t *testing.T) {
 				york("data.sale", "4")
 				w.expect(w.cloud, "3", "4")
 				w.well(w.hubs...)
+			})
+		})
+	}
+}
+
+func TestNewPrefixIsQuestioned(t *testing.T) {
+	for name, c := range map[string]struct{ subjects, out, reader string }{
+		"deliver": {`"*.data.>"`, `"+/data/#"`, "`deliver`"},
+		"out":     {`"*.data.>", "uk.*.data.>"`, `"+/data/#"`, "bridge main"},
+		"neither": {`"*.data.>", "uk.*.data.>"`, `"+/data/#", "uk/+/data/#"`, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			settings := ours(login+`as: onward, out: [`+c.out+`]`) + `deliver: [{ stream: SALES, subjects: [` + c.subjects + `] }]`
+			run(t, 1, settings, func(w *world) {
+				w.addSeller("york", w.hub, "york")("data.sale", "1")
+				x := plan.Export{Subjects: []string{"data.>", "log.>"}, To: "SALES"}
+				req := planning.SetRequest{Pattern: "york", Edit: devices.Edit{Prefix: new("uk.york"), Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
+				w.Must("set the prefix", w.hub.Do(req.Command(), req, &[]planning.SetResult{}))
+				w.wantText(health.ExportFiltered, c.reader)
 			})
 		})
 	}
