@@ -95,7 +95,7 @@ func deliverSpec(n *app.Node, c config.Delivery) deliverer.Spec {
 		Misdated:     (&edgeClocks{node: n, account: c.Account}).misdated,
 		CheckBridges: checkBridgesOf(n, c),
 		Mismatch:     (&subjectCheck{node: n, Delivery: c}).mismatch,
-		Oversights:   newPrefixCheck(n, c).oversights,
+		Oversights:   []deliverer.OversightFinder{newPrefixCheck(n, c).oversights, newTypoCheck(n, c).oversights},
 	}
 	if member := clusterNode(n); member != nil {
 		spec.AskNodes = func(ctx context.Context, q *deliverer.Query) ([]deliverer.Answer, error) {

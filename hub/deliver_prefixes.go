@@ -1,13 +1,11 @@
 package hub
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
 
 	"petiole/hub/devices"
-	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
@@ -19,26 +17,17 @@ import (
 // A wildcard for the edges' prefix stands for one token. So *.pos.> misses the edges below a site, and others with a
 // longer prefix, while the rest still match. This file finds that in `deliver`, and in the bridges' `out`.
 
-// selection is the `subjects` of an entry in `deliver`, or the `out` of a bridge.
-type selection struct {
-	bridge   string   // empty for `deliver`
-	written  []string // subjects, or a bridge's topic filters
-	subjects []string
-}
-
 // widening is a pattern that a selection needs for the messages of one export.
 type widening struct {
-	of       *selection
-	written  string
-	subjects []string
-	site     string // the edge that must be a site for this to apply; may be empty
+	pattern
+	site string // the edge that must be a site for this to apply; may be empty
 }
 
 // prefixCheck finds the messages that a selection misses only for the length of their prefix. Only its deliverer calls it.
 type prefixCheck struct {
 	config.Delivery
 	node       *app.Node
-	selections []*selection // that of `deliver` comes first
+	selections []*selection
 
 	stale     <-chan struct{}       // is closed when the plans change
 	widenings map[string][]widening // by the export's prefix; nil until the plans are read
@@ -48,16 +37,10 @@ type prefixCheck struct {
 }
 
 func newPrefixCheck(n *app.Node, c config.Delivery) *prefixCheck {
-	selections := []*selection{{written: c.Subjects, subjects: c.Subjects}}
-	for _, b := range n.Config().Bridges() {
-		if b.Account == cmp.Or(c.Account, accounts.Global) {
-			selections = append(selections, &selection{b.Name, b.Out, config.FilterSubjects(b.Out...)})
-		}
-	}
-	return &prefixCheck{Delivery: c, node: n, selections: selections}
+	return &prefixCheck{Delivery: c, node: n, selections: selectionsOf(n, c)}
 }
 
-// oversights is [deliverer.Spec.Oversights].
+// oversights is a [deliverer.OversightFinder].
 func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliverer.Oversight) {
 	c.followPlans()
 	if len(c.widenings) == 0 {
@@ -78,10 +61,7 @@ func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) str
 func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix, subj string, mapped func(string) string) []deliverer.Oversight {
 	delivered := subject.MatchesAny(c.Subjects, subj)
 	for _, w := range c.widenings[prefix] {
-		seen := subj
-		if w.of.bridge != "" {
-			seen = mapped(subj)
-		}
+		seen := w.of.sees(subj, mapped)
 		if subject.MatchesAny(w.of.subjects, seen) || !subject.MatchesAny(w.subjects, seen) {
 			continue
 		}
@@ -161,10 +141,7 @@ func (c *prefixCheck) readPlans(targets []devices.Target) {
 
 // addWidenings adds what one pattern of a selection needs for each export.
 func (c *prefixCheck) addWidenings(s *selection, written string, exports []prefixedExport) {
-	separator, wildcard, subjectsOf := ".", "*", func(list ...string) []string { return list }
-	if s.bridge != "" {
-		separator, wildcard, subjectsOf = "/", "+", config.FilterSubjects
-	}
+	separator, wildcard, _ := s.syntax()
 	tokens := strings.Split(written, separator)
 	first := slices.Index(tokens, wildcard)
 	if first < 0 {
@@ -174,7 +151,7 @@ func (c *prefixCheck) addWidenings(s *selection, written string, exports []prefi
 	for end < len(tokens) && tokens[end] == wildcard {
 		end++
 	}
-	head := subjectsOf(strings.Join(tokens[:end], separator))
+	head := s.pattern(strings.Join(tokens[:end], separator)).subjects
 	fitsHead := func(x prefixedExport) bool { return subject.MatchesAny(head, x.prefix) }
 	if first > 0 && !slices.ContainsFunc(exports, fitsHead) { // it names an edge, unlike shops.*.pos.>
 		return
@@ -183,7 +160,7 @@ func (c *prefixCheck) addWidenings(s *selection, written string, exports []prefi
 		add := func(at, wildcards int, site string) {
 			if wildcards > 0 {
 				wider := strings.Join(slices.Concat(tokens[:at], slices.Repeat([]string{wildcard}, wildcards), tokens[at:]), separator)
-				c.widenings[x.prefix] = append(c.widenings[x.prefix], widening{s, wider, subjectsOf(wider), site})
+				c.widenings[x.prefix] = append(c.widenings[x.prefix], widening{s.pattern(wider), site})
 			}
 		}
 		length := subject.NumTokens(x.prefix)

@@ -39,23 +39,28 @@ func (c *subjectCheck) mismatch(missed string) error {
 }
 
 func (c *subjectCheck) readPlans() {
-	c.asked, c.planned, c.reached = time.Now(), false, false
-	registry, cfg := registryOf(c.node), streamsOf(c.node).Config(cmp.Or(c.Account, accounts.Global), c.Stream)
+	exported, planned := plannedSubjects(c.node, c.Delivery)
+	c.asked, c.planned, c.reached = time.Now(), planned, subject.AnyOverlap(c.Subjects, exported)
+}
+
+// plannedSubjects returns the subjects that the plans export to an entry's stream, and whether it knows of any such export.
+func plannedSubjects(n *app.Node, c config.Delivery) (subjects []string, planned bool) {
+	registry, cfg := registryOf(n), streamsOf(n).Config(cmp.Or(c.Account, accounts.Global), c.Stream)
 	if registry == nil || cfg == nil || cfg.SubjectTransform != nil {
-		return
+		return nil, false
 	}
 	for _, t := range registry.Targets() {
 		for _, x := range plan.WithUnreduced(t.Exports) {
 			if t.Account != c.Account || x.To != c.Stream {
 				continue
 			}
-			c.planned = true
 			if x.Stream != "" || x.Reduce != "" { // only the edge knows these subjects
 				x.Subjects = []string{">"}
 			}
-			c.reached = c.reached || subject.AnyOverlap(c.Subjects, subjectsAtHub(x))
+			subjects, planned = append(subjects, subjectsAtHub(x)...), true
 		}
 	}
+	return subjects, planned
 }
 
 // subjectsAtHub returns an export's subjects with its prefix.

@@ -3,10 +3,12 @@ package spelling
 
 import "strings"
 
+var withoutJoiners = strings.NewReplacer("-", "", "_", "")
+
 // Nearest returns the known name that typed is most likely a misspelling of, or "". It ignores
 // case, hyphens and underscores.
 func Nearest(typed string, known []string) string {
-	norm := func(s string) string { return strings.ToLower(strings.NewReplacer("-", "", "_", "").Replace(s)) }
+	norm := func(s string) string { return strings.ToLower(withoutJoiners.Replace(s)) }
 	t := norm(typed)
 	best, dist := "", 1+max(1, len(t)/3)
 	for _, k := range known {

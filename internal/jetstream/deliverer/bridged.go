@@ -38,7 +38,7 @@ func (d *deliverer) awaitBridges(spec *Spec, b *batch) error {
 	if cause := unbridged.cause(); cause != d.unbridged.get().cause {
 		d.unbridged.set(cause)
 		const text = "passes its bridges by, because %s, such as those on %.100q: correct `out` and reload, unless it is meant for rarer messages; " +
-			"then run `hub ack`. The messages so far do not follow, but the stream has them"
+			"then run `hub ack`. " + sendSkipped
 		d.set.o.RecordEvent(condition(health.BridgeDropped, d.id, text, cause, unbridged.Example).Occurred(1, time.Now()))
 	}
 	return nil

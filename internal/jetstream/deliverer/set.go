@@ -34,7 +34,6 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/storage"
 )
 
 // Options are the parts of a node that its deliverers use. All are required.
@@ -67,8 +66,8 @@ type Spec struct {
 	// CheckBridges returns why bridges would miss the messages on these subjects, or nil. It is nil if no bridge is
 	// meant to get the stream's messages.
 	CheckBridges func(subjects []string) error
-	// Oversights returns those that a batch shows. mapped applies the account's mappings. It may be nil.
-	Oversights func(msgs []storage.Message, mapped func(string) string) []Oversight
+	// Oversights find the messages that a mistake in the patterns leaves out.
+	Oversights []OversightFinder
 	// FromHub reports whether a stream with that configuration copies one of a site's head office. It may be nil.
 	FromHub func(*api.StreamConfig) bool
 	// Denies reports whether the sender may not reach a subject. It may be nil.
