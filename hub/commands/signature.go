@@ -52,11 +52,12 @@ func SignOff(ctx context.Context, books Books, d *devices.Device, reason string)
 		return none, from, fmt.Errorf("the computer of %q is linked, so nothing is changed: stop its edge, and repeat the command", d.Name)
 	case i < 0 || !MaySignOff(&edges[i]):
 		cause := "has not stopped cleanly without a backlog or an unfinished summary, nor left outside its hours"
+		remedy := "start its edge, and stop it once its last summaries and all else have arrived. If you cannot, leave out --close"
 		if i >= 0 && edges[i].Site {
-			cause = "is a site, whose edges may still have messages"
+			cause, remedy = "is a site, whose edges may still have messages", "leave out --close"
 		}
-		return none, from, fmt.Errorf("the computer of %q %s, so nothing is changed: leave out --close, "+
-			"and then fill or close the gap that `hub reconcile %s` shows", d.Name, cause, escape.ShellWord(d.Name))
+		return none, from, fmt.Errorf("the computer of %q %s, so nothing is changed: %s, and then fill or close the gap that `hub reconcile %s` shows",
+			d.Name, cause, remedy, escape.ShellWord(d.Name))
 	}
 	return devices.SignOff{Key: d.Key, Signature: Sign(ctx, reason, time.Now())}, edges[i].WaitsSince(), nil
 }
