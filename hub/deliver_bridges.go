@@ -31,10 +31,10 @@ type bridgeFeed struct {
 // checkBridgesOf returns [deliverer.Spec.CheckBridges].
 func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
 	feed := &bridgeFeed{Delivery: c, node: n}
-	for _, b := range n.Config().Bridges() {
+	for _, b := range n.Config().BridgesOf(c.Account) {
 		for _, filter := range b.Out {
-			meant := subject.AnyOverlap(c.Subjects, append(withPrefix(filter), config.FilterSubjects(filter)...))
-			if meant && b.Account == cmp.Or(c.Account, accounts.Global) {
+			meant := append(withPrefix(filter), config.FilterSubjects(filter)...)
+			if subject.AnyOverlap(c.Subjects, meant) {
 				feed.filters = append(feed.filters, filter)
 			}
 		}

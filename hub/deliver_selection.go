@@ -1,9 +1,6 @@
 package hub
 
 import (
-	"cmp"
-
-	"petiole/internal/access/accounts"
 	"petiole/internal/app"
 	"petiole/internal/config"
 )
@@ -18,10 +15,8 @@ type selection struct {
 // selectionsOf returns those that decide about an entry's messages. That of `deliver` comes first.
 func selectionsOf(n *app.Node, c config.Delivery) []*selection {
 	selections := []*selection{{written: c.Subjects, subjects: c.Subjects}}
-	for _, b := range n.Config().Bridges() {
-		if b.Account == cmp.Or(c.Account, accounts.Global) {
-			selections = append(selections, &selection{b.Name, b.Out, config.FilterSubjects(b.Out...)})
-		}
+	for _, b := range n.Config().BridgesOf(c.Account) {
+		selections = append(selections, &selection{b.Name, b.Out, config.FilterSubjects(b.Out...)})
 	}
 	return selections
 }

@@ -185,8 +185,8 @@ func (s *sinks) deliveredCopies(account string, streams []string) (names []strin
 	for _, b := range s.node.Bridges() {
 		waiting[b.Name] = b.Waiting
 	}
-	for _, b := range cfg.Bridges() {
-		if b.Account != cmp.Or(account, accounts.Global) || !slices.ContainsFunc(config.FilterSubjects(b.Out...), delivered) {
+	for _, b := range cfg.BridgesOf(account) {
+		if !slices.ContainsFunc(config.FilterSubjects(b.Out...), delivered) {
 			continue
 		}
 		name := "the broker of bridge " + b.Name

@@ -86,10 +86,8 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 		s := change.Stream{Account: d.Account, Name: d.Stream}
 		add(s, "`deliver`", false)
 		addFilters(s, "`deliver`", d.Subjects)
-		for _, b := range m.Node.Config().Bridges() {
-			if b.Account == cmp.Or(d.Account, accounts.Global) {
-				addFilters(s, "bridge "+b.Name, config.FilterSubjects(b.Out...))
-			}
+		for _, b := range m.Node.Config().BridgesOf(d.Account) {
+			addFilters(s, "bridge "+b.Name, config.FilterSubjects(b.Out...))
 		}
 	}
 	for _, x := range m.Node.Config().Exports { // only a site has any

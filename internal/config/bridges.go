@@ -242,6 +242,12 @@ func (c *Config) Bridges() (list []Bridge) {
 	return list
 }
 
+// BridgesOf returns those of [Config.Bridges] that work in an account. An empty name stands for the global account.
+func (c *Config) BridgesOf(account string) []Bridge {
+	account = cmp.Or(account, accounts.Global)
+	return slices.DeleteFunc(c.Bridges(), func(b Bridge) bool { return b.Account != account })
+}
+
 // Comparable returns b without its place in the file and its loaded certificates, for which TLS.Digest stands.
 func (b Bridge) Comparable() Bridge {
 	b.at = value{}
