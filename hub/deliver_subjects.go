@@ -39,15 +39,17 @@ func (c *subjectCheck) mismatch(missed string) error {
 }
 
 func (c *subjectCheck) readPlans() {
-	exported, planned := plannedSubjects(c.node, c.Delivery)
-	c.asked, c.planned, c.reached = time.Now(), planned, subject.AnyOverlap(c.Subjects, exported)
+	exported := plannedSubjects(c.node, c.Delivery)
+	c.asked = time.Now()
+	c.planned = len(exported) > 0
+	c.reached = subject.AnyOverlap(c.Subjects, exported)
 }
 
-// plannedSubjects returns the subjects that the plans export to an entry's stream, and whether it knows of any such export.
-func plannedSubjects(n *app.Node, c config.Delivery) (subjects []string, planned bool) {
+// plannedSubjects returns the subjects that the plans export to an entry's stream. It returns none if it cannot know them.
+func plannedSubjects(n *app.Node, c config.Delivery) (subjects []string) {
 	registry, cfg := registryOf(n), streamsOf(n).Config(cmp.Or(c.Account, accounts.Global), c.Stream)
 	if registry == nil || cfg == nil || cfg.SubjectTransform != nil {
-		return nil, false
+		return nil
 	}
 	for _, t := range registry.Targets() {
 		for _, x := range plan.WithUnreduced(t.Exports) {
@@ -57,10 +59,10 @@ func plannedSubjects(n *app.Node, c config.Delivery) (subjects []string, planned
 			if x.Stream != "" || x.Reduce != "" { // only the edge knows these subjects
 				x.Subjects = []string{">"}
 			}
-			subjects, planned = append(subjects, subjectsAtHub(x)...), true
+			subjects = append(subjects, subjectsAtHub(x)...)
 		}
 	}
-	return subjects, planned
+	return subjects
 }
 
 // subjectsAtHub returns an export's subjects with its prefix.

@@ -90,8 +90,8 @@ func (c *typoCheck) isMistyped(p pattern, meant string) bool {
 		return true
 	}
 	// Shops and machines are numbered, so it may name one that is still silent.
-	exported, planned := plannedSubjects(c.node, c.Delivery)
-	return planned && !subject.AnyOverlap(p.subjects, exported)
+	exported := plannedSubjects(c.node, c.Delivery)
+	return len(exported) > 0 && !subject.AnyOverlap(p.subjects, exported)
 }
 
 func withoutDigits(s string) string { return strings.Join(strings.FieldsFunc(s, unicode.IsDigit), "") }
