@@ -86,6 +86,7 @@ func Count(e *jetstream.Engine, positions []Position) (led []Backlog) {
 }
 
 // mergeImports completes the imports of a connected edge with what the tracker knew before.
+// It gives is a copy of its list, which later steps may change.
 func (e *entry) mergeImports(now time.Time, is *fleet.Edge) {
 	is.Imports = slices.Clone(is.Imports)
 	omitted := map[string]time.Time{}
