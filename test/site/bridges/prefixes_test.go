@@ -50,6 +50,11 @@ func feeding(subjects, out string) string {
 	return ours(login+`as: onward, in: "+/cmd/#", out: [`+out+`]`) + `deliver: [{ stream: SALES, subjects: [` + subjects + `] }]`
 }
 
+// selecting is [feeding] without `in`.
+func selecting(subjects, out string) string {
+	return ours(login+`as: onward, out: [`+out+`]`) + `deliver: [{ stream: SALES, subjects: [` + subjects + `] }]`
+}
+
 func TestPlantBehindPatternsForOnePrefix(t *testing.T) {
 	const bothSubjects = `"*.data.>", "*.*.data.>"`
 	for _, nodes := range []int{1, 3} {
@@ -89,7 +94,7 @@ func TestNewPrefixIsQuestioned(t *testing.T) {
 		"neither": {`"*.data.>", "uk.*.data.>"`, `"+/data/#", "uk/+/data/#"`, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			settings := ours(login+`as: onward, out: [`+c.out+`]`) + `deliver: [{ stream: SALES, subjects: [` + c.subjects + `] }]`
+			settings := selecting(c.subjects, c.out)
 			run(t, 1, settings, func(w *world) {
 				w.addSeller("york", w.hub, "york")("data.sale", "1")
 				x := plan.Export{Subjects: []string{"data.>", "log.>"}, To: "SALES"}
@@ -116,7 +121,7 @@ func TestWhichOmissionsRaiseAnAlarm(t *testing.T) {
 		"other below":   {`"*.data.>", "*.*.data.>"`, `"+/data/#", "+/+/data/#"`, "york", "gw", "log.data.x", false, "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			settings := ours(login+`as: onward, out: [`+c.out+`]`) + `deliver: [{ stream: SALES, subjects: [` + c.subjects + `] }]`
+			settings := selecting(c.subjects, c.out)
 			run(t, 1, settings, func(w *world) {
 				above := w.hub
 				if !c.direct {

@@ -28,7 +28,7 @@ func TestWhichPatternsSeemMistyped(t *testing.T) {
 		"another selection": {all, leeds + `"yrok/log/#"`, "york", "log.line", "", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			settings := ours(login+`as: onward, out: [`+c.out+`]`) + `deliver: [{ stream: SALES, subjects: [` + c.subjects + `] }]`
+			settings := selecting(c.subjects, c.out)
 			run(t, 1, settings, func(w *world) {
 				w.addSeller("leeds", w.hub, "leeds")("data.sale", "1")
 				w.reload(settings, w.hub) // only the stream remembers what has matched
