@@ -44,7 +44,7 @@ type proposalResult chan metaResponse
 type stateChange struct {
 	keys       []meta.Key // the streams
 	all        bool       // any stream may be affected
-	onlyValues bool
+	onlyValues bool       // or nothing, if the commands were refused
 }
 
 func newMachine(disk files, version int, onChange func(stateChange)) *machine {
@@ -126,7 +126,7 @@ func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
 	m.onChange(stateChange{
 		keys:       changed,
 		all:        !slices.Equal(before.Nodes, after.Nodes),
-		onlyValues: len(changed) == 0 && after.DiffersOnlyInValues(before),
+		onlyValues: len(results) > 0 && len(changed) == 0 && after.DiffersOnlyInValues(before),
 	})
 	m.unsaved.Wake()
 	return results, nil

@@ -287,7 +287,11 @@ func TestValuesWakeNoWatcherOfStreams(t *testing.T) {
 		defer r.node(1).Watch(func() { all.Add(1) })()
 		defer r.node(1).WatchStreams(func() { ofStreams.Add(1) })()
 		for i := range 20 {
-			r.must(r.node(1).Put(r.ctx, meta.Change{Key: fmt.Sprint("k", i), Value: []byte("v")}))
+			change := meta.Change{Key: fmt.Sprint("k", i), Value: []byte("v"), IfRev: meta.Absent}
+			r.must(r.node(1).Put(r.ctx, change))
+			if err := r.node(2).Put(r.ctx, change); !errors.Is(err, meta.ErrRevision) {
+				r.t.Fatalf("the second Put has returned %v", err)
+			}
 			synctest.Wait()
 		}
 		if all.Load() < 20 || ofStreams.Load() > 0 {

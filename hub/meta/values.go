@@ -52,7 +52,7 @@ func (s *State) DiffersOnlyInValues(since *State) bool {
 	sameStreams := s.streams == since.streams && s.tombstones == since.tombstones && s.moves == since.moves
 	sameMembers := slices.Equal(s.Nodes, since.Nodes) && slices.Equal(s.Removed, since.Removed)
 	sameEra := s.Version == since.Version && s.Recovered == since.Recovered
-	return s.values != since.values && sameStreams && sameMembers && sameEra
+	return sameStreams && sameMembers && sameEra
 }
 
 // put applies all changes or none.
