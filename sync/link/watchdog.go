@@ -209,23 +209,54 @@ func (s *uplink) avoidNarrowPath() *dialed {
 
 // avoidObstacles asks the node for obstacles. It returns a connection to a node that has fewer, or nil.
 func (s *uplink) avoidObstacles(streams []string) *dialed {
-	e, unit := s.e, s.e.conf.Timing.Reconnect
 	question, _ := json.Marshal(streams) // cannot fail: only strings
-	ctx, cancel := context.WithTimeout(s.Context(), e.conf.Timing.Attempt)
+	own := s.askObstacles(question)
+	if own == 0 {
+		return nil
+	}
+	better := s.findNode(question, own)
+	if better == nil {
+		return nil
+	}
+	// An election that has ended meanwhile has cleared this node too. If all edges moved, their load
+	// would cause the next one.
+	if s.askObstacles(question) <= better.obstacles {
+		return nil
+	}
+	r := s.e.single()
+	r.addr = better.t.lastAddr()
+	return s.e.reach(s.Context(), better.t, r)
+}
+
+// askObstacles returns the number of obstacles at the edge's node, or 0 if that does not answer.
+func (s *uplink) askObstacles(question []byte) int {
+	ctx, cancel := context.WithTimeout(s.Context(), s.e.conf.Timing.Attempt)
+	defer cancel()
 	answer, err := s.Request(ctx, topicObstacles, question)
-	cancel()
 	var own Obstacles
 	if err != nil || json.Unmarshal(answer, &own) != nil {
-		return nil
+		return 0
 	}
 	if own.Count <= 0 {
 		s.watchdog.found.Store(nil)
-		return nil
+		return 0
 	}
 	own.Text = display.Readable(display.Shorten(own.Text, maxCarrierReason))
 	if s.watchdog.found.Swap(&own) == nil {
-		e.log.Warn("work waits at this node of the hub; the edge looks for a better one", "url", s.d.t.url, "cause", own.Text)
+		s.e.log.Warn("work waits at this node of the hub; the edge looks for a better one", "url", s.d.t.url, "cause", own.Text)
 	}
+	return own.Count
+}
+
+// otherNode is a node that has answered an inquiry.
+type otherNode struct {
+	t         *target
+	obstacles int
+}
+
+// findNode returns the first other node that has fewer obstacles than own, or nil.
+func (s *uplink) findNode(question []byte, own int) *otherNode {
+	e, unit := s.e, s.e.conf.Timing.Reconnect
 	targets := e.rotation(s.d.t)
 	if _, err := netip.ParseAddr(s.d.t.host()); err == nil { // only a name may stand for other nodes too
 		targets = targets[:len(targets)-1]
@@ -233,7 +264,7 @@ func (s *uplink) avoidObstacles(streams []string) *dialed {
 	search, stop := context.WithCancel(s.Context())
 	defer stop()
 	var wg sync.WaitGroup
-	var better atomic.Pointer[dialed]
+	var better atomic.Pointer[otherNode]
 	for _, t := range targets {
 		if !t.inquiries.due() || time.Since(t.sentAway) < shunFor*unit || !e.mayCheck() {
 			continue
@@ -249,19 +280,15 @@ func (s *uplink) avoidObstacles(streams []string) *dialed {
 				return
 			}
 			t.inquiries.done(4*unit, slowAfter*unit)
-			if theirs, err := e.inquire(search, d, question); err == nil && theirs.Count < own.Count && better.CompareAndSwap(nil, d) {
+			theirs, err := e.inquire(search, d, question)
+			if err == nil && theirs.Count < own {
+				better.CompareAndSwap(nil, &otherNode{d.t, max(theirs.Count, 0)})
 				stop()
 			}
 		})
 	}
 	wg.Wait()
-	d := better.Load()
-	if d == nil {
-		return nil
-	}
-	r := e.single()
-	r.addr = d.t.lastAddr()
-	return e.reach(s.Context(), d.t, r)
+	return better.Load()
 }
 
 // reach runs one round, and returns its first connection or nil.

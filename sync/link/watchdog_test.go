@@ -122,25 +122,49 @@ func TestSlowStreamMovesNoEdge(t *testing.T) {
 	})
 }
 
+// cutOffWhile restarts the nodes with an obstacle that isCut decides. byEdge is false if the node asks itself.
+func (c *nodes) cutOffWhile(t *testing.T, isCut func(node int, byEdge bool) bool) {
+	for i, h := range c.hubs {
+		h.Close()
+		c.start(t, c.newHub(t, func(o *HubOptions) {
+			o.Config = h.conf
+			o.Config.Listen = h.Addr().String()
+			o.Obstacles = func(_ context.Context, id *auth.Identity, _ []string) (o Obstacles) {
+				if isCut(i, id != nil) {
+					o = Obstacles{Count: 1, Text: "it is cut off"}
+				}
+				return o
+			}
+		}))
+		c.hubs[i] = c.hub
+		c.hub.SetNodes(c.urls)
+	}
+}
+
+// The election ends after the edge has asked its own node, and before it asks the others.
+func TestElectionMovesNoEdge(t *testing.T) {
+	simulateNodes(t, func(t *testing.T, c *nodes) {
+		var electing atomic.Bool
+		c.cutOffWhile(t, func(_ int, byEdge bool) bool {
+			if byEdge {
+				return electing.Swap(false)
+			}
+			return electing.Load()
+		})
+		e := c.connect(t)
+		electing.Store(true)
+		time.Sleep(time.Minute)
+		if st := e.Status(); electing.Load() || st.Connects != 1 || st.Obstacle != "" {
+			t.Errorf("the edge has asked: %v: %+v", !electing.Load(), st)
+		}
+	})
+}
+
 // An idle edge leaves a node that is cut off, but only for one that is not.
 func TestCutOffNode(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
 		var cut [3]atomic.Bool
-		for i, h := range c.hubs {
-			h.Close()
-			c.start(t, c.newHub(t, func(o *HubOptions) {
-				o.Config = h.conf
-				o.Config.Listen = h.Addr().String()
-				o.Obstacles = func(context.Context, *auth.Identity, []string) (o Obstacles) {
-					if cut[i].Load() {
-						o = Obstacles{Count: 1, Text: "it is cut off"}
-					}
-					return o
-				}
-			}))
-			c.hubs[i] = c.hub
-			c.hub.SetNodes(c.urls)
-		}
+		c.cutOffWhile(t, func(node int, _ bool) bool { return cut[node].Load() })
 		e := c.connect(t)
 		for i := range cut {
 			cut[i].Store(true)
