@@ -53,6 +53,15 @@ func (e *Edge) learnTurn(data []byte) {
 	}
 }
 
+// searchTurns is about what the search for a better node and the move cost, in starts of a link.
+const searchTurns = 4
+
+// turnToSearch returns how long an obstacle must last before the edge looks for a better node. All edges of a node find
+// the same obstacles. A short one then sends few of them away, and a lasting one sends them one after another.
+func (e *Edge) turnToSearch() time.Duration {
+	return min(searchTurns*time.Duration(e.turn.Load()), latestTurn)
+}
+
 // errCrowded ends an attempt of an edge that has to wait for its turn.
 var errCrowded = errors.New("many edges are connecting to the hub")
 

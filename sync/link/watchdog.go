@@ -54,6 +54,7 @@ func (p *checkPacer) done(least, most time.Duration) {
 type watchdog struct {
 	warned chan struct{}             // the node's obstacles have changed
 	found  atomic.Pointer[Obstacles] // the node's latest answer; nil: none
+	since  time.Time                 // each answer since then has had obstacles; only watchWork's goroutine uses it
 }
 
 func (w *watchdog) onWarning([]byte) {
@@ -211,7 +212,7 @@ func (s *uplink) avoidNarrowPath() *dialed {
 func (s *uplink) avoidObstacles(streams []string) *dialed {
 	question, _ := json.Marshal(streams) // cannot fail: only strings
 	own := s.askObstacles(question)
-	if own == 0 {
+	if own == 0 || time.Since(s.watchdog.since) < s.e.turnToSearch() {
 		return nil
 	}
 	better := s.findNode(question, own)
@@ -243,6 +244,7 @@ func (s *uplink) askObstacles(question []byte) int {
 	}
 	own.Text = display.Readable(display.Shorten(own.Text, maxCarrierReason))
 	if s.watchdog.found.Swap(&own) == nil {
+		s.watchdog.since = time.Now()
 		s.e.log.Warn("work waits at this node of the hub; the edge looks for a better one", "url", s.d.t.url, "cause", own.Text)
 	}
 	return own.Count

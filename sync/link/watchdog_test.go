@@ -160,6 +160,30 @@ func TestElectionMovesNoEdge(t *testing.T) {
 	})
 }
 
+// An edge with a late turn outwaits short obstacles, however many there are.
+func TestEdgeSearchesAtItsTurn(t *testing.T) {
+	simulateNodes(t, func(t *testing.T, c *nodes) {
+		var cut atomic.Bool
+		c.cutOffWhile(t, func(node int, _ bool) bool { return node == 0 && cut.Load() })
+		e := c.connect(t)
+		e.turn.Store(int64(1000 * turnLength))
+		for range 3 {
+			cut.Store(true)
+			time.Sleep(20 * time.Second)
+			if st := e.Status(); st.Connects != 1 || st.Obstacle == "" {
+				t.Errorf("during a short obstacle: %+v", st)
+			}
+			cut.Store(false)
+			time.Sleep(10 * time.Second)
+		}
+		cut.Store(true)
+		time.Sleep(40 * time.Second)
+		if st := e.Status(); st.Connects != 2 || st.Obstacle != "" {
+			t.Errorf("after a lasting obstacle: %+v", st)
+		}
+	})
+}
+
 // An idle edge leaves a node that is cut off, but only for one that is not.
 func TestCutOffNode(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
