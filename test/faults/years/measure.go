@@ -96,8 +96,9 @@ func (w *world) logOfRound() (bytes float64) {
 	return rounds[1]
 }
 
-// settle is the time in which the hub saves the ends of the links, and PostgreSQL's sessions publish their statistics.
-const settle = 30 * time.Second
+// settle is the time in which the hub saves the ends of the links, its sink copies them, and PostgreSQL's sessions
+// publish their statistics.
+const settle = time.Minute
 
 func (w *world) measureIdle() {
 	const rowsRead = `SELECT (SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'petiole_periods') +
