@@ -59,6 +59,7 @@ type judge struct {
 	Facts
 	senders map[sending]bool
 	read    map[string][]plan.Export // by account: the distinct sources that go to streams with readers
+	tiered  map[string]bool          // the accounts that have a site with edges
 
 	ofEdges, ofGroups func() routes // built at the first use
 }
@@ -97,15 +98,19 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 }
 
 func newJudge(p *devices.Proposal, f Facts) *judge {
-	j := &judge{Proposal: p, Facts: f, senders: map[sending]bool{}, read: map[string][]plan.Export{}}
+	j := &judge{Proposal: p, Facts: f, senders: map[sending]bool{}, read: map[string][]plan.Export{}, tiered: map[string]bool{}}
 	j.ofEdges, j.ofGroups = sync.OnceValue(j.edgeRoutes), sync.OnceValue(j.groupRoutes)
 	listed := map[[3]string]bool{}
 	for i := range p.Targets {
 		t := &p.Targets[i]
+		report := f.Reports[t.Key]
+		if report != nil && report.HasEdges() {
+			j.tiered[t.Account] = true
+		}
 		for _, x := range t.Exports {
 			to, source := Stream{t.Account, x.To}, [3]string{t.Account, x.Stream, x.Set().String()}
 			summaries := plan.Summarises(x.Reduce)
-			if relays := f.Reports[t.Key] != nil && f.Reports[t.Key].Site; summaries || !relays { // a site may pass on either kind
+			if relays := report != nil && report.Site; summaries || !relays { // a site may pass on either kind
 				j.senders[sending{to, summaries}] = true
 			}
 			if f.Streams[to].Reader != "" && !listed[source] {

@@ -123,6 +123,17 @@ func (j *judge) groupRoutes() routes {
 	return all
 }
 
+// staying returns the parts of a user's pattern that would stay at the edge, but may reach the hub from elsewhere.
+// The hub knows neither the users nor the exports of a site's edges, so each new user may come from there.
+func (j *judge) staying(u *devices.Updated, user, pattern string, up uplink) []string {
+	_, known := j.ofEdges()[userOf{u.Account, user}]
+	fromBelow := !known && j.tiered[u.Account]
+	if fromBelow && isNarrow(pattern) && !up.takes(pattern) {
+		return []string{pattern}
+	}
+	return j.ofEdges().missing(u, user, pattern, up)
+}
+
 // arriving judges the rights to publish that a joined edge gains.
 func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []string) {
 	if !u.Changed || u.Key == "" || j.Undoes != nil {
@@ -139,12 +150,12 @@ func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []stri
 			if subject.Within(pattern, had[user.Name]) {
 				continue
 			}
-			switch parts := j.ofEdges().missing(u, user.Name, pattern, up); {
+			switch parts := j.staying(u, user.Name, pattern, up); {
 			case len(parts) == 0:
 			case !up.unknown:
 				stranded = append(stranded, parts...)
 			default:
-				const note = "user %s may publish on %s, which other edges send to the hub; if it does, see that this edge exports that too"
+				const note = "user %s may publish on %s, which other edges may send to the hub; if it does, see that this edge exports that too"
 				notes = append(notes, fmt.Sprintf(note, user.Name, parts[0]))
 			}
 		}

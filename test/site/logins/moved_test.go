@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub/devices"
 	"petiole/internal/health"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/test/site"
@@ -147,6 +148,29 @@ func TestWhichNewUsersAreQuestioned(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Head office knows neither the users of a plant's gateways nor their exports.
+func TestMachineMovesUpFromAPlant(t *testing.T) {
+	run(t, func(c *chain) {
+		const hull = `{ edges: [hull], exports: [{ stream: OVENS, to: OVENS }] }` + "\n"
+		c.apply(hull + everyShop(till("jan")))
+		plant := c.Hubs(consent, "hull")[0]
+		time.Sleep(settle)
+		c.join(plant, "hull")
+		york := c.open("york", consent+mqttPort)
+		c.apply(hull + everyShop(till("jan"), screen)) // no machine can come from a plant without gateways
+
+		token, err := plant.Invite("gateway", devices.Rights{Streams: []string{"OVENS"}})
+		c.Must("invite the gateway", err)
+		c.Must("join the plant", c.Edge("", "gateway").Join(token))
+		time.Sleep(2 * time.Minute)
+		moved := everyShop(till("jan"), screen, oven)
+		c.wantRefusal(hull+moved, "--yes", "york gets a user for oven.>, but no export")
+		c.apply(hull + withOvens(moved))
+		c.publishAtYork(york, "oven", "oven/batch")
+		c.wantOneBatch()
+	})
 }
 
 func TestMovedUserWithTheEdgesNameInItsTopics(t *testing.T) {
