@@ -93,6 +93,7 @@ func (w *writer) nextCounter() counter {
 		scan:   s,
 		census: newCensus(&o.CountRequest),
 		found:  newFindings(w.keeper.stored, o.dayOf),
+		gone:   deletedIDs{},
 	}
 }
 
@@ -181,6 +182,7 @@ type orderedCount struct {
 	scan   *scan
 	census *census
 	found  *findings
+	gone   deletedIDs
 
 	vanished uint64 // see [Count]
 	marked   uint64 // the erased messages that the stream still has
@@ -292,6 +294,9 @@ func (c *orderedCount) add(r *Row, p Presence, written bool) {
 	t.Messages++
 	switch {
 	case p.Deleted:
+		if c.gone.repeats(r.ID) {
+			t.Duplicates++
+		}
 	case p.Missing():
 		c.miss(r, p)
 		return
@@ -306,6 +311,21 @@ func (c *orderedCount) add(r *Row, p Presence, written bool) {
 	if written {
 		c.found.refill(r.exporter, r.Time)
 	}
+}
+
+// deletedIDs has the messages of deleted rows that a count has met. No row tells the first of them from a copy.
+type deletedIDs map[[16]byte]bool
+
+// maxDeletedIDs bounds a count's memory. The copies of further deleted rows make `extra` negative.
+const maxDeletedIDs = 500_000
+
+// repeats adds an ID, and reports whether it was there.
+func (ids deletedIDs) repeats(id [16]byte) bool {
+	had := ids[id]
+	if len(ids) < maxDeletedIDs {
+		ids[id] = true
+	}
+	return had
 }
 
 // miss counts a missing row.
