@@ -97,6 +97,7 @@ func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: TZ=%.64q is no time zone, so dates and times are in UTC: write it like Europe/London, or give --zone\n", tz)
 	}
 	view := periodView{byDay: o.by != "", all: o.Stream+o.Sink != "", now: time.Now()}
+	view.some = o.Pattern != "" && o.Pattern != "*"
 	if o.Interval, view.zone, err = o.resolve(view.now); err != nil {
 		return err
 	}

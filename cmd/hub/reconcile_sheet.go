@@ -121,6 +121,7 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 	}
 	periods, tallies := periodsByEdge(b), c.Tallies
 	surplus := surplusOf(tallies)
+	mayHaveOthers := len(b.Shops) > 1 || v.some
 	for _, edge := range countedEdges(b, c.Count) {
 		losses := lossesOf(periods[edge], c.atHub[edge])
 		for i, since := range cuts[:len(cuts)-1] {
@@ -147,7 +148,7 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 			switch {
 			case edge == "" && whole && !row.inDoubt && c.provesOwn(&t, day):
 				row.State, row.Lost = book.Complete, figure{known: true}
-			case len(b.Shops) > 1 && sharesLoss(losses, day):
+			case mayHaveOthers && sharesLoss(losses, day):
 				row.Lost = unknownFigure
 			}
 			row.fill(c.Count, &t, whole)

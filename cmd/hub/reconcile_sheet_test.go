@@ -35,13 +35,14 @@ type twoDays struct {
 	count          sink.Count
 	periods, atHub []book.Period
 	otherShops     []book.Shop
+	named          bool // the command names the edge
 }
 
 func (d *twoDays) view() *periodView {
 	d.block.Shops = append([]book.Shop{{Edge: "ely", Periods: d.periods}}, d.otherShops...)
 	report := &book.Report{Interval: book.Interval{Since: hour(0), Until: hour(48)}, Blocks: []book.Block{d.block}}
 	c := &blockCount{Count: &d.count, atHub: map[string][]book.Period{"ely": d.atHub}}
-	return &periodView{Report: report, zone: time.UTC, byDay: true, counts: counts{idOf(&d.block): c}}
+	return &periodView{Report: report, zone: time.UTC, byDay: true, some: d.named, counts: counts{idOf(&d.block): c}}
 }
 
 func newTwoDays() *twoDays {
@@ -91,6 +92,13 @@ func TestSheet(t *testing.T) {
 			func(d *twoDays) {
 				d.periods = []book.Period{period(0, 9, book.Closed, book.SinkGap, 7), complete(9, 48)}
 				d.otherShops = []book.Shop{{Edge: "york", Periods: d.periods}}
+			},
+			"10,10,0,0,0,closed,till roll,?,?,,,,,0", plain, 0,
+		},
+		"a gap of the sink, on the sheet of one shop": {
+			func(d *twoDays) {
+				d.periods = []book.Period{period(0, 9, book.Closed, book.SinkGap, 7), complete(9, 48)}
+				d.named = true
 			},
 			"10,10,0,0,0,closed,till roll,?,?,,,,,0", plain, 0,
 		},
