@@ -60,6 +60,7 @@ func (d *deliveries) apply() {
 	n.Deliverers.Apply(specs)
 	if n.Ready() != 0 && len(n.Config().Deliver) > 0 {
 		n.Deliverers.AwaitFill()
+		n.Deliverers.Retry()
 	}
 	if len(specs) > 0 && d.cancel == nil {
 		ctx, cancel := context.WithCancel(context.Background())

@@ -26,7 +26,12 @@ type bridgeFeed struct {
 	node    *app.Node
 	filters []string // of `out`
 	matched bool     // one of them has matched a message of the stream
+	// unconfirmed has the filters that no session is known to have yet. In a cluster another node may subscribe, after its own reload.
+	unconfirmed []outFilter
 }
+
+// outFilter is a filter of one bridge's `out`.
+type outFilter struct{ bridge, filter string }
 
 // checkBridgesOf returns [deliverer.Spec.CheckBridges].
 func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
@@ -36,6 +41,7 @@ func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
 			meant := append(withPrefix(filter), config.FilterSubjects(filter)...)
 			if subject.AnyOverlap(c.Subjects, meant) {
 				feed.filters = append(feed.filters, filter)
+				feed.unconfirmed = append(feed.unconfirmed, outFilter{b.Name, filter})
 			}
 		}
 	}
@@ -56,6 +62,9 @@ func (f *bridgeFeed) check(subjects []string) error {
 			}
 		}
 	}
+	if err := f.checkSessions(subjects); err != nil {
+		return err
+	}
 	if st, ok := f.node.Engine.StreamOf(cmp.Or(f.Account, accounts.Global), f.Stream); ok && !f.matched {
 		patterns := config.FilterSubjects(f.filters...)
 		stored, _ := st.Pending(patterns, 0)
@@ -70,6 +79,24 @@ func (f *bridgeFeed) check(subjects []string) error {
 		}
 	}
 	return &deliverer.UnbridgedError{Filters: f.filters, Example: subjects[0]}
+}
+
+// checkSessions returns an error until each bridge that is meant to get the subjects has subscribed to them.
+func (f *bridgeFeed) checkSessions(subjects []string) error {
+	needed := func(o outFilter) bool { return subject.AnyOverlap(subjects, config.FilterSubjects(o.filter)) }
+	if !slices.ContainsFunc(f.unconfirmed, needed) {
+		return nil
+	}
+	for _, b := range f.node.Bridges() {
+		subscribed := func(o outFilter) bool { return o.bridge == b.Name && slices.Contains(b.Subscribed, o.filter) }
+		f.unconfirmed = slices.DeleteFunc(f.unconfirmed, subscribed)
+	}
+	i := slices.IndexFunc(f.unconfirmed, needed)
+	if i < 0 {
+		return nil
+	}
+	const text = "its messages wait until bridge %s has subscribed to %q: reload each node with that bridge, or see its error in `hub status`"
+	return fmt.Errorf(text, f.unconfirmed[i].bridge, f.unconfirmed[i].filter)
 }
 
 // undeliveredExports finds the exports that a bridge's `out` names, and that nothing publishes at the hub.

@@ -19,6 +19,8 @@ type Bridge struct {
 	Problem  string `json:"problem,omitempty"` // why it fails the check
 	// Unreadable has the filters of `out` that the bridge's user may not read.
 	Unreadable []string `json:"unreadable,omitempty"`
+	// Subscribed has those for which the bridge's session queues messages.
+	Subscribed []string `json:"subscribed,omitempty"`
 }
 
 // Conditions returns the bridge's problem, if it has one.

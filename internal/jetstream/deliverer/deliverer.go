@@ -29,6 +29,8 @@ type deliverer struct {
 	wake lifecycle.Signal
 	// begun is closed when the deliverer first has no retained values to fill at once, or ends.
 	begun chan struct{}
+	// retries takes a request to end the pause after a failure. The deliverer closes it after its next attempt.
+	retries chan chan struct{}
 
 	failing, paused, differs, unbridged obstacle
 	absentee                            absentee
@@ -89,6 +91,7 @@ func (d *deliverer) run(ctx context.Context) {
 	begin := sync.OnceFunc(func() { close(d.begun) })
 	defer begin()
 	var pause retry.Backoff
+	answer := func() {}
 	for ctx.Err() == nil {
 		st, _ := e.StreamOf(d.id.Account, d.id.Name)
 		d.follow(st)
@@ -98,16 +101,29 @@ func (d *deliverer) run(ctx context.Context) {
 		}
 		if err != nil {
 			d.failing.set(err.Error())
-			retry.Sleep(ctx, pause.Next(minRetry, maxRetry))
+			answer()
+			answer = d.awaitRetry(ctx, pause.Next(minRetry, maxRetry))
 			continue
 		}
 		pause = 0
 		d.failing.set("")
+		answer()
 		if !more {
 			d.paused.set("")
 			retry.SleepOrWake(ctx, reviewEvery, d.wake)
 		}
 	}
+}
+
+// awaitRetry pauses after a failure. answer tells the one who has ended the pause that the retry is over.
+func (d *deliverer) awaitRetry(ctx context.Context, pause time.Duration) (answer func()) {
+	select {
+	case retried := <-d.retries:
+		return sync.OnceFunc(func() { close(retried) })
+	case <-time.After(pause):
+	case <-ctx.Done():
+	}
+	return func() {}
 }
 
 // reviewEvery is how often an idle deliverer looks for changes that send no signal, such as a cancelled handover.

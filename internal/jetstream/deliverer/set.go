@@ -138,7 +138,7 @@ func (s *Set) Apply(specs []Spec) {
 	}
 }
 
-// maxFillWait bounds [Set.AwaitFill].
+// maxFillWait bounds [Set.AwaitFill] and [Set.Retry].
 const maxFillWait = time.Second
 
 // AwaitFill gives new deliverers a moment to fill the earlier retained values. So unless their streams are large, a
@@ -154,14 +154,36 @@ func (s *Set) AwaitFill() {
 	}
 }
 
+// Retry lets failing deliverers try again at once, so that a reload does not report the mistake that it has corrected.
+func (s *Set) Retry() {
+	timeout := time.After(maxFillWait)
+	for _, d := range s.list() {
+		if d.failing.get().cause == "" {
+			continue
+		}
+		retried := make(chan struct{})
+		select {
+		case d.retries <- retried:
+		case <-timeout:
+			return
+		}
+		select {
+		case <-retried:
+		case <-timeout:
+			return
+		}
+	}
+}
+
 func (s *Set) startLocked(spec *Spec) *deliverer {
 	ctx, stop := context.WithCancel(context.Background())
 	d := &deliverer{
-		set:   s,
-		id:    spec.Stream,
-		stop:  stop,
-		wake:  lifecycle.NewSignal(),
-		begun: make(chan struct{}),
+		set:     s,
+		id:      spec.Stream,
+		stop:    stop,
+		wake:    lifecycle.NewSignal(),
+		begun:   make(chan struct{}),
+		retries: make(chan chan struct{}),
 	}
 	d.spec.Store(spec)
 	previous := s.ended[d.id]

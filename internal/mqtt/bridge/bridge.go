@@ -135,7 +135,13 @@ func (b *bridge) report(c health.Condition, count uint64) {
 }
 
 func (b *bridge) describe() fleet.Bridge {
-	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.ClientID, Waiting: b.waiting()}
+	s := b.session()
+	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.ClientID, Waiting: s.Queued + s.InFlight}
+	for _, filter := range b.Out {
+		if slices.Contains(s.Filters, filter) {
+			d.Subscribed = append(d.Subscribed, filter)
+		}
+	}
 	b.state.describe(time.Now(), &d)
 	return d
 }

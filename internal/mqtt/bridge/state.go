@@ -92,14 +92,14 @@ func (s *state) observe(now time.Time, waiting int) {
 // move records that the other broker has acknowledged the oldest message.
 func (s *state) move() { s.observe(time.Time{}, 0) }
 
-// describe completes b, which has the bridge's names and backlog.
+// describe completes b, which has the bridge's names, backlog and subscriptions.
 func (s *state) describe(now time.Time, b *fleet.Bridge) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b.Standby, b.Sent, b.Received = s.standby, s.sent.Load(), s.received.Load()
 	if p := s.peer; p != nil {
 		b.Node, b.Connected, b.Waiting, b.Error, b.Problem = p.Node, p.Connected, p.Waiting, p.Error, p.Problem
-		b.Unreadable = p.Unreadable
+		b.Unreadable, b.Subscribed = p.Unreadable, p.Subscribed
 		return
 	}
 	b.Unreadable = s.unreadable

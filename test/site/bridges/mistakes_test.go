@@ -57,6 +57,15 @@ func (w *world) wantText(code health.Code, text string) {
 	}
 }
 
+// leaderOfSalesFirst returns the hubs, beginning with the one that delivers.
+func (w *world) leaderOfSalesFirst() []*site.Machine {
+	i := slices.IndexFunc(w.hubs, func(m *site.Machine) bool {
+		st, ok := m.Node().Engine.StreamOf("$G", "SALES")
+		return ok && st.Leading()
+	})
+	return slices.Concat(w.hubs[i:], w.hubs[:i])
+}
+
 func TestSalesWaitForTheCorrectionOfABridge(t *testing.T) {
 	right := ours(bothWays) + deliverSales
 	for name, c := range map[string]struct{ old, mistake, text string }{
@@ -75,7 +84,13 @@ func TestSalesWaitForTheCorrectionOfABridge(t *testing.T) {
 					sell("2", "3")
 					w.wantText(health.DeliveryFailing, c.text)
 
-					w.reload(right, w.hubs...)
+					for _, m := range w.leaderOfSalesFirst() {
+						w.reload(right, m)
+						if problems := m.Node().Deliverers.Conditions(); nodes == 1 && len(problems) > 0 {
+							w.T.Errorf("the reload has left %v", problems)
+						}
+						time.Sleep(10 * time.Second)
+					}
 					sell("4")
 					w.expect(w.cloud, numbers(1, 4)...)
 					w.wantText(health.DeliveryFailing, "")
