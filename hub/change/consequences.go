@@ -25,6 +25,9 @@ type Use struct {
 	Sink    bool   // its messages reach a sink
 	Unknown bool   // its leader has not answered
 
+	Deduplicated bool // its messages reach a sink that skips duplicates
+	Exported     bool // this hub is a site, and sends them to head office
+
 	Filtered []FilteredReader
 }
 
@@ -45,6 +48,8 @@ type Effect struct {
 	// Omission says why the change needs --force if a file makes it, which ends an import by leaving it out.
 	// It also applies to an undo at a clustered site.
 	Omission error
+	// Renaming warns of a new prefix whose harm no alarm could follow. If a file makes the change, it needs --yes.
+	Renaming []string
 	Notes    []string
 	Harms    []devices.Harm
 	// Clashes are notes on the prefixes and filters that the edge already had, and shares with another.
@@ -84,13 +89,13 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 		}
 		e.Risk = cmp.Or(e.Risk, narrowedDelivery(u), clusterRisk(u, report))
 		e.Omission = endedImport(u, report)
-		stranded, strandedNotes := j.arriving(u)
+		e.Renaming = j.renaming(u)
 		e.Notes = slices.Concat(u.Warnings(&u.Before), abandoned(report, u.Before.Imports, u.Imports),
 			j.ruleNotes(u), deliveryNotes(u, report), j.bucketNotes(u),
-			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report), strandedNotes)
+			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
-		e.Harms = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes, stranded)
+		e.Harms = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes, j.arriving(u))
 		e.Doubts = append(doubts, j.absent(u)...)
 		e.Clashes = notes
 	}

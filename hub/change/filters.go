@@ -1,6 +1,8 @@
 package change
 
 import (
+	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -39,17 +41,51 @@ func afterPrefix(filter, prefix string) (string, bool) {
 	return filter, true
 }
 
+// reprefixed yields each export whose prefix changes, as it will be and as it would be with its former prefix.
+func reprefixed(u *devices.Updated) iter.Seq2[plan.Export, plan.Export] {
+	return func(yield func(next, former plan.Export) bool) {
+		before := plan.WithUnreduced(u.Before.Exports)
+		for _, y := range plan.WithUnreduced(u.Exports) {
+			hadOtherPrefix := func(x plan.Export) bool { return x.To == y.To && x.Prefix != y.Prefix && overlap(x, y) }
+			k := slices.IndexFunc(before, hadOtherPrefix)
+			if k < 0 || u.Account != u.Before.Account {
+				continue
+			}
+			former := y
+			former.Prefix = before[k].Prefix
+			if !yield(y, former) {
+				return
+			}
+		}
+	}
+}
+
+// renaming warns of a new prefix that hides repeats from a sink, which compares whole subjects. A site knows neither
+// the sinks nor the filters of head office.
+func (j *judge) renaming(u *devices.Updated) []string {
+	if u.Key == "" || j.Undoes != nil {
+		return nil
+	}
+	const repeats = "One that is sent again gets a new row, even if it was voided or erased. Let tills empty their journals first."
+	for y := range reprefixed(u) {
+		change := fmt.Sprintf("%s gets another prefix in %s", u.Name, y.To)
+		switch use := j.Streams[Stream{u.Account, y.To}]; {
+		case use.Exported:
+			return []string{
+				change + ", which head office reads. First see that its consumers, `deliver` and bridges take the new subjects.",
+				"A sink with `deduplicate` no longer recognizes the earlier messages.", repeats,
+			}
+		case use.Deduplicated:
+			return []string{change + ", so `deduplicate` no longer recognizes its earlier messages.", repeats}
+		}
+	}
+	return nil
+}
+
 // filtered finds the exports whose new prefix hides their messages from a reader.
 func (j *judge) filtered(u *devices.Updated) (harms []devices.Harm) {
-	before := plan.WithUnreduced(u.Before.Exports)
-	for _, y := range plan.WithUnreduced(u.Exports) {
-		hadOtherPrefix := func(x plan.Export) bool { return x.To == y.To && x.Prefix != y.Prefix && overlap(x, y) }
-		k := slices.IndexFunc(before, hadOtherPrefix)
-		if k < 0 || u.Account != u.Before.Account {
-			continue
-		}
-		former, use := y, j.Streams[Stream{u.Account, y.To}]
-		former.Prefix = before[k].Prefix
+	for y, former := range reprefixed(u) {
+		use := j.Streams[Stream{u.Account, y.To}]
 		if i := slices.IndexFunc(use.Filtered, func(r FilteredReader) bool { return r.takes(former) && !r.takes(y) }); i >= 0 {
 			h := j.harm(health.ExportFiltered, u, y)
 			h.Export.Prefix, h.Reader = y.Prefix, use.Filtered[i].Text

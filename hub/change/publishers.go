@@ -1,7 +1,6 @@
 package change
 
 import (
-	"fmt"
 	"slices"
 
 	"petiole/hub/devices"
@@ -123,21 +122,21 @@ func (j *judge) groupRoutes() routes {
 	return all
 }
 
-// staying returns the parts of a user's pattern that would stay at the edge, but may reach the hub from elsewhere.
+// staying returns the parts of a user's pattern that may stay at the edge, but may reach the hub from elsewhere.
 // The hub knows neither the users nor the exports of a site's edges, so each new user may come from there.
 func (j *judge) staying(u *devices.Updated, user, pattern string, up uplink) []string {
 	_, known := j.ofEdges()[userOf{u.Account, user}]
 	fromBelow := !known && j.tiered[u.Account]
-	if fromBelow && isNarrow(pattern) && !up.takes(pattern) {
+	if fromBelow && !up.unknown && isNarrow(pattern) && !up.takes(pattern) {
 		return []string{pattern}
 	}
 	return j.ofEdges().missing(u, user, pattern, up)
 }
 
 // arriving judges the rights to publish that a joined edge gains.
-func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []string) {
+func (j *judge) arriving(u *devices.Updated) []devices.Harm {
 	if !u.Changed || u.Key == "" || j.Undoes != nil {
-		return nil, nil
+		return nil
 	}
 	had := map[string][]string{}
 	for _, user := range u.Before.Clients.All() {
@@ -147,20 +146,12 @@ func (j *judge) arriving(u *devices.Updated) (harms []devices.Harm, notes []stri
 	var stranded []string
 	for _, user := range u.Clients.All() {
 		for _, pattern := range user.Publishes() {
-			if subject.Within(pattern, had[user.Name]) {
-				continue
-			}
-			switch parts := j.staying(u, user.Name, pattern, up); {
-			case len(parts) == 0:
-			case !up.unknown:
-				stranded = append(stranded, parts...)
-			default:
-				const note = "user %s may publish on %s, which other edges may send to the hub; if it does, see that this edge exports that too"
-				notes = append(notes, fmt.Sprintf(note, user.Name, parts[0]))
+			if !subject.Within(pattern, had[user.Name]) {
+				stranded = append(stranded, j.staying(u, user.Name, pattern, up)...)
 			}
 		}
 	}
-	return j.strandedHarm(u, stranded), notes
+	return j.strandedHarm(u, stranded)
 }
 
 // absent returns a doubt about the users that have no client at the edge yet, and some of whose messages would stay

@@ -169,7 +169,7 @@ func (h *harmClass) warning() []string {
 		}
 	case h.Code == health.ExportMissing:
 		return []string{
-			fmt.Sprintf("%s get%s a user for %s, but no export that takes all of it. Other edges may send that to the hub.", who, s, h.source),
+			fmt.Sprintf("%s get%s a user for %s, but no export that is known to take all of it. Other edges may send that to the hub.", who, s, h.source),
 			"MQTT messages would be acknowledged and lost. Add the export, unless they are meant to stay at the edge.",
 		}
 	case h.Code == health.ExportFiltered:

@@ -67,19 +67,28 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 	for _, s := range m.Scope.Measure(list) {
 		streams[change.Stream{Account: s.Account, Name: s.Name}] = change.Use{Msgs: s.Msgs, Unknown: m.Streams.Home(s.Account, s.Name) != ""}
 	}
-	add := func(s change.Stream, reader string, sink bool) {
-		if use, wanted := streams[s]; wanted && use.Reader == "" {
-			use.Reader, use.Sink = reader, sink
+	edit := func(s change.Stream, set func(*change.Use)) {
+		if use, wanted := streams[s]; wanted {
+			set(&use)
 			streams[s] = use
+		}
+	}
+	add := func(s change.Stream, reader string, sink bool) {
+		if streams[s].Reader == "" {
+			edit(s, func(use *change.Use) { use.Reader, use.Sink = reader, sink })
 		}
 	}
 	for s, reader := range m.sunk(m.Node.Config().Sinks) {
 		add(s, reader, true)
 	}
+	writesAll := func(c config.Sink) bool { return !c.Deduplicate }
+	for s := range m.sunk(slices.DeleteFunc(slices.Clone(m.Node.Config().Sinks), writesAll)) {
+		edit(s, func(use *change.Use) { use.Deduplicated = true })
+	}
 	addFilters := func(s change.Stream, reader string, filters []string) {
-		if use, wanted := streams[s]; wanted && len(filters) > 0 {
-			use.Filtered = append(use.Filtered, change.FilteredReader{Text: reader, Filters: filters})
-			streams[s] = use
+		if len(filters) > 0 {
+			r := change.FilteredReader{Text: reader, Filters: filters}
+			edit(s, func(use *change.Use) { use.Filtered = append(use.Filtered, r) })
 		}
 	}
 	for _, d := range m.Node.Config().Deliver {
@@ -91,7 +100,9 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 		}
 	}
 	for _, x := range m.Node.Config().Exports { // only a site has any
-		add(change.Stream{Account: x.Account, Name: x.Stream}, headOffice, false)
+		s := change.Stream{Account: x.Account, Name: x.Stream}
+		add(s, headOffice, false)
+		edit(s, func(use *change.Use) { use.Exported = true })
 	}
 	readers := m.Scope.Readers(list)
 	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })

@@ -313,7 +313,13 @@ func (c *fleetChange) decide(ctx context.Context) error {
 
 // unstoredHarms returns the harms that need --yes, but raise no alarm of their own.
 func (c *fleetChange) unstoredHarms() []change.Summary {
-	return append(shorterKeep(c.Proposal), change.Narrowed(c.Updates)...)
+	var renamings []change.Summary
+	for i := range c.Updates {
+		if lines := c.effects[i].Renaming; lines != nil {
+			renamings = append(renamings, about(&c.Updates[i], lines...))
+		}
+	}
+	return slices.Concat(shorterKeep(c.Proposal), change.Narrowed(c.Updates), change.Summarise(renamings))
 }
 
 // refuseRisks names both kinds of risk, because --force for one would accept the other too.

@@ -127,14 +127,15 @@ func (r *SetRequest) decide(v *review) error {
 func (r *SetRequest) results(ctx context.Context, v *review, tokens map[string]string) (results []SetResult) {
 	groupNotes, targetNotes := v.groupNotes(), v.targetNotes(ctx)
 	for i := range v.Updates {
-		u := &v.Updates[i]
+		u, e := &v.Updates[i], &v.effects[i]
 		notes := r.editNotes(u, cmp.Or(tokens[u.Name], u.Name))
 		if v.behind(u.Target) && !r.Force {
 			notes = append(notes, v.behindNote(u))
 		}
+		notes = slices.Concat(notes, e.Clashes, e.Renaming, e.Notes, targetNotes(&u.Rights, &u.Before), groupNotes(u))
 		results = append(results, SetResult{
 			Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: u.ChangesFrom(&u.Before), NameToken: tokens[u.Name],
-			Notes: slices.Concat(notes, v.effects[i].Clashes, v.effects[i].Notes, targetNotes(&u.Rights, &u.Before), groupNotes(u)), Harms: v.effects[i].Harms,
+			Notes: notes, Harms: e.Harms,
 		})
 	}
 	results[0].Advice = adviceOn(v.Proposal) // a pattern without a match is an error

@@ -109,7 +109,7 @@ func TestMachineMovesToAGroupWithANarrowerExport(t *testing.T) {
 
 func TestWhichNewUsersAreQuestioned(t *testing.T) {
 	const users = `clients { users: [{ user: %s, passwords: [jan], permissions { publish: [%s], subscribe: "cmd.>" } }] }`
-	const ovens, confirm, note = `exports: [{ subjects: ["oven.>"], to: OVENS }]`, "--yes", "note"
+	const ovens, confirm = `exports: [{ subjects: ["oven.>"], to: OVENS }]`, "--yes"
 	const both = `exports: [{ subjects: ["oven.*.count", "oven.*.temp"], to: OVENS }]`
 	for name, tt := range map[string]struct{ rights, leeds, york, want string }{
 		"one right of two":     {`"oven.>", "pos.>"`, ovens, sales, confirm},
@@ -122,7 +122,7 @@ func TestWhichNewUsersAreQuestioned(t *testing.T) {
 		"only the API before":  {`"$JS.API.>"`, `exports: [{ stream: OVENS, to: OVENS }]`, sales, ""},
 		"a part left out":      {`"oven.>"`, ovens, `exports: [{ subjects: ["oven.>"], except: ["oven.*.debug"], to: OVENS }]`, ""},
 		"wide, same exports":   {`">"`, ovens, ovens, ""},
-		"an exported stream":   {`"oven.>"`, ovens, `exports: [{ stream: OVENS, to: OVENS }]`, note},
+		"an exported stream":   {`"oven.>"`, ovens, `exports: [{ stream: OVENS, to: OVENS }]`, confirm},
 		"live at the new edge": {`"oven.>"`, ovens, `live: [{ up: "oven.>" }]`, ""},
 		"no parent topic":      {`"topic oven/#"`, `exports: [{ subjects: ["topic oven/#"], to: OVENS }]`, ovens, ""},
 		"a local heartbeat":    {`"oven.>", "alive.>", "$JS.API.INFO"`, ovens, ovens, ""},
@@ -138,11 +138,7 @@ func TestWhichNewUsersAreQuestioned(t *testing.T) {
 				c.open("york", consent)
 				r, err := c.try(file("oven"))
 				c.Must("apply", err)
-				got := strings.Join(r.Needs, " ")
-				if strings.Contains(fmt.Sprint(r.Notes), "user oven may publish on oven.>") {
-					got += note
-				}
-				if got != tt.want {
+				if got := strings.Join(r.Needs, " "); got != tt.want {
 					c.T.Errorf("got %q, want %q: %+v", got, tt.want, r)
 				}
 			})
