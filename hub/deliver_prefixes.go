@@ -9,7 +9,9 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/protocol/wire"
 	"petiole/internal/subject"
 	"petiole/storage"
 )
@@ -21,6 +23,22 @@ import (
 type widening struct {
 	pattern
 	site string // the edge that must be a site for this to apply; may be empty
+	// nameAt is the number of the token that must be the name of the site's edge, counted from 1. Zero means none.
+	nameAt int
+}
+
+// maxPrefixBelow is the most tokens that the check expects in the prefix of a site's edge.
+const maxPrefixBelow = 4
+
+// fits reports whether a message has the name of its edge where the widening expects it.
+func (w *widening) fits(m *storage.Message) bool {
+	if w.nameAt == 0 {
+		return true
+	}
+	edge, _ := wire.HeaderValue(m.Header, command.HeaderEdge)
+	name := strings.TrimPrefix(string(edge), w.site+" / ")
+	tokens := strings.Split(m.Subject, ".")
+	return w.nameAt <= len(tokens) && tokens[w.nameAt-1] == plan.Token(name)
 }
 
 // prefixCheck finds the messages that a selection misses only for the length of their prefix. Only its deliverer calls it.
@@ -50,7 +68,7 @@ func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) str
 		subj := msgs[i].Subject
 		for end := range len(subj) {
 			if subj[end] == '.' {
-				list = c.appendOversights(list, subj[:end], subj, mapped)
+				list = c.appendOversights(list, subj[:end], &msgs[i], mapped)
 			}
 		}
 	}
@@ -58,14 +76,15 @@ func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) str
 }
 
 // appendOversights adds those that a message shows, unless list has them.
-func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix, subj string, mapped func(string) string) []deliverer.Oversight {
+func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix string, m *storage.Message, mapped func(string) string) []deliverer.Oversight {
+	subj := m.Subject
 	delivered := subject.MatchesAny(c.Subjects, subj)
 	for _, w := range c.widenings[prefix] {
 		seen := w.of.sees(subj, mapped)
-		if subject.MatchesAny(w.of.subjects, seen) || !subject.MatchesAny(w.subjects, seen) {
+		if subject.MatchesAny(w.of.subjects, seen) || !subject.MatchesAny(w.subjects, seen) || !w.fits(m) {
 			continue
 		}
-		if w.of.bridge != "" && !delivered && !c.meantForDelivery(prefix, subj) {
+		if w.of.bridge != "" && !delivered && !c.meantForDelivery(prefix, m) {
 			continue
 		}
 		cause := deliverer.Cause{Prefix: prefix, Bridge: w.of.bridge, Pattern: w.written}
@@ -79,9 +98,9 @@ func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix, subj 
 
 // meantForDelivery reports whether a mended `deliver` would select a subject. The operator then learns of both
 // patterns at once.
-func (c *prefixCheck) meantForDelivery(prefix, subj string) bool {
+func (c *prefixCheck) meantForDelivery(prefix string, m *storage.Message) bool {
 	return slices.ContainsFunc(c.widenings[prefix], func(w widening) bool {
-		return w.of.bridge == "" && subject.MatchesAny(w.subjects, subj)
+		return w.of.bridge == "" && subject.MatchesAny(w.subjects, m.Subject) && w.fits(m)
 	})
 }
 
@@ -157,19 +176,22 @@ func (c *prefixCheck) addWidenings(s *selection, written string, exports []prefi
 		return
 	}
 	for _, x := range exports {
-		add := func(at, wildcards int, site string) {
+		add := func(at, wildcards int, site string, nameAt int) {
 			if wildcards > 0 {
 				wider := strings.Join(slices.Concat(tokens[:at], slices.Repeat([]string{wildcard}, wildcards), tokens[at:]), separator)
-				c.widenings[x.prefix] = append(c.widenings[x.prefix], widening{s.pattern(wider), site})
+				c.widenings[x.prefix] = append(c.widenings[x.prefix], widening{s.pattern(wider), site, nameAt})
 			}
 		}
 		length := subject.NumTokens(x.prefix)
-		add(first, length-end, "")
+		add(first, length-end, "", 0)
 		if x.site != "" {
-			add(first, length+1-end, x.site) // the site's edges add their names
+			add(first, length+1-end, x.site, 0)                // the site's edges add their names
+			for below := 2; below <= maxPrefixBelow; below++ { // only a name tells their longer prefixes from other subjects
+				add(first, length+below-end, x.site, length+below)
+			}
 		}
 		if x.site != "" && first > 0 {
-			add(0, length, x.site) // they have the same prefix as this hub's edges
+			add(0, length, x.site, 0) // they have the same prefix as this hub's edges
 		}
 	}
 }

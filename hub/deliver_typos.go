@@ -16,7 +16,7 @@ import (
 )
 
 // One mistyped pattern among right ones stops no delivery. This file finds it in `deliver`, and in the bridges' `out`:
-// it has never matched a message, and it misses one by the spelling of a single token.
+// it has never matched a message, and it misses one by the spelling of a single token, or for lack of a last ">".
 
 // typoCheck finds the mistyped patterns of one entry of `deliver`. Only its deliverer calls it.
 type typoCheck struct {
@@ -59,7 +59,7 @@ func (c *typoCheck) oversights(msgs []storage.Message, mapped func(string) strin
 	return list
 }
 
-// respelled returns the pattern that matches a subject, if only the spelling of one token differs.
+// respelled returns the pattern that matches a subject, if only the spelling of one token differs, or the subject is longer.
 func (p pattern) respelled(subj string) (written string, ok bool) {
 	separator, wildcard, rest := p.of.syntax()
 	typed, actual := strings.Split(p.written, separator), strings.Split(subj, ".")
@@ -74,7 +74,13 @@ func (p pattern) respelled(subj string) (written string, ok bool) {
 		written = strings.Join(typed, separator)
 		return written, subject.MatchesAny(p.of.pattern(written).subjects, subj)
 	}
-	return "", false
+	if len(actual) <= len(typed) {
+		return "", false
+	}
+	if last := len(typed) - 1; typed[last] == wildcard {
+		typed = typed[:last]
+	}
+	return strings.Join(append(typed, rest), separator), true
 }
 
 // isMistyped reports whether nothing explains a pattern that nearly matches.

@@ -2,6 +2,7 @@ package bridges
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -106,6 +107,20 @@ func TestNewPrefixIsQuestioned(t *testing.T) {
 	}
 }
 
+func TestSiteWarnsOfANewPrefix(t *testing.T) {
+	run(t, 1, selecting(`"*.*.data.>"`, `"+/+/data/#"`), func(w *world) {
+		plant := w.addPlant()
+		w.addSeller("gw", plant, "gw")("data.sale", "1")
+		x := plan.Export{Subjects: []string{"data.>", "log.>"}, To: "SALES"}
+		req := planning.SetRequest{Pattern: "gw", Edit: devices.Edit{Prefix: new("gw.hall1"), Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
+		var results []planning.SetResult
+		w.Must("set the prefix", plant.Do(req.Command(), req, &results))
+		if notes := fmt.Sprint(results[0].Notes); !strings.Contains(notes, "gw gets another prefix in SALES, which head office reads") {
+			w.T.Errorf("the notes are %s", notes)
+		}
+	})
+}
+
 func TestWhichOmissionsRaiseAnAlarm(t *testing.T) {
 	for name, c := range map[string]struct {
 		subjects, out   string
@@ -115,6 +130,7 @@ func TestWhichOmissionsRaiseAnAlarm(t *testing.T) {
 	}{
 		"only out":      {`"*.data.>", "hull.>"`, `"+/data/#"`, "york", "gw", "data.sale", false, "", `"+/+/data/#"`},
 		"longer prefix": {`"*.data.>"`, `"+/data/#"`, "york", "eu.north.gw", "data.sale", true, `"*.*.*.data.>"`, `"+/+/+/data/#"`},
+		"longer below":  {`"*.data.>"`, `"+/data/#"`, "york", "hall1.gw", "data.sale", false, `"*.*.*.data.>"`, `"+/+/+/data/#"`},
 		"fixed word":    {`"shops.*.data.>"`, `"shops/+/data/#"`, "shops.york", "shops.gw", "data.sale", false, `"*.shops.*.data.>"`, `"+/shops/+/data/#"`},
 		"named edges":   {`"york.data.>", "gw.*.sale"`, `"york/data/#", "gw/+/sale"`, "york", "gw", "data.sale", false, "", ""},
 		"other subject": {`"*.data.>"`, `"+/data/#"`, "york", "gw", "log.data.x", true, "", ""},
