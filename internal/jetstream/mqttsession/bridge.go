@@ -15,6 +15,9 @@ type Bridge struct {
 	Filters []string
 }
 
+// Backlog counts the messages that the other broker has not acknowledged.
+func (b Bridge) Backlog() int { return b.Queued + b.InFlight }
+
 // Bridges describes the sessions of the bridges, in no particular order.
 func (m *Machine) Bridges() (list []Bridge) {
 	for s := range m.All() {

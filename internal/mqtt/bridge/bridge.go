@@ -51,10 +51,7 @@ func (b *bridge) session() mqttsession.Bridge {
 	return mqttsession.Bridge{}
 }
 
-func (b *bridge) waiting() int {
-	s := b.session()
-	return s.Queued + s.InFlight
-}
+func (b *bridge) waiting() int { return b.session().Backlog() }
 
 // run connects again and again, until ctx ends.
 func (b *bridge) run(ctx context.Context) {
@@ -136,7 +133,7 @@ func (b *bridge) report(c health.Condition, count uint64) {
 
 func (b *bridge) describe() fleet.Bridge {
 	s := b.session()
-	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.ClientID, Waiting: s.Queued + s.InFlight}
+	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.ClientID, Waiting: s.Backlog()}
 	for _, filter := range b.Out {
 		if slices.Contains(s.Filters, filter) {
 			d.Subscribed = append(d.Subscribed, filter)

@@ -154,7 +154,7 @@ func (s *Set) remove(ctx context.Context, session mqttsession.Bridge, bridges []
 	if err := s.host.Remove(ctx, session.Account, session.ClientID); err != nil {
 		return false
 	}
-	waiting := uint64(session.Queued + session.InFlight)
+	waiting := uint64(session.Backlog())
 	s.host.Log.Info("the session of a removed MQTT bridge has ended", "bridge", name, "discarded_messages", waiting)
 	if waiting > 0 {
 		c := health.BridgeDropped.New("bridge %s was removed, renamed or moved to another account, and has dropped its backlog of %s",
