@@ -79,9 +79,17 @@ func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) str
 func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix string, m *storage.Message, mapped func(string) string) []deliverer.Oversight {
 	subj := m.Subject
 	delivered := subject.MatchesAny(c.Subjects, subj)
+	var (
+		of       *selection // the widenings of one selection follow each other
+		seen     string
+		selected bool
+	)
 	for _, w := range c.widenings[prefix] {
-		seen := w.of.sees(subj, mapped)
-		if subject.MatchesAny(w.of.subjects, seen) || !subject.MatchesAny(w.subjects, seen) || !w.fits(m) {
+		if w.of != of {
+			of, seen = w.of, w.of.sees(subj, mapped)
+			selected = subject.MatchesAny(of.subjects, seen)
+		}
+		if selected || !subject.MatchesAny(w.subjects, seen) || !w.fits(m) {
 			continue
 		}
 		if w.of.bridge != "" && !delivered && !c.meantForDelivery(prefix, m) {
@@ -185,8 +193,9 @@ func (c *prefixCheck) addWidenings(s *selection, written string, exports []prefi
 		length := subject.NumTokens(x.prefix)
 		add(first, length-end, "", 0)
 		if x.site != "" {
-			add(first, length+1-end, x.site, 0)                // the site's edges add their names
-			for below := 2; below <= maxPrefixBelow; below++ { // only a name tells their longer prefixes from other subjects
+			// The site's edges add their names. Only that name tells a longer prefix from another subject.
+			add(first, length+1-end, x.site, 0)
+			for below := 2; below <= maxPrefixBelow; below++ {
 				add(first, length+below-end, x.site, length+below)
 			}
 		}
