@@ -103,7 +103,13 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 }
 
 func newJudge(p *devices.Proposal, f Facts) *judge {
-	j := &judge{Proposal: p, Facts: f, senders: map[sending]bool{}, read: map[string][]plan.Export{}, tiered: map[string]bool{}}
+	j := &judge{
+		Proposal: p,
+		Facts:    f,
+		senders:  map[sending]bool{},
+		read:     map[string][]plan.Export{},
+		tiered:   map[string]bool{},
+	}
 	j.ofEdges, j.ofGroups = sync.OnceValue(j.edgeRoutes), sync.OnceValue(j.groupRoutes)
 	listed := map[[3]string]bool{}
 	for i := range p.Targets {
