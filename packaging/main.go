@@ -56,7 +56,7 @@ func run(ctx context.Context, args []string) error {
 	keyFile := fs.String("new-key", "", "only write a new signing key to this `file`, and print its public key")
 	sign := fs.String("sign", "", "also write a release for \"hub edges upgrade\", signed with the key in this `file`")
 	trial := fs.Duration("trial", signed.DefaultTrial, "with -sign: how long an edge must be linked before it keeps the release")
-	from := fs.String("from", oldestFallback, "with -sign: the oldest `version` that may take the release")
+	from := fs.String("from", signed.Oldest, "with -sign: the oldest `version` that may take the release")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -73,19 +73,22 @@ func run(ctx context.Context, args []string) error {
 	if err != nil {
 		return fmt.Errorf("-version %q: %w; accepted: three numbers such as 1.2.3, and what semver.org allows behind them", *version, err)
 	}
+	if signed.TooOld(v.String()) {
+		return fmt.Errorf("-version %s: programs refuse each other below %s; choose a higher number", v, signed.Oldest)
+	}
 	chosen, err := choose(*only)
 	if err != nil {
 		return err
 	}
 	r := &release{version: v}
 	switch {
-	case *sign == "" && (*trial != signed.DefaultTrial || *from != oldestFallback):
+	case *sign == "" && (*trial != signed.DefaultTrial || *from != signed.Oldest):
 		return errors.New("-trial and -from need -sign")
 	case *sign == "":
 	case !slices.ContainsFunc(chosen, func(t target) bool { return t.os == "linux" }):
 		return errors.New("-sign: only edges on Linux take upgrades; add a Linux target")
 	default:
-		if r.signer, err = newSigner(*sign, signed.Manifest{Version: v.String(), From: *from, Trial: *trial}); err != nil {
+		if r.signer, err = newSigner(*sign, signed.Manifest{Version: v.String(), From: *from, Oldest: signed.Oldest, Trial: *trial}); err != nil {
 			return fmt.Errorf("-sign: %w", err)
 		}
 	}

@@ -41,7 +41,7 @@ type Options struct {
 	Meta     *metadb.DB     // keeps the other clusters' catalogs; nil if the node has no store
 	Cluster  string
 	Name, ID string // this node's name and id; the id is new at each start
-	Software string // the program's version, for display only
+	Software string // the program's version
 
 	Network   mesh.Network // nil: the system's
 	Listen    string       // "host:port"

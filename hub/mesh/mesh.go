@@ -46,7 +46,7 @@ type Options struct {
 	Interest *Interest // counts the broker's subscriptions
 	Cluster  string    // the cluster's name; nodes with another cluster name are refused; an empty name matches any
 	Name, ID string    // this node's name and id; the id is new at each start
-	Software string    // the program's version, for display only
+	Software string    // the program's version
 	// Hello, if set, returns the bytes that a connecting node sees as [Peer.Hello].
 	Hello func() []byte
 

@@ -15,6 +15,7 @@ import (
 type Peer struct {
 	Name    string
 	ID      string // the node's id, which is new at each start
+	Version string // of its program
 	Addr    string // the address of its listener
 	Hello   []byte // the bytes that the node's Options.Hello returned when the node came up; must not be modified
 	Leaving bool   // the node is about to stop, and accepts no more clients

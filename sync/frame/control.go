@@ -26,7 +26,7 @@ type Hello struct {
 	Features               uint64
 	EdgeID                 string // public device nkey ("U…")
 	Name                   string // server name
-	Software               string // version of the program, for display
+	Software               string // version of the program
 	Auth                   AuthKind
 	User, Password         string // set for AuthPassword and AuthInvite
 	NKey                   string // the user's public nkey; set for AuthNKey and AuthJWT

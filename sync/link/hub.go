@@ -28,7 +28,7 @@ import (
 type HubOptions struct {
 	Config   HubConfig
 	Targets  transfer.Targets
-	Software string // version for display
+	Software string // the program's version
 	// Login authorizes an edge with a JWT (nil: all are refused). It is called again by
 	// [Hub.Review], and when the Grant expires. Its error is sent to the edge.
 	Login func(context.Context, *auth.JWTLogin) (*auth.Grant, error)

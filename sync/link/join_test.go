@@ -78,6 +78,11 @@ func (r *rig) join(t *testing.T, secret string, mod func(*JoinOptions)) ([]byte,
 	return Join(ctx, o)
 }
 
+func isInvited(b *book, key string) bool {
+	who, _ := b.Find(key)
+	return who != nil
+}
+
 func TestJoin(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		b := r.invite(t)
@@ -85,6 +90,10 @@ func TestJoin(t *testing.T) {
 		var fe *frame.Error
 		if !errors.As(err, &fe) || fe.Code != frame.CodeAuth || fe.Text != "no such invitation" {
 			t.Fatalf("a wrong secret: %v", err)
+		}
+		_, err = r.join(t, "s3cret", func(o *JoinOptions) { o.Software = "0.7.0" })
+		if key, _ := r.device.PublicKey(); frame.CodeOf(err) != frame.CodeVersion || isInvited(b, key) {
+			t.Fatalf("an old edge: %v", err)
 		}
 		for range 2 { // the second join simulates a retry after the hub's response was lost
 			began := time.Now()

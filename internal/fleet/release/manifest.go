@@ -39,8 +39,9 @@ var (
 // Manifest describes a release. Readers ignore fields that they do not know.
 type Manifest struct {
 	Version  string        `json:"version"`
-	From     string        `json:"from"`  // the oldest version that can be the fallback
-	Trial    time.Duration `json:"trial"` // how long the program must be linked before it is confirmed
+	From     string        `json:"from"`             // the oldest version that can be the fallback
+	Oldest   string        `json:"oldest,omitempty"` // the release's [Oldest]; empty if it links with every hub
+	Trial    time.Duration `json:"trial"`            // how long the program must be linked before it is confirmed
 	Programs []Program     `json:"programs"`
 }
 
@@ -75,6 +76,18 @@ func (m Manifest) For(version, platform string) (Program, error) {
 		return Program{}, fmt.Errorf("%w, %s", ErrPlatform, platform)
 	}
 	return p, nil
+}
+
+// CheckLink returns an error if an edge with the release could not link with this program, or with another
+// node of its hub. lowest is the lowest version among the hub's nodes.
+func (m Manifest) CheckLink(lowest string) error {
+	switch {
+	case TooOld(m.Version):
+		return fmt.Errorf("the hub would refuse an edge of %s: sign a release of %s or later", m.Version, Oldest)
+	case m.Oldest != "" && precedes(lowest, m.Oldest):
+		return fmt.Errorf("an edge of %s needs a hub of %s or later, and this one runs %.40q: upgrade all its nodes first", m.Version, m.Oldest, lowest)
+	}
+	return nil
 }
 
 func parseManifest(text []byte) (Manifest, error) {
@@ -125,6 +138,9 @@ func (p Program) Check() error {
 // CheckTerms checks what the signer chooses: the versions and the trial's length.
 func (m Manifest) CheckTerms() error {
 	if err := errors.Join(CheckVersion(m.Version), CheckVersion(m.From)); err != nil {
+		return err
+	}
+	if err := CheckVersion(m.Oldest); err != nil && m.Oldest != "" {
 		return err
 	}
 	if Compare(m.From, m.Version) >= 0 {

@@ -114,3 +114,36 @@ func TestMalformedManifests(t *testing.T) {
 		}
 	}
 }
+
+func TestTooOld(t *testing.T) {
+	for version, want := range map[string]bool{
+		"0.1.0-dev":      true,
+		"0.7.9":          true,
+		Oldest + "-rc.1": false,
+		Oldest:           false,
+		"100.0.0":        false,
+		"":               false,
+	} {
+		if got := TooOld(version); got != want {
+			t.Errorf("TooOld(%q) = %v", version, got)
+		}
+	}
+}
+
+func TestCheckLink(t *testing.T) {
+	for _, c := range []struct {
+		release, oldest, hub string
+		refusal              string
+	}{
+		{"0.7.5", "", "1.0.0", "the hub would refuse an edge of 0.7.5"},
+		{Oldest, "", "1.0.0", ""},
+		{"1.1.0", "1.0.0", "1.0.0", ""},
+		{"1.1.0", "1.0.0", "1.0.0-rc.1", ""},
+		{"1.2.0", "1.1.0", "1.0.5", "needs a hub of 1.1.0 or later"},
+	} {
+		err := Manifest{Version: c.release, Oldest: c.oldest}.CheckLink(c.hub)
+		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}

@@ -13,7 +13,7 @@ import (
 
 // unpackPrograms makes this machine's packages in dir, and returns the paths of their programs.
 func unpackPrograms(ctx context.Context, dir string) (edge, hub string, _ error) {
-	const version = "0.0.0"
+	const version = "1000.0.0"
 	root, err := rig.ModuleRoot()
 	if err != nil {
 		return "", "", err
