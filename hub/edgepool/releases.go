@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/hub/rollout"
 )
@@ -24,15 +25,26 @@ func (m *Member) ReleasePeers() rollout.Peers { return releasePeers{m.o} }
 
 type releasePeers struct{ o Options }
 
-// Names leaves out the nodes without JetStream, which have no store.
+// members returns the peers that are up. It leaves out the nodes without JetStream, which have no store.
+func (p releasePeers) members() []mesh.Peer {
+	nodes := p.o.Cluster.State().Nodes
+	return slices.DeleteFunc(p.o.Mesh.Peers(), func(peer mesh.Peer) bool {
+		return !slices.ContainsFunc(nodes, func(n *meta.Node) bool { return n.Name == peer.Name })
+	})
+}
+
 func (p releasePeers) Names() (names []string) {
-	members := p.o.Cluster.State().Nodes
-	for _, peer := range p.o.Mesh.Peers() {
-		if slices.ContainsFunc(members, func(n *meta.Node) bool { return n.Name == peer.Name }) {
-			names = append(names, peer.Name)
-		}
+	for _, peer := range p.members() {
+		names = append(names, peer.Name)
 	}
 	return names
+}
+
+func (p releasePeers) Versions() (versions []string) {
+	for _, peer := range p.members() {
+		versions = append(versions, peer.Version)
+	}
+	return versions
 }
 
 func (p releasePeers) Call(ctx context.Context, node string, request []byte) ([]byte, error) {

@@ -34,7 +34,8 @@ type Options struct {
 	Registry *devices.Registry
 	Disk     vfs.FS
 	StoreDir string
-	Peers    Peers // nil at a single hub
+	Version  string // this program's
+	Peers    Peers  // nil at a single hub
 	Log      *slog.Logger
 }
 

@@ -24,6 +24,8 @@ const callTimeout = 20 * time.Second
 type Peers interface {
 	// Names lists those that are up.
 	Names() []string
+	// Versions lists the programs' versions at those nodes.
+	Versions() []string
 	// Call calls a node's [Driver.Serve]. A node that accepts no edges returns nothing.
 	Call(ctx context.Context, node string, request []byte) ([]byte, error)
 }
@@ -48,6 +50,19 @@ const (
 	opRead  = "read"  // return the piece's data
 )
 
+// Check returns an error if a release would cut its edges off from this hub.
+func (d *Driver) Check(signed release.Signed) error {
+	m, err := signed.Untrusted()
+	if err != nil {
+		return err
+	}
+	versions := []string{d.o.Version}
+	if d.o.Peers != nil {
+		versions = append(versions, d.o.Peers.Versions()...)
+	}
+	return m.CheckLink(slices.MinFunc(versions, release.Compare))
+}
+
 // Upload stores a piece on this node and on the others that are up.
 func (d *Driver) Upload(ctx context.Context, p Piece) error {
 	q := request{opWrite, p}
@@ -60,7 +75,7 @@ func (d *Driver) Upload(ctx context.Context, p Piece) error {
 	return nil
 }
 
-// Order begins the rollout of a release that has been uploaded.
+// Order begins the rollout of a release that has been checked and uploaded.
 func (d *Driver) Order(ctx context.Context, signed release.Signed, pattern string, hours plan.Schedule) error {
 	m, err := signed.Untrusted()
 	if err != nil {
@@ -69,8 +84,8 @@ func (d *Driver) Order(ctx context.Context, signed release.Signed, pattern strin
 	complete := d.sealAll(ctx, m)
 	for _, node := range d.peers() {
 		response, err := d.call(ctx, node, request{opSeal, Piece{Release: signed}})
-		if err != nil { // an older node would not pass on the results of its edges
-			return fmt.Errorf("node %s cannot take part (%w): upgrade it if it is older than 0.4.0, and repeat the command", node, err)
+		if err != nil {
+			return fmt.Errorf("node %s cannot take part (%w): see `hub status`, and repeat the command", node, err)
 		}
 		complete = complete || len(response) > 0
 	}

@@ -109,7 +109,7 @@ func (r *Rollout) stateOf(e *fleet.Edge) (_ fleet.UpgradeState, reason string) {
 	case running(e) == "" && e.Upgrade == nil:
 		return fleet.UpgradeWaiting, "it has never linked, or was forgotten; revoke it if it is gone"
 	case st.State == fleet.UpgradeOff:
-		return st.State, "it needs version 0.4.0 or later, and its owner's consent by `edge allow --upgrades KEY`"
+		return st.State, "it needs its owner's consent by `edge allow --upgrades KEY`"
 	case st.State == fleet.UpgradeImpossible, st.State == fleet.UpgradeRefused && st.Order == r.ID,
 		st.State == fleet.UpgradeFailed && r.reached(running(e)):
 		return st.State, st.Reason

@@ -58,16 +58,20 @@ type chain struct {
 func newChain(s *site.Site, size int, nodes ...string) *chain {
 	c := &chain{Site: s, hubs: s.Hubs("", nodes...)}
 	c.desk = c.hubs[0]
+	c.sign(release.Manifest{Version: newVersion, From: oldVersion, Trial: trialLength}, size)
+	return c
+}
+
+// sign makes the release for the next upgrade, with a random program of that size.
+func (c *chain) sign(manifest release.Manifest, size int) {
 	seed, _, err := release.NewKey()
-	s.Must("create a key", err)
+	c.Must("create a key", err)
 	program := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(program) // cannot fail
 	var file bytes.Buffer
-	manifest := release.Manifest{Version: newVersion, From: oldVersion, Trial: trialLength}
-	s.Must("sign", release.Write(&file, manifest, seed, map[string][]byte{release.Platform: program}))
+	c.Must("sign", release.Write(&file, manifest, seed, map[string][]byte{release.Platform: program}))
 	c.file, err = release.Open(bytes.NewReader(file.Bytes()), int64(file.Len()))
-	s.Must("open the release", err)
-	return c
+	c.Must("open the release", err)
 }
 
 func (c *chain) close() {

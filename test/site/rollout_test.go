@@ -16,6 +16,7 @@ import (
 	"petiole/hub/rollout"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/release"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/storage/vfs/simfs"
@@ -82,6 +83,21 @@ func TestRolloutInACluster(t *testing.T) {
 			c.T.Errorf("%d trials, want %d; alarm: %v", begun, n+1, c.alarmed())
 		}
 		c.T.Logf("at most %d trials ran at once", c.trials.widest)
+	})
+}
+
+func TestRolloutRefusesAReleaseThatCouldNotLink(t *testing.T) {
+	runChain(t, 1000, "a b c", func(c *chain) {
+		for want, manifest := range map[string]release.Manifest{
+			"would refuse an edge of 0.7.0": {Version: "0.7.0", From: "0.6.0", Trial: trialLength},
+			"needs a hub of 2.0.0 or later": {Version: "2.1.0", From: "2.0.0", Oldest: "2.0.0", Trial: trialLength},
+		} {
+			c.sign(manifest, 1000)
+			_, err := upkeep.StartUpgrade(c.desk.Do, c.file, "*", "")
+			if err == nil || !strings.Contains(err.Error(), want) {
+				c.T.Errorf("got %v, want %q", err, want)
+			}
+		}
 	})
 }
 

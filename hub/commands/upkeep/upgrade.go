@@ -103,5 +103,8 @@ func (s *Service) checkUpgrade(request []byte) (q upgradeRequest, _ error) {
 	if devices.CheckName(q.Pattern) != nil {
 		return q, commands.Usage("%.200q is no pattern of edges' names: write one such as 'store-*'", q.Pattern)
 	}
+	if err := s.Rollout.Check(q.Release); err != nil {
+		return q, err
+	}
 	return q, s.Registry.CheckPattern(q.Pattern)
 }
