@@ -6,6 +6,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"petiole/internal/fleet/release"
+	"petiole/internal/health"
 )
 
 var now = time.Date(2026, 3, 10, 14, 32, 0, 0, time.UTC)
@@ -112,6 +115,31 @@ func TestAwaited(t *testing.T) {
 	r.Judge()
 	if r.Edges[0].State != Silent || r.Edges[1].Name != "was back" || r.Edges[1].State != Silent || r.Edges[2].State != Awaited {
 		t.Errorf("%v", r.Edges)
+	}
+}
+
+func TestRefusedEdgeIsNotAwaited(t *testing.T) {
+	r := Report{Time: now, Hub: Hub{Started: now.Add(-20 * time.Second), Stopped: now.Add(-80 * time.Second)}}
+	r.Edges = []Edge{{Name: "old", Seen: now.Add(-81 * time.Second), Refused: "its version is too old"}}
+	r.Judge()
+	if e := r.Edges[0]; !e.Conditions.Failing().Has(health.LinkRefused) {
+		t.Errorf("the edge is %s, with %v", e.State, e.Conditions)
+	}
+}
+
+func TestOldPackageIsANote(t *testing.T) {
+	for upgrade, want := range map[Upgrade]bool{
+		{Running: "1.0.0"}: false,
+		{Running: "1.0.0", Program: "hash", Package: "0.7.0"}:        true,
+		{Running: "1.0.0", Program: "hash", Package: release.Oldest}: false,
+		{Running: release.Oldest}:                                    false,
+		{Running: release.Oldest, Program: "hash"}:                   true,
+	} {
+		r := Report{Time: now, Edges: []Edge{{Name: "shop", Online: true, Upgrade: &upgrade}}}
+		r.Judge()
+		if e := r.Edges[0]; e.Conditions.Has(health.PackageOld) != want || e.State != InStep || e.Act {
+			t.Errorf("%+v: the edge is %s, with %v", upgrade, e.State, e.Conditions)
+		}
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet/release"
 	"petiole/internal/health"
 )
 
@@ -14,7 +15,7 @@ type UpgradeState string
 
 // The states that concern no order.
 const (
-	UpgradeOff        UpgradeState = "off"          // the owner has not consented, or the edge is too old
+	UpgradeOff        UpgradeState = "off"          // the owner has not consented
 	UpgradeImpossible UpgradeState = "not_possible" // as in a container, on Windows, or as root
 	UpgradeIdle       UpgradeState = "idle"         // the edge would take an order
 )
@@ -40,6 +41,8 @@ type Upgrade struct {
 	Running  string       `json:"running,omitempty"`  // the version that runs now
 	// Program is the hash of the running program, if that is a release from the hub.
 	Program string `json:"program,omitempty"`
+	// Package is the version of the installed program, if that has launched a release from the hub.
+	Package string `json:"package,omitempty"`
 	// Missing is a higher version that the edge had confirmed, and no longer runs.
 	Missing string `json:"missing,omitempty"`
 	// Order is the ID of the order that State concerns, and Version that of its release.
@@ -66,6 +69,20 @@ func (u *Upgrade) conditions(now time.Time) (list health.List) {
 		list.Add(health.UpgradeFailed.New("Tell the hub's operator that the upgrade to %s has failed: %s.", u.Version, withoutDetail(u.Reason)).Occurred(1, u.Failed))
 	}
 	return list
+}
+
+// packageConditions reports a package that could not link if the edge lost its release. u may be nil.
+func (u *Upgrade) packageConditions() (list health.List) {
+	if u != nil && (release.TooOld(u.Package) || u.provesOldPackageOf08()) {
+		list.Add(health.PackageOld.New("Install the current package there: its package is older than %s, so the hub would refuse it after a restore.", release.Oldest))
+	}
+	return list
+}
+
+// provesOldPackageOf08 stands in for [Upgrade.Package], which 0.8 does not report. A package launches only
+// higher releases than itself.
+func (u *Upgrade) provesOldPackageOf08() bool {
+	return u.Program != "" && release.Compare(u.Running, release.Oldest) <= 0
 }
 
 // WithoutDetail returns a copy whose reason has no detail. u may be nil.

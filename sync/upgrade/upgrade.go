@@ -40,7 +40,6 @@ type Order struct {
 	Manifest []byte `json:"manifest,omitempty"` // signed; the edge must verify it
 	Hours    string `json:"hours,omitempty"`    // local hours for the restart, as in "02:00-05:00"
 	// Stamp rises whenever a rollout starts, stops or resumes. An edge gets it even without an order.
-	// A hub of 0.4 sends none.
 	Stamp int64 `json:"stamp,omitempty"`
 }
 
@@ -86,7 +85,7 @@ func bounded(st fleet.Upgrade) fleet.Upgrade {
 	word := func(s string) string { return display.Shorten(display.Readable(s), maxWord) }
 	return fleet.Upgrade{
 		State: fleet.UpgradeState(word(string(st.State))), Platform: word(st.Platform), Running: word(st.Running),
-		Program: word(st.Program), Missing: word(st.Missing),
+		Program: word(st.Program), Package: word(st.Package), Missing: word(st.Missing),
 		Order: word(st.Order), Version: word(st.Version), Reason: display.Shorten(display.Readable(st.Reason), maxReason),
 	}
 }

@@ -163,6 +163,22 @@ func (p *Process) Check(ctx context.Context, r *Release) error {
 	return err
 }
 
+// InstalledVersion asks the installed program for its version. A launcher does not pass that on.
+func (p *Process) InstalledVersion(ctx context.Context) (version string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, p.installed, "-v")
+	cmd.Env = p.environment(os.Environ(), "")
+	cmd.WaitDelay = time.Second
+	line, err := cmd.Output()
+	if err != nil {
+		return "", err
+	}
+	var name string
+	_, err = fmt.Sscanf(string(line), "%s v%s", &name, &version) // as in "edge: v0.8.0 (go1.26 linux/amd64)"
+	return version, err
+}
+
 // environment returns env with the launcher's variables for a program of that version.
 func (p *Process) environment(env []string, version string) []string {
 	all := []string{launcherVariable + "=" + p.installed, releaseVariable + "=" + version}

@@ -282,6 +282,8 @@ func (s *shop) Trial() *launcher.Trial { return s.trial }
 func (s *shop) Beat()                  {}
 func (s *shop) DismissGuard()          { s.set(func() { s.guarded = false }) }
 
+func (s *shop) InstalledVersion(context.Context) (string, error) { return s.installed, nil }
+
 func (s *shop) BeginRun(time.Time) int { return s.crashes }
 
 func (s *shop) ConfigHash() string { return fmt.Sprint(s.Consent()) }

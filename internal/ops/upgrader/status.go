@@ -22,7 +22,7 @@ func (u *Upgrader) Status() fleet.Upgrade {
 // report sets the status of an upgrade.
 func (u *Upgrader) report(state fleet.UpgradeState, up launcher.Upgrade, why launcher.Reason) {
 	st := fleet.Upgrade{
-		State: state, Platform: release.Platform, Running: u.Process.Version(),
+		State: state, Platform: release.Platform, Running: u.Process.Version(), Package: u.installed,
 		Order: up.Order, Version: up.Release.Version, Reason: u.Edge.Disclose(why),
 	}
 	if highest := u.Store.Version(); release.Compare(highest, st.Running) > 0 {

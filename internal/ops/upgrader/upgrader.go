@@ -31,6 +31,7 @@ type Hub interface {
 type Process interface {
 	Version() string
 	Launched() bool
+	InstalledVersion(context.Context) (string, error)
 	Obstacle(dir string) string
 	Boot() string
 	ConfigHash() string
@@ -101,13 +102,14 @@ const poll = time.Second
 // has returned.
 type Upgrader struct {
 	Options
-	obstacle string
-	fallback *launcher.Release // of this process's trial; nil is the installed program
-	onTrial  atomic.Bool
-	stamp    highestStamp
-	accepts  chan acceptance
-	state    launcher.State // belongs to Run
-	edited   string         // the order whose trial an edit of the configuration has prevented; belongs to Run
+	obstacle  string
+	fallback  *launcher.Release // of this process's trial; nil is the installed program
+	onTrial   atomic.Bool
+	stamp     highestStamp
+	accepts   chan acceptance
+	state     launcher.State // belongs to Run
+	installed string         // the package's version, if a release runs; belongs to Run
+	edited    string         // the order whose trial an edit of the configuration has prevented; belongs to Run
 
 	mu        sync.Mutex
 	order     upgrade.Order
@@ -169,6 +171,18 @@ func (u *Upgrader) warnLeftovers(err error) {
 	}
 }
 
+// findInstalled learns which version would run if the store lost its releases.
+func (u *Upgrader) findInstalled(ctx context.Context) {
+	if !u.Process.Launched() {
+		return
+	}
+	var err error
+	u.installed, err = u.Process.InstalledVersion(ctx)
+	if err != nil && ctx.Err() == nil {
+		u.Log.Warn("the installed program does not tell its version; install the package again", "error", err)
+	}
+}
+
 // Run works until ctx ends or the edge restarts.
 func (u *Upgrader) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
@@ -181,6 +195,7 @@ func (u *Upgrader) Run(ctx context.Context) {
 	if u.OnTrial() && !u.runTrial(ctx) {
 		return
 	}
+	u.findInstalled(ctx)
 	for ctx.Err() == nil {
 		work, interrupt := context.WithCancel(ctx)
 		u.mu.Lock()

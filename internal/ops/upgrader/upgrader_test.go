@@ -55,6 +55,18 @@ func TestWrongReleasesNeverRun(t *testing.T) {
 	}
 }
 
+func TestReleaseReportsItsPackage(t *testing.T) {
+	inShop(t, "after an upgrade", func(s *shop) {
+		if got := s.Status().Package; got != "" {
+			s.t.Errorf("the package's own program reports the package %q", got)
+		}
+		s.upgradeTo("2.0.0")
+		if got := s.Status().Package; got != "1.0.0" {
+			s.t.Errorf("the release reports the package %q", got)
+		}
+	})
+}
+
 func TestFailedChecks(t *testing.T) {
 	mistake := errors.New("line 3: hunter2")
 	for reason, checks := range map[string]map[string]error{
