@@ -64,9 +64,10 @@ func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.E
 			sources = export.SubjectSources(n.engine, choices, func(_, _, _ string) bool { return false })
 		}
 	}
+	turnHash()
 	e, err := link.NewEdge(link.EdgeOptions{
 		Carrier: network,
-		Device:  device, Sources: sources, States: statesOf(n),
+		Device:  device, Sources: sources, States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: user, Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,

@@ -99,7 +99,7 @@ func startHub(t testing.TB, dir, listen string, mod func(*ingest.Options), mods 
 		mod(&o)
 	}
 	conf := link.HubOptions{
-		Targets: ingest.New(o), Log: o.Log, Carrier: network,
+		Targets: hashTargets{ingest.New(o)}, Log: o.Log, Carrier: network,
 		Config: link.HubConfig{
 			Listen: listen, Name: "hub", TLS: auth.ServerTLS{Dir: dir}, Timing: timing,
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"PLANT*", "KV_*", "OBJ_*"}}},

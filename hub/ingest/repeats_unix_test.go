@@ -64,7 +64,7 @@ func replay(b *testing.B, site *node, rules stream.Rules) time.Duration {
 		b.Fatal(err)
 	}
 	uplink, err := link.NewEdge(link.EdgeOptions{
-		Device: device, Sources: export.Engine(site.engine), States: statesOf(site),
+		Device: device, Sources: export.Engine(site.engine), States: export.Meta(site.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + office.link.Addr().String()}, Auth: auth.Login{User: "edge", Password: "pw"}, Name: "plant", Site: true,
 			TLS: auth.ClientTLS{Pinned: office.link.Fingerprint()}, Exports: []transfer.Export{{Stream: "PLANT", To: "PLANT"}},

@@ -118,9 +118,6 @@ func (a *admin) proposeCreate(acc *tenant.Account, name string, cfg *api.StreamC
 	if a.life.Closing() { // the directory may belong to the next engine already
 		return ErrClosed
 	}
-	if err := a.checkFormat(catalog.ID{Account: acc.Name(), Name: name}, cfg); err != nil {
-		return err
-	}
 	create := func() error { return a.tryCreate(acc, name, cfg, uid, created) }
 	if cfg.Import != nil {
 		return create()
@@ -263,9 +260,6 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 // proposeConfig proposes a stream's new configuration, which must already be validated. The caller
 // holds the stream's consumersMu.
 func (a *admin) proposeConfig(s *Stream, svc *service.Service, cfg *api.StreamConfig) (res proposal.Result, _ error) {
-	if err := a.checkFormat(s.replica.ID, cfg); err != nil {
-		return res, err
-	}
 	old := s.Config()
 	b, err := json.Marshal(cfg)
 	if err != nil {
@@ -325,9 +319,6 @@ func (a *admin) reconfigureLocked(s *Stream, change func(*api.StreamConfig), pla
 	cfg, refused := requests.Normalize(&in)
 	if refused != nil {
 		return refused
-	}
-	if err := a.checkFormat(s.replica.ID, cfg); err != nil {
-		return err
 	}
 	h, err := a.planHandover(s.acc, cfg, plan)
 	if err != nil {

@@ -17,10 +17,8 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/formats"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage"
-	"petiole/storage/metadb"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
 )
@@ -41,9 +39,7 @@ func (r *backupRig) compressesNext(name string) bool {
 
 func TestCompressionSwitches(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		fallback := formats.Current()
-		fallback.Store = metadb.VersionCompress - 1
-		r := newBackupRig(t, t.TempDir(), func(o *Options) { o.Limit = formats.NewLimit(fallback) })
+		r := newBackupRig(t, t.TempDir())
 		must(r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Compression: jetstream.S2Compression}))
 		must(r.e.EnsureStream(api.StreamConfig{Name: "E", Subjects: []string{"E", "e.>"}, Metadata: map[string]string{MetaExport: "SALES"}}))
 		group := must2(r.e.Stream("S")).replica.Group
@@ -52,8 +48,7 @@ func TestCompressionSwitches(t *testing.T) {
 			do                  func()
 			own, export, marked bool
 		}{
-			{"in a trial", func() {}, false, false, false},
-			{"after the trial", func() { must(0, r.e.LiftLimit()) }, true, false, true},
+			{"at first", func() {}, true, false, true},
 			{"with compress_exports", func() { r.e.SetCompressExports(true) }, true, true, true},
 			{"after an update", func() { must(r.js.UpdateStream(t.Context(), jetstream.StreamConfig{Name: "S"})) }, false, true, true},
 			{"without compress_exports", func() { r.e.SetCompressExports(false) }, false, false, true},
@@ -67,7 +62,7 @@ func TestCompressionSwitches(t *testing.T) {
 		must(0, r.js.DeleteStream(t.Context(), "S"))
 		synctest.Wait()
 		if r.e.hasCompressed(group) {
-			t.Error("a deleted stream keeps the store's format raised")
+			t.Error("a deleted stream keeps its mark")
 		}
 	})
 }

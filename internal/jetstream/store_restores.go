@@ -4,12 +4,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
@@ -125,13 +123,6 @@ func (e *Engine) HotRestoredAt() time.Time {
 		}
 	}
 	return time.Time{}
-}
-
-// Histories returns the histories that restores of the whole store have given s, oldest first. Each has the
-// identity that a backup of s records, and the last sequence that the next one has kept of it.
-func (s *Stream) Histories() []command.Restore {
-	l, own := s.withStoreRestores()
-	return append(slices.Clone(l.Restores[len(s.replica.LatestLineage().Restores):]), command.Restore{Identity: l.ForNATS(own), Last: math.MaxUint64})
 }
 
 // RestoredAt returns when s or its store was last restored, or the zero time.

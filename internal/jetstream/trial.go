@@ -1,8 +1,6 @@
 package jetstream
 
 import (
-	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/jetstream/ordering"
@@ -25,18 +23,6 @@ func (e *Engine) LiftLimit() error {
 		s.replica.Lock()
 		s.replica.UseLatestRules()
 		s.replica.Unlock()
-	}
-	return nil
-}
-
-// checkFormat refuses a stream's configuration that the fallback of a trial could not read.
-func (a *admin) checkFormat(id catalog.ID, cfg *api.StreamConfig) error {
-	r := catalog.Record{Name: id.Name, Config: *cfg}
-	if id.Account != a.o.Account.Name() {
-		r.Account = id.Account
-	}
-	if !a.o.Limit.Allows(r.Format()) {
-		return formats.ErrOnTrial
 	}
 	return nil
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/formats"
 	"petiole/storage/metadb"
 )
@@ -17,23 +16,21 @@ func onTrial(fallback formats.Version) func(*Options) {
 }
 
 func TestTrialRefusesNewerFormats(t *testing.T) {
-	ctx := testContext(t)
-	n := startNode(t, t.TempDir(), onTrial(formats.Version{Store: 4, Rules: formats.Current().Rules}))
+	n := startNode(t, t.TempDir(), onTrial(formats.Current()))
 	defer n.stop()
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S"})
-	try := func() []error {
-		_, created := js.CreateStream(ctx, jetstream.StreamConfig{Name: "C", AllowMsgCounter: true, Storage: jetstream.MemoryStorage})
-		_, updated := js.UpdateStream(ctx, jetstream.StreamConfig{Name: "S", AllowMsgSchedules: true})
-		return []error{created, updated, n.e.meta.Put("b", metadb.KV{Key: "k", Value: []byte{1}, Version: 5})}
+	const nextKind = 200
+	put := func() error {
+		return n.e.meta.Put("b", metadb.KV{Key: "k", Value: []byte{1}, Version: metadb.Newest + 1})
 	}
-	for i, err := range append(try(), n.e.order.Propose(99, nil, []byte{byte(command.KindFire)})) {
+	for i, err := range []error{put(), n.e.order.Propose(99, nil, []byte{nextKind})} {
 		if err == nil || !strings.Contains(err.Error(), "the upgrade") {
 			t.Errorf("request %d: %v", i, err)
 		}
 	}
 	publishN(t, js, "S", 1)
-	if err := errors.Join(n.e.LiftLimit(), errors.Join(try()...)); err != nil {
+	if err := errors.Join(n.e.LiftLimit(), put()); err != nil {
 		t.Errorf("after the trial: %v", err)
 	}
 }

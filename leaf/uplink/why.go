@@ -60,7 +60,7 @@ func (u *Uplink) paths(q admin.WhyRequest, s *plan.Settings, x broker.Explanatio
 		st := hub.live.Status()
 		connected = hub.live.Link() != nil
 		off = cmp.Or(st.Reason, thePeer+" is not connected")
-		if st.State != live.StateUpgrade {
+		if st.State != live.StateRefused {
 			l = hub.live.Link()
 		}
 	}

@@ -2,9 +2,6 @@ package metadb
 
 import "fmt"
 
-// Newest is the highest store format that this program can read.
-const Newest = newest
-
 // LimitVersions makes Put refuse each [KV.Version] for which allows returns false. Call it before
 // the first Put.
 func (d *DB) LimitVersions(allows func(version int) bool) { d.allows = allows }

@@ -21,7 +21,7 @@ func TestOtherVersion(t *testing.T) {
 		newer  bool
 	}{
 		{"newer", func(v []byte) {
-			v[0] = newest + 1
+			v[0] = Newest + 1
 			binary.LittleEndian.PutUint32(v[1:], sum(v[0], "b", "k", v[overhead:]))
 		}, true},
 		{"flipped", func(v []byte) { v[0] ^= 2 }, false},
@@ -33,7 +33,7 @@ func TestOtherVersion(t *testing.T) {
 				t.Fatal(err)
 			}
 			err = errors.Join(d.Put("b", KV{Key: "k", Value: []byte("value")}), d.db.Update(func(tx *bbolt.Tx) error {
-				v := seal(version, "b", "k", []byte("value"))
+				v := seal(firstFormat, "b", "k", []byte("value"))
 				c.change(v)
 				return tx.Bucket([]byte("b")).Put([]byte("k"), v)
 			}), d.Close())

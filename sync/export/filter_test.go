@@ -44,7 +44,7 @@ func TestSubjectFilter(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, b := range decode(t, bs) {
-				from := hub.accept()
+				from := hub.pos
 				if from.Through == 0 {
 					from.Chain = b.Prev
 				}

@@ -14,7 +14,6 @@ import (
 // model is a simulated hub that stores one export's position and follows the link's protocol.
 type model struct {
 	known bool
-	first bool // a hub of the first version, which lists no past incarnations
 	pos   frame.Position
 	data  []string
 }
@@ -42,7 +41,7 @@ func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 		n.History = append(n.History, h.pos.History[max(0, len(h.pos.History)-7):]...)
 	case b.First != b.Base || b.Prev != frame.Seed(uid, b.Incarnation, b.Base):
 		return errRefused
-	case h.known && !h.first:
+	case h.known:
 		n.Past = append(slices.Clone(n.Past), frame.IncarnationEnd{Incarnation: h.pos.Incarnation, Through: h.pos.Through})
 	}
 	n.History = append(n.History, frame.ChainPoint{Through: b.Through, Chain: b.Chain})
@@ -51,15 +50,6 @@ func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 	}
 	h.known, h.pos = true, n
 	return nil
-}
-
-// accept returns the position as the hub sends it in an Accept.
-func (h *model) accept() frame.Position {
-	p := h.pos
-	if !h.first && p.Past == nil {
-		p.Past = []frame.IncarnationEnd{}
-	}
-	return p
 }
 
 func (h *model) clone() *model {
@@ -168,7 +158,7 @@ func (w *world) replay(s *store, to, batches int, ackLost bool) {
 		return
 	}
 	s.state.Hash = w.hash
-	d, err := Resume(s.state, s.src, hub.accept(), hub.known)
+	d, err := Resume(s.state, s.src, hub.pos, hub.known)
 	if errors.Is(err, ErrCopied) {
 		if !s.rival {
 			t.Fatalf("taken for a copy, though no other store runs: %+v", hub.pos)

@@ -113,7 +113,7 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 			Action: Start, Next: min(st.Skip(max(st.Origin, 1)), have.Last+1), Verified: true, Reason: "the hub has no position of this export",
 		}), nil
 	}
-	if own.copied(&st, hub) {
+	if own.copied(hub) {
 		return Decision{Runs: own.overrun(hub)}, ErrCopied
 	}
 	a, err := own.agree(&st, have, hub, st.recompute(src))
@@ -176,12 +176,9 @@ type ownRuns map[uint64]Run
 // If the edge went on, the two would keep displacing each other. A store restored from a backup
 // also finds incarnation numbers of another store at the hub, but only before it has sent anything
 // itself.
-func (o ownRuns) copied(st *State, hub frame.Position) bool {
+func (o ownRuns) copied(hub frame.Position) bool {
 	if _, mine := o[hub.Incarnation]; mine {
 		return false
-	}
-	if hub.Past == nil { // an older hub lists no past incarnations, but an acknowledgement proves that it had ours
-		return len(st.History) > 0 && o[st.Incarnation].Last == Running && st.Incarnation < hub.Incarnation
 	}
 	return slices.ContainsFunc(hub.Past, func(p frame.IncarnationEnd) bool { return o[p.Incarnation].Sent != nil })
 }
@@ -301,14 +298,6 @@ func (o ownRuns) agree(st *State, have storage.State, hub frame.Position, re Rec
 		bound = min(r.Last, have.Last)
 		a.through = max(a.through, min(through, r.Last, r.Acked))
 	}
-	if hub.Past == nil && !mine && !st.MultiHub {
-		for n, r := range o { // an older hub does not list past incarnations
-			if n < hub.Incarnation {
-				match(r, r.Acked)
-			}
-		}
-		bound = have.Last
-	}
 	for _, p := range hub.Past {
 		if r, mine := o[p.Incarnation]; mine {
 			match(r, p.Through)
@@ -399,7 +388,7 @@ func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 		base = st.Base
 	} else if n := len(hub.Past); n > 0 && !certain {
 		base = hub.Past[n-1].Through + 1
-	} else if hub.Past != nil && !certain {
+	} else if !certain {
 		base = st.Origin // the hub lists no earlier incarnation, so this one began at the export's first sequence
 	}
 	if base == 0 || base > points[0].Through {

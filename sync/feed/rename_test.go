@@ -10,7 +10,6 @@ import (
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/jetstream/catalog"
 )
 
 // importAs gives the edge one protected import, through a plan.
@@ -77,14 +76,13 @@ func TestRenamedBucketChangesUnderAWatcher(t *testing.T) {
 		w := must(kv.WatchAll(r.ctx))
 		for _, step := range []struct {
 			from, want string
-			format     int
 		}{
-			{"KV_NORTH", northPrices, 9},
-			{"KV_SOUTH", southPrices, 9},
-			{"KV_NORTH", northPrices, 9},
-			{"KV_P", "tea=p1", 3},
-			{"KV_SOUTH:tea", "tea=s1", 9},
-			{"KV_MIRROR", northPrices, 9},
+			{"KV_NORTH", northPrices},
+			{"KV_SOUTH", southPrices},
+			{"KV_NORTH", northPrices},
+			{"KV_P", "tea=p1"},
+			{"KV_SOUTH:tea", "tea=s1"},
+			{"KV_MIRROR", northPrices},
 		} {
 			r.importAs(step.from, "P")
 			r.await(Current, "")
@@ -92,7 +90,6 @@ func TestRenamedBucketChangesUnderAWatcher(t *testing.T) {
 			equal(t, "read from "+step.from, r.values(kv), step.want)
 			equal(t, "lost", r.edgeFeeds.Status()[0].Lost, 0)
 			st, _ := r.edge.engine.Stream("KV_P")
-			equal(t, "format", (&catalog.Record{Config: *st.SharedConfig()}).Format(), step.format)
 			equal(t, "the name from which clients derive subjects", st.Info().Config.Mirror.Name, "KV_P")
 		}
 		r.publish("$KV.NORTH.tea=n4")

@@ -106,11 +106,9 @@ type Welcome struct {
 	Software   string
 	MaxMessage uint64 // largest message that the hub accepts, in bytes
 	Window     uint64 // limit on an export's bytes in flight; 0: the edge decides
-	// Account is the hub account that the edge writes to; empty: the global account. It needs
-	// FeatureAccounts.
+	// Account is the hub account that the edge writes to; empty: the global account.
 	Account string
-	// Identity tells the hubs of one host apart. It outlives restarts, and all nodes of a cluster share it. An older
-	// hub sends none.
+	// Identity tells the hubs of one host apart. It outlives restarts, and all nodes of a cluster share it.
 	Identity string
 }
 
@@ -251,11 +249,10 @@ type Position struct {
 	History     []ChainPoint // last sequence and hash of each of the latest batches, oldest first; the last batch ends at Through
 	Gaps        uint64       // number of sequences that the edge reported as lost or that the hub's stream rejected
 	Msgs        uint64       // number of messages stored so far
-	// Past lists where earlier incarnations ended, oldest first. Only an Accept carries it. It is
-	// nil from an older hub.
+	// Past lists where earlier incarnations ended, oldest first. Only an Accept carries it.
 	Past []IncarnationEnd
 	// Others lists the edge's other streams that have written to the hub's stream. Only an Accept
-	// carries it. It is nil from an older hub.
+	// carries it.
 	Others []OtherStream
 	// Damaged counts the messages that the hub's stream has lost together with positions. Marks has
 	// the export's source marks, or without a position those of the other streams. Only an Accept
@@ -267,8 +264,7 @@ type Position struct {
 	Unclaimed uint64
 	// Nested says that the hub agrees to [Offer.Nested]. Only an Accept carries it.
 	Nested bool
-	// XXH64 says that every node on the way to the stream, and each replica, knows that [Hash]. Only an Accept carries
-	// it. An older node drops it from an Accept that it relays.
+	// XXH64 says that the hub takes batches with that [Hash]. Only an Accept carries it.
 	XXH64 bool
 }
 
@@ -276,7 +272,7 @@ type Position struct {
 type OtherStream struct {
 	UID     UID
 	Msgs    uint64
-	Through uint64 // the hub's position; 0 from an older hub
+	Through uint64 // the hub's position
 }
 
 // MaxOthers bounds Position.Others. A list of that length may be incomplete.
@@ -412,13 +408,9 @@ func DecodeAccept(content []byte) (Accept, error) {
 	in := varint.NewReader(content)
 	id := in.Uint()
 	a := Accept{Offer: uint32(id), Known: in.Byte() != 0, Position: readPosition(&in), Error: readError(&in)}
-	if in.Len() > 0 { // an Accept from a hub of the first version has no further fields
-		a.Position.Past = readPast(&in)
-	}
-	if in.Len() > 0 {
+	a.Position.Past = readPast(&in)
+	if in.Len() > 0 { // the sender omits an empty tail
 		a.Position.Others = readOthers(&in)
-	}
-	if in.Len() > 0 {
 		for i := range a.Position.Others {
 			a.Position.Others[i].Through = in.Uint()
 		}

@@ -246,7 +246,6 @@ type twoNodes struct{ other *Hub }
 
 func (twoNodes) Name() string             { return "new" }
 func (twoNodes) PeerNames() []string      { return []string{"old"} }
-func (twoNodes) HasOlder() bool           { return false }
 func (twoNodes) SkipEarlier(*broker.Leaf) {}
 
 func (twoNodes) SettleMessages(context.Context) error { return nil }

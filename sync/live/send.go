@@ -35,7 +35,7 @@ func (l *Link) send(m *broker.LeafMsg) {
 		return
 	}
 	if r.Channel == traffic.ChannelAnswer && len(m.To) == 0 && traffic.HasPrefix(m.Data, domain.ResponseStart) && traffic.Exceeds(m, true, int(l.sizes.peer.Load())) {
-		_, data := domain.Refusal(nil, "the response cannot cross the link: "+l.sizes.tooLarge(l.s)) // otherwise the client would only time out
+		_, data := domain.Refusal(nil, "the response cannot cross the link: "+l.sizes.tooLarge()) // otherwise the client would only time out
 		m = &broker.LeafMsg{Subject: m.Subject, Data: data}
 	}
 	l.js.TrackPull(m, &r)
@@ -47,10 +47,10 @@ func (l *Link) send(m *broker.LeafMsg) {
 func (l *Link) enqueue(m *broker.LeafMsg, r traffic.Route) (dropped string) {
 	now := time.Now()
 	if r.Refused == "" && traffic.Exceeds(m, r.Channel == traffic.ChannelAnswer, int(l.sizes.peer.Load())) {
-		r.Refused = l.sizes.tooLarge(l.s)
+		r.Refused = l.sizes.tooLarge()
 		l.restarts.NoteTooLarge(m, now)
 	} else if r.Refused == "" && len(m.To) > 0 && l.restarts.Stalls(m.To, now) { // a consumer on another node pauses late
-		r.Refused = l.sizes.tooLarge(l.s)
+		r.Refused = l.sizes.tooLarge()
 	}
 	if r.Refused == "" {
 		r.Refused = l.lanes.WhyOverBudget(r.Urgency)

@@ -42,7 +42,7 @@ type Conn struct {
 	changed   chan struct{} // closed when limits change; nil if no caller waits for that
 	onStops   func()        // see OnStops
 	wanted    bool          // this edge wants the window
-	agreed    bool          // the hub has [frame.FeatureWindow]; set only at an edge
+	agreed    bool          // the hub has sent its welcome; set only at an edge
 	carried   bool          // a lane of high priority has passed the gate
 	announced frame.Window  // what this edge has last sent to the hub
 }
@@ -54,15 +54,14 @@ func New(conn carrier.Conn, flush func()) *Conn {
 	return &Conn{Conn: conn, reporter: reporter{flush: flush, epoch: now}, scheduler: scheduler{size: newSize(now)}}
 }
 
-// Enable turns the window on, in both directions and for the rest of the connection, if the hub
-// supports it. That takes effect with the next [Conn.AppendPending]. Only an edge's session calls it.
+// Enable turns the window on, in both directions and for the rest of the connection. That takes
+// effect with the next [Conn.AppendPending]. Only an edge's session calls it.
 func (c *Conn) Enable() { c.update(func() { c.wanted = true }) }
 
-// Agree records that the hub supports the window and limits. Only an edge calls it.
+// Agree records that the hub has sent its welcome, and takes announcements from now on. Only an edge calls it.
 func (c *Conn) Agree() { c.update(func() { c.agreed = true }) }
 
-// SetLimits replaces the limits. Only an edge calls it. An older hub does not learn of them, so they
-// then apply only to what the edge sends.
+// SetLimits replaces the limits. Only an edge calls it.
 func (c *Conn) SetLimits(l Limits) {
 	c.update(func() {
 		c.edge = true

@@ -212,15 +212,12 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 			x = &e.Exports[i]
 		}
 	}
-	if x == nil { // no report yet, or an older edge: infer the backlog from the offer
+	if x == nil { // no report yet: infer the backlog from the offer
 		e.Exports = append(e.Exports, fleet.Export{ExportReport: fleet.ExportReport{Stream: stream, To: to}, Inferred: true})
 		x = &e.Exports[len(e.Exports)-1]
 		if in.pos.Through < in.o.Last {
 			x.Waiting = in.o.Last - max(in.pos.Through, in.o.First-min(in.o.First, 1))
 		}
-	}
-	if x.Ledger == nil { // an older edge does not count the messages that the hub has rejected, so add them here
-		x.Lost, x.Rejected = x.Lost+in.rejected, x.Rejected+in.rejected
 	}
 	if in.fresh.After(x.LastMessage) {
 		x.LastMessage = in.fresh

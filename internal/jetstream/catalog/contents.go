@@ -129,9 +129,6 @@ type Stream struct {
 // value under the name of each one's directory.
 const CompressedBucket = "compressed"
 
-// NestedBucket marks the streams that have had records with nested origins, in the same way.
-const NestedBucket = "nested"
-
 // Compressed reports whether the stream with group ID g has a mark in [CompressedBucket].
 func Compressed(meta *metadb.DB, g storage.GroupID) bool {
 	_, err := meta.Get(CompressedBucket, GroupDir(g))

@@ -20,24 +20,24 @@ import (
 	"petiole/storage/metadb"
 )
 
-// released is the highest store format of a release that can be a fallback. A release raises it, and
-// moves its additions to the two lists below. Until then nothing may be added to them.
-const released = 7
+// released is the store format of the predecessor. A release raises it, and moves its additions to the two
+// lists below. Until then nothing may be added to them.
+const released = metadb.Oldest
 
 func isReleasedKind(k command.Kind) bool {
 	return k <= 19 || 32 <= k && k <= 35 || 64 <= k && k <= 73 || 96 <= k && k <= 99 || k == 104 || k == 110 || k == 111
 }
 
 var releasedVersions = strings.Fields(`
-	metadb.version=1 metadb.VersionReduce=6 wal.formatVersion=2 boltpages.version=2 spill.Version=1
+	metadb.firstFormat=1 wal.formatVersion=2 boltpages.version=2 spill.Version=1
 	msgstore.version=2 msgstore.firstVersion=2 msgstore.snapshotVersion=1 msgstore.highWaterVersion=1
 	backup.positionsFormat=1 backup.stateFormat=1 command.copyPositionVersion=2
 	stream.deliveriesVersion=1 stream.holdsVersion=1 stream.removalsVersion=1 stream.ttlsVersion=1 stream.agesVersion=2
 	consumer.snapshotVersion=1 mqttsession.sessionVersion=1 export.stateVersion=1 reduce.stateVersion=1
-	metadb.VersionCompress=7 msgstore.compressedVersion=3`)
+	msgstore.compressedVersion=3`)
 
 // newVersions gives the store format of each version of stored state that is newer than released.
-var newVersions = map[string]int{"metadb.VersionCapture=8": 8, "metadb.VersionSite=9": 9, "metadb.VersionChain=9": 9}
+var newVersions = map[string]int{}
 
 const remedy = "give it a new store format, and write it only if Limit.Allows that: the fallback of a trial cannot read it"
 

@@ -3,11 +3,8 @@ package upgrader_test
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/nats-io/nats.go"
 
 	"petiole/hub/devices"
 	"petiole/internal/fleet"
@@ -15,10 +12,11 @@ import (
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/ops/launcher"
 	"petiole/leaf/uplink"
+	"petiole/storage/metadb"
 	"petiole/test/site"
 )
 
-// Until a real edge is confirmed, it takes no stream or file that its fallback might refuse.
+// Until a real edge is confirmed, it takes no value or file that its fallback might refuse.
 func TestLimitsOfATrial(t *testing.T) {
 	site.Run(t, 1, func(at *site.Site) {
 		hub, edge := at.Hubs("", "hub")[0], at.Edge(fmt.Sprintf("link { upgrades: [%s] }", ownerKey), "shop")
@@ -33,11 +31,10 @@ func TestLimitsOfATrial(t *testing.T) {
 		s.start()
 		s.offer("2.0.0")
 		s.launch()
-		s.trial.Fallback = launcher.Fallback{Version: "1.0.0", Formats: formats.Version{Store: 4, Rules: formats.Current().Rules}}
+		s.trial.Fallback = launcher.Fallback{Version: "1.0.0", Formats: formats.Current()}
 		s.checks = map[string]error{"1.0.0": errors.New("unknown key")}
 		edge.SetProgram(uplink.UpgradableEdge(s))
 		edge.Start()
-		nc := at.Connect(edge, nats.NoReconnect())
 
 		for _, want := range []fleet.UpgradeState{fleet.UpgradeTrying, fleet.UpgradeDone} {
 			time.Sleep(trialLength - time.Second)
@@ -50,10 +47,9 @@ func TestLimitsOfATrial(t *testing.T) {
 			if err := edge.Reload(); (err != nil) != limited {
 				at.T.Errorf("%s: reload: %v", want, err)
 			}
-			reply, err := nc.Request("$JS.API.STREAM.CREATE.COUNT", []byte(`{"name":"COUNT","allow_msg_counter":true}`), time.Second)
-			at.Must("create a stream of format 5", err)
-			if strings.Contains(string(reply.Data), `"error"`) != limited {
-				at.T.Errorf("%s: %s", want, reply.Data)
+			err = edge.Node().Engine.Meta().Put("next", metadb.KV{Key: "k", Value: []byte{}, Version: metadb.Newest + 1})
+			if (err != nil) != limited {
+				at.T.Errorf("%s: a value of the next format: %v", want, err)
 			}
 		}
 	})

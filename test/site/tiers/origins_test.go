@@ -10,7 +10,6 @@ import (
 	"petiole/hub/sink"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/reduce"
-	"petiole/internal/jetstream/catalog"
 	"petiole/storage"
 	"petiole/test/site"
 )
@@ -30,16 +29,6 @@ func (w *world) wantRowsByEdge(hub *site.Machine, want map[string]int) (rows map
 		return got
 	})
 	return rows
-}
-
-// wantFormatMarks waits until a bucket of the meta database has n values.
-func (w *world) wantFormatMarks(m *site.Machine, bucket string, n int) {
-	w.T.Helper()
-	w.shows("the marks of "+m.Name, fmt.Sprint([]int{n}), func() any {
-		got := 0
-		w.Must("read", m.Node().Engine.Meta().ForEach(bucket, "", func(string, []byte) error { got++; return nil }))
-		return []int{got}
-	})
 }
 
 // addPlainGateway joins an edge whose export asks for no origin.
@@ -100,7 +89,6 @@ func TestOriginsNestOnEachReplica(t *testing.T) {
 		nodes[1].Start()
 		for _, m := range nodes {
 			w.wantRowsByEdge(m, map[string]int{"plant / gw": 1, "plant": 1})
-			w.wantFormatMarks(m, catalog.NestedBucket, 1)
 		}
 		st, _ := nodes[1].Node().Engine.StreamOf("$G", "SALES")
 		w.Must("read", st.Range(1, func(m storage.Message) bool {
