@@ -2,11 +2,9 @@ package hub
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"petiole/hub/edgepool"
-	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
 	"petiole/internal/app"
 	"petiole/internal/fleet/book"
@@ -48,11 +46,7 @@ func clusterSuspects(ctx context.Context, n *app.Node) ([]book.Omission, error) 
 	if tracker == "" { // ownStatements decides whether that is an error
 		return nil, nil
 	}
-	list, err := mesh.CallJSON[[]book.Omission](ctx, member.Mesh, tracker, omissionsService, nil)
-	if errors.Is(err, peering.ErrNoService) { // a node before 0.7
-		return nil, nil
-	}
-	return list, err
+	return mesh.CallJSON[[]book.Omission](ctx, member.Mesh, tracker, omissionsService, nil)
 }
 
 // suspects returns the cluster's mistyped exports and unknown edges, even if a book shows them.

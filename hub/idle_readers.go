@@ -109,7 +109,7 @@ func (r *idleReaders) home(c configuredReader) string {
 	return r.member.Home(c.Stream.Account, c.Stream.Name)
 }
 
-// findLacking skips a cluster that does not answer. It is older than 0.5, or fails the check by its absence.
+// findLacking skips a cluster that does not answer. It fails the check by its absence.
 func (r *idleReaders) findLacking(ctx context.Context) (lacking []configuredReader) {
 	ctx, cancel := context.WithTimeout(ctx, readersTimeout)
 	defer cancel()

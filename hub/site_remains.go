@@ -50,7 +50,7 @@ func remainsByStream(edges []fleet.Edge) map[filledStream]*fleet.Remains {
 			case r == nil && e.Exports[j].Inferred:
 				r = &fleet.Remains{} // its first report is on its way
 			case r == nil:
-				r = &fleet.Remains{Stay: "its edge " + e.Name + " is too old to say"}
+				r = &fleet.Remains{Stay: "its edge " + e.Name + " has not reported it"}
 			case r.Stay != "":
 				r = &fleet.Remains{GoneBefore: r.GoneBefore, Keep: r.Keep, Stay: "at its edge " + e.Name + ", " + r.Stay}
 			}

@@ -22,9 +22,9 @@ func ackCommand(f *cli.Flags) *cobra.Command {
 		Long: `End the alarm of the events that the matching edges have reported, such as lost messages,
 or only of those with CODE. In PATTERN, * stands for any text. "hub status" shows the codes.
 
-The alarm also ends at each edge of version 0.5 or later, once it is linked. No count
-changes, and an event that happens again alarms again. A problem that still exists cannot
-be acknowledged: it ends with its cause.`,
+The alarm also ends at each edge, once it is linked. No count changes, and an event that
+happens again alarms again. A problem that still exists cannot be acknowledged: it ends
+with its cause.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args) > 2 || slices.Contains(args, "") {
 				return usage("%s takes an edge's name or a pattern in quotes, such as '*', and at most one code", cmd.CommandPath())

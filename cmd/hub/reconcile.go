@@ -274,7 +274,7 @@ func verdict(r *book.Report) error {
 func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Location) error {
 	var done reconcile.CloseResult
 	req, began := reconcile.CloseRequest{Request: o.Request, Reason: o.reason, Names: o.names}, time.Now()
-	if err := askHub(cmd, f, req.Command(), req, &done); err != nil {
+	if err := askHub(cmd, f, reconcile.CloseCommand, req, &done); err != nil {
 		return err
 	}
 	if cmd.Flags().NArg() == 0 || strings.Contains(o.Pattern, "*") {

@@ -65,7 +65,7 @@ func nameOtherClusters(f *cli.Flags, c *cobra.Command, edges func(args []string)
 		err := run(cmd, args)
 		var clusters []string
 		if pattern := edges(args); pattern != "" && (err == nil || app.ExitCode(err) == app.ExitFailure) {
-			_ = f.Do(cmd, overview.OtherClustersCommand, pattern, &clusters) // a hub before 0.5 lacks the command
+			_ = f.Do(cmd, overview.OtherClustersCommand, pattern, &clusters) // it is only a hint
 		}
 		if len(clusters) > 0 {
 			fmt.Fprintf(cmd.ErrOrStderr(), "hub: each cluster manages its own edges, so run this command also in: %s\n", escape.Line(strings.Join(clusters, ", ")))

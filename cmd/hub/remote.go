@@ -95,7 +95,7 @@ func remedyFor(err error) string {
 // refusal returns the error for a response other than 200.
 func (h *remoteHub) refusal(resp *http.Response) error {
 	var said admin.CommandError
-	_ = json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&said) // a proxy or an older hub sends no JSON
+	_ = json.NewDecoder(io.LimitReader(resp.Body, 1<<20)).Decode(&said) // a proxy sends no JSON
 	switch code := resp.StatusCode; {
 	case code == http.StatusUnprocessableEntity && said.Exit > 0:
 		return &said
@@ -110,7 +110,7 @@ func (h *remoteHub) refusal(resp *http.Response) error {
 	case code == http.StatusBadRequest && h.url.Scheme == "http":
 		return fmt.Errorf("%s answers %s: if that is its https_port, write https://", h.url, resp.Status)
 	case code == http.StatusNotFound, code == http.StatusMethodNotAllowed:
-		return fmt.Errorf("%s takes no commands: --hub needs the address of the hub's page, with its http_base_path, and a hub of version 0.4.0 or later", h.url)
+		return fmt.Errorf("%s takes no commands: --hub needs the address of the hub's page, with its http_base_path", h.url)
 	}
 	return fmt.Errorf("%s answers %s", h.url, resp.Status)
 }

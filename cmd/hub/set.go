@@ -93,7 +93,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 	flags.define(c)
 	defineIntent(c, &req.Intent)
 	c.Flags().BoolVar(&remove, "remove", false, "remove the named entries and rights")
-	c.Flags().BoolVar(&req.Force, "force", false, "end rules, and exports whose messages may still wait; give a rule to an older edge; send the plan even if it is unchanged")
+	c.Flags().BoolVar(&req.Force, "force", false, "end rules, and exports whose messages may still wait; send the plan even if it is unchanged")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }

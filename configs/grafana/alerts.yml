@@ -20,16 +20,15 @@ groups:
           summary: "{{ $labels.instance }} does not serve all its streams"
           description: "Its /healthz?details=1 says what is wrong, and `status --check` what to do."
       # These two cover all that `status --check` reports, also that without a rule of its own.
-      # Programs before 0.5 have only petiole_problems.
       - alert: PetioleSevereProblem
-        expr: petiole_condition{severity="severe"} or on (job, instance) petiole_problems{level="severe"} > 0
+        expr: petiole_condition{severity="severe"}
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} refuses messages or does not deliver them: {{ $labels.code }}"
           description: "`status --check` names cause and remedy."
       - alert: PetioleProblem
-        expr: petiole_condition{severity="warning"} or on (job, instance) petiole_problems{level="other"} > 0
+        expr: petiole_condition{severity="warning"}
         for: 15m
         labels: { severity: warning }
         annotations:

@@ -77,7 +77,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	defer cancel()
 	size, err := call[int64](ctx, q.n, q.n.dir.routes.Load().names[source], sizeService, q.key)
 	own := q.machine.Size()
-	if err != nil { // the source's size is unknown (older versions do not report it), so assume the size of this replica
+	if err != nil { // the source's size is unknown, so assume the size of this replica
 		size = own
 	}
 	q.mu.Lock()

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/ops/admin"
 )
 
-// acksKey is the entry with the acknowledgements of the hub's own events. Older versions ignore it.
+// acksKey is the entry with the acknowledgements of the hub's own events.
 const acksKey = "acks"
 
 // Acks returns the acknowledgements of the hub's own events.

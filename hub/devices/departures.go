@@ -8,7 +8,7 @@ import (
 )
 
 // departureKey is followed by a device key. The value is when that device joined another cluster, whose claim
-// ends while it is unreachable, and when the device moves on. Older versions ignore these entries.
+// ends while it is unreachable, and when the device moves on.
 const departureKey = "departure/"
 
 // Departures says, by device key, when devices of this cluster joined another. It does not block.

@@ -17,7 +17,7 @@ type Rights struct {
 	Account string   `json:"account,omitempty"` // the hub account that the edge writes to; empty: the global account
 	Streams []string `json:"streams,omitempty"` // the hub's streams that the edge may write to; "*" matches any characters
 	// Plan is the configuration that the hub sends to the edge. The struct is embedded so that its
-	// exports keep the JSON key that older versions use. Those versions know only the exports.
+	// exports have the JSON key under which they are stored.
 	plan.Plan
 	Extra  plan.Rights `json:"extra,omitzero"`   // further rights, beyond those that the edge needs to carry out Plan
 	Prefix string      `json:"prefix,omitempty"` // the default subject prefix for exports and live subjects that are added to these rights later
@@ -27,15 +27,14 @@ type Rights struct {
 	Token string `json:"token,omitempty"`
 }
 
-// ExportsOnly reports whether the rights have nothing beyond exports and writable streams, so that
-// older versions understand all of them.
+// ExportsOnly reports whether the rights have nothing beyond exports and writable streams.
 func (r *Rights) ExportsOnly() bool { return r.OnlyExports() && r.Extra.IsZero() }
 
 // Empty reports whether the rights permit nothing.
 func (r *Rights) Empty() bool { return len(r.Streams)+len(r.Exports) == 0 && r.ExportsOnly() }
 
 // DefaultPrefix returns the subject prefix for exports and live subjects that are added to the
-// rights later. Rights that an older version has stored lack the field Prefix, so for them the
+// rights later. Stored rights may lack the field Prefix, and then the
 // prefix is taken from their exports.
 func (r *Rights) DefaultPrefix() string {
 	if len(r.Exports) == 0 {

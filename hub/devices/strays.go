@@ -24,7 +24,7 @@ type Stray struct {
 	Forgotten bool `json:"forgotten,omitempty"`
 }
 
-// strayKey is the key prefix of strays. Older versions ignore these entries.
+// strayKey is the key prefix of strays.
 const strayKey = "stray/"
 
 const (

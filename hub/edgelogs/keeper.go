@@ -212,7 +212,7 @@ func (k *Keeper) Recent(ctx context.Context, key Key, n int, monthly int64) (*fl
 	}
 	if errors.Is(err, ErrNotLinked) && len(silent) > 0 {
 		slices.Sort(silent)
-		err = fmt.Errorf("it is offline, or linked to a node that is unreachable or too old for logs (%s)", strings.Join(silent, ", "))
+		err = fmt.Errorf("it is offline, or linked to a node that is unreachable (%s)", strings.Join(silent, ", "))
 	}
 	return nil, err
 }

@@ -179,7 +179,7 @@ func (l *Listener) Report() fleet.Report {
 }
 
 // blameIsolation marks all edges in the report as affected by this node being cut off from the
-// majority. Such a node disconnects older edges, so without the mark they would alternate between
+// majority. Such a node sends its edges away, so without the mark they would alternate between
 // silent and catching up.
 func blameIsolation(r *fleet.Report) {
 	cause := frame.ErrIsolated.Error()
@@ -214,7 +214,7 @@ func (l *Listener) Forget(name string) (int, error) {
 func (l *Listener) Acknowledge(req edges.AckRequest) (edges.AckResult, error) {
 	result, err := callOwner[edges.AckResult](l, serviceAcknowledge, req)
 	if err != nil {
-		err = fmt.Errorf("the cluster has not confirmed the acknowledgement (%w): try again when `hub status` shows all nodes with version 0.5 or later", err)
+		err = fmt.Errorf("the cluster has not confirmed the acknowledgement (%w): try again when `hub status` shows all nodes", err)
 	}
 	return result, err
 }
@@ -224,12 +224,12 @@ func (l *Listener) Measure(streams []fleet.Stream) []fleet.Stream {
 	return askLeaders[fleet.Stream](l, serviceStreams, streams)
 }
 
-// Readers is [edges.Readers] for all clusters. Nodes before 0.5 do not answer.
+// Readers is [edges.Readers] for all clusters.
 func (l *Listener) Readers(streams []fleet.Stream) []edges.Reader {
 	return askLeaders[edges.Reader](l, serviceReaders, streams)
 }
 
-// Outlines is [edges.Outlines] for all clusters. Nodes before 0.5 do not answer.
+// Outlines is [edges.Outlines] for all clusters.
 func (l *Listener) Outlines(streams []fleet.Stream) []edges.Outline {
 	return askLeaders[edges.Outline](l, serviceOutlines, streams)
 }

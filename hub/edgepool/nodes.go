@@ -33,7 +33,7 @@ type nodeState struct {
 	missed, unreached []string
 }
 
-// survey holds each node's description of itself, by node name. Nodes of older versions and nodes
+// survey holds each node's description of itself, by node name. Nodes
 // without JetStream are missing.
 type survey map[string]nodeState
 

@@ -18,7 +18,7 @@ const (
 	// its share.
 	maxShed = 200
 	// rebalanceRounds is the most rounds of moves that Rebalance makes. It needs several, because
-	// some edges cannot reach their new node, and edges of older versions choose a node at random.
+	// some edges cannot reach their new node.
 	rebalanceRounds = 6
 	moveTimeout     = 2 * time.Second
 )

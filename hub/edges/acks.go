@@ -136,8 +136,8 @@ func rememberConditions(now time.Time, had, is *fleet.Edge) {
 	}
 }
 
-// rememberAcks extends is.Acks. An event may be acknowledged from the hub's figures before the edge lists it, as
-// before an upgrade from 0.4. It then has the same time, but for the offset of the clocks.
+// rememberAcks extends is.Acks. An event may be acknowledged from the hub's figures before the edge lists it.
+// It then has the same time, but for the offset of the clocks.
 func rememberAcks(had, is *fleet.Edge) {
 	for _, c := range is.Reported.List().With(health.Link) {
 		seen := func(a health.Ack) bool {

@@ -12,7 +12,7 @@ type entry struct {
 	edge    fleet.Edge // the edge's last report, without the hub's assessment of its health and without its backlog history
 	curve   fleet.Curve
 	exports []fleet.Export  // the latest description of each export, including exports that the last report omits
-	lost    map[route]*loss // lost messages by export, for an older edge that does not keep lifetime counts (ledgers) itself
+	lost    map[route]*loss // lost messages by export, for records without a ledger
 	gone    bool            // the edge was replaced or forgotten, and its record is to be deleted from the key-value bucket
 
 	damage  map[string]fleet.Count // the edge's messages that the hub has lost to damage, by the hub's stream

@@ -43,7 +43,7 @@ type Backlog struct {
 	Position
 	Msgs   uint64    `json:"msgs"`
 	Oldest time.Time `json:"oldest,omitzero"`
-	// First and Last are set for a position with Left, if the stream has any of those messages. A node before 0.7 omits them.
+	// First and Last are set for a position with Left, if the stream has any of those messages.
 	First uint64 `json:"first,omitempty"`
 	Last  uint64 `json:"last,omitempty"`
 }

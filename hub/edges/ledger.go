@@ -293,7 +293,7 @@ func carry(now time.Time, was, x *fleet.Export, last lastReport) {
 	l, before := *x.Ledger, own(was)
 	forgotten := without(before, &l)
 	forgotten.Readings = fleet.Readings{} // these are parts of Stored, which is not carried either
-	if was.Epoch == 0 {                   // there is no record, or an older hub has counted every loss as Dropped, except for damaged and rejected messages
+	if was.Epoch == 0 {                   // there is no record, or it has no ledger and counts every loss as Dropped, except for damaged and rejected messages
 		others := l.Lost.Total()
 		others.Msgs -= l.Lost[fleet.Damaged].Msgs + l.Lost[fleet.Rejected].Msgs
 		forgotten.Lost[fleet.Dropped] = above(before.Lost[fleet.Dropped], others)

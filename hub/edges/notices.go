@@ -7,8 +7,7 @@ import (
 	"petiole/internal/fleet"
 )
 
-// notices remembers the last notice of one kind that each edge was sent. An older edge never confirms one,
-// so an equal notice is repeated only on a new connection.
+// notices remembers the last notice of one kind that each edge was sent. An equal notice is repeated only on a new connection.
 type notices[N any] map[id]sentNotice[N]
 
 type sentNotice[N any] struct {

@@ -18,7 +18,7 @@ type Stream struct {
 	Subjects []string `json:"subjects,omitempty"`
 	// PerCluster marks a stream that each cluster keeps for itself under the same name.
 	PerCluster bool `json:"per_cluster,omitempty"`
-	// UID is the stream's identity in hex. It is empty before 0.5.
+	// UID is the stream's identity in hex.
 	UID string `json:"uid,omitempty"`
 	// Moves is the number of the stream's last completed move between clusters.
 	Moves uint64 `json:"moves,omitempty"`

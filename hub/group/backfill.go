@@ -21,8 +21,6 @@ import (
 //	response  empty, or the reason for a refusal
 //	entries   repeated: a run, then the estimated bytes that remain; at the end an empty message
 //	trailer   as for a snapshot
-//
-// Older nodes do not know backfillVersion, and refuse.
 const backfillVersion = 1<<8 | wireVersion
 
 var errNoBackfill = errors.New("the replica cannot continue with that node's entries")

@@ -8,14 +8,14 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// adoptBuckets converts exported key-value buckets that older versions stored as ordinary streams,
+// adoptBuckets converts exported key-value buckets that are stored as ordinary streams,
 // so that clients can read them as buckets. The converted buckets keep all revisions. One kind is
 // left unchanged: a bucket that was exported under another name has its keys under the old name,
 // where clients would not find them. It stays so until it is deleted and recreated from the edge.
 func (ts *Targets) adoptBuckets() {
 	for _, st := range ts.o.Engine.Streams() {
 		cfg := st.Config()
-		if st.Account() != accounts.Global || !st.Leading() { // skip this stream: older versions had neither accounts nor replicas, so they cannot have stored it
+		if st.Account() != accounts.Global || !st.Leading() { // skip this stream: such buckets predate accounts and replicas
 			continue
 		}
 		if cfg.Metadata[jetstream.MetaIngest] != "true" || len(cfg.Subjects) > 0 || cfg.Bucket() != "" {

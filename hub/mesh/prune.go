@@ -40,7 +40,7 @@ func (m *Mesh) serveTies(context.Context, string, []byte) ([]byte, error) {
 
 // prune splits the cluster after routes were removed, if no other route and no membership in the
 // meta group connects the nodes of those routes to the cluster. It does nothing unless every node
-// responds, and nodes of older versions never respond.
+// responds.
 func (m *Mesh) prune(removed []string) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
 	defer cancel()

@@ -10,8 +10,7 @@ import (
 // leaf of the other node. At most twice as many are under way.
 const echoEvery = 1 << 20
 
-// window tracks how far the other node has read the messages lane. An older node gets no request for an
-// echo, because it announces no [broker.LinkTerm].
+// window tracks how far the other node has read the messages lane.
 type window struct {
 	mu     sync.Mutex
 	asked  int64         // the lane's offset at the last request for an echo

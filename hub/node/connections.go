@@ -117,8 +117,7 @@ func (c *connCounter) report(ctx context.Context) {
 }
 
 // send sends a report to the other nodes of this cluster, and to the named clusters. It waits only
-// briefly and ignores errors: the next renewal makes up for a failure, and older versions lack the
-// service.
+// briefly and ignores errors: the next renewal makes up for a failure.
 func (c *connCounter) send(ctx context.Context, doc []byte, clusters []string) {
 	ctx, cancel := context.WithTimeout(ctx, connsSettle/2)
 	defer cancel()

@@ -85,8 +85,8 @@ type claimResponse struct {
 
 type leafState struct {
 	URLs   []string    `json:"urls,omitempty"`
-	Keys   []string    `json:"keys,omitempty"`   // the granted claims; sent only when the caller asks for them
-	Groups []leafGroup `json:"groups,omitempty"` // absent before 0.7
+	Keys   []string    `json:"keys,omitempty"` // the granted claims; sent only when the caller asks for them
+	Groups []leafGroup `json:"groups,omitempty"`
 }
 
 // newLeafs serves the other nodes. e is nil without JetStream.

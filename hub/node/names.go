@@ -18,7 +18,7 @@ const (
 	// namesPause is the least time between two reads of a source, so that a wave of returning edges
 	// takes few calls.
 	namesPause = 50 * time.Millisecond
-	// namesRetry is the pause after a failed read. An older version fails each one.
+	// namesRetry is the pause after a failed read.
 	namesRetry = 2 * time.Second
 )
 

@@ -14,9 +14,9 @@ const (
 var (
 	stuckAhead = warning{Clock, "all have the same time in the future, because the edge's clock was once ahead, and timestamps never decrease: " +
 		"query them by the column `stored`, or by the header Edge-Clock if they have it; " +
-		"correct that clock and upgrade the edge to 0.6 or later, and new rows get the right time, unless the edge's stream is a mirror or has sources or schedules"}
+		"correct that clock, and new rows get the right time, unless the edge's stream is a mirror or has sources or schedules"}
 	reusedPlace = warning{PossibleGap, "have a possible gap: the edge seems to have been restored while its clock was behind, " +
-		"so new messages that equal older ones got no row; take them from the hub's stream, correct that clock, and upgrade the edge"}
+		"so new messages that equal older ones got no row; take them from the hub's stream, and correct that clock"}
 )
 
 // followClock compares a row with the previous one of its stream.

@@ -21,7 +21,7 @@ const (
 	OldPosition = "old" // a release without periods has written it
 )
 
-// coverage ties the periods to a position. Releases before 0.6 drop it.
+// coverage ties the periods to a position.
 type coverage struct {
 	Digest    string    `json:"digest,omitempty"`
 	Began     time.Time `json:"began,omitzero"`     // earlier time is unknown, unless it is final already

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/fleet/book"
 )
 
-// digest covers all periods, in the form that earlier releases check.
+// digest covers all periods, in the form that stored positions have.
 func (all Periods) digest() string {
 	h := sha256.New()
 	_ = all.Encode(h, "") // a hash takes everything

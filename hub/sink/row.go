@@ -126,7 +126,7 @@ func idOf(m *storage.Message, from *origin) [16]byte {
 	b := make([]byte, 0, 256)
 	if from.identifies() {
 		b = append(b, 'e')
-		// The name of the edge's stream is left out. It is empty if an older node has relayed the export.
+		// The name of the edge's stream is left out. Stored messages may lack it.
 		for _, value := range [][]byte{from.edge, from.sequence, from.time} {
 			b = appendField(b, value)
 		}

@@ -14,7 +14,7 @@ func (r *replicas) CollectUnstored() (map[string][]unstored.Entry, error) {
 	lists := map[string][]unstored.Entry{routes.Name(): r.tenure.app.Unstored()}
 	for _, peer := range routes.PeerNames() {
 		list, err := call[[]unstored.Entry](r.tenure.ctx, routes, peer, unstoredService, struct{}{})
-		if errors.Is(err, peering.ErrNoService) { // a node before 0.7 has no list
+		if errors.Is(err, peering.ErrNoService) { // a node without JetStream has no list
 			continue
 		}
 		if err != nil {

@@ -37,7 +37,7 @@ type Order struct {
 	// Halt is [fleet.RolloutPaused] or [fleet.RolloutStopped] while no trial may begin.
 	Halt fleet.RolloutState `json:"halt,omitempty"`
 	// Stamp rises with each change of the order. Edges keep the highest, and so recognize a hub that has
-	// forgotten a change. It is 0 if a node of 0.4 has written the order.
+	// forgotten a change. A stored order may lack it.
 	Stamp int64 `json:"stamp,omitempty"`
 }
 

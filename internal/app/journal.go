@@ -31,7 +31,7 @@ const unsavedLossFile = "mqtt-loss"
 // pauses then double, so that a queue which stays full does not wear the flash.
 const minJournalPause, maxJournalPause = 100 * time.Millisecond, time.Minute
 
-// journalRecord is the stored journal. Versions before 0.5 read and write only the sum of MQTT's losses.
+// journalRecord is the stored journal. A stored one may have only the sum of MQTT's losses.
 type journalRecord struct {
 	*fleet.MQTTLoss
 	health.Journal

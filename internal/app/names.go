@@ -7,7 +7,7 @@ import (
 	"petiole/storage/metadb"
 )
 
-// The meta database keeps the claims on names under this bucket and key. Older versions ignore it.
+// The meta database keeps the claims on names under this bucket and key.
 const (
 	namesBucket = "names"
 	namesKey    = "claims"

@@ -34,7 +34,7 @@ func (a *Account) SubscribeGateway(g Gateway, subj, queue string, term uint64, a
 	}
 	if IsLeaderGroup(queue) {
 		s.key = AnyLeader + subj
-	} else if term != LinkTerm { // an older node passes it on
+	} else if term != LinkTerm {
 		s.setTerm = term
 	}
 	defer a.recent.remove(subj)
@@ -243,8 +243,7 @@ func (p *Publisher) awaitReply(to []byte, r mappedReply, done <-chan struct{}) b
 	return false
 }
 
-// foreignMark travels in [Forwarded.Groups], because older nodes ignore a group that they do not
-// know. No queue group has this name.
+// foreignMark travels in [Forwarded.Groups]. No queue group has this name.
 const foreignMark = "\r"
 
 // MarkForeign says that a message from another cluster names one of that cluster's edges, whose name

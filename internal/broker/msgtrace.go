@@ -330,7 +330,7 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	if p.src.hideInTrace {
 		return t.Only || d.deliver(p)
 	}
-	if s, ok := d.(*PeerSubscription); ok { // a server too old to read Forwarded.Note would deliver a trace-only message, so skip it
+	if s, ok := d.(*PeerSubscription); ok { // a peer that reads no notes would deliver a trace-only message, so skip it
 		_, reads := readsNotes(s.peer)
 		return (reads || !t.Only) && d.deliver(p)
 	}

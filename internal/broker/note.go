@@ -13,16 +13,15 @@ import (
 // or stored messages, those with a receipt, and responses whose latency is measured have one. Clients cannot
 // write notes, so notes can be trusted, unlike headers.
 
-// NotePeer is a peer that reports its server name, and whether it understands the extra data in
-// [Forwarded.Note].
+// NotePeer is a peer that reads [Forwarded.Note].
 type NotePeer interface {
-	// Server returns the peer's server name, and whether its version reads [Forwarded.Note].
-	Server() (name string, readsNotes bool)
+	// Server returns the peer's server name.
+	Server() string
 }
 
 func readsNotes(peer Peer) (name string, ok bool) {
 	if p, named := peer.(NotePeer); named {
-		return p.Server()
+		return p.Server(), true
 	}
 	return "", false
 }

@@ -19,7 +19,7 @@ type LinkEnd struct {
 	Edge string `json:"edge,omitempty"` // the edge's name
 }
 
-// Position is the place of a stored message in its stream. The zero value is an unknown one, as from a node of 0.5.
+// Position is the place of a stored message in its stream. The zero value is an unknown one.
 type Position struct {
 	Stream uint64 // a hash of the account and the stream's name
 	Epoch  uint64

@@ -208,7 +208,7 @@ of their contents. The running program does the same automatically.`,
 	c.Flags().StringVar(&o.Stream, "stream", "", "only this `stream`")
 	addAccountFlag(c, "stream", &o.Stream)
 	c.Flags().BoolVar(&o.All, "all", false, "also compact files that would shrink little")
-	c.Flags().BoolVar(&o.Decompress, "decompress", false, "rewrite compressed files without compression, to go back to an earlier version")
+	c.Flags().BoolVar(&o.Decompress, "decompress", false, "rewrite compressed files without compression")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }

@@ -55,7 +55,7 @@ func (d *decoder) hoursEntry(v value) (e hours.Entry) {
 	return e
 }
 
-// checkCalendar checks the rules of an entry together. A hidden rule is only a warning, because 0.7 accepts it.
+// checkCalendar checks the rules of an entry together. A hidden rule is only a warning, because stored calendars may have one.
 func (d *decoder) checkCalendar(v value, e hours.Entry) {
 	calendar, err := e.Calendar()
 	if err != nil {

@@ -161,7 +161,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"pid_file", "pidfile"}, accepts: "a file name", set: optional(nonEmpty(&c.PIDFile))},
 		{names: []string{"ports_file_dir"}, accepts: "a directory", set: optional(nonEmpty(&c.PortsDir))},
 		{names: []string{"hub"}, accepts: "a block { urls, user, password, nkey_seed_file, credentials, linger, tls }", set: c.uplink, only: only(Edge)},
-		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: commaLists(&c.Exports, c.exports), only: only(Edge)},
+		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: c.exports, only: only(Edge)},
 		{names: []string{"edges"}, accepts: "a block { listen, tls, users }", set: c.edges, only: only(Hub)},
 		{names: []string{"sinks"}, accepts: "a list of " + acceptsSink, set: c.sinks, only: only(Hub)},
 		{names: []string{"deliver"}, accepts: "a list of " + acceptsDelivery, set: c.deliver, only: only(Hub)},

@@ -9,7 +9,7 @@ import (
 )
 
 // This file warns of logins and permissions that protect less than they seem to. They are not
-// refused, because nats-server and earlier releases start with them.
+// refused, because nats-server starts with them.
 
 // placeholder matches what templates and shells replace, and what they write for a missing value.
 var placeholder = lazyregexp.New(`^(?:\$[A-Z_][A-Z0-9_]*|\$[{(][A-Za-z_].*[})]|\{\{.*\}\}|%\w+%|null|<no value>)$`)

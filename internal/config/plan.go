@@ -45,7 +45,7 @@ func ParseChoices(name string, text []byte) (c Choices, _ error) {
 		if bytes.IndexByte(text, 0) >= 0 {
 			return c, &Error{Problems: []*Problem{p}}
 		}
-		p.What += ", so it denies nothing" // earlier releases link with such a file
+		p.What += ", so it denies nothing" // the edge has linked with such a file, and must go on
 		return Choices{Warnings: []*Problem{p}}, nil
 	}
 	tree, problem := parseText(name, string(text))
@@ -81,7 +81,7 @@ func (c Choices) Text() []byte {
 	if c.Proxy != "" {
 		text += "  proxy: " + invite.Literal(c.Proxy) + "\n"
 	}
-	if c.Logs != nil && *c.Logs { // earlier releases refuse these keys, so a withdrawal removes them
+	if c.Logs != nil && *c.Logs {
 		text += "  logs: true\n"
 	}
 	if len(c.Upgrades) > 0 {
@@ -103,7 +103,7 @@ func (c *Choices) SetConsent(given Choices) {
 
 // AddTo returns the edge's configured link settings, own, with the owner's choices added. If
 // neither own nor the choices say how to treat a new plan from the hub, the edge asks its owner
-// first. So upgrading an older edge does not let its hub reconfigure it.
+// first. So a hub cannot reconfigure an edge that has joined without plans.
 func (c Choices) AddTo(own plan.Local) plan.Local {
 	own.Deny, own.Proxy = slices.Concat(own.Deny, input.Denied(c.Deny)), cmp.Or(own.Proxy, c.Proxy)
 	own.Logs = cmp.Or(own.Logs, c.Logs)

@@ -201,7 +201,7 @@ func (d *decoder) checkRepeats(top *node) (denied []string) {
 }
 
 // addDenial adds a replaced value of `link { deny }` to a list. A mistake in it is only a warning,
-// because earlier releases did not read the value.
+// because the file is valid without that value.
 func (d *decoder) addDenial(to *[]string, n *node) {
 	own := &decoder{}
 	denyKey(to)(own, n.parse("link.deny"), acceptsSubjects)

@@ -138,30 +138,6 @@ func denyKey(to *[]string) func(*decoder, value, string) {
 	}
 }
 
-// commaLists returns a function that decodes a list of entries into to. Earlier releases read
-// "a.>,b.>" as one subject. If a file is valid only in that reading, it keeps it, with a warning.
-func commaLists[E any](to *[]E, decode func(*decoder, value, string)) func(*decoder, value, string) {
-	return func(d *decoder, v value, accepts string) {
-		attempt := func(keepCommas bool) (decoder, []E) {
-			trial := *d
-			trial.problems, trial.warnings, trial.keepCommas, *to = nil, nil, keepCommas, nil
-			decode(&trial, v, accepts)
-			return trial, *to
-		}
-		result, entries := attempt(false)
-		if conflicts := result.problems; len(conflicts) > 0 {
-			if old, oldEntries := attempt(true); len(old.problems) == 0 {
-				result, entries = old, oldEntries
-				for _, p := range conflicts {
-					p.What = "commas here separate no subjects, because as a list " + p.What
-				}
-				result.warnings = append(result.warnings, conflicts...)
-			}
-		}
-		*to, d.problems, d.warnings = entries, append(d.problems, result.problems...), append(d.warnings, result.warnings...)
-	}
-}
-
 // FilterSlip returns the slip in the filter of an import, or nil.
 func FilterSlip(i plan.Import) *input.Slip {
 	slip := input.CheckSubject(i.Filter)

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/health"
 )
 
-// Activity says when an export last got a message. An edge of an older version reports none of it.
+// Activity says when an export last got a message.
 type Activity struct {
 	LastMessage time.Time   `json:"last_message,omitzero"`
 	Began       time.Time   `json:"began,omitzero"`  // when the export began; set only if it has never had a message

@@ -22,7 +22,7 @@ type Edge struct {
 	Address string `json:"addr,omitempty"`
 	Node    string `json:"node,omitempty"` // the cluster node to which the edge is or was connected
 	Site    bool   `json:"site,omitempty"` // the edge is a hub that has joined this one
-	// Clustered says that the site is a cluster of 0.7 or later.
+	// Clustered says that the site is a cluster.
 	Clustered bool `json:"clustered,omitempty"`
 
 	Profile // only a hub sets it
@@ -76,7 +76,7 @@ type Edge struct {
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// Crashes is nil unless the edge shares its log, and that has a crash. Only a hub sets it.
 	Crashes *Crashes `json:"crashes,omitempty"`
-	// KnowsRules says that the edge's version can apply the rule of an export. Only a hub sets it.
+	// KnowsRules is false only in the stored record of an edge that had neither rules nor a ledger. Only a hub sets it.
 	KnowsRules bool `json:"knows_rules,omitempty"`
 	// PlanVersion says which settings of a plan the edge knew when it last linked. Only a hub sets it.
 	PlanVersion plan.Version `json:"plan_version,omitempty"`
@@ -127,9 +127,9 @@ type EdgeReport struct {
 	Unstored []unstored.Entry `json:"unstored,omitempty"`
 	// FailingCopy describes one of the edge's mirrors and sources that has stopped, keeps failing or has missed messages. Only a hub sets it.
 	FailingCopy string `json:"failing_copy,omitempty"`
-	// SharesLog says that the edge's owner lets the hub read its log. An edge before 0.5 does not report that.
+	// SharesLog says that the edge's owner lets the hub read its log.
 	SharesLog bool `json:"shares_log,omitempty"`
-	// Reported is the edge's own list of conditions. It is nil for an edge before 0.5.
+	// Reported is the edge's own list of conditions. A stored record may lack it.
 	Reported *Reported `json:"reported,omitempty"`
 	// Below is nil unless the edge is a site. Only its head office sets it.
 	Below *Below `json:"below,omitempty"`

@@ -38,7 +38,7 @@ type ExportReport struct {
 	// change it only with [Export.SetLedger]. The fields Waiting, Lost, Damaged, Rejected and LostLast summarize it.
 	Ledger *Ledger `json:"ledger,omitempty"`
 	// Key identifies the export among those of its edge, whichever local stream the export
-	// currently reads. It is empty for older edges.
+	// currently reads. A stored record may lack it.
 	Key string `json:"key,omitempty"`
 	// Epoch changes when the edge's ledger is reset or restored from a backup.
 	Epoch uint32 `json:"epoch,omitempty"`
@@ -47,16 +47,16 @@ type ExportReport struct {
 	// Provisional is true while messages that count as lost may still turn out to be at the hub.
 	Provisional bool `json:"provisional,omitempty"`
 	// KnownDamage is the count for [Export.Charged] that the edge has. Its reports carry that here, and
-	// not in Ledger, because older hubs do not know the cause.
+	// not in Ledger.
 	KnownDamage uint64 `json:"known_hub_damage,omitempty"`
 	// Retired says that the export is no longer configured. It is listed while its messages
 	// wait, and for a day after a loss.
 	Retired bool `json:"retired,omitempty"`
 	// Mark is zero until the export has answered a [MarkNotice]. It goes only to the hub's books.
 	Mark Mark `json:"mark,omitzero"`
-	// Audit is set in the first export to each stream of the hub, from 0.7 on. It goes only to the books too.
+	// Audit is set in the first export to each stream of the hub. It goes only to the books too.
 	Audit *Audit `json:"audit,omitempty"`
-	// Remains is nil for edges before 0.8.
+	// Remains may be nil in a stored record.
 	Remains *Remains `json:"remains,omitempty"`
 	// StreamMissing says that the edge lacks the stream that the export names.
 	StreamMissing bool `json:"stream_missing,omitempty"`

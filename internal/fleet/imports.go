@@ -37,7 +37,7 @@ type Import struct {
 	// Pending is the number of messages that the import's durable consumers had not processed at
 	// the edge's last report, summed over these consumers.
 	Pending uint64 `json:"pending_msgs,omitempty"`
-	// Read is zero for a bucket or an object store, and for an edge before 0.5.
+	// Read is zero for a bucket or an object store.
 	Read   ReadProgress `json:"read,omitzero"`
 	Error  string       `json:"error,omitempty"`  // why the import makes no progress
 	Paused string       `json:"paused,omitempty"` // the schedule or budget for which it waits

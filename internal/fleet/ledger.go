@@ -323,7 +323,7 @@ func (l *Losses) UnmarshalJSON(b []byte) error {
 	return nil
 }
 
-// SetLedger sets the export's ledger, and the older fields that summarize it. Copies of an export
+// SetLedger sets the export's ledger, and the fields that summarize it. Copies of an export
 // share their ledger while it is equal: it takes a kilobyte, and a hub copies each export often.
 func (x *Export) SetLedger(l Ledger) {
 	if x.Ledger == nil || *x.Ledger != l {
@@ -334,7 +334,7 @@ func (x *Export) SetLedger(l Ledger) {
 	x.Damaged, x.Rejected = l.Lost[Damaged].Msgs, l.Lost[Rejected].Msgs
 }
 
-// Counts returns the export's ledger. An older edge sends only summary fields such as Waiting and
+// Counts returns the export's ledger. A stored record may have only summary fields such as Waiting and
 // Lost, so Counts builds a ledger from those.
 func (x *Export) Counts() Ledger {
 	if x.Ledger != nil {

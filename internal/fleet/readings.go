@@ -156,7 +156,7 @@ func (x *Export) unreadableAdvice(r *Readings) string {
 // unmatchedAdvice returns what to do about [Readings.Unmatched].
 func (x *Export) unmatchedAdvice(fields string) string {
 	advice := fmt.Sprintf("Check the rule for %s, and the publishers of %s: readings lack a usable value in %s.", x.Target(), x.Label(), fields)
-	if strings.HasPrefix(x.Reduce, "changes") && rule.IsStrict(x.Reduce) { // up to 0.5 it may take a partial update for a rename
+	if strings.HasPrefix(x.Reduce, "changes") && rule.IsStrict(x.Reduce) {
 		advice += " " + rule.PartialUpdates
 	}
 	return advice

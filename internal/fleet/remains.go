@@ -44,7 +44,7 @@ func (r *Remains) And(other *Remains) *Remains {
 }
 
 // Remains returns the edge's latest answer about its exports to the hub's stream to. exports is
-// false if it has no such export. Otherwise nil means that it is too old to say, or has not reported yet.
+// false if it has no such export. Otherwise nil means that it has not reported that yet.
 func (e *Edge) Remains(to string) (all *Remains, exports bool) {
 	for i := range e.Exports {
 		x := &e.Exports[i]

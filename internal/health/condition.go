@@ -25,7 +25,7 @@ func (c Condition) OfLink() bool { return c.Code.Has(Link) && c.Object.Type != C
 type Occurrences struct {
 	Count   uint64    `json:"count,omitempty"`
 	AtLeast bool      `json:"at_least,omitempty"` // Count may be too low
-	Last    time.Time `json:"last,omitzero"`      // zero if an older program has not said when
+	Last    time.Time `json:"last,omitzero"`      // zero if that is unknown
 }
 
 // Condition is a present problem.

@@ -56,7 +56,7 @@ func (j *Journal) Conditions(now time.Time) List {
 	return list
 }
 
-// Upgrade converts a journal that was read from a store. Version 0.7 has stored the advice as a part of the text.
+// Upgrade converts a journal that was read from a store. It may have the advice as a part of the text.
 func (j *Journal) Upgrade() {
 	for i := range j.Events {
 		e := &j.Events[i]

@@ -41,7 +41,7 @@ func (c *conn) grant() mqttsession.Grant {
 var byConfiguration = mqttsession.Grant{Claims: "configuration"}
 
 // replacedUser returns the top-level no_auth_user and that of WebSocket, if the second replaces the first for MQTT
-// over WebSocket. Release 0.3 used the first there, and stored it as the owner of those clients' sessions.
+// over WebSocket. A store may have the first as the owner of those clients' sessions.
 func (s *Server) replacedUser() (former, present string) {
 	l := logins{Settings: s.broker.Settings()}
 	webHasOwn := l.WebSocket != nil && l.WebSocket.NoAuthUser != "" && l.WebSocket.NoAuthUser != l.NoAuthUser

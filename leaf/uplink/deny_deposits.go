@@ -16,7 +16,7 @@ import (
 	"petiole/storage/metadb"
 )
 
-// The place of the deposits in the meta database. Older versions ignore it.
+// The place of the deposits in the meta database.
 const depositsBucket, depositsKey = "deny", "deposits"
 
 // A purge sends no signal, so the edge looks at the deposits whose cause has ended. The first look comes

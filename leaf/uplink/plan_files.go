@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/nats-io/nkeys"
@@ -27,9 +26,8 @@ import (
 // the hub, plan.conf holds the hub's settings for this edge, and link.conf holds the choices of the
 // edge's owner. See sync/README.md.
 
-// followsPlan is the line in joined.conf that marks plan.conf as valid. It is a comment and not a
-// key, because older releases, which have no plans, refuse unknown keys. If such a release joins a
-// hub, it rewrites joined.conf without this line, so the previous hub's plan is no longer used.
+// followsPlan is the line in joined.conf that marks plan.conf as valid. Stores have this very text, so it
+// must not change.
 const followsPlan = "# The edge follows plan.conf. The exports below are a copy, for versions without plans.\n"
 
 // needsChoices is the line in joined.conf that says that link.conf denies subjects. plan.conf has the refused
@@ -192,9 +190,9 @@ func (s joinedStore) writePlan(p *plan.Plan) error {
 	return s.writeFile(config.PlanFile, fmt.Appendf(nil, "%s%s\n", planHead, p.Packed()))
 }
 
-// copyExports replaces the exports in joined.conf with the given ones, which come from the plan. An
-// older release thus still finds them after a downgrade. If the file lacks the followsPlan line,
-// copyExports changes it only if adopt is true.
+// copyExports replaces the exports in joined.conf with the given ones, which come from the plan. They
+// run if plan.conf becomes unreadable, so the edge goes on storing its messages. If the file lacks the
+// followsPlan line, copyExports changes it only if adopt is true.
 func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 	file := s.path(config.JoinedFile)
 	old, err := s.readFile(config.JoinedFile)
@@ -225,16 +223,11 @@ func (s joinedStore) copyExports(exports []plan.Export, adopt bool) error {
 }
 
 // withPlan returns the contents of joined.conf: head, the two comment lines, and a copy of the
-// plan's exports. Their rules and exceptions stay in the copy: a release without them then refuses the file and has
-// no link, where it would otherwise send what must stay.
+// plan's exports.
 func withPlan(head string, choices config.Choices, exports []plan.Export) []byte {
 	head = strings.TrimRight(head, "\n") + "\n"
 	if len(choices.Deny) > 0 {
 		head += needsChoices
-	}
-	exports = slices.Clone(exports)
-	for i := range exports {
-		exports[i].ExportSettings = exports[i].Copied()
 	}
 	return []byte(head + followsPlan + invite.ExportsConfig(exports))
 }

@@ -21,7 +21,7 @@ import (
 // backlogAge is the age from which waiting messages are a backlog. A busy stream always has younger ones.
 const backlogAge = 5 * time.Second
 
-// Health names the parts as earlier versions did, because a trial compares them with its fallback's.
+// Health names the parts as the predecessor does, because a trial compares them with its fallback's.
 // Those that the hub, the budget, a schedule or an import's room holds back are no faults, because the fallback would wait too.
 func (e upgradedEdge) Health() (h upgrader.Health) {
 	add := func(part string, failing, held bool) {

@@ -9,7 +9,7 @@ import (
 )
 
 // AllRemoved stands in a list of sequences to erase for every message that the file's state no longer
-// has. No message has this sequence, so older versions erase nothing for it.
+// has. No message has this sequence.
 const AllRemoved uint64 = 0
 
 // searchSequences is how many sequences one step of a search for removed messages looks up at most.

@@ -157,8 +157,7 @@ type Invited struct {
 	Plan   *plan.Plan // the plan that the hub sends to the edge; nil: none
 	// Secrets give the plan's clients their passwords. Without them, the edge keeps those that it has.
 	Secrets logins.Secrets
-	// Outdated says that Plan has settings that an edge would lack if its version is too old to
-	// receive plans from the hub.
+	// Outdated says that Plan has settings that an edge would lack if it takes no plans.
 	Outdated bool
 	// CollectUntil is set for a replaced or revoked device that may still deliver its messages.
 	CollectUntil time.Time

@@ -25,7 +25,7 @@ const (
 	// often wrong to begin a month.
 	clockTopic = "clock"
 	// UseTopic is the hub's notice of a count that the edge has forgotten. Its data is a [fleet.Use] in
-	// JSON. Older edges ignore it.
+	// JSON.
 	UseTopic   = "budget-use"
 	stateKey   = "budget"
 	retryPause = time.Minute // after the count could not be saved
@@ -195,7 +195,7 @@ func (m *Meter) askTime() {
 		defer m.mu.Unlock()
 		m.heard = time.Now()
 		m.hubTime = m.heard
-		if len(answer) >= 8 { // an older hub refuses the request, so the edge's clock has to do
+		if len(answer) >= 8 { // otherwise the edge's clock has to do
 			m.hubTime = time.UnixMilli(int64(binary.BigEndian.Uint64(answer)))
 		}
 		var most fleet.Use

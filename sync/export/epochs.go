@@ -97,7 +97,7 @@ func sharedWith(src Source, uid frame.UID, through uint64, states StateStore, to
 		return history.Result{Through: most}
 	}
 	shared := history.Shared(theirs.Through(through), notedEpochs(states, src.UID(), to), restores[len(restores)-1].Last)
-	if older := min(most, theirs[0].Last); to == forRules && !shared.Related && older > 0 { // version 0.4 gave readings no epochs
+	if older := min(most, theirs[0].Last); to == forRules && !shared.Related && older > 0 { // stored readings may have no epochs
 		return history.Result{Through: older}
 	}
 	return shared

@@ -37,7 +37,7 @@ func closed(st *jetstream.Stream) bool {
 }
 
 // closeCapture makes a stream that was created for an export stop accepting messages. It also drops
-// the settings that would keep an older program from the store.
+// its duplicate window.
 func (s locator) closeCapture(st *jetstream.Stream) error {
 	none := subject.SetOf(jetstream.NoSubjects(st.Name())...)
 	if cfg := st.SharedConfig(); cfg.Intake().Equal(subject.Set{}) && cfg.BoundedWindow() == 0 {

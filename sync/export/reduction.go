@@ -26,7 +26,7 @@ const (
 	keyProgress = "progress" // a progress, in JSON
 	keyHead     = "head"     // reduce.Batch.Head
 	prefixState = "k"        // followed by reduce.Change.Key
-	prefixExtra = "x"        // likewise, for reduce.Batch.Extras; version 0.5 ignores these
+	prefixExtra = "x"        // likewise, for reduce.Batch.Extras
 )
 
 const (

@@ -25,7 +25,7 @@ type reducerTotals struct {
 	Mixed    int64          `json:"mixed,omitempty"`  // likewise
 	// UnreadableAt is the arrival of the last unreadable reading, in Unix nanoseconds.
 	UnreadableAt int64 `json:"unreadable_at,omitempty"`
-	// Rule is the rule in force. It is empty once that has ended, and before 0.5.
+	// Rule is the rule in force. It is empty once that has ended, and a stored record may lack it.
 	Rule string `json:"rule,omitempty"`
 	// SkipsSince is when a rule with "read" began to skip every message, in Unix seconds, or 0.
 	SkipsSince int64 `json:"skips_since,omitempty"`

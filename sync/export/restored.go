@@ -92,7 +92,7 @@ func relativeOf(src Source, other frame.OtherStream, ask AskPosition, states Sta
 	r.ancestor = slices.ContainsFunc(restoresOf(src), func(from command.Restore) bool { return from.UID == r.UID })
 	sent, known := formerState(states, r.UID, to)
 	regressed := sent.Regressions > 0
-	if regressed || r.Through == 0 { // it has sent more than its position shows, or an older hub names no position
+	if regressed || r.Through == 0 { // it has sent more than its position shows, or the hub has lost its position
 		r.Through = max(r.Through, r.Msgs)
 	}
 	shared := sharedWith(src, r.UID, r.Through, states, to)

@@ -3,7 +3,6 @@ package feed
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -31,19 +30,11 @@ func shownPosition(visible *jetstream.Stream, origin string) *position {
 // awaitAcceptance returns nil if the import may follow the grant. Otherwise it waits for the feed's end.
 // The hub ends the feed at an acceptance, and the edge when `protect` ends.
 func (f *edgeFeed) awaitAcceptance(w *want, g *grant) error {
-	var remedy string
-	switch {
-	case w.Protected == nil:
-		return nil
-	case g.Verdict == verdictHold:
-		remedy = fmt.Sprintf("run `hub edges accept '*' --import %s`", w.Stream)
-	case g.Verdict == "" && !g.Valid && !w.Building:
-		remedy = "switch `protect` off for a moment, because a hub before 0.5 cannot accept it"
-	default:
+	if w.Protected == nil || g.Verdict != verdictHold {
 		return nil
 	}
 	f.edge.o.Log.Warn("a protected import gets no changes, because the hub's stream was restored or recreated", "stream", w.Stream)
-	f.req.Report(unsuitable("%w: load the current content at the hub, and then %s", errHeld, remedy))
+	f.req.Report(unsuitable("%w: load the current content at the hub, and then run `hub edges accept '*' --import %s`", errHeld, w.Stream))
 	<-f.ctx.Done()
 	return context.Cause(f.ctx)
 }

@@ -23,7 +23,7 @@ import (
 // A stream has gone back for an import if it lacks changes that the import has, as after a restore. The
 // stream's leader then holds a protected import, and reports any other. See "Protection" in README.md.
 
-// verdict is the hub's answer to want.Protected. A hub before 0.5 gives none.
+// verdict is the hub's answer to want.Protected.
 type verdict string
 
 const (
@@ -133,7 +133,7 @@ type setback struct {
 // add notes the edge of req, and returns the event. It reports false if it knew that edge.
 func (b *setbacks) add(req *request, uid [16]byte) (_ health.Condition, news bool) {
 	stream := health.Object{Type: "stream", Name: req.Stream}
-	edge := escape.Line(cmp.Or(req.Edge, "an edge of an older node"))
+	edge := escape.Line(req.Edge)
 	if req.Account != accounts.Global {
 		stream.Account = req.Account
 	}

@@ -150,7 +150,7 @@ type grant struct {
 	Lost [][2]uint64 `json:"lost,omitempty"`
 	// Away tells an import which messages were for other computers of this edge.
 	Away auth.Absence `json:"away,omitzero"`
-	// Succeeded tells an import when its computer has replaced another, in Unix nanoseconds. Hubs before 0.7 leave it out.
+	// Succeeded tells an import when its computer has replaced another, in Unix nanoseconds.
 	Succeeded int64 `json:"succeeded,omitempty"`
 
 	// Only an import of orders gets these fields.

@@ -27,8 +27,8 @@ type Hash uint8
 
 // Functions of a chain.
 const (
-	SHA256 Hash = iota // the first 16 bytes; all versions know it
-	XXH64              // big-endian, followed by xxh64Suffix; since 0.6
+	SHA256 Hash = iota // the first 16 bytes
+	XXH64              // big-endian, followed by xxh64Suffix
 )
 
 // xxh64Suffix lets each stored value say how to compute it again.

@@ -167,10 +167,10 @@ type Offer struct {
 	// source. Both need FeatureAnnotate.
 	Prefix string
 	Origin bool
-	// Nested asks the hub to keep the origin headers that a site has added. Hubs before 0.6 ignore it.
+	// Nested asks the hub to keep the origin headers that a site has added.
 	Nested bool
 	// Kept is the last sequence that a hub has acknowledged, if the edge still has that message. A hub with an
-	// earlier position has gone back. Hubs before 0.5 ignore it.
+	// earlier position has gone back.
 	Kept uint64
 }
 

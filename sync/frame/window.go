@@ -68,7 +68,6 @@ type Window struct {
 	Rate    int64 // bytes per second; 0: no limit
 	Stopped uint8 // a bit for each urgency that must not send
 	// Allowance is the number of bytes that the hub may have under way without a [Reserve]; 0: any.
-	// Older hubs ignore it.
 	Allowance int64
 	Retries   uint64 // rises when a refused reservation is worth another attempt
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // topicDamage is the hub's notice of messages that it has lost to damage. Its data is
-// [fleet.DamageNotice.Exports] in JSON. Older edges ignore it.
+// [fleet.DamageNotice.Exports] in JSON.
 const topicDamage = "damage"
 
 // NotifyDamage sends a notice to its edge. It reports false if the edge is not connected here.

@@ -14,7 +14,7 @@ import (
 // The fleet's tracker polls the links, so it misses their last seconds, and all of a brief one. A hub
 // therefore keeps the last counts of each link that has ended, until the tracker has saved them.
 
-// endedTTL is how long those counts wait for a tracker. That of an older node never takes them.
+// endedTTL is how long those counts wait for a tracker.
 const endedTTL = time.Hour
 
 // lastState describes a connection that has been closed.

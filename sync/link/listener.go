@@ -71,7 +71,7 @@ func (h *Hub) listen() (err error) {
 			return &TCPError{addr, err}
 		}
 	}
-	if taken != nil && len(h.tcp) == 0 { // earlier versions did not need this port, so an upgrade must not fail for it
+	if taken != nil && len(h.tcp) == 0 { // QUIC works without this port, so the hub starts
 		h.tcpErr = taken
 		h.log.Warn("edges cannot connect over TCP where UDP is blocked; free this port, or set edges { tcp } to 443 or false", "addr", h.addr.String(), "error", taken)
 	} else if taken != nil {

@@ -47,5 +47,5 @@ func (e *Edge) Flush(ctx context.Context) {
 		}
 	}
 	l.mqtt.retained.Flush(ctx)
-	_, _ = l.s.Request(ctx, topic, nil) // any answer will do, also the refusal of an older hub
+	_, _ = l.s.Request(ctx, topic, nil) // any answer will do
 }

@@ -101,6 +101,6 @@ func (h *Hub) shareRenewals(account string, subjects []string) {
 		return
 	}
 	for _, node := range h.o.Nodes.PeerNames() {
-		go func() { _ = h.share(node, relayRequest{Account: account, Renewed: subjects}) }() // an older node refuses it
+		go func() { _ = h.share(node, relayRequest{Account: account, Renewed: subjects}) }() // the next renewal makes up for a failure
 	}
 }

@@ -105,8 +105,7 @@ func (l *Link) routeOf(subj string) (r traffic.Route) {
 	return r
 }
 
-// noOthers stands among a message's queue groups for [broker.LeafMsg.GroupsOnly]. No group has this name, so
-// an older peer ignores it.
+// noOthers stands among a message's queue groups for [broker.LeafMsg.GroupsOnly]. No group has this name.
 const noOthers = ""
 
 // codec converts between the broker's messages and frames. Each lane has its own.

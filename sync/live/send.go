@@ -128,7 +128,6 @@ func (l laneLink) PullKey(to []byte) []byte               { return l.js.PullKey(
 func (l laneLink) ParkingChanged()                        { l.refresher.soon() }
 
 func (l laneLink) AwaitArrival(ctx context.Context, channel, n uint64) {
-	// An older peer refuses the request at once. After that round trip, only a lost packet changes the order.
 	_, _ = l.s.Request(ctx, topic, binary.AppendUvarint(binary.AppendUvarint(nil, channel), n))
 }
 

@@ -12,7 +12,7 @@ const (
 	// maxHigh bounds the unread bytes of live messages of high priority.
 	maxHigh = 1 << 20
 	// laneHead is the number of bytes at the start of a lane that never wait. They hold the frame
-	// that names the lane, which older peers expect within seconds.
+	// that names the lane.
 	laneHead = 32
 	// turn is how long less urgent lanes leave the room to a bulk writer that has just passed a piece.
 	// The writer needs a moment to return with the next one.

@@ -20,7 +20,7 @@ import (
 // This file drives package audit. An export is audited before its offer, and its dropped messages before each
 // mark. So no mark overtakes a miss.
 
-// auditsKey is their place in the StateStore. Versions before 0.7 ignore it.
+// auditsKey is their place in the StateStore.
 const auditsKey = "audits"
 
 // dropsEvery is the least time between two writes for dropped messages. After a crash the node's list has them.

@@ -16,7 +16,7 @@ import (
 	"petiole/sync/session"
 )
 
-// Topic is the hub's request for a part of a listing. Edges know it from version 0.6 on.
+// Topic is the hub's request for a part of a listing.
 const Topic = "sources"
 
 const (

@@ -209,7 +209,7 @@ func absence(edge *fleet.Edge) string {
 	case !edge.Revoked.IsZero():
 		return "it is revoked"
 	case edge.Online && edge.Node != "":
-		return fmt.Sprintf("its node %s does not answer, or is too old for this command", edge.Node)
+		return fmt.Sprintf("its node %s does not answer", edge.Node)
 	case edge.Refused != "":
 		return "the hub refuses its link: " + edge.Refused
 	}

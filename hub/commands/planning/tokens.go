@@ -94,7 +94,7 @@ func mentions(request any, placeholder string) bool {
 
 // checkPlaceholders returns an error if a request has an unknown placeholder. Taken literally, it
 // would give all edges the same subjects. An invitation with nothing but exports may have other words
-// in braces, as in earlier releases, but no other spelling of {name} or {n}.
+// in braces, but no other spelling of {name} or {n}.
 func checkPlaceholders(request any, exportsOnly bool) error {
 	if r, ok := request.(devices.Rights); ok { // `to` has placeholders of its own, and only `from` takes these
 		var from []string

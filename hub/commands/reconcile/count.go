@@ -10,7 +10,6 @@ import (
 )
 
 // CountCommand takes a [sink.CountRequest], and returns a [sink.Count]. The caller repeats it until that is done.
-// It is no field of the report's request, because an older node would ignore that.
 const CountCommand = "reconcile-count"
 
 func (s *Service) count(ctx context.Context, req sink.CountRequest) (*sink.Count, error) {
@@ -25,5 +24,5 @@ func (s *Service) count(ctx context.Context, req sink.CountRequest) (*sink.Count
 		return c, nil
 	}
 	return &sink.Count{Done: true, Problem: "the stream's leader does not answer for the count: repeat the command; " +
-		"if this lasts, see `hub status`, and upgrade all nodes to 0.7 or later"}, ctx.Err()
+		"if this lasts, see `hub status`"}, ctx.Err()
 }

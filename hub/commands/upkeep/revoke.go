@@ -76,7 +76,7 @@ func (s *Service) revokeWith(ctx context.Context, name string, signOff devices.S
 	return done, nil
 }
 
-// Revocation says what `hub edges revoke` has done. An older hub leaves it empty.
+// Revocation says what `hub edges revoke` has done.
 type Revocation struct {
 	Edge       bool `json:"edge,omitempty"`       // the edge is now revoked
 	Before     bool `json:"before,omitempty"`     // the edge was revoked before

@@ -51,7 +51,7 @@ func (s *Service) Commands() commands.Table {
 	t.Add(admin.Admin, commands.Typed(s.forgetSources), admin.ForgetSourcesCommand)
 	t.Add(admin.Viewer, s.upgrade, UpgradeProgressCommand)
 	t.Add(admin.Admin, s.upgrade, upgradeCheckCommand, upgradeUploadCommand, upgradeCommand, UpgradeStopCommand, UpgradeResumeCommand)
-	t.Add(admin.Admin, s.editProfiles, LabelCommand, PauseCommand, pause07Command, ResumeCommand)
+	t.Add(admin.Admin, s.editProfiles, LabelCommand, PauseCommand, pauseCommandOf08, ResumeCommand)
 	t.Add(admin.Admin, commands.Typed(s.accept), AcceptCommand)
 	t.Add(admin.Admin, commands.Typed(s.acknowledge), AckCommand)
 	t.Add(admin.Admin, commands.Typed(s.collect), CollectCommand)

@@ -16,7 +16,7 @@ import (
 var (
 	// ErrNotSent means that a call has not reached the service. It is safe to retry the call.
 	ErrNotSent = errors.New("the request was not delivered")
-	// ErrNoService is the kind of ErrNotSent that a node of an older version may return.
+	// ErrNoService is the kind of ErrNotSent that a node without the service returns, such as one without JetStream.
 	ErrNoService = fmt.Errorf("%w: the node has no service", ErrNotSent)
 	// ErrUnknown means that a call got no response. The service may or may not have acted on it.
 	ErrUnknown = errors.New("the request was not answered")

@@ -42,7 +42,7 @@ const (
 	longAckTokens  = 11
 
 	// The marks that precede DELIVERIES: for this server's consumers, and for those of a third
-	// server whose subject was shortened. Add no more digits: older versions read 20 in a number.
+	// server whose subject was shortened. Add no more digits: a number has 20 at most.
 	markOwn     = "0"
 	markRelayed = "00"
 

@@ -15,7 +15,7 @@ var (
 )
 
 // Respell rewrites what people type in the syntax of opening_hours: "Monday-Friday:" becomes "Mo-Fr", and "2027-12-25"
-// becomes "2027 Dec 25". A node of 0.7 reads only that syntax. A text that has it stays as it is, and so is no change.
+// becomes "2027 Dec 25". A text in that syntax stays as it is, and so is no change.
 func Respell(text string) string {
 	text = isoDate().ReplaceAllStringFunc(text, func(date string) string {
 		m := isoDate().FindStringSubmatch(date)

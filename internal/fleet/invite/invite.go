@@ -17,8 +17,7 @@ type Welcome struct {
 	Name    string    `json:"name"` // the edge's name at the hub
 	Exports []Export  `json:"exports,omitempty"`
 	Time    time.Time `json:"time"` // the time by the hub's clock
-	// Plan holds the encoded settings that the hub gives the edge, which include Exports. Older
-	// hubs send none, and older edges ignore it.
+	// Plan holds the encoded settings that the hub gives the edge, which include Exports.
 	Plan string `json:"plan,omitempty"`
 	// Clients holds the plan's encoded clients, with the hashes of their passwords.
 	Clients []byte `json:"clients,omitempty"`
@@ -74,7 +73,7 @@ func (w *Welcome) Config(t *Token) []byte {
 	return []byte(b.String() + ExportsConfig(w.Exports))
 }
 
-// tokenLine precedes the name's token. It is a comment, because older releases refuse unknown keys.
+// tokenLine precedes the name's token. It is a comment, because the file has only keys of the configuration.
 const tokenLine = "# Keep this line: {name} is "
 
 // joinLine precedes a short hash of the used secret. It is a comment for the same reason.

@@ -3,7 +3,7 @@ package names
 import "strings"
 
 // Each link makes a Connection claim, so all nodes know which edges are linked. The claims of a node that dies
-// end with its routes. Older nodes pass these claims on, and make none.
+// end with its routes.
 
 // linkPrefix precedes the device key in the Name of such a claim. Its Label is the edge's name as a token.
 const linkPrefix = "state "

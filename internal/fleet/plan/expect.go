@@ -9,7 +9,7 @@ import (
 )
 
 // Expect is how long an export may get no message before an operator should check it. The zero value
-// expects nothing. It is no part of a [Plan], so it also works for edges of an older version.
+// expects nothing. It is no part of a [Plan], so it also works for edges that take no plans.
 type Expect struct {
 	Within time.Duration `json:"within_ns"`
 	Hours  Schedule      `json:"hours,omitempty"` // it applies only in these hours, by the edge's local time

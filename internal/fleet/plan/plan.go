@@ -49,7 +49,7 @@ func (p *Plan) Touch(now time.Time) {
 }
 
 // OnlyExports reports whether the plan has nothing but exports without a priority, schedule or rule.
-// Even edges too old for plans understand those.
+// Those also reach an edge that takes no plans.
 func (p *Plan) OnlyExports() bool {
 	return len(p.Imports) == 0 && len(p.Live) == 0 && !p.Manage && !p.HubAPI && p.Budget == Budget{} && p.Linger == "" && p.Clients == nil &&
 		!slices.ContainsFunc(p.Exports, Export.needsPlan)
@@ -58,11 +58,6 @@ func (p *Plan) OnlyExports() bool {
 // needsPlan reports whether the export has a setting that only a plan can carry. Every new one is such.
 func (x Export) needsPlan() bool {
 	return firstGiven(&x.ExportSettings, func(o Option) bool { return !o.Planless }) != "" || len(x.Except) > 0 || x.Set().Yields()
-}
-
-// BoundsImports reports whether an import has max_bytes.
-func (p *Plan) BoundsImports() bool {
-	return slices.ContainsFunc(p.Imports, func(i Import) bool { return i.MaxBytes != 0 })
 }
 
 // Validate checks each entry, and that no two entries conflict. Call [Plan.Expand] first.

@@ -16,12 +16,9 @@ import (
 const (
 	// stateVersion begins a head. The head's rule selects the encoding of the entries.
 	stateVersion = 1
-	// newSyntax precedes a stored rule that version 0.5 would take for damage. That version then finds an unknown
-	// word, and leaves the state alone.
-	newSyntax = "v2 "
-	// newerSyntax does the same for version 0.6.
+	// These precede a stored rule with later syntax; see [rule.Rule.SyntaxV2].
+	newSyntax   = "v2 "
 	newerSyntax = "v3 "
-
 	// What [Reducer.Size] allows for a number, and for the driver's framing.
 	maxVarint     = binary.MaxVarintLen64
 	resultFraming = 4 * maxVarint
@@ -165,9 +162,9 @@ func ReadHead(storedHead []byte) (ruleText string, c Counts, err error) {
 
 func storedRule(r *rule.Rule) string {
 	switch {
-	case r.Beyond06() != "":
+	case r.SyntaxV3() != "":
 		return newerSyntax + r.String()
-	case r.Beyond05() != "":
+	case r.SyntaxV2() != "":
 		return newSyntax + r.String()
 	}
 	return r.String()

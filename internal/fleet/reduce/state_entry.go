@@ -119,7 +119,7 @@ func (r *Reducer) decodeFields(in *varint.Reader) []aggregate {
 	return fields
 }
 
-// encode writes zeros where versions up to 0.5 describe a reading's members.
+// encode writes zeros where a stored entry may describe a reading's members.
 func (l *lastSent) encode(b []byte) []byte {
 	b = append(binary.AppendVarint(b, l.arrival), 0, 0, 0, 0)
 	for _, s := range l.samples {

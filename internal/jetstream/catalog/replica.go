@@ -12,8 +12,8 @@ import (
 )
 
 // KeyReplica is the key under which a stream's store saves its [ReplicaIdentity]. A replica's store
-// has this key instead of the one for the stream's UID. So neither recovery from damage nor an
-// older version can mistake a replica for an unreplicated stream.
+// has this key instead of the one for the stream's UID. So recovery from damage
+// cannot mistake a replica for an unreplicated stream.
 const KeyReplica = "replica"
 
 // ReplicaIdentity identifies a replicated stream's store. It is the same on all nodes.

@@ -287,11 +287,10 @@ func (c *Batch) Decode(b []byte) error {
 type DeleteMsg struct {
 	Seq uint64
 	// Erase requests that the message be overwritten on disk. It is encoded as a byte after the
-	// sequence, which older versions ignore.
+	// sequence.
 	// With the sequence 0, which no message has, it concerns all removed messages.
 	Erase bool
 	// Receipt, with the sequence 0 and without Erase, says what all replicas have overwritten.
-	// Older versions ignore it too.
 	Receipt []byte
 }
 
@@ -427,7 +426,7 @@ func (c *Skip) Decode(b []byte) error {
 // Expire removes expired messages and records the current time in the log. An Expire that removes
 // nothing is also used just to record the time, which the following records then use.
 type Expire struct {
-	// Now is the only field that older versions read and write. They remove each message that has
+	// A stored record may have only Now. It then removes each message that has
 	// expired at the time Now, judging by its timestamp. Now is 0 if the timestamps do not reflect
 	// the messages' ages.
 	Now  int64

@@ -57,7 +57,7 @@ type Misses struct {
 	RepeatedAt uint64
 }
 
-// minMissesFields is the number of fields that 0.4 writes. It ignores further ones.
+// minMissesFields is the number of fields that each stored value has.
 const minMissesFields = 5
 
 func (m *Misses) fields() []*uint64 {

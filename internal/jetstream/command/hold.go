@@ -39,7 +39,7 @@ const (
 	holdEvictsUnsent HoldRules = 1 << 5
 
 	// keepShift is the bit offset in HoldRules at which the keep duration (see [HoldKeep]) is
-	// stored, in seconds. Older versions ignore these bits.
+	// stored, in seconds.
 	keepShift = 16
 )
 
@@ -67,7 +67,7 @@ type Evict struct {
 }
 
 // AppendTo appends the record to dst. It is encoded as a Hold record with HoldEnds and an empty
-// export name, so an older version replays it as a no-op.
+// export name.
 func (c Evict) AppendTo(dst []byte) []byte {
 	h := Hold{Through: c.Bytes, Rules: HoldEnds | holdEvicts}
 	if c.Unsent {

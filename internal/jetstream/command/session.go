@@ -202,8 +202,7 @@ type SessionUpdate struct {
 	Subscribed   []Subscription
 	RetainedSent []string // filters whose retained messages are all in flight or sent
 
-	// Permits also applies to a session without a connection. Older rules ignore it, and older versions do not
-	// read that far.
+	// Permits also applies to a session without a connection. Older rules ignore it.
 	Permits []Permit
 	// Yield says that the connection's login has ended. It takes no more messages, and returns those of shared
 	// subscriptions at QoS 1. It is stored and ignored like Permits.
@@ -293,7 +292,7 @@ type SessionSweep struct {
 	// Free is a number of bytes to free by dropping the oldest messages, because the disk is full.
 	Free uint64
 	// Passed has messages of the shared subscription Group that members without a persistent session have taken. Older
-	// rules ignore both, and older versions do not read that far.
+	// rules ignore both.
 	Group  string
 	Passed []uint64
 }

@@ -14,8 +14,7 @@ import "petiole/internal/jetstream/command"
 // Clients have seen the live machine's floor, so the live machine writes its floor to the log.
 
 // floorTime is a special value for the Time field of a Progress record. Such a record sets the ack
-// floor to the record's Seq and DSeq. Older versions ignore it, because the message at the floor
-// does not await an acknowledgement.
+// floor to the record's Seq and DSeq.
 const floorTime = 0
 
 // SyncFloor keeps the ack floors of a consumer's two machines equal. m serves clients, and logged

@@ -10,7 +10,7 @@ import (
 	"petiole/storage"
 )
 
-// KeyReceipt is the key under which a stream's store saves its [Receipt]. Older versions leave it alone.
+// KeyReceipt is the key under which a stream's store saves its [Receipt].
 const KeyReceipt = "overwritten"
 
 // Receipt records that all replicas have overwritten the messages that a stream had removed by some

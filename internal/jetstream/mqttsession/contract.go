@@ -32,7 +32,6 @@ type (
 const Never = command.Never
 
 // Imposed is the expiry interval of a session whose client cannot choose one. [Options.ImposedExpiry] applies to it.
-// Older versions take it for 136 years.
 const Imposed = Never - 1
 
 // Errors of a [Service] and its connections. Any other error also means that the queue is
@@ -63,7 +62,7 @@ type Service interface {
 type Connect struct {
 	ClientID string
 	Owner    string // the user's name or key
-	Address  string // the client's IP address and port; empty if unknown, as from a node of 0.4
+	Address  string // the client's IP address and port; empty if unknown
 	// Former, if set, is the user as whom older versions admitted this client. The client inherits that user's
 	// session, unless it has a connection or a grant.
 	Former string
@@ -98,7 +97,7 @@ type State struct {
 	Epoch         uint64   // higher than that of any earlier connection to this queue
 	Subscriptions []Subscription
 	Open          []Inbound // oldest first
-	Positions     bool      // deliveries have Position and Last, which a leader of 0.5 does not set
+	Positions     bool      // deliveries have Position and Last
 }
 
 // Client is how the service calls a connection. Its methods may run under the queue's lock, even

@@ -52,7 +52,7 @@ type RetainedQuery struct {
 	Max int
 	// Fence makes each later message get a place after Through, even if it repeats the stored one.
 	Fence bool
-	// Locate asks for the page's Mark, and for its Fork from Since unless that is zero. A node of 0.4 ignores it.
+	// Locate asks for the page's Mark, and for its Fork from Since unless that is zero.
 	Locate bool
 	Since  RetainedMark
 }
@@ -82,7 +82,7 @@ type RetainedPage struct {
 type RetainedMessage struct {
 	Message
 	Place uint64
-	// Stored is when the stream stored the message, in Unix nanoseconds. A node before 0.6 leaves it 0.
+	// Stored is when the stream stored the message, in Unix nanoseconds.
 	Stored int64
 	// Waited is how long the message has been stored. It is set only if the message expires.
 	Waited time.Duration

@@ -21,7 +21,7 @@ import (
 const keptEpochs = 8
 
 // asBranchEntries returns epochs in the form that they have in a branch. Version tells them from
-// restores, and StoreRestore makes older versions ignore them.
+// restores. Each has the bit StoreRestore.
 func asBranchEntries(epochs []command.Epoch) history.List {
 	list := make(history.List, len(epochs))
 	for i, e := range epochs {

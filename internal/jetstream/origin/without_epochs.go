@@ -31,7 +31,7 @@ var branchRoot = command.Epoch{ID: 1}
 // restore when it leaves that store, so its absence shows no fork.
 const StoreRestore = 1 << 63
 
-// parseBranch reads the value of [api.HeaderRestores]. Other servers and older versions send none.
+// parseBranch reads the value of [api.HeaderRestores]. Other servers send none.
 func parseBranch(value []byte) (b branch, sameTimeFrom uint64) {
 	fields := strings.Fields(string(value))
 	if len(fields)%2 == 0 || len(fields)/2 > command.MaxRestores {

@@ -34,8 +34,7 @@ func (l *epochLog) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) erro
 }
 
 // afterEpoch proposes a record, after the epoch if that is due. Concurrent callers may each propose the
-// epoch, and Apply takes it once. Removals go ahead without it on a full disk. So do all records while a
-// cluster refuses epochs, because one of its nodes is older than 0.3.
+// epoch, and Apply takes it once. Removals go ahead without it on a full disk.
 func (l *epochLog) afterEpoch(propose func(storage.GroupID, any, ...[]byte) error, g storage.GroupID, tag any, parts [][]byte) error {
 	if e := l.due.Load(); e != nil && needsEpoch(command.KindOf(parts[0])) {
 		switch err := propose(g, nil, e.AppendTo(nil)); {

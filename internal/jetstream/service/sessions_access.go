@@ -22,7 +22,7 @@ func (q *Sessions) reviewAccess() (last <-chan error) {
 	if q.closed || o.Access == nil {
 		return nil
 	}
-	screens := q.r.Machine.Rules() >= stream.RulesFourth // a cluster with older nodes stores no access
+	screens := q.r.Machine.Rules() >= stream.RulesFourth // earlier rules store no access
 	for s := range q.m.All() {
 		if !screens {
 			break

@@ -187,7 +187,7 @@ func (q *Sessions) nextShared(g *groupFeed, from uint64) (sharedMessage, bool) {
 	if len(g.orphans) > 0 {
 		return g.orphans[0], true
 	}
-	for q.r.Machine.Rules() >= stream.RulesFourth { // older nodes would keep a passed message
+	for q.r.Machine.Rules() >= stream.RulesFourth { // earlier rules would keep a passed message
 		seq, subjects := q.m.NextWaiting(g.group, from)
 		if seq == 0 || !slices.ContainsFunc(subjects, func(s string) bool { return q.acc.HasClient(s, g.group) }) {
 			break

@@ -152,7 +152,7 @@ func (d *dedup) changes(kvs []storage.KV) []storage.KV {
 	}
 	for _, e := range d.queue[d.fresh:] {
 		v := binary.AppendVarint(binary.AppendUvarint(nil, e.seq), e.time)
-		if e.sum != 0 { // older releases ignore it
+		if e.sum != 0 {
 			v = binary.AppendUvarint(v, uint64(e.sum))
 		}
 		kvs = append(kvs, storage.KV{Key: PrefixDedup + e.id, Value: v})

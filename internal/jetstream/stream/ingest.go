@@ -98,7 +98,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			next.Gaps++
 			continue
 		}
-		if c.Msgs[i].Header != nil && c.Arrival.Time != 0 { // older nodes apply the other records too
+		if c.Msgs[i].Header != nil && c.Arrival.Time != 0 { // records without an arrival replay without marks
 			m.marks.note(key, c.UID, &c.Msgs[i])
 		}
 		next.Msgs++

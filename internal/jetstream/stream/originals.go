@@ -92,7 +92,7 @@ var errNoOriginal = errors.New("no message with that origin was found")
 type originalSearch struct {
 	store   storage.Store
 	subject storage.Filter
-	edge    string // with its line's end; the stream's name is empty if an older node has relayed the export
+	edge    string // with its line's end; a stored message may lack the stream's name
 	order   *originOrder
 	reads   int // how many more messages it may read
 }

@@ -44,7 +44,7 @@ func IsContent(key []byte) bool {
 const (
 	// Origin identifies a publisher that has a No Local subscription, by a hash of its client ID.
 	Origin = "Nmqtt-From"
-	// Home identifies the queue that has the session of that publisher. Older versions do not set it.
+	// Home identifies the queue that has the session of that publisher. A stored message may lack it.
 	Home = "Nmqtt-Home"
 	// Passed marks a shared message that the queue has passed to a member without a persistent session, and
 	// holds its age in milliseconds. The node of a member that refuses it returns it to the queue.
@@ -63,8 +63,8 @@ const FromHub = "Nmqtt-From-Hub"
 const (
 	// WillUser precedes the header block, and names the user whose rights decide on the will.
 	WillUser = "Nmqtt-User"
-	// WillSource has the client ID, a space, and the subject before any mapping. Older versions do not write it. It is
-	// inside the block, where they ignore it.
+	// WillSource has the client ID, a space, and the subject before any mapping. It is inside the block, and a
+	// stored will may lack it.
 	WillSource = "Nmqtt-Will"
 )
 

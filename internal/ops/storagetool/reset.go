@@ -23,7 +23,7 @@ import (
 const resetDir = "before-reset"
 
 // resetEntries make a store that of one edge. The owner's choices, the releases and unknown files stay.
-// The join goes first, so that not even an older program links with half a store.
+// The join goes first, so that no program links with half a store.
 var resetEntries = []string{
 	config.JoinedFile, auth.DeviceFile, config.PlanFile, "hub.pins", "wal", "streams", "meta.db", export.LazyFileName, "mqtt-loss", logs.Dir,
 }

@@ -84,7 +84,7 @@ func (r Running) Send(w io.Writer) error {
 type imageHead struct {
 	Manifest *Manifest `json:"manifest"`
 	Files    int       `json:"files"` // the number of files that follow
-	Bytes    int64     `json:"bytes"` // their total size; 0 from an older program
+	Bytes    int64     `json:"bytes"` // their total size
 }
 
 // BackupRunning is like [Store.Backup] for the image that [Running.Send] has written to from. It

@@ -12,7 +12,7 @@ import (
 )
 
 // Probes share the connection's sockets, but are no QUIC packets: their first two bits are 0 (RFC 9443).
-// Older programs ignore them. The hub returns each probe unchanged, and at most one small one later.
+// The hub returns each probe unchanged, and at most one small one later.
 //
 //	probe = kind | token | padding
 //

@@ -17,7 +17,7 @@ import (
 // This file finds the push consumers that deliver nothing to the peer because it has lost a right, for
 // the status and for `why`.
 
-// AskWithin is how long after its login an older edge may still have to say that it has `hub_api`.
+// AskWithin is how long after its login an edge may still have to say that it has `hub_api`.
 const AskWithin = 10 * time.Second
 
 // mayYetAsk reports whether the edge may still have to say that it has `hub_api`. One that needs no live traffic

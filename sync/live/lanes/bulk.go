@@ -17,7 +17,7 @@ import (
 // Limits, in bytes, of the queues in which consumers' deliveries wait to be sent.
 const (
 	// MaxBulkQueued is for the queue of one link. It is far above MaxPauseAt, because a consumer in
-	// another cluster, or on an older node, pauses only after the buffers on its way have filled.
+	// another cluster pauses only after the buffers on its way have filled.
 	MaxBulkQueued = 64 << 20
 	minPauseAt    = 32 << 10
 	MaxPauseAt    = 2 << 20

@@ -25,7 +25,7 @@ const (
 )
 
 // digestAgain is a bucket of kindScanned that asks for another digest, or for another comparison of an
-// entry that goes up. An older edge ignores it.
+// entry that goes up.
 const digestAgain = maxBuckets
 
 // The modes of an offer.
@@ -34,7 +34,7 @@ const (
 	modeNew    = 1
 	modeMissed = 2 // subscribers and streams have missed the value, so they get it even if it equals the last one
 	modeStore  = 3 // the receiver could not store the value; subscribers get it again only when that succeeds
-	// modeExpiring is modeNew for a value with a Message Expiry, which its hash leaves out. An older end takes it for modeNew.
+	// modeExpiring is modeNew for a value with a Message Expiry, which its hash leaves out.
 	modeExpiring = 4
 	// modeRenew is never sent. The receiver has the value, and stores it again for its expiry.
 	modeRenew = 5

@@ -40,17 +40,13 @@ type crossing struct {
 	// overridden says that a client of the edge has since replaced or cleared a value that came down.
 	overridden bool
 	held       bool // the value is from a restored hub, and the edge has kept its own. It implies overridden
-	expires    bool // in missedScope: the message has a Message Expiry. Only 0.4 reads it
 	underway   bool // in missedScope: the entry comes from an [Underway]
 }
 
 func (c crossing) encode() []byte {
-	b := []byte{0}
+	b := []byte{0} // stored flags may have the bit 2, which means nothing
 	if c.overridden {
 		b[0] |= 1
-	}
-	if c.expires {
-		b[0] |= 2
 	}
 	if c.underway {
 		b[0] |= 4
@@ -65,7 +61,7 @@ func (c crossing) encode() []byte {
 func decodeCrossing(b []byte) crossing {
 	in := varint.NewReader(b)
 	flags := in.Byte()
-	c := crossing{overridden: flags&1 != 0, expires: flags&2 != 0, underway: flags&4 != 0, held: flags&8 != 0, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
+	c := crossing{overridden: flags&1 != 0, underway: flags&4 != 0, held: flags&8 != 0, version: in.Uint(), place: in.Uint(), hash: in.Uint()}
 	if in.Failed() {
 		return crossing{}
 	}

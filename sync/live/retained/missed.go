@@ -37,7 +37,7 @@ func (m *Missed) Save() error { return m.topics.save(true) }
 // Add adds a message. It replaces the topic's earlier one, and reports false if it does not fit.
 func (m *Missed) Add(msg *broker.Msg) bool {
 	value := &mqttsession.Message{Header: msg.Header, Data: msg.Data}
-	return m.topics.miss(string(msg.Subject), crossing{hash: hashOf(value), expires: expires(value)})
+	return m.topics.miss(string(msg.Subject), crossing{hash: hashOf(value)})
 }
 
 // Adopt is Add for a message that another node has taken from its list.

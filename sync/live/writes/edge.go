@@ -184,7 +184,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 const maxServedBytes = 4 << 10
 
 // newWrite returns m as it crosses the link. The groups of a write are those that the hub must leave out,
-// because the edge has served them. A hub before 0.5 ignores them.
+// because the edge has served them.
 func newWrite(m *broker.Msg) *broker.LeafMsg {
 	w, size := &broker.LeafMsg{Subject: m.Subject, Reply: m.Reply, Header: m.Header, Data: m.Data, Request: true}, 0
 	if !plan.Writable(m.Subject) { // a request to the API

@@ -144,7 +144,7 @@ func (d *days) pauseSigned(shop *machine, all bool) (resume func()) {
 		req.Pattern, req.Close = "*", new(holiday)
 	}
 	send := func(command string, req upkeep.ProfileRequest) {
-		d.c.insist(command, func() error { return d.c.hub().Do(req.Command(command), req, &[]upkeep.ProfileResult{}) })
+		d.c.insist(command, func() error { return d.c.hub().Do(command, req, &[]upkeep.ProfileResult{}) })
 	}
 	send(upkeep.PauseCommand, req)
 	return func() { send(upkeep.ResumeCommand, upkeep.ProfileRequest{Pattern: req.Pattern}) }

@@ -150,7 +150,7 @@ func TestPauseBeginsLater(t *testing.T) {
 		c.open("00:00-23:50")
 		york := c.addShop("york")
 		req := upkeep.ProfileRequest{Pattern: "york", From: at("03-29 23:43"), Until: at("03-29 23:55"), Close: new("refit")}
-		s.Must("pause", c.hub().Do(req.Command(upkeep.PauseCommand), req, &[]upkeep.ProfileResult{}))
+		s.Must("pause", c.hub().Do(upkeep.PauseCommand, req, &[]upkeep.ProfileResult{}))
 		sleepUntil("03-29 23:44")
 		york.PowerCut()
 		sleepUntil("03-29 23:46")
@@ -277,7 +277,7 @@ func TestSeveralNamesSignTheirWaitingTime(t *testing.T) {
 		sleepUntil("03-29 23:55")
 		c.pause("*", "03-31 00:00")
 		req := reconcile.CloseRequest{Names: []string{"ely", "york"}, Reason: "holiday"}
-		c.Must("close", c.hub().Do(req.Command(), req, &reconcile.CloseResult{}))
+		c.Must("close", c.hub().Do(reconcile.CloseCommand, req, &reconcile.CloseResult{}))
 		c.want("ely closed, hull waiting, york closed")
 	})
 }

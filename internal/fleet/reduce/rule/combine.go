@@ -24,14 +24,14 @@ func (r *Rule) combine(seen map[string]bool) error {
 	return cmp.Or(checkNeeds(seen), r.checkFields(), r.checkWindows())
 }
 
-// needsRead reports whether the rule has syntax that version 0.4 lacks.
+// needsRead reports whether the rule has syntax that the format [Strict] lacks.
 func (r *Rule) needsRead() bool {
 	return r.Changes && (r.By != nil || r.Every > 0) || r.Deadband.Default.Percent || r.Deadband.names != nil ||
-		r.Shifts != nil || r.Stats&Increase != 0 || r.Hold > 0 || r.Beyond05() != ""
+		r.Shifts != nil || r.Stats&Increase != 0 || r.Hold > 0 || r.SyntaxV2() != ""
 }
 
-// Beyond05 names syntax of the rule that version 0.5 lacks, or returns "".
-func (r *Rule) Beyond05() string {
+// SyntaxV2 names syntax for which a stored rule begins with "v2", or returns "".
+func (r *Rule) SyntaxV2() string {
 	switch l := &r.Layout; {
 	case r.Wrap != nil:
 		return "wrap"
@@ -47,8 +47,8 @@ func (r *Rule) Beyond05() string {
 	return ""
 }
 
-// Beyond06 is like [Rule.Beyond05] for version 0.6.
-func (r *Rule) Beyond06() string {
+// SyntaxV3 is like [Rule.SyntaxV2] for "v3".
+func (r *Rule) SyntaxV3() string {
 	if r.Read == Sparkplug && r.Layout.GoodValues != nil {
 		return "good with read=sparkplug"
 	}

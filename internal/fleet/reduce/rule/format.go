@@ -15,7 +15,7 @@ type Format string
 // The formats.
 const (
 	// Strict is the format of a rule without "read", which expects its fields in every message. Its
-	// results and its stored state must stay those of version 0.4.
+	// results and its stored state must not change.
 	Strict    Format = ""
 	JSON      Format = "json"
 	List      Format = "list"
@@ -28,7 +28,7 @@ const (
 // HasTags reports whether a message has any number of named readings.
 func (f Format) HasTags() bool { return f != Strict && f != JSON }
 
-// IsStrict reports whether a canonical rule lacks the word "read", so that version 0.4 knows it.
+// IsStrict reports whether a canonical rule lacks the word "read".
 func IsStrict(canonical string) bool {
 	_, rest, _ := strings.Cut(canonical, " ")
 	return !strings.HasPrefix(rest, "read=")

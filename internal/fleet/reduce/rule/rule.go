@@ -76,8 +76,7 @@ func (s Stats) String() string {
 }
 
 // String returns the canonical text. Its words have a fixed order, and defaults are left out. The first
-// says whether readings leave the edge. The second is "read", so that version 0.4 finds an unknown word
-// before any value that it would take for damage.
+// says whether readings leave the edge. The second is "read".
 func (r *Rule) String() string {
 	var words []string
 	add := func(set bool, word string) {

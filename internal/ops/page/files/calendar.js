@@ -88,7 +88,7 @@ function drawVerdict(days) {
       gaps ? `Choose a day to see why. \`${gapCommand()}\` says how to fill or close the latest gap.` : 'An edge that was switched off completes its days at its next link.');
   } else if (silent.length || report.blocks.some(block => block.problem)) say(sign('check'), 'The calendar may be out of date', 'A sink or a cluster holds it up.');
   else if (!report.blocks.length) say('', 'No export yet', 'An edge appears here once it has an export.');
-  else if (count(unknown)) say(stateSign('unknown'), 'Some days are unknown', 'They precede the records, or an edge is too old. None of these days has an open gap.');
+  else if (count(unknown)) say(stateSign('unknown'), 'Some days are unknown', 'They precede the records. None of these days has an open gap.');
   else say(stateSign('complete'), days.at(-1).today ? 'These days are final, except today' : 'These days are final', 'None of them has an open gap.');
 }
 

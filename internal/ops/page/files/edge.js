@@ -23,7 +23,7 @@ function pace(e, online) {
 // alarms reports whether one of these kinds fails the check for the named export or live entry.
 const alarms = (edge, name, ...codes) => edge.conditions.some(c => fails(c) && c.object?.name === name && codes.includes(c.code));
 
-// losses returns a line for each cause of loss, and one for refusals. An older edge reports only the sum.
+// losses returns a line for each cause of loss, and one for refusals. A record without a ledger has only the sum.
 function losses({ ledger, to, lost_msgs: lost }, edge) {
   const tag = (...codes) => alarms(edge, to.replace(/\/raw$/, ''), ...codes) ? 'div.act' : 'div';
   if (!ledger) return lost ? [html(tag('export_lost'), `${plural(lost, 'message')} lost`)] : [];
