@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/input/saved"
 	"petiole/internal/subject"
 )
 
@@ -17,7 +18,10 @@ const JoinedFile = "joined.conf"
 // Joined parses the contents of [JoinedFile]: the connection to the hub, and the exports from the
 // invitation. name is the file name for error messages.
 func Joined(name string, text []byte) (*Uplink, []Export, error) {
-	tree, problem := parseText(name, strings.TrimPrefix(string(text), byteOrderMark))
+	if isUTF16(text) {
+		return nil, nil, &Error{Problems: []*Problem{utf16Problem(name)}}
+	}
+	tree, problem := parseText(name, string(saved.Text(text)))
 	if problem != nil {
 		return nil, nil, &Error{Problems: []*Problem{problem}}
 	}

@@ -14,6 +14,8 @@ func TestPasswordFromFile(t *testing.T) {
 		{file: `007 "a" 'b' #$c\,`, password: `007 "a" 'b' #$c\,`},
 		{file: "hush\n", password: "hush"},
 		{file: "\ufeffhush\r\n", password: "hush"},
+		{file: "\xff\xfeh\x00\xac\x20\r\x00\n\x00", password: "h€"},
+		{file: "h\x00u\x00", problem: "like UTF-16 without a byte-order mark"},
 		{file: "", problem: "is empty"},
 		{file: " \n", problem: "is empty"},
 		{file: "hush\nhush\n", problem: "is not one line"},

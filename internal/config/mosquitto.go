@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/input"
+	"petiole/internal/input/saved"
 	"petiole/internal/mqtt/mosquitto"
 )
 
@@ -92,7 +93,7 @@ func fileKey(use func(d *decoder, v value, path string, file []byte)) func(*deco
 			}
 		}
 		what := path + " has no entries, so it admits nothing, and absent sessions that depend on it queue no messages"
-		if isBlank(file) {
+		if isBlank(saved.Text(file)) {
 			d.warnSerious(v, what, "restore the file, or remove the key; if it is meant to be empty, write a comment into it")
 		} else if empty {
 			d.warn(v, what, "restore the file, or remove the key")

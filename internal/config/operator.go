@@ -19,6 +19,7 @@ import (
 
 	"petiole/internal/access/certs"
 	"petiole/internal/input/lazyregexp"
+	"petiole/internal/input/saved"
 )
 
 // Operator configures operator mode: the trusted operators, and where the JWTs of their accounts
@@ -117,7 +118,7 @@ func (d *decoder) operatorClaims(v value, accepts string) *jwt.OperatorClaims {
 			d.fail(v, fmt.Sprintf("cannot read %s: %v", text, cause(err)), accepts, "check the name and who may read it")
 			return nil
 		}
-		from, text = text, string(data)
+		from, text = text, string(saved.Text(data))
 	}
 	token, err := jwt.ParseDecoratedJWT([]byte(text))
 	if err == nil {

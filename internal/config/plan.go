@@ -13,6 +13,7 @@ import (
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/input"
+	"petiole/internal/input/saved"
 )
 
 // Files in the store directory of an edge that has joined a hub, beside [JoinedFile].
@@ -39,7 +40,10 @@ type Choices struct {
 
 // ParseChoices parses the contents of [LinkFile]. name is the file name for error messages.
 func ParseChoices(name string, text []byte) (c Choices, _ error) {
-	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
+	if isUTF16(text) {
+		return c, &Error{Problems: []*Problem{utf16Problem(name)}}
+	}
+	text = saved.Text(text)
 	if isBlank(text) {
 		p := emptyProblem(name)
 		if bytes.IndexByte(text, 0) >= 0 {

@@ -10,6 +10,8 @@ import (
 	"unicode"
 
 	"github.com/nats-io/nats-server/v2/conf"
+
+	"petiole/internal/input/saved"
 )
 
 // nats-server's parser keeps only the last value of a repeated key. So this file scans the text.
@@ -42,7 +44,7 @@ type scanner struct {
 
 // scan returns the top-level block of a text, with the keys of the files that it includes.
 func (d *decoder) scan(file string, text []byte, from ...string) *node {
-	s := &scanner{d: d, file: file, text: strings.TrimPrefix(string(text), byteOrderMark), from: from}
+	s := &scanner{d: d, file: file, text: string(saved.Text(text)), from: from}
 	top := &node{}
 	s.block(top, true)
 	return top

@@ -8,10 +8,9 @@ import (
 	"slices"
 
 	"github.com/nats-io/nats-server/v2/conf"
-)
 
-// byteOrderMark is what some editors put in front of a text in UTF-8.
-const byteOrderMark = "\ufeff"
+	"petiole/internal/input/saved"
+)
 
 // parse parses the text of the file at path, and the files that it includes. It first checks for
 // input that would crash or confuse the parser.
@@ -20,8 +19,9 @@ func parse(path string, text []byte) (tree map[string]any, _ *Problem) {
 		return nil, p
 	}
 	var err error
+	rest := saved.Text(text)
 	// The parser resolves includes only when it reads the file itself.
-	switch rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark)); {
+	switch marked := hasMark(text); {
 	case !marked && regular(path):
 		tree, err = conf.ParseFileWithChecks(path)
 	case len(includes(rest)) == 0:
@@ -38,6 +38,22 @@ func parse(path string, text []byte) (tree map[string]any, _ *Problem) {
 }
 
 const remedyForEmpty = "put its contents back; if it is meant to configure nothing, write a comment into it"
+
+// hasMark reports whether a file begins with a byte-order mark.
+func hasMark(file []byte) bool { return !bytes.Equal(saved.Text(file), file) }
+
+// isUTF16 reports whether a file begins like UTF-16, with or without a mark. Such a configuration is refused,
+// because the parser opens included files itself, and cannot decode them.
+func isUTF16(file []byte) bool {
+	if len(file) < 2 {
+		return false
+	}
+	return hasMark(file[:2]) || (file[0] == 0) != (file[1] == 0) // the mark of UTF-8 has three bytes
+}
+
+func utf16Problem(path string) *Problem {
+	return &Problem{File: path, What: "the file is in UTF-16", Remedy: "save it as UTF-8: iconv -f UTF-16 -t UTF-8"}
+}
 
 func bomProblem(path string) *Problem {
 	return &Problem{File: path, Line: 1, What: "the file begins with a byte-order mark", Remedy: `save it as UTF-8 without one ("without BOM")`}
@@ -56,13 +72,13 @@ type sourceChecker struct{ followed int }
 // cycles. The parameter from lists the chain of files that included this one.
 func (c *sourceChecker) check(path string, text []byte, from []string) *Problem {
 	switch {
-	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")), len(text) > 1 && (text[0] == 0) != (text[1] == 0):
-		return &Problem{File: path, What: "the file is in UTF-16", Remedy: "save it as UTF-8: iconv -f UTF-16 -t UTF-8"}
+	case isUTF16(text):
+		return utf16Problem(path)
 	case isBlank(text) && regular(path) && (len(from) == 0 || bytes.IndexByte(text, 0) >= 0): // an empty include gets a warning later
 		return emptyProblem(path)
 	case isBlank(text) && isPipe(path):
 		return &Problem{File: path, What: "the pipe is empty", Remedy: "check the command that fills it"}
-	case len(from) > 0 && bytes.HasPrefix(text, []byte(byteOrderMark)):
+	case len(from) > 0 && hasMark(text):
 		return bomProblem(path)
 	}
 	from = append(from, filepath.Clean(path))

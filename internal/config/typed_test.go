@@ -209,3 +209,15 @@ func TestMessagesShowNoSecrets(t *testing.T) {
 		}
 	}
 }
+
+func TestStoreFilesInUTF16AreRefused(t *testing.T) {
+	for _, file := range []string{"\xff\xfe#\x00", "\xfe\xff\x00#", "#\x00", "\x00#"} {
+		_, choicesErr := ParseChoices(LinkFile, []byte(file))
+		_, _, joinedErr := Joined(JoinedFile, []byte(file))
+		for _, err := range []error{choicesErr, joinedErr} {
+			if err == nil || !strings.Contains(err.Error(), "the file is in UTF-16") {
+				t.Errorf("%q: %v", file, err)
+			}
+		}
+	}
+}

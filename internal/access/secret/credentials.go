@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/input/lazyregexp"
+	"petiole/internal/input/saved"
 )
 
 // token matches JWTs.
@@ -31,7 +32,7 @@ func Credentials(file []byte) (jwt string, key nkeys.KeyPair, err error) {
 		return "", nil, err
 	}
 	err = errors.New("there is no JWT of a user in it")
-	for _, found := range token().FindAll(file, -1) {
+	for _, found := range token().FindAll(saved.Text(file), -1) {
 		switch subject(string(found)) {
 		case "":
 		case id:

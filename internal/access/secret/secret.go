@@ -13,6 +13,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"petiole/internal/input/lazyregexp"
+	"petiole/internal/input/saved"
 )
 
 // Redacted replaces a secret in output.
@@ -103,7 +104,7 @@ func Check(s string) error {
 // UserSeed finds the seed of a user nkey in the contents of a file. The seed may be surrounded by
 // other text, as in the files that NATS tools write.
 func UserSeed(file []byte) (nkeys.KeyPair, error) {
-	for _, found := range seed().FindAll(file, -1) {
+	for _, found := range seed().FindAll(saved.Text(file), -1) {
 		pair, err := nkeys.FromSeed(found)
 		if err != nil {
 			continue

@@ -88,7 +88,7 @@ func TestCheck(t *testing.T) {
 
 func TestUserSeed(t *testing.T) {
 	seed := newSeed(t)
-	for _, text := range []string{seed, " \t" + seed + "\r\n", "\ufeff" + seed, "-----BEGIN USER NKEY SEED-----\n" + seed + "\n------END USER NKEY SEED------\n"} {
+	for _, text := range []string{seed, " \t" + seed + "\r\n", "\ufeff" + seed, "\xff\xfe" + strings.Join(strings.Split(seed, ""), "\x00") + "\x00", "-----BEGIN USER NKEY SEED-----\n" + seed + "\n------END USER NKEY SEED------\n"} {
 		pair, err := UserSeed([]byte(text))
 		if err != nil {
 			t.Errorf("%q: %v", text, err)

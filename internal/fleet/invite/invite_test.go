@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"petiole/internal/input/saved"
 )
 
 func sample() *Token {
@@ -80,6 +82,10 @@ func TestTokenSavedOnWindows(t *testing.T) {
 		if got, err := Parse(text); err != nil || got.Secret != want.Secret {
 			t.Errorf("%q: %v", text, err)
 		}
+	}
+	unmarked := strings.Join(strings.Split(line, ""), "\x00")
+	if _, err := Parse(unmarked); !errors.Is(err, ErrToken) || !errors.Is(err, saved.ErrZeros) {
+		t.Errorf("UTF-16 without a mark: %v", err)
 	}
 }
 

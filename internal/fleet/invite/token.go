@@ -14,6 +14,8 @@ import (
 	"hash/crc32"
 	"slices"
 	"strings"
+
+	"petiole/internal/input/saved"
 )
 
 // Token holds what an edge needs to find a hub, to verify its identity and to be admitted.
@@ -83,6 +85,9 @@ func Parse(text string) (*Token, error) {
 		text = plain
 	}
 	text, _, _ = strings.Cut(text, "#") // drop the comment with the edge's name
+	if saved.HasZeros([]byte(text)) {
+		return nil, fmt.Errorf("%w: %w", ErrToken, saved.ErrZeros)
+	}
 	words := strings.Fields(strings.Trim(strings.TrimSpace(text), "\"'`"))
 	if len(words) > 2 && words[1] == "join" {
 		words = words[2:]

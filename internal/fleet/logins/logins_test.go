@@ -23,9 +23,14 @@ func mustParse(t testing.TB, text string) *Secret {
 	return s
 }
 
+// inUTF16 returns an ASCII text as PowerShell saves it.
+func inUTF16(text string) string {
+	return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00"
+}
+
 // The value is that of: printf 'password\nleeds\ntill' | openssl dgst -sha256 -hmac KEY
 func TestFormulaIsFrozen(t *testing.T) {
-	for _, text := range []string{key, key + "\n", "\ufeff" + key + "\r\n", " " + key + " "} {
+	for _, text := range []string{key, key + "\n", "\ufeff" + key + "\r\n", " " + key + " ", inUTF16(key + "\r\n")} {
 		if got := mustParse(t, text).Password("leeds", "till"); got != "1cfc3dbb73d5a80d61d88f61e05afee0" {
 			t.Errorf("%q gives %s", text, got)
 		}
@@ -35,19 +40,21 @@ func TestFormulaIsFrozen(t *testing.T) {
 func TestParseSecret(t *testing.T) {
 	hash := secret.FastHash("p")
 	for text, want := range map[string]string{
-		key[1:]:                               "fewer than 32",
-		"":                                    "fewer than 32",
-		"\xff\xfe" + key:                      "no text",
-		"0\x00" + key:                         "no text",
-		strings.Repeat("a", MaxSecret+1):      "more than 256 KiB",
-		hash[:60]:                             "line 1 has no hash",
-		"Password hash: " + hash:              "line 1 has no hash",
-		"till:$argon2id$v=19$m=1$salt$" + key: "line 1 has no hash",
-		"a:" + hash + "\n" + key:              "line 2 has no hash",
-		"a:" + hash + "\na:" + hash:           "line 2 has a second hash",
-		hash:                                  "",
-		"# tills\ntill:" + hash + "\n":        "",
-		"a:" + hash + "\r\ntill:" + hash:      "",
+		key[1:]:          "fewer than 32",
+		"":               "fewer than 32",
+		"\xf6" + key:     "no text",
+		inUTF16(key)[2:]: "like UTF-16 without a byte-order mark",
+		inUTF16(strings.Repeat("a", MaxSecret/2)): "more than 256 KiB",
+		inUTF16("till:" + hash + "\r\n"):          "",
+		strings.Repeat("a", MaxSecret+1):          "more than 256 KiB",
+		hash[:60]:                                 "line 1 has no hash",
+		"Password hash: " + hash:                  "line 1 has no hash",
+		"till:$argon2id$v=19$m=1$salt$" + key:     "line 1 has no hash",
+		"a:" + hash + "\n" + key:                  "line 2 has no hash",
+		"a:" + hash + "\na:" + hash:               "line 2 has a second hash",
+		hash:                                      "",
+		"# tills\ntill:" + hash + "\n":            "",
+		"a:" + hash + "\r\ntill:" + hash:          "",
 	} {
 		switch s, err := ParseSecret(text); {
 		case err != nil && (want == "" || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), key[1:])):

@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"petiole/internal/access/guard"
+	"petiole/internal/input/saved"
 	"petiole/internal/mqtt/topic"
 )
 
@@ -88,6 +89,8 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 	for n, line := range Lines(file) {
 		keyword, rest := cutWord(line)
 		switch {
+		case saved.HasZeros([]byte(keyword)):
+			return nil, zerosIn(n)
 		case !slices.Contains([]string{"user", "topic", "pattern"}, keyword):
 			return nil, &LineError{n, "the line does not begin with user, topic or pattern", "correct it, or begin it with #"}
 		case rest == "":

@@ -20,6 +20,24 @@ func TestParsePasswords(t *testing.T) {
 	}
 }
 
+func TestFilesInUTF16(t *testing.T) {
+	unmarked := func(text string) string { return strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
+	const mark, cause = "\xff\xfe", "like UTF-16 without a byte-order mark"
+	passwords := unmarked("press:" + hash + "\r\n")
+	if hashes, skipped := ParsePasswords([]byte(mark + passwords)); hashes["press"] != hash || len(skipped) > 0 {
+		t.Errorf("passwords with a mark: %v, %v", hashes, skipped)
+	}
+	if _, skipped := ParsePasswords([]byte(passwords)); len(skipped) == 0 || !strings.Contains(skipped[0].What, cause) {
+		t.Errorf("passwords without a mark: %v", skipped)
+	}
+	if acl, err := ParseACL([]byte(mark + unmarked(list))); err != nil || !acl.For("admin", "a").MayPublish([]byte("x")) {
+		t.Errorf("a list with a mark: %v", err)
+	}
+	if _, err := ParseACL([]byte(unmarked(list))); err == nil || !strings.Contains(err.What, cause) {
+		t.Errorf("a list without a mark: %v", err)
+	}
+}
+
 const list = `topic read public/#
 pattern write dev/%c/#
 pattern	read	home/%u/+

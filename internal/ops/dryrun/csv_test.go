@@ -34,12 +34,14 @@ const (
 )
 
 var spellings = map[string]string{
-	"plain":  plain,
-	"German": "\ufeffsep=;\r\nKasse 3, Januar;;\r\n;;\r\nT ;V;\r\n;€;\r\n31.01.2024 13:00;1.234,5;\r\n;;\r\n31.01.24 13:05;-0,25;\r\nSumme;1.234,25;",
-	"US":     "item, v, t\r12\" pizza, \"1,234.50\", 1/31/2024 1:00 PM\r\"a\rb\", -.25, \"Jan 31, 2024 1:05:00 pm\"",
-	"French": "t\tcaf\xe9\tv\n31/01/2024 13:00\t\t1\xa0234,5\n31/01/2024 13:05\t\t-2,5E-1\n",
-	"joined": "t,v\n1706706000,1234.5\nt,v\n2024-01-31T14:05:00+01:00,−0.25\n",
-	"UTF-16": "\xff\xfe" + strings.Join(strings.Split(plain, ""), "\x00") + "\x00",
+	"plain":    plain,
+	"German":   "\ufeffsep=;\r\nKasse 3, Januar;;\r\n;;\r\nT ;V;\r\n;€;\r\n31.01.2024 13:00;1.234,5;\r\n;;\r\n31.01.24 13:05;-0,25;\r\nSumme;1.234,25;",
+	"US":       "item, v, t\r12\" pizza, \"1,234.50\", 1/31/2024 1:00 PM\r\"a\rb\", -.25, \"Jan 31, 2024 1:05:00 pm\"",
+	"French":   "t\tcaf\xe9\tv\n31/01/2024 13:00\t\t1\xa0234,5\n31/01/2024 13:05\t\t-2,5E-1\n",
+	"joined":   "t,v\n1706706000,1234.5\nt,v\n2024-01-31T14:05:00+01:00,−0.25\n",
+	"Swiss":    "t;v;\x80\r\n31.01.2024 13:00;1\x92234,5\r\n31.01.2024 13:05;-0,25\r\n",
+	"UTF-16BE": "\xfe\xff\x00" + strings.Join(strings.Split(plain, ""), "\x00"),
+	"UTF-16LE": "\xff\xfe" + strings.Join(strings.Split(plain, ""), "\x00") + "\x00",
 }
 
 func TestSpreadsheetsGiveTheSameSummary(t *testing.T) {
@@ -59,6 +61,9 @@ func TestOddFilesAreNamed(t *testing.T) {
 	}{
 		{data: "", want: "the file is empty"},
 		{data: "t,v\n", want: "no rows below the header"},
+		{data: "t\x00,\x00v\x00", want: "like UTF-16 without a byte-order mark; save the file as UTF-8"},
+		{rule: "changes fields=€", data: "\x80\n1\n", want: `{"€":1}`},
+		{data: "t,v,\x80\n2024-01-31,1\n", want: "was read as Windows-1252"},
 		{data: "PK\x03\x04", want: "a workbook"},
 		{rule: "changes fields=temp", data: "t,tmp\n", want: `no column "temp"; did you mean "tmp"?`},
 		{data: "t,v,v\n", want: "columns 2 and 3 are both named"},
