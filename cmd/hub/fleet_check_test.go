@@ -53,9 +53,7 @@ func TestFleetCheckExitCodes(t *testing.T) {
 		{Needs: []string{"--overwrite", "--yes"}}:   4,
 		{Needs: []string{"--force", "--overwrite"}}: 5,
 		{Needs: []string{"--skip-unready"}}:         5,
-		// Release 0.5 names no flags.
-		{Harms: some}:                 3,
-		{Harms: some, Refusals: some}: 1,
+		{Harms: some, Refusals: some}:               1,
 	} {
 		if got := app.ExitCode(missingFlags(r, false)); got != want {
 			t.Errorf("%+v: got %d, want %d", r, got, want)

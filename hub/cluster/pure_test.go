@@ -193,13 +193,8 @@ func TestCommandsAndRulesHaveVersions(t *testing.T) {
 			t.Errorf("kind %d: exists is %t, and it needs version %d", k, exists, v)
 		}
 	}
-	for rules, want := range map[stream.Rules]int{stream.RulesThird: 2, stream.RulesFourth: 3, stream.RulesFifth: 7} {
-		if v := commandVersion((&command.Rules{Number: uint8(rules)}).AppendTo(nil)); v != want {
-			t.Errorf("rules %d need version %d, want %d", rules, v, want)
-		}
-	}
 	if stream.RulesCurrent != 5 || stream.DefaultRemovalBatch != 1024 {
-		t.Error("replicas of version 7 apply entries by other rules; a command has to start the new ones")
+		t.Error("replicas of the predecessor apply entries by other rules; a command has to start the new ones")
 	}
 }
 

@@ -28,7 +28,8 @@ func (f *follower) option(o *link.EdgeOptions) {
 	o.Services = append(o.Services, func(s *session.Session) {
 		f.Attach(s, func(data []byte) {
 			f.offers.Add(1)
-			f.SetStatus(plan.Status{ID: plan.HashOf(data), State: f.state, Reason: "\x1b[2J"})
+			text, _ := plan.Unpack(data)
+			f.SetStatus(plan.Status{ID: plan.HashOf(text), State: f.state, Reason: "\x1b[2J"})
 		})
 	})
 }

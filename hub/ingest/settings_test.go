@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
+	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/testwait"
@@ -155,7 +156,9 @@ func TestRejectedAreLost(t *testing.T) {
 			t.Fatal(err)
 		}
 		testwait.Until(t, "acknowledged", through(startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"}), 5))
-		if x := h.link.Fleet(time.Now())[0].Exports[0]; x.Lost != 2 || x.Rejected != 2 {
+		export := func() fleet.Export { return h.link.Fleet(time.Now())[0].Exports[0] }
+		testwait.Until(t, "the report", func() bool { return export().Ledger != nil && export().Waiting == 0 })
+		if x := export(); x.Lost != 2 || x.Rejected != 2 {
 			t.Errorf("%+v, want 2 lost and rejected", x)
 		}
 	})

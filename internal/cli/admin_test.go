@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/sync/link"
 )
@@ -21,8 +22,8 @@ func TestAnswersAreEscaped(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	s, err := admin.Socket{Path: socket}.Serve(func() (admin.Status, error) {
 		return admin.Status{
-			Edges:     &link.HubStatus{Refused: 1, LastError: foreign, Down: "it does not listen"},
-			Attention: []admin.Attention{{Edge: foreign}},
+			Edges:      &link.HubStatus{Refused: 1, LastError: foreign, Down: "it does not listen"},
+			Conditions: health.List{health.EdgePortDown.New("it does not listen"), health.Other.New("edge %s", foreign)},
 		}, nil
 	}, slog.New(slog.DiscardHandler))
 	if err != nil {

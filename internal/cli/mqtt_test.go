@@ -16,6 +16,7 @@ func TestStatusOfMQTT(t *testing.T) {
 	}}
 	has := func(wanted ...string) {
 		t.Helper()
+		st.Conditions = st.PartConditions()
 		var out strings.Builder
 		if err := writeStatus(&out, st); err != nil {
 			t.Fatal(err)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/app"
+	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 )
 
@@ -13,7 +14,7 @@ func TestCheckStatus(t *testing.T) {
 	stream := func(state string) *admin.JetStream {
 		return &admin.JetStream{Streams: []admin.Stream{{Name: "OK"}, {Name: "SALES", State: state, Reason: "why"}}}
 	}
-	edges := []admin.Attention{{Edge: "store-42", Advice: "Call the shop."}}
+	edges := health.List{health.Other.New("edge store-42: Call the shop.")}
 	for name, tc := range map[string]struct {
 		st   admin.Status
 		code int
@@ -21,7 +22,7 @@ func TestCheckStatus(t *testing.T) {
 	}{
 		"well":    {admin.Status{Program: "edge", JetStream: stream("")}, app.ExitOK, "edge is well\n"},
 		"resting": {admin.Status{JetStream: stream("resting")}, app.ExitFailure, "stream SALES rests: why [stream_resting]\n"},
-		"damaged": {admin.Status{JetStream: stream("quarantined"), Attention: edges}, app.ExitNotWell, "stream SALES is out of service: why [stream_offline]\nedge store-42: Call the shop. [other]\n"},
+		"damaged": {admin.Status{JetStream: stream("quarantined"), Conditions: edges}, app.ExitNotWell, "stream SALES is out of service: why [stream_offline]\nedge store-42: Call the shop. [other]\n"},
 		"full":    {admin.Status{JetStream: &admin.JetStream{Space: admin.Space{Full: true, Reason: "why"}}}, app.ExitNotWell, "the disk is full, messages are refused until there is room: why [disk_full]\n"},
 		"limited": {admin.Status{JetStream: &admin.JetStream{Limit: "max_file"}}, app.ExitNotWell, "messages are refused, because streams have reached their limit: raise max_file, or delete or purge streams [store_limit]\n"},
 		"stalled": {admin.Status{JetStream: &admin.JetStream{Log: admin.WAL{Stalled: 7 * time.Second, Waiting: "fsync 1.wal"}}}, app.ExitNotWell, "the disk does not answer, for 7s so far (fsync 1.wal): nothing is acknowledged until it does [disk_stalled]\n"},
@@ -30,8 +31,9 @@ func TestCheckStatus(t *testing.T) {
 			admin.Status{JetStream: &admin.JetStream{Streams: []admin.Stream{{Name: "ALL", Copies: []admin.Copy{{Origin: "A"}, {Origin: "B", Error: "why"}}}}}},
 			app.ExitFailure, "stream ALL does not copy B: why [copy_failing]\n",
 		},
-		"attended": {admin.Status{Attention: edges}, app.ExitFailure, "edge store-42: Call the shop. [other]\n"},
+		"attended": {admin.Status{Conditions: edges}, app.ExitFailure, "edge store-42: Call the shop. [other]\n"},
 	} {
+		tc.st.Conditions = append(tc.st.PartConditions(), tc.st.Conditions...)
 		var out strings.Builder
 		if err := checkStatus(&out, &tc.st, false); app.ExitCode(err) != tc.code || out.String() != tc.want {
 			t.Errorf("%s: code %d, %q", name, app.ExitCode(err), out.String())

@@ -84,6 +84,7 @@ func TestClusterStatus(t *testing.T) {
 			Troubles: []admin.Trouble{{Severe: true, Text: "no leader", Code: health.NoLeader}},
 		},
 	}
+	st.Conditions = st.ClusterConditions()
 	const problems = "no leader [no_leader]\ncluster west is not connected (why): check the network and `gateways`; if it is gone for good, remove it from `gateways` and restart each node [gateway_down]\n"
 	var out strings.Builder
 	if err := writeStatus(&out, st); err != nil || !strings.HasSuffix(out.String(), `

@@ -33,10 +33,6 @@ func TestSlipsAndRepeats(t *testing.T) {
 		{`exports: [{ subjects: "pos.a,b", to: S }]`, `["pos.a,b"]=S keep 0s`, `is one subject, not a list; write a list: ["pos.a", "b"]`},
 		{`exports: [{ subjects: ["plant/#"], to: S }]`, `["plant/#"]=S keep 0s`, `write "plant.>"`},
 		{`exports: [{ subjects: [“pos.>”], to: S }]`, `["“pos.>”"]=S keep 0s`, `write "pos.>"`},
-		{
-			`exports: [{ subjects: "a.>,b.>", to: S }, { subjects: "b.>", to: T }]`, `["a.>,b.>"]=S keep 0s; ["b.>"]=T keep 0s`,
-			"commas here separate no subjects",
-		},
 		{`exports: [{ subjects: a, to: S, keep: 7 }]`, `["a"]=S keep 7s`, "keep: 7 has no unit, so it means 7 seconds"},
 		{`exports: [{ subjects: a, to: S, keep: 2d, prefix: "{name}" }]`, `["a"]=S keep 48h0m0s`, ""},
 		{`exports: [{ subjects: a, to: S, prefix: "{Name}" }]`, `["a"]=S keep 0s`, "{Name} is used as typed"},

@@ -68,24 +68,6 @@ func TestLoginsAreTakenAsTyped(t *testing.T) {
 	}
 }
 
-// A password that older versions read as a different number causes a warning.
-func TestPasswordsThatOthersReadAsNumbers(t *testing.T) {
-	for typed, warned := range map[string]bool{"0815": true, "1k": true, "815": false, `"0815"`: false, "a0815": false} {
-		for p, form := range map[Program]string{
-			Hub:  "jetstream: true\nedges { users: [ { user: a, password: %, streams: A } ] }",
-			Edge: "jetstream: true\nhub { urls: \"quic://h\", user: a, password: % }",
-		} {
-			c, err := Load(write(t, "x.conf", strings.Replace(form, "%", typed, 1)), p)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if got := len(c.Warnings) == 1 && strings.Contains(c.Warnings[0].String(), "password: is used as typed"); got != warned || got && strings.Contains(c.Warnings[0].String(), typed) {
-				t.Errorf("%v, %s: %v", p, typed, c.Warnings)
-			}
-		}
-	}
-}
-
 // A name that consists of digits is accepted as text, although the parser reads it as a number.
 func TestNamesThatAreNumbers(t *testing.T) {
 	c, err := Load(write(t, "x.conf", `

@@ -67,36 +67,6 @@ func TestCompressionSwitches(t *testing.T) {
 	})
 }
 
-// mixedCluster has an older node until it is upgraded.
-type mixedCluster struct {
-	Cluster
-	upgraded bool
-}
-
-func (c mixedCluster) RequireCompression() error {
-	if !c.upgraded {
-		return api.ErrClusterNotAvail
-	}
-	return nil
-}
-
-// A node must be able to go back until all nodes are upgraded.
-func TestCompressionWaitsForTheCluster(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		r := newBackupRig(t, t.TempDir(), func(o *Options) { o.Clustered = true })
-		must(r.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Compression: jetstream.S2Compression}))
-		if r.compressesNext("S") {
-			t.Error("a node compresses before it has joined")
-		}
-		for _, upgraded := range []bool{false, true} {
-			r.e.admin.joined.Store(new(Cluster(mixedCluster{upgraded: upgraded})))
-			if got := r.compressesNext("S"); got != upgraded {
-				t.Errorf("upgraded %v, compressed %v", upgraded, got)
-			}
-		}
-	})
-}
-
 // A repair needs room for a second file, which a shop in an outage may lack.
 func TestDamagedCompressedChunkNeedsNoRepair(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

@@ -215,8 +215,8 @@ func TestPlanFiles(t *testing.T) {
 	e.send(data)
 	text, err := os.ReadFile(e.store.path(config.JoinedFile))
 	e.check(err)
-	if _, exports, err := config.Joined("", text); err != nil || len(exports) != 1 || exports[0].To != "A" || exports[0].Outbox || exports[0].Priority != "" {
-		t.Errorf("after a downgrade the edge would export %+v, %v", exports, err)
+	if _, exports, err := config.Joined("", text); err != nil || len(exports) != 1 || exports[0].To != "A" || !exports[0].Outbox || exports[0].Priority != plan.High {
+		t.Errorf("without plan.conf the edge would export %+v, %v", exports, err)
 	}
 
 	e.write(config.PlanFile, "{")

@@ -10,7 +10,6 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/frame"
 )
 
 // nodes is a simulated cluster: several hubs that share their streams and certificates, and use the
@@ -177,16 +176,7 @@ func TestMove(t *testing.T) {
 		move(2, 1, false, 1, "c")
 		move(2, 0, false, 0, "c")
 		move(2, 0, true, 1, "a")
-
-		// An edge too old to move is disconnected instead, but only if Move is called with insist.
-		c.hubs[0].mu.Lock()
-		for _, conn := range c.hubs[0].edges {
-			conn.hello.Features &^= frame.FeatureMove
-		}
-		c.hubs[0].mu.Unlock()
-		move(0, 2, false, 0, "a")
-		move(0, 2, true, 1, "")
-		if st := e.Status(); st.HubName != "c" || st.Connects != 4 {
+		if st := e.Status(); st.Connects != 3 {
 			t.Errorf("%+v", st)
 		}
 		linktest.InOrder(t, c.targets.Seqs("PLANT"), 1, c.stream.DurableState().Last)

@@ -56,7 +56,9 @@ func (r *rig) dialRaw(t *testing.T) *hostile {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &hostile{t: t, conn: conn, ctl: ctl, r: frame.NewReader(ctl, 0)}
+	frames := frame.NewReader(ctl, 0)
+	frames.Brief = true
+	return &hostile{t: t, conn: conn, ctl: ctl, r: frames}
 }
 
 // hello authenticates and offers a stream.
@@ -168,7 +170,7 @@ func TestHostileEdges(t *testing.T) {
 		for range 40 {
 			endless = append(endless, raw(uint32(len(piece)), frame.TypeContinue, frame.FlagMore, piece))
 		}
-		huge := raw(1<<31, frame.TypeBatch, 0, nil)
+		huge := raw(1<<30, frame.TypeBatch, 0, nil)
 
 		for _, c := range []struct {
 			name string
@@ -275,8 +277,18 @@ func TestLargeMessageThatStops(t *testing.T) {
 		h := r.dialRaw(t)
 		h.hello(r)
 		h.export(largeBatch()[:5*frame.MaxFrame])
-		if got := h.closed(); got != frame.CodeTimeout {
-			t.Errorf("closed with %v", got)
+		for {
+			typ, content, err := h.r.Next(nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if typ != frame.TypeError {
+				continue
+			}
+			if fe, err := frame.DecodeError(content); err != nil || fe.Code != frame.CodeStorage || fe.Offer != 1 {
+				t.Errorf("the export ends with %v, %v", fe, err)
+			}
+			break
 		}
 		if n := r.targets.Count("PLANT"); n != 0 {
 			t.Errorf("%d messages stored", n)

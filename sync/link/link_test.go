@@ -532,7 +532,7 @@ func TestRefusals(t *testing.T) {
 		{"wrong password", func(o *EdgeOptions) { o.Config.Auth.Password = "wrong" }, "check user and password"},
 		{"unknown user", func(o *EdgeOptions) { o.Config.Auth.User = "nobody" }, "check user and password"},
 		{"no credentials", func(o *EdgeOptions) { o.Config.Auth = auth.Login{} }, "add the edge's device key"},
-		{"old edge", func(o *EdgeOptions) { o.Software = "0.7.0" }, `the edge runs "0.7.0", and the hub needs ` + release.Oldest},
+		{"old edge", func(o *EdgeOptions) { o.Software = "0.7.0" }, "and the hub needs " + release.Oldest},
 		{"foreign stream", func(o *EdgeOptions) { o.Config.Exports[0].To = "SECRET" }, "may not write stream SECRET"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -578,7 +578,8 @@ func TestMessagesWaitForTheUpgradeOfAnOldHub(t *testing.T) {
 		if n := r.targets.Count("PLANT"); n != 0 {
 			t.Errorf("the old hub has %d messages", n)
 		}
-		r.prepareHub(t, func(o *HubOptions) { o.Software = release.Oldest })
+		addr := r.hub.Addr().String()
+		r.prepareHub(t, func(o *HubOptions) { o.Software, o.Config.Listen = release.Oldest, addr })
 		r.targets.WaitCount(t, "PLANT", 3)
 	})
 }

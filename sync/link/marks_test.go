@@ -87,7 +87,7 @@ func (m *markRig) ask(wait time.Duration) time.Time {
 func (m *markRig) expect(asked, through, mistimed time.Time) {
 	m.t.Helper()
 	e := m.seen()
-	if !e.Marking.Offered || !e.Marking.Whole || len(e.Exports) != len(m.conf.Exports) {
+	if !e.Marking.OfferedOf08 || !e.Marking.Whole || len(e.Exports) != len(m.conf.Exports) {
 		m.t.Fatalf("%+v with %d exports", e.Marking, len(e.Exports))
 	}
 	for _, x := range e.Exports {

@@ -74,7 +74,7 @@ func TestHubBoundsHistories(t *testing.T) {
 				case frame.TypeAccept:
 					lane.Write(frame.AppendOpen(nil, id))
 					lane.Write(new(frame.Packer).Repack(b.AppendFrames(nil, true), frame.BatchLayout, func([]byte) bool { return true }))
-				case frame.TypePosition, frame.TypeError:
+				case frame.TypePosition, frame.TypeAck, frame.TypeError:
 					return func() { lane.Write(frame.Forget) }, strings.Contains(string(content), "compression history")
 				}
 			}

@@ -43,7 +43,7 @@ func TestIntersect(t *testing.T) {
 func TestAnnouncer(t *testing.T) {
 	random, patterns := rand.New(rand.NewPCG(1, 2)), allSubjects("p", "a", "*", ">")
 	a := &announcer{prefix: "p.", pattern: "*.>"}
-	present, peer := map[string]bool{}, map[string]bool{}
+	present, told := map[string]bool{}, map[broker.Interest]bool{}
 	for range 500 {
 		for range random.IntN(4) {
 			p := patterns[random.IntN(len(patterns))]
@@ -55,7 +55,11 @@ func TestAnnouncer(t *testing.T) {
 			maps.DeleteFunc(present, func(_ string, on bool) bool { return !on })
 		}
 		for _, c := range a.appendChanges(nil) {
-			peer[c.Subject] = c.Op == frame.InterestAdd
+			told[broker.Interest{Subject: c.Subject, Access: c.Access}] = c.Op == frame.InterestAdd
+		}
+		peer := map[string]bool{}
+		for in, added := range told {
+			peer[in.Subject] = peer[in.Subject] || added
 		}
 		matches := func(set map[string]bool, s string) bool {
 			return slices.ContainsFunc(patterns, func(p string) bool { return set[p] && subject.Matches(p, s) })

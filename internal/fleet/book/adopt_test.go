@@ -38,14 +38,6 @@ func TestAdopt(t *testing.T) {
 		s.adopt(pc)
 		s.step("unknown 1 gap:edge_replaced 1 waiting")
 	})
-	scenario(t, "an older edge still reports an uncounted loss", func(s *shop, pc *computer) {
-		pc.Marking, pc.row.Error, pc.row.Occurred = fleet.Marking{}, "a crash", s.now
-		s.adopt(pc)
-		s.step("unknown 1 waiting")
-		pc.row.Occurred = s.now
-		pc.cut()
-		s.step("unknown 1 gap:uncounted 3 waiting")
-	})
 	scenario(t, "an edge without ledgers is upgraded before it links", func(s *shop, pc *computer) {
 		pc.KnowsRules = false
 		pc.cut()
@@ -55,19 +47,5 @@ func TestAdopt(t *testing.T) {
 		pc.link()
 		s.step("unknown 3 waiting")
 		s.step("unknown 3 complete 4 waiting")
-	})
-}
-
-func TestSwapOfAnEdgeWithoutLedgers(t *testing.T) {
-	scenario(t, "its time stays unknown", func(s *shop, pc *computer) {
-		pc.KnowsRules, pc.Marking = false, fleet.Marking{}
-		s.step("unknown")
-		pc.stop()
-		pc.replace(1)
-		s.step("unknown 1 complete 2 waiting")
-		s.wantAlarm(false)
-		if s.Exact([]string{pc.ID}) {
-			s.t.Fatal("the ledger counts as exact")
-		}
 	})
 }

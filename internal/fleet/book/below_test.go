@@ -137,18 +137,6 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 		x.gateway.link()
 		x.step("complete 5 waiting")
 	})
-	tierScenario(t, "an edge of 0.5 is upgraded", func(x *tiers) {
-		x.gateway.Marking = fleet.Marking{}
-		x.step("waiting")
-		x.step("assumed 1.98 waiting")
-		x.gateway.Marking = fleet.Marking{Offered: true, Whole: true}
-		x.gateway.link()
-		x.step("complete 3 waiting")
-	})
-	tierScenario(t, "an edge before 0.4", func(x *tiers) {
-		x.gateway.KnowsRules, x.gateway.Marking = false, fleet.Marking{}
-		x.step("unknown 1 waiting")
-	})
 	tierScenario(t, "unknown time stays so", func(x *tiers) {
 		x.more.Trimmed = true
 		x.step("unknown:trimmed 1 waiting")

@@ -39,7 +39,7 @@ func (s *shop) live(r *rand.Rand) {
 		since := start.Add(time.Duration(r.Int64N(int64(s.now.Sub(start)) + 1))).Truncate(time.Hour)
 		s.Close(Closure{Interval: Interval{since, s.now.Add(time.Hour)}, Signature: Signature{"anna", s.now, "refit"}, Waiting: r.IntN(2) == 0})
 	case 12:
-		pc.Marking.Offered = !pc.Marking.Offered
+		pc.Marking.Whole = !pc.Marking.Whole
 	}
 	s.pass(time.Duration(1+r.IntN(200)) * time.Hour)
 }

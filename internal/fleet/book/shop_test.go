@@ -64,7 +64,8 @@ func exportTo(stream string) []plan.Export {
 
 func (s *shop) join(device string) *computer {
 	pc := &computer{shop: s, Edge: fleet.Edge{ID: device, KnowsRules: true}, row: fleet.ExportReport{Subjects: []string{"pos.>"}, To: "SALES", Key: ">SALES", Epoch: 1}}
-	pc.Marking = fleet.Marking{Offered: true, Whole: true}
+	pc.row.Audit = &fleet.Audit{}
+	pc.Marking = fleet.Marking{Whole: true}
 	s.plan.Device, s.plan.Joined, s.stream.Shares[device] = device, s.now, 0
 	s.computers = append(s.computers, pc)
 	pc.link()
@@ -85,14 +86,12 @@ func (pc *computer) cut() { pc.Online, pc.ended, pc.Seen = false, true, pc.shop.
 
 func (pc *computer) stop() {
 	pc.cut()
-	if pc.Stopped = true; pc.Marking.Offered {
-		pc.Marking.Final = pc.Seen
-	}
+	pc.Stopped, pc.Marking.Final = true, pc.Seen
 	pc.answer()
 }
 
 func (pc *computer) answer() {
-	if pc.ledger.Waiting == 0 && pc.Marking.Offered {
+	if pc.ledger.Waiting == 0 {
 		pc.row.Mark.Asked, pc.row.Mark.Through = pc.Seen, pc.Seen
 		if pc.Site {
 			pc.row.Mark.Through, pc.row.Mark.Basis = pc.supply.Basis(pc.Seen, &pc.basis)

@@ -25,7 +25,7 @@ import (
 const released = metadb.Oldest
 
 func isReleasedKind(k command.Kind) bool {
-	return k <= 19 || 32 <= k && k <= 35 || 64 <= k && k <= 73 || 96 <= k && k <= 99 || k == 104 || k == 110 || k == 111
+	return k <= 20 || 32 <= k && k <= 35 || 64 <= k && k <= 73 || 96 <= k && k <= 99 || k == 104 || 110 <= k && k <= 112
 }
 
 var releasedVersions = strings.Fields(`

@@ -48,12 +48,13 @@ func (ts *Targets) stream(name string) *HubStream {
 }
 
 type memTarget struct {
-	s     *Targets
-	name  string
-	key   string
-	uid   frame.UID
-	slots chan struct{} // semaphore with one element for each batch in progress
-	last  chan struct{} // closed when the latest batch is done
+	nested bool
+	s      *Targets
+	name   string
+	key    string
+	uid    frame.UID
+	slots  chan struct{} // semaphore with one element for each batch in progress
+	last   chan struct{} // closed when the latest batch is done
 }
 
 // Open implements [transfer.Targets].
@@ -61,7 +62,7 @@ func (ts *Targets) Open(_ context.Context, id *auth.Identity, o *frame.Offer) (t
 	if !id.MayWrite(o.To) {
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: "user " + id.User + " may not write stream " + o.To}
 	}
-	t := &memTarget{s: ts, name: accounts.Label(id.Account, o.To), key: id.EdgeID + o.UID.String(), uid: o.UID, slots: make(chan struct{}, 64)}
+	t := &memTarget{s: ts, name: accounts.Label(id.Account, o.To), key: id.EdgeID + o.UID.String(), uid: o.UID, nested: o.Nested, slots: make(chan struct{}, 64)}
 	return t, nil
 }
 
@@ -69,10 +70,14 @@ func (t *memTarget) Position() (frame.Position, bool) {
 	t.s.Lock()
 	defer t.s.Unlock()
 	p := t.s.stream(t.name).Positions[t.key]
-	if p == nil {
-		return frame.Position{}, false
+	var pos frame.Position
+	if p != nil {
+		pos = *p
 	}
-	return *p, true
+	if t.nested { // an Accept has flags only behind a list of other streams
+		pos.Nested, pos.Others = true, []frame.OtherStream{}
+	}
+	return pos, p != nil
 }
 
 func (t *memTarget) Ingest(ctx context.Context, b *frame.Batch, done func(frame.Position, error)) error {

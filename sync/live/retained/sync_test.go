@@ -107,7 +107,7 @@ func TestEdgeDefersAnOfferWhileItsValueIsUnderWay(t *testing.T) {
 }
 
 func TestEdgeRemembersTopics(t *testing.T) {
-	meta, topic := parttest.Meta(t), crossing{7, 8, 9, true, true, true, true}
+	meta, topic := parttest.Meta(t), crossing{7, 8, 9, true, true, true}
 	known := NewEdge(nil, meta, discard).known
 	known.set("scope ", "alarm.fire", topic)
 	parttest.Equal(t, "the save", known.save(false), nil)

@@ -25,6 +25,7 @@ import (
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/page/sample"
 	"petiole/internal/ops/web/metrics"
+	"petiole/sync/link"
 )
 
 // source returns a server with a stream, a consumer and a made-up fleet.
@@ -187,7 +188,7 @@ func TestMetrics(t *testing.T) {
 		}
 		names := regexp.MustCompile(`\bpetiole_\w+`).FindAllString(string(text), -1)
 		for name := range got {
-			if file == "alerts.yml" && (strings.HasSuffix(name, "_needs_attention") || name == "petiole_problems") && !strings.Contains(string(text), name) {
+			if file == "alerts.yml" && (strings.HasSuffix(name, "_needs_attention") || name == "petiole_condition") && !strings.Contains(string(text), name) {
 				t.Errorf("no alert rule uses %s", name)
 			}
 		}
@@ -262,8 +263,9 @@ func TestProblemsAreThoseOfTheCheck(t *testing.T) {
 	}{
 		{admin.Status{}, []float64{0, 0}},
 		{admin.Status{MQTT: &admin.MQTT{Loss: &fleet.MQTTLoss{Msgs: 45, Last: time.Now()}}}, []float64{1, 0}},
-		{admin.Status{LeafNodes: &admin.LeafNodes{Remotes: make([]admin.LeafRemote, 2)}, Problems: []admin.Trouble{{Severe: true}}}, []float64{2, 1}},
+		{admin.Status{LeafNodes: &admin.LeafNodes{Remotes: make([]admin.LeafRemote, 2)}, Edges: &link.HubStatus{Down: "it does not listen"}}, []float64{2, 1}},
 	} {
+		c.st.Conditions = c.st.PartConditions()
 		src.Status = func() admin.Status { return c.st }
 		if got := gather(t, src)["petiole_problems"]; !slices.Equal(got, c.want) {
 			t.Errorf("got %v, want %v for %v", got, c.want, c.st.Troubles())
