@@ -66,11 +66,8 @@ rig sweep 150 -most 6 -modes ENOSPC -only 'sync ' -edge "$bin/edge"
 rig diskfull 150 -size 128 -hold 300ms -rounds 1 -edge "$bin/edge"
 rig outage 240 -short -variants drain,blackhole "${programs[@]}"
 
-group=upgrade rig upgrade 1800 -rows 300 "${programs[@]}" # builds the released programs
-group=upgrade rig upgrade 900 -trial -from 0.5 -rows 300 "${programs[@]}"
-group=upgrade rig upgrade 900 -trial -from 0.6 -rows 300 "${programs[@]}"
-group=upgrade rig upgrade 900 -trial -from 0.7 -rows 300 "${programs[@]}"
-group=upgrade rig cluster 900 -seed 1 -cases mixed "${programs[@]}" # builds the hub of 0.4
+group=upgrade rig upgrade 1800 -rows 300 "${programs[@]}" # builds the predecessor's programs
+group=upgrade rig cluster 900 -seed 1 -cases mixed "${programs[@]}" # builds the predecessor's hub
 group=mutants rig mutants 1800
 
 # The rest needs an idle machine.

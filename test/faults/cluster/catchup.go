@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -14,10 +13,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// withoutArchive is release 0.4, which neither keeps nor fetches old entries.
-const withoutArchive = "bb29d45a"
-
-// catchUp lets node c miss more than the logs hold. The nodes with the indexes in old run release 0.4.
+// catchUp lets node c miss more than the logs hold. The nodes with the indexes in old run the predecessor.
 func (o *options) catchUp(ctx context.Context, name string, old ...int) error {
 	return o.withCluster(name, o.programs.Hub, func(c *rig.Cluster) error {
 		for _, i := range old {
@@ -33,15 +29,10 @@ func (o *options) catchUp(ctx context.Context, name string, old ...int) error {
 	})
 }
 
-// catchUpMixed runs catchUp with an older leader, and with an older absent node.
-func (o *options) catchUpMixed(ctx context.Context) error {
+// catchUpMixed runs catchUp with the predecessor as the leader, and as the absent node.
+func (o *options) catchUpMixed(ctx context.Context) (err error) {
 	if o.oldHub == "" {
-		source := filepath.Join(o.dir, "old-source")
-		o.oldHub = filepath.Join(o.dir, "old-hub")
-		if err := rig.Unpack(ctx, withoutArchive, source); err != nil {
-			return err
-		}
-		if err := rig.Build(ctx, source, "./cmd/hub", o.oldHub); err != nil {
+		if o.oldHub, err = rig.BuildPredecessor(ctx, o.dir, "hub"); err != nil {
 			return err
 		}
 	}
@@ -49,7 +40,7 @@ func (o *options) catchUpMixed(ctx context.Context) error {
 }
 
 // absence cuts the power of node c, later that of the others, and that of c again while it catches up
-// with the leader b. Only an older c may need a new file.
+// with the leader b. It must keep its file.
 func (r *round) absence(ctx context.Context) error {
 	a, b, c := r.Nodes[0], r.Nodes[1], r.Nodes[2]
 	var before string
@@ -77,7 +68,7 @@ func (r *round) absence(ctx context.Context) error {
 	if _, err := r.Leader(ctx, ledgerStream, 2); err != nil {
 		return err
 	}
-	if after, _ := c.LargestFile(); (after == before) != (c.Program == "") {
+	if after, _ := c.LargestFile(); after != before {
 		return fmt.Errorf("the replica was in %s, and is in %s", before, after)
 	}
 	return nil

@@ -7,7 +7,7 @@
 //	damage     a stopped node's file gets a flipped bit, is truncated or is lost
 //	partition  one-way, partial and full partitions, paused nodes, frozen disks
 //	catchup    a node misses more than the logs hold; power cuts strike the others, and its catch-up
-//	mixed      the same with one node of release 0.4: first the leader, then the absent node
+//	mixed      the same with one node of the predecessor: first the leader, then the absent node
 //
 // These six run under the same load: publishers with message ids, a durable consumer and a
 // register. Afterwards every acknowledged message is there once, the consumer has had them all,
@@ -60,7 +60,7 @@ func run(ctx context.Context, args []string) error {
 	c.DurationVar(&o.duration, "duration", 0, "in the case copies, repeat the faults for at least this long")
 	c.StringVar(&o.tally, "tally", "", "`file` that adds up the counts of several runs")
 	c.StringVar(&o.natsServer, "nats-server", "", "nats-server binary to measure in the case failover, too")
-	c.StringVar(&o.oldHub, "old-hub", "", "the hub `program` of release 0.4, for the case mixed (default: built from the history)")
+	c.StringVar(&o.oldHub, "old-hub", "", "the hub `program` of the predecessor, for the case mixed (default: built from the history)")
 	c.BoolVar(&o.check, "check", false, "fail if a time misses its goal; needs an idle machine")
 	seed := c.Uint64("seed", uint64(time.Now().Unix()), "chooses the faults")
 	if err := c.Parse(args); err != nil {

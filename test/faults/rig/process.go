@@ -221,8 +221,8 @@ func (p *Process) Log(n int) string {
 	return string(b)
 }
 
-// awaitLog waits until the process has printed text.
-func (p *Process) awaitLog(text string, timeout time.Duration) error {
+// AwaitLog waits until the process has printed text.
+func (p *Process) AwaitLog(text string, timeout time.Duration) error {
 	for deadline := time.Now().Add(timeout); ; time.Sleep(2 * time.Millisecond) {
 		over := !p.Alive() || time.Now().After(deadline)
 		b, err := os.ReadFile(p.logPath)

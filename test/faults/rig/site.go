@@ -182,7 +182,7 @@ func (s *Site) StartHub() (err error) {
 	if s.Hub, err = s.start("hub", s.Programs.Hub, s.HubAddr); err != nil {
 		return err
 	}
-	return s.Hub.awaitLog("hub is ready", cmp.Or(s.StartTimeout, StartTimeout)) // the socket opens earlier, but refuses commands until this line
+	return s.Hub.AwaitLog("hub is ready", cmp.Or(s.StartTimeout, StartTimeout)) // the socket opens earlier, but refuses commands until this line
 }
 
 func (s *Site) start(name, path, addr string) (*Process, error) {

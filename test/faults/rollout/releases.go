@@ -34,7 +34,7 @@ func buildReleases(ctx context.Context, dir string, cases []string) (string, map
 			return "", nil, err
 		}
 		var file bytes.Buffer
-		terms := release.Manifest{Version: c.version, From: "0.4.0", Trial: trial}
+		terms := release.Manifest{Version: c.version, From: release.Oldest, Trial: trial}
 		if err := release.Write(&file, terms, seed, map[string][]byte{release.Platform: program}); err != nil {
 			return "", nil, err
 		}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"petiole/test/faults/rig"
 )
@@ -24,7 +23,6 @@ func runFilledCluster(ctx context.Context, s setup) error {
 		if err != nil {
 			return fmt.Errorf("fill the old cluster: %w", err)
 		}
-		isNew := map[*rig.Node]bool{}
 		for _, step := range []struct {
 			name    string
 			node    int
@@ -40,11 +38,7 @@ func runFilledCluster(ctx context.Context, s setup) error {
 			c.Program = step.program
 			err := r.restartNode(ctx, c, n)
 			if err == nil {
-				err = errors.Join(r.settle(ctx, step.name), c.Verify(ctx), awaitView(ctx, n.URL(), before))
-			}
-			if isNew[n] = step.program == s.now.Hub; err == nil && isNew[n] {
-				mixed := slices.ContainsFunc(c.Nodes, func(n *rig.Node) bool { return !isNew[n] })
-				err = errors.Join(checkReconcile(ctx, c, n, s.old.version, mixed), checkNewCommands(ctx, c, n, mixed && s.old.version < v05))
+				err = errors.Join(r.settle(ctx, step.name), c.Verify(ctx), before.Check(ctx, n.URL()), awaitBooks(ctx, c, n))
 			}
 			if err != nil {
 				return fmt.Errorf("%s: %w\nthe node's log is in %s", step.name, err, c.Dir)
@@ -55,11 +49,11 @@ func runFilledCluster(ctx context.Context, s setup) error {
 }
 
 // fill starts the cluster and its edge, and returns what must not change.
-func (r *roll) fill(ctx context.Context, c *rig.Cluster) (view, error) {
+func (r *roll) fill(ctx context.Context, c *rig.Cluster) (rig.View, error) {
 	if err := errors.Join(c.Serve(r.site), c.Start(c.Nodes...)); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(c.CreateStream(ctx, arrived), furnish(ctx, r.site.HubURL(), len(c.Nodes)), r.site.StartEdge()); err != nil {
+	if err := errors.Join(c.CreateStream(ctx, arrived), rig.Furnish(ctx, r.site.HubURL(), len(c.Nodes)), r.site.StartEdge()); err != nil {
 		return nil, err
 	}
 	if err := r.site.CreateStream(ctx, exported, "plant.>"); err != nil {
@@ -68,7 +62,7 @@ func (r *roll) fill(ctx context.Context, c *rig.Cluster) (view, error) {
 	if err := errors.Join(r.settle(ctx, "before"), c.Verify(ctx)); err != nil {
 		return nil, err
 	}
-	return look(ctx, r.site.HubURL())
+	return rig.Look(ctx, r.site.HubURL(), rig.Furnished...)
 }
 
 // restartNode starts n again with the cluster's program. The node misses some messages, and catches up.
@@ -83,11 +77,10 @@ func (r *roll) restartNode(ctx context.Context, c *rig.Cluster, n *rig.Node) err
 	return err
 }
 
-// awaitView waits until a node answers for all furnished streams, which must be unchanged.
-func awaitView(ctx context.Context, url string, want view) error {
-	var got view
-	if err := rig.Retry(ctx, func(ctx context.Context) (err error) { got, err = look(ctx, url); return err }); err != nil {
+// awaitBooks waits until a node finds no gap in the periods.
+func awaitBooks(ctx context.Context, c *rig.Cluster, n *rig.Node) error {
+	return rig.Retry(ctx, func(ctx context.Context) error {
+		_, err := rig.Output(ctx, c.Program, "reconcile", "-c", c.Config(n))
 		return err
-	}
-	return want.same(got)
+	})
 }

@@ -18,7 +18,7 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// From 0.3 on, a stream of the edge also has a source at the hub.
+// A stream of the edge has a source at the hub.
 const (
 	sourced  = "ORDERS" // at the hub
 	sourcing = "TASKS"  // at the edge
@@ -36,23 +36,13 @@ type restoreRound struct {
 
 func restoreRounds(s setup) []restoreRound {
 	type turns = []rig.Programs
-	old, now := s.old.Programs, s.now
-	var first turns           // before a program that goes back
-	if s.old.version == v01 { // it refuses an export that has begun with xxHash; see runSettledChain
-		first = turns{old}
-	}
-	rounds := []restoreRound{
+	old, now := s.old, s.now
+	return []restoreRound{
 		{"old, beside a new peer", now, turns{old}, turns{old}, turns{old}, false},
 		{"new, beside an old peer", old, turns{now}, turns{now}, turns{now}, false},
 		{"from a backup before the upgrade", now, turns{old}, turns{old, now}, turns{now}, false},
-		{"from a backup before going back", now, append(first, now), turns{old, now}, turns{now}, false},
-		{"from a backup after going back", now, append(first, now, old), turns{old, now}, turns{now}, false},
-		{"while it has gone back", now, append(first, now, old), turns{old}, turns{old, now}, false},
+		{"from a snapshot before the upgrade", now, turns{old}, turns{old, now}, turns{now}, true},
 	}
-	if s.old.version >= v04 { // a snapshot of 0.3 restores as another stream
-		rounds = append(rounds, restoreRound{"from a snapshot before the upgrade", now, turns{old}, turns{old, now}, turns{now}, true})
-	}
-	return rounds
 }
 
 // runRestores restores each end in each round. The restored stream passes its reader's position before
@@ -62,9 +52,7 @@ func runRestores(ctx context.Context, s setup) (all error) {
 		for _, name := range []string{"edge", "hub"} {
 			what := fmt.Sprintf("the %s is restored: %s", name, round.name)
 			site := &rig.Site{Dir: filepath.Join(s.dir, fmt.Sprint(name, i)), Exports: []rig.Export{{Stream: exported, To: arrived}}}
-			if s.old.version >= v03 {
-				site.Read = []string{sourced}
-			}
+			site.Read = []string{sourced}
 			if err := errors.Join(os.MkdirAll(site.Dir, 0o755), site.Prepare()); err != nil {
 				return err
 			}
@@ -154,7 +142,7 @@ func (r *restoring) run(ctx context.Context, round restoreRound) error {
 // open starts both ends, and creates their streams.
 func (r *restoring) open() error {
 	err := errors.Join(r.hub.start(), r.hub.create(sourced), r.edge.start(), r.edge.create(exported))
-	if err != nil || len(r.site.Read) == 0 {
+	if err != nil {
 		return err
 	}
 	return r.edge.create(sourcing, &nats.StreamSource{Name: sourced, External: &nats.ExternalStream{APIPrefix: "$JS.hub.API"}})
@@ -178,10 +166,7 @@ func (r *restoring) deliver(ctx context.Context) error {
 	if err := errors.Join(r.edge.publish(10), r.hub.publish(10)); err != nil {
 		return err
 	}
-	err := r.hub.awaitEachOnce(ctx, arrived, r.edge.published)
-	if len(r.site.Read) > 0 {
-		err = errors.Join(err, r.edge.awaitEachOnce(ctx, sourcing, r.hub.published))
-	}
+	err := errors.Join(r.hub.awaitEachOnce(ctx, arrived, r.edge.published), r.edge.awaitEachOnce(ctx, sourcing, r.hub.published))
 	if err != nil {
 		return err
 	}
@@ -246,7 +231,7 @@ func (e *end) awaitEachOnce(ctx context.Context, stream string, last int) error 
 	return err
 }
 
-// backUp stops the program for `storage backup`, as the first releases need.
+// backUp stops the program for `storage backup`.
 func (e *end) backUp(ctx context.Context) (putBack func() error, _ error) {
 	storage := func(verb string) error {
 		_, err := e.command(ctx, "storage", verb, e.store+".backup")
@@ -269,5 +254,15 @@ func (e *end) takeSnapshot(context.Context) (putBack func() error, _ error) {
 	return putBack, withClient(e.url, func(nc *nats.Conn) (err error) {
 		b, err = transfertest.Take(nc, e.stream, nil)
 		return err
+	})
+}
+
+func withJetStream(url string, fn func(nats.JetStreamContext) error) error {
+	return withClient(url, func(nc *nats.Conn) error {
+		js, err := nc.JetStream(nats.MaxWait(rig.Patience))
+		if err != nil {
+			return err
+		}
+		return fn(js)
 	})
 }

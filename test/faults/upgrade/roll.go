@@ -6,11 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
-
-	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/test/faults/rig"
 )
@@ -18,15 +14,9 @@ import (
 // way describes one variant of the upgrade: which program is upgraded first, and how the old
 // programs are ended.
 type way struct {
-	name string
 	// first and second name the programs in the order in which they are upgraded.
 	first, second string
 	killed        bool // the old programs are killed, not stopped
-}
-
-var ways = []way{
-	{"hub first", "hub", "edge", false},
-	{"edge first and killed", "edge", "hub", true},
 }
 
 // roll holds the state of one rolling upgrade.
@@ -43,17 +33,15 @@ func (w way) run(ctx context.Context, s setup) error {
 
 // runRoll calls steps with a site of the old programs, which have not started.
 func runRoll(s setup, steps func(*roll) error) error {
-	if err := os.MkdirAll(s.dir, 0o755); err != nil {
-		return err
-	}
 	r := &roll{setup: s, ledger: rig.NewLedger()}
-	r.site = &rig.Site{Dir: s.dir, Programs: s.old.Programs, Exports: []rig.Export{
+	r.site = &rig.Site{Dir: s.dir, Programs: s.old, Exports: []rig.Export{
 		{Stream: exported, To: arrived},
-		// Export these two streams too: newer edges keep their messages until the hub has them.
+		// Export these two streams too: the edge keeps their messages until the hub has them.
 		{Stream: "WORK", To: arrived + "_WORK"},
 		{Stream: "INTEREST", To: arrived + "_INTEREST"},
 	}}
-	if err := r.site.Prepare(); err != nil {
+	r.site.Permissions = `subscribe: "{name}.cmd.>"`
+	if err := errors.Join(r.site.Prepare(), r.site.WriteEdgeConfig(liveEntry)); err != nil {
 		return err
 	}
 	defer r.site.Close()
@@ -75,90 +63,28 @@ func withLogs(err error, s *rig.Site) error {
 }
 
 func (r *roll) steps(ctx context.Context, w way) error {
-	if err := errors.Join(r.configure(), r.site.StartHub(), r.site.StartEdge()); err != nil {
+	if err := errors.Join(r.site.StartHub(), r.site.StartEdge()); err != nil {
 		return err
 	}
 	if err := r.site.CreateStream(ctx, exported, "plant.>"); err != nil {
 		return err
 	}
-	if err := furnish(ctx, r.site.EdgeURL(), 1); err != nil {
+	if err := rig.Furnish(ctx, r.site.EdgeURL(), 1); err != nil {
 		return fmt.Errorf("the released edge: %w", err)
 	}
 	if err := r.settle(ctx, "before"); err != nil {
 		return err
 	}
 	for _, program := range []string{w.first, w.second} {
-		if err := r.replace(ctx, program, w.killed, r.now); err != nil {
+		if err := r.replace(ctx, program, w.killed); err != nil {
 			return fmt.Errorf("new %s: %w", program, err)
-		}
-	}
-	// Downgrade: the old programs must run on the cleanly stopped stores.
-	for _, program := range []string{w.second, w.first} {
-		if err := r.replace(ctx, program, false, r.old.Programs); err != nil {
-			return fmt.Errorf("old %s again: %w", program, err)
-		}
-	}
-	if r.old.version >= v03 { // it refuses none of the following stores
-		return r.grow(ctx, w.killed)
-	}
-	if err := r.mirror(ctx); err != nil {
-		return fmt.Errorf("with a mirror: %w", err)
-	}
-	if !w.killed { // once is enough
-		if err := checkMQTTStore(ctx, r.site, r.now.Edge); err != nil {
-			return fmt.Errorf("with MQTT: %w", err)
-		}
-		if err := checkScheduleStore(ctx, r.site, r.now.Edge); err != nil {
-			return fmt.Errorf("with schedules and counters: %w", err)
 		}
 	}
 	return r.grow(ctx, w.killed)
 }
 
-// mirror checks that the old release's edge refuses to open a store that contains a mirror stream,
-// and opens it again once the mirror is deleted.
-func (r *roll) mirror(ctx context.Context) error {
-	if err := r.site.Edge.Stop(rig.StopTimeout); err != nil {
-		return err
-	}
-	if err := withNewEdge(r.site, r.now.Edge, "", func(js jetstream.JetStream) error {
-		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "MIRROR", Mirror: &jetstream.StreamSource{Name: "AGING"}})
-		return err
-	}); err != nil {
-		return err
-	}
-	if err := refused("edge", "a mirror", r.site.StartEdge); err != nil {
-		return err
-	}
-	if err := withNewEdge(r.site, r.now.Edge, "", func(js jetstream.JetStream) error { return js.DeleteStream(ctx, "MIRROR") }); err != nil {
-		return err
-	}
-	return r.site.StartEdge()
-}
-
-// withNewEdge runs the program newEdge on the store of the site's stopped edge, for one change. more
-// is added to its configuration.
-func withNewEdge(s *rig.Site, newEdge, more string, change func(jetstream.JetStream) error) (err error) {
-	old := s.Programs.Edge
-	s.Programs.Edge = newEdge
-	defer func() { s.Programs.Edge, err = old, errors.Join(err, s.WriteEdgeConfig("")) }()
-	if err := errors.Join(s.WriteEdgeConfig(more), s.StartEdge()); err != nil {
-		return err
-	}
-	nc, err := nats.Connect(s.EdgeURL(), nats.Timeout(rig.StartTimeout))
-	if err != nil {
-		return err
-	}
-	defer nc.Close()
-	js, err := jetstream.New(nc)
-	if err != nil {
-		return err
-	}
-	return errors.Join(change(js), s.Edge.Stop(rig.StopTimeout))
-}
-
-// grow starts a new cluster whose first node uses the store of the old release's hub, while the old
-// release's edge keeps running. Then it restarts the nodes one by one.
+// grow starts a new cluster whose first node uses the hub's store, while the edge
+// keeps running. Then it restarts the nodes one by one.
 func (r *roll) grow(ctx context.Context, kill bool) error {
 	if kill {
 		r.site.Hub.Kill()
@@ -186,11 +112,6 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 		if err := n.Stop(rig.StopTimeout); err != nil {
 			return err
 		}
-		if n.Store == r.site.HubStore && r.old.version < v02 {
-			if err := refused("hub", "replicas", r.site.StartHub); err != nil {
-				return err
-			}
-		}
 		if err := c.Start(n); err != nil {
 			return err
 		}
@@ -201,27 +122,14 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 	return c.Verify(ctx)
 }
 
-// refused checks that a program of the old release refuses to open a store with newer data that it
-// would mishandle.
-func refused(program, what string, start func() error) error {
-	switch err := start(); {
-	case err == nil:
-		return fmt.Errorf("the released %s serves a store with %s", program, what)
-	case !errors.Is(err, rig.ErrEnded) || !strings.Contains(err.Error(), "with status 73;") || !strings.Contains(err.Error(), "version of the program"):
-		return fmt.Errorf("the released %s does not refuse a store with %s for its version: %w", program, what, err)
-	}
-	fmt.Printf("upgrade: the released %s refuses a store with %s\n", program, what)
-	return nil
-}
-
 // replace stops or kills the edge or the hub while clients publish messages that the hub does not
-// have yet. It then starts that program's version from by on the same store, and checks all data.
-func (r *roll) replace(ctx context.Context, program string, kill bool, by rig.Programs) error {
+// have yet. It then starts this checkout's program on the same store, and checks all data.
+func (r *roll) replace(ctx context.Context, program string, kill bool) error {
 	p, start := r.site.Edge, r.site.StartEdge
 	if program == "hub" {
 		p, start = r.site.Hub, r.site.StartHub
 	}
-	before, err := look(ctx, r.site.EdgeURL())
+	before, err := rig.Look(ctx, r.site.EdgeURL(), rig.Furnished...)
 	if err != nil {
 		return err
 	}
@@ -243,18 +151,14 @@ func (r *roll) replace(ctx context.Context, program string, kill bool, by rig.Pr
 		return err
 	}
 	if program == "hub" {
-		r.site.Programs.Hub = by.Hub
+		r.site.Programs.Hub = r.now.Hub
 	} else {
-		r.site.Programs.Edge = by.Edge
+		r.site.Programs.Edge = r.now.Edge
 	}
-	if err := errors.Join(r.configure(), start()); err != nil {
+	if err := start(); err != nil {
 		return err
 	}
-	after, err := look(ctx, r.site.EdgeURL())
-	if err != nil {
-		return err
-	}
-	if err := before.same(after); err != nil {
+	if err := before.Check(ctx, r.site.EdgeURL()); err != nil {
 		return err
 	}
 	if err := r.settle(ctx, "with another "+program); err != nil {

@@ -19,10 +19,11 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// A hub sends this checkout to an edge as a release. Its trial is killed under load, and the fallback
-// must then have all that was acknowledged. Two variants add a new kind of record. The one without the
-// engine's limit must fail, which shows that the check can.
+// A hub sends this checkout to an edge of the predecessor as a release. In one variant the trial passes.
+// In the others it is killed under load, and the fallback must then have all that was acknowledged.
+// Two of those add a new kind of record. The one without the engine's limit must fail, which shows that the check can.
 const (
+	passing   = "passing"
 	unchanged = "unchanged"
 	newRecord = "new-record"
 	noLimit   = "no-limit"
@@ -43,64 +44,77 @@ type trial struct {
 	starts             int // of the edge; each has its own log
 }
 
-func runTrials(ctx context.Context, o options, fallback rig.Programs, dir string) error {
-	file := filepath.Join(dir, "trial.release")
-	key, err := buildRelease(ctx, dir, file)
-	if err := errors.Join(err, os.Chmod(dir, 0o755)); err != nil {
+func runTrials(ctx context.Context, s setup) error {
+	program, err := buildProgram(ctx, s.dir)
+	if err != nil {
 		return err
 	}
-	return rig.Cases("upgrade", []string{unchanged, newRecord, noLimit}, func(variant string) error {
-		s := &rig.Site{Dir: filepath.Join(dir, variant), Programs: fallback}
-		if err := errors.Join(os.Mkdir(s.Dir, 0o755), s.Prepare()); err != nil {
+	return rig.Cases("upgrade", []string{passing, unchanged, newRecord, noLimit}, func(variant string) error {
+		site := &rig.Site{Dir: filepath.Join(s.dir, variant), Programs: rig.Programs{Edge: s.old.Edge, Hub: s.now.Hub}}
+		if err := errors.Join(os.Mkdir(site.Dir, 0o755), site.Prepare()); err != nil {
 			return err
 		}
-		defer s.Close()
-		t := &trial{roll: roll{setup: setup{options: o}, site: s, ledger: rig.NewLedger()}, variant: variant, file: file, key: key}
-		err := t.startTrial(ctx)
-		if err == nil {
-			err = t.killTrial(ctx)
-		}
+		defer site.Close()
+		t := &trial{roll: roll{setup: s, site: site, ledger: rig.NewLedger()}, variant: variant}
+		err := t.run(ctx, program)
 		switch {
 		case variant == noLimit && err == nil:
 			return errors.New("the fallback has met no new record, so the other variants prove nothing")
-		case variant == noLimit && errors.Is(err, errNoFallback) && strings.Contains(s.Edge.Log(1<<20), "of kind 31"):
+		case variant == noLimit && errors.Is(err, errNoFallback) && strings.Contains(site.Edge.Log(1<<20), "of kind 31"):
 			fmt.Println("upgrade: without the limit,", errNoFallback)
 		case err != nil:
-			return withLogs(err, s)
+			return withLogs(err, site)
 		}
 		return nil
 	})
 }
 
-// buildRelease writes the release, and returns the public key that has signed it.
-func buildRelease(ctx context.Context, dir, file string) (string, error) {
+func (t *trial) run(ctx context.Context, program []byte) error {
+	length, end := time.Hour, t.killTrial
+	if t.variant == passing {
+		length, end = release.MinTrial, t.passTrial
+	}
+	if err := t.sign(program, length); err != nil {
+		return err
+	}
+	if err := t.startTrial(ctx); err != nil {
+		return err
+	}
+	return end(ctx)
+}
+
+// buildProgram returns this checkout's edge, with the variants.
+func buildProgram(ctx context.Context, dir string) ([]byte, error) {
 	root, err := rig.ModuleRoot()
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	patches, err := overlay.Write(root, patchDir, filepath.Join(dir, "overlay"))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-C", root, "-overlay", patches, "-o", file+".edge",
+	file := filepath.Join(dir, "edge")
+	cmd := exec.CommandContext(ctx, "go", "build", "-C", root, "-overlay", patches, "-o", file,
 		"-ldflags", "-s -w -X petiole/internal/app.Version="+trialVersion, "./cmd/edge")
 	if text, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build the release: %w\n%s", err, text)
+		return nil, fmt.Errorf("build the release: %w\n%s", err, text)
 	}
-	program, err := os.ReadFile(file + ".edge")
-	if err != nil {
-		return "", err
-	}
+	return os.ReadFile(file)
+}
+
+// sign writes the release, with a new key.
+func (t *trial) sign(program []byte, length time.Duration) error {
 	seed, key, err := release.NewKey()
 	if err != nil {
-		return "", err
+		return err
 	}
+	t.file, t.key = filepath.Join(t.site.Dir, "trial.release"), key
 	var out bytes.Buffer
-	terms := release.Manifest{Version: trialVersion, From: "0.4.0", Trial: time.Hour}
+	terms := release.Manifest{Version: trialVersion, From: release.Oldest, Oldest: release.Oldest, Trial: length}
 	if err := release.Write(&out, terms, seed, map[string][]byte{release.Platform: program}); err != nil {
-		return "", err
+		return err
 	}
-	return key, os.WriteFile(file, out.Bytes(), 0o644)
+	return os.WriteFile(t.file, out.Bytes(), 0o644)
 }
 
 // startTrial invites the edge, fills its store, and upgrades it.
@@ -144,13 +158,26 @@ func (t *trial) startTrial(ctx context.Context) error {
 	return nil
 }
 
+// passTrial waits until the edge keeps the release. That must then outlast a kill.
+func (t *trial) passTrial(ctx context.Context) error {
+	s := t.site
+	if err := errors.Join(t.settle(ctx, "in the trial"), rig.AwaitMatch(ctx, "1 done", s.HubCommand, "edges", "upgrade")); err != nil {
+		return err
+	}
+	s.Edge.Kill()
+	if isRelease, err := t.startEdge(ctx); !isRelease {
+		return errors.Join(errors.New("the release does not run after its trial"), err)
+	}
+	return t.settle(ctx, "after the trial")
+}
+
 // killTrial lets the trial write many kinds of records, kills it, and checks what the fallback has.
 func (t *trial) killTrial(ctx context.Context) error {
 	s := t.site
-	if err := furnish(ctx, s.EdgeURL(), 1); err != nil {
+	if err := rig.Furnish(ctx, s.EdgeURL(), 1); err != nil {
 		return err
 	}
-	before, err := look(ctx, s.EdgeURL())
+	before, err := rig.Look(ctx, s.EdgeURL(), rig.Furnished...)
 	if err != nil {
 		return err
 	}
@@ -164,14 +191,10 @@ func (t *trial) killTrial(ctx context.Context) error {
 	if isRelease, err := t.startEdge(ctx); isRelease || err != nil {
 		return errors.Join(errNoFallback, err)
 	}
-	after, err := look(ctx, s.EdgeURL())
-	if err != nil {
+	if err := errors.Join(before.Check(ctx, s.EdgeURL()), t.settle(ctx, "after the trial")); err != nil {
 		return err
 	}
-	if err := errors.Join(before.same(after), t.settle(ctx, "after the trial")); err != nil {
-		return err
-	}
-	return awaitOutput(ctx, "the upgrade has failed", s.HubCommand, "edges", "logs", shopName, "--kept")
+	return rig.AwaitMatch(ctx, "the upgrade has failed", s.HubCommand, "edges", "logs", shopName, "--kept")
 }
 
 // startEdge starts the installed program as its unit does, and reports whether the release serves.
@@ -189,6 +212,6 @@ func (t *trial) startEdge(ctx context.Context) (isRelease bool, err error) {
 	if err := rig.WaitReady(s.Edge, s.EdgeAddr, rig.StartTimeout); err != nil {
 		return false, err
 	}
-	err = awaitOutput(ctx, "edge is ready", func(context.Context, ...string) (string, error) { return s.Edge.Log(1 << 20), nil })
+	err = rig.AwaitMatch(ctx, "edge is ready", func(context.Context, ...string) (string, error) { return s.Edge.Log(1 << 20), nil })
 	return strings.Contains(s.Edge.Log(1<<20), `ready" version=`+trialVersion), err
 }

@@ -5,13 +5,14 @@ package scenario
 import (
 	"context"
 
+	"petiole/internal/fleet/release"
 	"petiole/test/faults/rig"
 )
 
 // The last release, from which the tests upgrade. [rig.Unpack] gets its source.
 const (
-	FormerVersion = "0.7.0"
-	FormerCommit  = "cd29e369"
+	FormerVersion = release.Oldest
+	FormerCommit  = rig.PredecessorCommit
 )
 
 // Go runs the go command in a directory.
