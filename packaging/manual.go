@@ -13,7 +13,7 @@ import (
 
 // shipped lists the files and directories that come with the programs. configs has the alert rules
 // and the dashboard.
-var shipped = []string{"README.md", "SECURITY.md", "LICENSE", "docs", "configs"}
+var shipped = []string{"README.md", "CHANGELOG.md", "SECURITY.md", "LICENSE", "docs", "configs"}
 
 // writeManual copies the shipped files from source to dir, and lists them.
 func writeManual(source, dir string) ([]entry, error) {
