@@ -202,7 +202,7 @@ func (s *shop) toggleLogFormat() {
 // sign writes a release file into the root directory, and returns the public key.
 func (s *shop) sign(as string, trial time.Duration) string {
 	s.copyEdge("/tmp/edge", as)
-	by, err := newSigner("/release.key", signed.Manifest{Version: as, From: oldestFallback, Trial: trial})
+	by, err := newSigner("/release.key", signed.Manifest{Version: as, From: signed.Oldest, Trial: trial})
 	s.must(err)
 	s.must(by.add(targets[0], &program{role: "edge", path: "/tmp/edge"}))
 	s.must(by.write("/"))

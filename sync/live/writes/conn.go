@@ -9,7 +9,6 @@
 package writes
 
 import (
-	"sync"
 	"time"
 
 	"petiole/internal/broker"
@@ -48,9 +47,6 @@ type Conn struct {
 	s    *session.Session
 	link Link
 	edge *Edge
-
-	inboxOnce sync.Once
-	inbox     string // see ackInbox
 }
 
 // NewConn returns the Conn for a new connection.
