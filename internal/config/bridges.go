@@ -134,7 +134,7 @@ func (b *Bridge) SharesSession(o *Bridge) bool {
 	return b.URL.Host == o.URL.Host && b.ClientID == o.ClientID
 }
 
-// checkBridges validates the bridges against the other settings. It gives QoS 1 to the deliveries that they carry.
+// checkBridges validates the bridges against the other settings.
 func (d *decoder) checkBridges(c *Config) {
 	for i := range c.MQTT.Bridges {
 		b := &c.MQTT.Bridges[i]
@@ -144,12 +144,6 @@ func (d *decoder) checkBridges(c *Config) {
 			d.fail(b.at, "each cluster with this bridge would carry the same messages", "", "name the one that runs it, as in `cluster: "+c.ClusterName()+"`")
 		} else if c.Gateway == nil && b.Cluster != "" {
 			d.fail(b.at, "`cluster` chooses among clusters that gateways join, and there is no `gateway`", "", "remove `cluster`")
-		}
-		for k := range c.Deliver {
-			x := &c.Deliver[k]
-			if cmp.Or(x.Account, accounts.Global) == b.Account && subject.AnyOverlap(x.Subjects, FilterSubjects(b.Out...)) {
-				x.QoS = 1
-			}
 		}
 	}
 }

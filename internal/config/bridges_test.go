@@ -16,7 +16,7 @@ func TestBridgeMistakes(t *testing.T) {
 	const (
 		to      = `url: "mqtts://b", `
 		users   = "authorization { users: [{ user: u, password: p }] }"
-		regions = `cluster { name: east, port: 6222 }, server_name: a, gateway { name: east, port: 7222 }`
+		regions = `cluster { name: east, host: localhost }, server_name: a, gateway { name: east, host: localhost }`
 	)
 	for _, c := range []struct{ bridges, more, want string }{
 		{`{ out: a }`, "", "url is missing"},
@@ -69,9 +69,6 @@ func TestBridgeDefaults(t *testing.T) {
 	}
 	if b := c.Bridges()[0]; b.URL.String() != "mqtts://b:8883" || b.ClientID != "petiole-hub" || b.Window != 20 || !b.Retain {
 		t.Errorf("the bridge is %+v", b)
-	}
-	if c.Deliver[0].QoS != 1 || c.Deliver[1].QoS != 0 {
-		t.Errorf("the deliveries are %+v", c.Deliver)
 	}
 	if !slices.Contains(c.Secrets(), bridgeSecret) {
 		t.Error("the password is no secret")

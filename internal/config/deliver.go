@@ -14,7 +14,7 @@ type Delivery struct {
 	Account  string // empty: the global account
 	Stream   string
 	Subjects []string // sorted
-	QoS      int      // of the stored messages that have none: 0 or 1
+	QoS      int      // 1 raises the QoS also of what a site has from head office
 }
 
 // Deliveries has at most one entry for each stream.

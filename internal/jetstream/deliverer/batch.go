@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/mqtt/mqttheader"
+
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/history"
@@ -60,6 +62,7 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 	id := d.streamHash()
 	engine := d.set.o.Engine
 	fromHub := spec.FromHub != nil && spec.FromHub(d.stream.SharedConfig())
+	queues := spec.Queues || !spec.isImport() && !fromHub
 	for i := range page.Msgs {
 		m := &page.Msgs[i]
 		local, from, ok := spec.selects(m, withOwn)
@@ -69,8 +72,8 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 		if fromHub {
 			from = broker.LinkEnd{Hub: true}
 		}
-		if spec.Queues && lacksQoS(m.Header) {
-			m.Header = withQoS1(m.Header)
+		if queues && mqttsession.QoS(m.Header) == 0 {
+			m.Header = wire.WithHeader(nil, wire.WithoutHeader(nil, m.Header, mqttheader.QoS), mqttheader.QoS, "1")
 		}
 		if m.Seq > through { // a restore uses sequences again, and those must not pass for repeats
 			epoch, through = epochOf(page.Epochs, m.Seq)

@@ -33,7 +33,6 @@ type deliverer struct {
 	retries chan chan struct{}
 
 	failing, paused, differs, unbridged obstacle
-	absentee                            absentee
 
 	// These fields belong to the goroutine of run.
 	acc     *broker.Account
@@ -209,7 +208,6 @@ func (d *deliverer) step(ctx context.Context, spec *Spec) (more bool, err error)
 	info, err := d.attach(spec)
 	if info == nil || err != nil || spec.Check(d.stream.SharedConfig()) != nil { // the status shows a refusal
 		d.differs.set("")
-		d.absentee.Store(nil)
 		return false, err
 	}
 	t := &d.term
@@ -252,7 +250,7 @@ func (d *deliverer) next(ctx context.Context, spec *Spec, passed uint64) (_ *bat
 		return d.nextRestored(ctx, spec, page, passed)
 	}
 	if len(page.Msgs) == 0 {
-		if d.differs.get().cause != "" || d.absentee.Load() != nil {
+		if d.differs.get().cause != "" {
 			err = d.askRoom(ctx, spec, &batch{})
 		}
 		return nil, false, err

@@ -15,8 +15,6 @@ import (
 type Query struct {
 	Stream   broker.StreamID     `json:"stream"`
 	Subjects map[string][]string `json:"subjects"` // of the batch, by account
-	// WithoutQoS has subjects of messages that wait for no session, by account. See [service.Room.Absent].
-	WithoutQoS map[string][]string `json:"without_qos,omitempty"`
 	// Absentees asks for [service.Room.Awaited].
 	Absentees bool `json:"absentees,omitempty"`
 }
@@ -41,7 +39,6 @@ func narrow(a, b service.Room) service.Room {
 		Bytes:   min(a.Bytes, b.Bytes),
 		Heard:   a.Heard || b.Heard,
 		Awaited: a.Awaited || b.Awaited,
-		Absent:  cmp.Or(a.Absent, b.Absent),
 	}
 }
 
@@ -67,9 +64,6 @@ func (s *Set) Answer(q *Query) Answer {
 			a.Queues = append(a.Queues, account)
 		}
 	}
-	for account, subjects := range q.WithoutQoS {
-		a.Absent = cmp.Or(a.Absent, s.o.Engine.AbsentSession(account, subjects))
-	}
 	_, a.Replica = s.o.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
 	if d := s.find(q.Stream); d != nil {
 		spec := d.spec.Load()
@@ -84,11 +78,8 @@ const returnWithin = 150 * time.Second
 
 // askRoom sets d.room from the answers of all nodes about a batch.
 func (d *deliverer) askRoom(ctx context.Context, spec *Spec, b *batch) error {
-	subjects, watched := b.subjects(), d.absentee.watched(spec, b)
+	subjects := b.subjects()
 	q := &Query{Stream: d.id, Subjects: d.acc.WithImports(subjects), Absentees: spec.CheckBridges != nil}
-	if len(watched) > 0 {
-		q.WithoutQoS = d.acc.WithImports(watched)
-	}
 	room := d.set.Answer(q).Room
 	differs := ""
 	if spec.AskNodes != nil {
@@ -112,7 +103,6 @@ func (d *deliverer) askRoom(ctx context.Context, spec *Spec, b *batch) error {
 	d.room = room
 	d.paused.set(room.Slow)
 	d.differs.set(differs)
-	d.absentee.note(room, watched)
 	return nil
 }
 

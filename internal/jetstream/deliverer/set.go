@@ -12,7 +12,6 @@
 //	absence.go    skips what another computer has delivered
 //	deliverer.go  follows the stream, and counts what it loses
 //	room.go       waits for slow subscribers
-//	unqueued.go   gives messages a QoS, or names a session that misses them
 //	bridged.go    waits for the correction of a bridge
 //	oversights.go reports the messages that patterns miss for a longer prefix
 //	batch.go      publishes, and tries again
@@ -53,7 +52,8 @@ type Spec struct {
 	Stream   broker.StreamID
 	Subjects []string // select stored messages
 	Prefix   string   // is removed from the subjects that have it
-	// Queues gives QoS 1 to the stored messages that have no QoS, so that they wait for absent sessions.
+	// Queues gives at least QoS 1 also to the messages for which FromHub holds. Exported messages always get that, so
+	// that they wait for absent sessions. A command at QoS 0 must not run hours late.
 	Queues bool
 	// Edge is this edge's name at its hub if the stream is an import, and empty at a hub.
 	Edge string

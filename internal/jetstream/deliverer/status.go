@@ -3,7 +3,6 @@ package deliverer
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -128,7 +127,7 @@ func (s *Set) Conditions() (list health.List) {
 		if client := d.paused.after(pausedAfter); client != "" {
 			list.Add(condition(health.DeliveryPaused, d.id, "has waited five minutes to deliver to %s: make that read faster, or end its subscription", client))
 		}
-		list = slices.Concat(list, d.absenteeNotes(), d.bridgeNotes())
+		list = append(list, d.bridgeNotes()...)
 		if at, ok := d.wentBack(); ok {
 			list.Add(condition(health.DeliveryRepeats, d.id, "was restored, so subscribers may get the messages since the backup again: check for repeated work").Occurred(1, at))
 		}

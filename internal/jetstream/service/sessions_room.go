@@ -25,8 +25,6 @@ type Room struct {
 	Heard bool `json:"heard,omitempty"`
 	// Awaited says that a disconnected session subscribes, if the question has asked for that.
 	Awaited bool `json:"awaited,omitempty"`
-	// Absent is the result of [Sessions.Absent] for the messages without a QoS.
-	Absent string `json:"absent,omitempty"`
 }
 
 // Room judges the sessions that subscribe to the subjects.

@@ -55,7 +55,10 @@ func TestOrderAcrossQoS(t *testing.T) {
 				c.Disconnect()
 			}
 
-			want = f.sendAt("011111")[1:] // an absent session gets no QoS 0
+			want = f.sendAt("011111")
+			if f == w.down { // an import keeps QoS 0, which an absent session does not get
+				want = want[1:]
+			}
 			time.Sleep(time.Second)
 			back := w.persistent(f.to[0])
 			time.Sleep(time.Second)
@@ -93,15 +96,15 @@ func TestOrderOverASlowRoute(t *testing.T) {
 func TestQoS0OutlastsAMessageThatLeavesTheQueue(t *testing.T) {
 	run(t, 1, 1, func(w *world) {
 		w.join(recipe())
-		c := w.persistent(w.hub)
-		c.Subscribe(w.up.filter, 1)
-		w.up.sendAt("1110")
+		c := w.persistent(w.edge)
+		c.Subscribe(w.down.filter, 1)
+		w.down.sendAt("1110")
 		time.Sleep(time.Second)
-		c.Unsubscribe(w.up.filter)
-		c.Subscribe(w.up.filter, 1)
+		c.Unsubscribe(w.down.filter)
+		c.Subscribe(w.down.filter, 1)
 		w.receives(c, []int{1, 2})
 		w.receives(c, []int{4})
-		w.receives(c, w.up.sendAt("010"))
+		w.receives(c, w.down.sendAt("010"))
 	})
 }
 
