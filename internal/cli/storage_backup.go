@@ -64,9 +64,6 @@ A backup holds the device key: protect it as you protect the store.`,
 			if m.Running {
 				f.warnOfStreamsElsewhere(cmd)
 			}
-			if m.Running && f.program.BackedUp != nil {
-				f.program.BackedUp(cmd, f)
-			}
 			_, err = fmt.Fprintf(report, "%s: %s, %s\n", to, count(uint64(len(m.Files)), "file"), size(m.Bytes()))
 			return err
 		},
