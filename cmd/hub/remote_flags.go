@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"net"
 	"net/url"
 	"os"
 	"os/signal"
@@ -16,6 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"petiole/internal/cli"
+	"petiole/internal/protocol/network"
 )
 
 // passwordVariable is the environment variable with the password for --hub.
@@ -64,7 +64,7 @@ func parseHub(address string) (*remoteHub, error) {
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.User.Username() == "" || strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") {
 		return nil, usage("--hub: accepted: USER@HOST:PORT, alone or as an HTTPS URL; type the password when asked, or put it in %s", passwordVariable)
 	}
-	if u.Scheme == "http" && u.Hostname() != "localhost" && !net.ParseIP(u.Hostname()).IsLoopback() {
+	if u.Scheme == "http" && !network.IsLoopback(u.Hostname()) {
 		return nil, usage("--hub: http:// would send the password in plain text: use https://, or a tunnel to localhost")
 	}
 	password, _ := u.User.Password()

@@ -134,33 +134,26 @@ func TestFailedRenewal(t *testing.T) {
 	}
 }
 
-// A foreign page in the operator's browser counts as local, so it must not get the answer.
-func TestGuardedEndpointsHaveNoCORS(t *testing.T) {
-	n, _, _ := startNode(t, `listen: "127.0.0.1:-1", http: "127.0.0.1:-1"`)
-	open, guarded := n.Config(), *n.Config()
-	defer n.conf.Store(open)
-	guarded.Edges = &config.Edges{Staff: []config.StaffLogin{{User: "v", Password: "p"}}}
-	for cfg, want := range map[*config.Config]string{open: "*", &guarded: ""} {
-		n.conf.Store(cfg)
-		resp, err := http.Get(n.httpURL() + "/connz") //nolint:noctx // it is in this process
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
-		if got := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != http.StatusOK || got != want {
-			t.Errorf("status %d, origins %q, want %q", resp.StatusCode, got, want)
-		}
+func TestMonitoringWithoutALogin(t *testing.T) {
+	n, _, _ := startNode(t, `listen: "127.0.0.1:-1", http: -1, http_login: never`)
+	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.httpURL()+"/connz", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Host = "dashboard.example"
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	if got := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != http.StatusOK || got != "*" {
+		t.Errorf("status %d, origins %q", resp.StatusCode, got)
 	}
 }
 
-func TestDefaultPortKeepsForeignPagesOut(t *testing.T) {
-	n, _, _ := startNode(t, `listen: "127.0.0.1:-1", http: "127.0.0.1:-1", authorization { user: u, password: p }`)
-	n.closeHTTP()
-	cfg := *n.Config()
-	cfg.HTTP.Optional = true // http_default takes no random port
-	if err := n.serveHTTP(&cfg); err != nil {
-		t.Fatal(err)
-	}
+// A foreign page in the operator's browser counts as local, so it must not get the answer.
+func TestMonitoringKeepsForeignPagesOut(t *testing.T) {
+	n, _, _ := startNode(t, `listen: "127.0.0.1:-1", http: -1, authorization { user: u, password: p }`)
 	get := func(path, host, user string, want int) {
 		t.Helper()
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, n.httpURL()+path, nil)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -155,6 +156,30 @@ func (n *Node) lockoutProblems() (list health.List) {
 			"give them another login, or switch them off", clientNames(removed)))
 	}
 	return list
+}
+
+// confinedProblems reports each port that listens on loopback by default, and whose known clients came from elsewhere.
+func (n *Node) confinedProblems() (list health.List) {
+	table := n.knownClients()
+	if table == nil {
+		return nil
+	}
+	for _, port := range n.Config().Confined() {
+		shutOut := table.Absent(func(r known.Record) bool { return slices.Contains(port.ConnTypes, r.Type) && !reachesLoopback(r.IP) })
+		if len(shutOut) == 0 {
+			continue
+		}
+		c := health.PortConfined.New("the port for %s has no login, so it listens on %s only, and clients that used it are locked out (%s): "+
+			"give it logins, or %s, and restart", port.Listener, config.Loopback, clientNames(shutOut), port.Remedy)
+		list.Add(c.Of(health.Object{Type: "listener", Name: port.Listener}))
+	}
+	return list
+}
+
+// reachesLoopback reports whether a client with that address can reach [config.Loopback]. One at ::1 may not try it.
+func reachesLoopback(ip string) bool {
+	addr, err := netip.ParseAddr(ip)
+	return err != nil || addr.Unmap().Is4() && addr.IsLoopback() // a client within the process has no address
 }
 
 // Lockouts describes the clients whose logins fail.

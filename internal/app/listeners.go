@@ -47,7 +47,7 @@ func (n *Node) listeners() (list []listener) {
 		list = append(list, listener{"leafnodes", n.leafURL(), addr, "Listening for leafnode connections on " + addr})
 	}
 	if n.web != nil {
-		url, addr := n.web.URL(), BoundAddr(httpHost(c), n.web.Addr())
+		url, addr := n.web.URL(), BoundAddr(c.HTTP.Host, n.web.Addr())
 		scheme, _, _ := strings.Cut(url, ":")
 		list = append(list, listener{"http", url, addr, "Starting " + scheme + " monitor on " + addr})
 	}

@@ -136,6 +136,7 @@ func hasStore(dir string) bool {
 
 // Check returns an error if the program would refuse cfg. It starts nothing.
 func Check(p Program, cfg *config.Config) error {
+	settleHosts(cfg)
 	if dir, err := defaultStoreDir(p.Program); err == nil { // the service's user may have a home that this one lacks
 		if err := cfg.CheckDefaultStore(dir, hasStore); err != nil {
 			return err

@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/ops/page"
+	"petiole/internal/protocol/network"
 )
 
 // maxPageSources bounds the sources on the page of an edge, which a browser fetches every few seconds.
@@ -24,7 +24,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 	if !public || commands != nil {
 		login = pageAuthorizer{n, public}
 	}
-	local := cfg.HTTP.Login == config.LoginAuto && onLoopback(httpHost(cfg))
+	local := cfg.HTTP.Login == config.LoginAuto && network.IsLoopback(cfg.HTTP.Host)
 	streams := rates{}
 	var rename func([]byte) []byte
 	if IsPackaged() {
@@ -204,10 +204,4 @@ func (o pageAuthorizer) identify(ctx context.Context, l *broker.Login) (*broker.
 		return nil, errSentinel
 	}
 	return adm, o.checkUser(adm.User)
-}
-
-// onLoopback reports whether a listener on host is reachable only from this machine.
-func onLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
 }

@@ -154,7 +154,7 @@ func TestOnlookersByCallout(t *testing.T) {
 
 // The page of a server without a link describes that server.
 func TestPageAlone(t *testing.T) {
-	n, _, _ := startNode(t, head+"server_name: solo, jetstream { store_dir: "+fmt.Sprintf("%q", t.TempDir())+" }")
+	n, _, _ := startNode(t, head+"server_name: solo, http: -1, jetstream { store_dir: "+fmt.Sprintf("%q", t.TempDir())+" }")
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(http.MethodGet, "/fleet.json", nil)
 	r.Host = "localhost:8222"

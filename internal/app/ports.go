@@ -32,6 +32,7 @@ func addPorts(o *broker.Options, c *config.Config) {
 		o.WebSocket = &broker.WebSocketOptions{
 			ListenerOptions: *listenerOptions(&w.ClientPort),
 			Upgrade:         websocket.Options{SameOrigin: w.SameOrigin, Origins: w.Origins, Compression: w.Compression, Headers: w.Headers, Plain: w.HTTP},
+			AnyOrigin:       w.AnyOrigin,
 			Advertise:       w.Advertise, HandshakeTimeout: w.HandshakeTimeout, PingInterval: w.PingInterval,
 			JWTCookie: w.JWTCookie, UserCookie: w.UserCookie, PasswordCookie: w.PasswordCookie, TokenCookie: w.TokenCookie,
 		}
@@ -49,6 +50,11 @@ func addPorts(o *broker.Options, c *config.Config) {
 			o.MQTTPlain = &broker.ListenerOptions{Host: c.MQTT.PlainHost, Port: c.MQTT.PlainPort}
 		}
 	}
+}
+
+// settleHosts chooses the hosts of a configuration that does not run yet. A second call changes nothing.
+func settleHosts(c *config.Config) {
+	_ = c.SettleHosts(openings(c), nil) // only a reload can fail
 }
 
 // ListenerWarnings returns a warning for each port that anyone on the network may use.

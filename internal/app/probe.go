@@ -69,7 +69,7 @@ func addressesOf(c *config.Config) []address {
 		list = append(list, address{c.Host, c.Port, "-p"})
 	}
 	if !c.HTTP.Optional {
-		list = append(list, address{httpHost(c), cmp.Or(c.HTTP.TLSPort, c.HTTP.Port), "-m"})
+		list = append(list, address{c.HTTP.Host, cmp.Or(c.HTTP.TLSPort, c.HTTP.Port), "-m"})
 	}
 	if ws := c.WebSocket; ws != nil {
 		list = append(list, address{ws.Host, ws.Port, "websocket { listen }"})

@@ -364,6 +364,9 @@ func (n *Node) reloadLocked(next *config.Config) (changed []string, err error) {
 	if err := next.Includes().CheckEmptied(cur.Includes().Filled); err != nil && cur.Uplink != nil { // the reload could delete imports, or lift a `deny`
 		return nil, err
 	}
+	if err := next.SettleHosts(openings(next), cur); err != nil {
+		return nil, err
+	}
 	var refused []*config.Problem
 	var relinked []*linkSlot
 	slots, written := map[reloading]*linkSlot{relinks: &n.uplink, relistens: &n.listener}, config.ChangedKeys(cur, next)

@@ -57,9 +57,9 @@ func TestCertificateRenewed(t *testing.T) {
 
 func TestRenewedBlocks(t *testing.T) {
 	for want, text := range map[string]string{
-		"cluster.tls":          `cluster { name: C, port: 6222, TLS }`,
-		"gateway.tls":          `gateway { name: C, port: 7222, TLS }`,
-		"gateway.gateways.tls": `gateway { name: C, port: 7222, gateways: [{ name: D, url: "nats://d:7222", TLS }, { name: E, url: "nats://e:7222", TLS }] }`,
+		"cluster.tls":          `cluster { name: C, port: 6222, authorization { user: node, password: secret }, TLS }`,
+		"gateway.tls":          `gateway { name: C, port: 7222, authorization { user: node, password: secret }, TLS }`,
+		"gateway.gateways.tls": `gateway { name: C, port: 7222, authorization { user: node, password: secret }, gateways: [{ name: D, url: "nats://d:7222", TLS }, { name: E, url: "nats://e:7222", TLS }] }`,
 		"resolver_tls":         `operator: OPERATOR, resolver: "URL(https://accounts.example/jwt/v1/accounts/)", resolver_TLS`,
 	} {
 		cert, key, _ := keyPair(t)

@@ -19,7 +19,11 @@ func (n *Node) NextConfig() (*config.Config, error) {
 	if info, err := os.Stat(n.Config().Path); err == nil && info.Mode()&fs.ModeNamedPipe != 0 {
 		return nil, errors.New("a pipe can be read only once; use a file")
 	}
-	return loadInTime(*load)
+	next, err := loadInTime(*load)
+	if err == nil {
+		settleHosts(next)
+	}
+	return next, err
 }
 
 // DisconnectClients closes the ports and connections of clients and leaf nodes for good. The link stays.

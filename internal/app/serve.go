@@ -33,6 +33,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	if err != nil {
 		return err
 	}
+	settleHosts(cfg)
 	logWarnings(log.Logger, cfg)
 	relaxTimers() // do this early, because the call has to run on every thread, and would wait for a thread that is blocked on the disk
 	// The signal handlers are never removed. Otherwise a signal that arrives while the program is

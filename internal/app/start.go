@@ -26,6 +26,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	n = &Node{Log: log, program: p, start: time.Now(), failed: make(chan error, 1), restart: make(chan struct{}, 1), changing: make(chanMutex, 1)}
 	n.relinking, n.abandonRelink = context.WithCancel(context.Background())
 	n.Names = names.New(cfg.ClusterName())
+	settleHosts(cfg)
 	n.conf.Store(cfg)
 	n.changing.Lock() // a change that arrives meanwhile, such as a plan from the hub, waits until Start has finished
 	defer n.changing.Unlock()

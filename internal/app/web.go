@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -14,7 +15,6 @@ import (
 	"petiole/internal/health"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
-	"petiole/internal/ops/page"
 	"petiole/internal/ops/web"
 	"petiole/internal/ops/web/metrics"
 )
@@ -28,23 +28,21 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 	if !cfg.HTTP.On() {
 		return nil
 	}
-	host, port, setting := httpHost(cfg), cfg.HTTP.Port, "-m"
+	host, port, setting := cfg.HTTP.Host, cfg.HTTP.Port, "-m"
 	page := n.page(cfg)
 	o := web.Options{
 		Network: n.Machine().Network, BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
 		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
-		Private:      func() bool { return len(n.Config().Staff()) > 0 }, // their laptops reach this port from afar
-		LinkProblems: n.exportProblems,
-		Conditions:   func() health.List { return shareable(n.survey(n.mqttTotals()).status.Conditions) },
+		AnyOrigin:      cfg.HTTP.Login == config.LoginNever,
+		PrivateMetrics: func() bool { return len(n.Config().Staff()) > 0 }, // their laptops reach this port from afar
+		LinkProblems:   n.exportProblems,
+		Conditions:     func() health.List { return shareable(n.survey(n.mqttTotals()).status.Conditions) },
 		Documents: func() (*monitor.Documents, error) {
 			if err := n.unready(); err != nil {
 				return nil, err
 			}
 			return n.docs.Load(), nil
 		},
-	}
-	if cfg.HTTP.Optional && onLoopback(host) {
-		o.Foreign = hasForeignHost
 	}
 	if cfg.HTTP.TLSPort != 0 {
 		port, setting = cfg.HTTP.TLSPort, "-ms"
@@ -74,18 +72,6 @@ func (n *Node) exportProblems() health.List {
 		list = append(list, r.Edges[0].Conditions.Filter(func(c health.Condition) bool { return c.OfLink() })...)
 	}
 	return list
-}
-
-// hasForeignHost reports whether a request may come from a page whose name was made to resolve to this
-// machine. Browsers always send a name; simple scripts may not.
-func hasForeignHost(r *http.Request) bool { return r.Host != "" && !page.NamesLoopback(r) }
-
-// httpHost returns the host of the HTTP listener, which defaults to the host for clients.
-func httpHost(cfg *config.Config) string {
-	if cfg.HTTP.Host != "" {
-		return cfg.HTTP.Host
-	}
-	return cfg.Host
 }
 
 // metrics returns the handler for Prometheus scrapes. Public metrics omit the names of edges.
@@ -120,7 +106,7 @@ func (n *Node) httpURL() string {
 // describeHTTP describes the HTTP listener for the monitoring documents.
 func (n *Node) describeHTTP() monitor.HTTP {
 	cfg := n.Config()
-	doc := monitor.HTTP{Host: httpHost(cfg), Port: cfg.HTTP.Port, BasePath: cfg.HTTP.BasePath, SecurePort: cfg.HTTP.TLSPort, Requests: map[string]uint64{}}
+	doc := monitor.HTTP{Host: cmp.Or(cfg.HTTP.Host, cfg.Host), Port: cfg.HTTP.Port, BasePath: cfg.HTTP.BasePath, SecurePort: cfg.HTTP.TLSPort, Requests: map[string]uint64{}}
 	if n.web != nil {
 		doc.Requests = n.web.Requests()
 	} else {

@@ -79,6 +79,9 @@ func newSettings(opts Options) (*settings, error) {
 	if set.listeners, err = newListeners(o, set.auth); err != nil {
 		return nil, err
 	}
+	if o.WebSocket != nil {
+		set.confinePages()
+	}
 	if set.accounts, err = newAccounts(o); err != nil {
 		return nil, err
 	}

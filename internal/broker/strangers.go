@@ -1,6 +1,6 @@
 package broker
 
-// This file finds the ports that anybody can use, so that a configuration can warn of them.
+// This file finds the ports that anybody can use, so that they can be kept from the network and from foreign web pages.
 
 // Strangers returns the ports on which a client with neither credentials nor a certificate meets no
 // login at all, or may use every subject. They are named by connection type, or [PortMQTTPlain]. Each has
@@ -17,16 +17,8 @@ func Strangers(o *Options) (map[string]*User, error) {
 	}
 	open := map[string]*User{}
 	for port, l := range listeners {
-		id := &identity{arg: &connectArg{}, kind: port}
-		if port == PortMQTTPlain {
-			id.kind = ConnMQTT
-		}
-		adm, decided, err := l.auth.mqtt.admit(l.auth, id)
-		if !decided {
-			adm, err = l.auth.listed(id)
-		}
-		switch {
-		case err != nil, l.needsCert() && !l.tlsOptions.Optional:
+		switch adm, ok := l.admitStranger(port); {
+		case !ok:
 		case !l.auth.on():
 			open[port] = nil
 		case l.auth.mqtt.restrict(adm, "stranger").User.unrestricted():
@@ -34,6 +26,20 @@ func Strangers(o *Options) (map[string]*User, error) {
 		}
 	}
 	return open, nil
+}
+
+// admitStranger tries a client with neither credentials nor a certificate.
+func (l *listener) admitStranger(port string) (*Admission, bool) {
+	id := &identity{arg: &connectArg{}, kind: port}
+	if port == PortMQTTPlain {
+		id.kind = ConnMQTT
+	}
+	adm, decided, err := l.auth.mqtt.admit(l.auth, id)
+	if !decided {
+		adm, err = l.auth.listed(id)
+	}
+	lacksCert := l.needsCert() && !l.tlsOptions.Optional
+	return adm, err == nil && !lacksCert
 }
 
 // unrestricted reports whether the user may use every subject of its account. u may be nil.

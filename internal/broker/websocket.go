@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"petiole/internal/protocol/network"
 	"petiole/internal/protocol/websocket"
 	"petiole/internal/protocol/wire"
 )
@@ -21,7 +22,9 @@ const DefaultHandshakeTimeout = 10 * time.Second
 // [Server.ServeMQTT].
 type WebSocketOptions struct {
 	ListenerOptions
-	Upgrade websocket.Options // its fields MQTT and Leaf are ignored
+	Upgrade websocket.Options // its fields MQTT, Leaf, OwnHost and Local are ignored
+	// AnyOrigin admits foreign web pages even if they need no secret to log in.
+	AnyOrigin bool
 	// ServeLeaf, if set, takes over the connection of a leaf node, and must close it. It may block.
 	ServeLeaf func(*websocket.Conn)
 
@@ -134,6 +137,18 @@ func (c *client) startWebSocket(set *settings, o *WebSocketOptions, h *websocket
 	c.text(c.srv.infoLine(c, set, c.tls.Load(), infoOnAccept), false)
 	c.flush()
 	return nil
+}
+
+// confinePages keeps foreign web pages from a port that admits them without a login, or with the browser's cookies.
+func (set *settings) confinePages() {
+	ws := set.WebSocket
+	_, open := set.listeners[ConnWebSocket].admitStranger(ConnWebSocket)
+	if set.MQTT != nil && !open {
+		_, open = set.listeners[ConnMQTTWS].admitStranger(ConnMQTTWS)
+	}
+	cookies := ws.JWTCookie+ws.PasswordCookie+ws.TokenCookie != ""
+	ws.Upgrade.OwnHost = (open || cookies) && !ws.AnyOrigin
+	ws.Upgrade.Local = open && network.IsLoopback(ws.Host)
 }
 
 // checkOrigin returns why the page of a WebSocket client may no longer be connected, or "".

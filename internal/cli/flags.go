@@ -126,14 +126,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	if given("socket") {
 		cfg.AdminSocket = f.Socket
 	}
-	if given("addr") {
-		if f.Addr == "" && cfg.Host != config.DefaultHost { // probably an unset shell variable
-			cfg.Warnings = append(cfg.Warnings, &config.Problem{
-				Key: "-a", What: "is empty, so the program listens on all addresses instead of " + cfg.Host, Remedy: "leave the flag out, or name an address",
-			})
-		}
-		cfg.Host = f.Addr
-	}
+	cfg.Host = cmp.Or(f.Addr, cfg.Host)
 	if given("port") {
 		if f.Port < -1 || f.Port == 0 || f.Port > 65535 {
 			return app.Exit(app.ExitUsage, fmt.Errorf("-p %d: accepted: 1 to 65535, or -1 for one the system chooses", f.Port))

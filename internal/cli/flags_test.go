@@ -143,7 +143,6 @@ func TestFlagsThatLiftGuards(t *testing.T) {
 	}
 	for want, flags := range map[string][]string{
 		"edge: -c: only the last one counts": {"-c", b},
-		"edge: -a: is empty":                 {"-a", ""},
 		"configuration of edge is valid":     {"-c", a},
 	} {
 		var out bytes.Buffer

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"petiole/internal/access/secret"
+	"petiole/internal/protocol/network"
 )
 
 // DefaultClusterPort is the default port for routes between the nodes of a cluster.
@@ -54,18 +55,11 @@ func (c *Config) ClusterName() string {
 	return ""
 }
 
-// Exposure returns a warning for each cluster or gateway listener that is reachable from the
-// network without authentication or encryption.
+// Exposure returns a warning for each cluster or gateway listener that the network can reach without
+// encryption, and for the open ports of leaf nodes and monitoring.
 func (c *Config) Exposure() (warnings []string) {
 	check := func(block string, l *Listener) {
-		switch {
-		case loopback(l.Host):
-		case l.TLS != nil && l.TLS.CAFile == "" && l.User == "":
-			warnings = append(warnings, fmt.Sprintf("anyone who reaches %s with a certificate of a public authority can read and change the messages and streams of all accounts: add `ca_file` or `authorization` in `%s`", l.Addr(), block))
-		case l.TLS != nil:
-		case l.User == "":
-			warnings = append(warnings, fmt.Sprintf("anyone who reaches %s can read and change the messages and streams of all accounts: add `%s { authorization, tls }`", l.Addr(), block))
-		default:
+		if !network.IsLoopback(l.Host) && l.TLS == nil {
 			warnings = append(warnings, fmt.Sprintf("connections on %s are not encrypted: add `%s { tls }`", l.Addr(), block))
 		}
 	}
@@ -76,6 +70,16 @@ func (c *Config) Exposure() (warnings []string) {
 		check("gateway", &c.Gateway.Listener)
 	}
 	return append(warnings, c.openPorts()...)
+}
+
+// requireLogin refuses a listener that strangers could use. It would lead past every client's password.
+// Without ca_file, a certificate of any public authority would do.
+func (l *Listener) requireLogin(d *decoder, block value) {
+	if network.IsLoopback(l.Host) || l.User != "" || l.TLS != nil && l.TLS.CAFile != "" {
+		return
+	}
+	d.fail(block, fmt.Sprintf("anyone who reaches %s could read and change the messages and streams of all accounts", l.Addr()), "",
+		"give this port on all nodes `authorization { user, password }` or `tls` with `ca_file`, or listen on 127.0.0.1")
 }
 
 // Read returns the TLS configuration for connections between nodes, with the current contents of
@@ -135,7 +139,7 @@ var clusterIgnored = map[string]string{
 
 // cluster decodes the cluster block.
 func (c *Config) cluster(d *decoder, v value, _ string) {
-	cl := &Cluster{Listener: Listener{Host: DefaultHost, Port: DefaultClusterPort}}
+	cl := &Cluster{Listener: Listener{Host: AllAddresses, Port: DefaultClusterPort}}
 	d.block(v, slices.Concat([]key{
 		{names: []string{"name"}, accepts: "a name without blanks", set: nameKey(&cl.Name)},
 		{names: []string{"routes"}, accepts: routesAccepted, hidden: true, set: routesKey(&cl.Routes, DefaultClusterPort)},
@@ -239,6 +243,7 @@ func (d *decoder) checkCluster(c *Config, at func(string) value) {
 		return
 	}
 	c.Cluster.completeAdvertise(d, at("cluster.advertise"))
+	c.Cluster.requireLogin(d, at("cluster"))
 	d.requireName(c, at("cluster"))
 	if !c.JetStream.Enabled && slices.Contains(c.Cluster.Nodes, c.ServerName) {
 		d.fail(at("cluster.nodes"), show(c.ServerName)+" cannot be a founder of the cluster, because its JetStream is off", "", "turn `jetstream` on, or remove the name from the list on all nodes")

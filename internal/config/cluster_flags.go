@@ -66,7 +66,7 @@ func setClusterURL(c *Config, text string) bool {
 		port = -1
 	}
 	l := &c.Cluster.Listener
-	l.Host, l.Port = cmp.Or(host, DefaultHost), port
+	l.Host, l.Port = cmp.Or(host, AllAddresses), port
 	if r.User != "" {
 		l.User, l.Password = r.User, r.Password
 	}

@@ -71,7 +71,7 @@ func TestGateway(t *testing.T) {
 	cfg, err := Load(write(t, "x.conf", `
 server_name: e1, server_tags: ["AZ:1", ssd, SSD]
 jetstream { store_dir: x, unique_tag: "AZ:", max_outstanding_catchup: 64MB }
-cluster { port: 6222, routes: [nats://e2:6222] }
+cluster { listen: "127.0.0.1:6222", routes: [nats://e2:6222] }
 gateway {
   name: east, port: 7333, advertise: e1.example, reject_unknown_cluster: true, connect_retries: 3
   authorization { user: gw, password: s3cret }
@@ -85,13 +85,13 @@ gateway {
 	}
 	want := &Gateway{
 		Name: "east", RejectUnknown: true,
-		Listener: Listener{Host: DefaultHost, Port: 7333, Advertise: "e1.example:7333", User: "gw", Password: "s3cret"},
+		Listener: Listener{Host: AllAddresses, Port: 7333, Advertise: "e1.example:7333", User: "gw", Password: "s3cret"},
 		Remotes:  []RemoteGateway{{Name: "west", Routes: []Route{{"w1:7444", "u", "p"}, {"w2:7222", "", ""}}}},
 	}
 	if !reflect.DeepEqual(cfg.Gateway, want) {
 		t.Errorf("%+v, want %+v", cfg.Gateway, want)
 	}
-	if w := cfg.Exposure(); len(w) != 2 || !strings.Contains(w[0], "cluster { authorization") || !strings.Contains(w[1], "gateway { tls }") {
+	if w := cfg.Exposure(); len(w) != 1 || !strings.Contains(w[0], "gateway { tls }") {
 		t.Errorf("exposure: %q", w)
 	}
 	if cfg.Cluster.Name != "east" || cfg.JetStream.UniqueTag != "az:" || !reflect.DeepEqual(cfg.Tags, []string{"az:1", "ssd"}) || len(cfg.Warnings) != 2 {
@@ -105,7 +105,7 @@ func TestClusterWithSystemAuthorities(t *testing.T) {
 	t.Setenv("SERVER_NAME", "nats-0")
 	cfg, err := Load(write(t, "nats.conf", fmt.Sprintf(`{
   "cluster": {
-    "name": "nats", "no_advertise": true, "port": 6222,
+    "name": "nats", "no_advertise": true, "port": 6222, "authorization": { "user": "node", "password": "s3cret" },
     "routes": ["tls://nats-0.nats-headless:6222", "tls://nats-1.nats-headless:6222", "tls://nats-2.nats-headless:6222"],
     "tls": { "cert_file": %q, "key_file": %q, "verify": true }
   },
@@ -120,7 +120,30 @@ func TestClusterWithSystemAuthorities(t *testing.T) {
 	if c, err := cfg.Cluster.TLS.Read(); err != nil || c.RootCAs != nil || c.ClientCAs != nil || c.ClientAuth != tls.RequireAndVerifyClientCert {
 		t.Errorf("%+v, %v: want mutual verification by the system's authorities", c, err)
 	}
-	if w := cfg.Exposure(); len(w) != 2 || !strings.Contains(w[0], "public authority") || !strings.Contains(w[1], "port 8222") {
+	if w := cfg.Exposure(); len(w) > 0 {
 		t.Errorf("warnings %q", w)
+	}
+}
+
+func TestPortsBetweenHubsNeedALogin(t *testing.T) {
+	cert, key := pems(t)
+	pair := fmt.Sprintf("cert_file: %q, key_file: %q", cert, key)
+	for keys, valid := range map[string]bool{
+		"port: 6222":                                       false,
+		`listen: "192.0.2.1:6222"`:                         false,
+		"authorization {}":                                 false,
+		"tls { " + pair + " }":                             false, // any public authority would do
+		`listen: "127.0.0.1:6222"`:                         true,
+		`listen: "[::1]:6222"`:                             true,
+		"host: localhost":                                  true,
+		"authorization { user: n, password: p }":           true,
+		fmt.Sprintf("tls { %s, ca_file: %q }", pair, cert): true,
+	} {
+		for _, block := range []string{"cluster", "gateway"} {
+			_, err := Load(write(t, "x.conf", block+" { name: c, "+keys+" }"), Hub)
+			if valid != (err == nil) || !valid && !strings.Contains(err.Error(), "anyone who reaches") {
+				t.Errorf("%s { %s }: %v", block, keys, err)
+			}
+		}
 	}
 }

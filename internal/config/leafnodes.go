@@ -46,7 +46,6 @@ type Compression struct {
 // leafNodes decodes the leafnodes block.
 func (c *Config) leafNodes(d *decoder, v value, _ string) {
 	l := &c.LeafNodes
-	l.Host = DefaultHost
 	const duration = `a duration such as "2s", or seconds`
 	ok := d.cleanBlock(v, append([]key{
 		{names: []string{"listen"}, accepts: `"host:port" or a port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&l.Host, &l.Port)},

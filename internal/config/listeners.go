@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"runtime"
@@ -34,14 +33,6 @@ func (d *decoder) warnAddressTwice(v value, written map[string]string) {
 	}
 }
 
-// loopbackIn says how to make the listener of a block local.
-func (c *Config) loopbackIn(block string) string {
-	if _, ok := c.where[block+".listen"]; ok {
-		return "put 127.0.0.1 into `listen` in `" + block + "`"
-	}
-	return "add `host: 127.0.0.1` in `" + block + "`"
-}
-
 // tcpListener is an address without which the program does not start.
 type tcpListener struct {
 	key  string
@@ -53,8 +44,7 @@ type tcpListener struct {
 func (c *Config) tcpListeners() []tcpListener {
 	list := []tcpListener{{"listen", c.Host, c.Port}, {"leafnodes", c.LeafNodes.Host, c.LeafNodes.Port}}
 	if h := &c.HTTP; !h.Optional {
-		host := cmp.Or(h.Host, c.Host)
-		list = append(list, tcpListener{"http", host, h.Port}, tcpListener{"https", host, h.TLSPort})
+		list = append(list, tcpListener{"http", h.Host, h.Port}, tcpListener{"https", h.Host, h.TLSPort})
 	}
 	for _, p := range c.clientPorts() {
 		list = append(list, tcpListener{p.block, p.Host, p.Port})
@@ -75,7 +65,7 @@ func (c *Config) tcpListeners() []tcpListener {
 // other systems let one address share its port with a listener on all addresses.
 func (l tcpListener) collides(o tcpListener) bool {
 	covers := func(all, one string) bool {
-		return runtime.GOOS == "linux" && all == DefaultHost && (one == "localhost" || net.ParseIP(one).To4() != nil)
+		return runtime.GOOS == "linux" && all == AllAddresses && (one == "localhost" || net.ParseIP(one).To4() != nil)
 	}
 	return l.port > 0 && l.port == o.port && (l.host == o.host || covers(l.host, o.host) || covers(o.host, l.host))
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nkeys"
+
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/certs"
 	"petiole/internal/input"
@@ -579,7 +580,7 @@ func ValidStreamName(name string) bool { return plan.ValidStream(name) }
 
 // edges decodes a hub's edges block.
 func (c *Config) edges(d *decoder, v value, _ string) {
-	e := &Edges{Host: DefaultHost, Port: DefaultEdgesPort}
+	e := &Edges{Host: AllAddresses, Port: DefaultEdgesPort}
 	const streamAccepts = "a stream name, in which * matches any characters, or a list of them"
 	d.block(v, []key{
 		{names: []string{"listen"}, accepts: `"host:port" or a UDP port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&e.Host, &e.Port)},

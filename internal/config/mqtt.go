@@ -49,7 +49,7 @@ var mqttIgnored = map[string]string{
 
 // mqtt decodes the mqtt block.
 func (c *Config) mqtt(d *decoder, v value, _ string) {
-	m := &MQTT{PlainHost: DefaultHost}
+	m := &MQTT{}
 	const (
 		period = `a duration such as "30s", or seconds`
 		window = "a number of messages, at most 65535"

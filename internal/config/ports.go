@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/guard"
+	"petiole/internal/protocol/network"
 )
 
 // ClientPort holds what the blocks `websocket` and `mqtt` have in common: a port for clients with TLS
@@ -63,7 +64,6 @@ func (p *ClientPort) authorization(d *decoder, v value, _ string) {
 // decode decodes a block with the common keys and the given ones. It reports whether the block is
 // valid and opens a port. tlsTimeout is the default of that key.
 func (p *ClientPort) decode(d *decoder, v value, tlsTimeout time.Duration, own []key) bool {
-	p.Host = DefaultHost
 	before := len(d.problems)
 	if !d.block(v, append(p.keys(tlsTimeout), own...)) || len(d.problems) > before {
 		return false
@@ -163,20 +163,15 @@ func (c *Config) connTypes() []string {
 // use them. For the ports of clients, see [Config.ListenerWarnings].
 func (c *Config) openPorts() (warnings []string) {
 	warn := func(port int, remedy string) { warnings = append(warnings, openPort(port, remedy)) }
-	if l := &c.LeafNodes; l.Port != 0 && !loopback(l.Host) && (l.TLS == nil || !l.TLS.Verify) {
+	if l := &c.LeafNodes; l.Port != 0 && !network.IsLoopback(l.Host) && (l.TLS == nil || !l.TLS.Verify) {
 		if !c.leafNeedsLogin() {
-			warn(l.Port, "add `authorization`, or "+c.loopbackIn("leafnodes"))
+			warn(l.Port, "add `authorization`, or "+c.hostIn("leafnodes", Loopback))
 		} else if len(l.Users) == 0 && c.unrestricted(c.Auth.NoAuthUser, "LEAFNODE") {
-			warn(l.Port, restrictGuests+c.loopbackIn("leafnodes"))
+			warn(l.Port, restrictGuests+c.hostIn("leafnodes", Loopback))
 		}
 	}
-	switch h := &c.HTTP; {
-	case !h.On(), loopback(cmp.Or(h.Host, c.Host)):
-	case h.Login == LoginNever:
+	if h := &c.HTTP; h.On() && h.Login == LoginNever && !network.IsLoopback(h.Host) {
 		warn(cmp.Or(h.Port, h.TLSPort), "remove `http_login: never`, or listen on 127.0.0.1 only")
-	case len(c.Staff()) > 0: // all endpoints then need a login
-	default: // the clients' logins do not guard the endpoints of nats-server
-		warn(cmp.Or(h.Port, h.TLSPort), "the monitoring endpoints list clients and subjects, so let them listen on 127.0.0.1 only, or keep the port off untrusted networks")
 	}
 	return warnings
 }
@@ -225,18 +220,18 @@ type Openings struct{ NATS, WebSocket, MQTTOverWebSocket, MQTT, PlainMQTT Openin
 func (c *Config) ListenerWarnings(open Openings) []string {
 	warnings := c.Exposure()
 	warn := func(why Opening, host string, port int, toLoopback string) {
-		if why == Closed || loopback(host) {
+		if why == Closed || network.IsLoopback(host) {
 			return
 		}
 		warnings = append(warnings, openPort(port, howToClose[why]+toLoopback))
 	}
 	if w := c.WebSocket; w != nil && open.WebSocket != Closed {
-		warn(open.WebSocket, w.Host, w.Port, c.loopbackIn("websocket"))
+		warn(open.WebSocket, w.Host, w.Port, c.hostIn("websocket", Loopback))
 	} else if w != nil && c.MQTT != nil {
-		warn(open.MQTTOverWebSocket, w.Host, w.Port, c.loopbackIn("websocket")+", which serves MQTT too")
+		warn(open.MQTTOverWebSocket, w.Host, w.Port, c.hostIn("websocket", Loopback)+", which serves MQTT too")
 	}
 	if m := c.MQTT; m != nil {
-		warn(open.MQTT, m.Host, m.Port, c.loopbackIn("mqtt"))
+		warn(open.MQTT, m.Host, m.Port, c.hostIn("mqtt", Loopback))
 		if m.PlainPort != 0 {
 			warn(open.PlainMQTT, m.PlainHost, m.PlainPort, "put 127.0.0.1 into `plain_listen`")
 		}
@@ -250,11 +245,11 @@ func (c *Config) ListenerWarnings(open Openings) []string {
 // WebSocketBypass returns cause and remedy if one protocol of the WebSocket port leads past the logins or the ACL
 // of the other. Otherwise it returns "". c must have the blocks `websocket` and `mqtt`.
 func (c *Config) WebSocketBypass(open Openings) string {
-	if loopback(c.WebSocket.Host) {
+	if network.IsLoopback(c.WebSocket.Host) {
 		return ""
 	}
 	const pastMQTT = "the WebSocket port admits NATS clients without a login, and MQTT's logins and ACL do not apply to them: "
-	m, toLoopback := c.MQTT, c.loopbackIn("websocket")
+	m, toLoopback := c.MQTT, c.hostIn("websocket", Loopback)
 	switch open.WebSocket {
 	case NoLogins:
 		if open.MQTTOverWebSocket != Closed && m.Logins.ACL == nil {
@@ -270,7 +265,7 @@ func (c *Config) WebSocketBypass(open Openings) string {
 			return pastMQTT + restrictGuests + toLoopback
 		}
 	case Closed:
-		wanted := c.WebSocket.NoAuthUser != "" || open.MQTT != Closed && !loopback(m.Host) || open.PlainMQTT != Closed && m.PlainPort != 0 && !loopback(m.PlainHost)
+		wanted := c.WebSocket.NoAuthUser != "" || open.MQTT != Closed && !network.IsLoopback(m.Host) || open.PlainMQTT != Closed && m.PlainPort != 0 && !network.IsLoopback(m.PlainHost)
 		if open.MQTTOverWebSocket != Closed && !wanted {
 			return "the WebSocket port admits MQTT clients from other machines without a login, although the MQTT port does not: " + howToClose[open.MQTTOverWebSocket] + toLoopback
 		}

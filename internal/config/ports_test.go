@@ -40,10 +40,10 @@ func TestMQTT(t *testing.T) {
 		t.Fatal(err, cfg)
 	}
 	want := MQTT{
-		ClientPort: ClientPort{Host: DefaultHost, Port: 1883, User: "plc", Password: "p"},
+		ClientPort: ClientPort{Port: 1883, User: "plc", Password: "p"},
 		AckWait:    time.Minute, MaxAckPending: 10, ReceiveMaximum: 20, MaxTopicAliases: -1, MaxKeepAlive: time.Minute, Timeout: 2 * time.Second,
 		SessionExpiry: 24 * time.Hour, RejectQoS2: true, DowngradeQoS2: true,
-		PlainHost: DefaultHost, MaxSessions: 30, MaxQueued: 40, MaxQueueStore: 1 << 20, MaxRetainedStore: 2 << 20, Replicas: 1,
+		MaxSessions: 30, MaxQueued: 40, MaxQueueStore: 1 << 20, MaxRetainedStore: 2 << 20, Replicas: 1,
 	}
 	if !reflect.DeepEqual(*cfg.MQTT, want) {
 		t.Errorf("got %+v, want %+v", *cfg.MQTT, want)
@@ -61,12 +61,10 @@ func TestPortMistakes(t *testing.T) {
 		ws + "headers { Sec-WebSocket-Accept: x }}": "the handshake needs this header",
 		ws + `headers { X: "a\r\nb" }}`:             "one line of text",
 		ws + "jwt_cookie: jwt }":                    "needs an operator",
-		ws + "token_cookie: t }":                    "a page of any site",
 		ws + "no_auth_user: u }":                    `there is no user "u"`,
 		ws + "authorization { user: u } }":          "user without password",
 
-		"http: 8222, authorization { token: t }":   "anyone who reaches port 8222",
-		"http: 8222":                               "anyone who reaches port 8222",
+		`http: "0.0.0.0:8222", http_login: never`:  "anyone who reaches port 8222",
 		"mqtt { port: 1883 }, jetstream: false":    "JetStream, which is off",
 		"mqtt { port: 1883, stream_replicas: 3 }":  "has no effect",
 		"mqtt { port: 1883, max_inflight: 65536 }": "at most 65535",

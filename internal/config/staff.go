@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"petiole/internal/protocol/network"
 )
 
 // StaffLogin is an entry of `admins` or `viewers`: a person who may send fleet commands over HTTP.
@@ -105,7 +107,7 @@ func (d *decoder) checkStaffPort(c *Config, at func(string) value) {
 	case len(staff) == 0:
 	case !c.HTTP.On():
 		d.warn(at(staff[0].key()), "admins and viewers cannot log in without an HTTP port", "add `https`, or `http` on 127.0.0.1 for a tunnel")
-	case c.HTTP.TLSPort == 0 && !loopback(cmp.Or(c.HTTP.Host, c.Host)):
+	case c.HTTP.TLSPort == 0 && !network.IsLoopback(cmp.Or(c.HTTP.Host, c.Host)):
 		d.warn(at(staff[0].key()), "admins and viewers cannot send commands from other machines without TLS", "use `https`, or `http` on 127.0.0.1 for a tunnel")
 	}
 }

@@ -19,9 +19,9 @@ func TestWarnings(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{"http_port: 8222\nmonitor_port: 8222", ""},
 		{"max_conn: 5\nmax_connections: 5", ""},
-		{"cluster { authorization {} }", ""},
-		{"gateway { name: g, authorization { timeout: 2 } }", "timeout: has no effect"},
-		{`cluster { routes: ["nats-router://a:6223", "route://b", "tcp://c"] }`, ""},
+		{"cluster { host: localhost, authorization {} }", ""},
+		{"gateway { name: g, host: localhost, authorization { timeout: 2 } }", "timeout: has no effect"},
+		{`cluster { host: localhost, routes: ["nats-router://a:6223", "route://b", "tcp://c"] }`, ""},
 		{"prof_port: 65432", "prof_port: has no effect"},
 		{"jetstream { sync_interval: 100 }", "100 has no unit, so it means 100 seconds"},
 		{"mqtt { port: 1883, consumer_inactive_threshold: 7 }", "7 has no unit"},

@@ -18,7 +18,8 @@ type WebSocket struct {
 	HTTP bool // http: plain requests may publish, and read buckets
 
 	SameOrigin  bool
-	Origins     []websocket.Origin // allowed_origins; empty: all
+	AnyOrigin   bool               // `same_origin: false` is written out
+	Origins     []websocket.Origin // allowed_origins
 	Compression bool
 	Headers     map[string]string // added to the handshake's response
 
@@ -37,7 +38,10 @@ func (c *Config) webSocket(d *decoder, v value, _ string) {
 		{names: []string{"no_tls"}, accepts: "true or false", set: boolKey(&w.NoTLS)},
 		{names: []string{"advertise"}, accepts: advertiseAccepted, set: nonEmpty(&w.Advertise)},
 		{names: []string{"http"}, accepts: "true or false", mayBeVariable: true, set: boolKey(&w.HTTP)},
-		{names: []string{"same_origin"}, accepts: "true or false", set: boolKey(&w.SameOrigin)},
+		{names: []string{"same_origin"}, accepts: "true or false", set: func(d *decoder, v value, accepts string) {
+			boolKey(&w.SameOrigin)(d, v, accepts)
+			w.AnyOrigin = !w.SameOrigin
+		}},
 		{
 			names:   []string{"allowed_origins", "allowed_origin", "allow_origins", "allow_origin", "origins", "origin"},
 			accepts: `a URL such as "https://app.example.com", or a list of them`, set: w.origins,
@@ -69,7 +73,7 @@ func (w *WebSocket) origins(d *decoder, v value, accepts string) {
 		w.Origins = append(w.Origins, origin)
 	})
 	if list, ok := v.raw.([]any); ok && len(list) == 0 {
-		d.warn(v, "is empty, so it excludes no page", "fill it in, or remove it")
+		d.warn(v, "is empty, and has no effect", "fill it in, or remove it")
 	}
 }
 
@@ -111,9 +115,6 @@ func (d *decoder) checkWebSocket(c *Config, at func(string) value) {
 	}
 	if w.JWTCookie != "" && c.Operator == nil {
 		d.fail(at("websocket.jwt_cookie"), "needs an operator, and none is configured", "", "add `operator: FILE`, or remove it")
-	}
-	if w.JWTCookie+w.PasswordCookie+w.TokenCookie != "" && !w.SameOrigin && len(w.Origins) == 0 {
-		d.warn(at("websocket"), "a page of any site can log in with its visitor's cookies", "add `allowed_origins` or `same_origin`")
 	}
 	if _, set := d.where["websocket.tls.timeout"]; set {
 		d.warn(at("websocket.tls.timeout"), "has no effect", "`handshake_timeout` includes TLS")

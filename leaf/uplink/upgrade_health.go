@@ -39,6 +39,11 @@ func (e upgradedEdge) Health() (h upgrader.Health) {
 	for _, c := range st.Conditions.With(health.Trial) {
 		faulty[c.Object] = true
 	}
+	for _, c := range st.Conditions {
+		if c.Code == health.PortConfined {
+			h.Confined = "listener " + c.Object.Name
+		}
+	}
 	cutOff := l != nil && l.meter.Fleet().StopsBulk() || e.plans.changedOnTrial.Load() // a copy of the hub's stream then names no cause
 	add("storing messages", faulty[health.Object{}], false)
 	d := st.JetStream.Damage

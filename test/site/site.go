@@ -65,7 +65,7 @@ func (s *Site) AddHubs(cluster string, names ...string) (hubs []*Machine) {
 	for _, name := range names {
 		ports := fmt.Sprintf("edges { listen: \"0.0.0.0:7423\", advertise: %q }", name)
 		if len(names) > 1 {
-			ports += fmt.Sprintf("\ncluster { name: %q, port: 6222, routes: [\"nats://%s:6222\"] }", cluster, strings.Join(names, `:6222", "nats://`))
+			ports += fmt.Sprintf("\ncluster { name: %q, port: 6222, authorization { user: node, password: secret }, routes: [\"nats://%s:6222\"] }", cluster, strings.Join(names, `:6222", "nats://`))
 		}
 		hubs = append(hubs, s.add(name, hub.Program(), ports))
 	}

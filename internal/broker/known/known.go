@@ -228,6 +228,19 @@ func (t *Table) LockedOut(now time.Time) (list []Lockout) {
 	return list
 }
 
+// Absent returns the matching clients that have not logged in since the start, by address.
+func (t *Table) Absent(match func(Record) bool) (list []Record) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.clients {
+		if e.logins == 0 && match(e.Record) {
+			list = append(list, e.Record)
+		}
+	}
+	slices.SortFunc(list, byClient)
+	return list
+}
+
 // Logins returns each named client's last login, unless it has been refused since, and those of its open connections.
 func (t *Table) Logins(now time.Time) (last, open []Record) {
 	t.mu.Lock()

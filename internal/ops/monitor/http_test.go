@@ -61,7 +61,7 @@ var inbox = regexp.MustCompile(`_INBOX\.\w+`)
 // The endpoints take nats-server's parameters, and answer as it does.
 func TestHTTP(t *testing.T) {
 	s, r := start(t, `
-http: "127.0.0.1:-1"
+http: "127.0.0.1:-1", http_login: never
 accounts { $SYS { users: [ { user: sys, password: p } ] } }
 authorization { users: [ { user: till, password: p } ] }
 `), record(t, "http")

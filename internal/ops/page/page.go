@@ -10,17 +10,16 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"log/slog"
-	"net"
 	"net/http"
-	"net/netip"
+	"net/url"
 	"path"
-	"strings"
 	"time"
 
 	"github.com/klauspost/compress/gzhttp"
 
 	"petiole/internal/fleet"
 	"petiole/internal/ops/admin"
+	"petiole/internal/protocol/network"
 )
 
 // Options configure the page's data and its login.
@@ -233,16 +232,5 @@ func local(r *http.Request) bool {
 			return false
 		}
 	}
-	return NamesLoopback(r)
-}
-
-// NamesLoopback reports whether a request's Host header is a name or an address of loopback.
-func NamesLoopback(r *http.Request) bool {
-	host := r.Host
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	host = strings.ToLower(strings.Trim(host, "[]"))
-	ip, err := netip.ParseAddr(host)
-	return err == nil && ip.IsLoopback() || host == "localhost" || strings.HasSuffix(host, ".localhost")
+	return network.IsLoopback((&url.URL{Host: r.Host}).Hostname())
 }

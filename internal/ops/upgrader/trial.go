@@ -67,6 +67,8 @@ func (u *Upgrader) runTrial(ctx context.Context) bool {
 			why, final = phrase(noConsent), true
 		case health.Damaged: // more time could only add to it
 			why, final = phrase("damage was found in its store during the trial"), true
+		case health.Confined != "": // its clients may lose what they would send meanwhile
+			why, final = launcher.Reason{Phrase: "a port without a login needs `host: 0.0.0.0` to keep its clients", Detail: health.Confined}, true
 		case why.Phrase == "":
 			err := u.confirm()
 			if err == nil {

@@ -80,6 +80,7 @@ type Health struct {
 	Linked        bool
 	MemoryBacklog string // a memory stream whose backlog a restart would lose
 	Damaged       bool   // this process has found damage in the store
+	Confined      string // a listener that no longer serves some of its clients
 	// Each part, such as "import PRICES", is in one of these lists. Held parts wait for the hub, the
 	// budget or the like.
 	Working, Faults, Held []string

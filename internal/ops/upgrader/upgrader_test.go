@@ -159,6 +159,11 @@ func TestFailedTrials(t *testing.T) {
 			s.pass(2 * time.Second)
 			s.want("2.0.0", fleet.UpgradeFailed, "")
 		},
+		"to keep its clients: listener mqtt": func(s *shop) {
+			s.set(func() { s.health.Confined = "listener mqtt" })
+			s.pass(2 * time.Second)
+			s.want("2.0.0", fleet.UpgradeFailed, "")
+		},
 		"dropped the backlog": func(s *shop) { s.set(func() { s.health.Linked, s.health.MemoryBacklog = false, "M" }) },
 		"it crashed: panic: boom at a/b.go:7": func(s *shop) {
 			s.disk.SetContents(s.store.Path("stderr"), []byte("panic: boom\n\ngoroutine 1 [running]:\na.init(0x5ec2e7)\n\ta/b.go:7 +0x25\n"))

@@ -52,8 +52,7 @@ type exportProblem struct {
 func (s *Server) exports(names bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !names && r.URL.Query().Get("edge") != "" {
-			w.Header().Set("WWW-Authenticate", `Basic realm="petiole", charset="UTF-8"`)
-			http.Error(w, "asking about one edge needs a login: send the page's user and password", http.StatusUnauthorized)
+			demandLogin(w, "asking about one edge needs a login: send the page's user and password")
 			return
 		}
 		s.checkExports(w, r, names)

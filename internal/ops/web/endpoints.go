@@ -151,11 +151,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, e *endpoint) {
 		refuse(w, err)
 		return
 	}
-	if s.o.Private != nil && s.o.Private() { // a foreign page must not profit from the browser's login, or from its place on this machine
-		writeJSON(w, http.StatusOK, body)
-		return
-	}
-	s.writePublicJSON(w, http.StatusOK, body)
+	s.writeDocument(w, http.StatusOK, body)
 }
 
 // health serves /healthz. It reports the result in the HTTP status code as well as in the body.
@@ -163,7 +159,7 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	docs, err := s.o.Documents()
 	if err != nil {
 		body, _ := json.Marshal(map[string]string{"status": "unavailable", "error": err.Error()}) // encoding strings cannot fail
-		s.writePublicJSON(w, http.StatusServiceUnavailable, body)
+		s.writeDocument(w, http.StatusServiceUnavailable, body)
 		return
 	}
 	opts, err := options(r.URL.Query(), healthParams)
@@ -180,17 +176,16 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	s.writePublicJSON(w, code, body)
+	s.writeDocument(w, code, body)
 }
 
 func refuse(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), http.StatusBadRequest)
 }
 
-// writePublicJSON sends JSON that pages of any origin may read, as nats-server does, if the owner has
-// asked for the port.
-func (s *Server) writePublicJSON(w http.ResponseWriter, code int, body []byte) {
-	if s.o.Foreign == nil {
+// writeDocument sends one of nats-server's documents.
+func (s *Server) writeDocument(w http.ResponseWriter, code int, body []byte) {
+	if s.o.AnyOrigin {
 		w.Header().Set("Access-Control-Allow-Origin", "*")
 	}
 	writeJSON(w, code, body)

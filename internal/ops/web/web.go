@@ -57,12 +57,10 @@ type Options struct {
 	// the edges. Requests that need a login and have no credentials go to public. If Guard is nil,
 	// no login is needed.
 	Guard func(full, public http.Handler) http.Handler
-	// Private reports whether nats-server's documents and all metrics need Guard's login too. It may be nil.
-	Private func() bool
-	// Foreign is set for a port that the owner has not asked for. No page of another origin may then read
-	// a response, and the requests that it reports need the login for nats-server's documents. The metrics
-	// name no user, client or subject, and scrapers use any host name.
-	Foreign func(*http.Request) bool
+	// PrivateMetrics reports whether even the reduced metrics need Guard's login. It may be nil.
+	PrivateMetrics func() bool
+	// AnyOrigin lets web pages of any origin read nats-server's documents, as that server does.
+	AnyOrigin bool
 	// Page serves all paths other than the endpoints. If it is nil, / lists the endpoints.
 	Page    http.Handler
 	Program string // the program's name, which is shown in the list of endpoints
@@ -149,7 +147,8 @@ func (s *Server) handler() http.Handler {
 		}
 	}
 	for path, e := range endpoints {
-		h := count(path, s.private(s.o.Foreign, func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, &e) }))
+		answer := func(w http.ResponseWriter, r *http.Request) { s.answer(w, r, &e) }
+		h := count(path, s.private(http.HandlerFunc(answer)).ServeHTTP)
 		mux.HandleFunc(path, h)
 		if path == "/subsz" {
 			mux.HandleFunc("/subscriptionsz", h) // an older name of /subsz
@@ -161,7 +160,7 @@ func (s *Server) handler() http.Handler {
 		mux.Handle("/healthz/all", s.guarded(s.all))
 	}
 	if s.o.Metrics != nil {
-		mux.Handle("/metrics", s.private(nil, s.o.Metrics.ServeHTTP))
+		mux.HandleFunc("/metrics", s.metrics)
 	}
 	if s.o.Page != nil {
 		mux.Handle("/", s.o.Page)
@@ -185,24 +184,27 @@ func (s *Server) handler() http.Handler {
 	})
 }
 
-// private applies [Options.Private] to a handler. foreign is [Options.Foreign], or nil.
-func (s *Server) private(foreign func(*http.Request) bool, open http.HandlerFunc) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		var refusal string
-		switch {
-		case s.o.Private != nil && s.o.Private():
-			refusal = "this hub has admins or viewers, so its monitoring endpoints need a login: send the page's user and password"
-		case foreign != nil && foreign(r):
-			refusal = "under this host name the port of `http_default` needs a login: use 127.0.0.1, send the page's user and password, or set `http` and restart"
-		default:
-			open(w, r)
-			return
-		}
-		s.o.Guard(open, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("WWW-Authenticate", `Basic realm="petiole", charset="UTF-8"`)
-			http.Error(w, refusal, http.StatusUnauthorized)
-		})).ServeHTTP(w, r)
+// private puts a handler behind the page's login.
+func (s *Server) private(h http.Handler) http.Handler {
+	if s.o.Guard == nil {
+		return h
 	}
+	return s.o.Guard(h, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		demandLogin(w, "monitoring needs a login here: send the page's user and password, or set `http_login: never` and restart")
+	}))
+}
+
+func demandLogin(w http.ResponseWriter, why string) {
+	w.Header().Set("WWW-Authenticate", `Basic realm="petiole", charset="UTF-8"`)
+	http.Error(w, why, http.StatusUnauthorized)
+}
+
+func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
+	h := s.o.Metrics
+	if s.o.PrivateMetrics != nil && s.o.PrivateMetrics() {
+		h = s.private(h)
+	}
+	h.ServeHTTP(w, r)
 }
 
 // index lists the endpoints.

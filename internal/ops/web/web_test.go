@@ -159,15 +159,15 @@ func TestSilentGiveWay(t *testing.T) {
 }
 
 func TestPrivateEndpoints(t *testing.T) {
-	for private, want := range map[bool]int{true: http.StatusUnauthorized, false: http.StatusServiceUnavailable} {
+	for _, private := range []bool{true, false} {
 		s := serve(t, Options{
 			Documents: func() (*monitor.Documents, error) { return nil, errors.New("it starts") },
-			Guard:     func(_, public http.Handler) http.Handler { return public }, Private: func() bool { return private },
+			Guard:     func(_, public http.Handler) http.Handler { return public }, PrivateMetrics: func() bool { return private },
 			Metrics: http.NotFoundHandler(),
 		})
 		for path := range endpoints {
-			if code, body := get(t, s.URL()+path); code != want {
-				t.Errorf("%s: %d %s, want %d", path, code, body, want)
+			if code, body := get(t, s.URL()+path); code != http.StatusUnauthorized {
+				t.Errorf("%s: %d %s", path, code, body)
 			}
 		}
 		if code, _ := get(t, s.URL()+"/metrics"); (code == http.StatusUnauthorized) != private {

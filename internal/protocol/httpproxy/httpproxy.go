@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"petiole/internal/protocol/network"
 )
 
 // Form describes the URL of a proxy.
@@ -92,7 +94,7 @@ func (p *Proxy) Serves(host, port string) bool {
 	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	ip, _ := netip.ParseAddr(host) // the zero value for a name
 	ip = ip.Unmap().WithZone("")
-	if p == nil || host == "localhost" || strings.HasSuffix(host, ".localhost") || ip.IsLoopback() || ip.IsUnspecified() {
+	if p == nil || network.IsLoopback(host) || ip.IsUnspecified() {
 		return false
 	}
 	if name, _ := os.Hostname(); p.ambient && (strings.EqualFold(host, name) || Local(ip)) {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"strings"
 	"syscall"
 )
 
@@ -92,3 +93,9 @@ func (system) LookupHost(ctx context.Context, host string) (ips []string, _ erro
 type connected struct{ *net.UDPConn }
 
 func (c connected) WriteTo(p []byte, _ net.Addr) (int, error) { return c.Write(p) }
+
+// IsLoopback reports whether a host's name or address always means this machine.
+func IsLoopback(host string) bool {
+	host = strings.ToLower(host)
+	return host == "localhost" || strings.HasSuffix(host, ".localhost") || net.ParseIP(host).IsLoopback()
+}

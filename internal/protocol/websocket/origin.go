@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"petiole/internal/protocol/network"
 )
 
 // Origin is where a web page comes from: "scheme://host:port", in lower case and always with the port.
@@ -27,6 +29,7 @@ func ParseOrigin(s string) (Origin, bool) {
 type Page struct {
 	origin   string // as the client has sent it; may be empty
 	listener string // the URL under which it has reached the server
+	proxied  bool   // the request says so in a header that no page can give a WebSocket
 }
 
 func pageOf(req *http.Request, secure bool) Page {
@@ -34,7 +37,7 @@ func pageOf(req *http.Request, secure bool) Page {
 	if secure {
 		scheme = "https://"
 	}
-	return Page{cmp.Or(req.Header.Get("Origin"), req.Header.Get("Sec-Websocket-Origin")), scheme + req.Host}
+	return Page{cmp.Or(req.Header.Get("Origin"), req.Header.Get("Sec-Websocket-Origin")), scheme + req.Host, forwardedFor(req) != ""}
 }
 
 // CheckOrigin returns why a page may not connect, or "". A client without an origin passes: browsers
@@ -50,8 +53,28 @@ func (o *Options) CheckOrigin(p Page) string {
 		return fmt.Sprintf("the origin %.100q is not that of the listener, which same_origin requires", p.origin)
 	case len(o.Origins) > 0 && (!ok || !slices.Contains(o.Origins, page)):
 		return fmt.Sprintf("the origin %.100q is not one of allowed_origins", p.origin)
+	case len(o.Origins) == 0 && o.OwnHost && !o.ofOwnHost(p):
+		return fmt.Sprintf("a page from the origin %.100q may connect only if allowed_origins names it", p.origin)
 	}
 	return ""
+}
+
+// ofOwnHost compares only the hosts' names, because Paho sends an origin with https also without TLS.
+func (o *Options) ofOwnHost(p Page) bool {
+	page, own := hostOf(p.origin), hostOf(p.listener)
+	if network.IsLoopback(own) || o.Local && !p.proxied {
+		return network.IsLoopback(page)
+	}
+	return page != "" && page == own
+}
+
+// hostOf returns the host's name in a URL, or "".
+func hostOf(s string) string {
+	u, err := url.Parse(s)
+	if err != nil {
+		return ""
+	}
+	return strings.ToLower(u.Hostname())
 }
 
 // checkPlain is [Options.CheckOrigin] for a plain request. A browser adds its saved login to that, so a page

@@ -16,8 +16,14 @@ import (
 
 // Options control the handshake.
 type Options struct {
-	SameOrigin  bool              // a page must come from the host, port and scheme that it connects to
-	Origins     []Origin          // if not empty, a page must come from one of these
+	SameOrigin bool     // a page must come from the host, port and scheme that it connects to
+	Origins    []Origin // if not empty, a page must come from one of these
+	// OwnHost admits only pages of the listener's host, unless Origins names some. It suits a port that a page
+	// could use without knowing a secret.
+	OwnHost bool
+	// Local says that the listener's host is this machine, whatever a request calls it. A foreign site can
+	// make its own name resolve to loopback. Only a proxy may use another name.
+	Local       bool
 	Compression bool              // accept a client's offer to compress
 	Headers     map[string]string // added to the response
 	MQTT        bool              // MQTT is served

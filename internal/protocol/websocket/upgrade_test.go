@@ -83,3 +83,34 @@ func TestNegotiation(t *testing.T) {
 		t.Errorf("%+v, %v", h, err)
 	}
 }
+
+func TestOwnHost(t *testing.T) {
+	own, local := Options{OwnHost: true}, Options{OwnHost: true, Local: true}
+	listed := Options{OwnHost: true, Local: true, Origins: []Origin{"https://app.example:443"}}
+	for _, c := range []struct {
+		o        Options
+		page     Page
+		admitted bool
+	}{
+		{own, Page{listener: "http://till:8080"}, true}, // no browser
+		{own, Page{origin: "http://TILL:3000", listener: "http://till:8080"}, true},
+		{own, Page{origin: "https://192.0.2.1:8080", listener: "http://192.0.2.1:8080"}, true}, // Paho
+		{own, Page{origin: "https://news.example", listener: "http://till:8080"}, false},
+		{own, Page{origin: "http://till.news.example", listener: "http://till:8080"}, false},
+		{own, Page{origin: "http://localhost", listener: "http://till:8080"}, false},
+		{own, Page{origin: "null", listener: "http://till:8080"}, false},
+		{local, Page{origin: "http://localhost:3000", listener: "http://127.0.0.1:8080"}, true},
+		{local, Page{origin: "http://[::1]", listener: "http://localhost:8080"}, true},
+		{local, Page{origin: "https://news.example", listener: "http://127.0.0.1:8080"}, false},
+		{local, Page{origin: "http://news.example:8080", listener: "http://news.example:8080"}, false}, // its name resolves to loopback
+		{local, Page{origin: "https://hmi.example", listener: "http://hmi.example", proxied: true}, true},
+		{local, Page{origin: "https://news.example", listener: "http://hmi.example", proxied: true}, false},
+		{listed, Page{origin: "https://app.example", listener: "http://127.0.0.1:8080"}, true},
+		{listed, Page{origin: "https://news.example", listener: "http://127.0.0.1:8080"}, false},
+		{Options{}, Page{origin: "https://news.example", listener: "http://till:8080"}, true},
+	} {
+		if reason := c.o.CheckOrigin(c.page); (reason == "") != c.admitted {
+			t.Errorf("%+v with %+v: %q", c.page, c.o, reason)
+		}
+	}
+}
