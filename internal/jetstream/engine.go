@@ -121,7 +121,7 @@ func newEngine(o Options) *Engine {
 	o = o.withDefaults()
 	res := &resources{
 		o: o, log: o.Log, dir: layout.Dir{FS: o.FS, Root: o.Dir},
-		life: lifecycle.New(o.OnFail), housekeeping: lifecycle.NewSignal(),
+		life: lifecycle.New(o.OnFail), housekeeping: lifecycle.NewSignal(), trimming: lifecycle.NewSignal(),
 		accounts: tenant.NewRegistry(o.Account, o.Log), catalog: catalog.New(), watchers: newWatchers(),
 	}
 	res.retainedState.warnings.Interval = 10 * time.Second
@@ -189,7 +189,7 @@ func (e *Engine) recover() error {
 	e.eraser = e.maintenance.newEraser(e.replicated.erasables, func() erasure.ReplicaLog { return e.admin.cluster() })
 	e.importer, e.frontend.stager = e.newImporter(), e.newStager()
 	e.factory.replicas = replica.Env{
-		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake,
+		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake, Held: e.trimming.Wake,
 		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, LatestRules: e.journal.LatestRules, Skew: e.clock.Skew,
 		MaxPayload: e.o.MaxPayload, SweepSlice: e.o.SweepSlice, Capacity: e.o.capacity, Strict: e.o.replica,
 	}
@@ -256,6 +256,7 @@ func (e *Engine) start() error {
 	e.files.Enforce(e.life.Done())
 	e.life.Run(e.maintenance.compact)
 	e.life.Run(func() error { return e.eraser.Run(e.life.Context()) })
+	e.life.Go(e.reclaimer.keepReserves)
 	e.life.Go(e.async.Run)
 	e.life.Go(e.interest.Run)
 	for _, s := range e.streams.all() {

@@ -100,6 +100,7 @@ func (m *maintenance) newCheckpointer() *checkpointer.Checkpointer {
 		},
 		Kick:            m.kick,
 		WakeHousekeeper: m.housekeeping.Wake,
+		Grown:           m.trimming.Wake,
 		Done:            m.life.Done(), Broken: m.life.Broken(),
 	})
 }

@@ -22,8 +22,8 @@ import (
 
 // reclaimer makes room for a message that would be refused because of a server limit, an account
 // limit or a full disk. It evicts messages that exports can do without. First it evicts messages
-// that the hub already has, and that remain only because of an export's keep setting. Then it
-// makes imports give up messages. Last it evicts unsent messages from those capture streams (see
+// that the hub already has, and that remain only because of an export's keep setting. Then it evicts the unsent
+// messages by which streams exceed their limits, and makes imports give up messages. Last it evicts unsent messages from those capture streams (see
 // Placer) whose export has drop_oldest. The publisher waits meanwhile.
 type reclaimer struct {
 	*maintenance
@@ -70,13 +70,14 @@ const (
 	spareReadings victimKind = iota // reduced readings, which are many and serve no restored hub
 	spareResults                    // delivered results that a rule keeps by default
 	delivered                       // other messages that the hub already has
+	excess                          // unsent messages beyond the limits of their stream
 	hiddenImport
 	importedStream
 	importedBucket
 	unsent
 )
 
-func (k victimKind) isImport() bool { return k > delivered && k < unsent }
+func (k victimKind) isImport() bool { return k > excess && k < unsent }
 
 // spareKind returns the kind of the messages that s has only for a keep duration.
 func spareKind(s *Stream) victimKind {
@@ -113,18 +114,31 @@ func (rc *reclaimer) victims(to *replica.Replica, selected func(*replica.Replica
 		if svc == nil || s.Replicated() || !selected(s.replica) {
 			continue
 		}
-		if oldest, ok := svc.Expiry.Spare(false); ok {
-			list = append(list, victim{s, svc.Expiry, spareKind(s), oldest})
+		if v, ok := asVictim(s); ok {
+			list = append(list, v)
 		} else if !own {
 			continue
 		} else if mayGiveUp(s) && s.State().Msgs > 0 {
 			list = append(list, rc.importVictim(s))
-		} else if oldest, ok := svc.Expiry.Spare(true); ok && !onlyCopies {
+		} else if oldest, ok := svc.Expiry.Evictable(command.Evict{Unsent: true}); ok && !onlyCopies {
 			list = append(list, victim{s, svc.Expiry, unsent, oldest})
 		}
 	}
 	slices.SortFunc(list, compareVictims)
 	return list
+}
+
+// asVictim returns s as a victim if this node leads it, and it has messages that stay only while there is room.
+func asVictim(s *Stream) (v victim, ok bool) {
+	svc := s.serving()
+	if svc == nil {
+		return v, false
+	}
+	if oldest, ok := svc.Expiry.Evictable(command.Evict{}); ok {
+		return victim{s, svc.Expiry, spareKind(s), oldest}, true
+	}
+	oldest, ok := svc.Expiry.Evictable(command.Evict{Excess: true})
+	return victim{s, svc.Expiry, excess, oldest}, ok
 }
 
 // consumes reports whether r copies a work queue or an interest stream, and so becomes the only holder of its messages.
@@ -166,7 +180,7 @@ func (v *victim) evict(bytes uint64) (removed bool) {
 		if freed >= bytes {
 			return removed
 		}
-		if n, err := v.expiry.Evict(command.Evict{Bytes: bytes - freed, Unsent: v.kind == unsent}); n == 0 || err != nil {
+		if n, err := v.expiry.Evict(command.Evict{Bytes: bytes - freed, Excess: v.kind == excess, Unsent: v.kind == unsent}); n == 0 || err != nil {
 			return removed
 		}
 	}
@@ -181,6 +195,7 @@ const (
 
 // Quota implements [service.Reclaimer].
 func (rc *reclaimer) Quota(to *replica.Replica, account string, n int, fits func(freed int64) bool) bool {
+	rc.trimming.Wake() // only the trimmer evicts from replicated streams
 	return rc.hasVictims() && rc.evictUntil(to, account, n, unsent, fits)
 }
 

@@ -35,6 +35,7 @@ type resources struct {
 	dir           layout.Dir
 	life          *lifecycle.Group
 	housekeeping  lifecycle.Signal // wakes the housekeeper
+	trimming      lifecycle.Signal // wakes reclaimer.keepReserves
 	clock         *clock.Clock
 	space         *space.Space
 	files         *filestore.Budget // limits the open files of streams

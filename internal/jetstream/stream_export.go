@@ -67,10 +67,10 @@ func (s *Stream) markDelivery(h *command.Hold) {
 
 // DuplicateSpan returns the stream's duplicate window, and how much of it the remembered IDs cover.
 func (s *Stream) DuplicateSpan() (window, span time.Duration) {
-	window = s.SharedConfig().Duplicates
 	if svc := s.serving(); svc != nil {
-		return window, svc.Intake.DuplicateSpan()
+		return svc.Intake.DuplicateSpan()
 	}
+	window = s.SharedConfig().Duplicates
 	return window, window
 }
 

@@ -11,3 +11,11 @@ func Label(account, stream string) string {
 	}
 	return account + "/" + stream
 }
+
+// Short returns "" for the global account, as reports and plans write it, and any other name unchanged.
+func Short(account string) string {
+	if account == Global {
+		return ""
+	}
+	return account
+}

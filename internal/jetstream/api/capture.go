@@ -18,6 +18,9 @@ const (
 	MetaBounded = "petiole.bounded_window"
 )
 
+// DefaultDuplicates is the duplicate window of a stream whose configuration names none.
+const DefaultDuplicates = 2 * time.Minute
+
 // HeaderClock holds the edge's clock, in messages whose timestamp is stuck ahead of it.
 const HeaderClock = "Edge-Clock"
 

@@ -63,6 +63,7 @@ type Options struct {
 	Settle          func(Stream, error) error
 	Kick            func()          // starts a commit of the pending proposals
 	WakeHousekeeper func()          // wakes the goroutine that saves the catalog; must not block
+	Grown           func()          // is called about once for each megabyte of records
 	Done            <-chan struct{} // closed when the engine shuts down
 	Broken          <-chan struct{} // closed when the storage has failed
 }

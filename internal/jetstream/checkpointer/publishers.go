@@ -23,6 +23,7 @@ func (c *Checkpointer) Applied(bytes int64, largest int) {
 		c.Expect(largest)
 		c.regulate()
 		c.Wake()
+		c.o.Grown()
 	}
 }
 

@@ -126,3 +126,14 @@ func (a *Annotator) keep(header []byte, share int) []byte {
 	a.slab = a.slab[copy(kept, header):]
 	return kept
 }
+
+// Growth returns by how many bytes the annotation lengthens a message, at most.
+func (a *Annotation) Growth() int {
+	const fixed = len("NATS/1.0\r\n\r\n"+HeaderEdge+HeaderStream+HeaderSequence+HeaderTime) + 4*len(": \r\n") +
+		len("18446744073709551615") + len("2006-01-02T15:04:05.999999999Z")
+	n := len(a.Prefix) + len(".")
+	if a.Edge != "" {
+		n += fixed + len(a.Edge) + len(a.Stream)
+	}
+	return n
+}

@@ -34,9 +34,13 @@ const (
 	// HoldYields marks a keep duration that nobody has configured. Its messages are evicted before
 	// those of other exports. It has no effect on a replay.
 	HoldYields HoldRules = 1 << 6
+	// HoldExceeds lets the stream exceed its age, count and size while the hub lacks its oldest message.
+	// That excess can be evicted. Buckets and memory streams ignore it.
+	HoldExceeds HoldRules = 1 << 7
 
 	holdEvicts       HoldRules = 1 << 4 // the record is an encoded Evict command; see Evict.AppendTo
 	holdEvictsUnsent HoldRules = 1 << 5
+	holdEvictsExcess HoldRules = 1 << 8
 
 	// keepShift is the bit offset in HoldRules at which the keep duration (see [HoldKeep]) is
 	// stored, in seconds.
@@ -64,6 +68,7 @@ func (r HoldRules) Keep() time.Duration {
 type Evict struct {
 	Bytes  uint64 // number of bytes to free
 	Unsent bool   // also drop unsent messages of a drop_oldest export, not only messages that the hub already has
+	Excess bool   // also drop the unsent messages by which the stream exceeds its limits; see HoldExceeds
 }
 
 // AppendTo appends the record to dst. It is encoded as a Hold record with HoldEnds and an empty
@@ -73,12 +78,16 @@ func (c Evict) AppendTo(dst []byte) []byte {
 	if c.Unsent {
 		h.Rules |= holdEvictsUnsent
 	}
+	if c.Excess {
+		h.Rules |= holdEvictsExcess
+	}
 	return h.AppendTo(dst)
 }
 
 // Evict returns the eviction that the record encodes, and reports whether it encodes one.
 func (c *Hold) Evict() (Evict, bool) {
-	return Evict{Bytes: c.Through, Unsent: c.Rules&holdEvictsUnsent != 0}, c.Rules&holdEvicts != 0
+	evict := Evict{Bytes: c.Through, Unsent: c.Rules&holdEvictsUnsent != 0, Excess: c.Rules&holdEvictsExcess != 0}
+	return evict, c.Rules&holdEvicts != 0
 }
 
 // AppendTo appends the record to dst.

@@ -13,14 +13,6 @@ import (
 // limit free, and gives up its messages before an original is refused or an unsent one is evicted.
 // See "Room" in sync/feed/README.md.
 
-const (
-	// An import leaves 1/reservePart of each limit free. A rebuild leaves half as much, because the
-	// room of the stream that it replaces will soon be free.
-	reservePart = 5
-	// maxDiskReserve bounds the reserve on a large disk.
-	maxDiskReserve = 1 << 30
-)
-
 // Room returns by how many bytes the import r may grow, and names the tightest limit. The messages of
 // an export's keep count as room, but it evicts none. A result of want or more may be too low.
 func (ip *Importer) Room(r *replica.Replica, want int64) (room int64, limit string) {
@@ -52,8 +44,8 @@ func (ip *Importer) kept(account string) (k kept) {
 // roomWith is like Room, and counts k as free.
 func (ip *Importer) roomWith(r *replica.Replica, want int64, k kept) (room int64, limit string) {
 	old := ip.Replaced(r)
-	part := int64(reservePart)
-	if old != nil {
+	part := int64(space.ReservePart)
+	if old != nil { // the room of the stream that a rebuild replaces will soon be free
 		part *= 2
 	}
 	room = math.MaxInt64
@@ -94,9 +86,8 @@ func (ip *Importer) diskRoom(r *replica.Replica, want, part, kept int64) int64 {
 	if err != nil || free == math.MaxInt64 {
 		return math.MaxInt64
 	}
-	_, used := ip.o.Accounts.Quota.Bounds(false)
 	unsaved := ip.o.Unsaved()
-	room := free + kept - unsaved - unsaved/4 - min(max((free+used)/part, space.Margin), maxDiskReserve)
+	room := free + kept - unsaved - unsaved/4 - ip.o.Space.Reserve(free, part)
 	if free+kept < space.Margin || kept == 0 && ip.o.Space.Full.Load() { // even the log's growth would make room scarce
 		return min(room, 0)
 	}

@@ -132,6 +132,9 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 	case command.KindRules:
 		r.saveRules()
 	case command.KindHold:
+		if r.env.Held != nil && res.Released.Last != 0 {
+			r.env.Held()
+		}
 		return r.Consumers.release(res.Released)
 	case command.KindExpire:
 		if res.Released.Last != 0 {

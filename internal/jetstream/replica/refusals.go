@@ -14,6 +14,7 @@ type Refusal struct {
 	Stream  catalog.ID
 	Subject string // empty if unknown
 	// Repeat says that the stream knew their IDs, and acknowledged them. Reused says that their payloads differed.
+	// With Reused alone, the stream has stored them under the IDs of old messages.
 	Repeat, Reused bool
 }
 
@@ -76,7 +77,7 @@ func (r *Replica) counts(reason *api.Error) bool {
 	return false
 }
 
-// countTurnedAway counts the messages of an applied record that were refused or repeated. Of a stream's replicas,
+// countTurnedAway counts the messages of an applied record that were refused or had known IDs. Of a stream's replicas,
 // only the leader does.
 func (r *Replica) countTurnedAway(cmd []byte, res *stream.Result) {
 	switch {
@@ -86,6 +87,10 @@ func (r *Replica) countTurnedAway(cmd []byte, res *stream.Result) {
 	case res.Duplicate && res.Seq != 0: // a producer's repeat has no sequence, and no ID
 		for _, m := range published(cmd) {
 			r.RepeatedLocked(m.Subject, m.Header, m.Data)
+		}
+	case res.ReusedID && r.env.Refusals != nil:
+		for _, m := range published(cmd) {
+			r.env.Refusals.add(Refusal{Stream: r.ID, Subject: m.Subject, Reused: true}, 1)
 		}
 	}
 }

@@ -43,6 +43,8 @@ type Env struct {
 	// that the catalog be saved.
 	Catalog        *catalog.Catalog
 	CatalogChanged func()
+	// Held is called when a record has changed what a stream keeps for its exports. It may be nil, and must not block.
+	Held func()
 	// SyncLog returns when all applied records are durable.
 	SyncLog func() error
 	// Rules returns the version of the replay rules by which a record was first applied.
@@ -250,13 +252,17 @@ func (r *Replica) publishConfig() {
 }
 
 // Growth returns how much the stream grows if it stores n more bytes. At max_bytes, new messages
-// replace old ones.
+// replace old ones. Beyond it, the stream keeps unsent messages, and replaces none.
 func (r *Replica) Growth(n int) int {
 	most := r.cfg.Load().MaxBytes
 	if most <= 0 {
 		return n
 	}
-	return int(min(int64(n), max(most-int64(r.Store.State().Bytes), 0)))
+	room := most - int64(r.Store.State().Bytes)
+	if room < 0 {
+		return n
+	}
+	return int(min(int64(n), room))
 }
 
 // Retire subtracts a deleted or offline replica from the node's totals of storage usage and

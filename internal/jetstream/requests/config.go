@@ -16,8 +16,7 @@ import (
 )
 
 const (
-	defaultDuplicates = 2 * time.Minute
-	minAge            = 100 * time.Millisecond
+	minAge = 100 * time.Millisecond
 )
 
 // MaxReplicas is the highest number of replicas of a stream.
@@ -152,7 +151,7 @@ func CheckPedantic(cfg *api.StreamConfig, find Lookup) *api.Error {
 	}
 	r := cfg.RePublish
 	switch {
-	case cfg.Duplicates == 0 && !cfg.IsCopy() && cfg.MaxAge > 0 && cfg.MaxAge < defaultDuplicates:
+	case cfg.Duplicates == 0 && !cfg.IsCopy() && cfg.MaxAge > 0 && cfg.MaxAge < api.DefaultDuplicates:
 		return api.ErrPedantic.With("err", "duplicate window cannot be bigger than max age")
 	case cfg.SubjectDeleteMarkerTTL > 0 && !cfg.AllowMsgTTL:
 		return Invalid("subject delete marker cannot be set if message TTLs are disabled")
@@ -184,7 +183,7 @@ func normalizeTimes(cfg *api.StreamConfig) *api.Error {
 		return Invalid("max age needs to be >= 100ms")
 	}
 	if cfg.Duplicates == 0 && !cfg.IsCopy() {
-		cfg.Duplicates = defaultDuplicates
+		cfg.Duplicates = api.DefaultDuplicates
 		if cfg.MaxAge != 0 && cfg.MaxAge < cfg.Duplicates {
 			cfg.Duplicates = cfg.MaxAge
 		}

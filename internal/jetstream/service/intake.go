@@ -287,7 +287,7 @@ func (in *Intake) answerDuplicate(subj, reply, header, data []byte) bool {
 		return false
 	}
 	in.r.Lock()
-	seq, ok := in.r.Machine.Known(header, in.ages.steady(in.env.Clock.Now()))
+	seq, ok := in.r.Machine.Known(header, data, in.ages.steady(in.env.Clock.Now()))
 	if ok {
 		in.r.RepeatedLocked(string(subj), header, data)
 	}
@@ -298,11 +298,11 @@ func (in *Intake) answerDuplicate(subj, reply, header, data []byte) bool {
 	return ok
 }
 
-// DuplicateSpan is [stream.Machine.DuplicateSpan] for the present time.
-func (in *Intake) DuplicateSpan() time.Duration {
+// DuplicateSpan returns the stream's duplicate window, and how much of it the remembered IDs cover now.
+func (in *Intake) DuplicateSpan() (window, span time.Duration) {
 	in.r.Lock()
 	defer in.r.Unlock()
-	return in.r.Machine.DuplicateSpan(in.ages.steady(in.env.Clock.Now()))
+	return in.r.Machine.DuplicateWindow(), in.r.Machine.DuplicateSpan(in.ages.steady(in.env.Clock.Now()))
 }
 
 // admit blocks until the memtables and the log are within their size limits. It also opens the

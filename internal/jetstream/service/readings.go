@@ -37,7 +37,7 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 	if steady, _ := m.Window(); steady != 0 {
 		// The stream's state also holds the time of the newest message ID. A replica can continue
 		// its clock from that time just as from one that an Expire record has saved.
-		newest, window := steady-int64(e.r.Steady), int64(min(m.Config().Duplicates, century))
+		newest, window := steady-int64(e.r.Steady), int64(min(m.DuplicateWindow(), century))
 		if since := max(logged, newest); since-newest < window {
 			at = min(at, clock.NextReading(since, since+window))
 		}

@@ -76,14 +76,14 @@ func (in *Intake) relieveLog(err error, n int) bool {
 // the following records can use them.
 func (e *Expiry) LogClocks() { e.ages.logClocks(e.env.Clock.Now(), true) }
 
-// Spare returns the timestamp of the oldest message that can be evicted. See [command.Evict].
-func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
+// Evictable is [stream.Machine.Evictable] for the present time.
+func (e *Expiry) Evictable(c command.Evict) (stored int64, ok bool) {
 	e.r.Lock()
 	defer e.r.Unlock()
 	if e.closed {
 		return 0, false
 	}
-	return e.r.Machine.Holds().Spare(unsent, e.env.Clock.Now().UnixNano())
+	return e.r.Machine.Evictable(c, e.env.Clock.Now().UnixNano())
 }
 
 // SpareBytes estimates the size of the messages that stay only for an export's keep.

@@ -28,3 +28,14 @@ func (s *Space) Available() (int64, error) {
 	s.size.Store(size)
 	return max(free-min(size/mqttMarginPart, maxMQTTMargin), 0), nil
 }
+
+// Imports and delivered messages leave 1/ReservePart of each storage limit free.
+const (
+	ReservePart = 5
+	maxReserve  = 1 << 30 // on a large disk
+)
+
+// Reserve returns 1/part of the store's space, within bounds. That space is its messages and the disk's free bytes.
+func (s *Space) Reserve(free, part int64) int64 {
+	return min(max((free+s.o.Used())/part, Margin), maxReserve)
+}

@@ -30,7 +30,7 @@ func (m *Machine) Backup(maxIDs int, wall, aged int64) *command.LoadedState {
 	}
 	m.schedules.backUp(s, wall, aged)
 	for _, e := range m.ids.queue[max(m.ids.head, len(m.ids.queue)-maxIDs):] {
-		s.IDs = append(s.IDs, command.LoadedID{ID: e.id, Seq: e.seq, Time: e.time - m.ids.at + m.ids.wall})
+		s.IDs = append(s.IDs, command.LoadedID{ID: e.id, Seq: e.stored(), Time: e.time - m.ids.at + m.ids.wall})
 	}
 	for _, span := range m.holds.ConsumedIn(0) {
 		for seq := span.First; seq <= span.Last; seq++ {
@@ -77,9 +77,9 @@ func (m *Machine) loadState(c *command.Load) error {
 
 // loadID enters a message ID that was stored at the given wall clock time into the duplicate window.
 func (m *Machine) loadID(c *command.Load, id string, seq uint64, stored int64) {
-	if age := c.Time - min(max(stored, 0), c.Time); id != "" && age < int64(m.cfg.Duplicates) {
+	if age := c.Time - min(max(stored, 0), c.Time); id != "" && age < int64(m.idWindow().length) {
 		m.ids.tick(c.Steady, c.Time)
-		m.ids.prune(&m.cfg)
+		m.ids.prune(m.idWindow())
 		m.ids.add(dedupID(id), seq, c.Steady-age, 0)
 	}
 }

@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
@@ -10,19 +9,37 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/varint"
 	"petiole/storage"
 )
 
 // maxID is the length in bytes of the longest message ID that is stored unhashed.
 const maxID = 256
 
-// A bounded window keeps all IDs for unboundedSpan, and beyond that only the newest maxBoundedIDs. The
-// stream's configuration turns the bound on, so a replay needs no [Rules] for it. Other values would.
+// A bounded window keeps all IDs for [api.DefaultDuplicates], and beyond that only the newest maxBoundedIDs.
+// Other values would need new [Rules].
 const (
-	unboundedSpan = 2 * time.Minute
 	maxBoundedIDs = 1 << 16
+	captureWindow = 48 * time.Hour // outlasts any power cut, of which at most a day counts
 )
+
+// idWindow says for how long a stream remembers message IDs.
+type idWindow struct {
+	length  time.Duration
+	bounded bool
+}
+
+// idWindow returns the stream's duplicate window. A capture stream's is longer than its configuration says,
+// unless the export or a client has set one.
+func (v *view) idWindow() idWindow {
+	switch {
+	case v.cfg.BoundedWindow() > 0:
+		return idWindow{v.cfg.Duplicates, true}
+	case v.cfg.Duplicates == api.DefaultDuplicates && v.comparesRepeats():
+		return idWindow{captureWindow, true}
+	}
+	return idWindow{length: v.cfg.Duplicates}
+}
 
 // dedupID returns the form of a message ID that is used in the duplicate window and in the store's
 // keys. Store keys must be short, so a long ID is hashed.
@@ -40,6 +57,34 @@ type ddEntry struct {
 	seq  uint64
 	time int64  // when the message was stored, on the steady clock
 	sum  uint32 // see payloadSum; 0 if unknown
+	// again is the sequence under which a lost message was stored once more, or 0. seq stays, because it orders the queue.
+	again uint64
+}
+
+// stored returns the message's latest sequence.
+func (e *ddEntry) stored() uint64 { return cmp.Or(e.again, e.seq) }
+
+func (e *ddEntry) encode() []byte {
+	v := binary.AppendVarint(binary.AppendUvarint(nil, e.seq), e.time)
+	if e.sum != 0 {
+		v = binary.AppendUvarint(v, uint64(e.sum))
+	}
+	if e.again != 0 {
+		v = binary.AppendUvarint(v, e.again)
+	}
+	return v
+}
+
+func decodeID(id string, v []byte) (e ddEntry, ok bool) {
+	r := varint.NewReader(v)
+	e = ddEntry{id: id, seq: r.Uint(), time: r.Int()}
+	if r.Len() > 0 {
+		e.sum = uint32(r.Uint())
+	}
+	if r.Len() > 0 {
+		e.again = r.Uint()
+	}
+	return e, !r.Failed()
 }
 
 // payloadSum returns a checksum that is never 0. A stream remembers it with each ID, because it may remove
@@ -53,7 +98,9 @@ type dedup struct {
 	// at is the latest steady clock time seen, and wall is the wall clock at that moment. After a
 	// restart, the steady clock continues from them.
 	at, wall int64
-	ticked   bool // at and wall changed since the last checkpoint
+	// lostThrough is the last position of an export that has passed over a missing message.
+	lostThrough uint64
+	ticked      bool // the fields above changed since the last checkpoint
 
 	byID    map[string]uint64 // id → index in queue, plus shifted
 	queue   []ddEntry         // ordered by time; starts at head
@@ -63,6 +110,7 @@ type dedup struct {
 	// have a key in the store, which must be deleted when they expire.
 	fresh   int
 	deleted []string
+	changed []string // the IDs of saved entries that have changed since
 }
 
 func (d *dedup) init() { d.byID = map[string]uint64{} }
@@ -94,15 +142,8 @@ func (d *dedup) index(id string) (int, bool) {
 	return int(n - d.shifted), ok
 }
 
-func (d *dedup) lookup(id string) (uint64, bool) {
-	if i, ok := d.index(id); ok {
-		return d.queue[i].seq, true
-	}
-	return 0, false
-}
-
 func (d *dedup) add(id string, seq uint64, time int64, sum uint32) {
-	if _, ok := d.byID[id]; ok { // possible only if deduplication is off
+	if _, ok := d.byID[id]; ok {
 		return
 	}
 	d.byID[id] = d.shifted + uint64(len(d.queue))
@@ -110,17 +151,16 @@ func (d *dedup) add(id string, seq uint64, time int64, sum uint32) {
 }
 
 // expired reports whether the queue's entry i has left the window at the steady clock time now.
-func (d *dedup) expired(i int, now int64, cfg *api.StreamConfig) bool {
-	window := cfg.Duplicates
-	if len(d.queue)-i > maxBoundedIDs && cfg.BoundedWindow() > 0 {
-		window = min(window, unboundedSpan)
+func (d *dedup) expired(i int, now int64, w idWindow) bool {
+	if w.bounded && len(d.queue)-i > maxBoundedIDs {
+		w.length = min(w.length, api.DefaultDuplicates)
 	}
-	return d.queue[i].time <= now-int64(window)
+	return d.queue[i].time <= now-int64(w.length)
 }
 
 // prune forgets the message IDs that have left the window.
-func (d *dedup) prune(cfg *api.StreamConfig) {
-	for d.head < len(d.queue) && d.expired(d.head, d.at, cfg) {
+func (d *dedup) prune(w idWindow) {
+	for d.head < len(d.queue) && d.expired(d.head, d.at, w) {
 		e := &d.queue[d.head]
 		delete(d.byID, e.id)
 		if d.head < d.fresh {
@@ -142,66 +182,55 @@ func (d *dedup) prune(cfg *api.StreamConfig) {
 
 func (d *dedup) changes(kvs []storage.KV) []storage.KV {
 	if d.ticked {
-		v := binary.AppendVarint(nil, d.at)
-		kvs = append(kvs, storage.KV{Key: KeyWindow, Value: binary.AppendVarint(v, d.wall)})
+		v := binary.AppendVarint(binary.AppendVarint(nil, d.at), d.wall)
+		if d.lostThrough != 0 {
+			v = binary.AppendUvarint(v, d.lostThrough)
+		}
+		kvs = append(kvs, storage.KV{Key: KeyWindow, Value: v})
 	}
 	for _, id := range d.deleted {
 		if _, again := d.byID[id]; !again {
 			kvs = append(kvs, storage.KV{Key: PrefixDedup + id})
 		}
 	}
-	for _, e := range d.queue[d.fresh:] {
-		v := binary.AppendVarint(binary.AppendUvarint(nil, e.seq), e.time)
-		if e.sum != 0 {
-			v = binary.AppendUvarint(v, uint64(e.sum))
+	for _, id := range d.changed {
+		if i, ok := d.index(id); ok && i < d.fresh {
+			kvs = append(kvs, storage.KV{Key: PrefixDedup + id, Value: d.queue[i].encode()})
 		}
-		kvs = append(kvs, storage.KV{Key: PrefixDedup + e.id, Value: v})
+	}
+	for _, e := range d.queue[d.fresh:] {
+		kvs = append(kvs, storage.KV{Key: PrefixDedup + e.id, Value: e.encode()})
 	}
 	return kvs
 }
 
+// decodeWindow reads the value of KeyWindow.
+func (d *dedup) decodeWindow(v []byte) bool {
+	r := varint.NewReader(v)
+	at, wall, lostThrough := r.Int(), r.Int(), uint64(0)
+	if r.Len() > 0 {
+		lostThrough = r.Uint()
+	}
+	if !r.Failed() {
+		d.at, d.wall, d.lostThrough = at, wall, lostThrough
+	}
+	return !r.Failed()
+}
+
 func (d *dedup) saved() {
 	d.fresh = len(d.queue)
-	d.deleted = nil
+	d.deleted, d.changed = nil, nil
 	d.ticked = false
 }
 
-// Known returns the sequence of the stored message with the same ID as the header block. It reports
-// false if no such message is in the duplicate window at the given steady clock time.
-func (m *Machine) Known(header []byte, steady int64) (uint64, bool) {
-	id, ok := wire.HeaderValue(header, HeaderMsgID)
-	if !ok || len(id) == 0 || m.cfg.Duplicates <= 0 {
-		return 0, false
-	}
-	i, ok := m.ids.index(dedupID(string(id)))
-	if !ok || m.ids.expired(i, steady, &m.cfg) {
-		return 0, false
-	}
-	return m.ids.queue[i].seq, true
-}
-
-// Reuses reports whether the stream knows the ID in header from a message with another payload.
-func (m *Machine) Reuses(header, data []byte) bool {
-	if m.cfg.AllowMsgCounter { // it writes the payloads itself
-		return false
-	}
-	i, ok := m.ids.index(dedupID(parseHeaders(header).msgID))
-	if !ok {
-		return false
-	}
-	e := &m.ids.queue[i]
-	if e.sum != 0 {
-		return e.sum != payloadSum(data)
-	}
-	first, err := m.store.Load(e.seq) // the ID comes from an older release, or from a snapshot
-	return err == nil && !bytes.Equal(first.Data, data)
-}
+// DuplicateWindow returns for how long the stream remembers message IDs.
+func (m *Machine) DuplicateWindow() time.Duration { return m.idWindow().length }
 
 // DuplicateSpan returns how far back the stream recognizes repeats at the given steady clock time.
 func (m *Machine) DuplicateSpan(steady int64) time.Duration {
-	oldest := len(m.ids.queue) - maxBoundedIDs
-	if oldest < m.ids.head || m.cfg.BoundedWindow() == 0 {
-		return m.cfg.Duplicates
+	w, oldest := m.idWindow(), len(m.ids.queue)-maxBoundedIDs
+	if oldest < m.ids.head || !w.bounded {
+		return w.length
 	}
-	return min(m.cfg.Duplicates, max(unboundedSpan, time.Duration(steady-m.ids.queue[oldest].time)))
+	return min(w.length, max(api.DefaultDuplicates, time.Duration(steady-m.ids.queue[oldest].time)))
 }

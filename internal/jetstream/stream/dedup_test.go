@@ -15,7 +15,8 @@ import (
 func windowOf(m *Machine) map[string]uint64 {
 	seqs := map[string]uint64{}
 	for id := range m.ids.byID {
-		seqs[id], _ = m.ids.lookup(id)
+		i, _ := m.ids.index(id)
+		seqs[id] = m.ids.queue[i].stored()
 	}
 	return seqs
 }
@@ -33,7 +34,7 @@ func sale(at int64, n int) []byte { return pub(at, "pos", "", HeaderMsgID, strco
 // wantRepeat checks that Known and Apply agree on whether a sale is a repeat.
 func wantRepeat(t *testing.T, m *Machine, at int64, n int, want bool) {
 	t.Helper()
-	seq, known := m.Known(header(HeaderMsgID, strconv.Itoa(n)), at)
+	seq, known := m.Known(header(HeaderMsgID, strconv.Itoa(n)), nil, at)
 	if r := apply(t, m, sale(at, n)); known != want || r.Duplicate != want || want && (seq != uint64(n) || r.Seq != seq) {
 		t.Errorf("sale %d: Known gives %d, %v, and Apply %d, %v", n, seq, known, r.Seq, r.Duplicate)
 	}

@@ -8,10 +8,11 @@ import (
 	"petiole/storage"
 )
 
-// When space is short, two kinds of messages can be evicted:
+// When space is short, three kinds of messages can be evicted:
 //
 //   - Spare messages: the hub already has them, and they stay only because their export has a keep
 //     duration.
+//   - The excess: unsent messages that the stream's limits would have removed; see [command.HoldExceeds].
 //   - Messages that the hub does not have yet, in a capture stream whose export is set to
 //     drop_oldest.
 //
@@ -22,13 +23,38 @@ import (
 // evicted because the hub already has it.
 const maxSpareSearch = 64
 
-// Spare reports whether an Evict record would remove anything, and returns the timestamp of the
+// Evictable reports whether the record c would remove anything, and returns the timestamp of the
 // stream's first message. now is a wall clock time.
-func (hs *Holds) Spare(unsent bool, now int64) (stored int64, ok bool) {
-	if _, ok = hs.nextSpare(now); !ok && unsent {
-		_, ok = hs.nextUnsent()
+func (m *Machine) Evictable(c command.Evict, now int64) (stored int64, ok bool) {
+	_, ok = m.nextEvictable(c, now)
+	return m.store.State().FirstTime, ok
+}
+
+// nextEvictable returns the message that the record c removes next.
+func (m *Machine) nextEvictable(c command.Evict, now int64) (seq uint64, ok bool) {
+	seq, ok = m.holds.nextSpare(now)
+	if !ok && c.Excess {
+		seq, ok = m.nextExcess(now)
 	}
-	return hs.store.State().FirstTime, ok
+	if !ok && c.Unsent {
+		seq, ok = m.holds.nextUnsent()
+	}
+	return seq, ok
+}
+
+// nextExcess returns the oldest message, if it is beyond the stream's limits, and stays only because an export
+// has not sent it.
+func (m *Machine) nextExcess(now int64) (uint64, bool) {
+	st, hs := m.store.State(), &m.holds
+	if st.Msgs == 0 || hs.guarded(st.First) {
+		return 0, false
+	}
+	if m.exceeds(&st, 0, 0) {
+		return st.First, hs.held(st.First, hs.exceedsFor)
+	}
+	first, ok := m.firstAging()
+	tooOld := ok && m.cfg.MaxAge > 0 && after(first.Time, m.cfg.MaxAge) <= now
+	return first.Seq, tooOld && hs.held(first.Seq, hs.exceedsFor) && !hs.guarded(first.Seq)
 }
 
 // SpareBytes estimates the size of the messages that the hub already has and that can be evicted. It

@@ -5,25 +5,35 @@ import (
 	"math"
 	"slices"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
 
 // guards reports whether an export protects the messages that its hub does not have yet from
 // removal by limits and max_age. For other exports, countLost counts such removals as losses.
-
 func guards(h *hold) bool { return h.Rules&command.HoldLimits != 0 }
 
 // guarded reports whether an export protects a message from removal by limits, because the hub does
 // not have it yet.
 func (hs *Holds) guarded(seq uint64) bool { return len(hs.list) > 0 && hs.held(seq, guards) }
 
+// exceedsFor reports whether the stream exceeds its limits rather than remove the export's unsent messages.
+func (hs *Holds) exceedsFor(h *hold) bool {
+	return h.Rules&command.HoldExceeds != 0 && hs.rules >= RulesSixth && hs.cfg.Storage != api.MemoryStorage && hs.cfg.Bucket() == ""
+}
+
+// outlastsLimits reports whether the limits must leave a message, because the hub does not have it yet.
+func (hs *Holds) outlastsLimits(seq uint64) bool {
+	return len(hs.list) > 0 && hs.held(seq, func(h *hold) bool { return guards(h) || hs.exceedsFor(h) })
+}
+
 // guardedFrom returns the first sequence that an export protects from maximum age, or
 // math.MaxUint64.
 func (hs *Holds) guardedFrom() uint64 {
 	from := uint64(math.MaxUint64)
 	for i := range hs.list {
-		if h := &hs.list[i]; (guards(h) || h.Rules.Keep() > 0) && !hs.firstRules() {
+		if h := &hs.list[i]; (guards(h) || hs.exceedsFor(h) || h.Rules.Keep() > 0) && !hs.firstRules() {
 			from = min(from, hs.firstHeld(h))
 		}
 	}

@@ -14,6 +14,7 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	if evict, ok := c.Evict(); ok {
 		return m.evict(evict, r)
 	}
+	m.noteLosses(c)
 	released, ok := m.holds.update(c)
 	if !ok {
 		return nil
@@ -70,10 +71,7 @@ func (m *Machine) evict(c command.Evict, r *Result) error {
 	}
 	before := m.store.State().Bytes
 	for r.Removed < m.removalBatch() && before-m.store.State().Bytes < c.Bytes {
-		seq, ok := m.holds.nextSpare(m.ages.wall)
-		if !ok && c.Unsent {
-			seq, ok = m.holds.nextUnsent()
-		}
+		seq, ok := m.nextEvictable(c, m.ages.wall)
 		if !ok {
 			break
 		}

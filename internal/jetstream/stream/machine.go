@@ -23,10 +23,10 @@ const (
 	KeyConfig   = "config"    // JSON of api.StreamConfig
 	KeyUID      = "uid"       // the stream's identity, 16 bytes
 	KeyLastID   = "lastid"    // message id of the last message
-	KeyWindow   = "window"    // latest time of the duplicate window: varint steady clock, varint wall clock
+	KeyWindow   = "window"    // latest time of the duplicate window: varint steady clock, varint wall clock, optional uvarint lostThrough
 	KeyAges     = "ages"      // the index of when messages were stored; see type ages
 	KeyEnded    = "ended"     // uvarints: the fast batches that ended because one of their messages was refused
-	PrefixDedup = "d/"        // followed by a message ID; value: uvarint sequence, varint time by the steady clock, optional uvarint payloadSum
+	PrefixDedup = "d/"        // followed by a message ID; value: uvarint sequence, varint time by the steady clock, optional uvarints sum and again
 	PrefixPos   = "i/"        // followed by edge "/" uid in hex; value: command.Position
 	PrefixPast  = "p/"        // followed by edge "/" uid in hex; value: list of command.IncarnationEnd
 	maxHeader   = 64*1024 - 1 // size limit of a header block, in bytes
@@ -37,6 +37,7 @@ type Result struct {
 	Kind      command.Kind
 	Seq       uint64     // Publish: sequence of the stored message, or of a duplicate's original
 	Duplicate bool       // Publish: the message ID is in the duplicate window; Produced: the message is a repeat, and Seq is 0
+	ReusedID  bool       // Publish, Batch: a stored message has taken the ID of an old one with another payload
 	Refused   *api.Error // the command was refused; nothing changed
 	Total     string     // Publish: the new total of a counter
 	Before    uint64     // Batch: number of the batch's messages that precede its last one, Seq
@@ -174,13 +175,9 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 		case key == KeyLastID:
 			m.lastID = string(value)
 		case key == KeyWindow:
-			at, n := binary.Varint(value)
-			wall, k := binary.Varint(value[max(n, 0):])
-			if n <= 0 || k <= 0 {
+			if !m.ids.decodeWindow(value) {
 				m.unreadable = append(m.unreadable, key)
-				break
 			}
-			m.ids.at, m.ids.wall = at, wall
 		case key == KeyAges:
 			if err := m.ages.decode(value); err != nil {
 				m.unreadable = append(m.unreadable, key)
@@ -206,14 +203,11 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 				m.unreadable = append(m.unreadable, key)
 			}
 		case strings.HasPrefix(key, PrefixDedup):
-			seq, n := binary.Uvarint(value)
-			t, k := binary.Varint(value[max(n, 0):])
-			if n <= 0 || k <= 0 {
+			if e, ok := decodeID(strings.Clone(key[len(PrefixDedup):]), value); ok {
+				saved = append(saved, e)
+			} else {
 				m.unreadable = append(m.unreadable, key)
-				break
 			}
-			sum, _ := binary.Uvarint(value[n+k:])
-			saved = append(saved, ddEntry{id: strings.Clone(key[len(PrefixDedup):]), seq: seq, time: t, sum: uint32(sum)})
 		case strings.HasPrefix(key, PrefixPos):
 			p := new(command.Position)
 			if err := p.Decode(value); err != nil {
@@ -568,7 +562,7 @@ func (m *Machine) Touch() {
 	m.index.touch()
 	m.schedules.timetable.touch()
 	m.ids.fresh = m.ids.head
-	m.ids.ticked = m.ids.at != 0
+	m.ids.ticked = m.ids.at != 0 || m.ids.lostThrough != 0
 }
 
 // TouchConfig makes the next Changes return the configuration and the UID.

@@ -472,7 +472,7 @@ func (m *Machine) put(p *prepared, r *Result) error {
 	}
 	r.Seq = p.msg.Seq
 	if p.h.msgID != "" && m.cfg.Duplicates > 0 { // a stream with sources may have no duplicate window
-		m.ids.add(dedupID(p.h.msgID), p.msg.Seq, m.ids.at, payloadSum(p.msg.Data))
+		r.ReusedID = m.rememberID(p) || r.ReusedID
 	}
 	if m.lastID != p.h.msgID {
 		m.lastID, m.dirtyLastID = p.h.msgID, true

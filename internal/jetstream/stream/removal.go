@@ -250,7 +250,7 @@ func (m *Machine) trim(subject string, below, n, most uint64) (removed uint64, d
 func (m *Machine) cutTotals(most uint64) (n uint64, done bool, err error) {
 	for ; ; n++ {
 		st := m.store.State()
-		if !m.exceeds(&st, 0, 0) || m.holds.guarded(st.First) {
+		if !m.exceeds(&st, 0, 0) || m.holds.outlastsLimits(st.First) {
 			return n, true, nil
 		}
 		if n == most {

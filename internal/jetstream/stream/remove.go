@@ -92,7 +92,7 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 	for left := m.removalBatch(); ; left-- {
 		st := m.store.State()
 		switch {
-		case !m.exceeds(&st, msgs, bytes), m.holds.guarded(st.First):
+		case !m.exceeds(&st, msgs, bytes), m.holds.outlastsLimits(st.First):
 			return nil
 		case left > 0:
 		case under:

@@ -24,9 +24,9 @@ func (m *Machine) Try(c command.Publish) (t Trial, err error) {
 // [Machine.Try]), because only a log record may change state.
 func (m *Machine) original(p *prepared) (seq uint64, known bool) {
 	if p.trial {
-		return m.Known(p.cmd.Header, p.cmd.Steady)
+		return m.repeated(p.h.msgID, p.cmd.Data, p.cmd.Steady)
 	}
 	m.ids.tick(p.cmd.Steady, p.cmd.Time)
-	m.ids.prune(&m.cfg)
-	return m.ids.lookup(dedupID(p.h.msgID))
+	m.ids.prune(m.idWindow())
+	return m.repeated(p.h.msgID, p.cmd.Data, m.ids.at)
 }
