@@ -9,7 +9,7 @@ import (
 // for each new command of the meta group or of streams. It must also be raised when an existing
 // command gets a new rule, such as a different way to place replicas. See "Versions" in the README
 // of package cluster.
-const Version = 8
+const Version = 9
 
 // Command is one change of the state. It is logged as JSON.
 type Command struct {
@@ -29,6 +29,7 @@ type Command struct {
 	Create       *Create     `json:",omitempty"`
 	Adopt        *Adopt      `json:",omitempty"`
 	Update       *Update     `json:",omitempty"`
+	Grow         *Grow       `json:",omitempty"`
 	Configured   *Configured `json:",omitempty"`
 	Delete       *Delete     `json:",omitempty"`
 	RemovePeer   *RemovePeer `json:",omitempty"`
@@ -92,6 +93,15 @@ type Update struct {
 	Limits  Limits
 	Leader  string // the node that leads the stream; it keeps its replica when the stream is scaled down
 }
+
+// Grow sets [Stream.Grows] for a stream with one replica that edges depend on. It needs GrowVersion.
+type Grow struct {
+	Key
+	Limits Limits
+}
+
+// GrowVersion is the first [Version] with the command Grow.
+const GrowVersion = 9
 
 // Configured reports a stream's actual configuration after its leader has processed revision Rev.
 type Configured struct {

@@ -88,6 +88,8 @@ func (t *step) run(c *Command) Result {
 		return t.adopt(c.Adopt)
 	case c.Update != nil:
 		return Result{Err: t.update(c.Update)}
+	case c.Grow != nil:
+		return Result{Err: t.grow(c.Grow)}
 	case c.Configured != nil:
 		return Result{Stale: !t.configured(c.Configured)}
 	case c.Delete != nil:

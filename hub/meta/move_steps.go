@@ -116,7 +116,7 @@ func (t *step) depart(m *Move, s *Stream, p *api.Placement) *api.Error {
 	if !s.Settled || s.Pending {
 		return refusal("the replicas or the configuration of stream %s are changing; try again when `hub status` shows it as current", m.Key)
 	}
-	m.Phase, m.Stream = Preparing, &Stream{Spec: s.Spec, Grows: s.Grows, Group: nextGroup(s.UID, max(s.Group, 1))}
+	m.Phase, m.Stream = Preparing, &Stream{Spec: s.Spec, Grows: s.Grows, Sized: s.Sized, Group: nextGroup(s.UID, max(s.Group, 1))}
 	m.Stream.Config.Placement = p
 	return nil
 }
@@ -133,7 +133,7 @@ func (t *step) removeCopies(s *Stream) {
 }
 
 func (t *step) arrive(m *Move, from *Stream, limits Limits) *api.Error {
-	s := &Stream{Spec: from.Spec, Grows: from.Grows, Group: from.Group}
+	s := &Stream{Spec: from.Spec, Grows: from.Grows, Sized: from.Sized, Group: from.Group}
 	if why := t.ArrivalObstacle(m.Key); why != "" {
 		return refusal("the new cluster %s", why)
 	}

@@ -46,8 +46,8 @@ func (s *State) repaired(v View, st *Stream) []string {
 	p := s.mover(v, st)
 	nodes := slices.DeleteFunc(st.Nodes(), func(name string) bool { return !s.Node(name).Accepts() })
 	want := st.Config.Replicas
-	if st.Grows && want < grownReplicas && len(p.fill(nodes, grownReplicas)) == grownReplicas {
-		want = grownReplicas
+	if st.Grows && want < GrownReplicas && len(p.fill(nodes, GrownReplicas)) == GrownReplicas {
+		want = GrownReplicas
 	}
 	nodes = p.fill(nodes, want)
 	for _, name := range present { // a draining node keeps the replicas that no other node can take

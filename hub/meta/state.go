@@ -133,6 +133,8 @@ type Stream struct {
 	Refusal   *api.Error `json:",omitempty"`
 	// Grows means that the stream is scaled to three replicas once there are enough nodes.
 	Grows bool `json:",omitempty"`
+	// Sized means that the command Grow has been applied, or that a client has lowered the replicas to one.
+	Sized bool `json:",omitempty"`
 
 	// Group is the ID of the stream's Raft group. It is 0 for an unreplicated (local) stream, which
 	// has one replica and no Raft group.

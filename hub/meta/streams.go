@@ -11,7 +11,8 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-const grownReplicas = 3
+// GrownReplicas is the number of replicas to which a stream grows.
+const GrownReplicas = 3
 
 func grows(cfg *api.StreamConfig) bool {
 	return cfg.Replicas == 1 && (cfg.Metadata[api.MetaIngest] == "true" || cfg.Metadata[api.MetaGrow] == "true")
@@ -20,7 +21,7 @@ func grows(cfg *api.StreamConfig) bool {
 // PlannedReplicas returns how many replicas a stream gets if there are enough nodes.
 func PlannedReplicas(cfg *api.StreamConfig) int {
 	if grows(cfg) {
-		return grownReplicas
+		return GrownReplicas
 	}
 	return cfg.Replicas
 }
@@ -40,7 +41,7 @@ func (t *step) create(c *Create) Result {
 		return Result{Err: err}
 	}
 	if old := t.Stream(c.Account, c.Config.Name); old != nil {
-		if old.Grows && grows(&c.Config) {
+		if old.Grows && (grows(&c.Config) || old.Sized && c.Config.Replicas == 1) { // programs create their streams at each start
 			c.Config.Replicas = old.Config.Replicas
 		}
 		if !requests.SameConfig(&old.Config, &c.Config) {
@@ -57,7 +58,7 @@ func (t *step) create(c *Create) Result {
 	s := &Stream{Spec: c.Spec, ConfigRev: t.Rev, MembersRev: t.Rev, Grows: grows(&c.Config), Blank: true}
 	p := placement{State: t.State, View: t.view, config: &s.Config, near: c.Near}
 	if s.Grows {
-		s.Config.Replicas = max(len(p.fill(nil, grownReplicas)), 1)
+		s.Config.Replicas = max(len(p.fill(nil, GrownReplicas)), 1)
 	}
 	if err := t.checkLimits(s.Account, &s.Config, nil, c.Limits); err != nil {
 		return Result{Err: err}
@@ -134,7 +135,30 @@ func (t *step) update(c *Update) *api.Error {
 	s := old.clone()
 	t.setConfig(s, cfg)
 	s.Grows = cfg.Replicas == old.Config.Replicas && (old.Grows || grows(cfg) && !grows(&old.Config))
+	s.Sized = s.Sized || t.Version >= GrowVersion && cfg.Replicas == 1 && old.Config.Replicas > 1
 	t.assign(s, nodes)
+	t.store(s)
+	return nil
+}
+
+// MayGrow reports whether the stream has one replica only because no client has asked for more.
+func (s *Stream) MayGrow() bool {
+	return s.Config.Replicas == 1 && !s.Grows && !s.Sized && !grows(&s.Config)
+}
+
+// grow leaves the new replicas to the command Repair.
+func (t *step) grow(c *Grow) *api.Error {
+	old := t.streams.Get(c.path())
+	if old == nil || !old.MayGrow() {
+		return nil
+	}
+	grown := old.Config
+	grown.Replicas = GrownReplicas
+	if err := cmp.Or(t.Move(old.Key()).Refusal(), t.checkLimits(c.Account, &grown, old, c.Limits)); err != nil {
+		return err
+	}
+	s := old.clone()
+	s.Grows, s.Sized = true, true
 	t.store(s)
 	return nil
 }
