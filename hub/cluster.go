@@ -17,6 +17,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/health"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/storagetool"
@@ -86,7 +87,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	}
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
-		n.Engine.RequireOrigin(needsOrigin(n, nil))
+		n.Engine.RequireOrigin(needsOrigin(n))
 	}
 	return nil
 }
@@ -216,6 +217,14 @@ func (m *clusterMember) Removed() error { return m.node.Cluster.Removed() }
 func gatewayOf(n *app.Node) *gateway.Gateway {
 	if member := clusterNode(n); member != nil {
 		return member.Gateway
+	}
+	return nil
+}
+
+// ungrownStreams is [edgepool.Member.Conditions] for any hub.
+func ungrownStreams(n *app.Node) health.List {
+	if member := clusterNode(n); member != nil && member.Edges != nil {
+		return member.Edges.Conditions()
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package hub
 import (
 	"context"
 
+	"petiole/internal/fleet/plan"
+
 	"petiole/hub/commands/explain"
 	"petiole/hub/commands/overview"
 	"petiole/hub/commands/planning"
@@ -37,7 +39,7 @@ func openStores(n *app.Node, invited *devices.Registry) (*ingest.Targets, *devic
 		_, err := invited.Find(edge)
 		return err != nil
 	}
-	n.Engine.RequireOrigin(needsOrigin(n, nil))
+	n.Engine.RequireOrigin(needsOrigin(n))
 	return ingest.New(ingest.Options{Engine: n.Engine, Revoked: revoked, Refilled: reportRefill(n), Log: n.Log}), invited, nil
 }
 
@@ -48,6 +50,17 @@ func registryOf(n *app.Node) *devices.Registry {
 	}
 	if e, ok := n.Edges().(edgeServer); ok {
 		return e.invited
+	}
+	return nil
+}
+
+// targetsOf is like registryOf, for the streams that edges fill.
+func targetsOf(n *app.Node) *ingest.Targets {
+	if member := clusterNode(n); member != nil && member.Edges != nil {
+		return member.Edges.Targets
+	}
+	if e, ok := n.Edges().(edgeServer); ok {
+		return e.targets
 	}
 	return nil
 }
@@ -133,4 +146,13 @@ func (s singleScope) Readers(streams []fleet.Stream) []edges.Reader {
 
 func (s singleScope) Outlines(streams []fleet.Stream) []edges.Outline {
 	return edges.Outlines(s.engine, streams)
+}
+
+// needsOrigin returns the function that reports whether exports to a stream get origin headers. Buckets and object
+// stores go without, unless `deliver` or head office needs the name of the edge.
+func needsOrigin(n *app.Node) func(account, stream string) bool {
+	return func(account, stream string) bool {
+		c := n.Config()
+		return !plan.HasKeys(stream) || c.Uplink != nil || c.Deliver.Overlaps(account, stream, ">")
+	}
 }

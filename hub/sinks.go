@@ -1,12 +1,16 @@
 package hub
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	"petiole/internal/access/accounts"
+	"petiole/internal/fleet/plan"
 
 	"petiole/hub/sink"
 	"petiole/hub/sink/files"
@@ -56,9 +60,6 @@ func (s *sinks) apply() {
 		next = append(next, e)
 	}
 	s.entries.Store(&next)
-	if s.node.Engine != nil {
-		s.node.Engine.RequireOrigin(needsOrigin(s.node, next))
-	}
 }
 
 // reloaded is [app.Hooks.Reloaded], which also runs if a stopping node refuses a reload.
@@ -123,10 +124,11 @@ func (s *sinks) start(c *config.Sink) (*sink.Sink, error) {
 	o := sink.Options{
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
 		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
-		Config:  streamsOf(n).Config,
-		Books:   func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
-		Awaited: func(m sink.Erasable) string { return s.awaited(c, m) },
-		History: erasureHistory{n, c},
+		Config:   streamsOf(n).Config,
+		Books:    func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
+		Awaited:  func(m sink.Erasable) string { return s.awaited(c, m) },
+		History:  erasureHistory{n, c},
+		Prefixes: func(edge string) []string { return prefixesOf(n, c, edge) },
 		Planned: func() bool {
 			registry := registryOf(n)
 			return registry != nil && registry.PlansFor(c.Account, c.Stream)
@@ -138,11 +140,31 @@ func (s *sinks) start(c *config.Sink) (*sink.Sink, error) {
 	return sink.Start(o), nil
 }
 
+// prefixesOf is [sink.Options.Prefixes]. An edge's own file may set a prefix, or extend that of its plan.
+func prefixesOf(n *app.Node, c *config.Sink, edge string) (list []string) {
+	if targets := targetsOf(n); targets != nil {
+		list = targets.Prefixes(cmp.Or(c.Account, accounts.Global), c.Stream, edge)
+	}
+	registry := registryOf(n)
+	if registry == nil {
+		return list
+	}
+	d, _ := registry.Device(edge) // an edge with a login has no plan
+	feeders := streamsOf(n).Feeders(c.Account, c.Stream)
+	for _, x := range plan.WithUnreduced(d.Exports) {
+		if d.Account == c.Account && slices.Contains(feeders, x.To) {
+			list = append(list, x.Prefix)
+		}
+	}
+	return list
+}
+
 func newDestination(c *config.Sink, m app.Machine) (sink.Destination, error) {
 	if c.Postgres != "" {
 		return postgres.New(postgres.Options{
 			URL: c.Postgres, Schema: c.Schema, Table: c.Table, Network: m.Network,
 			Deduplicate: c.Deduplicate, AcrossEdges: c.AcrossEdges, Remember: c.Remember,
+			DeduplicateByDefault: c.DeduplicateByDefault, RememberByDefault: c.RememberByDefault,
 		})
 	}
 	return files.New(files.Options{Directory: c.Directory, Every: c.Every, Disk: m.Disk, Now: m.Now})

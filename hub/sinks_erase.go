@@ -99,7 +99,7 @@ func (s *sinks) clusterErase(ctx context.Context, req sink.EraseRequest) eraseAn
 	return a
 }
 
-// callErase asks a node or a cluster. One that lacks the service has no sink with the setting remember.
+// callErase asks a node or a cluster. One that lacks the service has no sink into a table.
 func callErase(ctx context.Context, via mesh.Caller, kind, peer string, req sink.EraseRequest) eraseAnswer {
 	a, err := mesh.CallJSON[eraseAnswer](ctx, via, peer, eraseService, req)
 	if err != nil && !errors.Is(err, peering.ErrNoService) {
@@ -162,7 +162,7 @@ func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
 		case slices.Contains(related, o.Stream):
 			names = append(names, destinationLabel(o))
 		case o.Postgres != "" && !o.Remember: // the SQL may have changed its rows too
-			names = append(names, fmt.Sprintf("stream %s (%s has no `remember`)", o.Stream, destinationLabel(o)))
+			names = append(names, fmt.Sprintf("stream %s (%s has `remember: false`)", o.Stream, destinationLabel(o)))
 		}
 	}
 	names = append(names, s.deliveredCopies(c.Account, related)...)

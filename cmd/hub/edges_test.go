@@ -47,7 +47,7 @@ func TestTable(t *testing.T) {
 	want := `
 1 silent, 1 behind, 1 in step
 EDGE     STATE       EXPORT          BEHIND           OLDEST  RATE  LEFT   LOST   DISK FREE  CLOCK   LINK  ROUND TRIP  VERSION  ADDRESS         LAST MESSAGE  TO DO
-store-3  silent 9 h  SALES           7                -       -     -      1,000  -          -       -     -           -        -               -             Raise the limit for SALES: 1,000 messages have been dropped. Resend only what is lost, with new IDs.
+store-3  silent 9 h  SALES           7                -       -     -      1,000  -          -       -     -           -        -               -             Raise the limit for SALES: 1,000 messages have been dropped. Let the publishers send their journals again.
                                                                                                                                                               Call the shop: are the router and the machine switched on?
 store-2  behind 1 h  pos.> to SALES  1,200 (4.0 KiB)  1 h     11/s  2 min  -      1.0 GiB    +3 min  TCP   80ms        1.2      192.0.2.2:4711  -             Look at the export to SALES: it is sealed.
                      STOCK           -                -       -     -      -
@@ -65,8 +65,8 @@ store-1  in step     SALES           -                -       2/s   -      -    
 1 silent, 1 behind, 1 in step
 EDGE     STATE       WAITING     LAST MESSAGE  VERSION
 store-3  silent 9 h  at least 7  -             -
-  Messages were lost. Raise the limit for SALES: 1,000 messages have been dropped. Resend only what
-    is lost, with new IDs.
+  Messages were lost. Raise the limit for SALES: 1,000 messages have been dropped. Let the
+    publishers send their journals again.
   The edge is not linked. Call the shop: are the router and the machine switched on?
 store-2  behind 1 h  1,200       -             1.2
 `

@@ -19,7 +19,7 @@ func TestOptionsFollowTheirEntries(t *testing.T) {
 		"--export a.>=A --keep 1d --up u --export b.>=B --keep 2d":              "export a.>=A (keep 1d)|export b.>=B (keep 2d)|up u",
 		"--down d,e --priority low --up u --priority high":                      "up u (priority high)|down d (priority low)|down e (priority low)",
 		"--export a.>=A --prefix p --down d --prefix q":                         "export a.>=A (prefix p)|down d (prefix q)",
-		"--import KV_A --protect --import B --protect=false":                    "import KV_A (protect)|import B",
+		"--import KV_A --protect --import B --protect=false":                    "import KV_A (protect)|import B (protect false)",
 		"--import KV_N --as P --import J --as K":                                "import KV_N (as KV_P)|import J (as K)",
 		"--export a.>=A --export a.b=B --inside":                                "export a.>=A (except a.b)|export a.b=B",
 	} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub/commands/planning"
 	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/cli"
@@ -25,10 +26,11 @@ type derivedPassword struct {
 	Password string `json:"password"`
 }
 
-func fleetSecretCommand() *cobra.Command {
+func fleetSecretCommand(f *cli.Flags) *cobra.Command {
 	var (
 		users     []string
 		namesFile string
+		force     bool
 	)
 	c := &cobra.Command{
 		Use:   "secret FILE --user USER [SHOP...]",
@@ -59,7 +61,11 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 					shops = append(shops, n.Name)
 				}
 			}
-			rows, err := derivePasswords(cmd, args[0], shops, users)
+			secret, err := readKey(cmd, args[0], func(s *logins.Secret) bool { return force || hubHas(cmd, f, s) })
+			if err != nil {
+				return app.Exit(app.ExitConfig, err)
+			}
+			rows, err := derivePasswords(secret, shops, users)
 			if err != nil {
 				return app.Exit(app.ExitConfig, err)
 			}
@@ -71,6 +77,7 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 	}
 	c.Flags().StringSliceVar(&users, "user", nil, "the `users`, with commas between them")
 	c.Flags().StringVar(&namesFile, "names", "", "read the shops from this `file`, as \"hub invite\" does")
+	c.Flags().BoolVar(&force, "force", false, "take a weak secret")
 	return c
 }
 
@@ -101,7 +108,8 @@ func warnOfSecret(cmd *cobra.Command, what, remedy string) {
 	cli.WriteLines(cmd.ErrOrStderr(), cmd.Root().Name()+": warning: ", []string{what + "; " + remedy})
 }
 
-func derivePasswords(cmd *cobra.Command, path string, shops, users []string) (rows []derivedPassword, _ error) {
+// readKey reads a secret from which passwords can be derived. It must not be weak, unless it is excused.
+func readKey(cmd *cobra.Command, path string, excused func(*logins.Secret) bool) (*logins.Secret, error) {
 	secret, err := config.ReadSecret(path)
 	if err != nil {
 		return nil, err
@@ -109,9 +117,24 @@ func derivePasswords(cmd *cobra.Command, path string, shops, users []string) (ro
 	if secret.IsHash() {
 		return nil, fmt.Errorf("%s has a password hash, so nothing is derived: the password is the one from which it was made", path)
 	}
+	if secret.IsWeak() && !excused(secret) {
+		return nil, fmt.Errorf("%s %s: %s, or add --force if devices have its passwords already", path, logins.Weakness, logins.MakeSecret)
+	}
 	if what, remedy := secret.Doubt(); what != "" {
 		warnOfSecret(cmd, path+" "+what, remedy)
 	}
+	return secret, nil
+}
+
+// hubHas reports whether a hub answers that it has stored the secret.
+func hubHas(cmd *cobra.Command, f *cli.Flags, secret *logins.Secret) (has bool) {
+	ask := &cobra.Command{} // without --user, which would pass for the server's flag of that name
+	ask.Flags().AddFlagSet(cmd.InheritedFlags())
+	ask.SetContext(cmd.Context())
+	return f.Do(ask, planning.HasSecretCommand, secret.Text(), &has) == nil && has
+}
+
+func derivePasswords(secret *logins.Secret, shops, users []string) (rows []derivedPassword, _ error) {
 	for _, shop := range shops {
 		for _, typed := range users {
 			user, err := plan.Expand(typed, shop)

@@ -41,8 +41,6 @@ http_default: "127.0.0.1:8223"
 edges { listen: "0.0.0.0:7423" }
 
 # A sink writes a stream into a PostgreSQL table of the same name, which it creates.
-# Add "remember: true" to a sink if people correct or void its rows. A trigger then records
-# their changes in the table petiole_changes, and no refill or restore of the hub undoes them.
 `
 
 // setup is what `hub init` is asked for.
@@ -105,7 +103,7 @@ func (s *setup) sinks() string {
 	url := invite.Literal(cmp.Or(s.postgres, "postgres://USER@localhost/DATABASE"))
 	lines := []string{"sinks: ["}
 	for _, x := range s.exports {
-		line := fmt.Sprintf("  { stream: %s, deduplicate: true, postgres: %s }", invite.Literal(x.To), url)
+		line := fmt.Sprintf("  { stream: %s, postgres: %s }", invite.Literal(x.To), url)
 		if !slices.Contains(lines, line) {
 			lines = append(lines, line)
 		}
@@ -124,9 +122,7 @@ func (s *setup) fleet() string {
 		x.Prefix = "{name}"
 		all.Exports = append(all.Exports, x)
 	}
-	edit := devices.Edit{Defaults: plan.Recommended()}
-	edit.FillDefaults(all.Exports, nil)
-	return fleetfile.Format([]devices.Group{all}, 0, edit.Defaults)
+	return fleetfile.Format([]devices.Group{all}, 0)
 }
 
 // checkFirstFiles reads the new files as the hub will. Its error names the flag at fault.
@@ -171,7 +167,7 @@ Apply the fleet file, and invite an edge:
   %[1]s invite store-1
 On the edge's machine, run the printed line, and start the edge:
   %[2]s join TOKEN
-  %[2]s -a 127.0.0.1 &
+  %[2]s &
 Publish there with any NATS client, on port 4222. See here what arrives:
   %[1]s tail %[3]s
 Once messages arrive, limit each stream, or it fills the hub's disk:

@@ -12,7 +12,6 @@ import (
 	"petiole/hub/commands"
 	"petiole/hub/commands/planning"
 	"petiole/hub/commands/upkeep"
-	"petiole/hub/devices"
 	"petiole/internal/app"
 	"petiole/internal/cli"
 	"petiole/internal/config"
@@ -180,20 +179,14 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	rights.Account = i.Account
 	i.Rights, i.Expected = rights, i.given.expect
 	i.Options = i.given.options()
-	pauseBeforeHarm(cmd, &i.Intent, func() []devices.Harm {
-		var trial planning.InviteResponse
-		_ = f.Do(cmd, i.Command(), &i.InviteRequest, &trial) // the real request reports the error
-		return trial.Harms
-	})
 	var got planning.InviteResponse
 	if err := f.Do(cmd, i.Command(), &i.InviteRequest, &got); err != nil {
 		return err
 	}
 	cli.WriteLines(cmd.ErrOrStderr(), "hub: ", append(rights.RuleBypasses(), got.Warnings...))
-	writeAdvice(cmd, got.Advice)
 	writeSignedFrom(cmd.ErrOrStderr(), "hub: ", got.ClosedFrom, time.Local)
 	writeHarms(cmd.ErrOrStderr(), "hub: ", change.Warnings(got.Harms))
-	writeOutcome(cmd, i.Intent, got.Harms, "correct the command and repeat it")
+	writeOutcome(cmd, i.Intent)
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
 		return cli.WriteJSON(cmd.OutOrStdout(), got)
 	}

@@ -49,8 +49,9 @@ func (r *rightsFlags) checkOptions() error {
 		if v.IsNil() || o.Key == "prefix" || slices.ContainsFunc(entriesOf[flagOf(o)], named) {
 			continue
 		}
-		// A script may pass --origin=false or an empty --keep to every command.
-		if !v.Elem().IsZero() || r.flags.Lookup(flagOf(o)).Value.Type() == parsedType {
+		// A script may pass --protect=false or --keep none to every command.
+		off := v.Elem().IsZero() || v.Elem().Interface() == plan.Off || v.Elem().Interface() == string(plan.NoKeep)
+		if !off || r.flags.Lookup(flagOf(o)).Value.Type() == parsedType {
 			return errNoEntry(flagOf(o), o.Kinds)
 		}
 	}
@@ -58,7 +59,7 @@ func (r *rightsFlags) checkOptions() error {
 }
 
 // namedTogether lists the flags that share one error.
-var namedTogether = [][]string{{"origin", "keep", "on-full", "outbox"}, {"duplicate-window", "inside"}, {"protect", "deliver"}}
+var namedTogether = [][]string{{"keep", "on-full", "outbox"}, {"duplicate-window", "inside"}, {"protect", "deliver"}}
 
 func errNoEntry(flag string, kinds plan.Kinds) error {
 	what := "--" + flag + " applies"

@@ -21,7 +21,7 @@ import (
 func TestPageInventory(t *testing.T) {
 	site.Run(t, 1, func(s *site.Site) {
 		north, south := s.AddHubs("north", "a", "b", "c"), s.AddHubs("south", "d")[0]
-		const gateway = `gateway { name: %s, port: 7222, gateways: [{ name: north, urls: ["a:7222"] }, { name: south, urls: ["d:7222"] }] }`
+		const gateway = `gateway { name: %s, port: 7222, authorization { user: node, password: secret }, gateways: [{ name: north, urls: ["a:7222"] }, { name: south, urls: ["d:7222"] }] }`
 		hooks := make([]atomic.Pointer[app.Hooks], len(north))
 		for i, m := range north {
 			p := hub.Program()

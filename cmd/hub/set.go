@@ -66,19 +66,11 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			if req.Expect != nil && e.Remove {
 				req.Expect, e.PerExport = &plan.Expect{}, nil
 			}
-			pauseBeforeHarm(cmd, &req.Intent, func() []devices.Harm {
-				var trial []planning.SetResult
-				_ = f.Do(cmd, req.Command(), &req, &trial) // the real request reports the error
-				return harmsOf(trial)
-			})
 			var results []planning.SetResult
 			if err := f.Do(cmd, req.Command(), &req, &results); err != nil {
 				return err
 			}
-			defer writeOutcome(cmd, req.Intent, harmsOf(results), "run `hub fleet undo`")
-			for _, r := range results {
-				writeAdvice(cmd, r.Advice)
-			}
+			defer writeOutcome(cmd, req.Intent)
 			if asJSON {
 				writeHarms(cmd.ErrOrStderr(), "", change.Warnings(harmsOf(results)))
 				return cli.WriteJSON(cmd.OutOrStdout(), results)

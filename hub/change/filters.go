@@ -60,8 +60,8 @@ func reprefixed(u *devices.Updated) iter.Seq2[plan.Export, plan.Export] {
 	}
 }
 
-// renaming warns of a new prefix that hides repeats from a sink, which compares whole subjects. A site knows neither
-// the sinks nor the filters of head office.
+// renaming warns of a new prefix that hides repeats from a sink. Only a table knows former prefixes, and only those of
+// direct edges. A site knows neither the sinks nor the filters of head office.
 func (j *judge) renaming(u *devices.Updated) []string {
 	if u.Key == "" || j.Undoes != nil {
 		return nil
@@ -73,10 +73,10 @@ func (j *judge) renaming(u *devices.Updated) []string {
 		case use.Exported:
 			return []string{
 				change + ", which head office reads. First see that its consumers, `deliver` and bridges take the new subjects.",
-				"A sink with `deduplicate` no longer recognizes the earlier messages.", repeats,
+				"Its sinks no longer recognize the earlier messages.", repeats,
 			}
-		case use.Deduplicated:
-			return []string{change + ", so `deduplicate` no longer recognizes its earlier messages.", repeats}
+		case use.Files, use.Sink && j.Reports[u.Key] != nil && j.Reports[u.Key].Site:
+			return []string{change + ", so a sink no longer recognizes its earlier messages.", repeats}
 		}
 	}
 	return nil

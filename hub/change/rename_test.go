@@ -14,7 +14,7 @@ func TestOnlyANewNameDeletesAProtectedCopy(t *testing.T) {
 	} {
 		var u devices.Updated
 		u.Key, u.Imports = "joined", []plan.Import{next}
-		u.Before.Imports = []plan.Import{{Stream: "KV_NORTH", As: "KV_P", Protect: true}}
+		u.Before.Imports = []plan.Import{{Stream: "KV_NORTH", As: "KV_P", Protect: plan.On}}
 		if err := endedImport(&u, nil); (err != nil) != deletes {
 			t.Errorf("%s as %s: %v", next, next.Name(), err)
 		}

@@ -36,7 +36,7 @@ type Edit struct {
 	NoRetain        *bool            `json:"no_retain,omitempty"`
 	Schedule        *plan.Schedule   `json:"schedule,omitempty"`
 	MaxBytes        *plan.Volume     `json:"max_bytes,omitempty"`
-	Protect         *bool            `json:"protect,omitempty"`
+	Protect         *plan.Switch     `json:"protect,omitempty"`
 	Deliver         *bool            `json:"deliver,omitempty"`
 	As              *string          `json:"as,omitempty"`
 	RawTo           *string          `json:"raw_to,omitempty"`
@@ -51,9 +51,6 @@ type Edit struct {
 	PerLive   []Edit `json:"per_live,omitempty"`
 	// Expect is set only in PerExport.
 	Expect *plan.Expect `json:"expect,omitempty"`
-
-	// Defaults apply to the exports that the edit adds. The hub sets them.
-	Defaults plan.ExportDefaults `json:"-"`
 }
 
 // Prefixed returns the edit's entries with the prefixes that it names, and with their placeholders.
@@ -271,7 +268,6 @@ func (e *Edit) addExports(r, given *Rights) {
 		if options.RawTo != nil || x.Reduce == "" { // it ends with the rule
 			x.RawTo = named.RawTo
 		}
-		x.ExportSettings = e.withDefaults(k, x, before)
 		if named.Parent() != "" && x.OmitParent() != "" {
 			named.Subjects = x.Subjects // another export may keep the parent
 		}

@@ -6,7 +6,6 @@ import (
 
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/fleet/plan"
 )
 
 // Proposal is a change of rights that the registry has checked, but not yet stored.
@@ -15,9 +14,7 @@ type Proposal struct {
 	Updates []Updated // for an invitation, Before has the rights of the name's device, if it has one
 	// NextGroups are the groups after the change.
 	NextGroups []Group
-	// Defaults and NextDefaults are the defaults of exports before and after the change.
-	Defaults, NextDefaults plan.ExportDefaults
-	// Hours and NextHours are likewise the calendars.
+	// Hours and NextHours are the calendars before and after the change.
 	Hours, NextHours []hours.Entry
 	// Secrets are those after the change. They are nil for an invitation.
 	Secrets logins.Secrets
@@ -42,7 +39,7 @@ func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
 		return nil, nil
 	}
 	p.Groups, p.Harms, p.laggards = s.fleet.groups, s.fleet.allHarms(), s.fleet.laggards
-	p.Defaults, p.Hours = s.fleet.defaults, s.fleet.hours.Entries
+	p.Hours = s.fleet.hours.Entries
 	for name, d := range s.devices.all() {
 		if !d.Revoked.IsZero() {
 			p.Revoked = append(p.Revoked, name)

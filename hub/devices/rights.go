@@ -117,8 +117,8 @@ func (r *Rights) Validate() error {
 	}
 	for i, x := range r.Exports {
 		for _, other := range r.Exports[:i] {
-			if other.To == x.To && (other.Prefix != x.Prefix || other.Origin != x.Origin) { // exports to the same stream must agree, because the hub enforces one prefix and one origin setting per stream
-				return fmt.Errorf("the exports %q and %q go to one stream, so they need the same prefix and origin; set both in one command", other, x)
+			if other.To == x.To && other.Prefix != x.Prefix { // the hub enforces one prefix for each stream
+				return fmt.Errorf("the exports %q and %q go to one stream, so they need the same prefix; set both in one command", other, x)
 			}
 		}
 	}

@@ -66,6 +66,8 @@ func (s *state) addSecrets(groups []Group, u *Update, targets []Target) (changes
 			case err != nil:
 				return nil, SecretError{fmt.Errorf("the secret %s: %w", name, err)}
 			case stored != nil && stored.Text() == secret.Text():
+			case secret.IsWeak() && !u.TakeWeak && !s.secrets.Has(secret.Text()):
+				return nil, SecretError{fmt.Errorf("the secret %s %s: %s, or add --force if devices have its passwords already", name, logins.Weakness, logins.MakeSecret)}
 			case stored == nil, secret.DropsName(stored), u.Disputed != nil && u.Disputed(name, targets):
 				changes = append(changes, entry(secretKey+name, secret.Text()))
 			default:

@@ -379,9 +379,10 @@ func TestStreamMovesToAnotherCluster(t *testing.T) {
 	})
 }
 
+// A stream with one replica grows by itself. One that a client has sized stays as it is.
 func TestTargetWithFewReplicasGetsAWarning(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
-		for replicas, warns := range map[int]bool{1: true, 3: false} {
+		for replicas, warns := range map[int]bool{1: false, 2: true, 3: false} {
 			name := fmt.Sprint("R", replicas)
 			must(r.js(0).CreateStream(t.Context(), jetstream.StreamConfig{Name: name, Replicas: replicas}))
 			if w := r.Nodes[0].Node.Edges.TargetWarning(t.Context(), "$G", name); strings.Contains(w, "--replicas 3") != warns {

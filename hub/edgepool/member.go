@@ -8,6 +8,7 @@
 //	the fleet        is tracked by one node, which polls the rest   owner.go, fleet.go, hub/edges
 //	books            are kept by the same node                      books.go, hub/edges
 //	releases         are files that each node copies                releases.go, hub/rollout
+//	their streams    grow to three replicas                         growth.go
 //	nodes            poll each other, and balance their edges       nodes.go, spread.go
 //
 // Every node with JetStream is a [Member], because it may lead a stream that edges write to. A node
@@ -99,7 +100,8 @@ type Member struct {
 
 	describe atomic.Pointer[func() fleet.Node]
 	surveyed atomic.Pointer[survey]
-	wanted   chan struct{} // a signal to poll the other nodes for their state again
+	ungrown  atomic.Pointer[health.List] // see [Member.Conditions]
+	wanted   chan struct{}               // a signal to poll the other nodes for their state again
 }
 
 // NewMember registers the services. The mesh must not be started yet.
@@ -151,6 +153,7 @@ func (m *Member) Start() {
 	m.work.follow(func(context.Context) error { return m.Devices.Refresh() })
 	m.work.follow(m.Devices.Adopt)
 	m.work.wg.Go(m.keepSurvey)
+	m.work.wg.Go(m.keepGrowing)
 }
 
 func (m *Member) revoked(edge string) bool {

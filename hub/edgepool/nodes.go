@@ -27,6 +27,7 @@ type nodeState struct {
 	URLs    []string     `json:"urls,omitempty"`    // the URLs at which edges reach the node; empty if other nodes must not move edges to it
 	Refused []fleet.Edge `json:"refused,omitempty"` // see [link.Hub.RefusedEdges]
 	Peers   []string     `json:"peers,omitempty"`   // the nodes that it reaches
+	Left    *int64       `json:"left,omitempty"`    // the unused bytes of its max_file, if it has one
 
 	// Only a node's own state has these: the nodes that others reach and it does not, in this survey
 	// and also in the one before.
@@ -43,6 +44,9 @@ func (m *Member) SetDescribe(fn func() fleet.Node) { m.describe.Store(&fn) }
 func (m *Member) serveNodes() {
 	mesh.ServeJSON(m.o.Mesh, serviceNode, func(context.Context, any) (s nodeState, _ error) {
 		s.Node = (*m.describe.Load())()
+		if left, limited := m.o.Engine.StoreLeft(); limited {
+			s.Left = &left
+		}
 		for _, p := range m.o.Mesh.Peers() {
 			s.Peers = append(s.Peers, p.Name)
 		}

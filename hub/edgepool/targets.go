@@ -21,7 +21,7 @@ func (m *Member) TargetWarning(ctx context.Context, account, stream string) stri
 		return ""
 	}
 	state := m.o.Cluster.State()
-	if s := state.Stream(account, stream); s != nil && s.Config.Replicas < ingest.SafeReplicas && len(state.Nodes) >= ingest.SafeReplicas {
+	if s := state.Stream(account, stream); s != nil && !s.MayGrow() && !s.Grows && s.Config.Replicas < ingest.SafeReplicas && len(state.Nodes) >= ingest.SafeReplicas {
 		return fmt.Sprintf("stream %s has fewer than three replicas, so the export depends on a single node: run `nats stream edit %[1]s --replicas 3`, and check its placement", stream)
 	}
 	return ""

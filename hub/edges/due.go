@@ -110,7 +110,7 @@ func alike(a, b fleet.Export) bool {
 	sameState := a.Error == b.Error && a.Epoch == b.Epoch && a.Accepted == b.Accepted && a.Census == b.Census
 	x, y := a.Counts(), b.Counts()
 	sameLosses := a.Lost == b.Lost && x.Refused.Msgs == y.Refused.Msgs && x.Reused.Msgs == y.Reused.Msgs
-	sameExcess := x.Surplus.Msgs == y.Surplus.Msgs && x.Stale.Msgs == y.Stale.Msgs
+	sameExcess := x.Surplus.Msgs == y.Surplus.Msgs && x.Stale.Msgs == y.Stale.Msgs && x.Renumbered.Msgs == y.Renumbered.Msgs
 	sameReadings := x.Readings.Unmatched == y.Readings.Unmatched &&
 		x.Readings.Unreadable.Msgs == y.Readings.Unreadable.Msgs &&
 		x.Readings.Doubtful.Msgs == y.Readings.Doubtful.Msgs

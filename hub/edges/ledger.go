@@ -177,7 +177,7 @@ func own(x *fleet.Export) fleet.Ledger {
 	}
 	readings := fleet.Readings{Unreadable: l.Readings.Unreadable, Doubtful: l.Readings.Doubtful, Resumed: l.Readings.Resumed}
 	return fleet.Ledger{
-		Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused,
+		Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused, Renumbered: l.Renumbered,
 		Surplus: l.Surplus, Stale: l.Stale, Readings: readings,
 	}
 }

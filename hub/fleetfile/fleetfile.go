@@ -18,9 +18,9 @@ import (
 type File struct {
 	Groups    []devices.Group `json:"groups"`
 	Positions []string        `json:"positions,omitempty"` // file and line of each group
-	// Defaults are already filled into the groups.
-	Defaults plan.ExportDefaults `json:"export_defaults,omitzero"`
-	Hours    []hours.Entry       `json:"hours,omitempty"`
+	// DefaultsOf08 comes from the command line of 0.8. They are already filled into the groups.
+	DefaultsOf08 plan.ExportDefaults `json:"export_defaults,omitzero"`
+	Hours        []hours.Entry       `json:"hours,omitempty"`
 	// Secrets has the texts of the secrets' files, by name. They go to the hub, and nowhere else.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }
@@ -36,7 +36,7 @@ func (f *File) Position(i int) string {
 // Read reads a file. Every error is a *[config.Error].
 func Read(path string) (f File, warnings []*config.Problem, _ error) {
 	loaded, warnings, err := config.LoadFleet(path)
-	f.Defaults, f.Hours, f.Secrets = loaded.Defaults, loaded.Hours, loaded.Secrets
+	f.Hours, f.Secrets = loaded.Hours, loaded.Secrets
 	for _, g := range loaded.Groups {
 		rights := devices.Rights{Account: g.Account, Streams: g.Streams, Plan: g.Plan, Extra: g.Extra, Prefix: g.Prefix, Expect: g.Expect}
 		f.Groups, f.Positions = append(f.Groups, devices.Group{Edges: g.Edges, Rights: rights}), append(f.Positions, g.Position)
@@ -45,11 +45,8 @@ func Read(path string) (f File, warnings []*config.Problem, _ error) {
 }
 
 // Format returns the file for groups. The first own of them are not among the stored groups.
-func Format(groups []devices.Group, own int, defaults plan.ExportDefaults) string {
+func Format(groups []devices.Group, own int) string {
 	var b strings.Builder
-	if !defaults.IsZero() {
-		b.WriteString("# Exports get these settings, unless they have their own.\n" + FormatDefaults(defaults) + "\n\n")
-	}
 	b.WriteString("# The first group that matches an edge gives it its whole plan. In `edges`, * matches any characters.\n" +
 		"# {name} is the edge's name, and {n} the number that ends it.\ngroups: [\n")
 	for i := range groups {
@@ -59,13 +56,10 @@ func Format(groups []devices.Group, own int, defaults plan.ExportDefaults) strin
 		case i == own && own > 0:
 			b.WriteString("  # The stored groups.\n")
 		}
-		b.WriteString("  {\n    " + strings.Join(groupLines(&groups[i], defaults), "\n    ") + "\n  }\n")
+		b.WriteString("  {\n    " + strings.Join(groupLines(&groups[i]), "\n    ") + "\n  }\n")
 	}
 	return b.String() + "]\n"
 }
-
-// FormatDefaults returns the block that sets these defaults.
-func FormatDefaults(d plan.ExportDefaults) string { return config.ExportDefaultsKey + " " + block(d) }
 
 // FormatHours returns the text that follows the groups, which is empty without entries.
 func FormatHours(list []hours.Entry) string {
@@ -83,7 +77,7 @@ func FormatHours(list []hours.Entry) string {
 	return text + "]\n"
 }
 
-func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string) {
+func groupLines(g *devices.Group) (lines []string) {
 	r := g.Essence()
 	orders := r.OrderImports()
 	r.Plan = r.WithoutOrders()
@@ -94,7 +88,7 @@ func groupLines(g *devices.Group, defaults plan.ExportDefaults) (lines []string)
 	}
 	add("edges", literal(g.Edges))
 	add("account", literal(r.Account))
-	add("exports", entries(r.Exports, func(x plan.Export) string { return exportBlock(x, r.Expect[x.To], defaults) }))
+	add("exports", entries(r.Exports, func(x plan.Export) string { return block(x, exportExtras{r.Expect[x.To]}) }))
 	add("imports", entries(r.Imports, func(i plan.Import) string { return block(i) }))
 	add("orders", entries(orders, ordersBlock))
 	add("live", entries(r.Live, func(l plan.Live) string { return block(l) }))
@@ -133,29 +127,7 @@ type link struct {
 
 // exportExtras has the keys of an export that its plan cannot express.
 type exportExtras struct {
-	Origin *bool       `json:"origin"`
 	Expect plan.Expect `json:"expect"`
-}
-
-// exportBlock leaves out what the defaults give to x, and turns off those that x lacks.
-func exportBlock(x plan.Export, expect plan.Expect, defaults plan.ExportDefaults) string {
-	defaults = defaults.For(x)
-	extras := exportExtras{Expect: expect}
-	if defaults.Origin && !x.Origin {
-		extras.Origin = new(false)
-	}
-	x.Origin = x.Origin && !defaults.Origin
-	x.Keep = beside(x.Keep, defaults.Keep)
-	x.DuplicateWindow = beside(x.DuplicateWindow, defaults.DuplicateWindow)
-	return block(x, extras)
-}
-
-// beside returns what a file with this default must say to get the duration d.
-func beside(d, byDefault plan.Duration) plan.Duration {
-	if d.Value() == byDefault.Value() {
-		return ""
-	}
-	return cmp.Or(d, "none")
 }
 
 // entries returns a list with one entry on each line.

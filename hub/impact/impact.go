@@ -81,9 +81,9 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 	for s, reader := range m.sunk(m.Node.Config().Sinks) {
 		add(s, reader, true)
 	}
-	writesAll := func(c config.Sink) bool { return !c.Deduplicate }
-	for s := range m.sunk(slices.DeleteFunc(slices.Clone(m.Node.Config().Sinks), writesAll)) {
-		edit(s, func(use *change.Use) { use.Deduplicated = true })
+	isTable := func(c config.Sink) bool { return c.Postgres != "" }
+	for s := range m.sunk(slices.DeleteFunc(slices.Clone(m.Node.Config().Sinks), isTable)) {
+		edit(s, func(use *change.Use) { use.Files = true })
 	}
 	addFilters := func(s change.Stream, reader string, filters []string) {
 		if len(filters) > 0 {

@@ -3,6 +3,7 @@ package ingest
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -33,6 +34,26 @@ func (t *target) addOrigin(k *command.Annotation) {
 	if k.Edge == "" && t.targets.o.Engine.NeedsOrigin(t.req.Account, t.req.To) {
 		k.Edge, k.Stream = headerValue(cmp.Or(t.req.Name, t.req.Edge)), headerValue(t.req.From)
 	}
+}
+
+// sender is an edge that fills a stream, by the name in its origin headers.
+type sender struct{ account, stream, edge string }
+
+// notePrefix records the prefix of a batch for [Targets.Prefixes].
+func (t *target) notePrefix(k *command.Annotation) {
+	const most = 4
+	known := t.targets.Prefixes(t.req.Account, t.req.To, k.Edge)
+	if k.Edge != "" && !slices.Contains(known, k.Prefix) {
+		known = append(known[max(len(known)+1-most, 0):], k.Prefix)
+		t.targets.prefixes.Store(sender{t.req.Account, t.req.To, k.Edge}, known)
+	}
+}
+
+// Prefixes returns the latest prefixes under which this node has stored an edge's messages in a stream.
+func (ts *Targets) Prefixes(account, stream, edge string) []string {
+	known, _ := ts.prefixes.Load(sender{account, stream, edge})
+	list, _ := known.([]string)
+	return slices.Clip(list)
 }
 
 // headerValue sanitizes a string from an edge for use as a header value.

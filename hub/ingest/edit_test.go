@@ -124,7 +124,7 @@ func TestStrandedBacklogWaits(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		edge, h, js, _ := pair(t, nil)
 		by := func(to string, subjects ...string) transfer.Export {
-			return transfer.Export{Subjects: subjects, To: to}
+			return transfer.Export{Subjects: subjects, To: to, ExportSettings: keepsNothing}
 		}
 		must(t, configured(t, edge, h, timing, by("PLANT_A", "a.>")).Close())
 		send(t, js, "a.b.1 a.c.1 a.b.2 a.d")
@@ -157,7 +157,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 				_, err := js.CreateStream(t.Context(), cfg)
 				must(t, err)
 			}
-			l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
+			l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"pos.>"}, To: "PLANT", ExportSettings: keepsNothing})
 			send(t, js, "pos.first")
 			taking, taken := make(chan struct{}), make(chan struct{})
 			var sent [3]int
@@ -211,7 +211,10 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 				t.Errorf("the hub has %v of %v", got, sent)
 			}
 			counted(t, l, plant.State().Msgs, 0, 0)
-			testwait.Until(t, "the capture stream to go", func() bool { _, ok := edge.engine.Stream("EXPORT_PLANT"); return !ok })
+			testwait.Until(t, "the captured messages to go", func() bool {
+				st, ok := edge.engine.Stream("EXPORT_PLANT")
+				return !ok || st.State().Msgs == 0
+			})
 		})
 	}
 }
@@ -403,7 +406,7 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 		must(t, l.Close())
 		send(t, js, "a.4")
 
-		x.Keep = ""
+		x.Keep = plan.NoKeep
 		c, _ := x.BySubject()
 		late := c.Hold(&export.Location{})
 		late.Through = 1
@@ -413,9 +416,7 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 		l = configured(t, edge, h, timing, x)
 		testwait.Until(t, "the export's state", through(l, 3))
 		must(t, l.Close()) // closing the link tells the edge's stream what the hub has acknowledged
-		if n := capture.State().Msgs; n != 1 {
-			t.Fatalf("the capture stream has %d messages, want 1", n)
-		}
+		testwait.Until(t, "the delivered messages to go", func() bool { return capture.State().Msgs == 1 })
 		if got := l.Status().Exports[0].Ledger; got.Waiting != 1 || got.Lost.Total() != (fleet.Count{}) {
 			t.Errorf("%+v, want one waiting message and no loss", got)
 		}

@@ -119,7 +119,7 @@ func TestReplacedIsNotDropped(t *testing.T) {
 		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "RING", Subjects: []string{"ring"}, MaxMsgs: 1}); err != nil {
 			t.Fatal(err)
 		}
-		l := startEdge(t, edge, h, transfer.Export{Stream: "KV_a", To: "KV_a"}, transfer.Export{Stream: "RING", To: "PLANT"})
+		l := startEdge(t, edge, h, transfer.Export{Stream: "KV_a", To: "KV_a"}, transfer.Export{Stream: "RING", To: "PLANT", ExportSettings: dropsOldest})
 		testwait.Until(t, "both are exported", func() bool { st := l.Status().Exports; return st[0].Active && st[1].Active })
 		outage(t, h, l)
 		for range 3 {

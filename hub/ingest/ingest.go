@@ -73,6 +73,7 @@ type Targets struct {
 	stuck   sync.Map // maps an exportKey to a shortage, for each export that has found no space in its stream
 
 	elsewhere sync.Map // maps an account and a stream to a sighting
+	prefixes  sync.Map // maps a sender to its latest prefixes, a []string
 	warned    sync.Map // has each stream and risk that warnOfRisks has logged
 
 	ctx     context.Context // cancelling it closes the connections that relay exports between nodes

@@ -269,14 +269,15 @@ func TestGapsReachTheHub(t *testing.T) {
 			t.Fatal(err)
 		}
 		publish(t, js, 1, 50)
-		l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
+		ring := transfer.Export{Stream: "READINGS", To: "PLANT", ExportSettings: dropsOldest}
+		l := startEdge(t, edge, h, ring)
 		testwait.Until(t, "replayed", through(l, 50))
 		l.Close()
 		publish(t, js, 51, 150) // that makes 200 messages in all, of which the edge's stream keeps the last hundred
 		if err := s.DeleteMsg(ctx, 150); err != nil {
 			t.Fatal(err)
 		}
-		l = startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
+		l = startEdge(t, edge, h, ring)
 		testwait.Until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 200 })
 		st, _ := h.engine.Stream("PLANT")
 		es, _ := edge.engine.Stream("READINGS")

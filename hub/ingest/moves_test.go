@@ -22,6 +22,11 @@ import (
 	"petiole/sync/transfer"
 )
 
+var (
+	keepsNothing = plan.ExportSettings{Keep: plan.NoKeep}
+	dropsOldest  = plan.ExportSettings{OnFull: plan.DropOldest}
+)
+
 // configured starts an edge's link as if a configuration file listed these exports.
 func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...transfer.Export) *link.Edge {
 	t.Helper()
@@ -85,7 +90,7 @@ func subjectsOf(n *node, name string) string {
 // change or move to other exports. The edge stops storing subjects that no export wants any more.
 func TestExportMoves(t *testing.T) {
 	by := func(to string, subjects ...string) transfer.Export {
-		return transfer.Export{Subjects: subjects, To: to}
+		return transfer.Export{Subjects: subjects, To: to, ExportSettings: keepsNothing}
 	}
 	for name, c := range map[string]struct {
 		before, after []transfer.Export

@@ -2,6 +2,8 @@ package sink
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -22,6 +24,9 @@ const LateProblem = "the sink has not caught up yet: try again, or see `hub stat
 // maxRequests is how many IDs a board remembers. A forgotten request makes a new demand.
 const maxRequests = 256
 
+// maxNamedReusers is how many of the [Survey.Reusers] a note names.
+const maxNamedReusers = 20
+
 // board passes the stored periods from a sink's writers to commands, and the commands' demands back.
 type board struct {
 	demands lifecycle.Signal
@@ -38,6 +43,8 @@ type posting struct {
 	exported   bool      // the stream has books
 	refusal    error     // an [ErrNoPeriods], or nil
 	forgetting string    // the text of an [ErrNoRecords], or ""
+	unindexed  error     // an [ErrIndexing], an [ErrNoIndex], or nil
+	reusers    []string  // see [Survey]
 
 	demanded, served uint64
 	asked            book.Interval // spans the times of the demands that are not served
@@ -103,11 +110,21 @@ func (b *board) demand(ctx context.Context, id uint64, asked book.Interval) bool
 }
 
 // conditions has a note if edges export to the stream, and the destination refuses their periods.
-// It has a warning if a table should record changes, and does not.
+// It has a warning if a table lacks its triggers or its index. The remedy for the first covers both.
 func (b *board) conditions() (list health.List) {
 	v := b.read()
-	if v.forgetting != "" {
+	switch {
+	case v.forgetting != "":
 		list.Add(health.SinkNoRecords.New("%s", v.forgetting))
+	case errors.Is(v.unindexed, ErrIndexing):
+		list.Add(health.SinkNoIndex.New("%v", v.unindexed).AsNote())
+	case v.unindexed != nil:
+		list.Add(health.SinkNoIndex.New("%s", escape.Line(v.unindexed.Error())))
+	}
+	if n := len(v.reusers); n > 0 {
+		names := escape.Line(fmt.Sprintf("%.80q", v.reusers[:min(n, maxNamedReusers)]))
+		list.Add(health.SinkReusedIDs.New("the sink skips no repeats of %s, such as %s, because their rows show one Nats-Msg-Id for different messages: "+
+			"once each message has an ID of its own, give the sink `deduplicate: true`", fleet.Plural(uint64(n), "edge", "edges"), names))
 	}
 	if v.refusal != nil && v.exported {
 		list.Add(health.SinkNoPeriods.New("%s", escape.Line(v.refusal.Error())))

@@ -119,6 +119,7 @@ func (w *writer) lookUp(ctx context.Context, rows []Row) (found []Presence, err 
 	if len(rows) == 0 {
 		return nil, nil
 	}
+	w.identify(rows)
 	err = w.call(ctx, func(ctx context.Context) (err error) {
 		found, err = w.table.LookUp(ctx, rows)
 		return err
@@ -195,9 +196,14 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	if !w.desk.post(c.order, c.scan.progress(w.position.Sequence)) {
 		return false, errAbandoned
 	}
+	if c.order.Refill && w.board.read().refusesRefill() != nil { // an administrator may just have helped
+		if err := w.inspectTable(ctx); err != nil {
+			return false, err
+		}
+	}
 	rows, err := w.readRows(&c.scan.cursor, w.position.Sequence, c.selects)
-	if refusal := w.board.read().refusal; err == nil && refusal != nil && c.order.Refill {
-		err = fmt.Errorf("a refill needs the periods, which say whether rows were deleted on purpose: %w", refusal)
+	if err == nil && c.order.Refill {
+		err = w.board.read().refusesRefill()
 	}
 	if err != nil && !errors.Is(err, errEnded) { // the sink itself can go on
 		c.end(err)

@@ -28,15 +28,19 @@ type exportMarks struct {
 	Edges   map[string]*edgeMarks `json:"edges,omitempty"`
 	// Rosters belongs to the periods. It is here because it grows with the fleet too.
 	Rosters map[string]roster `json:"rosters,omitempty"`
+	// Survey is nil until an [Indexer] has made one.
+	Survey *Survey `json:"survey,omitempty"`
 
-	size  int // about that of the JSON
-	saved time.Time
+	size   int // about that of the JSON
+	saved  time.Time
+	urgent bool // the next commit must save the marks, because the stream cannot give them again
 }
 
 type edgeMarks struct {
 	Streams  map[string]streamMark `json:"streams,omitempty"`  // by name
 	Sources  map[string]copyMark   `json:"sources,omitempty"`  // by the keys of [sourceMarks]
 	Readings map[uint32]int64      `json:"readings,omitempty"` // by subjectKey: the latest time of a row that no rule has sent
+	Prefixes []string              `json:"prefixes,omitempty"` // oldest first; see prefixes.go
 
 	warned map[warning]time.Time
 }
@@ -85,13 +89,13 @@ func (marks *exportMarks) note(b *Batch, now time.Time) {
 	unsaved := int(min(p.Sequence-marks.Through, maxUnsavedRows)) // after a rewind, the difference wraps around
 	cheap := marks.size <= freeExportBytes+unsaved*exportBytesPerRow
 	overdue := now.Sub(marks.saved).Abs() >= heartbeat
-	if len(b.Events) > 0 || (unsaved > 0 && (cheap || overdue)) {
+	if len(b.Events) > 0 || marks.urgent || (unsaved > 0 && (cheap || overdue)) {
 		marks.save(p, now)
 	}
 }
 
 func (marks *exportMarks) save(p *Position, now time.Time) {
-	marks.Through, marks.saved = p.Sequence, now
+	marks.Through, marks.saved, marks.urgent = p.Sequence, now, false
 	p.Exports, _ = json.Marshal(marks) // cannot fail for strings and numbers
 	marks.size = len(p.Exports)
 }
@@ -111,13 +115,10 @@ func (marks *exportMarks) advance(r *Row) warning {
 	if at.Edge == "" || r.summary {
 		return warning{}
 	}
-	if marks.Edges[at.Edge] == nil {
-		if !marks.reserve(at.Edge) {
-			return warning{}
-		}
-		put(&marks.Edges, at.Edge, &edgeMarks{})
+	e := marks.of(at.Edge)
+	if e == nil {
+		return warning{}
 	}
-	e := marks.Edges[at.Edge]
 	mark, known := e.Streams[at.Stream]
 	if !known && !marks.reserve(at.Stream) {
 		return warning{}
@@ -135,6 +136,14 @@ func (marks *exportMarks) advance(r *Row) warning {
 	mark.Seq, mark.stored = at.Seq, r.Stored
 	put(&e.Streams, at.Stream, mark)
 	return cmp.Or(copies, rules, clock)
+}
+
+// of returns the marks of an edge, or nil if there is no room for new ones.
+func (marks *exportMarks) of(edge string) *edgeMarks {
+	if marks.Edges[edge] == nil && marks.reserve(edge) {
+		put(&marks.Edges, edge, &edgeMarks{})
+	}
+	return marks.Edges[edge]
 }
 
 // reserve counts a new mark, and reports whether there is room for it.

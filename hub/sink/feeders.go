@@ -6,9 +6,6 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// maxFeeders bounds a memo, because sources come and go.
-const maxFeeders = 4096
-
 // Feeders returns a stream, and those of its account that reach it through mirrors and sources. config
 // is like [Options.Config].
 func Feeders(account, stream string, config func(account, stream string) *api.StreamConfig) []string {
@@ -25,17 +22,4 @@ func Feeders(account, stream string, config func(account, stream string) *api.St
 		}
 	}
 	return names
-}
-
-// addFeeders adds to [Memo.Feeders].
-func (p *progress) addFeeders(names []string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	list := p.memo.Feeders
-	for _, name := range names {
-		if i, found := slices.BinarySearch(list, name); !found && len(list) < maxFeeders {
-			list = slices.Insert(slices.Clip(list), i, name) // in a copy, because others read the memo
-		}
-	}
-	p.memo.Feeders = list
 }

@@ -2,7 +2,6 @@ package sink
 
 import (
 	"cmp"
-	"slices"
 	"time"
 )
 
@@ -13,9 +12,6 @@ type Memo struct {
 	Account string    `json:"account,omitempty"`
 	Stream  string    `json:"stream"`
 	Since   time.Time `json:"since"` // the sink's first start
-	// Feeders has each stream that has been among the [Feeders], sorted. Exports into it keep their origin
-	// headers, because a mirror or a source may come back.
-	Feeders []string `json:"feeders,omitempty"`
 
 	Identity string  `json:"identity"`         // of the stream, as last seen
 	Unused   uint64  `json:"unused,omitzero"`  // it never had the sequences up to here
@@ -77,6 +73,5 @@ func (m *Memo) outdates(old *Memo) bool {
 		m.Identity != old.Identity ||
 		m.Unused != old.Unused ||
 		m.Abandoned != old.Abandoned ||
-		m.Committed.IsZero() != old.Committed.IsZero() ||
-		!slices.Equal(m.Feeders, old.Feeders)
+		m.Committed.IsZero() != old.Committed.IsZero()
 }

@@ -16,17 +16,6 @@ import (
 // memoInterval is how often a memo is saved if only its counts have changed.
 const memoInterval = time.Minute
 
-// Memos returns the readable memos in a store directory, also those of sinks that were removed.
-func Memos(storeDir string) (list []Memo) {
-	names, _ := fs.Glob(os.DirFS(storeDir), "sink-*.json") // the pattern is valid
-	for _, name := range names {
-		if m, err := readMemo(filepath.Join(storeDir, name)); err == nil {
-			list = append(list, m)
-		}
-	}
-	return list
-}
-
 func readMemo(path string) (m Memo, _ error) {
 	content, err := os.ReadFile(path)
 	if err == nil {

@@ -3,20 +3,14 @@ package sink
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
-	"time"
 
-	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/storage"
 )
 
-// This file has the writer's part of the setting remember. The table keeps the records, and skips what they name.
-
-// recordsInterval is how often a writer checks that its table records changes.
-const recordsInterval = 10 * time.Second
+// This file has the writer's part of the records of changes. The table keeps the records, and skips what they name.
 
 // Recalled lists the sequences of a batch's messages that a table's records have shown to need a person.
 type Recalled struct {
@@ -50,44 +44,6 @@ func (b *Batch) Recall(found Recalled) {
 type sequences struct {
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
-}
-
-// recordsWatch is a writer's schedule for [Recorder.Remember].
-type recordsWatch struct {
-	recorder Recorder // nil if the destination keeps no records
-	checked  time.Time
-}
-
-// watchRecords checks the table's trigger if that is due, and returns how long the next check can wait.
-func (w *writer) watchRecords(ctx context.Context) (wait time.Duration, _ error) {
-	watch := &w.records
-	if watch.recorder == nil {
-		return heartbeat, nil
-	}
-	if age := w.o.Now().Sub(watch.checked).Abs(); age < recordsInterval {
-		return recordsInterval - age, nil
-	}
-	watch.checked = w.o.Now()
-	var problem string
-	err := w.call(ctx, func(ctx context.Context) error {
-		err := watch.recorder.Remember(ctx)
-		switch {
-		case errors.Is(err, ErrForgets):
-			watch.recorder = nil
-		case errors.Is(err, ErrNoRecords):
-			problem = escape.Line(err.Error())
-		default:
-			return err
-		}
-		return nil
-	})
-	if err == nil && problem != w.board.read().forgetting {
-		w.board.update(func(v *posting) { v.forgetting = problem })
-		if problem != "" {
-			w.o.Log.Warn("a sink's table does not record changes", "error", problem)
-		}
-	}
-	return recordsInterval, err
 }
 
 // vanishedCheck opens the gaps for the messages in [State.Vanished].

@@ -109,7 +109,7 @@ func TestCheckFailsWhileNothingIsRecorded(t *testing.T) {
 		d := c.withhold()
 		for _, problem := range []error{fmt.Errorf("%w: a trigger is disabled", ErrNoRecords), nil} {
 			d.with(func() { d.problem = problem })
-			time.Sleep(recordsInterval)
+			time.Sleep(tableInterval)
 			first := c.sell("ely", 2)
 			failing := c.Status().Conditions.Failing()
 			if failing.Has(health.SinkNoRecords) != (problem != nil) || !c.has(first) {

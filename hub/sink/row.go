@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -79,12 +80,14 @@ func (o *origin) identifies() bool { return o.edge != nil && o.sequence != nil &
 func NewRow(m *storage.Message) Row {
 	from, headers := splitHeaders(m.Header)
 	stored := time.Unix(0, m.Time).UTC()
+	content := slices.Concat(m.Data, m.Header)
 	r := Row{
 		Time:    from.timeOf(m),
 		ID:      idOf(m, &from),
 		Edge:    text(from.edge),
 		Subject: text([]byte(m.Subject)),
-		Payload: bytes.Clone(m.Data),
+		Payload: content[:len(m.Data):len(m.Data)],
+		header:  content[len(m.Data):],
 		JSON:    fitsJSONB(m.Data),
 		Headers: headers,
 		Seq:     m.Seq,

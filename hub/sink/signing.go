@@ -60,7 +60,7 @@ func (w *writer) newSigning(o *order, s *scan) counter {
 		}
 	}
 	switch forgetting := w.board.read().forgetting; {
-	case w.records.recorder == nil || rows == 0:
+	case w.upkeep.recorder == nil || rows == 0:
 		c.end(nil)
 	case forgetting != "":
 		c.end(errors.New(forgetting))
@@ -173,7 +173,7 @@ func (c *signing) record(ctx context.Context) error {
 		return err
 	}
 	err = c.w.call(ctx, func(ctx context.Context) error {
-		return c.w.records.recorder.RecordDeleted(ctx, rows, by, text([]byte(c.order.Record)))
+		return c.w.upkeep.recorder.RecordDeleted(ctx, rows, by, text([]byte(c.order.Record)))
 	})
 	if err == nil {
 		c.missing, c.recorded = c.missing[len(rows):], c.recorded+uint64(len(rows))

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"petiole/internal/access/accounts"
-	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/health"
 	"petiole/internal/jetstream"
@@ -26,15 +25,8 @@ const (
 	ampleForHub = 16 << 30
 )
 
-// lowAtEdge returns the free bytes below which an edge's disk is nearly full. If exports keep delivered messages,
-// those may fill the disk down to the engine's margin, and give way when the space is needed.
-func lowAtEdge(size int64, keeps bool) int64 {
-	ample := int64(ampleForEdge)
-	if keeps {
-		ample = space.Margin / 2
-	}
-	return max(min(size/lowPart, ample), space.LowWater)
-}
+// lowAtEdge returns the free bytes below which an edge's disk is nearly full.
+func lowAtEdge(size int64) int64 { return max(min(size/lowPart, ampleForEdge), space.LowWater) }
 
 // lowAtHub is like lowAtEdge, for a hub whose streams have stored bytes.
 func lowAtHub(size, stored int64) int64 {
@@ -49,14 +41,14 @@ func (n *Node) diskProblems() (list health.List) {
 		return nil
 	}
 	const text = "the disk has only %d MiB free, so messages will soon be refused: make room%s"
+	below := func(low int64) bool { return d.Free < low && d.Free+n.Engine.KeptBytes() < low }
 	if !n.hooks.StoreGrows {
-		keeps := func(x config.Export) bool { return x.Keep.Value() > 0 || x.Reduce != "" }
-		if d.Free < lowAtEdge(d.Size, slices.ContainsFunc(n.Config().Exports, keeps)) {
+		if below(lowAtEdge(d.Size)) {
 			list.Add(health.DiskLow.New(text, d.Free>>20, ""))
 		}
 		return list
 	}
-	if d.Free < lowAtHub(d.Size, int64(n.Engine.Total().Store)) {
+	if below(lowAtHub(d.Size, int64(n.Engine.Total().Store))) {
 		list.Add(health.DiskLow.New(text, d.Free>>20, n.adviseLimit(n.Engine.Streams())))
 	}
 	return append(list, n.quotaProblems()...)

@@ -19,10 +19,9 @@ import (
 
 func TestLowSpace(t *testing.T) {
 	for name, c := range map[string]struct{ got, want int64 }{
-		"unknown size":        {lowAtEdge(0, false), space.LowWater},
-		"small edge":          {lowAtEdge(400<<20, false), 20 << 20},
-		"large edge":          {lowAtEdge(1<<40, false), 1 << 30},
-		"edge that keeps":     {lowAtEdge(1<<40, true), 8 << 20},
+		"unknown size":        {lowAtEdge(0), space.LowWater},
+		"small edge":          {lowAtEdge(400 << 20), 20 << 20},
+		"large edge":          {lowAtEdge(1 << 40), 1 << 30},
 		"small hub":           {lowAtHub(20<<30, 0), 1 << 30},
 		"large hub":           {lowAtHub(400<<30, 300<<30), 20 << 30},
 		"hub on another disk": {lowAtHub(4<<40, 1<<20), 16 << 30},

@@ -28,8 +28,8 @@ func exportKeys(e *Export) []key {
 		{names: []string{"except"}, accepts: acceptsSubjects, set: exportSubjectsKey(&e.Except)},
 		{names: []string{"stream"}, accepts: acceptsStream, set: nonEmpty(&e.Stream)},
 		{names: []string{"to"}, accepts: acceptsStream, set: nonEmpty(&e.To)},
-		{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: planDurationKey(&e.Keep, time.Second)},
-		{names: []string{"duplicate_window"}, accepts: `a duration such as "2d"`, set: planDurationKey(&e.DuplicateWindow, time.Second)},
+		{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: planDurationKey(&e.Keep, plan.NoKeep)},
+		{names: []string{"duplicate_window"}, accepts: `a duration such as "2d"`, set: planDurationKey(&e.DuplicateWindow, plan.NoDuplicateWindow)},
 		{names: []string{"on_full"}, accepts: "reject or drop_oldest", set: enumKey((*string)(&e.OnFull), string(plan.Reject), string(plan.DropOldest))},
 		{names: []string{"outbox"}, accepts: "true or false", set: boolKey(&e.Outbox)},
 		{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&e.Prefix)},
@@ -93,7 +93,9 @@ func (l *exportList) add(d *decoder, item value) {
 	if !own {
 		e.To = e.Stream
 	}
-	e.ExportSettings = d.exportDefaults.Fill(e.planned(), item.hasKey)
+	defaults := d.exportDefaults
+	defaults.Origin = defaults.Origin && !item.hasKey("origin")
+	e.ExportSettings = defaults.Fill(e.planned())
 	if !d.export(item, &e) {
 		return
 	}
@@ -150,15 +152,16 @@ func (d *decoder) export(item value, e *Export) bool {
 	return false
 }
 
-// planDurationKey is ownDurationKey for a setting that a plan may have. It stores the canonical spelling.
-// In a fleet file, "none" turns a default off.
-func planDurationKey(to *plan.Duration, lo time.Duration) func(*decoder, value, string) {
+// planDurationKey is ownDurationKey for a setting that a plan may have. It stores the canonical spelling,
+// or none for the word "none".
+func planDurationKey(to *plan.Duration, none plan.Duration) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
-		if text, _ := v.raw.(string); d.placeholders && strings.EqualFold(text, "none") {
+		if text, _ := v.raw.(string); strings.EqualFold(text, "none") {
+			*to = none
 			return
 		}
 		var got time.Duration
-		ownDurationKey(&got, lo)(d, v, accepts)
+		ownDurationKey(&got, time.Second)(d, v, accepts)
 		*to = plan.DurationOf(got)
 	}
 }

@@ -6,12 +6,9 @@ import (
 	"petiole/internal/fleet/plan"
 )
 
-// ExportDefaultsKey names the block of a fleet file that has the [plan.ExportDefaults].
-const ExportDefaultsKey = "export_defaults"
-
-// takeExportDefaults decodes the block, and removes it from the tree. It must precede the groups.
+// takeExportDefaults decodes the block export_defaults, and removes it from the tree. It must precede the groups.
 func (d *decoder) takeExportDefaults(top value, tree map[string]any) {
-	block, ok := takeKey(top, tree, ExportDefaultsKey)
+	block, ok := takeKey(top, tree, "export_defaults")
 	if !ok {
 		return
 	}

@@ -3,7 +3,6 @@ package config
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
@@ -25,7 +24,7 @@ func (d *decoder) addOrders(item value, list *[]plan.Import) {
 		{names: []string{"from"}, accepts: `the beginning of a subject at the hub, such as "orders.{name}"`, set: prefixKey(&from)},
 		{names: []string{"to"}, accepts: `a subject with {user} or {client}, such as "cmd.{user}.>"`, set: nonEmpty(&o.To)},
 		{names: []string{"user"}, accepts: "the name of a user at the edge", set: nonEmpty(&o.User)},
-		{names: []string{"within"}, accepts: `a duration such as "3d"`, set: planDurationKey(&o.Within, time.Second)},
+		{names: []string{"within"}, accepts: `a duration such as "3d"`, set: planDurationKey(&o.Within, "")},
 	}
 	if !d.cleanBlock(item, keys) {
 		return

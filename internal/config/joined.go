@@ -144,8 +144,10 @@ func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
 	}
 	merged := e.Or(invited.ExportSettings)
 	merged.Prefix = cmp.Or(invited.Prefix, e.Prefix)
-	if len(added) > 0 && invited.Keep.Value() > e.Keep.Value() {
+	if len(added) > 0 && invited.CaptureKeep() > e.CaptureKeep() {
 		merged.Keep = invited.Keep
+	} else if len(added) > 0 && e.CaptureKeep() > invited.CaptureKeep() {
+		merged.Keep = e.Keep
 	}
 	switch {
 	case e.OnFull == plan.DropOldest && invited.OnFull != e.OnFull && len(added) > 0:

@@ -54,7 +54,7 @@ func TestJoinMerges(t *testing.T) {
 		x.To, x.Subjects = to, strings.Fields(subjects)
 		return x
 	}
-	plain, shop := config.Export{}, config.Export{ExportSettings: plan.ExportSettings{Prefix: "shop", Origin: true, Keep: "1h"}}
+	plain, shop := config.Export{}, config.Export{ExportSettings: plan.ExportSettings{Prefix: "shop", Origin: true, Keep: "30d"}}
 	drops := config.Export{ExportSettings: plan.ExportSettings{OnFull: "drop_oldest"}}
 	for name, c := range map[string]struct {
 		invited, own, want list

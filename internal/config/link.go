@@ -77,7 +77,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 			{names: []string{"priority"}, accepts: acceptsPriority, set: priorityKey(&i.Priority)},
 			scheduleKey(&i.Schedule),
 			{names: []string{"max_bytes"}, accepts: `a size such as "100MB" or "1GiB"`, set: parsedKey(&i.MaxBytes, plan.ParseSize)},
-			{names: []string{"protect"}, accepts: "true or false", set: boolKey(&i.Protect)},
+			{names: []string{"protect"}, accepts: "true or false", set: switchKey(&i.Protect)},
 			{names: []string{"deliver"}, accepts: "true or false", set: boolKey(&i.Deliver)},
 			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&i.Prefix)},
 			{names: []string{"as"}, accepts: "the name of the stream or bucket at the edge", set: nonEmpty(&i.As)},
@@ -95,6 +95,14 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 		d.warnSlip(item, cmp.Or(input.CheckStreams(i.Stream), FilterSlip(i)), "")
 		addEntry(d, item, &c.Link.Imports, i)
 	})
+}
+
+func switchKey(to *plan.Switch) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		var on bool
+		boolKey(&on)(d, v, accepts)
+		*to = plan.SwitchOf(on)
+	}
 }
 
 // cleanBlock is like decoder.block, but also reports false if one of the block's keys has a

@@ -6,8 +6,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-
-	"petiole/internal/fleet/plan"
 )
 
 // TestSampleFiles loads the configurations that are shipped as examples.
@@ -17,7 +15,7 @@ func TestSampleFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []Export{{Subjects: []string{"plant.>", "stock.*.count"}, To: "PLANT_7_READINGS"}, {Stream: "SALES", To: "SALES", ExportSettings: plan.ExportSettings{OnFull: "reject"}}}
+	want := []Export{{Subjects: []string{"plant.>", "stock.*.count"}, To: "PLANT_7_READINGS"}, {Stream: "SALES", To: "SALES"}}
 	if !edge.JetStream.Enabled || edge.Uplink == nil || !reflect.DeepEqual(edge.Exports, want) {
 		t.Errorf("edge.conf: %+v", edge)
 	}

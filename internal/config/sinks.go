@@ -26,6 +26,8 @@ type Sink struct {
 	Deduplicate bool // the table gets one row for equal messages with a Nats-Msg-Id
 	AcrossEdges bool // also if they come from different edges
 	Remember    bool // a trigger records changes of the rows, and the sink undoes none of them
+	// DeduplicateByDefault and RememberByDefault say that the file lacks the key. The sink then goes without where it must.
+	DeduplicateByDefault, RememberByDefault bool
 
 	Directory string
 	Every     time.Duration
@@ -63,6 +65,9 @@ func (c *Config) sinks(d *decoder, v value, _ string) {
 		s.Name = cmp.Or(s.Name, s.Stream)
 		if s.Postgres != "" {
 			s.Table = cmp.Or(s.Table, strings.ToLower(s.Stream))
+			s.DeduplicateByDefault, s.RememberByDefault = !item.hasKey("deduplicate"), !item.hasKey("remember")
+			s.Deduplicate = s.Deduplicate || s.DeduplicateByDefault
+			s.Remember = s.Remember || s.RememberByDefault
 		} else {
 			s.Every = cmp.Or(s.Every, DefaultSinkEvery)
 		}

@@ -28,7 +28,7 @@ func TestSinks(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []config.Sink{
-		{Name: "SALES", Stream: "SALES", Postgres: url, Table: "sales"},
+		{Name: "SALES", Stream: "SALES", Postgres: url, Table: "sales", Deduplicate: true, DeduplicateByDefault: true, Remember: true, RememberByDefault: true},
 		{Name: "archive", Stream: "SALES", Directory: "/srv", Every: 5 * time.Minute},
 	}
 	if !slices.Equal(c.Sinks, want) {

@@ -24,6 +24,8 @@ type Ledger struct {
 	Repeated uint64 `json:"repeated_msgs,omitempty"`
 	// Reused counts those of them whose payload differed from the first.
 	Reused Count `json:"reused,omitzero"`
+	// Renumbered counts the stored messages that showed that a publisher has begun to use its old IDs again.
+	Renumbered Count `json:"renumbered,omitzero"`
 	// Superseded counts messages that were removed before they were sent, by a newer message on the
 	// same subject (as in a key-value bucket) or by their own TTL. The application intended that,
 	// so they count neither as acknowledged nor as lost. Nor do the messages that a restored stream
@@ -117,13 +119,14 @@ func (l *Ledger) Acknowledged() uint64 {
 func (l *Ledger) Taken() uint64 { return l.Acknowledged() + l.Superseded }
 
 // Alarms returns the counts whose rise needs an operator's attention, always in the same order.
-func (l *Ledger) Alarms() (list [NumCauses + 7]*Count) {
+func (l *Ledger) Alarms() (list [NumCauses + 8]*Count) {
 	for c := range l.Lost {
 		list[c] = &l.Lost[c]
 	}
 	list[NumCauses], list[NumCauses+1], list[NumCauses+2] = &l.Refused, &l.Surplus, &l.Stale
 	list[NumCauses+3], list[NumCauses+4] = &l.Readings.Unreadable, &l.Reused
 	list[NumCauses+5], list[NumCauses+6] = &l.Readings.Doubtful, &l.Readings.Resumed
+	list[NumCauses+7] = &l.Renumbered
 	return list
 }
 

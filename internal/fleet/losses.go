@@ -97,6 +97,10 @@ func (x *Export) losses(now time.Time) (list health.List) {
 		add(n, health.ExportReusedID.New("Find the publisher on %s that reuses values of Nats-Msg-Id, such as a reinstalled till, and let it send again with new IDs: "+
 			"the edge has acknowledged, but not stored, %s with a known ID and another payload.", x.Label(), Plural(n.Msgs, "message", "messages")))
 	}
+	if n := l.Renumbered; n.Recent(now) && !l.Reused.Recent(now) {
+		add(n, health.ExportReusedID.New("Find the publisher on %s that gives old values of Nats-Msg-Id to new messages, such as a till that counts from 1 again. "+
+			"The edge has stored them. But a sink skips one that equals an earlier message, and a retry with a new timestamp gets a second row.", x.Label()))
+	}
 	if n := l.Stale; n.Recent(now) {
 		add(n, health.StaleKeys.New("Purge stale keys from %s at the hub: the edge has removed up to %s without a delete marker. A bucket with a TTL needs a marker TTL too. After a restore, put or delete each key that differs at the edge.", x.To, Plural(n.Msgs, "key", "keys")))
 	}
@@ -122,7 +126,7 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 	if msgs == 1 {
 		they, were = "it", "was"
 	}
-	const resend = " Resend only what is lost, with new IDs." // a stream remembers the IDs of removed messages
+	const resend = " Let the publishers send their journals again."
 	switch cause {
 	case Dropped:
 		return fmt.Sprintf("Raise the limit for %s: %s been dropped.", x.Label(), Plural(msgs, "message has", "messages have")) + resend
@@ -135,7 +139,7 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 	case Rejected:
 		return fmt.Sprintf("Check the size limit, per-subject limit, transform, counter setting and interest retention of %s at the hub: it has rejected %s.", x.To, n)
 	case HubRestored:
-		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s. If keep is long enough, the edge has lost its copies, as by its own restore.", x.To, n)
+		return fmt.Sprintf("Back up within the keep of the export to %s: the restored hub lacks %s. If keep is long enough, the edge has lost its copies, as for lack of room or by its own restore.", x.To, n)
 	case HubDeleted:
 		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it, unless a restart has emptied it as a memory stream: it lacks %s.", x.To, n)
 	case StaleKeys:

@@ -52,7 +52,7 @@ type resources struct {
 	kicks         ordering.Kicks                                                            // the replicated logs that have new proposals to commit
 	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) (bool, bool)] // see Engine.OnExport
 	mqtt          atomic.Pointer[mqttsession.Options]                                       // see Engine.ServeSessions
-	needsOrigin   atomic.Pointer[func(*Stream) bool]                                        // see Engine.RequireOrigin
+	needsOrigin   atomic.Pointer[func(account, name string) bool]                           // see Engine.RequireOrigin
 	linger        atomic.Pointer[service.Linger]                                            // see Engine.Linger
 	retainedState retainedState
 	hasImports    atomic.Bool // an import has been opened since the start

@@ -194,7 +194,7 @@ func (id *Identity) Enforce(o *frame.Offer) (changed bool) {
 	if i < 0 {
 		return false
 	}
-	x := &g.exports[i] // the first match is enough: all exports to one hub stream have the same prefix and origin
+	x := &g.exports[i] // the first match is enough: all exports to one hub stream have the same prefix
 	if x.Prefix != "" && !strings.HasPrefix(o.Prefix+".", x.Prefix+".") {
 		o.Prefix, changed = x.Prefix, true
 	}

@@ -19,6 +19,7 @@ import (
 // its own, called the capture stream.
 type SubjectExport struct {
 	Account  string   // account of the messages; empty: the global account
+	Stream   string   // set in place of Subjects if the export names its stream
 	Subjects []string // must not overlap each other
 	Except   []string // the parts of Subjects that it leaves out
 	To       string   // stream at the hub; unique among the account's subject exports
@@ -423,7 +424,10 @@ func (s locator) plan(account string, cfg *api.StreamConfig) (plan jetstream.Pla
 		return plan, api.ErrStreamInvalidConfig.With("err", "a capture stream has no max_age; the export's `keep` says how long it keeps messages")
 	}
 	if st, ok := s.e.StreamOf(account, cfg.Name); ok && st.SharedConfig().BoundedWindow() != cfg.BoundedWindow() {
-		return plan, api.ErrStreamInvalidConfig.With("err", "the export's `duplicate_window` sets this stream's; keep it, or change the export")
+		if cfg.Duplicates != api.DefaultDuplicates {
+			return plan, api.ErrStreamInvalidConfig.With("err", "the export's `duplicate_window` sets this stream's; keep it, or change the export")
+		}
+		cfg.SetBoundedWindow(st.SharedConfig().BoundedWindow()) // a client that only sets a limit leaves the window out
 	}
 	if heir.of != "" {
 		return plan, s.guard(account, heir)

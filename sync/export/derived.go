@@ -275,7 +275,7 @@ func (r *Reduction) passResults(heirOf HeirOf, store *ledgerStore) error {
 // spec names the readings' ledger.
 func (r *Rule) spec() *Spec {
 	s := r.Readings
-	s.Account = shortAccount(s.Account)
+	s.Account = accounts.Short(s.Account)
 	return &s
 }
 

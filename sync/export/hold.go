@@ -1,15 +1,9 @@
 package export
 
 import (
-	"time"
-
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/command"
 )
-
-// ruleKeep is the default keep of a rule's captured readings and of its results. One mistyped field
-// makes all readings unreadable, and nothing computes the results again for a restored hub.
-const ruleKeep = 7 * 24 * time.Hour
 
 // Hold is a rule that makes a stream keep an export's unsent messages. It says up to which sequence
 // the hub has the messages, and how limits treat the later ones.
@@ -63,18 +57,23 @@ func HoldOf(h Holder, c *SubjectExport, found *Location) (Hold, bool) {
 
 // Hold returns the rule by which the stream in found must keep the export's unsent messages.
 func (c *SubjectExport) Hold(found *Location) Hold {
-	keep := c.Keep.Value()
-	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(keep)}
+	hold := Hold{To: c.To, Subjects: found.Only}
 	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured || c.Results
-	if captured && keep == 0 && (c.Results || c.Unreduced || plan.IsRawRow(c.To)) {
-		hold.Rules = command.HoldKeep(ruleKeep) | command.HoldYields
-	}
-	if c.OnFull == plan.Reject || captured && c.OnFull == "" {
-		hold.Rules |= command.HoldLimits
-	}
 	if captured {
-		hold.Rules |= command.HoldFrees
-	} else if c.Outbox {
+		hold.Rules = command.HoldFrees | command.HoldKeep(c.CaptureKeep())
+	} else {
+		hold.Rules = command.HoldKeep(c.Keep.Value())
+	}
+	if ofRule := c.Results || c.Unreduced || plan.IsRawRow(c.To); captured && ofRule && c.Keep == "" {
+		hold.Rules |= command.HoldYields
+	}
+	switch {
+	case c.OnFull == plan.Reject, c.OnFull == "" && captured:
+		hold.Rules |= command.HoldLimits
+	case c.OnFull == "" && !plan.HasKeys(c.Stream):
+		hold.Rules |= command.HoldExceeds
+	}
+	if c.Outbox && !captured {
 		hold.Rules |= command.HoldOutbox
 	}
 	return hold

@@ -55,8 +55,7 @@ func (s locator) keepDelivered(st *jetstream.Stream, old *Hold, states StateStor
 func (s locator) reclaim(st *jetstream.Stream, states StateStore, log *slog.Logger) error {
 	for i := range s.choices {
 		c := &s.choices[i]
-		keepsNothing := c.Keep.Value() == 0 || plan.IsRawRow(c.To)
-		if c.account() != st.Account() || keepsNothing || s.named(st.Account(), st.Name(), c.To) {
+		if c.account() != st.Account() || plan.IsRawRow(c.To) || s.named(st.Account(), st.Name(), c.To) {
 			continue
 		}
 		keeper, kept := holdFor(st, c.To+handedOver)

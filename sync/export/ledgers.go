@@ -60,7 +60,7 @@ const reportFormer = 30 * 24 * time.Hour
 func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Logger) *Ledgers {
 	ls := &Ledgers{sources: sources, store: ledgerStore{states: states, log: log}, log: log}
 	for _, s := range specs {
-		s.Account = shortAccount(s.Account)
+		s.Account = accounts.Short(s.Account)
 		r := ls.record(&s)
 		ls.specs = append(ls.specs, s)
 		ls.rows = append(ls.rows, &Ledger{all: ls, record: r, first: r.retired})
@@ -173,7 +173,7 @@ func (ls *Ledgers) SetHubDamage(exports map[string]uint64, now time.Time) {
 // sent the message.
 func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 	for refusal, n := range counts {
-		account, stream := shortAccount(refusal.Stream.Account), refusal.Stream.Name
+		account, stream := accounts.Short(refusal.Stream.Account), refusal.Stream.Name
 		takes := func(l *streamLedger) bool {
 			selected := l.Only == nil || refusal.Subject == "" || subject.MatchesAny(l.Only, refusal.Subject)
 			return !l.Ended && l.Stream == stream && selected
@@ -186,15 +186,18 @@ func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
 	}
 }
 
-// turnedAway counts n publishes that the export's stream has not stored.
+// turnedAway counts n publishes that the export's stream has refused, or whose IDs it knew.
 func (r *record) turnedAway(why jetstream.Refusal, n uint64, now time.Time) {
-	if !why.Repeat {
-		r.Rest.Refused.Add(n, now)
-		return
-	}
-	r.Rest.Repeated += n
-	if why.Reused {
+	switch {
+	case why.Repeat && why.Reused:
+		r.Rest.Repeated += n
 		r.Rest.Reused.Add(n, now)
+	case why.Repeat:
+		r.Rest.Repeated += n
+	case why.Reused:
+		r.Rest.Renumbered.Add(n, now)
+	default:
+		r.Rest.Refused.Add(n, now)
 	}
 }
 

@@ -135,7 +135,7 @@ func (r *record) sum() fleet.Ledger {
 		sum.Add(&l.Counts)
 	}
 	r.Reducer.addTo(&sum)
-	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Reused: sum.Reused, Surplus: sum.Surplus, Stale: sum.Stale}
+	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Reused: sum.Reused, Renumbered: sum.Renumbered, Surplus: sum.Surplus, Stale: sum.Stale}
 }
 
 // measureRestore records how many messages the export had at the backup. The hub counts the

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/access/accounts"
+
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
@@ -68,7 +70,7 @@ func (r *Reduction) doubtRepeated(to string, store *ledgerStore) error {
 		return nil
 	}
 	store.log.Warn("results of the restored backup go to a new target; look for duplicates in the former one", "to", to, "former", targetOf(st), "messages", r.Repeated-r.Sent)
-	heir := store.read(&Spec{Account: shortAccount(st.Account()), Stream: st.Name(), To: to})
+	heir := store.read(&Spec{Account: accounts.Short(st.Account()), Stream: st.Name(), To: to})
 	heir.Repeated = time.Now().Unix()
 	return store.put(heir)
 }
@@ -136,7 +138,7 @@ func (s *ledgerStore) noteBackup(e *jetstream.Engine) error {
 		}
 		for _, h := range st.Holds() {
 			if h.Through < st.Opened() && !plan.IsRawRow(h.To) {
-				spec := Spec{Account: shortAccount(st.Account()), Subjects: h.Subjects, To: h.To}
+				spec := Spec{Account: accounts.Short(st.Account()), Subjects: h.Subjects, To: h.To}
 				b.Backlogs = append(b.Backlogs, restoredBacklog{Spec: spec, UID: uidOf(st), End: st.Opened()})
 			}
 		}

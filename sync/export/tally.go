@@ -48,7 +48,7 @@ func (s engine) Holds() []Held { return HoldsIn(s.e) }
 func HoldsIn(e *jetstream.Engine) (list []Held) {
 	for _, st := range e.Streams() {
 		for _, h := range st.Holds() {
-			list = append(list, Held{shortAccount(st.Account()), st.Name(), h})
+			list = append(list, Held{accounts.Short(st.Account()), st.Name(), h})
 		}
 	}
 	return list
@@ -57,14 +57,6 @@ func HoldsIn(e *jetstream.Engine) (list []Held) {
 func (s engine) TakeRefusals() map[jetstream.Refusal]uint64 { return s.e.TakeRefusals() }
 
 func (s engine) AroundDelete(fn func(uid [16]byte) func()) func() { return s.e.AroundDelete(fn) }
-
-// shortAccount returns the account's name, or "" for the global account.
-func shortAccount(account string) string {
-	if account == accounts.Global {
-		return ""
-	}
-	return account
-}
 
 // tally returns a stream's message counts for an export, like [Tallier.Tally]. If src lacks that
 // method, tally assumes that no sequence between its first and last is missing.

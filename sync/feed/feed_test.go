@@ -85,7 +85,7 @@ func TestBucket(t *testing.T) {
 func TestClientsFollowARestoredHub(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
-		r.imports("KV_B")
+		r.importsUnprotected("KV_B")
 		r.connect()
 		r.publish("$KV.B.a=1")
 		r.expect("KV_B", "1=1")
@@ -114,7 +114,7 @@ func TestClientsFollowARestoredHub(t *testing.T) {
 func TestWatcherOutlastsRebuilds(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
-		r.imports("KV_B")
+		r.importsUnprotected("KV_B")
 		r.connect()
 		r.publish("$KV.B.a=1")
 		r.expect("KV_B", "1=1")

@@ -36,6 +36,7 @@ type importState struct {
 	kept      uint64 // see Status.Kept
 	expired   expiredMark
 	emptiness emptiness
+	inMemory  bool      // the hub keeps the stream in memory, as its last grant has said
 	echoAt    time.Time // when a write last returned through a remote
 }
 
@@ -196,9 +197,9 @@ func (e *Edge) prune(s *plan.Settings) (ok bool) {
 	return ok
 }
 
-// suits reports whether an open feed may go on under the import's present settings.
+// suits reports whether an open feed may go on under the import's present settings. The caller holds Edge.mu.
 func (f *edgeFeed) suits(im plan.Import) bool {
-	sameSettings := f.priority == im.Priority && f.protect == im.Protect && f.delivers == im.Deliver && f.orders == im.Orders
+	sameSettings := f.priority == im.Priority && f.protect == f.edge.protects(im) && f.delivers == im.Deliver && f.orders == im.Orders
 	return sameSettings && f.filter == im.Subject() && im.Schedule.Open(time.Now())
 }
 
@@ -216,6 +217,9 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 	e.swapping <- struct{}{}
 	defer func() { <-e.swapping }()
 	hidden, visible := e.streams(account, im.Name())
+	e.mu.Lock()
+	protected := e.protects(im)
+	e.mu.Unlock()
 	checked := true
 	for _, st := range []*jetstream.Stream{hidden, visible} {
 		if st == nil || st.SharedConfig().Import == nil {
@@ -225,7 +229,7 @@ func (e *Edge) provide(account string, im plan.Import) bool {
 			checked = false
 		}
 		if st == visible {
-			if err := st.Import().SetProtected(im.Protect); err != nil {
+			if err := st.Import().SetProtected(protected); err != nil {
 				checked = false
 			}
 		}
@@ -285,7 +289,7 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 		if f.replicated() {
 			w.Filters = (&api.StreamSource{FilterSubject: f.filter}).Filters()
 		}
-		f.protect = im.Protect
+		f.protect = e.protects(im)
 		if f.protect {
 			w.Protected = shown
 		}

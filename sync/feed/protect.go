@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	"petiole/internal/jetstream/api"
+
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
@@ -17,6 +19,32 @@ import (
 
 // errHeld begins the error of a protected import whose stream has gone back at the hub.
 var errHeld = errors.New("the hub's stream was restored or recreated, so the protected copy stays as it is, and gets no changes")
+
+// protects reports whether an import is protected now. A bucket that the hub keeps in memory is so only on request,
+// because it would be held after each restart. The caller holds mu.
+func (e *Edge) protects(im plan.Import) bool {
+	return im.Protected() && (im.Protect == plan.On || !e.importOf(im.Name()).inMemory)
+}
+
+// noteStorage records where the hub keeps the stream. It returns errAgain if that changes the import's protection.
+func (f *edgeFeed) noteStorage(g *grant) error {
+	if !f.isImport {
+		return nil
+	}
+	e := f.edge
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	im, wanted := listed(e.settings, f.stream)
+	if !wanted {
+		return nil
+	}
+	e.importOf(im.Name()).inMemory = g.Config.Storage == api.MemoryStorage
+	if e.protects(im) == f.protect {
+		return nil
+	}
+	e.wake.Wake()
+	return errAgain
+}
 
 // shownPosition returns the position of the import that clients see, or nil unless it copies the hub's
 // stream origin. visible may be nil.
@@ -40,7 +68,7 @@ func (f *edgeFeed) awaitAcceptance(w *want, g *grant) error {
 }
 
 // errNoValues is reported while [edgeFeed.wouldEmpty] holds.
-var errNoValues = errors.New("the hub's bucket has no values for this edge, so the protected copy keeps those of the former bucket: fill the bucket, import another, or switch `protect` off")
+var errNoValues = errors.New("the hub's bucket has no values for this edge, so the protected copy keeps those of the former bucket: fill the bucket, import another, or set `protect: false`")
 
 // wouldEmpty reports whether the hidden import of f would leave the protected copy of another bucket without values.
 func (f *edgeFeed) wouldEmpty(old *jetstream.Stream) (empties bool, err error) {
@@ -63,12 +91,12 @@ type emptiness struct {
 	empty   bool
 }
 
-// emptied reports whether st is a protected bucket that has had values, and has none now.
+// emptied reports whether st is a bucket that has had values, and has none now. Only an explicit `protect` asks
+// for that alarm, because a bucket of offers may rightly be empty.
 func (e *Edge) emptied(st *jetstream.Stream, im plan.Import) bool {
 	cfg, state := st.SharedConfig(), st.State()
-	protectedBucket := cfg.Protected() && cfg.ImportsBucket()
-	protectedMirror := cfg.IsReplicatedImport() && im.Protect
-	if !protectedBucket && !protectedMirror {
+	isBucket := cfg.Protected() && cfg.ImportsBucket() || cfg.IsReplicatedImport()
+	if !isBucket || im.Protect != plan.On {
 		return false
 	}
 	replacedValues := cfg.Import != nil && cfg.Import.Local.HadMessages

@@ -169,6 +169,9 @@ func (f *edgeFeed) open(ctx context.Context) error {
 	}
 	f.roundTrip = time.Since(f.state.askedAt)
 	f.noteOrders(g)
+	if err := f.noteStorage(g); err != nil {
+		return err
+	}
 	if err := f.awaitAcceptance(w, g); err != nil {
 		return err
 	}

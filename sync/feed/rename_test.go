@@ -16,7 +16,7 @@ import (
 func (r *rig) importAs(text, name string, deny ...string) {
 	im := plan.ParseImport(text)
 	im.SetName(name)
-	im.Protect = true
+	im.Protect = plan.On
 	r.settings = plan.Merge(&plan.Local{Deny: deny}, &plan.Plan{Imports: []plan.Import{im}})
 	r.edgeFeeds.Set(r.settings)
 }
@@ -137,7 +137,7 @@ func TestEmptyBucketReplacesNoProtectedCopy(t *testing.T) {
 		"tea=m2":    func(r *rig) { r.publish("$KV.MISSING.tea=m2") },
 		northPrices: func(r *rig) { r.importAs("KV_NORTH", "P") },
 		"": func(r *rig) {
-			r.edgeFeeds.Set(plan.Merge(&plan.Local{}, &plan.Plan{Imports: []plan.Import{{Stream: "KV_MISSING", As: "KV_P"}}}))
+			r.edgeFeeds.Set(plan.Merge(&plan.Local{}, &plan.Plan{Imports: []plan.Import{{Stream: "KV_MISSING", As: "KV_P", Protect: plan.Off}}}))
 		},
 	} {
 		simulateRegions(t, func(t *testing.T, r *rig) {

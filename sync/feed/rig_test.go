@@ -174,6 +174,12 @@ func (r *rig) permit(list ...string) {
 	}
 }
 
+// importsUnprotected imports a bucket whose copy follows the hub back, and gives way on a full disk.
+func (r *rig) importsUnprotected(bucket string) {
+	r.settings = &plan.Settings{Imports: []plan.Import{{Stream: bucket, Protect: plan.Off}}}
+	r.edgeFeeds.Set(r.settings)
+}
+
 // imports sets the edge's imports.
 func (r *rig) imports(list ...string) {
 	r.settings = &plan.Settings{Imports: parseImports(list)}

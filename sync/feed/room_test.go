@@ -443,7 +443,7 @@ func TestFullBucketLosesNoKey(t *testing.T) {
 		r.edge.engine.SetLimits(0, 15_000)
 		must(r.hub.js.CreateKeyValue(r.ctx, natsjs.KeyValueConfig{Bucket: "B"}))
 		r.fill("$KV.B.%d", 1, 11)
-		r.imports("KV_B")
+		r.importsUnprotected("KV_B")
 		r.connect()
 		r.await(Current, "")
 		r.disconnect()
@@ -657,7 +657,7 @@ func TestImportBesideKeptMessages(t *testing.T) {
 				hold.Through = 80
 				check(own.Hold(&hold))
 				r.awaitEqual("S")
-				if n := own.State().Msgs; n < 50 || n > 66 {
+				if n := own.State().Msgs; n < 40 || n > 50 { // a fifth of the limit stays free
 					t.Errorf("%d messages are kept", n)
 				}
 			})
@@ -701,7 +701,7 @@ func TestShrunkBucketReturns(t *testing.T) {
 		r.imports("KV_B")
 		r.connect()
 		r.await(Current, "")
-		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B", MaxBytes: 21_000}}})
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_B", MaxBytes: 21_000, Protect: plan.Off}}})
 		r.await(Building, api.ImportGaveUp)
 		time.Sleep(2 * time.Minute)
 		for i := range 36 {
@@ -776,7 +776,7 @@ func TestPartOfASubjectIsGivenUp(t *testing.T) {
 		r.imports(stream)
 		r.connect()
 		r.await(Current, "")
-		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: stream, MaxBytes: bytes}}})
+		r.edgeFeeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: stream, MaxBytes: bytes, Protect: plan.Off}}})
 		r.await(Building, api.ImportGaveUp)
 	}
 	simulate(t, func(t *testing.T, r *rig) {

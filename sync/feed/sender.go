@@ -179,7 +179,7 @@ func (h *Hub) missing(req *request) error {
 	}
 	remedy := "create it there"
 	if req.Import && req.Through > 0 && req.Protected == nil {
-		remedy = "restore it, or create it there; a new stream empties the edges' copies, so first save their content, or set `--protect`"
+		remedy = "restore it, or create it there; a new stream empties the edges' copies, so first save their content, or import it with `protect: true`"
 	}
 	return frame.Errorf(frame.CodeTarget, noStream+"%q: %s", req.Stream, remedy)
 }

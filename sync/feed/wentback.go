@@ -158,6 +158,6 @@ func (b *setbacks) add(req *request, uid [16]byte) (_ health.Condition, news boo
 		remedy = "Publish again what those edges still need and may have missed"
 	}
 	c := health.ImportWentBack.New("stream %s was restored or recreated, and its copies at these edges have gone back with it: %s. %s, and run `hub ack`; "+
-		"an import with `--protect` would keep its copy", accounts.Label(stream.Account, stream.Name), edges, remedy)
+		"an import with `protect: true` would keep its copy", accounts.Label(stream.Account, stream.Name), edges, remedy)
 	return c.Of(stream).Occurred(1, time.Now()), true
 }

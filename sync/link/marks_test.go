@@ -122,7 +122,7 @@ func TestMarkFollowsMessagesThatAreNotDurableYet(t *testing.T) {
 func TestMarksOfAPausedAndFilteredExport(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		x := salesExport
-		x.Schedule = closedAtNight()
+		x.Schedule, x.OnFull = closedAtNight(), plan.DropOldest
 		m := r.marking(t, x)
 		m.must(m.js.AddStream(&nats.StreamConfig{Name: "SHOP", Subjects: []string{"shop.>"}, MaxMsgs: 3}))
 		m.publish("shop.other", "")

@@ -45,7 +45,7 @@ func TestKeyPurgeThroughAStaleImport(t *testing.T) {
 		must(kv.PutString(ctx, "changed", "old"))
 		must(kv.PutString(ctx, "same", "old"))
 		r.imports(e, "KV_C")
-		e.feeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_C", Schedule: "11:00-11:01"}}})
+		e.feeds.Set(&plan.Settings{Imports: []plan.Import{{Stream: "KV_C", Schedule: "11:00-11:01", Protect: plan.Off}}})
 		settle()
 		must(kv.PutString(ctx, "changed", "new"))
 		local := must(shop.js("").KeyValue(ctx, "C"))

@@ -36,6 +36,7 @@ func (r *rig) importing(publish string, more ...plan.Import) (e *edgeNode, hub, 
 // imports applies the import and the live entries, and waits until the import is current.
 func (r *rig) imports(e *edgeNode, text string, entries ...plan.Live) {
 	s := &plan.Settings{Imports: []plan.Import{plan.ParseImport(text)}, Live: entries}
+	s.Imports[0].Protect = plan.Off // it follows a bucket that is created again
 	e.live.Set(s)
 	e.feeds.Set(s)
 	settle()

@@ -7,7 +7,7 @@ import (
 	"petiole/sync/export"
 )
 
-// Duplicates says for how long the stream of an export with duplicate_window recognizes a repeated message.
+// Duplicates says for how long an export's stream recognizes a repeated message.
 type Duplicates struct {
 	Wanted time.Duration `json:"wanted_ns"` // the export's setting
 	Window time.Duration `json:"window_ns"` // the stream's, which differs if a client has created it
@@ -26,14 +26,18 @@ func (d *Duplicates) String() string {
 	return text
 }
 
-// duplicates returns nil unless the export has the setting. A stream that it only drains takes no repeats.
+// duplicates returns nil unless the export has the setting, or the number of IDs shortens the window.
+// A stream that it only drains takes no repeats.
 func (x *exporter) duplicates(src export.Source) *Duplicates {
 	s, ok := src.(interface {
 		DuplicateSpan() (window, span time.Duration)
 	})
-	if !ok || x.conf.DuplicateWindow == "" || x.conf.Results || x.draining() {
+	if !ok || x.conf.Results || x.draining() {
 		return nil
 	}
 	window, span := s.DuplicateSpan()
+	if x.conf.DuplicateWindow == "" && span == window {
+		return nil
+	}
 	return &Duplicates{x.conf.DuplicateWindow.Value(), window, span}
 }

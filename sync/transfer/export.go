@@ -39,7 +39,7 @@ func exportLabel(account, stream string, subjects []string) string {
 
 // BySubject converts x to a subject export. The result is false if x names a stream.
 func (x *Export) BySubject() (export.SubjectExport, bool) {
-	return export.SubjectExport{Account: x.Account, Subjects: x.Subjects, Except: x.Except, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results, Unreduced: x.Unreduced}, len(x.Subjects) > 0
+	return export.SubjectExport{Account: x.Account, Stream: x.Stream, Subjects: x.Subjects, Except: x.Except, To: x.To, ExportSettings: x.ExportSettings, Results: x.Results, Unreduced: x.Unreduced}, len(x.Subjects) > 0
 }
 
 func (x *Export) set() subject.Set { return subject.Captured(x.Subjects, x.Except) }

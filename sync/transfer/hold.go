@@ -11,8 +11,8 @@ import (
 )
 
 // A hold makes a stream keep an export's messages until the hub has them. The stream's limits may
-// still remove them, unless the hold has the rule [command.HoldLimits]. The exporter advances the
-// hold's position with one log record for many messages (export.Holder).
+// still remove them, unless the hold has the rule [command.HoldLimits] or [command.HoldExceeds].
+// The exporter advances the hold's position with one log record for many messages (export.Holder).
 
 // holds returns the holds with which a stream must start: one for each export that names it, so
 // that it keeps that export's unsent messages.

@@ -105,7 +105,7 @@ type boundary struct {
 
 func boundarySettings(deny, account string) string {
 	return fmt.Sprintf(`link { deny: [%s], account: A }
-		mqtt { port: 1883 }
+		mqtt { host: 0.0.0.0, port: 1883 }
 		no_auth_user: a
 		accounts {
 			A { jetstream: enabled, users: [{user: a}], %s }
@@ -116,7 +116,7 @@ func boundarySettings(deny, account string) string {
 func runBoundary(t *testing.T, kind copyKind, way plan.Plan, deny string, script func(*boundary)) {
 	site.Run(t, 1, func(s *site.Site) {
 		b := &boundary{kind: kind, deny: deny, guardedPlant: &guardedPlant{
-			Site: s, hub: s.Hubs("mqtt { port: 1883 }", "hub")[0], edge: s.Edge(boundarySettings(deny, kind.account), "plant"),
+			Site: s, hub: s.Hubs("mqtt { host: 0.0.0.0, port: 1883 }", "hub")[0], edge: s.Edge(boundarySettings(deny, kind.account), "plant"),
 		}}
 		office := s.Connect(b.hub)
 		b.connect()

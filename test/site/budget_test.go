@@ -114,6 +114,7 @@ func TestPausedExportIsOffered(t *testing.T) {
 	site.Run(t, 1, func(s *site.Site) {
 		hub := s.Hubs("", "a", "b", "c")[0]
 		edge, office := meteredShop(s, hub), s.Connect(hub)
+		s.Must("keep nothing", hub.Set("shop", devices.Edit{Entries: exportsOf("pos.>=SALES"), Keep: new(string(plan.NoKeep))}))
 		await := func(what string, ok func(*transfer.ExportStatus) bool) {
 			s.Await(what, func() error {
 				st, err := edge.Status()

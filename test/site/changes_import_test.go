@@ -27,7 +27,7 @@ func TestShopMovesBetweenBuckets(t *testing.T) {
 		}
 		for _, name := range []string{"NORTH", "SOUTH", "MISSING", "EMPTY", "NORTH", "SOUTH"} {
 			file, wrong := fileOf("pos.>=SALES"), name == "MISSING" || name == "EMPTY"
-			file.Groups[0].Imports = []plan.Import{{Stream: "KV_" + name, As: "KV_PRICES", Protect: true}}
+			file.Groups[0].Imports = []plan.Import{{Stream: "KV_" + name, As: "KV_PRICES", Protect: plan.On}}
 			if r := p.wantNeeds(planning.FleetApplyCommand, file, ""); strings.Contains(fmt.Sprint(r.Notes), "missing or empty") != wrong {
 				p.T.Fatalf("%s has the notes %v", name, r.Notes)
 			}

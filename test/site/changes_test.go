@@ -47,10 +47,10 @@ func (p planner) try(req planning.SetRequest) (results []planning.SetResult, _ e
 	return results, err
 }
 
-// export does what `hub edges set '*' --force --export` does.
+// export does what `hub edges set '*' --force --yes --export` does.
 func (p planner) export(text string) {
 	p.T.Helper()
-	_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Edit: devices.Edit{Entries: exportsOf(text)}})
+	_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Intent: planning.Intent{Yes: true}, Edit: devices.Edit{Entries: exportsOf(text)}})
 	p.Must("export "+text, err)
 }
 
@@ -72,7 +72,7 @@ func (p planner) shown() planning.FleetRequest {
 	p.T.Helper()
 	var view planning.FleetView
 	p.Must("show", p.hub.Do(planning.FleetShowCommand, struct{}{}, &view))
-	path, text := filepath.Join(p.T.TempDir(), "fleet.conf"), fleetfile.Format(view.Groups, view.Unstored, view.Defaults)
+	path, text := filepath.Join(p.T.TempDir(), "fleet.conf"), fleetfile.Format(view.Groups, view.Unstored)
 	p.Must("save", os.WriteFile(path, []byte(text), 0o600))
 	file, _, err := fleetfile.Read(path)
 	p.Must(text, err)
@@ -110,7 +110,7 @@ func randomChange(r *rand.Rand, names []string) planning.SetRequest {
 	case 1:
 		e.Prefix, e.Entries.Live = new(oneOf(r, "{name}", "s{n}", "")), []plan.Live{{Down: "cmd.>"}, {Broadcast: "all"}}
 	case 2:
-		e.Entries.Imports, e.MaxBytes, e.Protect = []plan.Import{{Stream: "KV_K", Filter: "{name}.>"}}, new(plan.Volume(1<<20)), new(true)
+		e.Entries.Imports, e.MaxBytes, e.Protect = []plan.Import{{Stream: "KV_K", Filter: "{name}.>"}}, new(plan.Volume(1<<20)), new(plan.On)
 	case 3:
 		e.Rate, e.Manage, e.Entries.Streams = new(plan.Rate(64_123)), new(true), []string{"D_*"}
 	case 4:
@@ -166,7 +166,7 @@ func TestRandomChanges(t *testing.T) {
 			var steps []map[string]devices.Rights
 			for range 60 {
 				req, before, events := randomChange(s.Rand, names), p.rights(names), p.events()
-				req.DryRun = true
+				req.DryRun, req.Yes = true, true
 				tried, dryErr := p.try(req)
 				if !reflect.DeepEqual(p.rights(names), before) || p.events() != events {
 					s.T.Fatalf("the dry run of %+v has written", req)
@@ -185,7 +185,7 @@ func TestRandomChanges(t *testing.T) {
 				}
 				file := p.shown()
 				if d := p.fleet(planning.FleetDiffCommand, file); d.Unchanged != len(names) || d.Regroups {
-					s.T.Fatalf("the diff of\n%s is %+v", fleetfile.Format(file.Groups, 0, file.Defaults), d)
+					s.T.Fatalf("the diff of\n%s is %+v", fleetfile.Format(file.Groups, 0), d)
 				}
 				if s.Rand.IntN(8) == 0 && p.fleet(planning.FleetApplyCommand, file).Regroups {
 					steps = append(steps, after)
@@ -223,42 +223,32 @@ func runShop(t *testing.T, script func(p planner, hubs []*site.Machine, shop *si
 }
 
 // Each acknowledged sale is a row, or the check fails.
-func TestHarmsLastUntilTheyAreMended(t *testing.T) {
+// A command's harm needs --yes, and then raises no alarm. One that shows later lasts until it is mended.
+func TestHarms(t *testing.T) {
 	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, files archive) {
 		want := func(codes string) {
 			p.T.Helper()
 			wantAlarms(p.Site, codes, hubs...)
 		}
+		before := p.rights([]string{"leeds"})
+		for _, harm := range []string{"pos.>=SALE", "pos.sale=SALES"} {
+			_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Edit: devices.Edit{Entries: exportsOf(harm)}})
+			wantError(p.T, err, "add --yes")
+			if !reflect.DeepEqual(p.rights([]string{"leeds"}), before) {
+				p.T.Errorf("the refused %s has changed the plan", harm)
+			}
+			p.export(harm)
+			want("")
+			p.undo()
+		}
+		_, err := p.hub.Invite("york", exportsOf("pos.>=SALE"))
+		wantError(p.T, err, "add --yes")
+
 		till, err := p.Connect(shop).JetStream()
 		p.Must("open JetStream", err)
-		office, err := p.Connect(p.hub).JetStream()
-		p.Must("open JetStream", err)
-
-		p.export("pos.>=SALE")
-		want("export_unread")
-		p.undo()
-		want("")
-
-		p.export("pos.>=SALE")
-		want("export_unread")
-		_, err = till.Publish("pos.sale", []byte("1"))
-		p.Must("sell", err)
-		want("export_unread")
-		p.export("pos.>=SALES")
-		cutPower(hubs[0])
-		want("export_unread") // the sale is still there
-		_, err = office.AddConsumer("SALE", &nats.ConsumerConfig{Durable: "rescue", AckPolicy: nats.AckExplicitPolicy})
-		p.Must("add a reader", err)
-		want("")
-
-		p.export("pos.sale=SALES")
-		want("export_ended")
-		p.Must("acknowledge", hubs[0].AckEdges("le*", ""))
-		want("")
-
 		p.export("iotgateway=KEP")
 		time.Sleep(30 * time.Second)
-		want("export_no_source export_stream_missing")
+		want("export_stream_missing")
 		_, err = till.AddStream(&nats.StreamConfig{Name: "iotgateway"})
 		p.Must("create the stream", err)
 		want("")
@@ -281,14 +271,14 @@ func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
 		billing := &nats.ConsumerConfig{Durable: "billing", AckPolicy: nats.AckExplicitPolicy, FilterSubject: "*.pos.sale"}
 		_, err = office.AddConsumer("SALES", billing)
 		p.Must("add a reader", err)
-		for _, step := range [][2]string{{"leeds", ""}, {"shop7", ""}, {"", "export_filtered"}, {"leeds", "export_filtered"}} {
-			_, err := p.try(planning.SetRequest{Pattern: "*", Edit: devices.Edit{Prefix: &step[0], Entries: exportsOf("pos.>=SALES")}})
+		hides := func(prefix string) bool {
+			results, err := p.try(planning.SetRequest{Pattern: "*", Intent: planning.Intent{Yes: true}, Edit: devices.Edit{Prefix: &prefix, Entries: exportsOf("pos.>=SALES")}})
 			p.Must("set the prefix", err)
-			wantAlarms(p.Site, step[1], hubs...)
+			return slices.ContainsFunc(results[0].Harms, func(h devices.Harm) bool { return h.Code == health.ExportFiltered })
 		}
-		billing.FilterSubject = ">"
-		_, err = office.UpdateConsumer("SALES", billing)
-		p.Must("widen the filter", err)
+		if got := fmt.Sprint(hides("leeds"), hides("shop7"), hides("")); got != "false false true" {
+			p.T.Errorf("which prefixes hide the sales: %s", got)
+		}
 		wantAlarms(p.Site, "", hubs...)
 	})
 }

@@ -60,7 +60,7 @@ func TestAcknowledgingAnEdgesEvent(t *testing.T) {
 					effort.Long(t)
 				}
 				site.Run(t, 1, func(s *site.Site) {
-					hubs, shop := s.Hubs("", nodes...), s.Edge("mqtt { port: 1883 }", "shop")
+					hubs, shop := s.Hubs("", nodes...), s.Edge("mqtt { host: 0.0.0.0, port: 1883 }", "shop")
 					all, office := append(slices.Clone(hubs), shop), hubs[len(hubs)-1]
 					wantAlarms(s, "", all...)
 					token, err := office.Invite("shop", plantExport("PLANT", ""))
@@ -230,7 +230,7 @@ func TestAlarmEndsWithItsRule(t *testing.T) {
 // Versions before 0.5 store only the sum of MQTT's losses.
 func TestJournalKeepsTheEarlierRecord(t *testing.T) {
 	site.Run(t, 1, func(s *site.Site) {
-		shop := s.Edge("mqtt { port: 1883 }", "shop")
+		shop := s.Edge("mqtt { host: 0.0.0.0, port: 1883 }", "shop")
 		loss := fleet.MQTTLoss{Msgs: 40, Last: time.Now(), Cause: "queue_full"}
 		text, _ := json.Marshal(loss)
 		s.Must("write the record", shop.Node().Engine.Meta().Put("mqtt", metadb.KV{Key: "loss", Value: text}))

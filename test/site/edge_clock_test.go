@@ -13,7 +13,7 @@ import (
 )
 
 func TestMessagesCarryTheClockWhileTheirTimeIsStuck(t *testing.T) {
-	runGuardedPlant(t, "mqtt { port: 1883 }", plantExport("SALES", ""), func(p *guardedPlant) {
+	runGuardedPlant(t, "mqtt { host: 0.0.0.0, port: 1883 }", plantExport("SALES", ""), func(p *guardedPlant) {
 		p.edge.Clock = 10 * time.Minute
 		p.reboot(0)
 		p.measure(1, "ahead", time.Minute)

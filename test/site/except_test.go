@@ -190,7 +190,7 @@ func TestExceptedSubjectsAreFree(t *testing.T) {
 		{Subjects: []string{"plant.>"}, Except: []string{"plant.vib.>", "plant.debug"}, To: "PLANT"},
 		{Subjects: []string{"plant.vib.>"}, To: "VIB"},
 	}}}
-	runGuardedPlant(t, "mqtt { port: 1883 }", rights, func(p *guardedPlant) {
+	runGuardedPlant(t, "mqtt { host: 0.0.0.0, port: 1883 }", rights, func(p *guardedPlant) {
 		conn, err := p.edge.Dial(1883)
 		p.Must("dial", err)
 		device := mqtttest.Dial(p.T, conn, packet.V311, mqtttest.Connect{ClientID: "press"})

@@ -12,7 +12,7 @@ import (
 	"petiole/test/site"
 )
 
-const servesMQTT = "mqtt { port: 1883 }"
+const servesMQTT = "mqtt { host: 0.0.0.0, port: 1883 }"
 
 func mqttClientOf(s *site.Site, m *site.Machine, c mqtttest.Connect) *mqtttest.Client {
 	conn, err := m.Dial(1883)

@@ -18,7 +18,7 @@ const tillUser, scaleUser = "{ user: till, password: p },", "{ user: scale, pass
 var ignoreErrors = nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 
 func shopUsers(users string) string {
-	return fmt.Sprintf("mqtt { port: 1883 }\nauthorization { users: [%s { user: admin, password: p }] }", users)
+	return fmt.Sprintf("mqtt { host: 0.0.0.0, port: 1883 }\nauthorization { users: [%s { user: admin, password: p }] }", users)
 }
 
 func runShopWithUsers(t *testing.T, script func(s *site.Site, hub, shop *site.Machine)) {

@@ -11,7 +11,7 @@ import (
 
 // A device keeps its session when the plant gets logins. A wrong password then fails both checks.
 func TestDeviceThroughChangesOfLogins(t *testing.T) {
-	const mqtt = "mqtt { port: 1883 }\n"
+	const mqtt = "mqtt { host: 0.0.0.0, port: 1883 }\n"
 	runGuardedPlant(t, mqtt, plantExport("PLANT", ""), func(p *guardedPlant) {
 		login := func(user, password string, want packet.Reason) (resumed bool) {
 			p.T.Helper()

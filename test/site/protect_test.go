@@ -121,8 +121,8 @@ func TestProtectedImportSurvivesAFloodAndTwoRestores(t *testing.T) {
 	runPriceList(t, []string{"hub"}, func(p *priceList) {
 		center := p.hubs[0]
 		p.put(&nats.Msg{Subject: "$KV.PRICES.catalog", Data: make([]byte, 200<<10)})
-		leeds := p.open("leeds", "", plan.Import{Stream: priceStream, Protect: true})
-		york := p.open("york", "imports: [{ bucket: PRICES, protect: true }]")
+		leeds := p.open("leeds", "", plan.Import{Stream: priceStream})
+		york := p.open("york", "imports: [{ bucket: PRICES }]")
 		p.wantPrice("2.00", leeds, york)
 		p.Cut(york, center)
 		cutPower(york)
@@ -154,12 +154,12 @@ func TestProtectedImportSurvivesAFloodAndTwoRestores(t *testing.T) {
 		p.setPrice("2.50")
 		p.wantPrice("2.40", leeds)
 		p.Must("accept", p.accept(center, "leeds"))
-		york.Configure("imports: [{ bucket: PRICES, filter: tea, protect: true }]", "") // a rebuild is held too
+		york.Configure("imports: [{ bucket: PRICES, filter: tea }]", "") // a rebuild is held too
 		york.Start()
 		p.wantPrice("2.50", leeds)
 		p.wantPrice("2.40", york)
 		wantAlarms(p.Site, "import_held", center, york)
-		york.Configure("imports: [{ bucket: PRICES, filter: tea }]", "")
+		york.Configure("imports: [{ bucket: PRICES, filter: tea, protect: false }]", "")
 		p.Must("reload", york.Reload())
 		p.wantPrice("2.50", york)
 		wantAlarms(p.Site, "", center, leeds, york)
@@ -168,7 +168,7 @@ func TestProtectedImportSurvivesAFloodAndTwoRestores(t *testing.T) {
 
 func TestRestoreThatLosesNothingHoldsNothing(t *testing.T) {
 	runPriceList(t, []string{"hub"}, func(p *priceList) {
-		leeds, york := p.open("leeds", "", plan.Import{Stream: priceStream, Protect: true}), p.open("york", "", plan.Import{Stream: priceStream})
+		leeds, york := p.open("leeds", "", plan.Import{Stream: priceStream, Protect: plan.On}), p.open("york", "", plan.Import{Stream: priceStream})
 		restore := p.backUp()
 		cutPower(p.hubs[0]) // the shops learn an epoch that the backup lacks
 		restore()
@@ -181,7 +181,7 @@ func TestRestoreThatLosesNothingHoldsNothing(t *testing.T) {
 // The stream keeps its identity, and the copy gets no message after the acceptance.
 func TestAcceptanceDoesNotCoverTheNextSnapshot(t *testing.T) {
 	runPriceList(t, []string{"hub"}, func(p *priceList) {
-		leeds, nc := p.open("leeds", "", plan.Import{Stream: priceStream, Protect: true}), p.Connect(p.hubs[0])
+		leeds, nc := p.open("leeds", "", plan.Import{Stream: priceStream, Protect: plan.On}), p.Connect(p.hubs[0])
 		snapshot, err := transfertest.Take(nc, priceStream, nil)
 		p.Must("take a snapshot", err)
 		p.setPrice("2.20")
@@ -200,7 +200,7 @@ func TestAcceptanceDoesNotCoverTheNextSnapshot(t *testing.T) {
 
 func TestRecreatedBucketInACluster(t *testing.T) {
 	runPriceList(t, []string{"a", "b", "c"}, func(p *priceList) {
-		leeds, york := p.open("leeds", "", plan.Import{Stream: priceStream, Protect: true}), p.open("york", "", plan.Import{Stream: priceStream})
+		leeds, york := p.open("leeds", "", plan.Import{Stream: priceStream, Protect: plan.On}), p.open("york", "", plan.Import{Stream: priceStream, Protect: plan.Off})
 		cutPower(p.hubs...)
 		wantAlarms(p.Site, "", p.hubs...)
 		p.Must("delete", p.office.DeleteStream(priceStream))

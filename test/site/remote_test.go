@@ -20,7 +20,7 @@ import (
 func TestRemoteMultipliesWrites(t *testing.T) {
 	site.Run(t, 1, func(s *site.Site) {
 		hub := s.Hubs("", "a")[0]
-		s.Hubs("leafnodes { port: 7422 }", "old")
+		s.Hubs("leafnodes { host: 0.0.0.0, port: 7422 }", "old")
 		js, err := jetstream.New(s.Connect(hub))
 		s.Must("open JetStream", err)
 		for _, name := range []string{"jobs", "news"} {
@@ -56,7 +56,7 @@ func TestRemoteMultipliesWrites(t *testing.T) {
 func TestRemoteBesideTheLink(t *testing.T) {
 	for _, nodes := range [][]string{{"a"}, {"a", "b", "c"}} {
 		site.Run(t, 1, func(s *site.Site) {
-			ctx, hubs := s.T.Context(), s.Hubs("leafnodes { port: 7422 }", nodes...)
+			ctx, hubs := s.T.Context(), s.Hubs("leafnodes { host: 0.0.0.0, port: 7422 }", nodes...)
 			edge := s.Edge(`leafnodes { remotes: [{url: "nats://a:7422"}] }`, "shop")
 			office, till := s.Connect(hubs[0]), s.Connect(edge)
 			js, err := jetstream.New(office)
@@ -101,7 +101,7 @@ func TestSourceBehindARemoteOutlastsItsOriginsLeader(t *testing.T) {
 	site.Run(t, 1, func(s *site.Site) {
 		ctx, hubs := s.T.Context(), s.AddHubs("shop", "a", "b", "c")
 		for _, m := range hubs {
-			m.Configure("leafnodes { port: 7422 }", "domain: shop")
+			m.Configure("leafnodes { host: 0.0.0.0, port: 7422 }", "domain: shop")
 			m.Start()
 		}
 		open := func(m *site.Machine) jetstream.JetStream {

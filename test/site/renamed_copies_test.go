@@ -29,7 +29,7 @@ func (p *guardedPlant) hear(nc *nats.Conn, subject string) func() string {
 
 func TestLiveEntriesCarryNoRenamedCopy(t *testing.T) {
 	const settings = `link { deny: ["hr.>", "spBv1//0.>"], account: A }
-		mqtt { port: 1883 }
+		mqtt { host: 0.0.0.0, port: 1883 }
 		no_auth_user: a
 		accounts {
 			A {

@@ -15,7 +15,7 @@ import (
 )
 
 const tills = `
-	mqtt { port: 1883 }
+	mqtt { host: 0.0.0.0, port: 1883 }
 	authorization { users: [{ user: till3, password: p }, { user: till4, password: p }, { user: guest, password: p }] }
 	no_auth_user: guest
 `

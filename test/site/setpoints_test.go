@@ -15,7 +15,7 @@ import (
 	"petiole/test/site"
 )
 
-const withMQTT = "mqtt { port: 1883 }"
+const withMQTT = "mqtt { host: 0.0.0.0, port: 1883 }"
 
 func dialMQTT(s *site.Site, m *site.Machine, connect mqtttest.Connect) *mqtttest.Client {
 	conn, err := m.Dial(1883)

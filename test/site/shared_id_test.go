@@ -15,7 +15,7 @@ import (
 func TestSharedClientIDIsReported(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		site.Run(t, 1, func(s *site.Site) {
-			hubs := s.Hubs("mqtt { port: 1883 }", nodes...)
+			hubs := s.Hubs("mqtt { host: 0.0.0.0, port: 1883 }", nodes...)
 			var hub *site.Machine
 			var old, next string
 			takeTurns := func(pause time.Duration) {

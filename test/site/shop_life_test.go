@@ -486,7 +486,7 @@ func TestShop_FollowsTheFleetFile(t *testing.T) {
 				r.T.Fatalf("%+v; want the refusal %q", result, refusal)
 			}
 		}
-		prices, commands := plan.Import{Stream: "KV_PRICES", Protect: true}, plan.Import{Stream: "CMD", Deliver: true}
+		prices, commands := plan.Import{Stream: "KV_PRICES", Protect: plan.On}, plan.Import{Stream: "CMD", Deliver: true}
 		apply("")
 		r.Must("revoke", r.hubs[0].Do(upkeep.RevokeCommand, "ely", &upkeep.Revocation{}))
 		apply("", prices)
@@ -623,20 +623,14 @@ func TestShop_DefersItsSyncs(t *testing.T) {
 	})
 }
 
-func TestShop_OpensWithAMistypedTargetAndIsForgotten(t *testing.T) {
+func TestShop_OpensAndIsForgotten(t *testing.T) {
 	runRetailer(t, []string{"hub"}, func(r *retailer) {
 		r.open("leeds")
-		restore, york := r.backUpHubs(), r.Edge("", "york")
-		to := func(stream string) devices.Rights {
-			return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: stream}}}}
-		}
-		token, err := r.hubs[0].Invite("york", to("SALE"))
-		r.Must("join", errors.Join(err, york.Join(token)))
-		r.sell(york, "york")
-		time.Sleep(10 * time.Second)
-		r.wantAnswer("leeds complete, york waiting, [york]")
-		r.Must("correct", r.hubs[0].Set("york", devices.Edit{Entries: to("SALES")}))
-		r.wantAnswer("leeds complete, york gap, []")
+		restore := r.backUpHubs()
+		_, err := r.hubs[0].Invite("york", exportsOf("pos.>=SALE"))
+		wantError(r.T, err, "other edges to SALES")
+		r.open("york")
+		r.wantAnswer("leeds complete, york complete, []")
 		restore()
 		r.wantAnswer("(unknown edge) waiting, leeds complete, [york]")
 	})

@@ -37,13 +37,11 @@ func runAudited(t *testing.T, nodes []string, script func(*site.Site, *audited))
 	})
 }
 
-func (a *audited) join(shop *site.Machine) *site.Machine { return a.joinTo(shop, "SALES") }
-
-func (a *audited) joinTo(shop *site.Machine, stream string) *site.Machine {
+func (a *audited) join(shop *site.Machine) *site.Machine {
 	var token string
 	a.s.Await("invite", func() (err error) {
 		token, err = a.hubs[0].Invite(shop.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{
-			{Subjects: []string{"pos.>"}, To: stream, ExportSettings: plan.ExportSettings{Keep: "7d"}},
+			{Subjects: []string{"pos.>"}, To: "SALES"},
 		}}})
 		return err
 	})
@@ -260,18 +258,6 @@ func TestSinkTellsABackupWithoutItsStreamFromADeletion(t *testing.T) {
 		awaitSink(s, hub, "the alarm", func(st *fleet.Sink) bool { return st.Conditions.Failing().Has(health.SinkRestore) })
 		wantCheck(s, hub, "the stream was recreated")
 	})
-}
-
-func TestSinkPeriodsWaitForAMistypedShop(t *testing.T) {
-	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
-		runAudited(t, nodes, func(s *site.Site, a *audited) {
-			a.want(a.sell(a.join(s.Edge("", "ely"))), "ely complete", 1)
-			day := a.sell(a.joinTo(s.Edge("", "york"), "SALSE"))
-			a.want(day, "ely complete, york waiting", 1)
-			s.Must("confirm", a.hubs[0].AckEdges("york", health.ExportUnread))
-			a.want(day, "ely complete", 1)
-		})
-	}
 }
 
 func TestSinkPeriodsWaitForAnUnknownShop(t *testing.T) {

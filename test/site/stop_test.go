@@ -109,7 +109,7 @@ func TestStopDeliversWhatItHasAcknowledged(t *testing.T) {
 				rights.Exports = []plan.Export{{Stream: "ALL", To: "SALES"}}
 			}
 			runGuardedPlant(t, "", rights, func(p *guardedPlant) {
-				p.edge.Configure("mqtt { port: 1883 }", c.jetStream)
+				p.edge.Configure("mqtt { host: 0.0.0.0, port: 1883 }", c.jetStream)
 				p.reboot(0)
 				nc := p.Connect(p.edge)
 				if c.batch || c.source {

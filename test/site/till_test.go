@@ -55,10 +55,15 @@ func TestDuplicateWindowOutlastsAPowerCut(t *testing.T) {
 		if d := st.Hub.Exports[0].Duplicates; d == nil || d.Span != 48*time.Hour {
 			p.T.Errorf("the status has %v", d)
 		}
-		_, err = p.sensor.UpdateStream(&nats.StreamConfig{Name: "EXPORT_SALES", Subjects: []string{"plant.>"}})
+		limited := &nats.StreamConfig{Name: "EXPORT_SALES", Subjects: []string{"plant.>"}, MaxBytes: 1 << 20}
+		_, err = p.sensor.UpdateStream(limited)
+		p.Must("limit the stream", err)
+		sell(true)
+		limited.Duplicates = time.Hour
+		_, err = p.sensor.UpdateStream(limited)
 		wantError(p.T, err, "duplicate_window")
 
-		p.Must("remove the setting", p.hub.Set("plant", devices.Edit{Entries: plantExport("SALES", ""), DuplicateWindow: new(plan.Duration)}))
+		p.Must("shorten the window", p.hub.Set("plant", devices.Edit{Entries: plantExport("SALES", ""), DuplicateWindow: new(plan.NoDuplicateWindow)}))
 		p.awaitDelivery()
 		sell(false)
 	})
@@ -104,11 +109,9 @@ func TestReusedIDsAreCounted(t *testing.T) {
 	}
 }
 
-// The manual's remedy for lost messages whose IDs the stream still knows.
-func TestShortWindowAdmitsAPurgedSale(t *testing.T) {
-	rights := plantExport("SALES", "")
-	rights.Exports[0].DuplicateWindow = "2d"
-	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
+// A till can send a lost sale again under its ID.
+func TestJournalRestoresAPurgedSale(t *testing.T) {
+	runGuardedPlant(t, "", plantExport("SALES", ""), func(p *guardedPlant) {
 		sell := func(repeat bool) {
 			p.T.Helper()
 			if ack, err := p.sensor.Publish("plant.sale", nil, nats.MsgId("till1-7")); err != nil || ack.Duplicate != repeat {
@@ -119,11 +122,10 @@ func TestShortWindowAdmitsAPurgedSale(t *testing.T) {
 		sell(false)
 		p.Must("purge", p.sensor.PurgeStream("EXPORT_SALES"))
 		p.hub.Start()
-		p.awaitTrouble(p.hub, "with new IDs")
-		sell(true)
-		p.Must("shorten the window", p.hub.Set("plant", devices.Edit{Entries: plantExport("SALES", ""), DuplicateWindow: new(plan.Duration("1s"))}))
-		time.Sleep(time.Minute)
+		p.awaitTrouble(p.hub, "send their journals again")
+		time.Sleep(2 * time.Minute) // until then the ID alone decides
 		sell(false)
+		sell(true)
 		p.await("the sale", func(e fleet.Edge, _ fleet.Ledger) bool {
 			return len(e.Exports) > 0 && e.Exports[0].Counts().Stored == 1
 		})

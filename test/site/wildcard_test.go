@@ -50,7 +50,7 @@ func TestExportOfAllTopics(t *testing.T) {
 	rights := plantExport("PLANT", "")
 	rights.Live, rights.Imports = []plan.Live{{Down: "cmd.>"}}, []plan.Import{{Stream: "KV_PRICES"}}
 	rights.Extra.Publish.Allow = []string{"$KV.PRICES.>"}
-	runGuardedPlant(t, `mqtt { port: 1883 }, link { deny: "$KV.OWN.>" }`, rights, func(p *guardedPlant) {
+	runGuardedPlant(t, `mqtt { host: 0.0.0.0, port: 1883 }, link { deny: "$KV.OWN.>" }`, rights, func(p *guardedPlant) {
 		_, err := p.office.CreateKeyValue(&nats.KeyValueConfig{Bucket: "PRICES"})
 		p.Must("create the hub's bucket", err)
 		p.awaitDelivery()
@@ -96,7 +96,7 @@ func TestExportOfAllTopics(t *testing.T) {
 }
 
 func TestWhatStopsALeadingWildcard(t *testing.T) {
-	runGuardedPlant(t, `mqtt { port: 1883 }, link { deny: "hr.pay" }`, plantExport("PLANT", ""), func(p *guardedPlant) {
+	runGuardedPlant(t, `mqtt { host: 0.0.0.0, port: 1883 }, link { deny: "hr.pay" }`, plantExport("PLANT", ""), func(p *guardedPlant) {
 		p.export("topic #=ALL", "")
 		p.publishTopics("hr/pay")
 		p.await("the refusal", func(e fleet.Edge, _ fleet.Ledger) bool { return strings.Contains(fmt.Sprint(e.Plan.Refused), ">=ALL") })
@@ -139,7 +139,7 @@ func TestEditsOfLeadingWildcardsDeliverEachMessageOnce(t *testing.T) {
 }
 
 func TestLeadingWildcardInheritsNoInternalBacklog(t *testing.T) {
-	const mqtt = "mqtt { port: 1883 }\n"
+	const mqtt = "mqtt { host: 0.0.0.0, port: 1883 }\n"
 	runGuardedPlant(t, mqtt+`exports: [{ subjects: [a, _b, "$c"], to: A }]`, devices.Rights{Streams: []string{"A", "B"}}, func(p *guardedPlant) {
 		p.Cut(p.edge, p.hub)
 		p.publishTopics("a", "_b", "$c")

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -105,6 +106,9 @@ func (v verdict) good(want int) bool {
 	return v == verdict{messages: want}
 }
 
+// originHeaders begins the names of the headers that the hub adds to each message.
+const originHeaders = "Petiole-"
+
 // judge compares the received messages with the sent ones. The n-th sent message has the number n
 // in its header. A message without a valid number counts as different.
 func judge(sent, got []*nats.Msg) verdict {
@@ -125,8 +129,9 @@ func judge(sent, got []*nats.Msg) verdict {
 		}
 		seen[n-1] = true
 		last = max(last, n)
-		want := sent[n-1]
-		if m.Subject != want.Subject || !bytes.Equal(m.Data, want.Data) || !maps.EqualFunc(m.Header, want.Header, slices.Equal[[]string]) {
+		want, header := sent[n-1], maps.Clone(m.Header)
+		maps.DeleteFunc(header, func(name string, _ []string) bool { return strings.HasPrefix(name, originHeaders) })
+		if m.Subject != want.Subject || !bytes.Equal(m.Data, want.Data) || !maps.EqualFunc(header, want.Header, slices.Equal[[]string]) {
 			v.different++
 		}
 	}

@@ -22,9 +22,7 @@ func keptText(ctx context.Context, cfg *config.Config) string {
 	if err == nil && st.Hub != nil {
 		return countText(uplink.Kept(st.Hub))
 	}
-	keeps := func(x config.Export) bool {
-		return x.Keep != "" || x.Reduce != "" || x.Stream != "" && !plan.HasKeys(x.Stream)
-	}
+	keeps := func(x config.Export) bool { return !plan.HasKeys(x.Stream) }
 	if slices.ContainsFunc(cfg.Exports, keeps) {
 		return "the kept messages"
 	}

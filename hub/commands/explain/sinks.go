@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/internal/access/accounts"
+
 	"petiole/internal/broker"
 	"petiole/internal/ops/admin"
 )
@@ -14,7 +16,7 @@ func (e *Explainer) sinkSteps(account, stream string) (steps []admin.Step) {
 	sinks := e.Node.Sinks()
 	for i := range sinks {
 		s := &sinks[i]
-		if s.Account != linkAccount(account) || !slices.Contains(e.Streams.Feeders(s.Account, s.Stream), stream) {
+		if s.Account != accounts.Short(account) || !slices.Contains(e.Streams.Feeders(s.Account, s.Stream), stream) {
 			continue
 		}
 		from := stream

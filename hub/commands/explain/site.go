@@ -3,6 +3,8 @@ package explain
 import (
 	"fmt"
 
+	"petiole/internal/access/accounts"
+
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/why"
 	"petiole/internal/subject"
@@ -14,7 +16,7 @@ func (e *Explainer) onwardSteps(account, stream, subj string) []admin.Step {
 	steps, exports := e.sinkSteps(account, stream), e.Node.Config().Exports
 	for i := range exports {
 		x := &exports[i]
-		if linkAccount(x.Account) == linkAccount(account) && (x.Stream == stream || x.Stream == "" && subj != "" && subject.In(x.SetAmong(exports), subj)) {
+		if accounts.Short(x.Account) == accounts.Short(account) && (x.Stream == stream || x.Stream == "" && subj != "" && subject.In(x.SetAmong(exports), subj)) {
 			steps = append(steps, admin.Step{To: "export to " + why.HeadOffice, Reached: true, Detail: fmt.Sprintf("from stream %s into its stream %s", stream, x.To)})
 		}
 	}

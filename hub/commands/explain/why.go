@@ -40,7 +40,7 @@ func (e *Explainer) Why(q admin.WhyRequest) ([]admin.Path, error) {
 		}
 		q.Account = cmp.Or(q.Account, known[0].Account)
 	}
-	q.Account = linkAccount(q.Account)
+	q.Account = accounts.Short(q.Account)
 	x, err := e.Node.Explain(q.Account, q.Subject)
 	if err != nil {
 		return nil, err
@@ -82,26 +82,18 @@ func (e *Explainer) Why(q admin.WhyRequest) ([]admin.Path, error) {
 // named returns the edges with the requested name. It prefers those of the publisher's account.
 func named(all []fleet.Edge, q admin.WhyRequest) []fleet.Edge {
 	list := slices.DeleteFunc(slices.Clone(all), func(edge fleet.Edge) bool { return edge.Name != q.Edge })
-	own := slices.DeleteFunc(slices.Clone(list), func(edge fleet.Edge) bool { return edge.Account != linkAccount(q.Account) })
+	own := slices.DeleteFunc(slices.Clone(list), func(edge fleet.Edge) bool { return edge.Account != accounts.Short(q.Account) })
 	if q.Account != "" && len(own) > 0 {
 		return own
 	}
 	return list
 }
 
-// linkAccount returns the name by which links know an account. That of the global account is empty.
-func linkAccount(name string) string {
-	if name == accounts.Global {
-		return ""
-	}
-	return name
-}
-
 // importedTo returns a request for each other account in which the dry run x meets an edge, or another
 // node that may have one.
 func importedTo(x broker.Explanation, q admin.WhyRequest) (list []admin.WhyRequest) {
 	for _, r := range x.Receivers {
-		next := admin.WhyRequest{Account: linkAccount(r.Account), Subject: r.As, Edge: q.Edge}
+		next := admin.WhyRequest{Account: accounts.Short(r.Account), Subject: r.As, Edge: q.Edge}
 		if next.Account != q.Account && (r.Kind == broker.KindLeaf || r.Kind == broker.KindNode) && !slices.Contains(list, next) {
 			list = append(list, next)
 		}

@@ -71,8 +71,9 @@ func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mista
 	}
 	result.Warnings, mistakes = c.shadowWarnings(), make([]error, len(c.req.Groups))
 	edit := c.editor(ctx)
-	err := c.Registry.Apply(c.req.Groups, c.req.Defaults, devices.Update{
-		Secrets: assumeSecrets(&c.req.File),
+	err := c.Registry.Apply(c.req.Groups, devices.Update{
+		Secrets:  assumeSecrets(&c.req.File),
+		TakeWeak: true, // the real hub may have it
 		Edit: func(t devices.Target) (devices.Rights, error) {
 			next, err := edit(t)
 			if i := c.groupOf(t.Name); err != nil {

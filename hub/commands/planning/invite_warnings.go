@@ -46,9 +46,6 @@ func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []str
 	}
 	slices.Sort(targets)
 	warnings = slices.Concat(warnings, shared, differing, slices.Compact(targets))
-	if !i.Replace && len(r.Updates)+len(r.Registry.List()) > 1 { // a replacement inherits these options
-		warnings = append(warnings, change.UnnamedNotes(i.Exports...)...)
-	}
 	return warnings
 }
 

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"petiole/hub/change"
@@ -63,7 +65,7 @@ func (r *review) judge(decide func() error) devices.Review {
 		}
 		for i := range r.effects {
 			if !r.Yes {
-				open = append(append(open, r.effects[i].Harms...), r.effects[i].Doubts...)
+				open = append(open, r.effects[i].Doubts...)
 			}
 		}
 		return open, nil
@@ -75,6 +77,33 @@ func (r *review) harms() (all []devices.Harm) {
 		all = append(all, r.effects[i].Harms...)
 	}
 	return all
+}
+
+// warnings describes all that makes the change need --yes.
+func (r *review) warnings() []change.Summary {
+	var renamings []change.Summary
+	for i := range r.Updates {
+		if lines := r.effects[i].Renaming; lines != nil {
+			renamings = append(renamings, about(&r.Updates[i], lines...))
+		}
+	}
+	return slices.Concat(change.Warnings(r.harms()), change.Narrowed(r.Updates), change.Summarise(renamings))
+}
+
+// maxWarnings is how many warnings a refusal repeats.
+const maxWarnings = 6
+
+// refuseHarms returns an error if the change does a harm that the operator has not confirmed.
+func (r *review) refuseHarms() error {
+	list := r.warnings()
+	if len(list) == 0 || r.Yes || r.DryRun {
+		return nil
+	}
+	var lines []string
+	for _, w := range list[:min(len(list), maxWarnings)] {
+		lines = append(lines, w.Lines...)
+	}
+	return fmt.Errorf("%s Nothing is changed: if you mean the harm, add --yes", strings.Join(lines, " "))
 }
 
 // behind is [devices.Update.Behind].

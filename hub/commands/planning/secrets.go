@@ -1,6 +1,7 @@
 package planning
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,6 +11,13 @@ import (
 	"petiole/hub/fleetfile"
 	"petiole/internal/fleet/logins"
 )
+
+// HasSecretCommand takes a secret's text, and answers whether the hub has stored it.
+const HasSecretCommand = "fleet-has-secret"
+
+func (p *Planner) hasSecret(_ context.Context, text string) (bool, error) {
+	return p.Registry.Secrets().Has(text), nil
+}
 
 // adviceOnSecrets warns of the secrets that a change gives to a group or an edge.
 func adviceOnSecrets(p *devices.Proposal) []string {

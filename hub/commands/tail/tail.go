@@ -105,7 +105,7 @@ func read(ctx context.Context, from source, q Request) (Page, error) {
 		return Page{}, err
 	}
 	if r.unnamed {
-		r.note("--edge leaves out the messages that name no edge: give their export the setting origin, or use --subject")
+		r.note("--edge leaves out the messages that name no edge: use --subject for those")
 	}
 	return r.page, nil
 }

@@ -36,6 +36,9 @@ func (t *Table) Commit(ctx context.Context, b *sink.Batch) (p sink.Position, err
 	rows := b.Rows
 	var recalled sink.Recalled
 	attempt := func(sql string) (err error) {
+		if rows, err = t.withoutRenamed(ctx, rows, &recalled); err != nil {
+			return err
+		}
 		var suspects seqSet
 		if rows, suspects, err = t.withoutDuplicates(ctx, rows); err != nil {
 			return err

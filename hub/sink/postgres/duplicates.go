@@ -11,7 +11,7 @@ import (
 	"petiole/hub/sink"
 )
 
-// This file finds the rows that the setting deduplicate skips. The search precedes the commit, whose token
+// This file finds the duplicates that a table skips. The search precedes the commit, whose token
 // proves that no writer has added rows in between.
 
 // The expressions of the index. Tables have them, so they must never change. Each has a bounded size.
@@ -139,7 +139,10 @@ func (s seqSet) removedFrom(rows []sink.Row) []sink.Row {
 // deduplicates reports whether the table skips r if it has an equal row. Two unknown edges may be two shops, and a
 // repeat is better than a dropped sale.
 func (t *Table) deduplicates(r *sink.Row) bool {
-	return t.options.Deduplicate && bytes.Contains(r.Headers, []byte(`"Nats-Msg-Id"`)) && (!r.UnknownEdge || t.options.AcrossEdges)
+	if t.index.name == "" || r.ReusesIDs && t.options.DeduplicateByDefault {
+		return false
+	}
+	return bytes.Contains(r.Headers, []byte(`"Nats-Msg-Id"`)) && (!r.UnknownEdge || t.options.AcrossEdges)
 }
 
 // duplicatesAmong reduces rows, which are suspects, to those that a form of [findDuplicates] selects.

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"petiole/hub/sink"
 )
 
 // indexDefinition serves both values of deduplicate. It is not unique, because a table may have duplicates
 // already, and a unique index of a partitioned table must include the time.
-const indexDefinition = ` ON {table} (` + subjectKey + `, ` + idKey + `, ` + contentKey + `, ` + edgeKey + `) WHERE ` + hasID
+const indexDefinition = ` (` + subjectKey + `, ` + idKey + `, ` + contentKey + `, ` + edgeKey + `) WHERE ` + hasID
 
 // describeIndex finds the index of table $1 by its definition, because tables get renamed and copied. It also
 // returns a free name that begins with $2.
@@ -41,19 +43,25 @@ var errBuilding = errors.New("the sink is building the index for deduplicate, an
 
 // idIndex is the index by which the sink finds duplicates. Its build may outlast any call's timeout, so it runs in the background.
 type idIndex struct {
-	name   string
-	built  chan error // nil unless a build has an unread result
+	name   string     // empty unless the table has a valid one
+	manual string     // the statement that an administrator must run, or ""
+	built  chan error // nil unless work in the background has an unread result
 	cancel context.CancelFunc
+
+	// Only [Table.Index] uses these.
+	survey  *sink.Survey // the result of that work, if it is a survey
+	failure error
+	retry   time.Time // when to try again after the failure
 }
 
-// build runs a script as one transaction, and then closes the connection.
-func (x *idIndex) build(conn *pgconn.PgConn, script string) {
+// build calls work in the background, and then closes the connection.
+func (x *idIndex) build(conn *pgconn.PgConn, work func(context.Context) error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	built := make(chan error, 1)
 	x.built, x.cancel = built, cancel
 	go func() {
 		defer cancel()
-		err := conn.Exec(ctx, script).Close()
+		err := work(ctx)
 		hangUp(conn)
 		built <- err
 	}()
@@ -85,8 +93,12 @@ func (x *idIndex) abandon() {
 	}
 }
 
-// prepareIndexed is like [Table.prepare], and also provides the index if the sink needs it.
+// prepareIndexed is like [Table.prepare], and also provides the index if the rows must wait for it.
 func (t *Table) prepareIndexed(ctx context.Context) error {
+	if t.options.DeduplicateByDefault {
+		t.index.name = ""
+		return t.prepare(ctx)
+	}
 	for range 2 { // the second round finds what the first has built
 		if err := t.index.await(ctx); err != nil {
 			return err
@@ -101,19 +113,33 @@ func (t *Table) prepareIndexed(ctx context.Context) error {
 	return errBuilding
 }
 
+// indexState is the result of [describeIndex].
+type indexState struct {
+	Name, Free                string
+	Valid, Indexable, Allowed bool
+}
+
+// inspectIndex describes the index of a table or a partition.
+func (t *Table) inspectIndex(ctx context.Context, schema, table string) (found indexState, err error) {
+	const suffix = "_deduplicate"
+	stem := strings.ToValidUTF8(table[:min(len(table), maxName-len(suffix+"999"))], "")
+	_, err = t.query(ctx, &found, describeIndex, quoteName(schema)+"."+quoteName(table), stem+suffix)
+	return found, err
+}
+
+// createIndex returns the statement that builds the index in one transaction.
+func (t *Table) createIndex(found indexState) string {
+	return "CREATE INDEX IF NOT EXISTS " + quoteName(found.Free) + t.expand(" ON {table}") + indexDefinition
+}
+
 // findIndex records the index's name, or starts its build, which takes over the connection.
 func (t *Table) findIndex(ctx context.Context) error {
-	const suffix = "_deduplicate"
-	var found struct {
-		Name, Free                string
-		Valid, Indexable, Allowed bool
-	}
 	table := t.options.Table
-	stem := strings.ToValidUTF8(table[:min(len(table), maxName-len(suffix+"999"))], "")
-	if _, err := t.query(ctx, &found, describeIndex, t.qualify(table), stem+suffix); err != nil {
+	found, err := t.inspectIndex(ctx, t.schema, table)
+	if err != nil {
 		return err
 	}
-	create := "CREATE INDEX IF NOT EXISTS " + quoteName(found.Free) + t.expand(indexDefinition)
+	create := t.createIndex(found)
 	switch {
 	case found.Valid:
 		t.index.name = found.Name
@@ -125,7 +151,8 @@ func (t *Table) findIndex(ctx context.Context) error {
 	case !found.Allowed:
 		return fmt.Errorf("deduplicate needs an index, which the sink's user may not create; as an administrator, run %s", create)
 	}
-	t.index.build(t.conn, t.expand(beforeBuild)+create)
+	conn, script := t.conn, t.expand(beforeBuild)+create
+	t.index.build(conn, func(ctx context.Context) error { return conn.Exec(ctx, script).Close() })
 	t.conn = nil
 	return nil
 }

@@ -27,15 +27,24 @@ func (t *Table) LookUp(ctx context.Context, rows []sink.Row) (found []sink.Prese
 		return nil, sink.ErrConflict
 	}
 	err = t.reconnecting(ctx, func() (err error) {
-		if found, err = t.findKeys(ctx, rows); err != nil {
+		if found, err = t.presences(ctx, rows); err != nil {
 			return err
 		}
-		if err := t.markDuplicates(ctx, rows, found); err != nil {
-			return err
-		}
-		return t.markRecorded(ctx, rows, found)
+		return t.markRenamed(ctx, rows, found)
 	})
 	return found, err
+}
+
+// presences is [Table.LookUp] without the aliases.
+func (t *Table) presences(ctx context.Context, rows []sink.Row) ([]sink.Presence, error) {
+	found, err := t.findKeys(ctx, rows)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.markDuplicates(ctx, rows, found); err != nil {
+		return nil, err
+	}
+	return found, t.markRecorded(ctx, rows, found)
 }
 
 func (t *Table) findKeys(ctx context.Context, rows []sink.Row) ([]sink.Presence, error) {

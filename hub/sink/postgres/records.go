@@ -19,6 +19,7 @@ WITH RECURSIVE parts AS (
 	SELECT to_regclass($1)::oid AS oid UNION SELECT inhrelid FROM pg_inherits JOIN parts ON inhparent = parts.oid)
 SELECT json_build_object(
 	'plain', t.relkind IN ('r', 'p'),
+	'recent', current_setting('server_version_num')::int >= 140000,
 	'function', f.oid IS NOT NULL,
 	'columns', (SELECT json_object_agg(attname, format_type(atttypid, atttypmod)) FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped),
 	'triggers', (SELECT count(*) FROM pg_trigger WHERE tgrelid = t.oid AND tgfoid = f.oid AND tgname IN ('` + updateTrigger + `', '` + deleteTrigger + `')
@@ -33,9 +34,10 @@ SELECT json_build_object(
 FROM pg_class t LEFT JOIN pg_class c ON c.oid = to_regclass($3) LEFT JOIN pg_proc f ON f.oid = to_regprocedure($4)
 WHERE t.oid = to_regclass($1)`
 
-// recordsState is what a database has of the things that the setting remember needs.
+// recordsState is what a database has of the things that the records need.
 type recordsState struct {
 	Plain    bool        // the sink's table is no view, and not foreign
+	Recent   bool        // the server can replace triggers
 	Function bool        // it exists
 	Columns  columnTypes // of the table of changes, or nil
 	Triggers int         // those that call the function with the table's present name
@@ -58,18 +60,20 @@ func (s *recordsState) binding() bool {
 	return s.Columns != nil && changesShape.lacks(s.Columns) == "" && (s.Readable || s.Triggers > 0)
 }
 
+var errForgets = fmt.Errorf("%w: remove its `remember: false`, and reload", sink.ErrForgets)
+
 var _ sink.Recorder = (*Table)(nil)
 
 // Remember implements [sink.Recorder].
 func (t *Table) Remember(ctx context.Context) error {
 	switch {
 	case !t.options.Remember:
-		return sink.ErrForgets
+		return errForgets
 	case t.conn == nil:
 		return sink.ErrConflict
 	}
 	err := t.reconnecting(ctx, func() error { return t.prepareRecords(ctx) })
-	if !errors.Is(err, sink.ErrNoRecords) {
+	if !errors.Is(err, sink.ErrNoRecords) && !errors.Is(err, sink.ErrForgets) {
 		t.finish(&err)
 	}
 	return err
@@ -105,6 +109,8 @@ func (t *Table) prepareRecords(ctx context.Context) error {
 		return err
 	}
 	switch wanted := changesShape.lacks(s.Columns); {
+	case t.options.RememberByDefault && (!s.Plain || !s.Recent):
+		return fmt.Errorf("%w, which needs PostgreSQL 14 and no view or foreign table: change that, or give the sink `remember: false`", sink.ErrForgets)
 	case !s.Plain:
 		return noRecords("%s is a view or a foreign table; name a table, or remove `remember`", t.qualify(t.options.Table))
 	case s.Columns != nil && wanted != "":
@@ -129,6 +135,9 @@ func (t *Table) prepareRecords(ctx context.Context) error {
 // createRecords asks for the rights first, or each attempt would fill the server's log.
 func (t *Table) createRecords(ctx context.Context, s *recordsState) error {
 	manual := t.recordsScript(s, cmp.Or(s.Owner, s.Candidate, t.user)) + "; " + t.grantChanges()
+	if t.index.manual != "" { // an administrator gets one line for all
+		manual = t.index.manual + "; " + manual
+	}
 	if s.Columns == nil {
 		publication, err := t.publication(ctx)
 		if err != nil {

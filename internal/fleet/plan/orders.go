@@ -43,7 +43,7 @@ type Orders struct {
 // OrdersImport returns the import for the orders whose subjects begin with from.
 func OrdersImport(from string, o Orders) Import {
 	root, _, _ := strings.Cut(from, ".")
-	return Import{Stream: strings.ToUpper(root), Filter: from + ".>", Protect: true, Orders: o}
+	return Import{Stream: strings.ToUpper(root), Filter: from + ".>", Protect: On, Orders: o}
 }
 
 // ReceiptsStream returns the name of the stream that has the receipts for a stream of orders.

@@ -98,7 +98,7 @@ func (p *Plan) Lines() (lines []string) {
 func optionsText[T any](entry *T) (text string) {
 	for key, v := range given(entry) {
 		switch {
-		case v == true:
+		case v == true, v == On:
 			text += ", " + key
 		case key == "reduce": // a rule has blanks and commas
 			text += fmt.Sprintf(", %s '%v'", key, v)

@@ -186,7 +186,7 @@ func TestRemovedBridge(t *testing.T) {
 func TestLoopThroughAnEdge(t *testing.T) {
 	run(t, 1, ours(login+`as: other, out: "data/#"`)+`deliver: [{ stream: DATA, subjects: "data.>" }]`, func(w *world) {
 		export := plan.Export{Subjects: []string{"data.>"}, To: "DATA"}
-		edge := w.joinEdge(`mqtt { port: 1883, bridges: [{ `+login+`in: "data/#" }] }`, plan.Plan{Exports: []plan.Export{export}})
+		edge := w.joinEdge(`mqtt { host: 0.0.0.0, port: 1883, bridges: [{ `+login+`in: "data/#" }] }`, plan.Plan{Exports: []plan.Export{export}})
 		w.drained(edge)
 		if id := w.bridge(edge).ClientID; id != "petiole-york" {
 			w.T.Fatalf("the edge has the client ID %q", id)

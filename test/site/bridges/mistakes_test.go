@@ -183,7 +183,7 @@ func (w *world) addStream(m *site.Machine, cfg *nats.StreamConfig) {
 
 // The filters overlap only for shops with odd names.
 func TestOrdersBesideSales(t *testing.T) {
-	const settings = `mqtt { port: 1883, bridges: [{ ` + login + `out: "+/pos/#", in: "orders/+/cmd/#" }] }`
+	const settings = `mqtt { host: 0.0.0.0, port: 1883, bridges: [{ ` + login + `out: "+/pos/#", in: "orders/+/cmd/#" }] }`
 	run(t, 1, settings, func(w *world) {
 		w.drained(w.hub)
 		w.subscribe(w.cloud, "#")

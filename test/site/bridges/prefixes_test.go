@@ -100,8 +100,10 @@ func TestNewPrefixIsQuestioned(t *testing.T) {
 				w.addSeller("york", w.hub, "york")("data.sale", "1")
 				x := plan.Export{Subjects: []string{"data.>", "log.>"}, To: "SALES"}
 				req := planning.SetRequest{Pattern: "york", Edit: devices.Edit{Prefix: new("uk.york"), Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
-				w.Must("set the prefix", w.hub.Do(req.Command(), req, &[]planning.SetResult{}))
-				w.wantText(health.ExportFiltered, c.reader)
+				err := w.hub.Do(req.Command(), req, &[]planning.SetResult{})
+				if (err == nil) != (c.reader == "") || err != nil && !strings.Contains(err.Error(), c.reader) {
+					w.T.Errorf("got %v, want a refusal that names %q", err, c.reader)
+				}
 			})
 		})
 	}
@@ -113,10 +115,9 @@ func TestSiteWarnsOfANewPrefix(t *testing.T) {
 		w.addSeller("gw", plant, "gw")("data.sale", "1")
 		x := plan.Export{Subjects: []string{"data.>", "log.>"}, To: "SALES"}
 		req := planning.SetRequest{Pattern: "gw", Edit: devices.Edit{Prefix: new("gw.hall1"), Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
-		var results []planning.SetResult
-		w.Must("set the prefix", plant.Do(req.Command(), req, &results))
-		if notes := fmt.Sprint(results[0].Notes); !strings.Contains(notes, "gw gets another prefix in SALES, which head office reads") {
-			w.T.Errorf("the notes are %s", notes)
+		err := plant.Do(req.Command(), req, &[]planning.SetResult{})
+		if !strings.Contains(fmt.Sprint(err), "gw gets another prefix in SALES, which head office reads") {
+			w.T.Errorf("got %v", err)
 		}
 	})
 }

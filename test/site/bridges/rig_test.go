@@ -37,7 +37,7 @@ func ours(bridges ...string) string {
 	for _, b := range bridges {
 		list += "{ " + b + " }\n"
 	}
-	return `mqtt { port: 1883, bridges: [` + list + `] }
+	return `mqtt { host: 0.0.0.0, port: 1883, bridges: [` + list + `] }
 		no_auth_user: app
 		authorization { users: [{ user: app }, { user: other, password: x }
 			{ user: onward, password: x, permissions { publish: { allow: "*.cmd.>", deny: "*.cmd.secret" }, subscribe: { deny: ["*.data.secret", "hr.>", "hr"] } } }] }
@@ -46,7 +46,7 @@ func ours(bridges ...string) string {
 
 // theirs returns the settings of the other broker, with further keys of the bridge's user.
 func theirs(user string) string {
-	return `mqtt { port: 1883 }
+	return `mqtt { host: 0.0.0.0, port: 1883 }
 		no_auth_user: app
 		authorization { users: [{ user: app }, { user: petiole, password: "` + password + `", ` + user + ` }] }
 		`

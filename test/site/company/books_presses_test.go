@@ -52,7 +52,7 @@ func (p *presses) run() bool { return p.options.yes("presses") && p.c.only("book
 func (p *presses) open() {
 	p.late, p.exposed = map[*message]bool{}, map[*machine]bool{}
 	for _, shop := range p.c.shops {
-		shop.set(topLevel, "mqtt", "mqtt { port: 1883 }")
+		shop.set(topLevel, "mqtt", "mqtt { host: 0.0.0.0, port: 1883 }")
 		shop.setUser(mainUsers, pressUser, `publish { deny: ["receipt.denied"] }`)
 		p.c.writeConfig(shop)
 		shop.Stop()

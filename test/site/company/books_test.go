@@ -83,10 +83,10 @@ func (b *books) open() {
 }
 
 func (b *books) export(to string) devices.Edit {
-	e := devices.Edit{Schedule: new(plan.Schedule), Origin: new(true)}
+	e := devices.Edit{Schedule: new(plan.Schedule)}
 	e.Entries.Exports = []plan.Export{{Subjects: []string{"receipt.>"}, To: to}}
-	if b.options.yes("keep") {
-		e.Keep = new("7d")
+	if !b.options.yes("keep") {
+		e.Keep = new(string(plan.NoKeep))
 	}
 	return e
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/hub/commands/upkeep"
 	"petiole/hub/devices"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/subject"
@@ -127,6 +128,13 @@ func (im *imported) notice(e *event) {
 	}
 }
 
+// acceptIfHeld does what the alarm of a protected import asks of the operator. A failure is tried again with the next look.
+func (im *imported) acceptIfHeld() {
+	if st, err := im.status(); err == nil && st.Held {
+		_ = im.c.hub().Do(upkeep.AcceptCommand, upkeep.AcceptRequest{Pattern: im.shop.Name, Streams: []string{im.cfg.Name}}, &upkeep.AcceptResult{})
+	}
+}
+
 // permitted reports whether the shop has had the right to read m. A node of a cluster learns of an
 // edit within seconds, unless it is in trouble (docs/reference/plans.md, "Plans").
 func (im *imported) permitted(m *message) bool {
@@ -153,6 +161,7 @@ func (im *imported) differs(atHub []*jetstream.RawStreamMsg) error {
 	if !slices.EqualFunc(got, want, func(a, b *jetstream.RawStreamMsg) bool {
 		return a.Sequence == b.Sequence && a.Subject == b.Subject && a.Time.Equal(b.Time) && bytes.Equal(a.Data, b.Data)
 	}) {
+		im.acceptIfHeld()
 		return doubled("%s has the sequences %v, and differs from the hub's %v", name, sequencesOf(got), sequencesOf(want))
 	}
 	return nil

@@ -83,8 +83,8 @@ func (s *sales) edit(a args) {
 	if s.options.yes("prefix") {
 		e.Prefix = new(shop.Name)
 	}
-	if s.options.yes("keep") {
-		e.Keep = new("7d")
+	if !s.options.yes("keep") {
+		e.Keep = new(string(plan.NoKeep))
 	}
 	delete(s.paused, shop)
 	if a.yes("paused") {

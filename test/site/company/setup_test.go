@@ -141,7 +141,7 @@ func (c *company) addCluster(name string, nodes []string, other string, otherNod
 	for _, node := range c.AddHubs(name, nodes...) {
 		m := &machine{Machine: node}
 		if len(otherNodes) > 0 {
-			m.set(topLevel, "gateway", fmt.Sprintf(`gateway { name: %s, port: 7222, gateways: [{ name: %s, urls: ["%s:7222"] }] }`,
+			m.set(topLevel, "gateway", fmt.Sprintf(`gateway { name: %s, port: 7222, authorization { user: node, password: secret }, gateways: [{ name: %s, urls: ["%s:7222"] }] }`,
 				name, other, strings.Join(otherNodes, `:7222", "`)))
 		}
 		list = append(list, m)

@@ -27,7 +27,7 @@ func TestSlowSessionGetsAll(t *testing.T) {
 
 func TestLargeMessagesWaitForRoom(t *testing.T) {
 	run(t, 1, 1, func(w *world) {
-		w.reload(`mqtt { port: 1883, max_ack_pending: 2, max_queue_store: 2MB }, deliver: [{ stream: DATA, subjects: "plant.>" }]`, w.hub)
+		w.reload(`mqtt { host: 0.0.0.0, port: 1883, max_ack_pending: 2, max_queue_store: 2MB }, deliver: [{ stream: DATA, subjects: "plant.>" }]`, w.hub)
 		w.join(recipe())
 		w.up.size, w.up.filter = 50_000, "$share/g/plant/data/#"
 		slow := w.up.subscribe("slow")

@@ -28,7 +28,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 const (
-	withMQTT    = "mqtt { port: 1883, max_queued: 200, max_ack_pending: 10 }\n"
+	withMQTT    = "mqtt { host: 0.0.0.0, port: 1883, max_queued: 200, max_ack_pending: 10 }\n"
 	withDeliver = withMQTT + `deliver: [{ stream: DATA, subjects: "*.data.>" }]` + "\n"
 )
 

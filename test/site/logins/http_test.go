@@ -14,7 +14,7 @@ import (
 	"petiole/test/site"
 )
 
-const httpPort = "websocket { port: 8080, no_tls: true, http: true }\nmax_payload: 4096\n"
+const httpPort = "websocket { host: 0.0.0.0, port: 8080, no_tls: true, http: true }\nmax_payload: 4096\n"
 
 // webShop is a shop whose tills speak HTTP.
 type webShop struct {

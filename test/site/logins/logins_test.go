@@ -32,7 +32,7 @@ import (
 
 func TestPortsAreClosedWithoutAPlan(t *testing.T) {
 	run(t, func(c *chain) {
-		spare := c.Edge(consent+mqttPort+"websocket { port: 8080, no_tls: true }", "spare")
+		spare := c.Edge(consent+mqttPort+"websocket { host: 0.0.0.0, port: 8080, no_tls: true }", "spare")
 		for scheme, port := range map[string]int{"nats": nats.DefaultPort, "ws": 8080} {
 			if _, err := c.dial(spare, scheme, port); err == nil {
 				c.T.Errorf("%s admits a client without a login", scheme)
@@ -139,7 +139,7 @@ func TestIgnoredUsersFailTheCheck(t *testing.T) {
 	for name, tt := range map[string]struct{ file, planned string }{
 		"no logins":        {"", till("own, jan")},
 		"no_auth_user":     {withGuest + "no_auth_user: guest", till("own, jan")},
-		"anonymous MQTT":   {users + "mqtt { port: 1883, allow_anonymous: true }", till("own, jan")},
+		"anonymous MQTT":   {users + "mqtt { host: 0.0.0.0, port: 1883, allow_anonymous: true }", till("own, jan")},
 		"removed password": {users, till("jan")},
 		"removed user":     {withGuest, till("own, jan")},
 		"other user":       {users, "{ user: scale, passwords: [own, jan] }"},
@@ -548,7 +548,7 @@ func TestPlannedUsersOverTLS(t *testing.T) {
 	run(t, func(c *chain) {
 		block, trust := c.certificate("leeds")
 		c.apply(everyShop(till("jan")))
-		shop := c.open("leeds", fmt.Sprintf("%s%s\nmqtt { port: 8883, %[2]s }\nwebsocket { port: 443, %[2]s }", consent, block))
+		shop := c.open("leeds", fmt.Sprintf("%s%s\nmqtt { host: 0.0.0.0, port: 8883, %[2]s }\nwebsocket { host: 0.0.0.0, port: 443, %[2]s }", consent, block))
 		c.apply(everyShop(till("jan, feb")))
 		feb := password("feb", "leeds", "till")
 		for scheme, port := range map[string]int{"tls": nats.DefaultPort, "wss": 443} {

@@ -15,7 +15,7 @@ func TestExportWaitsForTheStreamOfALostCluster(t *testing.T) {
 		w.north.Kill()
 		w.south.Stop()
 		w.sell(3, rome)
-		w.south.Configure("gateway { name: south, port: 7222 }", "")
+		w.south.Configure("gateway { name: south, port: 7222, authorization { user: node, password: secret } }", "")
 		w.south.Start()
 		w.wantRow(w.south, `was in cluster "north", which was removed`, exportError)
 		w.addStream(w.south, nats.StreamConfig{Name: "SALES", Subjects: []string{"web.>"}})

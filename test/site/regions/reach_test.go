@@ -163,7 +163,7 @@ func TestImportOfAStalledMirrorIsStale(t *testing.T) {
 func TestWritesToAFarImportAreStoredOnce(t *testing.T) {
 	run(t, 1, func(w *world) {
 		w.addStream(w.north, nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}})
-		rome := w.open(w.south, "rome", "mqtt { port: 1883 }", devices.Rights{
+		rome := w.open(w.south, "rome", "mqtt { host: 0.0.0.0, port: 1883 }", devices.Rights{
 			Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
 		})
 		w.wantRow(w.south, "current", importState)
@@ -218,7 +218,7 @@ func TestDeliverAwaitsTheSessionOfAnUnreachableRegion(t *testing.T) {
 	run(t, 1, func(w *world) {
 		for _, r := range []*region{w.north, w.south} {
 			r.Stop()
-			r.Configure(w.settings(r)+"mqtt { port: 1883 }\n"+`deliver: [{ stream: SALES, subjects: "pos.>" }]`, "")
+			r.Configure(w.settings(r)+"mqtt { host: 0.0.0.0, port: 1883 }\n"+`deliver: [{ stream: SALES, subjects: "pos.>" }]`, "")
 			r.Start()
 		}
 		york := w.open(w.north, "york", "", shopRights())

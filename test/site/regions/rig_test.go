@@ -90,7 +90,7 @@ func (w *world) settings(of *region) string {
 		}
 		gateways = append(gateways, fmt.Sprintf("{ name: %s, urls: [%s] }", r.name, strings.Join(urls, ", ")))
 	}
-	return fmt.Sprintf("gateway { name: %s, port: 7222, gateways: [%s] }\nsinks: [{ stream: SALES, directory: %q, every: \"1s\" }]\n",
+	return fmt.Sprintf("gateway { name: %s, port: 7222, authorization { user: node, password: secret }, gateways: [%s] }\nsinks: [{ stream: SALES, directory: %q, every: \"1s\" }]\n",
 		of.name, strings.Join(gateways, ", "), w.archive)
 }
 
@@ -120,7 +120,7 @@ func (w *world) cutGateway() {
 // shopRights is the plan of the manual, with a protected import.
 func shopRights() devices.Rights {
 	return devices.Rights{Plan: plan.Plan{
-		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}, Imports: []plan.Import{{Stream: prices, Protect: true}},
+		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}, Imports: []plan.Import{{Stream: prices, Protect: plan.On}},
 	}}
 }
 

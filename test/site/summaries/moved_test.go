@@ -46,7 +46,7 @@ func TestLateDeathAtAReplacedComputer(t *testing.T) {
 	const birth = "\x12\x09\x0a\x03Run\x20\x04\x58\x01" // the Int64 Run is 1
 	for _, when := range []string{"linked", "restarted without a link", "unaware"} {
 		site.Run(t, 1, func(s *site.Site) {
-			const mqtt = "mqtt { port: 1883 }"
+			const mqtt = "mqtt { host: 0.0.0.0, port: 1883 }"
 			p := &plant{Site: s, hub: s.Hubs("", "hub")[0], edge: s.Edge(mqtt, "plant")}
 			publish := func(at *site.Machine, kind, payload string) {
 				time.Sleep(time.Minute)

@@ -63,7 +63,7 @@ func run(t *testing.T, export string, script func(*plant)) {
 }
 
 func (p *plant) configure(export string) {
-	p.edge.Configure("mqtt { port: 1883 }\nexports: ["+export+"]", p.limits)
+	p.edge.Configure("mqtt { host: 0.0.0.0, port: 1883 }\nexports: ["+export+"]", p.limits)
 }
 
 func (p *plant) export(export string) {

@@ -17,7 +17,7 @@ import (
 	"petiole/test/site"
 )
 
-const withMQTT = "mqtt { port: 1883 }\n"
+const withMQTT = "mqtt { host: 0.0.0.0, port: 1883 }\n"
 
 // chain is a gateway below a single site. All three tiers serve MQTT.
 type chain struct {

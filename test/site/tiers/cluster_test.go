@@ -184,6 +184,8 @@ func TestHeadOfficeHearsOfEachNode(t *testing.T) {
 
 func TestLossesAndRefusalsOutliveTheHolder(t *testing.T) {
 	runShop(t, nats.StreamConfig{MaxMsgs: 10, MaxMsgSize: 200}, func(s *shop) {
+		s.Must("let the limit drop", s.office.Set("leeds", devices.Edit{Entries: exporting("SALES"), OnFull: new(string(plan.DropOldest))}))
+		quiesce()
 		s.sell(s.nodes[0], 4)
 		s.wantSales()
 		s.Cut(s.office, s.nodes...)

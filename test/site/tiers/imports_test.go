@@ -49,7 +49,7 @@ func TestEdgeOutlastsARebuildAtItsSite(t *testing.T) {
 	for name, filter := range map[string]string{"unaffected": "tea", "gains keys": ""} {
 		t.Run(name, func(t *testing.T) {
 			runPrices(t, func(c *chain) {
-				c.link(importing(plan.Import{Stream: "KV_PRICES", Filter: "tea"}), importing(plan.Import{Stream: "KV_PRICES", Filter: filter, Protect: true}))
+				c.link(importing(plan.Import{Stream: "KV_PRICES", Filter: "tea"}), importing(plan.Import{Stream: "KV_PRICES", Filter: filter, Protect: plan.On}))
 				c.wantPrice("tea", "2.00")
 				uid := func(m *site.Machine) [16]byte {
 					st, _ := m.Node().Engine.Stream("KV_PRICES")
@@ -73,7 +73,7 @@ func TestEdgeOutlastsARebuildAtItsSite(t *testing.T) {
 
 func TestEdgeFollowsARestoredHeadOffice(t *testing.T) {
 	runPrices(t, func(c *chain) {
-		both := importing(plan.Import{Stream: "KV_PRICES"})
+		both := importing(plan.Import{Stream: "KV_PRICES", Protect: plan.Off})
 		c.link(both, both)
 		backup, err := c.office.Backup()
 		c.Must("back up", err)

@@ -44,7 +44,7 @@ func TestRowsSurviveThePlantsRestore(t *testing.T) {
 		plant, keep := w.Hubs("", "plant")[0], plan.ExportSettings{Keep: "7d"}
 		one, two := w.addPlainGateway("one", plant, keep), w.addPlainGateway("two", plant, keep)
 		w.sell(one, 1)
-		w.wantRowsByEdge(plant, map[string]int{"": 1}) // the export is open before the join
+		w.wantRowsByEdge(plant, map[string]int{"one": 1})
 		w.join(plant, w.office, "plant", exporting("SALES"))
 		w.wantSales()
 		backup, err := plant.Backup()
@@ -63,7 +63,7 @@ func TestRowsSurviveThePlantsRestore(t *testing.T) {
 		plant.Restore(backup)
 		plant.Start()
 		w.office.Start()
-		for _, r := range w.wantRowsByEdge(w.office, map[string]int{"plant": 1, "plant / one": 4, "plant / two": 4}) {
+		for _, r := range w.wantRowsByEdge(w.office, map[string]int{"plant / one": 5, "plant / two": 4}) {
 			if r.Time.After(sold) {
 				w.T.Errorf("%s has the time %v, but was sold by %v", r.Payload, r.Time, sold)
 			}

@@ -23,7 +23,7 @@ func TestPlantBecomesACluster(t *testing.T) {
 		w.Must("leave", plant.Leave(false))
 		plant.Stop()
 		for _, m := range []*site.Machine{plant, w.AddHubs("", "b")[0], w.AddHubs("", "c")[0]} {
-			m.Configure(`cluster { name: hull, port: 6222, nodes: [plant, b, c], routes: ["plant:6222", "b:6222", "c:6222"] }`, "")
+			m.Configure(`cluster { name: hull, port: 6222, authorization { user: node, password: secret }, nodes: [plant, b, c], routes: ["plant:6222", "b:6222", "c:6222"] }`, "")
 			m.Start()
 		}
 		w.sell(gateway, 2)
@@ -42,29 +42,15 @@ func TestPlantBecomesACluster(t *testing.T) {
 	})
 }
 
-func TestGatewayHasAMistypedTarget(t *testing.T) {
-	for want, remedy := range map[string]func(plant *site.Machine) error{
-		"gap":      func(m *site.Machine) error { return m.Set("new", devices.Edit{Entries: exporting("", "pos.>")}) },
-		"complete": func(m *site.Machine) error { return m.AckEdges("new", health.ExportUnread) },
-	} {
-		run(t, func(w *world) {
-			plant, gateway := w.addPlant()
-			w.sell(gateway, 1)
-			w.wantPeriod("complete")
-			added, rights := w.Edge("", "new"), exporting("", "pos.>")
-			rights.Exports[0].To = "SALE"
-			w.join(added, plant, "new", rights)
-			w.sell(added, 1)
-			sold := time.Now()
-			time.Sleep(time.Minute)
-			if got := w.period(sold); got != "waiting" {
-				w.T.Fatalf("the period is %s without the new gateway's sale", got)
-			}
-			w.wantCheck(w.office, string(health.ExportUnread))
-			w.Must("the remedy", remedy(plant))
-			w.wantPeriod(want)
-		})
-	}
+func TestSiteRefusesAMistypedTarget(t *testing.T) {
+	run(t, func(w *world) {
+		plant, gateway := w.addPlant()
+		w.sell(gateway, 1)
+		w.wantPeriod("complete")
+		rights := exporting("", "pos.>")
+		rights.Exports[0].To = "SALE"
+		w.wantError(errorOf(plant.Invite("new", rights)), "SALES feeds head office")
+	})
 }
 
 func TestTargetWasMistypedBeforeTheSiteExports(t *testing.T) {
@@ -82,7 +68,7 @@ func TestTargetWasMistypedBeforeTheSiteExports(t *testing.T) {
 		},
 		"later plan": func(w *world, plant *site.Machine) {
 			stock := exporting("", "stock.>")
-			stock.Exports[0].Prefix, stock.Exports[0].Origin = "", false
+			stock.Exports[0].Prefix = ""
 			w.join(plant, w.office, "plant", stock)
 			w.Must("add the export", w.office.Set("plant", devices.Edit{Entries: exporting("SALES")}))
 		},

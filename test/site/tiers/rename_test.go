@@ -18,8 +18,8 @@ func TestSiteServesARenamedImport(t *testing.T) {
 			c.Must("set the price", errorOf(kv.PutString("tea", region)))
 		}
 		c.newStream(c.office, "JOBS_NORTH", "job.>")
-		c.link(importing(plan.Import{Stream: "KV_NORTH", As: "KV_PRICES", Protect: true}, plan.Import{Stream: "JOBS_NORTH", As: "JOBS"}),
-			importing(plan.Import{Stream: "KV_PRICES", Filter: "tea"}))
+		c.link(importing(plan.Import{Stream: "KV_NORTH", As: "KV_PRICES", Protect: plan.On}, plan.Import{Stream: "JOBS_NORTH", As: "JOBS"}),
+			importing(plan.Import{Stream: "KV_PRICES", Filter: "tea", Protect: plan.Off}))
 		c.wantPrice("tea", "NORTH")
 		c.wantHealthy()
 

@@ -56,7 +56,7 @@ func errorOf[T any](_ T, err error) error { return err }
 
 // exporting returns the rights to send a stream, or subjects, to SALES.
 func exporting(stream string, subjects ...string) devices.Rights {
-	x := plan.Export{Stream: stream, Subjects: subjects, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "{name}", Origin: true}}
+	x := plan.Export{Stream: stream, Subjects: subjects, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "{name}"}}
 	return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}
 }
 

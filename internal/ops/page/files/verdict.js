@@ -8,7 +8,6 @@ import { sinkVerdict } from './sinks.js';
 import { fullName, number, plural, span, states, titleOf } from './words.js';
 
 const invitation = $('invite').textContent;  // the server has filled in the program's name
-const safeExport = "--export 'pos.>=SALES' --origin --keep 7d --duplicate-window 2d";
 const hubIsIll = () => illNodes().length + problems().length > 0;
 const urgent = () => problems().find(c => c.code !== 'shared_cause' && !minor.includes(c.code));  // a shared cause is a problem of edges
 
@@ -70,6 +69,6 @@ export function announceFleet() {
   } else {
     announce(sign('step'), members === 1 ? 'The edge is in step' : `All ${number(members)} edges are in step`, 'No message waits longer than a minute.');
   }
-  put($('invite'), fleet.example_has_group ? invitation : `${invitation} ${safeExport}`);
+  put($('invite'), fleet.example_has_group ? invitation : `${invitation} --export 'pos.>=SALES'`);
   $('invite').hidden = members + invited + act > 0 || hubIsIll();
 }
