@@ -31,9 +31,11 @@ var Nodes = []string{"a", "b", "c"}
 
 // The streams that the edge's exports fill.
 const (
-	Sales  = "SALES"
-	Temps  = "TEMPS"  // through a rule for changes
-	Meters = "METERS" // through a rule for summaries
+	Sales   = "SALES"
+	Temps   = "TEMPS"  // through a rule for changes
+	Meters  = "METERS" // through a rule for summaries
+	Recount = "RECOUNT"
+	Ring    = "RING"
 )
 
 // Further files in the company's directory, and the sink's database.
@@ -59,6 +61,9 @@ type Answers struct {
 	Counts   bool  // its rule reports the increase
 	Imports  bool  // the edge imports the bucket PRICES
 	MQTT     bool  // it has a session and a retained message
+
+	// These payloads wait at the edge for the streams Recount and Ring.
+	Recounted, Ringed []string
 }
 
 // Company is a directory with the machines' files, and the programs that run on them.

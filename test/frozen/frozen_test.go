@@ -49,6 +49,7 @@ func TestStoresOfEachReleaseOpenWhole(t *testing.T) {
 			c.deliverSales()
 			c.checkBuckets()
 			c.checkRules()
+			c.checkSixthRules()
 			c.checkMQTT()
 			c.checkLedgers()
 			c.openCluster()
@@ -242,6 +243,13 @@ func (c *thawed) checkMQTT() {
 }
 
 // checkLedgers waits until the hub counts each sale as stored. None may count as lost.
+func (c *thawed) checkSixthRules() {
+	if len(c.Recounted) > 0 {
+		c.wantPayloads(Hub, Recount, c.Recounted)
+		c.wantPayloads(Hub, Ring, c.Ringed)
+	}
+}
+
 func (c *thawed) checkLedgers() {
 	c.must(rig.Retry(c.t.Context(), func(ctx context.Context) error {
 		var report fleet.Report

@@ -27,11 +27,11 @@ const fleetFile = `secrets: %[1]q
 hours: [{ edges: ["*"], %[2]s, close: [DATA, SUMS] }]
 groups: [
   { edges: [%[3]s], link { linger: "1s" }, imports: [CMD]
-    exports: [{ stream: DATA, to: DATA, origin: true }, { stream: SUMS, to: SUMS, origin: true }] }
+    exports: [{ stream: DATA, to: DATA }, { stream: SUMS, to: SUMS }] }
   { edges: ["plant*"], prefix: "{name}", link { linger: "1s" }
     exports: [
-      { subjects: "data.>", to: DATA, origin: true, keep: %[4]q }
-      { subjects: "temp.>", to: SUMS, origin: true, keep: %[4]q, reduce: "every=10s stats=sum" }
+      { subjects: "data.>", to: DATA, keep: %[4]q }
+      { subjects: "temp.>", to: SUMS, keep: %[4]q, reduce: "every=10s stats=sum" }
     ]
     imports: [{ stream: CMD, filter: "{name}.cmd.>", deliver: true }]
     orders: [{ to: "job.{user}.>", within: "1h" }]

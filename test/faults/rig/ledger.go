@@ -6,12 +6,15 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/jetstream/command"
 )
 
 // AttemptHeader is the header that identifies each publish as "PUBLISHER-NUMBER", numbered from 1.
@@ -29,16 +32,16 @@ type Held struct {
 // Sum is a digest over subject, header and data.
 type Sum [16]byte
 
-// SumOf digests a message.
+func isOriginHeader(name string) bool {
+	return slices.Contains([]string{command.HeaderEdge, command.HeaderStream, command.HeaderSequence, command.HeaderTime}, name)
+}
+
+// SumOf digests a message, without the headers that a hub adds.
 func SumOf(subject string, header nats.Header, data []byte) Sum {
 	h := sha256.New()
 	part := func(s string) { fmt.Fprintf(h, "%d:%s", len(s), s) }
 	part(subject)
-	keys := make([]string, 0, len(header))
-	for k := range header {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
+	keys := slices.DeleteFunc(slices.Sorted(maps.Keys(header)), isOriginHeader)
 	for _, k := range keys {
 		part(k)
 		for _, v := range header[k] {

@@ -40,7 +40,7 @@ func main() {
 
 func inviteShops(c *chain) {
 	for _, name := range []string{"leeds", "york"} {
-		c.open(c.computer(name, name), "--export", "pos.>=SALES", "--prefix", "{name}", "--origin", "--keep", "7d")
+		c.open(c.computer(name, name), "--export", "pos.>=SALES", "--prefix", "{name}")
 	}
 }
 

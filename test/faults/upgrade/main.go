@@ -74,6 +74,7 @@ func run(ctx context.Context, args []string) error {
 	c.StringVar(&s.old.Hub, "old-hub", "", "the predecessor's hub (default: built from the history)")
 	c.Choice(&chosen, "cases", names, "which cases to run")
 	c.DurationVar(&s.linking, "linking", time.Minute, "how long the hub may take to get everything")
+	cost := c.Bool("cost", false, "run no case, and compare processor times instead; needs an idle machine")
 	if err := c.Parse(args); err != nil {
 		return err
 	}
@@ -90,6 +91,10 @@ func run(ctx context.Context, args []string) error {
 		}
 		if err := errors.Join(err, os.Chmod(dir, 0o755)); err != nil { // a trial runs as another user
 			return err
+		}
+		if *cost {
+			s.dir = dir
+			return runCost(ctx, s)
 		}
 		return rig.Cases("upgrade", chosen, func(name string) error {
 			s.dir = filepath.Join(dir, strings.ReplaceAll(name, " ", "-"))

@@ -60,7 +60,7 @@ func runTrials(ctx context.Context, s setup) error {
 		switch {
 		case variant == noLimit && err == nil:
 			return errors.New("the fallback has met no new record, so the other variants prove nothing")
-		case variant == noLimit && errors.Is(err, errNoFallback) && strings.Contains(site.Edge.Log(1<<20), "of kind 31"):
+		case variant == noLimit && errors.Is(err, errNoFallback) && strings.Contains(site.Edge.Log(1<<20), "cannot read"):
 			fmt.Println("upgrade: without the limit,", errNoFallback)
 		case err != nil:
 			return withLogs(err, site)

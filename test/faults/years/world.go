@@ -29,8 +29,7 @@ const (
 	prices   = 100
 )
 
-const fleetFile = `export_defaults { origin: true, keep: "7d", duplicate_window: "2d" }
-secrets: %q
+const fleetFile = `secrets: %q
 hours: [{ edges: ["*"], zone: %q, open: "08:00-20:00", close: [SALES] }]
 groups: [{
   edges: ["*"]

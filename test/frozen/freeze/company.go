@@ -9,11 +9,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/retry"
 	"petiole/internal/testkit/pgtest"
 	"petiole/test/faults/rig"
 	"petiole/test/frozen"
@@ -41,7 +44,7 @@ func (c *company) fill(ctx context.Context) (err error) {
 		return err
 	}
 	for _, step := range []func(context.Context) error{
-		c.openHub, c.openEdge, c.trade, c.deliver, c.backUp, c.trade, c.deliver, c.killHubs, c.trade, c.killEdge, c.fillCluster,
+		c.openHub, c.openEdge, c.trade, c.deliver, c.backUp, c.trade, c.deliver, c.killHubs, c.trade, c.recount, c.killEdge, c.fillCluster,
 	} {
 		if err := step(ctx); err != nil {
 			return err
@@ -77,6 +80,8 @@ func (c *company) openEdge(ctx context.Context) error {
 	switch {
 	case c.release < sinceInvitations:
 		return c.create(ctx, frozen.Edge, jetstream.StreamConfig{Name: "POS", Subjects: []string{"pos.>"}})
+	case c.release >= sinceDefaults:
+		return errors.Join(c.addRing(ctx), rig.AwaitMatch(ctx, frozen.Recount, c.at(frozen.Edge), "status"))
 	case c.release >= sinceRules: // the plan has changed since the join
 		return rig.AwaitMatch(ctx, frozen.Meters, c.at(frozen.Edge), "status")
 	}
@@ -163,6 +168,33 @@ func (c *company) tryRules(ctx context.Context, machine string, replicas int) er
 	}
 	wild.MaxMsgsPerSubject = 1
 	create(wild)
+	return errors.Join(errs...)
+}
+
+// addRing gives the edge a stream of its own that keeps two messages. It has no view, because it shrinks as it is sent.
+func (c *company) addRing(ctx context.Context) error {
+	return rig.WithJetStream(c.URL(frozen.Edge), func(js jetstream.JetStream) error {
+		_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: frozen.Ring, Subjects: []string{"ring"}, MaxMsgs: 2})
+		return err
+	})
+}
+
+// recount leaves messages in the edge's log that only the sixth rules keep: one with an old ID, and a ring's excess.
+func (c *company) recount(ctx context.Context) error {
+	if c.release < sinceDefaults {
+		return nil
+	}
+	c.Recounted = []string{"tea", "pie"}
+	sale := func(payload string) error {
+		return c.send(ctx, frozen.Edge, &nats.Msg{Subject: "recount", Header: nats.Header{jetstream.MsgIDHeader: {"1"}}, Data: []byte(payload)})
+	}
+	errs := []error{sale("tea")}
+	retry.Sleep(ctx, api.DefaultDuplicates+time.Second)
+	errs = append(errs, sale("pie"))
+	for n := range 5 {
+		c.Ringed = append(c.Ringed, strconv.Itoa(n))
+		errs = append(errs, c.Publish(ctx, frozen.Edge, "ring", strconv.Itoa(n)))
+	}
 	return errors.Join(errs...)
 }
 

@@ -101,6 +101,8 @@ func (c *company) linkEdge(ctx context.Context) error {
 	set(sinceRules, "--export", "temp.>="+frozen.Temps, "--reduce", "changes deadband=2")
 	set(sinceRules, "--export", "meter.>="+frozen.Meters, "--reduce", "every=2s fields=kwh stats=max"+c.since(sinceIncrease, ",increase"))
 	set(sinceIncrease, "--export", "pos.>="+frozen.Sales, "--duplicate-window", "2d")
+	set(sinceDefaults, "--export", "topic recount="+frozen.Recount, "--duplicate-window", "2d")
+	set(sinceDefaults, "--export", frozen.Ring, "--yes")
 	return errors.Join(errs...)
 }
 

@@ -30,6 +30,7 @@ const (
 	sinceIncrease    = 5 // and duplicate_window
 	sinceSites       = 6 // and deduplicate
 	sinceRemember    = 8
+	sinceDefaults    = 9 // the sixth rules of replay
 )
 
 func main() { rig.Main("freeze", run) }

@@ -28,7 +28,7 @@ type replay struct {
 	carrier string // Petiole's carrier; a leaf node always uses TCP
 	cluster bool   // the hub has three nodes, and its stream three replicas
 	rows    bool   // the messages are the lines of -csv
-	origin  bool   // Petiole's hub adds a prefix and origin headers, as in the guide
+	origin  bool   // Petiole's hub adds a prefix too, as in the guide
 	line    rig.Shape
 }
 
@@ -138,7 +138,7 @@ func (r *replay) edgeConf(peer, dir, name string, l linkEnd) string {
 	}
 	annotation := ""
 	if r.origin {
-		annotation = ", origin: true, prefix: " + name
+		annotation = ", prefix: " + name
 	}
 	return fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nlink { carrier: %s }\nexports: [{ stream: BENCH, to: COPY%s }]\n",
 		l.addr, linkUser, linkPassword, l.pin, r.carrier, annotation)

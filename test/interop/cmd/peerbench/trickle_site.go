@@ -188,9 +188,7 @@ func (s *trickleSite) startEdge(ctx context.Context) error {
 func (s *trickleSite) join(ctx context.Context) error {
 	export := []string{"plant.>=COPY"}
 	if s.sale {
-		export = []string{"pos.>=COPY", "--origin", "--keep", "7d", "--duplicate-window", "2d"}
-	} else if s.aged { // otherwise the edge removes what the hub has, and a checkpoint has no message to write
-		export = append(export, "--keep", "7d")
+		export = []string{"pos.>=COPY"}
 	}
 	if err := errors.Join(rig.AwaitMatch(ctx, ".", s.hub.command, "status"), rig.AwaitMatch(ctx, ".", s.edge.command, "status")); err != nil {
 		return err
