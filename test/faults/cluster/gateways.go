@@ -62,7 +62,7 @@ func (o *options) gateways(ctx context.Context) error {
 // there, and a subscriber in the queue group that has members in both clusters.
 func (s *side) start(ctx context.Context) error {
 	for _, n := range s.Nodes {
-		n.More = fmt.Sprintf("gateway { name: %s, listen: %q, gateways: [{ name: %s, url: %q }] }",
+		n.More = fmt.Sprintf("gateway { name: %s, listen: %q, authorization { user: gateway, password: rig }, gateways: [{ name: %s, url: %q }] }",
 			s.Name, "0.0.0.0"+gatewayPort, s.far.Name, "nats://"+hostOf(s.far.Nodes[0])+gatewayPort)
 	}
 	if err := s.Start(s.Nodes...); err != nil {

@@ -98,7 +98,7 @@ func (c *Cluster) configuration(n *Node) string {
 	}
 	text := fmt.Sprintf("listen: %q\nserver_name: %q\njetstream { store_dir: %q%s\n%s }\n", n.Addr, n.Name, n.Store, sync, n.JetStream)
 	if len(c.Nodes) > 1 {
-		text += fmt.Sprintf("cluster { name: %s, listen: %q, routes: [%s]\n%s }\n", c.Name, n.RouteAddr, strings.Join(routes, ", "), c.More)
+		text += fmt.Sprintf("cluster { name: %s, listen: %q, authorization { user: node, password: rig }, routes: [%s]\n%s }\n", c.Name, n.RouteAddr, strings.Join(routes, ", "), c.More)
 	}
 	return text + n.More + "\n"
 }

@@ -48,7 +48,7 @@ func startFile(c *chain) {
 	c.file = c.run(c.hub, "fleet", "show")
 	c.run(c.hub, "fleet", "diff", c.write("fleet.conf", c.file))
 	c.edit(`"leeds", "york"`, `"*"`)
-	c.edit(`keep: "7d"`, `keep: "7d", duplicate_window: "2d"`)
+	c.edit(`to: "SALES"`, `to: "SALES", keep: "10d"`)
 }
 
 // edit changes the fleet file, and applies it.
@@ -105,7 +105,7 @@ func pause(c *chain) {
 
 func restore(c *chain) {
 	c.run(c.hub, "storage", "backup", c.path("nightly"))
-	c.edit(`"7d"`, `"14d"`)
+	c.edit(`"10d"`, `"14d"`)
 	c.verify()
 	c.hub.Kill()
 	c.must(os.RemoveAll(c.hub.store))
