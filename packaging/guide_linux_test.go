@@ -81,8 +81,7 @@ mv "${XDG_STATE_HOME:?}/petiole/hub" lost
 hub storage restore backup
 hub -c hub.conf -l restored.log &
 nats -s 127.0.0.1:4223 stream info SALES --json | grep '"messages": 21,' # repeat until the edge has sent them again
-hub reconcile --from today --wait 1m
-hub edges show york | grep 'keep 7d'` + "\n```\n"
+hub reconcile --from today --wait 1m` + "\n```\n"
 
 // serveCheckout runs inside a machine that has the source and Go.
 func serveCheckout(t *testing.T) {

@@ -174,7 +174,8 @@ func contain(t *testing.T, role string) {
 	}
 	s := launch(t, run(append(words("ENTRYPOINT"), words("CMD")...)), root)
 	connect(t, 4222)
-	listens(t, `(\*|0.0.0.0):8222`) // -m overrides the host of http_default too
+	listens(t, `127.0.0.1:4222`) // the image has no logins
+	listens(t, `127.0.0.1:8222`)
 	if out, err := run(words("HEALTHCHECK .*CMD")).CombinedOutput(); err != nil {
 		t.Errorf("%s is not healthy: %v\n%s", role, err, out)
 	}
