@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"runtime"
 	"slices"
@@ -122,9 +123,7 @@ func TestRebalance(t *testing.T) {
 		d.do(Command{Settle: &Settle{s.Key(), s.MembersRev}})
 		leaders[s.Key()] = slices.Min(s.Nodes())
 	}
-	for k, to := range d.State().SpreadLeaders(d.view, leaders) {
-		leaders[k] = to
-	}
+	maps.Copy(leaders, d.State().SpreadLeaders(d.view, leaders))
 	for _, name := range leaders {
 		leads[name]++
 	}

@@ -138,8 +138,7 @@ func listenError(addr, setting string, err error) error {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		remedy = "this machine has no such address: choose another one with -a"
 	}
-	var errno syscall.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		err = errno // keep only the errno, because the wrapping errors just repeat the address
 	}
 	return Exit(ExitUnavailable, fmt.Errorf("cannot listen on %s: %w; %s", addr, err, remedy))

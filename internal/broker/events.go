@@ -127,8 +127,7 @@ func reason(why error) string {
 			return r.text
 		}
 	}
-	var broken *wire.Error
-	if errors.As(why, &broken) {
+	if _, ok := errors.AsType[*wire.Error](why); ok {
 		return "Protocol Violation"
 	}
 	return "Read Error"

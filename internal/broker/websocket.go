@@ -267,8 +267,7 @@ func (c *client) setControl(frames []byte) {
 // CloseStatus returns the status and text of the close frame for the cause of a disconnect. They are
 // nats-server's, except for violations of WebSocket itself.
 func CloseStatus(why error) (websocket.Status, string) {
-	var violation *websocket.Error
-	if errors.As(why, &violation) {
+	if violation, ok := errors.AsType[*websocket.Error](why); ok {
 		return violation.Status, violation.Reason
 	}
 	text := reason(why)

@@ -97,8 +97,7 @@ func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, 
 
 // commandExit adds the exit code to the error of an admin command.
 func commandExit(err error) error {
-	var refusal *admin.CommandError
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*admin.CommandError](err); ok {
 		return app.Exit(refusal.Exit, refusal)
 	}
 	return app.Exit(app.ExitUnavailable, err)

@@ -86,8 +86,7 @@ func readPID(s string) (int, error) {
 	}
 	text, err := os.ReadFile(s)
 	if err != nil {
-		var pathErr *fs.PathError
-		if errors.As(err, &pathErr) {
+		if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 			err = pathErr.Err
 		}
 		return 0, app.Exit(app.ExitUsage, fmt.Errorf("%s is neither a process id nor a pid file that can be read (%w)", cmp.Or(s, `""`), err))

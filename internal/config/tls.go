@@ -33,8 +33,7 @@ func (d *decoder) readable(v value, name, path string) []byte {
 
 // cause strips the operation and path that a PathError repeats.
 func cause(err error) error {
-	var pe *fs.PathError
-	if errors.As(err, &pe) {
+	if pe, ok := errors.AsType[*fs.PathError](err); ok {
 		return pe.Err
 	}
 	return err

@@ -40,8 +40,7 @@ func ruin(t *testing.T, path string) {
 }
 
 func errorCode(err error) int {
-	var ae *jetstream.APIError
-	if errors.As(err, &ae) {
+	if ae, ok := errors.AsType[*jetstream.APIError](err); ok {
 		return int(ae.ErrorCode)
 	}
 	return 0

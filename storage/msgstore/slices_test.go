@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -217,9 +218,7 @@ func TestCrashBetweenSlices(t *testing.T) {
 				if c.Applied() == 1 {
 					fillMessages(t, c, 100+i*150, 300, "other")
 					again := map[uint64]string{}
-					for seq, who := range before {
-						again[seq] = who
-					}
+					maps.Copy(again, before)
 					for seq := uint64(601); seq <= c.State().Last; seq++ {
 						again[seq] = "other"
 					}

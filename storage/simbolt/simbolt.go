@@ -23,6 +23,7 @@ package simbolt
 import (
 	"bytes"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -267,9 +268,7 @@ func (d *Disk) PowerCut() error {
 		}
 	}
 	clear(d.names)
-	for name, f := range d.kept {
-		d.names[name] = f
-	}
+	maps.Copy(d.names, d.kept)
 	return d.rebuild()
 }
 

@@ -68,8 +68,7 @@ func (osFS) Remove(name string) error { return os.Remove(name) }
 // Rename is like os.Rename, but its error is a *fs.PathError for newname, not an *os.LinkError.
 func (osFS) Rename(oldname, newname string) error {
 	err := os.Rename(oldname, newname)
-	var le *os.LinkError
-	if errors.As(err, &le) {
+	if le, ok := errors.AsType[*os.LinkError](err); ok {
 		return &fs.PathError{Op: "rename " + oldname + " to", Path: newname, Err: le.Err}
 	}
 	return err
@@ -208,8 +207,7 @@ func (f *osFile) InPlace() bool { return inPlace(f.f) }
 
 // pathError wraps err unless it is a *fs.PathError already.
 func pathError(op string, f *os.File, err error) error {
-	var pe *fs.PathError
-	if errors.As(err, &pe) {
+	if _, ok := errors.AsType[*fs.PathError](err); ok {
 		return err
 	}
 	return &fs.PathError{Op: op, Path: f.Name(), Err: err}

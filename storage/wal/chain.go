@@ -164,8 +164,7 @@ const earlierLoss = "lost at an earlier start"
 
 // reason returns the Reason of a CorruptError, or the text of any other error.
 func reason(err error) string {
-	var ce *CorruptError
-	if errors.As(err, &ce) {
+	if ce, ok := errors.AsType[*CorruptError](err); ok {
 		return ce.Reason
 	}
 	return err.Error()

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -121,9 +122,7 @@ func TestSummaryOfNewSegment(t *testing.T) {
 	}
 	type state map[storage.GroupID]uint32
 	by := map[storage.LSN]state{1: {}} // for each LSN, the groups' last sequences just before that record
-	for g, last := range want {
-		by[1][g] = last
-	}
+	maps.Copy(by[1], want)
 	newest := map[storage.GroupID]storage.LSN{}
 	add := func(g storage.GroupID, size int) {
 		lsn, err := l.Append(g, nil, make([]byte, size))
@@ -133,9 +132,7 @@ func TestSummaryOfNewSegment(t *testing.T) {
 		want[g]++
 		newest[g] = lsn
 		s := state{}
-		for g, last := range want {
-			s[g] = last
-		}
+		maps.Copy(s, want)
 		by[lsn+1] = s
 	}
 	for i := range 300 { // more pending records than a segment holds

@@ -466,8 +466,7 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, fault) {
 		t.Fatalf("fault %d: commit says %v", n, err)
 	}
-	var pe *fs.PathError
-	if !errors.As(err, &pe) {
+	if _, ok := errors.AsType[*fs.PathError](err); !ok {
 		t.Fatalf("fault %d: %v names no file", n, err)
 	}
 	acked := h.acked

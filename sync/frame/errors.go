@@ -12,8 +12,7 @@ var ErrIsolated = errors.New("this node of the hub reaches no majority of its cl
 
 // ErrorOf converts err to the error that is sent to the peer.
 func ErrorOf(err error, code Code) *Error {
-	var fe *Error
-	if errors.As(err, &fe) {
+	if fe, ok := errors.AsType[*Error](err); ok {
 		return fe
 	}
 	switch {

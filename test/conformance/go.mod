@@ -1,9 +1,10 @@
 module petiole/test/conformance
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/nats-io/nats-server/v2
 
+// The suite of a later nats.go requires a later nats-server than the one that Petiole is compared with.
 require (
 	github.com/nats-io/nats.go v1.55.0
 	github.com/synadia-io/orbit.go/ntf-client v0.0.3

@@ -86,9 +86,7 @@ func (r *Registry) SetAll(limits map[string]Limits) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.limits = map[string]Limits{broker.GlobalAccount: {}}
-	for name, l := range limits {
-		r.limits[name] = l
-	}
+	maps.Copy(r.limits, limits)
 	for name, a := range r.accounts {
 		if l, ok := r.limits[name]; ok {
 			a.limits.Store(&l)

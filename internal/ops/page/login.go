@@ -78,8 +78,7 @@ func (r RefusalError) Error() string { return string(r) }
 
 // refusal returns the text to show the user for an error of [Login.Admit].
 func refusal(err error) string {
-	var r RefusalError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[RefusalError](err); ok {
 		return string(r)
 	}
 	return "That is not right."

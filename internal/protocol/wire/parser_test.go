@@ -26,8 +26,7 @@ func events(tb testing.TB, input []byte, cuts []byte) (list []string) {
 			var ev Event
 			n, more, err := Next(buf, limits, &ev)
 			if err != nil {
-				var we *Error
-				if !errors.As(err, &we) {
+				if _, ok := errors.AsType[*Error](err); !ok {
 					tb.Fatalf("error of another type: %v", err)
 				}
 				return append(list, "error "+err.Error())

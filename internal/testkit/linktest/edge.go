@@ -287,9 +287,7 @@ func (m *States) Copy() map[string][]byte {
 	m.Lock()
 	defer m.Unlock()
 	c := map[string][]byte{}
-	for k, v := range m.Values {
-		c[k] = v
-	}
+	maps.Copy(c, m.Values)
 	return c
 }
 

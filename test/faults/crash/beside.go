@@ -57,8 +57,7 @@ func (b *beside) shake(ctx context.Context, url string) (stop func() error) {
 		}
 		for ctx.Err() == nil && nc.IsConnected() {
 			if err := b.request(ctx, js); err != nil {
-				var api *jetstream.APIError
-				if errors.As(err, &api) {
+				if _, ok := errors.AsType[*jetstream.APIError](err); ok {
 					failed = fmt.Errorf("a request to stream %s: %w", b.busy, err)
 				}
 				return

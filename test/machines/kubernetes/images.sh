@@ -19,7 +19,7 @@ save localhost/pause:1 images/pause.tar
 mkdir -p golang/{programs,store}
 tar -xzf "packages/petiole-$VERSION-linux-amd64.tar.gz" --strip-components=1 -C golang/programs
 install -D -m 644 {,golang}/etc/ssl/certs/ca-certificates.crt
-printf 'FROM scratch\nCOPY . /\n' | build docker.io/library/golang:1.26 golang
+printf 'FROM scratch\nCOPY . /\n' | build docker.io/library/golang:1.27 golang
 
 mkdir context
 cp -r "$SOURCE/packaging" context
