@@ -292,12 +292,15 @@ type DeleteMsg struct {
 	Erase bool
 	// Receipt, with the sequence 0 and without Erase, says what all replicas have overwritten.
 	Receipt []byte
+	// Forget lets the message's ID be used again. Only a stream of orders obeys it, and earlier programs ignore it.
+	Forget bool
 }
 
 // The values of the byte after the sequence of a DeleteMsg.
 const (
 	deleteErase   = 1
 	deleteReceipt = 2
+	deleteForget  = 3
 )
 
 // AppendTo appends the record to dst.
@@ -305,6 +308,9 @@ func (c *DeleteMsg) AppendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(append(dst, byte(KindDeleteMsg)), c.Seq)
 	if c.Erase {
 		return append(dst, deleteErase)
+	}
+	if c.Forget {
+		return append(dst, deleteForget)
 	}
 	if c.Receipt != nil {
 		return append(append(dst, deleteReceipt), c.Receipt...)
@@ -318,6 +324,7 @@ func (c *DeleteMsg) Decode(b []byte) error {
 	c.Seq = r.Uint()
 	rest := r.Rest()
 	c.Erase, c.Receipt = len(rest) > 0 && rest[0] == deleteErase, nil
+	c.Forget = len(rest) > 0 && rest[0] == deleteForget
 	if len(rest) > 0 && rest[0] == deleteReceipt {
 		c.Receipt = rest[1:]
 	}

@@ -111,7 +111,7 @@ func (r *Replica) refusedRecord(cmd []byte, res *stream.Result) {
 // RepeatedLocked counts a publish that is not stored because the stream knows its ID.
 func (r *Replica) RepeatedLocked(subject string, header, data []byte) {
 	if r.env.Refusals != nil {
-		r.env.Refusals.add(Refusal{Stream: r.ID, Subject: subject, Repeat: true, Reused: r.Machine.Reuses(header, data)}, 1)
+		r.env.Refusals.add(Refusal{Stream: r.ID, Subject: subject, Repeat: true, Reused: r.Machine.Reuses(subject, header, data)}, 1)
 	}
 }
 

@@ -287,7 +287,7 @@ func (in *Intake) answerDuplicate(subj, reply, header, data []byte) bool {
 		return false
 	}
 	in.r.Lock()
-	seq, ok := in.r.Machine.Known(header, data, in.ages.steady(in.env.Clock.Now()))
+	seq, ok := in.r.Machine.Known(string(subj), header, data, in.ages.steady(in.env.Clock.Now()))
 	if ok {
 		in.r.RepeatedLocked(string(subj), header, data)
 	}

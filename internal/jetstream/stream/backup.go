@@ -30,7 +30,9 @@ func (m *Machine) Backup(maxIDs int, wall, aged int64) *command.LoadedState {
 	}
 	m.schedules.backUp(s, wall, aged)
 	for _, e := range m.ids.queue[max(m.ids.head, len(m.ids.queue)-maxIDs):] {
-		s.IDs = append(s.IDs, command.LoadedID{ID: e.id, Seq: e.stored(), Time: e.time - m.ids.at + m.ids.wall})
+		if !e.free {
+			s.IDs = append(s.IDs, command.LoadedID{ID: e.id, Seq: e.stored(), Time: e.time - m.ids.at + m.ids.wall})
+		}
 	}
 	for _, span := range m.holds.ConsumedIn(0) {
 		for seq := span.First; seq <= span.Last; seq++ {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
-	"hash/crc32"
 	"slices"
 	"time"
 
@@ -29,8 +28,8 @@ type idWindow struct {
 	bounded bool
 }
 
-// idWindow returns the stream's duplicate window. A capture stream's is longer than its configuration says,
-// unless the export or a client has set one.
+// idWindow returns the stream's duplicate window. That of a capture stream or of orders is longer than its configuration
+// says, unless the export or a client has set one.
 func (v *view) idWindow() idWindow {
 	switch {
 	case v.cfg.BoundedWindow() > 0:
@@ -56,9 +55,10 @@ type ddEntry struct {
 	id   string
 	seq  uint64
 	time int64  // when the message was stored, on the steady clock
-	sum  uint32 // see payloadSum; 0 if unknown
+	sum  uint32 // see [Machine.sum]; 0 if unknown
 	// again is the sequence under which a lost message was stored once more, or 0. seq stays, because it orders the queue.
 	again uint64
+	free  bool // the message was a cancelled order. The entry stays, because it counts towards maxBoundedIDs.
 }
 
 // stored returns the message's latest sequence.
@@ -66,11 +66,14 @@ func (e *ddEntry) stored() uint64 { return cmp.Or(e.again, e.seq) }
 
 func (e *ddEntry) encode() []byte {
 	v := binary.AppendVarint(binary.AppendUvarint(nil, e.seq), e.time)
-	if e.sum != 0 {
+	if e.sum != 0 || e.free {
 		v = binary.AppendUvarint(v, uint64(e.sum))
 	}
-	if e.again != 0 {
+	if e.again != 0 || e.free {
 		v = binary.AppendUvarint(v, e.again)
+	}
+	if e.free {
+		v = append(v, 1)
 	}
 	return v
 }
@@ -84,12 +87,9 @@ func decodeID(id string, v []byte) (e ddEntry, ok bool) {
 	if r.Len() > 0 {
 		e.again = r.Uint()
 	}
+	e.free = r.Len() > 0
 	return e, !r.Failed()
 }
-
-// payloadSum returns a checksum that is never 0. A stream remembers it with each ID, because it may remove
-// the message long before the ID.
-func payloadSum(data []byte) uint32 { return max(crc32.ChecksumIEEE(data), 1) }
 
 // dedup is the duplicate window. It holds a map to look up message IDs, a time-ordered queue to
 // expire them, and the changes for the next checkpoint. It uses the steady clock; see

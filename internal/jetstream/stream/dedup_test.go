@@ -34,7 +34,7 @@ func sale(at int64, n int) []byte { return pub(at, "pos", "", HeaderMsgID, strco
 // wantRepeat checks that Known and Apply agree on whether a sale is a repeat.
 func wantRepeat(t *testing.T, m *Machine, at int64, n int, want bool) {
 	t.Helper()
-	seq, known := m.Known(header(HeaderMsgID, strconv.Itoa(n)), nil, at)
+	seq, known := m.Known("a", header(HeaderMsgID, strconv.Itoa(n)), nil, at)
 	if r := apply(t, m, sale(at, n)); known != want || r.Duplicate != want || want && (seq != uint64(n) || r.Seq != seq) {
 		t.Errorf("sale %d: Known gives %d, %v, and Apply %d, %v", n, seq, known, r.Seq, r.Duplicate)
 	}
@@ -90,7 +90,7 @@ func TestRepeatedIncrementReusesNoID(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgCounter = true })
 	increment := []string{HeaderIncr, "1", HeaderMsgID, "i"}
 	apply(t, m, pub(1, "a", "", increment...))
-	if r := apply(t, m, pub(2, "a", "", increment...)); !r.Duplicate || m.Reuses(header(increment...), nil) {
+	if r := apply(t, m, pub(2, "a", "", increment...)); !r.Duplicate || m.Reuses("a", header(increment...), nil) {
 		t.Errorf("the repeat is no plain duplicate: %+v", r)
 	}
 }

@@ -265,6 +265,9 @@ func (m *Machine) deleteMsg(c *command.DeleteMsg, r *Result) error {
 		r.Refused = api.ErrStreamMsgDeleteFailed.With("err", "message delete not permitted")
 		return nil
 	}
+	if c.Forget {
+		m.forgetID(c.Seq)
+	}
 	m.removingLast(c.Seq)
 	err := m.remove(c.Seq)
 	if errors.Is(err, storage.ErrNotFound) {

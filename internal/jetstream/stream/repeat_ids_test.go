@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ func capture(c *api.StreamConfig) {
 
 // Each script begins with the sales a=tea and b=pie. "ID=payload" must be stored, "ID=payload!" must be stored as a
 // reused ID, and "ID=payload?" must be a repeat. A duration passes, "sent" delivers all, and "purge" removes all.
+// Of orders, "ID=payload@subject" has another subject, "received" removes the latest, and "cancelled" cancels it.
 func TestRepeatedIDs(t *testing.T) {
 	for name, c := range map[string]struct {
 		script string
@@ -36,6 +38,13 @@ func TestRepeatedIDs(t *testing.T) {
 		"the fifth rules for two days": {script: "purge 2m a=tea? b=jam?", rules: RulesFifth, tweak: func(c *api.StreamConfig) { c.SetBoundedWindow(twoDays) }},
 		"an export's own window":       {script: "2m a=tea? 1h a=tea", tweak: func(c *api.StreamConfig) { c.SetBoundedWindow(time.Hour) }},
 		"an export without a window":   {script: "2m a=tea", tweak: func(c *api.StreamConfig) { c.SetBoundedWindow(2 * time.Minute) }},
+		"a retried order":              {script: "received 2m b=pie? 47h a=tea? 1h b=pie", tweak: orders},
+		"for another machine":          {script: "2m a=tea@lathe!", tweak: orders},
+		"a cancelled order":            {script: "cancelled b=pie b=pie? a=tea? received 2m b=pie? a=tea?", tweak: orders},
+		"corrected much later":         {script: "cancelled 1h b=jam b=jam? a=tea?", tweak: orders},
+		"cancelled twice":              {script: "cancelled b=pie cancelled 1h b=pie b=pie?", tweak: orders},
+		"orders by the fifth rules":    {script: "cancelled b=pie? 2m a=tea", rules: RulesFifth, tweak: orders},
+		"a sale cannot be cancelled":   {script: "cancelled b=pie?"},
 		"a client's stream":            {script: "2m a=tea", tweak: func(c *api.StreamConfig) { c.Metadata = nil }},
 	} {
 		for _, restarts := range []bool{false, true} {
@@ -47,6 +56,9 @@ func TestRepeatedIDs(t *testing.T) {
 			})
 			now := int64(time.Hour)
 			for step := range strings.FieldsSeq("sent a=tea b=pie " + c.script) {
+				if step == "sent" && m.cfg.IsOrders() {
+					continue
+				}
 				if restarts {
 					m = restarted(t, m)
 				}
@@ -61,9 +73,15 @@ func TestRepeatedIDs(t *testing.T) {
 	}
 }
 
+func orders(cfg *api.StreamConfig) { cfg.Metadata = api.OrdersConfig("", "").Metadata }
+
 func playRepeat(t *testing.T, m *Machine, now *int64, step string) (problem string) {
 	id, payload, isSale := strings.Cut(strings.TrimRight(step, "?!"), "=")
+	payload, subj, _ := strings.Cut(payload, "@")
+	subj = cmp.Or(subj, "pos")
 	switch {
+	case step == "received" || step == "cancelled":
+		apply(t, m, (&command.DeleteMsg{Seq: m.store.State().Last, Forget: step == "cancelled"}).AppendTo(nil))
 	case step == "sent":
 		apply(t, m, holdOf("SALES", m.store.State().Last, command.HoldFrees|command.HoldLimits))
 	case step == "purge":
@@ -75,8 +93,8 @@ func playRepeat(t *testing.T, m *Machine, now *int64, step string) (problem stri
 		}
 		*now += int64(d)
 	default:
-		_, known := m.Known(header(HeaderMsgID, id), []byte(payload), *now)
-		r := apply(t, m, pub(*now, "pos", payload, HeaderMsgID, id))
+		_, known := m.Known(subj, header(HeaderMsgID, id), []byte(payload), *now)
+		r := apply(t, m, pub(*now, subj, payload, HeaderMsgID, id))
 		switch {
 		case known != r.Duplicate:
 			return "is judged differently before and in the log"

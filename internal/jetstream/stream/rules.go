@@ -37,8 +37,8 @@ const (
 	// RulesFifth needs version 7 of the cluster protocol. A stream skips the repeats of a site's edges (repeats.go).
 	// A cluster's import follows its origin's removals.
 	RulesFifth Rules = 5
-	// RulesSixth needs version 9 of the cluster protocol. A capture stream remembers IDs for two days, and compares
-	// the payloads of late repeats (repeat_ids.go). Limits obey [command.HoldExceeds].
+	// RulesSixth needs version 9 of the cluster protocol. Capture streams and orders remember IDs for two days, and
+	// compare the payloads of late repeats (repeat_ids.go). Limits obey [command.HoldExceeds].
 	RulesSixth Rules = 6
 	// RulesCurrent is the version for new records. All replicas must switch to it at the same
 	// entry; see "Rules" in the engine's README.

@@ -23,10 +23,11 @@ func (m *Machine) Try(c command.Publish) (t Trial, err error) {
 // also advances the duplicate window to p's time. It does not if p is only being checked (see
 // [Machine.Try]), because only a log record may change state.
 func (m *Machine) original(p *prepared) (seq uint64, known bool) {
+	c := content{p.cmd.Subject, p.cmd.Data}
 	if p.trial {
-		return m.repeated(p.h.msgID, p.cmd.Data, p.cmd.Steady)
+		return m.repeated(p.h.msgID, c, p.cmd.Steady)
 	}
 	m.ids.tick(p.cmd.Steady, p.cmd.Time)
 	m.ids.prune(m.idWindow())
-	return m.repeated(p.h.msgID, p.cmd.Data, m.ids.at)
+	return m.repeated(p.h.msgID, c, m.ids.at)
 }
