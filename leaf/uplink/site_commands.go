@@ -32,11 +32,13 @@ type JoinRequest struct {
 
 // JoinResult is the response to [JoinCommand].
 type JoinResult struct {
-	Name   string      `json:"name"`
-	Former string      `json:"former,omitempty"` // the name before this join
-	Resent uint64      `json:"resent,omitempty"` // see [Kept]
-	Link   LinkResult  `json:"link"`
-	Plan   *PlanReport `json:"plan"`
+	Name   string `json:"name"`
+	Former string `json:"former,omitempty"` // the name before this join
+	Resent uint64 `json:"resent,omitempty"` // see [Kept]
+	// Rebuilt says that --no-resend has had no effect, because the hub has the former one's address.
+	Rebuilt bool        `json:"rebuilt,omitempty"`
+	Link    LinkResult  `json:"link"`
+	Plan    *PlanReport `json:"plan"`
 }
 
 // LeaveRequest ends a site's link.
@@ -86,7 +88,7 @@ func (u *Uplink) joinCommand(ctx context.Context, _ string, request []byte) (any
 	if err != nil {
 		return nil, err
 	}
-	r.Name = w.Name
+	r.Name, r.Rebuilt = w.Name, q.Choices.NoResend && !w.NoResend
 	if r.Link, err = u.linkSite(ctx); err != nil {
 		return nil, fmt.Errorf("joined, but the link does not start: %w", err)
 	}

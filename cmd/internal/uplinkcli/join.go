@@ -186,6 +186,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	if err != nil {
 		return err
 	}
+	warnOfRebuilt(cmd, config.Edge, choices.NoResend && !w.NoResend)
 	old := before.Uplink
 	renamed := old != nil && old.Name != w.Name
 	if renamed {

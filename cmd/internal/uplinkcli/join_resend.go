@@ -43,3 +43,10 @@ func warnOfResend(cmd *cobra.Command, p config.Program, kept string) {
 			"If both hubs fill the same table or stream, these arrive twice. A join with --no-resend leaves them out\n", p, kept)
 	}
 }
+
+// warnOfRebuilt says so if a join has ignored --no-resend.
+func warnOfRebuilt(cmd *cobra.Command, p config.Program, ignored bool) {
+	if ignored {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: --no-resend has no effect, because this hub has the former hub's address. It counts as rebuilt, and gets the kept messages\n", p)
+	}
+}

@@ -106,3 +106,19 @@ func TestOnlyAResendWarnsOfRepeats(t *testing.T) {
 		})
 	}
 }
+
+func TestRebuiltHubGetsTheBacklogDespiteNoResend(t *testing.T) {
+	run(t, func(w *world) {
+		plant := w.Hubs("", "plant")[0]
+		gw := w.addPlainGateway("gw", plant, plan.ExportSettings{Keep: "7d"})
+		w.sell(gw, 2)
+		w.shows("the first stream", "[sale-0 sale-1]", func() any { return w.payloads(plant, "SALES") })
+		plant.Stop()
+		plant.ReplaceDisk(nil)
+		plant.Start()
+		token, err := plant.Invite("gw", exporting("", "pos.>"))
+		w.Must("invite", err)
+		w.Must("join", gw.JoinWith(token, config.Choices{NoResend: true}))
+		w.shows("the new stream", "[sale-0 sale-1]", func() any { return w.payloads(plant, "SALES") })
+	})
+}
