@@ -203,6 +203,15 @@ func (m *clusterMember) Subjects(account, stream string) []string {
 	return nil
 }
 
+func (m *clusterMember) Configs(account string) (list []*api.StreamConfig) {
+	for s := range m.node.Cluster.State().All() {
+		if s.Account == account {
+			list = append(list, &s.Config)
+		}
+	}
+	return list
+}
+
 func (m *clusterMember) Meta() *api.MetaClusterInfo { return m.node.Cluster.MetaInfo() }
 
 func (m *clusterMember) Stream(account, name string) *api.ClusterInfo {

@@ -8,6 +8,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/monitor"
 	"petiole/internal/ops/storagetool"
@@ -46,6 +47,8 @@ type Cluster interface {
 	Leafs() LeafCluster
 	// Subjects returns those of a stream on any node. It does not block. The node must have JetStream.
 	Subjects(account, stream string) []string
+	// Configs is like Subjects for the configurations of all of an account's streams.
+	Configs(account string) []*api.StreamConfig
 	// Command returns the admin command of that name, or nil.
 	Command(name string) admin.Command
 	// Log returns the log of the replicas, or nil if the node has none.
