@@ -32,6 +32,8 @@ type Row struct {
 	At time.Time `json:"at,omitzero"`
 }
 
+func (r *Row) id() order.ID { return order.ID{Number: r.Number, Sent: r.Sent.UnixNano()} }
+
 // Selection limits a command to some streams. An empty field selects all.
 type Selection struct {
 	Account string `json:"account,omitempty"`
@@ -134,21 +136,29 @@ func failingThenNewest(a, b Row) int {
 func (t *term) openRows(keep func(*entry, *storage.Message) bool) (rows []Row, _ error) {
 	now, linkOf := t.o.Now(), t.links()
 	linkOf("") // asks other nodes, which must not happen under the book's lock
-	var failure error
-	err := t.withBook(func(b *book) {
-		failure = t.stream.Scan(1, func(m storage.Message) bool {
-			e := b.entries[m.Seq]
-			if e == nil || !keep(e, &m) {
-				return true
-			}
+	err := t.scanBook(func(b *book, e *entry, m *storage.Message) {
+		if keep(e, m) {
 			path := b.path(e.Subject)
 			row := t.row(e.ID, e.Subject, order.TextOf(m.Data), e.judge(path, now, linkOf))
 			row.Due = path.Deadline(e.Order)
 			rows = append(rows, row)
+		}
+	})
+	return rows, err
+}
+
+// scanBook calls fn under the book's lock for each order of the stream, oldest first.
+func (t *term) scanBook(fn func(*book, *entry, *storage.Message)) error {
+	var failure error
+	err := t.withBook(func(b *book) {
+		failure = t.stream.Scan(1, func(m storage.Message) bool {
+			if e := b.entries[m.Seq]; e != nil {
+				fn(b, e, &m)
+			}
 			return true
 		})
 	})
-	return rows, cmp.Or(err, failure)
+	return cmp.Or(err, failure)
 }
 
 func (t *term) row(id order.ID, subj, text string, v order.Verdict) Row {
@@ -172,7 +182,7 @@ func (t *term) closedRows(records []record, open []Row) (rows []Row) {
 	}
 	isOpen := map[order.ID]bool{}
 	for _, r := range open {
-		isOpen[order.ID{Number: r.Number, Sent: r.Sent.UnixNano()}] = true
+		isOpen[r.id()] = true
 	}
 	for key, list := range receipts {
 		if !isOpen[key.ID] {

@@ -42,6 +42,11 @@ func recordIn(m *storage.Message) (r record, ok bool) {
 	return r, ok
 }
 
+// isOwn reports whether this hub has written the receipt: for a cancellation, or for its verdict as a site.
+func (r *record) isOwn() bool {
+	return r.Sender == "" && r.Edge == "" && r.Outcome != order.Acknowledged
+}
+
 // attributed returns the receipt with its sender. An edge can write any name into a receipt.
 func (r *record) attributed() order.Receipt {
 	receipt := r.Receipt
@@ -215,7 +220,7 @@ func findRepeats(ctx context.Context, st *jetstream.Stream, w window) (list []re
 // addReceipt adds r to the receipts of its order, and reports whether it shows a repeat that they did not.
 func addReceipt(earlier []order.Receipt, r order.Receipt) (_ []order.Receipt, repeats bool) {
 	for i := range earlier {
-		if earlier[i].Outcome == r.Outcome && earlier[i].Edge == r.Edge && earlier[i].At.Equal(r.At) {
+		if r.Equals(&earlier[i]) {
 			return earlier, false
 		}
 		repeats = repeats || r.Repeats(&earlier[i])

@@ -38,6 +38,8 @@ type Report struct {
 	MoreStrangers int `json:"more_strangers,omitempty"`
 	// Orders counts the open orders of a hub. Only a report with the hub's own conditions has it.
 	Orders []Orders `json:"orders,omitempty"`
+	// Dispatch counts the orders that an edge has yet to deliver. Only its own report has it.
+	Dispatch []Dispatch `json:"dispatch,omitempty"`
 	// Rollout is the latest upgrade of edges that was ordered at the hub, or nil.
 	Rollout *Rollout `json:"rollout,omitempty"`
 	// Uplink is the report of a site on its own link to head office, as an edge makes it. It is nil elsewhere.

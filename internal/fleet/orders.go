@@ -10,3 +10,10 @@ type Orders struct {
 	// Undelivered counts the open orders that fail the check: those that are overdue, refused or without a route.
 	Undelivered uint64 `json:"undelivered"`
 }
+
+// Dispatch counts the orders of one import that have no answer at their edge.
+type Dispatch struct {
+	Stream  string `json:"stream"`
+	Waiting uint64 `json:"waiting"` // they have time left
+	Overdue uint64 `json:"overdue"`
+}

@@ -45,14 +45,20 @@ func (s *Stream) Append(ctx context.Context, msgs ...storage.Message) error {
 // removalsAtOnce is the number of removals that may share a commit.
 const removalsAtOnce = 256
 
+// Removal names an order that a receipt has closed.
+type Removal struct {
+	Seq       uint64
+	Cancelled bool // it may be sent again with its ID
+}
+
 // Remove deletes messages without erasing them. It skips those that are gone.
-func (s *Stream) Remove(seqs []uint64) error {
-	for chunk := range slices.Chunk(seqs, removalsAtOnce) {
+func (s *Stream) Remove(list []Removal) error {
+	for chunk := range slices.Chunk(list, removalsAtOnce) {
 		errs := make([]error, len(chunk))
 		var proposed sync.WaitGroup
-		for i, seq := range chunk {
+		for i, r := range chunk {
 			proposed.Go(func() {
-				err := proposal.Err(s.propose((&command.DeleteMsg{Seq: seq}).AppendTo(nil)))
+				err := proposal.Err(s.propose((&command.DeleteMsg{Seq: r.Seq, Forget: r.Cancelled}).AppendTo(nil)))
 				if !errors.Is(err, api.ErrSequenceNotFound) {
 					errs[i] = err
 				}

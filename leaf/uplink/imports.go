@@ -29,7 +29,7 @@ func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, stat
 	}
 	return importsEdge{uplink: u, Edge: feed.NewEdge(feed.EdgeOptions{
 		Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Unsaved: u.removals,
-		Exports: sent, Deliverers: u.node.Deliverers, Dispatchers: u.node.Dispatchers,
+		Exports: sent, Deliverers: u.node.Deliverers, Dispatchers: u.node.Dispatchers, AwaitExported: u.awaitExported,
 		ServerID: u.node.Broker.ID(), Mirrors: u.mirrors(), Log: u.node.Log,
 	})}
 }

@@ -2,9 +2,11 @@ package uplink
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/dispatcher"
@@ -50,4 +52,10 @@ func (u *Uplink) withoutForeignReceipts(c *config.Config, exports []transfer.Exp
 		st, exists := u.node.Engine.StreamOf(cmp.Or(x.Account, accounts.Global), x.Stream)
 		return exists && !st.SharedConfig().IsReceipts() && c.Plan.SendsReceipts(plan.Export{Stream: x.Stream, To: x.To})
 	})
+}
+
+// awaitExported is [petiole/sync/feed.EdgeOptions.AwaitExported].
+func (u *Uplink) awaitExported(ctx context.Context, stream broker.StreamID) bool {
+	l := u.link.Load()
+	return l != nil && l.AwaitExported(ctx, stream)
 }

@@ -31,3 +31,9 @@ func KeepsLong(src Source) bool {
 	st, ok := src.(configured)
 	return !ok || st.SharedConfig().KeepsLong()
 }
+
+// HasReceipts reports whether src has the receipts of orders.
+func HasReceipts(src Source) bool {
+	st, ok := src.(configured)
+	return ok && st.SharedConfig().IsReceipts()
+}

@@ -285,7 +285,7 @@ func (e *Edge) admit(ctx context.Context, f *edgeFeed, w *want) error {
 		e.importOf(im.Name()).feed = f
 		f.priority, w.Priority = im.Priority, im.Priority
 		f.delivers, f.filter = im.Deliver, im.Subject()
-		f.orders, w.Orders = im.Orders, im.HasOrders()
+		f.askForOrders(w, im)
 		if f.replicated() {
 			w.Filters = (&api.StreamSource{FilterSubject: f.filter}).Filters()
 		}

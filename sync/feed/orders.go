@@ -1,16 +1,21 @@
 package feed
 
 import (
+	"context"
 	"slices"
 	"time"
 
+	"petiole/internal/broker"
+	"petiole/internal/fleet/order"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/dispatcher"
 )
 
-// An import of orders is a protected import with four additions. Its grant has the hub's clock. It follows a removal
+// An import of orders is a protected import with five additions. Its grant has the hub's clock. It follows a removal
 // at once. And it confirms a batch only after it has asked for the removals, so the hub knows when it has them.
+// An edge that offers the orders also waits until the hub has a receipt for each offer of those that it has dropped.
 // After a rollback of the stream it gets only removals, until an operator accepts that.
 
 // dispatches reports whether the edge itself offers the orders of the feed's import.
@@ -26,6 +31,35 @@ func (f *edgeFeed) noteOrders(g *grant) {
 		c.HubTime, c.Delay = time.Unix(0, g.Now), f.roundTrip
 	}
 	f.edge.o.Dispatchers.Granted(f.streamID(), c)
+}
+
+// askForOrders adds to a request what an import of orders needs.
+func (f *edgeFeed) askForOrders(w *want, im plan.Import) {
+	f.orders, w.Orders = im.Orders, im.HasOrders()
+	if f.dispatches() {
+		w.Vouches = max(f.edge.o.Dispatchers.Age(f.streamID()), 1)
+	}
+}
+
+// confirmOrders confirms a batch once the hub has the receipts. If those are stuck, it confirms when no cancellation
+// can be waiting for that any more, so that further orders still come.
+func (f *edgeFeed) confirmOrders(have func([]byte) []byte) {
+	if !f.dispatches() {
+		f.link.s.Send(have)
+		return
+	}
+	go func() {
+		ctx, cancel := context.WithTimeout(f.ctx, 2*order.ConfirmWithin)
+		defer cancel()
+		id := f.streamID()
+		receipts := broker.StreamID{Account: id.Account, Name: plan.ReceiptsStream(id.Name)}
+		if f.edge.o.Dispatchers.Settle(ctx, id) != nil || !f.edge.o.AwaitExported(ctx, receipts) {
+			<-ctx.Done()
+		}
+		if f.ctx.Err() == nil {
+			f.link.s.Send(have)
+		}
+	}()
 }
 
 // ordersWithin returns [api.Import.OrdersWithin] for the feed's import.
@@ -95,7 +129,10 @@ func (s *sender) noteSynced() {
 	defer s.source.mu.Unlock()
 	state := s.source.synced[s]
 	if synced {
-		state = syncedVersion{s.version, true}
+		state.version, state.known = s.version, true
+	}
+	if state.vouchesFrom.IsZero() && s.req.Vouches > 0 {
+		state.vouchesFrom = s.stream.Now().Add(-s.req.Vouches)
 	}
 	s.source.synced[s] = state
 }
@@ -109,13 +146,21 @@ func (s *sender) forgetSynced() {
 
 // syncedVersion is the latest version of a stream of which an import is known to be an exact copy.
 type syncedVersion struct {
-	version uint64
-	known   bool
+	version     uint64
+	known       bool
+	vouchesFrom time.Time // see [Synced]
 }
 
-// Synced returns an entry for each edge that reads the orders of st now. It is true if the edge has confirmed all
-// changes up to a version, removals included. Only the stream's leader knows that.
-func (h *Hub) Synced(st *jetstream.Stream, version uint64) map[string]bool {
+// Synced is what an edge has confirmed about a stream of orders.
+type Synced struct {
+	Confirmed bool // it has all changes up to the version in question, removals included
+	// VouchesFrom is a time of the hub. If the edge has dropped an order that was sent after it, the hub has a receipt
+	// for each offer. It is zero for a site, and for an edge of 0.8.
+	VouchesFrom time.Time
+}
+
+// Synced returns an entry for each edge that reads the orders of st now. Only the stream's leader knows them.
+func (h *Hub) Synced(st *jetstream.Stream, version uint64) map[string]Synced {
 	h.mu.Lock()
 	src := h.sources[st]
 	h.mu.Unlock()
@@ -124,9 +169,12 @@ func (h *Hub) Synced(st *jetstream.Stream, version uint64) map[string]bool {
 	}
 	src.mu.Lock()
 	defer src.mu.Unlock()
-	edges := map[string]bool{}
+	edges := map[string]Synced{}
 	for s, state := range src.synced {
-		edges[s.req.Edge] = edges[s.req.Edge] || state.known && !command.Newer(version, state.version)
+		if !edges[s.req.Edge].Confirmed {
+			confirmed := state.known && !command.Newer(version, state.version)
+			edges[s.req.Edge] = Synced{confirmed, state.vouchesFrom}
+		}
 	}
 	return edges
 }

@@ -475,7 +475,7 @@ func (f *edgeFeed) Confirm(command.CopyPosition) {
 	if f.orders == (plan.Orders{}) {
 		f.link.s.Send(have)
 	} else { // see orders.go
-		defer f.link.s.Send(have)
+		defer f.confirmOrders(have)
 	}
 	var err error
 	if f.isImport {

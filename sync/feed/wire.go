@@ -67,6 +67,8 @@ type want struct {
 	Consumed bool `json:"consumed,omitempty"`
 	// Orders says that the import brings orders; see orders.go.
 	Orders bool `json:"orders,omitempty"`
+	// Vouches is for how long the edge has given each offer of an order a receipt; see [Synced.VouchesFrom].
+	Vouches time.Duration `json:"vouches,omitempty"`
 
 	position
 	// Protected is the position of the copy that clients see, if the import has `protect`. During a

@@ -134,6 +134,12 @@ test('orders have a line for each stream, and an unknown count is no zero', asyn
   assert.deepEqual(await page.locator('#orders li').allInnerTexts(), ['Orders of <b>A: 0 open, 0 undelivered.', 'Orders of B: unknown']);
 });
 
+test('an edge counts its waiting and overdue orders', async t => {
+  const page = await visit(t, 'alone/');
+  await rewrite(page, report => { report.dispatch = [{ stream: 'ORDERS', waiting: 2, overdue: 1 }]; });
+  assert.equal(await text(page, '#orders'), 'Orders: 2 waiting, 1 overdue. edge status says for whom.');
+});
+
 test('a server without a name or a hub says so briefly', async t => {
   const page = await visit(t, 'alone/');
   await rewrite(page, ({ hub }) => { hub.name = 'N'.repeat(56); });

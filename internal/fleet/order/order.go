@@ -52,6 +52,9 @@ func (o Order) Deadline(within time.Duration) time.Time {
 // MaxAhead is how far an order's time may be ahead of a clock that is right.
 const MaxAhead = time.Hour
 
+// ConfirmWithin is how long a cancellation waits for linked edges to confirm it.
+const ConfirmWithin = 5 * time.Second
+
 // Within returns how long the orders of an import may wait. office is the limit of a site's head office, or 0.
 func Within(im plan.Import, office time.Duration) time.Duration {
 	if office > 0 {

@@ -92,13 +92,19 @@ func TestAnAcknowledgementWins(t *testing.T) {
 		return Receipt{Number: 1, Outcome: o, Edge: edge, Addressee: "press", By: "anna", Code: 135}
 	}
 	a, b, no, off := receipt(Acknowledged, "a"), receipt(Acknowledged, "b"), receipt(Refused, "a"), receipt(Withdrawn, "")
+	silent, laptop, site := receipt(Unanswered, "a"), a, Receipt{Outcome: Refused, Why: "too late", Through: "hull"}
+	laptop.ClientID, a.ClientID = "laptop", "plc"
 	for want, receipts := range map[string][]Receipt{
-		"received: by press at a":                                    {a, a},
-		"received: by press at b":                                    {no, b},
-		"received: by press at a, and again by press at b":           {a, b},
-		"received: by press at a, although it was cancelled by anna": {off, a},
-		"cancelled: by anna":                                         {no, off},
-		"not delivered: refused by press at a, with code 135":        {no},
+		"received: by press at a":                                                           {a, a},
+		"received: by press at b":                                                           {no, b},
+		"received: by press at a, and again by press at b":                                  {a, b},
+		"received: by press at a, although it was cancelled by anna":                        {off, a},
+		"received: by press at a (client plc), and again by press at a (client laptop)":     {silent, a, laptop},
+		"cancelled: by anna; it was offered, so it may have run":                            {off, silent},
+		"not delivered: too late, says hull":                                                {site},
+		"not delivered: not acknowledged by press at a; it was offered, so it may have run": {silent},
+		"cancelled: by anna":                                                                {no, off},
+		"not delivered: refused by press at a, with code 135":                               {no},
 	} {
 		if v, _ := Settle(receipts); fmt.Sprintf("%s: %s", v.State, v.Why) != want {
 			t.Errorf("%+v, want %s", v, want)

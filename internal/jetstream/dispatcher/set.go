@@ -1,13 +1,16 @@
 // Package dispatcher offers an edge's orders to their addressees, and stores the receipts.
 //
-// Each import of orders has a dispatcher. It offers each addressee one order at a time, the oldest first, and makes the
-// receipt durable before the next offer. Its only durable state is in the import and in the stream of receipts.
+// Each import of orders has a dispatcher. It offers each addressee one order at a time, the oldest first, on all of
+// its connections. The first answer is durable before the next order goes.
+// Its only durable state is in the import and in the stream of receipts.
 //
 //	set.go         starts and stops the dispatchers of a node, and passes on what the link hears
 //	gate.go        decides whether the edge knows enough to offer orders, and what time it is
 //	dispatcher.go  follows the import, and serves the addressees
 //	queues.go      has the orders without a receipt, by addressee
-//	attempt.go     awaits the answer to an offer, and stores the receipt
+//	round.go       has the offers of one order, awaits their answers, and stores the receipts
+//	receipts.go    has the stream of receipts
+//	inbox.go       has what other goroutines tell a dispatcher
 //	status.go      says why orders wait
 package dispatcher
 
@@ -29,7 +32,7 @@ import (
 type Clients interface {
 	// Receivers returns the connections of the wanted addressees.
 	Receivers(acc *broker.Account, wanted func(order.Addressee) bool) map[order.Addressee][]order.Receiver
-	// WatchReceivers calls fn whenever a client may have become able to take an order.
+	// WatchReceivers calls fn whenever a client may have become able or unable to take an order.
 	WatchReceivers(fn func(account, user, clientID string))
 }
 
@@ -39,6 +42,16 @@ type Options struct {
 	Clients func() Clients   // returns nil if MQTT is off
 	Now     func() time.Time // the edge's own clock
 	Log     *slog.Logger
+
+	stub source // tests put it in the place of each import
+}
+
+// importOf returns an import, or nil.
+func (o *Options) importOf(id broker.StreamID) source {
+	if st, ok := o.Engine.StreamOf(id.Account, id.Name); ok && st.SharedConfig().IsImport() {
+		return st
+	}
+	return o.stub
 }
 
 // Spec describes one dispatcher. Its functions may run on any goroutine.
@@ -121,6 +134,16 @@ func (s *Set) list() []*dispatcher {
 	return nil
 }
 
+// find returns an import's dispatcher, or nil.
+func (s *Set) find(id broker.StreamID) *dispatcher {
+	for _, d := range s.list() {
+		if d.id == id {
+			return d
+		}
+	}
+	return nil
+}
+
 func (s *Set) noteReceiver(account, user, clientID string) {
 	for _, d := range s.list() {
 		if d.id.Account == account {
@@ -155,6 +178,34 @@ func (s *Set) Current(id broker.StreamID) { s.gateOf(id).current() }
 
 // Ended notes that an import's feed has ended.
 func (s *Set) Ended(id broker.StreamID) { s.gateOf(id).ended() }
+
+// Age returns for how long an import's dispatcher has run. An offer from before that time may lack its receipt.
+func (s *Set) Age(id broker.StreamID) time.Duration {
+	if d := s.find(id); d != nil {
+		return time.Since(d.began)
+	}
+	return 0
+}
+
+// Settle waits until the orders that an import has dropped get no further offer, and each of their offers has a receipt.
+func (s *Set) Settle(ctx context.Context, id broker.StreamID) error {
+	d := s.find(id)
+	if d == nil {
+		return nil
+	}
+	var open []*attempt
+	if err := d.call(ctx, func() { open = d.settle() }); err != nil {
+		return err
+	}
+	for _, a := range open {
+		select {
+		case <-a.noted:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
 
 // Retired notes that the hub has replaced or revoked this computer.
 func (s *Set) Retired() {

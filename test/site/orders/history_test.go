@@ -26,9 +26,9 @@ const shortWithin = 3 * time.Minute
 // layouts are the companies of TestLaw. The seeds take them in turn.
 var layouts = []layout{
 	{nodes: 1, within: shortWithin},
-	{nodes: 3, within: shortWithin},
+	{nodes: 3, within: shortWithin, linger: true},
 	{nodes: 1, within: shortWithin, pair: true},
-	{nodes: 1, within: 5 * time.Minute, plantNodes: 1, officeWithin: shortWithin},
+	{nodes: 1, within: 5 * time.Minute, plantNodes: 1, officeWithin: shortWithin, linger: true},
 	{nodes: 5, within: shortWithin},
 	{nodes: 1, within: time.Hour, gatewayStore: lazySync},
 	{nodes: 3, within: time.Hour, pair: true},
@@ -49,8 +49,8 @@ func TestLaw(t *testing.T) {
 // steps are what a history consists of. Some come several times, so that they are chosen more often.
 var steps = []func(*world){
 	(*world).plan, (*world).plan, (*world).plan, (*world).plan,
-	(*world).changeMachine, (*world).changeMachine, (*world).changeMachine,
-	(*world).cancelOne, (*world).cancelOne,
+	(*world).changeMachine, (*world).changeMachine, (*world).changeMachine, (*world).changeLaptop,
+	(*world).cancelOne, (*world).cancelOne, (*world).cancelAmidOffer,
 	(*world).cutLine, (*world).cutLine,
 	(*world).endProgram, (*world).endProgram,
 	(*world).crashAmidOrders, (*world).crashAfterCancelling, (*world).returnAroundDeadline,
@@ -138,6 +138,8 @@ func (w *world) plan() {
 			j.addressee = "drill"
 		case 2:
 			j.faulty = true
+		case 7:
+			j.ignored = true
 		case 3, 4, 5, 6:
 			j.expiry = pick(w, 3*time.Second, 40*time.Second, 24*time.Hour)
 		}
@@ -159,7 +161,6 @@ func (w *world) changeMachine() {
 		w.note("%s is switched off", m.user)
 		m.switchOff()
 	case m.at != nil && w.oneIn(4):
-		time.Sleep(time.Millisecond) // the edge must see which connection is the later one
 		w.note("%s leaves a dead connection", m.user)
 		m.hang()
 	default:
@@ -172,6 +173,27 @@ func (w *world) changeMachine() {
 		m.connect(w.gatewayOf(m).computer)
 		w.note("%s connects to %s with %+v", m.user, m.at.Name, m.controller)
 	}
+}
+
+// changeLaptop lets a technician come or go.
+func (w *world) changeLaptop() {
+	if n := len(w.laptops); n > 0 && w.laptops[n-1].at != nil {
+		w.note("the laptop leaves")
+		w.laptops[n-1].switchOff()
+		return
+	}
+	m := pick(w, w.addressees()...)
+	g := w.gatewayOf(m)
+	w.note("a laptop connects to %s as %s", g.Name, m.user)
+	w.watch(m.user, g.computer)
+}
+
+// cancelAmidOffer cancels an order around the time of its offer, or of the answer.
+func (w *world) cancelAmidOffer() {
+	m := pick(w, w.addressees()...)
+	w.try(&job{gateway: w.gatewayOf(m).name, addressee: m.user, ignored: w.oneIn(2)})
+	time.Sleep(w.upTo(pick(w, 20*time.Millisecond, 3*time.Second)))
+	w.cancelOne()
 }
 
 // cancelOne cancels an open order at head office or at the site, if that answers.
@@ -308,7 +330,7 @@ func (w *world) swapOne() {
 	}
 	time.Sleep(w.upTo(time.Minute))
 	w.swap(g)
-	for _, m := range w.machines {
+	for _, m := range slices.Concat(w.machines, w.laptops) {
 		if m.at == old {
 			m.connect(g.computer)
 		}

@@ -32,10 +32,12 @@ type machine struct {
 
 // controller is how a machine's client behaves.
 type controller struct {
-	serial  int           // is part of the client ID
-	v311    bool          // it cannot refuse an order
-	resumes bool          // it has a persistent session
-	delay   time.Duration // before each answer
+	serial    int  // is part of the client ID
+	v311      bool // it cannot refuse an order
+	resumes   bool // it has a persistent session
+	atQoS0    bool
+	keepAlive uint16        // in seconds; it sends no ping
+	delay     time.Duration // before each answer
 }
 
 // connection is one connection of a machine.
@@ -76,6 +78,14 @@ func (w *world) start(user string) *machine {
 	return m
 }
 
+// watch connects a second client with a machine's login.
+func (w *world) watch(user string, at *computer) *machine {
+	m := &machine{w: w, user: user, serial: -1 - len(w.laptops)}
+	w.laptops = append(w.laptops, m)
+	m.connect(at)
+	return m
+}
+
 // connect switches the machine off, and on again at a computer.
 func (m *machine) connect(at *computer) {
 	m.switchOff()
@@ -83,13 +93,18 @@ func (m *machine) connect(at *computer) {
 	m.dial(at)
 }
 
-// hang leaves a dead connection behind, and connects with a new client ID.
-func (m *machine) hang() {
+// losePower leaves a dead connection behind.
+func (m *machine) losePower() {
 	m.w.mu.Lock()
+	defer m.w.mu.Unlock()
 	if m.latest != nil {
 		m.latest.dead = true
 	}
-	m.w.mu.Unlock()
+}
+
+// hang leaves a dead connection behind, and connects with a new client ID.
+func (m *machine) hang() {
+	m.losePower()
 	m.serial++
 	m.dial(m.at)
 }
@@ -142,11 +157,15 @@ func (m *machine) serve(ctx context.Context, c *connection, socket *site.Socket,
 		c.ended = time.Now()
 	}()
 	v := packet.V5
-	hello := mqtttest.Connect{ClientID: fmt.Sprint(m.user, "-", s.serial), Resume: s.resumes, Username: m.user, Password: "secret"}
+	hello := mqtttest.Connect{ClientID: fmt.Sprint(m.user, "-", s.serial), Resume: s.resumes, KeepAlive: s.keepAlive, Username: m.user, Password: "secret"}
 	if s.v311 {
 		v = packet.V311
 	} else if s.resumes {
 		hello.Properties = mqtttest.Int(packet.SessionExpiry, 20)
+	}
+	filter := mqtttest.Filter{Filter: "cmd/#", Options: 1}
+	if s.atQoS0 {
+		filter.Options = 0
 	}
 	session := hello.ClientID + " at " + c.computer.Name
 	socket.Write(hello.Encode(v))
@@ -156,7 +175,7 @@ func (m *machine) serve(ctx context.Context, c *connection, socket *site.Socket,
 			return
 		case p.Type == packet.Connack && (!p.SessionPresent || m.subscribed.Load() != session):
 			m.subscribed.Store("")
-			socket.Write(mqtttest.Subscribe(v, 1, nil, mqtttest.Filter{Filter: "cmd/#", Options: 1}))
+			socket.Write(mqtttest.Subscribe(v, 1, nil, filter))
 		case p.Type == packet.Suback && m.w.gatewayStore != lazySync: // with that, a power cut may lose the subscription
 			m.subscribed.Store(session)
 		case p.Type == packet.Publish:
@@ -180,7 +199,7 @@ func (m *machine) note(c *connection, text string) *offer {
 func (m *machine) answer(o *offer, socket *site.Socket, id uint16, refuse bool) {
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
-	if o.dead || !o.ended.IsZero() {
+	if o.dead || o.job.ignored || !o.ended.IsZero() {
 		return
 	}
 	reason := packet.Success

@@ -32,6 +32,7 @@ type job struct {
 	gateway, addressee string
 	expiry             time.Duration // its Message Expiry, or 0
 	faulty             bool          // its machine refuses it
+	ignored            bool          // its machine never answers it
 
 	text          string
 	began, acked  time.Time // acked is zero if the hub has not acknowledged it

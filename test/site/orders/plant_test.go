@@ -125,8 +125,8 @@ func TestHeadOfficeEndsTheAlarmOfItsSite(t *testing.T) {
 	run(t, 1, withPlant, func(w *world) {
 		j := &job{gateway: mistyped, addressee: "press"}
 		w.Must("publish an order", w.publish(w.office[0], j))
-		w.alarms(w.office[0], health.OrderUndelivered, "Do that at the hub where it was sent.")
-		w.says(j, "waiting")
+		w.alarms(w.office[0], health.OrderUndelivered, "order 1 on")
+		w.says(j, "not delivered: no edge takes this subject, says hull")
 		w.cancel(j)
 		w.Await("the end of the alarm", func() error {
 			if failing := append(w.failing(w.office[0]), w.failing(w.plant[0])...); len(failing) > 0 {

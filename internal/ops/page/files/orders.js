@@ -1,4 +1,4 @@
-// The hub's orders: a line for each stream. The list of problems names the first undelivered one.
+// The orders of a hub or of an edge: a line for each stream. The list of problems names the first undelivered one.
 import { fleet } from './data.js';
 import { $, html, prose, renew } from './draw.js';
 import { label, number } from './words.js';
@@ -10,8 +10,14 @@ function line({ account, stream, known, open, undelivered }, several) {
     open ? html('span.soft', ...prose(' `hub orders` lists them.')) : '');
 }
 
+function lineAtEdge({ stream, waiting, overdue }, several) {
+  return html('li', html('strong', several ? `Orders of ${stream}` : 'Orders'), `: ${number(waiting)} waiting, `,
+    html(overdue ? 'span.act' : 'span', `${number(overdue)} overdue`), '.',
+    waiting ? html('span.soft', ...prose(' `edge status` says for whom.')) : '');
+}
+
 export function drawOrders(view) {
-  const all = ['edges', 'hub'].includes(view) && fleet.orders || [];
-  renew($('orders'), ...all.map(orders => line(orders, all.length > 1)));
-  $('orders').hidden = !all.length;
+  const [streams, draw] = fleet.dispatch ? [fleet.dispatch, lineAtEdge] : [['edges', 'hub'].includes(view) && fleet.orders || [], line];
+  renew($('orders'), ...streams.map(orders => draw(orders, streams.length > 1)));
+  $('orders').hidden = !streams.length;
 }
