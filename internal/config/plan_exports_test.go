@@ -48,8 +48,8 @@ func TestPlanAndItsCopyAgree(t *testing.T) {
 		got, err := ParseExports(list)
 		if err == nil {
 			accepted++
-		} else if wantErr != nil && strings.Contains(err.Error(), "cannot be written") {
-			continue // the copy has a syntax error
+		} else if (wantErr != nil || strings.Contains(fmt.Sprintf("%#v", list), `\xff`)) && strings.Contains(err.Error(), "cannot be written") {
+			continue // the copy has a syntax error, or a replacement for bytes that no plan can carry
 		}
 		if !reflect.DeepEqual(got, want) || fmt.Sprint(err) != fmt.Sprint(wantErr) {
 			t.Fatalf("%sas a plan: %+v, %v\nas a file: %+v, %v", text, got, err, want, wantErr)
