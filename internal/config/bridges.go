@@ -28,6 +28,7 @@ type Bridge struct {
 
 	User, Password string // the login at the other broker
 	ClientID       string // empty: a default
+	CommonID       bool   // ClientID is a default that other servers have too, so it needs an ending
 
 	As      string // the user here; empty on a server without users
 	Account string // that user's account; never empty
@@ -108,6 +109,8 @@ func (b *Bridge) check(d *decoder, earlier []Bridge) bool {
 		return false
 	}
 	sendable := len(b.Password) <= packet.MaxString && packet.ValidString([]byte(b.User+b.ClientID))
+	all := slices.Concat(b.Out, b.In)
+	asSubject := slices.IndexFunc(all, hasSubjectWildcard)
 	switch {
 	case b.URL == nil:
 		return refuse("url is missing", `name the other broker, as in url: "mqtts://broker.example.com"`)
@@ -119,6 +122,12 @@ func (b *Bridge) check(d *decoder, earlier []Bridge) bool {
 		return refuse("tls and alpn need a URL that begins with mqtts://", "change the URL")
 	case b.User == "" && b.Password != "":
 		return refuse("password without user", "add user")
+	case asSubject >= 0:
+		return refuse("the filter "+show(all[asSubject])+" has the wildcards of a subject", `write it with /, + and #, as in "orders/+/cmd/#"`)
+	case strings.Contains(strings.Join(append(all, b.User, b.ClientID), " "), "{name}"):
+		return refuse("only the fleet file fills in {name}", "write the name, use + in a filter, or remove `client_id`")
+	case overlapEachOther(b.In):
+		return refuse("two filters of `in` overlap, so the other broker may send a message twice", "keep one of them, or narrow both")
 	case !sendable:
 		return refuse("user, password or client_id is not valid in MQTT", "use less than 64 KB of UTF-8")
 	case slices.ContainsFunc(earlier, func(o Bridge) bool { return o.Name == b.Name }):
@@ -127,6 +136,21 @@ func (b *Bridge) check(d *decoder, earlier []Bridge) bool {
 		return refuse("two bridges have the same broker and client ID, and would disconnect each other", "give the new one another `client_id`")
 	}
 	return true
+}
+
+// hasSubjectWildcard reports whether a filter is written like a subject. It would match only those very characters.
+func hasSubjectWildcard(filter string) bool {
+	tokens := strings.FieldsFunc(filter, func(r rune) bool { return r == '/' || r == '.' })
+	return slices.Contains(tokens, "*") || slices.Contains(tokens, ">")
+}
+
+func overlapEachOther(filters []string) bool {
+	for i, f := range filters {
+		if subject.AnyOverlap(FilterSubjects(f), FilterSubjects(filters[:i]...)) {
+			return true
+		}
+	}
+	return false
 }
 
 // SharesSession reports whether two bridges have the same session at the other broker.
@@ -229,6 +253,7 @@ func (c *Config) Bridges() (list []Bridge) {
 	}
 	for _, b := range c.MQTT.Bridges {
 		if b.Cluster == "" || b.Cluster == c.ClusterName() {
+			b.CommonID = b.ClientID == "" && joinedAs == ""
 			b.ClientID = cmp.Or(b.ClientID, "petiole-"+cmp.Or(joinedAs, b.program.String()))
 			list = append(list, b)
 		}
