@@ -31,9 +31,9 @@ func (r *Relay) serveBridges(context.Context, string, []byte) ([]byte, error) {
 	return json.Marshal((*describe)())
 }
 
-// PeerBridges lists the bridges of the other nodes that are up. complete is false if one has not answered.
-func (r *Relay) PeerBridges(ctx context.Context) (all []fleet.Bridge, complete bool) {
-	complete = true
+// PeerBridges has the bridges of each other node with JetStream that is up. complete is false if one has not answered.
+func (r *Relay) PeerBridges(ctx context.Context) (byNode map[string][]fleet.Bridge, complete bool) {
+	byNode, complete = map[string][]fleet.Bridge{}, true
 	for _, node := range r.o.Mesh.PeerNames() {
 		var list []fleet.Bridge
 		call, cancel := context.WithTimeout(ctx, callWait)
@@ -41,11 +41,12 @@ func (r *Relay) PeerBridges(ctx context.Context) (all []fleet.Bridge, complete b
 		cancel()
 		if err != nil || json.Unmarshal(answer, &list) != nil {
 			complete = false
+			continue
 		}
-		for _, b := range list {
-			b.Node = node
-			all = append(all, b)
+		for i := range list {
+			list[i].Node = node
 		}
+		byNode[node] = list
 	}
-	return all, complete
+	return byNode, complete
 }

@@ -102,6 +102,9 @@ func bridgeState(b *fleet.Bridge) string {
 		state = "connected"
 	}
 	text := fmt.Sprintf("%s to %s: %s, %d waiting", b.Name, b.URL, state, b.Waiting)
+	if b.Version != "" {
+		text += ", MQTT " + b.Version
+	}
 	if !b.Standby {
 		text += fmt.Sprintf(", %d sent, %d received", b.Sent, b.Received)
 	} else if b.Node != "" {

@@ -4,14 +4,17 @@ import "petiole/internal/health"
 
 // Bridge is the state of a bridge to another MQTT broker.
 type Bridge struct {
-	Name     string `json:"name"`
-	URL      string `json:"url"`
-	ClientID string `json:"client_id"`
+	Name     string   `json:"name"`
+	URL      string   `json:"url"`
+	ClientID string   `json:"client_id"`
+	Out      []string `json:"out,omitempty"`
+	In       []string `json:"in,omitempty"`
 	// Standby says that another node of the cluster has to dial. Node names it, if it has answered.
 	Standby   bool   `json:"standby,omitempty"`
 	Node      string `json:"node,omitempty"`
 	Connected bool   `json:"connected"`
-	Waiting   int    `json:"waiting"` // messages that the other broker has not acknowledged
+	Version   string `json:"mqtt_version,omitempty"` // of the present connection
+	Waiting   int    `json:"waiting"`                // messages that the other broker has not acknowledged
 	// Sent and Received count the messages that the reporting node has passed on since its start.
 	Sent     uint64 `json:"sent"`
 	Received uint64 `json:"received"`

@@ -74,6 +74,10 @@ func (c *conn) applyAlias(p *packet.Packet) error {
 
 // compose returns the NATS message for a PUBLISH. It is valid until the next call.
 func (c *conn) compose(p *packet.Packet) (*wire.Event, error) {
+	if p.QoS == 2 && c.client.Attached() { // a bridge uses the handshake only to recognize repeats
+		p = new(*p)
+		p.QoS = 1
+	}
 	if p.QoS == 2 && c.srv.opts.Load().RejectQoS2 {
 		return nil, breach(packet.QoSNotSupported, "the client uses QoS 2, which reject_qos2_publish forbids")
 	}

@@ -13,6 +13,8 @@ type Bridge struct {
 	Info
 	Account string // the caller of [Machine.Bridges] fills it in
 	Filters []string
+	// Unreleased has the packet identifiers under which the session knows a message of the bridge.
+	Unreleased []uint16
 }
 
 // Backlog counts the messages that the other broker has not acknowledged.
@@ -28,7 +30,30 @@ func (m *Machine) Bridges() (list []Bridge) {
 		for _, sub := range s.Subscriptions() {
 			b.Filters = append(b.Filters, sub.Filter)
 		}
+		for _, in := range s.open {
+			b.Unreleased = append(b.Unreleased, in.Packet)
+		}
 		list = append(list, b)
 	}
 	return list
+}
+
+// BridgeBacklogs returns the sequences of the queue that each bridge's session has yet to pass on, by the bridge's name.
+func (m *Machine) BridgeBacklogs() map[string][]uint64 {
+	backlogs := map[string][]uint64{}
+	for s := range m.All() {
+		name, ok := strings.CutPrefix(s.ClientID, BridgePrefix)
+		if !ok {
+			continue
+		}
+		for _, f := range s.flights {
+			backlogs[name] = append(backlogs[name], f.seq)
+		}
+		for _, sub := range s.subs {
+			if sub.backlog != nil {
+				backlogs[name] = append(backlogs[name], sub.backlog.seqs(sub.next)...)
+			}
+		}
+	}
+	return backlogs
 }

@@ -195,6 +195,13 @@ func (q *Sessions) Bridges() []mqttsession.Bridge {
 	return q.m.Bridges()
 }
 
+// BridgeBacklogs is [mqttsession.Machine.BridgeBacklogs].
+func (q *Sessions) BridgeBacklogs() map[string][]uint64 {
+	q.r.Lock()
+	defer q.r.Unlock()
+	return q.m.BridgeBacklogs()
+}
+
 // Stats returns the queue's totals.
 func (q *Sessions) Stats() mqttsession.Stats {
 	q.r.Lock()

@@ -63,6 +63,8 @@ func (q *Sessions) Interests() []mqttsession.Interest {
 func (q *Sessions) deservesPause(s *mqttsession.Session, full bool) bool {
 	c := q.conns[s.ClientID]
 	switch {
+	case full && mqttsession.IsBridge(s.ClientID): // the other broker has no other way to them, however long it is away
+		return true
 	case c == nil:
 		return full && (s.Connected || min(time.Since(q.began), time.Duration(q.now()-s.ClosedAt)) < goneAfter)
 	case !full:

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"slices"
 	"time"
@@ -34,6 +35,14 @@ type bridge struct {
 	state  *state
 	settle func() // reports that the session queues messages, or that an attempt has failed
 	logged time.Time
+
+	// These fields have what the splices have learnt about the other broker.
+	dialect  dialect
+	pace     pace
+	refusals *refusals
+	learnt   bool      // the latest attempt has added to those, so the next one will differ
+	renewAt  time.Time // from when they may be pardoned
+	renewal  retry.Backoff
 }
 
 func (b *bridge) sessionID() string { return mqttsession.BridgePrefix + b.Name }
@@ -57,6 +66,8 @@ func (b *bridge) waiting() int { return b.session().Backlog() }
 func (b *bridge) run(ctx context.Context) {
 	var backoff retry.Backoff
 	for pause := time.Duration(0); retry.Sleep(ctx, pause); {
+		sent := b.state.sent.Load()
+		b.learnt = false
 		dials, err := b.takeTurn(ctx)
 		if dials {
 			err = b.connect(ctx)
@@ -70,7 +81,7 @@ func (b *bridge) run(ctx context.Context) {
 		if news {
 			b.log.Warn("MQTT bridge is not connected, and tries again", "reason", err)
 		}
-		if sound || !dials {
+		if moved := b.learnt || b.state.sent.Load() > sent; sound || moved || !dials {
 			backoff = 0
 		}
 		pause = standbyEvery
@@ -94,7 +105,8 @@ func (b *bridge) takeTurn(ctx context.Context) (bool, error) {
 		b.state.assign(time.Now(), !leads, nil)
 		return leads, err
 	}
-	peers, _ := cluster.PeerBridges(ctx)
+	byNode, _ := cluster.PeerBridges(ctx)
+	peers := slices.Concat(slices.Collect(maps.Values(byNode))...)
 	i := slices.IndexFunc(peers, func(p fleet.Bridge) bool { return p.Name == b.Name && !p.Standby })
 	if i < 0 {
 		b.state.assign(time.Now(), true, nil)
@@ -131,9 +143,31 @@ func (b *bridge) report(c health.Condition, count uint64) {
 	}
 }
 
+// drop reports the loss of a message.
+func (b *bridge) drop(topic, why string) {
+	b.report(health.BridgeDropped.New("bridge %s to %s has dropped a message on %.200q, because %s", b.Name, b.URL, topic, why), 1)
+}
+
+// unequalAt returns the first of the other nodes that would not carry the bridge's messages, or "".
+func (b *bridge) unequalAt(peers map[string][]fleet.Bridge) string {
+	same := func(x, y []string) bool {
+		return slices.Equal(slices.Sorted(slices.Values(x)), slices.Sorted(slices.Values(y)))
+	}
+	equal := func(p fleet.Bridge) bool {
+		untold := len(p.Out)+len(p.In) == 0 // by 0.8
+		return p.Name == b.Name && (untold || same(p.Out, b.Out) && same(p.In, b.In))
+	}
+	for _, node := range slices.Sorted(maps.Keys(peers)) {
+		if !slices.ContainsFunc(peers[node], equal) {
+			return node
+		}
+	}
+	return ""
+}
+
 func (b *bridge) describe() fleet.Bridge {
 	s := b.session()
-	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.ClientID, Waiting: s.Backlog()}
+	d := fleet.Bridge{Name: b.Name, URL: b.URL.String(), ClientID: b.clientID(s), Out: b.Out, In: b.In, Waiting: s.Backlog()}
 	for _, filter := range b.Out {
 		if slices.Contains(s.Filters, filter) {
 			d.Subscribed = append(d.Subscribed, filter)

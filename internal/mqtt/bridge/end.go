@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/mqtt/packet"
@@ -18,7 +18,7 @@ import (
 type end struct {
 	name    string // the subject of errors
 	version packet.Version
-	silence time.Duration // how long the broker may send nothing; 0: for ever
+	heard   atomic.Pointer[time.Time] // when the line has last shown life; nil until it is dialled
 
 	conn  net.Conn
 	input chan *packet.FromServer
@@ -35,6 +35,7 @@ func (e *end) read(ctx context.Context, dial func(context.Context) (net.Conn, er
 	if e.err != nil {
 		return
 	}
+	e.heard.Store(new(time.Now()))
 	defer e.conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = e.conn.Close() })()
 	_, err := e.conn.Write(connect)
@@ -53,12 +54,27 @@ func (e *end) read(ctx context.Context, dial func(context.Context) (net.Conn, er
 	e.err = e.explain(err)
 }
 
-// Read implements [io.Reader]. Each call has its own deadline, so a long packet may take its time.
+// Read implements [io.Reader]. Each part of a long packet shows that the line is alive.
 func (e *end) Read(b []byte) (int, error) {
-	if e.silence > 0 {
-		_ = e.conn.SetReadDeadline(time.Now().Add(e.silence))
+	n, err := e.conn.Read(b)
+	e.heard.Store(new(time.Now()))
+	return n, err
+}
+
+// slowly returns how long so many bytes take on a line of 8 kbit/s.
+func slowly(bytes int) time.Duration { return time.Duration(bytes) * time.Millisecond }
+
+// closeError says that a broker has ended its connection. That is how many of them refuse something.
+type closeError struct {
+	end  *end
+	code packet.Reason // of its DISCONNECT, or 0
+}
+
+func (c *closeError) Error() string {
+	if c.code == 0 {
+		return c.end.name + " has closed the connection"
 	}
-	return e.conn.Read(b)
+	return fmt.Sprintf("%s has closed the connection with code %v", c.end.name, c.code)
 }
 
 func (e *end) explain(err error) error {
@@ -66,38 +82,56 @@ func (e *end) explain(err error) error {
 	switch {
 	case malformed:
 		return fmt.Errorf("%s does not speak MQTT %v (%w); check the URL's scheme and port", e.name, e.version, err)
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%s has been silent for %v", e.name, e.silence)
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("%s has closed the connection", e.name)
+	case isClose(err):
+		return &closeError{end: e}
 	}
 	return fmt.Errorf("the connection to %s has failed: %w", e.name, err)
 }
 
+// isClose reports whether an error of a read or a write comes from the other side's close.
+func isClose(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok { // systems differ in their codes for a reset
+		return !op.Timeout() && !errors.Is(err, net.ErrClosed) && op.Op != "remote error"
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
 // send writes a packet. A failure closes the connection, and so ends input.
 func (e *end) send(b []byte) {
-	_ = e.conn.SetWriteDeadline(time.Now().Add(ackTimeout))
-	if _, err := e.conn.Write(b); err != nil && e.writeErr == nil {
+	began := time.Now()
+	_ = e.conn.SetWriteDeadline(began.Add(keepAlive + slowly(len(b))))
+	_, err := e.conn.Write(b)
+	switch {
+	case err != nil && e.writeErr == nil:
 		e.writeErr = err
 		_ = e.conn.Close()
+	case err == nil && time.Since(began) >= time.Second: // the line has made room, and nobody could take the answers
+		e.heard.Store(new(time.Now()))
 	}
 }
 
-// publish sends a message that the other end has received, under the same identifier.
-func (e *end) publish(p *packet.FromServer, props packet.Properties) {
-	head := packet.PublishHead{QoS: p.QoS, Dup: p.Dup, Retain: p.Retain, ID: p.ID, Topic: p.Topic, Properties: props}
-	e.send(append(head.Append(nil, e.version, len(p.Payload)), p.Payload...))
+func (e *end) publish(head packet.PublishHead, payload []byte) {
+	e.send(append(head.Append(nil, e.version, len(payload)), payload...))
 }
 
-func (e *end) acknowledge(id uint16) {
-	e.send(packet.AppendAck(nil, e.version, packet.Puback, id, packet.Success, nil))
+// acknowledge answers a PUBLISH as its QoS demands.
+func (e *end) acknowledge(p *packet.FromServer) {
+	switch p.QoS {
+	case 1:
+		e.send(packet.AppendAck(nil, e.version, packet.Puback, p.ID, packet.Success, nil))
+	case 2: // another client has subscribed in the bridge's session
+		e.send(packet.AppendAck(nil, e.version, packet.Pubrec, p.ID, packet.Success, nil))
+	}
 }
 
 // failure returns why input has ended.
 func (e *end) failure() error {
 	closedHere := errors.Is(e.err, net.ErrClosed) || errors.Is(e.err, io.ErrClosedPipe)
-	if closedHere && e.writeErr != nil {
-		return fmt.Errorf("cannot write to %s: %w", e.name, e.writeErr)
+	switch {
+	case !closedHere || e.writeErr == nil:
+		return e.err
+	case isClose(e.writeErr):
+		return &closeError{end: e}
 	}
-	return e.err
+	return fmt.Errorf("cannot write to %s: %w", e.name, e.writeErr)
 }

@@ -3,6 +3,7 @@ package bridge
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -41,8 +42,8 @@ type Host struct {
 type Cluster interface {
 	// LeadsSessions reports whether this node leads the account's sessions. It waits for a leader.
 	LeadsSessions(ctx context.Context, account string) (bool, error)
-	// PeerBridges lists the bridges of the other nodes that are up. complete is false if one has not answered.
-	PeerBridges(ctx context.Context) (all []fleet.Bridge, complete bool)
+	// PeerBridges has the bridges of each other node with JetStream that is up. complete is false if one has not answered.
+	PeerBridges(ctx context.Context) (byNode map[string][]fleet.Bridge, complete bool)
 }
 
 // Set runs the bridges of a node. Calls of Apply and Stop must not overlap.
@@ -67,33 +68,49 @@ func (s *Set) Apply(list []config.Bridge) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	var bridges []*bridge
-	settled := make(chan struct{}, len(list))
+	var unsettled sync.WaitGroup
 	for _, c := range list {
 		b := s.newBridge(c)
-		b.settle = sync.OnceFunc(func() { settled <- struct{}{} })
+		unsettled.Add(1)
+		b.settle = sync.OnceFunc(unsettled.Done)
 		s.known[c.Name] = b
 		bridges = append(bridges, b)
-		s.running.Go(func() { b.run(ctx) })
+		s.running.Go(func() {
+			defer b.settle()
+			b.run(ctx)
+		})
 	}
 	s.current.Store(&bridges)
-	s.running.Go(func() { s.sweep(ctx, bridges) })
+	settled := make(chan struct{})
+	s.running.Go(func() {
+		unsettled.Wait() // a renamed bridge takes its client ID from the former session
+		close(settled)
+		s.sweep(ctx, bridges)
+	})
 	if s.host.Cluster != nil { // it may have no leader yet
+		s.running.Go(func() { s.compare(ctx, bridges) })
 		return
 	}
-	waiting, stop := context.WithTimeout(ctx, settleTimeout)
-	defer stop()
-	for range list {
-		retry.SleepOrWake(waiting, settleTimeout, settled)
+	retry.SleepOrWake(ctx, settleTimeout, settled)
+}
+
+// compare watches whether the other nodes have the same bridges. Any of them may have to dial next.
+func (s *Set) compare(ctx context.Context, bridges []*bridge) {
+	for len(bridges) > 0 && retry.Sleep(ctx, standbyEvery) {
+		peers, _ := s.host.Cluster.PeerBridges(ctx)
+		for _, b := range bridges {
+			b.state.compare(b.unequalAt(peers))
+		}
 	}
 }
 
 func (s *Set) newBridge(c config.Bridge) *bridge {
-	b := &bridge{Bridge: c, host: &s.host}
+	b := &bridge{Bridge: c, host: &s.host, refusals: newRefusals()}
 	b.log = s.host.Log.With("bridge", c.Name, "url", c.URL.String())
 	if former := s.known[c.Name]; former != nil && slices.Contains(*s.current.Load(), former) {
 		b.state = former.state
 	} else {
-		b.state = &state{outage: time.Now(), standby: s.host.Cluster != nil}
+		b.state = newState(time.Now(), s.host.Cluster != nil)
 	}
 	return b
 }
@@ -146,7 +163,8 @@ func (s *Set) remove(ctx context.Context, session mqttsession.Bridge, bridges []
 	name := strings.TrimPrefix(session.ClientID, mqttsession.BridgePrefix)
 	moved := slices.ContainsFunc(bridges, func(b *bridge) bool { return b.Name == name }) // to another account
 	if s.host.Cluster != nil && !moved {
-		peers, complete := s.host.Cluster.PeerBridges(ctx)
+		byNode, complete := s.host.Cluster.PeerBridges(ctx)
+		peers := slices.Concat(slices.Collect(maps.Values(byNode))...)
 		if !complete || slices.ContainsFunc(peers, func(p fleet.Bridge) bool { return p.Name == name }) {
 			return false
 		}
@@ -165,8 +183,9 @@ func (s *Set) remove(ctx context.Context, session mqttsession.Bridge, bridges []
 	if former == nil || slices.ContainsFunc(bridges, func(b *bridge) bool { return b.SharesSession(&former.Bridge) }) {
 		return true
 	}
-	if err := former.endRemoteSession(ctx); err != nil {
-		former.log.Warn("the other broker keeps the session of a removed MQTT bridge; remove it there", "client_id", former.ClientID, "reason", err)
+	clientID := former.clientID(session)
+	if err := former.endRemoteSession(ctx, clientID); err != nil {
+		former.log.Warn("the other broker keeps the session of a removed MQTT bridge; remove it there", "client_id", clientID, "reason", err)
 	}
 	return true
 }

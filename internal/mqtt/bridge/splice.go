@@ -4,42 +4,32 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"net"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"petiole/internal/health"
-	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/packet"
 )
 
 const (
 	keepAlive = time.Minute // AWS IoT Core allows 30 to 1,200 seconds, and Azure Event Grid 1,160
-	pingEvery = keepAlive / 2
 	// answerTimeout limits a dial with its login, and each subscription.
 	answerTimeout = 20 * time.Second
-	// ackTimeout is how long the oldest message waits for its PUBACK. Only a new connection may repeat it.
-	ackTimeout = 2 * time.Minute
+	// ackTimeout is how long a message that the broker has read waits for its PUBACK. Only a new connection may repeat it.
+	ackTimeout = 10 * time.Second
+	// watchEvery is how often a splice looks after its connection.
+	watchEvery = time.Second
+	// reviewEvery is how often it looks at its session, for which the queue walks through all sessions.
+	reviewEvery = 5 * time.Second
+	// minRenewal is the first pause before the bridge tries again what was refused. It doubles up to alarmAfter.
+	minRenewal = 10 * time.Second
 	// finishTimeout is how long an orderly end waits for acknowledgements, which spare repeats.
 	finishTimeout = time.Second
-	// filtersPerPacket is the limit of AWS IoT Core.
-	filtersPerPacket = 8
-)
-
-// The options of subscriptions. All but the first need MQTT 5.
-const (
-	atQoS1            packet.Options = 0x01
-	retainAsPublished packet.Options = 0x08
-	retainedIfNew     packet.Options = 0x10
-	noRetained        packet.Options = 0x20
 )
 
 var (
 	errTimeout = errors.New("timeout")
-	errRenew   = errors.New("the bridge reconnects, to repeat a refused subscription")
+	errRenew   = errors.New("the bridge reconnects, to repeat what was refused")
 )
 
 // splice is one pair of connections. If one breaks, both end, and each broker repeats what the other has not
@@ -52,7 +42,13 @@ type splice struct {
 	local, remote end
 	out           outbound
 	in            inbound
-	refused       []string // the subscriptions that a broker has not granted at QoS 1
+	lacks         []string // why some messages do not come through this splice
+	greeting      greeting
+	changed       time.Time // when the latest SUBSCRIBE or UNSUBSCRIBE has left for the other broker
+
+	pingEvery time.Duration
+	pinged    time.Time // when the latest PINGREQ has left
+	pinging   bool      // its answer is due
 }
 
 // connect runs one splice until it fails or ctx ends.
@@ -67,9 +63,9 @@ func (b *bridge) connect(ctx context.Context) error {
 }
 
 // endRemoteSession makes the other broker discard the bridge's session.
-func (b *bridge) endRemoteSession(ctx context.Context) error {
+func (b *bridge) endRemoteSession(ctx context.Context, clientID string) error {
 	return b.withSplice(ctx, func(s *splice) error {
-		_, err := s.openRemote(ctx, true)
+		_, err := s.openRemote(ctx, clientID, true)
 		if err == nil {
 			s.remote.send(packet.AppendEmpty(nil, packet.Disconnect))
 		}
@@ -77,13 +73,26 @@ func (b *bridge) endRemoteSession(ctx context.Context) error {
 	})
 }
 
+// withSplice calls use, and again at once for as long as the other broker may only dislike the version of MQTT.
 func (b *bridge) withSplice(ctx context.Context, use func(*splice) error) error {
-	open, cut := context.WithCancel(context.WithoutCancel(ctx))
-	s := &splice{
-		bridge: b, open: open,
-		local:  end{name: "this server", version: packet.V5},
-		remote: end{name: "the broker", version: packet.V311, silence: keepAlive},
+	for {
+		s := &splice{
+			bridge:    b,
+			local:     end{name: "this server", version: packet.V5},
+			remote:    end{name: "the broker", version: b.dialect.version()},
+			pingEvery: keepAlive / 2,
+			pinged:    time.Now(),
+		}
+		err := s.use(ctx, use)
+		if again := b.dialect.note(s.greeting); !again || ctx.Err() != nil {
+			return err
+		}
 	}
+}
+
+func (s *splice) use(ctx context.Context, use func(*splice) error) error {
+	var cut context.CancelFunc
+	s.open, cut = context.WithCancel(context.WithoutCancel(ctx))
 	s.out, s.in = newOutbound(s), newInbound(s)
 	defer s.readers.Wait()
 	defer cut()
@@ -100,37 +109,109 @@ func (s *splice) run(ctx context.Context) error {
 		return err
 	}
 	s.settle()
-	resumed, err := s.openRemote(ctx, false)
+	clientID := s.clientID(s.session())
+	resumed, err := s.openRemote(ctx, clientID, false)
 	if err != nil {
 		return err
 	}
 	if err := s.subscribeIn(ctx, resumed); err != nil {
 		return err
 	}
-	s.state.connect(time.Now(), strings.Join(s.refused, "; "))
-	s.log.Info("MQTT bridge connected", "client_id", s.ClientID, "session_resumed", resumed)
+	s.state.connect(time.Now(), s.remote.version, strings.Join(s.lacks, "; "))
+	s.log.Info("MQTT bridge connected", "client_id", clientID, "version", s.remote.version, "session_resumed", resumed)
 	s.out.start()
 	return s.out.blame(s.carry(ctx))
 }
 
-// carry passes messages on, and looks after the connection at each ping.
+// lack records why some messages do not come through this splice.
+func (s *splice) lack(why string) {
+	s.lacks = append(s.lacks, why)
+	s.state.lack(strings.Join(s.lacks, "; "))
+}
+
+// carry passes messages on, and looks after the connection.
 func (s *splice) carry(ctx context.Context) error {
-	for began := time.Now(); ; {
-		if err := s.pump(ctx, pingEvery, func() bool { return false }); !errors.Is(err, errTimeout) {
+	began := time.Now()
+	for reviewed := began; ; {
+		if err := s.idle(ctx, watchEvery); err != nil {
 			return err
 		}
-		s.remote.send(packet.AppendEmpty(nil, packet.Pingreq))
-		s.state.observe(time.Now(), s.waiting())
-		switch {
-		case s.out.overdue():
-			return fmt.Errorf("the broker has not answered for %v", ackTimeout)
-		case len(s.refused) > 0 && time.Since(began) >= alarmAfter:
-			return errRenew
+		now := time.Now()
+		if err := s.watch(now); err != nil {
+			return err
 		}
-		if err := s.pruneOut(ctx); err != nil {
+		if now.Sub(reviewed) < reviewEvery {
+			continue
+		}
+		reviewed = now
+		if err := s.review(ctx, now, now.Sub(began)); err != nil {
 			return err
 		}
 	}
+}
+
+// review does the chores of a splice of that age.
+func (s *splice) review(ctx context.Context, now time.Time, age time.Duration) error {
+	s.state.observe(now, s.waiting())
+	if age >= soundAfter && !s.in.stopped { // the broker has repeated what it still had
+		s.in.advance(inherited)
+	}
+	if age >= minRenewal && s.renews(now) {
+		return errRenew
+	}
+	return s.pruneOut(ctx)
+}
+
+// watch tells a slow line from a dead one, and from a broker that has discarded a message. A PINGRESP proves that the
+// broker has read all that has left before the PINGREQ.
+func (s *splice) watch(now time.Time) error {
+	patience, doubts := keepAlive, s.in.needsPing()
+	if len(s.out.flights) > 0 {
+		oldest := s.out.flights[0]
+		if !oldest.read.IsZero() && now.Sub(oldest.read) >= ackTimeout {
+			return errDiscarded
+		}
+		patience += slowly(oldest.size)
+		doubts = doubts || !oldest.pinged && now.Sub(oldest.sent) >= watchEvery
+	}
+	if now.Sub(*s.remote.heard.Load()) >= patience {
+		return fmt.Errorf("the broker has been silent for %v", patience.Round(time.Second))
+	}
+	if !s.pinging && (doubts || now.Sub(s.pinged) >= s.pingEvery) {
+		s.ping()
+	}
+	return nil
+}
+
+func (s *splice) ping() {
+	s.pinged, s.pinging = time.Now(), true
+	s.out.onPing()
+	s.in.advance(acknowledged)
+	s.remote.send(packet.AppendEmpty(nil, packet.Pingreq))
+}
+
+func (s *splice) onPong() {
+	s.pinging = false
+	s.out.onPong(time.Now())
+	s.in.advance(pinged)
+}
+
+// renews reports whether it is time to try again what was refused. That takes a new connection, because some brokers
+// read their policy only at the login. The splice has had time to meet the earlier refusals again.
+func (s *splice) renews(now time.Time) bool {
+	s.out.reportAside()
+	if len(s.out.aside)+len(s.lacks) == 0 {
+		if len(s.out.held)+len(s.out.flights) == 0 {
+			s.renewal, s.renewAt = 0, time.Time{}
+		}
+		return false
+	}
+	if now.Before(s.renewAt) {
+		return false
+	}
+	s.renewAt = now.Add(s.renewal.Next(2*minRenewal, alarmAfter))
+	s.refusals.pardon()
+	return true
 }
 
 // finish takes no more messages, and waits briefly until those on their way are acknowledged.
@@ -145,6 +226,14 @@ func (s *splice) finish() {
 	s.remote.send(packet.AppendEmpty(nil, packet.Disconnect))
 }
 
+// idle handles packets for a time.
+func (s *splice) idle(ctx context.Context, d time.Duration) error {
+	if err := s.pump(ctx, d, func() bool { return false }); !errors.Is(err, errTimeout) {
+		return err
+	}
+	return nil
+}
+
 // pump handles packets until done reports true. After the timeout it returns errTimeout.
 func (s *splice) pump(ctx context.Context, timeout time.Duration, done func() bool) (err error) {
 	timer := time.NewTimer(timeout)
@@ -152,9 +241,11 @@ func (s *splice) pump(ctx context.Context, timeout time.Duration, done func() bo
 	for err == nil && !done() {
 		select {
 		case p := <-s.local.input:
-			err = handle(&s.local, p, s.out.onPublish, s.in.onAck)
+			err = s.handle(&s.local, p, s.out.onPublish, s.in.onAck)
 		case p := <-s.remote.input:
-			err = handle(&s.remote, p, s.in.onPublish, s.out.onAck)
+			err = s.handle(&s.remote, p, s.in.onPublish, s.out.onAck)
+		case <-s.out.due.C:
+			s.out.launch()
 		case <-timer.C:
 			err = errTimeout
 		case <-ctx.Done():
@@ -165,17 +256,23 @@ func (s *splice) pump(ctx context.Context, timeout time.Duration, done func() bo
 }
 
 // handle takes a packet from e. p is nil if the connection has ended.
-func handle(e *end, p *packet.FromServer, onPublish, onAck func(*packet.FromServer) error) error {
-	switch {
-	case p == nil:
+func (s *splice) handle(e *end, p *packet.FromServer, onPublish, onAck func(*packet.FromServer)) error {
+	if p == nil {
 		return e.failure()
-	case p.Type == packet.Publish:
-		return onPublish(p)
-	case p.Type == packet.Puback:
-		return onAck(p)
-	case p.Type == packet.Disconnect:
-		return fmt.Errorf("%s has closed the connection with code %v", e.name, p.Reason)
-	case p.Type != packet.Pingresp:
+	}
+	switch p.Type {
+	case packet.Publish:
+		onPublish(p)
+	case packet.Puback, packet.Pubrec:
+		onAck(p)
+	case packet.Pubrel:
+		e.send(packet.AppendAck(nil, e.version, packet.Pubcomp, p.ID, packet.Success, nil))
+	case packet.Pubcomp:
+	case packet.Pingresp:
+		s.onPong()
+	case packet.Disconnect:
+		return &closeError{e, p.Reason}
+	default:
 		e.answer = p
 	}
 	return nil
@@ -192,162 +289,4 @@ func (s *splice) await(ctx context.Context, e *end, t packet.Type) (*packet.From
 		return nil, fmt.Errorf("%s has sent %v in place of %v", e.name, e.answer.Type, t)
 	}
 	return e.answer, err
-}
-
-func (s *splice) openLocal(ctx context.Context) error {
-	props := packet.Properties(nil).
-		AppendInt(packet.SessionExpiry, math.MaxUint32).
-		AppendInt(packet.ReceiveMaximum, uint32(s.Window))
-	if s.MaxPacketSize > 0 {
-		props = props.AppendInt(packet.MaximumPacketSize, uint32(s.MaxPacketSize))
-	}
-	login := &packet.ConnectFields{Version: packet.V5, ClientID: []byte(s.sessionID()), Username: []byte(s.As)}
-	attach := func(context.Context) (net.Conn, error) { return s.host.Broker.AttachMQTT() }
-	s.local.input = make(chan *packet.FromServer)
-	s.readers.Go(func() { s.local.read(s.open, attach, packet.AppendConnect(nil, login, props), packet.MaxLength) })
-	ack, err := s.await(ctx, &s.local, packet.Connack)
-	switch {
-	case err != nil:
-		return err
-	case ack.Reason == packet.NotAuthorized:
-		return fmt.Errorf("this server has no user %q; correct `as`", s.As)
-	case ack.Reason.Failed():
-		return fmt.Errorf("this server refuses the bridge's session with code %v; its log has the cause", ack.Reason)
-	}
-	size, _ := ack.Properties.Int(packet.MaximumPacketSize)
-	s.in.maxPayload = max(int(size)-len(s.in.mark), 0)
-	return nil
-}
-
-// loginRefusals explains the return codes of MQTT 3.1.1.
-var loginRefusals = map[packet.Reason]string{
-	packet.UnsupportedVersion: "it does not speak MQTT 3.1.1",
-	packet.ClientIDInvalid:    "identifier rejected; check `client_id`",
-	packet.ServerUnavailable:  "server unavailable",
-	packet.BadCredentials:     "bad user name or password; check `user` and `password`",
-	packet.NotAuthorized:      "not authorized; check `user`, `password`, `client_id` and the certificate",
-	packet.UnspecifiedError:   "its return code is unknown",
-}
-
-// openRemote reports whether the other broker still had the session.
-func (s *splice) openRemote(ctx context.Context, clean bool) (resumed bool, err error) {
-	connect := packet.AppendConnect(nil, &packet.ConnectFields{
-		Version: packet.V311, CleanStart: clean, KeepAlive: uint16(keepAlive / time.Second),
-		ClientID: []byte(s.ClientID), Username: []byte(s.User), Password: []byte(s.Password),
-	}, nil)
-	s.remote.input = make(chan *packet.FromServer)
-	s.readers.Go(func() { s.remote.read(s.open, s.dial, connect, s.in.maxPayload) })
-	ack, err := s.await(ctx, &s.remote, packet.Connack)
-	if err != nil {
-		return false, err
-	}
-	if ack.Reason.Failed() {
-		return false, fmt.Errorf("the broker refuses the login: %s", loginRefusals[ack.Reason])
-	}
-	return ack.SessionPresent, nil
-}
-
-// grants has the results of a SUBSCRIBE by filter.
-type grants map[string]packet.Reason
-
-// change subscribes or unsubscribes at e.
-func (s *splice) change(ctx context.Context, e *end, t packet.Type, filters []string, options packet.Options) (grants, error) {
-	const id = 1 // the other broker has no message in flight, and this server does not mind
-	results := grants{}
-	for some := range slices.Chunk(filters, filtersPerPacket) {
-		e.send(packet.AppendFilters(nil, e.version, t, id, some, options))
-		ack, err := s.await(ctx, e, t+1) // each answer has the next number
-		if err != nil {
-			return nil, fmt.Errorf("%w, after %v of %q", err, t, some)
-		}
-		for i := range min(len(some), len(ack.Payload)) {
-			results[some[i]] = packet.Reason(ack.Payload[i])
-		}
-	}
-	return results, nil
-}
-
-// subscribe subscribes at QoS 1, and notes what e does not grant. It returns the filters that e refuses.
-func (s *splice) subscribe(ctx context.Context, e *end, filters []string, options packet.Options, remedy string) (refused []string, _ error) {
-	results, err := s.change(ctx, e, packet.Subscribe, filters, atQoS1|options)
-	if err != nil {
-		return nil, err
-	}
-	for _, filter := range filters {
-		if result, answered := results[filter]; !answered || result.Failed() {
-			refused = append(refused, filter)
-			s.refused = append(s.refused, fmt.Sprintf("%s refuses the subscription to %q: %s", e.name, filter, remedy))
-		} else if result == packet.Success {
-			s.refused = append(s.refused, fmt.Sprintf("%s grants only QoS 0 for %q, so an outage loses messages: allow QoS 1 there", e.name, filter))
-		}
-	}
-	return refused, nil
-}
-
-// subscribeOut gets retained messages only for a new filter, so that a reconnection repeats none.
-func (s *splice) subscribeOut(ctx context.Context) error {
-	options := noRetained
-	if s.Retain {
-		options = retainAsPublished | retainedIfNew
-	}
-	unreadable, err := s.subscribe(ctx, &s.local, s.Out, options, "let the user `as` read it")
-	if err != nil {
-		return err
-	}
-	s.state.subscribe(unreadable)
-	return s.pruneOut(ctx)
-}
-
-// pruneOut ends the subscriptions that have left `out`. That discards their backlogs, so one that overlaps a
-// present filter stays until nothing is queued.
-func (s *splice) pruneOut(ctx context.Context) error {
-	session := s.session()
-	var stale []string
-	for _, filter := range session.Filters {
-		wanted := slices.Contains(s.Out, filter) || strings.HasPrefix(filter, mqtt.RemoteFilterPrefix)
-		draining := session.Queued > 0 && s.out.filters.overlap(filter)
-		if !wanted && !draining {
-			stale = append(stale, filter)
-		}
-	}
-	_, err := s.change(ctx, &s.local, packet.Unsubscribe, stale, 0)
-	return err
-}
-
-// subscribeIn makes the subscriptions at the other broker equal to `in`. MQTT cannot list them, so the session here
-// has a record of each. A record is written before its subscription begins, and removed after that has ended.
-func (s *splice) subscribeIn(ctx context.Context, resumed bool) error {
-	var had, stale []string
-	for _, record := range s.session().Filters {
-		filter, ok := strings.CutPrefix(record, mqtt.RemoteFilterPrefix)
-		if ok && slices.Contains(s.In, filter) {
-			had = append(had, filter)
-		} else if ok {
-			stale = append(stale, filter)
-		}
-	}
-	if len(had) > 0 && !resumed {
-		const text = "bridge %s has found no session at %s, so it has missed what was published there on %q while it was away: " +
-			"publish that again, and let the broker keep sessions for longer"
-		s.report(health.BridgeSessionLost.New(text, s.Name, s.URL, had), 0)
-	}
-	if _, err := s.change(ctx, &s.local, packet.Subscribe, records(s.In), noRetained); err != nil {
-		return err
-	}
-	// Subscribe even in a resumed session: the connection that created it may have ended before its SUBSCRIBE.
-	if _, err := s.subscribe(ctx, &s.remote, s.In, 0, "permit it there"); err != nil {
-		return err
-	}
-	if _, err := s.change(ctx, &s.remote, packet.Unsubscribe, stale, 0); err != nil {
-		return err
-	}
-	_, err := s.change(ctx, &s.local, packet.Unsubscribe, records(stale), 0)
-	return err
-}
-
-func records(filters []string) (list []string) {
-	for _, filter := range filters {
-		list = append(list, mqtt.RemoteFilterPrefix+filter)
-	}
-	return list
 }

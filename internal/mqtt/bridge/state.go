@@ -2,15 +2,17 @@ package bridge
 
 import (
 	"cmp"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/mqtt/packet"
 )
 
 const (
-	// alarmAfter is how long a bridge may lack a connection, or its backlog may stand still.
+	// alarmAfter is how long a bridge may lack a connection, or may fail to catch up.
 	alarmAfter = 5 * time.Minute
 	// soundAfter is the age at which a connection ends an outage. It exceeds maxPause, so two bridges that keep taking
 	// one client ID from each other never reach it.
@@ -22,17 +24,26 @@ const (
 // state judges the health of a bridge. It outlasts reloads, and reads no clock.
 type state struct {
 	sent, received atomic.Uint64
+	// outdated has the retained messages, by identifier, that a later one of their topic has passed. It belongs to the splice.
+	outdated map[uint16]bool
 
 	mu         sync.Mutex
-	outage     time.Time // when the last sound connection ended, or the bridge began
-	connected  time.Time // zero without a connection
-	brief      int       // the connections since the last sound one
-	stuck      time.Time // since when the backlog has not moved, or zero
-	err        string    // why the last attempt has ended
-	refused    string    // what the present connection lacks
-	unreadable []string  // see [fleet.Bridge]
+	outage     time.Time      // when the last sound connection ended, or the bridge began
+	connected  time.Time      // zero without a connection
+	brief      int            // the connections since the last sound one
+	stuck      time.Time      // since when the bridge has not caught up, or zero
+	err        string         // why the last attempt has ended
+	version    packet.Version // of the latest connection
+	lacks      string         // what the present connection lacks
+	aside      string         // describes the messages that the other broker refuses
+	unequal    string         // a node that lacks the bridge, or has other filters
+	unreadable []string       // see [fleet.Bridge]
 	standby    bool
 	peer       *fleet.Bridge // the view of the node that dials in place of this one, or nil
+}
+
+func newState(now time.Time, standby bool) *state {
+	return &state{outage: now, standby: standby, outdated: map[uint16]bool{}}
 }
 
 // subscribe records the filters of `out` that this server has refused.
@@ -42,10 +53,33 @@ func (s *state) subscribe(unreadable []string) {
 	s.unreadable = unreadable
 }
 
-func (s *state) connect(now time.Time, refused string) {
+func (s *state) connect(now time.Time, version packet.Version, lacks string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.connected, s.refused = now, refused
+	s.connected, s.version, s.lacks = now, version, lacks
+}
+
+func (s *state) lack(lacks string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lacks = lacks
+}
+
+// setAside records how many messages the other broker refuses.
+func (s *state) setAside(n int, example string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.aside = ""
+	if n > 0 {
+		s.aside = fmt.Sprintf("keeps %s that the broker refuses, such as %s", fleet.Plural(uint64(n), "message", "messages"), example)
+	}
+}
+
+// compare records a node that would not carry the bridge's messages, or "".
+func (s *state) compare(unequal string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unequal = unequal
 }
 
 // disconnect records the end of an attempt. err is nil if the bridge has ended it. disconnect reports whether a sound
@@ -74,7 +108,7 @@ func (s *state) assign(now time.Time, standby bool, peer *fleet.Bridge) {
 	defer s.mu.Unlock()
 	s.standby, s.peer = standby, peer
 	if peer != nil && peer.Problem == "" {
-		s.outage, s.brief, s.stuck, s.err = now, 0, time.Time{}, ""
+		s.outage, s.brief, s.stuck, s.err, s.aside = now, 0, time.Time{}, "", ""
 	}
 }
 
@@ -83,14 +117,18 @@ func (s *state) observe(now time.Time, waiting int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if waiting == 0 {
-		s.stuck = time.Time{}
+		s.stuck, s.aside = time.Time{}, ""
 	} else if s.stuck.IsZero() {
 		s.stuck = now
 	}
 }
 
-// move records that the other broker has acknowledged the oldest message.
-func (s *state) move() { s.observe(time.Time{}, 0) }
+// catchUp records that the other broker has taken a message, and that no later one waits.
+func (s *state) catchUp() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stuck = time.Time{}
+}
 
 // describe completes b, which has the bridge's names, backlog and subscriptions.
 func (s *state) describe(now time.Time, b *fleet.Bridge) {
@@ -99,26 +137,38 @@ func (s *state) describe(now time.Time, b *fleet.Bridge) {
 	b.Standby, b.Sent, b.Received = s.standby, s.sent.Load(), s.received.Load()
 	if p := s.peer; p != nil {
 		b.Node, b.Connected, b.Waiting, b.Error, b.Problem = p.Node, p.Connected, p.Waiting, p.Error, p.Problem
-		b.Unreadable, b.Subscribed = p.Unreadable, p.Subscribed
-		return
+		b.ClientID, b.Version, b.Unreadable, b.Subscribed = p.ClientID, p.Version, p.Unreadable, p.Subscribed
+	} else {
+		b.Unreadable, b.Connected = s.unreadable, !s.connected.IsZero()
+		if b.Connected {
+			b.Version = s.version.String()
+		} else {
+			b.Error = s.err
+		}
+		b.Problem = s.problem(now, b.Waiting)
 	}
-	b.Unreadable = s.unreadable
-	b.Connected = !s.connected.IsZero()
-	if !b.Connected {
-		b.Error = s.err
+	if b.Problem == "" && s.unequal != "" {
+		b.Problem = "is missing or has other filters at node " + s.unequal + ", which may have to run it: give all nodes the same `mqtt` and `deliver`"
 	}
-	trusted := b.Connected && (s.brief < flapping || now.Sub(s.connected) >= soundAfter)
+}
+
+// problem returns why the bridge of this node fails the check, or "". The caller holds mu.
+func (s *state) problem(now time.Time, waiting int) string {
+	connected := !s.connected.IsZero()
+	trusted := connected && (s.brief < flapping || now.Sub(s.connected) >= soundAfter)
 	down := !trusted && now.Sub(s.outage) >= alarmAfter
-	stuck := b.Waiting > 0 && !s.stuck.IsZero() && now.Sub(s.stuck) >= alarmAfter
-	reason := cmp.Or(s.err, "the broker does not answer")
+	stuck := waiting > 0 && !s.stuck.IsZero() && now.Sub(s.stuck) >= alarmAfter
 	switch {
 	case down && s.brief < flapping:
-		b.Problem = "has had no connection for five minutes or more: " + reason
+		return "has had no connection for five minutes or more: " + cmp.Or(s.err, "the broker does not answer")
+	case waiting > 0 && s.aside != "":
+		return s.aside + ": permit that there, or leave it out with `out`, `max_packet_size` or `retain`, and reload"
 	case stuck:
-		b.Problem = "has not moved its backlog for five minutes or more: " + reason
+		return "has not caught up for five minutes or more: " + cmp.Or(s.err, "the broker takes too few messages, so raise its quota")
 	case down:
-		b.Problem = "keeps losing its connection, perhaps because another client has its `client_id`: " + reason
-	case b.Connected && s.refused != "":
-		b.Problem = "lacks a subscription, and asks again at a reload and every five minutes: " + s.refused
+		return "keeps losing its connection, perhaps because another client has its `client_id`: " + s.err
+	case connected && s.lacks != "":
+		return "misses messages, and tries again at a reload and within five minutes: " + s.lacks
 	}
+	return ""
 }

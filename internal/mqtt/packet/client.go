@@ -6,7 +6,7 @@ import (
 	"io"
 )
 
-// This file is the client's side, as far as a bridge needs it: MQTT 3.1.1 and 5, without wills and QoS 2.
+// This file is the client's side, as far as a bridge needs it: MQTT 3.1.1 and 5, without wills.
 
 // AppendConnect appends a CONNECT. It ignores the fields Bridge and Will, and leaves out an empty name or password.
 func AppendConnect(dst []byte, c *ConnectFields, props Properties) []byte {
@@ -54,13 +54,14 @@ func AppendEmpty(dst []byte, t Type) []byte { return appendFixedHeader(dst, t, 0
 type FromServer struct {
 	Packet
 	SessionPresent bool
+	Cut            bool // the payload is too long, and lacks its end
 }
 
 // connackReasons translates the return codes of MQTT 3.
 var connackReasons = [...]Reason{Success, UnsupportedVersion, ClientIDInvalid, ServerUnavailable, BadCredentials, NotAuthorized}
 
-// ReadFromServer reads one packet. It may cut a payload that exceeds maxPayload, but leaves more than that
-// many bytes. An error is an [*Error], or that of src.
+// ReadFromServer reads one packet. It may cut a payload that exceeds maxPayload.
+// An error is an [*Error], or that of src.
 func ReadFromServer(src *bufio.Reader, v Version, maxPayload int) (*FromServer, error) {
 	first, err := src.ReadByte()
 	if err != nil {
@@ -68,20 +69,22 @@ func ReadFromServer(src *bufio.Reader, v Version, maxPayload int) (*FromServer, 
 	}
 	p := &FromServer{Packet: Packet{Type: Type(first >> 4)}}
 	flags := first & 0x0F
-	isAnswer := flags == 0 && p.Type.in(1<<Connack|1<<Puback|1<<Suback|1<<Unsuback|1<<Pingresp|1<<Disconnect)
-	if !isAnswer && p.Type != Publish {
+	isAnswer := flags == 0 && p.Type.in(1<<Connack|1<<Puback|1<<Pubrec|1<<Pubcomp|1<<Suback|1<<Unsuback|1<<Pingresp|1<<Disconnect)
+	isRelease := flags == 2 && p.Type == Pubrel
+	if !isAnswer && !isRelease && p.Type != Publish {
 		return nil, errorf(ProtocolError, "a packet begins with the byte 0x%02X", first)
 	}
-	const longestHead = 2 + MaxString + 2 // topic and identifier
-	body, err := readBody(src, longestHead+maxPayload+1)
+	const longestHead = 2 + MaxString + 2 + 4*MaxString // topic, identifier, and more properties than brokers pass on
+	body, cut, err := readBody(src, longestHead+maxPayload+1)
 	if err != nil {
 		return nil, err
 	}
+	p.Cut = cut
 	r := reader{rest: body}
 	switch p.Type {
 	case Publish:
 		r.publish(&p.Packet, flags, v)
-	case Puback:
+	case Puback, Pubrec, Pubrel, Pubcomp:
 		p.ID = r.packetID()
 		r.outcome(&p.Packet, v)
 	case Disconnect:
@@ -102,33 +105,37 @@ func ReadFromServer(src *bufio.Reader, v Version, maxPayload int) (*FromServer, 
 }
 
 // readBody reads the length and the body of a packet. It discards all but the first n bytes.
-func readBody(src *bufio.Reader, n int) ([]byte, error) {
+func readBody(src *bufio.Reader, n int) (body []byte, cut bool, _ error) {
 	var digits []byte
 	for {
 		digit, err := src.ReadByte()
 		if err != nil {
-			return nil, err
+			return nil, false, err
 		}
 		digits = append(digits, digit)
 		length, width, bad := varint(digits, false)
 		if bad != nil {
-			return nil, bad
+			return nil, false, bad
 		}
 		if width == 0 {
 			continue
 		}
-		body := make([]byte, min(length, n))
+		body = make([]byte, min(length, n))
 		if _, err := io.ReadFull(src, body); err != nil {
-			return nil, err
+			return nil, false, err
 		}
 		_, err = src.Discard(length - len(body))
-		return body, err
+		return body, length > n, err
 	}
 }
 
 func (r *reader) connack(p *FromServer, v Version) {
 	p.SessionPresent = r.byte()&1 != 0
 	switch code := r.byte(); {
+	case v == V5 && len(r.rest) == 0 && !Reason(code).Failed(): // an older server answers in its own version
+		p.Reason = UnsupportedVersion
+	case v == V5 && len(r.rest) == 0:
+		p.Reason = Reason(code)
 	case v == V5:
 		p.Reason = Reason(code)
 		p.Properties = r.take(r.varint())

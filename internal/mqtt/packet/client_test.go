@@ -42,7 +42,7 @@ func TestLongPayloadIsCut(t *testing.T) {
 		head := PublishHead{QoS: 1, ID: 1, Topic: bytes.Repeat([]byte("a"), topicLength)}
 		wire := AppendPingresp(append(head.Append(nil, V311, size), make([]byte, size)...))
 		src := bufio.NewReader(bytes.NewReader(wire))
-		if p, err := ReadFromServer(src, V311, limit); err != nil || len(p.Payload) <= limit || len(p.Payload) == size {
+		if p, err := ReadFromServer(src, V311, limit); err != nil || !p.Cut || len(p.Payload) == size {
 			t.Fatalf("the payload is not cut beyond the limit: %v", err)
 		}
 		if p, err := ReadFromServer(src, V311, limit); err != nil || p.Type != Pingresp {

@@ -3,6 +3,8 @@
 package onward
 
 import (
+	"bufio"
+	"bytes"
 	"fmt"
 	"io"
 	"net"
@@ -22,7 +24,10 @@ import (
 	"petiole/test/faults/rig"
 )
 
-const bridgePassword = "s3cret-of-the-bridge"
+const (
+	bridgePassword = "s3cret-of-the-bridge"
+	openPolicy     = "user petiole\ntopic readwrite #\n"
+)
 
 // mqttBroker is the hub or mosquitto, with the clients of the test on its plain port.
 type mqttBroker struct {
@@ -113,9 +118,42 @@ type bridged struct {
 	hub, mosquitto *mqttBroker
 	hubConf        string
 	httpPort       int
+	policy         string // mosquitto's file of permissions for the bridge
 }
 
-func newBridged(t *testing.T) *bridged {
+// olderGate passes logins of MQTT 3.1.1 on to a port, and hangs up on others. It returns its own address.
+func olderGate(t *testing.T, port int) string {
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ln.Close() })
+	pass := func(near net.Conn) {
+		defer near.Close()
+		in := bufio.NewReader(near)
+		if head, _ := in.Peek(10); !bytes.Contains(head, []byte("MQTT\x04")) {
+			return
+		}
+		far, err := net.Dial("tcp", rig.Addr(port))
+		if err != nil {
+			return
+		}
+		go func() {
+			io.Copy(far, in)
+			far.Close()
+		}()
+		io.Copy(near, far)
+	}
+	go func() {
+		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
+			go pass(conn)
+		}
+	}()
+	return ln.Addr().String()
+}
+
+// newBridged returns both brokers, which do not run yet. With MQTT 3.1.1 the bridge has neither TLS nor a login.
+func newBridged(t *testing.T, v packet.Version) *bridged {
 	dir := t.TempDir()
 	check := func(err error) {
 		t.Helper()
@@ -152,6 +190,12 @@ func newBridged(t *testing.T) *bridged {
 		httpPort:  port(),
 	}
 	securePort := port()
+	w.policy = write("policy", openPolicy)
+	login := fmt.Sprintf(`url: "mqtts://127.0.0.1:%d", user: petiole, password: %q, alpn: mqtt
+    tls { ca_file: %q, cert_file: %q, key_file: %q }`, securePort, bridgePassword, serverCert, clientCert, clientKey)
+	if v == packet.V311 {
+		login = fmt.Sprintf(`url: "mqtt://%s"`, olderGate(t, w.mosquitto.port))
+	}
 	w.mosquitto.command = []string{"mosquitto", "-c", write("mosquitto.conf", `per_listener_settings true
 user %s
 persistence true
@@ -161,11 +205,12 @@ listener %d 127.0.0.1
 allow_anonymous true
 listener %d 127.0.0.1
 password_file %s
+acl_file %s
 certfile %s
 keyfile %s
 cafile %s
 require_certificate true
-`, me.Username, dir, w.mosquitto.port, securePort, passwords, serverCert, serverKey, clientCert)}
+`, me.Username, dir, w.mosquitto.port, securePort, passwords, w.policy, serverCert, serverKey, clientCert)}
 	w.hubConf = write("hub.conf", `listen: "127.0.0.1:-1"
 http: "127.0.0.1:%d"
 max_payload: 64KB
@@ -173,12 +218,11 @@ jetstream { store_dir: %q }
 mqtt {
   listen: "127.0.0.1:%d"
   bridges: [{
-    url: "mqtts://127.0.0.1:%d", user: petiole, password: %q, alpn: mqtt
-    tls { ca_file: %q, cert_file: %q, key_file: %q }
+    %s
     out: "+/data/#", in: "+/cmd/#"
   }]
 }
-`, w.httpPort, filepath.Join(dir, "store"), w.hub.port, securePort, bridgePassword, serverCert, clientCert, clientKey)
+`, w.httpPort, filepath.Join(dir, "store"), w.hub.port, login)
 	w.hub.command = []string{program, "-c", w.hubConf, "-DV"}
 	return w
 }
@@ -225,7 +269,13 @@ func TestBridgeToMosquitto(t *testing.T) {
 	if _, err := exec.LookPath("mosquitto"); err != nil {
 		t.Skip("mosquitto is not installed")
 	}
-	w := newBridged(t)
+	for _, v := range []packet.Version{packet.V5, packet.V311} {
+		t.Run("MQTT "+v.String(), func(t *testing.T) { bridgeToMosquitto(t, v) })
+	}
+}
+
+func bridgeToMosquitto(t *testing.T, v packet.Version) {
+	w := newBridged(t, v)
 	hub, mosquitto := w.hub, w.mosquitto
 	for b, filter := range map[*mqttBroker]string{hub: "+/cmd/#", mosquitto: "+/data/#"} {
 		b.start()
@@ -238,12 +288,15 @@ func TestBridgeToMosquitto(t *testing.T) {
 			t.Log(w.run("status"), mosquitto.process.Log(20))
 		}
 	}()
-	w.awaitStatus(": connected")
+	w.awaitStatus(": connected, 0 waiting, MQTT " + v.String())
 
 	w.fill(1000)
 	hub.process.Kill()
 	hub.start()
 	w.drain()
+	if hub.repeats > 0 {
+		t.Errorf("the kill has doubled %d commands", hub.repeats)
+	}
 
 	w.fill(1000)
 	mosquitto.stop()
@@ -264,6 +317,9 @@ func TestBridgeToMosquitto(t *testing.T) {
 	w.drain()
 
 	t.Logf("out: %d messages and %d repeats; in: %d and %d", mosquitto.received, mosquitto.repeats, hub.received, hub.repeats)
+	if v == packet.V311 { // it cannot keep old retained messages out of the broker's queue
+		w.run("ack", "bridge_dropped")
+	}
 	if out := w.run("status", "--check"); !strings.Contains(out, "is well") {
 		t.Errorf("the check says: %s", out)
 	}
@@ -308,7 +364,28 @@ func TestBridgeToMosquitto(t *testing.T) {
 		}
 	}
 
-	// mosquitto's refusals reach the status.
+	if v == packet.V5 {
+		w.checkRefusals()
+	}
+}
+
+// checkRefusals checks that mosquitto's refusals lose nothing, and reach the status.
+func (w *bridged) checkRefusals() {
+	t := w.hub.t
+	setPolicy := func(text string) {
+		w.mosquitto.stop()
+		if err := os.WriteFile(w.policy, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		w.mosquitto.start()
+	}
+	setPolicy("user petiole\ntopic read #\n")
+	w.hub.publish(300)
+	w.awaitStatus("that the broker refuses")
+	setPolicy(openPolicy)
+	w.run("--signal", "reload")
+	w.drain()
+
 	text, _ := os.ReadFile(w.hubConf)
 	for mistake, reason := range map[string]string{
 		strings.Replace(string(text), bridgePassword, "wrong", 1):         "refuses the login",

@@ -48,7 +48,7 @@ func TestAtLeastOnceAndInOrder(t *testing.T) {
 				f.strike(w)
 				w.drained(w.hub)
 				w.expectAtLeastOnce(w.cloud, 200, f.repeats)
-				w.expectAtLeastOnce(w.hub, 200, f.repeats)
+				w.expect(w.hub, numbers(1, 200)...)
 				w.well(w.hub)
 			})
 		})
@@ -100,7 +100,7 @@ func TestClusterTakesOver(t *testing.T) {
 				time.Sleep(time.Minute)
 				w.drained(other)
 				w.expectAtLeastOnce(w.cloud, 120, 40)
-				w.expectAtLeastOnce(other, 20, 20)
+				w.expect(other, numbers(1, 20)...)
 				w.well(w.besides(first)...)
 			})
 		})
@@ -137,10 +137,10 @@ func TestEveryNodeAlarms(t *testing.T) {
 
 func TestAlarmNamesTheReason(t *testing.T) {
 	causes := map[string]func(*world){
-		"refused":               func(w *world) { w.cloud.Stop() },
-		"timeout|deadline":      func(w *world) { w.Cut(w.hub, w.cloud) },
-		"login: not authorized": func(w *world) { w.reload(strings.Replace(theirs(""), password, "new", 1), w.cloud) },
-		"does not speak MQTT":   func(w *world) { w.reload(ours(strings.Replace(bothWays, "cloud", "cloud:4222", 1)), w.hub) },
+		"refused":             func(w *world) { w.cloud.Stop() },
+		"timeout|deadline":    func(w *world) { w.Cut(w.hub, w.cloud) },
+		"refuses the login":   func(w *world) { w.reload(strings.Replace(theirs(""), password, "new", 1), w.cloud) },
+		"does not speak MQTT": func(w *world) { w.reload(ours(strings.Replace(bothWays, "cloud", "cloud:4222", 1)), w.hub) },
 		"TLS handshake": func(w *world) {
 			w.reload(ours(strings.Replace(bothWays, "mqtt://cloud", "mqtts://cloud:4222", 1)), w.hub)
 		},
@@ -173,7 +173,7 @@ func TestAlarmNamesTheReason(t *testing.T) {
 	}
 }
 
-func TestBrokerClosesOnOneMessage(t *testing.T) {
+func TestMessageExceedsTheAnnouncedSize(t *testing.T) {
 	remedies := map[string]string{
 		"size":       ours(bothWays + ", max_packet_size: 2KB"),
 		"filter":     ours(strings.Replace(bothWays, "+/data/#", "+/data/sale", 1)),
@@ -188,17 +188,17 @@ func TestBrokerClosesOnOneMessage(t *testing.T) {
 				w.publish(w.hub, "york/data/sale", 1, 5)
 				w.send(w.hub, mqtttest.Message{Topic: "york/data/photo", Payload: strings.Repeat("x", 9000)})
 				w.publish(w.hub, "york/data/sale", 6, 50)
-				time.Sleep(afterAlarm)
+				w.expect(w.cloud, numbers(1, 50)...)
 				w.shows(w.hub, health.BridgeFailing, `9000 bytes on "york/data/photo"`)
 				w.reload(remedy, w.hub)
 				w.drained(w.hub)
-				w.expectAtLeastOnce(w.cloud, 50, 5)
+				w.expect(w.cloud)
 				time.Sleep(time.Minute)
 				list := w.alarms(w.hub)
-				if list.Has(health.BridgeFailing) || list.Has(health.MQTTLost) == (name == "filter") {
+				if list.Has(health.BridgeFailing) || list.Has(health.MQTTLost) == (name == "filter") || list.Has(health.BridgeDropped) != (name == "filter") {
 					w.T.Fatalf("the alarms are %+v", list)
 				}
-				if s := w.session(w.hub, "$bridge/main"); s.Subscriptions != 2 { // `out`, and the record of `in`
+				if s := w.session(w.hub, "$bridge/main"); s.Subscriptions != 3 { // `out`, and the records of `in` and the client ID
 					w.T.Fatalf("the session is %+v", s)
 				}
 			})
@@ -223,12 +223,12 @@ func TestBrokerIgnoresOneMessage(t *testing.T) {
 			w.publish(w.hub, "york/data/sale", n, n)
 			time.Sleep(time.Minute)
 		}
-		w.shows(w.hub, health.BridgeFailing, "has not moved its backlog")
+		w.shows(w.hub, health.BridgeFailing, "keeps 1 message that the broker refuses")
 		if ignored.Load() < 2 {
 			w.T.Fatal("the bridge has not repeated the message")
 		}
 		ignores.Store(false)
-		time.Sleep(2 * time.Minute)
+		time.Sleep(afterAlarm)
 		w.drained(w.hub)
 		w.well(w.hub)
 	})
@@ -240,11 +240,11 @@ func TestWindowAndLimitsOfClouds(t *testing.T) {
 		w.fake(func(p *packet.Packet) []byte {
 			switch p.Type {
 			case packet.Connect:
-				if c := p.Connect; c.Version != packet.V311 || c.CleanStart || c.KeepAlive != 60 || string(c.ClientID) != "fixed" {
+				if c := p.Connect; c.CleanStart || c.KeepAlive != 60 || string(c.ClientID) != "fixed" {
 					w.T.Errorf("CONNECT is %+v", c)
 				}
 			case packet.Subscribe:
-				n := len(usualAnswer(p)) - 4
+				n := len(usualAnswer(packet.V311, p)) - 4
 				if subscribed.Add(int32(n)); n > 8 {
 					w.T.Errorf("a SUBSCRIBE has %d filters", n)
 				}
@@ -257,7 +257,7 @@ func TestWindowAndLimitsOfClouds(t *testing.T) {
 		in := `"a/cmd/` + strings.Join(numbers(1, 11), `", "a/cmd/`) + `"`
 		w.reload(ours(`url: "mqtt://fake", client_id: fixed, window: 3, as: onward, out: "+/data/#", in: [`+in+`]`), w.hub)
 		w.publish(w.hub, "york/data/sale", 1, 10)
-		time.Sleep(time.Minute)
+		time.Sleep(5 * time.Second)
 		if unacknowledged.Load() != 3 || subscribed.Load() != 11 {
 			w.T.Fatalf("the broker has %d messages and %d subscriptions", unacknowledged.Load(), subscribed.Load())
 		}
@@ -299,8 +299,9 @@ func TestBrokerLosesTheSession(t *testing.T) {
 	run(t, 1, ours(bothWays), func(w *world) {
 		w.subscribe(w.hub, "+/cmd/#")
 		w.drained(w.hub)
+		id := w.bridge(w.hub).ClientID
 		w.hub.Stop()
-		w.dial(w.cloud, mqtttest.Connect{ClientID: "petiole-hub", Username: "petiole", Password: password}).Disconnect()
+		w.dial(w.cloud, mqtttest.Connect{ClientID: id, Username: "petiole", Password: password}).Disconnect()
 		w.hub.Start()
 		w.drained(w.hub)
 		w.shows(w.hub, health.BridgeSessionLost, "+/cmd/#")
@@ -310,8 +311,9 @@ func TestBrokerLosesTheSession(t *testing.T) {
 }
 
 func TestTwoServersWithOneClientID(t *testing.T) {
-	run(t, 1, ours(bothWays), func(w *world) {
-		twin := w.Hubs(ours(bothWays), "twin")[0]
+	same := ours(bothWays + ", client_id: same")
+	run(t, 1, same, func(w *world) {
+		twin := w.Hubs(same, "twin")[0]
 		time.Sleep(afterAlarm)
 		for range 10 { // whichever has the connection at the moment
 			w.shows(w.hub, health.BridgeFailing, "another client has its `client_id`")
@@ -322,4 +324,50 @@ func TestTwoServersWithOneClientID(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		w.well(w.hub)
 	})
+}
+
+func TestDefaultClientIDBelongsToTheStore(t *testing.T) {
+	run(t, 3, ours(bothWays), func(w *world) {
+		twin := w.Hubs(ours(bothWays), "twin")[0]
+		w.drained(w.hub)
+		time.Sleep(afterAlarm)
+		w.well(w.hub, twin)
+		first := w.dialler()
+		id := w.bridge(first).ClientID
+		first.Kill()
+		time.Sleep(time.Minute)
+		for _, m := range w.besides(first) {
+			if b := w.bridge(m); b.ClientID != id || !b.Connected || id == w.bridge(twin).ClientID {
+				t.Errorf("%s has %+v, want the ID %s; the twin has %s", m.Name, b, id, w.bridge(twin).ClientID)
+			}
+		}
+	})
+}
+
+func TestNodeWithoutTheBridgeFailsTheCheck(t *testing.T) {
+	for name, settings := range map[string]string{
+		"no mqtt":       ours()[strings.Index(ours(), "no_auth_user"):],
+		"no bridge":     ours(),
+		"other filters": ours(strings.Replace(bothWays, "+/data/#", "+/data/sale", 1)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 3, ours(bothWays), func(w *world) {
+				w.drained(w.hub)
+				time.Sleep(time.Minute)
+				odd := w.besides(w.dialler())[0]
+				restart := func(settings string) {
+					odd.Stop()
+					odd.Configure(settings, "")
+					odd.Start()
+					time.Sleep(10 * time.Second)
+				}
+				restart(settings)
+				for _, m := range w.besides(odd) {
+					w.shows(m, health.BridgeFailing, "at node "+odd.Name)
+				}
+				restart(ours(bothWays))
+				w.well(w.hubs...)
+			})
+		})
+	}
 }

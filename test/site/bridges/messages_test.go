@@ -145,10 +145,29 @@ func TestReloadRemovesFilters(t *testing.T) {
 		w.expectAtLeastOnce(w.cloud, 50, 20)
 		w.expect(w.hub, "1", "2")
 		time.Sleep(time.Minute)
-		here, there := w.session(w.hub, "$bridge/main"), w.session(w.cloud, "petiole-hub")
-		if here.Subscriptions != 2 || there.Subscriptions != 1 {
+		here, there := w.session(w.hub, "$bridge/main"), w.session(w.cloud, w.bridge(w.hub).ClientID)
+		if here.Subscriptions != 3 || there.Subscriptions != 1 {
 			w.T.Fatalf("the sessions are %+v and %+v", here, there)
 		}
+		if c := w.shows(w.hub, health.BridgeDropped, "has dropped a message"); c.Count != 12 {
+			w.T.Fatalf("the alarm is %+v, want 10 messages out and 2 in", c)
+		}
+	})
+}
+
+func TestUndoneEditOfOutLosesNothing(t *testing.T) {
+	run(t, 1, ours(bothWays), func(w *world) {
+		w.subscribe(w.cloud, "+/data/#")
+		w.drained(w.hub)
+		w.cloud.Stop()
+		w.publish(w.hub, "york/data/sale", 1, 200)
+		for _, out := range []string{"+/data/sales", "+/data/sale"} {
+			w.reload(ours(strings.Replace(bothWays, "+/data/#", out, 1)), w.hub)
+			time.Sleep(time.Minute)
+		}
+		w.cloud.Start()
+		w.drained(w.hub)
+		w.expect(w.cloud, numbers(1, 200)...)
 		w.well(w.hub)
 	})
 }
@@ -156,9 +175,10 @@ func TestReloadRemovesFilters(t *testing.T) {
 func TestRemovedBridge(t *testing.T) {
 	run(t, 1, ours(bothWays), func(w *world) {
 		w.drained(w.hub)
+		id := w.bridge(w.hub).ClientID
 		w.reload(ours(bothWays+", name: renamed"), w.hub)
 		time.Sleep(time.Minute)
-		if list := w.sessions(w.hub); len(list) != 1 || w.session(w.cloud, "petiole-hub").Subscriptions != 1 {
+		if list := w.sessions(w.hub); len(list) != 1 || len(w.sessions(w.cloud)) != 1 || w.session(w.cloud, id).Subscriptions != 1 {
 			w.T.Fatalf("after a renaming the sessions are %+v and %+v", list, w.sessions(w.cloud))
 		}
 		w.reload(ours(), w.hub)

@@ -1,6 +1,7 @@
 package bridges
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -239,21 +240,27 @@ func (w *world) expectAtLeastOnce(m *site.Machine, last, repeats int) {
 	}
 }
 
-// fake runs a broker on the host of that name. answer gets each packet, and returns what the broker sends. If it
-// returns nil, the broker sends the usual answer.
-func (w *world) fake(answer func(p *packet.Packet) []byte) {
+// hangUp is the answer by which a fake broker closes the connection.
+var hangUp = []byte("close")
+
+// fake runs a broker of MQTT 3.1.1 on the host of that name. answer gets each packet, and returns what the broker sends.
+// If it returns nil, the broker sends the usual answer.
+func (w *world) fake(answer func(p *packet.Packet) []byte) { w.fakeOf(packet.V311, answer) }
+
+// fakeOf is like fake for a broker that speaks one version.
+func (w *world) fakeOf(v packet.Version, answer func(p *packet.Packet) []byte) {
 	host := w.Net.Host("fake")
 	ln, err := host.Listen("0.0.0.0:1883")
 	w.Must("listen", err)
 	w.T.Cleanup(host.Kill)
 	go func() {
 		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
-			go serveFake(conn, answer)
+			go serveFake(conn, v, answer)
 		}
 	}()
 }
 
-func serveFake(conn net.Conn, answer func(*packet.Packet) []byte) {
+func serveFake(conn net.Conn, speaks packet.Version, answer func(*packet.Packet) []byte) {
 	defer conn.Close()
 	var input []byte
 	var version packet.Version
@@ -264,13 +271,21 @@ func serveFake(conn net.Conn, answer func(*packet.Packet) []byte) {
 			n, err = conn.Read(buf)
 			input = append(input, buf[:n]...)
 		} else if err == nil {
-			input, version = input[n:], packet.V311
+			input, version = input[n:], speaks
+			if p.Type == packet.Connect && p.Connect.Version != speaks {
+				conn.Write(packet.AppendConnack(nil, speaks, false, packet.UnsupportedVersion, nil))
+				return
+			}
 			reply := answer(&p)
 			if reply == nil {
-				reply = usualAnswer(&p)
+				reply = usualAnswer(speaks, &p)
 			}
+			reply, closes := bytes.CutSuffix(reply, hangUp)
 			if len(reply) > 0 {
 				_, err = conn.Write(reply)
+			}
+			if closes {
+				return
 			}
 		}
 		if err != nil {
@@ -279,18 +294,18 @@ func serveFake(conn net.Conn, answer func(*packet.Packet) []byte) {
 	}
 }
 
-func usualAnswer(p *packet.Packet) []byte {
+func usualAnswer(v packet.Version, p *packet.Packet) []byte {
 	switch p.Type {
 	case packet.Connect:
-		return packet.AppendConnack(nil, packet.V311, true, packet.Success, nil)
+		return packet.AppendConnack(nil, v, true, packet.Success, nil)
 	case packet.Subscribe:
 		var granted []packet.Reason
 		for range p.Filters() {
 			granted = append(granted, 1)
 		}
-		return packet.AppendSuback(nil, packet.V311, p.ID, granted, nil)
+		return packet.AppendSuback(nil, v, p.ID, granted, nil)
 	case packet.Publish:
-		return packet.AppendAck(nil, packet.V311, packet.Puback, p.ID, packet.Success, nil)
+		return packet.AppendAck(nil, v, packet.Puback, p.ID, packet.Success, nil)
 	case packet.Pingreq:
 		return packet.AppendPingresp(nil)
 	}
