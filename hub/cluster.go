@@ -78,6 +78,7 @@ func (m *clusterMember) Open(n *app.Node) (err error) {
 	m.sinks.servePeriods(m.node)
 	m.sinks.serveCounts(m.node)
 	m.sinks.serveErasures(m.node)
+	serveQueue(n, m.node)
 	m.orders.serve(m.node)
 	serveOmissions(n, m.node.Mesh)
 	if m.node.Gateway != nil {

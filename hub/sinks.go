@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/access/accounts"
+	"petiole/internal/broker"
 	"petiole/internal/fleet/plan"
 
 	"petiole/hub/sink"
@@ -128,6 +129,7 @@ func (s *sinks) start(c *config.Sink) (*sink.Sink, error) {
 		Books:    func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
 		Awaited:  func(m sink.Erasable) string { return s.awaited(c, m) },
 		History:  erasureHistory{n, c},
+		Queue:    mqttQueue{n, broker.StreamID{Account: cmp.Or(c.Account, accounts.Global), Name: c.Stream}},
 		Prefixes: func(edge string) []string { return prefixesOf(n, c, edge) },
 		Planned: func() bool {
 			registry := registryOf(n)

@@ -175,27 +175,26 @@ func (s *sinks) otherCopies(c *config.Sink, feeders []string) (names []string) {
 // deliveredCopies names those who get the messages of the streams through `deliver`.
 func (s *sinks) deliveredCopies(account string, streams []string) (names []string) {
 	cfg := s.node.Config()
+	if !slices.ContainsFunc(streams, func(stream string) bool { return cfg.Deliver.Overlaps(account, stream, ">") }) {
+		return nil
+	}
+	for _, bridge := range bridgesFedBy(cfg, account, streams...) {
+		names = append(names, "the broker of bridge "+bridge+" (a resent journal or a restored hub would reach it again)")
+	}
+	return append(names, "the hub's subscribers")
+}
+
+// bridgesFedBy names the bridges that get messages of the streams through `deliver`.
+func bridgesFedBy(cfg *config.Config, account string, streams ...string) (names []string) {
 	delivered := func(pattern string) bool {
 		return slices.ContainsFunc(streams, func(stream string) bool { return cfg.Deliver.Overlaps(account, stream, pattern) })
 	}
-	if !delivered(">") {
-		return nil
-	}
-	waiting := map[string]int{}
-	for _, b := range s.node.Bridges() {
-		waiting[b.Name] = b.Waiting
-	}
 	for _, b := range cfg.BridgesOf(account) {
-		if !slices.ContainsFunc(config.FilterSubjects(b.Out...), delivered) {
-			continue
+		if slices.ContainsFunc(config.FilterSubjects(b.Out...), delivered) {
+			names = append(names, b.Name)
 		}
-		name := "the broker of bridge " + b.Name
-		if n := waiting[b.Name]; n > 0 {
-			name += fmt.Sprintf(" (once it has its backlog of %d)", n)
-		}
-		names = append(names, name)
 	}
-	return append(names, "the hub's subscribers")
+	return names
 }
 
 // awaited is [sink.Options.Awaited] for the sink c.
@@ -210,7 +209,20 @@ func (s *sinks) awaited(c *config.Sink, m sink.Erasable) string {
 			return destinationLabel(&e.config) + ", whose sink has not passed a message yet"
 		}
 	}
-	return awaitedExport(s.node, c, m)
+	return cmp.Or(awaitedBridge(s.node, c, m), awaitedExport(s.node, c, m))
+}
+
+// awaitedBridge names a bridge whose session has yet to get a message of the sink's stream, or returns "".
+func awaitedBridge(n *app.Node, c *config.Sink, m sink.Erasable) string {
+	bridges := bridgesFedBy(n.Config(), c.Account, c.Stream)
+	st, ok := n.Engine.StreamOf(cmp.Or(c.Account, accounts.Global), c.Stream)
+	if !ok || len(bridges) == 0 {
+		return ""
+	}
+	if info := st.DeliverInfo(); info != nil && info.Delivered.Stream < m.Seq && info.NumPending > 0 {
+		return "bridge " + bridges[0] + ", to which `deliver` has not passed a message yet"
+	}
+	return ""
 }
 
 // awaitedExport names an export of a site that has not delivered a message of the sink's stream, or returns "".

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sort"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/retry"
+	"petiole/storage"
 )
 
 // erasePause is the time between two attempts of an [eraseQueue]. It also collects messages for the first.
@@ -24,10 +26,20 @@ type Erasable struct {
 	Stored time.Time
 }
 
+// Queue is the queue of MQTT, in which the stream's delivered messages wait for bridges.
+type Queue interface {
+	// Unsent returns the sequences of the stream that each bridge has yet to pass on.
+	Unsent(context.Context) (map[string][]uint64, error)
+	// EraseRemoved and Erased are those of its [jetstream.Stream].
+	EraseRemoved(context.Context) error
+	Erased(context.Context) error
+}
+
 // eraseQueue erases the messages that a sweep has found. It has a goroutine of its own, so rows never wait for it.
 type eraseQueue struct {
 	stream  *jetstream.Stream
 	awaited func(Erasable) string // see [Options.Awaited]
+	mqtt    Queue
 	added   lifecycle.Signal
 
 	mu    sync.Mutex
@@ -40,6 +52,8 @@ type eraseQueue struct {
 type eraseWork struct {
 	messages []Erasable
 	remains  bool // overwrite what the stream has removed, because an erased row's message may have expired
+	// queueBegun says that the queue of MQTT has been told to overwrite the copies of all those.
+	queueBegun bool
 }
 
 func (w *eraseWork) empty() bool { return len(w.messages) == 0 && !w.remains }
@@ -59,6 +73,7 @@ func (q *eraseQueue) add(work eraseWork) {
 // join adds more, and keeps the messages in order. A sweep that begins again finds some of them twice.
 func (w *eraseWork) join(more eraseWork) {
 	w.remains = w.remains || more.remains
+	w.queueBegun = w.queueBegun && more.empty()
 	w.messages = append(w.messages, more.messages...)
 	slices.SortFunc(w.messages, func(a, b Erasable) int { return cmp.Compare(a.Seq, b.Seq) })
 	w.messages = slices.CompactFunc(w.messages, func(a, b Erasable) bool { return a.Seq == b.Seq })
@@ -147,7 +162,41 @@ func (q *eraseQueue) attempt(ctx context.Context, work *eraseWork) (reader strin
 		}
 		work.remains = false
 	}
-	return "", q.stream.Erased(ctx)
+	if err := q.stream.Erased(ctx); err != nil || q.mqtt == nil {
+		return "", err
+	}
+	return q.eraseCopies(ctx, work)
+}
+
+// eraseCopies waits until no bridge has a message that has left the stream, and then overwrites the queue's copies.
+// Skipping such a message would make the other broker's totals wrong. The stream itself says which they are, so a new
+// leader waits for the same.
+func (q *eraseQueue) eraseCopies(ctx context.Context, work *eraseWork) (reader string, _ error) {
+	if !work.queueBegun {
+		unsent, err := q.mqtt.Unsent(ctx)
+		if err != nil {
+			return "", err
+		}
+		for _, bridge := range slices.Sorted(maps.Keys(unsent)) {
+			if q.lacksAny(unsent[bridge]) {
+				return "bridge " + bridge + ", whose broker has not acknowledged a message yet", nil
+			}
+		}
+		if err := q.mqtt.EraseRemoved(ctx); err != nil {
+			return "", err
+		}
+		work.queueBegun = true
+	}
+	return "", q.mqtt.Erased(ctx)
+}
+
+func (q *eraseQueue) lacksAny(seqs []uint64) bool {
+	lacks := true
+	_ = q.stream.View(func(store storage.Store, _ sync.Locker) error { // a stream out of service proves nothing
+		lacks = slices.ContainsFunc(seqs, func(seq uint64) bool { return !store.Has(seq) })
+		return nil
+	})
+	return lacks
 }
 
 // Passed reports whether the destination has all of its stream up to a sequence. A position from before the

@@ -76,6 +76,19 @@ func (e *Engine) BridgeSessions() (list []mqttsession.Bridge) {
 	return list
 }
 
+// BridgeBacklogs returns an account's queue, which this node must lead, and [mqttsession.Machine.BridgeBacklogs].
+func (e *Engine) BridgeBacklogs(account string) (*Stream, map[string][]uint64, error) {
+	q, err := e.queue(account)
+	if err != nil {
+		return nil, nil, err
+	}
+	s, ok := e.StreamOf(account, api.MQTTQueue)
+	if !ok {
+		return nil, nil, mqttsession.ErrNotFound
+	}
+	return s, q.BridgeBacklogs(), nil
+}
+
 // AwaitsMQTTClient reports whether [service.Sessions.AwaitsClient] holds for a queue that this node leads.
 func (e *Engine) AwaitsMQTTClient() bool {
 	for _, q := range e.queues() {

@@ -59,7 +59,7 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 	}
 	var name string
 	var epoch, through uint64
-	id := d.streamHash()
+	id := streamHash(d.id)
 	engine := d.set.o.Engine
 	fromHub := spec.FromHub != nil && spec.FromHub(d.stream.SharedConfig())
 	queues := spec.Queues || !spec.isImport() && !fromHub
@@ -98,9 +98,9 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 }
 
 // streamHash returns [broker.Position.Stream].
-func (d *deliverer) streamHash() uint64 {
+func streamHash(id broker.StreamID) uint64 {
 	h := fnv.New64a()
-	fmt.Fprint(h, d.id)
+	fmt.Fprint(h, id)
 	return h.Sum64()
 }
 

@@ -5,7 +5,11 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/broker"
 	"petiole/internal/health"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/storage"
 )
 
 // UnbridgedError says that bridges get none of a stream's messages, so their filters may be mistyped.
@@ -49,4 +53,29 @@ func (d *deliverer) bridgeNotes() (list health.List) {
 		list.Add(condition(health.BridgeIdle, d.id, "reaches no bridge: %s", cause))
 	}
 	return list
+}
+
+// Unsent returns the sequences of a stream that wait in the session of each bridge. This node must lead the account's queue.
+func Unsent(e *jetstream.Engine, id broker.StreamID) (map[string][]uint64, error) {
+	queue, backlogs, err := e.BridgeBacklogs(id.Account)
+	if err != nil || len(backlogs) == 0 {
+		return nil, err
+	}
+	hash := streamHash(id)
+	origins := map[uint64]uint64{} // by the sequence in the queue
+	err = queue.Scan(1, func(m storage.Message) bool {
+		if envelope, _ := mqttsession.ReadEnvelope(m.Header); envelope.Position.Stream == hash {
+			origins[m.Seq] = envelope.Position.Seq
+		}
+		return true
+	})
+	unsent := map[string][]uint64{}
+	for bridge, backlog := range backlogs {
+		for _, seq := range backlog {
+			if origin, ok := origins[seq]; ok {
+				unsent[bridge] = append(unsent[bridge], origin)
+			}
+		}
+	}
+	return unsent, err
 }

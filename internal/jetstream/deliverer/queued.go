@@ -22,7 +22,7 @@ func (s *Set) OldestQueued() (oldest time.Time) {
 	imports := map[uint64]broker.StreamID{}
 	for _, d := range s.list() {
 		if s.starts.get(d.id).Replaced {
-			imports[d.streamHash()] = d.id
+			imports[streamHash(d.id)] = d.id
 		}
 	}
 	if len(imports) == 0 {

@@ -1,0 +1,123 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"petiole/hub/mesh"
+	"petiole/hub/node"
+	"petiole/internal/app"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/deliverer"
+	"petiole/internal/jetstream/erasure"
+)
+
+// An erasure also covers the copies in the queue of MQTT, which another node may lead.
+
+const (
+	queueService = "sinks.queue"
+	queueTimeout = 10 * time.Second
+)
+
+// queueStep names a method of [petiole/hub/sink.Queue].
+type queueStep string
+
+const (
+	listUnsent   queueStep = "unsent"
+	eraseRemoved queueStep = "erase"
+	checkErased  queueStep = "erased"
+)
+
+type queueRequest struct {
+	Stream broker.StreamID `json:"stream"`
+	Step   queueStep       `json:"step"`
+}
+
+type queueAnswer struct {
+	Unsent map[string][]uint64 `json:"unsent,omitempty"`
+	Waits  *erasure.WaitError  `json:"waits,omitempty"`
+}
+
+// mqttQueue implements [petiole/hub/sink.Queue] for one stream.
+type mqttQueue struct {
+	node   *app.Node
+	stream broker.StreamID
+}
+
+func (q mqttQueue) Unsent(ctx context.Context) (map[string][]uint64, error) {
+	return q.ask(ctx, listUnsent)
+}
+
+func (q mqttQueue) EraseRemoved(ctx context.Context) error {
+	_, err := q.ask(ctx, eraseRemoved)
+	return err
+}
+
+func (q mqttQueue) Erased(ctx context.Context) error {
+	_, err := q.ask(ctx, checkErased)
+	return err
+}
+
+func (q mqttQueue) ask(ctx context.Context, step queueStep) (map[string][]uint64, error) {
+	account := q.stream.Account
+	_, offline := q.node.Engine.OfflineSpec(account, api.MQTTQueue)
+	if !offline && streamsOf(q.node).Config(account, api.MQTTQueue) == nil {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, queueTimeout)
+	defer cancel()
+	a, err := q.atLeader(ctx, queueRequest{q.stream, step})
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("stream %s may have copies, and does not answer: %w", api.MQTTQueue, err)
+	case a.Waits != nil:
+		return nil, a.Waits
+	}
+	return a.Unsent, nil
+}
+
+func (q mqttQueue) atLeader(ctx context.Context, req queueRequest) (queueAnswer, error) {
+	member := clusterNode(q.node)
+	if member == nil {
+		return answerQueue(ctx, q.node, req)
+	}
+	leader, err := member.Cluster.AwaitLeader(ctx, req.Stream.Account, api.MQTTQueue)
+	switch {
+	case err != nil:
+		return queueAnswer{}, err
+	case leader == member.Mesh.Name():
+		return answerQueue(ctx, q.node, req)
+	}
+	return mesh.CallJSON[queueAnswer](ctx, member.Mesh, leader, queueService, req)
+}
+
+// serveQueue must run before the mesh starts.
+func serveQueue(n *app.Node, member *node.Node) {
+	mesh.ServeJSON(member.Mesh, queueService, func(ctx context.Context, req queueRequest) (queueAnswer, error) {
+		return answerQueue(ctx, n, req)
+	})
+}
+
+func answerQueue(ctx context.Context, n *app.Node, req queueRequest) (a queueAnswer, err error) {
+	if n.Engine == nil {
+		return a, api.ErrClusterNotAvail
+	}
+	queue, ok := n.Engine.StreamOf(req.Stream.Account, api.MQTTQueue)
+	switch {
+	case !ok || !queue.Leading():
+		err = api.ErrClusterNotAvail
+	case req.Step == listUnsent:
+		a.Unsent, err = deliverer.Unsent(n.Engine, req.Stream)
+	case req.Step == eraseRemoved:
+		err = queue.EraseRemoved(ctx)
+	default:
+		err = queue.Erased(ctx)
+	}
+	if waits, ok := errors.AsType[*erasure.WaitError](err); ok {
+		return queueAnswer{Waits: waits}, nil
+	}
+	return a, err
+}
