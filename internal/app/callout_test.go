@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go/micro"
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/access/callout"
 	"petiole/internal/testkit/testwait"
 )
 
@@ -368,15 +369,18 @@ func TestCalloutEncrypted(t *testing.T) {
 func TestCalloutSize(t *testing.T) {
 	d := newAuthService(t)
 	d.decide = func(said *jwt.AuthorizationRequestClaims, user *jwt.UserClaims) string {
-		switch said.ConnectOptions.Username {
-		case "APP.large":
+		if said.ConnectOptions.Username == "APP.large" {
 			for i := range 12000 {
 				user.Sub.Allow = append(user.Sub.Allow, fmt.Sprintf("a.subject.for.one.of.many.machines.%d", i))
 			}
-		case "APP.huge":
-			user.Name = strings.Repeat("x", 700<<10)
 		}
 		return ""
+	}
+	d.answer = func(r micro.Request, said *jwt.AuthorizationRequestClaims, out []byte) {
+		if said.ConnectOptions.Username == "APP.huge" { // the library encodes no such answer
+			out = append(out, strings.Repeat("x", callout.MaxAnswer)...)
+		}
+		_ = r.Respond(out)
 	}
 	n, _, log := startNode(t, d.conf("")+"max_payload: 8MB\n")
 	d.serve(n)

@@ -239,6 +239,9 @@ func differences(path string, want, got any) (list []string) {
 		}
 		return list
 	}
+	if (name == "ver" || name == "version") && got == nats.Version { // the recording is from an earlier client
+		return nil
+	}
 	if volatile[name] && reflect.TypeOf(want) == reflect.TypeOf(got) || reflect.DeepEqual(want, got) {
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // pinnedVersion is the version of bbolt whose private fields begin.go and lengths.go use.
-const pinnedVersion = "v1.5.0"
+const pinnedVersion = "v1.5.1"
 
 // privateField describes a private field of bbolt. Its path starts at a type and follows pointers
 // and maps.
