@@ -11,13 +11,14 @@ func TestUpdatesThatCouldLoseOrders(t *testing.T) {
 		refused bool
 	}{
 		"more replicas":  {func(c *StreamConfig) { c.Replicas = 3 }, false},
-		"a higher limit": {func(c *StreamConfig) { c.MaxMsgsPer *= 2 }, false},
+		"a higher limit": {func(c *StreamConfig) { c.MaxMsgs *= 2 }, false},
 		"a lower limit":  {func(c *StreamConfig) { c.MaxMsgsPer = 1 }, true},
+		"a lower total":  {func(c *StreamConfig) { c.MaxMsgs /= 2 }, true},
 		"a size":         {func(c *StreamConfig) { c.MaxBytes = 1 << 20 }, true},
 		"an age":         {func(c *StreamConfig) { c.MaxAge = time.Hour }, true},
 		"a TTL":          {func(c *StreamConfig) { c.AllowMsgTTL = true }, true},
 		"rollups":        {func(c *StreamConfig) { c.AllowRollup = true }, true},
-		"discarding":     {func(c *StreamConfig) { c.DiscardNewPer = false }, true},
+		"discarding":     {func(c *StreamConfig) { c.Discard = DiscardOld }, true},
 		"interest":       {func(c *StreamConfig) { c.Retention = InterestPolicy }, true},
 		"no deletions":   {func(c *StreamConfig) { c.DenyDelete = true }, true},
 		"a source":       {func(c *StreamConfig) { c.Sources = []*StreamSource{{Name: "OLD"}} }, true},
