@@ -10,9 +10,16 @@ import (
 // NearlyIn reports whether a set would have a subject, but for capitals, empty levels, or dots in place of slashes.
 // One wrong letter is no such slip, because it also tells line2 from line1.
 func NearlyIn(set subject.Set, subj string) bool {
+	lenient := subject.Set{Subjects: allPlain(set.Subjects), Except: allPlain(set.Except), SkipsInternal: set.SkipsInternal}
 	meant := plain(subj)
-	matches := func(pattern string) bool { return subject.Matches(plain(pattern), meant) }
-	return !subject.In(set, subj) && slices.ContainsFunc(set.Subjects, matches) && !slices.ContainsFunc(set.Except, matches)
+	return meant != "" && !subject.In(set, subj) && subject.In(lenient, meant)
+}
+
+func allPlain(patterns []string) (list []string) {
+	for _, pattern := range patterns {
+		list = append(list, plain(pattern))
+	}
+	return list
 }
 
 // plain removes those slips from a subject. It has "//" for a topic's dot, and "/" for an empty level.

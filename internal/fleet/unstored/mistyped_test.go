@@ -31,3 +31,9 @@ func TestNearlyIn(t *testing.T) {
 		}
 	}
 }
+
+func TestSkippedSubjectIsNoSlip(t *testing.T) {
+	if NearlyIn(subject.Set{Subjects: []string{">"}, SkipsInternal: true}, "_private.a") {
+		t.Error("an export of all topics misses one that it skips")
+	}
+}
