@@ -120,7 +120,7 @@ func open(o Options, begin func(*Engine) error) (_ *Engine, err error) {
 func newEngine(o Options) *Engine {
 	o = o.withDefaults()
 	res := &resources{
-		o: o, log: o.Log, dir: layout.Dir{FS: o.FS, Root: o.Dir},
+		o: o, log: o.Log, started: time.Now(), dir: layout.Dir{FS: o.FS, Root: o.Dir},
 		life: lifecycle.New(o.OnFail), housekeeping: lifecycle.NewSignal(), trimming: lifecycle.NewSignal(),
 		accounts: tenant.NewRegistry(o.Account, o.Log), catalog: catalog.New(), watchers: newWatchers(),
 	}

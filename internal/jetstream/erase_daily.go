@@ -118,7 +118,7 @@ func (s *Stream) GoneBefore() time.Time {
 	if had == (erasure.Receipt{}) && pending != nil { // the log may have the messages of a deleted namesake
 		return time.Time{}
 	}
-	return had.GoneBefore(&st, time.Now())
+	return had.GoneBefore(&st, s.env.started, time.Now())
 }
 
 // Quarantined returns a directory with damaged files that may contain the stream's messages, or "".

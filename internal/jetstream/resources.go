@@ -30,6 +30,7 @@ import (
 // resources are the services that all of the engine's components share. Each does its own locking,
 // and no field changes after recovery.
 type resources struct {
+	started       time.Time
 	o             Options
 	log           *slog.Logger
 	dir           layout.Dir

@@ -1,6 +1,7 @@
 package erase
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -50,7 +51,7 @@ func TestJudgeCopies(t *testing.T) {
 	} {
 		table := Table{Account: accounts.Global, Feeders: []string{"SALES", "NORTH"}}
 		table.Edges = []sink.EdgeCopies{{}, {Edge: "york", Latest: sold, Stored: stored}}
-		got := JudgeCopies(&table, c.edges, now)
+		got := JudgeCopies(&table, time.Time{}, c.edges, now)
 		if len(got) != 1 || got[0].State != c.want || !got[0].Due.Equal(c.due) {
 			t.Errorf("%s: got %+v, want %s by %v", name, got, c.want, c.due)
 		}
@@ -65,5 +66,23 @@ func TestImporters(t *testing.T) {
 	got := Importers(&Table{Account: accounts.Global, Feeders: []string{"SALES", "NORTH"}}, edges)
 	if len(got) != 1 || got[0] != "the edges that import NORTH" {
 		t.Errorf("got %q", got)
+	}
+}
+
+func TestEachExporterMustReport(t *testing.T) {
+	changed := time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
+	shop := func(name, to string, goneBefore time.Time) fleet.Edge {
+		report := fleet.ExportReport{To: to, Remains: &fleet.Remains{GoneBefore: goneBefore}}
+		return fleet.Edge{Name: name, Exports: []fleet.Export{{ExportReport: report}}}
+	}
+	site := shop("north", "SALES", changed.Add(-time.Hour))
+	site.Site = true
+	edges := []fleet.Edge{shop("bath", "SALES", changed.Add(time.Second)), shop("ely", "STOCK", time.Time{}), shop("york", "SALES", changed), site}
+	var got []string
+	for _, c := range JudgeCopies(&Table{Account: accounts.Global, Feeders: []string{"SALES"}}, changed, edges, changed) {
+		got = append(got, c.Edge+" "+string(c.State))
+	}
+	if want := []string{"north expiring", "york expiring", "bath gone"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -20,7 +20,7 @@ WITH RECURSIVE parts AS (
 SELECT json_build_object(
 	'plain', t.relkind IN ('r', 'p'),
 	'recent', current_setting('server_version_num')::int >= 140000,
-	'function', f.oid IS NOT NULL,
+	'function', strpos(f.prosrc, $3) > 0,
 	'columns', (SELECT json_object_agg(attname, format_type(atttypid, atttypmod)) FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped),
 	'triggers', (SELECT count(*) FROM pg_trigger WHERE tgrelid = t.oid AND tgfoid = f.oid AND tgname IN ('` + updateTrigger + `', '` + deleteTrigger + `')
 		AND tgargs = convert_to($2, getdatabaseencoding()) || decode('00', 'hex')),
@@ -38,7 +38,7 @@ WHERE t.oid = to_regclass($1)`
 type recordsState struct {
 	Plain    bool        // the sink's table is no view, and not foreign
 	Recent   bool        // the server can replace triggers
-	Function bool        // it exists
+	Function bool        // it exists, and names the table of changes by the present name of its schema
 	Columns  columnTypes // of the table of changes, or nil
 	Triggers int         // those that call the function with the table's present name
 	Disabled bool        // one of them is, perhaps only in a partition
@@ -52,7 +52,7 @@ type recordsState struct {
 
 func (s *recordsState) hasTriggers() bool { return s.Triggers == 2 }
 
-func (s *recordsState) complete() bool { return s.Columns != nil && s.hasTriggers() }
+func (s *recordsState) complete() bool { return s.Columns != nil && s.Function && s.hasTriggers() }
 
 // binding reports whether the sink must read the records. If it may not, although its own table has written them,
 // the rows must wait, or they could undo a change.

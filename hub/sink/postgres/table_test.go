@@ -73,6 +73,8 @@ func TestServer(t *testing.T) {
 		{"erasure", testErasure},
 		{"erasure after unrecorded changes", testErasureAfterUnrecordedChanges},
 		{"erasure with narrow rights", testErasureWithNarrowRights},
+		{"search", testSearch},
+		{"renamed schema", testRenamedSchema},
 		{"schemas", testSchemas},
 		{"hang", testHang},
 		{"repairs", testRepairs},

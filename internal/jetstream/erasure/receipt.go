@@ -33,16 +33,16 @@ func ReceiptFor(st *storage.State) Receipt {
 func (r Receipt) Covers(due Receipt) bool { return r.Removed == due.Removed }
 
 // GoneBefore returns the time before which no message of a stream in the state st is left in any
-// file. It is zero if that is unknown.
-func (r Receipt) GoneBefore(st *storage.State, now time.Time) time.Time {
+// file. It is zero if that is unknown. started is when the server did.
+func (r Receipt) GoneBefore(st *storage.State, started, now time.Time) time.Time {
 	due := ReceiptFor(st)
 	before := due.Before
 	switch {
 	case !r.Covers(due):
 		before = min(before, r.Before)
-	case st.Msgs == 0: // an idle stream must not hold back a site's answer; whole days keep reports rare
+	case st.Msgs == 0: // an idle stream must not hold back a site's answer; days and starts keep reports rare
 		nextMicrosecond := time.Unix(0, before).Truncate(time.Microsecond).Add(time.Microsecond) // a sink's table knows no finer time
-		before = max(nextMicrosecond.UnixNano(), now.Truncate(Every).UnixNano())
+		before = max(nextMicrosecond.UnixNano(), now.Truncate(Every).UnixNano(), min(started.UnixNano(), now.UnixNano()))
 	}
 	if before <= 0 {
 		return time.Time{}

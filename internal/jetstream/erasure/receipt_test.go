@@ -30,8 +30,19 @@ func TestGoneBefore(t *testing.T) {
 		if err := saved.Decode(c.receipt.Encode()); err != nil {
 			t.Fatal(err)
 		}
-		if got := saved.GoneBefore(&c.state, now); got.IsZero() != (c.want == 0) || !got.IsZero() && got.UnixNano() != c.want {
+		if got := saved.GoneBefore(&c.state, time.Unix(0, 9*day), now); got.IsZero() != (c.want == 0) || !got.IsZero() && got.UnixNano() != c.want {
 			t.Errorf("%s: got %v, want %d ns", name, got, c.want)
+		}
+	}
+}
+
+func TestEmptyStreamVouchesUpToItsStart(t *testing.T) {
+	empty := storage.State{First: 11, Last: 10, LastTime: 900}
+	now := time.Unix(0, int64(10*Every+time.Hour))
+	earlier, later := now.Add(-time.Minute), now.Add(time.Minute)
+	for started, want := range map[time.Time]time.Time{earlier: earlier, later: now} {
+		if got := ReceiptFor(&empty).GoneBefore(&empty, started, now); !got.Equal(want) {
+			t.Errorf("after a start at %v: got %v", started, got)
 		}
 	}
 }
