@@ -37,15 +37,18 @@ func (c *client) serveHTTP(set *settings, h *websocket.Handshake) {
 		defer s.mu.Unlock()
 		s.endUpgradeLocked(c)
 	}
+	forwardedFor := h.ForwardedFor // h has the whole head, which a refused request must not keep
 	connect := func() net.Conn {
 		endUpgrade()
 		theirs, ours := net.Pipe()
-		s.accept(&httpPipe{pipe{ours}, c, h.ForwardedFor}, ConnWebSocket) // a refusal closes the pipe
+		s.accept(&httpPipe{pipe{ours}, c, forwardedFor}, ConnWebSocket) // a refusal closes the pipe
 		return theirs
 	}
 	cookies := o.loginIn(h.Cookies)
 	httpapi.Serve(c.conn, h.Plain, &httpapi.Options{
 		Connect:     connect,
+		Input:       h.Input,
+		Bodies:      &s.httpBodies,
 		Cookies:     httpapi.Login{User: cookies.User, Password: cookies.Pass, Token: cookies.Token, JWT: cookies.JWT},
 		MaxPayload:  set.MaxPayload,
 		BodyTimeout: o.HandshakeTimeout,

@@ -142,3 +142,16 @@ func TestHTTPIsOffByDefault(t *testing.T) {
 	_, err := dialWebSocket(t, s)
 	check(t, err)
 }
+
+func TestHTTPFromAnApp(t *testing.T) {
+	const app, headers = "capacitor://localhost", "nats-msg-id,traceparent"
+	origin, _ := websocket.ParseOrigin(app)
+	s := run(t, Options{WebSocket: webSocketPort(WebSocketOptions{Upgrade: websocket.Options{Plain: true, Origins: []websocket.Origin{origin}}})})
+	acknowledging(t, s)
+	_, header := post(t, s, http.MethodOptions, nil, "Origin", app, "Access-Control-Request-Headers", headers)
+	same(t, "the allowed headers", header.Get("Access-Control-Allow-Headers"), headers)
+	for origin, want := range map[string]int{app: http.StatusOK, "ionic://localhost": http.StatusForbidden} {
+		status, _ := post(t, s, http.MethodPost, nil, "Origin", origin)
+		same(t, origin, status, want)
+	}
+}

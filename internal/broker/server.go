@@ -26,6 +26,7 @@ import (
 	"petiole/internal/access/pending"
 	"petiole/internal/access/secret"
 	"petiole/internal/broker/sender"
+	"petiole/internal/protocol/httpapi"
 	"petiole/internal/protocol/websocket"
 	"petiole/internal/protocol/wire"
 	"petiole/internal/retry"
@@ -66,16 +67,17 @@ type Server struct {
 
 	awaitInterest atomic.Pointer[func(done <-chan struct{})] // see PaceInterest
 
-	mu        sync.Mutex
-	ports     map[string]net.Listener // by connection type; kept after they are closed
-	closed    bool
-	lame      bool // lame duck mode: no more clients are accepted
-	clients   map[uint64]*client
-	refused   map[uint64]*client // connections beyond MaxConn that are being sent their error; they do not count towards MaxConn
-	upgrading map[*client]func() // WebSocket connections before their upgrade, each with its removal from upgrades
-	upgrades  *pending.Set
-	swept     time.Time      // when evictSilent last scanned the connections
-	serving   sync.WaitGroup // counts the goroutines of the accept loop and of the clients
+	mu         sync.Mutex
+	ports      map[string]net.Listener // by connection type; kept after they are closed
+	closed     bool
+	lame       bool // lame duck mode: no more clients are accepted
+	clients    map[uint64]*client
+	refused    map[uint64]*client // connections beyond MaxConn that are being sent their error; they do not count towards MaxConn
+	upgrading  map[*client]func() // WebSocket connections before their upgrade, each with its removal from upgrades
+	httpBodies httpapi.Budget
+	upgrades   *pending.Set
+	swept      time.Time      // when evictSilent last scanned the connections
+	serving    sync.WaitGroup // counts the goroutines of the accept loop and of the clients
 
 	accMu    sync.Mutex
 	accounts map[string]*Account

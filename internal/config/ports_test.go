@@ -57,7 +57,7 @@ func TestPortMistakes(t *testing.T) {
 		"websocket { port: 80 }":                    "websocket requires TLS configuration",
 		"websocket { no_tls: true }":                "has no effect without a port",
 		ws + "origin: app.example }":                `bad value "app.example"`,
-		ws + `origin: "ftp://app.example" }`:        "bad value",
+		ws + `origin: "app.example" }`:              "bad value",
 		ws + "headers { Sec-WebSocket-Accept: x }}": "the handshake needs this header",
 		ws + `headers { X: "a\r\nb" }}`:             "one line of text",
 		ws + "jwt_cookie: jwt }":                    "needs an operator",

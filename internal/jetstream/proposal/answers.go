@@ -29,7 +29,7 @@ func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 	switch tag := tag.(type) {
 	case *Publish:
 		if len(tag.Reply) > 0 {
-			a.scratch = acc.WithDomain(AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result))
+			a.scratch = acc.WithDomain(AppendAck(a.scratch[:0], res.Replica.ID.Name, tag.Reply, &res.Result))
 			a.Replies.To(acc).PublishBytes(tag.Reply, nil, nil, a.scratch)
 		}
 	case *batch.Message:

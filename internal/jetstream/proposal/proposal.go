@@ -5,6 +5,7 @@
 package proposal
 
 import (
+	"bytes"
 	"sync"
 
 	"petiole/internal/jetstream/api"
@@ -16,6 +17,7 @@ import (
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
 
@@ -49,11 +51,16 @@ func NewPublish(a *tenant.Account, reply []byte) *Publish {
 	return p
 }
 
+var errReusedID = &api.Error{Code: 409, Description: "its ID belongs to another payload; send it again with a new ID"}
+
 // AppendAck appends to dst the PubAck, or the error, with which the named stream responds to a
-// publish.
-func AppendAck(dst []byte, name string, r *stream.Result) []byte {
+// publish that has the given reply subject.
+func AppendAck(dst []byte, name string, reply []byte, r *stream.Result) []byte {
 	if r.Refused != nil {
 		return api.AppendPubErr(dst, name, r.Refused)
+	}
+	if r.Differs && bytes.HasSuffix(reply, []byte(wire.StrictReply)) {
+		return api.AppendPubErr(dst, name, errReusedID)
 	}
 	dst = api.AppendPubAck(dst, name, r.Seq, r.Duplicate)
 	if r.Total != "" {

@@ -288,12 +288,14 @@ func (in *Intake) answerDuplicate(subj, reply, header, data []byte) bool {
 	}
 	in.r.Lock()
 	seq, ok := in.r.Machine.Known(string(subj), header, data, in.ages.steady(in.env.Clock.Now()))
+	res := stream.Result{Seq: seq, Duplicate: true}
 	if ok {
+		res.Differs = in.r.Machine.Reuses(string(subj), header, data)
 		in.r.RepeatedLocked(string(subj), header, data)
 	}
 	in.r.Unlock()
 	if ok && len(reply) > 0 {
-		in.acc.PublishBytes(reply, nil, nil, in.acc.WithDomain(api.AppendPubAck(nil, in.r.ID.Name, seq, true)))
+		in.acc.PublishBytes(reply, nil, nil, in.acc.WithDomain(proposal.AppendAck(nil, in.r.ID.Name, reply, &res)))
 	}
 	return ok
 }
@@ -408,7 +410,7 @@ func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, b
 		in.republisher.send(in.pub, &r)
 	}
 	if len(reply) > 0 {
-		in.scratch = in.acc.WithDomain(proposal.AppendAck(in.scratch[:0], in.r.ID.Name, &r))
+		in.scratch = in.acc.WithDomain(proposal.AppendAck(in.scratch[:0], in.r.ID.Name, reply, &r))
 		in.pub.PublishBytes(reply, nil, nil, in.scratch)
 	}
 	in.pub.Flush()

@@ -57,7 +57,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 		}
 	}
 	if len(m.Reply) > 0 && !in.r.Config().NoAck {
-		in.acc.PublishBytes(m.Reply, nil, nil, in.acc.WithDomain(proposal.AppendAck(nil, in.r.ID.Name, &res)))
+		in.acc.PublishBytes(m.Reply, nil, nil, in.acc.WithDomain(proposal.AppendAck(nil, in.r.ID.Name, m.Reply, &res)))
 	}
 }
 

@@ -37,6 +37,7 @@ type Result struct {
 	Kind      command.Kind
 	Seq       uint64     // Publish: sequence of the stored message, or of a duplicate's original
 	Duplicate bool       // Publish: the message ID is in the duplicate window; Produced: the message is a repeat, and Seq is 0
+	Differs   bool       // Publish: the duplicate has another payload than its original
 	ReusedID  bool       // Publish, Batch: a stored message has taken the ID of an old one with another payload
 	Refused   *api.Error // the command was refused; nothing changed
 	Total     string     // Publish: the new total of a counter

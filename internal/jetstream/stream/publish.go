@@ -277,6 +277,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		switch {
 		case b == nil && known:
 			r.Seq, r.Duplicate = seq, true
+			r.Differs = m.differs(h.msgID, content{p.cmd.Subject, p.cmd.Data})
 			return nil
 		case b != nil:
 			if _, twice := b.ids[h.msgID]; twice || known {

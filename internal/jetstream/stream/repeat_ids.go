@@ -68,8 +68,12 @@ func (m *Machine) repeated(id string, c content, steady int64) (seq uint64, know
 
 // Reuses reports whether the stream knows the ID in header from a message with another payload.
 func (m *Machine) Reuses(subj string, header, data []byte) bool {
-	i, ok := m.ids.index(dedupID(parseHeaders(header).msgID))
-	return ok && !m.cfg.AllowMsgCounter && m.otherPayload(&m.ids.queue[i], content{subj, data})
+	return m.differs(parseHeaders(header).msgID, content{subj, data})
+}
+
+func (m *Machine) differs(id string, c content) bool {
+	i, ok := m.ids.index(dedupID(id))
+	return ok && !m.cfg.AllowMsgCounter && m.otherPayload(&m.ids.queue[i], c)
 }
 
 // otherPayload reports whether the message of e is known to differ from c.

@@ -36,7 +36,7 @@ type serverError string
 func (e serverError) Error() string { return string(e) }
 
 func newClient(conn net.Conn) *client {
-	return &client{conn: conn, in: bufio.NewReader(conn), inbox: inboxPrefix + rand.Text()}
+	return &client{conn: conn, in: bufio.NewReader(conn), inbox: inboxPrefix + rand.Text() + wire.StrictReply}
 }
 
 func (c *client) close() {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -38,11 +39,12 @@ func tooLarge() *response {
 	return refuse(http.StatusRequestEntityTooLarge, "the message with its ID is larger than max_payload")
 }
 
-// preflight answers a browser that asks whether a page may send its request.
-func preflight(method string) *response {
+// preflight answers a browser that asks whether a page may send its request. The page's origin is trusted, and so are
+// the headers that it wants to add.
+func preflight(req *http.Request, methods string) *response {
 	r := &response{status: http.StatusNoContent, header: http.Header{}}
-	r.with("Access-Control-Allow-Methods", method)
-	r.with("Access-Control-Allow-Headers", "Authorization, Content-Type, "+idHeader)
+	r.with("Access-Control-Allow-Methods", methods)
+	r.with("Access-Control-Allow-Headers", strings.Join(req.Header.Values("Access-Control-Request-Headers"), ", "))
 	return r.with("Access-Control-Max-Age", "600")
 }
 
@@ -58,6 +60,7 @@ func (r *response) send(conn net.Conn, req *http.Request, extra map[string]strin
 			r.with(name, value)
 		}
 	}
+	r.with("Date", time.Now().UTC().Format(http.TimeFormat))
 	r.with("Cache-Control", "no-store")
 	r.with("X-Content-Type-Options", "nosniff")
 	r.with("Cross-Origin-Resource-Policy", "same-origin") // an <img> or a <script> sends no Origin

@@ -1,8 +1,10 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -31,23 +33,35 @@ type call interface {
 func route(req *http.Request, maxPayload int) (call, *response) {
 	subj, publishes := strings.CutPrefix(req.URL.Path, publishPath)
 	key, reads := strings.CutPrefix(req.URL.Path, keyPath)
-	method := http.MethodGet
+	methods, understood := []string{http.MethodGet, http.MethodHead}, ""
 	if publishes {
-		method = http.MethodPost
+		methods, understood = []string{http.MethodPost}, idHeader
 	}
-	switch {
+	allowed := strings.Join(methods, ", ")
+	switch idle := idleHeader(req.Header, understood); {
 	case !publishes && !reads:
 		return nil, refuse(http.StatusNotFound, "use POST /pub/SUBJECT or GET /kv/BUCKET/KEY")
 	case req.Method == http.MethodOptions:
-		return nil, preflight(method)
-	case req.Method != method:
-		return nil, refuse(http.StatusMethodNotAllowed, "this path takes only %s", method).with("Allow", method)
+		return nil, preflight(req, allowed)
+	case !slices.Contains(methods, req.Method):
+		return nil, refuse(http.StatusMethodNotAllowed, "this path takes only %s", allowed).with("Allow", allowed)
+	case idle != "":
+		return nil, refuse(http.StatusBadRequest, "the header %.100q has no effect here; remove it, or use a NATS client", idle)
 	case reads:
 		return routeRead(key)
-	case req.ContentLength > int64(maxPayload):
-		return nil, tooLarge()
 	}
-	return routePublish(subj, req.Header.Values(idHeader))
+	call, refusal := routePublish(subj, req.Header.Values(idHeader))
+	return call, cmp.Or(refusal, checkBodyHeaders(req, maxPayload))
+}
+
+// idleHeader returns a header of NATS other than the understood one, or "". Its sender may rely on it.
+func idleHeader(header http.Header, understood string) string {
+	for name := range header {
+		if strings.HasPrefix(name, "Nats-") && name != understood {
+			return name
+		}
+	}
+	return ""
 }
 
 func isLiteral(subj string) bool {
@@ -78,6 +92,7 @@ func (p publish) answer(reply *message) *response {
 		Seq    uint64
 		Error  *struct {
 			Code        int
+			ErrCode     int `json:"err_code"`
 			Description string
 		}
 	}
@@ -85,7 +100,7 @@ func (p publish) answer(reply *message) *response {
 	case err != nil:
 		return nil
 	case ack.Error != nil && ack.Error.Description != "":
-		return refuse(statusOfRefusal(ack.Error.Code), "the stream has refused the message: %s", ack.Error.Description)
+		return refuse(statusOfRefusal(ack.Error.Code, ack.Error.ErrCode), "the stream has refused the message: %s", ack.Error.Description)
 	case ack.Stream == "" || ack.Seq == 0:
 		return nil
 	}
@@ -93,8 +108,9 @@ func (p publish) answer(reply *message) *response {
 }
 
 // statusOfRefusal says whether the message itself is at fault, or a retry may succeed.
-func statusOfRefusal(code int) int {
-	if code == http.StatusBadRequest {
+func statusOfRefusal(code, errCode int) int {
+	reusedID := code == http.StatusConflict && errCode == 0 // the conflicts of NATS have a number, and pass
+	if code == http.StatusBadRequest || reusedID {
 		return code
 	}
 	return http.StatusServiceUnavailable

@@ -8,16 +8,15 @@
 //
 //	serve.go     the steps of a request
 //	route.go     what a request asks for, and what the reply means
+//	body.go      the body of a POST
 //	nats.go      the NATS client
 //	response.go  the HTTP response
 package httpapi
 
 import (
-	"errors"
-	"io"
+	"bufio"
 	"net"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 )
@@ -39,6 +38,8 @@ type Options struct {
 	Connect func() net.Conn
 	// Cookies is the login of a request without the header Authorization.
 	Cookies     Login
+	Input       *bufio.Reader // from which the request was read
+	Bodies      *Budget       // is shared by all requests
 	MaxPayload  int
 	BodyTimeout time.Duration     // begins after the login
 	Headers     map[string]string // are added to the response
@@ -65,7 +66,9 @@ func exchange(conn net.Conn, req *http.Request, call call, client *client, o *Op
 	if req.Method != http.MethodPost {
 		return client.request(call, nil)
 	}
-	body, refusal := readBody(conn, req, o)
+	meter := &meter{budget: o.Bodies, limit: int64(max(budgetBytes, 2*o.MaxPayload))}
+	defer meter.release()
+	body, refusal := readBody(conn, req, meter, o)
 	if refusal != nil {
 		return refusal
 	}
@@ -84,22 +87,4 @@ func loginOf(req *http.Request, cookies Login) Login {
 		return Login{Token: token, JWT: token}
 	}
 	return Login{Token: token}
-}
-
-func readBody(conn net.Conn, req *http.Request, o *Options) ([]byte, *response) {
-	if req.ProtoAtLeast(1, 1) && strings.EqualFold(req.Header.Get("Expect"), "100-continue") {
-		_ = conn.SetWriteDeadline(time.Now().Add(answerWithin))
-		_, _ = io.WriteString(conn, "HTTP/1.1 100 Continue\r\n\r\n") // if it fails, so does the read
-	}
-	_ = conn.SetReadDeadline(time.Now().Add(o.BodyTimeout))
-	body, err := io.ReadAll(io.LimitReader(req.Body, int64(o.MaxPayload)+1))
-	switch {
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, refuse(http.StatusRequestTimeout, "the body has not arrived in time (handshake_timeout is %v); send it again", o.BodyTimeout)
-	case err != nil:
-		return nil, refuse(http.StatusBadRequest, "the body is incomplete or malformed; send it again")
-	case len(body) > o.MaxPayload:
-		return nil, tooLarge()
-	}
-	return body, nil
 }

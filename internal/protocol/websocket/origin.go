@@ -12,17 +12,18 @@ import (
 	"petiole/internal/protocol/network"
 )
 
-// Origin is where a web page comes from: "scheme://host:port", in lower case and always with the port.
+// Origin is where a web page comes from: "scheme://host:port", in lower case. The port is empty only
+// if the scheme has no usual one, as for an app.
 type Origin string
 
-// ParseOrigin returns the origin of an absolute http or https URL.
+// ParseOrigin returns the origin of an absolute URL.
 func ParseOrigin(s string) (Origin, bool) {
 	u, err := url.ParseRequestURI(s)
 	if err != nil || u.Hostname() == "" {
 		return "", false
 	}
-	port, ok := map[string]string{"http": "80", "https": "443"}[u.Scheme]
-	return Origin(u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), port))), ok
+	port := map[string]string{"http": "80", "https": "443"}[u.Scheme]
+	return Origin(u.Scheme + "://" + net.JoinHostPort(strings.ToLower(u.Hostname()), cmp.Or(u.Port(), port))), true
 }
 
 // Page describes the web page that has opened a connection.

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Options control the handshake.
@@ -43,6 +44,7 @@ type Handshake struct {
 	Page         Page
 	// Plain is set for a request that asks for no upgrade. It has no answer yet, and its body is unread.
 	Plain *http.Request
+	Input *bufio.Reader // from which Plain was read
 }
 
 // RefusedError says why [Upgrade] has answered with an HTTP error.
@@ -55,8 +57,11 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("WebSocket handshake refused with status %d: %s", e.Code, e.Reason)
 }
 
-// maxRequest limits the bytes of the request. It leaves room for cookies with large JWTs.
-const maxRequest = 64 << 10
+// The limits of a request's head.
+const (
+	maxRequest = 64 << 10 // bytes; it leaves room for cookies with large JWTs
+	maxFields  = 500      // lines and cookies, each of which takes a hundred bytes or more once it is parsed
+)
 
 // Upgrade reads a client's HTTP request from conn and answers it. secure says whether conn uses TLS.
 // The caller sets the deadlines, and closes conn after an error.
@@ -69,13 +74,13 @@ func Upgrade(conn io.ReadWriter, secure bool, o *Options) (*Handshake, error) {
 	case err == nil && o.Plain && !asksForUpgrade(req):
 		refused = o.checkPlain(pageOf(req, secure))
 		if refused == nil {
-			in.unlimited = true
-			return &Handshake{Plain: req, Cookies: req.Cookies(), ForwardedFor: forwardedFor(req)}, nil
+			return &Handshake{Plain: req, Input: buffered, Cookies: req.Cookies(), ForwardedFor: forwardedFor(req)}, nil
 		}
 	case err == nil:
 		refused = o.check(req, secure)
-	case in.size >= maxRequest:
-		refused = &RefusedError{http.StatusRequestHeaderFieldsTooLarge, "the request is too large"}
+	case in.exceeded():
+		reason := fmt.Sprintf("the request is too large; its head may have %d KiB, and %d lines and cookies", maxRequest>>10, maxFields)
+		refused = &RefusedError{http.StatusRequestHeaderFieldsTooLarge, reason}
 	case in.err != nil:
 		return nil, in.err
 	default: // err quotes the input, which may hold a password
@@ -85,9 +90,7 @@ func Upgrade(conn io.ReadWriter, secure bool, o *Options) (*Handshake, error) {
 		refused = &RefusedError{http.StatusBadRequest, "the client sent data before the handshake was complete"}
 	}
 	if refused != nil {
-		text := http.StatusText(refused.Code)
-		_, _ = fmt.Fprintf(conn, "HTTP/1.1 %d %s\r\nContent-Type: text/plain; charset=utf-8\r\nSec-Websocket-Version: 13\r\n"+
-			"X-Content-Type-Options: nosniff\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s\n", refused.Code, text, len(text)+1, text)
+		refused.send(conn, req)
 		return nil, refused
 	}
 	h, response := o.accept(req)
@@ -96,22 +99,62 @@ func Upgrade(conn io.ReadWriter, secure bool, o *Options) (*Handshake, error) {
 	return h, err
 }
 
-// requestReader limits the size of the request, and remembers a failed read.
-type requestReader struct {
-	conn io.Reader
-	size int
-	err  error
-	// unlimited is set for the body of a plain request, which has a limit of its own.
-	unlimited bool
+// send answers req, which may be nil.
+func (e *RefusedError) send(conn io.Writer, req *http.Request) {
+	body := e.Reason + "\n"
+	response := http.Response{
+		StatusCode: e.Code, ProtoMajor: 1, ProtoMinor: 1, Request: req, Close: true,
+		ContentLength: int64(len(body)), Body: io.NopCloser(strings.NewReader(body)),
+		Header: http.Header{
+			"Content-Type":           {"text/plain; charset=utf-8"},
+			"Date":                   {time.Now().UTC().Format(http.TimeFormat)},
+			"Sec-Websocket-Version":  {"13"},
+			"X-Content-Type-Options": {"nosniff"},
+		},
+	}
+	out := bufio.NewWriter(conn)
+	_ = response.Write(out) // the connection ends anyway
+	_ = out.Flush()
 }
 
+// requestReader limits the head of a request, and remembers a failed read.
+type requestReader struct {
+	conn io.Reader
+	err  error
+
+	size, fields int
+	inLine       bool // the present line has more than its end
+	ended        bool // an empty line has ended the head; a body has a limit of its own
+}
+
+func (r *requestReader) exceeded() bool { return r.size > maxRequest || r.fields > maxFields }
+
 func (r *requestReader) Read(p []byte) (n int, err error) {
-	if r.size >= maxRequest && !r.unlimited {
+	if !r.exceeded() {
+		n, r.err = r.conn.Read(p)
+		r.count(p[:n])
+	}
+	if r.exceeded() {
 		return 0, errors.New("request too large")
 	}
-	n, r.err = r.conn.Read(p)
-	r.size += n
 	return n, r.err
+}
+
+func (r *requestReader) count(input []byte) {
+	for i := 0; i < len(input) && !r.ended; i++ {
+		r.size++
+		switch input[i] {
+		case '\r':
+		case '\n':
+			r.fields++
+			r.ended, r.inLine = !r.inLine, false
+		case ';':
+			r.fields++
+			r.inLine = true
+		default:
+			r.inLine = true
+		}
+	}
 }
 
 // check returns the reason to refuse a request, or nil. The statuses are those of nats-server.

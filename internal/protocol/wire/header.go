@@ -177,3 +177,7 @@ func WithoutHeaders(dst, hdr []byte, drop func(key []byte) bool) []byte {
 	}
 	return append(dst, "\r\n"...)
 }
+
+// StrictReply ends the reply subject of a publisher that takes an acknowledgement as proof that its own payload is
+// stored. A stream refuses its message if the ID belongs to another payload, where others are told of a duplicate.
+const StrictReply = "$STRICT"

@@ -2,9 +2,11 @@ package logins
 
 import (
 	"bufio"
+	"compress/gzip"
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -52,6 +54,14 @@ func head(method, path, user string, headers ...string) string {
 
 func posting(path, user, id, body string) string {
 	return head("POST", path, user, "Nats-Msg-Id: "+id, fmt.Sprint("Content-Length: ", len(body))) + body
+}
+
+func compress(text string) string {
+	var out strings.Builder
+	w := gzip.NewWriter(&out)
+	_, _ = io.WriteString(w, text) // a Builder does not fail
+	_ = w.Close()
+	return out.String()
 }
 
 // webConn is a connection on which a request has begun.
@@ -110,6 +120,10 @@ func TestHTTPRequests(t *testing.T) {
 		time.Sleep(settle)
 		const chunked = "Transfer-Encoding: chunked"
 		large := strings.Repeat("x", 4097)
+		sending := func(id, header, body string) string {
+			return head("POST", "/pub/pos.sale", "till", "Nats-Msg-Id: "+id, header, fmt.Sprint("Content-Length: ", len(body))) + body
+		}
+		const gzipped, latin = "Content-Encoding: gzip", "Content-Type: text/plain; charset=ISO-8859-1"
 		for _, c := range []struct {
 			request string
 			status  int
@@ -119,6 +133,25 @@ func TestHTTPRequests(t *testing.T) {
 			{posting("/pub/pos.sale", "till", "1", "one"), 200, `"duplicate":true`},
 			{posting("/pub/pos.sale?x=y", "till", "2", "two\r\nPUB x 0\r\n"), 200, `"seq":2}`},
 			{head("POST", "/pub/pos.sale", "till", "Nats-Msg-Id: 3", chunked) + "2\r\nth\r\n3\r\nree\r\n0\r\n\r\n", 200, `"seq":3}`},
+			{sending("gzip", gzipped, compress("four")), 200, `"seq":4}`},
+			{sending("ascii", latin, "five"), 200, `"seq":5}`},
+			{sending("utf", "Content-Type: application/json;charset=UTF-8", "é") + "\r\n", 200, `"seq":6}`},
+			{posting("/pub/pos.sale", "till", "1", "other"), 409, "with a new ID"},
+			{sending("4", gzipped, "plain"), 400, "malformed"},
+			{sending("4", gzipped, compress("cut")[:20]), 400, "malformed"},
+			{sending("4", gzipped, compress("")), 400, "empty"},
+			{sending("4", gzipped, compress(strings.Repeat(large, 100))), 413, "max_payload"},
+			{sending("4", "Content-Encoding: br", "x"), 415, "gzip"},
+			{sending("4", latin, "caf\xe9"), 415, "UTF-8"},
+			{sending("4", "Content-Type: text/plain; charset=utf-16le", "a\x00"), 415, "UTF-8"},
+			{sending("4", "Nats-Expected-Stream: SALES", "x"), 400, "Nats-Expected-Stream"},
+			{posting("/pub/pos.sale", "till", "4", ""), 400, "empty"},
+			{posting("/pub/pos.sale", "till", "4", `{"item":"café"`) + "}", 400, "longer than its Content-Length"},
+			{head("POST", "/pub/pos.sale", "till", "Nats-Msg-Id: 4") + "x", 411, "Content-Length"},
+			{head("GET", "/kv/PRICES/tea", "till", slices.Repeat([]string{"A: b"}, 500)...), 431, "500 lines"},
+			{head("GET", "/kv/PRICES/tea", "till", "Cookie: "+strings.Repeat("a=b;", 500)), 431, "500 lines"},
+			{head("GET", "/kv/PRICES/tea", "till", "Origin: https://other.example"), 403, "allowed_origins"},
+
 			{head("GET", "/kv/PRICES/tea", "till"), 200, "price of tea"},
 			{head("GET", "/kv/PRICES/drinks/cola", "till"), 200, "price of drinks/cola"},
 
@@ -160,7 +193,7 @@ func TestHTTPRequests(t *testing.T) {
 				s.T.Errorf("%.40q has taken %v", c.request, took)
 			}
 		}
-		s.wantSales("one", "two\r\nPUB x 0\r\n", "three")
+		s.wantSales("one", "two\r\nPUB x 0\r\n", "three", "four", "five", "é")
 	})
 }
 
@@ -223,6 +256,22 @@ func TestSlowHTTPClients(t *testing.T) {
 		}
 		for _, c := range waiting {
 			s.expect(c, 408, "send it again")
+		}
+	})
+}
+
+func TestHTTPHead(t *testing.T) {
+	runWebShop(t, "", func(s *webShop) {
+		_, err := s.prices.PutString("tea", "2.50")
+		s.Must("put a price", err)
+		time.Sleep(settle)
+		c := s.begin(head("HEAD", "/kv/PRICES/tea", "till"))
+		defer c.Close()
+		got, _ := io.ReadAll(c.in)
+		for _, want := range []string{"200 OK", "Content-Length: 4\r\n", "Date: Sat, 01 Jan 2000"} {
+			if !strings.Contains(string(got), want) || strings.Contains(string(got), "2.50") {
+				s.T.Errorf("got %q, want %q and no body", got, want)
+			}
 		}
 	})
 }
