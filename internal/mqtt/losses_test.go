@@ -1,6 +1,7 @@
 package mqtt_test
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -158,6 +159,23 @@ func TestFiltersOfASessionAreBounded(t *testing.T) {
 		c.Unsubscribe(filters[0].Filter)
 		w.subscribe(c, filters[65].Filter, 0)
 	})
+}
+
+func TestFiltersOfACleanSessionAreBounded(t *testing.T) {
+	for padding, fit := range map[int]int{0: 100_000, 3990: 2097} {
+		inWorld(t, func(w *world) {
+			c := w.dial(mqtttest.Connect{ClientID: "c"}, false)
+			var filters []mqtttest.Filter
+			for i := range fit + 1 {
+				filters = append(filters, mqtttest.Filter{Filter: fmt.Sprintf("t/%08d%s", i, strings.Repeat("x", padding))})
+			}
+			var results []packet.Reason
+			for part := range slices.Chunk(filters, 200) {
+				results = append(results, c.SubscribeAll(nil, part...)...)
+			}
+			w.equal("the first refusal", slices.Index(results, packet.QuotaExceeded), fit)
+		})
+	}
 }
 
 func TestUnsentMessagesAreALossIfTheServerEndsTheSession(t *testing.T) {

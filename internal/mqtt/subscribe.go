@@ -3,6 +3,7 @@ package mqtt
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"petiole/internal/broker"
@@ -120,18 +121,41 @@ func (c *conn) settle() {
 }
 
 var (
-	errReserved    = errors.New("the topic is reserved for the server")
-	errLongFilter  = errors.New("the filter is longer than max_control_line")
-	errManyFilters = errors.New("the session's filters exceed a 64th of max_queue_store; use wildcards, or raise it")
+	errReserved     = errors.New("the topic is reserved for the server")
+	errLongFilter   = errors.New("the filter is longer than max_control_line")
+	errLargeSession = errors.New("the session's filters exceed a 64th of max_queue_store; use wildcards, or raise it")
+	errManyFilters  = fmt.Errorf("the client has %d filters, or %d MiB of them; use wildcards, or set max_subscriptions", maxFilters, maxFilterTotal>>20)
 )
 
 // maxFilterBytes limits the filters of a persistent session. They outlive the connection, take many times their size
 // in memory, and are saved whole at each change.
 func (s *Server) maxFilterBytes() int { return int(min(max(s.maxQueue.Load()/64, 256<<10), 1<<30)) }
 
+// A filter takes about a kilobyte of memory, and a long one more. These limits hold unless max_subscriptions is set.
+const (
+	maxFilters     = 100_000
+	maxFilterTotal = 8 << 20 // bytes
+)
+
+// checkRoom returns an error if the client may have no further filter such as text. A resumed session keeps what it has.
+func (c *conn) checkRoom(text string) error {
+	most, total := c.client.MaxSubscriptions(), c.filterBytes+len(text)
+	switch {
+	case most != 0 && len(c.subs) >= most:
+		return wire.ErrMaxSubs
+	case !c.accepted:
+		return nil
+	case c.persistent && total > c.srv.maxFilterBytes():
+		return errLargeSession
+	case most == 0 && !c.persistent && (len(c.subs) >= maxFilters || total > maxFilterTotal):
+		return errManyFilters
+	}
+	return nil
+}
+
 func subackReason(err error) packet.Reason {
 	switch {
-	case errors.Is(err, wire.ErrMaxSubs), errors.Is(err, errManyFilters):
+	case errors.Is(err, wire.ErrMaxSubs), errors.Is(err, errLargeSession), errors.Is(err, errManyFilters):
 		return packet.QuotaExceeded
 	case errors.Is(err, errReserved), errors.Is(err, broker.ErrSubscriptionDenied):
 		return packet.NotAuthorized
@@ -155,11 +179,8 @@ func (c *conn) subscribe(text string, options packet.Options, id uint32, stored 
 	}
 	sub := c.subs[text]
 	if sub == nil {
-		if most := c.client.MaxSubscriptions(); most != 0 && len(c.subs) >= most {
-			return nil, wire.ErrMaxSubs
-		}
-		if c.accepted && c.persistent && c.filterBytes+len(text) > c.srv.maxFilterBytes() {
-			return nil, errManyFilters
+		if err := c.checkRoom(text); err != nil {
+			return nil, err
 		}
 		sub = &subscription{text: text, filter: f}
 	}
