@@ -38,6 +38,8 @@ type scanner struct {
 	scopes   []*node  // the open blocks
 	from     []string // the chain of files that has included this one
 	includes []included
+	depth    int // of the present value
+	tooDeep  int // the line of a value beyond maxDepth, at which the scan has ended
 
 	counted, lines int // text[:counted] has that many line breaks
 }
@@ -141,6 +143,12 @@ func (s *scanner) include(at *node) []*node {
 }
 
 func (s *scanner) value(n *node) {
+	s.depth++
+	defer func() { s.depth-- }()
+	if s.depth > maxDepth {
+		s.tooDeep, s.pos = n.line, len(s.text)
+		return
+	}
 	switch s.text[s.pos] {
 	case '{':
 		s.pos++

@@ -13,6 +13,7 @@ const (
 	maxValues     = 5_000_000 // with each variable written out
 	bytesPerValue = 100       // a longer text counts as several values
 	maxIncludes   = 10_000
+	maxDepth      = 100 // of blocks and lists inside each other
 )
 
 // parseText parses a text that includes no files.

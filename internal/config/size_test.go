@@ -45,3 +45,23 @@ func TestIncludesThatDouble(t *testing.T) {
 		t.Errorf("located %+v", c)
 	}
 }
+
+func TestFleetFileBeyondItsLimits(t *testing.T) {
+	var subjects []string
+	for i := range 20_000 {
+		subjects = append(subjects, fmt.Sprintf(`"pos.s%d.>"`, i))
+	}
+	for want, text := range map[string]string{
+		"over 100 blocks and lists": "groups: " + strings.Repeat("[", 1_000_000),
+		"inside each other":         "groups: " + strings.Repeat("{a:", 500_000),
+		"more than 2500 items":      `groups: [{ edges: ["*"], exports: [{ to: SALES, subjects: [` + strings.Join(subjects, ",") + "] }] }]",
+	} {
+		path := filepath.Join(t.TempDir(), "fleet.conf")
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := LoadFleet(path); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %.300v, want %q", err, want)
+		}
+	}
+}

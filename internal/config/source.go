@@ -68,7 +68,7 @@ func emptyProblem(path string) *Problem {
 // sourceChecker follows the includes of one configuration.
 type sourceChecker struct{ followed int }
 
-// check checks a file and its includes for UTF-16, empty files, byte-order marks and include
+// check checks a file and its includes for UTF-16, empty files, byte-order marks, depth and include
 // cycles. The parameter from lists the chain of files that included this one.
 func (c *sourceChecker) check(path string, text []byte, from []string) *Problem {
 	switch {
@@ -82,7 +82,11 @@ func (c *sourceChecker) check(path string, text []byte, from []string) *Problem 
 		return bomProblem(path)
 	}
 	from = append(from, filepath.Clean(path))
-	for _, in := range includes(text) {
+	s := skim(text)
+	if s.tooDeep > 0 {
+		return &Problem{File: path, Line: s.tooDeep, What: fmt.Sprintf("over %d blocks and lists lie inside each other", maxDepth), Remedy: "close the brackets"}
+	}
+	for _, in := range s.includes {
 		next := includedPath(path, in.name)
 		if i := slices.Index(from, next); i >= 0 {
 			p := &Problem{File: path, Line: in.line, Key: "include", What: "the file includes itself", Remedy: "remove it"}
@@ -136,10 +140,13 @@ type included struct {
 }
 
 // includes lists the include directives in a text.
-func includes(text []byte) []included {
+func includes(text []byte) []included { return skim(text).includes }
+
+// skim scans a text without following its includes.
+func skim(text []byte) *scanner {
 	s := &scanner{text: string(text)}
 	s.block(&node{}, true)
-	return s.includes
+	return s
 }
 
 // includeLine returns the line of the file that includes name, or 0.
