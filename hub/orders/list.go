@@ -96,8 +96,18 @@ func (t *term) list(ctx context.Context, text string) (l Listing, _ error) {
 	if _, err := t.catchUp(ctx); err != nil {
 		return l, err
 	}
-	rows, err := t.openRows(func(e *entry, m *storage.Message) bool {
-		return !e.closed && (text == "" || q.matches(m.Seq, m.Subject, order.TextOf(m.Data)))
+	open := map[order.ID]bool{} // if there is a text; such an order may have receipts too
+	err := t.eachOrder(func(e *entry, m *storage.Message, row func() Row) {
+		if e.closed || text != "" && !q.matches(m.Seq, m.Subject, order.TextOf(m.Data)) {
+			return
+		}
+		if text != "" {
+			open[e.ID] = true
+		}
+		l.Orders = append(l.Orders, row())
+		if len(l.Orders) >= 2*MaxRows {
+			l.trim()
+		}
 	})
 	if err != nil {
 		return l, err
@@ -107,15 +117,20 @@ func (t *term) list(ctx context.Context, text string) (l Listing, _ error) {
 		if err != nil {
 			return l, err
 		}
-		rows, l.Cut = append(rows, t.closedRows(f.Records, rows)...), f.Cut
+		l.Orders = append(l.Orders, t.closedRows(f.Records, open)...)
+		l.Cut = l.Cut || f.Cut
 	}
-	if len(rows) > MaxRows {
-		slices.SortFunc(rows, failingThenNewest)
-		rows, l.Cut = rows[:MaxRows], true
-	}
-	slices.SortFunc(rows, oldestFirst)
-	l.Orders = rows
+	l.trim()
+	slices.SortFunc(l.Orders, oldestFirst)
 	return l, nil
+}
+
+// trim keeps the [MaxRows] orders that matter most.
+func (l *Listing) trim() {
+	if len(l.Orders) > MaxRows {
+		slices.SortFunc(l.Orders, failingThenNewest)
+		l.Orders, l.Cut = l.Orders[:MaxRows], true
+	}
 }
 
 func oldestFirst(a, b Row) int {
@@ -132,19 +147,28 @@ func failingThenNewest(a, b Row) int {
 	return 1
 }
 
-// openRows returns a row for each order of the stream that keep selects, oldest first. keep may use the book.
-func (t *term) openRows(keep func(*entry, *storage.Message) bool) (rows []Row, _ error) {
-	now, linkOf := t.o.Now(), t.links()
-	linkOf("") // asks other nodes, which must not happen under the book's lock
-	err := t.scanBook(func(b *book, e *entry, m *storage.Message) {
-		if keep(e, m) {
-			path := b.path(e.Subject)
-			row := t.row(e.ID, e.Subject, order.TextOf(m.Data), e.judge(path, now, linkOf))
-			row.Due = path.Deadline(e.Order)
-			rows = append(rows, row)
+// firstRows returns a row for each of the oldest orders that keep selects, up to most. keep may use the book.
+func (t *term) firstRows(most int, keep func(*entry) bool) (rows []Row, _ error) {
+	err := t.eachOrder(func(e *entry, _ *storage.Message, row func() Row) {
+		if len(rows) < most && keep(e) {
+			rows = append(rows, row())
 		}
 	})
 	return rows, err
+}
+
+// eachOrder calls fn under the book's lock for each order of the stream, oldest first. fn may ask for its row.
+func (t *term) eachOrder(fn func(e *entry, m *storage.Message, row func() Row)) error {
+	now, linkOf := t.o.Now(), t.links()
+	linkOf("") // asks other nodes, which must not happen under the book's lock
+	return t.scanBook(func(b *book, e *entry, m *storage.Message) {
+		fn(e, m, func() Row {
+			path := b.path(e.Subject)
+			row := t.row(e.ID, e.Subject, order.TextOf(m.Data), e.judge(path, now, linkOf))
+			row.Due = path.Deadline(e.Order)
+			return row
+		})
+	})
 }
 
 // scanBook calls fn under the book's lock for each order of the stream, oldest first.
@@ -174,15 +198,11 @@ func (t *term) row(id order.ID, subj, text string, v order.Verdict) Row {
 }
 
 // closedRows returns a row for each order that has receipts among the records, unless it is among the open ones.
-func (t *term) closedRows(records []record, open []Row) (rows []Row) {
+func (t *term) closedRows(records []record, isOpen map[order.ID]bool) (rows []Row) {
 	receipts := map[orderKey][]order.Receipt{}
 	for i := range records {
 		r := &records[i]
 		receipts[r.key()] = append(receipts[r.key()], r.attributed())
-	}
-	isOpen := map[order.ID]bool{}
-	for _, r := range open {
-		isOpen[r.id()] = true
 	}
 	for key, list := range receipts {
 		if !isOpen[key.ID] {

@@ -23,7 +23,7 @@ func (t *term) passVerdicts(ctx context.Context) error {
 	}
 	t.judged = time.Now()
 	linkOf := t.links()
-	linkOf("") // see openRows
+	linkOf("") // see eachOrder
 	var refusals []record
 	err := t.scanBook(func(b *book, e *entry, m *storage.Message) {
 		if e.closed || e.failure != nil {
