@@ -202,3 +202,24 @@ func TestConfinedPortNamesItsFormerClients(t *testing.T) {
 		}
 	})
 }
+
+// The batches of a backlog arrive faster than the hub applies them.
+func TestBacklogStopsAtTheHubsLimit(t *testing.T) {
+	const limit, batch = 1 << 20, 128 << 10
+	runGuardedPlant(t, "", plantExport("SALES", ""), func(p *guardedPlant) {
+		p.hub.Configure("", fmt.Sprint("max_file: ", limit))
+		p.Must("reload", p.hub.Reload())
+		p.Cut(p.edge, p.hub)
+		p.measure(600, strings.Repeat("x", 10<<10), 0)
+		p.Net.Heal()
+		time.Sleep(5 * time.Minute)
+		info, err := p.office.StreamInfo("SALES")
+		p.Must("look at the stream", err)
+		if stored := info.State.Bytes; stored > limit+batch || stored < limit-batch {
+			p.T.Errorf("the hub stores %d bytes", stored)
+		}
+		p.hub.Configure("", "max_file: 1GB")
+		p.Must("reload", p.hub.Reload())
+		p.awaitStored("SALES", 600)
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
+	"petiole/storage"
 )
 
 var ingestPool = sync.Pool{New: func() any { return new([]byte) }}
@@ -18,7 +19,16 @@ var ingestPool = sync.Pool{New: func() any { return new([]byte) }}
 // also works after the service has closed: the record then goes to the offline or rebuilt stream.
 func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) {
 	edge := b.Edge
+	size := storedSize(b)
+	ahead := in.acc.Arriving.Add(size) - size
+	applied := sync.OnceFunc(func() { in.acc.Arriving.Add(-size) })
+	answer := done
+	done = func(pos command.Position, err error) {
+		applied()
+		answer(pos, err)
+	}
 	finish := func(r proposal.Result) {
+		applied()
 		in.logLeftOut("edge", edge, r.LeftOut)
 		var pos command.Position
 		if r.Position != nil {
@@ -37,7 +47,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 		r.Replica.Durable.After(func() { done(pos, err) })
 	}
 	in.awaitRepublished()
-	if refused := in.checkIngestSpace(); refused != nil {
+	if refused := in.checkIngestSpace(int(ahead)); refused != nil {
 		done(command.Position{}, refused)
 		return
 	}
@@ -69,12 +79,23 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 // the only record of silent edges and their losses, so a full hub must not stop writing them.
 const edgesReserve = 64 << 20
 
-// checkIngestSpace is checkSpace for a batch. The list of edges gets batches only from the hub itself.
-func (in *Intake) checkIngestSpace() *api.Error {
+// storedSize returns about how many bytes a batch adds to its stream.
+func storedSize(b *command.Ingest) (size int64) {
+	each := int64((&storage.Message{}).Size()) + int64(b.Annotation.Growth())
+	for i := range b.Msgs {
+		m := &b.Msgs[i]
+		size += each + int64(len(m.Subject)+len(m.Header)+len(m.Data))
+	}
+	return size
+}
+
+// checkIngestSpace is checkSpace for a batch that follows ahead bytes of others, which the stream does not count yet.
+// Its own size is left out, or a small limit would refuse it for ever. The list of edges gets batches only from the hub itself.
+func (in *Intake) checkIngestSpace(ahead int) *api.Error {
 	if api.IsFleetStream(in.r.ID.Name) && !in.r.CountsAsMemory && in.bytes() < edgesReserve {
 		return in.checkDisk(0)
 	}
-	return in.checkSpace(0)
+	return in.checkSpace(ahead)
 }
 
 // bytes returns the size of the stream's messages.

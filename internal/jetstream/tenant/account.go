@@ -33,6 +33,7 @@ type Account struct {
 	Requests, Errors atomic.Uint64
 	Inflight         atomic.Int64
 	Transfers        atomic.Int32 // backups and restores in progress
+	Arriving         atomic.Int64 // bytes of the edges' batches that are admitted, and not yet applied
 
 	quota        *Quota
 	limits       atomic.Pointer[Limits]         // nil if the account has no JetStream
