@@ -195,7 +195,7 @@ func TestReaderRefuses(t *testing.T) {
 		b = binary.BigEndian.AppendUint32(b, checksum(b, payload))
 		return append(b, payload...)
 	}
-	bomb := s2.Encode(nil, make([]byte, 1<<20))
+	bomb := s2.Encode(nil, make([]byte, 1<<20)) //nolint:staticcheck // S2 is the format of the link
 	ping := AppendPing(nil, 7)
 	flipped := bytes.Clone(ping)
 	flipped[len(flipped)-1] ^= 1
