@@ -29,7 +29,7 @@ func (p *httpPipe) CloseWrite() error {
 }
 
 // serveHTTP answers the request of h, and closes the connection. That counts among those before their upgrade
-// until its client counts towards MaxConn.
+// until its client has logged in, which bounds the heads that strangers keep in memory.
 func (c *client) serveHTTP(set *settings, h *websocket.Handshake) {
 	s, o := c.srv, set.WebSocket
 	endUpgrade := func() {
@@ -37,16 +37,15 @@ func (c *client) serveHTTP(set *settings, h *websocket.Handshake) {
 		defer s.mu.Unlock()
 		s.endUpgradeLocked(c)
 	}
-	forwardedFor := h.ForwardedFor // h has the whole head, which a refused request must not keep
 	connect := func() net.Conn {
-		endUpgrade()
 		theirs, ours := net.Pipe()
-		s.accept(&httpPipe{pipe{ours}, c, forwardedFor}, ConnWebSocket) // a refusal closes the pipe
+		s.accept(&httpPipe{pipe{ours}, c, h.ForwardedFor}, ConnWebSocket) // a refusal closes the pipe
 		return theirs
 	}
 	cookies := o.loginIn(h.Cookies)
 	httpapi.Serve(c.conn, h.Plain, &httpapi.Options{
 		Connect:     connect,
+		LoggedIn:    endUpgrade,
 		Input:       h.Input,
 		Bodies:      &s.httpBodies,
 		Cookies:     httpapi.Login{User: cookies.User, Password: cookies.Pass, Token: cookies.Token, JWT: cookies.JWT},

@@ -36,6 +36,8 @@ type Login struct {
 type Options struct {
 	// Connect returns a new NATS connection that has the address and the certificate of the HTTP client.
 	Connect func() net.Conn
+	// LoggedIn is called once that connection is admitted.
+	LoggedIn func()
 	// Cookies is the login of a request without the header Authorization.
 	Cookies     Login
 	Input       *bufio.Reader // from which the request was read
@@ -63,6 +65,7 @@ func exchange(conn net.Conn, req *http.Request, call call, client *client, o *Op
 	if refusal := client.login(loginOf(req, o.Cookies)); refusal != nil {
 		return refusal
 	}
+	o.LoggedIn()
 	if req.Method != http.MethodPost {
 		return client.request(call, nil)
 	}
