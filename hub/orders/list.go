@@ -96,12 +96,12 @@ func (t *term) list(ctx context.Context, text string) (l Listing, _ error) {
 	if _, err := t.catchUp(ctx); err != nil {
 		return l, err
 	}
-	open := map[order.ID]bool{} // if there is a text; such an order may have receipts too
+	open := map[order.ID]bool{} // the orders that may have receipts too
 	err := t.eachOrder(func(e *entry, m *storage.Message, row func() Row) {
 		if e.closed || text != "" && !q.matches(m.Seq, m.Subject, order.TextOf(m.Data)) {
 			return
 		}
-		if text != "" {
+		if e.failure != nil || e.offered {
 			open[e.ID] = true
 		}
 		l.Orders = append(l.Orders, row())
@@ -116,6 +116,9 @@ func (t *term) list(ctx context.Context, text string) (l Listing, _ error) {
 		f, err := searchCall.at(ctx, t.Service, t.receipts, text)
 		if err != nil {
 			return l, err
+		}
+		for i := range l.Orders {
+			open[l.Orders[i].id()] = true
 		}
 		l.Orders = append(l.Orders, t.closedRows(f.Records, open)...)
 		l.Cut = l.Cut || f.Cut
