@@ -384,3 +384,25 @@ func TestNoSkipAfterAForkWithinAnEpoch(t *testing.T) {
 		}
 	}
 }
+
+func TestRestoreThatMayUndoChanges(t *testing.T) {
+	committed := time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
+	later := committed.Add(time.Hour)
+	for name, c := range map[string]struct {
+		hub                 streamView
+		remembers, reloaded bool
+		want                string
+	}{
+		"a restart of both":       {streamView{memo: Memo{Committed: committed.Add(500)}}, true, true, ""},
+		"the database":            {streamView{memo: Memo{Committed: later}}, true, false, "the database was restored"},
+		"a table without records": {streamView{memo: Memo{Committed: later}}, false, true, ""},
+		"the hub":                 {streamView{restored: later}, true, false, ""},
+		"both":                    {streamView{restored: later}, true, true, "the hub was restored; if the database was too"},
+	} {
+		var b Batch
+		b.addRollback(&Position{Stream: "SALES", Time: committed, Remembers: c.remembers, Reloaded: c.reloaded}, &c.hub, later)
+		if hasKind(b.Events, Rollback) != (c.want != "") || c.want != "" && !strings.HasPrefix(b.Events[0].Text, c.want) {
+			t.Errorf("%s: got %+v, want %q", name, b.Events, c.want)
+		}
+	}
+}
