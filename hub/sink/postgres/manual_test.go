@@ -9,7 +9,8 @@ import (
 
 // testManual runs the columns, the view and the partitions of the manual.
 func testManual(f fixture) {
-	f.sql("CREATE SCHEMA manual AUTHORIZATION petiole", "")
+	f.sql("CREATE SCHEMA manual AUTHORIZATION petiole; CREATE SCHEMA originals AUTHORIZATION petiole", "")
+	must(f, f.writer(Options{Schema: "originals", Table: "sales"}).openAndWrite(row(1, `{}`)))
 	sales := f.writer(Options{Schema: "manual", Table: "sales", Deduplicate: true, Remember: true})
 	must(f, sales.openAndWrite(row(1, `{"total":2.55,"sold_at":"2010-12-01T00:59:00+01:00"}`)))
 	summary := func(seq uint64, id, rest string) sink.Row {

@@ -150,7 +150,7 @@ func restoreDestinations(w *world) {
 	w.must(os.Rename(w.out, w.out+".old"))
 	w.must(os.Rename(w.out+".copy", w.out))
 	w.sell(60)
-	w.verifyWith(map[string]int{"refill": 1}) // for copies of the directory
+	w.verifyWith(map[string]int{"refill": 1, "rollback": 1}) // for copies of the directory, and for changes of rows
 
 	w.sql("TRUNCATE sales")
 	restore("--data-only", "--table=sales")

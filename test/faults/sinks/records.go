@@ -16,9 +16,11 @@ import (
 
 // Further keys for the table's sink.
 const (
-	forgetting  = ", deduplicate: across_edges"
-	remembering = forgetting + ", remember: true"
+	remembering = ", deduplicate: across_edges"
+	forgetting  = remembering + ", remember: false"
 )
+
+const dropRecords = "DROP FUNCTION IF EXISTS petiole_remember CASCADE; DROP TABLE IF EXISTS petiole_changes"
 
 // narrowTable replaces the sink's table with a partitioned one, which the sink may only read and fill.
 const narrowTable = `BEGIN; ALTER TABLE sales RENAME TO former;
@@ -45,6 +47,7 @@ type ledger struct {
 func changeRows(w *world) {
 	l := &ledger{world: w}
 	l.reload(forgetting)
+	w.sql(dropRecords)
 	l.ring(6)
 	l.wantSQL("SELECT count(*), to_regclass('petiole_changes'), to_regproc('petiole_remember') FROM pg_trigger", "0||")
 	w.sql(narrowTable)
@@ -74,7 +77,7 @@ func changeRows(w *world) {
 	}
 
 	l.reload(forgetting)
-	w.sql("DROP FUNCTION petiole_remember CASCADE; DROP TABLE petiole_changes")
+	w.sql(dropRecords)
 	l.ring(1)
 	l.wantSQL("SELECT to_regclass('petiole_changes')", "")
 }
