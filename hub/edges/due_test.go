@@ -15,6 +15,7 @@ func TestPlainFieldsAreVital(t *testing.T) {
 		"Address", "RTT", "CarrierReason", "Obstacle", "Clock", "Zone", "Pattern", // they go with the next write
 		"Moved", "Stranger", "BadLogin", "Orphaned", "Advice", "Act", "Shared", "Rank", "Collects", // derived for each report
 		"Confirmed", "FailingCopy", // they change with Upgrade, or with the conditions
+		"Unheard",                    // it changes with Seen
 		"BytesSent", "BytesReceived", // only an edge has them
 	}
 	for _, f := range reflect.VisibleFields(reflect.TypeFor[fleet.Edge]()) {

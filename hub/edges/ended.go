@@ -71,7 +71,7 @@ func (e *entry) finish(now time.Time, last *fleet.Edge) {
 		e.doubtLive()
 	}
 	e.edge.Online, e.edge.Absent, e.edge.Stopped = false, false, last.Stopped
-	e.edge.Seen, e.edge.Connected, e.edge.Node = last.Seen, last.Connected, last.Node
+	e.edge.Seen, e.edge.Unheard, e.edge.Connected, e.edge.Node = last.Seen, last.Unheard, last.Connected, last.Node
 }
 
 // confirmSaved passes t.saved on.

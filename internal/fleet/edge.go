@@ -30,9 +30,11 @@ type Edge struct {
 	Hours *Hours `json:"hours,omitempty"`
 
 	// Stopped says that the edge has ended its last link by a clean stop.
-	Stopped bool          `json:"stopped,omitempty"`
-	Online  bool          `json:"online"`
-	Seen    time.Time     `json:"seen"` // time of the last contact, by the hub's clock
+	Stopped bool      `json:"stopped,omitempty"`
+	Online  bool      `json:"online"`
+	Seen    time.Time `json:"seen"` // time of the last contact, by the hub's clock
+	// Unheard is how long the hub had heard nothing when it gave the link up at Seen.
+	Unheard time.Duration `json:"unheard_ns,omitempty"`
 	RTT     time.Duration `json:"rtt_ns"`
 	// Carrier is "quic" or "tcp". CarrierReason says how and why the link uses TCP.
 	Carrier       string `json:"carrier,omitempty"`

@@ -9,6 +9,8 @@ type Orders struct {
 	Open  uint64 `json:"open"` // they have no receipt, or only a refusal
 	// Undelivered counts the open orders that fail the check: those that are overdue, refused or without a route.
 	Undelivered uint64 `json:"undelivered"`
+	// ByEdge counts those for each edge that takes them.
+	ByEdge map[string]uint64 `json:"undelivered_by_edge,omitempty"`
 }
 
 // Dispatch counts the orders of one import that have no answer at their edge.

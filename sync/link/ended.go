@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -25,7 +26,18 @@ func (c *edgeConn) lastState() fleet.Edge {
 	e.Wildcards = c.wildcards(&e)
 	bye := frame.ErrorOf(carrier.Explain(context.Cause(c.Context()), "", 0), frame.CodeNone)
 	e.Stopped = bye.Code == frame.CodeShutdown && bye.Text == goodbye("edge", false).Text
+	if cause, ok := errors.AsType[*carrier.Error](context.Cause(c.Context())); ok && cause.Kind == carrier.IdleTimeout {
+		e.Unheard = c.idleTimeout()
+	}
 	return e
+}
+
+// idleTimeout returns for how long the hub waits for a sign of life on this connection.
+func (c *edgeConn) idleTimeout() time.Duration {
+	if carrier.Name(c.Conn()) == carrier.TCP {
+		return c.h.conf.Timing.tcpSilence()
+	}
+	return c.h.silence()
 }
 
 // keepEnded keeps the last state of a link. The caller holds h.mu.

@@ -160,7 +160,7 @@ func (s *state) problem(now time.Time, waiting int) string {
 	stuck := waiting > 0 && !s.stuck.IsZero() && now.Sub(s.stuck) >= alarmAfter
 	switch {
 	case down && s.brief < flapping:
-		return "has had no connection for five minutes or more: " + cmp.Or(s.err, "the broker does not answer")
+		return "has had no connection for five minutes or more: " + cmp.Or(s.err, "the broker does not answer") + "; check that the broker runs, and the bridge's `url` and login"
 	case waiting > 0 && s.aside != "":
 		return s.aside + ": permit that there, or leave it out with `out`, `max_packet_size` or `retain`, and reload"
 	case stuck:
