@@ -122,7 +122,8 @@ test('a sink has a row, with its error behind it', async t => {
   assert.deepEqual([await text(page, 'h1'), await text(page, '#summary')], ['2 sinks cannot write', '1,450 messages are not written yet.']);
   assert.match(await text(page, '#sinks'), /9 have left the stream/);
   await rewrite(page, ({ conditions }) => { conditions[0] = { code: 'certificate_expiring', severity: 'warning', title: 'Soon', text: 'Renew it.' }; });
-  assert.equal(await text(page, 'h1'), '1 silent');
+  assert.equal(await text(page, 'h1'), 'Shop Hull is silent');
+  assert.match(await text(page, '#ill'), /^Also:\ncertificate_expiring: Renew it\.$/);
 });
 
 test('orders have a line for each stream, and an unknown count is no zero', async t => {
@@ -157,8 +158,8 @@ test('advice is given once', async t => {
 
 test('a good day has no empty column', async t => {
   const page = await visit(t, 'small/');
-  assert.deepEqual(await page.locator('#edges thead th:visible:not(.unseen)').allInnerTexts(), ['Edge', 'State', 'Last message', 'Version', 'Address']);
-  assert.match(await text(page, '#rows tr'), /In step\n\d+ min ago\n1\.4\.2\n10\./);
+  assert.deepEqual(await page.locator('#edges thead th:visible:not(.unseen)').allInnerTexts(), ['Edge', 'State', 'Delivered', 'Last message', 'Version', 'Address']);
+  assert.match(await text(page, '#rows tr'), /In step\n[\d,]+\n\d+ min ago\n1\.4\.2\n10\./);
 });
 
 test('groups and regions filter the list', async t => {
@@ -304,11 +305,14 @@ test('only admins and viewers read kept warnings, and as text', async t => {
 test('a page without its server says so', async t => {
   const page = await visit(t, 'usual/');
   await page.context().setOffline(true);
-  await until(page, '#lost', 'No answer from the server since 14:3');
+  await until(page, '#lost', 'No answer from the hub since 14:3');
+  await page.getByRole('link', { name: 'Hub', exact: true }).click();
+  assert.deepEqual([await text(page, 'h1'), await page.title()], ['No answer from the hub', 'No answer from the hub · Petiole']);
   assert.match(await text(page, '#clock'), /^As it was at 14:3/);
   await page.context().setOffline(false);
   await page.locator('#lost').waitFor({ state: 'hidden' });
   await until(page, '#clock', 'Live');
+  assert.doesNotMatch(await page.title(), /No answer/);
 });
 
 test('a server that starts says so', async t => {
@@ -332,6 +336,9 @@ test('the calendar shows the exceptions first, and explains a day', async t => {
   assert.match(await text(page, '.periods'), /10:00 until .* 11:00.*up to 12.*Closed by admin .*“<b>training<\/b> `sales`”/s);
   for (const key of ['ArrowUp', 'ArrowUp', 'ArrowUp', 'ArrowRight', 'Enter']) await page.keyboard.press(key);
   assert.match(await text(page, '.periods'), /7 March.*replaced without a last report.*Missing: unknown/s);
+  await page.reload();
+  await until(page, '.periods', 'replaced without a last report');
+  assert.match(await text(page, '#place'), /^Yesterday: 1 edge waiting$/);
   await page.click('#earlier');
   await until(page, '#rest', '8 Jan 2026 to 7 Feb 2026');
   await until(page, '.block', '1 unknown, 6 complete');
@@ -406,17 +413,123 @@ test('2,000 edges are no burden', async t => {
   for (const ms of Object.values(took)) assert.ok(ms < 2000, 'the page does not keep up with who uses it');
 });
 
-// It comes last, as it has time pass for all.
-test('figures change in place, rows when asked to', async t => {
+// change lets edit change the reports from now on, and waits until the page has drawn one.
+async function change(page, edit) {
+  const report = await (await fetch(new URL('fleet.json', page.url()))).json();
+  edit(report);
+  await page.route('**/fleet.json*', route => route.fulfill({ json: report }));
+  for (let i = 0; i < 2; i++) await page.waitForRequest('**/fleet.json*');  // the second follows the drawing
+}
+
+function silence(edge) {
+  const text = 'Check its power.', conditions = [{ code: 'link_down', severity: 'warning', title: 'No link', text }];
+  Object.assign(edge, { state: 'silent', online: false, act: true, rank: 1, since: edge.seen, advice: text, conditions });
+}
+
+test('an update keeps selection and focus, and all parts agree', async t => {
+  const page = await visit(t, 'small/'), name = (await names(page)).at(-1);
+  await page.getByRole('link', { name, exact: true }).click();
+  await page.locator('#details .copy').focus();
+  const address = await page.locator('#details dd[data-key=Address]').evaluate(dd => {
+    getSelection().selectAllChildren(dd);
+    return dd.textContent;
+  });
+  await change(page, ({ edges }) => silence(edges.find(edge => edge.name === name)));
+  assert.match(await text(page, '#details'), /Silent for .*Check its power/s);
+  assert.deepEqual([await text(page, 'h1'), (await names(page))[0]], [`${name} is silent`, name]);
+  assert.deepEqual(await page.evaluate(() => [getSelection().toString(), document.activeElement.className]), [address, 'copy']);
+
+  await page.keyboard.press('Escape');
+  await change(page, ({ edges }) => silence(edges[1]));
+  assert.equal(await page.evaluate(() => document.activeElement.textContent), name);
+  await page.goBack();
+  await until(page, '#panel:not([hidden]) #chosen', name);
+});
+
+test('a filter follows the edges', async t => {
+  const page = await visit(t, 'small/#state=silent');
+  for (const count of [2, 1]) {
+    await page.mouse.move(300 + count, 400);
+    await change(page, ({ edges }) => edges.slice(-count).forEach(silence));
+    assert.equal(await text(page, '#filters [aria-current]'), `Silent ${count}`);
+    assert.deepEqual(await page.locator('#rows .state').allInnerTexts(), Array(count).fill('Silent'));
+  }
+});
+
+test('a revoked edge that needs an operator comes first', async t => {
+  const page = await visit(t, 'small/'), name = (await names(page)).at(-1);
+  await change(page, ({ edges }) => {
+    const edge = edges.find(edge => edge.name === name);
+    silence(edge);
+    Object.assign(edge, { state: 'revoked', rank: -1 });
+  });
+  assert.deepEqual([await text(page, '#place'), (await names(page))[0], await text(page, '#rows .advice')], ['At ' + name, name, 'Check its power.']);
+});
+
+test('late orders show at the edge, and wherever the hub shows it', async t => {
+  const edge = await visit(t, 'edge-well/');
+  await change(edge, report => { report.dispatch = [{ stream: 'ORDERS', waiting: 0, overdue: 3 }]; });
+  assert.equal(await edge.title(), '3 orders have not reached their machines · Petiole');
+
+  const page = await visit(t, 'small/'), name = (await names(page)).at(-1);
+  await page.getByRole('link', { name, exact: true }).click();
+  await change(page, report => {
+    report.orders = [{ stream: 'ORDERS', known: true, open: 3, undelivered: 3, undelivered_by_edge: { [name]: 3 } }];
+    report.hub.bridges = [{ name: 'cloud', url: 'mqtt://cloud', connected: false, waiting: 0, problem: 'down' }];
+    report.conditions = [
+      { code: 'order_undelivered', severity: 'warning', title: 'An order', text: 'order 1 is overdue', object: { type: 'orders', name: 'ORDERS' } },
+      { code: 'bridge_failing', severity: 'warning', title: 'A bridge', text: 'bridge cloud is down', object: { type: 'bridge', name: 'cloud' } },
+    ];
+  });
+  assert.deepEqual([await text(page, 'h1'), await text(page, '#summary')], [`3 orders for ${name} are not delivered`, 'order 1 is overdue']);
+  assert.equal(await text(page, '#ill'), 'Also:\nbridge_failing: bridge cloud is down');
+  assert.match(await text(page, '#details'), /To check\s+3 orders have not reached their machines/);
+  assert.equal((await names(page))[0], name);
+});
+
+test('a search forgives accents, and Enter opens what it means', async t => {
   const page = await visit(t, 'usual/');
-  const before = await names(page), waiting = await text(page, '#rows tr:has-text("Zentrallager") .waiting');
+  for (const [words, name] of [['koln hauptbahnhof', 'Filiale Köln Hauptbahnhof'], ['chemnitz halle 1', 'Werk Chemnitz / Halle 1']]) {
+    await page.fill('#search', words);
+    assert.equal((await names(page))[0], name);
+    await page.press('#search', 'Enter');
+    await until(page, '#chosen', name);
+  }
+});
+
+test('a reload keeps the place, and an old bookmark says that its edge is gone', async t => {
+  const page = await visit(t, 'usual/#edge=Atlantis');
+  assert.match(await text(page, '#details'), /^Atlantis\s+The hub knows nothing by this name/);
+  await names(page);
+  await page.evaluate(() => scrollTo(0, 9000));
+  await page.reload();
+  await page.waitForFunction(() => scrollY === 9000);
+});
+
+test('the calendar returns with the hub, and has sales before receipts', async t => {
+  const page = await visit(t, 'small/'), report = { blocks: ['ORDERS_RECEIPTS', 'SALES'].map(stream => ({ stream, label: stream, edges: [] })) };
+  await page.route('**/periods.json*', route => route.fulfill({ body: '' }));
+  await page.getByRole('link', { name: 'Calendar' }).click();
+  await until(page, 'h1', 'No calendar');
+  await page.route('**/periods.json*', route => route.fulfill({ json: report }));
+  await until(page, '#place', 'Yesterday is final');
+  assert.deepEqual(await page.locator('.block h2').allInnerTexts(), ['SALES', 'ORDERS_RECEIPTS']);
+});
+
+test("a young hub's chart has no peak before its start", async t => {
+  const page = await visit(t, 'small/', { timezoneId: 'UTC' });
+  await change(page, report => {
+    report.time = '2026-03-10T14:31:00Z';
+    report.hub.history = [...Array(report.hub.history.length - 2).fill(null), 2, 0];
+  });
+  assert.match(await text(page, '#total'), /most: 2, 14:30/);
+});
+
+// It comes last, as it has time pass for all.
+test('figures and rows follow the fleet by themselves', async t => {
+  const page = await visit(t, 'usual/'), before = await names(page);
+  const waiting = await text(page, '#rows tr:has-text("Zentrallager") .waiting');
   await fetch(url + 'skip?for=10m', { method: 'POST' });
-  await until(page, '#resort:not([hidden])', 'changed: sort again');
+  await page.waitForFunction(before => [...document.querySelectorAll('#rows th a')].some((a, i) => a.textContent !== before[i]), before);
   assert.notEqual(await text(page, '#rows tr:has-text("Zentrallager") .waiting'), waiting);
-  assert.deepEqual(await names(page), before);
-  // The fleet goes on changing, so the button may be back with the next update.
-  await page.locator('#resort').evaluate(button => button.addEventListener('click', () => { window.hiddenByClick = button.hidden; }));
-  await page.getByRole('button', { name: 'sort again' }).click();
-  assert.notDeepEqual(await names(page), before);
-  assert.equal(await page.evaluate(() => window.hiddenByClick), true);
 });

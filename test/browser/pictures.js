@@ -1,4 +1,5 @@
 // Takes pictures of the page, to look at: npm run pictures -- DIR
+// README's picture comes from: npm run pictures -- ../../docs/images readme
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { start } from './start.js';
@@ -26,5 +27,10 @@ for (const [size, viewport] of Object.entries({ wide, phone })) {
     }
     await context.close();
   }
+}
+if (only === 'readme') {
+  const page = await browser.newPage({ viewport: { width: 1280, height: 875 } });
+  await page.goto(url + 'usual/', { waitUntil: 'networkidle' });
+  await page.screenshot({ path: join(dir, 'fleet.png') });
 }
 await stop();

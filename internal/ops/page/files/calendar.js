@@ -1,13 +1,14 @@
 // The calendar of edges by days, with a block for each sink. Days are those of the viewer's time zone.
 import { address, link } from './address.js';
-import { now } from './data.js';
-import { $, announce, html, pair, prose, put, set, sign } from './draw.js';
-import { number, plural } from './words.js';
+import { isOwn, now } from './data.js';
+import { $, html, keyed, pair, prose, put, set, sign, verdict } from './draw.js';
+import { renew } from './renew.js';
+import { hasAll, number, plural, wordsOf } from './words.js';
 
 // The states from the best to the worst, each with its symbol. Shut time is closed without a cause, so it has no known loss.
 const symbols = { complete: 'step', assumed: 'assumed', shut: 'closed', closed: 'signed', unknown: 'unknown', waiting: 'awaited', gap: 'silent' };
 const states = Object.keys(symbols), [unknown, waiting, gap] = ['unknown', 'waiting', 'gap'].map(state => states.indexOf(state));
-const firstRows = 15, moreRows = 100, refreshEvery = 30e3;
+const firstRows = 15, moreRows = 100, refreshEvery = 30e3, retryAfter = 1e3;
 
 const format = options => new Intl.DateTimeFormat('en-GB', options).format;
 const longDay = format({ weekday: 'long', day: 'numeric', month: 'long' }), dated = format({ dateStyle: 'medium' }), weekday = format({ weekday: 'narrow' });
@@ -18,7 +19,8 @@ const stateSign = state => sign(symbols[state], state === 'gap');
 
 let asked = null;           // the latest request: its range and time
 let report = null;          // its answer, or an earlier one for the same range
-let failure = '', drawn = '', opened = '';
+let failure = '', drawn = '';
+let redraw = () => {};      // draws the whole page
 const shown = new Map();    // by block: the number of rows
 
 // A day may have 23 or 25 hours, so days are counted by date.
@@ -60,14 +62,15 @@ async function load(range, days) {
   }
   if (asked !== request) return;
   failure = told.error || '';
+  request.failed = Boolean(failure);
   report = failure ? null : {
     ...told, days, blocks: (told.blocks || []).map(block => ({
-      ...block, key: JSON.stringify([block.account, block.stream, block.sink]),
+      ...block, key: [block.account, block.stream, block.sink].join('/'),
       edges: block.edges.map(shop => readShop(shop, days)).sort((a, b) => b.rank - a.rank || b.weight - a.weight || collator.compare(a.edge, b.edge)),
-    })),
+    })).sort((a, b) => isOwn(a.stream) - isOwn(b.stream)),
   };
   drawn = '';
-  if (!$('days').hidden) drawCalendar();
+  redraw();
 }
 
 // gapCommand returns the command that shows the latest day with a gap. The hub may have another time zone.
@@ -77,19 +80,36 @@ function gapCommand() {
   return `hub reconcile --day ${isoDay(new Date(day.since))} --zone ${zone}`;
 }
 
-function drawVerdict(days) {
-  const range = `${dated(days[0].since)} to ${dated(days.at(-1).since)}, ${zone}.`;
-  if (!report) return announce('', failure ? 'No calendar' : 'Reading the calendar', failure && `Trying again, because ${failure}.`, range);
-  const count = rank => new Set(report.blocks.flatMap(block => block.edges.filter(shop => shop.rank === rank).map(shop => `${block.account} ${shop.edge}`))).size;
+// count returns how many edges have this rank, by rankOf.
+const count = (rank, rankOf = shop => shop.rank) =>
+  new Set(report.blocks.flatMap(block => block.edges.filter(shop => rankOf(shop) === rank).map(shop => `${block.account} ${shop.edge}`))).size;
+
+const troubles = (gaps, waits) => [gaps && `${plural(gaps, 'edge')} with a gap`, waits && `${gaps ? number(waits) : plural(waits, 'edge')} waiting`].filter(Boolean).join(', ');
+const heldUp = () => Object.keys(report.silent || {}).length || report.blocks.some(block => block.problem);
+
+// yesterday says whether that day is final, if the calendar has it.
+function yesterday() {
+  const i = report.days.findIndex(day => day.until === +midnight(new Date(now))), on = rank => count(rank, shop => shop.worst[i]);
+  if (i < 0 || !report.blocks.length) return '';
+  const open = troubles(on(gap), on(waiting));
+  return open ? `Yesterday: ${open}` : heldUp() || on(unknown) ? 'Yesterday is not known for certain' : 'Yesterday is final';
+}
+
+function verdictOfDays(days) {
+  const gaps = count(gap), open = troubles(gaps, count(waiting));
+  if (gaps) return verdict(stateSign('gap'), open, `Choose a day to see why. \`${gapCommand()}\` says how to fill or close the latest gap.`);
+  if (open) return verdict(stateSign('waiting'), open, 'An edge that was switched off completes its days at its next link.');
+  if (heldUp()) return verdict(sign('check'), 'The calendar may be out of date', 'A sink or a cluster holds it up.');
+  if (!report.blocks.length) return verdict('', 'No export yet', 'An edge appears here once it has an export.');
+  if (count(unknown)) return verdict(stateSign('unknown'), 'Some days are unknown', 'They precede the records. None of these days has an open gap.');
+  return verdict(stateSign('complete'), days.at(-1).today ? 'These days are final, except today' : 'These days are final', 'None of them has an open gap.');
+}
+
+export function calendarVerdict() {
+  const days = chosenDays(), range = `${dated(days[0].since)} to ${dated(days.at(-1).since)}, ${zone}.`;
+  if (!report) return verdict('', failure ? 'No calendar' : 'Reading the calendar', failure && `Trying again, because ${failure}.`, range);
   const silent = Object.entries(report.silent || {}).map(([cluster, why]) => `The answer of ${cluster ? 'cluster ' + cluster : 'this hub'} is missing: ${why}.`);
-  const [gaps, waits] = [count(gap), count(waiting)], say = (mark, headline, summary) => announce(mark, headline, summary, ...silent, range);
-  if (gaps || waits) {
-    say(stateSign(gaps ? 'gap' : 'waiting'), [gaps && `${plural(gaps, 'edge')} with a gap`, waits && `${gaps ? number(waits) : plural(waits, 'edge')} waiting`].filter(Boolean).join(', '),
-      gaps ? `Choose a day to see why. \`${gapCommand()}\` says how to fill or close the latest gap.` : 'An edge that was switched off completes its days at its next link.');
-  } else if (silent.length || report.blocks.some(block => block.problem)) say(sign('check'), 'The calendar may be out of date', 'A sink or a cluster holds it up.');
-  else if (!report.blocks.length) say('', 'No export yet', 'An edge appears here once it has an export.');
-  else if (count(unknown)) say(stateSign('unknown'), 'Some days are unknown', 'They precede the records. None of these days has an open gap.');
-  else say(stateSign('complete'), days.at(-1).today ? 'These days are final, except today' : 'These days are final', 'None of them has an open gap.');
+  return { ...verdictOfDays(days), place: yesterday(), rest: [...silent, range] };
 }
 
 // describe lists a whole period, which may reach beyond the chosen day.
@@ -106,7 +126,7 @@ function describe(p, { delay }) {
 }
 
 function shopRows(block, shop) {
-  const { days } = report, keys = days.map(day => JSON.stringify([block.key, shop.edge, day.since])), open = keys.indexOf(opened);
+  const { days } = report, keys = days.map(day => `${block.key}/${shop.edge}/${isoDay(new Date(day.since))}`), open = keys.indexOf(address().get('day'));
   const empty = (rank, i) => states[rank] === 'complete' && days[i].until <= Date.parse(shop.started);  // the export began later
   const worstShown = shop.worst.findIndex((rank, i) => rank >= shop.rank && !empty(rank, i));
   const stop = open >= 0 ? open : worstShown;  // one tab stop for each row
@@ -114,14 +134,15 @@ function shopRows(block, shop) {
     'data-key': keys[i], 'data-day': days[i].today && rank === waiting ? 'today' : states[rank], tabindex: i === stop ? 0 : -1,
     title: `${days[i].name}: ${states[rank]}`, 'aria-expanded': i === open,
   })));
-  const row = html('tr.shop', set(html('th', shop.edge), { scope: 'row' }), ...cells);
+  const row = keyed(shop.edge, html('tr.shop', set(html('th', shop.edge), { scope: 'row' }), ...cells));
   if (open < 0) return [row];
   const list = html('ul', ...shop.periods.filter(p => overlaps(p, days[open])).map(p => describe(p, shop)));
   return [row, html('tr.periods', set(html('td', html('div.about', html('h3.part', `${shop.edge}, ${days[open].name}`), list)), { colspan: days.length + 1 }))];
 }
 
 function drawBlock(block, words) {
-  const found = block.edges.filter(shop => words.every(word => shop.edge.toLowerCase().includes(word))), rows = shown.get(block.key) || firstRows;
+  const found = block.edges.filter(shop => hasAll(shop.edge, words));
+  const opened = found.findIndex(shop => address().get('day')?.startsWith(`${block.key}/${shop.edge}/`)), rows = Math.max(shown.get(block.key) || firstRows, opened + 1);
   const counts = states.map((state, rank) => [block.edges.filter(shop => shop.rank === rank).length, state]).filter(([n]) => n).reverse();
   const head = html('tr', html('th', 'Edge'), ...report.days.map(day => set(html('th', html('div', weekday(day.since)), new Date(day.since).getDate()),
     { scope: 'col', title: day.name, 'aria-current': day.today ? 'date' : null })));
@@ -137,23 +158,25 @@ function drawBlock(block, words) {
 export function drawCalendar() {
   const days = chosenDays(), last = days.at(-1), query = address().get('q') || '';
   const range = `from=${new Date(days[0].since).toISOString()}&to=${new Date(last.until).toISOString()}`;
-  if (asked?.range !== range || performance.now() - asked.time > refreshEvery) load(range, days);
-  drawVerdict(days);
-  if (drawn === range + query) return;
-  drawn = range + query;
+  if (asked?.range !== range || asked.failed && performance.now() - asked.time > retryAfter || performance.now() - asked.time > refreshEvery) load(range, days);
+  if (drawn === range + location.hash) return;
+  drawn = range + location.hash;
   const turn = by => link({ to: isoDay(midnight(new Date(last.since), by * days.length)) });
   set($('earlier'), { href: turn(-1) });
   set($('later'), { href: turn(1), hidden: last.today ? '' : null });
   if ($('day-search').value !== query) $('day-search').value = query;
   const focused = document.activeElement.dataset.key;
-  $('blocks').replaceChildren(...(report?.blocks || []).map(block => drawBlock(block, query.toLowerCase().split(/\s+/))));
+  renew($('blocks'), ...(report?.blocks || []).map(block => drawBlock(block, wordsOf(query))));
   if (focused) $('blocks').querySelector(`[data-key="${CSS.escape(focused)}"]`)?.focus({ preventScroll: true });
 }
+
+// onCalendar names the function to call when an answer has come.
+export function onCalendar(draw) { redraw = draw; }
 
 // forgetCalendar drops all data when the user is no longer logged in.
 export function forgetCalendar() {
   asked = report = null;
-  drawn = opened = '';
+  drawn = '';
   put($('blocks'), '');
 }
 
@@ -162,7 +185,7 @@ $('blocks').addEventListener('click', event => {
   const button = event.target.closest('button'), key = button?.dataset.key;
   if (!key) return;
   if (button.matches('.more')) shown.set(key, (shown.get(key) || firstRows) + moreRows);
-  else opened = opened === key ? '' : key;
+  else history.replaceState(null, '', link({ day: address().get('day') === key ? '' : key }));
   drawn = '';
   drawCalendar();
 });

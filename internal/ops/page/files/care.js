@@ -1,7 +1,8 @@
 // Versions, the rollout of a release, and the warnings that the hub keeps of an edge.
 import { link, named } from './address.js';
 import { edges, fleet } from './data.js';
-import { $, html, prose, renew, set } from './draw.js';
+import { $, html, prose, set } from './draw.js';
+import { renew } from './renew.js';
 import { minute, number, plural, when } from './words.js';
 
 const most = 5;  // versions, and failed edges, that the overview names
@@ -49,7 +50,7 @@ const logLine = ({ time, level, text, repeats, missing }) => html('li',
   html('div.soft', `${when(Date.parse(time))} ${visible(level)}${repeats ? `, and ${number(repeats)} more like it` : ''}`), html('samp', visible(text)),
   missing ? html('div.soft', `${plural(missing, 'line')} missing before this one`) : '');
 
-async function load({ id, node }) {
+async function load({ id, node }, loaded) {
   try {
     const answer = await fetch('warnings.json?edge=' + encodeURIComponent(id), { signal: AbortSignal.timeout(15e3) }), log = await answer.json();
     if (!answer.ok) throw new Error(log.error);
@@ -58,13 +59,14 @@ async function load({ id, node }) {
   } catch (error) {
     node.replaceChildren(html('p.soft', ...prose('Not available: ' + error.message)));
   }
+  loaded();
 }
 
 let shown = null;  // the warnings of the open edge
 export function forgetWarnings() { shown = null; }
 
-// warnings returns a node that fills itself with the edge's kept warnings, newest first.
-export function warnings(edge) {
+// warnings returns the edge's kept warnings, newest first. It calls loaded when it has newer ones.
+export function warnings(edge, loaded) {
   const id = edge.edge_id || edge.name;  // two edges may have one name
   if (!fleet.logs) {
     forgetWarnings();
@@ -73,7 +75,7 @@ export function warnings(edge) {
   if (shown?.id !== id) shown = { id, node: html('div', html('p.soft', 'Loading')), asked: -Infinity };
   if (performance.now() - shown.asked > minute / 2) {
     shown.asked = performance.now();
-    load(shown);
+    load(shown, loaded);
   }
-  return shown.node;
+  return shown.node.cloneNode(true);
 }

@@ -48,9 +48,7 @@ async function copy(node) {
 }
 
 addEventListener('click', ({ target }) => {
-  if (!target.matches('.copy')) return;
-  copy(target);
-  target.blur();  // the panel is not updated while the focus is in it
+  if (target.matches('.copy')) copy(target);
 });
 addEventListener('keydown', event => {
   if (!event.target.matches('.copy') || !['Enter', ' '].includes(event.key)) return;

@@ -35,20 +35,42 @@ export function foreignQuotes() {
     ...quotesIn([fleet?.rollout?.edges, fleet?.hub.sinks?.map(sink => sink.error), namesIn(fleet?.conditions)])];
 }
 
+// isOwn reports whether a stream has the receipts of orders or a rule's readings, which are nobody's sales.
+export const isOwn = stream => /(_RECEIPTS|\/raw)$/.test(stream);
+
+// lateOrders counts an edge's orders that are overdue or refused. The server counts them apart from its edges.
+function lateOrders(edge, { here, dispatch = [], orders = [] }) {
+  const counts = here ? dispatch.map(({ overdue }) => overdue) : orders.filter(o => (o.account || '$G') === (edge.account || '$G')).map(o => o.undelivered_by_edge?.[edge.name]);
+  return counts.filter(Number.isFinite).reduce((sum, n) => sum + n, 0);
+}
+
+const warningRank = 2;  // as in judge.go
+
+// withOrders returns an edge whose verdict covers its late orders. Each part of the page then says the same of it.
+function withOrders(plain, late) {
+  if (!late) return plain;
+  const title = `${late === 1 ? 'An order has' : late.toLocaleString('en') + ' orders have'} not reached ${late === 1 ? 'its machine' : 'their machines'}`;
+  const text = `${title}. \`hub orders\` at the hub says why. Cancel each there before you send it again.`;
+  const condition = { code: 'order_undelivered', severity: 'warning', title, text }, edge = { ...plain, plain, late };
+  if (plain.act) return { ...edge, conditions: [...plain.conditions, condition] };
+  return { ...edge, conditions: [condition, ...plain.conditions], state: plain.state === 'step' ? 'check' : plain.state, act: true, advice: text, rank: Math.min(plain.rank, warningRank) };
+}
+
 function readEdge(edge, here) {
   const exports = (edge.exports || []).map(e => ({ ...e, oldest: time(e.oldest) }));
   const key = (edge.edge_id || edge.name) + (edge.account ? ' ' + edge.account : '');  // as in changes.go
   return {
-    ...edge, exports, key, seen: time(edge.seen), since: time(edge.since), history: edge.history || [], conditions: edge.conditions || [],
+    ...edge, exports, key, seen: time(edge.seen) - (edge.unheard_ns || 0) / 1e6, since: time(edge.since), history: edge.history || [], conditions: edge.conditions || [],
     errors: (edge.errors || []).map(error => ({ ...error, time: time(error.time) })),
     waiting: exports.reduce((sum, e) => sum + e.waiting_msgs, 0),
+    delivered: exports.reduce((sum, e) => sum + (isOwn(e.to) ? 0 : e.ledger?.stored_msgs || 0), 0),
     last: Math.max(0, ...exports.map(e => time(e.last_message))),
     here: Boolean(here),  // the server describes itself
     quotes: quotesIn({ ...edge, advice: null, conditions: namesIn(edge.conditions), books: null, history: null, reported: here ? null : edge.reported }),
   };
 }
 
-// read makes one request and returns the edges that have changed.
+// read makes one request. An edge that has not changed stays the same object.
 export async function read() {
   const answer = await fetch('fleet.json?since=' + next, { signal: AbortSignal.timeout(15e3) });
   if (answer.status === 401) throw new Locked();
@@ -57,8 +79,11 @@ export async function read() {
   const told = await answer.json();
   if (!told.part) edges.clear();
   for (const key of told.gone || []) edges.delete(key);
-  const changed = told.edges.map(edge => readEdge(edge, told.here));
-  for (const edge of changed) edges.set(edge.key, edge);
+  for (const edge of told.edges.map(edge => readEdge(edge, told.here))) edges.set(edge.key, edge);
+  for (const edge of edges.values()) {
+    const late = lateOrders(edge, told);
+    if (late !== (edge.late || 0)) edges.set(edge.key, withOrders(edge.plain || edge, late));
+  }
   told.invitations = (told.invitations || []).map(i => ({ ...i, expires: time(i.expires) }));
   told.conditions ||= [];
   told.hub.started = time(told.hub.started);
@@ -70,7 +95,6 @@ export async function read() {
   next = told.next;
   now = time(told.time);
   fleet = told;
-  return changed;
 }
 
 // readInventory renews the inventory, with the edges of another region if one is named. A later call outdates it.

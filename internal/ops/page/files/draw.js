@@ -1,7 +1,8 @@
 // Helpers that build DOM elements. Untrusted text only ever becomes a text node.
-import { day, inWeek, number, untagged, when } from './words.js';
 import { copyable, withName } from './copy.js';
 import { now } from './data.js';
+import { renew } from './renew.js';
+import { day, inWeek, minute, number, untagged, when } from './words.js';
 
 export const $ = id => document.getElementById(id);
 
@@ -19,22 +20,17 @@ const svg = (tag, attributes) => set(document.createElementNS('http://www.w3.org
 export const pair = (left, right) => html('div.pair', html('span', left), html('span', right));
 export function put(node, text) { if (node.textContent !== text) node.textContent = text; }
 
-// renew replaces a node's children if they differ. Unchanged ones keep focus and selection.
-export function renew(node, ...children) {
-  const next = node.cloneNode();
-  next.append(...children);
-  if (!next.isEqualNode(node)) node.replaceChildren(...next.childNodes);
-}
+export const keyed = (key, node) => set(node, { 'data-key': key });  // see renew.js
+export const section = (title, level, ...content) => keyed(title, html('section', html(level + '.part', title), ...content));
+export const fact = (name, value, bad) => value ? [html('dt', name), html(bad ? 'dd.act' : 'dd', value)].map(node => keyed(name, node)) : [];
 
-export const fact = (name, value, bad) => value ? [html('dt', name), html(bad ? 'dd.act' : 'dd', value)] : [];
-
-const code = text => copyable(text) ? set(html('code.copy', text), { role: 'button', tabindex: 0, title: 'Copy this command' }) : html('code', text);
+const code = text => copyable(text) ? set(keyed(text, html('code.copy', text)), { role: 'button', tabindex: 0, title: 'Copy this command' }) : html('code', text);
 
 // prose converts a sentence from the server into nodes. Text between backticks is code. edge is optional.
 export const prose = (text, edge) => untagged(text).split(/`([^`]*)`/).map((part, i) => i % 2 ? code(withName(part, edge?.name)) : part);
 const said = new WeakMap();
 export function say(node, text, edge) {
-  if (said.get(node) !== text) node.replaceChildren(...prose(text, edge));
+  if (said.get(node) !== text) renew(node, ...prose(text, edge));
   said.set(node, text);
 }
 
@@ -63,19 +59,35 @@ export function curve(values, height, floor = 1000) {
   return drawing;
 }
 
+// A history has the value at the end of each half hour. The last one is the present value.
+const step = 30 * minute;
+const timeOf = (values, i) => Math.min(now, now - now % step - (values.length - 2 - i) * step);
+
 export function figure(title, values, floor) {
   if (!values?.some(value => value !== null)) return html('p.soft', title);
-  const most = Math.max(...values), ago = (1 - values.indexOf(most) / (values.length - 1)) * day;
-  return html('figure.curve', pair(title, most ? `most: ${number(most)}, ${when(now - ago)}` : ''), curve(values, 64, floor),
+  const most = Math.max(...values);
+  return html('figure.curve', pair(title, most ? `most: ${number(most)}, ${when(timeOf(values, values.indexOf(most)))}` : ''), curve(values, 64, floor),
     pair(inWeek(now - day), 'now'));
 }
 
-// announce writes the verdict, in large letters.
-export function announce(mark, headline, summary, ...rest) {
-  $('mark').replaceChildren(mark);
+// While the server does not answer, no view may give a verdict of its own.
+let overruling = null;
+export function overrule(verdict) {
+  overruling = verdict;
+  if (verdict) announce(verdict);
+}
+
+// announce writes the verdict, in large letters and into the tab's title. place is a line above it.
+export function announce(verdict) {
+  const { mark = '', place = '', headline, summary = '', rest = [] } = overruling || verdict;
+  put($('place'), place);
+  $('place').hidden = !place;
+  renew($('mark'), mark && mark.cloneNode(true));
   put($('headline'), headline);
   $('headline').parentNode.classList.toggle('long', headline.length > 36);
   say($('summary'), summary);
   say($('rest'), rest.filter(Boolean).join(' '));
   if (document.title !== headline + ' · Petiole') document.title = headline + ' · Petiole';
 }
+
+export const verdict = (mark, headline, summary, ...rest) => ({ mark, headline, summary, rest });

@@ -1,8 +1,9 @@
 // One edge: the same sections serve the panel at the hub and the page at the edge.
-import { chosen, link, listed, named } from './address.js';
+import { address, chosen, link, listed, named } from './address.js';
 import { upgradeOf, warnings } from './care.js';
-import { causes, fails, fleet, now } from './data.js';
-import { $, announce, fact, figure, html, pair, prose, renew, set, sign } from './draw.js';
+import { causes, fails, fleet, inventory, now } from './data.js';
+import { $, fact, figure, html, keyed, pair, prose, section, set, sign } from './draw.js';
+import { renew } from './renew.js';
 import { conditionList } from './server.js';
 import { chosenSink, sinkDetails } from './sinks.js';
 import { day, fullName, number, plural, siteText, size, span, states, titleOf, when } from './words.js';
@@ -108,13 +109,13 @@ function machine(edge) {
     ...fact('Upgrade', ...upgradeOf(edge)));
 }
 
-const section = (title, ...content) => html('section', html($('here').hidden ? 'h3.part' : 'h2.part', title), ...content);
+const part = (title, ...content) => section(title, $('here').hidden ? 'h3' : 'h2', ...content);
 
 // sources lists the machines behind this edge. The server puts the failing ones first.
 function sources({ sources: rows = [], more } = {}) {
   const row = s => html('li', html(s.quiet || s.lacks ? 'div.act' : 'div', pair(s.source, s.state)),
     html('div.soft', pair(`To ${s.export}`, s.last_usable ? `Last usable: ${when(Date.parse(s.last_usable))}` : 'Nothing usable yet')));
-  return rows.length ? section('Sources', html('ul', ...rows.map(row)), more ? html('p.soft', ...prose(`And ${number(more)} more, which ` + '`edge sources` lists.')) : '') : '';
+  return rows.length ? part('Sources', html('ul', ...rows.map(row)), more ? html('p.soft', ...prose(`And ${number(more)} more, which ` + '`edge sources` lists.')) : '') : '';
 }
 
 // Edges of one site share the part of their names before " / ".
@@ -127,7 +128,7 @@ function neighbours(edge) {
 function below(edge) {
   const { worst = [], waiting_msgs: waiting, lost, states: counts } = edge.below;
   const backlog = !counts?.silent ? number(waiting) : waiting ? '≥ ' + number(waiting) : 'unknown';
-  return section('Its edges', html('ul', ...worst.map(e => html(e.code ? 'li.act' : 'li', pair(e.name, states[e.state] || e.state))),
+  return part('Its edges', html('ul', ...worst.map(e => html(e.code ? 'li.act' : 'li', pair(e.name, states[e.state] || e.state))),
     html('li', pair('Waiting at its edges', backlog + age(edge))),
     lost?.msgs || lost?.unknown ? html('li', pair('Lost at its edges', !lost.msgs ? 'an unknown number' : (lost.unknown ? 'at least ' : '') + number(lost.msgs))) : ''),
   html('p.soft', ...prose('`hub edges` at the site lists them all.')));
@@ -137,34 +138,45 @@ function sections(edge) {
   const errors = edge.errors.map(error => html('li', html('span.soft', when(error.time)), ' ', ...prose(error.text)));
   const near = neighbours(edge).map(other =>
     html('li', pair(set(html('a', other.name.slice(other.name.indexOf(' / ') + 3)), { href: link({ edge: named(other) }) }), states[other.state])));
-  if (!edge.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // the hub knows nothing else about it
+  if (!edge.here && edge.refused && !edge.exports.length) return [part('Machine', machine(edge))];  // the hub knows nothing else about it
   const said = edge.here && edge.state === 'step' ? '' : edge.advice;
   return [
-    figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${age(edge)}`, edge.history),
-    edge.conditions.length ? section('Problems and notes', conditionList(edge.conditions, edge, said)) : '',
+    keyed('history', figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${age(edge)}`, edge.history)),
+    edge.conditions.length ? part('Problems and notes', conditionList(edge.conditions, edge, said)) : '',
     edge.below?.edges ? below(edge) : '',
-    section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge))) : html('p.soft', 'None')),
-    edge.imports ? section('Imports', html('ul', ...edge.imports.map(i => imported(i, edge)))) : '',
-    edge.live ? section('Live subjects', html('ul', ...edge.live.map(l => live(l, edge)))) : '',
-    section('Machine', machine(edge)),
-    section('Last errors', errors.length ? html('ul', ...errors) : html('p.soft', 'None')),
-    edge.here || edge.region ? '' : section('Kept warnings', warnings(edge)),
-    near.length ? section('Same site', html('ul', ...near)) : '',
+    part('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge))) : html('p.soft', 'None')),
+    edge.imports ? part('Imports', html('ul', ...edge.imports.map(i => imported(i, edge)))) : '',
+    edge.live ? part('Live subjects', html('ul', ...edge.live.map(l => live(l, edge)))) : '',
+    part('Machine', machine(edge)),
+    part('Last errors', errors.length ? html('ul', ...errors) : html('p.soft', 'None')),
+    edge.here || edge.region ? '' : part('Kept warnings', warnings(edge, drawPanel)),
+    near.length ? part('Same site', html('ul', ...near)) : '',
   ];
 }
 
+// missing returns the name in the address, if the server has no such edge or sink.
+function missing() {
+  const at = address(), known = !at.get('region') || !fleet.inventory || inventory.region === at.get('region');
+  return known && !chosen() && !chosenSink() ? at.get('sink') || at.get('edge') : '';
+}
+
+function edgeDetails(edge) {
+  const since = edge.since ? ` for ${span(now - edge.since)}, since ${when(edge.since)}` : '';
+  return [html('div', set(html('h2', fullName(edge)), { id: 'chosen' }), html('p.soft', siteText(edge)),
+    html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.', edge)),
+    age(edge) && edge.exports.length ? html('p.aged', `It reported these figures${age(edge)}. More messages may be waiting there now.`) : ''), ...sections(edge)];
+}
+
+const missingDetails = name => [html('div', set(html('h2', name), { id: 'chosen' }), html('p.remedy', 'The hub knows nothing by this name. It may have been renamed or forgotten.'))];
+
 export function drawPanel() {
-  const edge = chosen(), sink = chosenSink(), open = Boolean(edge || sink) && $('here').hidden;
+  if (!fleet) return;
+  const edge = chosen(), sink = chosenSink(), open = Boolean(edge || sink || missing()) && $('here').hidden;
   const covered = open && !matchMedia('(min-width: 84em)').matches;
-  for (const part of document.querySelectorAll('header, main')) part.inert = covered;
+  for (const node of document.querySelectorAll('header, main')) node.inert = covered;
   document.body.classList.toggle('open', open);
   $('panel').hidden = !open;
-  if (!open) return;
-  if (sink) return renew($('details'), ...sinkDetails(sink));
-  const since = edge.since ? ` for ${span(now - edge.since)}, since ${when(edge.since)}` : '';
-  $('details').replaceChildren(html('div', set(html('h2', fullName(edge)), { id: 'chosen' }), html('p.soft', siteText(edge)),
-    html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.', edge)),
-    age(edge) && edge.exports.length ? html('p.aged', `It reported these figures${age(edge)}. More messages may be waiting there now.`) : ''), ...sections(edge));
+  if (open) renew($('details'), ...sink ? sinkDetails(sink) : edge ? edgeDetails(edge) : missingDetails(missing()));
 }
 
 const above = () => fleet.uplink ? 'head office' : 'the hub';
@@ -178,14 +190,18 @@ export function linkHeadline({ conditions: [worst], exports, waiting, online, re
   return code === 'export_behind' ? `${plural(waiting, 'message')} on the way` : titleOf(worst);
 }
 
-// The page at an edge addresses the person in front of the machine.
+// linkVerdict addresses the person in front of the machine.
+export function linkVerdict(edge) {
+  const room = lasts(edge), place = fleet.here || edge.name;
+  if (edge.online && edge.state === 'step') {
+    return { place, mark: sign('step'), headline: fleet.uplink ? 'The link is in step' : 'All is well', summary: `Messages from here reach ${above()} within a minute.` };
+  }
+  const rest = edge.online ? [] : [edge.waiting && `${plural(edge.waiting, 'message')} waiting here.`,
+    room && !edge.disk.full && `There is room for ${room > 365 * day ? 'more than a year' : span(room) + ' more'}.`];
+  return { place, mark: sign(edge.online ? edge.state : 'silent', edge.act), headline: linkHeadline(edge), summary: edge.advice, rest };
+}
+
 export function drawHere(edge) {
-  const waiting = plural(edge.waiting, 'message'), room = lasts(edge);
-  if (!edge.online) {
-    announce(sign('silent', edge.act), linkHeadline(edge), edge.advice || '',
-      edge.waiting ? `${waiting} waiting here.` : '', room && !edge.disk.full ? `There is room for ${room > 365 * day ? 'more than a year' : span(room) + ' more'}.` : '');
-  } else if (edge.state === 'step') announce(sign('step'), fleet.uplink ? 'The link is in step' : 'All is well', `Messages from here reach ${above()} within a minute.`);
-  else announce(sign(edge.state, edge.act), linkHeadline(edge), edge.advice || '');
   const [history, conditions, , exports, ...others] = sections(edge);
   renew($('here'), html('div.about', history, conditions, exports, sources(fleet.sources)), html('div.about', ...others));
 }

@@ -1,13 +1,17 @@
 // The filters above the table of edges: by region, by group of the fleet file, and by state.
 import { address, link, listed, otherRegion } from './address.js';
 import { inventory } from './data.js';
-import { $, html, put, renew, say, set } from './draw.js';
+import { $, html, put, say, set } from './draw.js';
+import { renew } from './renew.js';
 import { number, states } from './words.js';
 
 // A group has no name, so its first patterns stand for it.
 const nameOf = ({ patterns }) => patterns.slice(0, 3).join(', ') + (patterns.length > 3 ? ', …' : '');
 const groups = () => otherRegion() ? [] : (inventory.groups || []).filter(group => group.edges);
 const chosenGroup = () => groups().find(group => nameOf(group) === address().get('group'));
+
+// inState is the filter for a state, or for ''. A revoked edge counts among all only while it needs an operator.
+export const inState = state => edge => state ? edge.state === state : edge.state !== 'revoked' || edge.act;
 
 // inScope returns the edges of the chosen region and group.
 export function inScope() {
@@ -36,7 +40,7 @@ export function drawFilters() {
 
   const all = inScope(), current = address().get('state') || '';
   for (const a of $('filters').children) {
-    const { state } = a.dataset, n = all.filter(edge => state ? edge.state === state : edge.state !== 'revoked').length;
+    const { state } = a.dataset, n = all.filter(inState(state)).length;
     put(a, `${states[state] || 'All'} ${number(n)}`);
     set(a, { href: link({ state }), 'aria-current': state === current ? 'true' : null });
     a.hidden = !n && state !== current;

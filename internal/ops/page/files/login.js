@@ -1,5 +1,5 @@
 // The login. A credentials file never leaves the browser: its key signs the server's nonce.
-import { $, announce, put } from './draw.js';
+import { $, announce, put, verdict } from './draw.js';
 
 const form = $('login'), fields = form.elements;
 
@@ -18,9 +18,9 @@ export async function show() {
   }
   form.hidden = !any;
   $('readable').hidden = isSecureContext;
-  if (any) announce('', 'Log in', 'This page is for those who look after the server.');
-  else announce('', 'Nobody can log in yet', 'To look from the machine itself, set `http: "127.0.0.1:' + (location.port || 8222) + '"` in place of `-m`, and restart.',
-    'Or add a user with a password who may subscribe to `>`, in the system account if there is one.');
+  if (any) announce(verdict('', 'Log in', 'This page is for those who look after the server.'));
+  else announce(verdict('', 'Nobody can log in yet', 'To look from the machine itself, set `http: "127.0.0.1:' + (location.port || 8222) + '"` in place of `-m`, and restart.',
+    'Or add a user with a password who may subscribe to `>`, in the system account if there is one.'));
   if (first && any) [...fields].find(field => !field.parentNode.hidden).focus();
 }
 

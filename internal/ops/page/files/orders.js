@@ -1,6 +1,7 @@
 // The orders of a hub or of an edge: a line for each stream. The list of problems names the first undelivered one.
 import { fleet } from './data.js';
-import { $, html, prose, renew } from './draw.js';
+import { $, html, prose } from './draw.js';
+import { renew } from './renew.js';
 import { label, number } from './words.js';
 
 function line({ account, stream, known, open, undelivered }, several) {

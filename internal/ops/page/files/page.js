@@ -1,17 +1,18 @@
 // The main module: it chooses the view, polls the server, and handles mouse and keyboard.
-import { address, chosen, link, listed, nameEdges, otherRegion } from './address.js';
-import { drawCalendar, forgetCalendar } from './calendar.js';
+import { address, chosen, link, nameEdges, named } from './address.js';
+import { calendarVerdict, drawCalendar, forgetCalendar, onCalendar } from './calendar.js';
 import { drawVersions, forgetWarnings } from './care.js';
 import { Locked, Unready, edges, fleet, forget, inventory, now, read, readInventory } from './data.js';
-import { $, announce, figure, put, set } from './draw.js';
-import { drawHere, drawPanel } from './edge.js';
+import { $, announce, figure, overrule, put, set, sign, verdict } from './draw.js';
+import { drawHere, drawPanel, linkVerdict } from './edge.js';
 import { drawFilters } from './filters.js';
 import * as login from './login.js';
 import { drawOrders } from './orders.js';
+import { renew } from './renew.js';
 import { drawBridges, drawIll, drawInvitations, drawServer, illNodes, ofLink, problems } from './server.js';
-import { chosenSink, drawSinks } from './sinks.js';
-import { clearTable, drawTable, rowOf, updateRows } from './table.js';
-import { announceFleet, announceServer } from './verdict.js';
+import { drawSinks } from './sinks.js';
+import { clearTable, drawTable, onlyMatch, rowOf } from './table.js';
+import { fleetVerdict, serverVerdict } from './verdict.js';
 import { minute, states, toSecond } from './words.js';
 
 function go(changes) {
@@ -19,22 +20,31 @@ function go(changes) {
   draw();
 }
 
+const invitation = $('invite').textContent;  // the server has filled in the program's name
+
+// Each view draws its own parts, and returns its verdict.
 const views = {
   edges() {
-    announceFleet();
     drawInvitations();
     drawVersions();
     drawFilters();
-    if (edges.size) $('total').replaceChildren(figure('Edges silent or behind, last 24 h', fleet.hub.history, Math.min(20, edges.size)));
+    drawTable(Boolean(placeToRestore));
+    put($('invite'), fleet.example_has_group ? invitation : `${invitation} --export 'pos.>=SALES'`);
+    if (edges.size) renew($('total'), figure('Edges silent or behind, last 24 h', fleet.hub.history, Math.min(20, edges.size)));
+    return fleetVerdict();
   },
-  days: drawCalendar,
+  days() {
+    drawCalendar();
+    return calendarVerdict();
+  },
   hub() {
-    announceServer();
     drawServer();
+    return serverVerdict();
   },
   link() {
-    put($('place'), fleet.here || fleet.uplink.name);
-    drawHere(fleet.uplink || edges.values().next().value);
+    const edge = fleet.uplink || edges.values().next().value;
+    drawHere(edge);
+    return linkVerdict(edge);
   },
 };
 
@@ -44,38 +54,43 @@ function usualView() {
   return illNodes().length || !problems().every(ofLink) ? 'hub' : 'link';
 }
 
-function drawHead() {
+// The browser cannot restore the place in a list that it does not have yet.
+let placeToRestore = performance.getEntriesByType('navigation')[0]?.type === 'reload' && Number(sessionStorage.getItem('place'));
+addEventListener('pagehide', () => sessionStorage.setItem('place', scrollY));
+
+// draw is the only way from the data to the screen, so title, headline, list and panel always agree.
+function draw() {
+  if (!fleet) return;
+  nameEdges();
   const offered = fleet.here ? ['link'] : [...fleet.alone ? [] : ['edges', 'days'], 'hub', ...fleet.uplink ? ['link'] : []];
   const wanted = address().get('view'), view = offered.includes(wanted) ? wanted : usualView() || offered[0];
-  if (view !== 'edges') $('invite').hidden = true;
   $('invited').hidden = view !== 'edges' || !fleet.invitations.length;
   $('hub').hidden = view !== 'hub';
   $('days').hidden = view !== 'days';
-  $('here').hidden = $('place').hidden = view !== 'link';
+  $('here').hidden = view !== 'link';
   $('total').hidden = view !== 'edges' || !edges.size;
   $('edges').hidden = view !== 'edges' || !edges.size && !(inventory.regions?.length > 1);
   $('views').hidden = offered.length < 2;
   document.body.classList.toggle('at-edge', Boolean(fleet.here));
-  views[view]();
+  const said = views[view]();
+  announce(said);
+  $('invite').hidden = !said.invites;
   drawOrders(view);
   drawBridges();
   drawSinks(view);
-  if (!fleet.here) drawIll();
   for (const a of $('views').children) {
     const name = a.hash.replace('#view=', '');
     set(a, { 'aria-current': name === view ? 'page' : null, hidden: offered.includes(name) ? null : '' });
   }
+  if (!fleet.here) {
+    drawIll(said.told);
+    drawPanel();
+    refreshInventory();
+  }
+  if (placeToRestore) scrollTo(0, placeToRestore);
+  placeToRestore = 0;
 }
-
-function draw() {
-  if (!fleet) return;
-  nameEdges();
-  drawHead();
-  if (fleet.here) return;
-  if ($('days').hidden) drawTable();
-  drawPanel();
-  refreshInventory();
-}
+onCalendar(draw);
 
 // refreshInventory asks every 20 seconds, and at once for another region. The page does not wait for it.
 let asked = null;
@@ -83,24 +98,23 @@ async function refreshInventory() {
   const region = address().get('region') || '';
   if (!fleet.inventory || asked?.region === region && performance.now() - asked.time < 20e3) return;
   asked = { region, time: performance.now() };
-  const shape = () => JSON.stringify([inventory.region, inventory.silent, inventory.groups]), before = shape();
   await readInventory(region);
-  if (otherRegion()) updateRows(listed().values());
-  if (shape() !== before) draw();
+  draw();
 }
 
-// --- Live: figures change in place. Rows are sorted again only on request, or after a minute without user input.
-let touched = 0, page = '';
-for (const type of ['pointermove', 'keydown', 'scroll', 'touchstart']) addEventListener(type, () => { touched = performance.now(); }, { passive: true });
+// --- Live.
+let page = '';
 
 function drawLost(error) {
-  const why = error instanceof Unready ? `The ${error.message}` : `No answer from the ${fleet?.here ? 'edge' : 'server'}${fleet ? ' since ' + toSecond(now) : ''}`;
-  put($('lost'), why + '. Trying again.');
+  const server = fleet?.here ? 'edge' : fleet && !fleet.alone ? 'hub' : 'server', unready = error instanceof Unready;
+  put($('lost'), (unready ? `The ${error.message}` : `No answer from the ${server}${fleet ? ' since ' + toSecond(now) : ''}`) + '. Trying again.');
   put($('clock'), fleet ? `As it was at ${toSecond(now)}` : '');
-  if (!fleet && $('login').hidden) announce('', 'Nothing to see yet', 'This page fills itself as soon as there is an answer.');
+  if (fleet) overrule(verdict(sign('silent'), unready ? `The ${server} is not ready` : `No answer from the ${server}`, `What follows is as it was at ${toSecond(now)}.`));
+  else if ($('login').hidden) announce(verdict('', 'Nothing to see yet', 'This page fills itself as soon as there is an answer.'));
 }
 
 async function lock() {
+  overrule(null);
   forget();
   asked = null;
   forgetWarnings();
@@ -115,11 +129,10 @@ async function lock() {
 }
 
 async function refresh() {
-  const first = !fleet;
-  let changed, error;
+  let error;
   try {
     if (address().get('login')) throw new Locked();  // the user has asked for the form, to read logs
-    changed = await read();
+    await read();
   } catch (problem) {
     error = problem;
   }
@@ -131,18 +144,12 @@ async function refresh() {
 
   page ||= fleet.page;
   if (page !== fleet.page && performance.now() > minute) return location.reload();  // the server was upgraded; at most once a minute, since nodes may differ in version
-  nameEdges();
+  overrule(null);
   $('login').hidden = true;
   $('logout').hidden = !fleet.user;
   put($('logout'), `Log out ${fleet.user || ''}`);
   put($('clock'), `Live, ${toSecond(now)}`);
-
-  if (first || fleet.here || fleet.alone) return draw();
-  refreshInventory();
-  const moved = updateRows(changed), idle = performance.now() - touched > minute && !address().get('edge');
-  if (moved && idle) return draw();
-  drawHead();
-  if (!$('details').contains(document.activeElement) && getSelection().isCollapsed) drawPanel();
+  draw();
 }
 
 // One request at a time. A background tab polls less often, because only its title is visible.
@@ -163,13 +170,14 @@ addEventListener('visibilitychange', () => { if (!document.hidden) live(); });
 // --- Mouse and keyboard.
 function close() {
   const row = rowOf(chosen()) || $('sink-rows').querySelector('.chosen');
-  go({ edge: '' });
+  history.pushState(null, '', link({ edge: '' }));
+  draw();
   row?.querySelector('a').focus({ preventScroll: true });
 }
 addEventListener('hashchange', () => {
   $('search').value = address().get('q') || '';
   draw();
-  if (chosen() || chosenSink()) $('panel').focus();
+  if (!$('panel').hidden) $('panel').focus();
   if (address().get('login') || !fleet) live();
 });
 addEventListener('click', event => { if ($('main').inert && !$('panel').contains(event.target)) close(); });
@@ -186,7 +194,10 @@ for (const id of ['rows', 'sink-rows']) $(id).addEventListener('click', event =>
 $('group').addEventListener('change', event => go({ group: event.target.value }));
 $('region').addEventListener('change', event => go({ region: event.target.value, group: '', edge: '' }));
 $('close').addEventListener('click', close);
-$('resort').addEventListener('click', draw);
+$('search').addEventListener('keydown', ({ key }) => {
+  const edge = key === 'Enter' && onlyMatch();
+  if (edge) location.hash = link({ edge: named(edge) });
+});
 for (const id of ['search', 'day-search']) $(id).addEventListener('input', event => go({ q: event.target.value }));
 for (const button of document.querySelectorAll('[data-sort]')) button.addEventListener('click', () => {
   const { sort } = button.dataset;

@@ -1,7 +1,8 @@
 // The server itself: a hub with its nodes and streams, or a server without a link.
 import { link } from './address.js';
 import { edges, fails, fleet, inventory, now } from './data.js';
-import { $, html, prose, renew, set } from './draw.js';
+import { $, html, keyed, prose, set } from './draw.js';
+import { renew } from './renew.js';
 import { label, number, plural, size, span, when } from './words.js';
 
 // A server without a name goes by its ID.
@@ -16,7 +17,7 @@ function table(title, heads, lines) {
 export const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well);
 export const problems = () => fleet.conditions.filter(fails);
 
-const conditionLine = (c, edge) => html('li', html(fails(c) ? 'strong.act' : 'strong', c.code), c.acknowledged ? ' (acknowledged): ' : ': ', ...prose(c.text, edge));
+const conditionLine = (c, edge) => keyed(c.code, html('li', html(fails(c) ? 'strong.act' : 'strong', c.code), c.acknowledged ? ' (acknowledged): ' : ': ', ...prose(c.text, edge)));
 
 // conditionList gives only the title of a condition whose advice the view has already said.
 export const conditionList = (list, edge, said) => html('ul', ...list.map(c => conditionLine(c.text === said ? { ...c, text: c.title } : c, edge)));
@@ -26,18 +27,19 @@ export const ofLink = c => fleet.uplink?.conditions.some(own => own.code === c.c
 
 const dialing = () => [...edges.values()].filter(edge => edge.state === 'revoked' && edge.refused).length;
 
-// drawIll lists the nodes in trouble and the server's own problems, below the verdict of any view. It omits
-// those that the view itself shows.
-export function drawIll() {
+// drawIll lists the nodes in trouble and the server's own problems, below the verdict of any view. It omits the one
+// that the verdict has told, and those that the view itself shows.
+export function drawIll(told) {
   const nodes = illNodes().filter(node => node.name !== fleet.hub.name || !problems().some(c => c.severity === 'severe'));
-  const shown = c => c.object?.type === 'sink' ? !$('sinks').hidden : !$('here').hidden && ofLink(c);
+  const shown = c => c === told || (c.object?.type === 'sink' ? !$('sinks').hidden : !$('here').hidden && ofLink(c));
+  const others = problems().filter(c => !shown(c));
   renew($('ill'), ...nodes.map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')),
-    ...problems().filter(c => !shown(c)).map(c => conditionLine(c)),
+    others.length ? html('li.also', 'Also:') : '', ...others.map(c => conditionLine(c)),
     dialing() ? html('li', `${plural(dialing(), 'revoked device')} still ${dialing() === 1 ? 'dials' : 'dial'}.`) : '');
   $('ill').hidden = !$('ill').children.length;
 }
 
-// drawBridges gives each bridge a line. The list of problems has the reason of a failing one.
+// drawBridges gives each bridge a line. The verdict or the list of problems has the reason of a failing one.
 export function drawBridges() {
   const all = fleet.hub.bridges || [];
   renew($('bridges'), ...all.map(b => html('li', html('strong', `Bridge ${b.name}`), ` to ${b.url}: `,
@@ -48,9 +50,8 @@ export function drawBridges() {
 export function drawInvitations() {
   const line = ({ name, expires }) => html('li', html('strong', name), ' ', html('span.soft', ...prose(expires > now
     ? `Run its \`edge join\` command in the shop, by ${when(expires)}.` : `The invitation ended ${span(now - expires)} ago. Invite it again, or withdraw it with \`hub edges revoke\`.`)));
-  const most = 50, all = fleet.invitations, node = $('invited');
-  if (!getSelection().isCollapsed && node.contains(getSelection().anchorNode)) return;
-  renew(node, html('section', html('h2.part', `Invited, and not joined yet: ${number(all.length)}`),
+  const most = 50, all = fleet.invitations;
+  renew($('invited'), html('section', html('h2.part', `Invited, and not joined yet: ${number(all.length)}`),
     html('ul', ...all.slice(0, most).map(line), all.length > most ? html('li', ...prose('`hub edges` lists the others.')) : '')));
 }
 

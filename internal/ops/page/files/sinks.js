@@ -1,7 +1,8 @@
 // The hub's sinks: a row like an edge's, and a panel with the destination's own error.
 import { address, link } from './address.js';
 import { fails, fleet, time } from './data.js';
-import { $, fact, html, prose, put, renew, set, sign } from './draw.js';
+import { $, fact, html, prose, put, section, set, sign } from './draw.js';
+import { renew } from './renew.js';
 import { conditionList } from './server.js';
 import { emptyRow } from './table.js';
 import { ago, label, number, plural, span, titleOf } from './words.js';
@@ -32,7 +33,7 @@ function judge(sink) {
 export function sinkVerdict(worst) {
   const same = sinks().filter(sink => conditionsOf(sink).some(c => c.code === worst.code && fails(c))), byStream = new Map();
   const verb = { sink_failing: 'cannot write', sink_behind: same.length > 1 ? 'are behind' : 'is behind' }[worst.code];
-  if (!verb) return [titleOf(worst), ''];
+  if (!verb) return [`Sink ${label(worst.object)} needs you`, titleOf(worst) + '.'];
   for (const { account, stream: name, waiting } of same) {
     const stream = label({ account, name });
     byStream.set(stream, Math.max(waiting, byStream.get(stream) || 0));
@@ -70,12 +71,11 @@ export function drawSinks(view) {
 
 export function sinkDetails(sink) {
   const { mark, state, advice, act } = judge(sink), others = conditionsOf(sink).filter(c => c.code !== 'sink_failing');
-  const section = (title, content) => html('section', html('h3.part', title), content);
   return [
     html('div', set(html('h2', 'Sink ' + label(sink)), { id: 'chosen' }), html(act ? 'p.act' : 'p.soft', sign(mark), state), html('p.remedy', ...prose(advice || 'Nothing to do.'))),
-    sink.error ? section('Error', html('samp', sink.error)) : '',
-    others.length ? section('Problems and notes', conditionList(others, null, advice)) : '',
-    section('Progress', html('dl', ...fact('Stream', sink.stream), ...fact('Destination', sink.destination),
+    sink.error ? section('Error', 'h3', html('samp', sink.error)) : '',
+    others.length ? section('Problems and notes', 'h3', conditionList(others, null, advice)) : '',
+    section('Progress', 'h3', html('dl', ...fact('Stream', sink.stream), ...fact('Destination', sink.destination),
       ...fact('Waiting', sink.waiting ? `${number(sink.waiting)}, for ${lag(sink)}` : 'nothing'), ...fact('Written', written(sink)), ...fact('Last write', lastWrite(sink)),
       ...fact('Kept raw', sink.raw && number(sink.raw)), ...fact('Repeats', sink.repeated && number(sink.repeated)), ...fact('Missed', sink.missed && number(sink.missed)))),
   ];

@@ -47,3 +47,10 @@ export function siteText({ site, below, online }) {
 }
 
 export const fullName = edge => edge.label ? `${edge.name} (${edge.label})` : edge.name;
+
+// wordsOf returns the words of a text for a search, without capitals and accents.
+export const wordsOf = text => text.toLowerCase().replaceAll('ß', 'ss').normalize('NFD').replace(/\p{M}/gu, '').split(/\s+/).filter(Boolean);
+export function hasAll(text, words) {
+  const plain = wordsOf(text).join(' ');
+  return words.every(word => plain.includes(word));
+}

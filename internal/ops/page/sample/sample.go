@@ -3,6 +3,7 @@ package sample
 
 import (
 	"fmt"
+	"hash/crc32"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -237,6 +238,9 @@ func edge(name string, t trouble, random *rand.Rand) fleet.Edge {
 	case t.sealed:
 		main.Error = `stream "SALES" of the hub is sealed: export to another one`
 		says(t.behind, main.Error)
+	}
+	if t.lost == 0 {
+		main.SetLedger(fleet.Ledger{Stored: 4000 + uint64(crc32.ChecksumIEEE([]byte(name)))%90_000, Waiting: t.waiting})
 	}
 	e.Exports = []fleet.Export{main, {ExportReport: fleet.ExportReport{Stream: "STOCK", Subjects: []string{"stock.*.count"}, To: "STOCK", Comes: 1, Leaves: 1}}}
 	e.Plan = &plan.Status{State: plan.Applied}
