@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { execFile, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -67,6 +67,7 @@ async function openShop(hub, name) {
 
 test('the page follows a real fleet', async t => {
   execFileSync('go', ['build', '-o', dir, '../../cmd/edge', '../../cmd/hub'], { cwd: import.meta.dirname, stdio: 'inherit' });
+  mkdirSync(join(dir, 'sales'));
   const node = routes => `
     http: "127.0.0.1:-1", http_login: always
     edges { listen: "127.0.0.1:-1", viewers: [{ user: ada, password: "correct horse" }] }
