@@ -1,7 +1,6 @@
 package orders
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,13 +31,19 @@ func (w *world) isWell() {
 	}
 }
 
-func (j *job) wasOffered(w *world) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if len(j.offers) == 0 {
-		return errors.New("no machine has it")
+// awaitOffer returns within a millisecond of the first offer of j.
+func (w *world) awaitOffer(j *job) {
+	w.T.Helper()
+	offered := func() bool {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		return len(j.offers) > 0
 	}
-	return nil
+	for end := time.Now().Add(moment); !offered(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			w.T.Fatalf("no machine has got %s", j.text)
+		}
+	}
 }
 
 func TestLaptopTakesNoOrder(t *testing.T) {
@@ -129,7 +134,7 @@ func TestCancellationSaysWhatMayHaveRun(t *testing.T) {
 
 				slowDisk(gw.Machine, 400*time.Millisecond) // so the receipt is late
 				received := w.send("press")
-				w.Await("the offer", func() error { return received.wasOffered(w) })
+				w.awaitOffer(received)
 				says(received, "received 1 0 [] []")
 			})
 		})
