@@ -46,7 +46,7 @@ func (w *writer) inspectTable(ctx context.Context) error {
 		return err
 	}
 	var reusers []string
-	if s := w.exports.Survey; s != nil && w.upkeep.indexer != nil {
+	if s := w.exports.Survey; s != nil && w.upkeep.indexer != nil && w.upkeep.indexer.ExemptsReusers() {
 		reusers = s.Reusers
 	}
 	if forgetting != "" && forgetting != w.board.read().forgetting {

@@ -139,7 +139,7 @@ func (s seqSet) removedFrom(rows []sink.Row) []sink.Row {
 // deduplicates reports whether the table skips r if it has an equal row. Two unknown edges may be two shops, and a
 // repeat is better than a dropped sale.
 func (t *Table) deduplicates(r *sink.Row) bool {
-	if t.index.name == "" || r.ReusesIDs && t.options.DeduplicateByDefault {
+	if t.index.name == "" || r.ReusesIDs && t.ExemptsReusers() {
 		return false
 	}
 	return bytes.Contains(r.Headers, []byte(`"Nats-Msg-Id"`)) && (!r.UnknownEdge || t.options.AcrossEdges)

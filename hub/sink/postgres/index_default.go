@@ -51,7 +51,7 @@ var _ sink.Indexer = (*Table)(nil)
 // Index implements [sink.Indexer].
 func (t *Table) Index(ctx context.Context, surveyed bool) (survey *sink.Survey, err error) {
 	switch {
-	case !t.options.DeduplicateByDefault || t.index.name != "":
+	case !t.options.DeduplicateByDefault || t.index.name != "" && surveyed:
 		return nil, nil
 	case t.conn == nil:
 		return nil, sink.ErrConflict
@@ -66,6 +66,9 @@ func (t *Table) Index(ctx context.Context, surveyed bool) (survey *sink.Survey, 
 	return survey, err
 }
 
+// ExemptsReusers implements [sink.Indexer].
+func (t *Table) ExemptsReusers() bool { return t.options.DeduplicateByDefault }
+
 func (t *Table) advanceIndex(ctx context.Context, surveyed bool) (*sink.Survey, error) {
 	x := &t.index
 	if survey, err := x.collect(); survey != nil || err != nil {
@@ -76,11 +79,11 @@ func (t *Table) advanceIndex(ctx context.Context, surveyed bool) (*sink.Survey, 
 	switch {
 	case err != nil || !found.Indexable:
 		return nil, err
-	case found.Valid && !surveyed: // it has skipped duplicates before
-		return &sink.Survey{}, nil
 	case found.Valid:
 		x.name = found.Name
-		return nil, nil
+		if surveyed { // a deleted position takes the survey with it, and so does a commit of 0.8
+			return nil, nil
+		}
 	}
 	manual := t.createIndex(found)
 	if found.Name != "" {

@@ -45,6 +45,12 @@ func testDefaultIndex(f fixture) {
 	must(f, w.write(sale(5, "a", "1"), daily(6, "1"), sale(7, "b", "1")))
 	f.wantRows(w, "1 2 3 4 6 7")
 
+	forgetful := f.defaultWriter("upgraded") // its position lacks the survey
+	survey, err = forgetful.Index(w.ctx, false)
+	if err != nil || !slices.Equal(survey.Reusers, []string{"york"}) {
+		f.Fatalf("the survey of a table with the index is %+v, %v", survey, err)
+	}
+
 	f.sql("CREATE VIEW upgraded_view AS SELECT * FROM upgraded; GRANT ALL ON upgraded_view TO "+pgtest.User, "")
 	view := f.defaultWriter("upgraded_view")
 	if survey, err := view.Index(view.ctx, false); survey != nil || err != nil {
