@@ -26,7 +26,7 @@ func (m *Member) keepGrowing() {
 	}
 }
 
-// Conditions lists this node's streams that stay at one replica for lack of room.
+// Conditions lists this node's streams that stay at one replica although edges depend on them.
 func (m *Member) Conditions() health.List {
 	if list := m.ungrown.Load(); list != nil {
 		return *list
@@ -43,7 +43,7 @@ func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 	var planned map[devices.StreamName]bool
 	for _, st := range m.o.Engine.Streams() {
 		s := state.Stream(st.Account(), st.Name())
-		if s == nil || s.Config.Replicas > 1 || !s.MayGrow() && !s.Grows {
+		if s == nil || s.Config.Replicas > 1 {
 			continue
 		}
 		if planned == nil {
@@ -64,6 +64,9 @@ func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 func (m *Member) grow(ctx context.Context, s *meta.Stream, st *jetstream.Stream) error {
 	if s.Grows {
 		return errors.New("two further nodes must be online, suit its placement, and have room for its max_bytes")
+	}
+	if !s.MayGrow() {
+		return errors.New("a client has set that number: update the stream with three, and let the programs that update it ask for three")
 	}
 	size := int64(st.State().Bytes)
 	if !st.RoomForReplicas(meta.GrownReplicas) {

@@ -49,6 +49,9 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	if refused := requests.CheckPedantic(&req.StreamConfig, find); req.Pedantic && refused != nil {
 		return nil, refused
 	}
+	if s := r.o.Cluster.State().Stream(r.acc.Name(), r.Stream); s != nil && s.Grows && req.Replicas == 0 {
+		req.Replicas = s.Config.Replicas // programs update their streams at each start, and this one has asked for no number
+	}
 	cfg, refused := requests.NormalizeClustered(requests.KeepMetadata(find(r.Stream), &req.StreamConfig))
 	if refused != nil {
 		return nil, refused

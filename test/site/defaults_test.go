@@ -2,6 +2,7 @@ package site_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -156,9 +157,21 @@ func TestPlannedStreamsGrow(t *testing.T) {
 
 		create() // as a program does at each start
 		want("[3 3 1]")
+		_, err = office.UpdateStream(&nats.StreamConfig{Name: "SALES"})
+		s.Must("update without a number", err)
+		want("[3 3 1]")
+
 		_, err = office.UpdateStream(&nats.StreamConfig{Name: "SALES", Replicas: 1})
 		s.Must("lower the number", err)
 		want("[1 3 1]")
+		isNoted := func(m *site.Machine) bool {
+			st, err := m.Status()
+			s.Must("the status of "+m.Name, err)
+			return st.Conditions.Has(health.ReplicaSingle)
+		}
+		if !slices.ContainsFunc(hubs, isNoted) {
+			s.T.Error("no node notes the single replica")
+		}
 	})
 }
 
