@@ -16,9 +16,11 @@ func TestConvertDefaults(t *testing.T) {
 		{Subjects: []string{"a"}, To: "A", ExportSettings: plan.ExportSettings{Keep: "30d", DuplicateWindow: "2d"}},
 		{Subjects: []string{"b"}, To: "B"},
 	}}}
-	file := storedGroups{Groups: []Group{{Edges: []string{"*"}, Rights: rights}}, Defaults: plan.ExportDefaults{Keep: "30d", DuplicateWindow: "2d"}}
-	if _, err := r.Invite(Request{Name: "leeds", Rights: rights, Valid: time.Hour}); err != nil {
-		t.Fatal(err)
+	file := storedGroups{Groups: []Group{{Edges: []string{"le*"}, Rights: rights}}, Defaults: plan.ExportDefaults{Keep: "30d", DuplicateWindow: "2d"}}
+	for _, name := range []string{"leeds", "york"} {
+		if _, err := r.Invite(Request{Name: name, Rights: rights, Valid: time.Hour}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	if err := store.Save([]Entry{{groupsKey, pack(file)}}); err != nil {
 		t.Fatal(err)
@@ -33,6 +35,9 @@ func TestConvertDefaults(t *testing.T) {
 			if got := strings.Join(p.Lines(), "|"); got != want {
 				t.Errorf("the plan is %s", got)
 			}
+		}
+		if outside := r.Targets()[1]; !outside.Same(&rights.Plan) {
+			t.Errorf("%s is in no group, but has got the plan %q", outside.Name, outside.Lines())
 		}
 	}
 }
