@@ -35,7 +35,7 @@ func tailCommand(f *cli.Flags) *cobra.Command {
 		Use:   "tail STREAM",
 		Short: "Show the newest messages of a stream",
 		Long: `Show the newest messages of a stream: time, edge, subject and the start of the payload.
-A message names its edge, and has that edge's time, if its export has the setting origin.
+An exported message names its edge, and has that edge's time.
 
 With --json, each line has a whole message. A payload that is not UTF-8 is in payload_base64.
 The command consumes nothing. It works on each node of a cluster, but not from other machines.`,
