@@ -3,8 +3,6 @@ package hub
 import (
 	"context"
 
-	"petiole/internal/fleet/plan"
-
 	"petiole/hub/commands/explain"
 	"petiole/hub/commands/overview"
 	"petiole/hub/commands/planning"
@@ -17,6 +15,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/ops/admin"
 	"petiole/sync/link"

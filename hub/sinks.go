@@ -9,19 +9,18 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
-	"petiole/internal/fleet/plan"
-
 	"petiole/hub/sink"
 	"petiole/hub/sink/files"
 	"petiole/hub/sink/postgres"
+	"petiole/internal/access/accounts"
 	"petiole/internal/access/secret"
 	"petiole/internal/app"
+	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/health"
 )
 

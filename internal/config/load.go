@@ -16,11 +16,10 @@ import (
 
 	"petiole/internal/access/accounts"
 	"petiole/internal/access/certs"
-	"petiole/internal/input"
-	"petiole/internal/input/lazyregexp"
-
 	"petiole/internal/access/secret"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/input"
+	"petiole/internal/input/lazyregexp"
 )
 
 // Load reads the file at path for program p and fills in defaults. The optional functions in the

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"petiole/internal/access/accounts"
-
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"

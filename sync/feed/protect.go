@@ -6,10 +6,9 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/jetstream/api"
-
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"petiole/internal/access/accounts"
-
 	"petiole/internal/broker"
 	"petiole/internal/ops/admin"
 )

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"petiole/internal/access/accounts"
-
 	"petiole/internal/ops/admin"
 	"petiole/internal/ops/why"
 	"petiole/internal/subject"

@@ -9,13 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/mqtt/mqttheader"
-
 	"petiole/internal/access/guard"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/protocol/wire"
 	"petiole/storage"
 )
