@@ -32,10 +32,13 @@ type auth struct {
 	noAnonymous bool
 	mqtt        *MQTTLogins // nil unless the clients speak MQTT
 	second      *auth       // if not nil, its logins are valid too
+	// matched spares repeated logins their slow hashes. A reload starts with an empty one.
+	matched *secret.Cache
 }
 
 func newAuth(o *Options) (*auth, error) {
 	a := &auth{users: make(map[string]*User), nkeys: make(map[string]*User), dns: make(map[*User]dn), token: o.AuthToken, asks: o.Admit != nil}
+	a.matched = secret.NewCache()
 	a.noAnonymous = o.RequireLogin
 	if err := secret.Check(o.AuthToken); err != nil {
 		return nil, fmt.Errorf("token: %w", err)
@@ -132,25 +135,35 @@ type identity struct {
 	password string
 }
 
-// proof caches a successful comparison of a configured secret with a client's secret.
+// proof is a client's successful comparison with a configured secret. It spares a reload the hashes of all clients.
 type proof struct{ secret, got string }
 
-// knows reports whether got, the password or token that the client sent, matches the configured
-// secret. It caches a match, because bcrypt is slow on purpose and a reload checks all clients
-// again.
-func (id *identity) knows(configured, got string) bool {
-	now := proof{configured, got}
-	if configured != "" && id.proved == now {
-		return true
+// knows reports whether got, the password or token that the client sent, matches the configured secret.
+func (a *auth) knows(id *identity, configured, got string) bool {
+	if !a.remembers(id, configured, got) && !a.compare(id, configured, got) {
+		return false
+	}
+	id.proved = proof{configured, got}
+	return true
+}
+
+// remembers reports whether an earlier comparison has shown that got matches the configured secret.
+func (a *auth) remembers(id *identity, configured, got string) bool {
+	return configured != "" && id.proved == proof{configured, got} || a.matched.Has(configured, got)
+}
+
+func (a *auth) compare(id *identity, configured, got string) bool {
+	if !secret.IsSlow(configured) {
+		return matches(configured, got)
 	}
 	compare := matches
-	if id.compareSlow != nil && secret.IsSlow(configured) {
+	if id.compareSlow != nil {
 		compare = id.compareSlow
 	}
 	if !compare(configured, got) {
 		return false
 	}
-	id.proved = now
+	a.matched.Add(configured, got)
 	return true
 }
 
@@ -236,7 +249,7 @@ func (a *auth) check(id *identity) (*User, bool) {
 	case !ok:
 		return nil, false
 	case u == nil:
-		return nil, a.token != "" && id.knows(a.token, arg.Token)
+		return nil, a.token != "" && a.knows(id, a.token, arg.Token)
 	case !u.permits(id.kind):
 		return u, false
 	case u == a.noAuth && (u.NKey != "" || arg.User == "" && !a.mapUsers):
@@ -250,14 +263,14 @@ func (a *auth) check(id *identity) (*User, bool) {
 	case u.Password == "" && arg.Pass == "":
 		return u, true
 	}
-	return u, id.knows(u.Password, arg.Pass)
+	return u, a.knows(id, u.Password, arg.Pass)
 }
 
 // knowsOne reports whether the client has one of the passwords, and notes which. It tries the cheap ones first.
 func (a *auth) knowsOne(id *identity, passwords []Password) bool {
 	for _, slowPass := range [...]bool{false, true} {
 		for _, p := range passwords {
-			slow := p.Secret != id.proved.secret && secret.IsSlow(p.Secret)
+			slow := secret.IsSlow(p.Secret) && !a.remembers(id, p.Secret, id.arg.Pass)
 			if slow == slowPass && a.knowsPassword(id, p) {
 				id.password = p.Name
 				return true
@@ -271,7 +284,7 @@ func (a *auth) knowsPassword(id *identity, p Password) bool {
 	if p.Secret == "" { // the certificate is the login
 		return id.arg.Pass == "" && a.mapUsers
 	}
-	return id.knows(p.Secret, id.arg.Pass)
+	return a.knows(id, p.Secret, id.arg.Pass)
 }
 
 // account returns the name of the user's account. A nil user is in the global account.

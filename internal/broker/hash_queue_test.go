@@ -95,6 +95,41 @@ func TestSlowHashesDelayOnlyTheirOwnClients(t *testing.T) {
 	})
 }
 
+func TestRightPasswordIsComparedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		comparisons := 0
+		replaceSlow(t, func(got string) bool {
+			comparisons++
+			return got == "right"
+		})
+		till, press := User{Name: "till", Password: slowHash}, User{Name: "press", Password: "plain"}
+		s := unstarted(t, Options{Users: []User{till, press}})
+		login := func(password, want string, wantComparisons int) {
+			t.Helper()
+			comparisons = 0
+			r := pipeLogin(t, s, fmt.Sprintf(`"user":"till","pass":%q`, password))
+			r.expect(want)
+			check(t, r.conn.Close())
+			synctest.Wait()
+			same(t, "comparisons for "+password, comparisons, wantComparisons)
+		}
+		const admitted, refused = "PONG\r\n", "-ERR 'Authorization Violation'\r\n"
+		login("right", admitted, 1)
+		login("right", admitted, 0)
+		login("wrong", refused, 1)
+		login("wrong", refused, 1)
+		login("right", admitted, 0)
+
+		check(t, s.Reload(Options{Users: []User{till, press}}))
+		login("right", admitted, 1)
+		till.Password = "changed"
+		check(t, s.Reload(Options{Users: []User{till, press}}))
+		login("right", refused, 0)
+		check(t, s.Reload(Options{Users: []User{press}}))
+		login("right", refused, 0)
+	})
+}
+
 // pipeLogin connects to a server without ports, and sends a CONNECT with these fields, and a PING.
 func pipeLogin(t *testing.T, s *Server, fields string) *raw {
 	theirs, ours := net.Pipe()

@@ -58,7 +58,7 @@ func (m *MQTTLogins) admit(a *auth, id *identity) (adm *Admission, decided bool,
 			return nil, true, ErrNotAuthorized
 		}
 	case hash != "":
-		if !id.knows(hash, id.arg.Pass) {
+		if !a.knows(id, hash, id.arg.Pass) {
 			return nil, true, ErrNotAuthorized
 		}
 	case m.Anonymous && !a.on(): // no name can be verified

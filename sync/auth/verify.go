@@ -3,13 +3,9 @@ package auth
 import (
 	"cmp"
 	"context"
-	"crypto/hmac"
-	"crypto/rand"
-	"crypto/sha256"
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"sync"
 
 	"github.com/nats-io/nkeys"
 
@@ -97,18 +93,12 @@ type Verifier struct {
 	devices Devices                                          // nil: invitations are refused
 	login   func(context.Context, *JWTLogin) (*Grant, error) // nil: JWTs are refused
 
-	// The field ok caches accepted passwords, because bcrypt takes a tenth of a second by design
-	// and would delay a mass reconnect. The cache stores HMACs computed with key, which never
-	// leaves the process.
-	key [32]byte
-	mu  sync.Mutex
-	ok  map[[32]byte]struct{}
+	matched *secrets.Cache // bcrypt takes a tenth of a second by design, and would delay a mass reconnect
 }
 
 // NewVerifier checks a hub's users and nkeys. devices and login may be nil.
 func NewVerifier(users []User, keys []NKey, devices Devices, login func(context.Context, *JWTLogin) (*Grant, error)) (*Verifier, error) {
-	v := &Verifier{users: map[string]User{}, nkeys: map[string]NKey{}, devices: devices, login: login, ok: map[[32]byte]struct{}{}}
-	rand.Read(v.key[:])
+	v := &Verifier{users: map[string]User{}, nkeys: map[string]NKey{}, devices: devices, login: login, matched: secrets.NewCache()}
 	for _, u := range users {
 		if u.Name == "" || u.Password == "" {
 			return nil, fmt.Errorf("link user %q: name and password must not be empty", u.Name)
@@ -153,7 +143,7 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 	switch h.Auth {
 	case frame.AuthPassword:
 		u, ok := v.users[h.User]
-		if !v.password(u.Password, h.User, h.Password) || !ok {
+		if !v.password(u.Password, h.Password) || !ok {
 			if !ok {
 				return refuse(refusedPassword, "unknown user") // the name may be a password
 			}
@@ -208,25 +198,17 @@ func signed(public string, in, sig []byte) bool {
 const absent = "\x00no such user"
 
 // password reports whether got is the user's password. It caches matches of hashes.
-func (v *Verifier) password(want, user, got string) bool {
+func (v *Verifier) password(want, got string) bool {
 	if !secrets.IsHash(want) {
 		return secrets.Matches(cmp.Or(want, absent), got)
 	}
-	mac := hmac.New(sha256.New, v.key[:])
-	fmt.Fprintf(mac, "%d %s %d %s %s", len(user), user, len(got), got, want)
-	key := [32]byte(mac.Sum(nil))
-	v.mu.Lock()
-	_, ok := v.ok[key]
-	v.mu.Unlock()
-	if ok {
+	if v.matched.Has(want, got) {
 		return true
 	}
 	if !secrets.Matches(want, got) {
 		return false
 	}
-	v.mu.Lock()
-	v.ok[key] = struct{}{}
-	v.mu.Unlock()
+	v.matched.Add(want, got)
 	return true
 }
 
