@@ -60,7 +60,9 @@ func (c *client) openWebSocket(set *settings) (full bool, err error) {
 		return false, err
 	}
 	if h.Plain != nil {
-		c.serveHTTP(set, h)
+		h = c.serveHTTP(set, h)
+	}
+	if h == nil {
 		return false, errHandedOver
 	}
 	s, o := c.srv, set.WebSocket
@@ -102,6 +104,12 @@ func (c *client) upgrade(set *settings) (*websocket.Handshake, error) {
 			return nil, err
 		}
 	}
+	return c.readRequest(set)
+}
+
+// readRequest reads the head of an HTTP request, and completes the upgrade if it asks for one.
+func (c *client) readRequest(set *settings) (*websocket.Handshake, error) {
+	ln, o := c.listener(set), set.WebSocket
 	upgrade := o.Upgrade
 	upgrade.MQTT, upgrade.Leaf = c.srv.mqtt.Load() != nil, o.ServeLeaf != nil
 	h, err := websocket.Upgrade(c.conn, ln.tls != nil, &upgrade)

@@ -53,9 +53,22 @@ func (r *response) with(name, value string) *response {
 	return r
 }
 
-// send writes the response. After a refusal it waits a moment for the client to close.
-func (r *response) send(conn net.Conn, req *http.Request, extra map[string]string) {
-	for name, value := range extra {
+// keeps reports whether the connection can take another request after r. Only a success shows that a POST's body was
+// read. The next request gets a new reader, and would miss what the present one has read ahead.
+func (r *response) keeps(req *http.Request, in *bufio.Reader) bool {
+	bodyRead := req.Method == http.MethodPost || req.ContentLength == 0
+	clientKeeps := req.ProtoAtLeast(1, 1) && !req.Close
+	return r.status == http.StatusOK && bodyRead && clientKeeps && in.Buffered() == 0
+}
+
+// send writes the response, and reports whether the connection stays open. After a refusal it waits a moment for the
+// client to close.
+func (r *response) send(conn net.Conn, req *http.Request, o *Options) (kept bool) {
+	kept = r.keeps(req, o.Input)
+	if kept { // the client can then give the connection up first
+		r.with("Keep-Alive", fmt.Sprintf("timeout=%d", o.BodyTimeout/time.Second))
+	}
+	for name, value := range o.Headers {
 		if r.header.Get(name) == "" {
 			r.with(name, value)
 		}
@@ -69,14 +82,17 @@ func (r *response) send(conn net.Conn, req *http.Request, extra map[string]strin
 		r.with("Access-Control-Allow-Credentials", "true")
 	}
 	encoded := http.Response{
-		StatusCode: r.status, ProtoMajor: 1, ProtoMinor: 1, Request: req, Close: true,
+		StatusCode: r.status, ProtoMajor: 1, ProtoMinor: 1, Request: req, Close: !kept,
 		Header: r.header, ContentLength: int64(len(r.body)), Body: io.NopCloser(bytes.NewReader(r.body)),
 	}
 	_ = conn.SetWriteDeadline(time.Now().Add(answerWithin))
 	out := bufio.NewWriter(conn)
-	if encoded.Write(out) != nil || out.Flush() != nil || r.status == http.StatusOK {
-		return
+	if encoded.Write(out) != nil || out.Flush() != nil {
+		return false
 	}
-	_ = conn.SetReadDeadline(time.Now().Add(discardTime))
-	_, _ = io.CopyN(io.Discard, conn, discardBytes)
+	if r.status != http.StatusOK {
+		_ = conn.SetReadDeadline(time.Now().Add(discardTime))
+		_, _ = io.CopyN(io.Discard, conn, discardBytes)
+	}
+	return kept
 }

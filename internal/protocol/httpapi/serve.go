@@ -43,21 +43,20 @@ type Options struct {
 	Input       *bufio.Reader // from which the request was read
 	Bodies      *Budget       // is shared by all requests
 	MaxPayload  int
-	BodyTimeout time.Duration     // begins after the login
+	BodyTimeout time.Duration     // begins after the login; a kept connection waits as long for its next request
 	Headers     map[string]string // are added to the response
 }
 
 // Serve answers a request whose head was read from conn, and whose origin the caller has checked.
-// The caller closes conn afterwards.
-func Serve(conn net.Conn, req *http.Request, o *Options) {
+// It reports whether conn can take another request. Otherwise the caller closes it.
+func Serve(conn net.Conn, req *http.Request, o *Options) (kept bool) {
 	call, refusal := route(req, o.MaxPayload)
 	if refusal != nil {
-		refusal.send(conn, req, o.Headers)
-		return
+		return refusal.send(conn, req, o)
 	}
 	client := newClient(o.Connect())
 	defer client.close() // only then does the connection stop counting against the broker's limit
-	exchange(conn, req, call, client, o).send(conn, req, o.Headers)
+	return exchange(conn, req, call, client, o).send(conn, req, o)
 }
 
 // exchange logs in before it reads the body. So a stranger cannot fill the memory.

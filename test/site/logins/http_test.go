@@ -265,7 +265,7 @@ func TestHTTPHead(t *testing.T) {
 		_, err := s.prices.PutString("tea", "2.50")
 		s.Must("put a price", err)
 		time.Sleep(settle)
-		c := s.begin(head("HEAD", "/kv/PRICES/tea", "till"))
+		c := s.begin(head("HEAD", "/kv/PRICES/tea", "till", "Connection: close"))
 		defer c.Close()
 		got, _ := io.ReadAll(c.in)
 		for _, want := range []string{"200 OK", "Content-Length: 4\r\n", "Date: Sat, 01 Jan 2000"} {
