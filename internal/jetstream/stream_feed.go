@@ -64,8 +64,10 @@ func (s *Stream) SharedConfig() *api.StreamConfig { return s.replica.Config() }
 // Matches counts the messages that match a filter. Its methods need the lock that View passes on.
 type Matches = replica.Matches
 
-// CountMatches starts counting the messages that match filter, until the result is released.
-func (s *Stream) CountMatches(filter string) *Matches { return s.replica.CountMatches(filter) }
+// CountMatches is [replica.Replica.CountMatches].
+func (s *Stream) CountMatches(filter string, changed func(filter string)) *Matches {
+	return s.replica.CountMatches(filter, changed)
+}
 
 // Lineage returns what the stream has inherited through restores. The caller must not modify it.
 func (s *Stream) Lineage() *command.Lineage { return s.replica.Lineage }

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
@@ -33,6 +34,8 @@ func TestLinkedCopiesCountMisses(t *testing.T) {
 			equal(t, "misses of "+st.Name(), st.Copies()[0].Missed+st.Copies()[0].Unseen, 0)
 		}
 		for burst := range uint64(2) {
+			r.publish("s.a") // it is sent at once, and the feeds' pause begins
+			synctest.Wait()
 			r.publish("s.a", "s.a", "s.a", "s.a", "s.a")
 			time.Sleep(time.Second)
 			equal(t, "missed", all.Copies()[0].Missed, 2*burst+2)

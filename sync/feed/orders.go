@@ -160,6 +160,7 @@ type Synced struct {
 }
 
 // Synced returns an entry for each edge that reads the orders of st now. Only the stream's leader knows them.
+// It makes the feeds read that are behind the version, because the changes of other edges' orders do not wake them.
 func (h *Hub) Synced(st *jetstream.Stream, version uint64) map[string]Synced {
 	h.mu.Lock()
 	src := h.sources[st]
@@ -171,8 +172,12 @@ func (h *Hub) Synced(st *jetstream.Stream, version uint64) map[string]Synced {
 	defer src.mu.Unlock()
 	edges := map[string]Synced{}
 	for s, state := range src.synced {
+		confirmed := state.known && !command.Newer(version, state.version)
+		if !confirmed {
+			src.dropBatches()
+			s.changed.Wake()
+		}
 		if !edges[s.req.Edge].Confirmed {
-			confirmed := state.known && !command.Newer(version, state.version)
 			edges[s.req.Edge] = Synced{confirmed, state.vouchesFrom}
 		}
 	}

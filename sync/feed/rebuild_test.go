@@ -532,7 +532,7 @@ func TestFilterIsCountedOnce(t *testing.T) {
 		r.fill("s.a.%d", 1, 9)
 		r.fill("s.b.%d", 1, 9)
 		st, _ := r.hub.engine.Stream("S")
-		matches := st.CountMatches("s.a.*")
+		matches := st.CountMatches("s.a.*", func(string) {})
 		defer matches.Release()
 		expect := func(what string, want uint64, known bool) {
 			check(st.View(func(_ storage.Store, lock sync.Locker) error {

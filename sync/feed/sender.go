@@ -107,6 +107,8 @@ type sender struct {
 	in    *inbox
 	out   output
 	query query
+	// changed is raised when the stream may have something new for the edge.
+	changed lifecycle.Signal
 	// withholds is the result of awaitsAcceptance at the feed's start.
 	withholds bool
 
@@ -151,7 +153,7 @@ func (h *Hub) lead(ctx context.Context, req *request, in *inbox, out output) err
 	}
 	defer st.WatchRole(follow)()
 	follow()
-	s := &sender{source: h.acquire(st), hub: h, req: req, in: in, out: out, owed: true}
+	s := &sender{source: h.acquire(st), hub: h, req: req, in: in, out: out, changed: lifecycle.NewSignal(), owed: true}
 	defer h.release(s.source)
 	err := s.run(ctx)
 	if ctx.Err() != nil {
@@ -325,9 +327,12 @@ func (s *sender) run(ctx context.Context) error {
 		}
 		return err
 	}
-	if s.req.Import && len(s.req.Filters) == 1 {
-		s.query.matches = s.stream.CountMatches(s.req.Filters[0])
-		defer s.query.matches.Release()
+	for _, filter := range s.concerns() {
+		matches, cancel := s.subscribe(filter, s.changed)
+		defer cancel()
+		if matches != nil && len(s.req.Filters) == 1 {
+			s.query.matches = matches
+		}
 	}
 	if name := s.req.Consumer; name != "" {
 		removeReader := s.stream.AddReader(func() *api.ConsumerConfig {
@@ -369,16 +374,29 @@ func (s *sender) run(ctx context.Context) error {
 			}
 			turnOver, endTurn = over, end
 		}
-		next := s.watch()
+		s.changed.Clear()
 		current, err := s.send(ctx)
 		if err != nil {
 			return err
 		}
 		if current {
-			changed, building = next, false
+			changed, building = s.changed, false
 			endTurn()
 		}
 	}
+}
+
+// concerns returns the filters whose changes can give the feed something to send. Beyond its own, a mirror or a source
+// counts what the stream has removed unseen, an import without room awaits a smaller stream, and one whose filters miss
+// awaits the stream's first export.
+func (s *sender) concerns() []string {
+	switch {
+	case !s.req.Import || len(s.req.Filters) == 0:
+		return []string{everything}
+	case s.req.RemovalsOnly || s.unmatched:
+		return append([]string{everything}, s.req.Filters...)
+	}
+	return s.req.Filters
 }
 
 func closed(ch <-chan struct{}) bool {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// collect is how long a stream's changes are collected before its feeds read them.
-	collect = 100 * time.Millisecond
+	// sharedFor is how long an encoded batch stays in the cache at most.
+	sharedFor = 100 * time.Millisecond
 	// maxShared bounds the total bytes of a stream's encoded batches that are cached for reuse by
 	// other edges.
 	maxShared = 8 << 20
@@ -31,13 +31,13 @@ type source struct {
 	unwatch func()
 	turns   chan struct{} // semaphore with one element for each edge that is downloading the stream from its start
 
-	mu      sync.Mutex
-	timer   *time.Timer   // runs tick; nil if no tick is scheduled
-	dirty   bool          // the stream has changed since the last tick
-	changed chan struct{} // closed and replaced by tick if the stream has changed
-	batches map[batchKey]*batch
-	bytes   int                       // total size of the cached batches
-	synced  map[*sender]syncedVersion // of the imports of orders
+	mu        sync.Mutex
+	audiences map[string]*audience // by filter
+	touched   []*audience          // those with a change that the stream is still applying
+	timer     *time.Timer          // empties batches; nil if it is not set
+	batches   map[batchKey]*batch
+	bytes     int                       // total size of the cached batches
+	synced    map[*sender]syncedVersion // of the imports of orders
 }
 
 // batchKey is a query in a form that can be a map key.
@@ -60,50 +60,45 @@ type batch struct {
 
 func newSource(st *jetstream.Stream) *source {
 	s := &source{
-		stream:  st,
-		turns:   make(chan struct{}, maxBuilders),
-		changed: make(chan struct{}),
-		synced:  map[*sender]syncedVersion{},
+		stream:    st,
+		turns:     make(chan struct{}, maxBuilders),
+		audiences: map[string]*audience{},
+		synced:    map[*sender]syncedVersion{},
 	}
 	version, config := uint64(0), st.SharedConfig()
 	s.unwatch = st.WatchApplied(func() {
 		state := st.State()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if v, c := command.Version(&state), st.SharedConfig(); v != version || c != config { // wake the feeds only if messages or configuration have changed, not for a log record that only concerns a consumer
-			version, config = v, c
-			s.schedule(true)
+		if v := command.Version(&state); v != version { // a record of a consumer changes nothing for the feeds
+			version = v
+			s.touchLocked(everything)
 		}
+		if c := st.SharedConfig(); c != config {
+			config = c
+			for filter := range s.audiences {
+				s.touchLocked(filter)
+			}
+		}
+		s.announce()
 	})
 	return s
 }
 
-// schedule makes tick run soon. If changed is true, the stream has changed and tick will wake the
-// feeds. The caller holds mu.
-func (s *source) schedule(changed bool) {
-	s.dirty = s.dirty || changed
-	if s.timer == nil {
-		s.timer = time.AfterFunc(collect, s.tick)
-	}
-}
+// dropBatches empties the cache. The caller holds mu.
+func (s *source) dropBatches() { s.batches, s.bytes = nil, 0 }
 
-// tick empties the cache of batches, and wakes the feeds if the stream has changed.
-func (s *source) tick() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.dirty {
-		close(s.changed)
-		s.changed = make(chan struct{})
+// expireBatches empties the cache soon. The caller holds mu.
+func (s *source) expireBatches() {
+	if s.timer != nil {
+		return
 	}
-	s.timer, s.dirty = nil, false
-	s.batches, s.bytes = nil, 0
-}
-
-// watch returns a channel that is closed soon after the stream's next change.
-func (s *source) watch() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.changed
+	s.timer = time.AfterFunc(sharedFor, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.timer = nil
+		s.dropBatches()
+	})
 }
 
 // read returns a batch whose messages are durable, and which reflects at least the given version of
@@ -157,7 +152,7 @@ func (s *source) claim(key batchKey) (b *batch, found bool) {
 			s.batches = map[batchKey]*batch{}
 		}
 		s.batches[key] = b
-		s.schedule(false)
+		s.expireBatches()
 	}
 	return b, false
 }

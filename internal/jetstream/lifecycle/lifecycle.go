@@ -125,6 +125,14 @@ type Signal chan struct{}
 // NewSignal returns a signal that is not raised.
 func NewSignal() Signal { return make(Signal, 1) }
 
+// Clear lowers the signal. It never blocks.
+func (s Signal) Clear() {
+	select {
+	case <-s:
+	default:
+	}
+}
+
 // Wake raises the signal. It never blocks.
 func (s Signal) Wake() {
 	select {

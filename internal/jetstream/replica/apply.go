@@ -61,6 +61,7 @@ func (r *Replica) ExecuteLocked(cmd []byte) (res stream.Result, err error) {
 }
 
 func (r *Replica) execute(cmd []byte, res *stream.Result) error {
+	defer r.Consumers.matches.reconcile(r.Store)
 	if kind := command.KindOf(cmd); command.IsConsumer(kind) {
 		refused, err := r.Consumers.apply(cmd)
 		*res = stream.Result{Kind: kind, Refused: refused}

@@ -16,6 +16,8 @@ type Matches struct {
 	users  int
 	n      uint64
 	known  bool
+
+	changed func(filter string)
 }
 
 // matchSet updates a stream's Matches. The replica's lock guards it.
@@ -33,8 +35,9 @@ type matchSet struct {
 }
 
 // CountMatches starts counting the messages that match filter, a valid subject. The caller must call
-// Release on the result.
-func (r *Replica) CountMatches(filter string) *Matches {
+// Release on the result. changed is called under the lock whenever those messages may have changed, and must not block.
+// It replaces the function of an earlier call for the same filter.
+func (r *Replica) CountMatches(filter string, changed func(filter string)) *Matches {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	cs := r.Consumers
@@ -49,6 +52,7 @@ func (r *Replica) CountMatches(filter string) *Matches {
 		_ = cs.matches.index.Insert(filter, "", m) // fails only for an invalid subject
 	}
 	m.users++
+	m.changed = changed
 	return m
 }
 
@@ -71,14 +75,24 @@ func (m *Matches) Release() {
 
 // KnownLocked reports whether CountLocked can answer without counting.
 func (m *Matches) KnownLocked() bool {
-	set := m.r.Consumers.matches
-	if total := m.r.Store.State().Msgs; total != set.total {
-		set.total = total
-		for _, other := range set.byFilter {
-			other.known = false
-		}
-	}
+	m.r.Consumers.matches.reconcile(m.r.Store)
 	return m.known
+}
+
+// reconcile forgets all numbers if messages of unknown subjects were removed. A nil set does nothing.
+func (s *matchSet) reconcile(store storage.Store) {
+	if s == nil {
+		return
+	}
+	total := store.State().Msgs
+	if total == s.total {
+		return
+	}
+	s.total = total
+	for _, m := range s.byFilter {
+		m.known = false
+		m.changed(m.filter)
+	}
 }
 
 // CountLocked returns the number of matching messages.
@@ -99,6 +113,7 @@ func (s *matchSet) add(name string, n int64) {
 	s.found = s.index.Plain(name, s.found)
 	for _, m := range s.found {
 		m.n += uint64(n)
+		m.changed(m.filter)
 	}
 }
 
