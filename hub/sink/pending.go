@@ -114,7 +114,7 @@ func (p *pending) patience(every time.Duration, cfg *api.StreamConfig, st storag
 			every = min(every, max(age/2, minPatience))
 		}
 	}
-	return max(every, linger)
+	return every
 }
 
 // unwritten is a batch that a writer has read but not committed. Its successor continues with it,

@@ -60,8 +60,8 @@ func TestSkippedVanishedRowsOpenGaps(t *testing.T) {
 		failures int // of lookups
 		gaps     string
 	}{
-		{"at once", 0, "ely gap 2"},
-		{"after the writer has ended", 1, "ely gap 2"},
+		{"at once", 0, "ely gap 1"},
+		{"after the writer has ended", 1, "ely gap 1"},
 		{"only an alarm, but rows go on", 100, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -77,7 +77,7 @@ func TestSkippedVanishedRowsOpenGaps(t *testing.T) {
 						return nil
 					}
 				})
-				ch.sell("ely", 4)
+				ch.sell("ely", 2) // one of each two has vanished
 				last := ch.sell("hull", 1)
 				time.Sleep(time.Minute)
 				ch.want(c.gaps, true)
