@@ -2,6 +2,7 @@ package wal
 
 import (
 	"sync"
+	"time"
 
 	"petiole/storage"
 )
@@ -29,7 +30,8 @@ type commitGroup struct {
 	waiters int       // goroutines waiting on cond
 	cond    sync.Cond // uses Log.mu; signalled when the group is done, or a waiter must write or apply it
 
-	deferred int // number of deferred records; see deferred.go
+	deferred int           // number of deferred records; see deferred.go
+	delay    time.Duration // the shortest of their delays
 }
 
 func (l *Log) newGroup() *commitGroup {
@@ -48,8 +50,12 @@ func (l *Log) Kick() {
 	l.mu.Unlock()
 }
 
+// maxLone is the size in bytes from which a record may have filled its client's read. More may then wait in the socket,
+// and the caller should read those during the sync.
+const maxLone = 32 << 10
+
 // KickOrCommit is like Kick, for a goroutine that has just appended and has nothing else to do. If
-// exactly one record is pending and no commit is running, the calling goroutine commits the record
+// exactly one small record is pending and no commit is running, the calling goroutine commits the record
 // itself. That saves two goroutine switches, which would take about as long as the rest of the
 // commit without its disk I/O. KickOrCommit may wait for the disk, and the rules for Commit apply.
 // It starts no commit for deferred records.
@@ -59,7 +65,9 @@ func (l *Log) KickOrCommit() {
 	if l.pend.mayWait() {
 		return
 	}
-	if len(l.pend.recs)-l.pend.deferred != 1 || l.pend.kicked || l.writing || l.applying || len(l.applyQ) > 0 || l.usable() != nil {
+	lone := len(l.pend.recs)-l.pend.deferred == 1 && l.pend.bytes < maxLone
+	idle := !l.pend.kicked && !l.writing && !l.applying && len(l.applyQ) == 0
+	if !lone || !idle || l.usable() != nil {
 		l.kick()
 		return
 	}

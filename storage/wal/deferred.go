@@ -13,7 +13,7 @@ import (
 const maxDeferred = 32 << 10
 
 // AppendDeferred is like Append, for a record that no caller waits for. Its commit starts within delay,
-// which should be the same for all records. With SyncInterval nothing is deferred, because a commit does not sync.
+// plus that of a later record with a shorter one. With SyncInterval nothing is deferred, because a commit does not sync.
 func (l *Log) AppendDeferred(delay time.Duration, g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
 	return l.append(g, tag, plain, delay, parts)
 }
@@ -28,7 +28,8 @@ func (l *Log) schedule(c class, delay time.Duration) {
 	switch p := l.pend; {
 	case delay > 0 && l.o.SyncInterval == 0:
 		p.deferred++
-		if p.deferred == 1 {
+		if p.deferred == 1 || delay < p.delay {
+			p.delay = delay
 			l.deferral.Reset(delay)
 		}
 	case c == lazy && !l.lazyArmed && !p.kicked:

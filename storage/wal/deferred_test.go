@@ -31,6 +31,10 @@ func TestDeferred(t *testing.T) {
 			_, err := l.AppendDeferred(delay, 1, nil, make([]byte, 32<<10))
 			return err
 		}},
+		"one with a shorter delay": {want: delay / 10, then: func(l *wal.Log) error {
+			_, err := l.AppendLazyDeferred(delay/10, 1, nil, small)
+			return err
+		}},
 		"a later one": {want: delay, then: func(l *wal.Log) error {
 			time.Sleep(delay / 3)
 			_, err := l.AppendLazyDeferred(delay, 1, nil, small)

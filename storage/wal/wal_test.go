@@ -926,6 +926,26 @@ func TestKickOrCommit(t *testing.T) {
 	})
 }
 
+// The caller's socket may have more records for the next sync.
+func TestKickOrCommitLeavesALargeRecordToTheWorker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := simfs.New(1)
+		l := open(t, disk, nil)
+		lsn, err := l.Append(1, nil, make([]byte, 40<<10))
+		if err != nil {
+			t.Fatal(err)
+		}
+		gate := make(chan struct{})
+		disk.SetHook(func(simfs.Op, string) error { <-gate; return nil })
+		l.KickOrCommit() // a commit here would hang
+		close(gate)
+		synctest.Wait()
+		if got := l.Applied(); got != lsn {
+			t.Fatalf("applied up to %d, want %d", got, lsn)
+		}
+	})
+}
+
 func TestUnapplied(t *testing.T) {
 	dir := t.TempDir()
 	in, out := make(chan struct{}), make(chan struct{})
