@@ -199,7 +199,7 @@ func (e *Engine) recover() error {
 		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches), Acks: new(service.Gate),
 		Reclaimer: e.reclaimer, Inherits: e.admin.inherits, Exports: e.admin.isExported, Feeds: &e.feeds, Mirrors: &e.mirrors, MQTT: &e.mqtt,
 		Linger: &e.linger, Limit: e.o.Limit, RestoredSteps: e.restoredSteps, Withholds: e.o.Withholds, BeforeCopy: e.o.BeforeCopy, ImportRoom: e.importer.Room,
-		Missed: e.o.Missed,
+		Missed: e.o.Missed, Unflushed: &e.unflushed,
 	}
 	return r.run()
 }
@@ -419,6 +419,7 @@ func (e *Engine) release() error {
 // from a client's socket has been processed. It starts committing the commands that were proposed
 // meanwhile. If only one client is publishing, that client's read loop does the commit itself.
 func (e *Engine) AfterRead() {
+	e.unflushed.Flush()
 	e.kicks.Kick()
 	e.order.KickOrCommit()
 }

@@ -50,6 +50,7 @@ type resources struct {
 	feeds         origin.Feeds
 	mirrors       service.Mirrors
 	refusals      replica.Refusals
+	unflushed     service.Unflushed
 	kicks         ordering.Kicks                                                            // the replicated logs that have new proposals to commit
 	exportFilter  atomic.Pointer[func(account, stream string, subject []byte) (bool, bool)] // see Engine.OnExport
 	mqtt          atomic.Pointer[mqttsession.Options]                                       // see Engine.ServeSessions

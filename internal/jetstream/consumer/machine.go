@@ -24,12 +24,13 @@ const (
 	// Up to maxSkipCost skipped sequences before a message count towards pumpMsgs, because each of
 	// many scattered messages may need a read from the disk.
 	maxSkipCost = 15
-	// readAhead is the maximum number of messages read from the store at once. A read is also
-	// limited to the bytes that the current Pump call may still deliver.
-	readAhead = 128
+	// readAhead and aheadBytes limit what is read from the store at once. What a pause leaves
+	// undelivered is read again.
+	readAhead  = 128
+	aheadBytes = 256 << 10
 	// After every congestedEvery bytes delivered, the machine checks whether the client is
 	// congested, which means that much data is still queued for it. Delivery to such a client
-	// pauses for congestedWait.
+	// pauses until the next call of Pump, and at most for congestedWait.
 	congestedEvery = 128 << 10
 	congestedWait  = int64(5 * time.Millisecond)
 	// errorWait is the retry delay after a store read error.
@@ -163,7 +164,7 @@ func newMachine(name string, cfg *api.ConsumerConfig, created time.Time, env Env
 		}
 		m.ahead = append(m.ahead, msg)
 		m.aheadSize += int(msg.Size())
-		return len(m.ahead) < m.want && m.runBytes+m.aheadSize < pumpBytes
+		return len(m.ahead) < m.want && m.aheadSize < aheadBytes
 	}
 	m.ackPrefix = []byte("$JS.ACK." + env.Stream.Name + "." + name + ".")
 	m.run.Name, m.event.Name = name, name

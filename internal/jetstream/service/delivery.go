@@ -47,6 +47,9 @@ type liveConsumer struct {
 	outbox       *outbox         // holds back deliveries until their log record is applied; nil until a delivery has to wait
 	withheld     *outboxBatch    // deliveries that may be sent only after the consumer's next log record is applied
 
+	draining bool              // a goroutine runs [Delivery.awaitDrain]
+	probe    *broker.Publisher // belongs to that goroutine
+
 	counted    chan struct{} // closed at the end of a slow count; nil if none is queued
 	tally      *tally
 	countedSeq uint64 // last stream sequence included in the consumer's count of undelivered messages

@@ -35,6 +35,8 @@ type Intake struct {
 	gate     Gate
 	lastTime atomic.Int64 // the stream's latest timestamp
 
+	unflushed atomic.Bool // it is listed in [Unflushed]
+
 	// Guarded by the lock.
 	subs    []*broker.Subscription
 	scratch []byte
@@ -139,6 +141,9 @@ func (in *Intake) publishRelayed(m *broker.Msg) {
 	if t := m.Trace(); t != nil {
 		in.publishTraced(m, t)
 		return
+	}
+	if in.r.Memory && m.Origin == broker.FromClient && len(m.Reply) > 0 {
+		in.env.Unflushed.add(in)
 	}
 	in.Publish(m.Subject, m.Reply, in.storedHeader(m), m.Data)
 }
@@ -413,6 +418,8 @@ func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, b
 		in.scratch = in.acc.WithDomain(proposal.AppendAck(in.scratch[:0], in.r.ID.Name, reply, &r))
 		in.pub.PublishBytes(reply, nil, nil, in.scratch)
 	}
-	in.pub.Flush()
+	if !in.unflushed.Load() {
+		in.pub.Flush()
+	}
 	return r, true
 }

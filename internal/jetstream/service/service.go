@@ -89,6 +89,8 @@ type Env struct {
 	// Withholds reports whether a stream must not take a delivered, republished or scheduled message on the
 	// subject to, because of the subjects under which it was stored. It must not block, and may be nil.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
+	// Unflushed may be nil.
+	Unflushed *Unflushed
 	// BeforeCopy is called before a schedule copies a message to another subject. It may block, and may be nil.
 	BeforeCopy func(account, stream, source, target string)
 	// Missed is called when a stream of exports has removed n messages that a durable consumer had yet to read.

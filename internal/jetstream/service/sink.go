@@ -3,9 +3,11 @@ package service
 import (
 	"bytes"
 	"slices"
+	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
@@ -84,7 +86,31 @@ func (k *sink) Interest(subject string) bool { return k.d.acc.HasInterest(subjec
 func (k *sink) Listens(subject, group string) bool { return k.d.acc.Listens(subject, group) }
 
 func (k *sink) Congested(subject string) bool {
-	return k.d.env.Async.Full() || k.entry.backlogged() || k.entry.outbox.full() || k.d.pub.Congested(subject)
+	if k.d.env.Async.Full() || k.entry.backlogged() || k.entry.outbox.full() {
+		return true
+	}
+	congested := k.d.pub.Congested(subject)
+	if congested && !k.entry.draining {
+		k.entry.draining = true
+		go k.d.awaitDrain(k.entry, subject)
+	}
+	return congested
+}
+
+// awaitDrain wakes a consumer when its receiver has caught up. The consumer's timer covers its other receivers, and the
+// causes that give no signal.
+func (d *Delivery) awaitDrain(c *liveConsumer, subject string) {
+	if c.probe == nil {
+		c.probe = d.acc.NewPublisher()
+	}
+	c.probe.Await([]byte(subject), d.env.Life.Context().Done())
+	drained := !c.probe.Congested(subject)
+	d.r.Lock()
+	defer d.r.Unlock()
+	c.draining = false
+	if drained {
+		d.wakePump(c)
+	}
 }
 
 func (k *sink) Advisory(subject string, a *api.ConsumerAdvisory) {
@@ -110,15 +136,22 @@ const MaxWaiting = 1 << 20
 
 func (c *liveConsumer) backlogged() bool { return c.waitingBytes >= MaxWaiting }
 
+// unawaited is the tag of a consumer's record that removes no message, and gets no response. Without it, the end of each
+// read from the client would sync the log. A crash repeats the deliveries whose acknowledgements were still waiting.
+var unawaited = &ordering.Deferred{Delay: 20 * time.Millisecond}
+
 // record proposes a consumer's record. The caller holds the lock.
 func (d *Delivery) record(cmd []byte, ackReply string) error {
 	var tag any
-	if ackReply != "" {
+	switch {
+	case ackReply != "":
 		tag = &proposal.Ack{Reply: ackReply}
+	case !d.r.Replicated && d.r.Config().Retention == api.LimitsPolicy:
+		tag = unawaited
 	}
 	d.parts[0] = cmd
 	err := d.order.ProposeLazy(d.r.Group, tag, d.parts[:]...)
-	if err == nil && tag != nil {
+	if err == nil && ackReply != "" {
 		d.env.Order.Kick()
 	}
 	return err
