@@ -13,6 +13,13 @@ import (
 	"petiole/internal/mqtt/packet"
 )
 
+const (
+	// readAhead is how many packets may wait in [end.input]. The answers to those of one read then share a write.
+	readAhead = 32
+	// maxUnsent is the size in bytes from which the queued packets wait for no others.
+	maxUnsent = 32 << 10
+)
+
 // end is a client's connection to one of the two brokers. The goroutine of [end.read] owns conn until it has sent
 // the first packet, and err until it has closed input. All else belongs to the splice.
 type end struct {
@@ -25,6 +32,7 @@ type end struct {
 	err   error
 
 	answer   *packet.FromServer // the latest CONNACK, SUBACK or UNSUBACK
+	unsent   []byte             // the packets that wait for [end.flush]
 	writeErr error
 }
 
@@ -96,8 +104,22 @@ func isClose(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }
 
-// send writes a packet. A failure closes the connection, and so ends input.
+// send writes a packet at once, after those that are queued.
 func (e *end) send(b []byte) {
+	e.unsent = append(e.unsent, b...)
+	e.flush()
+}
+
+// flush writes the queued packets. A failure closes the connection, and so ends input.
+func (e *end) flush() {
+	b := e.unsent
+	if len(b) == 0 {
+		return
+	}
+	e.unsent = b[:0]
+	if cap(b) > 4*maxUnsent {
+		e.unsent = nil
+	}
 	began := time.Now()
 	_ = e.conn.SetWriteDeadline(began.Add(keepAlive + slowly(len(b))))
 	_, err := e.conn.Write(b)
@@ -110,17 +132,21 @@ func (e *end) send(b []byte) {
 	}
 }
 
+// publish queues a PUBLISH.
 func (e *end) publish(head packet.PublishHead, payload []byte) {
-	e.send(append(head.Append(nil, e.version, len(payload)), payload...))
+	e.unsent = append(head.Append(e.unsent, e.version, len(payload)), payload...)
+	if len(e.unsent) >= maxUnsent {
+		e.flush()
+	}
 }
 
-// acknowledge answers a PUBLISH as its QoS demands.
+// acknowledge queues the answer to a PUBLISH, as its QoS demands.
 func (e *end) acknowledge(p *packet.FromServer) {
 	switch p.QoS {
 	case 1:
-		e.send(packet.AppendAck(nil, e.version, packet.Puback, p.ID, packet.Success, nil))
+		e.unsent = packet.AppendAck(e.unsent, e.version, packet.Puback, p.ID, packet.Success, nil)
 	case 2: // another client has subscribed in the bridge's session
-		e.send(packet.AppendAck(nil, e.version, packet.Pubrec, p.ID, packet.Success, nil))
+		e.unsent = packet.AppendAck(e.unsent, e.version, packet.Pubrec, p.ID, packet.Success, nil)
 	}
 }
 

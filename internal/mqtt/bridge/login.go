@@ -31,7 +31,7 @@ func (s *splice) openLocal(ctx context.Context) error {
 	}
 	login := &packet.ConnectFields{Version: packet.V5, ClientID: []byte(s.sessionID()), Username: []byte(s.As)}
 	attach := func(context.Context) (net.Conn, error) { return s.host.Broker.AttachMQTT() }
-	s.local.input = make(chan *packet.FromServer)
+	s.local.input = make(chan *packet.FromServer, readAhead)
 	s.readers.Go(func() { s.local.read(s.open, attach, packet.AppendConnect(nil, login, props), packet.MaxLength) })
 	ack, err := s.await(ctx, &s.local, packet.Connack)
 	switch {
@@ -107,7 +107,7 @@ func (s *splice) openRemote(ctx context.Context, clientID string, clean bool) (r
 		Version: s.remote.version, CleanStart: clean, KeepAlive: uint16(keepAlive / time.Second),
 		ClientID: []byte(clientID), Username: []byte(s.User), Password: []byte(s.Password),
 	}, props)
-	s.remote.input = make(chan *packet.FromServer)
+	s.remote.input = make(chan *packet.FromServer, readAhead)
 	s.readers.Go(func() { s.remote.read(s.open, s.dial, connect, s.in.maxPayload) })
 	ack, err := s.await(ctx, &s.remote, packet.Connack)
 	if err != nil {

@@ -238,7 +238,11 @@ func (s *splice) idle(ctx context.Context, d time.Duration) error {
 func (s *splice) pump(ctx context.Context, timeout time.Duration, done func() bool) (err error) {
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
-	for err == nil && !done() {
+	defer s.flush()
+	for handled := 0; err == nil && !done(); handled++ {
+		if waiting := len(s.local.input) + len(s.remote.input); waiting == 0 || handled%readAhead == 0 {
+			s.flush()
+		}
 		select {
 		case p := <-s.local.input:
 			err = s.handle(&s.local, p, s.out.onPublish, s.in.onAck)
@@ -253,6 +257,11 @@ func (s *splice) pump(ctx context.Context, timeout time.Duration, done func() bo
 		}
 	}
 	return err
+}
+
+func (s *splice) flush() {
+	s.remote.flush()
+	s.local.flush()
 }
 
 // handle takes a packet from e. p is nil if the connection has ended.
