@@ -127,7 +127,7 @@ func newTarWriter(name string) (*tarWriter, error) {
 
 func newTarStream(out io.Writer) (*tarWriter, error) {
 	b := bufio.NewWriterSize(out, 1<<20)
-	z, err := zstd.NewWriter(b, zstd.WithEncoderCRC(true))
+	z, err := zstd.NewWriter(b, zstd.WithEncoderCRC(true), zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return nil, err
 	}
