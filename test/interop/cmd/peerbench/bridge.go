@@ -21,7 +21,7 @@ import (
 const caseBridge = "mqtt-bridge"
 
 // runBridge is like runOnce for that case. The clock starts at the first message, so no pause between dials counts.
-func runBridge(ctx context.Context, peer, binary, dir string, o *options) (_ []metric, err error) {
+func runBridge(ctx context.Context, _ benchCase, peer, binary, dir string, o *options) (_ []metric, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
 	hub, edge, err := newBridge(peer, binary, dir, o)
@@ -86,34 +86,38 @@ func (l *mqttLoad) storeBacklog(ctx context.Context, hub, edge *env, n int) erro
 
 // newBridge configures both ends.
 func newBridge(peer, binary, dir string, o *options) (hub, edge *env, _ error) {
-	l, err1 := newLinkEnd(peer, dir)
-	me, err2 := user.Current()
-	if err := errors.Join(err1, err2); err != nil {
-		return nil, nil, err
-	}
-	configure := func(name, binary, petiole, mosquitto string) (*env, error) {
-		ports := &env{peer: peer}
-		conf, err1 := ports.withMQTT(petiole)
-		e, err2 := newLinked(peer, binary, dir, name, conf, o)
-		err := errors.Join(err1, err2)
-		if err != nil {
-			return nil, err
-		}
-		if e.mqttAddr = ports.mqttAddr; peer == peerMosquitto {
-			_, err = rig.WriteFile(e.dir, confName, fmt.Sprintf("user %s\npersistence true\npersistence_location %s/\n%s%s", me.Username, e.dir, conf, mosquitto))
-		}
-		return e, err
-	}
-	hubBinary := binary
-	if l.streams = "BENCH"; peer == peerPetiole {
-		hubBinary = o.hub
-	}
-	hub, err := configure("hub", hubBinary, l.hubConf(peer, "")+`deliver: [{ stream: BENCH, subjects: "bench.>" }]`, "")
+	l, err := newLinkEnd(peer, dir)
 	if err != nil {
 		return nil, nil, err
 	}
-	edge, err = configure("edge", binary,
-		fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nexports: [{ subjects: \"bench.>\", to: BENCH }]", l.addr, linkUser, linkPassword, l.pin),
-		fmt.Sprintf("connection hub\naddress %s\nrestart_timeout 2\ntopic bench/# out 1\n", hub.mqttAddr))
+	l.streams = "BENCH"
+	hub, err = newBroker(peer, o.hubOf(peer, binary), dir, "hub", l.hubConf(peer, "")+`deliver: [{ stream: BENCH, subjects: "bench.>" }]`, "", o)
+	if err != nil {
+		return nil, nil, err
+	}
+	edge, err = newBroker(peer, binary, dir, "edge", l.uplink()+`exports: [{ subjects: "bench.>", to: BENCH }]`, mosquittoBridge(hub), o)
 	return hub, edge, err
+}
+
+// mosquittoBridge returns the lines that make mosquitto forward the benchmark's topics to another broker.
+func mosquittoBridge(to *env) string {
+	return fmt.Sprintf("connection hub\naddress %s\nrestart_timeout 2\ntopic bench/# out 1\n", to.mqttAddr)
+}
+
+// newBroker is newLinked for a server with an MQTT listener. It takes further lines of the
+// configuration for each of the two programs.
+func newBroker(peer, binary, dir, name, petiole, mosquitto string, o *options) (*env, error) {
+	ports := &env{peer: peer}
+	conf, err1 := ports.withMQTT(petiole)
+	e, err2 := newLinked(peer, binary, dir, name, conf, o)
+	me, err3 := user.Current()
+	err := errors.Join(err1, err2, err3)
+	if err != nil {
+		return nil, err
+	}
+	e.mqttAddr = ports.mqttAddr
+	if peer == peerMosquitto {
+		_, err = rig.WriteFile(e.dir, confName, fmt.Sprintf("user %s\npersistence true\npersistence_location %s/\n%s%s", me.Username, e.dir, conf, mosquitto))
+	}
+	return e, err
 }

@@ -45,8 +45,15 @@ type benchCase struct {
 	replay  *replay // if set, the case replays an edge's backlog, and has no function run
 	trickle []cell  // if set, the case consists of these cells, and has no function run
 	conf    string  // further lines of the configuration
-	run     func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
+	run     benchFunc
+	// runner, if set, takes the place of runOnce, for a case that configures its own servers.
+	runner func(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error)
+	// bridged says that mosquitto takes the place of nats-server, which has no bridges.
+	bridged bool
 }
+
+// benchFunc puts a case's load on a running server.
+type benchFunc func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
 
 func cases() []benchCase {
 	return slices.Concat([]benchCase{
@@ -71,7 +78,7 @@ func cases() []benchCase {
 		// Also measure nats-server without compression. By default it compresses leaf node
 		// connections, as Petiole's link does, and that costs it about 2 MB for each connection.
 		{name: caseEdges + "-plain", hop: hopCrowd, most: 2, conf: "compression: off"},
-		{name: caseBridge},
+		{name: caseBridge, bridged: true, runner: runBridge},
 		{name: "core-request", run: benchRequest},
 		{name: "core-subs", run: benchSubs},
 		{name: "js-sync-always", syncAlways: true, run: benchSyncPublish},
@@ -301,6 +308,11 @@ func (e *env) roundTrips(one func() error) ([]metric, int, time.Duration, error)
 			return nil, 0, 0, err
 		}
 	}
+	return e.timeCalls(one)
+}
+
+// timeCalls is roundTrips without the warm-up, for calls that take long. It makes at least one.
+func (e *env) timeCalls(one func() error) ([]metric, int, time.Duration, error) {
 	m, err := e.meter()
 	if err != nil {
 		return nil, 0, 0, err
@@ -315,12 +327,16 @@ func (e *env) roundTrips(one func() error) ([]metric, int, time.Duration, error)
 		last = now
 	}
 	wall, cpu, err := m.stop()
+	return append(latencies(took), rate("rate", len(took), wall)), len(took), cpu, err
+}
+
+// latencies sorts the times, and returns their median and their 99th percentile.
+func latencies(took []time.Duration) []metric {
 	slices.Sort(took)
 	return []metric{
 		{"p50", "us", "less", quantile(took, 0.50)},
 		{"p99", "us", "less", quantile(took, 0.99)},
-		rate("rate", len(took), wall),
-	}, len(took), cpu, err
+	}
 }
 
 // quantile returns the q-quantile of sorted times, in microseconds.

@@ -75,8 +75,20 @@ func (l linkEnd) edgeConf(peer string, c benchCase) string {
 	if c.tcp {
 		carrier = "tcp"
 	}
-	return fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nlink { carrier: %s }\nlive: [{ %s: \"bench.>\" }]\n",
-		l.addr, linkUser, linkPassword, l.pin, carrier, c.hop)
+	return l.uplink() + fmt.Sprintf("link { carrier: %s }\nlive: [{ %s: \"bench.>\" }]\n", carrier, c.hop)
+}
+
+// uplink returns the block that links Petiole's edge to this hub.
+func (l linkEnd) uplink() string {
+	return fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\n", l.addr, linkUser, linkPassword, l.pin)
+}
+
+// hubOf returns the program of a peer's hub. Only Petiole's differs from binary, that of its edge.
+func (o *options) hubOf(peer, binary string) string {
+	if peer == peerPetiole {
+		return o.hub
+	}
+	return binary
 }
 
 // newLinked prepares a server for one end of a link, in a directory below dir. It does not start
@@ -105,11 +117,7 @@ func runLink(ctx context.Context, c benchCase, peer, binary, dir string, o *opti
 	if err != nil {
 		return nil, err
 	}
-	hubBinary := binary
-	if peer == peerPetiole {
-		hubBinary = o.hub
-	}
-	hub, err := newLinked(peer, hubBinary, dir, "hub", l.hubConf(peer, c.conf), o)
+	hub, err := newLinked(peer, o.hubOf(peer, binary), dir, "hub", l.hubConf(peer, c.conf), o)
 	if err != nil {
 		return nil, err
 	}

@@ -250,7 +250,7 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 		if c.mqtt && slices.Contains(order, peerNATS) {
 			order = append(order, peerMosquitto)
 		}
-		if at := slices.Index(order, peerNATS); at >= 0 && c.name == caseBridge {
+		if at := slices.Index(order, peerNATS); at >= 0 && c.bridged {
 			order[at] = peerMosquitto
 		}
 		if i%2 == 1 {
@@ -329,7 +329,7 @@ func build(ctx context.Context, o *options, dir string) (map[string]string, erro
 	}
 	err := p.Missing(ctx, dir)
 	if err == nil && slices.ContainsFunc(cases(), func(c benchCase) bool {
-		return (c.replicated || c.hop != "" || c.replay != nil || c.trickle != nil || c.name == caseBridge) && o.run.MatchString(c.name)
+		return (c.replicated || c.hop != "" || c.replay != nil || c.trickle != nil || c.runner != nil) && o.run.MatchString(c.name)
 	}) {
 		own := rig.Programs{Edge: p.Edge, Hub: o.hub}
 		err = own.Missing(ctx, dir, true)

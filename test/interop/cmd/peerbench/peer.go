@@ -162,8 +162,8 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if c.name == caseBridge {
-		return runBridge(ctx, peer, binary, dir, o)
+	if c.runner != nil {
+		return c.runner(ctx, c, peer, binary, dir, o)
 	}
 	if c.name == caseDrain {
 		return runDrain(ctx, c.replay, peer, binary, dir, o)

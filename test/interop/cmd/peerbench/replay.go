@@ -140,8 +140,7 @@ func (r *replay) edgeConf(peer, dir, name string, l linkEnd) string {
 	if r.origin {
 		annotation = ", prefix: " + name
 	}
-	return fmt.Sprintf("hub { urls: \"quic://%s\", user: %s, password: %q, tls { pinned: %q } }\nlink { carrier: %s }\nexports: [{ stream: BENCH, to: COPY%s }]\n",
-		l.addr, linkUser, linkPassword, l.pin, r.carrier, annotation)
+	return l.uplink() + fmt.Sprintf("link { carrier: %s }\nexports: [{ stream: BENCH, to: COPY%s }]\n", r.carrier, annotation)
 }
 
 // runReplay is like runOnce, but runs a replay case.
