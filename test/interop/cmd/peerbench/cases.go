@@ -47,10 +47,13 @@ type benchCase struct {
 	conf    string  // further lines of the configuration
 	run     benchFunc
 	// runner, if set, takes the place of runOnce, for a case that configures its own servers.
-	runner func(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error)
+	runner runnerFunc
 	// bridged says that mosquitto takes the place of nats-server, which has no bridges.
 	bridged bool
 }
+
+// runnerFunc starts one peer's servers below dir, runs the case once, and stops them.
+type runnerFunc func(ctx context.Context, c benchCase, peer, binary, dir string, o *options) ([]metric, error)
 
 // benchFunc puts a case's load on a running server.
 type benchFunc func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
@@ -93,7 +96,13 @@ func cases() []benchCase {
 		{name: casePublishers, syncAlways: true, extra: 2 * time.Minute, run: benchPublishers},
 		{name: "js-disk", extra: 5 * time.Minute, most: 2, run: benchDisk},
 		{name: caseCompressed, extra: 5 * time.Minute, most: 2, run: benchCompressed},
-	}, liveBenches(), replayBenches(), mqttBenches(), webSocketBenches(), waitBenches(), growthBenches(), trickleBenches())
+	}, liveBenches(), replayBenches(), mqttBenches(), webSocketBenches(), waitBenches(), growthBenches(), trickleBenches(),
+		rateBenches())
+}
+
+// rateBenches returns the families of cases whose target is twice the rate of the peer.
+func rateBenches() []benchCase {
+	return slices.Concat(bucketBenches(), objectBenches(), readerBenches(), largeBenches())
 }
 
 // benchStart measures how long the server takes to answer its first PING, with JetStream enabled on

@@ -50,6 +50,9 @@ func targets() []target {
 	for _, c := range append(mqttBenches(), webSocketBenches()...) {
 		ts = append(ts, target{name: c.name, metric: "rate", min: 1.5})
 	}
+	for _, c := range rateBenches() {
+		ts = append(ts, target{name: c.name, metric: "rate", min: 2})
+	}
 	for _, c := range []string{"js-sync-always", "js-consume"} {
 		ts = append(ts, target{name: c, metric: metricCPU, max: slack})
 	}
