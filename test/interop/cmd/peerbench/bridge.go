@@ -91,11 +91,13 @@ func newBridge(peer, binary, dir string, o *options) (hub, edge *env, _ error) {
 		return nil, nil, err
 	}
 	l.streams = "BENCH"
-	hub, err = newBroker(peer, o.hubOf(peer, binary), dir, "hub", l.hubConf(peer, "")+`deliver: [{ stream: BENCH, subjects: "bench.>" }]`, "", o)
+	atHub := brokerConf{petiole: l.hubConf(peer, "") + `deliver: [{ stream: BENCH, subjects: "bench.>" }]`}
+	hub, err = newBroker(peer, o.hubOf(peer, binary), dir, "hub", atHub, o)
 	if err != nil {
 		return nil, nil, err
 	}
-	edge, err = newBroker(peer, binary, dir, "edge", l.uplink()+`exports: [{ subjects: "bench.>", to: BENCH }]`, mosquittoBridge(hub), o)
+	atEdge := brokerConf{petiole: l.uplink() + `exports: [{ subjects: "bench.>", to: BENCH }]`, mosquitto: mosquittoBridge(hub)}
+	edge, err = newBroker(peer, binary, dir, "edge", atEdge, o)
 	return hub, edge, err
 }
 
@@ -104,11 +106,17 @@ func mosquittoBridge(to *env) string {
 	return fmt.Sprintf("connection hub\naddress %s\nrestart_timeout 2\ntopic bench/# out 1\n", to.mqttAddr)
 }
 
-// newBroker is newLinked for a server with an MQTT listener. It takes further lines of the
-// configuration for each of the two programs.
-func newBroker(peer, binary, dir, name, petiole, mosquitto string, o *options) (*env, error) {
+// brokerConf holds further lines for the configuration of a broker.
+type brokerConf struct {
+	petiole   string
+	mqttBlock string // for Petiole's block `mqtt`
+	mosquitto string
+}
+
+// newBroker is newLinked for a server with an MQTT listener.
+func newBroker(peer, binary, dir, name string, more brokerConf, o *options) (*env, error) {
 	ports := &env{peer: peer}
-	conf, err1 := ports.withMQTT(petiole)
+	conf, err1 := ports.withMQTT(more.petiole, more.mqttBlock)
 	e, err2 := newLinked(peer, binary, dir, name, conf, o)
 	me, err3 := user.Current()
 	err := errors.Join(err1, err2, err3)
@@ -117,7 +125,7 @@ func newBroker(peer, binary, dir, name, petiole, mosquitto string, o *options) (
 	}
 	e.mqttAddr = ports.mqttAddr
 	if peer == peerMosquitto {
-		_, err = rig.WriteFile(e.dir, confName, fmt.Sprintf("user %s\npersistence true\npersistence_location %s/\n%s%s", me.Username, e.dir, conf, mosquitto))
+		_, err = rig.WriteFile(e.dir, confName, fmt.Sprintf("user %s\npersistence true\npersistence_location %s/\n%s%s", me.Username, e.dir, conf, more.mosquitto))
 	}
 	return e, err
 }

@@ -50,6 +50,10 @@ type benchCase struct {
 	runner runnerFunc
 	// bridged says that mosquitto takes the place of nats-server, which has no bridges.
 	bridged bool
+	// http makes Petiole take messages by plain HTTP.
+	http bool
+	// tillSecret, if set, adds the user tillUser. It is that user's password, or the hash of it.
+	tillSecret string
 }
 
 // runnerFunc starts one peer's servers below dir, runs the case once, and stops them.
@@ -102,7 +106,7 @@ func cases() []benchCase {
 
 // rateBenches returns the families of cases whose target is twice the rate of the peer.
 func rateBenches() []benchCase {
-	return slices.Concat(bucketBenches(), objectBenches(), readerBenches(), largeBenches())
+	return slices.Concat(bucketBenches(), objectBenches(), readerBenches(), largeBenches(), httpBenches(), bridgeOutBenches())
 }
 
 // benchStart measures how long the server takes to answer its first PING, with JetStream enabled on

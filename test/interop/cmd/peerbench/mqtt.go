@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,10 +43,11 @@ func mqttBenches() []benchCase {
 }
 
 // withMQTT chooses the port for MQTT, and returns the server's configuration with it.
-func (e *env) withMQTT(conf string) (string, error) {
+// more is added to its `mqtt` block.
+func (e *env) withMQTT(conf, more string) (string, error) {
 	port, err := rig.FreePort()
 	if e.mqttAddr = rig.Addr(port); e.peer != peerMosquitto {
-		return fmt.Sprintf("%s\nmqtt { listen: %q }\n", conf, e.mqttAddr), err
+		return fmt.Sprintf("%s\nmqtt { listen: %q\n%s\n}\n", conf, e.mqttAddr, more), err
 	}
 	return fmt.Sprintf("listener %d 127.0.0.1\nallow_anonymous true\nmax_inflight_messages 1024\nmax_queued_messages 0\n", port), err
 }
@@ -117,7 +119,8 @@ func (l *mqttLoad) publish(c *mqttConn) error {
 	for i := range len(acks) / 4 {
 		chunk[i*len(l.one)+l.idAt+1] = byte(i + 1)
 	}
-	for time.Now().Before(l.end) && l.pace(mqttAhead) {
+	ahead := int64(min(mqttAhead, bytesInFlight/len(l.one)))
+	for time.Now().Before(l.end) && l.pace(ahead) {
 		l.sent.Add(int64(each))
 		if _, err := c.Write(chunk); err != nil {
 			return err
@@ -160,8 +163,12 @@ func benchMQTT(sh shape, qos uint8) func(context.Context, *env) ([]metric, int, 
 	return func(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
 		conns := make([]*mqttConn, sh.subs+sh.pubs)
 		for i := range conns {
+			at := e
+			if i < sh.subs {
+				at = cmp.Or(e.far, e)
+			}
 			var err error
-			conns[i], err = e.dialMQTT(ctx, mqtttest.Connect{ClientID: "c" + strconv.Itoa(i), Resume: qos > 0 && i < sh.subs})
+			conns[i], err = at.dialMQTT(ctx, mqtttest.Connect{ClientID: "c" + strconv.Itoa(i), Resume: qos > 0 && i < sh.subs})
 			if err == nil && i < sh.subs {
 				err = conns[i].request(mqtttest.Subscribe(packet.V311, 1, nil, mqtttest.Filter{Filter: mqttTopic, Options: packet.Options(qos)}))
 			}

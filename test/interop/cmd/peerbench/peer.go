@@ -29,7 +29,7 @@ type env struct {
 	dir      string // directory with the server's configuration and log, and its store in the subdirectory "js"
 	addr     string
 	mqttAddr string
-	wsAddr   string // empty unless the raw clients connect over WebSocket
+	wsAddr   string // empty unless the clients use WebSocket or HTTP
 	mu       sync.Mutex
 	proc     *rig.Process // guarded by mu; nil before the first start
 	expired  bool         // guarded by mu; true once the time limit has passed, after which no server may be started
@@ -47,6 +47,7 @@ type env struct {
 	clients  time.Duration // the clients' CPU time during the measurement
 
 	csv         string                     // the flag -csv
+	tillSecret  string                     // as in benchCase
 	compression jetstream.StoreCompression // of the stream
 	payload     func(i int) []byte         // of asynchronous publishes; nil: 128 zeros
 }
@@ -73,16 +74,17 @@ func (e *env) start() (err error) {
 	return e.neighbours()
 }
 
-// users returns the accounts part of the configuration. Anonymous clients belong to the first
-// account.
+// users returns the accounts part of the configuration. Anonymous clients and the till belong to
+// the first account.
 func (e *env) users() string {
-	if e.accounts == 0 {
+	if e.accounts == 0 && e.tillSecret == "" {
 		return ""
 	}
 	var b strings.Builder
 	b.WriteString("no_auth_user: user0\naccounts {\n")
-	for i := range e.accounts {
-		fmt.Fprintf(&b, "  A%d { jetstream: enabled, users: [ { user: user%d, password: p } ] }\n", i, i)
+	for i := range max(1, e.accounts) {
+		till := when(i == 0 && e.tillSecret != "", fmt.Sprintf(", { user: %s, password: %q }", tillUser, e.tillSecret))
+		fmt.Fprintf(&b, "  A%d { jetstream: enabled, users: [ { user: user%d, password: p }%s ] }\n", i, i, till)
 	}
 	b.WriteString("}\n")
 	return b.String()
@@ -186,14 +188,15 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 		syncLine = "sync_interval: always"
 	}
 	e := &env{peer: peer, binary: binary, dir: dir, addr: rig.Addr(port), url: "nats://" + rig.Addr(port), duration: o.duration, csv: o.csv, messages: o.messages, backup: o.backup, accounts: c.accounts}
+	e.tillSecret = c.tillSecret
 	conf := fmt.Sprintf("listen: %q\nserver_name: bench\njetstream {\n  store_dir: %q\n  %s\n}\n%s\n%s", e.addr, e.store(), syncLine, c.conf, e.users())
-	if c.ws {
-		if conf, err = e.withWebSocket(conf); err != nil {
+	if c.ws || (c.http && peer == peerPetiole) {
+		if conf, err = e.withWebSocket(conf, when(c.http, "http: true")); err != nil {
 			return nil, err
 		}
 	}
 	if c.mqtt {
-		if conf, err = e.withMQTT(conf); err != nil {
+		if conf, err = e.withMQTT(conf, ""); err != nil {
 			return nil, err
 		}
 	}

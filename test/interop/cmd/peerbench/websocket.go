@@ -20,10 +20,11 @@ func webSocketBenches() []benchCase {
 }
 
 // withWebSocket chooses the port for WebSocket, and returns the server's configuration with it.
-func (e *env) withWebSocket(conf string) (string, error) {
+// more is added to its `websocket` block.
+func (e *env) withWebSocket(conf, more string) (string, error) {
 	port, err := rig.FreePort()
 	e.wsAddr = rig.Addr(port)
-	return fmt.Sprintf("%s\nwebsocket { listen: %q, no_tls: true }\n", conf, e.wsAddr), err
+	return fmt.Sprintf("%s\nwebsocket { listen: %q, no_tls: true\n%s\n}\n", conf, e.wsAddr, more), err
 }
 
 // wsConn carries a raw client's bytes in WebSocket frames. Its mask is zero, which spares the client
