@@ -101,7 +101,7 @@ func cases() []benchCase {
 		{name: "js-disk", extra: 5 * time.Minute, most: 2, run: benchDisk},
 		{name: caseCompressed, extra: 5 * time.Minute, most: 2, run: benchCompressed},
 	}, liveBenches(), replayBenches(), mqttBenches(), webSocketBenches(), waitBenches(), growthBenches(), trickleBenches(),
-		rateBenches())
+		rateBenches(), delayBenches())
 }
 
 // rateBenches returns the families of cases whose target is twice the rate of the peer.

@@ -49,7 +49,7 @@ func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *optio
 // runPair starts the servers near and far, in the sequence given by order. It runs the case with
 // the publishers on near and the subscribers on far.
 func runPair(ctx context.Context, c benchCase, near, far *env, order [2]*env) (ms []metric, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 4*near.duration+rig.Patience)
+	ctx, cancel := context.WithTimeout(ctx, 4*near.duration+rig.Patience+c.extra)
 	defer cancel()
 	for _, e := range order {
 		defer e.kill()

@@ -31,6 +31,7 @@ type linkEnd struct {
 	addr           string
 	cert, key, pin string
 	streams        string // the streams that an edge may write
+	read           string // the streams that an edge may import
 }
 
 const linkUser, linkPassword = "bench", "bench-password"
@@ -58,7 +59,7 @@ func (l linkEnd) hubConf(peer, more string) string {
 	if peer == peerNATS {
 		return fmt.Sprintf("leafnodes {\n  %s\n  authorization { %s }\n  isolate_leafnode_interest: true\n  %s\n}\n", both, login, more)
 	}
-	return fmt.Sprintf("edges {\n  %s\n  users: [{ %s, streams: %s, permissions { publish: \"bench.>\", subscribe: \"bench.>\" } }]\n}\n", both, login, l.streams)
+	return fmt.Sprintf("edges {\n  %s\n  users: [{ %s, streams: %s, read: [%s], permissions { publish: \"bench.>\", subscribe: \"bench.>\" } }]\n}\n", both, login, l.streams, l.read)
 }
 
 // remote returns an entry of a leaf node's `remotes`.

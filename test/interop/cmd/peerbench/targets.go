@@ -53,6 +53,9 @@ func targets() []target {
 	for _, c := range rateBenches() {
 		ts = append(ts, target{name: c.name, metric: "rate", min: 2})
 	}
+	for _, c := range delayBenches() {
+		ts = append(ts, target{name: c.name, metric: "p50", max: 0.5})
+	}
 	for _, c := range []string{"js-sync-always", "js-consume"} {
 		ts = append(ts, target{name: c, metric: metricCPU, max: slack})
 	}
