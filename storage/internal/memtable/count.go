@@ -17,8 +17,10 @@ const (
 
 // CountsQuickly reports whether NumPending has little to do; see storage.Store.
 func (t *Table) CountsQuickly(f storage.Filter, seq uint64) bool {
-	msgs, short := t.short(f, storage.Span{First: seq, Last: End - 1})
-	if short && msgs <= tinySpan || t.covers(f) {
+	rest := storage.Span{First: seq, Last: End - 1}
+	_, known := t.knownCount(f, rest)
+	msgs, short := t.short(f, rest)
+	if known || short && msgs <= tinySpan || t.covers(f) {
 		return true
 	}
 	if _, named := f.Name(); !named && t.State().Subjects > quickSubjects { // matching their names is slow already
@@ -51,9 +53,17 @@ type counter struct {
 	filter   storage.Filter
 	old      storage.Span // from the first sequence to count, to the last one when the count began
 	n        int64
-	subjects map[uint64]progress // by ID
+	passed   idSet               // the subjects whose messages n includes in full
+	subjects map[uint64]progress // by ID; it lacks the passed ones
+	whole    bool                // n includes the stream's first message, and no damage has hidden a subject
 	void     bool                // a full purge or a repair has replaced the subjects
 }
+
+// idSet is a set of subject IDs. Those are dense, so one word stands for 64 of them.
+type idSet map[uint64]uint64
+
+func (s idSet) add(id uint64)      { s[id/64] |= 1 << (id % 64) }
+func (s idSet) has(id uint64) bool { return s[id/64]&(1<<(id%64)) != 0 }
 
 // progress is what a counter knows of one subject.
 type progress struct {
@@ -66,7 +76,7 @@ type progress struct {
 func (t *Table) Count(ctx context.Context, f storage.Filter, seq uint64) (finish func() (uint64, bool)) {
 	c := t.addCounter(f, seq)
 	// Like NumPending, the count ignores damage. A later read of the messages reports it.
-	_ = t.each(f, seq, unlimited, func(subs []*subj) bool {
+	damage := t.each(f, seq, unlimited, func(subs []*subj) bool {
 		for _, s := range subs {
 			if ctx.Err() != nil {
 				return false
@@ -79,14 +89,25 @@ func (t *Table) Count(ctx context.Context, f storage.Filter, seq uint64) (finish
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.counters = slices.DeleteFunc(t.counters, func(o *counter) bool { return o == c })
-		return uint64(max(c.n, 0)), !c.void && ctx.Err() == nil
+		n, ok := uint64(max(c.n, 0)), !c.void && ctx.Err() == nil
+		if ok && c.whole && damage == nil && t.damage == nil {
+			t.totals.keep(f, n)
+		}
+		return n, ok
 	}
 }
 
 func (t *Table) addCounter(f storage.Filter, seq uint64) *counter {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := &counter{t: t, filter: f, old: storage.Span{First: seq, Last: t.last}, subjects: map[uint64]progress{}}
+	c := &counter{
+		t:        t,
+		filter:   f,
+		old:      storage.Span{First: seq, Last: t.last},
+		passed:   idSet{},
+		subjects: map[uint64]progress{},
+		whole:    seq <= t.first,
+	}
 	t.counters = append(t.counters, c)
 	return c
 }
@@ -123,7 +144,8 @@ func (c *counter) addSummary(s *subj) bool {
 		return false
 	}
 	c.n += int64(s.msgs) - p.added
-	c.subjects[s.id] = progress{through: End}
+	c.passed.add(s.id)
+	delete(c.subjects, s.id)
 	return true
 }
 
@@ -145,7 +167,12 @@ type counters []*counter
 // note reports that s has gained (1) or lost (-1) the message seq. s is nil if damage hides it.
 func (cs counters) note(s *subj, seq uint64, delta int64) {
 	for _, c := range cs {
+		c.whole = c.whole && s != nil
 		if s == nil || seq < c.old.First || !c.filter.Match(s.name) {
+			continue
+		}
+		if c.passed.has(s.id) {
+			c.n += delta
 			continue
 		}
 		p := c.subjects[s.id]

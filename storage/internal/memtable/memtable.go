@@ -123,6 +123,7 @@ type Table struct {
 	runs     runCache
 	matches  matchCache
 	counters counters
+	totals   totals
 	copier   copier
 }
 
@@ -260,6 +261,7 @@ func (t *Table) append(m *storage.Message) (uint64, error) {
 	s.bytes += size
 	s.recent = append(s.recent, seq)
 	t.counters.note(s, seq, 1)
+	t.totals.note(s, 1)
 	if t.msgs == 0 {
 		t.first, t.firstTime = seq, m.Time
 	}
@@ -342,6 +344,7 @@ func (t *Table) removeOf(s *subj, seq uint64) (size uint64, err error) {
 // unlink removes the existing sequence seq of the subject s, whether it is in memory or on disk.
 func (t *Table) unlink(s *subj, seq uint64) {
 	t.counters.note(s, seq, -1)
+	t.totals.note(s, -1)
 	if seq >= t.active.base {
 		t.active.remove(seq)
 	} else if seq != t.first {
@@ -753,6 +756,7 @@ func (t *Table) purgeAll() uint64 {
 	t.first, t.firstTime = t.last+1, 0
 	t.gaps = gapSet{}
 	t.counters.invalidate()
+	t.totals = nil
 	t.subjects = make(map[string]*subj)
 	t.lookups = lookupCache{}
 	t.complete, t.names = true, nil // the subjects on disk are purged too, so no lookup needs the disk store

@@ -89,6 +89,7 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 	t.absent, t.lookups = fresh.absent, lookupCache{}
 	t.names = nil // drop the Bloom filter: it may lack subjects that the rebuilt store has
 	t.counters.invalidate()
+	t.totals = nil
 	t.evictions++
 	t.listGen++
 	t.nextID = max(t.nextID, fresh.nextID)

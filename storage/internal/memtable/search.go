@@ -256,6 +256,9 @@ func (t *Table) NumIn(f storage.Filter, spans []storage.Span) (n uint64) {
 		return 0
 	}
 	bounds := storage.Span{First: spans[0].First, Last: spans[len(spans)-1].Last}
+	if n, known := t.knownCount(f, bounds); known && len(spans) == 1 {
+		return n
+	}
 	if f.All() || min(bounds.Last, t.State().Last) > bounds.First+tinySpan && t.covers(f) {
 		t.mu.RLock()
 		defer t.mu.RUnlock()
