@@ -1,8 +1,8 @@
 package jetstream
 
 import (
-	"maps"
 	"slices"
+	"strings"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -78,21 +78,33 @@ func (r *request) streamInfo() (any, error) {
 		if err := imports.Missing(s.replica, 0); err != nil {
 			return nil, err
 		}
-		totals := map[string]uint64{}
-		s.replica.Store.Subjects(req.SubjectsFilter, func(subject string, st storage.SubjectState) bool {
-			totals[subject] = st.Msgs
-			return true
-		})
-		if len(totals) > 0 {
-			names, p := requests.Page(slices.Sorted(maps.Keys(totals)), req.Offset, api.SubjectsLimit)
-			res.Paged = &p
-			res.State.Subjects = make(map[string]uint64, len(names))
-			for _, n := range names {
-				res.State.Subjects[n] = totals[n]
-			}
+		if totals, page := subjectsPage(s.replica.Store, req.SubjectsFilter, req.Offset); page.Total > 0 {
+			res.State.Subjects, res.Paged = totals, &page
 		}
 	}
 	return res, nil
+}
+
+// subjectsPage returns the numbers of messages for a page of the subjects that match a filter.
+func subjectsPage(store storage.Store, filter string, offset int) (map[string]uint64, api.Paged) {
+	type total struct {
+		subject string
+		msgs    uint64
+	}
+	var all []total
+	store.Subjects(filter, func(subject string, st storage.SubjectState) bool {
+		all = append(all, total{subject, st.Msgs})
+		return true
+	})
+	if onePage := offset <= 0 && len(all) <= api.SubjectsLimit; !onePage {
+		slices.SortFunc(all, func(a, b total) int { return strings.Compare(a.subject, b.subject) })
+	}
+	list, page := requests.Page(all, offset, api.SubjectsLimit)
+	totals := make(map[string]uint64, len(list))
+	for _, t := range list {
+		totals[t.subject] = t.msgs
+	}
+	return totals, page
 }
 
 // matching returns the streams whose subjects overlap the filter, sorted by name. An empty filter
