@@ -87,8 +87,8 @@ rig large 1500 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 rig large 1500 -cases stream -megabytes 10000 "${programs[@]}"
 
 group=years
-rig years 1200 -hub "$bin/hub"
-rig years 1200 -cluster -hub "$bin/hub"
+rig years 1500 -hub "$bin/hub"
+rig years 1500 -cluster -hub "$bin/hub"
 rig years 900 -cases growth -busy 4 -hub "$bin/hub"
 
 group=latency

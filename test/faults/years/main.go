@@ -6,6 +6,7 @@
 //	growth   the processor time with which a tenth of the sites, and all, join and return
 //	young    a round of marks, the hub without links, and `reconcile` for yesterday
 //	aged     the same with 33 gaps and 3 swaps in each book
+//	orders   the processor time of a lone order, in a fleet of its own
 //
 // A missed aim is only reported. The run fails if ten times the sites cost more than 15 times the processor time.
 // The sites run in this process, with their stores in /dev/shm. Each needs 2 MB of memory and 9 file descriptors.
@@ -49,7 +50,7 @@ func run(ctx context.Context, args []string) error {
 	c := rig.NewCommand("years")
 	c.NeedsHub, c.Timeout = true, 30*time.Minute
 	c.Edge = "none" // the sites are embedded, so no program is built for them
-	c.Choice(&o.cases, "cases", []string{"growth", "young", "aged"}, "the cases")
+	c.Choice(&o.cases, "cases", []string{"growth", "young", "aged", "orders"}, "the cases")
 	c.IntVar(&o.sites, "sites", aimSites, "the number of sites")
 	c.BoolVar(&o.cluster, "cluster", false, "run three nodes, and add up their figures")
 	c.IntVar(&o.busy, "busy", 0, "the number of processes that compete with the hub for the processors")
@@ -73,6 +74,12 @@ func run(ctx context.Context, args []string) error {
 				return err
 			}
 			defer spinner.Kill()
+		}
+		if o.wants("orders") {
+			err := o.measureOrders(ctx, filepath.Join(dir, "orders"))
+			if err != nil || len(o.cases) == 1 {
+				return err
+			}
 		}
 		return o.measure(ctx, dir)
 	})

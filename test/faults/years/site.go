@@ -110,11 +110,14 @@ func (s *site) sell() error {
 }
 
 // checkPrices fails until the import is complete.
-func (s *site) checkPrices() error {
+func (s *site) checkPrices() error { return s.checkStream("KV_PRICES", prices) }
+
+// checkStream fails unless the site has the stream, with that many messages.
+func (s *site) checkStream(name string, want uint64) error {
 	return s.till(func(ctx context.Context, js jetstream.JetStream) error {
-		st, err := js.Stream(ctx, "KV_PRICES")
-		if err == nil && st.CachedInfo().State.Msgs != prices {
-			err = fmt.Errorf("it has %d of %d prices", st.CachedInfo().State.Msgs, prices)
+		st, err := js.Stream(ctx, name)
+		if err == nil && st.CachedInfo().State.Msgs != want {
+			err = fmt.Errorf("%s has %d of %d messages", name, st.CachedInfo().State.Msgs, want)
 		}
 		return err
 	})

@@ -34,7 +34,8 @@ hours: [{ edges: ["*"], zone: %q, open: "08:00-20:00", close: [SALES] }]
 groups: [{
   edges: ["*"]
   exports: [{ subjects: ["pos.>"], to: SALES, prefix: "{name}" }]
-  imports: [{ bucket: PRICES, protect: true }]
+  imports: [{ bucket: PRICES }]
+  %s
   expect: "6h open"
   clients { users: [{ user: till, passwords: [first], permissions { publish: ["pos.>", "$JS.API.STREAM.INFO.*"], subscribe: "_INBOX.>" } }] }
 }]
@@ -47,6 +48,7 @@ type world struct {
 	office   *rig.Region
 	postgres *pgtest.Server
 	stores   string // the directory of the sites' stores
+	orders   string // the fleet file's entry for orders, if any
 	fleet    []*site
 	sold     uint64
 	offline  atomic.Bool // the hub is stopped
@@ -120,7 +122,7 @@ func (w *world) applyFleetFile() (secret string) {
 	secret, err := rig.WriteFile(secrets, "first", rand.Text()+rand.Text())
 	w.Must(err)
 	zone := fmt.Sprintf("Etc/GMT%+d", time.Now().UTC().Hour()-12)
-	file, err := rig.WriteFile(w.office.Dir, "fleet.conf", fmt.Sprintf(fleetFile, secrets, zone))
+	file, err := rig.WriteFile(w.office.Dir, "fleet.conf", fmt.Sprintf(fleetFile, secrets, zone, w.orders))
 	w.Must(err)
 	w.Run(w.office, "fleet", "apply", file)
 	return secret
