@@ -155,7 +155,8 @@ func (s *state) describe(now time.Time, b *fleet.Bridge) {
 // problem returns why the bridge of this node fails the check, or "". The caller holds mu.
 func (s *state) problem(now time.Time, waiting int) string {
 	connected := !s.connected.IsZero()
-	trusted := connected && (s.brief < flapping || now.Sub(s.connected) >= soundAfter)
+	sound := connected && now.Sub(s.connected) >= soundAfter
+	trusted := sound || connected && s.brief < flapping
 	down := !trusted && now.Sub(s.outage) >= alarmAfter
 	stuck := waiting > 0 && !s.stuck.IsZero() && now.Sub(s.stuck) >= alarmAfter
 	switch {
@@ -163,8 +164,10 @@ func (s *state) problem(now time.Time, waiting int) string {
 		return "has had no connection for five minutes or more: " + cmp.Or(s.err, "the broker does not answer") + "; check that the broker runs, and the bridge's `url` and login"
 	case waiting > 0 && s.aside != "":
 		return s.aside + ": permit that there, or leave it out with `out`, `max_packet_size` or `retain`, and reload"
+	case stuck && (sound || s.err == ""): // an error from before a sound connection explains nothing
+		return "has not caught up for five minutes or more: the broker takes too few messages, so raise its quota"
 	case stuck:
-		return "has not caught up for five minutes or more: " + cmp.Or(s.err, "the broker takes too few messages, so raise its quota")
+		return "has not caught up for five minutes or more: " + s.err
 	case down:
 		return "keeps losing its connection, perhaps because another client has its `client_id`: " + s.err
 	case connected && s.lacks != "":

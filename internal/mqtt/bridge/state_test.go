@@ -19,6 +19,7 @@ func TestState(t *testing.T) {
 		"a backlog":                   "up queue 4m59s well 1s ?caught empty well",
 		"steady traffic":              "up queue 4m catchup queue 4m well 1m ?caught",
 		"slow across connections":     "up queue 3m fail up 2m ?caught",
+		"slow after an outage":        "queue fail 10m up ?refused 1m ?quota",
 		"a refusal":                   "up queue aside ?keeps fail ?keeps up ?keeps empty well queue well",
 		"an outage outranks it":       "up queue aside 1m fail 5m ?connection",
 		"two with one ID":             "up fail up fail up fail 5m up ?client_id 1m well",
