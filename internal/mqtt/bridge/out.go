@@ -76,6 +76,7 @@ type outbound struct {
 	// message goes first, in case the quota is only that of the first.
 	balks int
 	due   *time.Timer // fires when the pace allows the next message
+	asked time.Time   // when noteProgress has last looked at the session
 }
 
 func newOutbound(s *splice) outbound {
@@ -267,9 +268,7 @@ func (o *outbound) complete(f *flight) {
 	o.s.refusals.accept(f.message)
 	o.s.state.sent.Add(1)
 	o.balks = 0
-	if len(o.held) == 0 {
-		o.s.state.catchUp()
-	}
+	o.noteProgress(time.Now())
 	overtake := func(earlier *flight) {
 		if earlier.overQuota {
 			earlier.overQuota = false
@@ -287,6 +286,23 @@ func (o *outbound) complete(f *flight) {
 			overtake(other)
 		}
 	}
+}
+
+// noteProgress tells the state how far the bridge has caught up. The session may send nothing ahead of the window, so
+// only it knows whether more messages wait. It is asked rarely, because the queue walks through all sessions for that.
+func (o *outbound) noteProgress(now time.Time) {
+	if len(o.held) > 0 || now.Sub(o.asked) < watchEvery {
+		return
+	}
+	o.asked = now
+	if o.s.session().Queued > 0 {
+		return
+	}
+	until := now
+	if len(o.flights) > 0 {
+		until = o.flights[0].came
+	}
+	o.s.state.catchUp(until)
 }
 
 var errDiscarded = errors.New("the broker has answered a later ping")

@@ -123,11 +123,12 @@ func (s *state) observe(now time.Time, waiting int) {
 	}
 }
 
-// catchUp records that the other broker has taken a message, and that no later one waits.
-func (s *state) catchUp() {
+// catchUp records that the other broker has taken all that the bridge had got before a time, and that nothing waits
+// behind the messages in flight.
+func (s *state) catchUp(until time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stuck = time.Time{}
+	s.stuck = fleet.Later(s.stuck, until)
 }
 
 // describe completes b, which has the bridge's names, backlog and subscriptions.

@@ -42,7 +42,7 @@ func TestState(t *testing.T) {
 				waiting = map[string]int{"queue": 1}[step]
 				s.observe(now, waiting)
 			case "catchup":
-				s.catchUp()
+				s.catchUp(now)
 			case "aside":
 				s.setAside(1, "this")
 			case "lack":
