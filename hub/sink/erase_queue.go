@@ -162,7 +162,7 @@ func (q *eraseQueue) attempt(ctx context.Context, work *eraseWork) (reader strin
 		}
 		work.remains = false
 	}
-	if err := q.stream.Erased(ctx); err != nil || q.mqtt == nil {
+	if err := q.stream.Erased(ctx); err != nil {
 		return "", err
 	}
 	return q.eraseCopies(ctx, work)
