@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"regexp"
+	"slices"
 	"strings"
 
 	"petiole/internal/input/lazyregexp"
@@ -11,7 +12,10 @@ import (
 
 // Text recognizes what an operator has given to name a customer. Rows and messages both come to it, so the database
 // never gets the text, and cannot log it.
-type Text struct {
+type Text struct{ spellings []spelling }
+
+// spelling is the text with or without its JSON escapes.
+type spelling struct {
 	pattern *regexp.Regexp // for lower case
 	piece   []byte         // a part of each match, which is quick to look for
 }
@@ -20,14 +24,31 @@ var (
 	// separator has the blanks that PostgreSQL adds to JSON, or takes from it.
 	separator  = lazyregexp.New(`\s*([:,])\s*`)
 	jsonEscape = lazyregexp.New(`\\["\\/bfnrt]|(?:\\u[0-9A-Fa-f]{4})+`)
+	// layout matches what depends on how a payload is written: a brace, a comma or bracket outside a string, and a
+	// field's number with an exponent.
+	layout = lazyregexp.New(`[{}]|(?:^|")\s*[],]|[,[]\s*(?:"|$)|"\s*:[^"]*(?:[][,]|\d[eE])`)
 )
+
+// DependsOnLayout reports whether a text may be in a message, but not in its row. PostgreSQL sorts the fields of JSON,
+// and writes blanks and numbers in its own way. A search for such a text would miss rows.
+func DependsOnLayout(s string) bool { return layout().MatchString(s) }
 
 // wordChars has only ASCII, because some scripts put no blanks between their words.
 const wordChars = "0123456789abcdefghijklmnopqrstuvwxyz"
 
-// NewText returns the Text for s, which is UTF-8, and has more than blanks.
+// NewText returns the Text for s, which is UTF-8.
 func NewText(s string) *Text {
-	s = strings.ToLower(strings.TrimSpace(s))
+	t := &Text{}
+	for _, form := range slices.Compact([]string{s, string(withoutEscapes([]byte(s)))}) {
+		if form = strings.TrimSpace(form); form != "" {
+			t.spellings = append(t.spellings, newSpelling(form))
+		}
+	}
+	return t
+}
+
+func newSpelling(s string) spelling {
+	s = strings.ToLower(s)
 	pattern := separator().ReplaceAllString(regexp.QuoteMeta(s), `\s*${1}\s*`)
 	if strings.Contains(wordChars, s[:1]) {
 		pattern = `(?:^|[^` + wordChars + `])` + pattern
@@ -35,7 +56,7 @@ func NewText(s string) *Text {
 	if strings.Contains(wordChars, s[len(s)-1:]) {
 		pattern += `(?:$|[^` + wordChars + `])`
 	}
-	t := &Text{pattern: regexp.MustCompile(pattern)}
+	t := spelling{pattern: regexp.MustCompile(pattern)}
 	for _, piece := range separator().Split(s, -1) {
 		if len(piece) > len(t.piece) {
 			t.piece = []byte(piece)
@@ -49,7 +70,7 @@ func NewText(s string) *Text {
 func (t *Text) In(parts ...[]byte) bool {
 	for _, part := range parts {
 		hasEscapes := bytes.IndexByte(part, '\\') >= 0
-		if t.plainlyIn(part) || hasEscapes && t.plainlyIn(jsonEscape().ReplaceAllFunc(part, unescape)) {
+		if t.plainlyIn(part) || hasEscapes && t.plainlyIn(withoutEscapes(part)) {
 			return true
 		}
 	}
@@ -58,8 +79,12 @@ func (t *Text) In(parts ...[]byte) bool {
 
 func (t *Text) plainlyIn(part []byte) bool {
 	lower := bytes.ToLower(part)
-	return bytes.Contains(lower, t.piece) && t.pattern.Match(lower)
+	return slices.ContainsFunc(t.spellings, func(s spelling) bool {
+		return bytes.Contains(lower, s.piece) && s.pattern.Match(lower)
+	})
 }
+
+func withoutEscapes(b []byte) []byte { return jsonEscape().ReplaceAllFunc(b, unescape) }
 
 func unescape(escape []byte) []byte {
 	var s string

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -9,9 +10,6 @@ import (
 )
 
 // This file searches a table for a customer, and adds what the search of its stream has found to an erasure.
-
-// readContent returns all that may name a customer.
-const readContent = `SELECT subject, headers::text, data::text, raw FROM {table}`
 
 // patient lifts the limit that a database may have for the sink's short statements.
 const patient = "SET LOCAL statement_timeout = 0"
@@ -28,15 +26,16 @@ SELECT to_json(count(*)) FROM (
 	EXCEPT SELECT time, id FROM {changes} WHERE name = $1 AND (reason = $2 OR erased_at IS NOT NULL)
 	EXCEPT SELECT time, id FROM keys) u`
 
-// adoptKeys gives a record with the reason $2 and the login $3 to the keys ($4, $5) that have a row or a record. It names the
-// fields that the reason has removed elsewhere, so [recordOriginals] also recognizes the copy from a till that has blanked them.
+// adoptKeys gives a record with the reason $2 and the login $3 to the keys ($4, $5) that have another record: covered
+// is NULL for the others. It names the fields that the reason has removed elsewhere, so [recordOriginals] also recognizes the
+// copy from a till that has blanked them.
 const adoptKeys = `
 WITH added AS (
 	INSERT INTO {changes} (name, time, id, edge, change, removed, changed_by, reason)
 	SELECT DISTINCT $1, time, id, edge, 'corrected', ARRAY(SELECT DISTINCT unnest(removed) FROM {changes} WHERE name = $1 AND reason = $2), $3, $2
 	FROM unnest($4::timestamptz[], $5::uuid[], $6::text[]) m(time, id, edge), LATERAL (
-		SELECT count(*) AS n, bool_or(reason = $2 OR erased_at IS NOT NULL) AS covered FROM {changes} c WHERE (name, c.time, c.id) = ($1, m.time, m.id)) c
-	WHERE covered IS NOT TRUE AND (n > 0 OR EXISTS (SELECT FROM {table} r WHERE r.time = m.time AND r.id = m.id))
+		SELECT bool_or(reason IS NOT DISTINCT FROM $2 OR erased_at IS NOT NULL) AS covered FROM {changes} c WHERE (name, c.time, c.id) = ($1, m.time, m.id)) c
+	WHERE NOT covered
 	RETURNING 1)
 SELECT to_json(count(*)) FROM added`
 
@@ -69,13 +68,28 @@ func (s searcher) CountUnseen(ctx context.Context, reason string) (n uint64, _ e
 	return n, err
 }
 
+// readContent returns the query for all that may name a customer. An added column comes like a field of JSON.
+func (s searcher) readContent(columns columnTypes) string {
+	list := "subject, headers::text, data::text, raw"
+	for name := range columns {
+		if !slices.ContainsFunc(rowsShape.columns, func(c column) bool { return c.name == name }) {
+			list += ", (SELECT to_json(c.*)::text FROM (SELECT r." + quoteName(name) + ") c)"
+		}
+	}
+	return "SELECT " + list + s.expand(" FROM {table} r")
+}
+
 // CountText streams the rows past the text. The statements travel together, as a pooler needs it.
 func (s searcher) CountText(ctx context.Context, text *sink.Text) (n uint64, _ error) {
-	var batch pgconn.Batch
-	for _, sql := range []string{"BEGIN READ ONLY", patient, s.expand(readContent), "COMMIT"} {
-		batch.ExecParams(sql, nil, nil, nil, []int16{binaryFormat}) // raw comes as it is, and text is the same in both formats
-	}
 	err := s.connected(ctx, func() error {
+		tables, err := s.inspect(ctx)
+		if err != nil {
+			return err
+		}
+		var batch pgconn.Batch
+		for _, sql := range []string{"BEGIN READ ONLY", patient, s.readContent(tables[s.options.Table]), "COMMIT"} {
+			batch.ExecParams(sql, nil, nil, nil, []int16{binaryFormat}) // raw comes as it is, and text is the same in both formats
+		}
 		results := s.conn.ExecBatch(ctx, &batch)
 		for results.NextResult() {
 			for rows := results.ResultReader(); rows.NextRow(); {

@@ -74,6 +74,8 @@ func TestServer(t *testing.T) {
 		{"erasure after unrecorded changes", testErasureAfterUnrecordedChanges},
 		{"erasure with narrow rights", testErasureWithNarrowRights},
 		{"search", testSearch},
+		{"search adopts no untouched row", testSearchAdoptsNoUntouchedRow},
+		{"search of added columns", testSearchOfAddedColumns},
 		{"renamed schema", testRenamedSchema},
 		{"schemas", testSchemas},
 		{"hang", testHang},
