@@ -1,6 +1,7 @@
 package bridge
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/mqtt/topic"
@@ -68,6 +70,7 @@ type outbound struct {
 	retain          bool
 
 	count     int
+	furthest  int       // the highest number that has had its turn
 	held      []*flight // not sent yet, in order
 	heldBytes int
 	flights   []*flight // not acknowledged yet, the first sent first
@@ -114,7 +117,6 @@ func (o *outbound) onPublish(p *packet.FromServer) {
 	}
 	if !p.Dup {
 		o.s.refusals.forget(p.ID)
-		delete(o.s.state.outdated, p.ID)
 	}
 	o.count++
 	o.hold(&flight{FromServer: p, message: message{p.ID, string(p.Topic), len(p.Payload)}, number: o.count, came: time.Now()})
@@ -147,9 +149,15 @@ func (o *outbound) launch() {
 
 // send sends a message whose turn has come, or else disposes of it.
 func (o *outbound) send(f *flight, now time.Time) {
+	retain, err := o.retains(f)
+	if err != nil { // the retained messages may be between two leaders
+		o.hold(f)
+		o.s.pace.next = time.Now().Add(rest)
+		return
+	}
+	o.furthest = max(o.furthest, f.number)
 	props, expired := o.properties(f, now)
-	head := packet.PublishHead{QoS: f.QoS, Dup: f.Dup, ID: f.ID, Topic: f.Topic, Properties: props}
-	head.Retain = f.Retain && o.retain && !o.s.state.outdated[f.ID]
+	head := packet.PublishHead{QoS: f.QoS, Dup: f.Dup, Retain: retain, ID: f.ID, Topic: f.Topic, Properties: props}
 	switch why := o.unwanted(f); {
 	case expired:
 		o.s.local.acknowledge(f.FromServer)
@@ -168,6 +176,22 @@ func (o *outbound) send(f *flight, now time.Time) {
 		o.s.pace.send(now, f.size)
 		o.s.remote.publish(head, f.Payload)
 	}
+}
+
+// retains reports whether a message leaves with the flag RETAIN. A newer value may have passed one that is repeated or
+// late, even at another node. So that keeps the flag only while this server retains the same payload.
+func (o *outbound) retains(f *flight) (bool, error) {
+	wanted := f.Retain && o.retain
+	if inOrder := !f.Dup && f.number > o.furthest; !wanted || inOrder {
+		return wanted, nil
+	}
+	q := mqttsession.RetainedQuery{Subjects: []string{string(topic.AppendSubject(nil, f.Topic))}, Max: 1}
+	page, err := o.s.host.ReadRetained(o.s.Account, q)
+	var present []byte // an empty payload has cleared the topic
+	if len(page.Messages) > 0 {
+		present = page.Messages[0].Data
+	}
+	return bytes.Equal(present, f.Payload), err
 }
 
 // properties returns those with which a message leaves at a time.
@@ -269,21 +293,15 @@ func (o *outbound) complete(f *flight) {
 	o.s.state.sent.Add(1)
 	o.balks = 0
 	o.noteProgress(time.Now())
-	overtake := func(earlier *flight) {
-		if earlier.overQuota {
-			earlier.overQuota = false
-			earlier.passed++
-		}
-		if f.Retain && earlier.Retain && earlier.topic == f.topic {
-			o.s.state.outdated[earlier.ID] = true
-		}
-	}
-	for _, list := range [][]*flight{o.aside, o.flights, o.held} {
+	for _, list := range [][]*flight{o.flights, o.held} {
 		for _, other := range list {
 			if other.number > f.number {
 				break
 			}
-			overtake(other)
+			if other.overQuota {
+				other.overQuota = false
+				other.passed++
+			}
 		}
 	}
 }

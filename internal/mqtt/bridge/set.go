@@ -32,6 +32,8 @@ type Host struct {
 	Sessions func() []mqttsession.Bridge
 	// Remove is [mqttsession.Service.Remove].
 	Remove func(ctx context.Context, account, clientID string) error
+	// ReadRetained returns one page of an account's retained messages.
+	ReadRetained func(account string, q mqttsession.RetainedQuery) (mqttsession.RetainedPage, error)
 	// Record counts an event. It must not block.
 	Record  func(health.Condition)
 	Cluster Cluster // nil for a single server

@@ -24,8 +24,6 @@ const (
 // state judges the health of a bridge. It outlasts reloads, and reads no clock.
 type state struct {
 	sent, received atomic.Uint64
-	// outdated has the retained messages, by identifier, that a later one of their topic has passed. It belongs to the splice.
-	outdated map[uint16]bool
 
 	mu         sync.Mutex
 	outage     time.Time      // when the last sound connection ended, or the bridge began
@@ -43,7 +41,7 @@ type state struct {
 }
 
 func newState(now time.Time, standby bool) *state {
-	return &state{outage: now, standby: standby, outdated: map[uint16]bool{}}
+	return &state{outage: now, standby: standby}
 }
 
 // subscribe records the filters of `out` that this server has refused.

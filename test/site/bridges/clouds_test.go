@@ -16,6 +16,7 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/simnet"
+	"petiole/test/site"
 )
 
 const toFake = `url: "mqtt://fake", as: onward, out: "+/data/#"`
@@ -240,29 +241,52 @@ func TestForbiddenTopicsLoseNothing(t *testing.T) {
 }
 
 func TestOvertakenValueIsNotRetained(t *testing.T) {
-	c := &cloud{version: packet.V5}
-	c.judge = func(p *packet.Packet) packet.Reason {
-		return map[byte]packet.Reason{'o': packet.NotAuthorized}[p.Payload[0]]
+	restart := func(end func(*site.Machine)) func(*site.Machine) {
+		return func(m *site.Machine) {
+			end(m)
+			m.Start()
+		}
 	}
-	withBacklog(t, c, func(w *world) {
-		for _, m := range [][2]string{{"state", "old"}, {"door", "only"}, {"state", "new"}} {
-			w.send(w.hub, mqtttest.Message{Topic: "york/data/" + m[0], Payload: m[1], Retain: true})
-		}
-	}, func(w *world) {
-		time.Sleep(time.Minute)
-		c.setJudge(nil)
-		w.Must("reload", w.hub.Reload())
-		w.drained(w.hub)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		var got string
-		for _, p := range c.got {
-			got += fmt.Sprintf("%s:%t ", p.Payload, p.Retain)
-		}
-		if got != "new:true old:false only:true " {
-			t.Errorf("the cloud has got %s", got)
-		}
-	})
+	for name, event := range map[string]struct {
+		nodes   int
+		befalls func(dialler *site.Machine)
+	}{
+		"nothing":    {1, func(*site.Machine) {}},
+		"restart":    {1, restart((*site.Machine).Stop)},
+		"power cut":  {1, restart((*site.Machine).PowerCut)},
+		"new leader": {3, (*site.Machine).Kill},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := &cloud{version: packet.V5}
+			c.judge = func(p *packet.Packet) packet.Reason {
+				if strings.HasPrefix(string(p.Payload), "o") {
+					return packet.NotAuthorized
+				}
+				return packet.Success
+			}
+			run(t, event.nodes, ours(toFake), func(w *world) {
+				w.fakeOf(c.version, c.answer)
+				w.drained(w.hub)
+				for _, m := range [][2]string{{"state", "old"}, {"door", "only"}, {"lamp", "on"}, {"state", "new"}, {"lamp", ""}} {
+					w.send(w.hub, mqtttest.Message{Topic: "york/data/" + m[0], Payload: m[1], Retain: true})
+				}
+				time.Sleep(time.Minute)
+				event.befalls(w.dialler())
+				c.setJudge(nil)
+				time.Sleep(afterAlarm)
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				var got []string
+				for _, p := range c.got {
+					got = append(got, fmt.Sprintf("%s:%t", p.Payload, p.Retain))
+				}
+				slices.Sort(got) // refused messages keep no order
+				if strings.Join(got, " ") != ":true new:true old:false on:false only:true" {
+					t.Errorf("the cloud has got %s", got)
+				}
+			})
+		})
+	}
 }
 
 func TestSalesWaitForASilentBrokerWithTheirIDs(t *testing.T) {
