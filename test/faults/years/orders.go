@@ -15,6 +15,8 @@ import (
 
 const (
 	ordersEntry = `orders: [{ to: "cmd.{user}.>", within: "3d" }]`
+	// orderFiles are the descriptors that a site needs for its orders and receipts. Fewer sites run if they do not fit.
+	orderFiles = 3
 	// loneOrders are sent, each to another site, with orderPause before each.
 	loneOrders = 100
 	orderPause = 200 * time.Millisecond
@@ -26,7 +28,7 @@ func (o *options) measureOrders(ctx context.Context, dir string) error {
 	return tiers.Play(ctx, dir, func(c *tiers.Company) {
 		w := &world{Company: c, options: o, orders: ordersEntry}
 		defer w.close()
-		w.open(o.sites)
+		w.open(min(o.sites, (maxFiles()-4*spareFiles)/(filesPerSite+orderFiles)))
 		w.join()
 		w.eachSite(func(s *site) error { return w.poll(func() error { return s.checkStream("ORDERS", 0) }) })
 		w.Must(rig.Pause(w.Ctx, min(settle, w.idle)))
