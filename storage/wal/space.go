@@ -117,9 +117,11 @@ func (l *Log) makeRoom(need int, c class) bool {
 func (l *Log) waitRoom(need int, c class) error {
 	size := minSegmentFor(batchRoom(roundUp(int64(batchHeaderSize + need))))
 	large := func() bool { return slices.ContainsFunc(l.spares, func(f spareFile) bool { return f.size >= size }) }
+	// The allocator only adds files of the usual size, and none once it has enough. Those may be from
+	// before the segments have grown.
+	noneComes := func() bool { return len(l.spares) > l.o.Reserve || size > l.segmentSize() }
 	switch {
-	case size > min(minAutoSegment, l.o.SegmentSize) && size > l.segmentSize() && !large():
-		// The record does not fit a segment of the usual size, so allocate a larger file for it.
+	case size > min(minAutoSegment, l.o.SegmentSize) && !large() && noneComes():
 		l.mu.Unlock()
 		spare, err := l.allocate(size, l.o.KeepFree)
 		l.mu.Lock()

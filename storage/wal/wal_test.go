@@ -946,6 +946,24 @@ func TestKickOrCommitLeavesALargeRecordToTheWorker(t *testing.T) {
 	})
 }
 
+// The allocator has all the spare files that it wants, but they are from before the segments have grown.
+func TestRecordOutgrowsTheSpareFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := open(t, simfs.New(1), func(o *wal.Options) { o.SegmentSize = 32 << 20 })
+		for range 2 {
+			if _, err := l.Append(1, nil, make([]byte, 1500<<10)); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+		}
+		put(t, l, "begins the second segment")
+		synctest.Wait()
+		if lsn := put(t, l, strings.Repeat("x", 3<<20)); l.Durable() != lsn {
+			t.Fatalf("durable up to %d, want %d", l.Durable(), lsn)
+		}
+	})
+}
+
 func TestUnapplied(t *testing.T) {
 	dir := t.TempDir()
 	in, out := make(chan struct{}), make(chan struct{})
