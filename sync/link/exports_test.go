@@ -59,6 +59,21 @@ func TestOffersInOrder(t *testing.T) {
 	})
 }
 
+// An edge that has nothing to send from a former stream may leave it before the hub sees its lane, and
+// never offers it again. The hub must not go on showing that offer's error and backlog.
+func TestOfferThatFailsWithoutALaneIsForgotten(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		h := r.dialRaw(t)
+		h.hello(r)
+		offers := func() int { return len(r.hub.Status().Edges[0].Exports) }
+		if offers() != 1 {
+			t.Fatalf("the hub lists %d offers", offers())
+		}
+		h.ctl.Write((&frame.Error{Code: frame.CodeBusy, Offer: 1, Text: frame.ExportTakenOver}).Append(nil))
+		testwait.Until(t, "the offer is gone", func() bool { return offers() == 0 })
+	})
+}
+
 // Exports beyond the hub's limit are refused. The others work.
 func TestTooManyExports(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
