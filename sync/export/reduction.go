@@ -238,10 +238,13 @@ func (r *Reduction) Dirty() bool { return r.changed || r.core.Dirty() || r.passe
 // then a full edge cannot evict them.
 func (r *Reduction) Releases() bool { return r.bytes >= uint64(max(worthReleasing, r.core.Size())) }
 
+// HasResults reports whether results wait for a commit.
+func (r *Reduction) HasResults() bool { return r.core.Results() > 0 }
+
 // Urgent reports whether a commit should come soon: results wait for it, or the stream of the
 // readings is too small to keep them for long.
 func (r *Reduction) Urgent() bool {
-	return r.changed || r.core.Results() > 0 || r.src != nil && r.src.DurableState().First > r.committed+1
+	return r.changed || r.HasResults() || r.src != nil && r.src.DurableState().First > r.committed+1
 }
 
 var (

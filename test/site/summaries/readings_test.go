@@ -128,3 +128,16 @@ func TestExpectFindsRenamedFields(t *testing.T) {
 		}
 	})
 }
+
+func TestLoneResultLeavesAtOnce(t *testing.T) {
+	run(t, bySubject("changes"), func(p *plant) {
+		p.publish(1)
+		p.expect("1")
+		time.Sleep(time.Second)
+		p.publish(2)
+		time.Sleep(50 * time.Millisecond) // the simulated line and disks need less
+		if n := len(p.stored()); n != 2 {
+			p.T.Errorf("the hub has %d results", n)
+		}
+	})
+}
