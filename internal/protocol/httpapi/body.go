@@ -54,7 +54,8 @@ func readBody(conn net.Conn, req *http.Request, m *meter, o *Options) ([]byte, *
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(o.BodyTimeout))
 	limit := int64(o.MaxPayload) + 1
-	body, err := m.readAll(req.Body, limit)
+	// A large read bypasses the buffer of Input. The last byte is read alone, so that a surplus shows there.
+	body, err := m.readAll(io.MultiReader(io.LimitReader(req.Body, req.ContentLength-1), req.Body), limit)
 	if err == nil && len(body) <= o.MaxPayload && hasSurplus(o.Input) {
 		return nil, refuse(http.StatusBadRequest, "the body is longer than its Content-Length, which counts bytes and not characters")
 	}
@@ -109,8 +110,6 @@ const (
 	budgetBytes = 64 << 20
 	// freeBytes keeps large bodies from crowding out ordinary ones.
 	freeBytes = 16 << 10
-	// readBytes is below the size of [Options.Input]. A larger read would bypass that buffer, and hide a surplus.
-	readBytes = 2 << 10
 )
 
 var errBusy = errors.New("the budget for bodies is used up")
@@ -140,7 +139,7 @@ type meteredReader struct {
 }
 
 func (r meteredReader) Read(p []byte) (int, error) {
-	n, err := r.r.Read(p[:min(len(p), readBytes)])
+	n, err := r.r.Read(p)
 	before := r.m.charged()
 	r.m.read += int64(n)
 	if more := r.m.charged() - before; more > 0 && r.m.budget.used.Add(more) > r.m.limit {

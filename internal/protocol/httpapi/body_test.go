@@ -1,7 +1,11 @@
 package httpapi
 
 import (
+	"bufio"
 	"errors"
+	"fmt"
+	"net"
+	"net/http"
 	"strings"
 	"testing"
 )
@@ -29,5 +33,24 @@ func TestLargeBodiesShareABudget(t *testing.T) {
 	}
 	if used := budget.used.Load(); used != 0 {
 		t.Errorf("%d bytes stay in use", used)
+	}
+}
+
+// A body that is longer than its length is refused, also if its reads bypass the connection's buffer.
+func TestSurplusShowsAfterABodyOfAnySize(t *testing.T) {
+	for _, size := range []int{1, 300, 4096, 20_000, 1 << 20} {
+		for surplus, refused := range map[string]bool{"": false, "\r\n": false, "POST /pub/b": false, `"}`: true} {
+			sent := fmt.Sprintf("POST /pub/a HTTP/1.1\r\nHost: edge\r\nContent-Length: %d\r\n\r\n%s%s", size, strings.Repeat("x", size), surplus)
+			o := &Options{Input: bufio.NewReader(strings.NewReader(sent)), MaxPayload: 1 << 20}
+			req, err := http.ReadRequest(o.Input)
+			if err != nil {
+				t.Fatal(err)
+			}
+			conn, _ := net.Pipe() // only for its deadlines
+			body, refusal := readBody(conn, req, &meter{budget: &Budget{}, limit: budgetBytes}, o)
+			if (refusal != nil) != refused || !refused && len(body) != size {
+				t.Errorf("%d bytes and %q: got %d bytes, and %v", size, surplus, len(body), refusal)
+			}
+		}
 	}
 }
