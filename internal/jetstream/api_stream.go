@@ -2,7 +2,6 @@ package jetstream
 
 import (
 	"slices"
-	"strings"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -86,25 +85,14 @@ func (r *request) streamInfo() (any, error) {
 }
 
 // subjectsPage returns the numbers of messages for a page of the subjects that match a filter.
-func subjectsPage(store storage.Store, filter string, offset int) (map[string]uint64, api.Paged) {
-	type total struct {
-		subject string
-		msgs    uint64
-	}
-	var all []total
+func subjectsPage(store storage.Store, filter string, offset int) (api.SubjectTotals, api.Paged) {
+	var all api.SubjectTotals
 	store.Subjects(filter, func(subject string, st storage.SubjectState) bool {
-		all = append(all, total{subject, st.Msgs})
+		all = append(all, api.SubjectTotal{Subject: subject, Msgs: st.Msgs})
 		return true
 	})
-	if onePage := offset <= 0 && len(all) <= api.SubjectsLimit; !onePage {
-		slices.SortFunc(all, func(a, b total) int { return strings.Compare(a.subject, b.subject) })
-	}
-	list, page := requests.Page(all, offset, api.SubjectsLimit)
-	totals := make(map[string]uint64, len(list))
-	for _, t := range list {
-		totals[t.subject] = t.msgs
-	}
-	return totals, page
+	all.Sort()
+	return requests.Page(all, offset, api.SubjectsLimit)
 }
 
 // matching returns the streams whose subjects overlap the filter, sorted by name. An empty filter

@@ -216,17 +216,17 @@ type RePublish struct {
 
 // StreamState is the summary of a stream's contents.
 type StreamState struct {
-	Msgs        uint64            `json:"messages"`
-	Bytes       uint64            `json:"bytes"`
-	FirstSeq    uint64            `json:"first_seq"`
-	FirstTime   time.Time         `json:"first_ts"`
-	LastSeq     uint64            `json:"last_seq"`
-	LastTime    time.Time         `json:"last_ts"`
-	NumSubjects int               `json:"num_subjects,omitempty"`
-	Subjects    map[string]uint64 `json:"subjects,omitempty"`
-	NumDeleted  int               `json:"num_deleted,omitempty"`
-	Deleted     []uint64          `json:"deleted,omitempty"`
-	Consumers   int               `json:"consumer_count"`
+	Msgs        uint64        `json:"messages"`
+	Bytes       uint64        `json:"bytes"`
+	FirstSeq    uint64        `json:"first_seq"`
+	FirstTime   time.Time     `json:"first_ts"`
+	LastSeq     uint64        `json:"last_seq"`
+	LastTime    time.Time     `json:"last_ts"`
+	NumSubjects int           `json:"num_subjects,omitempty"`
+	Subjects    SubjectTotals `json:"subjects,omitempty"`
+	NumDeleted  int           `json:"num_deleted,omitempty"`
+	Deleted     []uint64      `json:"deleted,omitempty"`
+	Consumers   int           `json:"consumer_count"`
 }
 
 // StreamInfo describes a stream.
