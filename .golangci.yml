@@ -48,15 +48,15 @@ linters:
         - os.Remove
         - os.RemoveAll
         # Deadlines and goodbyes on a connection that may be gone already.
-        - (petiole/sync/carrier.Lane).SetReadDeadline
-        - (petiole/sync/carrier.Lane).SetWriteDeadline
-        - (petiole/sync/carrier.ReceiveLane).SetReadDeadline
+        - (petiole/sync/transport.Lane).SetReadDeadline
+        - (petiole/sync/transport.Lane).SetWriteDeadline
+        - (petiole/sync/transport.ReceiveLane).SetReadDeadline
         - (*github.com/quic-go/quic-go.Conn).CloseWithError
     depguard:
       rules:
         edge-without-hub:
           # A few tests run a whole hub. No program links them.
-          files: ["**/cmd/edge/**", "**/internal/**", "**/storage/**", "**/sync/**", "!**/sync/live/mesh_test.go", "!**/internal/ops/upgrader/*_test.go"]
+          files: ["**/cmd/edge/**", "**/internal/**", "**/node/**", "**/storage/**", "**/sync/**", "!**/cmd/internal/**", "!**/sync/live/mesh_test.go", "!**/node/ops/upgrader/*_test.go"]
           deny:
             - pkg: petiole/hub
               desc: the edge program never links the hub

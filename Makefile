@@ -1,5 +1,5 @@
 # Shortcuts; CONTRIBUTING.md explains them.
-VERSION ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' internal/app/version.go)
+VERSION ?= $(shell sed -n 's/^var Version = "\(.*\)"/\1/p' node/version.go)
 
 .PHONY: build test lint check manual packages
 
@@ -16,7 +16,7 @@ check:
 	.ci/run
 
 manual:
-	PETIOLE_UPDATE=1 go test -count=1 -run '^TestManualHas' ./cmd/hub ./internal/health ./internal/ops/web/metrics
+	PETIOLE_UPDATE=1 go test -count=1 -run '^TestManualHas' ./cmd/hub ./internal/base/health ./node/ops/web/metrics
 	PETIOLE_UPDATE=1 go test -count=1 -run '^TestManualHas' ./cmd/edge # its page links to the hub's
 	PETIOLE_UPDATE=1 go test -C test/interop -count=1 -run '^TestManualHas' ./till
 

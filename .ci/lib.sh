@@ -126,9 +126,9 @@ unskipped() {
 # the source. It also skips the programs' scripts, which cover the same code as the packages' tests, and
 # the tests in which one goroutine tries every cut or damage of a file. The section "tests" runs all.
 with_race() {
-	local alone='petiole|petiole/cmd/(edge|hub)|petiole/hub/meta|petiole/sync/(export|frame|inflight)'
-	alone+='|petiole/internal/(access/(accounts|secret)|config|escape|fleet(/invite|/plan)?|protocol/wire|subject/transform|varint)'
-	alone+='|petiole/internal/(mqtt/(packet|topic)|jetstream/(api|command|cron|mqttsession|stream))'
+	local alone='petiole|petiole/cmd/(edge|hub)|petiole/hub/cluster/meta|petiole/sync/(export|frame|inflight)'
+	alone+='|petiole/internal/(base/(escape|subject/transform|varint)|nats/(access/(accounts|secret)|topic|wire)|config|fleet(/invite|/plan)?)'
+	alone+='|petiole/internal/(mqtt/packet|jetstream/(api|command|cron|mqttsession|stream))'
 	alone+='|petiole/storage/internal/(boltpages|crcspan|memtable)'
 	local exhaustive='^Test(CutAtEveryOperation|FlippedBits.*|LengthsBeforeCommit|LengthsOfFreelist|KeysReclaimed|EraseKilled|CrashBetweenSlices)$'
 	# By default the race detector sleeps for a second at the end of each package's tests.

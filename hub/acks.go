@@ -3,10 +3,10 @@ package hub
 import (
 	"context"
 
-	"petiole/hub/devices"
-	"petiole/internal/app"
-	"petiole/internal/health"
-	"petiole/internal/ops/admin"
+	"petiole/hub/fleet/registry"
+	"petiole/node"
+	"petiole/internal/base/health"
+	"petiole/node/ops/admin"
 )
 
 // sharedAcks is [app.Hooks.SharedAcks].

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"petiole/hub/edgepool"
-	"petiole/hub/mesh"
-	"petiole/internal/app"
-	"petiole/internal/fleet/book"
+	"petiole/hub/fleet/pool"
+	"petiole/hub/cluster/routes"
+	"petiole/node"
+	"petiole/internal/fleet/completeness"
 )
 
 const omissionsService = "fleet.omissions"

@@ -12,12 +12,12 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/access/operator/optest"
-	"petiole/internal/access/resolver"
-	"petiole/internal/app"
+	"petiole/node/access/operator/optest"
+	"petiole/internal/nats/access/resolver"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 )
 
 // begin starts a program with the configuration.

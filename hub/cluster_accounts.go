@@ -3,8 +3,8 @@ package hub
 import (
 	"context"
 
-	"petiole/hub/mesh"
-	"petiole/internal/app"
+	"petiole/hub/cluster/routes"
+	"petiole/node"
 	"petiole/internal/jetstream/lifecycle"
 )
 

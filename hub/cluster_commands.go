@@ -6,12 +6,12 @@ import (
 	"errors"
 	"time"
 
-	"petiole/hub/commands"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/hub/fleet/commands"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/ops/admin"
-	"petiole/internal/retry"
+	"petiole/node/ops/admin"
+	"petiole/internal/base/retry"
 )
 
 // The admin commands of a cluster node, with their request and response.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"petiole/hub/cluster"
-	"petiole/internal/app"
-	"petiole/internal/ops/admin"
+	"petiole/node"
+	"petiole/node/ops/admin"
 )
 
 func TestJudgeReplicas(t *testing.T) {

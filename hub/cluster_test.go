@@ -23,10 +23,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/access/operator/optest"
-	"petiole/internal/app"
+	"petiole/node/access/operator/optest"
+	"petiole/node"
 	"petiole/internal/config"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 	"petiole/internal/testkit/testwait"
 )
 

@@ -6,16 +6,16 @@ import (
 	"maps"
 	"os/user"
 
-	"petiole/hub/commands"
-	"petiole/hub/commands/erase"
-	"petiole/hub/commands/explain"
-	"petiole/hub/commands/overview"
-	"petiole/hub/commands/planning"
-	"petiole/hub/commands/reconcile"
-	"petiole/hub/commands/upkeep"
-	"petiole/internal/app"
-	"petiole/internal/fleet/book"
-	"petiole/internal/ops/admin"
+	"petiole/hub/fleet/commands"
+	"petiole/hub/sinks/erase"
+	"petiole/hub/fleet/commands/explain"
+	"petiole/hub/fleet/commands/overview"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/periods"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/node"
+	"petiole/internal/fleet/completeness"
+	"petiole/node/ops/admin"
 )
 
 // edgeCommands joins the packages that serve the operator's commands about edges.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 )
 

@@ -7,15 +7,15 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/hub/devices"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/health"
-	"petiole/internal/jetstream/deliverer"
-	"petiole/internal/subject"
+	"petiole/internal/base/health"
+	"petiole/node/deliver"
+	"petiole/internal/base/subject"
 )
 
 // An exported message reaches a bridge only if `deliver`, `out` and the rights of `as` agree. This file finds where they do not.

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/node"
-	"petiole/internal/app"
+	"petiole/hub/host/member"
+	"petiole/node"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/deliverer"
+	"petiole/node/deliver"
 )
 
 const (

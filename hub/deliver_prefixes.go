@@ -5,14 +5,14 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/devices"
-	"petiole/internal/app"
+	"petiole/hub/fleet/registry"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/jetstream/deliverer"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/node/deliver"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

@@ -1,7 +1,7 @@
 package hub
 
 import (
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 )
 

@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/commands/explain"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/hub/fleet/commands/explain"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // subjectCheck finds a `deliver` whose subjects no export can reach, as when they lack the edges' prefix. A stream may

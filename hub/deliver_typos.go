@@ -6,12 +6,12 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/config"
-	"petiole/internal/input/spelling"
-	"petiole/internal/jetstream/deliverer"
-	"petiole/internal/subject"
+	"petiole/internal/base/spelling"
+	"petiole/node/deliver"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

@@ -5,8 +5,8 @@ import (
 	"context"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/ops/admin"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node/ops/admin"
 )
 
 // DrainRequest moves streams and leaderships off a node.

@@ -18,15 +18,15 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/app"
-	"petiole/internal/broker"
 	"petiole/internal/config"
-	"petiole/internal/mqtt/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/testkit/testwait"
-	"petiole/leaf/uplink"
+	"petiole/node"
+	"petiole/node/uplink"
 )
 
 // guarded has a subject of each class. The last two lead to an API: through a mapping, and through an
@@ -54,9 +54,9 @@ var waysIn = []struct {
 	{"client", nil, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
 	{"mqtt", []string{"internal/mqtt"}, "R------------R-RR-RR", "m------------m-m--mm", "m------------m-m---m"},
 	{"link", []string{"sync/live"}, "R-----------------RR", "m--RRmm------m-m----", "--------------------"},
-	{"leaf", []string{"internal/compat/leafnode"}, "R-RRRRR-RRR-RR-RR-RR", "m--RRmm------m-m----", "m--RRmm------m-m----"},
-	{"route", []string{"hub/mesh"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
-	{"gateway", []string{"hub/gateway"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
+	{"leaf", []string{"sync/leafnode"}, "R-RRRRR-RRR-RR-RR-RR", "m--RRmm------m-m----", "m--RRmm------m-m----"},
+	{"route", []string{"hub/cluster/routes"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
+	{"gateway", []string{"hub/cluster/gateway"}, "RRRRRRRRRRR-RR-RR-RR", "mm-RRmmmmmmmmm-m-m-m", "mm-RRmmmmmmmmm-m-m-m"},
 	{"retained", nil, "m------------m-----m", "", ""},
 	{"republish", nil, "mmmmmmmmmmmmmmmmmm-m", "", ""},
 	{"schedule", nil, "--------------------", "", ""},
@@ -66,12 +66,12 @@ var waysIn = []struct {
 // make requests, and waysIn does not name it.
 func TestEveryWayInHasItsRow(t *testing.T) {
 	entry := regexp.MustCompile(`\.(NewLeaf|NewPublisherFor|Relay|RelayGateway|PublishChecked\w*|PublishWithReceipt|ServeMQTT)\(|Account\.Request\(`)
-	known := []string{"internal/broker", "internal/jetstream/origin"} // a copy asks its origin's API, and publishes nothing else
+	known := []string{"internal/nats/broker", "internal/jetstream/origin"} // a copy asks its origin's API, and publishes nothing else
 	for _, way := range waysIn {
 		known = append(known, way.packages...)
 	}
 	root := os.DirFS("..")
-	for _, top := range []string{"cmd", "hub", "internal", "leaf", "sync"} {
+	for _, top := range []string{"cmd", "hub", "internal", "leaf", "node", "sync"} {
 		must(t, fs.WalkDir(root, top, func(path string, _ fs.DirEntry, err error) error {
 			dir := filepath.ToSlash(filepath.Dir(path))
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.HasSuffix(dir, "test") || slices.Contains(known, dir) {

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/meta"
-	"petiole/hub/node"
-	"petiole/internal/app"
+	"petiole/hub/cluster/meta"
+	"petiole/hub/host/member"
+	"petiole/node"
 	"petiole/internal/config"
-	"petiole/internal/health"
-	"petiole/internal/retry"
+	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 )
 
 // A sink or a delivery idles while another cluster has its stream. That is well only if that cluster has the

@@ -5,13 +5,13 @@ import (
 	"context"
 	"slices"
 
-	"petiole/hub/commands/overview"
-	"petiole/hub/devices"
-	"petiole/hub/edges"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/hub/fleet/commands/overview"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/tracker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/fleet"
-	"petiole/internal/ops/page"
+	"petiole/node/ops/page"
 )
 
 // inventory returns [app.Hooks.Inventory].

@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
 )

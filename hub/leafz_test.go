@@ -11,10 +11,10 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/access/operator/optest"
-	"petiole/internal/app"
+	"petiole/node/access/operator/optest"
+	"petiole/node"
 	"petiole/internal/testkit/testwait"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 )
 
 // Edges appear as leaf nodes in nats-server's monitoring documents, and count as leaf nodes for the

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 )
 

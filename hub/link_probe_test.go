@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 )
 

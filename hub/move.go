@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/meta"
-	"petiole/hub/mover"
-	"petiole/hub/sink"
-	"petiole/internal/access/accounts"
-	"petiole/internal/access/secret"
-	"petiole/internal/app"
+	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/mover"
+	"petiole/hub/sinks/sink"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/secret"
+	"petiole/node"
 	"petiole/internal/config"
 )
 

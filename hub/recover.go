@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"petiole/hub/cluster"
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // RecoverRequest continues the selected streams from this node's replicas. Without Force it only plans.

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/auth"
 )
 

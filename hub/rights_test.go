@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"

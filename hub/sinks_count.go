@@ -5,12 +5,12 @@ import (
 	"context"
 	"slices"
 
-	"petiole/hub/devices"
-	"petiole/hub/mesh"
-	"petiole/hub/node"
-	"petiole/hub/sink"
-	"petiole/internal/access/accounts"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/host/member"
+	"petiole/hub/sinks/sink"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/escape"
 )
 
 // `hub reconcile --count` asks all nodes of all clusters. Only the stream's leader answers with a count.

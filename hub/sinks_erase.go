@@ -8,16 +8,16 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/commands/erase"
-	"petiole/hub/devices"
-	"petiole/hub/internal/peering"
-	"petiole/hub/mesh"
-	"petiole/hub/node"
-	"petiole/hub/sink"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/hub/sinks/erase"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/cluster/peering"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/host/member"
+	"petiole/hub/sinks/sink"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/config"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // `hub erase` asks all nodes of all clusters, and prefers the answers of writers.

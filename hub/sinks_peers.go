@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"petiole/hub/mesh"
-	"petiole/hub/node"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/host/member"
 )
 
 // A command about sinks asks its own cluster and each other one. There, one node asks all nodes.

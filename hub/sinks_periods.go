@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/devices"
-	"petiole/hub/mesh"
-	"petiole/hub/node"
-	"petiole/hub/sink"
-	"petiole/internal/access/accounts"
-	"petiole/internal/fleet/book"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/host/member"
+	"petiole/hub/sinks/sink"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/fleet/completeness"
 )
 
 // `hub reconcile` asks all nodes of all clusters for their sinks' periods, and prefers the answers of writers.

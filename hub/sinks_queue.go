@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/hub/mesh"
-	"petiole/hub/node"
-	"petiole/internal/app"
-	"petiole/internal/broker"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/host/member"
+	"petiole/node"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/deliverer"
+	"petiole/node/deliver"
 	"petiole/internal/jetstream/erasure"
 )
 
@@ -22,7 +22,7 @@ const (
 	queueTimeout = 10 * time.Second
 )
 
-// queueStep names a method of [petiole/hub/sink.Queue].
+// queueStep names a method of [petiole/hub/sinks/sink.Queue].
 type queueStep string
 
 const (
@@ -41,7 +41,7 @@ type queueAnswer struct {
 	Waits  *erasure.WaitError  `json:"waits,omitempty"`
 }
 
-// mqttQueue implements [petiole/hub/sink.Queue] for one stream.
+// mqttQueue implements [petiole/hub/sinks/sink.Queue] for one stream.
 type mqttQueue struct {
 	node   *app.Node
 	stream broker.StreamID

@@ -8,15 +8,15 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/devices"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/report"
 )
 

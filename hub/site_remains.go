@@ -3,9 +3,9 @@ package hub
 import (
 	"cmp"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 )
 
 // remains is [uplink.Site.Remains].

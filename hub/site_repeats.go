@@ -3,9 +3,9 @@ package hub
 import (
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
-	"petiole/internal/health"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
+	"petiole/internal/base/health"
 )
 
 // reportRefill returns the function that raises the alarms when an edge sends messages to a stream again.

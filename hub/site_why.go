@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"strings"
 
-	"petiole/internal/app"
-	"petiole/internal/ops/admin"
-	"petiole/internal/ops/why"
-	"petiole/leaf/uplink"
+	"petiole/node"
+	"petiole/node/ops/admin"
+	"petiole/node/ops/why"
+	"petiole/node/uplink"
 )
 
 // withHeadOffice adds the ways to and from head office to a site's paths. The first path begins at the site.

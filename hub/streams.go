@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 
-	"petiole/hub/edges"
-	"petiole/hub/sink"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
-	"petiole/internal/broker"
+	"petiole/hub/fleet/tracker"
+	"petiole/hub/sinks/sink"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // streamFinder looks up the streams of all nodes and clusters.

@@ -5,11 +5,11 @@ import (
 	"context"
 	"maps"
 
-	"petiole/hub/commands"
-	"petiole/hub/commands/tail"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
-	"petiole/internal/ops/admin"
+	"petiole/hub/fleet/commands"
+	"petiole/hub/tail"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
+	"petiole/node/ops/admin"
 )
 
 // withTail adds `hub tail` to [app.Hooks.Commands]. So it also runs on a node that accepts no edges.

@@ -3,7 +3,7 @@ package hub
 import (
 	"testing"
 
-	"petiole/hub/commands/tail"
+	"petiole/hub/tail"
 )
 
 func TestNoRemoteRoleMayReadPayloads(t *testing.T) {

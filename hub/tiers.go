@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/hub/devices"
-	"petiole/internal/app"
+	"petiole/hub/fleet/registry"
+	"petiole/node"
 	"petiole/internal/fleet/invite"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

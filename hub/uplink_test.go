@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/commands/planning"
-	"petiole/hub/devices"
-	"petiole/internal/app"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/registry"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 	"petiole/internal/testkit/testwait"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 )
 
 // do runs an admin command, whose response has the type T.

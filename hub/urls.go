@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/hub/commands"
+	"petiole/hub/fleet/commands"
 	"petiole/internal/config"
 )
 

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"petiole/hub/cluster"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
-	"petiole/internal/ops/admin"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
+	"petiole/node/ops/admin"
 )
 
 // VerifyRequest compares the replicas of the selected streams.

@@ -31,10 +31,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 )
 
 // Config configures a [Leaf]. The zero value is an in-memory server for clients in the same process

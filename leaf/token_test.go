@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"petiole/hub"
-	"petiole/hub/commands/planning"
-	"petiole/internal/access/accounts"
-	"petiole/internal/app"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/testwait"

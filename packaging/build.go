@@ -74,7 +74,7 @@ func (r *release) build(ctx context.Context, t target, role string) (*program, e
 	}
 	// The linker drops debug information, so the compiler need not produce it.
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-gcflags=petiole/...=-dwarf=false",
-		"-ldflags", "-s -w -X petiole/internal/app.Version="+r.version.String(), "-o", p.path, "./cmd/"+role)
+		"-ldflags", "-s -w -X petiole/node.Version="+r.version.String(), "-o", p.path, "./cmd/"+role)
 	cmd.Dir = r.source
 	cmd.Stderr = os.Stderr
 	vcs := "auto" // embed the commit

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/testkit/markdown"
 	"petiole/internal/testkit/markdown/help"
 )

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 	"petiole/sync/transfer"
 )
 

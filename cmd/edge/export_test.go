@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
 )

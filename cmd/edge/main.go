@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/uplinkcli"
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 )
 
 func main() {

@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"golang.org/x/sys/unix"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 )

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/plan"
 )
 

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/hub/edges"
-	"petiole/internal/cli"
-	"petiole/internal/health"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/fleet/tracker"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/health"
 )
 
 // ackCommand returns `hub edges ack`.

@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 )
 
 // askCluster sends a command to the running hub, which must be a cluster node with JetStream.

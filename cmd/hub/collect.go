@@ -5,10 +5,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/hub/devices"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/fleet/registry"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 )
 
 // collectCommand returns `hub edges collect`.

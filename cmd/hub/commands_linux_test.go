@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/testkit/markdown"
 	"petiole/internal/testkit/markdown/help"
 )

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"petiole/hub"
-	"petiole/hub/devices"
-	"petiole/internal/app"
-	"petiole/internal/health"
-	"petiole/leaf/uplink"
-	"petiole/test/site"
+	"petiole/hub/fleet/registry"
+	"petiole/node"
+	"petiole/internal/base/health"
+	"petiole/node/uplink"
+	"petiole/test/scenario"
 )
 
 // startWith starts a program whose link has the conditions that present holds.

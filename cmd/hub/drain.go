@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
-	"petiole/internal/cli"
-	"petiole/internal/input"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/config/input"
 )
 
 func drainCommand(f *cli.Flags) *cobra.Command {

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/overview"
-	"petiole/internal/app"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands/overview"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 )

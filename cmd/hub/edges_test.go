@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet"
 )
 

@@ -8,13 +8,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/erase"
-	"petiole/hub/commands/overview"
-	"petiole/hub/sink"
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/hub/sinks/erase"
+	"petiole/hub/fleet/commands/overview"
+	"petiole/hub/sinks/sink"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 )
 
 // erasureReport is the result of `hub erase`.

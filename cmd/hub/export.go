@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 )
 
 // exportCommand returns `hub export`. A hub has no exports, but its operators write their rules.

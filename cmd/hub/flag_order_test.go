@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/devices"
+	"petiole/hub/fleet/registry"
 )
 
 // An invitation, a change and a replacement give each entry the same options.

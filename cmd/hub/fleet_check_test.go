@@ -7,10 +7,10 @@ import (
 	"regexp"
 	"testing"
 
-	"petiole/hub/change"
-	"petiole/hub/commands/planning"
-	"petiole/hub/fleetfile"
-	"petiole/internal/app"
+	"petiole/hub/fleet/change"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/fleetfile"
+	"petiole/node"
 )
 
 func TestFleetCheckWithoutAHub(t *testing.T) {

@@ -9,14 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/planning"
-	"petiole/hub/devices"
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/registry"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 // derivedPassword is a row of `hub fleet secret`.

@@ -6,11 +6,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 func forgetCommand(f *cli.Flags) *cobra.Command {

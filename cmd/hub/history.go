@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/hub/devices"
-	"petiole/internal/cli"
-	"petiole/internal/ops/admin"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/fleet/registry"
+	"petiole/cmd/internal/cli"
+	"petiole/node/ops/admin"
 )
 
 // historyCommand returns `hub edges history`.

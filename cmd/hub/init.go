@@ -14,12 +14,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
-	"petiole/hub/commands/planning"
-	"petiole/hub/devices"
-	"petiole/hub/fleetfile"
-	"petiole/internal/app"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/fleetfile"
+	"petiole/node"
 	"petiole/internal/config"
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 )

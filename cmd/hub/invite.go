@@ -8,16 +8,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/change"
-	"petiole/hub/commands"
-	"petiole/hub/commands/planning"
-	"petiole/hub/commands/upkeep"
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/hub/fleet/change"
+	"petiole/hub/fleet/commands"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/invite"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 // inviteFlags holds the flags that `hub invite` and `hub edges replace` share.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet/invite"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 // maxNamesFile is the maximum size in bytes of the file given with --names.

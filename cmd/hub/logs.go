@@ -9,13 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/hub/edgelogs"
-	"petiole/internal/app"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/logs"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 func logsCommand(f *cli.Flags) *cobra.Command {

@@ -17,12 +17,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/uplinkcli"
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/testkit/apptest"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 
-	hubedges "petiole/hub/edges"
+	hubedges "petiole/hub/fleet/tracker"
 )
 
 func TestMain(m *testing.M) {

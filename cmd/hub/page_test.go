@@ -10,11 +10,11 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub"
-	"petiole/hub/commands/planning"
-	"petiole/hub/devices"
-	"petiole/internal/app"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/registry"
+	"petiole/node"
 	"petiole/internal/fleet/plan"
-	"petiole/test/site"
+	"petiole/test/scenario"
 )
 
 // Each node of a cluster lists all groups and streams, and the edges of another region.

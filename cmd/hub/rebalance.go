@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 )
 
 func rebalanceCommand(f *cli.Flags) *cobra.Command {

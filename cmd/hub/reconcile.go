@@ -10,17 +10,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands"
-	"petiole/hub/commands/reconcile"
-	"petiole/internal/app"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands"
+	"petiole/hub/periods"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
-	"petiole/internal/ops/admin"
-	"petiole/internal/retry"
+	"petiole/internal/config/input"
+	"petiole/node/ops/admin"
+	"petiole/internal/base/retry"
 )
 
 // reconcileFlags are the flags of `hub reconcile`.

@@ -10,14 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/change"
-	"petiole/hub/commands/reconcile"
-	"petiole/hub/sink"
-	"petiole/internal/app"
-	"petiole/internal/cli"
-	"petiole/internal/fleet/book"
+	"petiole/hub/fleet/change"
+	"petiole/hub/periods"
+	"petiole/hub/sinks/sink"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // blockID names a block in each report.

@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/sink"
-	"petiole/internal/app"
-	"petiole/internal/fleet/book"
+	"petiole/hub/sinks/sink"
+	"petiole/node"
+	"petiole/internal/fleet/completeness"
 )
 
 // countedView returns the answer for two days in London, of which the first has 25 hours.

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/change"
-	"petiole/hub/sink"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/change"
+	"petiole/hub/sinks/sink"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 )
 
 // writeProblemsBesideCounts prints the whole answer if it is not well, because the sheet has no remedies.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/book"
-	"petiole/internal/ops/admin"
+	"petiole/internal/fleet/completeness"
+	"petiole/node/ops/admin"
 )
 
 // lateSinks follows the sinks that have not confirmed their periods in time for a report.

@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/cli"
-	"petiole/internal/fleet/book"
-	"petiole/internal/ops/admin"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/fleet/completeness"
+	"petiole/node/ops/admin"
 )
 
 func TestReconcileWaitsForLateSink(t *testing.T) {

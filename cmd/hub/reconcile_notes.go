@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/change"
-	"petiole/internal/escape"
-	"petiole/internal/fleet/book"
+	"petiole/hub/fleet/change"
+	"petiole/internal/base/escape"
+	"petiole/internal/fleet/completeness"
 )
 
 // note names a time in which the answer may omit messages, because no export was due for them. A zero time is an open end.

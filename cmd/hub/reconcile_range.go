@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/localtime"
 )
 

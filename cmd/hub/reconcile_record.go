@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/sink"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/sinks/sink"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 )
 
 // recordSigned lets each table with the setting remember record the rows of the gaps that have this command's reason.

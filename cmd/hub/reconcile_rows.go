@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/sink"
-	"petiole/internal/access/accounts"
-	"petiole/internal/cli"
-	"petiole/internal/fleet/book"
+	"petiole/hub/sinks/sink"
+	"petiole/internal/nats/access/accounts"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/fleet/completeness"
 )
 
 // periodRow has the columns of the table petiole_periods. nil is NULL, or an open end.

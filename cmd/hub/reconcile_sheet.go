@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/sink"
+	"petiole/hub/sinks/sink"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 )
 
 // This file joins a count with the periods, into one line for each edge and day. It does no I/O.

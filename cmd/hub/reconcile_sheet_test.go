@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/sink"
-	"petiole/internal/app"
-	"petiole/internal/fleet/book"
+	"petiole/hub/sinks/sink"
+	"petiole/node"
+	"petiole/internal/fleet/completeness"
 )
 
 // hour returns a time since the start of the first of two days.

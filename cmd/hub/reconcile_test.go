@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
-	"petiole/internal/fleet/book"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/fleet/completeness"
 )
 
 func TestRanges(t *testing.T) {

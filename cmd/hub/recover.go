@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 )
 
 func recoverCommand(f *cli.Flags) *cobra.Command {

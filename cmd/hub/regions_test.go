@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/hub/commands/overview"
+	"petiole/hub/fleet/commands/overview"
 	"petiole/internal/fleet"
 )
 

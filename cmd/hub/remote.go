@@ -14,9 +14,9 @@ import (
 	"net/url"
 	"time"
 
-	"petiole/internal/app"
-	"petiole/internal/ops/admin"
-	"petiole/internal/protocol/network"
+	"petiole/node"
+	"petiole/node/ops/admin"
+	"petiole/internal/base/network"
 )
 
 const (

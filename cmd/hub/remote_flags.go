@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"petiole/internal/cli"
-	"petiole/internal/protocol/network"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/network"
 )
 
 // passwordVariable is the environment variable with the password for --hub.

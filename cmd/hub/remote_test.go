@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 )
 
 // Each mistake with --hub gets its remedy, and none shows the password or sends it elsewhere.

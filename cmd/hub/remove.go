@@ -6,9 +6,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
-	"petiole/internal/app"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 )
 
 func removeCommand(f *cli.Flags) *cobra.Command {

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/change"
-	"petiole/hub/commands/planning"
-	"petiole/hub/devices"
-	"petiole/internal/cli"
+	"petiole/hub/fleet/change"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/registry"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet/plan"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/hub/commands/planning"
+	"petiole/hub/fleet/commands/planning"
 )
 
 func TestNotesOfUnlistedEdges(t *testing.T) {

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"io"
 
-	"petiole/hub/commands/planning"
-	"petiole/hub/devices"
-	"petiole/internal/access/accounts"
-	"petiole/internal/cli"
+	"petiole/hub/fleet/commands/planning"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/nats/access/accounts"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet/plan"
 )
 

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/change"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
-	"petiole/internal/fleet/book"
+	"petiole/hub/fleet/change"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
+	"petiole/internal/fleet/completeness"
 )
 
 // adviseWaiting names the time that a signature has left waiting, and the command that signs it.

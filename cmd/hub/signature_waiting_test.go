@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 )
 
 func TestWaitingTimeGetsACommand(t *testing.T) {

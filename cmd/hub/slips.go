@@ -7,11 +7,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"petiole/hub/devices"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
-	"petiole/internal/input"
+	"petiole/internal/fleet/rule"
+	"petiole/internal/config/input"
 )
 
 // warn prints a line for each value of the flags that is almost surely a slip.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/planning"
+	"petiole/hub/fleet/commands/planning"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"

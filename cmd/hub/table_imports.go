@@ -11,7 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // importLag returns the table cells for what an import lacks: the number of messages, and the age

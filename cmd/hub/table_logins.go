@@ -8,8 +8,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"petiole/hub/commands/overview"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands/overview"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/commands/overview"
+	"petiole/hub/fleet/commands/overview"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 )

@@ -8,7 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // A backlog that waits for its schedule does not shrink, but it will leave.

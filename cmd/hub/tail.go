@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/tail"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
-	"petiole/internal/ops/admin"
+	"petiole/hub/tail"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
+	"petiole/node/ops/admin"
 )
 
 // followEvery is how often `hub tail -f` asks for new messages.

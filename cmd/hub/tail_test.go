@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/commands/tail"
+	"petiole/hub/tail"
 )
 
 func TestTailKeepsPayloadsHarmless(t *testing.T) {

@@ -8,9 +8,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"petiole/hub/commands/tail"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/tail"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 )
 
 const (

@@ -11,12 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/commands/upkeep"
-	"petiole/internal/cli"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/commands/upkeep"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // uploadTimeout limits each request of an upload, which may come from a laptop on a slow line.

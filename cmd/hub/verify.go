@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/hub"
-	"petiole/internal/cli"
-	"petiole/internal/input"
-	"petiole/internal/ops/admin"
+	"petiole/cmd/internal/cli"
+	"petiole/internal/config/input"
+	"petiole/node/ops/admin"
 )
 
 func verifyCommand(f *cli.Flags) *cobra.Command {

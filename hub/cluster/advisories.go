@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
 )

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
-	"petiole/internal/retry"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
+	"petiole/internal/base/retry"
 )
 
 const (

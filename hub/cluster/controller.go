@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 )
 
 // metaController does the meta leader's background work: it maintains the meta group's members,

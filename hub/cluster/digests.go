@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // entryTimeout is how long a replica waits for the log entry at which a digest is requested.

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/tenant"
 )
 

@@ -3,8 +3,8 @@ package cluster
 import (
 	"context"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/erasure"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // erasureTimeout is how long a replica may take to reach the index of an erasureRequest, and to answer.

@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/command"
 )
 

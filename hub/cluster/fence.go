@@ -3,8 +3,8 @@ package cluster
 import (
 	"slices"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 )
 
 // fence keeps an outdated copy of a stream from answering clients. If the copy is a valid

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/hub/meta"
-	"petiole/hub/node/nodetest"
+	"petiole/hub/cluster/meta"
+	"petiole/hub/host/member/nodetest"
 	"petiole/storage/vfs"
 )
 

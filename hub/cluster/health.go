@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 )
 
 // Health returns nil if the node is a ready member, and all its replicas are voters that have

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage/record"
 )
 

@@ -10,7 +10,7 @@ import (
 	"math"
 	mrand "math/rand/v2"
 
-	"petiole/hub/group"
+	"petiole/hub/cluster/multiraft"
 	"petiole/storage/record"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
 )
 

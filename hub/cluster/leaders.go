@@ -5,10 +5,10 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage/replication"
 )
 

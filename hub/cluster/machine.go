@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage/record"
 	"petiole/storage/replication"
 )

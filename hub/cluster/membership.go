@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
-	"petiole/internal/retry"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
+	"petiole/internal/base/retry"
 )
 
 // gracePeriod is how long a transient condition, such as an election, may last before it counts as

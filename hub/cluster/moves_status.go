@@ -3,11 +3,11 @@ package cluster
 import (
 	"cmp"
 
-	"petiole/hub/meta"
-	"petiole/internal/access/accounts"
-	"petiole/internal/health"
+	"petiole/hub/cluster/meta"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // MoveProgress is what one node knows about a running move.

@@ -13,13 +13,13 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"petiole/hub/group"
-	"petiole/hub/mesh"
-	"petiole/hub/meta"
-	"petiole/internal/broker"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/cluster/meta"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage/vfs"
 )
 

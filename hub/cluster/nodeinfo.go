@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 )
 
 // nodeInfo is the description of itself that a node sends to the other nodes.

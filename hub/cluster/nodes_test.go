@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"petiole/hub/cluster"
-	"petiole/hub/meta"
-	"petiole/hub/node/nodetest"
+	"petiole/hub/cluster/meta"
+	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
 )
 

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/mesh"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/routes"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // pollResponse carries a node's changes, such as the streams that it leads, in response to another

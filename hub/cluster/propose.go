@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage/replication"
 )
 

@@ -11,11 +11,11 @@ import (
 
 	"pgregory.net/rapid"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 	"petiole/storage"
 	"petiole/storage/record"
 )

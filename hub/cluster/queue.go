@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // queue is a FIFO work queue that gives each key to one worker at a time. A key that is added while

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // Recover restarts a stream that has lost its majority from this node's copy. Messages that only

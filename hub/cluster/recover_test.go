@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/node/nodetest"
+	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 )
 

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
-	"petiole/internal/escape"
-	"petiole/internal/ops/admin"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
+	"petiole/internal/base/escape"
+	"petiole/node/ops/admin"
 )
 
 // report is one node's contribution to the cluster status.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 )
 
 // A group recovers without an operator only if that loses nothing: no other replica can have an

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/hub/node/nodetest"
-	"petiole/internal/ops/admin"
+	"petiole/hub/host/member/nodetest"
+	"petiole/node/ops/admin"
 	"petiole/storage/vfs"
 )
 

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage/msgstore"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/node/nodetest"
+	"petiole/hub/host/member/nodetest"
 )
 
 // tripwire is a log handler that simulates a crash: it ends a worker goroutine of the reconciler

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/node/nodetest"
+	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/testwait"

@@ -8,8 +8,8 @@ import (
 	"net"
 	"sync/atomic"
 
-	"petiole/hub/group"
-	"petiole/hub/mesh"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/routes"
 	"petiole/internal/jetstream/api"
 )
 

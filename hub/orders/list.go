@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/order"
 	"petiole/storage"
 )

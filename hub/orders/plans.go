@@ -7,13 +7,13 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/devices"
-	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // plans has the routes of all streams, as one state of the registry has them. It is immutable.

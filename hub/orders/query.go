@@ -7,8 +7,8 @@ import (
 
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/subject"
+	"petiole/internal/nats/topic"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage"
 )
 

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/escape"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/order"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
-	"petiole/sync/feed"
+	"petiole/sync/imports"
 )
 
 // withholds reports whether the stream gives some edge no further orders, because of its rollback r. The caller holds mu.

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/hub/devices"
-	"petiole/internal/broker"
-	"petiole/internal/escape"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/escape"
 )
 
 // This file finds the open orders that a change of `from` would leave behind.

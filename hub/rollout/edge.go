@@ -8,9 +8,9 @@ import (
 	"io"
 	"time"
 
-	"petiole/hub/waves"
+	"petiole/internal/fleet/waves"
 	"petiole/internal/fleet"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/session"

@@ -12,10 +12,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/devices"
-	"petiole/hub/waves"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/fleet/waves"
 	"petiole/internal/fleet"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
 	"petiole/sync/upgrade"

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"petiole/hub/waves"
+	"petiole/internal/fleet/waves"
 	"petiole/internal/fleet/release"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // errNoCopy is the normal state of a restored hub, because backups omit the programs.

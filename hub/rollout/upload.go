@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/waves"
+	"petiole/internal/fleet/waves"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/release"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // PieceSize is the largest piece of a program in one request, in bytes.

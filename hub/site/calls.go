@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/hub/mesh"
-	"petiole/hub/meta"
-	"petiole/internal/app"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/cluster/meta"
+	"petiole/node"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/ops/admin"
-	"petiole/internal/retry"
+	"petiole/node/ops/admin"
+	"petiole/internal/base/retry"
 	"petiole/sync/export"
 )
 

@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/meta"
-	"petiole/internal/app"
+	"petiole/hub/cluster/meta"
+	"petiole/node"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
-	"petiole/internal/subject"
+	"petiole/internal/base/retry"
+	"petiole/internal/base/subject"
 	"petiole/sync/export"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"petiole/hub/cluster"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/lifecycle"
 )
 

@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/sync/export"
-	"petiole/sync/feed"
+	"petiole/sync/imports"
 )
 
 // editor changes the cluster's streams for the edge's code, which decides what exports and imports need.

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"time"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // The pause between two requests to lead the same stream doubles within these bounds.

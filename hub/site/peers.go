@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // peers is what the holder has learned from heartbeats.

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"maps"
 
-	"petiole/hub/group"
-	"petiole/hub/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/hub/cluster/meta"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 )

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/meta"
-	"petiole/internal/health"
+	"petiole/hub/cluster/meta"
+	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/sync/export"
 )
 

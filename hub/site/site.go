@@ -10,13 +10,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/node"
-	"petiole/internal/app"
+	"petiole/hub/host/member"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
-	"petiole/leaf/uplink"
+	"petiole/internal/base/retry"
+	"petiole/node/uplink"
 	"petiole/sync/auth"
 )
 

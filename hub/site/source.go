@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"

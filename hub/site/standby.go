@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/health"
-	"petiole/internal/ops/admin"
-	"petiole/internal/retry"
+	"petiole/internal/base/health"
+	"petiole/node/ops/admin"
+	"petiole/internal/base/retry"
 )
 
 // staleAfter is how long a heartbeat and its answer hold. It outlasts a change of the holder.

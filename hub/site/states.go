@@ -5,7 +5,7 @@ import (
 	"maps"
 	"sync"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/sync/export"
 )

@@ -7,17 +7,17 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/meta"
-	"petiole/hub/node"
-	"petiole/internal/app"
+	"petiole/hub/cluster/meta"
+	"petiole/hub/host/member"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/ops/admin"
-	"petiole/internal/retry"
+	"petiole/node/ops/admin"
+	"petiole/internal/base/retry"
 	"petiole/sync/export"
-	"petiole/sync/feed"
+	"petiole/sync/imports"
 )
 
 // flushEvery is how often the holder saves mere progress. A successor learns the rest from head office.

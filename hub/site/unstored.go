@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/hub/internal/peering"
+	"petiole/hub/cluster/peering"
 	"petiole/internal/fleet/unstored"
 )
 

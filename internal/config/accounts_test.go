@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 )
 
 func TestAccounts(t *testing.T) {

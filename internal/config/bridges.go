@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/lazyregexp"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/subject"
-	"petiole/internal/subject/transform"
+	"petiole/internal/nats/topic"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/subject/transform"
 )
 
 // DefaultBridgeWindow is what mosquitto has in flight by default. AWS IoT Core and Azure Event Grid allow 100.

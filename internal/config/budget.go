@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 func rateKey(to *plan.Rate) key {

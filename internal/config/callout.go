@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 
 	"github.com/nats-io/nkeys"
 )

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/base/httpproxy"
 )
 
 const acceptsTCP = `a port or "host:port", a list of them, or false`

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/access/secret"
-	"petiole/internal/protocol/network"
+	"petiole/internal/nats/access/secret"
+	"petiole/internal/base/network"
 )
 
 // DefaultClusterPort is the default port for routes between the nodes of a cluster.

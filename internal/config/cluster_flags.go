@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 )
 
 // ClusterFlag is one of nats-server's flags that set a key of the cluster block.

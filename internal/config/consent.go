@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 	"petiole/internal/fleet/release"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/subject"
-	"petiole/internal/subject/transform"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/subject/transform"
 )
 
 const acceptsDefaultDomains = "a block { ACCOUNT: DOMAIN }"

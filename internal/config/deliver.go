@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/subject"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
 )
 
 // Delivery takes the messages of a hub's stream to the hub's subscribers.

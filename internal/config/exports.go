@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
-	"petiole/internal/subject"
+	"petiole/internal/config/input"
+	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 )
 

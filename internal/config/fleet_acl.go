@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 // aclPlaces says where a planned user's permissions have what the words of mosquitto's ACL file allow.

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 // This file decodes a fleet file's users, and reads their secrets.

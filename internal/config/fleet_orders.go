@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 const acceptsOrders = `a list of { to: "cmd.{user}.>", within: "3d" }`

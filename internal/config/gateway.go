@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 )
 
 // DefaultGatewayPort is where clusters connect to each other.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"petiole/internal/protocol/network"
+	"petiole/internal/base/network"
 )
 
 // This file chooses the host of each port whose owner has named none.

@@ -8,8 +8,8 @@ import (
 
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input/saved"
-	"petiole/internal/subject"
+	"petiole/internal/base/saved"
+	"petiole/internal/base/subject"
 )
 
 // JoinedFile is the file in an edge's store directory that records the hub that it has joined.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // DefaultLeafPort is the port of a remote's URL that names none.

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 )
 
 // LeafRemote is a nats-server, or a cluster of them, that an edge joins as a leaf node.

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 const (

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input/spelling"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/spelling"
+	"petiole/internal/base/subject/transform"
 	"petiole/sync/frame"
 )
 

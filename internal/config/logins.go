@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // This file warns of logins and permissions that protect less than they seem to. They are not

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/input"
-	"petiole/internal/input/saved"
-	"petiole/internal/mqtt/mosquitto"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/config/input"
+	"petiole/internal/base/saved"
+	"petiole/internal/nats/access/mosquitto"
 )
 
 // This file has the keys of the mqtt block that take over mosquitto's logins and listeners.

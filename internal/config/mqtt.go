@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/input/lazyregexp"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/lazyregexp"
+	"petiole/internal/nats/topic"
+	"petiole/internal/base/subject/transform"
 )
 
 // DefaultMQTTTimeout is the time that an MQTT client has for its TLS handshake, and for CONNECT. Small devices on

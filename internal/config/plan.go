@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
-	"petiole/internal/input/saved"
+	"petiole/internal/config/input"
+	"petiole/internal/base/saved"
 )
 
 // Files in the store directory of an edge that has joined a hub, beside [JoinedFile].

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
 )
 

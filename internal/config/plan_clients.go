@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 )

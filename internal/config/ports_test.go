@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/protocol/websocket"
+	"petiole/internal/nats/websocket"
 )
 
 func TestWebSocket(t *testing.T) {

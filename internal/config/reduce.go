@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 func reduceKey(to *string) key {

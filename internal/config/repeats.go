@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/conf"
 
-	"petiole/internal/input/saved"
+	"petiole/internal/base/saved"
 )
 
 // nats-server's parser keeps only the last value of a repeated key. So this file scans the text.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // DefaultSinkEvery is how long a sink collects messages for a file.

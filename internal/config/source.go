@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats-server/v2/conf"
 
-	"petiole/internal/input/saved"
+	"petiole/internal/base/saved"
 )
 
 // parse parses the text of the file at path, and the files that it includes. It first checks for

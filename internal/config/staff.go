@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/protocol/network"
+	"petiole/internal/base/network"
 )
 
 // StaffLogin is an entry of `admins` or `viewers`: a person who may send fleet commands over HTTP.

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 // warnSlip reports a slip, which may be nil.

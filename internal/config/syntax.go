@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/access/secret"
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/nats/access/secret"
+	"petiole/internal/base/lazyregexp"
 )
 
 var lineInMessage = lazyregexp.New(`(?i)^parse error on line (\d+): '(.*)'$|\((?:.*):(\d+):\d+\)$`)

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/access/certs"
+	"petiole/internal/nats/access/certs"
 )
 
 // readable returns the contents of the file at path. If reading fails, it returns nil and reports a

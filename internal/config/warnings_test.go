@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 )
 
 // Each of these configuration files loads without an error. It causes exactly the listed warning,

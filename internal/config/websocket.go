@@ -5,8 +5,8 @@ import (
 	"time"
 	"unicode"
 
-	"petiole/internal/input/lazyregexp"
-	"petiole/internal/protocol/websocket"
+	"petiole/internal/base/lazyregexp"
+	"petiole/internal/nats/websocket"
 )
 
 // WebSocket configures the port for clients that connect over WebSocket.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Activity says when an export last got a message.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // backlog is what has waited too long at a linked edge.

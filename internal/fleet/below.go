@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Below sums up the edges of a site. Its counts stand beside the site's own ledgers, because the site has never

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 func TestBelowSumsUpEdges(t *testing.T) {

@@ -1,6 +1,6 @@
 package fleet
 
-import "petiole/internal/health"
+import "petiole/internal/base/health"
 
 // Bridge is the state of a bridge to another MQTT broker.
 type Bridge struct {

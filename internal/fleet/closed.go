@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Profile is what the hub's operator has said about an edge. It belongs to the name, so it outlasts the device.

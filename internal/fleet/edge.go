@@ -6,7 +6,7 @@ import (
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Slots is the number of values in a history: one for each half hour of the last day, plus the

@@ -3,7 +3,7 @@ package fleet
 import (
 	"time"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Export describes the flow of messages from an edge to one stream of the hub.

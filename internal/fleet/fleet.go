@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/sources"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Report describes the edges of a hub. At an edge, it describes only that edge.

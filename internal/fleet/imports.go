@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Import describes an edge's copy of one stream of the hub.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/release"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 var now = time.Date(2026, 3, 10, 14, 32, 0, 0, time.UTC)

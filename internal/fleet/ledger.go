@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Ledger counts what became of the messages of one export of one edge:

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // sentence returns an error's text for use before a full stop.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // TooManyGroups is the one value of [Live.Refused] with which an entry still carries messages.

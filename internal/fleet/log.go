@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // LogRequest asks a hub for an edge's log.

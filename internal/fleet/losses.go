@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 var causeTexts = [NumCauses]string{

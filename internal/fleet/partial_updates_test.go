@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 func TestAdviceForPartialUpdates(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 // ReadingsInterval is how often an edge reports the progress of a rule to its hub.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 func TestASitesAcknowledgementCounts(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 const (

@@ -3,7 +3,7 @@ package fleet
 import (
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // Sink is what one node of a hub knows about a sink, which writes a stream into a table or a

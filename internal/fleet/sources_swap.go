@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/sources"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // FormerSources says how many sources a replaced computer has watched. Its successor starts without their list, so

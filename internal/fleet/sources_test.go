@@ -7,7 +7,7 @@ import (
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/sources"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 func TestSourcesFollowTheCalendar(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/release"
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 )
 
 // UpgradeState is an edge's step in an upgrade from the hub.

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/requests"

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/backup"
 	"petiole/internal/jetstream/catalog"

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

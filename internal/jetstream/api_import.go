@@ -1,12 +1,12 @@
 package jetstream
 
 import (
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/proposal"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // This file routes the requests that remove an import's messages: at the edge, and then at the hub.

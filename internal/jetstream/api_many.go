@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/requests"
 )
 

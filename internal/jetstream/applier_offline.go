@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/callout"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/callout"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 	"petiole/storage/wal"
 )

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 )
 

@@ -14,11 +14,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
 )
 

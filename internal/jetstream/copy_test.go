@@ -22,8 +22,8 @@ import (
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage"
 )

@@ -1,7 +1,7 @@
 package jetstream
 
 import (
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 )
 

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/imports"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // This file connects package imports to the engine.

@@ -8,13 +8,13 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

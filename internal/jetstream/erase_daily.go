@@ -9,7 +9,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/erasure"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 const (

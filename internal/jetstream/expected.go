@@ -3,11 +3,11 @@ package jetstream
 import (
 	"sync"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // expectations tells the broker which subjects a stream must store before a receipt may succeed; see

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // While a stream moves to another cluster, its publishes may find no leader. The cluster then holds them,

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 )

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 )
 
 // An acknowledgement from beyond a leaf node has a leading zero, and may be for another server.

@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/compaction"
 	"petiole/internal/jetstream/erasure"

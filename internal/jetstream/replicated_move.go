@@ -8,7 +8,7 @@ import (
 	"petiole/storage/replication"
 )
 
-// This file has the engine's part of a stream's move to another cluster; see hub/mover.
+// This file has the engine's part of a stream's move to another cluster; see hub/cluster/mover.
 
 // Move returns the state of the stream's latest move, as this replica has applied it.
 func (r *Replicated) Move() command.MoveState {

@@ -17,7 +17,7 @@ import (
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
 )
 

@@ -12,13 +12,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/nats/broker"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
 	"petiole/sync/frame"
 )

@@ -10,7 +10,7 @@ import (
 	"petiole/storage"
 )
 
-// This file has the methods through which packages sync/feed and hub/sink read a stream.
+// This file has the methods through which packages sync/imports and hub/sinks/sink read a stream.
 
 // Epochs returns the stream's epochs, oldest first. An epoch is a period during which one service
 // serves the stream (see [command.Epoch]), and the last one is the current period. Epochs logs that

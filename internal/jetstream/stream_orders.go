@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/jetstream/api"
 )
 

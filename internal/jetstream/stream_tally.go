@@ -8,7 +8,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

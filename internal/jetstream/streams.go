@@ -14,7 +14,7 @@ import (
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // streamSet finds streams by name. The applier adds and removes local streams. A replicated stream

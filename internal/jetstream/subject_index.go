@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // subjectIndex keeps two streams of an account from taking the same subject. The index holds all

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 )
 
 // fieldLog collects the fields that the engine's log lines name.

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 )

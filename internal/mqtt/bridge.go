@@ -5,8 +5,8 @@ import (
 
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/subject"
+	"petiole/internal/nats/topic"
+	"petiole/internal/base/subject"
 )
 
 // This file serves the bridges of mosquitto, and the server's own.

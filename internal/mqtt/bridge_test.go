@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 )

@@ -3,7 +3,7 @@ package mqtt
 import (
 	"sync"
 
-	"petiole/internal/mqtt/topic"
+	"petiole/internal/nats/topic"
 )
 
 // catchUp sends new subscriptions their retained messages, one subscription after the other. That

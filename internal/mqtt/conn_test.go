@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/subject/transform"
 )
 
 // withUser returns options with one user.

@@ -3,12 +3,12 @@ package mqtt
 import (
 	"slices"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
 )
 
 // This file gives a client the messages that are being published. It runs on the publisher's

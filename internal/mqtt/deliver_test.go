@@ -7,11 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/mqtt/mqttheader"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 func TestOverlappingFiltersGetOneCopy(t *testing.T) {

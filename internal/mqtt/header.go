@@ -5,10 +5,10 @@ import (
 	"strconv"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
 )
 
 // This file writes the flags and properties of a PUBLISH as NATS headers, and reads them back. NATS

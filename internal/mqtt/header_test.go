@@ -6,10 +6,10 @@ import (
 
 	"pgregory.net/rapid"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 func TestHeadersThatNATSClientsSee(t *testing.T) {

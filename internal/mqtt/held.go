@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 )
 
 // A client discards a message after a negative acknowledgement, and repeats it for ever after a close.

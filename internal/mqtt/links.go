@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
-	"petiole/internal/subject"
+	"petiole/internal/base/retry"
+	"petiole/internal/base/subject"
 )
 
 // Both ends show the state of a link as mosquitto shows that of a bridge. Unlike the rest of $SYS/broker/, a change

@@ -6,8 +6,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 )
 

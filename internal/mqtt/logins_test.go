@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mosquitto"
+	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // login is one way to give the user "u" its login. An error ends it, and deny may be empty.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"

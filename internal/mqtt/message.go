@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
+	"petiole/internal/nats/topic"
 )
 
 // This file turns a NATS message into a PUBLISH.

@@ -5,11 +5,11 @@ import (
 	"net"
 	"testing"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/testkit/enginetest"
 	"petiole/storage/vfs/simfs"
 )

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 )

@@ -8,7 +8,7 @@ import (
 
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
+	"petiole/internal/nats/topic"
 )
 
 // outbound sends the packets that the session has put in flight. The session chooses their

@@ -7,7 +7,7 @@ import (
 
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
+	"petiole/internal/nats/topic"
 )
 
 // This file stores the subscriptions of a persistent session. The connection also keeps them in the

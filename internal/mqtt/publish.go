@@ -3,10 +3,10 @@ package mqtt
 import (
 	"bytes"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
 )
 
 // This file turns a client's PUBLISH into a NATS message, and routes it.

@@ -6,7 +6,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 func TestStreamDoesNotAnswerOnResponseTopic(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"slices"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
 )
 
 // Each stored subscription has the part of its user's permissions that concerns it, and the queue takes only what

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 )
 
 // A route stores nothing. While it is broken, subscribers without a persistent session miss acknowledged messages,

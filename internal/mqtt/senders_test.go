@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/broker/sender"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/broker/sender"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 )

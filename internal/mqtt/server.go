@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/mqttsession"
 )

@@ -7,12 +7,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mosquitto"
+	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 func TestSessionQueuesOnlyPublications(t *testing.T) {

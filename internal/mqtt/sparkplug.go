@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 )
 
 // This file does what Sparkplug 3.0 asks of a "Sparkplug Aware" server. Sparkplug's topics have the

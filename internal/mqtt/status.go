@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/mqtt/topic"
+	"petiole/internal/nats/topic"
 )
 
 // This file answers subscriptions to $SYS/broker/, which dashboards for MQTT brokers expect. The

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
 )
 
 // This file handles SUBSCRIBE and UNSUBSCRIBE.

@@ -8,11 +8,11 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // willAuthor is what a will says about the CONNECT that it came from.

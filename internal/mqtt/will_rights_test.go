@@ -3,10 +3,10 @@ package mqtt
 import (
 	"testing"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mosquitto"
+	"petiole/internal/nats/access/mosquitto"
 )
 
 // Anonymous clients, tokens and nkeys all lack a user name.

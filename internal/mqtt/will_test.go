@@ -6,12 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mosquitto"
+	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/subject/transform"
 )
 
 // watchWills returns a client that subscribes to the topics below "will".

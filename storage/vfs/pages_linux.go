@@ -13,7 +13,7 @@ import (
 // first write after writeback.
 //
 // With a 90-byte message a second and a sync a minute, the device receives 341 bytes per message,
-// and at least 546 with write(2) (test/faults/quiet -cases card).
+// and at least 546 with write(2) (test/faults/idlefleet -cases card).
 //
 // The program never touches the mapping. The kernel copies into it during a read from a memfd.
 // So a disk or file error cannot raise a signal, and a killed process leaves no page half written.

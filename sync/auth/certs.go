@@ -17,7 +17,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"petiole/internal/access/certs"
+	"petiole/internal/nats/access/certs"
 	"petiole/storage/vfs"
 	"petiole/sync/frame"
 )

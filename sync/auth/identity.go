@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	secrets "petiole/internal/access/secret"
+	secrets "petiole/internal/nats/access/secret"
 	"petiole/sync/frame"
 )
 

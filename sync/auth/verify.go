@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	secrets "petiole/internal/access/secret"
+	secrets "petiole/internal/nats/access/secret"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"

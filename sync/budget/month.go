@@ -5,7 +5,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/priority"
 )
 

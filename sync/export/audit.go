@@ -7,7 +7,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // described is a Source with a configuration.

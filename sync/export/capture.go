@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // SubjectExport is an export that selects messages by subject. It reads each subject from the

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Each subject of an export is read from the existing stream that stores it, or else from a stream

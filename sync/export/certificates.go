@@ -4,7 +4,7 @@ import (
 	"iter"
 	"strings"
 
-	"petiole/internal/fleet/reduce"
+	"petiole/sync/reduce"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 )

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce"
+	"petiole/sync/reduce"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petiole/internal/jetstream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Only a capture stream can leave subjects out, because it does so before it stores a message. Holds and

@@ -3,7 +3,7 @@ package export
 import (
 	"slices"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 	"petiole/sync/frame"
 )

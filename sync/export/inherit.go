@@ -13,7 +13,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // When exports are renamed or merged, the unsent messages of a removed export pass to the exports

@@ -9,7 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

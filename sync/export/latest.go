@@ -3,7 +3,7 @@ package export
 import (
 	"time"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // latest dates an export's newest message.

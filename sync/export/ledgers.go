@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 )
 

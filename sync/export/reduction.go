@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/reduce"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/sync/reduce"
+	"petiole/internal/fleet/rule"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

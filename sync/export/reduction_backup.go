@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/sync/reduce"
+	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
 	"petiole/sync/internal/display"
 )

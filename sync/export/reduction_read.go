@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/reduce"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/sync/reduce"
+	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/enginetest"

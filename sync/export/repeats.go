@@ -11,7 +11,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 	"petiole/sync/frame"
 )

@@ -2,7 +2,7 @@ package export
 
 import (
 	"petiole/internal/jetstream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // SelectionOf returns the subjects of which a reader of src gets every message. only lists those that it reads, or

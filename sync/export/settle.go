@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Settle makes the streams match the configured exports. choices lists the exports that select

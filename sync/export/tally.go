@@ -3,7 +3,7 @@ package export
 import (
 	"slices"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // GapReason says why messages are missing.

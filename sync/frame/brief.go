@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // tagSize is the length in bytes of the check value in a brief (compact) frame: a checksum, or the

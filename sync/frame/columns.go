@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // A time or a length between two payloads interrupts a match, and spoils the statistics of the text.

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // AuthKind says how an edge logs in. Every edge also proves that it owns its device key.

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // Small contents are delta-encoded against earlier ones on the same stream, because sensor readings

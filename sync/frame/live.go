@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // Frame types of [FeatureLive]. Either end sends them.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // If changes of subscriptions fill several frames, only the last frame carries the version.

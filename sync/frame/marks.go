@@ -7,7 +7,7 @@ import (
 	"hash/fnv"
 	"strconv"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // Limits of the marks.

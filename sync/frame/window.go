@@ -6,7 +6,7 @@ import (
 	"math"
 	"time"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // Frame types of [FeatureWindow], on the control lane.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	books "petiole/internal/fleet/book"
-	"petiole/sync/carrier"
+	books "petiole/internal/fleet/completeness"
+	"petiole/sync/transport"
 	"petiole/sync/report"
 )
 

@@ -20,15 +20,15 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/base/httpproxy"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/carrier"
-	"petiole/sync/carrier/quic"
-	"petiole/sync/carrier/tcp"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
+	"petiole/sync/transport/tcp"
 	"petiole/sync/frame"
 )
 

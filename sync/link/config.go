@@ -6,7 +6,7 @@ package link
 import (
 	"time"
 
-	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/base/httpproxy"
 	"petiole/sync/auth"
 	"petiole/sync/transfer"
 )

@@ -17,7 +17,7 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
 )

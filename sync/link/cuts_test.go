@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/testkit/simnet"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // An export whose message outlasts each connection says so, pauses, and goes on when connections last.

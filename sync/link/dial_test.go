@@ -12,7 +12,7 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

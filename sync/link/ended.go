@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // Silence does not distinguish a dead node from a slow line. So an edge keeps its connection while

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/testkit/linktest"
-	"petiole/internal/testkit/simnet/simcarrier"
+	"petiole/internal/testkit/simnet/simtransport"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/transfer"

@@ -15,11 +15,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/access/pending"
+	"petiole/internal/nats/access/pending"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/internal/loglimit"
 	"petiole/sync/transfer"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )

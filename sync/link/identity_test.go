@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // An edge sends nothing to another hub at port 443, also after its own restart. It accepts the hub that it knows

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // expectIdleCost checks the interval, and that the status knows what it costs.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/retry"
-	"petiole/sync/carrier"
+	"petiole/internal/base/retry"
+	"petiole/sync/transport"
 	"petiole/sync/session"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // A long outage has one allowance for all URLs, addresses and routes. Each slow round tries a single

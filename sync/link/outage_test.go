@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/base/httpproxy"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

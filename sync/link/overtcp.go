@@ -10,11 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/protocol/httpproxy"
-	"petiole/internal/retry"
+	"petiole/internal/base/httpproxy"
+	"petiole/internal/base/retry"
 	"petiole/sync/auth"
-	"petiole/sync/carrier"
-	"petiole/sync/carrier/tcp"
+	"petiole/sync/transport"
+	"petiole/sync/transport/tcp"
 	"petiole/sync/internal/display"
 )
 

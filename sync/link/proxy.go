@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/protocol/httpproxy"
-	"petiole/internal/retry"
+	"petiole/internal/base/httpproxy"
+	"petiole/internal/base/retry"
 )
 
 // errNoProxy says that the proxy itself is not reached.

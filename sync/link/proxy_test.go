@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/protocol/httpproxy"
+	"petiole/internal/base/httpproxy"
 	"petiole/internal/testkit/effort"
 )
 

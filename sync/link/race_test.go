@@ -13,7 +13,7 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // muteCarrier never completes a handshake. It hands each attempt to the test.

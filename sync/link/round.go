@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/retry"
-	"petiole/sync/carrier"
+	"petiole/internal/base/retry"
+	"petiole/sync/transport"
 )
 
 // An edge without a link tries each URL in rounds. A dial costs kilobytes, so after the first rounds

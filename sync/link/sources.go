@@ -3,7 +3,7 @@ package link
 import (
 	"context"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 	"petiole/sync/session"
 	"petiole/sync/watch"
 )

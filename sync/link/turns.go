@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // The handshake queue protects the hub, but the edges in it keep sending: they repeat packets, knock and

@@ -11,11 +11,11 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/priority"
 	"petiole/sync/session"

@@ -10,7 +10,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/sync/auth"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/session"
 )
 

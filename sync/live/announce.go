@@ -4,8 +4,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/broker"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/broker"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/priority"
 	"petiole/sync/session"

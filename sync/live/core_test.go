@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/subject"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 )
 

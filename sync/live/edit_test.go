@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/testwait"

@@ -7,9 +7,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/subject/transform"
 )
 
 // Headers give the peer no subject beyond its entries, at either end. The publisher gets the reason.

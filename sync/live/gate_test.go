@@ -12,8 +12,8 @@ import (
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/budget"
-	"petiole/sync/carrier"
-	"petiole/sync/carrier/quic"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
 	"petiole/sync/link"
 	"petiole/sync/priority"
 )

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/flight"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"

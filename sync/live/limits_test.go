@@ -14,7 +14,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/priority"

@@ -3,9 +3,9 @@ package live_test
 import (
 	"testing"
 
-	"petiole/hub/mesh"
-	"petiole/hub/node/nodetest"
-	"petiole/internal/broker"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/host/member/nodetest"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/simnet"
 	"petiole/sync/live"
 )

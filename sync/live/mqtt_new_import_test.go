@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"

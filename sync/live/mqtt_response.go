@@ -5,13 +5,13 @@ import (
 	"net/url"
 	"slices"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
-	mqtttopic "petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/mqttheader"
+	mqtttopic "petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/live/retained"

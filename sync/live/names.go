@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/names"
 	"petiole/sync/auth"
 	"petiole/sync/live/traffic"

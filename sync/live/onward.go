@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

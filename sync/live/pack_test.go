@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/simnet"
 	"petiole/sync/frame"
 	"petiole/sync/live/lanes"

@@ -4,9 +4,9 @@ import (
 	"maps"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 )
 
 // Only the link's node knows its budget. Another node has chosen a group's member, or counted a delivery,

@@ -3,9 +3,9 @@ package live
 import (
 	"strconv"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

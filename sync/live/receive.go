@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/varint"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/varint"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/traffic"

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/retained"

@@ -3,12 +3,12 @@ package live
 import (
 	"slices"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"

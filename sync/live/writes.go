@@ -3,9 +3,9 @@ package live
 import (
 	"slices"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 	"petiole/sync/live/writes"

@@ -7,9 +7,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // A user's deny entry for a key holds, although clients write the key under the hub's prefix.

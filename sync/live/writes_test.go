@@ -13,7 +13,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/feed"
+	"petiole/sync/imports"
 )
 
 // importing starts a hub with the stream JOBS and the object store F, and an edge that may publish

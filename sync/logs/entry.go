@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 	"petiole/internal/fleet"
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // entry is a log record at the edge. It keeps its attributes apart, because the policy at the time

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 )
 
 // maxLine is the length in bytes at which a line is cut, after it has been masked.

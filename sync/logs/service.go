@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/retry"
-	"petiole/sync/carrier"
+	"petiole/internal/base/retry"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/session"
 )

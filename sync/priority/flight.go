@@ -3,7 +3,7 @@ package priority
 import (
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // maxPieces bounds the pieces that a lane remembers. Further bytes extend the last one.

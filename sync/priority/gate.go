@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

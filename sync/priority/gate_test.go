@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // Lane passes writes through the gate, and then to the carrier in the pieces that the scheduler grants.

@@ -1,6 +1,6 @@
 package priority
 
-import "petiole/sync/carrier"
+import "petiole/sync/transport"
 
 // Limits are an edge's budgets, as they apply to its connection in both directions.
 type Limits struct {

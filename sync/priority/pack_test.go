@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

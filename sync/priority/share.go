@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // Share makes a bulk lane take turns with the bulk lanes of a higher priority, instead of waiting

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // Control frames never wait in the window. Those that do not follow from the traffic of a lane are

@@ -21,7 +21,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

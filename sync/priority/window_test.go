@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 	"petiole/sync/frame"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/sync/internal/display"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/audit"
 	"petiole/internal/fleet/plan"

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 )
 
 // AwaitExported reports whether the hub acknowledges, before ctx ends, all durable messages that a stream has now.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // A message starts again on each connection. If connections are too brief for it, it would use the line

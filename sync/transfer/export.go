@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/export"
 )
 

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/priority"

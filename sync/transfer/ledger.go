@@ -6,7 +6,7 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/sync/export"
 )

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
+	"petiole/internal/fleet/completeness"
 )
 
 // A site answers for its edges too. So a question first waits for the site's books, and is answered again

@@ -3,8 +3,8 @@ package transfer
 import (
 	"time"
 
-	"petiole/internal/retry"
-	"petiole/sync/carrier"
+	"petiole/internal/base/retry"
+	"petiole/sync/transport"
 	"petiole/sync/priority"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/priority"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce"
+	"petiole/sync/reduce"
 	"petiole/internal/fleet/sources"
 	"petiole/sync/frame"
 	"petiole/sync/session"

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage"
 	"petiole/sync/export"
 	"petiole/sync/frame"

@@ -3,7 +3,7 @@ package transfer
 import (
 	"time"
 
-	"petiole/internal/health"
+	"petiole/internal/base/health"
 	"petiole/storage"
 	"petiole/sync/export"
 	"petiole/sync/watch"

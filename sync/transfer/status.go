@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/sync/export"
 	"petiole/sync/frame"

@@ -11,9 +11,9 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage/vfs"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 )
 

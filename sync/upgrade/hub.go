@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"petiole/internal/fleet"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/session"
 )

@@ -16,7 +16,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/linktest"
-	"petiole/internal/testkit/simnet/simcarrier"
+	"petiole/internal/testkit/simnet/simtransport"
 	"petiole/storage/vfs/simfs"
 	"petiole/sync/auth"
 	"petiole/sync/link"

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 	"petiole/sync/export"
 )

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"petiole/internal/fleet/sources"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/session"
 )

@@ -12,13 +12,13 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
-	"petiole/internal/subject"
+	"petiole/internal/base/retry"
+	"petiole/internal/base/subject"
 	"petiole/sync/export"
 )
 

@@ -51,8 +51,8 @@ rig metamorph 150 -rounds 3 -ops 60 -seed 1 -edge "$bin/edge-small"
 rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub"
 rig rollback 150 -rounds 1 -rows 500 "${programs[@]}"
 rig sinks 300 -rounds 1 -cases periods,refill,count,kills,hub,database,gaps,twins-kills,twins-hub,twins-database "${programs[@]}" # go test has the like of the others
-rig story 400 "${programs[@]}"
-rig bridge 400 -cases once "${programs[@]}"
+rig everyday 400 "${programs[@]}"
+rig deliver 400 -cases once "${programs[@]}"
 wait "$cluster"
 cat "$bin/cluster.out"
 
@@ -61,8 +61,8 @@ rig regions 400 -cases shops "${programs[@]}"
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs -edge "$bin/edge-small" -hub "$bin/hub" # checkpoints often
 rig cluster 300 -seed 1 -cases catchup "${programs[@]}"
-rig sweep 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
-rig sweep 150 -most 6 -modes ENOSPC -only 'sync ' -edge "$bin/edge"
+rig syscalls 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
+rig syscalls 150 -most 6 -modes ENOSPC -only 'sync ' -edge "$bin/edge"
 rig diskfull 150 -size 128 -hold 300ms -rounds 1 -edge "$bin/edge"
 rig outage 240 -short -variants drain,blackhole "${programs[@]}"
 
@@ -71,10 +71,10 @@ group=upgrade rig cluster 900 -seed 1 -cases mixed "${programs[@]}" # builds the
 group=mutants rig mutants 1800
 
 # The rest needs an idle machine.
-group=quiet rig quiet 300 -short "${programs[@]}"
-group=lines rig lines 240 -short "${programs[@]}"
+group=quiet rig idlefleet 300 -short "${programs[@]}"
+group=lines rig badlines 240 -short "${programs[@]}"
 group=scale rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
-group=scale rig bridge 600 -cases backlog -backlog 100000 "${programs[@]}" # large enough to fill the fixed buffers
+group=scale rig deliver 600 -cases backlog -backlog 100000 "${programs[@]}" # large enough to fill the fixed buffers
 
 group=moves # with NATS_SERVER, that program is measured too
 rig regions 300 -cases pause -megabytes 10 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
@@ -83,13 +83,13 @@ rig regions 1500 -cases pause -megabytes 1000 -nats-server "${NATS_SERVER:-}" "$
 group=tiers rig sites 900 -cases pause,replay -rounds 5 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
 
 group=large
-rig large 1500 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
-rig large 1500 -cases stream -megabytes 10000 "${programs[@]}"
+rig largestreams 1500 -nats-server "${NATS_SERVER:-}" "${programs[@]}"
+rig largestreams 1500 -cases stream -megabytes 10000 "${programs[@]}"
 
 group=years
-rig years 1500 -hub "$bin/hub"
-rig years 1500 -cluster -hub "$bin/hub"
-rig years 900 -cases growth -busy 4 -hub "$bin/hub"
+rig agedfleet 1500 -hub "$bin/hub"
+rig agedfleet 1500 -cluster -hub "$bin/hub"
+rig agedfleet 900 -cases growth -busy 4 -hub "$bin/hub"
 
 group=latency
 rig stall 150 -freeze 6s -rounds 3 -slow 2s -edge "$bin/edge"

@@ -18,7 +18,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // patience is the longest time that the demonstration waits for any one event.

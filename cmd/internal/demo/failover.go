@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 // failoverPasses is how many times Failover publishes the sample messages. The resulting backlog

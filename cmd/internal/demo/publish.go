@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/input/samples"
+	"petiole/internal/base/samples"
 )
 
 // exports lists the streams that a demonstration publishes to and exports to the hub.

@@ -10,13 +10,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/input"
-	"petiole/internal/ops/admin"
-	"petiole/internal/ops/launcher"
-	"petiole/leaf/uplink"
+	"petiole/internal/config/input"
+	"petiole/node/ops/admin"
+	"petiole/node/ops/launcher"
+	"petiole/node/uplink"
 	"petiole/storage/vfs"
 )
 

@@ -17,17 +17,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
-	"petiole/internal/ops/admin"
-	"petiole/internal/protocol/httpproxy"
-	"petiole/leaf/uplink"
+	"petiole/internal/config/input"
+	"petiole/node/ops/admin"
+	"petiole/internal/base/httpproxy"
+	"petiole/node/uplink"
 )
 
 // JoinCommand returns `edge join`.

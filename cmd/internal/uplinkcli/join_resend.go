@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/ops/admin"
-	"petiole/leaf/uplink"
+	"petiole/node/ops/admin"
+	"petiole/node/uplink"
 )
 
 // keptText describes the delivered messages that an edge would send to another hub, or is "" if it keeps none.

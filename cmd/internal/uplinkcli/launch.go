@@ -6,13 +6,13 @@ import (
 	"os"
 	"path/filepath"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 	"petiole/internal/fleet/release"
-	"petiole/internal/ops/launcher"
-	"petiole/leaf/uplink"
+	"petiole/node/ops/launcher"
+	"petiole/node/uplink"
 	"petiole/storage"
 	"petiole/storage/vfs"
 )

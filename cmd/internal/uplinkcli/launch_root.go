@@ -13,10 +13,10 @@ import (
 	"strings"
 	"syscall"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
-	"petiole/internal/ops/launcher"
-	"petiole/internal/ops/storagetool"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
+	"petiole/node/ops/launcher"
+	"petiole/node/ops/storagetool"
 )
 
 // atTerminal reports whether a person watches the command, and can interrupt it.

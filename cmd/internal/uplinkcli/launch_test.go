@@ -10,7 +10,7 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/release"
-	"petiole/internal/ops/launcher"
+	"petiole/node/ops/launcher"
 	"petiole/storage/vfs/simfs"
 )
 

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/ops/admin"
-	"petiole/leaf/uplink"
+	"petiole/node/ops/admin"
+	"petiole/node/uplink"
 )
 
 // siteWords turns the constant texts about an edge's plan into those about a site's.

@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/cli"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
-	"petiole/internal/escape"
-	"petiole/internal/ops/admin"
-	"petiole/leaf/uplink"
+	"petiole/internal/base/escape"
+	"petiole/node/ops/admin"
+	"petiole/node/uplink"
 )
 
 // SiteCommands returns `hub join`, `hub plan` and `hub leave`.

@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
-	"petiole/internal/cli"
+	"petiole/node"
+	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet"
-	"petiole/leaf/uplink"
+	"petiole/node/uplink"
 )
 
 // UpgradeCommand returns `edge upgrade`.

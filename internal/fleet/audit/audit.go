@@ -10,7 +10,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Target audits an edge's exports to one stream of the hub. It is stored as JSON. Its methods report whether it

@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 const (

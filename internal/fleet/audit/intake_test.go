@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 func TestGivenUpSubjectCountsUntilADayAfterItsFirstLoss(t *testing.T) {

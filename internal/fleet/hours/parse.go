@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/localtime"
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // This file reads a subset of OpenStreetMap's opening_hours, as specified in version 0.7:

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/localtime"
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 var (

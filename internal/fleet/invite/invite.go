@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/input"
+	"petiole/internal/config/input"
 )
 
 // Welcome is the hub's response to an edge that joins.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/input/saved"
+	"petiole/internal/base/saved"
 )
 
 func sample() *Token {

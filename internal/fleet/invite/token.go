@@ -15,7 +15,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/input/saved"
+	"petiole/internal/base/saved"
 )
 
 // Token holds what an edge needs to find a hub, to verify its identity and to be admitted.

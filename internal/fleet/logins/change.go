@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/subject"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/base/subject"
 )
 
 // Change compares an edge's logins before and after a change of its plan.

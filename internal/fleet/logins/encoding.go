@@ -10,7 +10,7 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 )
 
 // MaxEncoded bounds the result of [Set.Encode], in bytes.

@@ -14,9 +14,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/access/secret"
-	"petiole/internal/subject"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/access/secret"
+	"petiole/internal/base/subject"
 )
 
 // Limits of a [Set].

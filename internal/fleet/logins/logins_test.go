@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/access/secret"
 )
 
 const key = "0123456789abcdef0123456789abcdef"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/access/secret"
+	"petiole/internal/nats/access/secret"
 )
 
 // An edge refuses a plan in which a secret gives other hashes than before.

@@ -50,7 +50,7 @@ type Claim struct {
 	User    string `json:"user,omitempty"`
 	Cluster string `json:"cluster,omitempty"` // the hub's cluster; the directory sets it
 
-	// An invited edge's prefix may lie within another's; see package petiole/hub/devices. Prefix is
+	// An invited edge's prefix may lie within another's; see package petiole/hub/fleet/registry. Prefix is
 	// set if it is made from a name with a dot. Reach lists, separated by blanks, the hub's subjects
 	// of the live entries whose prefix is made from the name.
 	Prefix string `json:"prefix,omitempty"`

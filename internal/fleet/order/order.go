@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

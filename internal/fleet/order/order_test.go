@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/topic"
+	"petiole/internal/nats/topic"
 	"petiole/storage"
 )
 

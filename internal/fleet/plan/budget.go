@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // Budget limits the traffic of an edge's link. It counts bytes on the wire, with IP headers.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // A server passes messages on under other subjects: by mappings, imports between accounts, and the transforms,

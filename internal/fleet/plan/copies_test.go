@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/subject/transform"
 )
 
 func TestCopies(t *testing.T) {

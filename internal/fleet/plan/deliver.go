@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/subject"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/base/subject"
 )
 
 // This file has the rules for imports that deliver.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Deposit is an alias at a place that stores messages: a stream, or without Stream the retained messages of

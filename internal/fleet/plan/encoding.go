@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/logins"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 // encoded is a plan as an edge gets it. A digest stands for its clients.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Export is an export that a hub configures. Its JSON is valid in an edge's configuration file.

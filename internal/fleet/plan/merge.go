@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Consent says whether an edge applies a changed plan from the hub at once, or waits for its

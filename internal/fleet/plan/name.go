@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // Token converts an edge's name to one subject token, which replaces the placeholder {name}. Each

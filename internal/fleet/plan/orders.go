@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/subject"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/base/subject"
 )
 
 // An entry of the fleet file's `orders` is a protected import and an export. The import brings the open orders, and

@@ -8,8 +8,8 @@ import (
 	"time"
 	"unicode"
 
-	"petiole/internal/fleet/reduce/rule"
-	"petiole/internal/subject"
+	"petiole/internal/fleet/rule"
+	"petiole/internal/base/subject"
 )
 
 // An export with a rule has two halves. The first ends inside the edge:

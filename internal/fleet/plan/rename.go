@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // This file has the rules for imports that have another name at the edge.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/subject"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/base/subject"
 )
 
 // Rights say what an edge may do in its account at the hub, besides exporting. They name subjects

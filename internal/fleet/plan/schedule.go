@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/localtime"
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 )
 
 // Schedule is the part of each day in which an export or an import may use the link, such as

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 // reportLag is how long a hub may take to hear of a learnt source.

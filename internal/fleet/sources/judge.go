@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/internal/fleet/reduce/rule"
-	"petiole/internal/varint"
+	"petiole/internal/fleet/rule"
+	"petiole/internal/base/varint"
 )
 
 const stateVersion = 1

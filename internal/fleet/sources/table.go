@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 const (

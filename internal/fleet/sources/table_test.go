@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/fleet/reduce/rule"
+	"petiole/internal/fleet/rule"
 )
 
 // rig is a table with a clock, which starts on a Friday at 20:00.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 var start = time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)

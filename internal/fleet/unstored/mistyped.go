@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // NearlyIn reports whether a set would have a subject, but for capitals, empty levels, or dots in place of slashes.

@@ -3,8 +3,8 @@ package unstored
 import (
 	"testing"
 
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/subject"
+	"petiole/internal/nats/topic"
+	"petiole/internal/base/subject"
 )
 
 func TestNearlyIn(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // The metadata of a capture stream, which the edge creates to store an export's subjects. Clients cannot set it.

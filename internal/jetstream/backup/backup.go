@@ -13,7 +13,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 func must[T any](v T, err error) T {

@@ -11,7 +11,7 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // The backup of a hub's stream has the positions of the edges' exports as its extra data: the byte

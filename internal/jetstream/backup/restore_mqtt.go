@@ -8,13 +8,13 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/mqtt/topic"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/topic"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 )
 
 // The backup of an account includes its MQTT streams, and the nats tool stops at the first stream

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // A backup has the state that its messages do not show as extra data:

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 )
 
 // ID identifies a stream. Names are unique only within an account.

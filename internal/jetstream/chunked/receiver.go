@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 )
 
 // A client sends a chunk when the one before is answered, so a receiver holds two. It may hold

@@ -3,7 +3,7 @@ package command
 import (
 	"strings"
 
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // Headers that record which edge and stream a message came from. The hub adds them if the export

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // Annotator annotates the messages of one batch. It formats what they have in common only once.

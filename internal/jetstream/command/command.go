@@ -11,7 +11,7 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/storage"
 )
 

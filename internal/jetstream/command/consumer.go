@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // Kinds of consumer commands. Each record starts with the kind byte and the consumer's name; see

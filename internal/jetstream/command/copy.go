@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

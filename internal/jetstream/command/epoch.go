@@ -3,7 +3,7 @@ package command
 import (
 	"encoding/binary"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // Hold makes a stream keep an export's messages until the hub has stored them, or ends that. It

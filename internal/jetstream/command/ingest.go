@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/sync/frame"
 )
 

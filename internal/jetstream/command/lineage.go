@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // MaxRestores is the number of restores that a stream remembers.

@@ -1,6 +1,6 @@
 package command
 
-import "petiole/internal/varint"
+import "petiole/internal/base/varint"
 
 // LoadedState is a part of a stream's state that its messages do not show. A backup has several, and
 // [Load] records apply them after the messages. Each has only some of the fields.

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	_ "petiole/internal/testkit/seeded"
 )
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // Sequence numbers a message among those of its producer.

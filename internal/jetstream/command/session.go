@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"math"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/varint"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/base/varint"
 )
 
 // Kinds of the commands of MQTT sessions. Only the queue of an account's sessions has such records.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

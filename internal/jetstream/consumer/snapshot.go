@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Deadline returns the time of the next Tick, or the zero time if none is needed. Any other method

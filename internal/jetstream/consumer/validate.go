@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Defaults of a configuration.

@@ -25,7 +25,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/internal/jetstream/filestore"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage"
 )
 

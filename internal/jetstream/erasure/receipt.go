@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

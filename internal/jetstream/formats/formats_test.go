@@ -86,7 +86,7 @@ func TestEachKindHasAFormat(t *testing.T) {
 
 func TestEachStateVersionHasAFormat(t *testing.T) {
 	found := map[string]bool{}
-	for _, dir := range []string{"storage", "internal/jetstream", "internal/fleet/reduce", "internal/fleet/names", "sync/export", "sync/feed", "sync/live", "sync/budget"} {
+	for _, dir := range []string{"storage", "internal/jetstream", "sync/reduce", "internal/fleet/names", "sync/export", "sync/imports", "sync/live", "sync/budget"} {
 		for _, f := range parse(t, token.NewFileSet(), dir) {
 			addVersions(found, f)
 		}

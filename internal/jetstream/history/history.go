@@ -14,7 +14,7 @@ import (
 	"slices"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 )
 
 // List holds a stream's epochs, oldest first. Messages older than the list count under its first epoch.

@@ -8,7 +8,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // HiddenSuffix ends the name under which an import is filled. A single log record then gives it its real

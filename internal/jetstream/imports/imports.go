@@ -1,6 +1,6 @@
 // Package imports keeps the streams that an edge imports from its hub. It builds an import under a hidden
 // name, swaps it for the former one, and counts what the readers lose by that. It also bounds an import's
-// room, and guards the writes that clients send through it. Package sync/feed fetches the messages.
+// room, and guards the writes that clients send through it. Package sync/imports fetches the messages.
 //
 // An import's state is the [api.ImportState] in its configuration. Only this package changes it.
 package imports
@@ -18,7 +18,7 @@ import (
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Stream is one of the engine's online streams.

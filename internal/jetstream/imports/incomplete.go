@@ -5,7 +5,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/replica"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

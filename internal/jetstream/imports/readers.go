@@ -13,7 +13,7 @@ import (
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

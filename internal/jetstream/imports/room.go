@@ -11,7 +11,7 @@ import (
 
 // An import is only a copy, so the edge's own messages come first. An import leaves a reserve of each
 // limit free, and gives up its messages before an original is refused or an unsent one is evicted.
-// See "Room" in sync/feed/README.md.
+// See "Room" in sync/imports/README.md.
 
 // Room returns by how many bytes the import r may grow, and names the tightest limit. The messages of
 // an export's keep count as room, but it evicts none. A result of want or more may be too low.

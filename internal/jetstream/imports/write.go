@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

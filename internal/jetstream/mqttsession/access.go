@@ -6,7 +6,7 @@ import (
 	"iter"
 	"slices"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file applies permissions when a message is queued. Each subscription stores its access, and only

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/storage"
 )
 

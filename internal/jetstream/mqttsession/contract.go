@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/jetstream/command"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 )
 
 // QoS returns the QoS with which a message was published.

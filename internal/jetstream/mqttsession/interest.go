@@ -3,7 +3,7 @@ package mqttsession
 import (
 	"cmp"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 )
 
 // InterestID names a subscription. Subscriber is the client ID, or the group of a shared subscription.

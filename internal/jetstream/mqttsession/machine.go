@@ -10,9 +10,9 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

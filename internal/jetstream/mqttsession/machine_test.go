@@ -10,9 +10,9 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mqtt/mqttheader"
+	"petiole/internal/nats/mqttheader"
 	"petiole/storage"
 	"petiole/storage/memstore"
 )

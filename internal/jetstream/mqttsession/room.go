@@ -4,7 +4,7 @@ import (
 	"iter"
 	"slices"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Readers yields the sessions for which a fast publisher on the subjects may have to wait: those whose queue is at half

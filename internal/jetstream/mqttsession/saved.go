@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/subject"
-	"petiole/internal/varint"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // maxInFlight is the number of packet identifiers.

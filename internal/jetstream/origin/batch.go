@@ -5,7 +5,7 @@ import (
 	"sync"
 	"unsafe"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 )

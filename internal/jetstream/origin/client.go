@@ -11,12 +11,12 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/lazyregexp"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 const localPrefix = "$JS.API"

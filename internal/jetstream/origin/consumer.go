@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 const (

@@ -11,12 +11,12 @@ import (
 	"time"
 	"unsafe"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 const (

@@ -1,7 +1,7 @@
 package proposal
 
 import (
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
 )

@@ -1,6 +1,6 @@
 // Package proposal connects a command in the log with the client or caller that waits for it. The
 // proposer attaches a tag: a [Publish], [Batch], [Ack], [Call], [batch.Message] or
-// [petiole/internal/broker.Part]. Each tag is passed to exactly one of [Answers.Applied],
+// [petiole/internal/nats/broker.Part]. Each tag is passed to exactly one of [Answers.Applied],
 // [Answers.Reject] and [Lose]. A tag may outlive the service that made it.
 package proposal
 
@@ -17,7 +17,7 @@ import (
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

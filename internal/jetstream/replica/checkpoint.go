@@ -6,7 +6,7 @@ import (
 	"strings"
 	"syscall"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
 	"petiole/internal/jetstream/exports"

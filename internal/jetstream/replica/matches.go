@@ -1,7 +1,7 @@
 package replica
 
 import (
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

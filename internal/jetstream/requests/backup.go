@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

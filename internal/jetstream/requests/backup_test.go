@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 )

@@ -9,10 +9,10 @@ import (
 	"time"
 	"unicode"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 const (

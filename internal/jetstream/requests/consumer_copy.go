@@ -5,10 +5,10 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // CopiedThrough returns how far the mirror or source has copied that asks for the consumer cfg, or

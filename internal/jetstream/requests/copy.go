@@ -7,7 +7,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // originErrors holds the validation errors for the settings of a stream to copy from. Mirrors and

@@ -2,7 +2,7 @@ package requests
 
 import (
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

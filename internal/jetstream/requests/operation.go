@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // Operation describes one kind of API request. S is the type of its handler.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 func TestFind(t *testing.T) {

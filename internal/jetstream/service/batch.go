@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 var batchPrefix = []byte(stream.HeaderBatchID)

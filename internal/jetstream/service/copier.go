@@ -14,7 +14,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // Exports and external sources can form a circle that no server sees as a whole. So a source waits until a

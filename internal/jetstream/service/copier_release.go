@@ -8,7 +8,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // A work queue or an interest stream keeps its messages for a copy's durable consumer. This file

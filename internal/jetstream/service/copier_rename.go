@@ -8,7 +8,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // renamer gives an origin's messages the subjects and headers that they get in the copying stream.

@@ -14,7 +14,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/storage"
 )
 

@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"

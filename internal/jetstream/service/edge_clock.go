@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // stuckAhead is how far a stream's time must be ahead of the clock for [api.HeaderClock].

@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // expectedHistory refuses a publish whose [api.HeaderExpectedHistory] names another history than the stream's.

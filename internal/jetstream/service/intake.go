@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/command"
@@ -17,7 +17,7 @@ import (
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // Intake receives messages from clients and edges, checks them and proposes them. For a file stream

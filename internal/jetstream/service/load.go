@@ -7,13 +7,13 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

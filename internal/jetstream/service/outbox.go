@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

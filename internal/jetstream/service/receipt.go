@@ -6,7 +6,7 @@ import (
 	"crypto/sha256"
 	"slices"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"

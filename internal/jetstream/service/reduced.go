@@ -9,7 +9,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 )
 
 // Overdraft says what a Reduced record may use when there is no room for it.

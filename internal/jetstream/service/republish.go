@@ -4,13 +4,13 @@ import (
 	"log/slog"
 	"strconv"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 )
 
 // republisher publishes stored messages again under a transformed subject.

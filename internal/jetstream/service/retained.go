@@ -8,13 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"

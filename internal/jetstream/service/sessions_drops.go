@@ -3,7 +3,7 @@ package service
 import (
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 )

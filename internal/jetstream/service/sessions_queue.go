@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 )
 
 type interestKey struct {

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/mqttsession"
 )

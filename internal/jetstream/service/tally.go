@@ -3,7 +3,7 @@ package service
 import (
 	"strings"
 
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // tally counts the stored messages that one filter selects.

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // publishTraced publishes a traced message. It waits for the outcome to complete the trace.

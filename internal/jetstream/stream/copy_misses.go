@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

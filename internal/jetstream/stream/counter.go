@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

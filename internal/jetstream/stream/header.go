@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 )
 
 // Names of headers that a publish may carry (ADR-8, ADR-9, ADR-31, ADR-43).

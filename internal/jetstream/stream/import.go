@@ -12,7 +12,7 @@ import (
 )
 
 // An import is an edge's mirror of a hub's stream. Its stored configuration has no limits, TTLs or
-// rollups, so it removes only the messages that its Copy records name; see sync/feed/README.md.
+// rollups, so it removes only the messages that its Copy records name; see sync/imports/README.md.
 
 // followsRemovals reports whether the stream removes what its origin has removed.
 func (m *Machine) followsRemovals() bool {

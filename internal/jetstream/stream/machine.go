@@ -14,7 +14,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/varint"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 	"petiole/sync/frame"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

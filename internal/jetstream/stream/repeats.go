@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

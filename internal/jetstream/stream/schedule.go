@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/cron"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

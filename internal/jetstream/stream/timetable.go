@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/cron"
-	"petiole/internal/subject"
-	"petiole/internal/varint"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

@@ -3,8 +3,8 @@ package stream
 import (
 	"strings"
 
-	"petiole/internal/subject"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/subject/transform"
 )
 
 // Transform maps the subjects of a stream's messages when they are stored or republished.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

@@ -6,7 +6,7 @@ import (
 	"iter"
 	"sync/atomic"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 )

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 )
 

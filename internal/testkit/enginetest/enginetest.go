@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/sync/export"
 	"petiole/sync/transfer"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/access/accounts"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/frame"

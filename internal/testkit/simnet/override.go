@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/netip"
 
-	"petiole/internal/protocol/network"
+	"petiole/internal/base/network"
 )
 
 // Override is a network with some calls replaced. Network serves the others.

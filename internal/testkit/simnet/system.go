@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"syscall"
 
-	"petiole/internal/protocol/network"
+	"petiole/internal/base/network"
 )
 
 var _ network.Network = (*Host)(nil)

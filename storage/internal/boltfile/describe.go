@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/input/lazyregexp"
+	"petiole/internal/base/lazyregexp"
 	"petiole/storage"
 )
 

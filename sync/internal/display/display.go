@@ -5,7 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"petiole/internal/escape"
+	"petiole/internal/base/escape"
 )
 
 // Printable truncates a name from a peer and replaces its unsafe characters, for logs and displays.

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
 	"petiole/sync/live/parttest"
 	"petiole/sync/live/retained"

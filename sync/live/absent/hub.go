@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )

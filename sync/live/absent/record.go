@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/live/traffic"
 )
 

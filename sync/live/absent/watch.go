@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/traffic"
 )
 

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/wire"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"sync/atomic"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 )
 

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

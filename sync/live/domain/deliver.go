@@ -8,11 +8,11 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 )
 

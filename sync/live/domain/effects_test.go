@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // checkedHeaders reach beyond their message's subject. Each has a use that [Peer.RefusesHeaders] must refuse: its

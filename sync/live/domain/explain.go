@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/broker"
-	"petiole/internal/subject"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

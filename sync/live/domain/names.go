@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/live/parttest"

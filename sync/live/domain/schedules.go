@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/sync/internal/display"
 	"petiole/sync/live/traffic"
 )

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/sync/internal/display"
 	"petiole/sync/live/traffic"
 )

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/storage/metadb"
 	"petiole/sync/live/traffic"

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 )
 

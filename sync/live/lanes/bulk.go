@@ -3,8 +3,8 @@ package lanes
 import (
 	"time"
 
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 )
 

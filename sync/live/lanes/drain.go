@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // BeginDrain makes the lanes begin no more large messages.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 	"petiole/sync/priority"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/traffic"
 )
 

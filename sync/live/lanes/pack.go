@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/internal/varint"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/varint"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

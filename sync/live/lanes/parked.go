@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 )
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"
 	"petiole/sync/priority"

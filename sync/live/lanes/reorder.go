@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/broker"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/broker"
+	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 )
 

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 )
 
 // All entries share the lane for retained messages. So its writer never waits for the monthly budget: it

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/sync/live/traffic"

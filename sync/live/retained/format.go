@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 	"petiole/sync/live/traffic"
 )
 

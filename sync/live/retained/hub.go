@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/varint"
+	"petiole/internal/base/varint"
 	"petiole/storage/metadb"
 	"petiole/sync/live/traffic"
 )

@@ -16,7 +16,7 @@ package retained
 import (
 	"context"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"

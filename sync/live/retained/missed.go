@@ -1,7 +1,7 @@
 package retained
 
 import (
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/sync/live/traffic"
 )

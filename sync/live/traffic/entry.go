@@ -3,10 +3,10 @@ package traffic
 import (
 	"sync/atomic"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
-	"petiole/sync/carrier"
+	"petiole/internal/base/subject"
+	"petiole/sync/transport"
 )
 
 // Each message and each subscription change on the link has a channel number that says what kind it

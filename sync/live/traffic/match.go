@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/access/guard"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Each message is checked against its entry, and at a hub against the edge's rights. This file decides

@@ -3,10 +3,10 @@ package traffic
 import (
 	"time"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 	"petiole/sync/frame"
 )
 

@@ -4,8 +4,8 @@ import (
 	"bytes"
 
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mqtt/mqttheader"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/wire"
 )
 
 var hubProperties wire.Reserved = func(line []byte) bool { return wire.PropertyHasPrefix(line, "Petiole-") }

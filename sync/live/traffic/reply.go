@@ -7,9 +7,9 @@ import (
 	"encoding/base64"
 	"hash"
 
-	"petiole/internal/access/guard"
-	"petiole/internal/broker"
-	"petiole/sync/carrier"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
+	"petiole/sync/transport"
 )
 
 // The reply subject X of a request appears as _PR_.ID.TAG.X at the other end. The requesting end

@@ -1,6 +1,6 @@
 package traffic
 
-import "petiole/sync/carrier"
+import "petiole/sync/transport"
 
 // Route says whether and how a link sends a message from the local broker to its peer.
 type Route struct {

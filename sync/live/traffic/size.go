@@ -1,6 +1,6 @@
 package traffic
 
-import "petiole/internal/broker"
+import "petiole/internal/nats/broker"
 
 // PartSize bounds the bytes of messages that a lane's writer copies into its own buffer at a time.
 // The rest of a large message stays in memory that is shared with other links. Such a frame fits into one

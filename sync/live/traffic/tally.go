@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 )
 
 // Counters count messages at one end: at an edge since its start, and at a hub since the edge has

@@ -11,9 +11,9 @@ package writes
 import (
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/sync/carrier"
+	"petiole/sync/transport"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/broker"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/live/domain"

@@ -4,7 +4,7 @@ import (
 	"io"
 	"testing"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 	"petiole/sync/live/parttest"

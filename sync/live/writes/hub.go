@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/subject"
+	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"

@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/internal/fleet/book"
-	"petiole/internal/ops/admin"
-	"petiole/internal/ops/page"
-	"petiole/internal/ops/page/sample"
+	"petiole/internal/fleet/completeness"
+	"petiole/node/ops/admin"
+	"petiole/node/ops/page"
+	"petiole/node/ops/page/sample"
 )
 
 func main() {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/ops/page"
+	"petiole/node/ops/page"
 )
 
 // signed reports whether the credentials hold a valid signature of the nonce by the nkey that they

@@ -68,7 +68,7 @@ func run(ctx context.Context, args []string) (err error) {
 	fs.IntVar(&o.parallel, "parallel", 2, "rigs at the same time")
 	fs.DurationVar(&o.timeout, "timeout", 5*time.Minute, "bound for one run of a rig")
 	set := fs.String("set", "all", "the mutants to choose from: all, or regressions for the faults that a release had")
-	search := fs.Duration("search", 0, "give the generator of test/site/company this long for each of the regressions, instead of running their tests")
+	search := fs.Duration("search", 0, "give the generator of test/scenario/company this long for each of the regressions, instead of running their tests")
 	list := fs.Bool("list", false, "run nothing: print the names of the chosen mutants")
 	overlayDir := fs.String("overlay", "", "run nothing: write the patched files into this directory, and print the argument for go build -overlay")
 	if err := fs.Parse(args); err != nil {

@@ -16,7 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/input/samples"
+	"petiole/internal/base/samples"
 )
 
 // Row is one message to publish.

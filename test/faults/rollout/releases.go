@@ -59,7 +59,7 @@ func (c candidate) build(ctx context.Context, dir string) ([]byte, error) {
 	}
 	out := filepath.Join(dir, "edge-"+c.name)
 	cmd := exec.CommandContext(ctx, "go", "build", "-overlay", overlay, "-o", out,
-		"-ldflags", "-s -w -X main.flaw="+c.name+" -X petiole/internal/app.Version="+c.version, "./cmd/edge")
+		"-ldflags", "-s -w -X main.flaw="+c.name+" -X petiole/node.Version="+c.version, "./cmd/edge")
 	cmd.Dir = root
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("build the release %s: %w\n%s", c.name, err, text)

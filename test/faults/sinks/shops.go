@@ -15,7 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/input/samples"
+	"petiole/internal/base/samples"
 	"petiole/test/faults/rig"
 )
 

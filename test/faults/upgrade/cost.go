@@ -14,7 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/internal/testkit/pgtest"
 	"petiole/test/faults/rig"
 )

@@ -95,7 +95,7 @@ func buildProgram(ctx context.Context, dir string) ([]byte, error) {
 	}
 	file := filepath.Join(dir, "edge")
 	cmd := exec.CommandContext(ctx, "go", "build", "-C", root, "-overlay", patches, "-o", file,
-		"-ldflags", "-s -w -X petiole/internal/app.Version="+trialVersion, "./cmd/edge")
+		"-ldflags", "-s -w -X petiole/node.Version="+trialVersion, "./cmd/edge")
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("build the release: %w\n%s", err, text)
 	}

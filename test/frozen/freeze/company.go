@@ -16,7 +16,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/retry"
+	"petiole/internal/base/retry"
 	"petiole/internal/testkit/pgtest"
 	"petiole/test/faults/rig"
 	"petiole/test/frozen"

@@ -22,7 +22,7 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/app"
+	"petiole/node"
 	"petiole/internal/config"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/access/operator/optest"
-	"petiole/internal/app"
+	"petiole/node/access/operator/optest"
+	"petiole/node"
 	"petiole/internal/config"
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/access/operator/optest"
+	"petiole/node/access/operator/optest"
 	"petiole/test/faults/rig"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 
-	"petiole/internal/subject"
-	"petiole/internal/subject/transform"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/subject/transform"
 )
 
 var (

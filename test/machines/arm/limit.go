@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 const (

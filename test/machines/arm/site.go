@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // The test has a network of its own, so it can use the usual ports.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // helmCase tries the chart on a control plane without nodes, in a namespace of its own.

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // password has the characters that the configuration language would interpret.

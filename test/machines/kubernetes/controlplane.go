@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // The rig has a network namespace of its own, so all addresses are fixed.

@@ -7,7 +7,7 @@ import (
 	_ "embed"
 	"path/filepath"
 
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 //go:embed images.sh

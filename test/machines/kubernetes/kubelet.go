@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/test/machines/guest"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 var kubeletCases = map[string]func(company, node) step{

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // dirVariable passes the working directory to the process in the network namespace.

@@ -11,7 +11,7 @@ import (
 
 	"petiole/test/faults/rig"
 	"petiole/test/machines/guest"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 const (

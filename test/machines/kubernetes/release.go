@@ -9,7 +9,7 @@ import (
 	"net/http"
 	"strings"
 
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // enterNamespace creates a namespace that enforces the strictest Pod Security Standard. All later

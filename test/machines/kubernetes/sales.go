@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 const (

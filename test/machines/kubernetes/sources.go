@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // source is a version of the repository. The values are its names in the working directory.

@@ -12,7 +12,7 @@ import (
 
 	"petiole/internal/fleet/release"
 	"petiole/test/faults/rig"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // The versions of the packages. This checkout plays the last two.
@@ -66,7 +66,7 @@ func (s supplies) signFlawed(ctx context.Context, flaw, version string) error {
 		return err
 	}
 	edge := s.path(version + "/edge")
-	ldflags := "-s -w -X main.flaw=" + flaw + " -X petiole/internal/app.Version=" + version
+	ldflags := "-s -w -X main.flaw=" + flaw + " -X petiole/node.Version=" + version
 	if err := scenario.Go(s.root, "build", "-overlay", overlay, "-ldflags", ldflags, "-o", edge, "./cmd/edge")(ctx); err != nil {
 		return err
 	}

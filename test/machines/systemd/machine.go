@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/test/machines/guest"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // machine makes actions of a guest's commands. Each want is a regular expression.

@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"petiole/internal/testkit/tutorial"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // wipe leaves a bare machine for the next step.

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // startedOnce checks that neither service has needed a second start since the boot.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"fmt"
 
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // cue sets off the flaw of a release on trial.

@@ -9,7 +9,7 @@ import (
 
 	"petiole/test/faults/rig"
 	"petiole/test/machines/guest"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // shop is a guest with both packages. Its edge joins a hub outside, which spares the emulator work and

@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"petiole/test/machines/guest"
-	"petiole/test/machines/scenario"
+	"petiole/test/machines/steps"
 )
 
 // reloads checks that systemctl reload fails after each kind of refusal.

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/access/accounts"
-	"petiole/internal/health"
-	"petiole/internal/ops/admin"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
+	"petiole/node/ops/admin"
+	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/simnet"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/simnet"
 )
 

@@ -1,6 +1,6 @@
 // Package cluster simulates a cluster under faults. It has tests only.
 //
-// Three or five whole nodes (broker, engine and hub/node) run in one testing/synctest bubble. Their
+// Three or five whole nodes (broker, engine and hub/host/member) run in one testing/synctest bubble. Their
 // logs are on simfs, their databases on simbolt, their connections on simnet. The logs are small, so
 // a node that was away needs snapshots or backfills. Clients speak the NATS protocol to random nodes. They publish
 // with message ids, consume, work off a queue, compare and set keys, purge, delete, scale a stream,

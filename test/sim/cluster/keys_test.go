@@ -9,7 +9,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 const bucket = "KEYS"

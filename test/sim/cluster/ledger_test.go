@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // ledger records what clients have observed of one stream.

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/meta"
-	"petiole/hub/mover"
-	"petiole/internal/broker"
-	"petiole/internal/health"
+	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/mover"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
 )
 

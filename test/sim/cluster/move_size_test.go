@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/node/nodetest"
+	"petiole/hub/host/member/nodetest"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/simnet"

@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/meta"
+	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 	"petiole/internal/testkit/effort"
 )
 

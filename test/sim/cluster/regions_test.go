@@ -12,14 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/gateway"
-	"petiole/hub/mesh"
-	"petiole/hub/meta"
-	"petiole/hub/node"
-	"petiole/internal/broker"
-	"petiole/internal/health"
+	"petiole/hub/cluster/gateway"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/cluster/meta"
+	"petiole/hub/host/member"
+	"petiole/internal/nats/broker"
+	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/ops/admin"
+	"petiole/node/ops/admin"
 )
 
 const (

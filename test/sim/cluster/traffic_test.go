@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // job is an action that one client repeats. It is normal for the action to fail during faults.

@@ -14,7 +14,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/protocol/wire"
+	"petiole/internal/nats/wire"
 )
 
 // device is an MQTT client with a persistent session that obeys the standard and never loses its own

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/broker"
+	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/stream"

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/protocol/network"
+	"petiole/internal/base/network"
 )
 
 var flaw string // the name of the rig's case; set by the linker

@@ -17,7 +17,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"petiole/internal/compat/natsformat"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/test/interop/programs"
 )
 
@@ -42,7 +42,7 @@ func TestRefusalsUnderAMemoryCap(t *testing.T) {
 }
 
 func refuseStores(t *testing.T, capped string) {
-	z := must(zstd.NewReader(bytes.NewReader(must(os.ReadFile("../../../../internal/ops/storagetool/testdata/3560237/store.backup")))))
+	z := must(zstd.NewReader(bytes.NewReader(must(os.ReadFile("../../../../node/ops/storagetool/testdata/3560237/store.backup")))))
 	defer z.Close()
 	genuine := tar.NewReader(z)
 	headName, head := must(genuine.Next()).Name, must(io.ReadAll(genuine))

@@ -1,4 +1,4 @@
-// Command natsfixtures makes the stores and snapshots in internal/compat/natsformat/testdata with real nats-servers.
+// Command natsfixtures makes the stores and snapshots in internal/jetstream/natsformat/testdata with real nats-servers.
 // It builds each version from its Go module, unless an argument VERSION=PROGRAM names the program.
 //
 // Each VERSION.zip has:
@@ -27,7 +27,7 @@ import (
 )
 
 // fixtures is relative to the module's directory.
-const fixtures = "../../internal/compat/natsformat/testdata"
+const fixtures = "../../internal/jetstream/natsformat/testdata"
 
 var versions = []string{"2.10.27", "2.12.15", "2.15.2"}
 

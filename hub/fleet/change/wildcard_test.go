@@ -1,0 +1,41 @@
+package change
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"petiole/hub/fleet/registry"
+	"petiole/internal/fleet/invite"
+)
+
+func TestHarmsOfLeadingWildcards(t *testing.T) {
+	target := func(exports string) (t devices.Target) {
+		for text := range strings.FieldsSeq(exports) {
+			x, _ := invite.ParseExport(text)
+			t.Name, t.Exports = "gw", append(t.Exports, x)
+		}
+		return t
+	}
+	facts := Facts{Streams: map[Stream]Use{{Name: "READ"}: {Reader: "a table"}}}
+	for _, c := range []struct{ before, after, want string }{
+		{"plant.>=READ", "plant.>=READ *.events.rpc=NEW", ""},
+		{"plant.>=READ", "plant.>=READ >=NEW", ""},
+		{"*.events.rpc=READ", "*.events.rpc=READ plant.>=NEW", "export_unread plant.events.rpc=NEW"},
+		{"*.door=READ hall.>=OLD", "*.door=READ hall.>=NEW", ""},
+		{"*.door=READ", "*.door=READ hall.temp=NEW", ""},
+		{">=READ", ">=READ plant.>=NEW", "export_unread plant.>=NEW"},
+		{"plant.>=READ >=NEW", ">=NEW", "export_unread plant.>=NEW"},
+		{"$own.>=READ", ">=READ", "export_ended $own.>=READ"},
+	} {
+		before := []devices.Target{target(c.before)}
+		p := &devices.Proposal{Targets: before, Updates: []devices.Updated{{Target: target(c.after), Before: before[0].Rights}}}
+		harms, got := Consequences(p, facts)[0].Harms, ""
+		for _, h := range harms {
+			got += fmt.Sprint(h.Code, " ", h.Export)
+		}
+		if open, _ := Open(harms, before, facts, p.Time); got != c.want || len(open) > 0 {
+			t.Errorf("%+v: got %q, and %v after an undo", c, got, open)
+		}
+	}
+}

@@ -1,0 +1,42 @@
+// Package overview builds the list of edges that `hub edges`, the page and the metrics show.
+package overview
+
+import (
+	"time"
+
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/tracker"
+	"petiole/hub/cluster/gateway"
+	"petiole/hub/fleet/impact"
+	"petiole/hub/rollout"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/names"
+)
+
+// Builder completes the edges' reports with what the hub's other parts know.
+type Builder struct {
+	Link  interface{ LastDistrusted() time.Time }
+	Scope Scope
+
+	Registry *devices.Registry
+	Impact   *impact.Monitor
+	Rollout  *rollout.Driver
+	Names    *names.Directory
+	Gateway  *gateway.Gateway // nil without other clusters
+}
+
+// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+type Scope interface {
+	Report() fleet.Report
+	RefusedEdges() []fleet.Edge
+	Measure([]fleet.Stream) []fleet.Stream
+	Outlines([]fleet.Stream) []edges.Outline
+}
+
+// Node is the running hub.
+type Node interface {
+	Config() *config.Config
+	Fleet() (r fleet.Report, ok bool)
+	Overview() (r fleet.Report, linked bool)
+}

@@ -1,0 +1,73 @@
+package planning
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/hub/fleet/change"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/plan"
+)
+
+// rotator returns a function that replaces a password in so many joined shops, and derives what each of them gets.
+func rotator(tb testing.TB, shops int) (rotate func()) {
+	registry, err := devices.Open(emptyHub{})
+	if err != nil {
+		tb.Fatal(err)
+	}
+	rights := devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}}
+	invited, err := registry.InviteMany("shop", shops, func(name string) (devices.Request, error) {
+		return devices.Request{Name: name, Rights: rights, Valid: time.Hour}, nil
+	})
+	for _, i := range invited {
+		if err == nil {
+			_, err = registry.Join("key of "+i.Name, i.Secret.String())
+		}
+	}
+	if err != nil {
+		tb.Fatal(err)
+	}
+	round := 0
+	return func() {
+		round++
+		name := fmt.Sprint("secret", round)
+		rights.Clients = &logins.Set{Users: []logins.User{{Name: "till", Passwords: []string{name}}}}
+		c := &fleetChange{req: &FleetRequest{Force: true}}
+		c.Planner = &Planner{Registry: registry, Engine: emptyHub{}, Streams: emptyHub{}}
+		c.req.Groups, c.req.Secrets = []devices.Group{{Edges: []string{"*"}, Rights: rights}}, map[string]string{name: strings.Repeat(name, 8)}
+		err := c.apply(tb.Context(), devices.Update{Skip: c.skip, Review: func(p *devices.Proposal) ([]devices.Harm, error) {
+			c.Proposal, c.effects = p, change.Consequences(p, change.Facts{})
+			return nil, c.decide(tb.Context())
+		}})
+		if err != nil || c.result(tb.Context()).Unchanged > 0 {
+			tb.Fatalf("the password is not rotated: %v", err)
+		}
+		for _, i := range invited {
+			if e, err := registry.Edges().Find("key of " + i.Name); err != nil || e.Plan.Clients.WithHashes(e.Name, e.Secrets).Hash("till", name) == "" {
+				tb.Fatalf("%s gets no hash: %v", i.Name, err)
+			}
+		}
+	}
+}
+
+func BenchmarkRotation(b *testing.B) {
+	for _, shops := range []int{200, 2000} {
+		b.Run(fmt.Sprint(shops), func(b *testing.B) {
+			rotate := rotator(b, shops)
+			rotate()
+			for b.Loop() {
+				rotate()
+			}
+		})
+	}
+}
+
+func TestRotationGrowsLinearly(t *testing.T) {
+	few, many := testing.AllocsPerRun(1, rotator(t, 50)), testing.AllocsPerRun(1, rotator(t, 500))
+	if many > 15*few {
+		t.Errorf("%.0f allocations for 50 shops, and %.0f for 500", few, many)
+	}
+}

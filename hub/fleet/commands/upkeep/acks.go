@@ -1,0 +1,40 @@
+package upkeep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/tracker"
+	"petiole/node"
+	"petiole/node/ops/admin"
+)
+
+// AckCommand takes an [edges.AckRequest], and returns an [edges.AckResult].
+const AckCommand = "edge-ack"
+
+func (s *Service) acknowledge(ctx context.Context, req edges.AckRequest) (edges.AckResult, error) {
+	result, err := s.Scope.Acknowledge(req)
+	if err != nil {
+		return result, err
+	}
+	harms, err := s.Impact.Acknowledge(req)
+	switch result.Events = append(result.Events, harms...); {
+	case err != nil:
+		return result, err
+	case result.Edges+len(harms) == 0:
+		return result, fmt.Errorf("no edge matches %.128q: `hub edges` lists them all", req.Pattern)
+	case len(result.Events) == 0:
+		return result, app.CheckAckCode(req.Code, nil)
+	}
+	event := devices.AckEvent(result.Events, admin.CallerOf(ctx))
+	event.Pattern = req.Pattern
+	if err := s.Registry.Record(event); err != nil {
+		return result, fmt.Errorf("the events are acknowledged, but the history may not say so: %w", err)
+	}
+	if result.Unsaved {
+		return result, errors.New("the acknowledgement holds, but is not saved yet, so a restart would undo it: see `hub status`")
+	}
+	return result, nil
+}

@@ -1,0 +1,63 @@
+// Package upkeep serves the commands about edges that change no plan, such as revoke, logs and upgrade.
+package upkeep
+
+import (
+	"context"
+	"log/slog"
+
+	"petiole/hub/fleet/commands"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/logs"
+	"petiole/hub/fleet/tracker"
+	"petiole/hub/fleet/impact"
+	"petiole/hub/rollout"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/logins"
+	"petiole/node/ops/admin"
+	"petiole/sync/imports"
+	"petiole/sync/link"
+)
+
+// Service runs the commands.
+type Service struct {
+	Link  commands.Link
+	Scope Scope
+
+	Registry *devices.Registry
+	Impact   *impact.Monitor
+	Feeds    *feed.Hub
+	Logs     *edgelogs.Keeper
+	Rollout  *rollout.Driver
+	Log      *slog.Logger
+}
+
+// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+type Scope interface {
+	commands.Books
+	RefusedEdges() []fleet.Edge
+	Sync(context.Context) error
+	AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error)
+	ForgetAddress(ctx context.Context, node string, c link.ForgetCall) (logins.ForgetResult, error)
+	Forget(name string) (int, error)
+	Acknowledge(edges.AckRequest) (edges.AckResult, error)
+}
+
+// Commands lists the package's admin commands.
+func (s *Service) Commands() commands.Table {
+	t := commands.Table{}
+	t.Add(admin.Viewer, commands.Typed(s.history), HistoryCommand)
+	t.Add(admin.Viewer, commands.Typed(s.logsOf), LogsCommand)
+	t.Add(admin.Viewer, commands.Typed(s.listSources), admin.SourcesCommand)
+	t.Add(admin.Admin, commands.Typed(s.forgetSources), admin.ForgetSourcesCommand)
+	t.Add(admin.Viewer, s.upgrade, UpgradeProgressCommand)
+	t.Add(admin.Admin, s.upgrade, upgradeCheckCommand, upgradeUploadCommand, upgradeCommand, UpgradeStopCommand, UpgradeResumeCommand)
+	t.Add(admin.Admin, s.editProfiles, LabelCommand, PauseCommand, pauseCommandOf08, ResumeCommand)
+	t.Add(admin.Admin, commands.Typed(s.accept), AcceptCommand)
+	t.Add(admin.Admin, commands.Typed(s.acknowledge), AckCommand)
+	t.Add(admin.Admin, commands.Typed(s.collect), CollectCommand)
+	t.Add(admin.Admin, commands.Typed(s.revoke), RevokeCommand)
+	t.Add(admin.Admin, commands.Typed(s.revokeSigned), RevokeSignedCommand)
+	t.Add(admin.Admin, commands.Typed(s.forget), ForgetCommand)
+	t.Add(admin.Admin, commands.Typed(s.forgetAddress), ForgetAddressCommand)
+	return t
+}

@@ -1,0 +1,235 @@
+package edgepool
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"petiole/hub/fleet/tracker"
+	"petiole/hub/cluster/routes"
+	"petiole/internal/fleet"
+	"petiole/sync/frame"
+)
+
+var errNoListener = errors.New("this node does not listen for edges")
+
+func (m *Member) serveFleet() {
+	serveListener(m, serviceSince, func(_ context.Context, l *Listener, _ any) (time.Time, error) { return l.seniority(), nil })
+	serveListener(m, serviceConnected, func(_ context.Context, l *Listener, _ any) (connected, error) { return l.connected(), nil })
+	serveListener(m, serviceSaved, func(_ context.Context, l *Listener, links []fleet.Link) (struct{}, error) {
+		l.Hub.DropEnded(links)
+		return struct{}{}, nil
+	})
+	serveListener(m, serviceReport, func(ctx context.Context, l *Listener, _ any) (fleet.Report, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return fleet.Report{}, err
+		}
+		return tracker.Report(), nil
+	})
+	serveListener(m, serviceForget, func(ctx context.Context, l *Listener, name string) (int, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return 0, err
+		}
+		return tracker.Forget(name), nil
+	})
+	serveListener(m, serviceAcknowledge, func(ctx context.Context, l *Listener, req edges.AckRequest) (edges.AckResult, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return edges.AckResult{}, err
+		}
+		return tracker.Acknowledge(req)
+	})
+	serveListener(m, serviceAcks, func(_ context.Context, l *Listener, n fleet.AckNotice) (bool, error) {
+		return l.Hub.NotifyAcks(n), nil
+	})
+	serveListener(m, serviceMostUsed, func(ctx context.Context, l *Listener, h edges.Hardware) (fleet.Use, error) {
+		tracker, err := l.openTracker(ctx)
+		if err != nil {
+			return fleet.Use{}, err
+		}
+		return tracker.MostUsed(h), nil
+	})
+	serveListener(m, serviceDamage, func(_ context.Context, l *Listener, n fleet.DamageNotice) (bool, error) {
+		return l.Hub.NotifyDamage(n), nil
+	})
+	serveListener(m, serviceUse, func(_ context.Context, l *Listener, n fleet.UseNotice) (bool, error) {
+		return l.Hub.NotifyUse(n), nil
+	})
+	mesh.ServeJSON(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
+		return edges.Measure(m.o.Engine, list), nil
+	})
+	mesh.ServeJSON(m.o.Mesh, serviceReaders, func(_ context.Context, list []fleet.Stream) ([]edges.Reader, error) {
+		return edges.Readers(m.o.Engine, list), nil
+	})
+	mesh.ServeJSON(m.o.Mesh, serviceOutlines, func(_ context.Context, list []fleet.Stream) ([]edges.Outline, error) {
+		return edges.Outlines(m.o.Engine, list), nil
+	})
+	mesh.ServeJSON(m.o.Mesh, serviceShares, func(_ context.Context, list []edges.Sender) ([]edges.Share, error) {
+		return edges.Shares(m.o.Engine, list), nil
+	})
+	mesh.ServeJSON(m.o.Mesh, serviceBacklogs, func(_ context.Context, list []edges.Position) ([]edges.Backlog, error) {
+		return edges.Count(m.o.Engine, list), nil
+	})
+}
+
+func serveListener[Q, A any](m *Member, service string, fn func(context.Context, *Listener, Q) (A, error)) {
+	mesh.ServeJSON(m.o.Mesh, service, func(ctx context.Context, req Q) (resp A, err error) {
+		if l := m.listener.Load(); l != nil {
+			return fn(ctx, l, req)
+		}
+		return resp, errNoListener
+	})
+}
+
+func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
+	c := &collector{l: l, nodes: map[string]connected{}}
+	return edges.Options{
+		Engine:        l.m.o.Engine,
+		Buckets:       b,
+		Started:       l.since,
+		Created:       l.created,
+		Shares:        l.shares,
+		Count:         l.count,
+		Measure:       l.Measure,
+		NotifyDamage:  l.notifyDamage,
+		Links:         c.take,
+		Refused:       c.refused,
+		Orphaned:      c.orphaned,
+		Elsewhere:     l.m.o.LinkedElsewhere,
+		Hub:           l.Describe,
+		Devices:       l.m.Devices.Records,
+		Log:           l.m.o.Log,
+		NotifyUse:     l.notifyUse,
+		Books:         &edges.BookOptions{Registry: l.m.Devices, Ask: l.notifyMarks, Inspect: l.inspect},
+		RecordEvent:   l.m.o.RecordEvent,
+		NotifyAcks:    func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
+		NotifyClients: l.notifyClients,
+		Profiles:      l.m.Devices.Profiles,
+		Calendar:      l.m.Devices.Calendar,
+		RemoteShares:  l.m.remoteShares,
+		RemoteCreated: l.m.remoteCreated,
+		Saved:         func(links []fleet.Link) { callAll[struct{}](l, serviceSaved, links) },
+	}
+}
+
+// notifyDamage is [edges.Options.NotifyDamage] for the edges of all nodes.
+func (l *Listener) notifyDamage(n fleet.DamageNotice) bool { return l.notifyEdge(serviceDamage, n) }
+
+// notifyUse is [edges.Options.NotifyUse] for the edges of all nodes.
+func (l *Listener) notifyUse(n fleet.UseNotice) bool { return l.notifyEdge(serviceUse, n) }
+
+// notifyEdge passes a notice to all nodes, and reports whether one has sent it to its edge.
+func (l *Listener) notifyEdge(service string, notice any) bool {
+	for _, sent := range callAll[bool](l, service, notice) {
+		if sent {
+			return true
+		}
+	}
+	return false
+}
+
+// created is [edges.Options.Created] for the streams of all nodes.
+func (l *Listener) created(account, stream string) time.Time {
+	if s := l.m.o.Cluster.State().Stream(account, stream); s != nil {
+		return s.Created
+	}
+	return time.Time{}
+}
+
+// shares is [edges.Shares] for the cluster.
+func (l *Listener) shares(senders []edges.Sender) []edges.Share {
+	return joined(callAll[[]edges.Share](l, serviceShares, senders))
+}
+
+// count is [edges.Count] for all clusters. It asks each stream's leader.
+func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
+	byLeader := map[string][]edges.Position{}
+	for _, p := range positions {
+		if node, _ := l.m.o.Cluster.Leader(p.Account, p.Stream); node != "" {
+			byLeader[node] = append(byLeader[node], p)
+		}
+	}
+	for node, led := range byLeader {
+		ctx, cancel := context.WithTimeout(l.work.ctx, commitTimeout)
+		backlogs, _ := mesh.CallJSON[[]edges.Backlog](ctx, l.m.o.Mesh, node, serviceBacklogs, led) // after an error the tracker keeps its last counts
+		cancel()
+		list = append(list, backlogs...)
+	}
+	return append(list, l.m.remoteCount(positions)...)
+}
+
+// Report returns the health of the edges of all nodes. If the node that runs the tracker does not
+// respond, Report combines this node's replicas of the tracker's key-value buckets with the
+// responses of the reachable nodes.
+func (l *Listener) Report() fleet.Report {
+	r, err := callOwner[fleet.Report](l, serviceReport, nil)
+	if err != nil {
+		r = edges.Peek(l.trackerOptions(nil))
+	} else {
+		here := l.Describe()
+		r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
+	}
+	if l.m.o.Cluster.LacksQuorum() {
+		blameIsolation(&r)
+	}
+	return r
+}
+
+// blameIsolation marks all edges in the report as affected by this node being cut off from the
+// majority. Such a node sends its edges away, so without the mark they would alternate between
+// silent and catching up.
+func blameIsolation(r *fleet.Report) {
+	cause := frame.ErrIsolated.Error()
+	for i := range r.Edges {
+		e := &r.Edges[i]
+		if !e.Online {
+			e.Refused = cause
+		}
+		for j := range e.Exports {
+			e.Exports[j].Error = cause
+		}
+	}
+	r.Judge()
+}
+
+// MostUsed is [edges.Tracker.MostUsed] for the cluster.
+func (l *Listener) MostUsed(h edges.Hardware) fleet.Use {
+	most, _ := callOwner[fleet.Use](l, serviceMostUsed, h) // after an error the tracker's notice corrects the count later
+	return most
+}
+
+// Forget is [edges.Tracker.Forget] for the cluster.
+func (l *Listener) Forget(name string) (int, error) {
+	n, err := callOwner[int](l, serviceForget, name)
+	if err != nil {
+		return 0, fmt.Errorf("the cluster's list of edges is not available (%w): see `hub status`", err)
+	}
+	return n, nil
+}
+
+// Acknowledge is [edges.Tracker.Acknowledge] for the cluster.
+func (l *Listener) Acknowledge(req edges.AckRequest) (edges.AckResult, error) {
+	result, err := callOwner[edges.AckResult](l, serviceAcknowledge, req)
+	if err != nil {
+		err = fmt.Errorf("the cluster has not confirmed the acknowledgement (%w): try again when `hub status` shows all nodes", err)
+	}
+	return result, err
+}
+
+// Measure is [edges.Measure] for all clusters. During a leader change a stream may be listed twice.
+func (l *Listener) Measure(streams []fleet.Stream) []fleet.Stream {
+	return askLeaders[fleet.Stream](l, serviceStreams, streams)
+}
+
+// Readers is [edges.Readers] for all clusters.
+func (l *Listener) Readers(streams []fleet.Stream) []edges.Reader {
+	return askLeaders[edges.Reader](l, serviceReaders, streams)
+}
+
+// Outlines is [edges.Outlines] for all clusters.
+func (l *Listener) Outlines(streams []fleet.Stream) []edges.Outline {
+	return askLeaders[edges.Outline](l, serviceOutlines, streams)
+}

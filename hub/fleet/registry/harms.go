@@ -1,0 +1,83 @@
+package devices
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet/plan"
+	"petiole/internal/base/health"
+)
+
+// Harm is an effect of a change that its author probably did not mean. It is stored together with the change.
+type Harm struct {
+	Code    health.Code `json:"code"`
+	Edge    string      `json:"edge,omitempty"` // empty if the hub has ended the last sink of Export.To
+	Account string      `json:"account,omitempty"`
+	Export  plan.Export `json:"export"` // without its settings, but for the prefix of [health.ExportFiltered]
+	Time    time.Time   `json:"time,omitzero"`
+
+	// These describe [health.ExportUnread]. [health.ExportFiltered] has only a Reader.
+	From   string `json:"from,omitempty"`        // the stream that has readers
+	Others bool   `json:"from_others,omitempty"` // other edges fill it, and this one did not
+	Reader string `json:"reader,omitempty"`      // one of its readers, such as "the table sales"
+	Had    uint64 `json:"had_msgs,omitempty"`    // the messages of Export.To before the change
+
+	// These describe [health.SubjectsShared], which has no Export.
+	Shared string `json:"shared,omitempty"`      // such as "prefix shops.7"
+	With   string `json:"shared_with,omitempty"` // one of the other edges
+
+	Offline bool `json:"offline,omitempty"` // the edge had no link at the change
+}
+
+// Same reports whether both harms have one cause.
+func (h *Harm) Same(other Harm) bool {
+	return h.Code == other.Code && h.Edge == other.Edge && h.Account == other.Account && h.Shared == other.Shared && h.Export.String() == other.Export.String()
+}
+
+// maxHarms is how many harms are kept for one edge. The oldest give way.
+const maxHarms = 32
+
+// Harms returns the stored harms, sorted by edge. Some may have been mended.
+func (r *Registry) Harms() []Harm { return r.state.Load().fleet.allHarms() }
+
+func (f *fleetState) allHarms() (all []Harm) {
+	for _, name := range slices.Sorted(maps.Keys(f.harms)) {
+		all = append(all, f.harms[name]...)
+	}
+	return all
+}
+
+// setHarms returns the changes that make all the stored harms. Of two with one cause it keeps the first.
+func (f *fleetState) setHarms(all []Harm) (changes []Entry) {
+	next := map[string][]Harm{}
+	for _, h := range all {
+		if !slices.ContainsFunc(next[h.Edge], h.Same) {
+			next[h.Edge] = append(next[h.Edge], h)
+		}
+	}
+	for name := range f.harms {
+		if next[name] == nil {
+			changes = append(changes, Entry{Key: harmsKey + name})
+		}
+	}
+	for name, list := range next {
+		if !reflect.DeepEqual(list, f.harms[name]) {
+			changes = append(changes, entry(harmsKey+name, list[max(len(list)-maxHarms, 0):]))
+		}
+	}
+	return changes
+}
+
+// EditHarms replaces the stored harms by the result of edit, which may modify its argument.
+func (r *Registry) EditHarms(edit func([]Harm) []Harm) error {
+	return r.change(func(s *state, _ time.Time) ([]Entry, error) { return s.fleet.setHarms(edit(s.fleet.allHarms())), nil })
+}
+
+// Among reports whether one of the events stands for the harm, or for a later one of its kind.
+func (h *Harm) Among(events health.List) bool {
+	return slices.ContainsFunc(events, func(c health.Condition) bool {
+		return c.Code == h.Code && !h.Time.Truncate(time.Millisecond).After(c.Last)
+	})
+}

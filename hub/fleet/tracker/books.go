@@ -1,0 +1,312 @@
+package edges
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/fleet/registry"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/completeness"
+	"petiole/internal/fleet/plan"
+	"petiole/sync/frame"
+)
+
+// The files books*.go drive package book. Each scan shows the books the registry, the links and the streams, in
+// this order. It then asks for marks, and saves what has changed.
+
+// BookOptions configure a tracker's books.
+type BookOptions struct {
+	Registry Registry
+	// Ask sends a notice, and returns the links that it has reached.
+	Ask func(fleet.MarkNotice) []fleet.Link
+	// Inspect is [Inspect] for the streams of all clusters. If it is nil, the tracker asks its engine.
+	Inspect func([]Inquiry) []History
+	// Buckets has [BooksStream]. If it is nil, the tracker uses its engine.
+	Buckets Buckets
+	// Ready returns why the books cannot be kept yet. It may be nil.
+	Ready func() error
+}
+
+// Registry has the invited edges. [devices.Registry] documents the methods.
+type Registry interface {
+	Records() []*devices.Device
+	Harms() []devices.Harm
+	Strays() (running []devices.Stray, forgotten []string)
+	Departures() map[string]time.Time
+	Dismiss(name, key string) error
+}
+
+// maxBooks bounds the books that reports can begin. Those of plans are bounded by the registry.
+const maxBooks = 10 * maxEdges
+
+// shop is an edge's name within its account.
+type shop struct{ account, name string }
+
+func shopOf(n book.Name) shop { return shop{n.Account, n.Edge} }
+
+// books holds the books of a tracker's edges. It is safe for concurrent use.
+type books struct {
+	t    *Tracker
+	o    *BookOptions
+	open atomic.Bool
+
+	mu      sync.Mutex // guards what follows; taken before Tracker.mu, and never held while a bucket is written
+	opened  time.Time
+	byShop  map[shop][]*book.Book
+	roster  roster
+	links   map[id]*question
+	streams map[streamID]*watched
+	store   bookStore
+	shared  map[lineID][]*book.Book // the books of each computer that has several for one stream
+}
+
+// lineID names the lines of one computer for streams of one name.
+type lineID struct{ device, stream string }
+
+func newBooks(t *Tracker, now time.Time) *books {
+	bs := &books{t: t, o: t.o.Books, byShop: map[shop][]*book.Book{}, streams: map[streamID]*watched{}}
+	bs.tryOpen(now)
+	return bs
+}
+
+// kept reports whether the books are open. They then stay so.
+func (bs *books) kept() bool { return bs.open.Load() }
+
+// tryOpen reads the books, once all nodes can keep them. It reports whether they are open.
+func (bs *books) tryOpen(now time.Time) bool {
+	if bs.kept() || bs.o == nil || bs.o.Ready != nil && bs.o.Ready() != nil {
+		return bs.kept()
+	}
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.opened, bs.roster = now, readRoster(bs.o.Registry)
+	bs.load(now)
+	bs.followMoves(now)
+	bs.adopt(book.Stamp(now))
+	bs.open.Store(true)
+	return true
+}
+
+// adopt begins the books of exports that the hub knew before it kept any. Their past is unknown.
+func (bs *books) adopt(now time.Time) {
+	begin := func(s shop, stream string) *book.Book {
+		b := bs.find(s, stream)
+		if b == nil {
+			b = bs.add(s, stream)
+			b.Began = now
+		}
+		return b
+	}
+	bs.t.mu.Lock()
+	defer bs.t.mu.Unlock()
+	for at, e := range bs.t.edges {
+		s, d := bs.roster.shopOf(&e.edge)
+		for _, x := range e.edge.Exports {
+			ended := e.gone || x.Retired || d != nil && !admits(d, at, now)
+			known := e.hasFilled(x.Target()) || wasOffered(&x) || plans(d, x.Target())
+			if ended || !known {
+				continue
+			}
+			if b := begin(s, x.Target()); b.Began.Equal(now) {
+				x.Ledger = new(own(&x))
+				b.Adopt(&e.edge, &x)
+			}
+		}
+	}
+	for s, d := range bs.roster.byShop {
+		for _, x := range plan.WithUnreduced(d.Exports) {
+			if len(d.Former) > 0 && d.Revoked.IsZero() {
+				begin(s, x.To)
+			}
+		}
+	}
+}
+
+// wasOffered reports whether the hub has taken an offer of the export. For an edge without ledgers it can only guess.
+func wasOffered(x *fleet.Export) bool { return x.Accepted || x.Ledger == nil && x.Error == "" }
+
+func (bs *books) find(s shop, stream string) *book.Book {
+	list := bs.byShop[s]
+	if i := slices.IndexFunc(list, func(b *book.Book) bool { return b.Stream == stream }); i >= 0 {
+		return list[i]
+	}
+	return nil
+}
+
+// add returns the book of a stream, and begins one if necessary.
+func (bs *books) add(s shop, stream string) *book.Book {
+	b := bs.find(s, stream)
+	if b == nil {
+		b = &book.Book{Name: book.Name{Account: s.account, Stream: stream, Edge: s.name}}
+		bs.byShop[s] = append(bs.byShop[s], b)
+		bs.store.written[b] = time.Time{}
+	}
+	return b
+}
+
+// all yields every book.
+func (bs *books) all(yield func(*book.Book) bool) {
+	for _, list := range bs.byShop {
+		for _, b := range list {
+			if !yield(b) {
+				return
+			}
+		}
+	}
+}
+
+// observe shows the books the links, while they still have the edges' own ledgers.
+func (bs *books) observe(now time.Time, links []fleet.Edge) {
+	if !bs.tryOpen(now) {
+		return
+	}
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.followPlans(now, links)
+	bs.followLinks(links)
+	for _, online := range [...]bool{false, true} { // a link that has ended precedes the present one
+		for i := range links {
+			if e := &links[i]; e.Online == online {
+				bs.observeLink(now, e)
+			}
+		}
+	}
+}
+
+func (bs *books) observeLink(now time.Time, e *fleet.Edge) {
+	s, d := bs.roster.shopOf(e)
+	bs.admit(s, d, e)
+	var asked time.Time
+	if q := bs.links[idOf(e)]; q != nil {
+		asked = q.asked
+	}
+	table := bs.t.timetable(s.name)
+	for _, b := range bs.byShop[s] {
+		if l := b.Line(e.ID); l != nil {
+			b.Observe(now, l, e, asked)
+			b.NoteArrivals(now, l, e, table.Calendar)
+		}
+	}
+}
+
+// admit gives a computer a line in the book of each of its exports. d is nil if it has no invitation.
+func (bs *books) admit(s shop, d *devices.Device, e *fleet.Edge) {
+	var joined time.Time
+	if d != nil {
+		joined = d.Joined
+	}
+	for i := range e.Exports {
+		x := &e.Exports[i]
+		room := len(bs.store.written) < maxBooks && len(bs.byShop[s]) < frame.MaxOffers
+		known := bs.find(s, x.Target()) != nil
+		invited := known && d != nil
+		offered := wasOffered(x) && (known || room)
+		if !x.Retired && (invited || offered) {
+			bs.add(s, x.Target()).Admit(e.ID, joined)
+		}
+	}
+}
+
+// admitUnscanned begins the books of edges whose offer only a report has seen, because their link ended before the next
+// scan. Their records would otherwise seem to precede the books. An invited edge has its books from its plan.
+func (bs *books) admitUnscanned(listed []fleet.Edge) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	for i := range listed {
+		e := &listed[i]
+		if len(bs.byShop[shop{idOf(e).account, e.Name}]) > 0 {
+			continue
+		}
+		if s, d := bs.roster.shopOf(e); d == nil && e.Revoked.IsZero() {
+			bs.admit(s, nil, e)
+		}
+	}
+}
+
+// dropMarks removes what only the books need. It would make each record of an edge differ from the last.
+func dropMarks(links []fleet.Edge) {
+	for i := range links {
+		links[i].Marking = fleet.Marking{}
+		for j := range links[i].Exports {
+			x := &links[i].Exports[j]
+			x.Mark, x.Audit, x.Arrivals = fleet.Mark{}, nil, fleet.Arrivals{}
+		}
+		for j := range links[i].Former {
+			links[i].Former[j].Audit = nil
+		}
+	}
+}
+
+// update turns the observed answers into marks, and asks for the next. listed has the tracker's edges.
+func (bs *books) update(now time.Time, listed []fleet.Edge) {
+	if bs.kept() {
+		bs.admitUnscanned(listed)
+		bs.judge(now, listed)
+		bs.checkStreams(now)
+		bs.dismiss(now)
+		bs.mu.Lock()
+		bs.rest(now.Truncate(markEvery))
+		bs.mu.Unlock()
+		bs.ask(now, bs.markDue)
+	}
+}
+
+// describe adds to a report what the books say about its edges.
+func (bs *books) describe(edges []fleet.Edge) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	for i := range edges {
+		e := &edges[i]
+		s := shop{idOf(e).account, e.Name}
+		for _, b := range bs.byShop[s] {
+			summary := b.Summary()
+			summary.SharedWith, summary.MaySignOff = bs.sharedWith(b), b.MaySignOff(e.ID)
+			if summary.Alarm != nil && b.RepeatsAlarm(bs.byShop[s]) {
+				summary.Alarm = nil
+			}
+			e.Books = append(e.Books, summary)
+			d := bs.roster.byShop[s]
+			successor := d != nil && d.Key == e.ID && len(d.Former) > 0
+			if successor && b.Exact(d.Former) {
+				dispelDoubt(e, b.Stream)
+			}
+		}
+		if bs.settledBelow(s, e) {
+			e.LostBelow.Heard = time.Time{}
+		}
+	}
+}
+
+// settledBelow reports whether the latest loss of a site's edges has had a gap, and no gap is open any more.
+func (bs *books) settledBelow(s shop, e *fleet.Edge) bool {
+	heard := e.LostBelow.Heard
+	open := func(c fleet.Completeness) bool { return c.OpenGaps > 0 }
+	settled := func(b *book.Book) bool { return !b.SettledBelow().Before(heard) }
+	return !heard.IsZero() && !slices.ContainsFunc(e.Books, open) && slices.ContainsFunc(bs.byShop[s], settled)
+}
+
+// sharedWith returns [fleet.Completeness.SharedWith].
+func (bs *books) sharedWith(b *book.Book) (name string) {
+	for _, l := range b.Lines {
+		for _, other := range bs.shared[lineID{l.Device, b.Stream}] {
+			if other.Edge != b.Edge {
+				name = max(name, other.Edge)
+			}
+		}
+	}
+	return name
+}
+
+// dispelDoubt makes the ledgers of a stream exact, after each replaced computer has accounted for its messages.
+func dispelDoubt(e *fleet.Edge, stream string) {
+	e.Exports = slices.Clone(e.Exports) // the tracker's entry shares the slice
+	for i := range e.Exports {
+		if x := &e.Exports[i]; x.Target() == stream && x.Ledger != nil {
+			l := x.Counts()
+			l.Lost[fleet.EdgeReplaced].Unknown = false
+			x.SetLedger(l)
+		}
+	}
+}

@@ -1,6 +1,0 @@
-package ingest
-
-import protocol "petiole/internal/protocol/wire"
-
-// reserved matches the headers and user properties that only the hub may set in exported messages.
-var reserved = protocol.ReservePrefix("Petiole-")

@@ -1,0 +1,45 @@
+package reconcile
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/internal/fleet/completeness"
+)
+
+func TestWaitForFreshMarks(t *testing.T) {
+	for _, c := range []struct {
+		edges, perSecond, readings int
+		took                       time.Duration
+	}{
+		{edges: 2, perSecond: 2, readings: 3, took: time.Second},
+		{edges: 2, readings: 13, took: freshWait},
+		{edges: 2000, perSecond: 200, readings: 6, took: 10 * time.Second},
+		{edges: 2000, perSecond: 1, readings: 11, took: maxFreshWait},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began, readings := time.Now(), 0
+			s := Service{Books: func(_ context.Context, q book.Query) book.Answer {
+				if readings++; !q.Fresh.Equal(began) {
+					t.Fatalf("the edges are asked for %v", q.Fresh)
+				}
+				list := make([]book.Statement, c.edges)
+				for i := range list {
+					rest := book.Period{State: book.Waiting}
+					if i < c.perSecond*int(time.Since(began).Seconds()) {
+						rest.Since = began
+					}
+					list[i] = book.Statement{Name: book.Name{Edge: fmt.Sprint(i)}, Pending: []book.Finding{{Period: rest}}, Delay: book.Delay{Brief: true}}
+				}
+				return book.Answer{Statements: map[string][]book.Statement{"": list}}
+			}}
+			_, err := s.report(t.Context(), book.Request{Interval: book.Interval{Until: began.Add(time.Hour)}, Fresh: true})
+			if took := time.Since(began); err != nil || took != c.took || readings != c.readings {
+				t.Errorf("%+v: %d readings in %v (%v)", c, readings, took, err)
+			}
+		})
+	}
+}

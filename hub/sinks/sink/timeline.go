@@ -1,0 +1,309 @@
+package sink
+
+import (
+	"slices"
+	"sort"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/completeness"
+)
+
+// This file decides how the stored periods of one edge change. It does no I/O.
+
+// timeline has the periods of one edge, in order. Time without a period waits. Methods return a new one.
+//
+// A waiting period with a cause and a signature is a closed gap that still needs a mark, or its rows.
+type timeline []book.Period
+
+func (l timeline) at(t time.Time) book.Period {
+	i := sort.Search(len(l), func(i int) bool { return l[i].Since.After(t) })
+	if i > 0 && l[i-1].Contains(t) {
+		return l[i-1]
+	}
+	return book.Period{State: book.Waiting}
+}
+
+// search returns the index of the first period that ends after t.
+func (l timeline) search(t time.Time) int {
+	endsLater := func(i int) bool { return l[i].Until.IsZero() || l[i].Until.After(t) }
+	return sort.Search(len(l), endsLater)
+}
+
+// within returns the periods that overlap an interval.
+func (l timeline) within(v book.Interval) timeline {
+	rest := l[l.search(v.Since):]
+	n := sort.Search(len(rest), func(i int) bool { return !rest[i].Overlaps(v) })
+	return rest[:n:n]
+}
+
+// coversAllTime reports whether each time has exactly one period.
+func (l timeline) coversAllTime() bool {
+	var end time.Time
+	for i, p := range l {
+		if !p.Since.Equal(end) || i < len(l)-1 && !p.Since.Before(p.Until) {
+			return false
+		}
+		end = p.Until
+	}
+	return len(l) > 0 && end.IsZero()
+}
+
+func (l timeline) last() book.Period {
+	if len(l) == 0 {
+		return book.Period{State: book.Waiting}
+	}
+	return l[len(l)-1]
+}
+
+// proven returns the end of the last period that marks have completed.
+func (l timeline) proven() time.Time {
+	for _, p := range slices.Backward(l) {
+		if arrived(p) && p.Cause == "" {
+			return p.Until
+		}
+	}
+	return time.Time{}
+}
+
+func arrived(p book.Period) bool { return p.State == book.Complete || p.State == book.Assumed }
+
+func signedGap(p book.Period) bool { return p.Cause != "" && !p.At.IsZero() }
+
+// lostBeforeSink reports whether p is an open gap that has come from the books.
+func lostBeforeSink(p book.Period) bool {
+	return p.State == book.Gap && !p.Cause.OfSink() && p.Cause != book.Unrecorded
+}
+
+// rewrite cuts all time at the ends of l's periods and of others, and lets decide give each piece its state.
+// Two gaps with equal counts stay apart, because counts are compared by identity.
+func (l timeline) rewrite(decide func(t time.Time, old book.Period) book.Period, others ...book.Period) (next timeline) {
+	cuts := []time.Time{{}}
+	for _, p := range slices.Concat(l, others) {
+		cuts = append(cuts, p.Since, p.Until)
+	}
+	slices.SortFunc(cuts, time.Time.Compare)
+	for _, t := range slices.CompactFunc(cuts, time.Time.Equal) {
+		p, since := storable(decide(t, l.at(t))), book.Stamp(t)
+		if n := len(next); n > 0 && next[n-1].Since.Equal(since) { // a destination cannot store so short a piece
+			next = next[:n-1]
+		}
+		if n := len(next); n > 0 {
+			p.Interval = next[n-1].Interval
+			if p == next[n-1] {
+				continue
+			}
+			next[n-1].Until = since
+		}
+		p.Interval = book.Interval{Since: since}
+		next = append(next, p)
+	}
+	next[len(next)-1].Until = time.Time{}
+	return next
+}
+
+func cutAt(t time.Time) book.Period { return book.Period{Interval: book.Interval{Since: t}} }
+
+// takeBack makes the final time after since wait.
+func (l timeline) takeBack(since time.Time) timeline {
+	return l.rewrite(func(t time.Time, p book.Period) book.Period {
+		switch {
+		case t.Before(since), p.State == book.Gap, p.State == book.Unknown:
+		case signedGap(p):
+			p.State = book.Waiting
+		default:
+			p = book.Period{State: book.Waiting}
+		}
+		return p
+	}, cutAt(since))
+}
+
+// expire ends an endless final period at the time when the books last confirmed it.
+func (l timeline) expire(confirmed time.Time) timeline {
+	if p := l.last(); p.State.Final() || len(l) == 0 {
+		return l.takeBack(fleet.Later(p.Since, confirmed))
+	}
+	return l
+}
+
+// withoutLosses drops the sink's own gaps, and the signatures for unknown time. The books keep those that still hold.
+// A signed deletion stays, so that no later refill undoes it.
+func (l timeline) withoutLosses() timeline {
+	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
+		if p.Cause.OfSink() && !signedDeletion(p) || p.Cause == book.Unproven {
+			return book.Period{State: book.Waiting}
+		}
+		return p
+	})
+}
+
+// lose opens a gap in the time that a loss of the sink may concern.
+func (l timeline) lose(x loss) timeline {
+	if x.Time.IsZero() {
+		return l
+	}
+	proven := l.proven()
+	recentGap := func(p book.Period) bool { return p.State == book.Gap && !p.Since.Before(proven) }
+	gap := book.Period{State: book.Gap, Cause: book.SinkGap, Missing: &x.Count}
+	for _, p := range l {
+		if !signedDeletion(p) && (recentGap(p) || p.State == book.Waiting && signedGap(p)) {
+			x.Count += orZero(p.Missing)
+			if p.Missing == nil {
+				gap.Missing = nil
+			}
+		}
+	}
+	if x.Rows {
+		gap.Cause, gap.Missing = book.SinkMissing, nil
+	}
+	return l.rewrite(func(t time.Time, p book.Period) book.Period {
+		signedOtherLoss := signedGap(p) && p.Cause != book.SinkMissing
+		if signedDeletion(p) || x.Rows && (lostBeforeSink(p) || signedOtherLoss) { // a gap over all time must not hide it
+			return p
+		}
+		closedByHours := p.State == book.Closed && p.Cause == ""
+		recentOtherGap := recentGap(p) && p.Cause != book.SinkMissing
+		unproven := p.State == book.Waiting || closedByHours || recentOtherGap
+		if t.Before(x.Time) && (x.Rows || unproven) {
+			return gap
+		}
+		return p
+	}, cutAt(x.Time))
+}
+
+// orphan turns waiting time into a gap, even if it was accepted, because the books no longer expect its marks.
+func (l timeline) orphan() timeline {
+	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
+		if (p.State == book.Waiting || p.State == book.Closed) && !signedGap(p) {
+			return book.Period{State: book.Gap, Cause: book.Unrecorded}
+		}
+		return p
+	})
+}
+
+// evidence is what the books say about one edge.
+type evidence struct {
+	time     time.Time
+	found    time.Time      // see [coverage]
+	periods  timeline       // nil if the books prove nothing
+	gaps     []book.Finding // open, closed or filled
+	closures []book.Closure
+	whole    bool // the books have each computer that the sink has waited for
+}
+
+// follow joins the stored periods with the books. lost is the time of the sink's latest loss.
+func (l timeline) follow(e *evidence, lost time.Time) timeline {
+	blank := book.Statement{Findings: []book.Finding{{Period: book.Period{State: book.Complete}}}, Closures: e.closures}
+	own := timeline(book.Periods([]book.Statement{blank}, l.ownGaps(e, lost)...))
+	return l.rewrite(func(t time.Time, old book.Period) book.Period {
+		said, gap := e.periods.at(t), own.at(t)
+		next := said
+		switch {
+		case gap.State != book.Complete && e.periods == nil:
+			next = gap
+		case gap.State != book.Complete:
+			next = e.overlay(gap, said)
+		case !lost.After(old.Since), old.Cause == book.Unrecorded:
+		case said.State == book.Gap && old.State == book.Gap && old.Missing == nil:
+			next.Missing = nil // see overlay
+		// In the other cases, the messages that have filled a gap may be among those that the sink has missed.
+		case old.State == book.Gap && (arrived(said) || said.State == book.Waiting) && t.Before(lost):
+			next = book.Period{State: book.Gap, Cause: book.SinkGap, Missing: old.Missing}
+		case old.State == book.Closed && signedGap(old) && arrived(said):
+			next = old
+		}
+		if !said.Reopens && stays(old, next) {
+			return old
+		}
+		return next
+	}, slices.Concat(e.periods, own, timeline{cutAt(lost)})...)
+}
+
+// overlay returns the state of a gap that only the destination knows.
+//
+// A gap of the books shows through a wider one of the sink, and [timeline.follow] reopens the latter when the former
+// is filled. Any other gap keeps its cause, or it would be forgotten.
+func (e *evidence) overlay(gap, said book.Period) book.Period {
+	beside := func(p book.Period) bool { return p.State != book.Gap && p.Overlaps(gap.Interval) }
+	switch {
+	case said.State == book.Gap && gap.Cause.OfSink() && !signedDeletion(gap) && slices.ContainsFunc(e.periods, beside):
+		if gap.Cause == book.SinkGap { // the messages that the sink has missed may be of this time too
+			said.Missing = nil
+		}
+		return said
+	case said.State == book.Gap && countedRows(gap): // without its count, a signature would not stop a refill
+		gap.State = book.Gap
+	case said.State == book.Gap:
+		return book.Period{State: book.Gap, Cause: gap.Cause}
+	case signedGap(said) && !countedRows(gap):
+		gap.Missing = nil
+	case said.State == book.Waiting && gap.State == book.Closed:
+		gap.State = book.Waiting
+	}
+	return gap
+}
+
+// stays reports whether a stored period outranks a new one. The destination has its rows, whatever the hub loses.
+func stays(old, next book.Period) bool {
+	switch {
+	case !old.State.Final(), old.State == book.Closed && old.Cause == "" && next.State == book.Gap:
+		return false
+	case old.State == next.State && signedGap(old) && !next.At.Equal(old.At): // a restored hub asks for a second signature
+		return true
+	case old.State == next.State:
+		return next.Cause == "" && old.Cause != "" && old.Cause != book.Ended
+	}
+	return next.State.Worse(old.State)
+}
+
+// ownGaps returns the open and closed gaps that the books lack: the sink's, and those that a restore has taken.
+func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
+	for _, p := range l {
+		isGap := p.State == book.Gap || signedGap(p)
+		nowRecorded := p.Cause == book.Unrecorded && e.whole
+		if !isGap || nowRecorded {
+			continue
+		}
+		f := book.Finding{Period: p, Found: fleet.Later(p.Since, p.Until)}
+		if countedRows(p) && !e.found.IsZero() {
+			f.Found = e.found
+		} else if p.Cause.OfSink() {
+			f.Found = fleet.Later(f.Found, lost)
+		}
+		if p.State != book.Gap {
+			f.State = book.Closed
+		}
+		for _, f.Interval = range e.unexplained(p) {
+			if f.Until.IsZero() && e.periods != nil { // from now on the books answer
+				f.Until = fleet.Later(e.time, f.Since.Add(time.Microsecond))
+			}
+			gaps = append(gaps, f)
+		}
+	}
+	return gaps
+}
+
+// unexplained returns the parts of a stored gap that the books do not have. It may join gaps of several causes.
+func (e *evidence) unexplained(p book.Period) (parts []book.Interval) {
+	explains := func(g book.Finding) bool { return g.Cause.Family() == p.Cause.Family() && g.Overlaps(p.Interval) }
+	if !slices.ContainsFunc(e.gaps, explains) {
+		return []book.Interval{p.Interval}
+	}
+	rest := p.Interval
+	for _, g := range e.gaps { // by their start
+		if !g.Overlaps(rest) {
+			continue
+		}
+		if g.Since.After(rest.Since) {
+			parts = append(parts, book.Interval{Since: rest.Since, Until: g.Since})
+		}
+		if g.Until.IsZero() || !rest.Contains(g.Until) {
+			return parts
+		}
+		rest.Since = g.Until
+	}
+	if rest.Until.IsZero() { // the export has returned
+		return parts
+	}
+	return append(parts, rest)
+}

@@ -1,0 +1,81 @@
+package app
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/fleet/unstored"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/mqtt"
+	"petiole/internal/base/subject"
+)
+
+// An acknowledged MQTT message without a stream is local traffic, unless it was probably meant for a stream.
+
+const (
+	// slipsLast is how long a judgement of a subject holds. Then streams or plans may have changed.
+	slipsLast = 5 * time.Second
+	maxSlips  = 1 << 14 // limits the judgements that are kept
+)
+
+// slips caches the judgements. The zero value is empty.
+type slips struct {
+	mu        sync.Mutex
+	began     time.Time
+	intakes   map[string][]subject.Set // by account
+	bySubject map[unstored.Key]slip
+}
+
+// slip says which stream a subject resembles.
+type slip struct{ stream, order bool }
+
+// noteUnstored is [mqtt.Options.Unstored].
+func (n *Node) noteUnstored(e unstored.Entry, saved func()) (wait bool) {
+	if e.Cause == unstored.NoStream && e.Acknowledged {
+		if s := n.slipOf(e.Key); s.stream || s.order && e.Unheard {
+			e.Cause = unstored.Mistyped
+			n.journal.loseMQTT(mqtt.Drop(e.Cause))
+		}
+	}
+	return n.unstored.add(e, saved)
+}
+
+func (n *Node) slipOf(k unstored.Key) slip {
+	c := &n.slips
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.began) >= slipsLast || len(c.bySubject) >= maxSlips {
+		c.began, c.intakes, c.bySubject = time.Now(), map[string][]subject.Set{}, map[unstored.Key]slip{}
+	}
+	if s, judged := c.bySubject[k]; judged {
+		return s
+	}
+	if c.intakes[k.Account] == nil {
+		c.intakes[k.Account] = n.intakes(k.Account)
+	}
+	s := slip{
+		stream: slices.ContainsFunc(c.intakes[k.Account], func(in subject.Set) bool { return unstored.NearlyIn(in, k.Subject) }),
+		order:  n.hooks.ResemblesOrder != nil && n.hooks.ResemblesOrder(k.Account, k.Subject),
+	}
+	c.bySubject[k] = s
+	return s
+}
+
+// intakes returns the subjects of each of an account's streams, on all nodes of a cluster. It is never nil.
+func (n *Node) intakes(account string) []subject.Set {
+	var configs []*api.StreamConfig
+	for _, s := range n.Engine.StreamsOf(account) {
+		configs = append(configs, s.SharedConfig())
+	}
+	if n.cluster != nil {
+		configs = append(configs, n.cluster.Configs(account)...)
+	}
+	sets := []subject.Set{}
+	for _, cfg := range configs {
+		if !cfg.IsMQTT() {
+			sets = append(sets, cfg.Intake())
+		}
+	}
+	return sets
+}

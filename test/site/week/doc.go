@@ -1,6 +1,0 @@
-// Package week runs a shop's edge and its hub for a week of simulated time. They are the shipped
-// programs, on [petiole/test/site].
-//
-//	go test ./test/site/week            # short days and a small disk
-//	go test -v ./test/site/week -full   # whole days
-package week
