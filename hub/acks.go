@@ -4,20 +4,20 @@ import (
 	"context"
 
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/base/health"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
-// sharedAcks is [app.Hooks.SharedAcks].
-func sharedAcks(n *app.Node) app.AckStore {
+// sharedAcks is [node.Hooks.SharedAcks].
+func sharedAcks(n *node.Node) node.AckStore {
 	if registry := registryOf(n); registry != nil {
 		return ackStore{registry}
 	}
 	return nil
 }
 
-type ackStore struct{ *devices.Registry }
+type ackStore struct{ *registry.Registry }
 
 func (s ackStore) Acknowledge(ctx context.Context, events health.List) error {
 	return s.Registry.Acknowledge(events, admin.CallerOf(withUserName(ctx)))

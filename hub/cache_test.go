@@ -12,16 +12,16 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
-	"petiole/node/access/operator/optest"
-	"petiole/internal/nats/access/resolver"
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/internal/nats/access/resolver"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
+	"petiole/node/access/operator/optest"
 	"petiole/node/uplink"
 )
 
 // begin starts a program with the configuration.
-func begin(t *testing.T, p app.Program, conf string) (n *app.Node, stop func()) {
+func begin(t *testing.T, p node.Program, conf string) (n *node.Node, stop func()) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "program.conf")
 	if err := os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\n"+conf), 0o600); err != nil {
@@ -31,7 +31,7 @@ func begin(t *testing.T, p app.Program, conf string) (n *app.Node, stop func()) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err = app.Start(p, cfg, slog.New(slog.DiscardHandler)); err != nil {
+	if n, err = node.Start(p, cfg, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	stopped := false
@@ -64,7 +64,7 @@ func TestAccountsReachEdges(t *testing.T) {
 	edgeConf := conf("edge", "cache") + fmt.Sprintf("hub { urls: [ \"quic://%s\" ], user: till, password: secret, tls { pinned: %q } }\n", at.Addr, at.Fingerprint)
 	edge, stopEdge := begin(t, uplink.Edge(), edgeConf)
 
-	login := func(n *app.Node, u *optest.User) (*nats.Conn, error) {
+	login := func(n *node.Node, u *optest.User) (*nats.Conn, error) {
 		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(u.Creds()), nats.NoReconnect(), nats.Timeout(testwait.Patience))
 		if err == nil {
 			t.Cleanup(nc.Close)

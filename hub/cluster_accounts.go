@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"petiole/hub/cluster/routes"
-	"petiole/node"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/node"
 )
 
 // shareAccounts synchronizes the account resolver with the resolvers of other nodes and clusters
@@ -16,7 +16,7 @@ func (m *clusterMember) shareAccounts() (stop func()) {
 		m.app.ServeAccounts(g.Serve)
 	}
 	connected := lifecycle.NewSignal()
-	m.node.Mesh.Watch(func(_ mesh.Peer, up bool) {
+	m.node.Mesh.Watch(func(_ routes.Peer, up bool) {
 		if up {
 			connected.Wake()
 		}
@@ -33,8 +33,8 @@ func (m *clusterMember) shareAccounts() (stop func()) {
 	}
 }
 
-func (m *clusterMember) accountPeers() map[string]app.Peer {
-	peers := map[string]app.Peer{}
+func (m *clusterMember) accountPeers() map[string]node.Peer {
+	peers := map[string]node.Peer{}
 	for _, p := range m.node.Mesh.Peers() {
 		peers["node "+p.Name] = func(ctx context.Context, service string, req []byte) ([]byte, error) {
 			return m.node.Mesh.Call(ctx, p.Name, service, req)

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"petiole/hub/fleet/commands"
+	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node"
-	"petiole/internal/jetstream/api"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/retry"
 )
 
 // The admin commands of a cluster node, with their request and response.
@@ -32,7 +32,7 @@ const (
 	pollInterval = 200 * time.Millisecond
 )
 
-// Command implements [app.Cluster].
+// Command implements [node.Cluster].
 func (m *clusterMember) Command(name string) admin.Command {
 	switch name {
 	case VerifyCommand:
@@ -73,7 +73,7 @@ func forOperator(err error) error {
 	case errors.Is(err, api.ErrClusterNotAvail), errors.Is(err, context.DeadlineExceeded):
 		return errors.New("no leader has answered in time: `hub status` says what to do")
 	case errors.Is(err, api.ErrClusterServerNotMember):
-		return app.Exit(app.ExitUsage, errors.New("the cluster has no such node: `hub status` lists them"))
+		return node.Exit(node.ExitUsage, errors.New("the cluster has no such node: `hub status` lists them"))
 	case errors.As(err, &refusal):
 		return errors.New(refusal.Description)
 	}
@@ -102,7 +102,7 @@ func (s *StreamFilter) of(r *admin.Replication) (groups []admin.Group, _ error) 
 		}
 	}
 	if len(groups) == 0 {
-		return nil, app.Exit(app.ExitUsage, errors.New("the cluster has no such stream: `hub status` lists them"))
+		return nil, node.Exit(node.ExitUsage, errors.New("the cluster has no such stream: `hub status` lists them"))
 	}
 	return groups, nil
 }

@@ -38,7 +38,7 @@ func TestJudgeReplicas(t *testing.T) {
 		}
 		tc.change(g, digests)
 		v, problem := judge(g, digests)
-		if exit := app.ExitCode(WorstVerdict([]Comparison{{Verdict: v}, {Verdict: Equal}})); exit != tc.exit || !strings.Contains(problem, tc.problem) {
+		if exit := node.ExitCode(WorstVerdict([]Comparison{{Verdict: v}, {Verdict: Equal}})); exit != tc.exit || !strings.Contains(problem, tc.problem) {
 			t.Errorf("exit code %d, %q; want %d, %q", exit, problem, tc.exit, tc.problem)
 		}
 	}

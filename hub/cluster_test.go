@@ -23,11 +23,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/node/access/operator/optest"
-	"petiole/node"
 	"petiole/internal/config"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
+	"petiole/node/access/operator/optest"
+	"petiole/node/ops/admin"
 )
 
 const clientsConfig = `listen: "127.0.0.1:-1"
@@ -36,9 +36,9 @@ system_account: SYS, authorization { timeout: 60 }`
 
 // startNodes starts n hubs as one cluster. The first founds it, and each has a route to the
 // previous one.
-func startNodes(t *testing.T, n int) []*app.Node {
+func startNodes(t *testing.T, n int) []*node.Node {
 	t.Helper()
-	var nodes []*app.Node
+	var nodes []*node.Node
 	route := "nodes: [n0]"
 	for i := range n {
 		node := startNode(t, i, route)
@@ -53,7 +53,7 @@ func startNodes(t *testing.T, n int) []*app.Node {
 
 // startNode starts hub number i. The text in more is added to the `cluster` block of its
 // configuration.
-func startNode(t *testing.T, i int, more string) *app.Node {
+func startNode(t *testing.T, i int, more string) *node.Node {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), fmt.Sprintf("n%d", i))
 	text := fmt.Sprintf(`%s, server_name: n%d, server_tags: "az:%[2]d", jetstream { store_dir: %q }
@@ -62,12 +62,12 @@ cluster { name: C, listen: "127.0.0.1:-1", authorization { user: r, password: s3
 }
 
 // startFile starts a hub whose configuration is text.
-func startFile(t *testing.T, file, text string) *app.Node {
+func startFile(t *testing.T, file, text string) *node.Node {
 	t.Helper()
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	node, err := app.Start(Program(), load(t, file), slog.New(slog.DiscardHandler))
+	node, err := node.Start(Program(), load(t, file), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,9 +88,9 @@ func load(t *testing.T, file string) *config.Config {
 	return cfg
 }
 
-func clusterOf(n *app.Node) *admin.Cluster { return n.Status().Cluster }
+func clusterOf(n *node.Node) *admin.Cluster { return n.Status().Cluster }
 
-func userOf(t *testing.T, n *app.Node, user string) *nats.Conn {
+func userOf(t *testing.T, n *node.Node, user string) *nats.Conn {
 	t.Helper()
 	nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(testwait.Patience))
 	if err != nil {
@@ -179,7 +179,7 @@ func createStream(t *testing.T, nc *nats.Conn, replicas int) {
 	}
 }
 
-func startRegion(t *testing.T, name, remotes string) *app.Node {
+func startRegion(t *testing.T, name, remotes string) *node.Node {
 	return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`%s, server_name: %s1, jetstream { store_dir: %q }
 		gateway { name: %[2]s, listen: "127.0.0.1:-1", authorization { user: g, password: s3cret }, gateways: [%[4]s] }`,
 		clientsConfig, name, t.TempDir(), remotes))
@@ -317,7 +317,7 @@ func TestHandOverOfOperatorsStream(t *testing.T) {
 	sys, shop := op.Account("SYS"), op.Account("SHOP", func(c *jwt.AccountClaims) {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{DiskStorage: -1, Streams: -1, Consumer: -1}
 	})
-	start := func(name, routes string) *app.Node {
+	start := func(name, routes string) *node.Node {
 		return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`listen: "127.0.0.1:-1", server_name: %s, jetstream { store_dir: %q }
 			operator: %s, system_account: %s, resolver { type: full, dir: %q }, resolver_preload { %s: %s, %s: %s }
 			authorization { timeout: 60 }, cluster { listen: "127.0.0.1:-1", nodes: [a, b], routes: [%s] }`,

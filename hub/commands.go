@@ -7,25 +7,25 @@ import (
 	"os/user"
 
 	"petiole/hub/fleet/commands"
-	"petiole/hub/sinks/erase"
 	"petiole/hub/fleet/commands/explain"
 	"petiole/hub/fleet/commands/overview"
 	"petiole/hub/fleet/commands/planning"
-	"petiole/hub/periods"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/node"
+	"petiole/hub/periods"
+	"petiole/hub/sinks/erase"
 	"petiole/internal/fleet/completeness"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
 // edgeCommands joins the packages that serve the operator's commands about edges.
 type edgeCommands struct {
-	node      *app.Node
+	node      *node.Node
 	planner   planning.Planner
 	upkeep    upkeep.Service
 	overview  overview.Builder
 	explainer explain.Explainer
-	periods   reconcile.Service
+	periods   periods.Service
 	erasures  erase.Service
 }
 
@@ -62,16 +62,16 @@ func (c *edgeCommands) table() commands.Table {
 	return t
 }
 
-// run is [app.Link.Command].
+// run is [node.Link.Command].
 func (c *edgeCommands) run(ctx context.Context, name string, request []byte) (any, error) {
 	command, ok := c.table()[name]
 	if !ok {
-		return nil, app.UnknownCommand(name)
+		return nil, node.UnknownCommand(name)
 	}
 	return command.Run(withUserName(ctx), name, request)
 }
 
-// remoteRoles returns [app.Hooks.RemoteRoles]. They hold also while the hub accepts no edges.
+// remoteRoles returns [node.Hooks.RemoteRoles]. They hold also while the hub accepts no edges.
 func remoteRoles() map[string]admin.Role {
 	roles := map[string]admin.Role{admin.StatusCommand: admin.Viewer, admin.AckCommand: admin.Admin}
 	table := new(edgeCommands).table()
@@ -89,15 +89,15 @@ func (c *edgeCommands) listEdges(ctx context.Context, _ string, _ []byte) (any, 
 	return list, nil
 }
 
-func whyCommand(n *app.Node, why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command {
+func whyCommand(n *node.Node, why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command {
 	return func(ctx context.Context, _ string, request []byte) (any, error) {
-		q, err := app.ParseWhy(request)
+		q, err := node.ParseWhy(request)
 		if err != nil {
 			return nil, err
 		}
 		paths, err := why(q)
 		if _, unknown := errors.AsType[explain.UnknownEdgeError](err); unknown {
-			return nil, app.Exit(app.ExitUsage, err)
+			return nil, node.Exit(node.ExitUsage, err)
 		}
 		if err == nil && n.Config().Joined() {
 			paths = withHeadOffice(ctx, n, request, paths)
@@ -107,12 +107,12 @@ func whyCommand(n *app.Node, why func(admin.WhyRequest) ([]admin.Path, error)) a
 }
 
 // commandWithoutEdges runs an admin command at a hub that accepts no edges.
-func commandWithoutEdges(ctx context.Context, n *app.Node, sinks *sinks, name string, request []byte) (any, error) {
+func commandWithoutEdges(ctx context.Context, n *node.Node, sinks *sinks, name string, request []byte) (any, error) {
 	if name == admin.WhyCommand {
 		e := explain.Explainer{Node: n, Streams: streamsOf(n)}
 		return whyCommand(n, e.WithoutEdges)(ctx, name, request)
 	}
-	if (name == book.ReportCommand || name == reconcile.CountCommand) && clusterNode(n) != nil { // other nodes or clusters may accept edges
+	if (name == completeness.ReportCommand || name == periods.CountCommand) && clusterNode(n) != nil { // other nodes or clusters may accept edges
 		s := newReconciler(n, edgeServer{}, sinks)
 		return s.Commands()[name].Run(withUserName(ctx), name, request)
 	}
@@ -125,7 +125,7 @@ func commandWithoutEdges(ctx context.Context, n *app.Node, sinks *sinks, name st
 			return list, nil
 		}
 	}
-	return nil, app.Exit(app.ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))
+	return nil, node.Exit(node.ExitConfig, errors.New("this hub accepts no edges: add `edges { listen: \"0.0.0.0:7423\" }` to its configuration, and reload or restart it"))
 }
 
 // withUserName adds the name of the socket's peer to a command's context. The history stores the name,

@@ -9,10 +9,10 @@ import (
 	"slices"
 
 	"petiole/internal/nats/access/accounts"
-	"petiole/node/access/operator"
 	"petiole/internal/nats/access/resolver"
-	"petiole/node"
 	"petiole/internal/nats/broker"
+	"petiole/node"
+	"petiole/node/access/operator"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
@@ -20,7 +20,7 @@ import (
 
 // edgeLogin returns the function that authenticates edges that present a user JWT. The broker
 // checks their credentials as it checks a client's.
-func edgeLogin(n *app.Node) func(context.Context, *auth.JWTLogin) (*auth.Grant, error) {
+func edgeLogin(n *node.Node) func(context.Context, *auth.JWTLogin) (*auth.Grant, error) {
 	return func(ctx context.Context, p *auth.JWTLogin) (*auth.Grant, error) {
 		host, _, _ := net.SplitHostPort(p.Addr)
 		before, _ := p.Decision.(*broker.Admission)
@@ -74,7 +74,7 @@ func refusal(err error) error {
 
 // namingDeletion returns a refusal, which wraps a new [frame.Error]. If the edge's account is deleted, it
 // adds that to the text, so that the edge drops its copy.
-func namingDeletion(n *app.Node, account string, refusal error) error {
+func namingDeletion(n *node.Node, account string, refusal error) error {
 	if fe, ok := errors.AsType[*frame.Error](refusal); ok && n.AccountDeleted(account) {
 		fe.Text = resolver.DeletedRefusal(account, fe.Text)
 	}
@@ -102,7 +102,7 @@ func grant(adm *broker.Admission) *auth.Grant {
 
 // admitEdge returns a check that refuses edges whose account is not valid, or has no JetStream. It also
 // refuses a fourth tier.
-func admitEdge(n *app.Node) func(*auth.Identity) error {
+func admitEdge(n *node.Node) func(*auth.Identity) error {
 	return func(id *auth.Identity) error {
 		if err := admitTier(n, id.Site); err != nil {
 			return err

@@ -8,14 +8,14 @@ import (
 	"sync"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
+	"petiole/internal/base/health"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/node/deliver"
-	"petiole/internal/base/subject"
 )
 
 // An exported message reaches a bridge only if `deliver`, `out` and the rights of `as` agree. This file finds where they do not.
@@ -23,7 +23,7 @@ import (
 // bridgeFeed is an entry of `deliver` that is meant for bridges. Only its deliverer calls it.
 type bridgeFeed struct {
 	config.Delivery
-	node    *app.Node
+	node    *node.Node
 	filters []string // of `out`
 	matched bool     // one of them has matched a message of the stream
 	// unconfirmed has the filters that no session is known to have yet. In a cluster another node may subscribe, after its own reload.
@@ -33,8 +33,8 @@ type bridgeFeed struct {
 // outFilter is a filter of one bridge's `out`.
 type outFilter struct{ bridge, filter string }
 
-// checkBridgesOf returns [deliverer.Spec.CheckBridges].
-func checkBridgesOf(n *app.Node, c config.Delivery) func([]string) error {
+// checkBridgesOf returns [deliver.Spec.CheckBridges].
+func checkBridgesOf(n *node.Node, c config.Delivery) func([]string) error {
 	feed := &bridgeFeed{Delivery: c, node: n}
 	for _, b := range n.Config().BridgesOf(c.Account) {
 		for _, filter := range b.Out {
@@ -78,7 +78,7 @@ func (f *bridgeFeed) check(subjects []string) error {
 			return fmt.Errorf("its messages wait, because the filter %q of `out` lacks the edges' prefix: write %q, and reload", filter, "+/"+filter)
 		}
 	}
-	return &deliverer.UnbridgedError{Filters: f.filters, Example: subjects[0]}
+	return &deliver.UnbridgedError{Filters: f.filters, Example: subjects[0]}
 }
 
 // checkSessions returns an error until each bridge that is meant to get the subjects has subscribed to them.
@@ -101,7 +101,7 @@ func (f *bridgeFeed) checkSessions(subjects []string) error {
 
 // undeliveredExports finds the exports that a bridge's `out` names, and that nothing publishes at the hub.
 type undeliveredExports struct {
-	node *app.Node
+	node *node.Node
 
 	mu     sync.Mutex
 	config *config.Config  // from which list follows
@@ -128,7 +128,7 @@ func (u *undeliveredExports) conditions() health.List {
 	return u.list
 }
 
-func (u *undeliveredExports) find(cfg *config.Config, targets []devices.Target) (list health.List) {
+func (u *undeliveredExports) find(cfg *config.Config, targets []registry.Target) (list health.List) {
 	const text = "bridge %s gets nothing for %q from stream %s: add that stream and those subjects to `deliver`, or narrow `out`, and reload"
 	for _, b := range cfg.Bridges() {
 		filters := map[string]string{} // by stream
@@ -155,7 +155,7 @@ func (u *undeliveredExports) find(cfg *config.Config, targets []devices.Target) 
 
 // unpublished returns the streams to which an edge of the account exports subjects of the patterns, if neither
 // `deliver` nor a live entry brings those to the hub's subscribers.
-func unpublished(cfg *config.Config, account string, t *devices.Target, patterns []string) (streams []string) {
+func unpublished(cfg *config.Config, account string, t *registry.Target, patterns []string) (streams []string) {
 	if cmp.Or(t.Account, accounts.Global) != account {
 		return nil
 	}

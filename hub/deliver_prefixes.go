@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/node"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/command"
-	"petiole/node/deliver"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
+	"petiole/node"
+	"petiole/node/deliver"
 	"petiole/storage"
 )
 
@@ -44,7 +44,7 @@ func (w *widening) fits(m *storage.Message) bool {
 // prefixCheck finds the messages that a selection misses only for the length of their prefix. Only its deliverer calls it.
 type prefixCheck struct {
 	config.Delivery
-	node       *app.Node
+	node       *node.Node
 	selections []*selection
 
 	stale     <-chan struct{}       // is closed when the plans change
@@ -54,12 +54,12 @@ type prefixCheck struct {
 	sites map[string]bool // by the edge's name
 }
 
-func newPrefixCheck(n *app.Node, c config.Delivery) *prefixCheck {
+func newPrefixCheck(n *node.Node, c config.Delivery) *prefixCheck {
 	return &prefixCheck{Delivery: c, node: n, selections: selectionsOf(n, c)}
 }
 
-// oversights is a [deliverer.OversightFinder].
-func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliverer.Oversight) {
+// oversights is a [deliver.OversightFinder].
+func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliver.Oversight) {
 	c.followPlans()
 	if len(c.widenings) == 0 {
 		return nil
@@ -76,7 +76,7 @@ func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) str
 }
 
 // appendOversights adds those that a message shows, unless list has them.
-func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix string, m *storage.Message, mapped func(string) string) []deliverer.Oversight {
+func (c *prefixCheck) appendOversights(list []deliver.Oversight, prefix string, m *storage.Message, mapped func(string) string) []deliver.Oversight {
 	subj := m.Subject
 	delivered := subject.MatchesAny(c.Subjects, subj)
 	var (
@@ -95,10 +95,10 @@ func (c *prefixCheck) appendOversights(list []deliverer.Oversight, prefix string
 		if w.of.bridge != "" && !delivered && !c.meantForDelivery(prefix, m) {
 			continue
 		}
-		cause := deliverer.Cause{Prefix: prefix, Bridge: w.of.bridge, Pattern: w.written}
-		listed := slices.ContainsFunc(list, func(o deliverer.Oversight) bool { return o.Cause == cause })
+		cause := deliver.Cause{Prefix: prefix, Bridge: w.of.bridge, Pattern: w.written}
+		listed := slices.ContainsFunc(list, func(o deliver.Oversight) bool { return o.Cause == cause })
 		if !listed && (w.site == "" || c.isSite(w.site)) {
-			list = append(list, deliverer.Oversight{Cause: cause, Example: seen})
+			list = append(list, deliver.Oversight{Cause: cause, Example: seen})
 		}
 	}
 	return list
@@ -143,7 +143,7 @@ type prefixedExport struct {
 	site   string // its edge, if it exports a stream by name, as a site does
 }
 
-func (c *prefixCheck) readPlans(targets []devices.Target) {
+func (c *prefixCheck) readPlans(targets []registry.Target) {
 	var exports []prefixedExport
 	for i := range targets {
 		t := &targets[i]

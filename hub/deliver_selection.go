@@ -1,8 +1,8 @@
 package hub
 
 import (
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // selection is the `subjects` of an entry in `deliver`, or the `out` of a bridge.
@@ -13,7 +13,7 @@ type selection struct {
 }
 
 // selectionsOf returns those that decide about an entry's messages. That of `deliver` comes first.
-func selectionsOf(n *app.Node, c config.Delivery) []*selection {
+func selectionsOf(n *node.Node, c config.Delivery) []*selection {
 	selections := []*selection{{written: c.Subjects, subjects: c.Subjects}}
 	for _, b := range n.Config().BridgesOf(c.Account) {
 		selections = append(selections, &selection{b.Name, b.Out, config.FilterSubjects(b.Out...)})

@@ -8,24 +8,24 @@ import (
 	"time"
 
 	"petiole/hub/fleet/commands/explain"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 )
 
 // subjectCheck finds a `deliver` whose subjects no export can reach, as when they lack the edges' prefix. A stream may
 // have other subjects too, so a missed message alone proves nothing. Only its deliverer calls it.
 type subjectCheck struct {
 	config.Delivery
-	node *app.Node
+	node *node.Node
 
 	asked            time.Time
 	planned, reached bool // some plan exports to the stream, and to the subjects
 }
 
-// mismatch is [deliverer.Spec.Mismatch].
+// mismatch is [deliver.Spec.Mismatch].
 func (c *subjectCheck) mismatch(missed string) error {
 	if time.Since(c.asked) > time.Second {
 		c.readPlans()
@@ -46,7 +46,7 @@ func (c *subjectCheck) readPlans() {
 }
 
 // plannedSubjects returns the subjects that the plans export to an entry's stream. It returns none if it cannot know them.
-func plannedSubjects(n *app.Node, c config.Delivery) (subjects []string) {
+func plannedSubjects(n *node.Node, c config.Delivery) (subjects []string) {
 	registry, cfg := registryOf(n), streamsOf(n).Config(cmp.Or(c.Account, accounts.Global), c.Stream)
 	if registry == nil || cfg == nil || cfg.SubjectTransform != nil {
 		return nil

@@ -6,12 +6,12 @@ import (
 	"strings"
 	"unicode"
 
+	"petiole/internal/base/spelling"
+	"petiole/internal/base/subject"
+	"petiole/internal/config"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node"
-	"petiole/internal/config"
-	"petiole/internal/base/spelling"
 	"petiole/node/deliver"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 
@@ -21,11 +21,11 @@ import (
 // typoCheck finds the mistyped patterns of one entry of `deliver`. Only its deliverer calls it.
 type typoCheck struct {
 	config.Delivery
-	node     *app.Node
+	node     *node.Node
 	unproven []pattern // they have neither matched nor nearly matched
 }
 
-func newTypoCheck(n *app.Node, c config.Delivery) *typoCheck {
+func newTypoCheck(n *node.Node, c config.Delivery) *typoCheck {
 	check := &typoCheck{Delivery: c, node: n}
 	for _, s := range selectionsOf(n, c) {
 		for _, written := range s.written {
@@ -35,8 +35,8 @@ func newTypoCheck(n *app.Node, c config.Delivery) *typoCheck {
 	return check
 }
 
-// oversights is a [deliverer.OversightFinder].
-func (c *typoCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliverer.Oversight) {
+// oversights is a [deliver.OversightFinder].
+func (c *typoCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliver.Oversight) {
 	for i := 0; i < len(msgs) && len(c.unproven) > 0; i++ {
 		subj := msgs[i].Subject
 		delivered := subject.MatchesAny(c.Subjects, subj)
@@ -50,8 +50,8 @@ func (c *typoCheck) oversights(msgs []storage.Message, mapped func(string) strin
 			}
 			meant, nearly := p.respelled(seen)
 			if nearly && c.isMistyped(p, meant) {
-				cause := deliverer.Cause{Bridge: p.of.bridge, Mistyped: p.written, Pattern: meant}
-				list = append(list, deliverer.Oversight{Cause: cause, Example: seen})
+				cause := deliver.Cause{Bridge: p.of.bridge, Mistyped: p.written, Pattern: meant}
+				list = append(list, deliver.Oversight{Cause: cause, Example: seen})
 			}
 			return nearly
 		})

@@ -96,8 +96,8 @@ func must(t *testing.T, err error) {
 // guardRig is a hub with a server at the far end of each way in.
 type guardRig struct {
 	t   *testing.T
-	hub *app.Node
-	far map[string]*app.Node
+	hub *node.Node
+	far map[string]*node.Node
 
 	mu   sync.Mutex
 	seen map[string]byte // what the hub has got, by payload
@@ -110,20 +110,20 @@ func newGuardRig(t *testing.T) *guardRig {
 		API { exports: [{ service: "$JS.API.>" }] }
 		ONE { jetstream: enabled, ` + users + `, mappings { mapped: "$JS.API.PROBE" }
 			imports: [{ service: { account: API, subject: "$JS.API.>" }, to: "imported.>" }] } }`
-	node := func(name, cluster, more string) *app.Node {
+	n := func(name, cluster, more string) *node.Node {
 		return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`%s, server_name: %s, jetstream { store_dir: %q }
 			gateway { name: %s, listen: "127.0.0.1:-1", authorization { user: g, password: s3cret }, %s`, shared, name, t.TempDir(), cluster, more))
 	}
 	const cluster = `cluster { name: north, listen: "127.0.0.1:-1", authorization { user: r, password: s3cret }, `
-	hub := node("hub", "north", "}, "+cluster+`nodes: [hub] }, mqtt { listen: "127.0.0.1:-1" }, leafnodes { listen: "127.0.0.1:-1" }
+	hub := n("hub", "north", "}, "+cluster+`nodes: [hub] }, mqtt { listen: "127.0.0.1:-1" }, leafnodes { listen: "127.0.0.1:-1" }
 		edges { listen: "127.0.0.1:-1", users: [{ user: shop, password: p, account: ONE, permissions { publish: ">", subscribe: ">" } }] }`)
 	st := hub.Status()
 	const plain = `listen: "127.0.0.1:-1", authorization { timeout: 60, ` + users + ` }, `
-	r := &guardRig{t: t, hub: hub, seen: map[string]byte{}, far: map[string]*app.Node{
+	r := &guardRig{t: t, hub: hub, seen: map[string]byte{}, far: map[string]*node.Node{
 		"client":  hub,
-		"route":   node("second", "north", "}, "+cluster+fmt.Sprintf(`routes: [%q] }, mqtt { listen: "127.0.0.1:-1" }`, st.Cluster.Addr)),
-		"gateway": node("south", "south", fmt.Sprintf("gateways: [{ name: north, url: %q }] }", st.Gateways.Addr)),
-		"leaf": startProgram(t, app.Program{Program: config.Edge}, plain+fmt.Sprintf(`server_name: leaf
+		"route":   n("second", "north", "}, "+cluster+fmt.Sprintf(`routes: [%q] }, mqtt { listen: "127.0.0.1:-1" }`, st.Cluster.Addr)),
+		"gateway": n("south", "south", fmt.Sprintf("gateways: [{ name: north, url: %q }] }", st.Gateways.Addr)),
+		"leaf": startProgram(t, node.Program{Program: config.Edge}, plain+fmt.Sprintf(`server_name: leaf
 			leafnodes { reconnect: "50ms", remotes: [{ url: %q, first_info_timeout: 60 }] }`, strings.Replace(st.LeafNodes.URL, "://", "://all:p@", 1))),
 		"link": startProgram(t, uplink.Edge(), plain+fmt.Sprintf(`server_name: shop
 			hub { urls: "quic://%s", user: shop, password: p, tls { pinned: %q } }, live: [{ up: ">" }, { down: ">" }]`, st.Edges.Addr, st.Edges.Fingerprint)),
@@ -154,7 +154,7 @@ func (r *guardRig) got(payload string) byte {
 	return max(r.seen[payload], '-')
 }
 
-func (r *guardRig) dial(n *app.Node, user string) *nats.Conn {
+func (r *guardRig) dial(n *node.Node, user string) *nats.Conn {
 	nc := userOf(r.t, n, user)
 	nc.SetErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})
 	return nc
@@ -188,12 +188,12 @@ func (r *guardRig) row(name string, send func(subj, payload string)) string {
 func topicOf(subj string) string { return strings.ReplaceAll(subj, ".", "/") }
 
 // serve answers the requests on subj with their own payload.
-func (r *guardRig) serve(n *app.Node, subj string) {
+func (r *guardRig) serve(n *node.Node, subj string) {
 	_, err := r.dial(n, "worker").Subscribe(subj, func(m *nats.Msg) { _ = m.Respond(m.Data) })
 	must(r.t, err)
 }
 
-func (r *guardRig) ask(n *app.Node, subj string) func(reply, payload string) {
+func (r *guardRig) ask(n *node.Node, subj string) func(reply, payload string) {
 	nc := r.dial(n, "all")
 	return func(reply, payload string) { must(r.t, nc.PublishRequest(subj, reply, []byte(payload))) }
 }

@@ -11,10 +11,10 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/hub/host/member"
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/health"
 	"petiole/internal/base/retry"
+	"petiole/internal/config"
+	"petiole/node"
 )
 
 // A sink or a delivery idles while another cluster has its stream. That is well only if that cluster has the
@@ -64,8 +64,8 @@ func (c configuredReader) sinkIn(cfg *config.Config) *config.Sink {
 
 // idleReaders finds this node's readers that the cluster of their stream lacks.
 type idleReaders struct {
-	app     *app.Node
-	member  *node.Node
+	app     *node.Node
+	member  *member.Node
 	cancel  context.CancelFunc // nil before start
 	running sync.WaitGroup
 
@@ -74,7 +74,7 @@ type idleReaders struct {
 }
 
 // newIdleReaders must run before the mesh and the gateway start.
-func newIdleReaders(n *app.Node, member *node.Node) *idleReaders {
+func newIdleReaders(n *node.Node, member *member.Node) *idleReaders {
 	r := &idleReaders{app: n, member: member}
 	member.Mesh.Serve(readersService, r.serve)
 	member.Gateway.Serve(readersService, r.serve)

@@ -8,19 +8,19 @@ import (
 	"petiole/hub/fleet/commands/overview"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
+	"petiole/internal/fleet"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node"
-	"petiole/internal/fleet"
 	"petiole/node/ops/page"
 )
 
-// inventory returns [app.Hooks.Inventory].
-func inventory(n *app.Node) func(context.Context, string) page.Inventory {
+// inventory returns [node.Hooks.Inventory].
+func inventory(n *node.Node) func(context.Context, string) page.Inventory {
 	return func(ctx context.Context, region string) (inv page.Inventory) {
-		var targets []devices.Target
-		if registry := registryOf(n); registry != nil {
-			var groups []devices.Group
-			groups, targets = registry.Fleet()
+		var targets []registry.Target
+		if reg := registryOf(n); reg != nil {
+			var groups []registry.Group
+			groups, targets = reg.Fleet()
 			inv.Groups = groupMembers(groups, targets)
 		}
 		if n.Engine != nil {
@@ -40,8 +40,8 @@ func inventory(n *app.Node) func(context.Context, string) page.Inventory {
 	}
 }
 
-func groupMembers(groups []devices.Group, targets []devices.Target) []page.Group {
-	list, groupOf := make([]page.Group, len(groups)), devices.GroupFinder(groups, targets)
+func groupMembers(groups []registry.Group, targets []registry.Target) []page.Group {
+	list, groupOf := make([]page.Group, len(groups)), registry.GroupFinder(groups, targets)
 	for i := range groups {
 		list[i].Patterns = groups[i].Edges
 	}
@@ -54,17 +54,17 @@ func groupMembers(groups []devices.Group, targets []devices.Target) []page.Group
 }
 
 // plannedReaders lists the readers that the configuration and the edges' plans name.
-func plannedReaders(n *app.Node, targets []devices.Target) (list []edges.Reader) {
+func plannedReaders(n *node.Node, targets []registry.Target) (list []tracker.Reader) {
 	for _, c := range configuredReaders(n.Config()) {
 		text := "the subscribers of its delivery"
 		if c.Sink != "" {
 			text = "the sink " + c.Sink
 		}
-		list = append(list, edges.Reader{Account: c.Stream.Account, Stream: c.Stream.Name, Text: text})
+		list = append(list, tracker.Reader{Account: c.Stream.Account, Stream: c.Stream.Name, Text: text})
 	}
 	if r, ok := n.UplinkReport(); ok {
 		for _, x := range r.Edges[0].Exports {
-			list = append(list, edges.Reader{Account: n.Config().Link.Account, Stream: x.Stream, Text: "the export to " + x.To})
+			list = append(list, tracker.Reader{Account: n.Config().Link.Account, Stream: x.Stream, Text: "the export to " + x.To})
 		}
 	}
 	importers := map[fleet.Stream]uint64{}
@@ -80,20 +80,20 @@ func plannedReaders(n *app.Node, targets []devices.Target) (list []edges.Reader)
 		if count == 1 {
 			text = "1 edge"
 		}
-		list = append(list, edges.Reader{Account: s.Account, Stream: s.Name, Text: text})
+		list = append(list, tracker.Reader{Account: s.Account, Stream: s.Name, Text: text})
 	}
 	return list
 }
 
 // listStreams describes all streams of this cluster. A node that accepts no edges measures only those that it leads.
-func listStreams(n *app.Node, planned []edges.Reader) []page.Stream {
+func listStreams(n *node.Node, planned []tracker.Reader) []page.Stream {
 	names := streamNames(n)
 	var sizes []fleet.Stream
-	var readers []edges.Reader
+	var readers []tracker.Reader
 	if e, ok := n.Edges().(edgeServer); ok {
 		sizes, readers = e.scope.Measure(names), e.scope.Readers(names)
 	} else {
-		sizes, readers = edges.Measure(n.Engine, names), edges.Readers(n.Engine, names)
+		sizes, readers = tracker.Measure(n.Engine, names), tracker.Readers(n.Engine, names)
 	}
 	list, byName := make([]page.Stream, len(names)), map[fleet.Stream]*page.Stream{}
 	for i, name := range names {
@@ -104,7 +104,7 @@ func listStreams(n *app.Node, planned []edges.Reader) []page.Stream {
 			s.Stream, s.Unknown = size, false
 		}
 	}
-	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })
+	slices.SortFunc(readers, func(a, b tracker.Reader) int { return cmp.Compare(a.Text, b.Text) })
 	for _, r := range slices.Concat(planned, readers) {
 		if s := byName[namedStream(r.Account, r.Stream)]; s != nil {
 			s.Readers = append(s.Readers, r.Text)
@@ -113,7 +113,7 @@ func listStreams(n *app.Node, planned []edges.Reader) []page.Stream {
 	return list
 }
 
-func streamNames(n *app.Node) (names []fleet.Stream) {
+func streamNames(n *node.Node) (names []fleet.Stream) {
 	if member := clusterNode(n); member != nil {
 		for s := range member.Cluster.State().All() {
 			names = append(names, namedStream(s.Account, s.Config.Name))

@@ -10,9 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
 )
 
 // A hub copies and works off the streams of two isolated leaf nodes, whose consumers have the same names.
@@ -32,7 +32,7 @@ func TestAcknowledgementSubjectsOverLeafConnections(t *testing.T) {
 	}
 	var jobs []string
 	for _, site := range []string{"one", "two"} {
-		startFor(t, app.Program{Program: config.Edge}, fmt.Sprintf(`listen: "127.0.0.1:-1", server_name: %s, jetstream { store_dir: %q, domain: %[1]s }
+		startFor(t, node.Program{Program: config.Edge}, fmt.Sprintf(`listen: "127.0.0.1:-1", server_name: %s, jetstream { store_dir: %q, domain: %[1]s }
 			leafnodes { remotes: [{ url: %[3]q, first_info_timeout: 60 }] }`, site, t.TempDir(), strings.Replace(hub.Status().LeafNodes.URL, "://", "://a:p@", 1)))
 		api := "$JS." + site + ".API."
 		ask(a, api+"STREAM.CREATE.JOBS", `{"name":"JOBS","subjects":["`+site+`"],"storage":"memory","first_seq":1000000000000000000}`)
@@ -63,13 +63,13 @@ func TestAcknowledgementSubjectsOverLeafConnections(t *testing.T) {
 }
 
 // startFor is startProgram for a whole configuration.
-func startFor(t *testing.T, p app.Program, text string) {
+func startFor(t *testing.T, p node.Program, text string) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "server.conf")
 	must(t, os.WriteFile(file, []byte(text), 0o600))
 	cfg, err := config.Load(file, p.Program)
 	must(t, err)
-	n, err := app.Start(p, cfg, slog.New(slog.DiscardHandler))
+	n, err := node.Start(p, cfg, slog.New(slog.DiscardHandler))
 	must(t, err)
 	t.Cleanup(func() { must(t, n.Stop()) })
 }

@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
 )
 
 // reloadWith replaces a text in a program's configuration file, and reloads it.
-func reloadWith(t *testing.T, n *app.Node, p config.Program, old, replacement string) {
+func reloadWith(t *testing.T, n *node.Node, p config.Program, old, replacement string) {
 	t.Helper()
 	path := n.Config().Path
 	text, err := os.ReadFile(path)
@@ -39,11 +39,11 @@ func TestLeafNodesAreReportedAndReloaded(t *testing.T) {
 		websocket { listen: "127.0.0.1:-1", no_tls: true }
 		leafnodes { listen: "127.0.0.1:-1", authorization { user: u, password: old, account: A, timeout: 60 } }`)
 	st := hub.Status()
-	edge := func(name, url string) *app.Node {
-		return startProgram(t, app.Program{Program: config.Edge}, fmt.Sprintf(
+	edge := func(name, url string) *node.Node {
+		return startProgram(t, node.Program{Program: config.Edge}, fmt.Sprintf(
 			`server_name: %s, leafnodes { reconnect: "20ms", remotes: [{ url: %q, first_info_timeout: 60 }] }`, name, strings.Replace(url, "://", "://u:old@", 1)))
 	}
-	await := func(n *app.Node, failure string) {
+	await := func(n *node.Node, failure string) {
 		t.Helper()
 		testwait.Until(t, "the remote's state "+failure, func() bool {
 			r := n.Status().LeafNodes.Remotes[0]

@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
-	"petiole/node/access/operator/optest"
-	"petiole/node"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
+	"petiole/node/access/operator/optest"
 	"petiole/node/uplink"
 )
 
@@ -43,7 +43,7 @@ func TestEdgesAreLeafNodes(t *testing.T) {
 		}
 	}
 	st := hub.Status()
-	edge := func(name string) *app.Node {
+	edge := func(name string) *node.Node {
 		return startProgram(t, uplink.Edge(), fmt.Sprintf(
 			"server_name: %s, hub { urls: \"quic://%s\", credentials: %q, tls { pinned: %q } }", name, st.Edges.Addr, acc.User(name).Creds(), st.Edges.Fingerprint))
 	}

@@ -6,22 +6,22 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
-// Probe is [app.Link.Probe]. It binds the addresses that next needs, and releases them.
+// Probe is [node.Link.Probe]. It binds the addresses that next needs, and releases them.
 func (e edgeServer) Probe(next *config.Config) error {
 	if next.Edges == nil {
 		return nil
 	}
 	want := linkConfig(next, e.node.Broker)
 	if err := e.bind("udp", want.Listen, []string{e.Addr().String()}); err != nil {
-		return app.ListenError(want.Listen, "edges { listen }", err)
+		return node.ListenError(want.Listen, "edges { listen }", err)
 	}
 	for _, addr := range want.ListenTCP {
 		if err := e.bind("tcp", addr, e.Status().TCP); err != nil {
-			return app.ListenError(addr, "edges { tcp }", err)
+			return node.ListenError(addr, "edges { tcp }", err)
 		}
 	}
 	return nil

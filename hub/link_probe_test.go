@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // A reload that is refused for a taken port leaves the link, and so the edges, alone.
@@ -24,8 +24,8 @@ func TestReloadToATakenPort(t *testing.T) {
 	defer tcp.Close()
 	var links []edgeServer
 	p := Program()
-	p.Hooks = func(n *app.Node) app.Hooks {
-		return app.Hooks{StartListener: func() (*app.Link, error) {
+	p.Hooks = func(n *node.Node) node.Hooks {
+		return node.Hooks{StartListener: func() (*node.Link, error) {
 			l, err := startLink(n, new(keptForRestart), &sinks{node: n}, &orderDesk{node: n})
 			if l != nil {
 				links = append(links, l.Edges.(edgeServer))

@@ -7,29 +7,29 @@ import (
 	"petiole/hub/fleet/commands/overview"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/hub/fleet/registry"
-	"petiole/hub/fleet/pool"
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/fleet/impact"
 	"petiole/hub/fleet/ingest"
-	"petiole/node"
+	"petiole/hub/fleet/pool"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/tracker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/link"
 )
 
 // openStores returns the targets for exported messages and the registry of invited edges.
 // It opens the registry unless invited is one.
-func openStores(n *app.Node, invited *devices.Registry) (*ingest.Targets, *devices.Registry, error) {
+func openStores(n *node.Node, invited *registry.Registry) (*ingest.Targets, *registry.Registry, error) {
 	if member := clusterNode(n); member != nil {
 		return member.Edges.Targets, member.Edges.Devices, nil
 	}
 	if invited == nil {
 		var err error
-		if invited, err = devices.Open(devices.Meta(n.Engine.Meta(), n.Log)); err != nil {
+		if invited, err = registry.Open(registry.Meta(n.Engine.Meta(), n.Log)); err != nil {
 			return nil, nil, err
 		}
 		invited.Announce(n.Names)
@@ -43,7 +43,7 @@ func openStores(n *app.Node, invited *devices.Registry) (*ingest.Targets, *devic
 }
 
 // registryOf returns the registry of invited edges, or nil. A single hub has one only while it accepts edges.
-func registryOf(n *app.Node) *devices.Registry {
+func registryOf(n *node.Node) *registry.Registry {
 	if member := clusterNode(n); member != nil && member.Edges != nil {
 		return member.Edges.Devices
 	}
@@ -54,7 +54,7 @@ func registryOf(n *app.Node) *devices.Registry {
 }
 
 // targetsOf is like registryOf, for the streams that edges fill.
-func targetsOf(n *app.Node) *ingest.Targets {
+func targetsOf(n *node.Node) *ingest.Targets {
 	if member := clusterNode(n); member != nil && member.Edges != nil {
 		return member.Edges.Targets
 	}
@@ -72,7 +72,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	member := clusterNode(n)
 	if member == nil {
 		e.advertise()
-		return singleScope{edges.Open(edges.Options{
+		return singleScope{tracker.Open(tracker.Options{
 			Engine:        n.Engine,
 			Links:         e.Hub.FleetAndEnded,
 			Saved:         e.Hub.DropEnded,
@@ -86,7 +86,7 @@ func (e edgeServer) openScope() (edgeScope, error) {
 			Profiles:      e.invited.Profiles,
 			RecordEvent:   n.RecordEvent,
 			NotifyClients: e.Hub.NotifyClients,
-			Books:         &edges.BookOptions{Registry: e.invited, Ask: e.Hub.NotifyMarks},
+			Books:         &tracker.BookOptions{Registry: e.invited, Ask: e.Hub.NotifyMarks},
 			Calendar:      e.invited.Calendar,
 		}), n.Engine, e.Hub, local.Why}, nil
 	}
@@ -97,24 +97,24 @@ func (e edgeServer) openScope() (edgeScope, error) {
 	if n.Config().Edges.NoAdvertise {
 		urls = nil
 	}
-	return member.Edges.Listen(edgepool.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: local.Why, Rollout: e.rollout}), nil
+	return member.Edges.Listen(pool.ListenerOptions{Hub: e.Hub, Advertise: urls, Describe: n.Hub, FindAccount: n.FindAccount, Explain: local.Why, Rollout: e.rollout}), nil
 }
 
 // edgeScope gives access to all edges of a hub: those of a single hub, or those of all nodes of a
-// cluster. [edgepool.Listener] documents the methods.
+// cluster. [pool.Listener] documents the methods.
 type edgeScope interface {
 	planning.Scope
 	upkeep.Scope
 	overview.Scope
 	explain.Scope
 	impact.Scope
-	MostUsed(edges.Hardware) fleet.Use
+	MostUsed(tracker.Hardware) fleet.Use
 	Close()
 }
 
 // singleScope implements [edgeScope] for a hub without a cluster.
 type singleScope struct {
-	*edges.Tracker
+	*tracker.Tracker
 	engine  *jetstream.Engine
 	hub     *link.Hub
 	explain func(admin.WhyRequest) []admin.Path
@@ -136,20 +136,20 @@ func (s singleScope) ForgetAddress(ctx context.Context, _ string, c link.ForgetC
 }
 
 func (s singleScope) Measure(streams []fleet.Stream) []fleet.Stream {
-	return edges.Measure(s.engine, streams)
+	return tracker.Measure(s.engine, streams)
 }
 
-func (s singleScope) Readers(streams []fleet.Stream) []edges.Reader {
-	return edges.Readers(s.engine, streams)
+func (s singleScope) Readers(streams []fleet.Stream) []tracker.Reader {
+	return tracker.Readers(s.engine, streams)
 }
 
-func (s singleScope) Outlines(streams []fleet.Stream) []edges.Outline {
-	return edges.Outlines(s.engine, streams)
+func (s singleScope) Outlines(streams []fleet.Stream) []tracker.Outline {
+	return tracker.Outlines(s.engine, streams)
 }
 
 // needsOrigin returns the function that reports whether exports to a stream get origin headers. Buckets and object
 // stores go without, unless `deliver` or head office needs the name of the edge.
-func needsOrigin(n *app.Node) func(account, stream string) bool {
+func needsOrigin(n *node.Node) func(account, stream string) bool {
 	return func(account, stream string) bool {
 		c := n.Config()
 		return !plan.HasKeys(stream) || c.Uplink != nil || c.Deliver.Overlaps(account, stream, ">")

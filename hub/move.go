@@ -12,10 +12,10 @@ import (
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/mover"
 	"petiole/hub/sinks/sink"
+	"petiole/internal/config"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/secret"
 	"petiole/node"
-	"petiole/internal/config"
 )
 
 // RecoverMoveCommand is the admin command for [RecoverMoveRequest]. Its response is a sentence about the effect.
@@ -52,7 +52,7 @@ func (m *clusterMember) recoverMove(ctx context.Context, req RecoverMoveRequest)
 }
 
 // streamReaders implements [mover.Readers] with a node's `sinks` and `deliver`.
-type streamReaders struct{ node *app.Node }
+type streamReaders struct{ node *node.Node }
 
 // peekTimeout leaves time to refuse an edit before its client gives up.
 const peekTimeout = 3 * time.Second

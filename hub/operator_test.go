@@ -13,14 +13,14 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/node/access/operator/optest"
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
+	"petiole/node/access/operator/optest"
 	"petiole/node/uplink"
 	"petiole/storage/metadb"
 	"petiole/sync/auth"
@@ -30,7 +30,7 @@ import (
 )
 
 // configure returns a configuration with JetStream and the given extra text.
-func configure(t *testing.T, p app.Program, text string) *config.Config {
+func configure(t *testing.T, p node.Program, text string) *config.Config {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), p.Program.String())
 	if err := os.WriteFile(name+".conf", fmt.Appendf(nil, "listen: \"127.0.0.1:-1\"\njetstream { store_dir: %q }\n%s", name, text), 0o600); err != nil {
@@ -44,9 +44,9 @@ func configure(t *testing.T, p app.Program, text string) *config.Config {
 }
 
 // startProgram runs a program with the configuration from configure until the test ends.
-func startProgram(t *testing.T, p app.Program, text string) *app.Node {
+func startProgram(t *testing.T, p node.Program, text string) *node.Node {
 	t.Helper()
-	n, err := app.Start(p, configure(t, p, text), slog.New(slog.DiscardHandler))
+	n, err := node.Start(p, configure(t, p, text), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestUnrecordedConsumersOfAnOperator(t *testing.T) {
 	hub := startProgram(t, Program(), `edges { listen: "127.0.0.1:-1" }`)
 	cfg := configure(t, uplink.Edge(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY, resolver_preload { %[2]s: %s, %s: %s }
 		hub { urls: "quic://%[6]s", user: u, password: p }, link { account: %[4]s, manage: true }`, op.JWT, sys.Key, sys.JWT, acc.Key, acc.JWT, hub.Status().Edges.Addr))
-	before, err := app.Start(uplink.Edge(), cfg, slog.New(slog.DiscardHandler))
+	before, err := node.Start(uplink.Edge(), cfg, slog.New(slog.DiscardHandler))
 	must(t, err)
 	nc, err := nats.Connect(before.Broker.ClientURL(), nats.UserCredentials(acc.User("till").Creds()), nats.Timeout(testwait.Patience))
 	must(t, err)
@@ -142,7 +142,7 @@ func TestUnrecordedConsumersOfAnOperator(t *testing.T) {
 	must(t, before.Engine.Meta().Put(bucket, metadb.KV{Key: key})) // an earlier release has stored no list
 	must(t, before.Stop())
 
-	after, err := app.Start(uplink.Edge(), cfg, slog.New(slog.DiscardHandler))
+	after, err := node.Start(uplink.Edge(), cfg, slog.New(slog.DiscardHandler))
 	must(t, err)
 	defer after.Stop()
 	if list, err := after.Engine.Meta().Get(bucket, key); err != nil || !strings.Contains(string(list), `"OLD"`) {

@@ -9,24 +9,24 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/hub/sinks/sink"
 	"petiole/hub/sinks/files"
 	"petiole/hub/sinks/postgres"
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/access/secret"
-	"petiole/node"
-	"petiole/internal/nats/broker"
-	"petiole/internal/config"
+	"petiole/hub/sinks/sink"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
+	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/secret"
+	"petiole/internal/nats/broker"
+	"petiole/node"
 )
 
 // sinks runs the sinks of a node's configuration. The node's lock orders its changes.
 type sinks struct {
-	node    *app.Node
+	node    *node.Node
 	entries atomic.Pointer[[]sinkEntry] // in the order of the configuration; nil unless the node runs
 
 	streamCounts sink.StreamCounts
@@ -62,7 +62,7 @@ func (s *sinks) apply() {
 	s.entries.Store(&next)
 }
 
-// reloaded is [app.Hooks.Reloaded], which also runs if a stopping node refuses a reload.
+// reloaded is [node.Hooks.Reloaded], which also runs if a stopping node refuses a reload.
 func (s *sinks) reloaded() {
 	if s.entries.Load() == nil {
 		return
@@ -97,7 +97,7 @@ func (s *sinks) stopExcept(want []config.Sink) map[config.Sink]*sink.Sink {
 	return kept
 }
 
-// status is [app.Hooks.Sinks].
+// status is [node.Hooks.Sinks].
 func (s *sinks) status() (list []fleet.Sink) {
 	for _, e := range s.list() {
 		list = append(list, e.status())
@@ -125,7 +125,7 @@ func (s *sinks) start(c *config.Sink) (*sink.Sink, error) {
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: destinationLabel(c), Engine: n.Engine, Now: n.Machine().Now, Log: n.Log,
 		StoreDir: n.Config().JetStream.StoreDir, Disk: n.Machine().Disk,
 		Config:   streamsOf(n).Config,
-		Books:    func(ctx context.Context, q book.Query) book.Answer { return askBooks(ctx, n, q) },
+		Books:    func(ctx context.Context, q completeness.Query) completeness.Answer { return askBooks(ctx, n, q) },
 		Awaited:  func(m sink.Erasable) string { return s.awaited(c, m) },
 		History:  erasureHistory{n, c},
 		Queue:    mqttQueue{n, broker.StreamID{Account: cmp.Or(c.Account, accounts.Global), Name: c.Stream}},
@@ -142,7 +142,7 @@ func (s *sinks) start(c *config.Sink) (*sink.Sink, error) {
 }
 
 // prefixesOf is [sink.Options.Prefixes]. An edge's own file may set a prefix, or extend that of its plan.
-func prefixesOf(n *app.Node, c *config.Sink, edge string) (list []string) {
+func prefixesOf(n *node.Node, c *config.Sink, edge string) (list []string) {
 	if targets := targetsOf(n); targets != nil {
 		list = targets.Prefixes(cmp.Or(c.Account, accounts.Global), c.Stream, edge)
 	}
@@ -160,7 +160,7 @@ func prefixesOf(n *app.Node, c *config.Sink, edge string) (list []string) {
 	return list
 }
 
-func newDestination(c *config.Sink, m app.Machine) (sink.Destination, error) {
+func newDestination(c *config.Sink, m node.Machine) (sink.Destination, error) {
 	if c.Postgres != "" {
 		return postgres.New(postgres.Options{
 			URL: c.Postgres, Schema: c.Schema, Table: c.Table, Network: m.Network,
@@ -176,14 +176,14 @@ func destinationLabel(c *config.Sink) string {
 	if c.Postgres != "" {
 		return "table " + secret.Mask(strings.TrimPrefix(c.Schema+"."+c.Table, "."))
 	}
-	return "directory " + app.FullPath(c.Directory)
+	return "directory " + node.FullPath(c.Directory)
 }
 
 // checkSinks finds the mistakes that only a destination's own package knows. It contacts no destination.
 func checkSinks(cfg *config.Config) error {
 	var problems []*config.Problem
 	for _, c := range cfg.Sinks {
-		if _, err := newDestination(&c, app.Machine{}.WithDefaults()); err != nil {
+		if _, err := newDestination(&c, node.Machine{}.WithDefaults()); err != nil {
 			p := cfg.At("sinks")
 			p.What = secret.MaskKeys(fmt.Sprintf("sink %q: %v", c.Name, err))
 			problems = append(problems, p)

@@ -5,19 +5,19 @@ import (
 	"context"
 	"slices"
 
-	"petiole/hub/fleet/registry"
 	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/registry"
 	"petiole/hub/host/member"
 	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
+	"petiole/internal/nats/access/accounts"
 )
 
 // `hub reconcile --count` asks all nodes of all clusters. Only the stream's leader answers with a count.
 
 const countService = "sinks.count"
 
-func (s *sinks) serveCounts(member *node.Node) {
+func (s *sinks) serveCounts(member *member.Node) {
 	serveSinks(member, countService, infallible(s.nodeCount), infallible(s.clusterCount))
 }
 
@@ -44,7 +44,7 @@ func (s *sinks) clusterCount(ctx context.Context, req sink.CountRequest) *sink.C
 
 func (s *sinks) nodeCount(ctx context.Context, req sink.CountRequest) *sink.Count {
 	entries := s.list()
-	matches := devices.Matcher(cmp.Or(req.Pattern, "*"), req.Exact)
+	matches := registry.Matcher(cmp.Or(req.Pattern, "*"), req.Exact)
 	i := slices.IndexFunc(entries, func(e sinkEntry) bool {
 		c := &e.config
 		return c.Name == req.Sink && c.Stream == req.Stream && cmp.Or(c.Account, accounts.Global) == req.Account && e.sink != nil
@@ -61,13 +61,13 @@ func (s *sinks) nodeCount(ctx context.Context, req sink.CountRequest) *sink.Coun
 }
 
 // firstCount asks all peers at once, and returns the first count that one has, or nil.
-func firstCount(ctx context.Context, via mesh.Caller, peers []string, req sink.CountRequest) *sink.Count {
+func firstCount(ctx context.Context, via routes.Caller, peers []string, req sink.CountRequest) *sink.Count {
 	ctx, cancel := context.WithTimeout(ctx, nodePatience)
 	defer cancel()
 	answers := make(chan *sink.Count, len(peers))
 	for _, peer := range peers {
 		go func() {
-			c, err := mesh.CallJSON[*sink.Count](ctx, via, peer, countService, req)
+			c, err := routes.CallJSON[*sink.Count](ctx, via, peer, countService, req)
 			if err != nil {
 				c = nil
 			}

@@ -8,15 +8,15 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/sinks/erase"
-	"petiole/hub/fleet/registry"
 	"petiole/hub/cluster/peering"
 	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/registry"
 	"petiole/hub/host/member"
+	"petiole/hub/sinks/erase"
 	"petiole/hub/sinks/sink"
+	"petiole/internal/config"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node"
-	"petiole/internal/config"
 	"petiole/node/ops/admin"
 )
 
@@ -60,7 +60,7 @@ func gatherErasures(questions []func() eraseAnswer) (all eraseAnswer) {
 	return all
 }
 
-func (s *sinks) serveErasures(member *node.Node) {
+func (s *sinks) serveErasures(member *member.Node) {
 	serveSinks(member, eraseService, infallible(s.nodeErase), infallible(s.clusterErase))
 }
 
@@ -100,8 +100,8 @@ func (s *sinks) clusterErase(ctx context.Context, req sink.EraseRequest) eraseAn
 }
 
 // callErase asks a node or a cluster. One that lacks the service has no sink into a table.
-func callErase(ctx context.Context, via mesh.Caller, kind, peer string, req sink.EraseRequest) eraseAnswer {
-	a, err := mesh.CallJSON[eraseAnswer](ctx, via, peer, eraseService, req)
+func callErase(ctx context.Context, via routes.Caller, kind, peer string, req sink.EraseRequest) eraseAnswer {
+	a, err := routes.CallJSON[eraseAnswer](ctx, via, peer, eraseService, req)
 	if err != nil && !errors.Is(err, peering.ErrNoService) {
 		return eraseAnswer{Silent: []string{kind + " " + peer}}
 	}
@@ -213,7 +213,7 @@ func (s *sinks) awaited(c *config.Sink, m sink.Erasable) string {
 }
 
 // awaitedBridge names a bridge whose session has yet to get a message of the sink's stream, or returns "".
-func awaitedBridge(n *app.Node, c *config.Sink, m sink.Erasable) string {
+func awaitedBridge(n *node.Node, c *config.Sink, m sink.Erasable) string {
 	bridges := bridgesFedBy(n.Config(), c.Account, c.Stream)
 	st, ok := n.Engine.StreamOf(cmp.Or(c.Account, accounts.Global), c.Stream)
 	if !ok || len(bridges) == 0 {
@@ -226,7 +226,7 @@ func awaitedBridge(n *app.Node, c *config.Sink, m sink.Erasable) string {
 }
 
 // awaitedExport names an export of a site that has not delivered a message of the sink's stream, or returns "".
-func awaitedExport(n *app.Node, c *config.Sink, m sink.Erasable) string {
+func awaitedExport(n *node.Node, c *config.Sink, m sink.Erasable) string {
 	exported := cmp.Or(n.Config().Link.Account, accounts.Global)
 	if !n.Config().Joined() || exported != cmp.Or(c.Account, accounts.Global) {
 		return ""
@@ -246,7 +246,7 @@ func awaitedExport(n *app.Node, c *config.Sink, m sink.Erasable) string {
 
 // erasureHistory is the [sink.History] of one sink.
 type erasureHistory struct {
-	node *app.Node
+	node *node.Node
 	sink *config.Sink
 }
 
@@ -258,10 +258,10 @@ func (h erasureHistory) Erasures() map[string]uint64 {
 }
 
 func (h erasureHistory) Record(reason string, rows uint64, by admin.Caller) error {
-	registry := registryOf(h.node)
-	if registry == nil {
+	reg := registryOf(h.node)
+	if reg == nil {
 		return errSinksOff
 	}
-	e := devices.Erasure{Account: h.sink.Account, Sink: h.sink.Name, Reason: reason, Rows: rows}
-	return registry.RecordErasure(e, destinationLabel(h.sink), by)
+	e := registry.Erasure{Account: h.sink.Account, Sink: h.sink.Name, Reason: reason, Rows: rows}
+	return reg.RecordErasure(e, destinationLabel(h.sink), by)
 }

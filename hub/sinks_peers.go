@@ -11,10 +11,10 @@ import (
 // A command about sinks asks its own cluster and each other one. There, one node asks all nodes.
 
 // serveSinks answers such a question of other nodes and clusters. It must run before the mesh and the gateway start.
-func serveSinks[Q, A any](member *node.Node, service string, forNode, forCluster func(context.Context, Q) (A, error)) {
-	mesh.ServeJSON(member.Mesh, service, forNode)
+func serveSinks[Q, A any](member *member.Node, service string, forNode, forCluster func(context.Context, Q) (A, error)) {
+	routes.ServeJSON(member.Mesh, service, forNode)
 	if member.Gateway != nil {
-		mesh.ServeJSON(member.Gateway, service, forCluster)
+		routes.ServeJSON(member.Gateway, service, forCluster)
 	}
 }
 

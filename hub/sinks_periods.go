@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/fleet/registry"
 	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/registry"
 	"petiole/hub/host/member"
 	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/completeness"
+	"petiole/internal/nats/access/accounts"
 )
 
 // `hub reconcile` asks all nodes of all clusters for their sinks' periods, and prefers the answers of writers.
@@ -26,7 +26,7 @@ var errSinksOff = errors.New("the node is starting or stopping")
 
 // sinkBlock is one node's answer for a sink.
 type sinkBlock struct {
-	book.Block
+	completeness.Block
 	Writer bool `json:"writer,omitempty"`
 	Idle   bool `json:"idle,omitempty"` // another cluster has the stream
 }
@@ -41,12 +41,12 @@ func (b *sinkBlock) outranks(o *sinkBlock) bool {
 	return b.Problem == "" || o.Problem != "" && len(b.Shops) > len(o.Shops)
 }
 
-func (s *sinks) servePeriods(member *node.Node) {
+func (s *sinks) servePeriods(member *member.Node) {
 	serveSinks(member, periodsService, s.nodeBlocks, s.clusterBlocks)
 }
 
 // periods is the field Sinks of the service behind `hub reconcile`.
-func (s *sinks) periods(ctx context.Context, req book.Request) (blocks []book.Block, silent map[string]string) {
+func (s *sinks) periods(ctx context.Context, req completeness.Request) (blocks []completeness.Block, silent map[string]string) {
 	ctx, cancel := context.WithTimeout(ctx, nodePatience+time.Second)
 	defer cancel()
 	clusters, g := []string{""}, gatewayOf(s.node)
@@ -57,7 +57,7 @@ func (s *sinks) periods(ctx context.Context, req book.Request) (blocks []book.Bl
 		if cluster == "" {
 			return s.clusterBlocks(ctx, req)
 		}
-		return mesh.CallJSON[[]sinkBlock](ctx, g, cluster, periodsService, req)
+		return routes.CallJSON[[]sinkBlock](ctx, g, cluster, periodsService, req)
 	})
 	for _, b := range best {
 		blocks = append(blocks, b.Block)
@@ -70,7 +70,7 @@ func (s *sinks) periods(ctx context.Context, req book.Request) (blocks []book.Bl
 }
 
 // clusterBlocks tolerates a silent node if others have answered for a sink, because all nodes should have the same.
-func (s *sinks) clusterBlocks(ctx context.Context, req book.Request) ([]sinkBlock, error) {
+func (s *sinks) clusterBlocks(ctx context.Context, req completeness.Request) ([]sinkBlock, error) {
 	member := clusterNode(s.node)
 	if member == nil {
 		return s.nodeBlocks(ctx, req)
@@ -79,7 +79,7 @@ func (s *sinks) clusterBlocks(ctx context.Context, req book.Request) ([]sinkBloc
 	defer cancel()
 	nodes := append([]string{member.Mesh.Name()}, member.Mesh.PeerNames()...)
 	best, failed := gatherBlocks(nodes, func(name string) ([]sinkBlock, error) {
-		return mesh.CallJSON[[]sinkBlock](ctx, member.Mesh, name, periodsService, req)
+		return routes.CallJSON[[]sinkBlock](ctx, member.Mesh, name, periodsService, req)
 	})
 	if len(best) == 0 && len(failed) > 0 {
 		return nil, errors.New("node " + failed[0] + " does not answer")
@@ -87,13 +87,13 @@ func (s *sinks) clusterBlocks(ctx context.Context, req book.Request) ([]sinkBloc
 	return best, nil
 }
 
-func (s *sinks) nodeBlocks(ctx context.Context, req book.Request) ([]sinkBlock, error) {
+func (s *sinks) nodeBlocks(ctx context.Context, req completeness.Request) ([]sinkBlock, error) {
 	entries := s.list()
 	if entries == nil && len(s.node.Config().Sinks) > 0 {
 		return nil, errSinksOff
 	}
 	blocks, _ := gatherBlocks(entries, func(e sinkEntry) ([]sinkBlock, error) {
-		if c := &e.config; cmp.Or(req.Stream, c.Stream) != c.Stream || !(&book.Block{Sink: c.Name, Table: c.Table}).HasSink(req.Sink) {
+		if c := &e.config; cmp.Or(req.Stream, c.Stream) != c.Stream || !(&completeness.Block{Sink: c.Name, Table: c.Table}).HasSink(req.Sink) {
 			return nil, nil
 		}
 		return []sinkBlock{e.block(ctx, req)}, nil
@@ -101,16 +101,16 @@ func (s *sinks) nodeBlocks(ctx context.Context, req book.Request) ([]sinkBlock, 
 	return blocks, nil
 }
 
-func (e *sinkEntry) block(ctx context.Context, req book.Request) sinkBlock {
+func (e *sinkEntry) block(ctx context.Context, req completeness.Request) sinkBlock {
 	c, st := &e.config, e.status()
-	b := book.Block{Account: cmp.Or(c.Account, accounts.Global), Stream: c.Stream, Sink: c.Name, Table: c.Table, Label: st.Destination, Problem: st.Error}
+	b := completeness.Block{Account: cmp.Or(c.Account, accounts.Global), Stream: c.Stream, Sink: c.Name, Table: c.Table, Label: st.Destination, Problem: st.Error}
 	if e.sink != nil {
 		var all sink.Periods
 		all, b.Problem = e.sink.Periods(ctx, req)
 		if b.Problem == sink.LateProblem {
-			b.Late = &book.Late{Sequence: e.status().Sequence}
+			b.Late = &completeness.Late{Sequence: e.status().Sequence}
 		}
-		b.Shops = all.Shops(devices.Matcher(cmp.Or(req.Pattern, "*"), all[req.Pattern] != nil), req.Interval)
+		b.Shops = all.Shops(registry.Matcher(cmp.Or(req.Pattern, "*"), all[req.Pattern] != nil), req.Interval)
 	}
 	return sinkBlock{b, st.Writer, st.Home != ""}
 }

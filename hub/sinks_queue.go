@@ -8,11 +8,11 @@ import (
 
 	"petiole/hub/cluster/routes"
 	"petiole/hub/host/member"
-	"petiole/node"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/node/deliver"
 	"petiole/internal/jetstream/erasure"
+	"petiole/internal/nats/broker"
+	"petiole/node"
+	"petiole/node/deliver"
 )
 
 // An erasure also covers the copies in the queue of MQTT, which another node may lead.
@@ -43,7 +43,7 @@ type queueAnswer struct {
 
 // mqttQueue implements [petiole/hub/sinks/sink.Queue] for one stream.
 type mqttQueue struct {
-	node   *app.Node
+	node   *node.Node
 	stream broker.StreamID
 }
 
@@ -91,17 +91,17 @@ func (q mqttQueue) atLeader(ctx context.Context, req queueRequest) (queueAnswer,
 	case leader == member.Mesh.Name():
 		return answerQueue(ctx, q.node, req)
 	}
-	return mesh.CallJSON[queueAnswer](ctx, member.Mesh, leader, queueService, req)
+	return routes.CallJSON[queueAnswer](ctx, member.Mesh, leader, queueService, req)
 }
 
 // serveQueue must run before the mesh starts.
-func serveQueue(n *app.Node, member *node.Node) {
-	mesh.ServeJSON(member.Mesh, queueService, func(ctx context.Context, req queueRequest) (queueAnswer, error) {
+func serveQueue(n *node.Node, member *member.Node) {
+	routes.ServeJSON(member.Mesh, queueService, func(ctx context.Context, req queueRequest) (queueAnswer, error) {
 		return answerQueue(ctx, n, req)
 	})
 }
 
-func answerQueue(ctx context.Context, n *app.Node, req queueRequest) (a queueAnswer, err error) {
+func answerQueue(ctx context.Context, n *node.Node, req queueRequest) (a queueAnswer, err error) {
 	if n.Engine == nil {
 		return a, api.ErrClusterNotAvail
 	}
@@ -110,7 +110,7 @@ func answerQueue(ctx context.Context, n *app.Node, req queueRequest) (a queueAns
 	case !ok || !queue.Leading():
 		err = api.ErrClusterNotAvail
 	case req.Step == listUnsent:
-		a.Unsent, err = deliverer.Unsent(n.Engine, req.Stream)
+		a.Unsent, err = deliver.Unsent(n.Engine, req.Stream)
 	case req.Step == eraseRemoved:
 		err = queue.EraseRemoved(ctx)
 	default:

@@ -9,25 +9,25 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/sync/report"
 )
 
 // belowOf returns what a site's link needs to know about the site's edges.
-func belowOf(n *app.Node) *report.Below {
+func belowOf(n *node.Node) *report.Below {
 	books := &siteBooks{siteEdges: siteEdges{n}}
 	return &report.Below{Edges: siteEdges{n}.sums, Books: books.supplies}
 }
 
 // siteEdges reads the state of a site's edges. Their listener may restart, or run on another node.
-type siteEdges struct{ node *app.Node }
+type siteEdges struct{ node *node.Node }
 
 func (s siteEdges) sums() *fleet.Below {
 	r, ok := s.node.Fleet()
@@ -49,27 +49,27 @@ type siteBooks struct {
 	siteEdges
 
 	mu    sync.Mutex // an old link may still be reading
-	pasts book.Pasts
+	pasts completeness.Pasts
 }
 
-func (s *siteBooks) read(ctx context.Context, fresh time.Time) ([]book.Statement, []book.Omission, error) {
+func (s *siteBooks) read(ctx context.Context, fresh time.Time) ([]completeness.Statement, []completeness.Omission, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, booksTimeout)
 	defer cancel()
-	statements, omissions, err := readBooks(ctx, s.node, book.Query{Fresh: fresh, Split: true, Pasts: s.pasts.IDs()})
+	statements, omissions, err := readBooks(ctx, s.node, completeness.Query{Fresh: fresh, Split: true, Pasts: s.pasts.IDs()})
 	if err == nil {
 		s.pasts = s.pasts.Complete(statements)
 	}
 	return statements, omissions, err
 }
 
-func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]book.Source) ([]book.Supply, error) {
+func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]completeness.Source) ([]completeness.Supply, error) {
 	statements, omissions, err := s.read(ctx, fresh)
 	if err != nil {
 		return nil, err
 	}
-	byStream := map[filledStream][]book.Statement{}
+	byStream := map[filledStream][]completeness.Statement{}
 	var streams []filledStream // in order, so that equal books give equal supplies
 	for _, st := range statements {
 		at := filledStream{st.Account, st.Stream}
@@ -78,13 +78,13 @@ func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]
 		}
 		byStream[at] = append(byStream[at], st)
 	}
-	supplies, all := make([]book.Supply, len(exported)), slices.Concat(exported...)
+	supplies, all := make([]completeness.Supply, len(exported)), slices.Concat(exported...)
 	for _, f := range streams {
 		unexported := !slices.ContainsFunc(all, f.is)
 		for i, sources := range exported {
 			direct := slices.ContainsFunc(sources, f.is)
-			indirect := slices.ContainsFunc(sources, func(x book.Source) bool { return s.copies(x, f) || unexported && s.passesBy(x, f) })
-			trimmed := slices.ContainsFunc(sources, func(x book.Source) bool { return f.is(x) && x.Trimmed })
+			indirect := slices.ContainsFunc(sources, func(x completeness.Source) bool { return s.copies(x, f) || unexported && s.passesBy(x, f) })
+			trimmed := slices.ContainsFunc(sources, func(x completeness.Source) bool { return f.is(x) && x.Trimmed })
 			if supply := &supplies[i]; direct || indirect {
 				supply.Statements = append(supply.Statements, byStream[f]...)
 				supply.Indirect, supply.Trimmed = supply.Indirect || indirect, supply.Trimmed || trimmed
@@ -97,10 +97,10 @@ func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]
 	return supplies, nil
 }
 
-// doubtOf returns [book.Supply.Doubt] for the first omission that concerns one of the sources.
-func doubtOf(sources []book.Source, omissions []book.Omission) string {
+// doubtOf returns [completeness.Supply.Doubt] for the first omission that concerns one of the sources.
+func doubtOf(sources []completeness.Source, omissions []completeness.Omission) string {
 	for _, o := range omissions {
-		if o.Cause == book.UnknownEdge {
+		if o.Cause == completeness.UnknownEdge {
 			return "it refuses an edge that it does not know, as after a restore"
 		}
 		if slices.ContainsFunc(sources, filledStream{o.Account, o.Stream}.is) {
@@ -113,10 +113,12 @@ func doubtOf(sources []book.Source, omissions []book.Omission) string {
 // filledStream is a stream of the site to which its edges export.
 type filledStream struct{ account, name string }
 
-func (f filledStream) is(x book.Source) bool { return x.Account == f.account && x.Stream == f.name }
+func (f filledStream) is(x completeness.Source) bool {
+	return x.Account == f.account && x.Stream == f.name
+}
 
 // copies reports whether x may get the messages of f through mirrors, sources or f's republish.
-func (s siteEdges) copies(x book.Source, f filledStream) bool {
+func (s siteEdges) copies(x completeness.Source, f filledStream) bool {
 	streams := streamsOf(s.node)
 	var republished []string
 	if c := streams.Config(f.account, f.name); c != nil && c.RePublish != nil && x.Account == f.account {
@@ -137,15 +139,15 @@ func (s siteEdges) copies(x book.Source, f filledStream) bool {
 
 // passesBy reports whether an export selects subjects that edges send to f. It does not get those messages, although
 // its owner probably expects that.
-func (s siteEdges) passesBy(x book.Source, f filledStream) bool {
-	registry := registryOf(s.node)
-	return len(x.Subjects) > 0 && x.Account == f.account && registry != nil && slices.ContainsFunc(registry.List(), func(d devices.Device) bool {
+func (s siteEdges) passesBy(x completeness.Source, f filledStream) bool {
+	reg := registryOf(s.node)
+	return len(x.Subjects) > 0 && x.Account == f.account && reg != nil && slices.ContainsFunc(reg.List(), func(d registry.Device) bool {
 		return cmp.Or(d.Account, accounts.Global) == f.account && subject.AnyOverlap(x.Subjects, storedSubjects(&d, f.name))
 	})
 }
 
 // storedSubjects returns the subjects that an edge's messages have in a stream, as far as its plan shows them.
-func storedSubjects(d *devices.Device, stream string) (list []string) {
+func storedSubjects(d *registry.Device, stream string) (list []string) {
 	for _, x := range plan.WithUnreduced(d.Exports) {
 		switch prefix := config.ExpandPrefix(x.Prefix, d.Name); {
 		case x.To != stream:

@@ -3,13 +3,13 @@ package hub
 import (
 	"cmp"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
+	"petiole/internal/nats/access/accounts"
 )
 
 // remains is [uplink.Site.Remains].
-func (s siteEdges) remains(exported []book.Source) []*fleet.Remains {
+func (s siteEdges) remains(exported []completeness.Source) []*fleet.Remains {
 	report, known := s.node.Fleet()
 	filled := remainsByStream(report.Edges)
 	list := make([]*fleet.Remains, len(exported))

@@ -3,16 +3,16 @@ package hub
 import (
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node"
-	"petiole/internal/base/health"
 )
 
 // reportRefill returns the function that raises the alarms when an edge sends messages to a stream again.
 //
 // A site exports those messages under new sequences, so its ledger takes them for new ones. It reports each stream,
 // because a restored plan may lack an export, and because other streams may copy this one.
-func reportRefill(n *app.Node) func(account, stream string) {
+func reportRefill(n *node.Node) func(account, stream string) {
 	return func(account, stream string) {
 		n.NoteRefill(account, stream)
 		if n.Config().Uplink == nil {

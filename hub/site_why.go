@@ -12,7 +12,7 @@ import (
 )
 
 // withHeadOffice adds the ways to and from head office to a site's paths. The first path begins at the site.
-func withHeadOffice(ctx context.Context, n *app.Node, request []byte, paths []admin.Path) []admin.Path {
+func withHeadOffice(ctx context.Context, n *node.Node, request []byte, paths []admin.Path) []admin.Path {
 	above, err := pathsAbove(ctx, n, request)
 	if err != nil {
 		above = []admin.Path{{Steps: []admin.Step{{To: why.HeadOffice, Detail: err.Error()}}}}
@@ -32,7 +32,7 @@ func withHeadOffice(ctx context.Context, n *app.Node, request []byte, paths []ad
 }
 
 // pathsAbove asks the node that holds the link.
-func pathsAbove(ctx context.Context, n *app.Node, request []byte) (paths []admin.Path, _ error) {
+func pathsAbove(ctx context.Context, n *node.Node, request []byte) (paths []admin.Path, _ error) {
 	answer, err := n.Command(ctx, uplink.SiteWhyCommand, request)
 	if err != nil {
 		return nil, err

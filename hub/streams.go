@@ -6,17 +6,17 @@ import (
 
 	"petiole/hub/fleet/tracker"
 	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
+	"petiole/node"
 )
 
 // streamFinder looks up the streams of all nodes and clusters.
-type streamFinder struct{ node *app.Node }
+type streamFinder struct{ node *node.Node }
 
-func streamsOf(n *app.Node) streamFinder { return streamFinder{n} }
+func streamsOf(n *node.Node) streamFinder { return streamFinder{n} }
 
 // Config returns the configuration of a stream on any node, or nil.
 func (f streamFinder) Config(account, name string) *api.StreamConfig {
@@ -57,15 +57,15 @@ func (f streamFinder) Feeders(account, stream string) []string {
 }
 
 // Outline describes a stream in any cluster.
-func (f streamFinder) Outline(account, stream string) (_ edges.Outline, known bool) {
+func (f streamFinder) Outline(account, stream string) (_ tracker.Outline, known bool) {
 	if cfg := f.Config(account, stream); cfg != nil {
 		st, _ := f.node.Engine.StreamOf(account, stream)
-		return edges.Outline{Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage, Trimmed: edges.Trimmed(cfg, st)}, true
+		return tracker.Outline{Subjects: cfg.Subjects, Memory: cfg.Storage == api.MemoryStorage, Trimmed: tracker.Trimmed(cfg, st)}, true
 	}
 	if member := clusterNode(f.node); member != nil {
 		return member.Edges.FarOutline(account, stream)
 	}
-	return edges.Outline{}, false
+	return tracker.Outline{}, false
 }
 
 // NameFar names the streams of other clusters among the receivers of a dry run. The broker knows them only

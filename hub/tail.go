@@ -12,8 +12,8 @@ import (
 	"petiole/node/ops/admin"
 )
 
-// withTail adds `hub tail` to [app.Hooks.Commands]. So it also runs on a node that accepts no edges.
-func withTail(n *app.Node, others map[string]admin.Command) map[string]admin.Command {
+// withTail adds `hub tail` to [node.Hooks.Commands]. So it also runs on a node that accepts no edges.
+func withTail(n *node.Node, others map[string]admin.Command) map[string]admin.Command {
 	read := func(ctx context.Context, q tail.Request) (tail.Page, error) {
 		name := cmp.Or(q.Account, accounts.Global)
 		n.FindAccount(name)

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/fleet/invite"
+	"petiole/node"
 	"petiole/node/uplink"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -16,7 +16,7 @@ import (
 // has sites joins no other. So links cannot form a loop.
 
 // admitTier returns an error if a site asks a hub that is itself one.
-func admitTier(n *app.Node, site bool) error {
+func admitTier(n *node.Node, site bool) error {
 	if !site || n.Config().Uplink == nil {
 		return nil
 	}
@@ -27,7 +27,7 @@ func admitTier(n *app.Node, site bool) error {
 // tieredDevices keeps a refused site from using up its invitation, and from counting as a site of this hub.
 type tieredDevices struct {
 	auth.Devices
-	node *app.Node
+	node *node.Node
 }
 
 // Join implements [auth.Devices].
@@ -45,30 +45,30 @@ func (d tieredDevices) Admit(h auth.Hello) (*auth.Invited, error) {
 }
 
 // checkNoSites returns an error if another hub has joined this one.
-func checkNoSites(n *app.Node) error {
+func checkNoSites(n *node.Node) error {
 	invited, err := readRegistry(n)
 	if invited == nil {
 		return err
 	}
 	if sites := invited.Sites(); len(sites) > 0 {
-		return app.Exit(app.ExitConfig, fmt.Errorf("this hub has sites, so it cannot join another: there are at most three tiers. "+
+		return node.Exit(node.ExitConfig, fmt.Errorf("this hub has sites, so it cannot join another: there are at most three tiers. "+
 			"Join its sites, such as %q, to the other hub, and shut them out here with `hub edges revoke`", sites[0]))
 	}
 	return nil
 }
 
 // checkNotOwnToken returns an error if this hub has made the invitation.
-func checkNotOwnToken(n *app.Node, t *invite.Token) error {
+func checkNotOwnToken(n *node.Node, t *invite.Token) error {
 	invited, err := readRegistry(n)
 	if hasOwnPin(n, t) || invited != nil && invited.Issued(t.Secret.String()) {
-		return app.Exit(app.ExitConfig, uplink.ErrOwnToken)
+		return node.Exit(node.ExitConfig, uplink.ErrOwnToken)
 	}
 	return err
 }
 
 // hasOwnPin recognizes an invitation that the registry has forgotten, by the certificate that this hub has generated.
 // A configured certificate proves nothing, because head office may have it too.
-func hasOwnPin(n *app.Node, t *invite.Token) bool {
+func hasOwnPin(n *node.Node, t *invite.Token) bool {
 	e, listens := n.Edges().(edgeServer)
 	if c := n.Config().Edges; !listens || c == nil || c.TLS != nil {
 		return false
@@ -78,9 +78,9 @@ func hasOwnPin(n *app.Node, t *invite.Token) bool {
 
 // readRegistry is like registryOf, but also reads the registry of a hub that does not listen for edges now. The caller
 // must not change it.
-func readRegistry(n *app.Node) (*devices.Registry, error) {
+func readRegistry(n *node.Node) (*registry.Registry, error) {
 	if invited := registryOf(n); invited != nil || n.Engine == nil {
 		return invited, nil
 	}
-	return devices.Open(devices.Meta(n.Engine.Meta(), n.Log))
+	return registry.Open(registry.Meta(n.Engine.Meta(), n.Log))
 }

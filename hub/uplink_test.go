@@ -9,16 +9,16 @@ import (
 
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
+	"petiole/node/ops/admin"
 	"petiole/node/uplink"
 )
 
 // do runs an admin command, whose response has the type T.
-func do[T any](t *testing.T, n *app.Node, name string, request any) T {
+func do[T any](t *testing.T, n *node.Node, name string, request any) T {
 	t.Helper()
 	text, err := json.Marshal(request)
 	if err != nil {
@@ -43,12 +43,12 @@ func TestBothProgramsInOneProcess(t *testing.T) {
 		return cfg, err
 	})
 
-	invite := &planning.InviteRequest{Name: "shop", Valid: time.Hour, Rights: devices.Rights{Streams: []string{"SALES"}}}
+	invite := &planning.InviteRequest{Name: "shop", Valid: time.Hour, Rights: registry.Rights{Streams: []string{"SALES"}}}
 	token, err := uplink.ReadToken(do[*planning.InviteResponse](t, hub, invite.Command(), invite).Tokens[0].Token)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := uplink.JoinHub(t.Context(), app.Machine{}, edge.Config(), token, config.Choices{Plan: plan.Ask}, "", edge.Log); err != nil {
+	if _, err := uplink.JoinHub(t.Context(), node.Machine{}, edge.Config(), token, config.Choices{Plan: plan.Ask}, "", edge.Log); err != nil {
 		t.Fatal(err)
 	}
 	do[uplink.LinkResult](t, edge, uplink.LinkCommand, nil)
@@ -63,7 +63,7 @@ func TestBothProgramsInOneProcess(t *testing.T) {
 		return report.Waiting != nil
 	})
 	do[*uplink.PlanReport](t, edge, uplink.AcceptPlanCommand, report.Latest.ID)
-	if r := do[*app.ReloadResult](t, edge, app.ReloadCommand, nil); len(r.Changed) != 0 {
+	if r := do[*node.ReloadResult](t, edge, node.ReloadCommand, nil); len(r.Changed) != 0 {
 		t.Errorf("a reload after the plan changed %q", r.Changed)
 	}
 	paths := do[[]admin.Path](t, edge, admin.WhyCommand, admin.WhyRequest{Subject: "alarm.fire"})

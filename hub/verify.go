@@ -54,7 +54,7 @@ func WorstVerdict(list []Comparison) (err error) {
 		switch c.Verdict {
 		case Equal:
 		case Different:
-			return app.Exit(app.ExitNotWell, errors.New("replicas differ: if one has diverged, `hub status` says what to do. "+
+			return node.Exit(node.ExitNotWell, errors.New("replicas differ: if one has diverged, `hub status` says what to do. "+
 				"Otherwise copy the nodes' stores for a bug report, then `hub drain` the odd node and start it with an empty store"))
 		case Busy:
 			err = cmp.Or(err, errors.New("busy streams were not compared, which is no sign of damage: raise --wait, or pause their publishers and consumers"))

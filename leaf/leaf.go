@@ -31,9 +31,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/node/uplink"
 )
 
@@ -129,7 +129,7 @@ type Leaf struct {
 
 	mu      sync.Mutex
 	started bool
-	node    *app.Node // nil unless the leaf is running
+	node    *node.Node // nil unless the leaf is running
 }
 
 // New validates cfg and reads the files that it names. It does not open the store or start the
@@ -281,11 +281,11 @@ func (l *Leaf) Run(ctx context.Context) error {
 	}
 	var link *uplink.Uplink
 	edge := uplink.Edge()
-	edge.Hooks = func(n *app.Node) app.Hooks {
+	edge.Hooks = func(n *node.Node) node.Hooks {
 		link = uplink.New(n)
 		return link.Hooks()
 	}
-	node, err := app.Start(edge, l.cfg, l.log)
+	node, err := node.Start(edge, l.cfg, l.log)
 	if err != nil {
 		return fmt.Errorf("leaf: %w", err)
 	}
@@ -311,7 +311,7 @@ func (l *Leaf) Run(ctx context.Context) error {
 }
 
 // startJoining uses the token in the background, if the leaf needs it. stop waits for the end of that.
-func (l *Leaf) startJoining(ctx context.Context, node *app.Node, link *uplink.Uplink) (stop func()) {
+func (l *Leaf) startJoining(ctx context.Context, node *node.Node, link *uplink.Uplink) (stop func()) {
 	if l.given.Token == "" || l.cfg.Uplink != nil {
 		return func() {}
 	}
@@ -329,7 +329,7 @@ func (l *Leaf) startJoining(ctx context.Context, node *app.Node, link *uplink.Up
 // channel stays open if Run fails before that.
 func (l *Leaf) Ready() <-chan struct{} { return l.ready }
 
-func (l *Leaf) running() *app.Node {
+func (l *Leaf) running() *node.Node {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.node

@@ -10,21 +10,21 @@ import (
 
 	"petiole/hub"
 	"petiole/hub/fleet/commands/planning"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/testwait"
 	"petiole/leaf"
+	"petiole/node"
 )
 
 // invitingHub starts a hub, and invites an edge that exports its sales.
-func invitingHub(t *testing.T) (_ *app.Node, token string) {
+func invitingHub(t *testing.T) (_ *node.Node, token string) {
 	t.Helper()
 	c := config.Default()
 	c.NoListen, c.Edges = true, &config.Edges{Host: "127.0.0.1", Port: -1}
 	c.JetStream.Enabled, c.JetStream.StoreDir = true, t.TempDir()
-	n, err := app.Start(hub.Program(), c, slog.New(slog.DiscardHandler))
+	n, err := node.Start(hub.Program(), c, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

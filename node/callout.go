@@ -1,11 +1,11 @@
-package app
+package node
 
 import (
 	"context"
 
-	"petiole/node/access/caller"
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
+	"petiole/internal/nats/broker"
+	"petiole/node/access/caller"
 )
 
 // admit returns the function that authenticates clients in operator mode or by auth callout. It

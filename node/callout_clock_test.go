@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"bufio"
@@ -17,8 +17,8 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go/micro"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
+	"petiole/internal/nats/broker"
 )
 
 // These tests run on the fake clock of testing/synctest, so they cannot use sockets. They also

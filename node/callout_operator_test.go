@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"errors"
@@ -13,8 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/node/access/operator/optest"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/access/operator/optest"
 )
 
 // An operator's account can delegate authentication to a callout service, which may place clients

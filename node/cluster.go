@@ -1,14 +1,14 @@
-package app
+package node
 
 import (
 	"context"
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/monitor"
 	"petiole/node/ops/storagetool"

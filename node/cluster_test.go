@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
+	"petiole/internal/nats/broker"
 )
 
 // recordedCluster records the calls that a node makes.

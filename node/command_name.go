@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"io"
@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"petiole/internal/config"
 	"petiole/internal/base/lazyregexp"
+	"petiole/internal/config"
 )
 
 // PackagePrefix precedes the programs' names in distribution packages, because Debian already has a

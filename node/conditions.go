@@ -1,16 +1,16 @@
-package app
+package node
 
 import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
-	"petiole/node/orders"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
+	"petiole/node/orders"
 )
 
 // survey is what the node knows at one moment. It has the one list of conditions that all views filter.
@@ -69,7 +69,7 @@ func (n *Node) surveyOrders(s *survey) (list health.List) {
 	for _, d := range s.status.Dispatch {
 		s.report.Dispatch = append(s.report.Dispatch, d.Dispatch)
 	}
-	return append(list, dispatcher.Conditions(s.status.Dispatch)...)
+	return append(list, orders.Conditions(s.status.Dispatch)...)
 }
 
 func (s *survey) addSinks() {

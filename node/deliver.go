@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"context"
@@ -8,22 +8,22 @@ import (
 	"petiole/node/orders"
 )
 
-func (n *Node) newDeliverers() *deliverer.Set {
-	retained := func() deliverer.RetainedReader { return n.Retained() }
-	return deliverer.NewSet(deliverer.Options{Broker: n.Broker, Engine: n.Engine, Now: n.Machine().Now, Retained: retained, Log: n.Log, RecordEvent: func(c health.Condition) {
+func (n *Node) newDeliverers() *deliver.Set {
+	retained := func() deliver.RetainedReader { return n.Retained() }
+	return deliver.NewSet(deliver.Options{Broker: n.Broker, Engine: n.Engine, Now: n.Machine().Now, Retained: retained, Log: n.Log, RecordEvent: func(c health.Condition) {
 		n.journal.record(c)
 		n.journal.flush()
 	}})
 }
 
-func (n *Node) newDispatchers() *dispatcher.Set {
-	clients := func() dispatcher.Clients {
+func (n *Node) newDispatchers() *orders.Set {
+	clients := func() orders.Clients {
 		if n.mqtt == nil {
 			return nil
 		}
 		return n.mqtt.server
 	}
-	return dispatcher.NewSet(dispatcher.Options{Engine: n.Engine, Clients: clients, Now: n.Machine().Now, Log: n.Log})
+	return orders.NewSet(orders.Options{Engine: n.Engine, Clients: clients, Now: n.Machine().Now, Log: n.Log})
 }
 
 // stopDeliverers runs while the node still leads its streams, so that their next leaders repeat nothing.

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

@@ -1,16 +1,16 @@
-package app
+package node
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/nats/access/accounts"
 )
 
 // AdvisedAge is the max_age that a hub advises for its streams. It covers the closing of a month.

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -10,8 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/config"
 	"petiole/internal/base/health"
+	"petiole/internal/config"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs"

@@ -1,8 +1,8 @@
-// Package app is the runtime that both programs and package leaf share. It starts, reloads and
+// Package node is the runtime that both programs and package leaf share. It starts, reloads and
 // stops the broker, the JetStream engine, the link and the admin socket, and it handles logging,
 // signals and exit codes. The command line is in package cli. The edge links this package, so it
 // must not import the hub's packages.
-package app
+package node
 
 import (
 	"errors"

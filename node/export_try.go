@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -7,15 +7,15 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/sync/reduce"
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/spelling"
+	"petiole/internal/base/subject"
+	"petiole/internal/fleet/rule"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/stream"
 	"petiole/node/ops/dryrun"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 	"petiole/sync/export"
+	"petiole/sync/reduce"
 )
 
 // tryRule runs [dryrun.Command] on the messages that a stream holds now. It changes nothing.

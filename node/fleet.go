@@ -1,10 +1,10 @@
-package app
+package node
 
 import (
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/node/ops/admin"
 )
 

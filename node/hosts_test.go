@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"fmt"
@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
+	"petiole/internal/nats/broker"
 )
 
 func loadText(t *testing.T, text string) *config.Config {

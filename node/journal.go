@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"encoding/json"
@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/vfs"

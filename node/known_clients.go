@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -13,12 +13,12 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/nats/broker/known"
-	"petiole/internal/config"
-	"petiole/internal/fleet/logins"
 	"petiole/internal/base/health"
 	"petiole/internal/base/retry"
+	"petiole/internal/config"
+	"petiole/internal/fleet/logins"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/broker/known"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )

@@ -1,11 +1,11 @@
-package app
+package node
 
 import (
 	"cmp"
 	"time"
 
-	"petiole/internal/nats/broker/known"
 	"petiole/internal/fleet/logins"
+	"petiole/internal/nats/broker/known"
 )
 
 // This file shares the known clients with the hub.

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -9,15 +9,15 @@ import (
 	"slices"
 	"strconv"
 
-	"petiole/internal/nats/broker"
-	"petiole/sync/leafnode"
+	"petiole/internal/base/network"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/websocket"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/monitor"
-	"petiole/internal/base/network"
-	"petiole/internal/nats/websocket"
-	"petiole/internal/base/subject"
+	"petiole/sync/leafnode"
 )
 
 // This file wires the connections to nats-servers: a hub's leaf nodes, and the remotes of an edge or a single hub.

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -11,9 +11,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/config"
 	"petiole/internal/base/httpproxy"
 	"petiole/internal/base/network"
+	"petiole/internal/config"
 	"petiole/internal/nats/websocket"
 )
 

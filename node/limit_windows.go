@@ -1,4 +1,4 @@
-package app
+package node
 
 // openFiles returns the process's limit on open files and connections. Windows has no practical
 // limit.

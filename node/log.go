@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"context"
@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
 	"petiole/storage/vfs"
 )
 

@@ -1,14 +1,14 @@
-package app
+package node
 
 import (
 	"slices"
 	"sync"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt"
-	"petiole/internal/base/subject"
 )
 
 // An acknowledged MQTT message without a stream is local traffic, unless it was probably meant for a stream.

@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"crypto/tls"
@@ -12,9 +12,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 )
 
 // hashOfSecret is mosquitto_passwd's hash of "secret".

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -9,12 +9,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/nats/broker"
 	"petiole/node/bridge"
 	"petiole/node/ops/admin"
 )

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"maps"
@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/config"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
 	"petiole/internal/base/subject"
+	"petiole/internal/config"
+	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
 )
 
 // A held MQTT message was never acknowledged, so it is no loss if its client leaves. But a device that keeps

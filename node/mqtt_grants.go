@@ -1,14 +1,14 @@
-package app
+package node
 
 import (
 	"encoding/json"
 
 	"github.com/nats-io/jwt/v2"
 
+	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/node/access/caller"
 	"petiole/node/access/operator"
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/mqttsession"
 )
 
 // mqttGrants implements [mqtt.Grants]. A session keeps the claims of its user's JWTs. It does not keep their

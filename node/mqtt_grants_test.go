@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"fmt"
@@ -13,13 +13,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/node/access/operator/optest"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/admin"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/access/operator/optest"
+	"petiole/node/ops/admin"
 )
 
 const mqttBlock = "\nmqtt { listen: \"127.0.0.1:-1\", js_api_timeout: \"1h\" }\n"

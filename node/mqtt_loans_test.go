@@ -1,14 +1,14 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"log/slog"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 )
 
 func TestStopReturnsLoansAndCrashReportsThem(t *testing.T) {

@@ -1,11 +1,11 @@
-package app
+package node
 
 import (
 	"cmp"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/internal/mqtt"
 )
 

@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"fmt"
@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/storagetool"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/storagetool"
 )
 
 // The backup is that of a running edge of release 0.3. Its checkpoint has the messages "1", and its log the

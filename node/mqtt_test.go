@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"context"
@@ -17,12 +17,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"golang.org/x/net/websocket"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/admin"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/admin"
 )
 
 // portsConf returns a configuration with both ports. ws and mqtt are further keys of their blocks.

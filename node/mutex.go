@@ -1,4 +1,4 @@
-package app
+package node
 
 // chanMutex is a mutex that may be held during a wait, such as for a link to close. Simulated time
 // would stand still behind a [sync.Mutex]. Make it with a capacity of one.

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"context"
@@ -8,20 +8,20 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/node/access/caller"
-	"petiole/internal/nats/broker"
-	"petiole/sync/leafnode"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
+	"petiole/node/access/caller"
 	"petiole/node/deliver"
-	"petiole/node/orders"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/monitor"
 	"petiole/node/ops/storagetool"
 	"petiole/node/ops/web"
+	"petiole/node/orders"
+	"petiole/sync/leafnode"
 )
 
 // Node is a running program: broker, JetStream engine if it is on, the link
@@ -32,9 +32,9 @@ type Node struct {
 	Engine *jetstream.Engine // nil if JetStream is off
 	Names  *names.Directory  // decides which edge or leaf node has a name
 	// Deliverers take stored messages to subscribers. The program says which. It is nil if JetStream is off.
-	Deliverers *deliverer.Set
+	Deliverers *deliver.Set
 	// Dispatchers offer orders to their addressees. It is nil like Deliverers.
-	Dispatchers *dispatcher.Set
+	Dispatchers *orders.Set
 
 	program    Program
 	hooks      Hooks

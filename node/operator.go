@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"context"
@@ -6,18 +6,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/node/access/caller"
-	"petiole/node/access/operator"
-	"petiole/node/access/manager"
-	"petiole/internal/nats/access/resolver"
 	"petiole/internal/config"
+	"petiole/internal/nats/access/resolver"
+	"petiole/node/access/caller"
+	"petiole/node/access/manager"
+	"petiole/node/access/operator"
 	"petiole/node/ops/monitor"
 	"petiole/sync/link"
 )
 
 // operatorMode holds a node's state in operator mode.
 type operatorMode struct {
-	*registry.Registry
+	*manager.Registry
 	trust    *operator.Trust
 	claims   monitor.Claims
 	resolver resolver.Resolver
@@ -93,7 +93,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 		return Exit(ExitCannotStore, err)
 	}
 	service := &caller.OperatorMode{Caller: &n.callouts, Account: func(ctx context.Context, key string) (*operator.Account, error) { return op.Account(ctx, key) }}
-	op.Registry = registry.New(registry.Options{
+	op.Registry = manager.New(manager.Options{
 		Trust: op.trust, Resolver: from, Sentinel: o.Sentinel, Pinned: o.Pinned, Callout: service.Admit, Log: n.Log,
 	})
 	op.resolver, op.claims.Operator = from, notifyingOperator{op.Registry, n}

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 
-	"petiole/internal/nats/access/resolver"
 	"petiole/internal/config"
+	"petiole/internal/nats/access/resolver"
 )
 
 // An account JWT that is pushed to a cluster reaches only the nodes that are connected at that

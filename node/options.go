@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"errors"
@@ -7,13 +7,13 @@ import (
 	"path/filepath"
 	"slices"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/nats/broker/sender"
-	"petiole/sync/leafnode"
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/layout"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/broker/sender"
 	"petiole/node/ops/admin"
+	"petiole/sync/leafnode"
 )
 
 // brokerOptions translates the configuration into the broker's options.

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/network"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/page"
-	"petiole/internal/base/network"
 )
 
 // maxPageSources bounds the sources on the page of an edge, which a browser fetches every few seconds.

@@ -1,12 +1,12 @@
-package app
+package node
 
 import (
 	"context"
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/config"
+	"petiole/internal/nats/access/secret"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/page"
 )

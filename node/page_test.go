@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"encoding/base64"
@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nkeys"
 	"golang.org/x/crypto/bcrypt"
 
-	"petiole/node/access/operator/optest"
 	"petiole/internal/config"
+	"petiole/node/access/operator/optest"
 	"petiole/node/ops/page"
 )
 

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -6,11 +6,11 @@ import (
 	"log/slog"
 	"strings"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/config"
 	"petiole/internal/base/health"
-	"petiole/node/ops/admin"
+	"petiole/internal/config"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/websocket"
+	"petiole/node/ops/admin"
 )
 
 // This file wires the ports for WebSocket and MQTT.

@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"crypto/tls"
@@ -16,11 +16,11 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/base/health"
-	"petiole/node/ops/monitor"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/monitor"
 )
 
 // wantTrouble checks that the list has one problem with this text, or none if the text is empty.

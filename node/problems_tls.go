@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"crypto/tls"
@@ -7,10 +7,10 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 
+	"petiole/internal/base/health"
+	"petiole/internal/config"
 	"petiole/internal/nats/access/certs"
 	"petiole/internal/nats/access/secret"
-	"petiole/internal/config"
-	"petiole/internal/base/health"
 	"petiole/node/ops/admin"
 )
 

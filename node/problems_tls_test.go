@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"crypto/ecdsa"
@@ -18,8 +18,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/access/certs"
 	"petiole/internal/config"
+	"petiole/internal/nats/access/certs"
 )
 
 // issued returns a certificate in PEM that has lived for years, and expires in some days.

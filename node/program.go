@@ -1,13 +1,13 @@
-package app
+package node
 
 import (
 	"context"
 	"log/slog"
 
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/sources"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/mqtt"
 	"petiole/node/ops/admin"

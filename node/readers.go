@@ -1,13 +1,13 @@
-package app
+package node
 
 import (
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file watches the programs that read a hub's exported streams through durable consumers.

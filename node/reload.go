@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"errors"
@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/secret"
-	"petiole/sync/leafnode"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/secret"
+	"petiole/sync/leafnode"
 )
 
 // setting is a part of the configuration that a reload compares: its key in the file, how a change

@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"bytes"
@@ -25,8 +25,8 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/mosquitto"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/admin"
 	"petiole/sync/link"
 )
 

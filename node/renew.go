@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"bytes"
@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"slices"
 
-	"petiole/internal/nats/access/certs"
 	"petiole/internal/config"
+	"petiole/internal/nats/access/certs"
 )
 
 // currentTLS returns the TLS configuration for clients, with the current certificates.

@@ -1,6 +1,6 @@
 //go:build unix
 
-package app
+package node
 
 import (
 	"bytes"
@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/node/access/operator/optest"
 	"petiole/internal/config"
+	"petiole/node/access/operator/optest"
 )
 
 // Replacing the certificate and key files, one after the other, renews the certificate for clients

@@ -1,13 +1,13 @@
-package app
+package node
 
 import (
 	"cmp"
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/broker/sender"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker/sender"
 )
 
 const (

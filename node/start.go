@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/sync/leafnode"
+	"petiole/internal/base/network"
 	"petiole/internal/config"
 	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/monitor"
 	"petiole/node/ops/storagetool"
-	"petiole/internal/base/network"
+	"petiole/sync/leafnode"
 )
 
 // Start starts a node. The store recovers before clients can connect, and clients are served before

@@ -1,14 +1,14 @@
-package app
+package node
 
 import (
 	"fmt"
 	"os"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 )
 

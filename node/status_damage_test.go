@@ -1,6 +1,6 @@
 //go:build !windows
 
-package app
+package node
 
 import (
 	"bytes"
@@ -12,8 +12,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/admin"
 	"petiole/sync/link"
 )
 

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package app
+package node
 
 // relaxTimers does nothing: only Linux has a timer slack.
 func relaxTimers() {}

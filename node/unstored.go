@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -9,15 +9,15 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/unstored"
 	"petiole/internal/base/health"
+	"petiole/internal/base/subject"
+	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )

@@ -1,13 +1,13 @@
-package app
+package node
 
 import (
 	"reflect"
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 )
 
 // This file gives the broker its users: those of the node's file, and those of its plan.

@@ -1,4 +1,4 @@
-package app
+package node
 
 import (
 	"cmp"
@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/base/health"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/monitor"
 	"petiole/node/ops/web"

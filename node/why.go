@@ -1,14 +1,14 @@
-package app
+package node
 
 import (
 	"cmp"
 	"encoding/json"
 	"fmt"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/subject"
 )
 
 // ParseWhy decodes and checks the request of [admin.WhyCommand].

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/transfer"
 )
@@ -51,7 +51,7 @@ func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 	case !hasStream(st.JetStream, e):
 		return "no such stream here yet"
 	case !st.Hub.Connected:
-		return "the hub is not connected, see " + app.CommandName(config.Edge) + " status"
+		return "the hub is not connected, see " + node.CommandName(config.Edge) + " status"
 	}
 	return "-"
 }
@@ -85,7 +85,7 @@ func exportList(f *cli.Flags) *cobra.Command {
 				return err
 			}
 			if st.Program != config.Edge.String() {
-				return app.Exit(app.ExitUnavailable, fmt.Errorf("the running program is a %s, which has no exports: point to the edge with -c or -sd; `%s status` shows what edges export to it", st.Program, st.Program))
+				return node.Exit(node.ExitUnavailable, fmt.Errorf("the running program is a %s, which has no exports: point to the edge with -c or -sd; `%s status` shows what edges export to it", st.Program, st.Program))
 			}
 			exports := []transfer.ExportStatus{}
 			if st.Hub != nil {

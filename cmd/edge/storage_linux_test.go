@@ -16,9 +16,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"golang.org/x/sys/unix"
 
-	"petiole/node"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
 )
 
 // logBuffer collects a program's log, and lets a test wait for a pattern in it.
@@ -130,8 +130,8 @@ func TestStorageFailure(t *testing.T) {
 		t.Errorf("the program ended only %s after the failure, to run it for nothing takes %s", took, idle)
 	}
 	var exit *exec.ExitError
-	if !errors.As(err, &exit) || exit.ExitCode() != app.ExitStorage {
-		t.Errorf("ended with %v, want exit code %d", err, app.ExitStorage)
+	if !errors.As(err, &exit) || exit.ExitCode() != node.ExitStorage {
+		t.Errorf("ended with %v, want exit code %d", err, node.ExitStorage)
 	}
 	if !strings.Contains(log.String(), "edge: storage failed: ") || !strings.Contains(log.String(), "start again to recover from disk") {
 		t.Errorf("does not say what happened and what to do:\n%s", log)

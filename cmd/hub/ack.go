@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/tracker"
-	"petiole/cmd/internal/cli"
 	"petiole/internal/base/health"
 )
 
@@ -32,8 +32,8 @@ with its cause.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var done edges.AckResult
-			if err := f.Do(cmd, upkeep.AckCommand, edges.AckRequest{Pattern: args[0], Code: health.Code(cmp.Or(args[1:]...))}, &done); err != nil {
+			var done tracker.AckResult
+			if err := f.Do(cmd, upkeep.AckCommand, tracker.AckRequest{Pattern: args[0], Code: health.Code(cmp.Or(args[1:]...))}, &done); err != nil {
 				return err
 			}
 			out := cmd.OutOrStdout()

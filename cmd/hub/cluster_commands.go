@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub"
 	"petiole/node"
-	"petiole/cmd/internal/cli"
 )
 
 // askCluster sends a command to the running hub, which must be a cluster node with JetStream.
@@ -17,7 +17,7 @@ func askCluster(cmd *cobra.Command, f *cli.Flags, name string, request, answer a
 		return err
 	}
 	if st.Replication == nil {
-		return app.Exit(app.ExitConfig, fmt.Errorf("%s has no replicas: `%s` needs a hub with `cluster` and `jetstream`", st.ServerName, cmd.CommandPath()))
+		return node.Exit(node.ExitConfig, fmt.Errorf("%s has no replicas: `%s` needs a hub with `cluster` and `jetstream`", st.ServerName, cmd.CommandPath()))
 	}
 	return f.DoContext(cmd.Context(), cmd, name, request, answer)
 }
@@ -31,7 +31,7 @@ func optionalArg(to *string, what string) cobra.PositionalArgs {
 		}
 		*to = args[0]
 		if len(args) > 1 || *to == "" { // an empty argument, as from an unset shell variable, is refused so that it does not select everything
-			return app.Exit(app.ExitUsage, fmt.Errorf("%s takes the name of one %s", cmd.CommandPath(), what))
+			return node.Exit(node.ExitUsage, fmt.Errorf("%s takes the name of one %s", cmd.CommandPath(), what))
 		}
 		return nil
 	}

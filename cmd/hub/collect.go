@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/cmd/internal/cli"
 	"petiole/internal/base/escape"
 )
 
@@ -26,8 +26,8 @@ lists it as "NAME (old)". Switch it off once nothing waits there. --end and "hub
 revoke" end the collection early.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var done devices.Collected
-			if err := f.Do(cmd, upkeep.CollectCommand, devices.CollectRequest{Edge: args[0], End: end}, &done); err != nil {
+			var done registry.Collected
+			if err := f.Do(cmd, upkeep.CollectCommand, registry.CollectRequest{Edge: args[0], End: end}, &done); err != nil {
 				return err
 			}
 			out, key, until := cmd.OutOrStdout(), escape.Line(done.Key), done.Until.Local().Format("2006-01-02 15:04 MST")

@@ -14,23 +14,23 @@ import (
 
 	"petiole/hub"
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/base/health"
+	"petiole/node"
 	"petiole/node/uplink"
 	"petiole/test/scenario"
 )
 
 // startWith starts a program whose link has the conditions that present holds.
-func startWith(m *site.Machine, p app.Program, present *atomic.Value) {
+func startWith(m *scenario.Machine, p node.Program, present *atomic.Value) {
 	hooksOf := p.Hooks
-	p.Hooks = func(n *app.Node) app.Hooks {
+	p.Hooks = func(n *node.Node) node.Hooks {
 		hooks := hooksOf(n)
 		hook := &hooks.StartLink
 		if hooks.StartListener != nil {
 			hook = &hooks.StartListener
 		}
 		start := *hook
-		*hook = func() (*app.Link, error) {
+		*hook = func() (*node.Link, error) {
 			link, err := start()
 			if link != nil {
 				link.Problems = func() health.List { return present.Load().(health.List) }
@@ -45,7 +45,7 @@ func startWith(m *site.Machine, p app.Program, present *atomic.Value) {
 	m.Start()
 }
 
-func get(s *site.Site, m *site.Machine, path string) (status int, body string) {
+func get(s *scenario.Site, m *scenario.Machine, path string) (status int, body string) {
 	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
 		return s.Net.Host("laptop").Dial(ctx, addr)
 	}
@@ -60,7 +60,7 @@ func get(s *site.Site, m *site.Machine, path string) (status int, body string) {
 }
 
 // wantInViews looks for a condition in all views of a program. edge is its edge's name at a hub.
-func wantInViews(s *site.Site, m *site.Machine, c health.Condition, edge string) {
+func wantInViews(s *scenario.Site, m *scenario.Machine, c health.Condition, edge string) {
 	st, err := m.Status()
 	s.Must("status", err)
 	_, page := get(s, m, "/fleet.json")
@@ -92,12 +92,12 @@ func wantInViews(s *site.Site, m *site.Machine, c health.Condition, edge string)
 }
 
 func TestEveryKindInEveryView(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		var atHub, atShop atomic.Value
 		office, shop := s.AddHubs("", "hub")[0], s.AddEdge("leeds")
 		startWith(office, hub.Program(), &atHub)
 		startWith(shop, uplink.Edge(), &atShop)
-		token, err := office.Invite(shop.Name, devices.Rights{Streams: []string{"SALES"}})
+		token, err := office.Invite(shop.Name, registry.Rights{Streams: []string{"SALES"}})
 		s.Must("invite", err)
 		s.Must("join", shop.Join(token))
 		for _, k := range health.Kinds() {

@@ -12,12 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/fleet/commands/overview"
-	"petiole/node"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/fleet/commands/overview"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
+	"petiole/node"
 )
 
 // redraw is the refresh interval of --watch.
@@ -115,7 +115,7 @@ func watchLoop(ctx context.Context, show func() error) error {
 		}
 		switch err := show(); {
 		case err == nil, errors.Is(err, context.Canceled):
-		case app.ExitCode(err) == app.ExitRefused:
+		case node.ExitCode(err) == node.ExitRefused:
 			return err
 		default:
 			fmt.Fprintf(os.Stderr, "hub: %s\n", escape.Line(err.Error()))

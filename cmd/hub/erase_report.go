@@ -8,13 +8,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/sinks/erase"
-	"petiole/hub/fleet/commands/overview"
-	"petiole/hub/sinks/sink"
-	"petiole/node"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/fleet/commands/overview"
+	"petiole/hub/sinks/erase"
+	"petiole/hub/sinks/sink"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
+	"petiole/node"
 )
 
 // erasureReport is the result of `hub erase`.
@@ -55,9 +55,9 @@ func runErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erasu
 		return r, nil
 	}
 	if r.hasText {
-		return nil, app.Exit(app.ExitData, fmt.Errorf("the text is in no row and no message, and %w", errUnknownReason))
+		return nil, node.Exit(node.ExitData, fmt.Errorf("the text is in no row and no message, and %w", errUnknownReason))
 	}
-	return nil, app.Exit(app.ExitData, errUnknownReason)
+	return nil, node.Exit(node.ExitData, errUnknownReason)
 }
 
 // setTables keeps the tables that have something to report. A search covers also those without a row of the reason,
@@ -85,8 +85,8 @@ func (r *erasureReport) searched() bool { return r.hasText && r.action != sink.F
 
 // listEdges returns the edges with their newest reports, and the clusters that do not answer.
 func listEdges(cmd *cobra.Command, f *cli.Flags) (edges []fleet.Edge, silent []string, _ error) {
-	req := book.Request{Interval: book.Interval{Since: time.Unix(0, 0)}, Fresh: true} // the edges' answers bring their reports too
-	if err := askHub(cmd, f, book.ReportCommand, req, &book.Report{}); err != nil {
+	req := completeness.Request{Interval: completeness.Interval{Since: time.Unix(0, 0)}, Fresh: true} // the edges' answers bring their reports too
+	if err := askHub(cmd, f, completeness.ReportCommand, req, &completeness.Report{}); err != nil {
 		return nil, nil, err
 	}
 	var list overview.EdgeList

@@ -32,8 +32,8 @@ func TestOptionsFollowTheirEntries(t *testing.T) {
 		invited, err := flags.invitation()
 		edit := flags.options()
 		edit.Entries, _ = flags.entries() // invitation has reported its error
-		set, setErr := edit.Apply("shop", devices.Rights{})
-		for how, r := range map[string]devices.Rights{"invite": invited, "set": set, "replace": edit.Succeed(set, invited)} {
+		set, setErr := edit.Apply("shop", registry.Rights{})
+		for how, r := range map[string]registry.Rights{"invite": invited, "set": set, "replace": edit.Succeed(set, invited)} {
 			if got := strings.Join(r.Plan.Lines(), "|"); got != want || err != nil || setErr != nil {
 				t.Errorf("%s %s: %s, %v, %v", how, args, got, err, setErr)
 			}

@@ -39,7 +39,7 @@ func TestFleetCheckWithoutAHub(t *testing.T) {
 			t.Fatal(err)
 		}
 		result, err := planning.CheckFile(t.Context(), file, false)
-		if got := fmt.Sprint(result, err); app.ExitCode(err) != c.code || !regexp.MustCompile(c.want).MatchString(got) {
+		if got := fmt.Sprint(result, err); node.ExitCode(err) != c.code || !regexp.MustCompile(c.want).MatchString(got) {
 			t.Errorf("%s: got %s, want %s and code %d", c.groups, got, c.want, c.code)
 		}
 	}
@@ -55,7 +55,7 @@ func TestFleetCheckExitCodes(t *testing.T) {
 		{Needs: []string{"--skip-unready"}}:         5,
 		{Harms: some, Refusals: some}:               1,
 	} {
-		if got := app.ExitCode(missingFlags(r, false)); got != want {
+		if got := node.ExitCode(missingFlags(r, false)); got != want {
 			t.Errorf("%+v: got %d, want %d", r, got, want)
 		}
 	}

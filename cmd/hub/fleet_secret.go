@@ -9,14 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/registry"
-	"petiole/node"
-	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
+	"petiole/internal/config/input"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/config/input"
+	"petiole/node"
 )
 
 // derivedPassword is a row of `hub fleet secret`.
@@ -47,7 +47,7 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 			}
 			shops := args[1:]
 			if err := checkTypedNames(cmd, shops, users); err != nil {
-				return app.Exit(app.ExitUsage, err)
+				return node.Exit(node.ExitUsage, err)
 			}
 			if namesFile != "" {
 				names, err := readNames(cmd, namesFile)
@@ -55,19 +55,19 @@ A shop is an edge's name, or the "shop" of its group's "clients".
 					return err
 				}
 				for _, n := range names {
-					if err := devices.CheckName(n.Name); err != nil {
-						return app.Exit(app.ExitData, fmt.Errorf("--names, line %d: %w", n.Line, err))
+					if err := registry.CheckName(n.Name); err != nil {
+						return node.Exit(node.ExitData, fmt.Errorf("--names, line %d: %w", n.Line, err))
 					}
 					shops = append(shops, n.Name)
 				}
 			}
 			secret, err := readKey(cmd, args[0], func(s *logins.Secret) bool { return force || hubHas(cmd, f, s) })
 			if err != nil {
-				return app.Exit(app.ExitConfig, err)
+				return node.Exit(node.ExitConfig, err)
 			}
 			rows, err := derivePasswords(secret, shops, users)
 			if err != nil {
-				return app.Exit(app.ExitConfig, err)
+				return node.Exit(node.ExitConfig, err)
 			}
 			if wantsJSON(cmd) {
 				return cli.WriteJSON(cmd.OutOrStdout(), rows)
@@ -89,7 +89,7 @@ func checkTypedNames(cmd *cobra.Command, shops, users []string) error {
 		}
 	}
 	for _, shop := range shops {
-		if err := devices.CheckName(shop); err != nil {
+		if err := registry.CheckName(shop); err != nil {
 			return err
 		}
 	}

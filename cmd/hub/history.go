@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/cmd/internal/cli"
 	"petiole/node/ops/admin"
 )
 
@@ -28,7 +28,7 @@ func historyCommand(f *cli.Flags) *cobra.Command {
 their periods, oldest first. With NAME, show what each command has changed for that edge.`,
 		Args: optionalArg(&req.Edge, "edge"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var h devices.History
+			var h registry.History
 			if err := f.Do(cmd, upkeep.HistoryCommand, req, &h); err != nil {
 				return err
 			}
@@ -44,7 +44,7 @@ their periods, oldest first. With NAME, show what each command has changed for t
 	return c
 }
 
-func writeHistory(out io.Writer, h *devices.History, edge string) {
+func writeHistory(out io.Writer, h *registry.History, edge string) {
 	switch {
 	case h.More:
 		fmt.Fprintln(out, "There are older entries: --limit 0 shows all.")
@@ -69,7 +69,7 @@ func writeHistory(out io.Writer, h *devices.History, edge string) {
 	}
 }
 
-func writeEvent(out io.Writer, e *devices.Event) {
+func writeEvent(out io.Writer, e *registry.Event) {
 	edges := strings.Join(e.Edges[:min(len(e.Edges), maxShown)], ", ")
 	if more := len(e.Edges) - maxShown; more > 0 {
 		edges += fmt.Sprintf(" and %d more", more)

@@ -15,13 +15,13 @@ import (
 
 	"petiole/hub"
 	"petiole/hub/fleet/commands/planning"
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/fleetfile"
-	"petiole/node"
-	"petiole/internal/config"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 )
 
 // The files that `hub init` writes.
@@ -117,12 +117,12 @@ func (s *setup) sinks() string {
 
 // fleet returns a fleet file that gives the exports to all edges.
 func (s *setup) fleet() string {
-	all := devices.Group{Edges: []string{"*"}}
+	all := registry.Group{Edges: []string{"*"}}
 	for _, x := range s.exports {
 		x.Prefix = "{name}"
 		all.Exports = append(all.Exports, x)
 	}
-	return fleetfile.Format([]devices.Group{all}, 0)
+	return fleetfile.Format([]registry.Group{all}, 0)
 }
 
 // checkFirstFiles reads the new files as the hub will. Its error names the flag at fault.
@@ -136,7 +136,7 @@ func checkFirstFiles(ctx context.Context) (warnings []*config.Problem, _ error) 
 	}
 	cfg, err := config.Load(hubFileName, config.Hub)
 	if err == nil {
-		err = app.Check(hub.Program(), cfg)
+		err = node.Check(hub.Program(), cfg)
 	}
 	if err != nil {
 		return nil, usage("nothing is written, because --postgres is not valid: %v", err)
@@ -179,9 +179,9 @@ copy any sinks into that file, and run %s reload.
 `
 
 func (s *setup) writeNextSteps(out io.Writer) error {
-	hubName := app.CommandName(config.Hub)
-	text := fmt.Sprintf(nextSteps, hubName, app.CommandName(config.Edge), escape.ShellWord(s.exports[0].To), app.AdvisedAge)
-	if app.IsPackaged() {
+	hubName := node.CommandName(config.Hub)
+	text := fmt.Sprintf(nextSteps, hubName, node.CommandName(config.Edge), escape.ShellWord(s.exports[0].To), node.AdvisedAge)
+	if node.IsPackaged() {
 		text += fmt.Sprintf(packagedNote, hubName)
 	}
 	_, err := io.WriteString(out, text)

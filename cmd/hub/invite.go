@@ -8,16 +8,16 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/node"
-	"petiole/cmd/internal/cli"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet/invite"
+	"petiole/internal/config"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/invite"
+	"petiole/node"
 )
 
 // inviteFlags holds the flags that `hub invite` and `hub edges replace` share.
@@ -204,7 +204,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 // shell comment.
 func writeJoinCommands(out io.Writer, tokens []planning.Invitation, named bool) error {
 	for _, t := range tokens {
-		line := app.CommandName(config.Edge) + " join " + t.Token
+		line := node.CommandName(config.Edge) + " join " + t.Token
 		if named {
 			line += "  # " + t.Name
 		}

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
-	"petiole/internal/fleet/invite"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/invite"
+	"petiole/node"
 )
 
 // maxNamesFile is the maximum size in bytes of the file given with --names.
@@ -40,7 +40,7 @@ func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 		return nil, usage("--names: %w", err)
 	}
 	if err != nil {
-		return nil, app.Exit(app.ExitData, fmt.Errorf("--names %s: %w", path, err))
+		return nil, node.Exit(node.ExitData, fmt.Errorf("--names %s: %w", path, err))
 	}
 	cli.WriteLines(cmd.ErrOrStderr(), cmd.Root().Name()+": --names: ", []string{how.String()})
 	cli.WriteLines(cmd.ErrOrStderr(), cmd.Root().Name()+": --names: warning: ", how.Doubts())

@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/logs"
-	"petiole/node"
-	"petiole/cmd/internal/cli"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -32,9 +32,9 @@ Times are UTC, by the edge's clock. NAME may be a device key.`,
 		Args: oneName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("lines") && q.Lines < 1 {
-				return app.Exit(app.ExitUsage, errors.New("--lines: accepted: 1 or more"))
+				return node.Exit(node.ExitUsage, errors.New("--lines: accepted: 1 or more"))
 			}
-			ctx, cancel := admin.WithPatience(cmd.Context(), edgelogs.FetchTimeout+cli.CommandTimeout)
+			ctx, cancel := admin.WithPatience(cmd.Context(), logs.FetchTimeout+cli.CommandTimeout)
 			defer cancel()
 			q.Edge = args[0]
 			var raw json.RawMessage // DoContext would escape the line breaks of a stack

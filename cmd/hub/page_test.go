@@ -12,20 +12,20 @@ import (
 	"petiole/hub"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/test/scenario"
 )
 
 // Each node of a cluster lists all groups and streams, and the edges of another region.
 func TestPageInventory(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		north, south := s.AddHubs("north", "a", "b", "c"), s.AddHubs("south", "d")[0]
 		const gateway = `gateway { name: %s, port: 7222, authorization { user: node, password: secret }, gateways: [{ name: north, urls: ["a:7222"] }, { name: south, urls: ["d:7222"] }] }`
-		hooks := make([]atomic.Pointer[app.Hooks], len(north))
+		hooks := make([]atomic.Pointer[node.Hooks], len(north))
 		for i, m := range north {
 			p := hub.Program()
-			p.Hooks = func(n *app.Node) app.Hooks {
+			p.Hooks = func(n *node.Node) node.Hooks {
 				h := hub.Program().Hooks(n)
 				hooks[i].Store(&h)
 				return h
@@ -47,14 +47,14 @@ func TestPageInventory(t *testing.T) {
 		s.Must("add the consumer", err)
 		_, err = js.Publish("JOBS", nil)
 		s.Must("publish", err)
-		rights := devices.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}}}
-		for name, at := range map[string]*site.Machine{"oslo": north[0], "rome": south} {
+		rights := registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}}}
+		for name, at := range map[string]*scenario.Machine{"oslo": north[0], "rome": south} {
 			token, err := at.Invite(name, rights)
 			s.Must("invite", err)
 			s.Must("join", s.Edge("", name).Join(token))
 		}
 		var req planning.FleetRequest
-		req.Groups, req.Yes = []devices.Group{{Edges: []string{"os*"}, Rights: rights}, {Edges: []string{"*"}, Rights: rights}}, true
+		req.Groups, req.Yes = []registry.Group{{Edges: []string{"os*"}, Rights: rights}, {Edges: []string{"*"}, Rights: rights}}, true
 		s.Must("apply", north[0].Do(planning.FleetApplyCommand, req, &planning.FleetResult{}))
 
 		want := []string{"[north south] [{[os*] [oslo]} {[*] []}]", "JOBS 1 [1 edge the consumer audit]", "rome"}

@@ -10,22 +10,22 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/commands"
 	"petiole/hub/periods"
-	"petiole/node"
-	"petiole/cmd/internal/cli"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/retry"
+	"petiole/internal/config/input"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/config/input"
+	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/retry"
 )
 
 // reconcileFlags are the flags of `hub reconcile`.
 type reconcileFlags struct {
-	book.Request
+	completeness.Request
 	rangeFlags
 	wait       input.DurationFlag
 	by, reason string
@@ -138,7 +138,7 @@ func (o *reconcileFlags) run(cmd *cobra.Command, f *cli.Flags) error {
 func suggestDay(err error, pattern string) error {
 	_, notDate := time.Parse(time.DateOnly, pattern)
 	isDay := notDate == nil || pattern == "today" || pattern == "yesterday"
-	if isDay && errors.Is(err, reconcile.ErrNoMatch) {
+	if isDay && errors.Is(err, periods.ErrNoMatch) {
 		return fmt.Errorf("%w; did you mean `hub reconcile --day %s`?", err, pattern)
 	}
 	return err
@@ -146,7 +146,7 @@ func suggestDay(err error, pattern string) error {
 
 // verbatim returns a writer that leaves the names of commands in users' text as they are.
 func verbatim(out io.Writer) io.Writer {
-	if w, ok := out.(app.AdviceWriter); ok {
+	if w, ok := out.(node.AdviceWriter); ok {
 		return w.Writer
 	}
 	return out
@@ -190,15 +190,15 @@ func askHub(cmd *cobra.Command, f *cli.Flags, name string, request, answer any) 
 
 // await asks until nothing waits, or the time is over. Once the hub has answered, it may restart meanwhile.
 // Without --wait, it asks again only for a late sink that makes progress.
-func (o *reconcileFlags) await(cmd *cobra.Command, f *cli.Flags, wait time.Duration) (*book.Report, error) {
+func (o *reconcileFlags) await(cmd *cobra.Command, f *cli.Flags, wait time.Duration) (*completeness.Report, error) {
 	show, began, answered := cli.ShowStatus(cmd), time.Now(), false
 	defer show("")
 	o.Fresh = true
 	var late lateSinks
 	for {
-		r, req := &book.Report{}, o.Request
+		r, req := &completeness.Report{}, o.Request
 		req.ID = late.requestID()
-		err := askHub(cmd, f, book.ReportCommand, req, r)
+		err := askHub(cmd, f, completeness.ReportCommand, req, r)
 		left, progress := wait-time.Since(began), "the hub does not answer"
 		if err == nil {
 			o.Until, answered, progress = r.Until, true, awaited(r)
@@ -210,7 +210,7 @@ func (o *reconcileFlags) await(cmd *cobra.Command, f *cli.Flags, wait time.Durat
 			}
 			continue
 		}
-		if left <= 0 || progress == "" || err != nil && (!answered || app.ExitCode(err) != app.ExitUnavailable) {
+		if left <= 0 || progress == "" || err != nil && (!answered || node.ExitCode(err) != node.ExitUnavailable) {
 			return r, err
 		}
 		show(fmt.Sprintf("%s left: %s", fleet.Span(left), progress))
@@ -221,12 +221,12 @@ func (o *reconcileFlags) await(cmd *cobra.Command, f *cli.Flags, wait time.Durat
 }
 
 // awaited says what a report still waits for, or returns "".
-func awaited(r *book.Report) string {
+func awaited(r *completeness.Report) string {
 	var first string
 	waiting := map[string]bool{}
 	for _, b := range r.Blocks {
 		for i := range b.Shops {
-			if s := &b.Shops[i]; s.Waits() && !(s.Delay.Stuck && book.Worst(s.Periods, r.Interval) == book.Gap) {
+			if s := &b.Shops[i]; s.Waits() && !(s.Delay.Stuck && completeness.Worst(s.Periods, r.Interval) == completeness.Gap) {
 				waiting[s.Edge] = true
 				if first == "" {
 					first = s.Edge
@@ -248,38 +248,38 @@ func awaited(r *book.Report) string {
 }
 
 // unconfirmed reports whether a sink has answered from its memory. Its destination may have been restored since.
-func unconfirmed(b book.Block) bool { return b.Problem != "" }
+func unconfirmed(b completeness.Block) bool { return b.Problem != "" }
 
 // verdict returns the error with a report's exit code. The output has named the cause.
-func verdict(r *book.Report) error {
-	worst := book.Complete
+func verdict(r *completeness.Report) error {
+	worst := completeness.Complete
 	for _, b := range r.Blocks {
 		for _, s := range b.Shops {
-			if state := book.Worst(s.Periods, r.Interval); state.Worse(worst) {
+			if state := completeness.Worst(s.Periods, r.Interval); state.Worse(worst) {
 				worst = state
 			}
 		}
 	}
 	switch {
-	case worst == book.Gap:
-		return app.Exit(app.ExitNotWell, errors.New(""))
+	case worst == completeness.Gap:
+		return node.Exit(node.ExitNotWell, errors.New(""))
 	case !worst.Final(), len(r.Silent)+len(r.Absent) > 0, slices.ContainsFunc(r.Blocks, unconfirmed):
-		return app.Exit(app.ExitFailure, errors.New(""))
+		return node.Exit(node.ExitFailure, errors.New(""))
 	case len(r.Blocks) == 0:
-		return app.Exit(app.ExitFailure, reconcile.ErrNoMatch)
+		return node.Exit(node.ExitFailure, periods.ErrNoMatch)
 	}
 	return nil
 }
 
 func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Location) error {
-	var done reconcile.CloseResult
-	req, began := reconcile.CloseRequest{Request: o.Request, Reason: o.reason, Names: o.names}, time.Now()
-	if err := askHub(cmd, f, reconcile.CloseCommand, req, &done); err != nil {
+	var done periods.CloseResult
+	req, began := periods.CloseRequest{Request: o.Request, Reason: o.reason, Names: o.names}, time.Now()
+	if err := askHub(cmd, f, periods.CloseCommand, req, &done); err != nil {
 		return err
 	}
 	if cmd.Flags().NArg() == 0 || strings.Contains(o.Pattern, "*") {
 		past := o.Request
-		past.Interval = o.Within(book.Interval{Until: began})
+		past.Interval = o.Within(completeness.Interval{Until: began})
 		defer adviseWaiting(cmd, f, past, o.reason, zone)
 	}
 	if len(done.Elsewhere) > 0 {

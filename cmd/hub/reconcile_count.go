@@ -10,20 +10,20 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/change"
 	"petiole/hub/periods"
 	"petiole/hub/sinks/sink"
-	"petiole/node"
-	"petiole/cmd/internal/cli"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/retry"
+	"petiole/node"
 )
 
 // blockID names a block in each report.
 type blockID struct{ account, stream, sink string }
 
-func idOf(b *book.Block) blockID { return blockID{b.Account, b.Stream, b.Sink} }
+func idOf(b *completeness.Block) blockID { return blockID{b.Account, b.Stream, b.Sink} }
 
 // counts has the result of each block's count. It is nil without --count.
 type counts map[blockID]*blockCount
@@ -44,7 +44,7 @@ func (o *reconcileFlags) checkCount(given func(flag string) bool) error {
 // countAll counts each block that the view shows. Then it gets the periods again, which now have the findings.
 func (o *reconcileFlags) countAll(cmd *cobra.Command, f *cli.Flags, v *periodView) (err error) {
 	blocks := v.shown()
-	if o.refill && len(blocks) > 0 && !slices.ContainsFunc(blocks, func(b book.Block) bool { return b.Table != "" }) {
+	if o.refill && len(blocks) > 0 && !slices.ContainsFunc(blocks, func(b completeness.Block) bool { return b.Table != "" }) {
 		return usage("--refill needs a sink into PostgreSQL, and these edges export to none")
 	}
 	v.counts = counts{}
@@ -64,7 +64,7 @@ func (o *reconcileFlags) waitLeft(v *periodView) time.Duration {
 }
 
 // countBlock counts before it refills. So the gaps are on record, even if the table refuses their rows.
-func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *book.Block, v *periodView) (_ *blockCount, err error) {
+func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *completeness.Block, v *periodView) (_ *blockCount, err error) {
 	c := &blockCount{Count: &sink.Count{Done: true}}
 	if b.Deleted {
 		return c, nil
@@ -89,10 +89,10 @@ func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *book.Bl
 
 // streamPeriods returns the periods of a sink's stream. After a restore, edges may still be sending what the sink has.
 // It waits for them as long as --wait allows.
-func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book.Block, v *periodView) (edgePeriods, error) {
-	atHub := reconcileFlags{Request: book.Request{Pattern: o.Pattern, Stream: b.Stream, Interval: v.Interval, AtHub: true}}
-	r := &book.Report{}
-	err := askHub(cmd, f, book.ReportCommand, atHub.Request, r)
+func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *completeness.Block, v *periodView) (edgePeriods, error) {
+	atHub := reconcileFlags{Request: completeness.Request{Pattern: o.Pattern, Stream: b.Stream, Interval: v.Interval, AtHub: true}}
+	r := &completeness.Report{}
+	err := askHub(cmd, f, completeness.ReportCommand, atHub.Request, r)
 	left := o.waitLeft(v)
 	if err == nil && left > 0 && awaited(r) != "" {
 		r, err = atHub.await(cmd, f, left)
@@ -108,10 +108,10 @@ func (o *reconcileFlags) streamPeriods(cmd *cobra.Command, f *cli.Flags, b *book
 	return edgePeriods{}, nil
 }
 
-func (o *reconcileFlags) countRequest(b *book.Block, within book.Interval) sink.CountRequest {
+func (o *reconcileFlags) countRequest(b *completeness.Block, within completeness.Interval) sink.CountRequest {
 	req := sink.CountRequest{
 		ID: rand.Text(), Account: b.Account, Stream: b.Stream, Pattern: o.Pattern, Interval: within,
-		Exact: slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Edge == o.Pattern }),
+		Exact: slices.ContainsFunc(b.Shops, func(s completeness.Shop) bool { return s.Edge == o.Pattern }),
 	}
 	if b.Table != "" {
 		req.Sink = b.Sink
@@ -120,7 +120,7 @@ func (o *reconcileFlags) countRequest(b *book.Block, within book.Interval) sink.
 }
 
 // midnights returns the starts of a range's days after the first. Of a very long range, it returns the latest.
-func midnights(v book.Interval, zone *time.Location) (list []time.Time) {
+func midnights(v completeness.Interval, zone *time.Location) (list []time.Time) {
 	day := v.Since
 	if earliest := v.Until.Add(-2 * maxSplit); earliest.After(day) {
 		day = earliest
@@ -137,8 +137,8 @@ func pollCount(cmd *cobra.Command, f *cli.Flags, label string, req sink.CountReq
 	defer show("")
 	for {
 		c := &sink.Count{}
-		if err := askHub(cmd, f, reconcile.CountCommand, req, c); err != nil && req.Begun {
-			return nil, app.Exit(app.ExitFailure, fmt.Errorf("the count of %s was interrupted, so repeat the command: %w", label, err))
+		if err := askHub(cmd, f, periods.CountCommand, req, c); err != nil && req.Begun {
+			return nil, node.Exit(node.ExitFailure, fmt.Errorf("the count of %s was interrupted, so repeat the command: %w", label, err))
 		} else if err != nil || c.Done {
 			return c, err
 		}
@@ -162,16 +162,16 @@ func (v *periodView) verdict() error {
 		switch c := v.counts[idOf(&blocks[i])]; {
 		case v.counts == nil:
 		case c != nil && c.Unsigned > 0:
-			return app.Exit(app.ExitNotWell, errors.New(""))
+			return node.Exit(node.ExitNotWell, errors.New(""))
 		case err == nil && v.countProblem(&blocks[i]) != "":
-			err = app.Exit(app.ExitFailure, errors.New(""))
+			err = node.Exit(node.ExitFailure, errors.New(""))
 		}
 	}
 	return err
 }
 
 // countProblem says why a block's count does not cover the range, or returns "".
-func (v *periodView) countProblem(b *book.Block) string {
+func (v *periodView) countProblem(b *completeness.Block) string {
 	switch c := v.counts[idOf(b)]; {
 	case v.counts == nil:
 		return ""
@@ -188,7 +188,7 @@ func (v *periodView) countProblem(b *book.Block) string {
 }
 
 // takenProblem names the edges whose messages a restore or a deletion has taken from a block's stream, or returns "".
-func (v *periodView) takenProblem(b *book.Block) string {
+func (v *periodView) takenProblem(b *completeness.Block) string {
 	var edges []string
 	for _, row := range v.sheet(b) {
 		cancellations := row.Edge == "" && plan.NamesReceipts(b.Stream) // nobody can send them again, and a restored hub has its own alarm

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/hub/sinks/sink"
-	"petiole/node"
 	"petiole/internal/fleet/completeness"
+	"petiole/node"
 )
 
 // countedView returns the answer for two days in London, of which the first has 25 hours.
@@ -16,13 +16,13 @@ func countedView(t *testing.T) (*periodView, *sink.Count) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	complete := []book.Period{{State: book.Complete}}
-	b := book.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales", Shops: []book.Shop{{Edge: "=ely", Periods: complete}, {Edge: "hull", Periods: complete}}}
+	complete := []completeness.Period{{State: completeness.Complete}}
+	b := completeness.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales", Shops: []completeness.Shop{{Edge: "=ely", Periods: complete}, {Edge: "hull", Periods: complete}}}
 	c := &sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.Tally{
 		{Edge: "=ely", Since: within.Since, Messages: 1790, Rows: 1786, Duplicates: 1, Missing: 3, NoData: 2},
 		{Edge: "hull", Since: within.Since.Add(25 * time.Hour), Messages: 12, Rows: 12, Refilled: 12},
 	}}
-	return &periodView{Report: &book.Report{Interval: within, Blocks: []book.Block{b}}, zone: zone, byDay: true, counts: counts{idOf(&b): {Count: c}}}, c
+	return &periodView{Report: &completeness.Report{Interval: within, Blocks: []completeness.Block{b}}, zone: zone, byDay: true, counts: counts{idOf(&b): {Count: c}}}, c
 }
 
 func TestCountAsCSV(t *testing.T) {
@@ -51,17 +51,17 @@ func TestCountDecidesTheExitCode(t *testing.T) {
 	}{
 		"counted 1,802 messages: 1,798 rows, 12 of them written again, 1 duplicate, 3 missing (3 signed for)\ntotals omit 2 rows without `data`": {func(*sink.Count) {}, 0},
 		"cannot see 1 message that stream SALES has removed": {func(c *sink.Count) { c.Holes = 1 }, 0},
-		"no period shows 3 missing rows":                     {func(c *sink.Count) { c.Tallies[0].Edge, c.Unsigned = "", 3 }, app.ExitNotWell},
-		"not counted: it broke":                              {func(c *sink.Count) { *c = sink.Count{Problem: "it broke"} }, app.ExitFailure},
+		"no period shows 3 missing rows":                     {func(c *sink.Count) { c.Tallies[0].Edge, c.Unsigned = "", 3 }, node.ExitNotWell},
+		"not counted: it broke":                              {func(c *sink.Count) { *c = sink.Count{Problem: "it broke"} }, node.ExitFailure},
 		"not counted before 10-25 08:00: stream SALES has removed those messages": {
-			func(c *sink.Count) { c.Trimmed = time.Date(2026, 10, 25, 8, 0, 0, 0, time.UTC) }, app.ExitFailure,
+			func(c *sink.Count) { c.Trimmed = time.Date(2026, 10, 25, 8, 0, 0, 0, time.UTC) }, node.ExitFailure,
 		},
 	} {
 		v, count := countedView(t)
 		c.change(count)
 		var out strings.Builder
-		if err := v.writeText(&out); err != nil || !strings.Contains(out.String(), want) || app.ExitCode(v.verdict()) != c.code {
-			t.Errorf("want %q and the exit code %d, got %d, %v:\n%s", want, c.code, app.ExitCode(v.verdict()), err, &out)
+		if err := v.writeText(&out); err != nil || !strings.Contains(out.String(), want) || node.ExitCode(v.verdict()) != c.code {
+			t.Errorf("want %q and the exit code %d, got %d, %v:\n%s", want, c.code, node.ExitCode(v.verdict()), err, &out)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (v *periodView) writeCountCSV(out io.Writer) error {
 }
 
 // writeCount prints the sums of a block's count, if it has one.
-func (v *periodView) writeCount(out io.Writer, b *book.Block) {
+func (v *periodView) writeCount(out io.Writer, b *completeness.Block) {
 	c := v.counts[idOf(b)]
 	if c == nil || c.Problem != "" {
 		return
@@ -71,7 +71,7 @@ func (v *periodView) writeCount(out io.Writer, b *book.Block) {
 	var unlisted uint64 // missing rows of edges without periods
 	for _, t := range c.Tallies {
 		sum.Add(t)
-		if t.Missing > 0 && !slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Edge == t.Edge }) {
+		if t.Missing > 0 && !slices.ContainsFunc(b.Shops, func(s completeness.Shop) bool { return s.Edge == t.Edge }) {
 			unlisted += t.Missing
 		}
 	}

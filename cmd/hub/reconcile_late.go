@@ -11,12 +11,12 @@ import (
 
 // lateSinks follows the sinks that have not confirmed their periods in time for a report.
 type lateSinks struct {
-	id       uint64      // of the request that they work on
-	progress []book.Late // empty if no sink is late
-	moved    time.Time   // when progress last changed
+	id       uint64              // of the request that they work on
+	progress []completeness.Late // empty if no sink is late
+	moved    time.Time           // when progress last changed
 }
 
-// requestID returns the [book.Request.ID] for the next request.
+// requestID returns the [completeness.Request.ID] for the next request.
 func (l *lateSinks) requestID() uint64 {
 	if len(l.progress) == 0 {
 		l.id = rand.Uint64()
@@ -25,8 +25,8 @@ func (l *lateSinks) requestID() uint64 {
 }
 
 // observe reports whether r has late sinks that have not stalled.
-func (l *lateSinks) observe(r *book.Report, now time.Time) bool {
-	var progress []book.Late
+func (l *lateSinks) observe(r *completeness.Report, now time.Time) bool {
+	var progress []completeness.Late
 	for _, b := range r.Blocks {
 		if b.Late != nil {
 			progress = append(progress, *b.Late)

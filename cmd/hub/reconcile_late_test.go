@@ -25,14 +25,14 @@ func TestReconcileWaitsForLateSink(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began, ids := time.Now(), map[uint64]bool{}
-				var late book.Late
+				var late completeness.Late
 				f := &cli.Flags{Remote: func(_ context.Context, _ string, request, answer any) error {
-					ids[request.(book.Request).ID] = true
+					ids[request.(completeness.Request).ID] = true
 					if c.advances {
 						late.Sequence++
 					}
 					if time.Since(began) < c.needs {
-						answer.(*book.Report).Blocks = []book.Block{{Problem: "late", Late: &late}}
+						answer.(*completeness.Report).Blocks = []completeness.Block{{Problem: "late", Late: &late}}
 					}
 					return nil
 				}}

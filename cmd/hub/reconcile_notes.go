@@ -30,7 +30,7 @@ const (
 )
 
 // notes returns a block's notes. Those of removed exports come last, the latest first.
-func (v *periodView) notes(b *book.Block) []note {
+func (v *periodView) notes(b *completeness.Block) []note {
 	var list, removed []note
 	for i := range b.Shops {
 		s := &b.Shops[i]
@@ -46,7 +46,7 @@ func (v *periodView) notes(b *book.Block) []note {
 		if !s.Drops.Until.IsZero() {
 			list = append(list, newNote(dropped, s.Drops.Since, s.Drops.Until))
 		}
-		if n := len(s.Periods); s.Unexported && n > 0 && s.Periods[n-1].Cause == book.Ended {
+		if n := len(s.Periods); s.Unexported && n > 0 && s.Periods[n-1].Cause == completeness.Ended {
 			removed = append(removed, newNote(noLongerExported, s.Periods[n-1].Since, time.Time{}))
 		}
 	}
@@ -55,7 +55,7 @@ func (v *periodView) notes(b *book.Block) []note {
 }
 
 // writeNotes prints one line for each kind of note that a block has.
-func (v *periodView) writeNotes(out io.Writer, b *book.Block) {
+func (v *periodView) writeNotes(out io.Writer, b *completeness.Block) {
 	notes := v.notes(b)
 	write := func(kind noteKind, format string, when func(note) string) {
 		var names []string

@@ -21,7 +21,7 @@ const (
 )
 
 // resolve returns the period and its zone. The period has no end if that is "now", which the hub's clock decides.
-func (f rangeFlags) resolve(now time.Time) (v book.Interval, zone *time.Location, err error) {
+func (f rangeFlags) resolve(now time.Time) (v completeness.Interval, zone *time.Location, err error) {
 	zone, known := localtime.Zone(cmp.Or(f.zone, "Local"))
 	if !known {
 		return v, nil, usage("--zone %.64q is no time zone: write it like Europe/London, America/New_York or UTC", f.zone)

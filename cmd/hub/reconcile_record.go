@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/sinks/sink"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/sinks/sink"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
@@ -19,8 +19,8 @@ import (
 // recordSigned lets each table with the setting remember record the rows of the gaps that have this command's reason.
 // A failure only warns, because the gaps are closed all the same.
 func (o *reconcileFlags) recordSigned(cmd *cobra.Command, f *cli.Flags, out io.Writer) {
-	var r book.Report
-	if err := askHub(cmd, f, book.ReportCommand, o.Request, &r); err != nil {
+	var r completeness.Report
+	if err := askHub(cmd, f, completeness.ReportCommand, o.Request, &r); err != nil {
 		fmt.Fprintln(cmd.ErrOrStderr(), escape.Line("hub: if the gaps have deleted rows, repeat the command to record them: "+err.Error()))
 		return
 	}
@@ -38,7 +38,7 @@ func (o *reconcileFlags) recordSigned(cmd *cobra.Command, f *cli.Flags, out io.W
 }
 
 // signedSpan returns the time of a block's gaps whose rows may need records, or the zero value.
-func (o *reconcileFlags) signedSpan(b *book.Block) (span book.Interval) {
+func (o *reconcileFlags) signedSpan(b *completeness.Block) (span completeness.Interval) {
 	for i := range b.Shops {
 		s := &b.Shops[i]
 		if len(o.names) > 0 && !slices.Contains(o.names, s.Edge) {
@@ -57,7 +57,7 @@ func (o *reconcileFlags) signedSpan(b *book.Block) (span book.Interval) {
 	return span
 }
 
-func (o *reconcileFlags) recordBlock(cmd *cobra.Command, f *cli.Flags, b *book.Block, span book.Interval, out io.Writer) error {
+func (o *reconcileFlags) recordBlock(cmd *cobra.Command, f *cli.Flags, b *completeness.Block, span completeness.Interval, out io.Writer) error {
 	req := o.countRequest(b, span)
 	req.Midnights, req.Record = midnights(span, time.UTC), o.reason
 	c, err := pollCount(cmd, f, b.Label, req)

@@ -10,28 +10,28 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/sinks/sink"
 	"petiole/internal/fleet/completeness"
+	"petiole/internal/nats/access/accounts"
 )
 
 // periodRow has the columns of the table petiole_periods. nil is NULL, or an open end.
 type periodRow struct {
-	Name     string      `json:"name"` // of the table, or else of the sink, or else of the stream
-	Edge     string      `json:"edge"`
-	Since    *time.Time  `json:"since"`
-	Until    *time.Time  `json:"until"`
-	State    book.State  `json:"state"`
-	Cause    *book.Cause `json:"cause"`
-	Missing  *uint64     `json:"missing"`
-	ClosedBy *string     `json:"closed_by"`
-	ClosedAt *time.Time  `json:"closed_at"`
-	Reason   *string     `json:"reason"`
-	Sink     string      `json:"sink,omitempty"` // only if the names are ambiguous
+	Name     string              `json:"name"` // of the table, or else of the sink, or else of the stream
+	Edge     string              `json:"edge"`
+	Since    *time.Time          `json:"since"`
+	Until    *time.Time          `json:"until"`
+	State    completeness.State  `json:"state"`
+	Cause    *completeness.Cause `json:"cause"`
+	Missing  *uint64             `json:"missing"`
+	ClosedBy *string             `json:"closed_by"`
+	ClosedAt *time.Time          `json:"closed_at"`
+	Reason   *string             `json:"reason"`
+	Sink     string              `json:"sink,omitempty"` // only if the names are ambiguous
 }
 
-func rowName(b *book.Block) string {
+func rowName(b *completeness.Block) string {
 	return cmp.Or(b.Table, b.Sink, accounts.Label(b.Account, b.Stream))
 }
 
@@ -45,8 +45,8 @@ func (v *periodView) ambiguous() bool {
 }
 
 // periods yields an edge's periods, whole or by the days of the range.
-func (v *periodView) periods(s *book.Shop) iter.Seq[book.Period] {
-	return func(yield func(book.Period) bool) {
+func (v *periodView) periods(s *completeness.Shop) iter.Seq[completeness.Period] {
+	return func(yield func(completeness.Period) bool) {
 		for _, p := range s.Periods {
 			if v.byDay {
 				p.Interval = p.Within(v.Interval)

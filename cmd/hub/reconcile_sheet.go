@@ -67,15 +67,15 @@ type countRow struct {
 	Refilled   uint64    `json:"refilled,omitempty"`
 	Sink       string    `json:"sink,omitempty"` // as in [periodRow]
 
-	State        book.State `json:"state"`
-	Reason       *string    `json:"reason"`
-	Acknowledged figure     `json:"acknowledged"`
-	Lost         figure     `json:"lost"`
-	Deleted      figure     `json:"deleted"`
-	Corrected    figure     `json:"corrected"`
-	Erased       figure     `json:"erased"`
-	Doubled      figure     `json:"doubled"`
-	Extra        figure     `json:"extra"`
+	State        completeness.State `json:"state"`
+	Reason       *string            `json:"reason"`
+	Acknowledged figure             `json:"acknowledged"`
+	Lost         figure             `json:"lost"`
+	Deleted      figure             `json:"deleted"`
+	Corrected    figure             `json:"corrected"`
+	Erased       figure             `json:"erased"`
+	Doubled      figure             `json:"doubled"`
+	Extra        figure             `json:"extra"`
 
 	taken   bool // a restore or a deletion of the stream has taken messages of the line
 	inDoubt bool // the stream has holes that may be messages of the line
@@ -85,7 +85,7 @@ type countRow struct {
 func (r *countRow) edgeText() string { return cmp.Or(r.Edge, "the hub's own clients") }
 
 // edgePeriods has the periods of each edge.
-type edgePeriods map[string][]book.Period
+type edgePeriods map[string][]completeness.Period
 
 // blockCount is a block's count.
 type blockCount struct {
@@ -110,7 +110,7 @@ func (v *periodView) countRows(yield func(countRow) bool) {
 }
 
 // sheet returns a line for each edge and day, also for those without messages. A failed count has none.
-func (v *periodView) sheet(b *book.Block) (rows []countRow) {
+func (v *periodView) sheet(b *completeness.Block) (rows []countRow) {
 	c := v.counts[idOf(b)]
 	if c == nil || c.Problem != "" {
 		return nil
@@ -129,14 +129,14 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 			if len(tallies) > 0 && tallies[0].Edge == edge && tallies[0].Since.Equal(since) {
 				t, tallies = tallies[0], tallies[1:]
 			}
-			day := book.Interval{Since: since.In(v.zone), Until: cuts[i+1].In(v.zone)}
+			day := completeness.Interval{Since: since.In(v.zone), Until: cuts[i+1].In(v.zone)}
 			row := countRow{
 				Name:     rowName(b),
 				Edge:     edge,
 				Since:    day.Since,
 				Until:    day.Until,
 				Refilled: t.Refilled,
-				State:    book.Worst(periods[edge], day),
+				State:    completeness.Worst(periods[edge], day),
 				Reason:   sink.OrNull(reasonsWithin(periods[edge], day)),
 				Lost:     lostWithin(losses, day, v.Since),
 				taken:    b.Sink != "" && c.taken(&t, surplus, periods[edge], day),
@@ -147,7 +147,7 @@ func (v *periodView) sheet(b *book.Block) (rows []countRow) {
 			whole := !trimmed && !row.taken && !b.Deleted
 			switch {
 			case edge == "" && whole && !row.inDoubt && c.provesOwn(&t, day):
-				row.State, row.Lost = book.Complete, figure{known: true}
+				row.State, row.Lost = completeness.Complete, figure{known: true}
 			case mayHaveOthers && sharesLoss(losses, day):
 				row.Lost = unknownFigure
 			}
@@ -189,7 +189,7 @@ func (r *countRow) fill(c *sink.Count, t *sink.Tally, whole bool) {
 	}
 }
 
-func periodsByEdge(b *book.Block) edgePeriods {
+func periodsByEdge(b *completeness.Block) edgePeriods {
 	periods := edgePeriods{}
 	for i := range b.Shops {
 		periods[b.Shops[i].Edge] = b.Shops[i].Periods
@@ -198,7 +198,7 @@ func periodsByEdge(b *book.Block) edgePeriods {
 }
 
 // countedEdges returns the sorted names of the edges that have periods, messages or rows.
-func countedEdges(b *book.Block, c *sink.Count) (edges []string) {
+func countedEdges(b *completeness.Block, c *sink.Count) (edges []string) {
 	for i := range b.Shops {
 		edges = append(edges, b.Shops[i].Edge)
 	}
@@ -211,16 +211,16 @@ func countedEdges(b *book.Block, c *sink.Count) (edges []string) {
 
 // taken reports whether a restore or a deletion of the stream has taken messages of an edge's day, and they are not back.
 // Then rows lack their messages, or the stream's periods do not prove what the sink's have proven.
-func (c *blockCount) taken(t *sink.Tally, s surplus, periods []book.Period, day book.Interval) bool {
+func (c *blockCount) taken(t *sink.Tally, s surplus, periods []completeness.Period, day completeness.Interval) bool {
 	if !day.Since.Before(c.Rewound) {
 		return false
 	}
 	if c.Tallied && s.lacksMessages(t) {
 		return true
 	}
-	day = day.Within(book.Interval{Until: c.Rewound})
-	return slices.ContainsFunc(periods, func(p book.Period) bool {
-		return arrived(p.State) && p.Overlaps(day) && !arrived(book.Worst(c.atHub[t.Edge], p.Within(day)))
+	day = day.Within(completeness.Interval{Until: c.Rewound})
+	return slices.ContainsFunc(periods, func(p completeness.Period) bool {
+		return arrived(p.State) && p.Overlaps(day) && !arrived(completeness.Worst(c.atHub[t.Edge], p.Within(day)))
 	})
 }
 
@@ -245,14 +245,16 @@ func (s surplus) lacksMessages(t *sink.Tally) bool {
 
 // provesOwn reports whether the table has all that the hub and its own clients have stored on a day.
 // These have no marks, and only a restore can take their messages.
-func (c *blockCount) provesOwn(t *sink.Tally, day book.Interval) bool {
+func (c *blockCount) provesOwn(t *sink.Tally, day completeness.Interval) bool {
 	return c.Compared && t.Missing == 0 && !day.Since.Before(c.Rewound)
 }
 
-func arrived(s book.State) bool { return s == book.Complete || s == book.Assumed }
+func arrived(s completeness.State) bool {
+	return s == completeness.Complete || s == completeness.Assumed
+}
 
 // reasonsWithin joins the reasons of a day's signatures.
-func reasonsWithin(periods []book.Period, day book.Interval) string {
+func reasonsWithin(periods []completeness.Period, day completeness.Interval) string {
 	var reasons []string
 	for _, p := range periods {
 		if p.Overlaps(day) && p.Reason != "" && !slices.Contains(reasons, p.Reason) {
@@ -264,19 +266,19 @@ func reasonsWithin(periods []book.Period, day book.Interval) string {
 
 // lossesOf returns the periods in which an edge's messages may have failed to arrive.
 // A gap of rows hides or splits those of the stream, so these come from atHub.
-func lossesOf(periods, atHub []book.Period) (losses []book.Period) {
+func lossesOf(periods, atHub []completeness.Period) (losses []completeness.Period) {
 	if len(periods) == 0 {
-		return []book.Period{{State: book.Unknown}}
+		return []completeness.Period{{State: completeness.Unknown}}
 	}
 	for _, p := range atHub {
-		hides := func(o book.Period) bool { return o.Cause == book.SinkMissing && o.Overlaps(p.Interval) }
+		hides := func(o completeness.Period) bool { return o.Cause == completeness.SinkMissing && o.Overlaps(p.Interval) }
 		if p.Cause != "" && mayLose(p) && slices.ContainsFunc(periods, hides) {
 			losses = append(losses, p)
 		}
 	}
 	hidden := slices.Clone(losses)
 	for _, p := range periods {
-		includes := func(o book.Period) bool { return o.Cause == p.Cause && o.Overlaps(p.Interval) }
+		includes := func(o completeness.Period) bool { return o.Cause == p.Cause && o.Overlaps(p.Interval) }
 		if mayLose(p) && !slices.ContainsFunc(hidden, includes) {
 			losses = append(losses, p)
 		}
@@ -285,28 +287,28 @@ func lossesOf(periods, atHub []book.Period) (losses []book.Period) {
 }
 
 // mayLose reports whether messages of a period may have failed to arrive.
-func mayLose(p book.Period) bool {
+func mayLose(p completeness.Period) bool {
 	switch {
-	case p.State == book.Waiting, p.State == book.Unknown:
+	case p.State == completeness.Waiting, p.State == completeness.Unknown:
 		return true
-	case arrived(p.State), isShut(p), p.Cause == "" && p.Reason == book.BeforeExport:
+	case arrived(p.State), isShut(p), p.Cause == "" && p.Reason == completeness.BeforeExport:
 		return false
 	}
-	return p.Cause != book.SinkMissing && p.Cause != book.Clock
+	return p.Cause != completeness.SinkMissing && p.Cause != completeness.Clock
 }
 
 // sharesLoss reports whether a day has a gap of the sink. Its number is that of all edges together.
-func sharesLoss(losses []book.Period, day book.Interval) bool {
-	return slices.ContainsFunc(losses, func(p book.Period) bool { return p.Cause == book.SinkGap && p.Overlaps(day) })
+func sharesLoss(losses []completeness.Period, day completeness.Interval) bool {
+	return slices.ContainsFunc(losses, func(p completeness.Period) bool { return p.Cause == completeness.SinkGap && p.Overlaps(day) })
 }
 
 // lostWithin adds up a day's losses. Each counts on its first day since start.
-func lostWithin(losses []book.Period, day book.Interval, start time.Time) figure {
+func lostWithin(losses []completeness.Period, day completeness.Interval, start time.Time) figure {
 	lost := figure{known: true}
 	for _, p := range losses {
 		switch {
 		case !p.Overlaps(day):
-		case p.Missing == nil, p.State == book.Waiting:
+		case p.Missing == nil, p.State == completeness.Waiting:
 			return unknownFigure
 		case day.Contains(fleet.Later(p.Since, start)):
 			lost = lost.plus(figureOf(*p.Missing))

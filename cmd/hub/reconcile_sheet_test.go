@@ -9,51 +9,53 @@ import (
 	"time"
 
 	"petiole/hub/sinks/sink"
-	"petiole/node"
 	"petiole/internal/fleet/completeness"
+	"petiole/node"
 )
 
 // hour returns a time since the start of the first of two days.
 func hour(n int) time.Time { return time.Date(2027, 1, 1, n, 0, 0, 0, time.UTC) }
 
-func period(since, until int, state book.State, cause book.Cause, missing ...uint64) book.Period {
-	p := book.Period{Interval: book.Interval{Since: hour(since), Until: hour(until)}, State: state, Cause: cause}
+func period(since, until int, state completeness.State, cause completeness.Cause, missing ...uint64) completeness.Period {
+	p := completeness.Period{Interval: completeness.Interval{Since: hour(since), Until: hour(until)}, State: state, Cause: cause}
 	if len(missing) > 0 {
 		p.Missing = &missing[0]
 	}
-	if state == book.Closed {
-		p.Signature = book.Signature{By: "anna", At: hour(60), Reason: "till roll"}
+	if state == completeness.Closed {
+		p.Signature = completeness.Signature{By: "anna", At: hour(60), Reason: "till roll"}
 	}
 	return p
 }
 
-func complete(since, until int) book.Period { return period(since, until, book.Complete, "") }
+func complete(since, until int) completeness.Period {
+	return period(since, until, completeness.Complete, "")
+}
 
 // twoDays is the input of a sheet with one edge, which has sold 10 receipts on each day.
 type twoDays struct {
-	block          book.Block
+	block          completeness.Block
 	count          sink.Count
-	periods, atHub []book.Period
-	otherShops     []book.Shop
+	periods, atHub []completeness.Period
+	otherShops     []completeness.Shop
 	named          bool // the command names the edge
 }
 
 func (d *twoDays) view() *periodView {
-	d.block.Shops = append([]book.Shop{{Edge: "ely", Periods: d.periods}}, d.otherShops...)
-	report := &book.Report{Interval: book.Interval{Since: hour(0), Until: hour(48)}, Blocks: []book.Block{d.block}}
-	c := &blockCount{Count: &d.count, atHub: map[string][]book.Period{"ely": d.atHub}}
+	d.block.Shops = append([]completeness.Shop{{Edge: "ely", Periods: d.periods}}, d.otherShops...)
+	report := &completeness.Report{Interval: completeness.Interval{Since: hour(0), Until: hour(48)}, Blocks: []completeness.Block{d.block}}
+	c := &blockCount{Count: &d.count, atHub: map[string][]completeness.Period{"ely": d.atHub}}
 	return &periodView{Report: report, zone: time.UTC, byDay: true, some: d.named, counts: counts{idOf(&d.block): c}}
 }
 
 func newTwoDays() *twoDays {
 	return &twoDays{
-		block: book.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales"},
+		block: completeness.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales"},
 		count: sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.Tally{
 			{Edge: "ely", Since: hour(0), Messages: 10, Rows: 10},
 			{Edge: "ely", Since: hour(24), Messages: 10, Rows: 10},
 		}},
-		periods: []book.Period{complete(0, 48)},
-		atHub:   []book.Period{complete(0, 48)},
+		periods: []completeness.Period{complete(0, 48)},
+		atHub:   []completeness.Period{complete(0, 48)},
 	}
 }
 
@@ -72,70 +74,74 @@ func TestSheet(t *testing.T) {
 				d.count.Tallies[0] = sink.Tally{
 					Edge: "ely", Since: hour(0), Messages: 30, Rows: 27, Duplicates: 2, NoData: 1, Deleted: 5, Corrected: 6, Erased: 7, Doubled: 8,
 				}
-				d.periods = []book.Period{complete(0, 8), period(8, 9, book.Closed, "dropped", 3), complete(9, 48)}
+				d.periods = []completeness.Period{complete(0, 8), period(8, 9, completeness.Closed, "dropped", 3), complete(9, 48)}
 			},
 			"30,27,2,0,1,closed,till roll,33,3,5,6,7,8,4", "10,10,0,0,0,complete,,10,0,0,0,0,0,0", 0,
 		},
 		"a gap across midnight": {
 			func(d *twoDays) {
-				d.periods = []book.Period{complete(0, 20), period(20, 30, book.Gap, "dropped", 7), complete(30, 48)}
+				d.periods = []completeness.Period{complete(0, 20), period(20, 30, completeness.Gap, "dropped", 7), complete(30, 48)}
 			},
-			"10,10,0,0,0,gap,,17,7,,,,,0", "10,10,0,0,0,gap,,10,0,,,,,0", app.ExitNotWell,
+			"10,10,0,0,0,gap,,17,7,,,,,0", "10,10,0,0,0,gap,,10,0,,,,,0", node.ExitNotWell,
 		},
 		"a gap of the sink": {
 			func(d *twoDays) {
-				d.periods = []book.Period{period(0, 9, book.Closed, book.SinkGap, 7), complete(9, 48)}
+				d.periods = []completeness.Period{period(0, 9, completeness.Closed, completeness.SinkGap, 7), complete(9, 48)}
 			},
 			"10,10,0,0,0,closed,till roll,17,7,,,,,0", plain, 0,
 		},
 		"a gap of the sink, which may be another shop's": {
 			func(d *twoDays) {
-				d.periods = []book.Period{period(0, 9, book.Closed, book.SinkGap, 7), complete(9, 48)}
-				d.otherShops = []book.Shop{{Edge: "york", Periods: d.periods}}
+				d.periods = []completeness.Period{period(0, 9, completeness.Closed, completeness.SinkGap, 7), complete(9, 48)}
+				d.otherShops = []completeness.Shop{{Edge: "york", Periods: d.periods}}
 			},
 			"10,10,0,0,0,closed,till roll,?,?,,,,,0", plain, 0,
 		},
 		"a gap of the sink, on the sheet of one shop": {
 			func(d *twoDays) {
-				d.periods = []book.Period{period(0, 9, book.Closed, book.SinkGap, 7), complete(9, 48)}
+				d.periods = []completeness.Period{period(0, 9, completeness.Closed, completeness.SinkGap, 7), complete(9, 48)}
 				d.named = true
 			},
 			"10,10,0,0,0,closed,till roll,?,?,,,,,0", plain, 0,
 		},
 		"a gap from before the range": {
-			func(d *twoDays) { d.periods = []book.Period{period(-5, 3, book.Closed, "dropped", 7), complete(3, 48)} },
+			func(d *twoDays) {
+				d.periods = []completeness.Period{period(-5, 3, completeness.Closed, "dropped", 7), complete(3, 48)}
+			},
 			"10,10,0,0,0,closed,till roll,17,7,,,,,0", plain, 0,
 		},
 		"a loss without a number": {
 			func(d *twoDays) {
-				d.periods = []book.Period{complete(0, 20), period(20, 48, book.Closed, book.Replaced)}
+				d.periods = []completeness.Period{complete(0, 20), period(20, 48, completeness.Closed, completeness.Replaced)}
 			},
 			"10,10,0,0,0,closed,till roll,?,?,,,,,0", "10,10,0,0,0,closed,till roll,?,?,,,,,0", 0,
 		},
 		"waiting time": {
-			func(d *twoDays) { d.periods = []book.Period{complete(0, 30), period(30, 48, book.Waiting, "")} },
-			plain, "10,10,0,0,0,waiting,,?,?,,,,,0", app.ExitFailure,
+			func(d *twoDays) {
+				d.periods = []completeness.Period{complete(0, 30), period(30, 48, completeness.Waiting, "")}
+			},
+			plain, "10,10,0,0,0,waiting,,?,?,,,,,0", node.ExitFailure,
 		},
 		"a wrong clock, and a night": {
 			func(d *twoDays) {
-				d.periods = []book.Period{period(0, 24, book.Closed, book.Clock, 4), period(24, 48, book.Closed, "")}
-				d.periods[1].Reason = book.OutsideHours
+				d.periods = []completeness.Period{period(0, 24, completeness.Closed, completeness.Clock, 4), period(24, 48, completeness.Closed, "")}
+				d.periods[1].Reason = completeness.OutsideHours
 			},
 			"10,10,0,0,0,closed,till roll,10,0,,,,,0", "10,10,0,0,0,closed,outside its hours,10,0,,,,,0", 0,
 		},
 		"missing rows within a loss": {
 			func(d *twoDays) {
 				d.count.Tallies[0].Rows, d.count.Tallies[0].Missing = 8, 2
-				d.atHub = []book.Period{period(0, 9, book.Closed, "dropped", 3), complete(9, 48)}
-				d.periods = []book.Period{
-					period(0, 2, book.Closed, "dropped", 3), period(2, 4, book.Gap, book.SinkMissing, 2), period(4, 9, book.Closed, "dropped", 3), complete(9, 48),
+				d.atHub = []completeness.Period{period(0, 9, completeness.Closed, "dropped", 3), complete(9, 48)}
+				d.periods = []completeness.Period{
+					period(0, 2, completeness.Closed, "dropped", 3), period(2, 4, completeness.Gap, completeness.SinkMissing, 2), period(4, 9, completeness.Closed, "dropped", 3), complete(9, 48),
 				}
 			},
-			"10,8,0,2,0,gap,till roll,13,3,,,,,0", plain, app.ExitNotWell,
+			"10,8,0,2,0,gap,till roll,13,3,,,,,0", plain, node.ExitNotWell,
 		},
 		"a day that the stream has dropped": {
 			func(d *twoDays) { d.count.Trimmed, d.count.Tallies[0].Messages = hour(23), 1 },
-			"?,10,?,?,0,complete,,?,0,,,,,?", plain, app.ExitFailure,
+			"?,10,?,?,0,complete,,?,0,,,,,?", plain, node.ExitFailure,
 		},
 		"a hole may be the message of a row": {
 			func(d *twoDays) { d.count.Holes, d.count.Tallies[0].Messages = 1, 9 },
@@ -156,7 +162,7 @@ func TestSheet(t *testing.T) {
 		},
 		"a restore has taken the messages of rows": {
 			func(d *twoDays) { d.count.Rewound, d.count.Tallies[0].Messages = hour(50), 1 },
-			"?,10,?,?,0,complete,,?,0,,,,,?", plain, app.ExitFailure,
+			"?,10,?,?,0,complete,,?,0,,,,,?", plain, node.ExitFailure,
 		},
 		"a row has another time, and a restore has taken nothing": {
 			func(d *twoDays) {
@@ -182,9 +188,9 @@ func TestSheet(t *testing.T) {
 		"a restore has taken messages whose rows are gone too": {
 			func(d *twoDays) {
 				d.count.Rewound = hour(50)
-				d.atHub = []book.Period{complete(0, 30), period(30, 48, book.Waiting, "")}
+				d.atHub = []completeness.Period{complete(0, 30), period(30, 48, completeness.Waiting, "")}
 			},
-			plain, "?,10,?,?,0,complete,,?,0,,,,,?", app.ExitFailure,
+			plain, "?,10,?,?,0,complete,,?,0,,,,,?", node.ExitFailure,
 		},
 		"all messages are back after a restore": {
 			func(d *twoDays) { d.count.Rewound, d.count.Tallies[1].Rows = hour(20), 11 },
@@ -194,17 +200,19 @@ func TestSheet(t *testing.T) {
 			func(d *twoDays) {
 				d.block.Table, d.count.Compared, d.count.Tallied = "", false, false
 				d.count.Rewound = hour(50)
-				d.atHub = []book.Period{complete(0, 30), period(30, 48, book.Gap, "hub_restored", 5)}
+				d.atHub = []completeness.Period{complete(0, 30), period(30, 48, completeness.Gap, "hub_restored", 5)}
 			},
-			"10,,,,,complete,,10,0,,,,,", "?,,,,,complete,,?,0,,,,,", app.ExitFailure,
+			"10,,,,,complete,,10,0,,,,,", "?,,,,,complete,,?,0,,,,,", node.ExitFailure,
 		},
 		"a deleted stream without a sink": {
-			func(d *twoDays) { d.block, d.count = book.Block{Stream: "OLD", Deleted: true}, sink.Count{Done: true} },
+			func(d *twoDays) {
+				d.block, d.count = completeness.Block{Stream: "OLD", Deleted: true}, sink.Count{Done: true}
+			},
 			"?,,,,,complete,,?,0,,,,,", "?,,,,,complete,,?,0,,,,,", 0,
 		},
 		"a leader before 0.8": {
 			func(d *twoDays) { d.count.Tallied, d.count.Trimmed = false, hour(5) },
-			"?,?,?,?,?,complete,,?,0,,,,,?", "10,10,0,0,0,complete,,10,0,,,,,?", app.ExitFailure,
+			"?,?,?,?,?,complete,,?,0,,,,,?", "10,10,0,0,0,complete,,10,0,,,,,?", node.ExitFailure,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -223,7 +231,7 @@ func TestSheet(t *testing.T) {
 			}
 			v.writeProblems(&problems)
 			uncounted := c.code != 0 && (c.first[0] == '?' || c.second[0] == '?')
-			if code := app.ExitCode(v.verdict()); code != c.code || strings.Contains(problems.String(), "not counted") != uncounted {
+			if code := node.ExitCode(v.verdict()); code != c.code || strings.Contains(problems.String(), "not counted") != uncounted {
 				t.Errorf("the exit code is %d, want %d; the problems are %q", code, c.code, &problems)
 			}
 		})
@@ -254,12 +262,12 @@ func TestSheetLineWithoutEdge(t *testing.T) {
 }
 
 func TestRestoreTakesTheHubsOwnMessage(t *testing.T) {
-	for stream, want := range map[string]int{"SALES": app.ExitFailure, "ORDERS_RECEIPTS": 0} {
+	for stream, want := range map[string]int{"SALES": node.ExitFailure, "ORDERS_RECEIPTS": 0} {
 		d := newTwoDays()
 		d.block.Stream, d.count.Rewound = stream, hour(30)
 		d.count.Tallies = append([]sink.Tally{{Since: hour(0), Messages: 3, Rows: 4}}, d.count.Tallies...)
 		v := d.view()
-		if code, row := app.ExitCode(v.verdict()), v.sheet(&d.block)[0]; code != want || row.Messages != unknownFigure {
+		if code, row := node.ExitCode(v.verdict()), v.sheet(&d.block)[0]; code != want || row.Messages != unknownFigure {
 			t.Errorf("%s: the exit code is %d, want %d; the line is %+v", stream, code, want, row)
 		}
 	}
@@ -307,7 +315,7 @@ func TestLawOfTheJournal(t *testing.T) {
 			until := max(since+1+random.IntN(20), 1)
 			p := complete(since, until)
 			if lost := random.Uint64N(3); lost > 0 {
-				p = period(since, until, []book.State{book.Gap, book.Closed}[random.IntN(2)], "dropped", lost)
+				p = period(since, until, []completeness.State{completeness.Gap, completeness.Closed}[random.IntN(2)], "dropped", lost)
 				journal += int64(lost)
 			}
 			d.periods, since = append(d.periods, p), until

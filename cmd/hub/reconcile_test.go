@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet/completeness"
+	"petiole/node"
 )
 
 func TestRanges(t *testing.T) {
@@ -61,7 +61,7 @@ func TestReconcileRefusesBadFlags(t *testing.T) {
 		"--close " + strings.Repeat("x", 501): "needs a reason",
 	} {
 		var out strings.Builder
-		if code := cli.Run(program(), strings.Fields("reconcile "+args), &out, &out); code != app.ExitUsage || !strings.Contains(out.String(), want) {
+		if code := cli.Run(program(), strings.Fields("reconcile "+args), &out, &out); code != node.ExitUsage || !strings.Contains(out.String(), want) {
 			t.Errorf("%.40s: exit code %d, %s", args, code, &out)
 		}
 	}
@@ -71,22 +71,22 @@ func TestReconcileRefusesBadFlags(t *testing.T) {
 func chainView() *periodView {
 	day := time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)
 	at := func(hour int) time.Time { return day.Add(time.Duration(hour) * time.Hour) }
-	shops := []book.Shop{
-		{Edge: "ely", Periods: []book.Period{{
-			Interval: book.Interval{Since: at(-2), Until: at(26)}, State: book.Closed, Cause: "dropped", Missing: new(uint64(12)),
-			Signature: book.Signature{By: "admin", At: at(27), Reason: `=1+1, "x";@y`},
+	shops := []completeness.Shop{
+		{Edge: "ely", Periods: []completeness.Period{{
+			Interval: completeness.Interval{Since: at(-2), Until: at(26)}, State: completeness.Closed, Cause: "dropped", Missing: new(uint64(12)),
+			Signature: completeness.Signature{By: "admin", At: at(27), Reason: `=1+1, "x";@y`},
 		}}},
-		{Edge: "hull", Periods: []book.Period{{Interval: book.Interval{Since: at(17)}, State: book.Waiting}}, Delay: book.Delay{Text: "no link", Since: at(18)}},
-		{Edge: "leeds", Delay: book.Delay{Stuck: true}, Periods: []book.Period{
-			{Interval: book.Interval{Since: at(8), Until: at(12)}, State: book.Gap, Cause: book.Replaced},
-			{Interval: book.Interval{Since: at(12)}, State: book.Waiting},
+		{Edge: "hull", Periods: []completeness.Period{{Interval: completeness.Interval{Since: at(17)}, State: completeness.Waiting}}, Delay: completeness.Delay{Text: "no link", Since: at(18)}},
+		{Edge: "leeds", Delay: completeness.Delay{Stuck: true}, Periods: []completeness.Period{
+			{Interval: completeness.Interval{Since: at(8), Until: at(12)}, State: completeness.Gap, Cause: completeness.Replaced},
+			{Interval: completeness.Interval{Since: at(12)}, State: completeness.Waiting},
 		}},
 	}
 	for i := range 1997 {
-		shops = append(shops, book.Shop{Edge: fmt.Sprint("shop-", i), Periods: []book.Period{{Interval: book.Interval{Until: at(30)}, State: book.Complete}}})
+		shops = append(shops, completeness.Shop{Edge: fmt.Sprint("shop-", i), Periods: []completeness.Period{{Interval: completeness.Interval{Until: at(30)}, State: completeness.Complete}}})
 	}
-	return &periodView{zone: time.UTC, Report: &book.Report{
-		Time: at(30), Interval: book.Interval{Since: day, Until: at(24)}, Blocks: []book.Block{{Sink: "SALES", Table: "sales", Label: "table sales", Shops: shops}},
+	return &periodView{zone: time.UTC, Report: &completeness.Report{
+		Time: at(30), Interval: completeness.Interval{Since: day, Until: at(24)}, Blocks: []completeness.Block{{Sink: "SALES", Table: "sales", Label: "table sales", Shops: shops}},
 	}}
 }
 
@@ -118,8 +118,8 @@ func TestReconcileSplitsDays(t *testing.T) {
 func TestReconcileTellsEqualTablesApart(t *testing.T) {
 	const want = "name,edge,since,until,state,cause,missing,closed_by,closed_at,reason,sink\n" +
 		"sales,ely,,,waiting,,,,,,books\nsales,ely,,,waiting,,,,,,warehouse\n"
-	v, shops := chainView(), []book.Shop{{Edge: "ely", Periods: []book.Period{{State: book.Waiting}}}}
-	v.Blocks = []book.Block{{Sink: "books", Table: "sales", Shops: shops}, {Sink: "warehouse", Table: "sales", Shops: shops}}
+	v, shops := chainView(), []completeness.Shop{{Edge: "ely", Periods: []completeness.Period{{State: completeness.Waiting}}}}
+	v.Blocks = []completeness.Block{{Sink: "books", Table: "sales", Shops: shops}, {Sink: "warehouse", Table: "sales", Shops: shops}}
 	var out strings.Builder
 	if err := v.writeCSV(&out); err != nil || out.String() != want {
 		t.Fatalf("%v\n%s", err, &out)
@@ -130,7 +130,7 @@ func TestReconcileExitCodes(t *testing.T) {
 	r := chainView().Report
 	want := func(code int, waits string) {
 		t.Helper()
-		if got := app.ExitCode(verdict(r)); got != code || awaited(r) != waits {
+		if got := node.ExitCode(verdict(r)); got != code || awaited(r) != waits {
 			t.Errorf("exit code %d, %q", got, awaited(r))
 		}
 	}
@@ -151,8 +151,8 @@ func TestReconcileExitCodes(t *testing.T) {
 
 func TestReconcileOmitsEndedStreamsFromRows(t *testing.T) {
 	v := chainView()
-	closed := book.Period{Interval: book.Interval{Since: v.Since.Add(-time.Hour)}, State: book.Closed, Cause: book.ExportEnded}
-	v.Blocks = append(v.Blocks, book.Block{Stream: "SALSE", Shops: []book.Shop{{Edge: "ely", Periods: []book.Period{closed}}}})
+	closed := completeness.Period{Interval: completeness.Interval{Since: v.Since.Add(-time.Hour)}, State: completeness.Closed, Cause: completeness.ExportEnded}
+	v.Blocks = append(v.Blocks, completeness.Block{Stream: "SALSE", Shops: []completeness.Shop{{Edge: "ely", Periods: []completeness.Period{closed}}}})
 	for _, v.all = range []bool{false, true} {
 		var out strings.Builder
 		if err := v.writeCSV(&out); err != nil || strings.Contains(out.String(), "SALSE") != v.all {
@@ -163,12 +163,12 @@ func TestReconcileOmitsEndedStreamsFromRows(t *testing.T) {
 
 func TestReconcileNamesRemovedExports(t *testing.T) {
 	v := chainView()
-	ended := func(hour int) []book.Period {
-		return []book.Period{{Interval: book.Interval{Since: v.Since.Add(time.Duration(hour) * time.Hour)}, State: book.Complete, Cause: book.Ended}}
+	ended := func(hour int) []completeness.Period {
+		return []completeness.Period{{Interval: completeness.Interval{Since: v.Since.Add(time.Duration(hour) * time.Hour)}, State: completeness.Complete, Cause: completeness.Ended}}
 	}
-	v.Blocks[0].Shops = []book.Shop{
+	v.Blocks[0].Shops = []completeness.Shop{
 		{Edge: "ely", Periods: ended(-2), Unexported: true},
-		{Edge: "later", Periods: []book.Period{{Interval: v.Interval, State: book.Complete}}, Unexported: true},
+		{Edge: "later", Periods: []completeness.Period{{Interval: v.Interval, State: completeness.Complete}}, Unexported: true},
 		{Edge: "revoked", Periods: ended(-1)},
 		{Edge: "york", Periods: ended(-1), Unexported: true},
 	}
@@ -181,10 +181,10 @@ func TestReconcileNamesRemovedExports(t *testing.T) {
 func TestReconcileHasItsNotesInJSON(t *testing.T) {
 	v := chainView()
 	at := func(hour int) time.Time { return v.Since.Add(time.Duration(hour) * time.Hour) }
-	v.Blocks[0].Shops = []book.Shop{{
-		Edge: "ely", Started: at(1), Undue: book.Interval{Since: at(2), Until: at(3)}, Unexported: true,
-		Drops:   book.Interval{Since: at(3), Until: at(4)},
-		Periods: []book.Period{{Interval: book.Interval{Since: at(4)}, State: book.Complete, Cause: book.Ended}},
+	v.Blocks[0].Shops = []completeness.Shop{{
+		Edge: "ely", Started: at(1), Undue: completeness.Interval{Since: at(2), Until: at(3)}, Unexported: true,
+		Drops:   completeness.Interval{Since: at(3), Until: at(4)},
+		Periods: []completeness.Period{{Interval: completeness.Interval{Since: at(4)}, State: completeness.Complete, Cause: completeness.Ended}},
 	}}
 	var out bytes.Buffer
 	var doc struct{ Notes []map[string]string }
@@ -206,22 +206,22 @@ func TestReconcileHasItsNotesInJSON(t *testing.T) {
 func TestReconcileOmitsSettledDeletedStreams(t *testing.T) {
 	for _, c := range []struct {
 		deleted, all, shown bool
-		first               book.State
+		first               completeness.State
 		endless             bool
 	}{
-		{deleted: true, first: book.Closed, endless: true},
-		{deleted: true, first: book.Closed, endless: true, all: true, shown: true},
-		{deleted: true, first: book.Gap, endless: true, shown: true},
-		{deleted: true, first: book.Complete, shown: true},
-		{first: book.Closed, endless: true, shown: true},
+		{deleted: true, first: completeness.Closed, endless: true},
+		{deleted: true, first: completeness.Closed, endless: true, all: true, shown: true},
+		{deleted: true, first: completeness.Gap, endless: true, shown: true},
+		{deleted: true, first: completeness.Complete, shown: true},
+		{first: completeness.Closed, endless: true, shown: true},
 	} {
 		v := chainView()
 		noon := v.Since.Add(12 * time.Hour)
-		periods := []book.Period{{Interval: book.Interval{Until: noon}, State: c.first}, {Interval: book.Interval{Since: noon}, State: book.Complete}}
+		periods := []completeness.Period{{Interval: completeness.Interval{Until: noon}, State: c.first}, {Interval: completeness.Interval{Since: noon}, State: completeness.Complete}}
 		if !c.endless {
 			periods[1].Until = v.Time
 		}
-		v.all, v.Blocks = c.all, append(v.Blocks, book.Block{Stream: "SALE", Deleted: c.deleted, Shops: []book.Shop{{Edge: "ely", Periods: periods}}})
+		v.all, v.Blocks = c.all, append(v.Blocks, completeness.Block{Stream: "SALE", Deleted: c.deleted, Shops: []completeness.Shop{{Edge: "ely", Periods: periods}}})
 		if shown := len(v.shown()) == 2; shown != c.shown {
 			t.Errorf("%+v: shown is %t", c, shown)
 		}

@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub"
 	"petiole/node"
-	"petiole/cmd/internal/cli"
 )
 
 func recoverCommand(f *cli.Flags) *cobra.Command {
@@ -53,7 +53,7 @@ this cluster removes the copies that it has kept of a stream of another cluster.
 
 func recoverMove(cmd *cobra.Command, f *cli.Flags, req hub.RecoverMoveRequest) error {
 	if req.Stream == "" {
-		return app.Exit(app.ExitUsage, errors.New("--take and --discard need the name of a stream"))
+		return node.Exit(node.ExitUsage, errors.New("--take and --discard need the name of a stream"))
 	}
 	var effect string
 	if err := askCluster(cmd, f, hub.RecoverMoveCommand, req, &effect); err != nil {

@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/fleet/commands/overview"
-	"petiole/node"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/fleet/commands/overview"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
+	"petiole/node"
 )
 
 // writeClusters prints the table of `hub edges` for each cluster, the hub's own first.
@@ -64,7 +64,7 @@ func nameOtherClusters(f *cli.Flags, c *cobra.Command, edges func(args []string)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		err := run(cmd, args)
 		var clusters []string
-		if pattern := edges(args); pattern != "" && (err == nil || app.ExitCode(err) == app.ExitFailure) {
+		if pattern := edges(args); pattern != "" && (err == nil || node.ExitCode(err) == node.ExitFailure) {
 			_ = f.Do(cmd, overview.OtherClustersCommand, pattern, &clusters) // it is only a hint
 		}
 		if len(clusters) > 0 {

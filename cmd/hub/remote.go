@@ -14,9 +14,9 @@ import (
 	"net/url"
 	"time"
 
+	"petiole/internal/base/network"
 	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/network"
 )
 
 const (
@@ -100,7 +100,7 @@ func (h *remoteHub) refusal(resp *http.Response) error {
 	case code == http.StatusUnprocessableEntity && said.Exit > 0:
 		return &said
 	case code == http.StatusUnauthorized, code == http.StatusForbidden:
-		return &admin.CommandError{Exit: app.ExitRefused, Text: fmt.Sprintf("%s refuses the login or the command: %s", h.url, cmp.Or(said.Text, resp.Status))}
+		return &admin.CommandError{Exit: node.ExitRefused, Text: fmt.Sprintf("%s refuses the login or the command: %s", h.url, cmp.Or(said.Text, resp.Status))}
 	case code/100 == 3:
 		return fmt.Errorf("%s redirects, and the password follows no redirect: give the final address with --hub", h.url)
 	case code/100 == 5 && (code != http.StatusServiceUnavailable || said.Text == ""): // a hub that is not ready says so with 503

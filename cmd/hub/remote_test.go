@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
+	"petiole/node"
 )
 
 // Each mistake with --hub gets its remedy, and none shows the password or sends it elsewhere.
@@ -36,16 +36,16 @@ func TestRemoteMistakes(t *testing.T) {
 		url, ca, says string
 		exit          int
 	}{
-		{"ben:sesame@HOST/hub/", ca, "[2J  set", app.ExitOK},
-		{"https://ben:sesame@HOST/hub", "", "--hub-ca FILE", app.ExitUnavailable},
-		{"https://ben:sesame@HOST/moved", ca, "follows no redirect", app.ExitUnavailable},
-		{"https://ben:sesame@HOST/proxy", ca, "may have run", app.ExitUnavailable},
-		{"https://ben:sesame@HOST", ca, "http_base_path", app.ExitUnavailable},
-		{"https://ben:sesame%@HOST", ca, "accepted", app.ExitUsage},
-		{"https://ben:a@HOST/sesame@HOST", ca, "accepted", app.ExitUsage},
-		{"nats://ben:sesame@HOST", ca, "accepted", app.ExitUsage},
-		{"https://HOST", ca, "USER@", app.ExitUsage},
-		{"", ca, "accepted", app.ExitUsage},
+		{"ben:sesame@HOST/hub/", ca, "[2J  set", node.ExitOK},
+		{"https://ben:sesame@HOST/hub", "", "--hub-ca FILE", node.ExitUnavailable},
+		{"https://ben:sesame@HOST/moved", ca, "follows no redirect", node.ExitUnavailable},
+		{"https://ben:sesame@HOST/proxy", ca, "may have run", node.ExitUnavailable},
+		{"https://ben:sesame@HOST", ca, "http_base_path", node.ExitUnavailable},
+		{"https://ben:sesame%@HOST", ca, "accepted", node.ExitUsage},
+		{"https://ben:a@HOST/sesame@HOST", ca, "accepted", node.ExitUsage},
+		{"nats://ben:sesame@HOST", ca, "accepted", node.ExitUsage},
+		{"https://HOST", ca, "USER@", node.ExitUsage},
+		{"", ca, "accepted", node.ExitUsage},
 	} {
 		var out strings.Builder
 		url := strings.ReplaceAll(c.url, "HOST", server.Listener.Addr().String())

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/registry"
-	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet/plan"
 )
 
@@ -135,7 +135,7 @@ func writeResults(out io.Writer, results []planning.SetResult) {
 	fmt.Fprintf(out, "edges changed: %d, invitations changed: %d, unchanged: %d\n", edges, invitations, len(results)-edges-invitations)
 }
 
-func harmsOf(results []planning.SetResult) (harms []devices.Harm) {
+func harmsOf(results []planning.SetResult) (harms []registry.Harm) {
 	for _, r := range results {
 		harms = append(harms, r.Harms...)
 	}

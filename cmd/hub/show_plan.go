@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"io"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
-	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // writePlan prints an edge's plan (its configuration from the hub), rights and JetStream domain. st
@@ -41,7 +41,7 @@ func writePlan(out io.Writer, v *planning.PlanView, st *plan.Status) {
 	if st != nil {
 		cli.WriteRefusals(out, "refused by the edge", st.Refused)
 	}
-	all := devices.Rights{Streams: v.Streams, Extra: *v.Plan.Rights(v.Extra)}
+	all := registry.Rights{Streams: v.Streams, Extra: *v.Plan.Rights(v.Extra)}
 	for _, p := range []*plan.Permission{&all.Extra.Publish, &all.Extra.Subscribe} {
 		p.Allow = append(p.Live, p.Allow...)
 	}

@@ -11,19 +11,19 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/fleet/change"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/fleet/change"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet/completeness"
 )
 
 // adviseWaiting names the time that a signature has left waiting, and the command that signs it.
-func adviseWaiting(cmd *cobra.Command, f *cli.Flags, req book.Request, reason string, zone *time.Location) {
+func adviseWaiting(cmd *cobra.Command, f *cli.Flags, req completeness.Request, reason string, zone *time.Location) {
 	if !req.Since.Before(req.Until) {
 		return
 	}
-	var r book.Report
-	if err := askHub(cmd, f, book.ReportCommand, req, &r); err != nil {
+	var r completeness.Report
+	if err := askHub(cmd, f, completeness.ReportCommand, req, &r); err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: earlier time may still wait, so ask `hub reconcile`: %v\n", err)
 		return
 	}
@@ -34,18 +34,18 @@ func adviseWaiting(cmd *cobra.Command, f *cli.Flags, req book.Request, reason st
 
 // absentWait is a time that waits for edges without a link.
 type absentWait struct {
-	book.Interval
+	completeness.Interval
 	edges []string
 }
 
 // absentWaits groups the edges by the day on which their waiting begins. So an older outage gets its own signature.
-func absentWaits(r *book.Report, zone *time.Location) (waits []absentWait) {
-	byEdge := map[string]book.Interval{}
+func absentWaits(r *completeness.Report, zone *time.Location) (waits []absentWait) {
+	byEdge := map[string]completeness.Interval{}
 	for _, b := range r.Blocks {
 		for _, s := range b.Shops {
 			absent := !s.Delay.Since.IsZero() && !s.Delay.Gap // an old computer's gap has another remedy
 			for _, p := range s.Periods {
-				if !absent || p.State != book.Waiting || !p.Overlaps(r.Interval) {
+				if !absent || p.State != completeness.Waiting || !p.Overlaps(r.Interval) {
 					continue
 				}
 				p.Until = p.Within(r.Interval).Until
@@ -68,7 +68,7 @@ func absentWaits(r *book.Report, zone *time.Location) (waits []absentWait) {
 }
 
 // write prints a command that can be pasted. It selects the streams that req does.
-func (w *absentWait) write(out io.Writer, req book.Request, reason string, zone *time.Location) {
+func (w *absentWait) write(out io.Writer, req completeness.Request, reason string, zone *time.Location) {
 	var words []string
 	for _, edge := range w.edges {
 		words = append(words, escape.ShellWord(edge))

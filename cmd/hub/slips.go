@@ -9,9 +9,9 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/config"
+	"petiole/internal/config/input"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/rule"
-	"petiole/internal/config/input"
 )
 
 // warn prints a line for each value of the flags that is almost surely a slip.
@@ -48,7 +48,7 @@ func (r *rightsFlags) warn(cmd *cobra.Command) {
 		}
 	}
 	options := r.options()
-	completed := options.Complete(devices.Rights{Plan: plan.Plan{Exports: r.exports}})
+	completed := options.Complete(registry.Rights{Plan: plan.Plan{Exports: r.exports}})
 	for i, x := range r.exports {
 		if len(completed.Exports[i].Subjects) < len(x.Subjects) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --export: %s\n", cmd.Root().Name(), plan.OmittedParent(x.Parent()))

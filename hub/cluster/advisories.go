@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
 )
@@ -43,7 +43,7 @@ func (a *advisor) work() {
 
 func (a *advisor) metaEvents() {
 	n, state := a.n, a.n.State()
-	leader, claim := n.dir.leader(group.Meta)
+	leader, claim := n.dir.leader(multiraft.Meta)
 	if leader == "" {
 		return
 	}

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
 )
 
@@ -21,7 +21,7 @@ const (
 
 // readIndexes holds, for each group, a log index that covers everything that the group had
 // committed when its leader was asked.
-type readIndexes map[group.ID]uint64
+type readIndexes map[multiraft.ID]uint64
 
 // Barrier waits until this node has stored and applied everything that its groups had committed
 // before the call. It waits for the meta state first, because that names the node's streams. It
@@ -94,7 +94,7 @@ func (n *Node) laggingStreams(streams []*meta.Stream, goals readIndexes) (short 
 // askLeaders adds the goals that the streams lack, with one call to each node that leads some of
 // them. It reports whether it added any.
 func (n *Node) askLeaders(ctx context.Context, streams []*meta.Stream, goals readIndexes) bool {
-	led, known := map[string][]group.ID{}, len(goals)
+	led, known := map[string][]multiraft.ID{}, len(goals)
 	for _, s := range streams {
 		if _, ok := goals[s.Group]; !ok {
 			if leader := n.leaderOf(s); leader != "" {
@@ -119,12 +119,12 @@ func (n *Node) askLeaders(ctx context.Context, streams []*meta.Stream, goals rea
 }
 
 // serveReadIndex leaves out the groups in which a majority does not confirm this node as leader.
-func (n *Node) serveReadIndex(ctx context.Context, _ string, ids []group.ID) (readIndexes, error) {
+func (n *Node) serveReadIndex(ctx context.Context, _ string, ids []multiraft.ID) (readIndexes, error) {
 	ctx, cancel := context.WithTimeout(ctx, bestEffortWait)
 	defer cancel()
 	type read struct {
-		id  group.ID
-		g   *group.Group
+		id  multiraft.ID
+		g   *multiraft.Group
 		err error
 	}
 	done, waiting := make(chan read, len(ids)), 0

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/jetstream/api"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
 )
 
 // entryTimeout is how long a replica waits for the log entry at which a digest is requested.
@@ -97,7 +97,7 @@ func (n *Node) serveDigest(ctx context.Context, _ string, req digestRequest) (d 
 	}
 	m := n.local.get(req.Key).machine
 	if m == nil {
-		return d, group.ErrNotFound
+		return d, multiraft.ErrNotFound
 	}
 	d.Node = n.o.Name
 	if req.At == 0 {

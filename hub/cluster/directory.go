@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/tenant"
 )
 
@@ -24,7 +24,7 @@ const journalSize = 4096
 // (local) stream has no Raft group, so its Group is the ID that [meta.FamilyOf] derives from its
 // UID. The zero value means that the node does not lead.
 type leaderClaim struct {
-	Group group.ID
+	Group multiraft.ID
 	Term  uint64
 }
 
@@ -38,8 +38,8 @@ type accountUsage = tenant.Usage
 // peerState holds everything that a node has reported since it connected.
 type peerState struct {
 	contact
-	leads  map[group.ID]leaderClaim // the streams and the meta group that the node leads; the key is [meta.Family] of the Raft group's ID
-	usage  map[string]accountUsage  // the node's storage usage, by account; the map is replaced, never modified
+	leads  map[multiraft.ID]leaderClaim // the streams and the meta group that the node leads; the key is [meta.Family] of the Raft group's ID
+	usage  map[string]accountUsage      // the node's storage usage, by account; the map is replaced, never modified
 	cancel context.CancelFunc
 }
 
@@ -47,7 +47,7 @@ type peerState struct {
 // and works without a meta leader.
 type directory struct {
 	onChange func()
-	routes   atomic.Pointer[routes]
+	routes   atomic.Pointer[nodeNames]
 
 	mu     sync.RWMutex
 	self   *peerState
@@ -57,7 +57,7 @@ type directory struct {
 	// recent change: the [meta.Family] of the group whose leadership changed, or 0 for any other
 	// change.
 	seq     uint64
-	journal []group.ID
+	journal []multiraft.ID
 	fresh   chan struct{} // closed and replaced when seq increases
 	// leaderCtx is cancelled when metaLeader changes.
 	metaLeader      string
@@ -65,18 +65,18 @@ type directory struct {
 	cancelLeaderCtx context.CancelFunc
 }
 
-// routes maps between the numbers and the names of the nodes that exchange Raft messages with this
+// nodeNames maps between the numbers and the names of the nodes that exchange Raft messages with this
 // node.
-type routes struct {
-	names   map[group.NodeID]string
-	numbers map[string]group.NodeID
+type nodeNames struct {
+	names   map[multiraft.NodeID]string
+	numbers map[string]multiraft.NodeID
 }
 
 func newDirectory(name string, version int, onChange func()) *directory {
-	self := &peerState{contact: contact{name: name, nodeInfo: nodeInfo{Version: version, Oldest: oldestVersion}}, leads: map[group.ID]leaderClaim{}}
+	self := &peerState{contact: contact{name: name, nodeInfo: nodeInfo{Version: version, Oldest: oldestVersion}}, leads: map[multiraft.ID]leaderClaim{}}
 	d := &directory{onChange: onChange, self: self, peers: []*peerState{self}, seq: 1, fresh: make(chan struct{})}
 	d.leaderCtx, d.cancelLeaderCtx = context.WithCancel(context.Background())
-	d.routes.Store(new(routes))
+	d.routes.Store(new(nodeNames))
 	return d
 }
 
@@ -113,10 +113,10 @@ func (d *directory) remove(name string) {
 // reviewPeers decides again for each connected node whether to trust it (see [checkPeer]), and
 // determines the meta leader. It returns the nodes that are refused for a new reason, and the
 // numbers of the nodes that no longer get Raft messages.
-func (d *directory) reviewPeers(state func() *meta.State, voting []group.NodeID) (refused []contact, down []group.NodeID) {
+func (d *directory) reviewPeers(state func() *meta.State, voting []multiraft.NodeID) (refused []contact, down []multiraft.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	r := &routes{map[group.NodeID]string{}, map[string]group.NodeID{}}
+	r := &nodeNames{map[multiraft.NodeID]string{}, map[string]multiraft.NodeID{}}
 	for _, l := range d.peers {
 		if l == d.self {
 			continue
@@ -138,7 +138,7 @@ func (d *directory) reviewPeers(state func() *meta.State, voting []group.NodeID)
 			down = append(down, number)
 		}
 	}
-	name, l := d.leaderLocked(group.Meta)
+	name, l := d.leaderLocked(multiraft.Meta)
 	if l.Group < d.newestLocked() {
 		name = ""
 	}
@@ -184,13 +184,13 @@ func (d *directory) own() nodeInfo {
 
 // newest returns the ID of the most recently recovered meta group: the highest meta group ID that
 // any trusted node reports.
-func (d *directory) newest() group.ID {
+func (d *directory) newest() multiraft.ID {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	return d.newestLocked()
 }
 
-func (d *directory) newestLocked() (id group.ID) {
+func (d *directory) newestLocked() (id multiraft.ID) {
 	for _, l := range d.peers {
 		if l.trusted() {
 			id = max(id, l.Group)
@@ -209,13 +209,13 @@ func (d *directory) meta() (string, context.Context) {
 // leader returns the node that leads a stream or the meta group, or "". family is [meta.Family] of
 // the group's ID, which stays the same across recoveries. If several nodes claim to lead, the
 // newest group wins, and then the highest term.
-func (d *directory) leader(family group.ID) (string, leaderClaim) {
+func (d *directory) leader(family multiraft.ID) (string, leaderClaim) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	return d.leaderLocked(family)
 }
 
-func (d *directory) leaderLocked(family group.ID) (name string, best leaderClaim) {
+func (d *directory) leaderLocked(family multiraft.ID) (name string, best leaderClaim) {
 	for _, l := range d.peers {
 		if claim := l.leads[family]; claim.compare(best) > 0 && l.trusted() {
 			name, best = l.name, claim
@@ -246,7 +246,7 @@ func (l *peerState) setInfo(c nodeInfo) (changed bool) {
 
 // claim records whether this node leads the stream or meta group that family identifies, and
 // reports whether that changed.
-func (d *directory) claim(family group.ID, l leaderClaim) bool {
+func (d *directory) claim(family multiraft.ID, l leaderClaim) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.self.leads[family] == l {
@@ -258,7 +258,7 @@ func (d *directory) claim(family group.ID, l leaderClaim) bool {
 	return true
 }
 
-func (l *peerState) setLead(family group.ID, claim leaderClaim) {
+func (l *peerState) setLead(family multiraft.ID, claim leaderClaim) {
 	if claim == (leaderClaim{}) {
 		delete(l.leads, family)
 	} else {
@@ -286,7 +286,7 @@ func (d *directory) exchangeUsage(own map[string]accountUsage) map[string]accoun
 	return sum
 }
 
-func (d *directory) recordChangeLocked(family group.ID) {
+func (d *directory) recordChangeLocked(family multiraft.ID) {
 	d.seq++
 	d.journal = append(d.journal[max(len(d.journal)-journalSize, 0):], family)
 	close(d.fresh)
@@ -301,7 +301,7 @@ func (d *directory) since(seq uint64) (*pollResponse, <-chan struct{}) {
 	if seq == d.seq {
 		return nil, d.fresh
 	}
-	out := &pollResponse{Seq: d.seq, Card: d.self.nodeInfo, Usage: d.self.usage, Leads: map[group.ID]leaderClaim{}}
+	out := &pollResponse{Seq: d.seq, Card: d.self.nodeInfo, Usage: d.self.usage, Leads: map[multiraft.ID]leaderClaim{}}
 	if missed := d.seq - seq; missed > uint64(len(d.journal)) {
 		out.Whole, out.Leads = true, maps.Clone(d.self.leads)
 	} else {

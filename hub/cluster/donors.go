@@ -3,8 +3,8 @@ package cluster
 import (
 	"context"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -16,7 +16,7 @@ import (
 
 type donationRequest struct {
 	meta.Key
-	Group group.ID
+	Group multiraft.ID
 	Span  storage.Span
 }
 
@@ -29,7 +29,7 @@ type donatedMessage struct {
 
 // sharesHistory reports whether a replica's state machine is known to hold its group's entries. After
 // a join it may still hold those of an earlier group.
-func sharesHistory(st group.Status) bool { return st.Last > 0 && !st.Diverged }
+func sharesHistory(st multiraft.Status) bool { return st.Last > 0 && !st.Diverged }
 
 // donors returns a donor for each other replica of a stream that this node is recovering.
 func (r *reconciler) donors(s *observation) (list []msgstore.Donor) {
@@ -42,7 +42,7 @@ func (r *reconciler) donors(s *observation) (list []msgstore.Donor) {
 }
 
 // donor asks a node for messages, until a request fails.
-func (n *Node) donor(node string, k meta.Key, id group.ID) msgstore.Donor {
+func (n *Node) donor(node string, k meta.Key, id multiraft.ID) msgstore.Donor {
 	failed := false
 	return func(span storage.Span) (list []storage.Message) {
 		if failed {
@@ -65,7 +65,7 @@ func (n *Node) donor(node string, k meta.Key, id group.ID) msgstore.Donor {
 func (n *Node) serveDonation(_ context.Context, _ string, req donationRequest) (list []donatedMessage, _ error) {
 	h := n.local.get(req.Key)
 	if h.group == nil || h.id != req.Group || !sharesHistory(h.group.Status()) {
-		return nil, group.ErrNotFound
+		return nil, multiraft.ErrNotFound
 	}
 	for _, m := range h.machine.Donate(req.Span) {
 		list = append(list, donatedMessage{m.Seq, m.Time, []byte(m.Subject), m.Header, m.Data})

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/erasure"
-	"petiole/internal/base/retry"
 )
 
 // erasureTimeout is how long a replica may take to reach the index of an erasureRequest, and to answer.
@@ -51,7 +51,7 @@ func (n *Node) serveErasure(ctx context.Context, _ string, req erasureRequest) (
 	for {
 		m := n.local.get(req.Key).machine
 		if m == nil {
-			return false, group.ErrNotFound
+			return false, multiraft.ErrNotFound
 		}
 		applied, err := m.Applied()
 		if err != nil {

@@ -3,8 +3,8 @@ package cluster
 import (
 	"slices"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 )
 
 // fence keeps an outdated copy of a stream from answering clients. If the copy is a valid
@@ -70,5 +70,5 @@ func (r *reconciler) mayServe(s *observation) bool {
 // unreplicated and lives on that node, or its Raft group was founded from that copy alone.
 func isOrigin(s *meta.Stream, node string) bool {
 	r := s.On(node)
-	return r != nil && (s.Group == 0 || slices.Equal(s.Founders, []group.ReplicaID{r.ID}))
+	return r != nil && (s.Group == 0 || slices.Equal(s.Founders, []multiraft.ReplicaID{r.ID}))
 }

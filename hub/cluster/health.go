@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 )
 
 // Health returns nil if the node is a ready member, and all its replicas are voters that have
@@ -43,7 +43,7 @@ func (n *Node) Removed() error {
 }
 
 func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
-	var st group.Status
+	var st multiraft.Status
 	h := n.local.get(s.Key())
 	if h.group != nil {
 		st = h.group.Status()
@@ -65,7 +65,7 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 
 // fullVoter reports whether this node's replica votes, and the change of members that added it is
 // complete. Only then does it count towards the failures that the group survives.
-func fullVoter(mine *meta.Replica, st group.Status) bool {
+func fullVoter(mine *meta.Replica, st multiraft.Status) bool {
 	return st.Self == mine.ID && memberOf(st, st.Self).Voter && !st.Entering
 }
 
@@ -79,7 +79,7 @@ func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
 // movingIn reports whether this node's replica is new because the stream is being moved or scaled
 // onto this node while the node runs. The Raft group does not depend on such a replica yet. The
 // replacement for a lost replica does not count as moving in, because the group does depend on it.
-func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) bool {
+func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st multiraft.Status) bool {
 	stateAtCatchUp, arrived := n.member.stateAtCatchUp.Load(), st.EverCaughtUp && fullVoter(mine, st)
 	if stateAtCatchUp == nil || arrived || s.Group == 0 || slices.Contains(s.Founders, mine.ID) {
 		return false

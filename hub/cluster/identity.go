@@ -25,7 +25,7 @@ var identityFiles = []string{"identity.1", "identity.2"}
 type identity struct {
 	ID      string
 	Name    string
-	Number  group.NodeID
+	Number  multiraft.NodeID
 	Cluster string // a random ID; empty until the node has founded or joined a cluster
 }
 
@@ -48,7 +48,7 @@ func loadIdentity(disk files, name string, log *slog.Logger) (identity, error) {
 		}
 	}
 	if len(copies) == 0 || copies[0].Name != name && copies[0].Cluster == "" {
-		id := identity{ID: newIdentifier(), Name: name, Number: 1 + mrand.N[group.NodeID](math.MaxUint16)}
+		id := identity{ID: newIdentifier(), Name: name, Number: 1 + mrand.N[multiraft.NodeID](math.MaxUint16)}
 		return id, id.save(disk)
 	}
 	id := copies[0]

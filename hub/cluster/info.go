@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
 )
 
@@ -24,7 +24,7 @@ func (n *Node) Info(account, name string) *api.ClusterInfo {
 		return info
 	}
 	info.RaftGroup = fmt.Sprintf("S-%x", uint64(s.Group))
-	var st group.Status
+	var st multiraft.Status
 	if h := n.local.get(s.Key()); h.group != nil {
 		st = h.group.Status()
 		if st.Serving {
@@ -61,7 +61,7 @@ func metaReplicas(s *meta.State) (list []meta.Replica) {
 	return list
 }
 
-func (n *Node) followers(state *meta.State, replicas []meta.Replica, leader string, st group.Status) (list []*api.PeerInfo) {
+func (n *Node) followers(state *meta.State, replicas []meta.Replica, leader string, st multiraft.Status) (list []*api.PeerInfo) {
 	for _, r := range replicas {
 		if r.Node == leader {
 			continue
@@ -84,11 +84,11 @@ func (n *Node) followers(state *meta.State, replicas []meta.Replica, leader stri
 }
 
 // memberOf returns a group's member, or the zero value.
-func memberOf(st group.Status, id group.ReplicaID) group.Member {
-	if i := slices.IndexFunc(st.Members, func(m group.Member) bool { return m.Replica == id }); i >= 0 {
+func memberOf(st multiraft.Status, id multiraft.ReplicaID) multiraft.Member {
+	if i := slices.IndexFunc(st.Members, func(m multiraft.Member) bool { return m.Replica == id }); i >= 0 {
 		return st.Members[i]
 	}
-	return group.Member{}
+	return multiraft.Member{}
 }
 
 func lag(commit, index uint64) uint64 { return commit - min(commit, index) }

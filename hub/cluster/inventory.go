@@ -6,19 +6,19 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream"
 )
 
 // localCopy describes what this node stores under one stream name. The zero value means nothing.
 type localCopy struct {
-	family  group.ID
+	family  multiraft.ID
 	local   bool // the copy is an unreplicated stream that serves clients
 	machine *jetstream.Replicated
-	group   *group.Group // the Raft replica that drives the stream's state machine, or nil
-	id      group.ID     // the ID of the Raft group that the replica above belongs to
-	former  group.ID     // during a recovery, the Raft group whose other replicas can supply damaged messages; else 0
+	group   *multiraft.Group // the Raft replica that drives the stream's state machine, or nil
+	id      multiraft.ID     // the ID of the Raft group that the replica above belongs to
+	former  multiraft.ID     // during a recovery, the Raft group whose other replicas can supply damaged messages; else 0
 	// removalOrder is set once the node has begun to remove this copy, and holds the order (tombstone)
 	// to do so. The removal must finish even if the meta state withdraws the order.
 	removalOrder *meta.Tombstone
@@ -41,8 +41,8 @@ type inventory struct {
 
 	mu     sync.Mutex
 	copies map[meta.Key]localCopy
-	keys   map[group.ID]meta.Key   // stream names, by [meta.Family] of the stream's group ID
-	logs   map[group.ID][]group.ID // the IDs of each stream's Raft logs in ascending order, by [meta.Family]
+	keys   map[multiraft.ID]meta.Key       // stream names, by [meta.Family] of the stream's group ID
+	logs   map[multiraft.ID][]multiraft.ID // the IDs of each stream's Raft logs in ascending order, by [meta.Family]
 	// The events that advisories are published for: the streams that this node has begun to lead,
 	// and for each stream without a leader the time since which it has had none.
 	elected    map[meta.Key]bool
@@ -51,7 +51,7 @@ type inventory struct {
 
 func newInventory(dir *directory) *inventory {
 	return &inventory{
-		dir: dir, copies: map[meta.Key]localCopy{}, keys: map[group.ID]meta.Key{}, logs: map[group.ID][]group.ID{},
+		dir: dir, copies: map[meta.Key]localCopy{}, keys: map[multiraft.ID]meta.Key{}, logs: map[multiraft.ID][]multiraft.ID{},
 		elected: map[meta.Key]bool{}, leaderless: map[meta.Key]time.Time{},
 	}
 }
@@ -70,7 +70,7 @@ func (v *inventory) all() map[meta.Key]localCopy {
 
 // of returns this node's copies of one stream, which the argument family identifies (see
 // [meta.Family]). For [allFamilies] it returns the copies of all streams.
-func (v *inventory) of(family group.ID) []localCopy {
+func (v *inventory) of(family multiraft.ID) []localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if family == allFamilies {
@@ -82,7 +82,7 @@ func (v *inventory) of(family group.ID) []localCopy {
 	return nil
 }
 
-func (v *inventory) keyOf(id group.ID) (meta.Key, bool) {
+func (v *inventory) keyOf(id multiraft.ID) (meta.Key, bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	k, ok := v.keys[meta.Family(id)]
@@ -114,7 +114,7 @@ func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 
 func (v *inventory) announceLocked(k meta.Key, h *localCopy) {
 	var claim leaderClaim
-	var st group.Status
+	var st multiraft.Status
 	if h.local {
 		claim.Group = h.family
 	} else if h.group != nil {
@@ -149,7 +149,7 @@ func (v *inventory) takeEvents(d time.Duration) (elected, leaderless []meta.Key)
 }
 
 // addLog records that this node may have a Raft log with this group ID.
-func (v *inventory) addLog(id group.ID) {
+func (v *inventory) addLog(id multiraft.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	ids := v.logs[meta.Family(id)]
@@ -158,13 +158,13 @@ func (v *inventory) addLog(id group.ID) {
 	}
 }
 
-func (v *inventory) forgetLogs(family group.ID) {
+func (v *inventory) forgetLogs(family multiraft.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	delete(v.logs, family)
 }
 
-func (v *inventory) logsOf(family group.ID) []group.ID {
+func (v *inventory) logsOf(family multiraft.ID) []multiraft.ID {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.Clone(v.logs[family])

@@ -5,10 +5,10 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/jetstream/api"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
 	"petiole/storage/replication"
 )
 
@@ -140,8 +140,8 @@ func (n *Node) stepDown(ctx context.Context, req stepDown, leader func() string)
 }
 
 func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved bool, _ error) {
-	var g *group.Group
-	var want []group.ReplicaID
+	var g *multiraft.Group
+	var want []multiraft.ReplicaID
 	state, p := n.State(), req.Placement
 	if s := state.Stream(req.Account, req.Name); s != nil {
 		g, want = n.local.get(req.Key).group, s.Voters()
@@ -158,8 +158,8 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	case g == nil:
 		return false, replication.ErrNotLeader
 	}
-	var to []group.ReplicaID
-	var st group.Status
+	var to []multiraft.ReplicaID
+	var st multiraft.Status
 	n.awaitFor(ctx, bestEffortWait, func() bool { // wait briefly for a successor, because a new leader has had no responses from its followers yet
 		st = g.Status()
 		to = successors(state, st, want, p)
@@ -176,7 +176,7 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 
 // successors returns those voters in the list want that could take over the leadership now. The
 // placement p may be nil.
-func successors(s *meta.State, st group.Status, want []group.ReplicaID, p *api.Placement) (ids []group.ReplicaID) {
+func successors(s *meta.State, st multiraft.Status, want []multiraft.ReplicaID, p *api.Placement) (ids []multiraft.ReplicaID) {
 	for _, m := range st.Members {
 		node := s.Numbered(m.Replica.Node())
 		if m.Replica == st.Self || !m.Voter || !m.Current || !slices.Contains(want, m.Replica) || !node.Accepts() {

@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
 )
 
@@ -21,8 +21,8 @@ const gracePeriod = 3 * time.Second
 
 // metaReplica is this node's replica of the meta group.
 type metaReplica struct {
-	*group.Group
-	id     group.ID
+	*multiraft.Group
+	id     multiraft.ID
 	joined bool // the replica has joined the group since the process started
 	// current means that the meta state has caught up with a leader since the process started.
 	// Until then it may be older than a state that the node has already acted on.
@@ -64,9 +64,9 @@ func openMembership(n *Node, disk files, id identity) (*membership, error) {
 	m := &membership{n: n, disk: disk, id: id, busy: make(chan struct{}, 1), waiting: time.Now()}
 	m.problem.Store(new(error))
 	known := n.host.Replicas()
-	slices.SortFunc(known, func(a, b group.Known) int { return cmp.Compare(b.Group, a.Group) })
+	slices.SortFunc(known, func(a, b multiraft.Known) int { return cmp.Compare(b.Group, a.Group) })
 	for _, k := range known {
-		if meta.Family(k.Group) != group.Meta {
+		if meta.Family(k.Group) != multiraft.Meta {
 			continue
 		}
 		if m.replica.Load() == nil && id.Cluster != "" && k.Replica.Node() == id.Number {
@@ -110,11 +110,11 @@ func (m *membership) publishInfo() {
 }
 
 // status returns the meta replica's status, or the zero value.
-func (m *membership) status() group.Status {
+func (m *membership) status() multiraft.Status {
 	if s := m.replica.Load(); s != nil {
 		return s.Status()
 	}
-	return group.Status{}
+	return multiraft.Status{}
 }
 
 // announce records in the directory whether this node leads the meta group.
@@ -127,7 +127,7 @@ func (m *membership) announce() {
 			l = leaderClaim{s.id, st.Term}
 		}
 	}
-	m.n.dir.claim(group.Meta, l)
+	m.n.dir.claim(multiraft.Meta, l)
 	m.n.changes.raise()
 }
 
@@ -150,7 +150,7 @@ func (n *Node) removed() bool { return n.member.removalSeen.Load() || n.removedS
 
 // removedSince reports whether the cluster has removed this node, according to the local meta state
 // or to another trusted node. It ignores what nodes say whose meta group is older than id.
-func (n *Node) removedSince(id group.ID) bool {
+func (n *Node) removedSince(id multiraft.ID) bool {
 	own := n.dir.own()
 	return slices.Contains(n.State().Removed, own.Identity) && own.Group >= n.dir.newest() ||
 		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.trusted() && c.Group >= id })
@@ -225,7 +225,7 @@ func (m *membership) advance() error {
 	case st.Diverged && s.id >= n.dir.newest():
 		return errDiverged
 	case !usable:
-		return cmp.Or(m.admit(n.dir.newest(), group.NewReplicaID(m.id.Number)), errCatchingUp)
+		return cmp.Or(m.admit(n.dir.newest(), multiraft.NewReplicaID(m.id.Number)), errCatchingUp)
 	case m.admitted == 0 || time.Since(m.heard) > gracePeriod: // ask for admission again, because the meta group may have dropped this replica
 		return cmp.Or(m.admit(s.id, s.Self()), errCatchingUp)
 	case st.Damaged || n.State().Index < m.admitted:
@@ -285,8 +285,8 @@ func (m *membership) found() error {
 	if n.inFoundingGrace() {
 		return errors.New("the cluster is not founded: its only founder waits a moment for members of an earlier one")
 	}
-	if self := group.NewReplicaID(m.id.Number); n.host.Group(group.Meta) == nil {
-		if err := n.host.Create(group.Meta, self, []group.ReplicaID{self}, 1); err != nil {
+	if self := multiraft.NewReplicaID(m.id.Number); n.host.Group(multiraft.Meta) == nil {
+		if err := n.host.Create(multiraft.Meta, self, []multiraft.ReplicaID{self}, 1); err != nil {
 			return err
 		}
 	}
@@ -294,13 +294,13 @@ func (m *membership) found() error {
 		return err
 	}
 	n.log.Info("this node has founded the cluster", "cluster", n.o.Cluster, "founders", n.dir.own().Founders, "number", m.id.Number)
-	m.startReplica(group.Meta, false)
+	m.startReplica(multiraft.Meta, false)
 	return errCatchingUp
 }
 
 // admit asks the meta leader to list this node with a meta replica. If the admitted replica is new,
 // the node joins the group with it.
-func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
+func (m *membership) admit(id multiraft.ID, replica multiraft.ReplicaID) error {
 	n := m.n
 	ctx, cancel := ensureDeadline(n.ctx)
 	defer cancel()
@@ -321,7 +321,7 @@ func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
 	return nil
 }
 
-func (m *membership) join(cluster string, id group.ID, replica group.ReplicaID) error {
+func (m *membership) join(cluster string, id multiraft.ID, replica multiraft.ReplicaID) error {
 	if err := m.saveIdentity(cluster, replica.Node()); err != nil {
 		return err
 	}
@@ -338,7 +338,7 @@ func (m *membership) join(cluster string, id group.ID, replica group.ReplicaID) 
 	return nil
 }
 
-func (m *membership) saveIdentity(cluster string, number group.NodeID) error {
+func (m *membership) saveIdentity(cluster string, number multiraft.NodeID) error {
 	id := m.id
 	id.Cluster, id.Number = cluster, number
 	if id == m.id {
@@ -352,7 +352,7 @@ func (m *membership) saveIdentity(cluster string, number group.NodeID) error {
 }
 
 // startReplica starts the node's new replica of a meta group.
-func (m *membership) startReplica(id group.ID, joined bool) {
+func (m *membership) startReplica(id multiraft.ID, joined bool) {
 	s := &metaReplica{Group: m.n.host.Group(id), id: id, joined: joined}
 	m.admitted = 0
 	m.replica.Store(s)
@@ -371,12 +371,12 @@ func (m *membership) recover(ctx context.Context) error {
 		return ctx.Err()
 	}
 	n := m.n
-	id, self := meta.NextMetaGroup(n.dir.newest(), m.id.Number), group.NewReplicaID(m.id.Number)
+	id, self := meta.NextMetaGroup(n.dir.newest(), m.id.Number), multiraft.NewReplicaID(m.id.Number)
 	var err error
 	if old := m.replica.Load(); old != nil {
 		err = n.host.Recover(old.id, id, self)
 	} else {
-		err = n.host.Create(id, self, []group.ReplicaID{self}, n.State().Index)
+		err = n.host.Create(id, self, []multiraft.ReplicaID{self}, n.State().Index)
 	}
 	if err == nil {
 		m.startReplica(id, false)
@@ -384,7 +384,7 @@ func (m *membership) recover(ctx context.Context) error {
 	return err
 }
 
-func voters(st group.Status) (ids []group.ReplicaID) {
+func voters(st multiraft.Status) (ids []multiraft.ReplicaID) {
 	for _, m := range st.Members {
 		if m.Voter {
 			ids = append(ids, m.Replica)
@@ -395,6 +395,6 @@ func voters(st group.Status) (ids []group.ReplicaID) {
 
 // hasVoters reports whether a group has exactly the wanted voters, and no membership change is in
 // progress.
-func hasVoters(st group.Status, want []group.ReplicaID) bool {
+func hasVoters(st multiraft.Status, want []multiraft.ReplicaID) bool {
 	return !st.Changing && slices.Equal(voters(st), slices.Sorted(slices.Values(want)))
 }

@@ -13,13 +13,13 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/routes"
-	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/broker"
 	"petiole/storage/vfs"
 )
 
@@ -54,7 +54,7 @@ type Options struct {
 	// OnFail is called when a write or sync has failed. The process must then exit.
 	OnFail func(error)
 	// Host tunes the replicated log. Only Budget, SegmentSize, KeepFree and Full are used.
-	Host group.Options
+	Host multiraft.Options
 
 	protocol protocol // only tests set it
 }
@@ -72,7 +72,7 @@ type Node struct {
 	remote  map[string]accountUsage // the other nodes' storage usage, as last passed to this node's accounts; only shareUsage uses it
 
 	// These fields are nil without an engine.
-	host    *group.Host
+	host    *multiraft.Host
 	member  *membership
 	local   *reconciler
 	history *history
@@ -144,7 +144,7 @@ func (n *Node) openStore(disk files) error {
 	if ho.Full == nil {
 		ho.Full = n.o.Engine.Full
 	}
-	if n.host, err = group.Open(ho); err != nil {
+	if n.host, err = multiraft.Open(ho); err != nil {
 		return err
 	}
 	if n.history, err = openHistory(n, disk); err == nil {
@@ -160,7 +160,7 @@ func (n *Node) openStore(disk files) error {
 // Start registers the node with a mesh that has not started yet, and starts the replicas found on
 // disk. The replicas serve clients once the node has caught up with a meta leader, or has given up
 // waiting for one.
-func (n *Node) Start(m *mesh.Mesh) {
+func (n *Node) Start(m *routes.Mesh) {
 	n.net.mesh.Store(m)
 	m.Watch(n.peerChanged)
 	serve(m, pollService, n.servePoll)
@@ -230,7 +230,7 @@ func (n *Node) Ready() <-chan struct{} { return n.ready }
 func (n *Node) State() *meta.State { return n.machine.state.Load() }
 
 // Host returns the node's replicated groups, or nil without an engine.
-func (n *Node) Host() *group.Host { return n.host }
+func (n *Node) Host() *multiraft.Host { return n.host }
 
 // Watch calls fn after the state, the leaders or the connected nodes have changed. Several changes
 // may be coalesced into one call. fn must not block.
@@ -283,10 +283,10 @@ func (n *Node) stateChanged(c stateChange) {
 	n.changes.raise()
 }
 
-func (n *Node) groupChanged(id group.ID) {
+func (n *Node) groupChanged(id multiraft.ID) {
 	switch {
 	case !n.opened.Load(): // the node is still opening; ignore the change, because Start checks all groups
-	case meta.Family(id) == group.Meta:
+	case meta.Family(id) == multiraft.Meta:
 		n.member.announce()
 	default:
 		n.local.groupChanged(id)

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 )
 
 // nodeInfo is the description of itself that a node sends to the other nodes.
@@ -14,9 +14,9 @@ type nodeInfo struct {
 	Version, Oldest int
 	Identity        string `json:",omitempty"` // empty without JetStream
 	Cluster         string `json:",omitempty"` // the cluster's ID; empty until the node has founded or joined one
-	Number          group.NodeID
-	Group           group.ID // the ID of the node's meta group, or 0
-	Founders        []string `json:",omitempty"` // sorted; empty while unknown
+	Number          multiraft.NodeID
+	Group           multiraft.ID // the ID of the node's meta group, or 0
+	Founders        []string     `json:",omitempty"` // sorted; empty while unknown
 	// Ready means that the node has caught up with the meta state and acts on it.
 	Ready bool `json:",omitempty"`
 	// Adopting means that the node has started with unreplicated streams that its saved meta state
@@ -43,7 +43,7 @@ func (c *contact) trusted() bool { return c.Identity != "" && c.refusalReason ==
 // so, it returns c's node number. If that cannot be decided yet, it returns 0. If c is refused, it
 // returns the reason. voting lists the members of the meta group: a removed node is
 // still accepted until that group has dropped it.
-func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (number group.NodeID, refusalReason string) {
+func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []multiraft.NodeID) (number multiraft.NodeID, refusalReason string) {
 	switch {
 	case c.Version < own.Oldest || own.Version < c.Oldest:
 		return 0, fmt.Sprintf("it has version %d of the cluster protocol and this node %d; upgrade the older one", c.Version, own.Version)

@@ -3,8 +3,8 @@ package cluster
 import (
 	"slices"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/command"
 )
 
@@ -42,8 +42,8 @@ type facts struct {
 	// These facts come from the node's Raft groups. log is the group ID of the stream's newest Raft
 	// log on this node, and older is that of an older log; each is 0 if there is no such log. The
 	// status is that of the newest log.
-	log, older group.ID
-	status     group.Status
+	log, older multiraft.ID
+	status     multiraft.Status
 	started    bool
 
 	led       bool // some node leads the Raft group that the meta state lists for the stream
@@ -245,4 +245,4 @@ func planMember(f *facts) action {
 }
 
 // alone reports whether a replica is its group's only voter.
-func alone(st group.Status) bool { return slices.Equal(voters(st), []group.ReplicaID{st.Self}) }
+func alone(st multiraft.Status) bool { return slices.Equal(voters(st), []multiraft.ReplicaID{st.Self}) }

@@ -8,8 +8,8 @@ import (
 
 	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/routes"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
 )
 
 // pollResponse carries a node's changes, such as the streams that it leads, in response to another
@@ -18,10 +18,10 @@ import (
 type pollResponse struct {
 	Seq     uint64
 	Card    nodeInfo
-	Whole   bool                     `json:",omitempty"` // Leads lists all groups that the node leads, not only the changes
-	Leads   map[group.ID]leaderClaim `json:",omitempty"`
-	Usage   map[string]accountUsage  `json:",omitempty"`
-	Refused string                   `json:",omitempty"` // set to the polling node's identity if that node was removed from the cluster
+	Whole   bool                         `json:",omitempty"` // Leads lists all groups that the node leads, not only the changes
+	Leads   map[multiraft.ID]leaderClaim `json:",omitempty"`
+	Usage   map[string]accountUsage      `json:",omitempty"`
+	Refused string                       `json:",omitempty"` // set to the polling node's identity if that node was removed from the cluster
 }
 
 // greeting is the first message that two nodes exchange when they connect.
@@ -42,7 +42,7 @@ func (n *Node) Hello() []byte {
 	return b
 }
 
-func (n *Node) peerChanged(p mesh.Peer, up bool) {
+func (n *Node) peerChanged(p routes.Peer, up bool) {
 	n.dir.remove(p.Name)
 	if up {
 		n.greet(p)
@@ -56,7 +56,7 @@ func (n *Node) peerChanged(p mesh.Peer, up bool) {
 // greet adds a newly connected node to the directory. First it checks whether that node has
 // evidence that this node's disk was rolled back, because Raft messages flow as soon as the node is
 // in the directory.
-func (n *Node) greet(p mesh.Peer) {
+func (n *Node) greet(p routes.Peer) {
 	var g greeting
 	if json.Unmarshal(p.Hello, &g) != nil {
 		g = greeting{} // a malformed greeting counts as protocol version 0, so the node is refused
@@ -66,7 +66,7 @@ func (n *Node) greet(p mesh.Peer) {
 		n.history.check(p.Name, seen)
 	}
 	ctx, cancel := context.WithCancel(n.ctx)
-	l := &peerState{contact: contact{name: p.Name, nodeInfo: g.nodeInfo, changed: time.Now()}, leads: map[group.ID]leaderClaim{}, cancel: cancel}
+	l := &peerState{contact: contact{name: p.Name, nodeInfo: g.nodeInfo, changed: time.Now()}, leads: map[multiraft.ID]leaderClaim{}, cancel: cancel}
 	n.dir.add(l, func() {
 		n.wg.Go(func() { n.poll(ctx, l) })
 		if witness {
@@ -78,7 +78,7 @@ func (n *Node) greet(p mesh.Peer) {
 // reviewPeers updates which nodes this node exchanges Raft messages with, and which node it regards as
 // the meta leader.
 func (n *Node) reviewPeers() {
-	var voting []group.NodeID
+	var voting []multiraft.NodeID
 	if len(n.State().Removed) > 0 {
 		for _, m := range n.member.status().Members {
 			voting = append(voting, m.Replica.Node())

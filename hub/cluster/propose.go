@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/jetstream/api"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
 	"petiole/storage/replication"
 )
 
@@ -25,7 +25,7 @@ const (
 // metaRequest asks the meta leader to commit a command. Without a command it asks for the leader's
 // applied index.
 type metaRequest struct {
-	Group   group.ID
+	Group   multiraft.ID
 	Command *meta.Command `json:",omitempty"`
 }
 
@@ -91,7 +91,7 @@ func (n *Node) commit(ctx context.Context, c *meta.Command) (meta.Result, error)
 
 // callMeta retries a request until a leader of the meta group responds. The command's ID makes the
 // retries idempotent.
-func (n *Node) callMeta(ctx context.Context, id group.ID, c *meta.Command) (metaResponse, error) {
+func (n *Node) callMeta(ctx context.Context, id multiraft.ID, c *meta.Command) (metaResponse, error) {
 	if c != nil {
 		c.ID = newIdentifier()
 	}

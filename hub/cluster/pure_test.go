@@ -11,8 +11,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	"petiole/node/ops/admin"
@@ -50,11 +50,11 @@ func TestFoundingObstacle(t *testing.T) {
 }
 
 func TestCheckPeer(t *testing.T) {
-	own := nodeInfo{Version: 2, Oldest: 1, Identity: "own", Cluster: "x", Group: group.Meta}
+	own := nodeInfo{Version: 2, Oldest: 1, Identity: "own", Cluster: "x", Group: multiraft.Meta}
 	state := &meta.State{Nodes: []*meta.Node{{Profile: meta.Profile{Name: "b", Identity: "b1"}, Replica: 7}}, Removed: []string{"b0"}}
 	for _, c := range []struct {
 		nodeInfo
-		number        group.NodeID
+		number        multiraft.NodeID
 		refusalReason string
 	}{
 		{nodeInfo{Version: 1, Identity: "b1"}, 7, ""},
@@ -67,7 +67,7 @@ func TestCheckPeer(t *testing.T) {
 		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 6, Group: 1 << 16}, 0, "removed"},
 		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 5}, 5, ""}, // the removed node is still accepted, because it still votes in the meta group
 	} {
-		number, refusalReason := checkPeer(own, &contact{name: "b", nodeInfo: c.nodeInfo}, state, []group.NodeID{5})
+		number, refusalReason := checkPeer(own, &contact{name: "b", nodeInfo: c.nodeInfo}, state, []multiraft.NodeID{5})
 		if number != c.number || !strings.Contains(refusalReason, c.refusalReason) || c.refusalReason == "" && refusalReason != "" {
 			t.Errorf("%+v: got %d, %q", c, number, refusalReason)
 		}
@@ -85,13 +85,13 @@ func TestPlanIsSafe(t *testing.T) {
 		choose := func(n int) int { v := bits % n; bits /= n; return v }
 		flip := func() bool { return choose(2) == 1 }
 		mine := meta.Replica{Node: []string{"a", "b"}[choose(2)], ID: id, Born: uint64(5 + choose(2)), Leaving: flip()}
-		s := &meta.Stream{Group: group.ID(2 * choose(2)), Replicas: []meta.Replica{mine}, Blank: flip(), Settled: flip(), Founders: []group.ReplicaID{id}[:choose(2)]}
+		s := &meta.Stream{Group: multiraft.ID(2 * choose(2)), Replicas: []meta.Replica{mine}, Blank: flip(), Settled: flip(), Founders: []multiraft.ReplicaID{id}[:choose(2)]}
 		f := &facts{
 			me: &meta.Node{Profile: meta.Profile{Name: "a"}, Replica: 7, Since: 5}, stream: s,
-			kind: kind(choose(4)), uid: [16]byte{byte(choose(2))}, log: group.ID(choose(4)), started: flip(), led: flip(), confirmed: flip(),
+			kind: kind(choose(4)), uid: [16]byte{byte(choose(2))}, log: multiraft.ID(choose(4)), started: flip(), led: flip(), confirmed: flip(),
 		}
 		if f.log != 0 {
-			f.status = group.Status{Self: []group.ReplicaID{id, other}[choose(2)], Lost: flip(), Serving: flip()}
+			f.status = multiraft.Status{Self: []multiraft.ReplicaID{id, other}[choose(2)], Lost: flip(), Serving: flip()}
 		}
 		ours, ok := f.kind == absent || f.uid == s.UID, true
 		a := plan(f)
@@ -119,11 +119,11 @@ func TestPlanIsSafe(t *testing.T) {
 
 func TestPollsRebuildTheClaims(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d, heard, seq := newDirectory("a", meta.Version, func() {}), &peerState{leads: map[group.ID]leaderClaim{}}, uint64(0)
+		d, heard, seq := newDirectory("a", meta.Version, func() {}), &peerState{leads: map[multiraft.ID]leaderClaim{}}, uint64(0)
 		for _, changes := range rapid.SliceOfN(rapid.SampledFrom([]int{0, 1, 2, 7, journalSize + 3}), 1, 4).Draw(t, "bursts") {
-			d.claim(9, leaderClaim{Group: group.ID(rapid.IntRange(0, 2).Draw(t, "claim"))})
+			d.claim(9, leaderClaim{Group: multiraft.ID(rapid.IntRange(0, 2).Draw(t, "claim"))})
 			for i := range changes {
-				d.claim(group.ID(1+i%3), leaderClaim{Group: group.ID(d.seq % 5)})
+				d.claim(multiraft.ID(1+i%3), leaderClaim{Group: multiraft.ID(d.seq % 5)})
 			}
 			if in, _ := d.since(seq); in != nil {
 				seq = in.Seq
@@ -156,11 +156,11 @@ func TestSealFindsDamage(t *testing.T) {
 // The learner with id 4 is replacing the lost voter 2 on node b. The learner must not count towards
 // a majority.
 func TestLearnersMakeNoQuorum(t *testing.T) {
-	st := group.Status{Last: 9, Members: []group.Member{
+	st := multiraft.Status{Last: 9, Members: []multiraft.Member{
 		{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true}, {Replica: 3, Voter: true}, {Replica: 4, Current: true},
 	}}
 	k, replicas := meta.Key{Name: "S"}, []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 4}, {Node: "c", ID: 3}}
-	groups := map[group.ID]group.Status{7: st}
+	groups := map[multiraft.ID]multiraft.Status{7: st}
 	v := survey{state: new(meta.State), reports: map[string]report{}}
 	connect := func(node string) {
 		v.contacts, v.reports[node] = append(v.contacts, contact{name: node, nodeInfo: nodeInfo{Identity: node}}), report{Groups: groups}
@@ -228,22 +228,22 @@ func TestRollbackEvidence(t *testing.T) {
 func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 	s := &meta.Stream{Group: 1, Replicas: []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 2}}}
 	s.Config.Name, s.Config.Replicas = "S", 2
-	lead := group.Status{Serving: true, Members: []group.Member{{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true, Damaged: true}}}
+	lead := multiraft.Status{Serving: true, Members: []multiraft.Member{{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true, Damaged: true}}}
 	for _, c := range []struct {
-		own  group.Status
+		own  multiraft.Status
 		want string
 	}{
-		{group.Status{}, "behind []"},
-		{group.Status{Behind: lagPatience}, "on node b stays behind"},
-		{group.Status{Behind: lagPatience, Copy: group.Progress{Done: 1, Total: 4}}, "has copied 25%"},
-		{group.Status{SnapshotError: "no space"}, "on node b cannot be copied: no space"},
-		{group.Status{Damaged: true, Cause: "bad page"}, "copied again: bad page; check that disk"},
-		{group.Status{Lost: true, Restored: true, Cause: "restored"}, "is lost, and is copied again: restored replica_missing}"},
+		{multiraft.Status{}, "behind []"},
+		{multiraft.Status{Behind: lagPatience}, "on node b stays behind"},
+		{multiraft.Status{Behind: lagPatience, Copy: multiraft.Progress{Done: 1, Total: 4}}, "has copied 25%"},
+		{multiraft.Status{SnapshotError: "no space"}, "on node b cannot be copied: no space"},
+		{multiraft.Status{Damaged: true, Cause: "bad page"}, "copied again: bad page; check that disk"},
+		{multiraft.Status{Lost: true, Restored: true, Cause: "restored"}, "is lost, and is copied again: restored replica_missing}"},
 	} {
 		v := survey{state: new(meta.State), leaders: map[meta.Key]string{s.Key(): "a"}, reports: map[string]report{}}
-		for node, st := range map[string]group.Status{"a": lead, "b": c.own} {
+		for node, st := range map[string]multiraft.Status{"a": lead, "b": c.own} {
 			v.contacts = append(v.contacts, contact{name: node, nodeInfo: nodeInfo{Identity: node}})
-			v.reports[node] = report{Groups: map[group.ID]group.Status{meta.FamilyOf(s.UID): st}}
+			v.reports[node] = report{Groups: map[multiraft.ID]multiraft.Status{meta.FamilyOf(s.UID): st}}
 		}
 		state := v.describeStream(s).Replicas[1].State
 		if got := fmt.Sprintf("%s %v", state, admin.TroublesOf(v.found)); !strings.Contains(got, c.want) {

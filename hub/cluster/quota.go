@@ -6,8 +6,8 @@ import (
 	"math"
 	"sync"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
@@ -39,7 +39,7 @@ func limitKey(cfg *api.StreamConfig) string {
 	return "max_file"
 }
 
-// quota enforces the node's storage limit on one replica. It implements [group.Quota].
+// quota enforces the node's storage limit on one replica. It implements [multiraft.Quota].
 type quota struct {
 	*budget
 	n       *Node
@@ -57,19 +57,19 @@ func (r *reconciler) quotaOf(k meta.Key, m *jetstream.Replicated) *quota {
 	return q
 }
 
-func (q *quota) Room() group.Room {
+func (q *quota) Room() multiraft.Room {
 	limit, used := q.quota.Bounds(q.memory)
 	if limit <= 0 {
-		return group.Room{Bytes: math.MaxInt64}
+		return multiraft.Room{Bytes: math.MaxInt64}
 	}
 	free, refusing := min(limit-used, math.MaxInt64/2), q.quota.Exceeded() == q.name
-	return group.Room{Bytes: free + followerSlack(limit), Tight: refusing || free < takeoverMargin(limit), Refusing: refusing}
+	return multiraft.Room{Bytes: free + followerSlack(limit), Tight: refusing || free < takeoverMargin(limit), Refusing: refusing}
 }
 
 // Reserve reserves space for a snapshot. It accepts the snapshot only if space remains for further
 // entries, or if the snapshot shrinks the replica by more than an eighth. Otherwise a full replica
 // would fetch one snapshot after another.
-func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(), _ error) {
+func (q *quota) Reserve(ctx context.Context, source multiraft.NodeID) (release func(), _ error) {
 	if limit, _ := q.quota.Bounds(q.memory); limit <= 0 {
 		return func() {}, nil
 	}
@@ -85,7 +85,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	limit, used := q.quota.Bounds(q.memory)
 	growth := size - own
 	if limit > 0 && used+q.reserved+growth-followerSlack(limit)/2 > limit && growth >= -own/8 {
-		return nil, fmt.Errorf("%w: stream %s needs %d bytes more, and streams use %d of %s %d", group.ErrQuota, q.key, max(growth, 0), used, q.name, limit)
+		return nil, fmt.Errorf("%w: stream %s needs %d bytes more, and streams use %d of %s %d", multiraft.ErrQuota, q.key, max(growth, 0), used, q.name, limit)
 	}
 	growth = max(growth, 0)
 	q.reserved += growth
@@ -100,5 +100,5 @@ func (n *Node) serveSize(_ context.Context, _ string, k meta.Key) (int64, error)
 	if m := n.local.get(k).machine; m != nil {
 		return m.Size(), nil
 	}
-	return 0, group.ErrNotFound
+	return 0, multiraft.ErrNotFound
 }

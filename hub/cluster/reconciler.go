@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
@@ -94,7 +94,7 @@ func (r *reconciler) start() {
 	})
 }
 
-func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID, standby bool) {
+func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id multiraft.ID, standby bool) {
 	g := r.n.host.Group(id)
 	m.Attach(&versionGate{g, r.n})
 	g.Limit(r.quotaOf(k, m))
@@ -137,7 +137,7 @@ func (r *reconciler) engineKeys() (keys []meta.Key) {
 	return keys
 }
 
-func (r *reconciler) groupChanged(id group.ID) {
+func (r *reconciler) groupChanged(id multiraft.ID) {
 	if k, ok := r.keyOf(id); ok {
 		r.edit(k, func(*localCopy) {})
 		r.queue.add(k)
@@ -146,7 +146,7 @@ func (r *reconciler) groupChanged(id group.ID) {
 
 // logsAt returns the IDs of the newest Raft log and of an older one for the stream that family
 // identifies. Either may be 0.
-func (r *reconciler) logsAt(family group.ID) (newest, older group.ID) {
+func (r *reconciler) logsAt(family multiraft.ID) (newest, older multiraft.ID) {
 	for _, id := range r.logsOf(family) {
 		if r.n.host.Group(id) != nil {
 			newest, older = id, newest

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
 	"petiole/node/ops/admin"
 )
@@ -87,7 +87,7 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 	case n.keepsMetaLeader(ctx):
 		return refusal("the meta group needs no recovery: %s leads it", n.MetaLeader())
 	}
-	if why := n.survey(ctx, group.Meta).metaObstacle(); why != "" {
+	if why := n.survey(ctx, multiraft.Meta).metaObstacle(); why != "" {
 		return refusal("%s", why)
 	}
 	if ctx.Err() != nil {
@@ -155,7 +155,7 @@ func (v *survey) metaObstacle() string {
 	for _, c := range v.contacts {
 		replicas = append(replicas, meta.Replica{Node: c.name})
 	}
-	g := v.describe(meta.Key{}, group.Meta, replicas, 0)
+	g := v.describe(meta.Key{}, multiraft.Meta, replicas, 0)
 	if why := RecoveryObstacle(&g, v.self); why != "" {
 		return why
 	}

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/escape"
 	"petiole/node/ops/admin"
 )
@@ -19,14 +19,14 @@ type report struct {
 	Node     string
 	Time     time.Time // when the report was made, by the reporting node's clock, which the times in Groups use too
 	Rev      uint64    // the revision of the node's meta state
-	Disk     group.Health
-	Groups   map[group.ID]group.Status // replica statuses by [meta.Family] of the group ID; a replica that is stopped as outdated or has no Raft log counts as lost
-	Limits   []string                  `json:",omitempty"` // the names of the storage limits (configuration options) that make this node's replicas lag
-	Refusing string                    `json:",omitempty"` // the name of the storage limit (configuration option) that makes the node refuse messages
-	Moves    []MoveProgress            `json:",omitempty"`
-	Problem  string                    // why the node is not a ready member
-	Troubles []string                  // the problems of the node's streams
-	Copies   []string                  `json:",omitempty"` // the problems of the mirrors and sources that the node leads
+	Disk     multiraft.Health
+	Groups   map[multiraft.ID]multiraft.Status // replica statuses by [meta.Family] of the group ID; a replica that is stopped as outdated or has no Raft log counts as lost
+	Limits   []string                          `json:",omitempty"` // the names of the storage limits (configuration options) that make this node's replicas lag
+	Refusing string                            `json:",omitempty"` // the name of the storage limit (configuration option) that makes the node refuse messages
+	Moves    []MoveProgress                    `json:",omitempty"`
+	Problem  string                            // why the node is not a ready member
+	Troubles []string                          // the problems of the node's streams
+	Copies   []string                          `json:",omitempty"` // the problems of the mirrors and sources that the node leads
 }
 
 // Status describes the cluster. It queries all connected nodes, and omits the responses that have
@@ -41,12 +41,12 @@ func (n *Node) Status(ctx context.Context) admin.Replication {
 }
 
 // allFamilies is passed in place of one Raft group's ID to ask for a report on every group.
-const allFamilies group.ID = 0
+const allFamilies multiraft.ID = 0
 
 // survey collects the connected nodes' reports on one stream or on the meta group, which the
 // argument family identifies (see [meta.Family]). For allFamilies it collects reports on all
 // groups. It does not fill in the result's field leaders.
-func (n *Node) survey(ctx context.Context, family group.ID) *survey {
+func (n *Node) survey(ctx context.Context, family multiraft.ID) *survey {
 	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()
 	v := &survey{self: n.o.Name, cluster: n.o.Cluster, reports: map[string]report{}}
@@ -57,7 +57,7 @@ func (n *Node) survey(ctx context.Context, family group.ID) *survey {
 	return v
 }
 
-func (n *Node) reports(ctx context.Context, family group.ID) []report {
+func (n *Node) reports(ctx context.Context, family multiraft.ID) []report {
 	if n.host == nil {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (n *Node) reports(ctx context.Context, family group.ID) []report {
 	return slices.DeleteFunc(list, func(r report) bool { return r.Node == "" })
 }
 
-func (n *Node) serveReport(_ context.Context, _ string, family group.ID) (report, error) {
+func (n *Node) serveReport(_ context.Context, _ string, family multiraft.ID) (report, error) {
 	return n.report(family), nil
 }
 
@@ -97,15 +97,15 @@ func (n *Node) failingCopies() (list []string) {
 	return list
 }
 
-func (n *Node) report(family group.ID) report {
-	r := report{Node: n.o.Name, Rev: n.State().Rev, Disk: n.host.Health(), Groups: map[group.ID]group.Status{}}
+func (n *Node) report(family multiraft.ID) report {
+	r := report{Node: n.o.Name, Rev: n.State().Rev, Disk: n.host.Health(), Groups: map[multiraft.ID]multiraft.Status{}}
 	if err := *n.member.problem.Load(); err != nil && !errors.Is(err, errLeaderless) && !errors.Is(err, errDiverged) { // Groups shows those
 		r.Problem = err.Error()
 	}
 	if st := n.member.status(); st.Self != 0 {
-		r.Groups[group.Meta] = st
+		r.Groups[multiraft.Meta] = st
 	} else if index := n.State().Index; index > 0 {
-		r.Groups[group.Meta] = group.Status{Lost: true, Applied: index}
+		r.Groups[multiraft.Meta] = multiraft.Status{Lost: true, Applied: index}
 	}
 	for _, h := range n.local.of(family) {
 		if h.group != nil {
@@ -116,7 +116,7 @@ func (n *Node) report(family group.ID) report {
 				r.Limits = append(r.Limits, limitKey(new(h.machine.Spec().Config)))
 			}
 		} else if h.machine != nil {
-			r.Groups[h.family] = group.Status{Lost: true, Applied: h.machine.Saved()}
+			r.Groups[h.family] = multiraft.Status{Lost: true, Applied: h.machine.Saved()}
 		}
 		if h.trouble != "" && !r.Groups[h.family].Diverged {
 			r.Troubles = append(r.Troubles, h.trouble)

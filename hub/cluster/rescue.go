@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 )
 
 // A group recovers without an operator only if that loses nothing: no other replica can have an
@@ -14,7 +14,7 @@ import (
 // recoverSurvivor recovers a stream with two replicas from this node's replica, once the other replica is
 // permanently lost.
 func (r *reconciler) recoverSurvivor(s *observation) error {
-	if !soleSurvivor(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
+	if !soleSurvivor(s.status, func(id multiraft.ReplicaID) bool { return r.partnerLost(s, id) }) {
 		return errLater
 	}
 	return r.recoverAlone(s, false, "the other of a stream's two replicas is lost; the stream continues from this one, which has all acknowledged messages")
@@ -22,13 +22,13 @@ func (r *reconciler) recoverSurvivor(s *observation) error {
 
 // soleSurvivor reports whether the replica with status st is undamaged and part of every majority,
 // and all other voters are lost.
-func soleSurvivor(st group.Status, lost func(group.ReplicaID) bool) bool {
-	remains := func(id group.ReplicaID) bool { return id != st.Self && !lost(id) }
+func soleSurvivor(st multiraft.Status, lost func(multiraft.ReplicaID) bool) bool {
+	remains := func(id multiraft.ReplicaID) bool { return id != st.Self && !lost(id) }
 	return st.Essential && !st.Damaged && !alone(st) && !slices.ContainsFunc(voters(st), remains)
 }
 
 // partnerLost reports whether another node's replica of a stream will never vote again.
-func (r *reconciler) partnerLost(s *observation, id group.ReplicaID) bool {
+func (r *reconciler) partnerLost(s *observation, id multiraft.ReplicaID) bool {
 	node := s.state.Numbered(id.Node())
 	if node == nil { // the replica's node was removed from the cluster or has a new disk, so the replica is gone for good
 		return true
@@ -95,8 +95,8 @@ func (m *membership) diagnose() {
 		m.advice.Store(nil)
 		return
 	}
-	v := n.survey(n.ctx, group.Meta)
-	m.advice.Store(new(v.remedy(meta.Key{}, new(v.describe(meta.Key{}, group.Meta, metaReplicas(v.state), 0)))))
+	v := n.survey(n.ctx, multiraft.Meta)
+	m.advice.Store(new(v.remedy(meta.Key{}, new(v.describe(meta.Key{}, multiraft.Meta, metaReplicas(v.state), 0)))))
 	if replica == nil || replica != m.replica.Load() || replica.id < n.dir.newest() || !soleSurvivor(replica.Status(), v.metaReplicaLost) {
 		return
 	}
@@ -106,12 +106,12 @@ func (m *membership) diagnose() {
 }
 
 // metaReplicaLost reports whether a node has responded that it no longer has this meta replica.
-func (v *survey) metaReplicaLost(id group.ReplicaID) bool {
+func (v *survey) metaReplicaLost(id multiraft.ReplicaID) bool {
 	node := v.state.Numbered(id.Node())
 	if node == nil {
 		return false
 	}
 	r, answered := v.reports[node.Name]
-	st := r.Groups[group.Meta]
+	st := r.Groups[multiraft.Meta]
 	return answered && (st.Self != id || st.Lost && !st.Diverged)
 }

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/subject"
 	"petiole/storage/msgstore"
 )
 
@@ -247,7 +247,7 @@ func conflictingStream(state *meta.State, spec *meta.Spec, node string) *meta.St
 func (r *reconciler) replace(s *observation) error {
 	c := &meta.Replace{Key: s.key, New: s.status.Self}
 	if s.log != s.stream.Group || s.status.Lost || c.New.Node() != s.me.Number() {
-		c.New = group.NewReplicaID(s.me.Number())
+		c.New = multiraft.NewReplicaID(s.me.Number())
 	}
 	if mine := s.stream.On(s.me.Name); mine != nil {
 		c.Old = mine.ID

@@ -32,20 +32,20 @@ const (
 // transport carries Raft messages over the mesh, to and from the nodes that [checkPeer] accepts.
 type transport struct {
 	dir  *directory
-	mesh atomic.Pointer[mesh.Mesh] // set before any other node is accepted for Raft messages
+	mesh atomic.Pointer[routes.Mesh] // set before any other node is accepted for Raft messages
 }
 
-func (t *transport) Send(to group.NodeID, lane group.Lane, frame []byte) {
+func (t *transport) Send(to multiraft.NodeID, lane multiraft.Lane, frame []byte) {
 	switch name, ok := t.dir.routes.Load().names[to]; {
 	case !ok:
-	case lane == group.Entries:
-		t.mesh.Load().Send(name, mesh.Entries, frame)
+	case lane == multiraft.Entries:
+		t.mesh.Load().Send(name, routes.Entries, frame)
 	default:
-		t.mesh.Load().Send(name, mesh.Control, frame)
+		t.mesh.Load().Send(name, routes.Control, frame)
 	}
 }
 
-func (t *transport) Dial(ctx context.Context, to group.NodeID) (net.Conn, error) {
+func (t *transport) Dial(ctx context.Context, to multiraft.NodeID) (net.Conn, error) {
 	name, ok := t.dir.routes.Load().names[to]
 	if !ok {
 		return nil, fmt.Errorf("node %d is not connected", to)
@@ -53,14 +53,14 @@ func (t *transport) Dial(ctx context.Context, to group.NodeID) (net.Conn, error)
 	return t.mesh.Load().Dial(ctx, name, snapshotService)
 }
 
-func (t *transport) receive(h *group.Host) {
-	t.mesh.Load().OnFrame(func(from string, lane mesh.Lane, frame []byte) {
+func (t *transport) receive(h *multiraft.Host) {
+	t.mesh.Load().OnFrame(func(from string, lane routes.Lane, frame []byte) {
 		switch number, ok := t.dir.routes.Load().numbers[from]; {
 		case !ok:
-		case lane == mesh.Entries:
-			h.Receive(number, group.Entries, frame)
+		case lane == routes.Entries:
+			h.Receive(number, multiraft.Entries, frame)
 		default:
-			h.Receive(number, group.Control, frame)
+			h.Receive(number, multiraft.Control, frame)
 		}
 	})
 	t.mesh.Load().OnIdle(h.Idle)
@@ -82,7 +82,7 @@ type envelope[A any] struct {
 
 type handler[Q, A any] func(ctx context.Context, from string, req Q) (A, error)
 
-func serve[Q, A any](m *mesh.Mesh, service string, h handler[Q, A]) {
+func serve[Q, A any](m *routes.Mesh, service string, h handler[Q, A]) {
 	m.Serve(service, func(ctx context.Context, from string, b []byte) ([]byte, error) {
 		var req Q
 		var out envelope[A]
@@ -122,7 +122,7 @@ func call[A any](ctx context.Context, n *Node, node, service string, req any) (A
 	var in envelope[A]
 	m := n.net.mesh.Load()
 	if m == nil {
-		return in.Answer, mesh.ErrNotSent
+		return in.Answer, routes.ErrNotSent
 	}
 	b, err := json.Marshal(req)
 	if err == nil {

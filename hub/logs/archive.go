@@ -1,4 +1,4 @@
-package edgelogs
+package logs
 
 import (
 	"errors"

@@ -1,6 +1,6 @@
-// Package edgelogs is the hub's end of package logs. It fetches an edge's recent lines, and keeps its
+// Package logs is the hub's end of package logs. It fetches an edge's recent lines, and keeps its
 // warnings and crashes in files that no client can reach. Each node of a cluster has a copy.
-package edgelogs
+package logs
 
 import (
 	"cmp"
@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet"
 	"petiole/storage/vfs"
 )
 

@@ -1,4 +1,4 @@
-package edgelogs
+package logs
 
 import (
 	"context"
@@ -13,11 +13,11 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/logs"
 	"petiole/sync/priority"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 const (
@@ -73,7 +73,7 @@ func (l *edgeLink) ask(ctx context.Context, topic string, data []byte) ([]byte, 
 		return nil, errors.New(refusal.Text)
 	case errors.Is(err, session.ErrNoLink):
 		return nil, ErrNotLinked
-	case errors.Is(err, priority.ErrUpkeep) && l.Window().Limits().Stopped.Has(carrier.UrgencyLive):
+	case errors.Is(err, priority.ErrUpkeep) && l.Window().Limits().Stopped.Has(transport.UrgencyLive):
 		return nil, errNoBudget
 	case errors.Is(err, priority.ErrUpkeep):
 		return nil, errors.New(tooSlow)

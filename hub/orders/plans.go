@@ -8,12 +8,12 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // plans has the routes of all streams, as one state of the registry has them. It is immutable.
@@ -32,7 +32,7 @@ type planCache struct {
 var errNoRegistry = errors.New("the hub accepts no edges at the moment, so it does not know their plans")
 
 // of returns the plans of a registry, which may be nil.
-func (c *planCache) of(registry *devices.Registry) (*plans, error) {
+func (c *planCache) of(registry *registry.Registry) (*plans, error) {
 	if registry == nil {
 		return nil, errNoRegistry
 	}
@@ -45,7 +45,7 @@ func (c *planCache) of(registry *devices.Registry) (*plans, error) {
 	return c.latest, nil
 }
 
-func readPlans(registry *devices.Registry) *plans {
+func readPlans(registry *registry.Registry) *plans {
 	p := &plans{routes: map[broker.StreamID]order.Routes{}, inUse: map[broker.StreamID]bool{}}
 	for _, d := range registry.List() {
 		p.add(&d.Rights, order.Route{Edge: d.Name, Plain: !d.Site, Revoked: !d.Revoked.IsZero()})
@@ -56,7 +56,7 @@ func readPlans(registry *devices.Registry) *plans {
 	return p
 }
 
-func (p *plans) add(rights *devices.Rights, r order.Route) {
+func (p *plans) add(rights *registry.Rights, r order.Route) {
 	for _, im := range rights.OrderImports() {
 		id := streamOf(rights, im)
 		if p.routes[id] == nil {
@@ -69,7 +69,7 @@ func (p *plans) add(rights *devices.Rights, r order.Route) {
 }
 
 // streamOf returns the stream of orders that an import of an edge reads.
-func streamOf(rights *devices.Rights, im plan.Import) broker.StreamID {
+func streamOf(rights *registry.Rights, im plan.Import) broker.StreamID {
 	return broker.StreamID{Account: cmp.Or(rights.Account, accounts.Global), Name: im.Stream}
 }
 

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet/order"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/order"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/imports"
 )
 
@@ -20,7 +20,7 @@ func (t *term) withholds(r jetstream.Rollback, b *book) bool {
 		return false
 	}
 	waits := func(route order.Route) bool {
-		return !route.Revoked && feed.Unaccepted(r, registry.Acceptances(t.id.Account, t.id.Name, route.Edge))
+		return !route.Revoked && imports.Unaccepted(r, registry.Acceptances(t.id.Account, t.id.Name, route.Edge))
 	}
 	for _, list := range b.routes {
 		if slices.ContainsFunc(list, waits) {

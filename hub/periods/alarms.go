@@ -1,10 +1,10 @@
-package reconcile
+package periods
 
 import (
 	"slices"
 
-	"petiole/internal/fleet/completeness"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/completeness"
 )
 
 // Alarm names an event of an edge.
@@ -18,8 +18,8 @@ type Alarm struct {
 func (s *Service) alarmsOfDrops(c *closer) (alarms []Alarm) {
 	signed := map[string]bool{}
 	for name, closed := range c.gaps {
-		isClosedDrop := func(f book.Finding) bool {
-			return f.Cause == book.MQTTDropped && slices.ContainsFunc(closed, f.Overlaps)
+		isClosedDrop := func(f completeness.Finding) bool {
+			return f.Cause == completeness.MQTTDropped && slices.ContainsFunc(closed, f.Overlaps)
 		}
 		for _, statement := range c.books[name] {
 			signed[name.Edge] = signed[name.Edge] || slices.ContainsFunc(statement.Findings, isClosedDrop)

@@ -1,4 +1,4 @@
-package reconcile
+package periods
 
 import (
 	"cmp"
@@ -26,7 +26,7 @@ const closeCommandOf08 = "reconcile-close-0.8"
 // CloseRequest closes the gaps that its request lists. With a pattern it also closes unknown time, and with a name
 // waiting time.
 type CloseRequest struct {
-	book.Request
+	completeness.Request
 	Reason string `json:"reason"`
 	// Names has several edges in place of a pattern.
 	Names []string `json:"names,omitempty"`
@@ -41,7 +41,7 @@ func (r *CloseRequest) selector(edge string) (string, bool) {
 }
 
 // checkNames returns an error if a report of all clusters lacks a named edge.
-func (r *CloseRequest) checkNames(report *book.Report) error {
+func (r *CloseRequest) checkNames(report *completeness.Report) error {
 	listed := map[string]bool{}
 	for _, b := range report.Blocks {
 		for i := range b.Shops {
@@ -77,8 +77,8 @@ type CloseResult struct {
 
 // OpenGap is a gap that a closure has spared.
 type OpenGap struct {
-	book.Name
-	book.Interval
+	completeness.Name
+	completeness.Interval
 }
 
 // ErrNoMatch says that a request selects no edge.
@@ -104,7 +104,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	}
 	c := closer{
 		signature: commands.Sign(ctx, req.Reason, r.Time),
-		books:     map[book.Name][]book.Statement{}, gaps: map[book.Name][]book.Interval{}, elsewhere: map[string]bool{},
+		books:     map[completeness.Name][]completeness.Statement{}, gaps: map[completeness.Name][]completeness.Interval{}, elsewhere: map[string]bool{},
 		sinkGaps: s.sinkGaps(ctx, req.Request),
 	}
 	for _, statements := range groups {
@@ -116,7 +116,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	for _, b := range r.Blocks {
 		for _, shop := range b.Shops {
 			if pattern, ok := req.selector(shop.Edge); ok {
-				c.add(book.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}, shop.Periods, r, pattern)
+				c.add(completeness.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}, shop.Periods, r, pattern)
 			}
 		}
 	}
@@ -128,7 +128,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	if err := s.Scope.ClosePeriods(c.closings); err != nil {
 		return nil, err
 	}
-	answer := s.Books(ctx, book.Query{Stream: req.Stream, Pattern: req.Pattern})
+	answer := s.Books(ctx, completeness.Query{Stream: req.Stream, Pattern: req.Pattern})
 	c.describe(answer.Statements[""])
 	s.Log.Info("periods closed", "edges", cmp.Or(req.Pattern, strings.Join(req.Names, " "), "*"), "gaps", c.Gaps, "waiting", c.Waiting, "unknown", c.Unknown, "by", c.signature.By, "reason", req.Reason)
 	c.Unacknowledged = s.alarmsOfDrops(&c)
@@ -136,7 +136,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	if s.Sinks != nil {
 		s.Sinks(ctx, req.Request) // so that SQL shows the closures now
 	}
-	event := devices.Event{By: admin.CallerOf(ctx), Command: "close", Pattern: req.Pattern, Edges: slices.Sorted(maps.Keys(c.history)), ByEdge: c.history}
+	event := registry.Event{By: admin.CallerOf(ctx), Command: "close", Pattern: req.Pattern, Edges: slices.Sorted(maps.Keys(c.history)), ByEdge: c.history}
 	if err := s.History.Record(event); err != nil {
 		return nil, fmt.Errorf("the periods are closed, but the history may not say so: %w", err)
 	}
@@ -144,15 +144,15 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 }
 
 // sinkGaps returns the losses of all sinks, at any time. A closure is kept in the stream's book, so it reaches them all.
-func (s *Service) sinkGaps(ctx context.Context, req book.Request) map[book.Name][]book.Period {
+func (s *Service) sinkGaps(ctx context.Context, req completeness.Request) map[completeness.Name][]completeness.Period {
 	if s.Sinks == nil {
 		return nil
 	}
-	gaps := map[book.Name][]book.Period{}
-	blocks, _ := s.Sinks(ctx, book.Request{Pattern: req.Pattern, Stream: req.Stream})
+	gaps := map[completeness.Name][]completeness.Period{}
+	blocks, _ := s.Sinks(ctx, completeness.Request{Pattern: req.Pattern, Stream: req.Stream})
 	for _, b := range blocks {
 		for _, shop := range b.Shops {
-			name := book.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}
+			name := completeness.Name{Account: b.Account, Stream: b.Stream, Edge: shop.Edge}
 			for _, p := range shop.Periods {
 				if p.Cause.OfSink() {
 					gaps[name] = append(gaps[name], p)
@@ -166,11 +166,11 @@ func (s *Service) sinkGaps(ctx context.Context, req book.Request) map[book.Name]
 // closer collects the closures of one request.
 type closer struct {
 	CloseResult
-	signature book.Signature
-	books     map[book.Name][]book.Statement
-	gaps      map[book.Name][]book.Interval // those that are counted; several sinks may list one
-	sinkGaps  map[book.Name][]book.Period
-	closings  []book.Closing
+	signature completeness.Signature
+	books     map[completeness.Name][]completeness.Statement
+	gaps      map[completeness.Name][]completeness.Interval // those that are counted; several sinks may list one
+	sinkGaps  map[completeness.Name][]completeness.Period
+	closings  []completeness.Closing
 	taken     []takenPeriod
 	starts    []time.Time // of the time that the closings accept
 	elsewhere map[string]bool
@@ -179,35 +179,35 @@ type closer struct {
 
 // takenPeriod is a period that the signature accepts.
 type takenPeriod struct {
-	name book.Name
-	book.Period
+	name completeness.Name
+	completeness.Period
 }
 
 // add closes the listed periods of one edge and stream, as [CloseRequest] says.
-func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, pattern string) {
+func (c *closer) add(name completeness.Name, listed []completeness.Period, r *completeness.Report, pattern string) {
 	statements := c.books[name]
-	atHub := book.Periods(statements)
-	unlisted := slices.DeleteFunc(slices.Concat(atHub, c.sinkGaps[name]), func(p book.Period) bool {
-		return p.State != book.Gap || p.Overlaps(r.Interval)
+	atHub := completeness.Periods(statements)
+	unlisted := slices.DeleteFunc(slices.Concat(atHub, c.sinkGaps[name]), func(p completeness.Period) bool {
+		return p.State != completeness.Gap || p.Overlaps(r.Interval)
 	})
-	var accepted []book.Period
+	var accepted []completeness.Period
 	for _, p := range listed {
-		if p.State == book.Unknown && pattern != "" && !p.Until.IsZero() && p.Overlaps(r.Interval) {
-			accepted = append(accepted, book.Period{Interval: p.Within(r.Interval), State: book.Unknown})
+		if p.State == completeness.Unknown && pattern != "" && !p.Until.IsZero() && p.Overlaps(r.Interval) {
+			accepted = append(accepted, completeness.Period{Interval: p.Within(r.Interval), State: completeness.Unknown})
 		}
-		if p.State != book.Gap {
+		if p.State != completeness.Gap {
 			continue
 		}
 		accepted = append(accepted, p)
 		for _, whole := range atHub { // a sink lists only the part that its rows lack
-			requested := whole.State == book.Gap && whole.Overlaps(r.Interval)
+			requested := whole.State == completeness.Gap && whole.Overlaps(r.Interval)
 			if requested && whole.Overlaps(p.Interval) && whole.Interval != p.Interval {
 				accepted = append(accepted, whole)
 			}
 		}
 	}
-	if past := (book.Interval{Until: r.Time}); pattern == name.Edge && r.Overlaps(past) && book.Awaited(statements, r.Within(past)) {
-		accepted = append(accepted, book.Period{Interval: r.Within(past), State: book.Waiting})
+	if past := (completeness.Interval{Until: r.Time}); pattern == name.Edge && r.Overlaps(past) && completeness.Awaited(statements, r.Within(past)) {
+		accepted = append(accepted, completeness.Period{Interval: r.Within(past), State: completeness.Waiting})
 	}
 	switch {
 	case len(accepted) == 0:
@@ -222,18 +222,18 @@ func (c *closer) add(name book.Name, listed []book.Period, r *book.Report, patte
 }
 
 // firstOpen returns where the time begins that a closure changes. One for waiting time spans the whole request.
-func firstOpen(periods []book.Period, closure book.Interval, state book.State) time.Time {
-	i := slices.IndexFunc(periods, func(p book.Period) bool { return !p.State.Final() && p.Overlaps(closure) })
-	if i < 0 || state != book.Waiting {
+func firstOpen(periods []completeness.Period, closure completeness.Interval, state completeness.State) time.Time {
+	i := slices.IndexFunc(periods, func(p completeness.Period) bool { return !p.State.Final() && p.Overlaps(closure) })
+	if i < 0 || state != completeness.Waiting {
 		return closure.Since
 	}
 	return periods[i].Within(closure).Since
 }
 
-func (c *closer) take(name book.Name, p book.Period, unlisted []book.Period) {
-	closure := book.Closure{Interval: p.Interval, Signature: c.signature, Waiting: p.State == book.Waiting, Unknown: p.State == book.Unknown}
-	closing := book.Closing{Name: name, Closure: closure}
-	gap := p.State == book.Gap
+func (c *closer) take(name completeness.Name, p completeness.Period, unlisted []completeness.Period) {
+	closure := completeness.Closure{Interval: p.Interval, Signature: c.signature, Waiting: p.State == completeness.Waiting, Unknown: p.State == completeness.Unknown}
+	closing := completeness.Closing{Name: name, Closure: closure}
+	gap := p.State == completeness.Gap
 	switch {
 	case !gap && slices.Contains(c.closings, closing), gap && slices.Contains(c.gaps[name], closure.Interval):
 		return
@@ -258,13 +258,13 @@ func (c *closer) take(name book.Name, p book.Period, unlisted []book.Period) {
 }
 
 // spare cuts an interval around the gaps that the signer has not seen, and records those.
-func (c *closer) spare(name book.Name, whole book.Interval, unlisted []book.Period) []book.Interval {
-	parts := []book.Interval{whole}
+func (c *closer) spare(name completeness.Name, whole completeness.Interval, unlisted []completeness.Period) []completeness.Interval {
+	parts := []completeness.Interval{whole}
 	for _, p := range unlisted {
 		if open := (OpenGap{name, p.Interval}); p.Overlaps(whole) && !slices.Contains(c.LeftOpen, open) {
 			c.LeftOpen = append(c.LeftOpen, open)
 		}
-		var rest []book.Interval
+		var rest []completeness.Interval
 		for _, part := range parts {
 			rest = append(rest, part.Without(p.Interval)...)
 		}
@@ -275,15 +275,15 @@ func (c *closer) spare(name book.Name, whole book.Interval, unlisted []book.Peri
 
 // describe gives the result and the history the time that is signed, by the statements after the closure.
 // A signature that ends an old computer's line reaches beyond its period.
-func (c *closer) describe(after []book.Statement) {
-	findings := map[book.Name][]book.Finding{}
+func (c *closer) describe(after []completeness.Statement) {
+	findings := map[completeness.Name][]completeness.Finding{}
 	for i := range after {
 		findings[after[i].Name] = after[i].Findings
 	}
 	for _, t := range c.taken {
 		listed := t.Interval
 		for _, f := range findings[t.name] {
-			signedNow := f.State == book.Closed && f.At.Equal(c.signature.At)
+			signedNow := f.State == completeness.Closed && f.At.Equal(c.signature.At)
 			if signedNow && f.Overlaps(listed) {
 				t.Interval = t.Join(f.Interval)
 				c.From = fleet.Earlier(c.From, f.Since)
@@ -298,7 +298,7 @@ func (c *closer) describe(after []book.Statement) {
 }
 
 // record says in the history what the signature has accepted.
-func (c *closer) record(name book.Name, p book.Period) {
+func (c *closer) record(name completeness.Name, p completeness.Period) {
 	bound := func(t time.Time, open string) string {
 		if t.IsZero() {
 			return open

@@ -1,4 +1,4 @@
-package reconcile
+package periods
 
 import (
 	"context"
@@ -22,21 +22,21 @@ func TestWaitForFreshMarks(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, readings := time.Now(), 0
-			s := Service{Books: func(_ context.Context, q book.Query) book.Answer {
+			s := Service{Books: func(_ context.Context, q completeness.Query) completeness.Answer {
 				if readings++; !q.Fresh.Equal(began) {
 					t.Fatalf("the edges are asked for %v", q.Fresh)
 				}
-				list := make([]book.Statement, c.edges)
+				list := make([]completeness.Statement, c.edges)
 				for i := range list {
-					rest := book.Period{State: book.Waiting}
+					rest := completeness.Period{State: completeness.Waiting}
 					if i < c.perSecond*int(time.Since(began).Seconds()) {
 						rest.Since = began
 					}
-					list[i] = book.Statement{Name: book.Name{Edge: fmt.Sprint(i)}, Pending: []book.Finding{{Period: rest}}, Delay: book.Delay{Brief: true}}
+					list[i] = completeness.Statement{Name: completeness.Name{Edge: fmt.Sprint(i)}, Pending: []completeness.Finding{{Period: rest}}, Delay: completeness.Delay{Brief: true}}
 				}
-				return book.Answer{Statements: map[string][]book.Statement{"": list}}
+				return completeness.Answer{Statements: map[string][]completeness.Statement{"": list}}
 			}}
-			_, err := s.report(t.Context(), book.Request{Interval: book.Interval{Until: began.Add(time.Hour)}, Fresh: true})
+			_, err := s.report(t.Context(), completeness.Request{Interval: completeness.Interval{Until: began.Add(time.Hour)}, Fresh: true})
 			if took := time.Since(began); err != nil || took != c.took || readings != c.readings {
 				t.Errorf("%+v: %d readings in %v (%v)", c, readings, took, err)
 			}

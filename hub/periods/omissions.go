@@ -1,4 +1,4 @@
-package reconcile
+package periods
 
 import (
 	"cmp"
@@ -8,19 +8,19 @@ import (
 	"petiole/internal/fleet/completeness"
 )
 
-// maxAbsent bounds [book.Report.Absent], because anyone can dial a hub.
+// maxAbsent bounds [completeness.Report.Absent], because anyone can dial a hub.
 const maxAbsent = 5
 
 // showOmissions gives the blocks the waiting time that a sink writes for omissions, and adds their advice.
-func showOmissions(r *book.Report, omissions []book.Omission, pattern string) {
+func showOmissions(r *completeness.Report, omissions []completeness.Omission, pattern string) {
 	r.Absent = map[string]string{}
-	matches := devices.Matcher(cmp.Or(pattern, "*"), false)
+	matches := registry.Matcher(cmp.Or(pattern, "*"), false)
 	for _, o := range omissions {
 		requested := (matches(o.Edge) || matches(o.Shop())) && o.Since.Before(r.Until)
 		if !requested {
 			continue
 		}
-		shown := len(r.Blocks) == 0 && o.Cause == book.UnknownEdge
+		shown := len(r.Blocks) == 0 && o.Cause == completeness.UnknownEdge
 		for i := range r.Blocks {
 			shown = showOmission(&r.Blocks[i], &o, r.Interval) || shown
 		}
@@ -31,23 +31,23 @@ func showOmissions(r *book.Report, omissions []book.Omission, pattern string) {
 }
 
 // showOmission reports whether o concerns the block.
-func showOmission(b *book.Block, o *book.Omission, within book.Interval) bool {
+func showOmission(b *completeness.Block, o *completeness.Omission, within completeness.Interval) bool {
 	find := func(edge string) (int, bool) {
-		return slices.BinarySearchFunc(b.Shops, edge, func(s book.Shop, edge string) int { return cmp.Compare(s.Edge, edge) })
+		return slices.BinarySearchFunc(b.Shops, edge, func(s completeness.Shop, edge string) int { return cmp.Compare(s.Edge, edge) })
 	}
 	lists := func(edge string) bool {
 		i, found := find(edge)
-		return found && !book.Bookless(b.Shops[i].Periods)
+		return found && !completeness.Bookless(b.Shops[i].Periods)
 	}
 	if !o.Concerns(b.Account, b.Stream, lists) {
 		return false
 	}
 	i, found := find(o.Shop())
 	if !found {
-		b.Shops = slices.Insert(b.Shops, i, book.Shop{Edge: o.Shop()})
+		b.Shops = slices.Insert(b.Shops, i, completeness.Shop{Edge: o.Shop()})
 	}
 	shop := &b.Shops[i]
-	shop.Periods = slices.DeleteFunc(o.Apply(shop.Periods), func(p book.Period) bool { return !p.Overlaps(within) })
-	shop.Delay = book.Delay{Text: o.Cause.Text()}
+	shop.Periods = slices.DeleteFunc(o.Apply(shop.Periods), func(p completeness.Period) bool { return !p.Overlaps(within) })
+	shop.Delay = completeness.Delay{Text: o.Cause.Text()}
 	return true
 }

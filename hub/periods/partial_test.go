@@ -1,4 +1,4 @@
-package reconcile
+package periods
 
 import (
 	"context"
@@ -17,37 +17,37 @@ const hoursOfYear = 365 * 24
 func hourOfYear(n int) time.Time { return time.Date(2026, 1, 1, n, 0, 0, 0, time.UTC) }
 
 // agedStatement returns a statement with up to n findings of every kind. Its closures may cover those of another.
-func agedStatement(r *rand.Rand, n int) book.Statement {
-	span := func() book.Interval {
+func agedStatement(r *rand.Rand, n int) completeness.Statement {
+	span := func() completeness.Interval {
 		since, length := r.IntN(hoursOfYear/6)*6, 6*(1+r.IntN(8)) // so that many touch
 		if r.IntN(40) == 0 {
 			length *= 50
 		}
-		return book.Interval{Since: hourOfYear(since), Until: hourOfYear(since + length)}
+		return completeness.Interval{Since: hourOfYear(since), Until: hourOfYear(since + length)}
 	}
-	closure := func(v book.Interval) book.Closure {
-		signature := book.Signature{By: "admin", At: v.Until.Add(time.Duration(r.IntN(99)-9) * time.Hour), Reason: "keyed in"}
-		return book.Closure{Interval: v, Signature: signature, Waiting: r.IntN(8) == 0, Unknown: r.IntN(8) == 0}
+	closure := func(v completeness.Interval) completeness.Closure {
+		signature := completeness.Signature{By: "admin", At: v.Until.Add(time.Duration(r.IntN(99)-9) * time.Hour), Reason: "keyed in"}
+		return completeness.Closure{Interval: v, Signature: signature, Waiting: r.IntN(8) == 0, Unknown: r.IntN(8) == 0}
 	}
 	mark := hourOfYear(hoursOfYear - r.IntN(1+r.IntN(hoursOfYear)))
-	s := book.Statement{Name: book.Name{Stream: "SALES", Edge: "leeds"}, Marks: map[string]time.Time{"pc": mark}}
-	s.Pending = []book.Finding{{Period: book.Period{Interval: book.Interval{Since: mark}, State: book.Waiting}, Device: "pc"}}
+	s := completeness.Statement{Name: completeness.Name{Stream: "SALES", Edge: "leeds"}, Marks: map[string]time.Time{"pc": mark}}
+	s.Pending = []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: mark}, State: completeness.Waiting}, Device: "pc"}}
 	if r.IntN(3) == 0 {
 		s.Began = span().Since
 	}
 	for range r.IntN(n) {
-		f := book.Finding{Period: book.Period{Interval: span(), State: book.Gap, Cause: book.Uncounted}, Device: "old"}
+		f := completeness.Finding{Period: completeness.Period{Interval: span(), State: completeness.Gap, Cause: completeness.Uncounted}, Device: "old"}
 		f.Found = f.Until
 		list := &s.Findings
 		switch r.IntN(12) {
 		case 0, 1, 2:
-			f.State = book.States[r.IntN(len(book.States))]
+			f.State = completeness.States[r.IntN(len(completeness.States))]
 		case 3:
 			list = &s.Pending
 		case 4:
 			s.Closures, s.Drops = append(s.Closures, closure(span())), append(s.Drops, span())
 		default:
-			f.Cause, f.Missing = book.Clock, new(r.Uint64N(9))
+			f.Cause, f.Missing = completeness.Clock, new(r.Uint64N(9))
 		}
 		*list = append(*list, f)
 		if r.IntN(5) > 0 {
@@ -61,22 +61,22 @@ func agedStatement(r *rand.Rand, n int) book.Statement {
 func TestARangeGivesTheSamePeriods(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var whole, sent, repeats int
-	size := func(s book.Statement) int { return len(s.Findings) + len(s.Closures) }
+	size := func(s completeness.Statement) int { return len(s.Findings) + len(s.Closures) }
 	for range 1000 {
-		books, older := map[string][]book.Statement{"": {agedStatement(r, 100)}}, map[string]bool{}
+		books, older := map[string][]completeness.Statement{"": {agedStatement(r, 100)}}, map[string]bool{}
 		for _, cluster := range []string{"north", "south"} {
 			if r.IntN(5) == 0 {
-				books[cluster], older[cluster] = []book.Statement{agedStatement(r, 100)}, r.IntN(2) == 0
+				books[cluster], older[cluster] = []completeness.Statement{agedStatement(r, 100)}, r.IntN(2) == 0
 			}
 		}
-		s := Service{Books: func(_ context.Context, q book.Query) book.Answer {
-			answer := book.Answer{Statements: map[string][]book.Statement{}}
+		s := Service{Books: func(_ context.Context, q completeness.Query) completeness.Answer {
+			answer := completeness.Answer{Statements: map[string][]completeness.Statement{}}
 			for cluster, list := range books {
 				statement := list[0]
 				if !older[cluster] && !slices.Contains(q.Whole, statement.Edge) {
-					statement = statement.Around(book.Interval{Since: q.From, Until: q.Until})
+					statement = statement.Around(completeness.Interval{Since: q.From, Until: q.Until})
 				}
-				answer.Statements[cluster] = []book.Statement{statement}
+				answer.Statements[cluster] = []completeness.Statement{statement}
 				if len(books) == 1 {
 					whole, sent = whole+size(list[0]), sent+size(statement)
 				}
@@ -87,12 +87,12 @@ func TestARangeGivesTheSamePeriods(t *testing.T) {
 			return answer
 		}}
 		since := r.IntN(hoursOfYear)
-		within := book.Interval{Since: hourOfYear(since), Until: hourOfYear(since + 1 + r.IntN(100))}
-		got, err := s.report(t.Context(), book.Request{Interval: within})
+		within := completeness.Interval{Since: hourOfYear(since), Until: hourOfYear(since + 1 + r.IntN(100))}
+		got, err := s.report(t.Context(), completeness.Request{Interval: within})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := streamBlocks(book.ByName(books), within); !reflect.DeepEqual(got.Blocks, want) {
+		if want := streamBlocks(completeness.ByName(books), within); !reflect.DeepEqual(got.Blocks, want) {
 			gotText, _ := json.Marshal(got.Blocks)
 			wantText, _ := json.Marshal(want)
 			t.Fatalf("within %v:\n got %s\nwant %s", within, gotText, wantText)

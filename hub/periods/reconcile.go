@@ -1,6 +1,6 @@
-// Package reconcile serves `hub reconcile`. It joins the books of all clusters with the periods that the sinks
+// Package periods serves `hub reconcile`. It joins the books of all clusters with the periods that the sinks
 // have written.
-package reconcile
+package periods
 
 import (
 	"cmp"
@@ -13,11 +13,11 @@ import (
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/retry"
 )
 
 // Service runs the commands.
@@ -25,11 +25,11 @@ type Service struct {
 	// Scope is nil at a node that accepts no edges.
 	Scope commands.Books
 	// History records signatures. It is set together with Scope.
-	History *devices.Registry
+	History *registry.Registry
 	// Books asks all clusters.
-	Books func(context.Context, book.Query) book.Answer
+	Books func(context.Context, completeness.Query) completeness.Answer
 	// Sinks returns a block for each matching sink that has periods, and why clusters have not answered. It may be nil.
-	Sinks func(ctx context.Context, req book.Request) (blocks []book.Block, silent map[string]string)
+	Sinks func(ctx context.Context, req completeness.Request) (blocks []completeness.Block, silent map[string]string)
 	// Count begins or polls a count at the stream's leader. It returns nil if that does not answer.
 	Count func(context.Context, sink.CountRequest) *sink.Count
 	// Fleet returns the judged report on this cluster's edges, or false if there is none.
@@ -40,7 +40,7 @@ type Service struct {
 // Commands lists the package's admin commands.
 func (s *Service) Commands() commands.Table {
 	t := commands.Table{}
-	t.Add(admin.Viewer, commands.Typed(s.report), book.ReportCommand)
+	t.Add(admin.Viewer, commands.Typed(s.report), completeness.ReportCommand)
 	t.Add(admin.Admin, commands.Typed(s.close), CloseCommand, closeCommandOf08)
 	t.Add(admin.Admin, commands.Typed(s.count), CountCommand)
 	return t
@@ -60,29 +60,29 @@ func pollPause(n int) time.Duration {
 	return min(max(time.Duration(n)*time.Millisecond, time.Second/2), 2*time.Second)
 }
 
-func (s *Service) report(ctx context.Context, req book.Request) (*book.Report, error) {
+func (s *Service) report(ctx context.Context, req completeness.Request) (*completeness.Report, error) {
 	r, _, err := s.gather(ctx, req, req.Since)
 	return r, err
 }
 
-// gather returns the report, and the statements behind it by name. from is [book.Query.From].
-func (s *Service) gather(ctx context.Context, req book.Request, from time.Time) (*book.Report, [][]book.Statement, error) {
-	now := book.Stamp(time.Now())
-	req.Since, req.Until = book.Stamp(req.Since), cmp.Or(book.Stamp(req.Until), now)
+// gather returns the report, and the statements behind it by name. from is [completeness.Query.From].
+func (s *Service) gather(ctx context.Context, req completeness.Request, from time.Time) (*completeness.Report, [][]completeness.Statement, error) {
+	now := completeness.Stamp(time.Now())
+	req.Since, req.Until = completeness.Stamp(req.Since), cmp.Or(completeness.Stamp(req.Until), now)
 	if !req.Since.Before(req.Until) {
 		return nil, nil, commands.Usage("the range is empty: it must begin before %s", req.Until.Format(time.RFC3339))
 	}
-	r := &book.Report{Interval: req.Interval}
-	q := book.Query{Stream: req.Stream, Pattern: req.Pattern, From: book.Stamp(from), Until: req.Until}
+	r := &completeness.Report{Interval: req.Interval}
+	q := completeness.Query{Stream: req.Stream, Pattern: req.Pattern, From: completeness.Stamp(from), Until: req.Until}
 	if req.Fresh {
-		q.Fresh = req.Within(book.Interval{Until: now}).Until
+		q.Fresh = req.Within(completeness.Interval{Until: now}).Until
 	}
-	var groups [][]book.Statement
-	var answer book.Answer
+	var groups [][]completeness.Statement
+	var answer completeness.Answer
 	for expected := 0; ; {
-		r.Time = book.Stamp(time.Now())
+		r.Time = completeness.Stamp(time.Now())
 		answer = s.Books(ctx, q)
-		groups, r.Silent = book.ByName(answer.Statements), answer.Silent
+		groups, r.Silent = completeness.ByName(answer.Statements), answer.Silent
 		if moved := unjoinable(groups, q.Whole); len(moved) > 0 {
 			q.Whole = slices.Concat(q.Whole, moved)
 			continue
@@ -92,7 +92,7 @@ func (s *Service) gather(ctx context.Context, req book.Request, from time.Time) 
 		expected = expectedMarks(r.Blocks, now)
 		if expected < before {
 			wait = maxFreshWait
-		} else if slices.ContainsFunc(r.Blocks, func(b book.Block) bool { return awaitsSite(b, now) }) {
+		} else if slices.ContainsFunc(r.Blocks, func(b completeness.Block) bool { return awaitsSite(b, now) }) {
 			wait = 2 * freshWait // the question crosses two links
 		}
 		unscanned := time.Since(now) < scanWait && (len(groups) == 0 || slices.ContainsFunc(r.Blocks, stalls))
@@ -108,15 +108,15 @@ func (s *Service) gather(ctx context.Context, req book.Request, from time.Time) 
 			r.Silent = silent
 		}
 	}
-	r.Blocks = slices.DeleteFunc(r.Blocks, func(b book.Block) bool { return len(b.Shops) == 0 || !b.HasSink(req.Sink) })
+	r.Blocks = slices.DeleteFunc(r.Blocks, func(b completeness.Block) bool { return len(b.Shops) == 0 || !b.HasSink(req.Sink) })
 	showOmissions(r, answer.Omissions, req.Pattern)
 	return r, groups, ctx.Err()
 }
 
 // unjoinable returns the edges that need their whole books, apart from those for which these were asked.
-func unjoinable(groups [][]book.Statement, asked []string) (edges []string) {
+func unjoinable(groups [][]completeness.Statement, asked []string) (edges []string) {
 	for _, statements := range groups {
-		if edge := statements[0].Edge; !book.Joinable(statements) && !slices.Contains(asked, edge) {
+		if edge := statements[0].Edge; !completeness.Joinable(statements) && !slices.Contains(asked, edge) {
 			edges = append(edges, edge)
 		}
 	}
@@ -124,40 +124,40 @@ func unjoinable(groups [][]book.Statement, asked []string) (edges []string) {
 }
 
 // streamBlocks returns a block for each stream, with the periods at the hub that overlap an interval.
-func streamBlocks(groups [][]book.Statement, within book.Interval) (blocks []book.Block) {
+func streamBlocks(groups [][]completeness.Statement, within completeness.Interval) (blocks []completeness.Block) {
 	for _, statements := range groups {
 		name := statements[0].Name
 		if n := len(blocks); n == 0 || blocks[n-1].Account != name.Account || blocks[n-1].Stream != name.Stream {
 			label := "stream " + accounts.Label(name.Account, name.Stream)
-			blocks = append(blocks, book.Block{Account: name.Account, Stream: name.Stream, Label: label, Deleted: true})
+			blocks = append(blocks, completeness.Block{Account: name.Account, Stream: name.Stream, Label: label, Deleted: true})
 		}
-		shop := book.Shop{Edge: name.Edge, Site: slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Site })}
-		shop.Unexported = slices.ContainsFunc(statements, func(s book.Statement) bool { return s.Unexported })
-		shop.Started = slices.MinFunc(statements, func(a, b book.Statement) int { return a.Started.Compare(b.Started) }).Started
+		shop := completeness.Shop{Edge: name.Edge, Site: slices.ContainsFunc(statements, func(s completeness.Statement) bool { return s.Site })}
+		shop.Unexported = slices.ContainsFunc(statements, func(s completeness.Statement) bool { return s.Unexported })
+		shop.Started = slices.MinFunc(statements, func(a, b completeness.Statement) int { return a.Started.Compare(b.Started) }).Started
 		for i := range statements {
 			if undue := statements[i].Undue; undue.Until.After(shop.Undue.Until) && undue.Overlaps(within) {
 				shop.Undue = undue
 			}
 		}
-		shop.Drops = book.DropsWithin(statements, within)
-		shop.Periods = slices.DeleteFunc(book.Periods(statements), func(p book.Period) bool { return !p.Overlaps(within) })
+		shop.Drops = completeness.DropsWithin(statements, within)
+		shop.Periods = slices.DeleteFunc(completeness.Periods(statements), func(p completeness.Period) bool { return !p.Overlaps(within) })
 		if shop.Waits() {
-			shop.Delay = book.DelayOf(statements)
+			shop.Delay = completeness.DelayOf(statements)
 		}
 		b := &blocks[len(blocks)-1]
 		b.Shops = append(b.Shops, shop)
-		b.Deleted = b.Deleted && !slices.ContainsFunc(statements, func(s book.Statement) bool { return !s.Deleted })
+		b.Deleted = b.Deleted && !slices.ContainsFunc(statements, func(s completeness.Statement) bool { return !s.Deleted })
 	}
 	return blocks
 }
 
 // stalls reports whether an edge waits for more than its next mark.
-func stalls(b book.Block) bool {
-	return slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Waits() && !s.Delay.Brief })
+func stalls(b completeness.Block) bool {
+	return slices.ContainsFunc(b.Shops, func(s completeness.Shop) bool { return s.Waits() && !s.Delay.Brief })
 }
 
 // expectedMarks counts the linked edges that should soon answer for an earlier time.
-func expectedMarks(blocks []book.Block, asked time.Time) (n int) {
+func expectedMarks(blocks []completeness.Block, asked time.Time) (n int) {
 	for _, b := range blocks {
 		for _, s := range b.Shops {
 			if answersSoon(s, asked) {
@@ -168,16 +168,16 @@ func expectedMarks(blocks []book.Block, asked time.Time) (n int) {
 	return n
 }
 
-func answersSoon(s book.Shop, asked time.Time) bool {
-	return s.Delay.Brief && slices.ContainsFunc(s.Periods, func(p book.Period) bool { return p.State == book.Waiting && p.Since.Before(asked) })
+func answersSoon(s completeness.Shop, asked time.Time) bool {
+	return s.Delay.Brief && slices.ContainsFunc(s.Periods, func(p completeness.Period) bool { return p.State == completeness.Waiting && p.Since.Before(asked) })
 }
 
-func awaitsSite(b book.Block, asked time.Time) bool {
-	return slices.ContainsFunc(b.Shops, func(s book.Shop) bool { return s.Site && answersSoon(s, asked) })
+func awaitsSite(b completeness.Block, asked time.Time) bool {
+	return slices.ContainsFunc(b.Shops, func(s completeness.Shop) bool { return s.Site && answersSoon(s, asked) })
 }
 
 // withSinks puts the blocks of sinks in the place of their streams.
-func withSinks(streams, sinks []book.Block, within book.Interval) []book.Block {
+func withSinks(streams, sinks []completeness.Block, within completeness.Interval) []completeness.Block {
 	distinguish(sinks)
 	for _, stream := range streams {
 		sunk := false
@@ -190,14 +190,14 @@ func withSinks(streams, sinks []book.Block, within book.Interval) []book.Block {
 			sinks = append(sinks, stream)
 		}
 	}
-	slices.SortFunc(sinks, func(a, b book.Block) int {
+	slices.SortFunc(sinks, func(a, b completeness.Block) int {
 		return cmp.Or(cmp.Compare(a.Account, b.Account), cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Sink, b.Sink))
 	})
 	return sinks
 }
 
 // distinguish adds the sinks' names to equal labels, as of tables in two databases.
-func distinguish(sinks []book.Block) {
+func distinguish(sinks []completeness.Block) {
 	uses := map[string]int{}
 	for _, b := range sinks {
 		uses[b.Label]++
@@ -210,22 +210,22 @@ func distinguish(sinks []book.Block) {
 }
 
 // completeShops adds the edges that a sink has not written yet, and says what each waits for.
-func completeShops(written, atHub []book.Shop, within book.Interval) []book.Shop {
-	byName := make(map[string]book.Shop, len(atHub))
+func completeShops(written, atHub []completeness.Shop, within completeness.Interval) []completeness.Shop {
+	byName := make(map[string]completeness.Shop, len(atHub))
 	for _, s := range written {
 		byName[s.Edge] = s
 	}
 	for _, hub := range atHub {
 		s, known := byName[hub.Edge]
 		if !known {
-			s = book.Shop{Edge: hub.Edge, Periods: []book.Period{{Interval: book.Interval{Since: within.Since}, State: book.Waiting}}}
+			s = completeness.Shop{Edge: hub.Edge, Periods: []completeness.Period{{Interval: completeness.Interval{Since: within.Since}, State: completeness.Waiting}}}
 		}
 		s.Site, s.Unexported = hub.Site, hub.Unexported
 		s.Started, s.Undue, s.Drops = hub.Started, hub.Undue, hub.Drops
 		if s.Waits() {
-			s.Delay = cmp.Or(hub.Delay, book.Delay{Text: "the sink has not written it yet"})
+			s.Delay = cmp.Or(hub.Delay, completeness.Delay{Text: "the sink has not written it yet"})
 		}
 		byName[hub.Edge] = s
 	}
-	return slices.SortedFunc(maps.Values(byName), func(a, b book.Shop) int { return cmp.Compare(a.Edge, b.Edge) })
+	return slices.SortedFunc(maps.Values(byName), func(a, b completeness.Shop) int { return cmp.Compare(a.Edge, b.Edge) })
 }

@@ -1,4 +1,4 @@
-package reconcile
+package periods
 
 import (
 	"slices"
@@ -8,9 +8,9 @@ import (
 )
 
 func TestEqualTablesGetTheirSinksNames(t *testing.T) {
-	sinks := []book.Block{{Sink: "a", Label: "table sales"}, {Sink: "b", Label: "table sales"}, {Sink: "c", Label: "table stock"}}
+	sinks := []completeness.Block{{Sink: "a", Label: "table sales"}, {Sink: "b", Label: "table sales"}, {Sink: "c", Label: "table stock"}}
 	var got []string
-	for _, b := range withSinks(nil, sinks, book.Interval{}) {
+	for _, b := range withSinks(nil, sinks, completeness.Interval{}) {
 		got = append(got, b.Label)
 	}
 	if want := []string{"table sales of sink a", "table sales of sink b", "table stock"}; !slices.Equal(got, want) {

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/waves"
-	"petiole/internal/fleet"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/waves"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
 	"petiole/sync/upgrade"
@@ -31,7 +31,7 @@ const (
 
 // Options configure a Driver.
 type Options struct {
-	Registry *devices.Registry
+	Registry *registry.Registry
 	Disk     vfs.FS
 	StoreDir string
 	Version  string // this program's

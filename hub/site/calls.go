@@ -6,12 +6,12 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
-	"petiole/node"
-	"petiole/internal/jetstream/api"
-	"petiole/node/ops/admin"
+	"petiole/hub/cluster/routes"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
+	"petiole/node"
+	"petiole/node/ops/admin"
 	"petiole/sync/export"
 )
 
@@ -40,28 +40,28 @@ type commandRequest struct {
 var errNoHolder = errors.New("no node holds the link to head office now: if that lasts, start a majority of the nodes")
 
 // serve registers the services. run runs a command of the link.
-func (m *member) serve(run admin.Command) {
-	routes := m.node().Mesh
-	mesh.ServeJSON(routes, heartbeatService, m.answerHeartbeat)
-	mesh.ServeJSON(routes, refusalsService, m.acceptRefusals)
-	mesh.ServeJSON(routes, unstoredService, func(context.Context, struct{}) (any, error) { return m.app.Unstored(), nil })
-	mesh.ServeJSON(routes, collectService, func(ctx context.Context, holder string) (any, error) {
+func (m *participant) serve(run admin.Command) {
+	links := m.node().Mesh
+	routes.ServeJSON(links, heartbeatService, m.answerHeartbeat)
+	routes.ServeJSON(links, refusalsService, m.acceptRefusals)
+	routes.ServeJSON(links, unstoredService, func(context.Context, struct{}) (any, error) { return m.app.Unstored(), nil })
+	routes.ServeJSON(links, collectService, func(ctx context.Context, holder string) (any, error) {
 		return struct{}{}, m.forwardRefusals(ctx, holder)
 	})
-	mesh.ServeJSON(routes, holdService, func(_ context.Context, q holdRequest) (any, error) {
+	routes.ServeJSON(links, holdService, func(_ context.Context, q holdRequest) (any, error) {
 		st, ok := m.app.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
 		if !ok || st.UID() != q.UID {
 			return nil, api.ErrStreamNotFound
 		}
 		return struct{}{}, st.Hold(&q.Hold)
 	})
-	mesh.ServeJSON(routes, releaseService, func(ctx context.Context, _ struct{}) (any, error) {
+	routes.ServeJSON(links, releaseService, func(ctx context.Context, _ struct{}) (any, error) {
 		if t := m.last.Load(); t != nil {
 			retry.SleepOrWake(ctx, callTimeout, t.ctx.Done())
 		}
 		return struct{}{}, nil
 	})
-	mesh.ServeJSON(routes, commandService, func(ctx context.Context, q commandRequest) (any, error) {
+	routes.ServeJSON(links, commandService, func(ctx context.Context, q commandRequest) (any, error) {
 		if m.tenure.Load() == nil {
 			return nil, errNoHolder
 		}
@@ -70,21 +70,21 @@ func (m *member) serve(run admin.Command) {
 }
 
 // atHolder returns a command that runs on the holder's node.
-func (m *member) atHolder(run admin.Command) admin.Command {
+func (m *participant) atHolder(run admin.Command) admin.Command {
 	return func(ctx context.Context, name string, request []byte) (any, error) {
 		if m.tenure.Load() != nil || !m.app.Config().Joined() {
 			return run(ctx, name, request)
 		}
-		answer, err := mesh.CallJSON[json.RawMessage](ctx, m.node().Mesh, holderOf(m.node().Cluster), commandService, commandRequest{name, request})
-		if _, refused := errors.AsType[*mesh.RemoteError](err); err != nil && !refused {
-			return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("%w (%w)", errNoHolder, err))
+		answer, err := routes.CallJSON[json.RawMessage](ctx, m.node().Mesh, holderOf(m.node().Cluster), commandService, commandRequest{name, request})
+		if _, refused := errors.AsType[*routes.RemoteError](err); err != nil && !refused {
+			return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("%w (%w)", errNoHolder, err))
 		}
 		return answer, err
 	}
 }
 
-func call[A any](ctx context.Context, m *mesh.Mesh, node, service string, request any) (A, error) {
+func call[A any](ctx context.Context, m *routes.Mesh, node, service string, request any) (A, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return mesh.CallJSON[A](ctx, m, node, service, request)
+	return routes.CallJSON[A](ctx, m, node, service, request)
 }

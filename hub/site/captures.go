@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
-	"petiole/node"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/retry"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/node"
 	"petiole/sync/export"
 )
 
@@ -90,7 +90,7 @@ func (c *captures) review() {
 	if t.app.Config().HubUnknown != "" || time.Now().Before(c.next) || !c.ready() {
 		return
 	}
-	if err := t.app.RestartLink(); err != nil && !errors.Is(err, app.ErrStopping) {
+	if err := t.app.RestartLink(); err != nil && !errors.Is(err, node.ErrStopping) {
 		t.app.Log.Warn("the link cannot restart to set up the streams of its exports; trying again", "error", err)
 	}
 	c.next = time.Now().Add(c.pause.Next(minResettle, maxResettle))

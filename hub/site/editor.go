@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/base/retry"
 	"petiole/sync/export"
 	"petiole/sync/imports"
 )
@@ -28,7 +28,7 @@ type editor struct {
 var _ interface {
 	export.Editor
 	export.Placer
-	feed.Mirrors
+	imports.Mirrors
 } = (*editor)(nil)
 
 func (e *editor) Configs(account string) (list []api.StreamConfig) {

@@ -7,11 +7,11 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/hub/host/member"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/subject"
 	"petiole/storage/metadb"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/traffic"
@@ -20,7 +20,7 @@ import (
 // liveRecords keeps the records about live messages in the meta state. A change of the holder is then like an
 // edge's restart.
 type liveRecords struct {
-	node  *node.Node
+	node  *member.Node
 	claim *claim // only Put needs it
 }
 
@@ -63,7 +63,7 @@ type vacancy struct {
 }
 
 // watchVacancy follows head office's subscriptions, and reports a vacancy that lasts.
-func (m *member) watchVacancy() {
+func (m *participant) watchVacancy() {
 	c := m.app.Config()
 	if c.MQTT == nil || !slices.ContainsFunc(c.LinkSettings().Live, plan.Live.IsUp) {
 		m.vacancy.Stop()
@@ -76,7 +76,7 @@ func (m *member) watchVacancy() {
 }
 
 // reportVacancy reports the messages since a holder last answered, unless that was less than least ago.
-func (m *member) reportVacancy(least time.Duration) {
+func (m *participant) reportVacancy(least time.Duration) {
 	v := &m.vacancy
 	if answer := m.view.Load(); answer != nil && answer.heard.After(v.since) {
 		v.since = answer.heard
@@ -90,7 +90,7 @@ func (m *member) reportVacancy(least time.Duration) {
 }
 
 // relayedSubjects returns the subjects on which subscribers get what edges have exported to a stream.
-func (m *member) relayedSubjects(c *config.Config, stream meta.Key) (subjects []string) {
+func (m *participant) relayedSubjects(c *config.Config, stream meta.Key) (subjects []string) {
 	for _, d := range c.Deliver {
 		if keyOf(d.Account, d.Stream) == stream {
 			subjects = append(subjects, d.Subjects...)

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"maps"
 
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 )
@@ -15,8 +15,8 @@ import (
 
 // groups identifies the Raft groups that the ledgers have counted.
 type groups struct {
-	Meta    uint64              `json:"meta"`    // [meta.State.Recovered]
-	Streams map[string]group.ID `json:"streams"` // of the exported streams, by UID
+	Meta    uint64                  `json:"meta"`    // [meta.State.Recovered]
+	Streams map[string]multiraft.ID `json:"streams"` // of the exported streams, by UID
 }
 
 // compareGroups returns the present groups. It reports whether they differ from the recorded ones, and whether
@@ -25,7 +25,7 @@ func (t *tenure) compareGroups() (now groups, changed, recovered bool) {
 	state := t.node.Cluster.State()
 	var before groups
 	known := json.Unmarshal(state.Value(groupsKey).Data, &before) == nil
-	now = groups{Meta: state.Recovered, Streams: map[string]group.ID{}}
+	now = groups{Meta: state.Recovered, Streams: map[string]multiraft.ID{}}
 	recovered = known && before.Meta != now.Meta
 	for _, k := range t.exportedStreams() {
 		if s := state.Stream(k.Account, k.Name); s != nil && s.Group != 0 {

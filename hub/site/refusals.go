@@ -51,7 +51,7 @@ func (rs *refusals) take(e *jetstream.Engine) map[jetstream.Refusal]uint64 {
 }
 
 // forwardRefusals returns nil once the holder has all that this node had counted before the call.
-func (m *member) forwardRefusals(ctx context.Context, holder string) error {
+func (m *participant) forwardRefusals(ctx context.Context, holder string) error {
 	m.refusals.forwarding.Lock()
 	defer m.refusals.forwarding.Unlock()
 	var list []refusal
@@ -68,7 +68,7 @@ func (m *member) forwardRefusals(ctx context.Context, holder string) error {
 	return err
 }
 
-func (m *member) acceptRefusals(_ context.Context, list []refusal) (any, error) {
+func (m *participant) acceptRefusals(_ context.Context, list []refusal) (any, error) {
 	if m.tenure.Load() == nil || m.app.Uplink() == nil {
 		return nil, errNoHolder
 	}

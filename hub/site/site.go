@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"petiole/hub/host/member"
-	"petiole/node"
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
+	"petiole/node"
 	"petiole/node/uplink"
 	"petiole/sync/auth"
 )
@@ -27,10 +27,10 @@ const (
 	callTimeout = 3 * time.Second
 )
 
-// member is one node's part in the link. It implements [uplink.Cluster].
-type member struct {
-	app    *app.Node
-	node   func() *node.Node // nil until the cluster is open
+// participant is one node's part in the link. It implements [uplink.Cluster].
+type participant struct {
+	app    *node.Node
+	node   func() *member.Node // nil until the cluster is open
 	uplink *uplink.Uplink
 
 	tenure   atomic.Pointer[tenure] // nil unless this node holds the link
@@ -48,8 +48,8 @@ type settings struct {
 }
 
 // Hooks is [uplink.Uplink.SiteHooks] for a node of a cluster.
-func Hooks(n *app.Node, s uplink.Site, clusterNode func() *node.Node) app.Hooks {
-	m := &member{app: n, node: clusterNode}
+func Hooks(n *node.Node, s uplink.Site, clusterNode func() *member.Node) node.Hooks {
+	m := &participant{app: n, node: clusterNode}
 	s.Cluster = m
 	m.uplink = uplink.NewSite(n, s)
 	up := m.uplink.SiteHooks()
@@ -63,7 +63,7 @@ func Hooks(n *app.Node, s uplink.Site, clusterNode func() *node.Node) app.Hooks 
 		up.Prepare()
 		n.ApplyUsersLocked()
 	}
-	h.StartLink = func() (*app.Link, error) {
+	h.StartLink = func() (*node.Link, error) {
 		l, err := up.StartLink()
 		if t := m.tenure.Load(); t != nil && l != nil {
 			t.extend(l)
@@ -79,7 +79,7 @@ func Hooks(n *app.Node, s uplink.Site, clusterNode func() *node.Node) app.Hooks 
 }
 
 // run makes the link follow the meta state, until ctx ends.
-func (m *member) run(ctx context.Context) {
+func (m *participant) run(ctx context.Context) {
 	changed := lifecycle.NewSignal()
 	defer m.node().Cluster.Watch(changed.Wake)()
 	var failure string
@@ -89,7 +89,7 @@ func (m *member) run(ctx context.Context) {
 			continue
 		}
 		switch err := m.step(ctx); {
-		case errors.Is(err, app.ErrStopping):
+		case errors.Is(err, node.ErrStopping):
 			return
 		case err != nil:
 			if err.Error() != failure {
@@ -105,7 +105,7 @@ func (m *member) run(ctx context.Context) {
 }
 
 // step gives the link up or takes it over, and applies changed settings.
-func (m *member) step(ctx context.Context) error {
+func (m *participant) step(ctx context.Context) error {
 	if t := m.tenure.Load(); t != nil && (!m.leads() || !t.claim.stands() || t.recovered.Load()) {
 		if err := m.release(t); err != nil {
 			return err
@@ -121,10 +121,10 @@ func (m *member) step(ctx context.Context) error {
 	return nil
 }
 
-func (m *member) leads() bool { return m.node().Cluster.MetaLeader() == m.node().Mesh.Name() }
+func (m *participant) leads() bool { return m.node().Cluster.MetaLeader() == m.node().Mesh.Name() }
 
 // follow applies the files, and the limits that come from the exported streams.
-func (m *member) follow() error {
+func (m *participant) follow() error {
 	c := m.app.Config()
 	now := settings{files: map[string]uint64{}, limits: m.Limits(c, c.Exports)}
 	for key, v := range m.node().Cluster.Values(filesPrefix) {
@@ -140,7 +140,7 @@ func (m *member) follow() error {
 	return err
 }
 
-func (m *member) takeOver(ctx context.Context) error {
+func (m *participant) takeOver(ctx context.Context) error {
 	if former := holderOf(m.node().Cluster); former != "" && former != m.node().Mesh.Name() {
 		_, _ = call[struct{}](ctx, m.node().Mesh, former, releaseService, nil) // a dead node saves nothing more
 	}
@@ -159,7 +159,7 @@ func (m *member) takeOver(ctx context.Context) error {
 }
 
 // release closes the link, which gets a moment to save its state.
-func (m *member) release(t *tenure) error {
+func (m *participant) release(t *tenure) error {
 	defer t.end()
 	defer time.AfterFunc(callTimeout, t.end).Stop()
 	m.app.Log.Info("this node gives up the link to head office")
@@ -167,7 +167,7 @@ func (m *member) release(t *tenure) error {
 	return m.setTenure(nil)
 }
 
-func (m *member) setTenure(t *tenure) error {
+func (m *participant) setTenure(t *tenure) error {
 	return m.app.Reconfigure(func() error {
 		m.tenure.Store(t)
 		return m.uplink.FollowLocked(true)
@@ -175,7 +175,7 @@ func (m *member) setTenure(t *tenure) error {
 }
 
 // Home implements [uplink.Cluster].
-func (m *member) Home() uplink.Home {
+func (m *participant) Home() uplink.Home {
 	if t := m.tenure.Load(); t != nil {
 		return t
 	}
@@ -183,7 +183,7 @@ func (m *member) Home() uplink.Home {
 }
 
 // AwaitTurn implements [uplink.Cluster].
-func (m *member) AwaitTurn(ctx context.Context) {
+func (m *participant) AwaitTurn(ctx context.Context) {
 	for !m.app.Config().Joined() && retry.Sleep(ctx, tick) {
 		if m.leads() && m.node().Cluster.Sync(ctx) == nil {
 			if _, err := m.ReadFile(config.JoinedFile); err != nil {

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	"petiole/node"
+	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/base/health"
+	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/retry"
 )
 
 // staleAfter is how long a heartbeat and its answer hold. It outlasts a change of the holder.
@@ -38,7 +38,7 @@ type view struct {
 	heard time.Time
 }
 
-func (m *member) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
+func (m *participant) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
 	t, l := m.tenure.Load(), m.app.Uplink()
 	if t == nil || l == nil || h.Node == m.node().Mesh.Name() { // its own heartbeats end as it takes over
 		return nil, errNoHolder
@@ -51,11 +51,11 @@ func (m *member) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
 }
 
 // Standby implements [uplink.Cluster].
-func (m *member) Standby() *app.Link {
+func (m *participant) Standby() *node.Link {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { m.sendHeartbeats(ctx) })
-	return &app.Link{
+	return &node.Link{
 		Describe: func(st *admin.Status) {
 			v := &m.currentView().Status
 			st.Hub, st.LinkHolder, st.Live, st.Plan = v.Hub, v.LinkHolder, v.Live, v.Plan
@@ -69,19 +69,19 @@ func (m *member) Standby() *app.Link {
 		Finish:   func(ctx context.Context) { m.sendHeartbeat(ctx, nil) },
 		Close: func(ctx context.Context) error {
 			cancel()
-			return app.CloseWithin(ctx, "heartbeats", func() error { running.Wait(); return nil })
+			return node.CloseWithin(ctx, "heartbeats", func() error { running.Wait(); return nil })
 		},
 	}
 }
 
-func (m *member) currentView() *view {
+func (m *participant) currentView() *view {
 	if v := m.view.Load(); v != nil && time.Since(v.heard) < staleAfter {
 		return v
 	}
 	return &view{Problems: health.List{health.LinkRestarting.New("%v", errNoHolder)}}
 }
 
-func (m *member) sendHeartbeats(ctx context.Context) {
+func (m *participant) sendHeartbeats(ctx context.Context) {
 	conditions := m.app.WatchConditions()
 	for {
 		list, _ := conditions()
@@ -94,7 +94,7 @@ func (m *member) sendHeartbeats(ctx context.Context) {
 	}
 }
 
-func (m *member) sendHeartbeat(ctx context.Context, conditions health.List) {
+func (m *participant) sendHeartbeat(ctx context.Context, conditions health.List) {
 	if m.forwardRefusals(ctx, holderOf(m.node().Cluster)) != nil {
 		return
 	}

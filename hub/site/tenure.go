@@ -9,13 +9,13 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/hub/host/member"
-	"petiole/node"
+	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/command"
+	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/retry"
 	"petiole/sync/export"
 	"petiole/sync/imports"
 )
@@ -25,8 +25,8 @@ const flushEvery = time.Minute
 
 // tenure is the time in which one node holds the link. It outlasts restarts of the link, and implements [uplink.Home].
 type tenure struct {
-	app  *app.Node
-	node *node.Node
+	app  *node.Node
+	node *member.Node
 	ctx  context.Context
 	end  context.CancelFunc
 
@@ -39,7 +39,7 @@ type tenure struct {
 	recovered atomic.Bool // an exported stream was recovered, so a new tenure must begin
 }
 
-func beginTenure(ctx context.Context, a *app.Node, n *node.Node, r *refusals) (_ *tenure, err error) {
+func beginTenure(ctx context.Context, a *node.Node, n *member.Node, r *refusals) (_ *tenure, err error) {
 	t := &tenure{app: a, node: n}
 	t.editor, t.captures.tenure = &editor{tenure: t}, t
 	t.ctx, t.end = context.WithCancel(ctx)
@@ -62,7 +62,7 @@ func (t *tenure) Open() (export.StateStore, export.Sources) { return t.states, t
 func (t *tenure) Editor() export.Editor { return t.editor }
 
 // Mirrors implements [uplink.Home].
-func (t *tenure) Mirrors() feed.Mirrors { return t.editor }
+func (t *tenure) Mirrors() imports.Mirrors { return t.editor }
 
 // Confirm implements [uplink.Home].
 func (t *tenure) Confirm(ctx context.Context) error { return t.claim.confirm(ctx) }
@@ -77,7 +77,7 @@ func (t *tenure) OtherLogins() []logins.Login { return t.peers.logins() }
 func (t *tenure) ForgetLogins(addr string) { t.peers.forget(addr) }
 
 // extend adds the cluster's part to the holder's link.
-func (t *tenure) extend(l *app.Link) {
+func (t *tenure) extend(l *node.Link) {
 	own := *l
 	l.Describe = func(st *admin.Status) {
 		own.Describe(st)
@@ -90,7 +90,7 @@ func (t *tenure) extend(l *app.Link) {
 		return append(own.Problems(), t.replicas.problems()...)
 	}
 	l.Close = func(ctx context.Context) error {
-		if err := errors.Join(own.Close(ctx), app.CloseWithin(ctx, "state of the link", t.states.flush)); err != nil {
+		if err := errors.Join(own.Close(ctx), node.CloseWithin(ctx, "state of the link", t.states.flush)); err != nil {
 			t.app.Log.Info("the link to head office has not saved its last progress; the next holder asks head office for it", "error", err)
 		}
 		return ctx.Err()

@@ -96,7 +96,7 @@ type reader struct {
 func read(ctx context.Context, from source, q Request) (Page, error) {
 	r := reader{source: from}
 	if q.Edge != "" {
-		r.wantsEdge = devices.Matcher(q.Edge, false)
+		r.wantsEdge = registry.Matcher(q.Edge, false)
 	}
 	if err := r.place(ctx, q); err != nil {
 		return Page{}, err

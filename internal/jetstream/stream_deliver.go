@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/service"
 )
 
-// This file has the methods that package deliverer uses.
+// This file has the methods that package deliver uses.
 
 // DeliverInfo describes the consumer of the stream's deliverer, or returns nil.
 func (s *Stream) DeliverInfo() *api.ConsumerInfo {

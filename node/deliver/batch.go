@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"context"
@@ -9,11 +9,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 	"petiole/storage"

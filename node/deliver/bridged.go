@@ -1,14 +1,14 @@
-package deliverer
+package deliver
 
 import (
 	"errors"
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"context"
@@ -8,13 +8,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/broker"
 )
 
 // The least and the longest pause after a failure.

@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"context"
@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"bytes"
@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/nats/broker/sender"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/broker/sender"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

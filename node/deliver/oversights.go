@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"bytes"
@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

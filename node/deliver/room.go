@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"cmp"
@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/service"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/broker"
 )
 
 // Query asks a node whether its subscribers have room for a batch.

@@ -1,4 +1,4 @@
-// Package deliverer takes the messages of a stream to subscribers, sessions and retained messages. It serves a
+// Package deliver takes the messages of a stream to subscribers, sessions and retained messages. It serves a
 // hub's `deliver`, and that of an edge's imports.
 //
 // A deliverer runs at its stream's leader. It reads a batch through a durable consumer, publishes each message with a
@@ -20,7 +20,7 @@
 //	queued.go     dates the commands that a replaced computer leaves in its sessions
 //	message.go    turns a stored message into a publication
 //	status.go     describes them
-package deliverer
+package deliver
 
 import (
 	"context"
@@ -28,11 +28,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
 )
 
 // Options are the parts of a node that its deliverers use. All are required.

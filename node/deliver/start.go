@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"encoding/json"
@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )

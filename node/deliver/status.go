@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"cmp"
@@ -6,11 +6,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/escape"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // How long an obstacle lasts before it is a condition.

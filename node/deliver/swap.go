@@ -1,4 +1,4 @@
-package deliverer
+package deliver
 
 import (
 	"cmp"
@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/sparkplug"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/storage"
 )

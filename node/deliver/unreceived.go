@@ -1,11 +1,11 @@
-package deliverer
+package deliver
 
 import (
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // This file reports the commands that reach no receiver. They do not wait for one: that would hold up the

@@ -1,4 +1,4 @@
-package dispatcher
+package orders
 
 import (
 	"cmp"
@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/order"
-	"petiole/node/deliver"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
+	"petiole/node/deliver"
 )
 
 const (
@@ -335,7 +335,7 @@ const closed order.Obstacle = "is closed"
 func (d *dispatcher) offer(answers context.Context, spec *Spec, r *round, receivers []order.Receiver) (why order.Obstacle) {
 	local := order.Local(spec.Import, r.order.Subject)
 	now, byHub := d.gate.now()
-	header, expired := deliverer.AppendHeader(nil, &r.message, now)
+	header, expired := deliver.AppendHeader(nil, &r.message, now)
 	switch {
 	case expired || !d.queues.has(r.order):
 		return closed

@@ -1,4 +1,4 @@
-package dispatcher
+package orders
 
 import (
 	"context"
@@ -12,11 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/storage"
 )

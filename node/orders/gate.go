@@ -1,12 +1,12 @@
-package dispatcher
+package orders
 
 import (
 	"encoding/json"
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
 	"petiole/storage/metadb"
 )
 

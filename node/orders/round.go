@@ -1,4 +1,4 @@
-package dispatcher
+package orders
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/fleet/order"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet/order"
 	"petiole/storage"
 )
 

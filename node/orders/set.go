@@ -1,4 +1,4 @@
-// Package dispatcher offers an edge's orders to their addressees, and stores the receipts.
+// Package orders offers an edge's orders to their addressees, and stores the receipts.
 //
 // Each import of orders has a dispatcher. It offers each addressee one order at a time, the oldest first, on all of
 // its connections. The first answer is durable before the next order goes.
@@ -12,7 +12,7 @@
 //	receipts.go    has the stream of receipts
 //	inbox.go       has what other goroutines tell a dispatcher
 //	status.go      says why orders wait
-package dispatcher
+package orders
 
 import (
 	"context"
@@ -22,10 +22,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 )
 
 // Clients are the MQTT connections of a node.

@@ -1,4 +1,4 @@
-package dispatcher
+package orders
 
 import (
 	"cmp"
@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/order"
-	"petiole/internal/base/health"
 	"petiole/internal/nats/topic"
 )
 

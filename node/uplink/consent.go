@@ -8,20 +8,20 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/sync/logs"
 )
 
 // SaveConsent records in the store of a joined edge whether its hub may read the log, and which keys
 // may sign upgrades. A nil field of given keeps the saved value. Its errors carry exit codes.
-func SaveConsent(m app.Machine, cfg *config.Config, given config.Choices) error {
+func SaveConsent(m node.Machine, cfg *config.Config, given config.Choices) error {
 	store := storeOf(cfg, m.WithDefaults().Disk)
 	choices, _, err := store.readChoices()
 	if err != nil {
-		return app.Exit(app.ExitConfig, err)
+		return node.Exit(node.ExitConfig, err)
 	}
 	choices.Plan = cmp.Or(choices.Plan, plan.Ask) // as without the file
 	choices.SetConsent(given)
@@ -30,7 +30,7 @@ func SaveConsent(m app.Machine, cfg *config.Config, given config.Choices) error 
 		err = logs.Discard(store.disk, store.dir)
 	}
 	if err != nil {
-		return app.Exit(app.ExitCannotStore, fmt.Errorf("%w; run the command as the user that runs the edge, or as root", err))
+		return node.Exit(node.ExitCannotStore, fmt.Errorf("%w; run the command as the user that runs the edge, or as root", err))
 	}
 	return nil
 }

@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"fmt"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/node/deliver"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/why"
-	"petiole/internal/base/subject"
 	"petiole/sync/live"
 )
 
@@ -25,7 +25,7 @@ func (u *Uplink) startDeliverers() {
 		apply = u.site.Deliver
 	}
 	u.followSettings(func(s *plan.Settings) {
-		var specs []deliverer.Spec
+		var specs []deliver.Spec
 		for _, im := range s.Imports {
 			if im.Deliver {
 				specs = append(specs, u.deliverSpec(s, im))
@@ -37,10 +37,10 @@ func (u *Uplink) startDeliverers() {
 }
 
 // deliverSpec gives an import's messages the checks of a `down` entry.
-func (u *Uplink) deliverSpec(s *plan.Settings, im plan.Import) deliverer.Spec {
+func (u *Uplink) deliverSpec(s *plan.Settings, im plan.Import) deliver.Spec {
 	acc := u.node.Engine.BrokerAccount(cmp.Or(s.Account, accounts.Global))
 	mayAim := func(subj []byte) bool { return live.HubMayAim(s, u.copies.current.Load(), acc, subj) }
-	return deliverer.Spec{
+	return deliver.Spec{
 		Stream: broker.StreamID{Account: acc.Name(), Name: im.Stream}, Subjects: []string{im.Bound()}, Prefix: im.Prefix, Edge: u.nameAtHub(""),
 		Check: func(cfg *api.StreamConfig) error {
 			if reason := s.DeniesDelivery(im); reason != "" {

@@ -21,7 +21,7 @@ type scheduledCopy struct {
 // scheduledCopies has the time of each copy's last firing.
 type scheduledCopies map[scheduledCopy]time.Time
 
-// noteScheduledCopy is [app.Hooks.BeforeCopy]. It returns when the copy of a denied message is denied too.
+// noteScheduledCopy is [node.Hooks.BeforeCopy]. It returns when the copy of a denied message is denied too.
 func (u *Uplink) noteScheduledCopy(account, stream, source, target string) {
 	d, c := &u.copies, u.node.Config()
 	if !c.Joined() || len(c.Link.Deny) == 0 {

@@ -7,11 +7,11 @@ import (
 	"slices"
 	"sync"
 
+	"petiole/internal/base/health"
+	"petiole/internal/config"
+	"petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node"
-	"petiole/internal/config"
-	"petiole/internal/base/health"
-	"petiole/internal/jetstream"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
 )
@@ -181,7 +181,7 @@ func (u *Uplink) watchParts(exports, parts []transfer.Export) (stop func()) {
 			case <-changed:
 			}
 		}
-		if err := u.node.RestartLink(); err != nil && !errors.Is(err, app.ErrStopping) {
+		if err := u.node.RestartLink(); err != nil && !errors.Is(err, node.ErrStopping) {
 			u.node.Log.Error("an export's subjects have moved to another stream, and the link cannot follow; restart this edge", "err", err)
 		}
 	}()

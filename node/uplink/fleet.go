@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/node"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
+	"petiole/node"
 	"petiole/sync/link"
 )
 
@@ -27,7 +27,7 @@ func (l brokenLink) report() fleet.Report {
 // edgeReport builds the report in which an edge describes itself.
 func (u *Uplink) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
 	e.MQTTLoss, e.Upgrade = u.node.MQTTLoss(), u.upgrades.status().WithoutDetail()
-	e.Name, e.Version, e.Plan = u.nameAtHub(st.EdgeID), app.Version, u.planStatus()
+	e.Name, e.Version, e.Plan = u.nameAtHub(st.EdgeID), node.Version, u.planStatus()
 	e.Site = u.site != nil
 	return fleet.Report{
 		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},

@@ -21,7 +21,7 @@ func handleAccountUpdates(c *resolver.Cache) func(context.Context, string, []byt
 	var one sync.Mutex // the hub would refuse a burst of requests
 	return func(ctx context.Context, about string, accounts []byte) ([]byte, error) {
 		if about != resolver.Topic {
-			return nil, app.UnknownTopic(about)
+			return nil, node.UnknownTopic(about)
 		}
 		if list := strings.Fields(string(accounts)); len(list) > 0 {
 			one.Lock()

@@ -12,16 +12,16 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/nats/access/resolver"
-	"petiole/node"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 	"petiole/sync/priority"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/sync/transport"
 )
 
 // nowhere is a hub's targets for tests in which no edge exports anything.
@@ -33,7 +33,7 @@ func (nowhere) Open(context.Context, *auth.Identity, *frame.Offer) (transfer.Tar
 
 // An account pushed to the hub reaches the edge, and remains usable there without the hub.
 func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
-	n := startNode(t, app.Program{}, head+"jetstream { store_dir: \""+filepath.Join(t.TempDir(), "js")+"\" }\n")
+	n := startNode(t, node.Program{}, head+"jetstream { store_dir: \""+filepath.Join(t.TempDir(), "js")+"\" }\n")
 	dir, err := resolver.OpenDir(t.TempDir(), resolver.DirOptions{Deletion: resolver.KeepDeleted})
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		Config:  link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "till", Password: "p"}}},
 		Targets: nowhere{}, Respond: func(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
 			if about != resolver.Topic {
-				return nil, app.UnknownTopic(about)
+				return nil, node.UnknownTopic(about)
 			}
 			return resolver.Answer(ctx, dir, question, n.Log), nil
 		},
@@ -115,7 +115,7 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	})
 	has()
 	usedUp := current.Load().Window() // a change passes a budget that has no room for other requests
-	usedUp.SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyLive)})
+	usedUp.SetLimits(priority.Limits{Stopped: priority.SetOf(transport.UrgencyLive)})
 	usedUp.Charge(priority.Requests, 1<<20)
 	account.Limits.Conn = 5
 	push()

@@ -1,18 +1,18 @@
 package uplink
 
 import (
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/sync/imports"
 	"petiole/sync/transfer"
 )
 
 // importsEdge is the edge's service for imports, which are local copies of the hub's streams.
 type importsEdge struct {
-	*feed.Edge
+	*imports.Edge
 	uplink   *Uplink
 	unfollow func() // stops passing changes of the link settings to the service
 }
@@ -20,14 +20,14 @@ type importsEdge struct {
 // newImports returns the service that maintains the edge's imports (its copies of the hub's
 // streams). The service normally deletes imports that are no longer configured. It keeps them if
 // the edge starts with neither a configuration file nor a plan from the hub.
-func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, states feed.StateStore, exports []transfer.Export) importsEdge {
-	var sent []feed.Export
+func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, states imports.StateStore, exports []transfer.Export) importsEdge {
+	var sent []imports.Export
 	for _, x := range exports {
 		if !plan.Summarises(x.Reduce) {
-			sent = append(sent, feed.Export{Account: x.Account, Stream: x.Stream, To: x.To, Prefix: x.Prefix})
+			sent = append(sent, imports.Export{Account: x.Account, Stream: x.Stream, To: x.To, Prefix: x.Prefix})
 		}
 	}
-	return importsEdge{uplink: u, Edge: feed.NewEdge(feed.EdgeOptions{
+	return importsEdge{uplink: u, Edge: imports.NewEdge(imports.EdgeOptions{
 		Engine: u.node.Engine, KeepUnlisted: c.Path == "" && c.Plan == nil, Write: write, States: states, Unsaved: u.removals,
 		Exports: sent, Deliverers: u.node.Deliverers, Dispatchers: u.node.Dispatchers, AwaitExported: u.awaitExported,
 		ServerID: u.node.Broker.ID(), Mirrors: u.mirrors(), Log: u.node.Log,
@@ -35,7 +35,7 @@ func (u *Uplink) newImports(c *config.Config, write jetstream.ImportWriter, stat
 }
 
 // mirrors returns nil unless the node holds a cluster's link.
-func (u *Uplink) mirrors() feed.Mirrors {
+func (u *Uplink) mirrors() imports.Mirrors {
 	if home := u.home(); home != nil {
 		return home.Mirrors()
 	}
@@ -67,7 +67,7 @@ func (i importsEdge) problems() (list health.List) {
 // hub is configured, and does nothing if the edge runs without a configuration file.
 func (u *Uplink) deleteImports(c *config.Config) {
 	if u.shapesStreams() && c.Path != "" || u.home() != nil {
-		feed.DeleteImports(feed.EdgeOptions{Engine: u.node.Engine, Mirrors: u.mirrors(), Log: u.node.Log})
+		imports.DeleteImports(imports.EdgeOptions{Engine: u.node.Engine, Mirrors: u.mirrors(), Log: u.node.Log})
 	}
 }
 
@@ -83,7 +83,7 @@ func (u *Uplink) holdImportWrites() (release func()) {
 				held = append(held, x)
 			}
 		}
-		if account, subjects := feed.NewImportSubjects(u.node.Config().LinkSettings(), u.node.Engine); len(subjects) > 0 {
+		if account, subjects := imports.NewImportSubjects(u.node.Config().LinkSettings(), u.node.Engine); len(subjects) > 0 {
 			x := u.node.Engine.BrokerAccount(account).ExpectStream(broker.HubStream)
 			x.Set(subjects)
 			held = append(held, x)

@@ -8,10 +8,10 @@ import (
 	"net"
 	"testing"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/node"
 )
 
 // Clients can publish between the end of the link and the end of their connections. Nothing takes a
@@ -30,10 +30,10 @@ func TestStopHoldsWritesToImports(t *testing.T) {
 		device.Ping() // the edge has read the message
 		published = true
 	}
-	program := app.Program{Program: config.Edge, Hooks: func(n *app.Node) app.Hooks {
+	program := node.Program{Program: config.Edge, Hooks: func(n *node.Node) node.Hooks {
 		u := New(n)
 		hooks := u.Hooks()
-		hooks.StartLink = func() (*app.Link, error) {
+		hooks.StartLink = func() (*node.Link, error) {
 			link, err := u.startLink()
 			if err == nil {
 				closeLink := link.Close

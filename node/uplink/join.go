@@ -11,17 +11,17 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/network"
+	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/node/ops/storagetool"
-	"petiole/internal/base/network"
 	"petiole/sync/auth"
-	"petiole/sync/transport/tcp"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/transport/tcp"
 )
 
 // JoinVariable is the environment variable that may hold an invitation token.
@@ -29,11 +29,11 @@ const JoinVariable = "PETIOLE_JOIN"
 
 func ReadToken(text string) (*invite.Token, error) {
 	if lines := strings.Count(strings.TrimSpace(text), " join "); lines > 1 {
-		return nil, app.Exit(app.ExitData, fmt.Errorf("there are %d tokens: give each edge its own", lines))
+		return nil, node.Exit(node.ExitData, fmt.Errorf("there are %d tokens: give each edge its own", lines))
 	}
 	t, err := invite.Parse(text)
 	if err != nil {
-		return nil, app.Exit(app.ExitData, fmt.Errorf("%w: copy the whole line that `hub invite` printed", err))
+		return nil, node.Exit(node.ExitData, fmt.Errorf("%w: copy the whole line that `hub invite` printed", err))
 	}
 	return t, nil
 }
@@ -42,14 +42,14 @@ func ReadToken(text string) (*invite.Token, error) {
 // configuration. JoinHub saves the hub's response in the edge's store. The parameter given holds
 // the choices of the edge's owner, which are added to those already saved there. JoinHub is safe to
 // repeat. Its errors carry exit codes.
-func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
+func JoinHub(ctx context.Context, m node.Machine, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
 	m = m.WithDefaults()
 	dir := cfg.JetStream.StoreDir
 	if err := m.Disk.MkdirAll(dir); err != nil {
-		return nil, app.StoreError(dir, err)
+		return nil, node.StoreError(dir, err)
 	}
 	if err := storagetool.CheckReset(dir); err != nil {
-		return nil, app.Exit(app.ExitCannotStore, err)
+		return nil, node.Exit(node.ExitCannotStore, err)
 	}
 	return storeOf(cfg, m.Disk).join(ctx, m.Network, cfg, t, given, name, log)
 }
@@ -58,19 +58,19 @@ func JoinHub(ctx context.Context, m app.Machine, cfg *config.Config, t *invite.T
 func (s joinedStore) join(ctx context.Context, via network.Network, cfg *config.Config, t *invite.Token, given config.Choices, name string, log *slog.Logger) (*invite.Welcome, error) {
 	device, err := s.key(nil, log)
 	if errors.Is(err, fs.ErrPermission) {
-		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("this user may not use the store: run the command as the user that runs the edge, or as root (%w)", err))
+		return nil, node.Exit(node.ExitCannotStore, fmt.Errorf("this user may not use the store: run the command as the user that runs the edge, or as root (%w)", err))
 	}
 	if err != nil {
-		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("device key: %w", err))
+		return nil, node.Exit(node.ExitCannotStore, fmt.Errorf("device key: %w", err))
 	}
 	choices, chosen, err := s.readChoices()
 	if err != nil {
-		return nil, app.Exit(app.ExitConfig, err)
+		return nil, node.Exit(node.ExitConfig, err)
 	}
 	_, own := cfg.Own()
 	answer, err := link.Join(ctx, link.JoinOptions{
 		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
-		Name: name, Site: s.site, Software: app.Version, Network: via,
+		Name: name, Site: s.site, Software: node.Version, Network: via,
 		TCP: &tcp.Carrier{Network: via}, Only: own.Carrier, Proxy: proxyOf(cmp.Or(given.Proxy, own.Proxy, choices.Proxy), log),
 	})
 	if err != nil {
@@ -100,7 +100,7 @@ func (s joinedStore) join(ctx context.Context, via network.Network, cfg *config.
 		err = s.saveJoin(w, t, choices.AddTo(*own))
 	}
 	if err != nil {
-		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("the hub has admitted this edge, but the result cannot be saved: %w; free disk space, or let this user write there, and join again with the same token", err))
+		return nil, node.Exit(node.ExitCannotStore, fmt.Errorf("the hub has admitted this edge, but the result cannot be saved: %w; free disk space, or let this user write there, and join again with the same token", err))
 	}
 	return w, nil
 }
@@ -151,11 +151,11 @@ func joinError(err error) error {
 	)
 	switch {
 	case errors.As(err, &cert):
-		return app.Exit(app.ExitUnavailable, fmt.Errorf("another hub answers at %s: its certificate %s is not the one in the invitation; check the address, or get a new invitation if the hub was reinstalled", cert.URL, cert.Actual))
+		return node.Exit(node.ExitUnavailable, fmt.Errorf("another hub answers at %s: its certificate %s is not the one in the invitation; check the address, or get a new invitation if the hub was reinstalled", cert.URL, cert.Actual))
 	case errors.As(err, &refused) && refused.Code == frame.CodeAuth:
-		return app.Exit(app.ExitRefused, errors.New(escape.Line(refused.Text)))
+		return node.Exit(node.ExitRefused, errors.New(escape.Line(refused.Text)))
 	case refused != nil:
-		return app.Exit(app.ExitUnavailable, fmt.Errorf("the hub cannot admit this edge now, and the invitation is still valid: %s", escape.Line(refused.Text)))
+		return node.Exit(node.ExitUnavailable, fmt.Errorf("the hub cannot admit this edge now, and the invitation is still valid: %s", escape.Line(refused.Text)))
 	}
-	return app.Exit(app.ExitUnavailable, fmt.Errorf("the hub was not reached, and the invitation is still valid: %w", err))
+	return node.Exit(node.ExitUnavailable, fmt.Errorf("the hub was not reached, and the invitation is still valid: %w", err))
 }

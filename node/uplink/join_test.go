@@ -18,13 +18,13 @@ func TestNotJoined(t *testing.T) {
 		code int
 		says string
 	}{
-		{&frame.Error{Code: frame.CodeAuth, Text: "it was used"}, app.ExitRefused, "it was used"},
-		{&frame.Error{Code: frame.CodeInternal, Text: "no space"}, app.ExitUnavailable, "the hub cannot admit this edge now, and the invitation is still valid: no space"},
-		{fmt.Errorf("x: %w", &auth.CertError{URL: "quic://h", Actual: "sha256:ab"}), app.ExitUnavailable, "another hub answers at quic://h"},
-		{errors.New("no answer"), app.ExitUnavailable, "the hub was not reached, and the invitation is still valid: no answer"},
+		{&frame.Error{Code: frame.CodeAuth, Text: "it was used"}, node.ExitRefused, "it was used"},
+		{&frame.Error{Code: frame.CodeInternal, Text: "no space"}, node.ExitUnavailable, "the hub cannot admit this edge now, and the invitation is still valid: no space"},
+		{fmt.Errorf("x: %w", &auth.CertError{URL: "quic://h", Actual: "sha256:ab"}), node.ExitUnavailable, "another hub answers at quic://h"},
+		{errors.New("no answer"), node.ExitUnavailable, "the hub was not reached, and the invitation is still valid: no answer"},
 	} {
-		if err := joinError(tt.err); app.ExitCode(err) != tt.code || !strings.HasPrefix(err.Error(), tt.says) {
-			t.Errorf("%v: %d, %v", tt.err, app.ExitCode(err), err)
+		if err := joinError(tt.err); node.ExitCode(err) != tt.code || !strings.HasPrefix(err.Error(), tt.says) {
+			t.Errorf("%v: %d, %v", tt.err, node.ExitCode(err), err)
 		}
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"os"
 	"time"
 
-	"petiole/node"
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/retry"
+	"petiole/node"
 )
 
 // AddJoinedHub adds to cfg the hub that the edge has joined, and the plan (the settings) that this
@@ -160,7 +160,7 @@ func (u *Uplink) JoinIfNew(ctx context.Context, text, source string) {
 		case errors.Is(failure, ErrOwnToken): // the hub shares its environment with one of its edges
 			u.node.Log.Info("ignoring an invitation that this hub has made", "token", source)
 			return
-		case app.ExitCode(failure) == app.ExitUnavailable:
+		case node.ExitCode(failure) == node.ExitUnavailable:
 			u.reportJoinFailure(source, failure)
 			u.node.Log.Warn("cannot join the hub yet; retrying", "error", failure)
 			retry.Sleep(ctx, joinPause)

@@ -11,21 +11,21 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/node"
+	"petiole/internal/base/health"
+	"petiole/internal/base/httpproxy"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/httpproxy"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/budget"
-	"petiole/sync/transport/quic"
-	"petiole/sync/transport/tcp"
 	"petiole/sync/export"
 	"petiole/sync/link"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/sync/transport/quic"
+	"petiole/sync/transport/tcp"
 )
 
 // hubLink is the link to the hub under one configuration.
@@ -58,9 +58,9 @@ func checkUnlinked(c *config.Config) error {
 	return fmt.Errorf("the edge has %s but no hub: run `edge join`, or add a `hub` block", entries)
 }
 
-// startLink is [app.Hooks.StartLink]. It connects to the hub in the background, so the node is
+// startLink is [node.Hooks.StartLink]. It connects to the hub in the background, so the node is
 // ready without a hub.
-func (u *Uplink) startLink() (*app.Link, error) {
+func (u *Uplink) startLink() (*node.Link, error) {
 	u.applyLogPolicy() // a reload may have changed both the hub and the consent
 	u.reviewCopies()
 	c := u.node.Config()
@@ -111,7 +111,7 @@ func (u *Uplink) startLink() (*app.Link, error) {
 }
 
 // connect starts the link to the hub that c names.
-func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []export.SubjectExport) (*app.Link, error) {
+func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []export.SubjectExport) (*node.Link, error) {
 	var (
 		home     Home
 		states   export.StateStore
@@ -131,10 +131,10 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
 	}
 	if errors.Is(err, storage.ErrFailed) || errors.Is(err, syscall.EIO) {
-		return nil, app.Exit(app.ExitStorage, fmt.Errorf("device key: %w", err))
+		return nil, node.Exit(node.ExitStorage, fmt.Errorf("device key: %w", err))
 	}
 	if err != nil {
-		return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("device key: %w", err))
+		return nil, node.Exit(node.ExitCannotStore, fmt.Errorf("device key: %w", err))
 	}
 	id, err := device.PublicKey()
 	if err != nil {
@@ -179,7 +179,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		Device:   device,
 		Sources:  sources,
 		States:   states,
-		Software: app.Version,
+		Software: node.Version,
 		Respond:  handleAccountUpdates(cache),
 		Refused:  handleRefusal(cache),
 		Retired:  u.node.Dispatchers.Retired,
@@ -218,7 +218,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 		if errors.Is(err, export.ErrNewOwner) {
 			return brokenLink{u, err, time.Now(), c.Exports}.hooks(), nil
 		}
-		return nil, app.Exit(app.ExitConfig, fmt.Errorf("hub: %w", err))
+		return nil, node.Exit(node.ExitConfig, fmt.Errorf("hub: %w", err))
 	}
 	unmeter := u.followSettings(meter.Set)
 	live.stop = u.followSettings(live.Set)
@@ -230,7 +230,7 @@ func (u *Uplink) connect(c *config.Config, exports []transfer.Export, choices []
 	}
 	u.link.Store(l)
 	edge.Start()
-	hooks := &app.Link{
+	hooks := &node.Link{
 		Describe: l.describe, Fleet: l.report, AwaitInterest: live.AwaitInterest, Flush: live.Flush, BeforeBackup: l.beforeBackup, Suspend: l.suspend, BeforeFinish: live.VerifyRetained, Finish: l.finish, Close: l.close, Recount: l.Recount,
 		Problems: func() health.List {
 			return slices.Concat(strandedExports(u.node.Config()), u.stoppedConsumers(), u.limitedEntries(), imports.problems(), l.rivals(), l.heldRetained(), u.waitingSessions(), l.ClockConditions())
@@ -303,8 +303,8 @@ func (l *hubLink) finish(ctx context.Context) {
 }
 
 func (l *hubLink) close(ctx context.Context) error {
-	defer l.Disconnect() // also if the disk stalls; see [app.Link.Close]
-	err := app.CloseWithin(ctx, "link to the hub", func() error {
+	defer l.Disconnect() // also if the disk stalls; see [node.Link.Close]
+	err := node.CloseWithin(ctx, "link to the hub", func() error {
 		l.unwatch()
 		l.unfollow()
 		l.unreport()
@@ -334,8 +334,8 @@ type brokenLink struct {
 	exports []config.Export
 }
 
-func (l brokenLink) hooks() *app.Link {
-	return &app.Link{
+func (l brokenLink) hooks() *node.Link {
+	return &node.Link{
 		Describe: func(st *admin.Status) { st.Hub = l.status() },
 		Fleet:    l.report,
 		Close:    func(context.Context) error { return nil },

@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/node"
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/base/retry"
+	"petiole/node"
 	"petiole/sync/plans"
 	"petiole/sync/session"
 )
@@ -19,7 +19,7 @@ const usageEvery = 2 * time.Second
 
 // knownClients shares the node's known clients with the hub, while one link runs.
 type knownClients struct {
-	node    *app.Node
+	node    *node.Node
 	service *plans.Edge
 	home    Home // nil outside a cluster
 	consent bool // without it, nothing is shared

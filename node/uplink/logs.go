@@ -8,9 +8,9 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/node"
 	"petiole/storage/vfs"
 	"petiole/sync/logs"
 	"petiole/sync/session"
@@ -68,8 +68,8 @@ func reasonForHub(c *config.Config, phrase, detail string) string {
 }
 
 // newRecorder returns what records the log of n for the hub. It opens nothing.
-func newRecorder(n *app.Node) *logs.Recorder {
-	o := logs.Options{Disk: n.Machine().Disk, Version: app.Version, CatchCrashes: n.OwnsProcess(), IsCrash: app.IsCrash}
+func newRecorder(n *node.Node) *logs.Recorder {
+	o := logs.Options{Disk: n.Machine().Disk, Version: node.Version, CatchCrashes: n.OwnsProcess(), IsCrash: node.IsCrash}
 	if js := n.Config().JetStream; js.Enabled {
 		o.Store = js.StoreDir
 	}
@@ -81,7 +81,7 @@ func (u *Uplink) logService(budget func() *fleet.Budget) func(*session.Session) 
 	return func(s *session.Session) { u.logs.Attach(s, budget) }
 }
 
-// recordLog is [app.Hooks.Log].
+// recordLog is [node.Hooks.Log].
 func (u *Uplink) recordLog() slog.Handler {
 	u.applyLogPolicy()
 	return u.logs.Handler()

@@ -5,20 +5,20 @@ import (
 	"context"
 	"slices"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/node/orders"
 	"petiole/sync/transfer"
 )
 
 // dispatcherSpecs returns a spec for each import whose orders this node offers. They get the checks of a delivery.
-func (u *Uplink) dispatcherSpecs(s *plan.Settings) (specs []dispatcher.Spec) {
+func (u *Uplink) dispatcherSpecs(s *plan.Settings) (specs []orders.Spec) {
 	for _, im := range s.Imports {
 		if im.HasOrders() && !im.PassesOrders() {
 			d := u.deliverSpec(s, im)
-			specs = append(specs, dispatcher.Spec{
+			specs = append(specs, orders.Spec{
 				Account: d.Stream.Account,
 				Import:  im,
 				Edge:    d.Edge,
@@ -36,7 +36,7 @@ func (u *Uplink) prepareReceipts(c *config.Config) {
 		return
 	}
 	for _, im := range c.Plan.OrderImports() {
-		if _, err := dispatcher.EnsureReceipts(u.node.Engine, cmp.Or(c.Link.Account, accounts.Global), im); err != nil {
+		if _, err := orders.EnsureReceipts(u.node.Engine, cmp.Or(c.Link.Account, accounts.Global), im); err != nil {
 			u.node.Log.Error("orders get no receipts", "stream", im.Stream, "err", err)
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"reflect"
 	"strings"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/storage/metadb"
 )
 
@@ -75,7 +75,7 @@ func (u *Uplink) noteOwnFile() {
 		u.files.includes = c.Includes().Filled
 	}
 	if !namesHub(c) && shapesLink(c) {
-		u.files.main = app.FullPath(c.Path)
+		u.files.main = node.FullPath(c.Path)
 	}
 	list := strings.Join(u.files.includes, pathSeparator)
 	if errors.Join(err, err2) == nil && u.files.main == string(main) && list == string(includes) {

@@ -11,11 +11,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/storage/vfs"
 	"petiole/sync/plans"
 	"petiole/sync/session"
@@ -32,7 +32,7 @@ type planKeeper struct {
 	// changedOnTrial is true once a new plan has applied during a trial.
 	changedOnTrial atomic.Bool
 
-	// These fields are guarded by [app.Node.Reconfigure].
+	// These fields are guarded by [node.Node.Reconfigure].
 	retry *time.Timer
 	shown string // the hash of the waiting plan in the last [PlanReport]
 }
@@ -118,11 +118,11 @@ func (u *Uplink) currentOffer(c *config.Config) []byte {
 
 // settlePlan applies the hub's latest plan if the edge's settings permit that, and reports the
 // outcome. accepted is the hash of a plan that the edge's owner has just accepted, if any. It
-// runs within [app.Node.Reconfigure].
+// runs within [node.Node.Reconfigure].
 func (u *Uplink) settlePlan(accepted string) plan.Status {
 	k, c := &u.plans, u.node.Config()
 	if !c.Joined() {
-		return plan.Status{State: plan.Refused, Reason: app.ErrStopping.Error()}
+		return plan.Status{State: plan.Refused, Reason: node.ErrStopping.Error()}
 	}
 	if u.standsBy() {
 		return appliedStatus(c)
@@ -275,7 +275,7 @@ func (u *Uplink) checkPlan(p *plan.Plan) error {
 }
 
 // rereadStore rereads and applies the files in the store that describe the joined hub. It runs within
-// [app.Node.Reconfigure].
+// [node.Node.Reconfigure].
 func (u *Uplink) rereadStore() error {
 	cur := u.node.Config()
 	h, err := u.store().read()
@@ -355,17 +355,17 @@ type PlanReport struct {
 func ReportPlan(c *config.Config) (*PlanReport, error) {
 	switch {
 	case c.HubUnknown != "":
-		return nil, app.Exit(app.ExitConfig, errors.New(c.HubUnknown))
+		return nil, node.Exit(node.ExitConfig, errors.New(c.HubUnknown))
 	case c.Uplink != nil && !c.Joined():
-		return nil, app.Exit(app.ExitConfig, errors.New("this edge takes no plan, because its configuration names the hub: set `exports`, `imports` and `live` there"))
+		return nil, node.Exit(node.ExitConfig, errors.New("this edge takes no plan, because its configuration names the hub: set `exports`, `imports` and `live` there"))
 	case !c.Joined():
-		return nil, app.Exit(app.ExitConfig, errors.New("this edge has no plan, because it has joined no hub: `hub invite` prints the command for that"))
+		return nil, node.Exit(node.ExitConfig, errors.New("this edge has no plan, because it has joined no hub: `hub invite` prints the command for that"))
 	}
 	warning := cmp.Or(c.PlanWarning(), c.OwnPasswordWarning())
 	return &PlanReport{Plan: c.Plan, Refused: c.PlanRefusals(), Warning: warning, Consent: c.Link.Plan, Latest: appliedStatus(c)}, nil
 }
 
-// planCommand runs [PlanCommand] or [AcceptPlanCommand], within [app.Node.Reconfigure].
+// planCommand runs [PlanCommand] or [AcceptPlanCommand], within [node.Node.Reconfigure].
 func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 	if u.site != nil && !u.hasJoined() {
 		return nil, errNoHeadOffice
@@ -377,7 +377,7 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 	if name == AcceptPlanCommand {
 		var id string
 		if err := json.Unmarshal(request, &id); err != nil || st.State != plan.Pending || st.ID == "" || !strings.EqualFold(id, st.ID) {
-			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, app.CommandName(u.program()))
+			return nil, fmt.Errorf("the plan %.20q does not wait here; the hub may have changed it: look at `%s plan` again", id, node.CommandName(u.program()))
 		}
 		st = u.settlePlan(st.ID)
 		if st.State != plan.Applied {
@@ -385,7 +385,7 @@ func (u *Uplink) planCommand(name string, request []byte) (*PlanReport, error) {
 		}
 		var err error
 		if created, err = u.acceptLaterPlans(); err != nil {
-			return nil, app.Exit(app.ExitCannotStore, fmt.Errorf("the plan is applied, but the next one will wait too: %w", err))
+			return nil, node.Exit(node.ExitCannotStore, fmt.Errorf("the plan is applied, but the next one will wait too: %w", err))
 		}
 	}
 	c := u.node.Config()
@@ -417,5 +417,5 @@ func (u *Uplink) acceptLaterPlans() (string, error) {
 	if err := store.writeChoices(config.Choices{Plan: plan.Accept}); err != nil {
 		return "", err
 	}
-	return app.FullPath(store.path(config.LinkFile)), u.rereadStore()
+	return node.FullPath(store.path(config.LinkFile)), u.rereadStore()
 }

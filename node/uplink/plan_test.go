@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/simdisk"
+	"petiole/node"
 )
 
 // plannedEdge is an edge that has joined a hub but is not connected to one. The test takes the
@@ -56,13 +56,13 @@ func newPlannedEdge(t *testing.T, own string, upgraded bool) *plannedEdge {
 		e.check(e.store.writeChoices(config.Choices{Plan: plan.Accept}))
 		e.check(e.store.saveJoin(&invite.Welcome{Name: "shop", Plan: planAt(2020, "")}, planToken, plan.Local{}))
 	}
-	hooks := func(n *app.Node) app.Hooks {
+	hooks := func(n *node.Node) node.Hooks {
 		e.Uplink = New(n)
-		return app.Hooks{Stop: e.plans.stopRetry, StartLink: func() (*app.Link, error) { e.links++; return nil, e.linkErr }}
+		return node.Hooks{Stop: e.plans.stopRetry, StartLink: func() (*node.Link, error) { e.links++; return nil, e.linkErr }}
 	}
 	cfg := config.Default()
 	cfg.NoListen = true
-	n, err := app.Start(app.Program{Machine: app.Machine{Disk: disk}, Hooks: hooks}, cfg, slog.New(slog.DiscardHandler))
+	n, err := node.Start(node.Program{Machine: node.Machine{Disk: disk}, Hooks: hooks}, cfg, slog.New(slog.DiscardHandler))
 	e.check(err)
 	t.Cleanup(func() { e.check(n.Stop()) })
 	e.links = 0

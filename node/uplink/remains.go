@@ -4,17 +4,17 @@ import (
 	"cmp"
 	"slices"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/transfer"
 )
 
-// erasesRemoved is [app.Hooks.ErasesRemoved]. The topmost hub overwrites messages only on request.
+// erasesRemoved is [node.Hooks.ErasesRemoved]. The topmost hub overwrites messages only on request.
 func (u *Uplink) erasesRemoved() bool { return u.site == nil || u.node.Config().Uplink != nil }
 
 // remains is [report.Options.Remains].
@@ -28,10 +28,10 @@ func (u *Uplink) remains(exports []transfer.ExportStatus) map[string]*fleet.Rema
 		to, _ := plan.CutRawRow(row) // a rule's results come from its readings
 		all[to] = all[to].And(r)
 	}
-	sources := make([]book.Source, len(exports))
+	sources := make([]completeness.Source, len(exports))
 	for i := range exports {
 		x := &exports[i]
-		sources[i] = book.Source{Account: cmp.Or(x.Account, accounts.Global), Stream: x.Stream}
+		sources[i] = completeness.Source{Account: cmp.Or(x.Account, accounts.Global), Stream: x.Stream}
 		add(x.To, exportRemains(engine, x))
 	}
 	for _, s := range engine.Streams() { // an export by subject may have left kept copies in its former stream

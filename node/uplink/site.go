@@ -9,20 +9,20 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/node"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/node"
 	"petiole/node/deliver"
 	"petiole/node/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/export"
-	"petiole/sync/imports"
 	"petiole/sync/frame"
+	"petiole/sync/imports"
 	"petiole/sync/live/traffic"
 	"petiole/sync/report"
 )
@@ -37,13 +37,13 @@ type Site struct {
 	// CheckToken returns why the hub may not use an invitation.
 	CheckToken func(*invite.Token) error
 	// Deliver takes the deliverers of the imports, because the hub has its own too.
-	Deliver func([]deliverer.Spec)
+	Deliver func([]deliver.Spec)
 	// Exporting takes the exports of streams that a join or a plan has added. A restart does not repeat the call.
 	Exporting func(added []config.Export)
 	// Below describes the hub's own edges.
 	Below *report.Below
 	// Remains joins the answers of the edges that fill each of these streams. An entry is nil if none does. It may block.
-	Remains func(exported []book.Source) []*fleet.Remains
+	Remains func(exported []completeness.Source) []*fleet.Remains
 	// Cluster is nil at a single hub, which keeps everything where an edge does.
 	Cluster Cluster
 }
@@ -59,10 +59,10 @@ type Cluster interface {
 	Limits(c *config.Config, exports []config.Export) *plan.Cluster
 	// AwaitTurn waits until this node leads the cluster or has a head office, or until ctx ends.
 	AwaitTurn(ctx context.Context)
-	// Home returns nil unless this node holds the link. That changes only within [app.Node.Reconfigure].
+	// Home returns nil unless this node holds the link. That changes only within [node.Node.Reconfigure].
 	Home() Home
 	// Standby returns a link that only describes the holder's.
-	Standby() *app.Link
+	Standby() *node.Link
 }
 
 // Home gives the holder of a cluster's link what an edge has in its store.
@@ -73,16 +73,16 @@ type Home interface {
 	Open() (export.StateStore, export.Sources)
 	// Editor changes the streams of exports by subject, and Mirrors those of imports.
 	Editor() export.Editor
-	Mirrors() feed.Mirrors
+	Mirrors() imports.Mirrors
 	// LiveRecords returns the place for what the next holder must know about live messages.
 	LiveRecords() traffic.Meta
 	// SessionLeader is a [petiole/sync/live/flight.SessionLeader].
 	SessionLeader(account string) (node string, exists bool)
-	// MQTTLoss is the sum of [app.Node.MQTTLoss] on all nodes.
+	// MQTTLoss is the sum of [node.Node.MQTTLoss] on all nodes.
 	MQTTLoss() *fleet.MQTTLoss
-	// OtherLogins returns the [app.Node.Logins] of the other nodes.
+	// OtherLogins returns the [node.Node.Logins] of the other nodes.
 	OtherLogins() []logins.Login
-	// ForgetLogins is [app.Node.ForgetLogins] on the other nodes. It does not wait for them.
+	// ForgetLogins is [node.Node.ForgetLogins] on the other nodes. It does not wait for them.
 	ForgetLogins(addr string)
 	// Confirm returns an error unless a majority still regards this node as the holder.
 	Confirm(context.Context) error
@@ -91,21 +91,21 @@ type Home interface {
 }
 
 // NewSite returns the uplink of the hub n. It does nothing until the hub joins another.
-func NewSite(n *app.Node, s Site) *Uplink {
+func NewSite(n *node.Node, s Site) *Uplink {
 	u := New(n)
 	u.site = &s
 	return u
 }
 
 // SiteHooks is [Uplink.Hooks] for a hub, which adds its own.
-func (u *Uplink) SiteHooks() app.Hooks {
+func (u *Uplink) SiteHooks() node.Hooks {
 	h := u.Hooks()
 	h.Complete = u.complete
 	h.Commands = map[string]admin.Command{JoinCommand: u.joinCommand, LeaveCommand: u.leaveCommand, PlanCommand: u.command, AcceptPlanCommand: u.command, SiteWhyCommand: u.command}
 	return h
 }
 
-// complete is [app.Hooks.Complete].
+// complete is [node.Hooks.Complete].
 func (u *Uplink) complete(c *config.Config) {
 	c.ClearJoined()
 	if u.hasSiteKey() {
@@ -123,7 +123,7 @@ func (u *Uplink) hasSiteKey() bool {
 }
 
 // FollowLocked applies a site's files. It restarts the link if restart is set, or if the change needs that.
-// Call it within [app.Node.Reconfigure].
+// Call it within [node.Node.Reconfigure].
 func (u *Uplink) FollowLocked(restart bool) error {
 	cur := u.node.Config()
 	next := *cur

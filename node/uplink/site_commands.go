@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/node"
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/retry"
 	"petiole/sync/link"
 )
 
@@ -46,7 +46,7 @@ type LeaveRequest struct {
 	Force bool `json:"force"` // even while messages wait
 }
 
-var errNoHeadOffice = app.Exit(app.ExitConfig, errors.New("this hub has joined no other: `hub invite` at head office prints a token for `hub join`"))
+var errNoHeadOffice = node.Exit(node.ExitConfig, errors.New("this hub has joined no other: `hub invite` at head office prints a token for `hub join`"))
 
 func (u *Uplink) hasJoined() bool {
 	c := u.node.Config()
@@ -59,9 +59,9 @@ func (u *Uplink) checkJoin(t *invite.Token, given config.Choices) error {
 	case u.site == nil:
 		return nil
 	case u.node.Engine == nil:
-		return app.Exit(app.ExitConfig, errors.New("a site keeps its messages in JetStream, which is off: turn jetstream on, and restart the hub"))
+		return node.Exit(node.ExitConfig, errors.New("a site keeps its messages in JetStream, which is off: turn jetstream on, and restart the hub"))
 	case u.cluster() != nil && len(given.Deny) > 0:
-		return app.Exit(app.ExitUsage, errors.New(plan.ClusterDeniesNothing+": join with --ask instead, and approve each plan"))
+		return node.Exit(node.ExitUsage, errors.New(plan.ClusterDeniesNothing+": join with --ask instead, and approve each plan"))
 	}
 	return cmp.Or(u.site.CheckToken(t), u.site.Check())
 }
@@ -69,7 +69,7 @@ func (u *Uplink) checkJoin(t *invite.Token, given config.Choices) error {
 func (u *Uplink) joinCommand(ctx context.Context, _ string, request []byte) (any, error) {
 	var q JoinRequest
 	if err := json.Unmarshal(request, &q); err != nil {
-		return nil, app.Exit(app.ExitUsage, err)
+		return nil, node.Exit(node.ExitUsage, err)
 	}
 	t, err := ReadToken(q.Token)
 	if err != nil {
@@ -125,7 +125,7 @@ func (u *Uplink) linkStatus() *link.EdgeStatus {
 func (u *Uplink) leaveCommand(_ context.Context, _ string, request []byte) (name any, err error) {
 	var q LeaveRequest
 	if err := json.Unmarshal(request, &q); err != nil {
-		return nil, app.Exit(app.ExitUsage, err)
+		return nil, node.Exit(node.ExitUsage, err)
 	}
 	err = u.node.Reconfigure(func() error {
 		if !u.hasJoined() {
@@ -137,7 +137,7 @@ func (u *Uplink) leaveCommand(_ context.Context, _ string, request []byte) (name
 		name = u.nameAtHub("")
 		for _, file := range []string{config.JoinedFile, config.PlanFile, config.LinkFile} {
 			if err := u.store().remove(file); err != nil {
-				return app.Exit(app.ExitCannotStore, err)
+				return node.Exit(node.ExitCannotStore, err)
 			}
 		}
 		return u.FollowLocked(true)

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 
-	"petiole/node"
 	"petiole/internal/fleet/sources"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -13,11 +13,11 @@ import (
 func (u *Uplink) sourcesCommand(name string, request []byte) (any, error) {
 	var q sources.Request
 	if err := json.Unmarshal(request, &q); err != nil {
-		return nil, app.Exit(app.ExitUsage, err)
+		return nil, node.Exit(node.ExitUsage, err)
 	}
 	switch l := u.link.Load(); {
 	case l == nil:
-		return nil, app.Exit(app.ExitUnavailable, errors.New("no export runs, so the edge knows no sources: join a hub, or see `edge status`"))
+		return nil, node.Exit(node.ExitUnavailable, errors.New("no export runs, so the edge knows no sources: join a hub, or see `edge status`"))
 	case name == admin.ForgetSourcesCommand:
 		return l.Watches().Forget(q.Forget)
 	default:

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/formats"
+	"petiole/node"
 	"petiole/node/ops/launcher"
 	"petiole/node/ops/upgrader"
 	"petiole/sync/session"
@@ -25,9 +25,9 @@ import (
 const AcceptUpgradeCommand = "accept-upgrade"
 
 // UpgradableEdge is [Edge] in a process that the hub may upgrade.
-func UpgradableEdge(process upgrader.Process) app.Program {
+func UpgradableEdge(process upgrader.Process) node.Program {
 	p := Edge()
-	p.Hooks = func(n *app.Node) app.Hooks {
+	p.Hooks = func(n *node.Node) node.Hooks {
 		u := New(n)
 		u.upgrades.process = process
 		return u.Hooks()
@@ -52,7 +52,7 @@ type upgrades struct {
 func (u *Uplink) prepareUpgrades() {
 	g, machine := &u.upgrades, u.node.Machine()
 	if g.process == nil {
-		g.process = launcher.Embedded(app.Version)
+		g.process = launcher.Embedded(node.Version)
 	}
 	g.upgrader = upgrader.New(upgrader.Options{
 		Store: launcher.Store{FS: machine.Disk, Root: u.node.Config().JetStream.StoreDir},
@@ -122,7 +122,7 @@ func (g *upgrades) status() *fleet.Upgrade {
 func (g *upgrades) accept(ctx context.Context, request []byte) (string, error) {
 	var version string
 	if err := json.Unmarshal(request, &version); err != nil {
-		return "", app.Exit(app.ExitUsage, err)
+		return "", node.Exit(node.ExitUsage, err)
 	}
 	if g.status() == nil {
 		return "", errors.New("this edge takes no upgrades from a hub; `edge allow --upgrades KEY` changes that")

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/upgrader"
-	"petiole/internal/base/retry"
 	"petiole/sync/imports"
 	"petiole/sync/transfer"
 )
@@ -60,11 +60,11 @@ func (e upgradedEdge) Health() (h upgrader.Health) {
 	for _, s := range st.JetStream.Streams {
 		add("stream "+s.Label(), faulty[s.Object("")], false)
 		for _, c := range s.Copies {
-			add(c.Kind+" "+c.Origin+" of stream "+s.Label(), faulty[s.Object(c.Origin)], feed.HeldBack(c.Cause) || c.External && cutOff)
+			add(c.Kind+" "+c.Origin+" of stream "+s.Label(), faulty[s.Object(c.Origin)], imports.HeldBack(c.Cause) || c.External && cutOff)
 		}
 	}
 	for _, im := range st.Imports {
-		add("import "+im.Stream, im.Error != "", feed.HeldBack(im.Cause) || im.Paused != "") // without a link it has no condition, and does not work either
+		add("import "+im.Stream, im.Error != "", imports.HeldBack(im.Cause) || im.Paused != "") // without a link it has no condition, and does not work either
 	}
 	if st.LeafNodes != nil {
 		for i := range st.LeafNodes.Remotes {

@@ -10,8 +10,8 @@ import (
 	"context"
 	"sync/atomic"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/imports"
 	"petiole/sync/live"
@@ -22,7 +22,7 @@ import (
 // Uplink is the part of a node that links to a hub. It outlasts the links that it starts, because a
 // reload or a plan may restart the link.
 type Uplink struct {
-	node *app.Node
+	node *node.Node
 	site *Site // nil at an edge
 	logs *logs.Recorder
 	link atomic.Pointer[hubLink] // nil unless a link runs
@@ -38,23 +38,23 @@ type Uplink struct {
 	// Only hooks that run under the node's lock for changes use these fields.
 	liveService *live.Edge        // see newLive
 	unrecorded  domain.Unrecorded // see findUnrecorded
-	removals    feed.Removals     // the losses of removed imports that the last link could not save
+	removals    imports.Removals  // the losses of removed imports that the last link could not save
 	settled     *config.Config    // see prepareExports; the first link does not prepare the streams again
 	files       ownFiles          // see noteOwnFile
 	awaitsFile  bool              // checkOwnFile has kept the last link from starting
 }
 
 // Edge returns the program edge: a node with an uplink.
-func Edge() app.Program {
-	return app.Program{Program: config.Edge, Hooks: func(n *app.Node) app.Hooks { return New(n).Hooks() }}
+func Edge() node.Program {
+	return node.Program{Program: config.Edge, Hooks: func(n *node.Node) node.Hooks { return New(n).Hooks() }}
 }
 
 // New returns the uplink of n. It starts nothing.
-func New(n *app.Node) *Uplink { return &Uplink{node: n, logs: newRecorder(n)} }
+func New(n *node.Node) *Uplink { return &Uplink{node: n, logs: newRecorder(n)} }
 
 // Hooks returns the calls that the node must make.
-func (u *Uplink) Hooks() app.Hooks {
-	hooks := app.Hooks{
+func (u *Uplink) Hooks() node.Hooks {
+	hooks := node.Hooks{
 		Log:         u.recordLog,
 		Prepare:     u.prepare,
 		MayBeDenied: func(stored []byte) bool { return u.copies.current.Load().Stored(stored) },
@@ -111,7 +111,7 @@ func (u *Uplink) command(ctx context.Context, name string, request []byte) (answ
 		})
 		return answer, err
 	}
-	return nil, app.UnknownCommand(name)
+	return nil, node.UnknownCommand(name)
 }
 
 func (u *Uplink) started() {

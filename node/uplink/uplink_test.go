@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/storage/metadb"
 	"petiole/sync/auth"
@@ -20,14 +20,14 @@ import (
 const head = "listen: \"127.0.0.1:-1\"\n"
 
 // startNode runs p with a configuration file until the test ends.
-func startNode(t *testing.T, p app.Program, text string) *app.Node {
+func startNode(t *testing.T, p node.Program, text string) *node.Node {
 	t.Helper()
 	n, _ := startStoppable(t, p, text)
 	return n
 }
 
 // startStoppable is startNode for a test that may stop the node earlier.
-func startStoppable(t *testing.T, p app.Program, text string) (_ *app.Node, stop func()) {
+func startStoppable(t *testing.T, p node.Program, text string) (_ *node.Node, stop func()) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "edge.conf")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -37,7 +37,7 @@ func startStoppable(t *testing.T, p app.Program, text string) (_ *app.Node, stop
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := app.Start(p, cfg, slog.New(slog.DiscardHandler))
+	n, err := node.Start(p, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ func TestDamagedDeviceKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer log.Close()
-		n, err := app.Start(Edge(), cfg, slog.New(slog.NewTextHandler(log, nil)))
+		n, err := node.Start(Edge(), cfg, slog.New(slog.NewTextHandler(log, nil)))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -134,15 +134,15 @@ func TestDamagedDeviceKey(t *testing.T) {
 // clients publish at once, before the link has started.
 func TestExportCapturesBeforeClientsConnect(t *testing.T) {
 	streams := 0
-	hooks := func(n *app.Node) app.Hooks {
+	hooks := func(n *node.Node) node.Hooks {
 		h := New(n).Hooks()
-		h.StartLink = func() (*app.Link, error) {
+		h.StartLink = func() (*node.Link, error) {
 			streams = len(n.Engine.Streams())
 			return nil, nil
 		}
 		return h
 	}
-	startNode(t, app.Program{Hooks: hooks}, head+"jetstream { store_dir: \""+t.TempDir()+"\" }\nhub { urls: [\"quic://127.0.0.1:9\"] }\nexports [ { subjects: [\"pos.>\"], to: SALES } ]\n")
+	startNode(t, node.Program{Hooks: hooks}, head+"jetstream { store_dir: \""+t.TempDir()+"\" }\nhub { urls: [\"quic://127.0.0.1:9\"] }\nexports [ { subjects: [\"pos.>\"], to: SALES } ]\n")
 	if streams != 1 {
 		t.Errorf("%d streams capture while clients can publish, want 1", streams)
 	}

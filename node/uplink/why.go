@@ -6,16 +6,16 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/why"
-	"petiole/internal/base/subject"
 	"petiole/sync/live"
 	"petiole/sync/transfer"
 )
@@ -33,7 +33,7 @@ func (u *Uplink) peerNames() (step, text string) {
 
 // why runs [admin.WhyCommand].
 func (u *Uplink) why(request []byte) ([]admin.Path, error) {
-	q, err := app.ParseWhy(request)
+	q, err := node.ParseWhy(request)
 	if err != nil {
 		return nil, err
 	}

@@ -5,8 +5,8 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/transport"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
 )
 
 // blocks is the number of blocks in a monthly budget. The edge saves its count between one and two
@@ -81,10 +81,10 @@ func (m *month) stopped(monthly plan.Volume, reserved int64) (s priority.Set) {
 	bulk := b.StopsBulk()
 	b.Used += plan.Volume(reserved)
 	if bulk || b.StopsLive() {
-		s |= priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)
+		s |= priority.SetOf(transport.UrgencyBulk, transport.UrgencyBulkLow)
 	}
 	if b.StopsLive() {
-		s |= priority.SetOf(carrier.UrgencyLive)
+		s |= priority.SetOf(transport.UrgencyLive)
 	}
 	return s
 }

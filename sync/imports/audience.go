@@ -1,11 +1,11 @@
-package feed
+package imports
 
 import (
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
 )
 
 // wakePace gives the time between two wakings of an audience, by its number of feeds. A lone change is sent at once.

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"crypto/rand"
@@ -11,8 +11,8 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/sync/transport"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
 )
 
 func TestBudgetStopsImports(t *testing.T) {
@@ -21,7 +21,7 @@ func TestBudgetStopsImports(t *testing.T) {
 		r.imports("S")
 		r.connect()
 		r.await(Current, "")
-		r.session.Load().Window().SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
+		r.session.Load().Window().SetLimits(priority.Limits{Stopped: priority.SetOf(transport.UrgencyBulk, transport.UrgencyBulkLow)})
 		time.Sleep(time.Second)
 		r.publish("s.a=1")
 		time.Sleep(time.Minute)
@@ -51,7 +51,7 @@ func TestPauseKeepsNoMessages(t *testing.T) {
 		r.await(Current, "")
 		got := must(r.edge.nc.SubscribeSync("till"))
 		must(r.edge.js.CreatePushConsumer(r.ctx, "S", natsjs.ConsumerConfig{Durable: "till", DeliverSubject: "till", AckPolicy: natsjs.AckNonePolicy}))
-		r.session.Load().Window().SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyBulk)})
+		r.session.Load().Window().SetLimits(priority.Limits{Stopped: priority.SetOf(transport.UrgencyBulk)})
 		time.Sleep(time.Second)
 		r.publish("s.a=1")
 		time.Sleep(time.Second)
@@ -115,7 +115,7 @@ func TestRefusedImportsKeepTheBudget(t *testing.T) {
 		r.connect()
 		time.Sleep(time.Minute)
 		w := r.session.Load().Window()
-		w.SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyBulk)})
+		w.SetLimits(priority.Limits{Stopped: priority.SetOf(transport.UrgencyBulk)})
 		requests := func() uint64 {
 			_, l, _ := r.edgeFeeds.state()
 			l.mu.Lock()
@@ -147,7 +147,7 @@ func TestPausedMirrorSaysSo(t *testing.T) {
 		}
 		mirror("EARLY")
 		r.expect("EARLY", "1=1")
-		for _, stopped := range []priority.Set{priority.SetOf(carrier.UrgencyBulk), 0} {
+		for _, stopped := range []priority.Set{priority.SetOf(transport.UrgencyBulk), 0} {
 			r.session.Load().Window().SetLimits(priority.Limits{Stopped: stopped})
 			mirror("LATE")
 			time.Sleep(time.Minute)

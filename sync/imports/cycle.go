@@ -1,15 +1,15 @@
-package feed
+package imports
 
 import (
 	"cmp"
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Export says where the link sends the messages of a stream.

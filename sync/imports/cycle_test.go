@@ -1,12 +1,12 @@
-package feed
+package imports
 
 import (
 	"testing"
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 func TestMirrorCircles(t *testing.T) {

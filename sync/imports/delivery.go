@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"strings"
@@ -18,12 +18,12 @@ func (f *edgeFeed) noteGrant(g *grant) error {
 	}
 	_, link, _ := f.edge.state()
 	replaced := link != nil && link.s.Has(frame.FeatureReplaced)
-	return f.edge.o.Deliverers.Granted(f.streamID(), deliverer.Grant{
+	return f.edge.o.Deliverers.Granted(f.streamID(), deliver.Grant{
 		Last:      g.Last,
 		Restored:  g.Restored,
 		Replaced:  replaced,
 		Succeeded: g.Succeeded,
-		Away:      deliverer.Absence(g.Away),
+		Away:      deliver.Absence(g.Away),
 	})
 }
 

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"cmp"
@@ -13,21 +13,21 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/retry"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/node/deliver"
-	"petiole/node/orders"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/base/retry"
-	"petiole/internal/base/subject"
-	"petiole/sync/transport"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
+	"petiole/node/deliver"
+	"petiole/node/orders"
 	"petiole/sync/frame"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 const (
@@ -75,9 +75,9 @@ type EdgeOptions struct {
 	// Exports are the link's exports; see [Edge.Circles].
 	Exports []Export
 	// Deliverers learn where the hub's streams end. Only imports that deliver need them.
-	Deliverers *deliverer.Set
+	Deliverers *deliver.Set
 	// Dispatchers learn what the hub says about orders. Only imports of orders need them.
-	Dispatchers *dispatcher.Set
+	Dispatchers *orders.Set
 	// AwaitExported reports whether the hub gets all that a stream has now, before ctx ends. Only imports of orders need it.
 	AwaitExported func(ctx context.Context, stream broker.StreamID) bool
 	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.
@@ -365,7 +365,7 @@ func (e *Edge) awaitRetry(ctx context.Context, f *edgeFeed) {
 		case <-ctx.Done():
 			return
 		}
-		stopped = link.s.Window().Stopped(carrier.BulkUrgency(im.Priority))
+		stopped = link.s.Window().Stopped(transport.BulkUrgency(im.Priority))
 		if stopped == nil || e.retries.Allow() {
 			return
 		}
@@ -465,7 +465,7 @@ func (l *edgeSession) onEnd(content []byte) error {
 
 // onLane passes a lane that the hub has opened to the goroutine that reads the feed. It blocks
 // until the feed ends, because returning would cancel the lane.
-func (l *edgeSession) onLane(lane carrier.ReceiveLane, r *frame.Reader, first []byte) error {
+func (l *edgeSession) onLane(lane transport.ReceiveLane, r *frame.Reader, first []byte) error {
 	f, _, err := l.find(first)
 	if f == nil {
 		return err

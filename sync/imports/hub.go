@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"bytes"
@@ -11,19 +11,19 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/priority"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // maxFeeds bounds the number of streams that one edge may copy from the hub at a time. Each feed
@@ -363,7 +363,7 @@ func (e *hubSession) serve(ctx context.Context, f *hubFeed) error {
 	}
 	var lane *priority.Lane
 	var packer *priority.Packer
-	urgency := carrier.BulkUrgency(f.req.Priority)
+	urgency := transport.BulkUrgency(f.req.Priority)
 	if err := e.s.Window().Await(ctx, urgency); err != nil { // a feed that fails would be requested again and again
 		return err
 	}

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"cmp"
@@ -10,14 +10,14 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/imports"
-	"petiole/internal/base/retry"
 	"petiole/storage"
 	"petiole/sync/transport"
 )
@@ -558,7 +558,7 @@ func (e *Edge) Status() (list []Status) {
 // paused returns why the monthly budget or its schedule holds an import back, or "".
 func (e *Edge) paused(im plan.Import) string {
 	_, link, _ := e.state()
-	if link != nil && link.s.Window().Stopped(carrier.BulkUrgency(im.Priority)) != nil {
+	if link != nil && link.s.Window().Stopped(transport.BulkUrgency(im.Priority)) != nil {
 		return fleet.Exhausted
 	}
 	e.mu.Lock()

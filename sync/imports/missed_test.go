@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"testing"
@@ -7,8 +7,8 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 )
 
 // sourceHub creates a stream at the edge with one source at the hub.

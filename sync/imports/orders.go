@@ -1,15 +1,15 @@
-package feed
+package imports
 
 import (
 	"context"
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/broker"
 	"petiole/node/orders"
 )
 
@@ -26,7 +26,7 @@ func (f *edgeFeed) noteOrders(g *grant) {
 	if !f.dispatches() {
 		return
 	}
-	c := dispatcher.Contact{Held: g.Verdict == verdictHold, Collected: g.Collected}
+	c := orders.Contact{Held: g.Verdict == verdictHold, Collected: g.Collected}
 	if g.Now != 0 {
 		c.HubTime, c.Delay = time.Unix(0, g.Now), f.roundTrip
 	}

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"crypto/rand"
@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

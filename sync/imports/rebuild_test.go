@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"bytes"
@@ -12,12 +12,12 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"cmp"
@@ -11,16 +11,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/base/retry"
 	"petiole/storage"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 const (
@@ -289,7 +289,7 @@ func (f *edgeFeed) read() (frame.Type, []byte, error) {
 			return t, content, nil
 		}
 	}
-	_, lost := errors.AsType[*carrier.Error](err)
+	_, lost := errors.AsType[*transport.Error](err)
 	laneEnded := lost || errors.Is(err, io.EOF)
 	if laneEnded || f.link.s.Conn().Err() != nil || f.ctx.Err() != nil {
 		if !retry.Sleep(f.ctx, maxRetry) { // the lane has ended: wait for the hub's reason, which arrives separately on the control lane
@@ -438,14 +438,14 @@ func (f *edgeFeed) markPartial(b *origin.Batch) error {
 
 // Alive implements [origin.Linked].
 func (f *edgeFeed) Alive() bool {
-	return f.ctx.Err() == nil && f.link.s.Window().Stopped(carrier.BulkUrgency(f.priority)) == nil
+	return f.ctx.Err() == nil && f.link.s.Window().Stopped(transport.BulkUrgency(f.priority)) == nil
 }
 
 // Paused implements [origin.Linked]. An import's own status shows its pauses.
 func (f *edgeFeed) Paused() error {
 	switch {
 	case f.isImport:
-	case f.link.s.Window().Stopped(carrier.BulkUrgency(f.priority)) != nil:
+	case f.link.s.Window().Stopped(transport.BulkUrgency(f.priority)) != nil:
 		return errExhausted
 	case f.tooLarge():
 		return errTooLarge

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
 )
 

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"bytes"
@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // A remote in `leafnodes` may be a second way to the hub. The hub then sends a write back to the edge,

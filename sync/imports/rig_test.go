@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"context"
@@ -18,10 +18,10 @@ import (
 	natsjs "github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/linktest"
@@ -51,7 +51,7 @@ type server struct {
 type rig struct {
 	t      *testing.T
 	ctx    context.Context
-	net    *simcarrier.Network
+	net    *simtransport.Network
 	certs  string
 	device nkeys.KeyPair
 	log    lockedLog
@@ -140,7 +140,7 @@ func check(err error) {
 func simulate(t *testing.T, test func(*testing.T, *rig), prepare ...func(*rig)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		r := &rig{t: t, ctx: t.Context(), net: simcarrier.New(), certs: t.TempDir(), device: linktest.Device(t), settings: &plan.Settings{}}
+		r := &rig{t: t, ctx: t.Context(), net: simtransport.New(), certs: t.TempDir(), device: linktest.Device(t), settings: &plan.Settings{}}
 		r.net.SetDelay(delay)
 		r.permit("S", "KV_B", "OBJ_F")
 		for _, fn := range prepare {

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"crypto/sha256"
@@ -16,14 +16,14 @@ import (
 
 	natsjs "github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/storage/vfs"
 )
 

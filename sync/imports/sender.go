@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"cmp"
@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/frame"

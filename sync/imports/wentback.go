@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"cmp"
@@ -9,13 +9,13 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/sync/frame"
 )

@@ -1,4 +1,4 @@
-// Package feed copies streams from a hub to its edges. It serves imports, and the mirrors and
+// Package imports copies streams from a hub to its edges. It serves imports, and the mirrors and
 // sources at an edge whose origin is a limits stream of the hub. README.md describes the protocol.
 //
 //	edge                                          hub
@@ -7,7 +7,7 @@
 //	  │ control: have, check ─────────────────────►│
 //	  │◄─────────────────── lane: check, changes … │
 //	  │◄────────────── control: end ──────────────►│
-package feed
+package imports
 
 import (
 	"encoding/binary"
@@ -17,11 +17,11 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/varint"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/base/subject"
-	"petiole/internal/base/varint"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/frame"

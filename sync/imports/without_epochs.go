@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package feed
+package imports
 
 import (
 	"bytes"
@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // writeRoute names a broker handler that passes publishes to the hub.

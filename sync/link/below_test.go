@@ -8,8 +8,8 @@ import (
 
 	"petiole/internal/fleet"
 	books "petiole/internal/fleet/completeness"
-	"petiole/sync/transport"
 	"petiole/sync/report"
+	"petiole/sync/transport"
 )
 
 // restlessEdges stands for 100 edges with an old gap each. Their backlog changes all the time, and every ten
@@ -37,7 +37,7 @@ func restlessEdges() *report.Below {
 }
 
 func TestIdleLinkOfASite(t *testing.T) {
-	for _, name := range []string{carrier.QUIC, carrier.TCP} {
+	for _, name := range []string{transport.QUIC, transport.TCP} {
 		cost := func(isSite bool) (mb float64) {
 			simulateSite(t, 40*time.Millisecond, func(s *site) {
 				if isSite {

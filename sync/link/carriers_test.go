@@ -19,17 +19,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/httpproxy"
+	"petiole/internal/fleet"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
+	"petiole/sync/frame"
 	"petiole/sync/transport"
 	"petiole/sync/transport/quic"
 	"petiole/sync/transport/tcp"
-	"petiole/sync/frame"
 )
 
 var replayed = flag.Int("replay", 2000, "messages of each replay in TestCarriersComeAndGo; the long form is 200000")
@@ -272,9 +272,9 @@ func TestCarriersComeAndGo(t *testing.T) {
 					}
 					switch udp, tcp := !s.dropUDP.Load(), !s.refuseTCP.Load(); {
 					case udp:
-						s.awaitCarrier(e, carrier.QUIC)
+						s.awaitCarrier(e, transport.QUIC)
 					case tcp:
-						s.awaitCarrier(e, carrier.TCP)
+						s.awaitCarrier(e, transport.TCP)
 					default:
 						s.awaitError(e, "TCP port 7423: connection refused")
 						continue
@@ -300,7 +300,7 @@ func TestWithoutUDP(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		const why = "TCP port 7423, because QUIC to UDP port 7423 got no answer"
-		if st, f := e.Status(), s.hub.Fleet(time.Now())[0]; st.CarrierReason != why || f.CarrierReason != why || f.Carrier != carrier.TCP {
+		if st, f := e.Status(), s.hub.Fleet(time.Now())[0]; st.CarrierReason != why || f.CarrierReason != why || f.Carrier != transport.TCP {
 			s.t.Errorf("the edge says %q, the hub %q and %q", st.CarrierReason, f.Carrier, f.CarrierReason)
 		}
 		const sample = 20 * time.Minute
@@ -310,7 +310,7 @@ func TestWithoutUDP(t *testing.T) {
 			s.t.Errorf("an idle month takes %d MB", mb)
 		}
 		s.dropUDP.Store(false)
-		if took, st := s.awaitCarrier(e, carrier.QUIC), e.Status(); took > time.Minute || st.Connects != 2 || st.LastError != "" {
+		if took, st := s.awaitCarrier(e, transport.QUIC), e.Status(); took > time.Minute || st.Connects != 2 || st.LastError != "" {
 			s.t.Errorf("back after %v, with %d connections and error %q", took, st.Connects, st.LastError)
 		}
 	})
@@ -356,7 +356,7 @@ func TestQUICBreaks(t *testing.T) {
 		s.udpLimit.Store(8)
 		s.stream.AddN(1000, 100)
 		e := s.runEdge(func(c *EdgeConfig) { c.NoCompression = true }) // or the backlog fits into those packets
-		s.awaitCarrier(e, carrier.TCP)
+		s.awaitCarrier(e, transport.TCP)
 		s.targets.WaitCount(s.t, "PLANT", 1000)
 		before := e.Status()
 		if time.Sleep(5 * time.Minute); e.Status().Connects != before.Connects || !strings.Contains(before.CarrierReason, "fall silent") {
@@ -366,7 +366,7 @@ func TestQUICBreaks(t *testing.T) {
 		time.Sleep(4 * time.Second)
 		s.runHub(nil)
 		s.stream.AddN(1000, 100)
-		if s.targets.WaitCount(s.t, "PLANT", 2000); e.Status().Connects != before.Connects+1 || e.Status().Carrier != carrier.TCP {
+		if s.targets.WaitCount(s.t, "PLANT", 2000); e.Status().Connects != before.Connects+1 || e.Status().Carrier != transport.TCP {
 			s.t.Errorf("after the hub's restart: %+v", e.Status())
 		}
 	})
@@ -379,7 +379,7 @@ func TestTCPBreaks(t *testing.T) {
 		t.Skip("this system has no small packets")
 	}
 	simulateSite(t, 40*time.Millisecond, func(s *site) {
-		e := s.runEdge(func(c *EdgeConfig) { c.Carrier = carrier.TCP })
+		e := s.runEdge(func(c *EdgeConfig) { c.Carrier = transport.TCP })
 		check := func(when string, small bool, obstacle string) {
 			time.Sleep(time.Second)
 			st, f := e.Status(), s.hub.Fleet(time.Now())[0]
@@ -391,12 +391,12 @@ func TestTCPBreaks(t *testing.T) {
 			}
 		}
 		for i, obstacle := range []string{"", "", stallingTCP} {
-			s.awaitCarrier(e, carrier.TCP)
+			s.awaitCarrier(e, transport.TCP)
 			s.line.Partition([]string{"edge"}, []string{"hub"})
 			s.stream.AddN(1, 100)
 			s.awaitCarrier(e, "")
 			s.line.Heal()
-			s.awaitCarrier(e, carrier.TCP)
+			s.awaitCarrier(e, transport.TCP)
 			check(fmt.Sprint("after stall ", i+1), i > 0, obstacle)
 		}
 		time.Sleep(time.Minute)
@@ -412,7 +412,7 @@ func TestSilenceThatIsNoBreak(t *testing.T) {
 			s.refuseTCP.Store(true)
 			e := s.runEdge(nil)
 			interrupt := func(id int) time.Duration {
-				s.awaitCarrier(e, carrier.QUIC)
+				s.awaitCarrier(e, transport.QUIC)
 				s.line.Partition([]string{"edge"}, []string{"hub"})
 				s.stream.AddN(1, 100)
 				if restarts {
@@ -420,7 +420,7 @@ func TestSilenceThatIsNoBreak(t *testing.T) {
 				}
 				s.awaitCarrier(e, "")
 				s.line.Heal()
-				return s.awaitCarrier(e, carrier.QUIC)
+				return s.awaitCarrier(e, transport.QUIC)
 			}
 			for id := range 3 {
 				if took := interrupt(id); restarts && took > 1500*time.Millisecond {
@@ -472,7 +472,7 @@ func TestOtherServerOnTCP(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		refused := e.Status().Refused
 		s.dropUDP.Store(false)
-		if took := s.awaitCarrier(e, carrier.QUIC); took > time.Second || refused {
+		if took := s.awaitCarrier(e, transport.QUIC); took > time.Second || refused {
 			s.t.Errorf("QUIC after %v; refused: %v", took, refused)
 		}
 	})

@@ -29,7 +29,7 @@ type EdgeConfig struct {
 	// URLs of the hub: "quic://host:port". With several, all are tried; the
 	// first to answer is used.
 	URLs []string
-	// Carrier is [carrier.QUIC] or [carrier.TCP] to use only that one. Empty means QUIC where it
+	// Carrier is [transport.QUIC] or [transport.TCP] to use only that one. Empty means QUIC where it
 	// works. TCP needs [EdgeOptions.TCP].
 	Carrier string
 	// Proxy carries the TCP connections to the hosts that it serves. It may be nil.

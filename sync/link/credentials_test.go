@@ -17,9 +17,9 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
+	"petiole/sync/transport"
 )
 
 // writeCredentials puts the credentials of a new user into a file, and returns its key.
@@ -189,27 +189,27 @@ func TestCredentialsWithoutOperator(t *testing.T) {
 
 // movingCarrier shows a hub all its connections at the address in peer.
 type movingCarrier struct {
-	carrier.Carrier
+	transport.Carrier
 	peer *atomic.Pointer[net.UDPAddr]
 }
 
-func (m movingCarrier) Listen(addr string, o carrier.Options) (carrier.Listener, error) {
+func (m movingCarrier) Listen(addr string, o transport.Options) (transport.Listener, error) {
 	l, err := m.Carrier.Listen(addr, o)
 	return movingListener{l, m.peer}, err
 }
 
 type movingListener struct {
-	carrier.Listener
+	transport.Listener
 	peer *atomic.Pointer[net.UDPAddr]
 }
 
-func (m movingListener) Accept(ctx context.Context) (carrier.Conn, error) {
+func (m movingListener) Accept(ctx context.Context) (transport.Conn, error) {
 	c, err := m.Listener.Accept(ctx)
 	return movingConn{c, m.peer}, err
 }
 
 type movingConn struct {
-	carrier.Conn
+	transport.Conn
 	peer *atomic.Pointer[net.UDPAddr]
 }
 

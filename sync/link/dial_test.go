@@ -12,8 +12,8 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // A URL with a password is refused, and the error does not show the password.
@@ -43,7 +43,7 @@ func TestOutageIsLoggedOnce(t *testing.T) {
 	var log linktest.Log
 	e := idleEdge(t, log.Logger())
 	for range 10 {
-		e.attemptFailed(e.targets[0], now, &carrier.Error{Kind: carrier.HandshakeTimeout, Err: errors.New("timeout")})
+		e.attemptFailed(e.targets[0], now, &transport.Error{Kind: transport.HandshakeTimeout, Err: errors.New("timeout")})
 		e.attemptFailed(e.targets[0], now, &net.DNSError{Err: "no such host", Name: "hub"})
 	}
 	if n := log.Count("level=WARN"); n != 1 {
@@ -91,7 +91,7 @@ func TestNetworkDown(t *testing.T) {
 	e := idleEdge(t, nil)
 	tg := e.targets[0]
 	for range 10 {
-		e.attemptFailed(tg, time.Now(), &carrier.Error{Kind: carrier.Unsent, Err: net.ErrClosed, Text: "sendmsg: network is unreachable"})
+		e.attemptFailed(tg, time.Now(), &transport.Error{Kind: transport.Unsent, Err: net.ErrClosed, Text: "sendmsg: network is unreachable"})
 	}
 	if tg.backoff != 0 || tg.next.After(time.Now()) {
 		t.Errorf("the next attempt waits %v, backing off by %v", time.Until(tg.next), tg.backoff)
@@ -99,7 +99,7 @@ func TestNetworkDown(t *testing.T) {
 	if text := e.Status().LastError; !strings.Contains(text, "local network") || !strings.Contains(text, "network is unreachable") {
 		t.Errorf("status says %q", text)
 	}
-	e.attemptFailed(tg, time.Now(), &carrier.Error{Kind: carrier.Refused, Err: net.ErrClosed})
+	e.attemptFailed(tg, time.Now(), &transport.Error{Kind: transport.Refused, Err: net.ErrClosed})
 	if tg.backoff == 0 {
 		t.Error("no back-off after a refusal")
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // The fleet's tracker polls the links, so it misses their last seconds, and all of a brief one. A hub
@@ -24,9 +24,9 @@ func (c *edgeConn) lastState() fleet.Edge {
 	e := c.describe(now.Round(0))
 	c.reports.Describe(&e, c.receiver, now)
 	e.Wildcards = c.wildcards(&e)
-	bye := frame.ErrorOf(carrier.Explain(context.Cause(c.Context()), "", 0), frame.CodeNone)
+	bye := frame.ErrorOf(transport.Explain(context.Cause(c.Context()), "", 0), frame.CodeNone)
 	e.Stopped = bye.Code == frame.CodeShutdown && bye.Text == goodbye("edge", false).Text
-	if cause, ok := errors.AsType[*carrier.Error](context.Cause(c.Context())); ok && cause.Kind == carrier.IdleTimeout {
+	if cause, ok := errors.AsType[*transport.Error](context.Cause(c.Context())); ok && cause.Kind == transport.IdleTimeout {
 		e.Unheard = c.idleTimeout()
 	}
 	return e
@@ -34,7 +34,7 @@ func (c *edgeConn) lastState() fleet.Edge {
 
 // idleTimeout returns for how long the hub waits for a sign of life on this connection.
 func (c *edgeConn) idleTimeout() time.Duration {
-	if carrier.Name(c.Conn()) == carrier.TCP {
+	if transport.Name(c.Conn()) == transport.TCP {
 		return c.h.conf.Timing.tcpSilence()
 	}
 	return c.h.silence()

@@ -42,12 +42,12 @@ type rig struct {
 	hubDir  string
 	hub     *Hub
 	device  nkeys.KeyPair
-	net     *simcarrier.Network
+	net     *simtransport.Network
 }
 
 func newRigWithoutHub(t *testing.T) *rig {
 	t.Cleanup(func() { time.Sleep(testwait.Patience) }) // wait for sleeping goroutines to end: the simulated clock stops when the test returns
-	r := &rig{stream: linktest.NewStream(1), states: linktest.NewStates(), targets: linktest.NewTargets(), hubDir: t.TempDir(), device: linktest.Device(t), net: simcarrier.New()}
+	r := &rig{stream: linktest.NewStream(1), states: linktest.NewStates(), targets: linktest.NewTargets(), hubDir: t.TempDir(), device: linktest.Device(t), net: simtransport.New()}
 	r.sources = linktest.NewSources("READINGS", r.stream)
 	return r
 }

@@ -19,28 +19,28 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/internal/loglimit"
 	"petiole/sync/transfer"
+	"petiole/sync/transport"
 )
 
 // hostile is a fake edge that sends arbitrary frames.
 type hostile struct {
 	t    *testing.T
-	conn carrier.Conn
-	ctl  carrier.Lane
+	conn transport.Conn
+	ctl  transport.Lane
 	r    *frame.Reader
 }
 
 // dialFrom returns a new connection from an IP address. It sends no hello.
-func (r *rig) dialFrom(t *testing.T, ip string) carrier.Conn {
+func (r *rig) dialFrom(t *testing.T, ip string) transport.Conn {
 	t.Helper()
 	tc, err := auth.ClientConfig(&auth.ClientTLS{Pinned: r.hub.Fingerprint()}, r.url(), "127.0.0.1")
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := carrier.Options{TLS: tc, Handshake: testwait.Patience, Idle: testwait.Patience}
+	o := transport.Options{TLS: tc, Handshake: testwait.Patience, Idle: testwait.Patience}
 	conn, err := r.net.DialFrom(t.Context(), netip.MustParseAddr(ip), netip.MustParseAddrPort(r.hub.Addr().String()), o)
 	if err != nil {
 		t.Fatal(err)
@@ -118,10 +118,10 @@ func (h *hostile) closed() frame.Code {
 	case <-time.After(testwait.Patience):
 		h.t.Fatal("the hub keeps the connection")
 	}
-	if err := h.conn.Err(); carrier.KindOf(err) != carrier.ClosedByPeer {
+	if err := h.conn.Err(); transport.KindOf(err) != transport.ClosedByPeer {
 		h.t.Fatalf("closed by %v", err)
 	}
-	return frame.CodeOf(carrier.Explain(h.conn.Err(), "", 0))
+	return frame.CodeOf(transport.Explain(h.conn.Err(), "", 0))
 }
 
 // The hub buffers little for a peer that has not logged in.

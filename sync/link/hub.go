@@ -12,16 +12,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/pending"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/pending"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
-	"petiole/sync/transport/quic"
-	"petiole/sync/transport/tcp"
 	"petiole/sync/frame"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
+	"petiole/sync/transport/tcp"
 )
 
 // HubOptions holds a Hub's configuration and dependencies.
@@ -62,8 +62,8 @@ type HubOptions struct {
 	Copied func(*auth.Identity)
 	// Observe is called when a connection has begun, and when it has ended. It may be nil.
 	Observe func(*Connection)
-	Carrier carrier.Carrier // nil: QUIC
-	TCP     *tcp.Carrier    // nil: no TCP
+	Carrier transport.Carrier // nil: QUIC
+	TCP     *tcp.Carrier      // nil: no TCP
 	Log     *slog.Logger
 }
 
@@ -83,8 +83,8 @@ type Hub struct {
 	certs    *auth.Certificates
 
 	addr     net.Addr
-	listener carrier.Listener      // after Start, only the goroutine that accepts uses it
-	tcp      []carrier.Listener    // constant after Start
+	listener transport.Listener    // after Start, only the goroutine that accepts uses it
+	tcp      []transport.Listener  // constant after Start
 	tcpErr   error                 // why tcp is empty although TCP is on; constant after Start
 	down     atomic.Pointer[error] // why the hub is not listening; nil while it is
 
@@ -166,7 +166,7 @@ func (h *Hub) silence() time.Duration { return h.conf.Timing.silence() - h.conf.
 func (h *Hub) Fingerprint() string { return h.certs.Fingerprint() }
 
 // greet serves a new connection if the limit on pending logins allows it.
-func (h *Hub) greet(conn carrier.Conn) {
+func (h *Hub) greet(conn transport.Conn) {
 	away := func() {
 		h.refused.Add(1)
 		conn.Close(&frame.Error{Code: frame.CodeBusy, Text: "too many connections at once, try again later"})

@@ -24,7 +24,7 @@ func TestAnotherHubAt443(t *testing.T) {
 		url := s.url()
 		runEdge := func() *Edge { return s.runEdge(func(c *EdgeConfig) { c.URLs = []string{url} }) }
 		e := runEdge()
-		s.awaitCarrier(e, carrier.QUIC)
+		s.awaitCarrier(e, transport.QUIC)
 
 		runHub("test", true)
 		s.stream.AddN(10, 10)

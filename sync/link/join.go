@@ -8,15 +8,15 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/httpproxy"
 	"petiole/internal/base/network"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
-	"petiole/sync/transport/tcp"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/session"
+	"petiole/sync/transport"
+	"petiole/sync/transport/tcp"
 )
 
 // An invited edge authenticates with its device key alone. To join, it presents its invitation's
@@ -29,7 +29,7 @@ const topicJoin = "join"
 const slowestJoin = 2 << 10
 
 // finishJoin sends a joining edge the hub's response and closes the connection.
-func (c *edgeConn) finishJoin(ctl carrier.Lane, w *frame.Welcome) {
+func (c *edgeConn) finishJoin(ctl transport.Lane, w *frame.Welcome) {
 	b := w.Append(nil)
 	b = (&frame.Request{Topic: topicJoin, Data: c.id.Joined()}).Append(b)
 	patience := session.HelloTimeout + time.Duration(len(b)/slowestJoin)*time.Second
@@ -92,9 +92,9 @@ type JoinOptions struct {
 	// Name and Software identify the edge in the hub's log if it is refused.
 	Name, Software string
 	Timing         Timing
-	Network        network.Network // nil: the system's
-	Carrier        carrier.Carrier // nil: QUIC on Network
-	TCP            *tcp.Carrier    // nil: no TCP
+	Network        network.Network   // nil: the system's
+	Carrier        transport.Carrier // nil: QUIC on Network
+	TCP            *tcp.Carrier      // nil: no TCP
 	// Only and Proxy are Carrier and Proxy of [EdgeConfig].
 	Only  string
 	Proxy *httpproxy.Proxy

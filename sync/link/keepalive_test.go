@@ -29,11 +29,11 @@ func TestKeepAlive(t *testing.T) {
 		set, interval time.Duration
 		most          float64
 	}{
-		{carrier.QUIC, 0, 25 * time.Second, 15},
-		{carrier.TCP, 0, 55 * time.Second, 15},
-		{carrier.QUIC, 10 * time.Second, 10 * time.Second, 40},
-		{carrier.QUIC, 55 * time.Second, 45 * time.Second, 10},
-		{carrier.TCP, 20 * time.Second, 20 * time.Second, 35},
+		{transport.QUIC, 0, 25 * time.Second, 15},
+		{transport.TCP, 0, 55 * time.Second, 15},
+		{transport.QUIC, 10 * time.Second, 10 * time.Second, 40},
+		{transport.QUIC, 55 * time.Second, 45 * time.Second, 10},
+		{transport.TCP, 20 * time.Second, 20 * time.Second, 35},
 	} {
 		simulateSite(t, 40*time.Millisecond, func(s *site) {
 			e := s.runEdge(func(o *EdgeConfig) { o.Carrier, o.KeepAlive = c.carrier, c.set })
@@ -59,7 +59,7 @@ func (s *site) monthlyWithMarks() (mb float64) {
 }
 
 func TestIdleLinkWithMarks(t *testing.T) {
-	for name, most := range map[string]float64{carrier.QUIC: 15, carrier.TCP: 15} {
+	for name, most := range map[string]float64{transport.QUIC: 15, transport.TCP: 15} {
 		simulateSite(t, 40*time.Millisecond, func(s *site) {
 			s.runEdge(func(o *EdgeConfig) { o.Carrier = name })
 			time.Sleep(2 * time.Minute)
@@ -118,7 +118,7 @@ func TestNATForgetsBetweenMessages(t *testing.T) {
 func TestCutsKeepTheInterval(t *testing.T) {
 	for idle, want := range map[time.Duration]time.Duration{0: 33 * time.Second, 2 * time.Minute: 55 * time.Second} {
 		simulateSite(t, 40*time.Millisecond, func(s *site) {
-			e := s.runEdge(func(c *EdgeConfig) { c.Carrier = carrier.TCP })
+			e := s.runEdge(func(c *EdgeConfig) { c.Carrier = transport.TCP })
 			time.Sleep(idle)
 			s.stream.AddN(1, 10)
 			for range 2 {
@@ -140,9 +140,9 @@ func TestCutsKeepTheInterval(t *testing.T) {
 func TestValidationDuringATick(t *testing.T) {
 	var w arrivalWatch
 	for _, bytes := range []uint64{5000, 5000, 6200} {
-		w.tick(carrier.Stats{Arrivals: 10, BytesReceived: bytes})
+		w.tick(transport.Stats{Arrivals: 10, BytesReceived: bytes})
 	}
-	after := carrier.Stats{Arrivals: 13, BytesReceived: 6271}
+	after := transport.Stats{Arrivals: 13, BytesReceived: 6271}
 	before, arrived := w.tick(after)
 	if !arrived || !validated(&before, &after, 6) {
 		t.Errorf("no validation is seen since %+v", before)
@@ -180,7 +180,7 @@ func TestProxyForgets(t *testing.T) {
 					}
 				})
 				e := s.runEdge(func(c *EdgeConfig) {
-					c.Carrier = carrier.TCP
+					c.Carrier = transport.TCP
 					through("proxy:3128")(c)
 				})
 				time.Sleep(4 * time.Minute)

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"petiole/internal/base/retry"
-	"petiole/sync/transport"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // Start listens. It returns once edges can connect.
@@ -86,7 +86,7 @@ func (h *Hub) listenTCP(addr string) error {
 	if taken && !slices.Contains(h.conf.ListenTCP, addr) {
 		return errors.New("another listener of this hub has the port")
 	}
-	l, err := h.opts.TCP.Listen(addr, carrier.Options{
+	l, err := h.opts.TCP.Listen(addr, transport.Options{
 		TLS:        h.certs.Config(),
 		Handshake:  session.HelloTimeout,
 		Idle:       h.conf.Timing.tcpSilence(),
@@ -105,9 +105,9 @@ func (h *Hub) tcpAddrs() (addrs []string) {
 	return addrs
 }
 
-func (h *Hub) open(addr string) (carrier.Listener, error) {
+func (h *Hub) open(addr string) (transport.Listener, error) {
 	// The hub sends no pings: those of the edges are enough.
-	o := carrier.Options{
+	o := transport.Options{
 		TLS:        h.queue.pace(h.ctx, h.certs.Config()),
 		Handshake:  session.HelloTimeout,
 		Idle:       h.silence(),
@@ -126,7 +126,7 @@ func (h *Hub) noteDistrust() { h.distrusted.Store(time.Now().Unix()) }
 func (h *Hub) LastDistrusted() time.Time { return time.Unix(h.distrusted.Load(), 0) }
 
 // accept serves connections until the hub closes or the listener fails.
-func (h *Hub) accept(l carrier.Listener) error {
+func (h *Hub) accept(l transport.Listener) error {
 	for {
 		conn, err := l.Accept(h.ctx)
 		if err != nil {

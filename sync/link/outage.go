@@ -60,7 +60,7 @@ func (e *Edge) slowedDown() bool {
 
 // dialSlots returns the number of dials in rareEvery. It is higher where knocks cannot replace them.
 func (e *Edge) dialSlots(t *target) int {
-	if e.conf.Carrier != carrier.TCP && !e.canKnock(t) {
+	if e.conf.Carrier != transport.TCP && !e.canKnock(t) {
 		return 3
 	}
 	return 1
@@ -168,7 +168,7 @@ func (e *Edge) nextWay(targets []*target) (_ *target, _ *route, ok bool) {
 	}
 	var ways []way
 	for _, t := range targets {
-		if e.conf.Carrier != carrier.TCP && e.canKnock(t) {
+		if e.conf.Carrier != transport.TCP && e.canKnock(t) {
 			ways = append(ways, way{t, nil})
 		}
 		for _, r := range t.routes {

@@ -13,9 +13,9 @@ import (
 	"petiole/internal/base/httpproxy"
 	"petiole/internal/base/retry"
 	"petiole/sync/auth"
+	"petiole/sync/internal/display"
 	"petiole/sync/transport"
 	"petiole/sync/transport/tcp"
-	"petiole/sync/internal/display"
 )
 
 // QUIC goes first. TCP connects a little later, and begins TLS only if QUIC has still not answered.
@@ -47,7 +47,7 @@ type route struct {
 // newTarget returns the target for a URL of the hub, with its routes over TCP.
 func (e *Edge) newTarget(url string) (*target, error) {
 	t, err := newTarget(url, &e.conf.TLS)
-	if err != nil || e.tcp == nil || e.conf.Carrier == carrier.QUIC {
+	if err != nil || e.tcp == nil || e.conf.Carrier == transport.QUIC {
 		return t, err
 	}
 	var proxy *httpproxy.Proxy
@@ -94,7 +94,7 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 	if paused {
 		return nil, errOvertaken
 	}
-	if e.conf.Carrier == carrier.TCP && r == t.routes[0] {
+	if e.conf.Carrier == transport.TCP && r == t.routes[0] {
 		e.countAttempt()
 	}
 	began, timing := time.Now(), &e.conf.Timing
@@ -117,11 +117,11 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 		retry.Sleep(ctx, min(max(timing.quicLead(), time.Since(began)*3/2), timing.Attempt/3))
 	}
 	yield()
-	conn, err := tcp.Client(ctx, sock, carrier.Options{
+	conn, err := tcp.Client(ctx, sock, transport.Options{
 		TLS:       e.tlsConfig(t),
 		Handshake: timing.Attempt * 2,
 		Idle:      timing.tcpSilence(),
-		KeepAlive: e.ownKeepAlive(carrier.TCP),
+		KeepAlive: e.ownKeepAlive(transport.TCP),
 	})
 	switch cert, untrusted := errors.AsType[*auth.CertError](err); {
 	case err == nil:
@@ -287,7 +287,7 @@ func (s *uplink) carrierReason() string {
 func (s *uplink) whyTCP() string {
 	r := s.d.route
 	switch {
-	case s.e.conf.Carrier == carrier.TCP:
+	case s.e.conf.Carrier == transport.TCP:
 		return fmt.Sprintf("%s, as link { carrier } says", r)
 	case s.d.narrow:
 		return fmt.Sprintf("%s, because the path drops QUIC's large packets", r)

@@ -18,7 +18,7 @@ import (
 
 // muteCarrier never completes a handshake. It hands each attempt to the test.
 type muteCarrier struct {
-	carrier.Carrier
+	transport.Carrier
 	attempts chan muteAttempt
 }
 
@@ -27,7 +27,7 @@ type muteAttempt struct {
 	answer func(crowded bool) bool
 }
 
-func (c muteCarrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
+func (c muteCarrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	select {
 	case c.attempts <- muteAttempt{addr, o.Answered}:
 	case <-ctx.Done():

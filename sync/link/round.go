@@ -51,7 +51,7 @@ type round struct {
 
 // single returns a round that tries each carrier once.
 func (e *Edge) single() round {
-	quic := e.conf.Carrier != carrier.TCP
+	quic := e.conf.Carrier != transport.TCP
 	r := round{length: e.conf.Timing.Reconnect, quic: quic, dial: quic, connects: 1}
 	if e.avoidsQUIC() > 0 {
 		r.lead = tcpLead * r.length
@@ -61,7 +61,7 @@ func (e *Edge) single() round {
 
 // canKnock reports whether the carrier has knocks, and they are not known to miss t.
 func (e *Edge) canKnock(t *target) bool {
-	_, ok := e.carrier.(carrier.Knocker)
+	_, ok := e.carrier.(transport.Knocker)
 	return ok && !t.deaf.Load()
 }
 
@@ -80,7 +80,7 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 	if down < quickUntil*unit {
 		r.knocks, r.connects = quickKnocks, quickKnocks
 	}
-	if _, ok := e.carrier.(carrier.Knocker); !ok || !r.quic {
+	if _, ok := e.carrier.(transport.Knocker); !ok || !r.quic {
 		r.knocks = 0
 	}
 	switch since := time.Since(t.dialedAt); {

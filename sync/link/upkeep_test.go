@@ -9,21 +9,21 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/retry"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/priority"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // usedUpSession makes the edge's sessions keep the pace of a used-up budget.
 func usedUpSession(s *session.Session) {
-	s.Window().SetLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyLive, carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
+	s.Window().SetLimits(priority.Limits{Stopped: priority.SetOf(transport.UrgencyLive, transport.UrgencyBulk, transport.UrgencyBulkLow)})
 }
 
 // Notices, requests and reports keep their pace under a used-up budget, and none is lost.

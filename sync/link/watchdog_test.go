@@ -10,8 +10,8 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // advice returns the advice on the edge, at both ends.
@@ -34,7 +34,7 @@ func TestMTUShrinks(t *testing.T) {
 			}
 		},
 	} {
-		for _, only := range []string{"", carrier.QUIC} {
+		for _, only := range []string{"", transport.QUIC} {
 			t.Run(name+" "+only, func(t *testing.T) {
 				simulateSite(t, 40*time.Millisecond, func(s *site) {
 					var atHub atomic.Pointer[session.Session]
@@ -58,7 +58,7 @@ func TestMTUShrinks(t *testing.T) {
 							t.Errorf("the advice is %q", text)
 						}
 					}
-					if st, want := e.Status(), map[string]uint64{"": 2, carrier.QUIC: 1}[only]; st.Connects != want || !st.Connected {
+					if st, want := e.Status(), map[string]uint64{"": 2, transport.QUIC: 1}[only]; st.Connects != want || !st.Connected {
 						t.Errorf("want %d connections: %+v", want, st)
 					}
 				})
@@ -87,7 +87,7 @@ func TestAfterANarrowPath(t *testing.T) {
 			s.mtu.Store(0)
 			if usedUp {
 				s.linkedWithin(e, 15*time.Minute)
-			} else if took := s.awaitCarrier(e, carrier.QUIC); took > 2*time.Minute {
+			} else if took := s.awaitCarrier(e, transport.QUIC); took > 2*time.Minute {
 				t.Errorf("back after %v", took)
 			}
 		})

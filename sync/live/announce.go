@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/nats/broker"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/priority"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // announcements holds what this end tells the peer about its subscriptions and consumers.
@@ -148,7 +148,7 @@ func (n *announcements) appendInterest(dst []byte) []byte {
 	}
 	postponed := n.s.Window().Postponed(priority.Interest)
 	// Under a used-up budget no message waits for the changes of entries without high priority.
-	onlyHigh := postponed && n.s.Window().Limits().Stopped.Has(carrier.UrgencyLive)
+	onlyHigh := postponed && n.s.Window().Limits().Stopped.Has(transport.UrgencyLive)
 	n.mu.Lock()
 	var changes []frame.Interest
 	for _, a := range n.announcers {
@@ -197,7 +197,7 @@ func (n *announcements) AnnounceFor(version uint64) uint64 {
 	n.mu.Unlock()
 	switch {
 	case version <= sent:
-	case n.s.Window().Limits().Stopped.Has(carrier.UrgencyLive):
+	case n.s.Window().Limits().Stopped.Has(transport.UrgencyLive):
 		return sent
 	default:
 		n.announce(version)

@@ -13,12 +13,12 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/budget"
-	"petiole/sync/transport"
-	"petiole/sync/transport/quic"
 	"petiole/sync/link"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
 )
 
 // budgetLine is slow enough that little is under way when a budget stops the exports.
@@ -100,12 +100,12 @@ func TestBudgetStopsDomains(t *testing.T) {
 		r.rights.Store(permit("$JS.API.>", ""))
 		hub, e := r.client(r.single().broker), r.opened("s1")
 		edge := r.client(e.broker)
-		stop := func(urgencies ...carrier.Urgency) {
+		stop := func(urgencies ...transport.Urgency) {
 			e.live.Link().s.Window().SetLimits(priority.Limits{Stopped: priority.SetOf(urgencies...)})
 			settle()
 		}
 		for domain, c := range map[string]struct{ near, far client }{"hub": {hub, edge}, "s1": {edge, hub}} {
-			stop(carrier.UrgencyBulk)
+			stop(transport.UrgencyBulk)
 			s := c.near.fill("S", jetstream.LimitsPolicy, 3, 1)
 			got := must(c.far.SubscribeSync("_INBOX.all"))
 			must(c.far.js(domain).CreatePushConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", DeliverSubject: got.Subject, AckPolicy: jetstream.AckNonePolicy}))
@@ -116,7 +116,7 @@ func TestBudgetStopsDomains(t *testing.T) {
 			}
 			equal(t, domain+": delivered and waiting", counts(), "0 3")
 
-			stop(carrier.UrgencyBulk, carrier.UrgencyLive)
+			stop(transport.UrgencyBulk, transport.UrgencyLive)
 			for _, op := range []string{"STREAM.NAMES", "CONSUMER.MSG.NEXT.S.C", "$KV.B.key"} {
 				if answer := c.far.ask("$JS."+domain+".API."+op, ""); !strings.Contains(answer, "monthly budget is used up") {
 					t.Errorf("%s in %s: %s", op, domain, answer)

@@ -11,16 +11,16 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 func (c client) push(domain, name, to string) {
@@ -99,7 +99,7 @@ func TestConsumerBetweenLeaders(t *testing.T) {
 		node, e := r.single(), r.opened("s1")
 		l, account := node.live.Link("", "s1"), node.broker.Account()
 		r.client(e.broker).listen("_INBOX.x", "")
-		to := l.replyPrefix + traffic.NewTagger(e.live.Link().key).Tagged(carrier.UrgencyBulk, "_INBOX.x")
+		to := l.replyPrefix + traffic.NewTagger(e.live.Link().key).Tagged(transport.UrgencyBulk, "_INBOX.x")
 		lead := func(stream string) (resign func()) {
 			hide := account.ShowPushConsumer(broker.PushConsumer{To: to, Stream: stream, Name: "C"})
 			unwatch := account.WatchListeners(to, "", func(bool) {})
@@ -373,7 +373,7 @@ func TestStaleTagIsReported(t *testing.T) {
 			if here == there {
 				there = node.live.Link("", "s1")
 			}
-			peer.push("", "OLD", there.replyPrefix+traffic.NewTagger([]byte("another key")).Tagged(carrier.UrgencyBulk, "_INBOX.till"))
+			peer.push("", "OLD", there.replyPrefix+traffic.NewTagger([]byte("another key")).Tagged(transport.UrgencyBulk, "_INBOX.till"))
 			contains(t, "the status", here.status().Stopped, `"_INBOX.till" is stopped`)
 			r.must(peer.js("").DeleteConsumer(ctx, "J", "OLD"))
 			settle()

@@ -12,17 +12,17 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/transport"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // StartCluster starts three nodes with JetStream. The external test package sets it.
@@ -363,7 +363,7 @@ func TestDeliveriesWaitAtTheConsumer(t *testing.T) {
 		r.net.SetBlackhole(true)
 		flood := func(name string, mib int) *Link {
 			l := node.live.Link("", name)
-			to := l.replyPrefix + string(l.newCodec().tags.Append(nil, carrier.UrgencyBulk, []byte("x"))) + ".x"
+			to := l.replyPrefix + string(l.newCodec().tags.Append(nil, transport.UrgencyBulk, []byte("x"))) + ".x"
 			data := noise(256 << 10)
 			for range 4 * mib {
 				node.broker.Account().Publish(to, "", nil, data)

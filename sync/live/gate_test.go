@@ -12,10 +12,10 @@ import (
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/budget"
-	"petiole/sync/transport"
-	"petiole/sync/transport/quic"
 	"petiole/sync/link"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
 )
 
 func noise(n int) []byte {
@@ -102,7 +102,7 @@ func TestBudgetIsACeiling(t *testing.T) {
 func TestInterestIsUpkeep(t *testing.T) {
 	sc := scenario{carrier: "quic", rtt: 40 * time.Millisecond}
 	sc.run(t, func(t *testing.T, r *lineRig) {
-		r.setLimits(priority.Limits{Stopped: priority.SetOf(carrier.UrgencyLive, carrier.UrgencyBulk, carrier.UrgencyBulkLow)})
+		r.setLimits(priority.Limits{Stopped: priority.SetOf(transport.UrgencyLive, transport.UrgencyBulk, transport.UrgencyBulkLow)})
 		time.Sleep(time.Minute)
 		const seconds = 600
 		before := r.wire()

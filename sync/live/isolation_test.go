@@ -10,12 +10,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/transport"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // ownRights lets each edge publish only to the subjects, the stream and the bucket that carry its
@@ -199,7 +199,7 @@ func TestPeerCannotBorrowRights(t *testing.T) {
 		equal(t, "stalled", fmt.Sprint(must(alarms.NextMsg(time.Second)).Header.Values(domain.HeaderStalled)), "["+l.replyPrefix+"a]")
 
 		const flow = "$JS.FC.S.C.1"
-		tag := l.newCodec().tags.Append(nil, carrier.UrgencyBulk, []byte(flow))
+		tag := l.newCodec().tags.Append(nil, transport.UrgencyBulk, []byte(flow))
 		r.sendRaw(e.live.Link(), frame.Message{Subject: fmt.Appendf(nil, "%s.%s", tag, flow), Shown: []byte(remove), Request: true})
 		settle()
 		equal(t, "messages at the hub", count(s), 1)

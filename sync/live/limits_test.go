@@ -14,17 +14,17 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/sync/transport"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
 )
 
 // The limits of a small monthly budget: below 90 %, from there on, and when it is used up.
 var (
 	belowNinety = priority.Limits{Allowance: 60_000}
-	atNinety    = priority.Limits{Allowance: 60_000, Stopped: priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)}
-	usedUp      = priority.Limits{Allowance: 60_000, Stopped: atNinety.Stopped | priority.SetOf(carrier.UrgencyLive)}
+	atNinety    = priority.Limits{Allowance: 60_000, Stopped: priority.SetOf(transport.UrgencyBulk, transport.UrgencyBulkLow)}
+	usedUp      = priority.Limits{Allowance: 60_000, Stopped: atNinety.Stopped | priority.SetOf(transport.UrgencyLive)}
 )
 
 // limit gives the edge's connection the limits and the bytes that are left of the month.

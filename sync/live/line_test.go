@@ -17,17 +17,17 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/httpproxy"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/transport"
-	"petiole/sync/transport/quic"
-	"petiole/sync/transport/tcp"
 	"petiole/sync/link"
 	"petiole/sync/priority"
 	"petiole/sync/session"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
+	"petiole/sync/transport/tcp"
 )
 
 // These tests run exports and live messages together, over the real carriers on a simulated line.
@@ -94,7 +94,7 @@ func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 			o.Config.URLs = []string{"quic://" + net.JoinHostPort(fmt.Sprint(hub.IP()), "7423")}
 			o.Sources, o.Carrier, o.TCP = sources, &quic.Carrier{Network: edge}, &tcp.Carrier{Network: edge}
 			if o.Config.Carrier, o.Config.Proxy = sc.carrier, proxy; proxy != nil {
-				o.Config.Carrier = carrier.TCP
+				o.Config.Carrier = transport.TCP
 			}
 			o.Services = append(o.Services, func(s *session.Session) {
 				s.Window().SetLimits(sc.limits)
@@ -373,10 +373,10 @@ func TestRate(t *testing.T) {
 
 func TestStoppedUrgencies(t *testing.T) {
 	sc := scenario{carrier: "quic", line: simnet.Line{Rate: 1000 * kbit}, rtt: 40 * time.Millisecond, backlog: 100_000, priorities: []plan.Priority{plan.Normal, plan.High}}
-	sc.limits.Stopped = priority.SetOf(carrier.UrgencyBulk, carrier.UrgencyBulkLow)
+	sc.limits.Stopped = priority.SetOf(transport.UrgencyBulk, transport.UrgencyBulkLow)
 	sc.run(t, func(t *testing.T, r *lineRig) {
 		r.targets.WaitCount(t, "PLANTS1", sc.backlog/messageSize)
-		r.setLimits(priority.Limits{Stopped: sc.limits.Stopped | priority.SetOf(carrier.UrgencyLive)})
+		r.setLimits(priority.Limits{Stopped: sc.limits.Stopped | priority.SetOf(transport.UrgencyLive)})
 		settle()
 		r.atEdge.expect("alarm.fire", "hub shop.alarm.fire")
 		if _, err := r.atHub.Request("shop.cmd.open", nil, time.Second); !errors.Is(err, nats.ErrTimeout) {

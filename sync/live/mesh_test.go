@@ -20,12 +20,12 @@ func init() {
 		}
 		return brokers
 	}
-	live.StartNode = func(t *testing.T, routes *simnet.Network, name string, newBroker func(broker.Options) *broker.Server) *broker.Server {
-		interest := mesh.NewInterest()
+	live.StartNode = func(t *testing.T, links *simnet.Network, name string, newBroker func(broker.Options) *broker.Server) *broker.Server {
+		interest := routes.NewInterest()
 		b := newBroker(broker.Options{ServerName: name, Interest: interest.Change})
-		m := mesh.New(mesh.Options{
+		m := routes.New(routes.Options{
 			Broker: b, Interest: interest, Name: name, ID: b.ID(),
-			Network: routes.Host(name), Listen: name + ":6222", Routes: []mesh.Route{{Addr: "node0:6222"}},
+			Network: links.Host(name), Listen: name + ":6222", Routes: []routes.Route{{Addr: "node0:6222"}},
 		})
 		live.Join(b, m, m.Serve)
 		if err := m.Start(); err != nil {

@@ -5,14 +5,14 @@ import (
 	"net/url"
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	mqtttopic "petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // ConfineResponse marks the peer's message if the peer may not use its Response Topic. A stream keeps no
@@ -70,5 +70,5 @@ func (l retainedLink) WayBack(m *mqttsession.Message) string {
 	if len(reply) == 0 || !traffic.Answerable(l.Leaf(), reply) {
 		return ""
 	}
-	return traffic.NewTagger(l.key).Tagged(carrier.UrgencyLive, string(reply))
+	return traffic.NewTagger(l.key).Tagged(transport.UrgencyLive, string(reply))
 }

@@ -4,8 +4,8 @@ import (
 	"maps"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
 	"petiole/sync/transport"
 )
 
@@ -118,7 +118,7 @@ func (ps *pauses) findPausedReceivers(wanted map[pause]bool) (found bool) {
 
 // mayPause reports whether a consumer can deliver to a subscription of the peer, and the budget can stop that.
 func (e *entry) mayPause(item broker.Interest) bool {
-	return e.Urgency() == carrier.UrgencyLive && !item.Standby && !subject.HasWildcard(item.Subject) && !overhears(item)
+	return e.Urgency() == transport.UrgencyLive && !item.Standby && !subject.HasWildcard(item.Subject) && !overhears(item)
 }
 
 // pauseNew marks a subscription of the peer before other nodes learn of it. apply must follow.

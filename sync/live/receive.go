@@ -5,13 +5,13 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
-	"petiole/sync/transport"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/traffic"
 	"petiole/sync/live/writes"
+	"petiole/sync/transport"
 )
 
 const (
@@ -23,7 +23,7 @@ var readBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // read reads the messages on a lane that the peer has opened, and publishes them in the local
 // broker.
-func (l *Link) read(_ carrier.ReceiveLane, r *frame.Reader, first []byte) error {
+func (l *Link) read(_ transport.ReceiveLane, r *frame.Reader, first []byte) error {
 	l.mu.Lock()
 	valid := len(first) == 1 && first[0] > 0 && int(first[0]) < len(l.reading) && !l.reading[first[0]]
 	if valid {

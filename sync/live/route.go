@@ -3,17 +3,17 @@ package live
 import (
 	"slices"
 
+	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 	"petiole/sync/live/writes"
+	"petiole/sync/transport"
 )
 
 // route decides whether and how a message published at this end is sent to the peer. It fills r, which
@@ -181,7 +181,7 @@ func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *traffic.Tally, r
 		// subscriber has asked for the edge's stored messages. Request is cleared so that the
 		// server's internal handlers do not act on the shown subject.
 		c.shown = append(append(c.shown[:0], prefix...), f.Shown...)
-		if l.id == nil || m.Answer && traffic.AnswerUrgency(f.Subject) == carrier.UrgencyBulk || l.id.Rights().MayPublish(string(c.shown)) {
+		if l.id == nil || m.Answer && traffic.AnswerUrgency(f.Subject) == transport.UrgencyBulk || l.id.Rights().MayPublish(string(c.shown)) {
 			m.To, m.Subject, m.Request = m.Subject, c.shown, false
 		}
 	}

@@ -5,13 +5,13 @@ import (
 	"encoding/binary"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
-	"petiole/sync/transport"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // send queues a message that the broker has routed to the link. It never blocks.
@@ -80,20 +80,20 @@ func (l *Link) congested(to []byte) <-chan struct{} {
 	if r.Refused == domain.RefusedRevoked || l.restarts.Stalls(to, time.Now()) { // the consumer keeps its messages, and asks again
 		return l.s.Context().Done()
 	}
-	if r.Refused != "" || r.Entry == nil && r.Urgency != carrier.UrgencyBulk {
+	if r.Refused != "" || r.Entry == nil && r.Urgency != transport.UrgencyBulk {
 		return nil
 	}
 	if back := l.whileSilent(); back != nil {
 		return back
 	}
 	charged := r.Urgency
-	if charged == carrier.UrgencyLive && r.Delivery { // a broadcast's deliveries only borrow the live lane
-		charged = carrier.UrgencyBulk
+	if charged == transport.UrgencyLive && r.Delivery { // a broadcast's deliveries only borrow the live lane
+		charged = transport.UrgencyBulk
 	}
 	if changed := l.s.Window().Stopped(charged); changed != nil {
 		return changed
 	}
-	if parked := l.lanes.WhileParked(to); parked != nil && r.Urgency == carrier.UrgencyBulk {
+	if parked := l.lanes.WhileParked(to); parked != nil && r.Urgency == transport.UrgencyBulk {
 		return parked
 	}
 	return l.lanes.Backlog(r.Urgency)

@@ -3,12 +3,12 @@ package live
 import (
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/transport"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 	"petiole/sync/live/writes"
+	"petiole/sync/transport"
 )
 
 // writeLink implements [writes.Link].
@@ -16,7 +16,7 @@ type writeLink struct{ *Link }
 
 func (l writeLink) RefusesWrite(subj []byte) string { return l.refusesWrite(subj) }
 
-func (l writeLink) Backlog() <-chan struct{}                          { return l.lanes.Backlog(carrier.UrgencyBulk) }
+func (l writeLink) Backlog() <-chan struct{}                          { return l.lanes.Backlog(transport.UrgencyBulk) }
 func (l writeLink) Enqueue(m *broker.LeafMsg, r traffic.Route) string { return l.enqueue(m, r) }
 
 func (l writeLink) Successor() (*writes.Conn, bool) {

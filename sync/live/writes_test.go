@@ -40,7 +40,7 @@ func (r *rig) imports(e *edgeNode, text string, entries ...plan.Live) {
 	e.live.Set(s)
 	e.feeds.Set(s)
 	settle()
-	testwait.Until(r.t, "the import", func() bool { return e.feeds.Status()[0].State == feed.Current })
+	testwait.Until(r.t, "the import", func() bool { return e.feeds.Status()[0].State == imports.Current })
 	settle()
 }
 

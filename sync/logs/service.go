@@ -6,15 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/retry"
-	"petiole/sync/transport"
+	"petiole/internal/fleet"
 	"petiole/sync/frame"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // urgency makes logs stop with the exports of normal priority. Budgets do not stop the control lane itself.
-const urgency = carrier.UrgencyBulk
+const urgency = transport.UrgencyBulk
 
 // gather is how long a warning waits for others to share its batch.
 const gather = 200 * time.Millisecond

@@ -11,7 +11,7 @@ const maxPieces = 1024
 
 // flight tracks the bytes of one lane that the peer has not read yet. It does no I/O.
 type flight struct {
-	urgency    carrier.Urgency
+	urgency    transport.Urgency
 	sent, seen uint64
 	pieces     []piece   // those that end after seen, oldest first
 	progress   time.Time // when the peer last read, or first had enough to report

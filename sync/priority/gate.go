@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // The gate keeps the lanes within the monthly budget. It admits whole messages, because a stop may
@@ -26,7 +26,7 @@ type laneKey struct {
 // claim is a lane's wish to send up to an offset.
 type claim struct {
 	end     uint64
-	urgency carrier.Urgency
+	urgency transport.Urgency
 }
 
 // gate is guarded by Conn.mu.
@@ -40,8 +40,8 @@ type gate struct {
 }
 
 // exempt reports whether lanes of that urgency pass a used-up budget.
-func exempt(u carrier.Urgency) bool {
-	return u == carrier.UrgencyLiveHigh || u == carrier.UrgencyBulkHigh
+func exempt(u transport.Urgency) bool {
+	return u == transport.UrgencyLiveHigh || u == transport.UrgencyBulkHigh
 }
 
 // Carried reports whether this end has sent messages of high priority, or read more than the heads of lanes.
@@ -53,7 +53,7 @@ func (c *Conn) Carried() bool {
 }
 
 // ChargeAs makes the gate treat the lane as one of another urgency. Call it after SetUrgency.
-func (l *Lane) ChargeAs(u carrier.Urgency) {
+func (l *Lane) ChargeAs(u transport.Urgency) {
 	l.c.mu.Lock()
 	defer l.c.mu.Unlock()
 	l.charged = u
@@ -190,10 +190,10 @@ func (c *Conn) OnReserve(content []byte) error {
 		}
 	case r.Urgency == 0:
 		c.gate.trim(k, r.End)
-	case len(c.gate.reserved)+len(c.gate.refused) > 4*carrier.MaxLanes:
+	case len(c.gate.reserved)+len(c.gate.refused) > 4*transport.MaxLanes:
 		err = frame.Errorf(frame.CodeProtocol, "the hub reserves the budget for too many lanes")
 	default:
-		if !c.decide(k, claim{r.End, carrier.Urgency(r.Urgency)}) {
+		if !c.decide(k, claim{r.End, transport.Urgency(r.Urgency)}) {
 			r.End = 0
 		}
 		c.gate.pending = r.Append(c.gate.pending)
@@ -224,7 +224,7 @@ func (c *Conn) decide(k laneKey, want claim) (granted bool) {
 // fits reports whether the month has room for a claim beside the reservations, which cost so much.
 func (c *Conn) fits(k laneKey, want claim, reserved int64) bool {
 	room := c.gate.left - reserved
-	if want.urgency == carrier.UrgencyLive && room > 0 { // as with small messages, the last one may end a little above the budget
+	if want.urgency == transport.UrgencyLive && room > 0 { // as with small messages, the last one may end a little above the budget
 		room += max(2*c.limits.Allowance-c.unreserved(), 0)
 	}
 	return c.limits.Allowance == 0 || c.cost(k, want)-c.cost(k, c.gate.reserved[k]) <= room
@@ -289,7 +289,7 @@ func (c *Conn) Refuses(lane uint64) bool {
 
 // Stopped returns nil if lanes of that urgency may send. Otherwise it returns a channel that is
 // closed when the limits change.
-func (c *Conn) Stopped(u carrier.Urgency) <-chan struct{} {
+func (c *Conn) Stopped(u transport.Urgency) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !c.limits.Stopped.Has(u) {
@@ -299,7 +299,7 @@ func (c *Conn) Stopped(u carrier.Urgency) <-chan struct{} {
 }
 
 // Await waits while lanes of that urgency are stopped. It fails only if ctx ends meanwhile.
-func (c *Conn) Await(ctx context.Context, u carrier.Urgency) error {
+func (c *Conn) Await(ctx context.Context, u transport.Urgency) error {
 	for changed := c.Stopped(u); changed != nil; changed = c.Stopped(u) {
 		select {
 		case <-changed:

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // withHub returns the window of the edge's hub. Control frames pass between the two at once.
@@ -29,7 +29,7 @@ func (e edge) withHub() edge {
 	return hub
 }
 
-func (e edge) open(u carrier.Urgency) *Lane {
+func (e edge) open(u transport.Urgency) *Lane {
 	l, err := e.Open(e.t.Context())
 	if err != nil {
 		e.t.Fatal(err)
@@ -52,13 +52,13 @@ func TestBothEndsShareTheBudget(t *testing.T) {
 				hub := e.withHub()
 				e.SetLeft(1_000_000)
 				e.SetLimits(Limits{Allowance: 60_000})
-				first := e.open(carrier.UrgencyBulk)
+				first := e.open(transport.UrgencyBulk)
 				if first.Begin(600_000) != nil {
 					t.Fatal("a message that fits is refused")
 				}
-				waiting, second, _ := hub.write(carrier.UrgencyBulkLow, 600_000)
-				passing, small, _ := hub.write(carrier.UrgencyBulk, 200_000)
-				_, high, _ := hub.write(carrier.UrgencyBulkHigh, 5_000_000)
+				waiting, second, _ := hub.write(transport.UrgencyBulkLow, 600_000)
+				passing, small, _ := hub.write(transport.UrgencyBulk, 200_000)
+				_, high, _ := hub.write(transport.UrgencyBulkHigh, 5_000_000)
 				e.expect(second, 0)
 				e.expect(small, 200_000)
 				e.expect(high, 5_000_000)
@@ -76,9 +76,9 @@ func TestBothEndsShareTheBudget(t *testing.T) {
 // A writer that never asks is stopped all the same, and can be canceled there.
 func TestWritesPassTheGate(t *testing.T) {
 	simulate(t, func(t *testing.T, e edge) {
-		e.SetLimits(Limits{Stopped: SetOf(carrier.UrgencyBulk)})
-		_, waits, _ := e.write(carrier.UrgencyBulk, 1000)
-		l, _, done := e.write(carrier.UrgencyBulk, 1000)
+		e.SetLimits(Limits{Stopped: SetOf(transport.UrgencyBulk)})
+		_, waits, _ := e.write(transport.UrgencyBulk, 1000)
+		l, _, done := e.write(transport.UrgencyBulk, 1000)
 		e.expect(waits, 0)
 		if l.Cancel(); <-done == nil {
 			t.Error("a canceled write has no error")
@@ -95,7 +95,7 @@ func TestUpkeepIsPaced(t *testing.T) {
 		want   int // bytes in an hour
 	}{
 		{Limits{Rate: 1000}, 3600 * 1000 / upkeepShare},
-		{Limits{Rate: 1000, Stopped: SetOf(carrier.UrgencyLive)}, 3600 * upkeepRate},
+		{Limits{Rate: 1000, Stopped: SetOf(transport.UrgencyLive)}, 3600 * upkeepRate},
 	} {
 		simulate(t, func(t *testing.T, e edge) {
 			e.SetLimits(c.limits)
@@ -123,7 +123,7 @@ func TestUnreadBytesStayReserved(t *testing.T) {
 		e.enable()
 		e.SetLeft(1_000_000)
 		e.SetLimits(Limits{Allowance: 1})
-		l, out, _ := e.write(carrier.UrgencyBulk, firstWindow)
+		l, out, _ := e.write(transport.UrgencyBulk, firstWindow)
 		e.expect(out, firstWindow)
 		if reserved := e.SetLeft(1_000_000); reserved < firstWindow {
 			t.Errorf("%d bytes are reserved for %d unread ones", reserved, firstWindow)

@@ -10,7 +10,7 @@ import (
 
 // Lane passes writes through the gate, and then to the carrier in the pieces that the scheduler grants.
 type Lane struct {
-	carrier.SendLane
+	transport.SendLane
 	c    *Conn
 	done chan struct{} // closed when the lane has failed or was canceled
 
@@ -20,14 +20,14 @@ type Lane struct {
 	lag     lag
 	history bool // the lane is one of the [MaxHistories]
 
-	charged carrier.Urgency // the urgency for the gate
+	charged transport.Urgency // the urgency for the gate
 	// Offsets up to which the gate has admitted bytes, was asked for a reservation, and has one.
 	begun, claimed, reserved uint64
 	verdict                  chan bool // at a hub, gets the edge's answer; nil if none is due
 }
 
-// OpenLane implements [carrier.Conn].
-func (c *Conn) OpenLane(ctx context.Context) (carrier.SendLane, error) {
+// OpenLane implements [transport.Conn].
+func (c *Conn) OpenLane(ctx context.Context) (transport.SendLane, error) {
 	l, err := c.Open(ctx)
 	if err != nil {
 		return nil, err
@@ -41,7 +41,7 @@ func (c *Conn) Open(ctx context.Context) (*Lane, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &Lane{SendLane: inner, c: c, done: make(chan struct{}), flight: flight{urgency: carrier.UrgencyBulk}, charged: carrier.UrgencyBulk}
+	l := &Lane{SendLane: inner, c: c, done: make(chan struct{}), flight: flight{urgency: transport.UrgencyBulk}, charged: transport.UrgencyBulk}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	l.lag = newLag(c.minRTT())
@@ -52,8 +52,8 @@ func (c *Conn) Open(ctx context.Context) (*Lane, error) {
 	return l, nil
 }
 
-// SetUrgency implements [carrier.SendLane].
-func (l *Lane) SetUrgency(u carrier.Urgency) {
+// SetUrgency implements [transport.SendLane].
+func (l *Lane) SetUrgency(u transport.Urgency) {
 	l.SendLane.SetUrgency(u)
 	l.c.mu.Lock()
 	defer l.c.mu.Unlock()
@@ -111,7 +111,7 @@ func (l *Lane) await(n int) int {
 	}
 }
 
-// Cancel implements [carrier.SendLane].
+// Cancel implements [transport.SendLane].
 func (l *Lane) Cancel() {
 	l.SendLane.Cancel()
 	l.close()

@@ -18,7 +18,7 @@ type Limits struct {
 type Set uint8
 
 // SetOf returns the set of the given urgencies.
-func SetOf(urgencies ...carrier.Urgency) (s Set) {
+func SetOf(urgencies ...transport.Urgency) (s Set) {
 	for _, u := range urgencies {
 		s |= 1 << u
 	}
@@ -26,4 +26,4 @@ func SetOf(urgencies ...carrier.Urgency) (s Set) {
 }
 
 // Has reports whether u is in the set.
-func (s Set) Has(u carrier.Urgency) bool { return s&(1<<u) != 0 }
+func (s Set) Has(u transport.Urgency) bool { return s&(1<<u) != 0 }

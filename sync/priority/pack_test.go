@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 func TestLagFollowsTheLine(t *testing.T) {
@@ -46,7 +46,7 @@ func TestBudgetsTurnZstdOn(t *testing.T) {
 	simulate(t, func(t *testing.T, e edge) {
 		for limits, want := range map[Limits]uint8{{}: frame.FlagS2, {Rate: 1e8}: frame.FlagS2, {Rate: 1e5}: frame.FlagZstd, {Allowance: 1e5}: frame.FlagZstd} {
 			e.SetLimits(limits)
-			l := e.open(carrier.UrgencyBulk)
+			l := e.open(transport.UrgencyBulk)
 			got, older := packedFlags(NewPacker(l, frame.BatchLayout, true), false), packedFlags(NewPacker(l, frame.BatchLayout, false), false)
 			if got != want || older != frame.FlagS2 {
 				t.Errorf("with %+v the flags are %#x, and %#x for an older peer", limits, got, older)
@@ -57,11 +57,11 @@ func TestBudgetsTurnZstdOn(t *testing.T) {
 
 func TestFewLanesKeepAHistory(t *testing.T) {
 	simulate(t, func(t *testing.T, e edge) {
-		e.SetLimits(Limits{Allowance: 1e5, Stopped: SetOf(carrier.UrgencyBulk)})
+		e.SetLimits(Limits{Allowance: 1e5, Stopped: SetOf(transport.UrgencyBulk)})
 		var all []*Packer
 		expect := func(room int, when string) {
 			for i := range room + 1 {
-				p := NewPacker(e.open(carrier.UrgencyBulk), frame.BatchLayout, true)
+				p := NewPacker(e.open(transport.UrgencyBulk), frame.BatchLayout, true)
 				all = append(all, p)
 				if keeps := packedFlags(p, true)&frame.FlagHistory != 0; keeps != (i < room) {
 					t.Errorf("%s, new lane %d keeps a history: %t", when, i, keeps)

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // reportEvery is the shortest time between two reports.
@@ -32,7 +32,7 @@ type reporter struct {
 
 // receiveLane counts the bytes that are read from a lane.
 type receiveLane struct {
-	carrier.ReceiveLane
+	transport.ReceiveLane
 	r *reporter
 
 	read   uint64 // guarded by reporter.mu, as is listed
@@ -54,7 +54,7 @@ func (l *receiveLane) Cancel() {
 }
 
 // add begins to count the bytes of a lane.
-func (r *reporter) add(inner carrier.ReceiveLane) *receiveLane {
+func (r *reporter) add(inner transport.ReceiveLane) *receiveLane {
 	l := &receiveLane{ReceiveLane: inner, r: r}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -118,7 +118,7 @@ func (r *reporter) count(l *receiveLane, n int, ended bool) {
 // note adds a lane to the next report, and reports whether that has become due. The caller holds mu.
 func (r *reporter) note(l *receiveLane, n int) bool {
 	if !l.listed {
-		if !r.on && len(r.changed) >= carrier.MaxLanes { // the list would grow for as long as no report is sent
+		if !r.on && len(r.changed) >= transport.MaxLanes { // the list would grow for as long as no report is sent
 			r.changed = slices.DeleteFunc(r.changed, func(l *receiveLane) bool { return l.read == frame.LaneEnded })
 		}
 		l.listed, r.changed = true, append(r.changed, l)

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 const (
@@ -29,7 +29,7 @@ type scheduler struct {
 	lanes   map[uint64]*flight // by lane ID
 	waiting []*request         // by urgency, and then by age
 
-	turnOf   carrier.Urgency // the urgency of the bulk writer whose turn it is
+	turnOf   transport.Urgency // the urgency of the bulk writer whose turn it is
 	turnEnds time.Time
 }
 
@@ -45,11 +45,11 @@ type request struct {
 // load counts the unread bytes of each kind of lane.
 type load struct{ high, live, bulk int }
 
-func (l *load) add(u carrier.Urgency, n int) {
+func (l *load) add(u transport.Urgency, n int) {
 	switch u {
-	case carrier.UrgencyLiveHigh:
+	case transport.UrgencyLiveHigh:
 		l.high += n
-	case carrier.UrgencyLive:
+	case transport.UrgencyLive:
 		l.live += n
 	default:
 		l.bulk += n
@@ -60,8 +60,8 @@ func (l *load) total() int { return l.high + l.live + l.bulk }
 
 // fits reports whether a lane may add to the load. Only lanes that are at least as urgent count
 // against it, so a live message never waits for bulk data.
-func (l *load) fits(u carrier.Urgency, window int) bool {
-	if u == carrier.UrgencyLive {
+func (l *load) fits(u transport.Urgency, window int) bool {
+	if u == transport.UrgencyLive {
 		return l.high+l.live < window
 	}
 	return l.total() < window
@@ -122,7 +122,7 @@ func (s *scheduler) dispatch(now time.Time, rtt time.Duration) (again time.Durat
 			r.waited = true
 			return false
 		}
-		if f.urgency >= carrier.UrgencyBulkHigh && f.sent >= laneHead && (r.waited || n < r.bytes) {
+		if f.urgency >= transport.UrgencyBulkHigh && f.sent >= laneHead && (r.waited || n < r.bytes) {
 			s.turnOf, s.turnEnds = f.urgency, now.Add(turn)
 		}
 		s.pass(now, f, n, l.total())
@@ -139,7 +139,7 @@ func (s *scheduler) allowance(now time.Time, r *request, fits, stalled bool) int
 	f := r.lane
 	windowed := s.on && !f.ended
 	switch {
-	case f.urgency == carrier.UrgencyLiveHigh:
+	case f.urgency == transport.UrgencyLiveHigh:
 		if f.unread() < maxHigh {
 			return maxPiece
 		}

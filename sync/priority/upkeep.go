@@ -49,7 +49,7 @@ func (c *Conn) settleUpkeep(class Class) time.Duration { return c.settleUpkeepTo
 func (c *Conn) settleUpkeepTo(class Class, share float64) time.Duration {
 	u, now := &c.upkeep[class], time.Now()
 	rate, burst := float64(c.limits.Rate)/upkeepShare, max(float64(c.limits.Rate)*upkeepBurst, savings[class])
-	if c.limits.Stopped.Has(carrier.UrgencyLive) {
+	if c.limits.Stopped.Has(transport.UrgencyLive) {
 		rate, burst = upkeepRate, savings[class]
 	}
 	if rate == 0 {

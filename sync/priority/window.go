@@ -21,14 +21,14 @@ import (
 	"sync"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // Conn is a connection whose one-way lanes share a window and a rate. Until it gets either, it
 // passes each write on unchanged and sends nothing of its own.
 type Conn struct {
-	carrier.Conn
+	transport.Conn
 	reporter reporter
 
 	mu        sync.Mutex
@@ -49,7 +49,7 @@ type Conn struct {
 
 // New wraps a connection. After a call of flush, the caller must soon pass the result of
 // [Conn.AppendPending] to the control lane.
-func New(conn carrier.Conn, flush func()) *Conn {
+func New(conn transport.Conn, flush func()) *Conn {
 	now := time.Now()
 	return &Conn{Conn: conn, reporter: reporter{flush: flush, epoch: now}, scheduler: scheduler{size: newSize(now)}}
 }
@@ -94,7 +94,7 @@ func (c *Conn) setLimits(l Limits) {
 	if l == c.limits {
 		return
 	}
-	if l.Stopped.Has(carrier.UrgencyLive) != c.limits.Stopped.Has(carrier.UrgencyLive) {
+	if l.Stopped.Has(transport.UrgencyLive) != c.limits.Stopped.Has(transport.UrgencyLive) {
 		for i := range c.upkeep { // a debt from the time of the rate would take hours to pay
 			c.upkeep[i].debt = 0
 		}
@@ -147,7 +147,7 @@ func (c *Conn) Advanced(d time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, f := range c.scheduler.lanes {
-		if f.urgency >= carrier.UrgencyBulkHigh && time.Since(f.progress) <= d {
+		if f.urgency >= transport.UrgencyBulkHigh && time.Since(f.progress) <= d {
 			return true
 		}
 	}
@@ -248,8 +248,8 @@ func (c *Conn) dispatch() {
 	}
 }
 
-// AcceptLane implements [carrier.Conn].
-func (c *Conn) AcceptLane(ctx context.Context) (carrier.ReceiveLane, error) {
+// AcceptLane implements [transport.Conn].
+func (c *Conn) AcceptLane(ctx context.Context) (transport.ReceiveLane, error) {
 	l, err := c.Conn.AcceptLane(ctx)
 	if err != nil {
 		return nil, err

@@ -9,15 +9,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // Package live tests the window on simulated lines. These tests play the peer by hand.
 
 // sink is a connection whose lanes take everything at once.
 type sink struct {
-	carrier.Conn
+	transport.Conn
 	ctx   context.Context
 	lanes []*sinkLane
 }
@@ -29,17 +29,17 @@ type sinkLane struct {
 }
 
 func (s *sink) Context() context.Context { return s.ctx }
-func (s *sink) Stats() carrier.Stats     { return carrier.Stats{} }
+func (s *sink) Stats() transport.Stats   { return transport.Stats{} }
 
-func (s *sink) OpenLane(context.Context) (carrier.SendLane, error) {
+func (s *sink) OpenLane(context.Context) (transport.SendLane, error) {
 	l := &sinkLane{id: uint64(len(s.lanes))}
 	s.lanes = append(s.lanes, l)
 	return l, nil
 }
 
-func (l *sinkLane) ID() uint64                 { return l.id }
-func (l *sinkLane) SetUrgency(carrier.Urgency) {}
-func (l *sinkLane) Cancel()                    { l.canceled.Store(true) }
+func (l *sinkLane) ID() uint64                   { return l.id }
+func (l *sinkLane) SetUrgency(transport.Urgency) {}
+func (l *sinkLane) Cancel()                      { l.canceled.Store(true) }
 
 func (l *sinkLane) Write(p []byte) (int, error) {
 	if l.canceled.Load() {
@@ -71,7 +71,7 @@ func (e edge) enable() {
 }
 
 // write opens a lane and writes n bytes in the background. It returns when the writer is done or waits.
-func (e edge) write(u carrier.Urgency, n int) (carrier.SendLane, *sinkLane, <-chan error) {
+func (e edge) write(u transport.Urgency, n int) (transport.SendLane, *sinkLane, <-chan error) {
 	l, err := e.OpenLane(e.t.Context())
 	if err != nil {
 		e.t.Fatal(err)
@@ -102,7 +102,7 @@ func (e edge) expect(l *sinkLane, want uint64) {
 
 func TestUnusedWindowSendsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, e edge) {
-		_, l, _ := e.write(carrier.UrgencyBulk, 1<<20)
+		_, l, _ := e.write(transport.UrgencyBulk, 1<<20)
 		e.expect(l, 1<<20)
 		if frames := e.AppendPending(nil); len(frames) > 0 || e.PerSecond() != 0 {
 			t.Errorf("frames %x, and a limit of %d for batches", frames, e.PerSecond())
@@ -113,10 +113,10 @@ func TestUnusedWindowSendsNothing(t *testing.T) {
 func TestLiveMessagesPassAFullWindow(t *testing.T) {
 	simulate(t, func(_ *testing.T, e edge) {
 		e.enable()
-		_, bulk, _ := e.write(carrier.UrgencyBulk, 1<<20)
-		_, low, _ := e.write(carrier.UrgencyBulkLow, 1<<20)
-		_, live, _ := e.write(carrier.UrgencyLive, 1<<20)
-		_, high, _ := e.write(carrier.UrgencyLiveHigh, 100_000)
+		_, bulk, _ := e.write(transport.UrgencyBulk, 1<<20)
+		_, low, _ := e.write(transport.UrgencyBulkLow, 1<<20)
+		_, live, _ := e.write(transport.UrgencyLive, 1<<20)
+		_, high, _ := e.write(transport.UrgencyLiveHigh, 100_000)
 		e.expect(bulk, firstWindow)
 		e.expect(low, laneHead)
 		e.expect(live, firstWindow)
@@ -125,16 +125,16 @@ func TestLiveMessagesPassAFullWindow(t *testing.T) {
 }
 
 func TestLaneThatIsNotReadFreesTheWindow(t *testing.T) {
-	for name, free := range map[string]func(edge, carrier.SendLane){
-		"unread":               func(edge, carrier.SendLane) { time.Sleep(time.Second) },
-		"canceled":             func(_ edge, l carrier.SendLane) { l.Cancel() },
-		"canceled by the peer": func(e edge, l carrier.SendLane) { e.report(frame.LaneRead{ID: l.ID(), Read: frame.LaneEnded}) },
+	for name, free := range map[string]func(edge, transport.SendLane){
+		"unread":               func(edge, transport.SendLane) { time.Sleep(time.Second) },
+		"canceled":             func(_ edge, l transport.SendLane) { l.Cancel() },
+		"canceled by the peer": func(e edge, l transport.SendLane) { e.report(frame.LaneRead{ID: l.ID(), Read: frame.LaneEnded}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, e edge) {
 				e.enable()
-				l, first, done := e.write(carrier.UrgencyBulkHigh, 1<<20)
-				_, second, _ := e.write(carrier.UrgencyBulkLow, 2000)
+				l, first, done := e.write(transport.UrgencyBulkHigh, 1<<20)
+				_, second, _ := e.write(transport.UrgencyBulkLow, 2000)
 				first.canceled.Store(name != "unread")
 				free(e, l)
 				time.Sleep(2 * turn)
@@ -152,7 +152,7 @@ func TestLaneThatIsNotReadFreesTheWindow(t *testing.T) {
 func TestFalseReports(t *testing.T) {
 	simulate(t, func(t *testing.T, e edge) {
 		e.enable()
-		_, l, _ := e.write(carrier.UrgencyBulk, 1<<20)
+		_, l, _ := e.write(transport.UrgencyBulk, 1<<20)
 		time.Sleep(100 * time.Millisecond)
 		e.report(frame.LaneRead{ID: 7, Read: 1 << 40}, frame.LaneRead{ID: 0, Read: 0})
 		e.expect(l, firstWindow)
@@ -169,7 +169,7 @@ func TestFalseReports(t *testing.T) {
 func TestRateWithoutWindow(t *testing.T) {
 	simulate(t, func(t *testing.T, e edge) {
 		e.SetLimits(Limits{Rate: 8000})
-		_, l, _ := e.write(carrier.UrgencyBulk, 1<<20)
+		_, l, _ := e.write(transport.UrgencyBulk, 1<<20)
 		time.Sleep(time.Minute + 100*time.Millisecond)
 		e.expect(l, 60*8000+1000) // and one piece
 		if !e.Throttled() {
@@ -182,7 +182,7 @@ func TestRateWithoutWindow(t *testing.T) {
 }
 
 // readable is a lane from which every read succeeds.
-type readable struct{ carrier.ReceiveLane }
+type readable struct{ transport.ReceiveLane }
 
 func (readable) ID() uint64                 { return 7 }
 func (readable) Read(p []byte) (int, error) { return len(p), nil }

@@ -7,12 +7,12 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // silentConn is a connection on which nothing is ever written.
-type silentConn struct{ carrier.Conn }
+type silentConn struct{ transport.Conn }
 
 func (silentConn) Context() context.Context { return context.Background() }
 

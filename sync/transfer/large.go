@@ -7,10 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
 )
 
 // The hub must buffer a message larger than a frame until it is complete. It never stops reading a
@@ -180,7 +180,7 @@ func (t *turn) acked(through uint64) {
 // while. The message itself may take any time: the line may be slow, or busy with more urgent lanes.
 type patience struct {
 	conn    *priority.Conn
-	lane    carrier.ReceiveLane
+	lane    transport.ReceiveLane
 	timeout time.Duration
 
 	mu    sync.Mutex

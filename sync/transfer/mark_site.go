@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
+	"petiole/internal/nats/access/accounts"
 )
 
 // A site answers for its edges too. So a question first waits for the site's books, and is answered again
@@ -17,7 +17,7 @@ import (
 
 // Books returns a supply for each list of a site's streams. Unless fresh is zero, it also asks the edges for marks.
 // It may block.
-type Books func(ctx context.Context, fresh time.Time, sources [][]book.Source) ([]book.Supply, error)
+type Books func(ctx context.Context, fresh time.Time, sources [][]completeness.Source) ([]completeness.Supply, error)
 
 const (
 	// promptFor is how long linked edges may take for their marks. The books repeat no question within that time.
@@ -32,11 +32,11 @@ type survey struct {
 	read    time.Time  // when the books were last read
 	readOut []readMark // by destination
 
-	condensed []book.Condensed // likewise
+	condensed []completeness.Condensed // likewise
 }
 
 func newSurvey(destinations int) survey {
-	return survey{readOut: make([]readMark, destinations), condensed: make([]book.Condensed, destinations)}
+	return survey{readOut: make([]readMark, destinations), condensed: make([]completeness.Condensed, destinations)}
 }
 
 // readMark is the last mark that the books have given a destination.
@@ -74,7 +74,7 @@ func (m *Marker) Survey(ctx context.Context) {
 	}
 	var fresh time.Time
 	if young {
-		fresh = book.Stamp(s.Asked.Add(max(s.skew, 0)))
+		fresh = completeness.Stamp(s.Asked.Add(max(s.skew, 0)))
 	}
 	sources := m.sender.sources()
 	supplies, err := m.books(ctx, fresh, sources)
@@ -108,7 +108,7 @@ func (q *question) void(why string) fleet.Mark {
 }
 
 // markOf lowers the question to what the edges have answered, by both clocks.
-func (q *question) markOf(supply *book.Supply, last *book.Condensed) fleet.Mark {
+func (q *question) markOf(supply *completeness.Supply, last *completeness.Condensed) fleet.Mark {
 	if len(supply.Statements) > 0 && q.skew.Abs() > maxSkew {
 		return q.void("the site's clock is over a minute off")
 	}
@@ -124,8 +124,8 @@ func (q *question) markOf(supply *book.Supply, last *book.Condensed) fleet.Mark 
 }
 
 // sources returns the streams of each destination, or nil for one whose streams may still change.
-func (s *Sender) sources() [][]book.Source {
-	all := make([][]book.Source, len(s.dests))
+func (s *Sender) sources() [][]completeness.Source {
+	all := make([][]completeness.Source, len(s.dests))
 	for i, d := range s.dests {
 		if !s.inStep(d) {
 			continue
@@ -135,7 +135,7 @@ func (s *Sender) sources() [][]book.Source {
 			x.mu.Lock()
 			trimmed := x.state.Origin > 1
 			x.mu.Unlock()
-			all[i] = append(all[i], book.Source{Account: cmp.Or(x.conf.Account, accounts.Global), Stream: x.stream(), Subjects: x.conf.Subjects, Trimmed: trimmed})
+			all[i] = append(all[i], completeness.Source{Account: cmp.Or(x.conf.Account, accounts.Global), Stream: x.stream(), Subjects: x.conf.Subjects, Trimmed: trimmed})
 		}
 	}
 	return all

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"petiole/internal/base/retry"
-	"petiole/sync/transport"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
 )
 
 // Offers pass a used-up budget. Only the hub's response shows what its stream has lost, and makes the
@@ -17,9 +17,9 @@ const meteredRetry = 30 * time.Minute
 
 // meteredBackoff returns the least time between two offers of an export that has been failing for so
 // long. exports is the number of the edge's exports.
-func meteredBackoff(l priority.Limits, u carrier.Urgency, failing time.Duration, exports int) time.Duration {
+func meteredBackoff(l priority.Limits, u transport.Urgency, failing time.Duration, exports int) time.Duration {
 	switch {
-	case l.Allowance == 0, u == carrier.UrgencyBulkHigh:
+	case l.Allowance == 0, u == transport.UrgencyBulkHigh:
 		return 0
 	case l.Stopped.Has(u): // all exports share one part of the upkeep
 		return min(failing/4, meteredRetry*time.Duration(exports))
@@ -31,7 +31,7 @@ func meteredBackoff(l priority.Limits, u carrier.Urgency, failing time.Duration,
 // export's first and last failure in a row.
 func (x *exporter) spareBudget(s *outbound, first, last time.Time) {
 	for s.Context().Err() == nil {
-		backoff := meteredBackoff(s.Window().Limits(), carrier.BulkUrgency(x.conf.Priority), last.Sub(first), len(x.sender.exports))
+		backoff := meteredBackoff(s.Window().Limits(), transport.BulkUrgency(x.conf.Priority), last.Sub(first), len(x.sender.exports))
 		left := backoff - time.Since(last)
 		if left <= 0 {
 			return

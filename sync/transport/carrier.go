@@ -1,5 +1,5 @@
-// Package carrier defines what the link needs of a transport: a TLS connection with independent lanes.
-package carrier
+// Package transport defines what the link needs of a transport: a TLS connection with independent lanes.
+package transport
 
 import (
 	"context"

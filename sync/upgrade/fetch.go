@@ -9,12 +9,12 @@ import (
 	"io"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/retry"
 	"petiole/storage/vfs"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // ErrChecksum says that the hub has sent other bytes, or more, than the manifest names.
@@ -151,7 +151,7 @@ func (e *Edge) fetchRest(ctx context.Context, l *edgeLink, f vfs.File, q fetchRe
 }
 
 // onLane lends a lane to the request that it answers. The session cancels the lane afterwards.
-func (e *Edge) onLane(_ carrier.ReceiveLane, r *frame.Reader, id []byte) error {
+func (e *Edge) onLane(_ transport.ReceiveLane, r *frame.Reader, id []byte) error {
 	e.mu.Lock()
 	d := e.download
 	if d == nil || !bytes.Equal(d.id, id) {

@@ -11,9 +11,9 @@ import (
 	"sync"
 
 	"petiole/internal/fleet"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // pieceSize is the number of a program's bytes in one frame. A cut loses the frame that it splits.
@@ -201,8 +201,8 @@ func (h *Hub) onEnd(data []byte) {
 }
 
 // send writes the request's ID, the program and an empty frame. The window applies rate and budget.
-func send(lane carrier.SendLane, id []byte, program io.Reader) {
-	lane.SetUrgency(carrier.UrgencyBulkLow)
+func send(lane transport.SendLane, id []byte, program io.Reader) {
+	lane.SetUrgency(transport.UrgencyBulkLow)
 	var out []byte
 	buf := make([]byte, pieceSize)
 	for content := id; ; {

@@ -33,7 +33,7 @@ func must[T any](v T, err error) T {
 
 // connect links an edge to a hub. If open is nil, the hub is too old for upgrades.
 func connect(t *testing.T, open upgrade.Opener, drive func(*upgrade.Hub)) *upgrade.Edge {
-	net, e := simcarrier.New(), &upgrade.Edge{}
+	net, e := simtransport.New(), &upgrade.Edge{}
 	net.SetDelay(10 * time.Millisecond)
 	hub := must(link.NewHub(link.HubOptions{
 		Config:  link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "edge", Password: "pw"}}},

@@ -11,9 +11,9 @@ import (
 	"sync"
 
 	"petiole/internal/fleet/sources"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // Topic is the hub's request for a part of a listing.
@@ -74,7 +74,7 @@ func (r *responder) run(forget string) (_ []byte, err error) {
 	switch {
 	case forget != "":
 		l, err = r.set.forget(forget, forget != "*") // the count for another pattern would reveal private names
-	case r.session.Window().Stopped(carrier.UrgencyBulk) != nil:
+	case r.session.Window().Stopped(transport.UrgencyBulk) != nil:
 		err = errors.New("its monthly budget is used up")
 	default:
 		l = r.set.list(true).Limit(maxRows)

@@ -1,21 +1,21 @@
-package site_test
+package scenario_test
 
 import (
 	"slices"
 	"testing"
 	"time"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/tracker"
+	"petiole/hub/periods"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 )
 
-func (w *works) blocks(within book.Interval) []book.Block {
-	var r book.Report
-	w.s.Must("reconcile", w.hub.Do(book.ReportCommand, book.Request{Interval: within, Fresh: true}, &r))
+func (w *works) blocks(within completeness.Interval) []completeness.Block {
+	var r completeness.Report
+	w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, completeness.Request{Interval: within, Fresh: true}, &r))
 	return r.Blocks
 }
 
@@ -29,17 +29,17 @@ func TestDropsOutsideEveryExportAreNamed(t *testing.T) {
 	runWorks(t, func(w *works) {
 		w.invite(machinesBySubject)
 		w.publish("hmi/1", 3)
-		var lost book.Interval
+		var lost completeness.Interval
 		w.offline(func() {
 			lost = w.publish("hmi/denied", 3)
 			time.Sleep(25 * time.Hour) // mqtt_lost has ended
 		})
 		w.wantOpen("")
-		drops := w.blocks(book.Interval{})[0].Shops[0].Drops
+		drops := w.blocks(completeness.Interval{})[0].Shops[0].Drops
 		if drops.Since.Sub(lost.Since).Abs() > time.Second || drops.Until.Sub(lost.Until).Abs() > time.Second {
 			t.Errorf("the drops are %v, want %v", drops, lost)
 		}
-		if later := w.blocks(book.Interval{Since: lost.Until.Add(time.Minute)})[0].Shops[0].Drops; !later.Until.IsZero() {
+		if later := w.blocks(completeness.Interval{Since: lost.Until.Add(time.Minute)})[0].Shops[0].Drops; !later.Until.IsZero() {
 			t.Errorf("later time has the drops %v", later)
 		}
 	})
@@ -50,13 +50,13 @@ func TestSigningDropsNamesTheAlarmsThatRemain(t *testing.T) {
 		w.invite(machinesBySubject)
 		w.publish("mach/denied", 3)
 		w.wantOpen("gap mqtt_dropped 3")
-		var done reconcile.CloseResult
-		w.s.Must("close", w.hub.Do(reconcile.CloseCommand, reconcile.CloseRequest{Reason: "keyed in"}, &done))
-		if !slices.Contains(done.Unacknowledged, reconcile.Alarm{Edge: "gw", Code: health.MQTTLost}) {
+		var done periods.CloseResult
+		w.s.Must("close", w.hub.Do(periods.CloseCommand, periods.CloseRequest{Reason: "keyed in"}, &done))
+		if !slices.Contains(done.Unacknowledged, periods.Alarm{Edge: "gw", Code: health.MQTTLost}) {
 			t.Fatalf("the result is %+v", done)
 		}
 		for _, a := range done.Unacknowledged {
-			w.s.Must("ack", w.hub.Do(upkeep.AckCommand, edges.AckRequest{Pattern: a.Edge, Code: a.Code}, &edges.AckResult{}))
+			w.s.Must("ack", w.hub.Do(upkeep.AckCommand, tracker.AckRequest{Pattern: a.Edge, Code: a.Code}, &tracker.AckResult{}))
 		}
 		time.Sleep(2 * time.Minute) // export_refusing ends
 		if left := w.failing(); len(left) > 0 {
@@ -76,8 +76,8 @@ func TestDeadComputerAlarmsOnlyForTheStreamsItHasUsed(t *testing.T) {
 		w.s.Must("replace", err)
 		w.s.Must("join", w.s.Edge(machineLogins, "spare").Join(token))
 		time.Sleep(3 * time.Minute)
-		for _, b := range w.blocks(book.Interval{}) {
-			if state := book.Worst(b.Shops[0].Periods, book.Interval{}); state != book.Gap {
+		for _, b := range w.blocks(completeness.Interval{}) {
+			if state := completeness.Worst(b.Shops[0].Periods, completeness.Interval{}); state != completeness.Gap {
 				t.Errorf("%s is %s", b.Stream, state)
 			}
 		}
@@ -94,12 +94,12 @@ func TestBlockSaysThatItsStreamIsDeleted(t *testing.T) {
 		w.gw.Stop()
 		w.hub.Stop()
 		w.hub.Start()
-		if w.blocks(book.Interval{})[0].Deleted {
+		if w.blocks(completeness.Interval{})[0].Deleted {
 			t.Error("a restart has deleted the stream")
 		}
 		w.s.Must("delete", w.js(w.hub).DeleteStream("MACH"))
 		time.Sleep(5 * time.Second)
-		if !w.blocks(book.Interval{})[0].Deleted {
+		if !w.blocks(completeness.Interval{})[0].Deleted {
 			t.Error("the stream still exists")
 		}
 	})

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -10,10 +10,10 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/base/health"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/node/ops/admin"
@@ -23,7 +23,7 @@ import (
 // works is a hub, and a gateway whose machines publish over MQTT. The topic mach/denied is forbidden.
 type works struct {
 	*audited
-	hub, gw *site.Machine
+	hub, gw *scenario.Machine
 }
 
 const machineLogins = servesMQTT + `
@@ -37,14 +37,14 @@ var (
 )
 
 func runWorks(t *testing.T, script func(*works)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := &audited{archive: newArchive(s), hubs: s.Hubs("", "hub")}
 		script(&works{a, a.hubs[0], s.Edge(machineLogins, "gw")})
 	})
 }
 
-func rightsTo(x plan.Export) devices.Rights {
-	return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}
+func rightsTo(x plan.Export) registry.Rights {
+	return registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}
 }
 
 func (w *works) invite(x plan.Export) {
@@ -55,7 +55,7 @@ func (w *works) invite(x plan.Export) {
 }
 
 func (w *works) add(x plan.Export) {
-	w.s.Must("add an export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(x)}))
+	w.s.Must("add an export", w.hub.Set("gw", registry.Edit{Entries: rightsTo(x)}))
 	time.Sleep(5 * time.Second)
 }
 
@@ -78,20 +78,20 @@ func (w *works) edit(subjects ...string) {
 }
 
 // publish sends n messages, one each second, and returns their time.
-func (w *works) publish(topic string, n int) book.Interval {
+func (w *works) publish(topic string, n int) completeness.Interval {
 	machine, began := mqttClientOf(w.s, w.gw, mqtttest.Connect{ClientID: "press"}), time.Now()
 	defer machine.Disconnect()
 	for i := range n {
 		machine.Publish(mqtttest.Message{Topic: strings.ReplaceAll(topic, "N", fmt.Sprint(i)), Payload: "1", QoS: 1})
 		time.Sleep(time.Second)
 	}
-	return book.Interval{Since: began, Until: time.Now()}
+	return completeness.Interval{Since: began, Until: time.Now()}
 }
 
 // offline runs a script while the gateway has no link.
 func (w *works) offline(script func()) {
 	w.s.Cut(w.gw, w.hub)
-	time.Sleep(site.Patience)
+	time.Sleep(scenario.Patience)
 	script()
 	w.s.Net.Heal()
 }
@@ -110,14 +110,14 @@ func (w *works) swap(script func()) {
 }
 
 // wantOpen waits until the periods of MACH that are not final read as want, and returns them.
-func (w *works) wantOpen(want string) (open []book.Period) {
+func (w *works) wantOpen(want string) (open []completeness.Period) {
 	w.s.T.Helper()
 	time.Sleep(5 * time.Second)
-	request := book.Request{Stream: "MACH", Interval: book.Interval{Until: book.Stamp(time.Now())}, Fresh: true}
+	request := completeness.Request{Stream: "MACH", Interval: completeness.Interval{Until: completeness.Stamp(time.Now())}, Fresh: true}
 	w.s.Await("the periods", func() error {
-		var r book.Report
-		w.s.Must("reconcile", w.hub.Do(book.ReportCommand, request, &r))
-		open = slices.DeleteFunc(r.Blocks[0].Shops[0].Periods, func(p book.Period) bool { return p.State.Final() })
+		var r completeness.Report
+		w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &r))
+		open = slices.DeleteFunc(r.Blocks[0].Shops[0].Periods, func(p completeness.Period) bool { return p.State.Final() })
 		var words []string
 		for _, p := range open {
 			words = append(words, string(p.State), string(p.Cause))
@@ -133,7 +133,7 @@ func (w *works) wantOpen(want string) (open []book.Period) {
 	return open
 }
 
-func (w *works) wantCondition(m *site.Machine, code health.Code, want bool) {
+func (w *works) wantCondition(m *scenario.Machine, code health.Code, want bool) {
 	w.s.T.Helper()
 	st, err := m.Status()
 	w.s.Must("status", err)
@@ -215,7 +215,7 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 		}), "gap no_stream 5"},
 		"subjects replace the stream": {steps(byName, cycles, func(w *works) {
 			w.add(machinesBySubject)
-			w.s.Must("remove", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesByName), Remove: true}))
+			w.s.Must("remove", w.hub.Set("gw", registry.Edit{Entries: rightsTo(machinesByName), Remove: true}))
 		}), "gap no_stream 5"},
 		"owner accepts late": {func(w *works) {
 			w.invite(tillsBySubject)
@@ -239,18 +239,18 @@ func TestTimeBeforeAnExportRunsNeedsEvidence(t *testing.T) {
 }
 
 func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
-	for name, script := range map[string]func(*works) book.Interval{
-		"first export": func(w *works) book.Interval {
+	for name, script := range map[string]func(*works) completeness.Interval{
+		"first export": func(w *works) completeness.Interval {
 			w.publish("mach/1", 5)
 			w.invite(machinesBySubject)
-			return book.Interval{}
+			return completeness.Interval{}
 		},
-		"mistyped subject": func(w *works) book.Interval {
+		"mistyped subject": func(w *works) completeness.Interval {
 			w.invite(plan.Export{Subjects: []string{"mcah.>"}, To: "MACH"})
 			defer w.add(machinesBySubject)
 			return w.publish("mach/1", 5)
 		},
-		"owner accepts late": func(w *works) book.Interval {
+		"owner accepts late": func(w *works) completeness.Interval {
 			w.invite(tillsBySubject)
 			reconfigure(w.s, w.gw, machineLogins+"\nlink { plan: ask }")
 			w.add(machinesBySubject)
@@ -262,8 +262,8 @@ func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
 			runWorks(t, func(w *works) {
 				lost := script(w)
 				w.wantOpen("")
-				var r book.Report
-				w.s.Must("reconcile", w.hub.Do(book.ReportCommand, book.Request{Stream: "MACH"}, &r))
+				var r completeness.Report
+				w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, completeness.Request{Stream: "MACH"}, &r))
 				got := r.Blocks[0].Shops[0].Undue
 				if got.Since.Sub(lost.Since).Abs() > time.Second || got.Until.Sub(lost.Until).Abs() > time.Second {
 					t.Errorf("got %v, want %v", got, lost)
@@ -280,7 +280,7 @@ func TestLossBeforeAnExportIsDueIsNamed(t *testing.T) {
 func TestSubjectThatIsPutBackHasAGap(t *testing.T) {
 	mistyped := plan.Export{Subjects: []string{"mcah.>"}, To: "MACH"}
 	remove := func(w *works) {
-		w.s.Must("remove the export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesBySubject), Remove: true}))
+		w.s.Must("remove the export", w.hub.Set("gw", registry.Edit{Entries: rightsTo(machinesBySubject), Remove: true}))
 		time.Sleep(10 * time.Second)
 	}
 	for name, withdraw := range map[string]func(*works){
@@ -338,7 +338,7 @@ func TestLinkedEdgeGainsAnExportWhileMachinesPublish(t *testing.T) {
 			machine := mqttClientOf(w.s, w.gw, mqtttest.Connect{})
 			for i := range 600 {
 				if i == 300 {
-					w.s.Must("add an export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(x)}))
+					w.s.Must("add an export", w.hub.Set("gw", registry.Edit{Entries: rightsTo(x)}))
 				}
 				machine.Publish(mqtttest.Message{Topic: "mach/1", QoS: 1})
 			}
@@ -353,7 +353,7 @@ func TestEdgeThatLinksAfterAChangeGetsNoGrace(t *testing.T) {
 		w.invite(tillsBySubject)
 		w.offline(func() {
 			time.Sleep(time.Second) // between two scans
-			w.s.Must("add an export", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesBySubject)}))
+			w.s.Must("add an export", w.hub.Set("gw", registry.Edit{Entries: rightsTo(machinesBySubject)}))
 			w.hub.Kill()
 			time.Sleep(time.Second)
 			w.publish("mach/1", 5)
@@ -439,7 +439,7 @@ func TestClusteredSiteAnswersForAllItsNodes(t *testing.T) {
 		w.s.Must("delete", w.js(w.gw).DeleteStream("SP"))
 		w.create(nats.StreamConfig{Replicas: 3})
 		w.wantOpen("gap removed_early")
-		w.closeGaps(book.Interval{})
+		w.closeGaps(completeness.Interval{})
 		for _, w.gw = range nodes {
 			w.publish("mach/denied", 1)
 		}
@@ -455,8 +455,8 @@ func TestSiteInTheWrongGroupAnswersForThatTime(t *testing.T) {
 		refused.Except = []string{"mach.debug"} // a cluster cannot run it
 		w.invite(refused)
 		w.publish("mach/1", 5)
-		w.s.Must("add", w.hub.Set("gw", devices.Edit{Entries: rightsTo(machinesByName)}))
-		w.s.Must("remove", w.hub.Set("gw", devices.Edit{Entries: rightsTo(refused), Remove: true}))
+		w.s.Must("add", w.hub.Set("gw", registry.Edit{Entries: rightsTo(machinesByName)}))
+		w.s.Must("remove", w.hub.Set("gw", registry.Edit{Entries: rightsTo(refused), Remove: true}))
 		for range 100 { // each listing reads the ended link again
 			_, err := w.hub.Edges()
 			w.s.Must("list the edges", err)

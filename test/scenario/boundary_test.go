@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"cmp"
@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/effort"
@@ -78,8 +78,8 @@ var copyKinds = map[string]copyKind{
 	"Sparkplug certificates": {topic: "spBv1.0/hr/NBIRTH/n1"},
 }
 
-func ruleOver(subject string, on bool) devices.Edit {
-	e := devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{subject}, To: "CHANGES"}}}}, Remove: !on}
+func ruleOver(subject string, on bool) registry.Edit {
+	e := registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{subject}, To: "CHANGES"}}}}, Remove: !on}
 	if on {
 		e.Reduce = new("changes")
 	}
@@ -114,7 +114,7 @@ func boundarySettings(deny, account string) string {
 }
 
 func runBoundary(t *testing.T, kind copyKind, way plan.Plan, deny string, script func(*boundary)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		b := &boundary{kind: kind, deny: deny, guardedPlant: &guardedPlant{
 			Site: s, hub: s.Hubs("mqtt { host: 0.0.0.0, port: 1883 }", "hub")[0], edge: s.Edge(boundarySettings(deny, kind.account), "plant"),
 		}}
@@ -130,7 +130,7 @@ func runBoundary(t *testing.T, kind copyKind, way plan.Plan, deny string, script
 			b.heard = append(b.heard, sub)
 		}
 		b.request(b.local, kind.begin...)
-		token, err := b.hub.Invite("plant", devices.Rights{Plan: way, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"out.>"}}}})
+		token, err := b.hub.Invite("plant", registry.Rights{Plan: way, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"out.>"}}}})
 		s.Must("invite", err)
 		s.Must("join", b.edge.Join(token))
 		if kind.set != nil {
@@ -153,7 +153,7 @@ func (b *boundary) request(nc *nats.Conn, requests ...string) {
 	b.T.Helper()
 	for _, request := range requests {
 		subject, body, _ := strings.Cut(request, " ")
-		m, err := nc.Request("$JS.API."+subject, []byte(body), site.Patience)
+		m, err := nc.Request("$JS.API."+subject, []byte(body), scenario.Patience)
 		b.Must(subject, err)
 		var response struct{ Error any }
 		if json.Unmarshal(m.Data, &response) != nil || response.Error != nil {
@@ -260,7 +260,7 @@ func TestAliasEndsWithItsLastCopy(t *testing.T) {
 		wantNote := func(want bool) {
 			b.T.Helper()
 			time.Sleep(30 * time.Second)
-			for m, text := range map[*site.Machine]string{b.edge: "out.hr.>", b.hub: "edge plant"} {
+			for m, text := range map[*scenario.Machine]string{b.edge: "out.hr.>", b.hub: "edge plant"} {
 				st, err := m.Status()
 				b.Must("status", err)
 				if slices.ContainsFunc(st.Conditions, func(c health.Condition) bool { return c.Code == health.LiveDenied && strings.Contains(c.Text, text) }) != want {

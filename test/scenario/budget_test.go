@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"crypto/rand"
@@ -21,15 +21,15 @@ import (
 func TestRestoreKeepsTheMonth(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(nodes), " nodes"), func(t *testing.T) {
-			site.Run(t, 1, func(s *site.Site) { restoreKeepsTheMonth(s, s.Hubs("", nodes...)) })
+			scenario.Run(t, 1, func(s *scenario.Site) { restoreKeepsTheMonth(s, s.Hubs("", nodes...)) })
 		})
 	}
 }
 
 // meteredShop starts an edge with a monthly budget of 1 MB.
-func meteredShop(s *site.Site, hub *site.Machine) *site.Machine {
+func meteredShop(s *scenario.Site, hub *scenario.Machine) *scenario.Machine {
 	edge := s.Edge("link { monthly: 1MB }", "shop")
-	token, err := hub.Invite("shop", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+	token, err := hub.Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
 	s.Must("invite", err)
 	s.Must("join", edge.Join(token))
 	return edge
@@ -39,19 +39,19 @@ func meteredShop(s *site.Site, hub *site.Machine) *site.Machine {
 const noise = 200_000
 
 // sellNoise stores a message that does not compress.
-func sellNoise(s *site.Site, edge *site.Machine) { sellNoiseOf(s, edge, noise) }
+func sellNoise(s *scenario.Site, edge *scenario.Machine) { sellNoiseOf(s, edge, noise) }
 
-func sellNoiseOf(s *site.Site, edge *site.Machine, size int) {
+func sellNoiseOf(s *scenario.Site, edge *scenario.Machine, size int) {
 	till, data := s.Connect(edge), make([]byte, size)
 	defer till.Close()
 	rand.Read(data)
 	s.Await("sell", func() error {
-		_, err := till.Request("pos.1", data, site.Patience)
+		_, err := till.Request("pos.1", data, scenario.Patience)
 		return err
 	})
 }
 
-func restoreKeepsTheMonth(s *site.Site, hubs []*site.Machine) {
+func restoreKeepsTheMonth(s *scenario.Site, hubs []*scenario.Machine) {
 	time.Sleep(5 * time.Second) // a new cluster first agrees on the node that tracks the edges
 	hub := hubs[len(hubs)-1]
 	edge := meteredShop(s, hub)
@@ -92,7 +92,7 @@ func restoreKeepsTheMonth(s *site.Site, hubs []*site.Machine) {
 }
 
 func TestWhyNamesATooLargeMessage(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		edge := meteredShop(s, s.Hubs("", "hub")[0])
 		for range 5 { // the last one does not fit
 			sellNoise(s, edge)
@@ -111,10 +111,10 @@ func TestWhyNamesATooLargeMessage(t *testing.T) {
 // An export that its budget has paused follows the hub's stream: it stays paused through a change of
 // leader, and notices a deletion.
 func TestPausedExportIsOffered(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs("", "a", "b", "c")[0]
 		edge, office := meteredShop(s, hub), s.Connect(hub)
-		s.Must("keep nothing", hub.Set("shop", devices.Edit{Entries: exportsOf("pos.>=SALES"), Keep: new(string(plan.NoKeep))}))
+		s.Must("keep nothing", hub.Set("shop", registry.Edit{Entries: exportsOf("pos.>=SALES"), Keep: new(string(plan.NoKeep))}))
 		await := func(what string, ok func(*transfer.ExportStatus) bool) {
 			s.Await(what, func() error {
 				st, err := edge.Status()
@@ -130,11 +130,11 @@ func TestPausedExportIsOffered(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		await("the pause", paused)
-		_, err := office.Request("$JS.API.STREAM.LEADER.STEPDOWN.SALES", nil, site.Patience)
+		_, err := office.Request("$JS.API.STREAM.LEADER.STEPDOWN.SALES", nil, scenario.Patience)
 		s.Must("change the leader", err)
 		time.Sleep(10 * time.Second)
 		await("the pause at the new leader", paused)
-		_, err = office.Request("$JS.API.STREAM.DELETE.SALES", nil, site.Patience)
+		_, err = office.Request("$JS.API.STREAM.DELETE.SALES", nil, scenario.Patience)
 		s.Must("delete the stream", err)
 		await("the loss", func(x *transfer.ExportStatus) bool {
 			return paused(x) && x.Ledger.Stored == 0 && x.Ledger.Lost[fleet.HubDeleted].Msgs > 0 && x.Ledger.Acknowledged() == 50
@@ -144,7 +144,7 @@ func TestPausedExportIsOffered(t *testing.T) {
 
 // A refused export on a metered line retries ever more rarely.
 func TestRefusedExportSparesTheBudget(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs("", "hub")[0]
 		office, err := s.Connect(hub).JetStream()
 		s.Must("open the office", err)

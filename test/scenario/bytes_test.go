@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"bytes"
@@ -31,7 +31,7 @@ func TestBytesOfAReading(t *testing.T) {
 		{50 * time.Millisecond, 5 * time.Second, 20, 60},
 	} {
 		t.Run(fmt.Sprint("syncs of ", c.sync, ", linger ", c.linger), func(t *testing.T) {
-			site.Run(t, 1, func(s *site.Site) {
+			scenario.Run(t, 1, func(s *scenario.Site) {
 				got := bytesOfAReading(s, c.sync, c.linger)
 				s.T.Logf("%d bytes", got)
 				if got < c.least || got > c.most {
@@ -45,14 +45,14 @@ func TestBytesOfAReading(t *testing.T) {
 // The hub's queue is full, and gets room for ten jobs now and then. The edge must not send its whole
 // window each time, because the hub drops what does not fit.
 func TestBytesToAFullStream(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		const size, rounds, jobs = 1000, 5, 10
 		hub, edge := s.Hubs("", "hub")[0], s.Edge("", "press")
 		office, err := s.Connect(hub).JetStream()
 		s.Must("connect the office", err)
 		_, err = office.AddStream(&nats.StreamConfig{Name: "JOBS", Discard: nats.DiscardNew, MaxMsgs: jobs})
 		s.Must("create the stream", err)
-		token, err := hub.Invite(edge.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"jobs"}, To: "JOBS"}}}})
+		token, err := hub.Invite(edge.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"jobs"}, To: "JOBS"}}}})
 		s.Must("invite", err)
 		s.Must("join", edge.Join(token))
 		time.Sleep(10 * time.Second)
@@ -79,7 +79,7 @@ func TestBytesToAFullStream(t *testing.T) {
 }
 
 // setLinger restarts a joined edge with that key in its hub block.
-func setLinger(s *site.Site, edge *site.Machine, linger time.Duration) {
+func setLinger(s *scenario.Site, edge *scenario.Machine, linger time.Duration) {
 	edge.Stop()
 	file := filepath.Join(edge.Disk.Dir, config.JoinedFile)
 	text, err := os.ReadFile(file)
@@ -89,10 +89,10 @@ func setLinger(s *site.Site, edge *site.Machine, linger time.Duration) {
 	edge.Start()
 }
 
-func bytesOfAReading(s *site.Site, sync, linger time.Duration) int64 {
+func bytesOfAReading(s *scenario.Site, sync, linger time.Duration) int64 {
 	const warmUp, readings = 4, 60
 	hub, edge := s.Hubs("", "hub")[0], s.Edge("link { carrier: quic }", "press")
-	token, err := hub.Invite(edge.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "PLANT"}}}})
+	token, err := hub.Invite(edge.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: "PLANT"}}}})
 	s.Must("invite", err)
 	s.Must("join", edge.Join(token))
 	if linger > 0 {

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 )
 
 func TestShopMovesBetweenBuckets(t *testing.T) {
-	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
+	runShop(t, func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, _ archive) {
 		office, err := p.Connect(p.hub).JetStream()
 		p.Must("open JetStream", err)
 		for _, name := range []string{"NORTH", "SOUTH", "EMPTY"} {
@@ -32,7 +32,7 @@ func TestShopMovesBetweenBuckets(t *testing.T) {
 				p.T.Fatalf("%s has the notes %v", name, r.Notes)
 			}
 			if wrong {
-				wantAlarms(p.Site, "import_failing", append([]*site.Machine{shop}, hubs...)...)
+				wantAlarms(p.Site, "import_failing", append([]*scenario.Machine{shop}, hubs...)...)
 				continue
 			}
 			time.Sleep(3 * time.Second) // a cluster's nodes exchange their reports

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"strings"
@@ -12,7 +12,7 @@ import (
 
 // fileOf returns a request that gives all edges these exports, with --yes.
 func fileOf(exports ...string) (req planning.FleetRequest) {
-	req.Groups, req.Yes = []devices.Group{{Edges: []string{"*"}, Rights: exportsOf(exports...)}}, true
+	req.Groups, req.Yes = []registry.Group{{Edges: []string{"*"}, Rights: exportsOf(exports...)}}, true
 	return req
 }
 
@@ -31,7 +31,7 @@ const reportsArrive = time.Minute
 
 func TestOfflineShopNeverHadTheExport(t *testing.T) {
 	const apply = planning.FleetApplyCommand
-	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
+	runShop(t, func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, _ archive) {
 		sales, both := fileOf("pos.>=SALES"), fileOf("pos.>=SALES", "refund.>=REFUNDS")
 		visit := func() {
 			shop.Start()
@@ -75,7 +75,7 @@ func TestOfflineShopNeverHadTheExport(t *testing.T) {
 
 func TestOfflineShopIsSkipped(t *testing.T) {
 	for _, command := range []string{planning.FleetApplyCommand, planning.FleetUndoCommand} {
-		runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
+		runShop(t, func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, _ archive) {
 			req := fileOf("pos.>=SALES")
 			_, err := p.hub.Invite("york", exportsOf("pos.>=SALES"))
 			p.Must("invite", err)

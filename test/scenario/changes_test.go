@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -17,24 +17,24 @@ import (
 
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/fleetfile"
+	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
-	"petiole/internal/base/subject"
 	"petiole/internal/testkit/effort"
 	"petiole/test/scenario"
 )
 
 // planner changes plans at a hub.
 type planner struct {
-	*site.Site
-	hub *site.Machine
+	*scenario.Site
+	hub *scenario.Machine
 }
 
-func exportsOf(texts ...string) (r devices.Rights) {
+func exportsOf(texts ...string) (r registry.Rights) {
 	for _, text := range texts {
 		x, _ := invite.ParseExport(text) // the hub refuses the zero value
 		r.Exports = append(r.Exports, x)
@@ -50,7 +50,7 @@ func (p planner) try(req planning.SetRequest) (results []planning.SetResult, _ e
 // export does what `hub edges set '*' --force --yes --export` does.
 func (p planner) export(text string) {
 	p.T.Helper()
-	_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Intent: planning.Intent{Yes: true}, Edit: devices.Edit{Entries: exportsOf(text)}})
+	_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Intent: planning.Intent{Yes: true}, Edit: registry.Edit{Entries: exportsOf(text)}})
 	p.Must("export "+text, err)
 }
 
@@ -80,8 +80,8 @@ func (p planner) shown() planning.FleetRequest {
 }
 
 // rights returns the rights of the named edges, without their times.
-func (p planner) rights(names []string) map[string]devices.Rights {
-	all := map[string]devices.Rights{}
+func (p planner) rights(names []string) map[string]registry.Rights {
+	all := map[string]registry.Rights{}
 	for _, name := range names {
 		var view planning.PlanView
 		p.Must("show "+name, p.hub.Do(planning.PlanCommand, name, &view))
@@ -92,7 +92,7 @@ func (p planner) rights(names []string) map[string]devices.Rights {
 }
 
 func (p planner) events() int {
-	var h devices.History
+	var h registry.History
 	p.Must("history", p.hub.Do(upkeep.HistoryCommand, upkeep.HistoryRequest{}, &h))
 	return len(h.Events)
 }
@@ -126,7 +126,7 @@ func exported(exports []plan.Export, sample string) bool {
 }
 
 // checkEnded fails if a subject has lost its export, and neither a harm nor --remove names it.
-func checkEnded(t *testing.T, req planning.SetRequest, r planning.SetResult, before, after devices.Rights) {
+func checkEnded(t *testing.T, req planning.SetRequest, r planning.SetResult, before, after registry.Rights) {
 	var named []plan.Export
 	for _, h := range r.Harms {
 		if h.Code == health.ExportEnded {
@@ -157,13 +157,13 @@ func withoutTimes(results []planning.SetResult) string {
 func TestRandomChanges(t *testing.T) {
 	names := []string{"shop-1", "shop-2", "a", "Köln 3", "berlin.mitte", "東京"}
 	for seed := range effort.Pick[uint64](1, 12) {
-		site.Run(t, seed, func(s *site.Site) {
+		scenario.Run(t, seed, func(s *scenario.Site) {
 			p := planner{s, s.Hubs("", "hub")[0]}
 			for _, name := range names {
-				_, err := p.hub.Invite(name, (&devices.Edit{Prefix: new("{name}")}).Complete(exportsOf("a.>=A")))
+				_, err := p.hub.Invite(name, (&registry.Edit{Prefix: new("{name}")}).Complete(exportsOf("a.>=A")))
 				s.Must("invite "+name, err)
 			}
-			var steps []map[string]devices.Rights
+			var steps []map[string]registry.Rights
 			for range 60 {
 				req, before, events := randomChange(s.Rand, names), p.rights(names), p.events()
 				req.DryRun, req.Yes = true, true
@@ -205,10 +205,10 @@ func TestRandomChanges(t *testing.T) {
 }
 
 // runShop runs a script on a single hub and on a cluster. One shop exports to SALES, which has a sink.
-func runShop(t *testing.T, script func(p planner, hubs []*site.Machine, shop *site.Machine, files archive)) {
+func runShop(t *testing.T, script func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, files archive)) {
 	for _, nodes := range [][]string{{"a"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			site.Run(t, 1, func(s *site.Site) {
+			scenario.Run(t, 1, func(s *scenario.Site) {
 				files := newArchive(s)
 				hubs, shop := s.Hubs(files.settings("1s"), nodes...), s.Edge("", "leeds")
 				time.Sleep(10 * time.Second)
@@ -225,14 +225,14 @@ func runShop(t *testing.T, script func(p planner, hubs []*site.Machine, shop *si
 // Each acknowledged sale is a row, or the check fails.
 // A command's harm needs --yes, and then raises no alarm. One that shows later lasts until it is mended.
 func TestHarms(t *testing.T) {
-	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, files archive) {
+	runShop(t, func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, files archive) {
 		want := func(codes string) {
 			p.T.Helper()
 			wantAlarms(p.Site, codes, hubs...)
 		}
 		before := p.rights([]string{"leeds"})
 		for _, harm := range []string{"pos.>=SALE", "pos.sale=SALES"} {
-			_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Edit: devices.Edit{Entries: exportsOf(harm)}})
+			_, err := p.try(planning.SetRequest{Pattern: "*", Force: true, Edit: registry.Edit{Entries: exportsOf(harm)}})
 			wantError(p.T, err, "add --yes")
 			if !reflect.DeepEqual(p.rights([]string{"leeds"}), before) {
 				p.T.Errorf("the refused %s has changed the plan", harm)
@@ -265,16 +265,16 @@ func TestHarms(t *testing.T) {
 }
 
 func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
-	runShop(t, func(p planner, hubs []*site.Machine, _ *site.Machine, _ archive) {
+	runShop(t, func(p planner, hubs []*scenario.Machine, _ *scenario.Machine, _ archive) {
 		office, err := p.Connect(p.hub).JetStream()
 		p.Must("open JetStream", err)
 		billing := &nats.ConsumerConfig{Durable: "billing", AckPolicy: nats.AckExplicitPolicy, FilterSubject: "*.pos.sale"}
 		_, err = office.AddConsumer("SALES", billing)
 		p.Must("add a reader", err)
 		hides := func(prefix string) bool {
-			results, err := p.try(planning.SetRequest{Pattern: "*", Intent: planning.Intent{Yes: true}, Edit: devices.Edit{Prefix: &prefix, Entries: exportsOf("pos.>=SALES")}})
+			results, err := p.try(planning.SetRequest{Pattern: "*", Intent: planning.Intent{Yes: true}, Edit: registry.Edit{Prefix: &prefix, Entries: exportsOf("pos.>=SALES")}})
 			p.Must("set the prefix", err)
-			return slices.ContainsFunc(results[0].Harms, func(h devices.Harm) bool { return h.Code == health.ExportFiltered })
+			return slices.ContainsFunc(results[0].Harms, func(h registry.Harm) bool { return h.Code == health.ExportFiltered })
 		}
 		if got := fmt.Sprint(hides("leeds"), hides("shop7"), hides("")); got != "false false true" {
 			p.T.Errorf("which prefixes hide the sales: %s", got)
@@ -284,7 +284,7 @@ func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
 }
 
 func TestRevokedShopNeedsNoSecondApply(t *testing.T) {
-	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
+	runShop(t, func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, _ archive) {
 		file := p.shown()
 		p.fleet(planning.FleetApplyCommand, file)
 		shop.Stop()
@@ -307,7 +307,7 @@ func TestRevokedShopNeedsNoSecondApply(t *testing.T) {
 }
 
 func TestClosedShop(t *testing.T) {
-	runShop(t, func(p planner, hubs []*site.Machine, shop *site.Machine, _ archive) {
+	runShop(t, func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, _ archive) {
 		profile := func(command string, req upkeep.ProfileRequest) {
 			req.Pattern = shop.Name
 			p.Must(command, p.hub.Do(command, req, &[]upkeep.ProfileResult{}))
@@ -342,9 +342,9 @@ func TestClosedShop(t *testing.T) {
 func TestFleetCostGrowsLinearly(t *testing.T) {
 	costs := map[string][]uint64{}
 	for _, n := range []int{200, 2000} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			p := planner{s, s.Hubs("", "hub")[0]}
-			req := planning.InviteRequest{Name: "shop", Count: n, Valid: time.Hour, Rights: (&devices.Edit{Prefix: new("s-{n}")}).Complete(exportsOf("pos.>=SALES"))}
+			req := planning.InviteRequest{Name: "shop", Count: n, Valid: time.Hour, Rights: (&registry.Edit{Prefix: new("s-{n}")}).Complete(exportsOf("pos.>=SALES"))}
 			s.Must("invite", p.hub.Do(req.Command(), req, &planning.InviteResponse{}))
 			file := p.shown()
 			file.Groups[0].Exports[0].Keep, file.Groups[0].Live = "7d", []plan.Live{{Down: "cmd.>", Prefix: "{name}"}}
@@ -369,7 +369,7 @@ func TestFleetCostGrowsLinearly(t *testing.T) {
 
 // The hub cannot count what a computer has taken without a link.
 func TestReplacingAnUnlinkedComputerWarns(t *testing.T) {
-	runShop(t, func(p planner, _ []*site.Machine, shop *site.Machine, _ archive) {
+	runShop(t, func(p planner, _ []*scenario.Machine, shop *scenario.Machine, _ archive) {
 		shop.PowerCut()
 		time.Sleep(2 * time.Minute)
 		req, got := planning.InviteRequest{Name: shop.Name, Replace: true, Valid: time.Hour}, planning.InviteResponse{}

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -13,8 +13,8 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/internal/testkit/effort"
 	"petiole/storage/metadb"
 	"petiole/storage/vfs/simfs"
@@ -22,7 +22,7 @@ import (
 )
 
 // wantAlarms lets reports and acknowledgements arrive, and compares the codes that fail each machine's check.
-func wantAlarms(s *site.Site, want string, machines ...*site.Machine) {
+func wantAlarms(s *scenario.Site, want string, machines ...*scenario.Machine) {
 	s.T.Helper()
 	time.Sleep(30 * time.Second)
 	for _, m := range machines {
@@ -38,7 +38,7 @@ func wantAlarms(s *site.Site, want string, machines ...*site.Machine) {
 	}
 }
 
-func cutPower(machines ...*site.Machine) {
+func cutPower(machines ...*scenario.Machine) {
 	for _, m := range machines {
 		m.PowerCut()
 		time.Sleep(20 * time.Second)
@@ -47,19 +47,19 @@ func cutPower(machines ...*site.Machine) {
 	}
 }
 
-func loseCopy(m *site.Machine) {
+func loseCopy(m *scenario.Machine) {
 	m.Node().RecordEvent(health.CopyLost.New("stream %s has lost a message", privateText).Occurred(1, time.Now()))
 }
 
 // The hub finds one of the events in its own figures, and knows the other only from the edge's list.
 func TestAcknowledgingAnEdgesEvent(t *testing.T) {
-	for code, happen := range map[string]func(*site.Machine){"mqtt_lost": func(m *site.Machine) { m.Node().LostAtLink() }, "copy_lost": loseCopy} {
+	for code, happen := range map[string]func(*scenario.Machine){"mqtt_lost": func(m *scenario.Machine) { m.Node().LostAtLink() }, "copy_lost": loseCopy} {
 		for _, nodes := range [][]string{{"a"}, {"a", "b", "c"}} {
 			t.Run(fmt.Sprint(code, nodes), func(t *testing.T) {
 				if code == "mqtt_lost" && len(nodes) > 1 {
 					effort.Long(t)
 				}
-				site.Run(t, 1, func(s *site.Site) {
+				scenario.Run(t, 1, func(s *scenario.Site) {
 					hubs, shop := s.Hubs("", nodes...), s.Edge("mqtt { host: 0.0.0.0, port: 1883 }", "shop")
 					all, office := append(slices.Clone(hubs), shop), hubs[len(hubs)-1]
 					wantAlarms(s, "", all...)
@@ -100,7 +100,7 @@ func TestAcknowledgingAnEdgesEvent(t *testing.T) {
 					s.Must("acknowledge", office.AckEdges("shop", ""))
 					wantAlarms(s, "", all...)
 
-					var h devices.History
+					var h registry.History
 					s.Must("read the history", hubs[0].Do(upkeep.HistoryCommand, upkeep.HistoryRequest{Edge: "shop", Limit: 1}, &h))
 					if e := h.Events[0]; e.Command != "ack" || !strings.HasPrefix(e.Changes[0], code) {
 						s.T.Errorf("the history ends with %+v", e)
@@ -113,7 +113,7 @@ func TestAcknowledgingAnEdgesEvent(t *testing.T) {
 
 func TestAcknowledgingTheHubsEvent(t *testing.T) {
 	for _, nodes := range [][]string{{"a"}, {"a", "b", "c"}} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			hubs := s.Hubs("", nodes...)
 			for range 2 {
 				loseCopy(hubs[0])
@@ -170,13 +170,13 @@ func TestDetailsNeedConsent(t *testing.T) {
 
 // A crash empties the memory stream of a rule's readings, and no count says how many it had.
 func TestAcknowledgingAnUncountedLoss(t *testing.T) {
-	runGuardedPlant(t, "", devices.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
+	runGuardedPlant(t, "", registry.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
 		for round := range 2 {
 			js, err := p.Connect(p.edge).JetStream()
 			p.Must("connect", err)
 			office{js, p.Site}.add(nats.StreamConfig{Name: "APP", Subjects: []string{"plant.>"}, Storage: nats.MemoryStorage})
 			if round == 0 {
-				p.Must("export", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=1m")}))
+				p.Must("export", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=1m")}))
 			}
 			wantAlarms(p.Site, "", p.hub, p.edge)
 			p.sensor = js
@@ -219,7 +219,7 @@ func TestAlarmEndsWithItsRule(t *testing.T) {
 			wantAlarms(p.Site, "", p.hub, p.edge)
 			p.measure(1, `{"temp":20}`, 0)
 			p.awaitTrouble(p.hub, "1 reading was unreadable")
-			p.Must("correct the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: &rule}))
+			p.Must("correct the rule", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Reduce: &rule}))
 			wantAlarms(p.Site, "", p.edge, p.hub)
 			cutPower(p.edge)
 			wantAlarms(p.Site, "", p.hub, p.edge)
@@ -229,7 +229,7 @@ func TestAlarmEndsWithItsRule(t *testing.T) {
 
 // Versions before 0.5 store only the sum of MQTT's losses.
 func TestJournalKeepsTheEarlierRecord(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		shop := s.Edge("mqtt { host: 0.0.0.0, port: 1883 }", "shop")
 		loss := fleet.MQTTLoss{Msgs: 40, Last: time.Now(), Cause: "queue_full"}
 		text, _ := json.Marshal(loss)
@@ -248,7 +248,7 @@ func TestJournalKeepsTheEarlierRecord(t *testing.T) {
 // A standing condition costs an idle link nothing, and one that grows at most 1 MB a month.
 func TestBytesOfACondition(t *testing.T) {
 	runGuardedPlant(t, "link { logs: true }", plantExport("PLANT", ""), func(p *guardedPlant) {
-		month := func(eachMinute func(*site.Machine)) int64 {
+		month := func(eachMinute func(*scenario.Machine)) int64 {
 			bytes := func() int64 { return p.Net.Bytes("plant", "hub") + p.Net.Bytes("hub", "plant") }
 			time.Sleep(time.Minute)
 			before := bytes()
@@ -258,9 +258,9 @@ func TestBytesOfACondition(t *testing.T) {
 			}
 			return (bytes() - before) * 24 * 30
 		}
-		idle := month(func(*site.Machine) {})
+		idle := month(func(*scenario.Machine) {})
 		loseCopy(p.edge)
-		standing, growing := month(func(*site.Machine) {}), month(loseCopy)
+		standing, growing := month(func(*scenario.Machine) {}), month(loseCopy)
 		p.T.Logf("bytes of payload in a month: %d idle, %d standing, %d growing", idle, standing, growing)
 		if standing > idle+idle/20 || growing > idle+1e6 {
 			p.T.Fail()

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 )
 
 // joinShop starts an edge with the given rights at hub.
-func joinShop(s *site.Site, hub *site.Machine, rights devices.Rights) *site.Machine {
+func joinShop(s *scenario.Site, hub *scenario.Machine, rights registry.Rights) *scenario.Machine {
 	edge := s.Edge("", "shop")
 	token, err := hub.Invite(edge.Name, rights)
 	s.Must("invite", err)
@@ -23,9 +23,9 @@ func joinShop(s *site.Site, hub *site.Machine, rights devices.Rights) *site.Mach
 }
 
 func TestHubShowsAFailingCopy(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		ctx, hub := s.T.Context(), s.Hubs("", "hub")[0]
-		js, err := jetstream.New(s.Connect(joinShop(s, hub, devices.Rights{Extra: plan.Rights{Read: []plan.Import{{Stream: "O"}}}})))
+		js, err := jetstream.New(s.Connect(joinShop(s, hub, registry.Rights{Extra: plan.Rights{Read: []plan.Import{{Stream: "O"}}}})))
 		s.Must("open JetStream", err)
 		awaitAdvice := func(text string, want bool) {
 			s.Await("the advice", func() error {
@@ -46,13 +46,13 @@ func TestHubShowsAFailingCopy(t *testing.T) {
 
 // An offline edge may have changes that a restored hub lacks.
 func TestImportIsNotCurrentAfterTheHubsRestore(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs("", "hub")[0]
 		js, err := jetstream.New(s.Connect(hub))
 		s.Must("open JetStream", err)
 		_, err = js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: "P"})
 		s.Must("create the stream", err)
-		edge := joinShop(s, hub, devices.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "P"}}}})
+		edge := joinShop(s, hub, registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "P"}}}})
 		expect := func(current bool) {
 			time.Sleep(2 * time.Minute)
 			r, err := hub.Edges()

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -9,9 +9,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
@@ -122,7 +122,7 @@ func TestOwnStreamExceedsItsLimitsWhileThereIsRoom(t *testing.T) {
 }
 
 func TestPlannedStreamsGrow(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hubs := s.Hubs("", "a", "b", "c")
 		office, err := s.Connect(hubs[0]).JetStream()
 		s.Must("open JetStream", err)
@@ -164,7 +164,7 @@ func TestPlannedStreamsGrow(t *testing.T) {
 		_, err = office.UpdateStream(&nats.StreamConfig{Name: "SALES", Replicas: 1})
 		s.Must("lower the number", err)
 		want("[1 3 1]")
-		isNoted := func(m *site.Machine) bool {
+		isNoted := func(m *scenario.Machine) bool {
 			st, err := m.Status()
 			s.Must("the status of "+m.Name, err)
 			return st.Conditions.Has(health.ReplicaSingle)

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"testing"

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -17,8 +17,8 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/admin"
 	"petiole/storage/vfs/simfs"
 	"petiole/test/scenario"
 )
@@ -165,7 +165,7 @@ func (s *sensors) check(streams []string, killed bool) {
 func TestEditsOfExceptDeliverEachMessageOnce(t *testing.T) {
 	streams := []string{"A", "B", "C", "D"}
 	for stage, killed := 0, true; killed && !t.Failed(); stage += effort.Pick(2*stage+3, 1) {
-		runGuardedPlant(t, "exports: ["+exceptEdits[0].exports+"]", devices.Rights{Streams: streams}, func(p *guardedPlant) {
+		runGuardedPlant(t, "exports: ["+exceptEdits[0].exports+"]", registry.Rights{Streams: streams}, func(p *guardedPlant) {
 			p.T.Log("stage", stage)
 			s := &sensors{guardedPlant: p, acks: map[string]int{}}
 			killed = false
@@ -186,7 +186,7 @@ func wantError(t *testing.T, err error, text string) {
 }
 
 func TestExceptedSubjectsAreFree(t *testing.T) {
-	rights := devices.Rights{Plan: plan.Plan{Exports: []plan.Export{
+	rights := registry.Rights{Plan: plan.Plan{Exports: []plan.Export{
 		{Subjects: []string{"plant.>"}, Except: []string{"plant.vib.>", "plant.debug"}, To: "PLANT"},
 		{Subjects: []string{"plant.vib.>"}, To: "VIB"},
 	}}}
@@ -205,7 +205,7 @@ func TestExceptedSubjectsAreFree(t *testing.T) {
 		}
 		p.awaitDelivery()
 		for _, c := range []struct {
-			at                 *site.Machine
+			at                 *scenario.Machine
 			subject, want, not string
 		}{
 			{p.edge, "plant.debug", "leaves the subject out", "stores it"},
@@ -243,7 +243,7 @@ func TestExceptedSubjectsAreFree(t *testing.T) {
 const refusedExcept = "`except` works only in a stream that the edge creates"
 
 func TestFileCannotExceptFromAUsersStream(t *testing.T) {
-	runGuardedPlant(t, "exports: ["+exceptEdits[0].exports+"]", devices.Rights{Streams: []string{"A", "B"}}, func(p *guardedPlant) {
+	runGuardedPlant(t, "exports: ["+exceptEdits[0].exports+"]", registry.Rights{Streams: []string{"A", "B"}}, func(p *guardedPlant) {
 		own := &nats.StreamConfig{Name: "OWN", Subjects: []string{"plant.>"}, Retention: nats.InterestPolicy}
 		_, err := p.sensor.AddStream(own)
 		p.Must("create a stream", err)
@@ -277,7 +277,7 @@ func TestPlanCannotExceptFromAUsersStream(t *testing.T) {
 		next := plantExport("B", "")
 		next.Exports[0].Except = []string{"plant.debug"}
 		p.awaitDelivery()
-		p.Must("change the plan", p.hub.Set("plant", devices.Edit{Entries: next}))
+		p.Must("change the plan", p.hub.Set("plant", registry.Edit{Entries: next}))
 		p.await("the refusal", func(e fleet.Edge, _ fleet.Ledger) bool {
 			return e.Plan.State == plan.Refused && strings.Contains(e.Plan.Reason, refusedExcept)
 		})

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -14,7 +14,7 @@ import (
 
 const servesMQTT = "mqtt { host: 0.0.0.0, port: 1883 }"
 
-func mqttClientOf(s *site.Site, m *site.Machine, c mqtttest.Connect) *mqtttest.Client {
+func mqttClientOf(s *scenario.Site, m *scenario.Machine, c mqtttest.Connect) *mqtttest.Client {
 	conn, err := m.Dial(1883)
 	s.Must("dial", err)
 	return mqtttest.Dial(s.T, conn, packet.V311, c)
@@ -35,7 +35,7 @@ func TestExportDoesNotHideWhatASessionMisses(t *testing.T) {
 		"clean session":     {filter: "plant/#"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			site.Run(t, 1, func(s *site.Site) {
+			scenario.Run(t, 1, func(s *scenario.Site) {
 				hub, edge, rights := s.Hubs(servesMQTT, "hub")[0], s.Edge(servesMQTT, "plant"), plantExport("TEMPS", "")
 				rights.Live = []plan.Live{{Up: "plant.>"}}
 				token, err := hub.Invite("plant", rights)

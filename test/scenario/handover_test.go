@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"context"
@@ -14,17 +14,17 @@ import (
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/effort"
 	"petiole/test/scenario"
 )
 
 // jobShop is the shop leeds, which imports its part of the stream JOBS, and the bucket PRICES.
 type jobShop struct {
-	*site.Site
-	hubs   []*site.Machine
-	edge   *site.Machine // the present computer
+	*scenario.Site
+	hubs   []*scenario.Machine
+	edge   *scenario.Machine // the present computer
 	office jetstream.JetStream
 	spares int
 }
@@ -36,7 +36,7 @@ var (
 
 // runJobShop starts with a till that has run the jobs a and b, which have the sequences 2 and 4.
 func runJobShop(t *testing.T, nodes []string, script func(*jobShop)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		j := &jobShop{Site: s, hubs: s.Hubs("", nodes...), edge: s.Edge("", "shop")}
 		j.office = j.connect(j.hubs[0])
 		_, err := j.office.CreateStream(context.Background(), jobsConfig)
@@ -46,7 +46,7 @@ func runJobShop(t *testing.T, nodes []string, script func(*jobShop)) {
 		_, err = prices.PutString(context.Background(), "tea", "2.00")
 		s.Must("put", err)
 		imports := []plan.Import{jobsImport, {Stream: "KV_PRICES"}}
-		token, err := j.hubs[0].Invite("leeds", devices.Rights{Plan: plan.Plan{Imports: imports}})
+		token, err := j.hubs[0].Invite("leeds", registry.Rights{Plan: plan.Plan{Imports: imports}})
 		s.Must("invite", err)
 		s.Must("join", j.edge.Join(token))
 		j.publish("a", "b")
@@ -57,7 +57,7 @@ func runJobShop(t *testing.T, nodes []string, script func(*jobShop)) {
 	})
 }
 
-func (j *jobShop) connect(m *site.Machine) jetstream.JetStream {
+func (j *jobShop) connect(m *scenario.Machine) jetstream.JetStream {
 	js, err := jetstream.New(j.Connect(m))
 	j.Must("connect", err)
 	return js
@@ -75,7 +75,7 @@ func (j *jobShop) publish(jobs ...string) {
 }
 
 // till creates the till's consumer, as its program does at each start.
-func (j *jobShop) till(m *site.Machine, stream string) jetstream.Consumer {
+func (j *jobShop) till(m *scenario.Machine, stream string) jetstream.Consumer {
 	c, err := j.connect(m).CreateOrUpdateConsumer(context.Background(), stream, jetstream.ConsumerConfig{Durable: "till"})
 	j.Must("create the consumer", err)
 	return c
@@ -89,7 +89,7 @@ func (j *jobShop) source(start uint64) {
 }
 
 // wantRun lets the till run all that waits.
-func (j *jobShop) wantRun(m *site.Machine, stream, want string) {
+func (j *jobShop) wantRun(m *scenario.Machine, stream, want string) {
 	j.T.Helper()
 	batch, err := j.till(m, stream).FetchNoWait(100)
 	j.Must("fetch", err)
@@ -104,7 +104,7 @@ func (j *jobShop) wantRun(m *site.Machine, stream, want string) {
 }
 
 // replace lets a new computer join, and returns the old one.
-func (j *jobShop) replace(collect bool) (old *site.Machine) {
+func (j *jobShop) replace(collect bool) (old *scenario.Machine) {
 	token, err := j.hubs[0].Replace("leeds")
 	j.Must("replace", err)
 	if collect {
@@ -118,12 +118,12 @@ func (j *jobShop) replace(collect bool) (old *site.Machine) {
 }
 
 func (j *jobShop) collect(end bool) {
-	j.Must("collect", j.hubs[0].Do(upkeep.CollectCommand, devices.CollectRequest{Edge: "leeds", End: end}, &devices.Collected{}))
+	j.Must("collect", j.hubs[0].Do(upkeep.CollectCommand, registry.CollectRequest{Edge: "leeds", End: end}, &registry.Collected{}))
 }
 
 func (j *jobShop) removeAndImport() {
 	for _, remove := range []bool{true, false} {
-		j.Must("set", j.hubs[0].Set("leeds", devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Imports: []plan.Import{jobsImport}}}, Remove: remove}))
+		j.Must("set", j.hubs[0].Set("leeds", registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Imports: []plan.Import{jobsImport}}}, Remove: remove}))
 		j.wantRepeats("")
 	}
 }

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -19,7 +19,7 @@ const (
 )
 
 // wantStates compares what each client gets on leedsState until a minute passes in silence. "r" marks RETAIN.
-func wantStates(s *site.Site, want string, clients ...*mqtttest.Client) {
+func wantStates(s *scenario.Site, want string, clients ...*mqtttest.Client) {
 	s.T.Helper()
 	for i, c := range clients {
 		var got []string
@@ -33,13 +33,13 @@ func wantStates(s *site.Site, want string, clients ...*mqtttest.Client) {
 	}
 }
 
-func watchStates(s *site.Site, m *site.Machine, connect mqtttest.Connect) *mqtttest.Client {
+func watchStates(s *scenario.Site, m *scenario.Machine, connect mqtttest.Connect) *mqtttest.Client {
 	c := mqttClientOf(s, m, connect)
 	c.Subscribe(allLinkStates, 1)
 	return c
 }
 
-func joinLeeds(s *site.Site, at *site.Machine, account string) *site.Machine {
+func joinLeeds(s *scenario.Site, at *scenario.Machine, account string) *scenario.Machine {
 	edge, rights := s.Edge("", "leeds"), plantExport("TEMPS", "")
 	rights.Account = account
 	token, err := at.Invite("Leeds North", rights)
@@ -55,7 +55,7 @@ func TestLinkStateReachesOnlyItsAccount(t *testing.T) {
 			A { jetstream: enabled, users: [{user: a, password: p}, {user: guest, password: p, permissions: {subscribe: {deny: "$SYS.broker.connection.Leeds_North.>"}}}] }
 			B { jetstream: enabled, users: [{user: b, password: p}] }
 		}`
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		center := s.Hubs(settings, "hub")[0]
 		as := func(user string) mqtttest.Connect {
 			return mqtttest.Connect{ClientID: user, Resume: true, Username: user, Password: "p"}
@@ -80,7 +80,7 @@ func TestLinkStateReachesOnlyItsAccount(t *testing.T) {
 }
 
 func TestLinkStateOutlastsTheEdgesNode(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hubs := s.Hubs(servesMQTT, "a", "b", "c")
 		wantAlarms(s, "", hubs...)
 		edge := joinLeeds(s, hubs[0], "")
@@ -91,7 +91,7 @@ func TestLinkStateOutlastsTheEdgesNode(t *testing.T) {
 		wantStates(s, "1r", clients...)
 		st, err := edge.Status()
 		s.Must("status", err)
-		i := slices.IndexFunc(hubs, func(m *site.Machine) bool { return m.Name == st.Hub.HubName })
+		i := slices.IndexFunc(hubs, func(m *scenario.Machine) bool { return m.Name == st.Hub.HubName })
 		s.Cut(edge, hubs...)
 		hubs[i].PowerCut()
 		clients = slices.Delete(clients, i, i+1)
@@ -105,7 +105,7 @@ func TestLinkStateOutlastsTheEdgesNode(t *testing.T) {
 }
 
 func TestEdgeShowsItsOwnLink(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		center, edge := s.Hubs("", "hub")[0], s.Edge(servesMQTT, "leeds")
 		wantReply := func(want string) {
 			t.Helper()

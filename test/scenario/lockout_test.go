@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -21,8 +21,8 @@ func shopUsers(users string) string {
 	return fmt.Sprintf("mqtt { host: 0.0.0.0, port: 1883 }\nauthorization { users: [%s { user: admin, password: p }] }", users)
 }
 
-func runShopWithUsers(t *testing.T, script func(s *site.Site, hub, shop *site.Machine)) {
-	site.Run(t, 1, func(s *site.Site) {
+func runShopWithUsers(t *testing.T, script func(s *scenario.Site, hub, shop *scenario.Machine)) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub, shop := s.Hubs("", "hub")[0], s.Edge(shopUsers(tillUser+scaleUser), "leeds")
 		token, err := hub.Invite(shop.Name, exportsOf("pos.>=SALES"))
 		s.Must("invite", err)
@@ -33,7 +33,7 @@ func runShopWithUsers(t *testing.T, script func(s *site.Site, hub, shop *site.Ma
 
 func TestLockedOutTillFailsBothChecks(t *testing.T) {
 	for _, byRestart := range []bool{false, true} {
-		runShopWithUsers(t, func(s *site.Site, hub, shop *site.Machine) {
+		runShopWithUsers(t, func(s *scenario.Site, hub, shop *scenario.Machine) {
 			till := s.Connect(shop, nats.UserInfo("till", "p"), ignoreErrors)
 			time.Sleep(2 * time.Minute)
 			shop.Configure(shopUsers("{ user: till, password: other },"), "")
@@ -59,7 +59,7 @@ func TestLockedOutTillFailsBothChecks(t *testing.T) {
 }
 
 func TestRemovedUsersNeedOneAck(t *testing.T) {
-	runShopWithUsers(t, func(s *site.Site, hub, shop *site.Machine) {
+	runShopWithUsers(t, func(s *scenario.Site, hub, shop *scenario.Machine) {
 		for _, user := range []string{"till", "scale"} {
 			s.Connect(shop, nats.UserInfo(user, "p"), nats.IgnoreAuthErrorAbort(), ignoreErrors)
 		}
@@ -82,7 +82,7 @@ func TestRemovedUsersNeedOneAck(t *testing.T) {
 }
 
 func TestDeniedSalesFailBothChecks(t *testing.T) {
-	runShopWithUsers(t, func(s *site.Site, hub, shop *site.Machine) {
+	runShopWithUsers(t, func(s *scenario.Site, hub, shop *scenario.Machine) {
 		till := s.Connect(shop, nats.UserInfo("till", "p"), ignoreErrors)
 		reconfigure(s, shop, shopUsers(`{ user: till, password: p, permissions { publish: "pso.>" } },`))
 		s.Must("publish", till.Publish("not.exported", nil))

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"testing"
@@ -49,7 +49,7 @@ func TestDeviceThroughChangesOfLogins(t *testing.T) {
 
 func TestHubWithoutItsStoreFailsTheCheck(t *testing.T) {
 	for _, carrier := range []string{"quic", "tcp"} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			hub, shop := s.Hubs("", "hub")[0], s.Edge("link { carrier: "+carrier+" }", "leeds")
 			token, err := hub.Invite(shop.Name, exportsOf("pos.>=SALES"))
 			s.Must("invite", err)

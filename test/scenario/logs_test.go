@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"errors"
@@ -14,26 +14,26 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/hub/logs"
-	"petiole/node"
+	hublogs "petiole/hub/logs"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/testkit/effort"
+	"petiole/node"
 	"petiole/sync/auth"
 	"petiole/sync/logs"
 	"petiole/test/scenario"
 )
 
-func joinWith(s *site.Site, h *site.Machine, name, settings string) *site.Machine {
+func joinWith(s *scenario.Site, h *scenario.Machine, name, settings string) *scenario.Machine {
 	edge := s.Edge(settings, name)
-	token, err := h.Invite(name, devices.Rights{Streams: []string{"S"}})
+	token, err := h.Invite(name, registry.Rights{Streams: []string{"S"}})
 	s.Must("invite "+name, err)
 	s.Must("join as "+name, edge.Join(token))
 	return edge
 }
 
 // awaitLog returns a log once it contains a text.
-func awaitLog(s *site.Site, h *site.Machine, q fleet.LogRequest, want string) (log fleet.Log) {
+func awaitLog(s *scenario.Site, h *scenario.Machine, q fleet.LogRequest, want string) (log fleet.Log) {
 	s.T.Helper()
 	s.Await(fmt.Sprintf("find %q by %+v at %s", want, q, h.Name), func() error {
 		log = fleet.Log{}
@@ -47,7 +47,7 @@ func awaitLog(s *site.Site, h *site.Machine, q fleet.LogRequest, want string) (l
 }
 
 // filesWith returns the files of a store that contain a text.
-func filesWith(s *site.Site, m *site.Machine, text string) (names []string) {
+func filesWith(s *scenario.Site, m *scenario.Machine, text string) (names []string) {
 	s.Must("search the store", filepath.WalkDir(m.Disk.Dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() || d.Name() == "ballast" {
 			return err
@@ -63,7 +63,7 @@ func filesWith(s *site.Site, m *site.Machine, text string) (names []string) {
 
 // Nothing that is planted reaches the hub, and the rest reaches none of its clients.
 func TestLogsKeepSecrets(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		const users = `authorization { users: [{user: till, password: PLANTED-1, permissions: {publish: "pos.>"}}] }` + "\n"
 		h := s.Hubs("accounts { SYS { users: [{user: sys, password: x}] } }\nsystem_account: SYS", "hub")[0]
 		overheard := make(chan *nats.Msg, 10000)
@@ -85,7 +85,7 @@ func TestLogsKeepSecrets(t *testing.T) {
 				s.T.Error("an invalid file is accepted")
 			}
 			edge.Configure(`authorization { "PLANTED-5" }`, "")
-			if err := edge.Do(app.ReloadCommand, nil, &app.ReloadResult{}); !strings.Contains(fmt.Sprint(err), "PLANTED-5") {
+			if err := edge.Do(node.ReloadCommand, nil, &node.ReloadResult{}); !strings.Contains(fmt.Sprint(err), "PLANTED-5") {
 				s.T.Errorf("the command's caller gets %v", err)
 			}
 		}
@@ -109,16 +109,16 @@ func TestLogsKeepSecrets(t *testing.T) {
 		if found := filesWith(s, h, "PLANTED"); len(found) > 0 {
 			s.T.Errorf("the hub has a secret in %v", found)
 		}
-		if found := filesWith(s, h, "violates"); len(found) != 2 || strings.Count(fmt.Sprint(found), edgelogs.Dir) != 2 {
+		if found := filesWith(s, h, "violates"); len(found) != 2 || strings.Count(fmt.Sprint(found), hublogs.Dir) != 2 {
 			s.T.Errorf("the lines of two edges are in %v; clients and edges can read streams", found)
 		}
 	})
 }
 
 func TestLogsInACluster(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hubs := s.Hubs("", "a", "b", "c")
-		s.Await("found the cluster", func() error { _, err := hubs[0].Invite("other", devices.Rights{Streams: []string{"S"}}); return err })
+		s.Await("found the cluster", func() error { _, err := hubs[0].Invite("other", registry.Rights{Streams: []string{"S"}}); return err })
 		edge, kept := joinWith(s, hubs[0], "shop", "link { logs: true }"), fleet.LogRequest{Edge: "shop", Kept: true}
 		for i := range 400 {
 			edge.Node().Log.Info("counted", "i", i)
@@ -155,11 +155,11 @@ func TestLogsInACluster(t *testing.T) {
 // TCP's bytes do not vary from run to run, as QUIC's do.
 func TestBytesOfLogs(t *testing.T) {
 	effort.Long(t)
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		h := s.Hubs("", "hub")[0]
 		const link = `link { carrier: tcp, keepalive: "55s", logs: %t }`
-		edges := []*site.Machine{joinWith(s, h, "shop-0", fmt.Sprintf(link, false)), joinWith(s, h, "shop-1", fmt.Sprintf(link, true))}
-		onLine := func(m *site.Machine) int64 { return s.Net.Bytes(m.Name, h.Name) + s.Net.Bytes(h.Name, m.Name) }
+		edges := []*scenario.Machine{joinWith(s, h, "shop-0", fmt.Sprintf(link, false)), joinWith(s, h, "shop-1", fmt.Sprintf(link, true))}
+		onLine := func(m *scenario.Machine) int64 { return s.Net.Bytes(m.Name, h.Name) + s.Net.Bytes(h.Name, m.Name) }
 		extra := func(during func()) int64 {
 			without, with := onLine(edges[0]), onLine(edges[1])
 			during()
@@ -191,7 +191,7 @@ func TestBytesOfLogs(t *testing.T) {
 }
 
 func TestLogsObeyTheBudget(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		h := s.Hubs("", "hub")[0]
 		const exports = "exports: [{ subjects: [s], to: S }]\n"
 		edge, kept := joinWith(s, h, "shop", exports+"link { logs: true, monthly: 1MB }"), fleet.LogRequest{Edge: "shop", Kept: true}
@@ -216,7 +216,7 @@ func TestLogsObeyTheBudget(t *testing.T) {
 }
 
 // fillLog gives an edge more recent lines than a slow line carries in time.
-func fillLog(s *site.Site, edge *site.Machine) {
+func fillLog(s *scenario.Site, edge *scenario.Machine) {
 	for range 200 {
 		edge.Node().Log.Info("long", "text", fmt.Sprint(s.Rand.Perm(250)))
 	}
@@ -224,7 +224,7 @@ func fillLog(s *site.Site, edge *site.Machine) {
 
 // Neither pages, nor questions for unsent lines, nor refusals can use the month up. A restart changes nothing.
 func TestReadsKeepToTheirShare(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		h := s.Hubs("", "hub")[0]
 		edge := joinWith(s, h, "shop", "link { logs: true, monthly: 1MB }")
 		for range 3 {
@@ -248,7 +248,7 @@ func TestReadsKeepToTheirShare(t *testing.T) {
 }
 
 func TestFetchCostsOnlyItsLines(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		h := s.Hubs("", "hub")[0]
 		edge := joinWith(s, h, "shop", "link { logs: true, monthly: 1MB }")
 		time.Sleep(time.Minute)
@@ -271,7 +271,7 @@ func TestFetchCostsOnlyItsLines(t *testing.T) {
 }
 
 func TestSlowFetchNamesTheRate(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		h := s.Hubs("", "hub")[0]
 		edge := joinWith(s, h, "shop", `link { logs: true, rate: "32kbit/s" }`)
 		time.Sleep(time.Minute)
@@ -289,7 +289,7 @@ func TestSlowFetchNamesTheRate(t *testing.T) {
 }
 
 func TestEndsOfConsent(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		h, other := s.Hubs("", "hub")[0], s.Hubs("", "other")[0]
 		edge := joinWith(s, h, "shop", "link { logs: true }")
 		check := func(after string, want bool) {
@@ -319,7 +319,7 @@ func TestEndsOfConsent(t *testing.T) {
 		token, err = h.Replace("shop")
 		s.Must("join again", errors.Join(err, edge.Join(token)))
 		check("two rotations", true)
-		token, err = other.Invite("shop", devices.Rights{Streams: []string{"S"}})
+		token, err = other.Invite("shop", registry.Rights{Streams: []string{"S"}})
 		s.Must("join another hub", errors.Join(err, edge.Join(token)))
 		check("joining another hub", false)
 	})

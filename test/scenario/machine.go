@@ -1,4 +1,4 @@
-package site
+package scenario
 
 import (
 	"fmt"
@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/testkit/simdisk"
 	"petiole/internal/testkit/simnet"
+	"petiole/node"
 	"petiole/node/uplink"
 )
 
@@ -26,19 +26,19 @@ type Machine struct {
 
 	site    *Site
 	ports   string // the part of the configuration that [Machine.Configure] keeps
-	program app.Program
+	program node.Program
 	proc    atomic.Pointer[process] // nil while the program is down
 }
 
 // process is one run of a program.
 type process struct {
-	node *app.Node
+	node *node.Node
 	host *simnet.Host
 	dead atomic.Bool // the process is killed, and its goroutines are only winding down
 }
 
 // add returns a machine whose program has not started.
-func (s *Site) add(name string, p app.Program, ports string) *Machine {
+func (s *Site) add(name string, p node.Program, ports string) *Machine {
 	s.T.Helper()
 	store := s.T.TempDir()
 	m := &Machine{
@@ -59,10 +59,10 @@ func (m *Machine) Configure(settings, jetStream string) {
 }
 
 // SetProgram replaces the program, from the next start on.
-func (m *Machine) SetProgram(p app.Program) { m.program = p }
+func (m *Machine) SetProgram(p node.Program) { m.program = p }
 
 // Node returns the running program, or nil.
-func (m *Machine) Node() *app.Node {
+func (m *Machine) Node() *node.Node {
 	if p := m.proc.Load(); p != nil {
 		return p.node
 	}
@@ -79,12 +79,12 @@ func (m *Machine) load() (*config.Config, error) {
 }
 
 // hardware returns what a process that starts now runs on.
-func (m *Machine) hardware() app.Machine {
+func (m *Machine) hardware() node.Machine {
 	ahead, now := m.Clock, m.Now
 	if now == nil {
 		now = func() time.Time { return time.Now().Add(ahead) }
 	}
-	return app.Machine{Disk: m.Disk, Network: m.site.Net.Host(m.Name), Now: now}
+	return node.Machine{Disk: m.Disk, Network: m.site.Net.Host(m.Name), Now: now}
 }
 
 // Start starts the program, unless it runs.
@@ -97,7 +97,7 @@ func (m *Machine) Start() {
 	m.site.Must("read the configuration of "+m.Name, err)
 	p, program := &process{host: m.site.Net.Host(m.Name)}, m.program
 	program.Machine = m.hardware()
-	p.node, err = app.Start(program, cfg, slog.New(slog.NewTextHandler(processLog{m, p}, nil)))
+	p.node, err = node.Start(program, cfg, slog.New(slog.NewTextHandler(processLog{m, p}, nil)))
 	m.site.Must("start "+m.Name, err)
 	p.node.SetLoader(m.load)
 	m.proc.Store(p)

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"testing"
@@ -14,7 +14,7 @@ func TestStoreInMemoryIsANoteInBothStatuses(t *testing.T) {
 			p.edge.Disk.Volatile = inMemory
 			p.edge.Start()
 			wantAlarms(p.Site, "", p.edge, p.hub)
-			for _, m := range []*site.Machine{p.edge, p.hub} {
+			for _, m := range []*scenario.Machine{p.edge, p.hub} {
 				st, err := m.Status()
 				p.Must("status", err)
 				if st.Conditions.Has(health.StoreInMemory) != inMemory {

@@ -1,4 +1,4 @@
-package site
+package scenario
 
 import (
 	"context"
@@ -11,9 +11,9 @@ import (
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/base/health"
 	"petiole/node/ops/admin"
 	"petiole/node/uplink"
 )
@@ -56,17 +56,17 @@ func (m *Machine) Ack(code health.Code) error { return m.Do(admin.AckCommand, co
 
 // AckEdges does what `hub edges ack` does.
 func (m *Machine) AckEdges(pattern string, code health.Code) error {
-	return m.Do(upkeep.AckCommand, edges.AckRequest{Pattern: pattern, Code: code}, &edges.AckResult{})
+	return m.Do(upkeep.AckCommand, tracker.AckRequest{Pattern: pattern, Code: code}, &tracker.AckResult{})
 }
 
 // Set does what `hub edges set --force --yes` does.
-func (m *Machine) Set(pattern string, edit devices.Edit) error {
+func (m *Machine) Set(pattern string, edit registry.Edit) error {
 	request := &planning.SetRequest{Pattern: pattern, Edit: edit, Force: true, Intent: planning.Intent{Yes: true}}
 	return m.Do(request.Command(), request, &[]planning.SetResult{})
 }
 
 // Invite does what `hub invite` does, and returns the token.
-func (m *Machine) Invite(name string, rights devices.Rights) (token string, _ error) {
+func (m *Machine) Invite(name string, rights registry.Rights) (token string, _ error) {
 	return m.invite(&planning.InviteRequest{Name: name, Rights: rights})
 }
 

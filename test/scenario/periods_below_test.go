@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -8,11 +8,11 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/periods"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/test/scenario"
 )
 
@@ -20,11 +20,11 @@ import (
 type auditedPlant struct {
 	*audited
 	plant   *audited // it has no sink
-	gateway *site.Machine
+	gateway *scenario.Machine
 }
 
-func runAuditedPlant(t *testing.T, nodes []string, script func(*site.Site, *auditedPlant)) {
-	runAudited(t, []string{"office"}, func(s *site.Site, a *audited) {
+func runAuditedPlant(t *testing.T, nodes []string, script func(*scenario.Site, *auditedPlant)) {
+	runAudited(t, []string{"office"}, func(s *scenario.Site, a *audited) {
 		p := &auditedPlant{audited: a, plant: &audited{archive: a.archive, hubs: s.Hubs("", nodes...)}}
 		p.addStream(&nats.StreamConfig{Name: "SALES", Replicas: len(nodes)})
 		p.gateway = p.plant.join(s.Edge("", "gw"))
@@ -43,16 +43,16 @@ func (p *auditedPlant) addStream(c *nats.StreamConfig) {
 // export lets the plant join with one export to SALES.
 func (p *auditedPlant) export(x plan.Export) {
 	x.To = "SALES"
-	token, err := p.hubs[0].Invite("plant", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
+	token, err := p.hubs[0].Invite("plant", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
 	p.s.Must("invite the plant", err)
 	p.s.Must("join the plant", p.plant.hubs[0].Join(token))
 }
 
 // wantAtOnce asks head office once about its stream.
-func (p *auditedPlant) wantAtOnce(within book.Interval, want string) book.Shop {
+func (p *auditedPlant) wantAtOnce(within completeness.Interval, want string) completeness.Shop {
 	p.s.T.Helper()
-	var r book.Report
-	p.s.Must("reconcile", p.hubs[0].Do(book.ReportCommand, book.Request{Interval: within, AtHub: true, Fresh: true}, &r))
+	var r completeness.Report
+	p.s.Must("reconcile", p.hubs[0].Do(completeness.ReportCommand, completeness.Request{Interval: within, AtHub: true, Fresh: true}, &r))
 	if len(r.Blocks) != 1 || worstStates(r.Blocks[0].Shops, within) != want {
 		p.s.T.Fatalf("got %+v, want %s", r, want)
 	}
@@ -75,7 +75,7 @@ func (p *auditedPlant) wantAlarms(lost uint64, want ...health.Code) {
 func TestPeriodsCoverTheEdgesOfASite(t *testing.T) {
 	for _, nodes := range [][]string{{"plant"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(nodes), " nodes"), func(t *testing.T) {
-			runAuditedPlant(t, nodes, func(s *site.Site, p *auditedPlant) {
+			runAuditedPlant(t, nodes, func(s *scenario.Site, p *auditedPlant) {
 				before := p.sell(p.gateway)
 				p.export(plan.Export{Stream: "SALES"})
 				p.want(before, "plant complete", 1)
@@ -99,7 +99,7 @@ func TestPeriodsCoverTheEdgesOfASite(t *testing.T) {
 				p.want(day, "plant complete", 3)
 
 				s.Cut(p.gateway, p.plant.hubs...)
-				time.Sleep(site.Patience)
+				time.Sleep(scenario.Patience)
 				day = p.sell(p.gateway)
 				s.Must("purge", p.js(p.gateway).PurgeStream("EXPORT_SALES"))
 				s.Net.Heal()
@@ -133,7 +133,7 @@ func TestPeriodsOfASiteByItsExport(t *testing.T) {
 		"a purged stream":     {plan.Export{Stream: "SALES"}, nil, "plant unknown"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runAuditedPlant(t, []string{"plant"}, func(s *site.Site, p *auditedPlant) {
+			runAuditedPlant(t, []string{"plant"}, func(s *scenario.Site, p *auditedPlant) {
 				day := p.sell(p.gateway)
 				if c.export.Stream == "SALES" {
 					s.Must("purge", p.js(p.plant.hubs[0]).PurgeStream("SALES"))
@@ -148,7 +148,7 @@ func TestPeriodsOfASiteByItsExport(t *testing.T) {
 }
 
 func TestSiteExportsItsEdgesStreamBySubject(t *testing.T) {
-	runAuditedPlant(t, []string{"plant"}, func(s *site.Site, p *auditedPlant) {
+	runAuditedPlant(t, []string{"plant"}, func(s *scenario.Site, p *auditedPlant) {
 		before, js := p.sell(p.gateway), p.js(p.plant.hubs[0])
 		info, err := js.StreamInfo("SALES")
 		s.Must("look at SALES", err)
@@ -166,7 +166,7 @@ func TestSiteExportsItsEdgesStreamBySubject(t *testing.T) {
 }
 
 func TestPeriodsOfARestoredSite(t *testing.T) {
-	runAuditedPlant(t, []string{"plant"}, func(s *site.Site, p *auditedPlant) {
+	runAuditedPlant(t, []string{"plant"}, func(s *scenario.Site, p *auditedPlant) {
 		plant := p.plant.hubs[0]
 		p.export(plan.Export{Stream: "SALES"})
 		p.wantAtOnce(p.sell(p.gateway), "plant complete")
@@ -178,26 +178,26 @@ func TestPeriodsOfARestoredSite(t *testing.T) {
 		plant.Kill()
 		plant.Restore(backup)
 		plant.Start()
-		time.Sleep(site.Patience)
+		time.Sleep(scenario.Patience)
 		p.wantAtOnce(before, "plant complete")
 
-		day := book.Interval{Since: time.Now(), Until: p.sell(newer).Until}
+		day := completeness.Interval{Since: time.Now(), Until: p.sell(newer).Until}
 		p.wantAtOnce(day, "plant waiting") // while the forgotten gateway dials
 		newer.Stop()
 		time.Sleep(5 * time.Minute)
 		p.wantAtOnce(day, "plant gap")
-		s.Must("close", p.hubs[0].Do(reconcile.CloseCommand, reconcile.CloseRequest{Reason: "it is scrapped"}, &reconcile.CloseResult{}))
-		p.wantAtOnce(book.Interval{Since: time.Now(), Until: p.sell(p.gateway).Until}, "plant complete")
+		s.Must("close", p.hubs[0].Do(periods.CloseCommand, periods.CloseRequest{Reason: "it is scrapped"}, &periods.CloseResult{}))
+		p.wantAtOnce(completeness.Interval{Since: time.Now(), Until: p.sell(p.gateway).Until}, "plant complete")
 	})
 }
 
 func TestSiteWithoutEdgesAnswersUntilItLeaves(t *testing.T) {
-	runAudited(t, []string{"office"}, func(s *site.Site, a *audited) {
+	runAudited(t, []string{"office"}, func(s *scenario.Site, a *audited) {
 		shop := a.join(s.Hubs("", "shop")[0])
 		before := a.sell(shop)
 		a.want(before, "shop complete", 1)
 		time.Sleep(time.Minute)
-		day := book.Interval{Until: time.Now()}
+		day := completeness.Interval{Until: time.Now()}
 		s.Must("leave", shop.Leave(false))
 		a.want(before, "shop complete", 1)
 		a.want(day, "shop waiting", 1)

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -11,8 +11,8 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/test/scenario"
 )
@@ -21,13 +21,13 @@ const priceStream = "KV_PRICES"
 
 // priceList is a hub's bucket, which shops import.
 type priceList struct {
-	*site.Site
-	hubs   []*site.Machine
+	*scenario.Site
+	hubs   []*scenario.Machine
 	office nats.JetStreamContext
 }
 
 func runPriceList(t *testing.T, nodes []string, script func(*priceList)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		p := &priceList{Site: s, hubs: s.Hubs("", nodes...)}
 		p.office = p.client(p.hubs[0])
 		p.create()
@@ -36,7 +36,7 @@ func runPriceList(t *testing.T, nodes []string, script func(*priceList)) {
 	})
 }
 
-func (p *priceList) client(m *site.Machine) nats.JetStreamContext {
+func (p *priceList) client(m *scenario.Machine) nats.JetStreamContext {
 	js, err := p.Connect(m).JetStream()
 	p.Must("open JetStream", err)
 	return js
@@ -62,18 +62,18 @@ func (p *priceList) setPrice(price string) {
 }
 
 // open starts a shop with a small store. Its plan has the given imports.
-func (p *priceList) open(name, settings string, imports ...plan.Import) *site.Machine {
+func (p *priceList) open(name, settings string, imports ...plan.Import) *scenario.Machine {
 	m := p.AddEdge(name)
 	m.Configure(settings, "max_file: 1MB")
 	m.Start()
-	token, err := p.hubs[0].Invite(name, devices.Rights{Plan: plan.Plan{Imports: imports}, Extra: plan.Rights{Read: []plan.Import{{Stream: priceStream}}}})
+	token, err := p.hubs[0].Invite(name, registry.Rights{Plan: plan.Plan{Imports: imports}, Extra: plan.Rights{Read: []plan.Import{{Stream: priceStream}}}})
 	p.Must("invite", err)
 	p.Must("join", m.Join(token))
 	return m
 }
 
 // wantPrice gives the shops time to follow. An empty price is none.
-func (p *priceList) wantPrice(want string, shops ...*site.Machine) {
+func (p *priceList) wantPrice(want string, shops ...*scenario.Machine) {
 	p.T.Helper()
 	time.Sleep(time.Minute)
 	for _, shop := range shops {
@@ -88,7 +88,7 @@ func (p *priceList) wantPrice(want string, shops ...*site.Machine) {
 	}
 }
 
-func (p *priceList) accept(at *site.Machine, pattern string) error {
+func (p *priceList) accept(at *scenario.Machine, pattern string) error {
 	return at.Do(upkeep.AcceptCommand, upkeep.AcceptRequest{Pattern: pattern, Streams: []string{priceStream}}, &upkeep.AcceptResult{})
 }
 
@@ -104,7 +104,7 @@ func (p *priceList) backUp() (restore func()) {
 }
 
 // flood fills a shop's store, and empties it again.
-func (p *priceList) flood(shop *site.Machine) {
+func (p *priceList) flood(shop *scenario.Machine) {
 	till := p.client(shop)
 	_, err := till.AddStream(&nats.StreamConfig{Name: "DEBUG"})
 	p.Must("add the stream", err)

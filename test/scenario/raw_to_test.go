@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -15,8 +15,8 @@ import (
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/admin"
 	"petiole/storage"
 	"petiole/test/scenario"
 )
@@ -47,7 +47,7 @@ func (w *twoStreams) read(n int) {
 }
 
 // payloads returns those of a stream, or "" if there is none.
-func (w *twoStreams) payloads(m *site.Machine, stream string) string {
+func (w *twoStreams) payloads(m *scenario.Machine, stream string) string {
 	var list []string
 	if st, ok := m.Node().Engine.Stream(stream); ok {
 		w.s.Must("read "+stream, st.Range(1, func(m storage.Message) bool {
@@ -70,7 +70,7 @@ func (w *twoStreams) has(stream, want string) {
 	})
 }
 
-func (w *twoStreams) status(m *site.Machine) admin.Status {
+func (w *twoStreams) status(m *scenario.Machine) admin.Status {
 	st, err := m.Status()
 	w.s.Must("status", err)
 	return st
@@ -78,7 +78,7 @@ func (w *twoStreams) status(m *site.Machine) admin.Status {
 
 func (w *twoStreams) well() {
 	w.s.T.Helper()
-	for _, m := range []*site.Machine{w.gw, w.hub} {
+	for _, m := range []*scenario.Machine{w.gw, w.hub} {
 		if failing := w.status(m).Conditions.Failing(); len(failing) > 0 {
 			w.s.T.Errorf("the check of %s fails: %+v", m.Name, failing)
 		}
@@ -87,11 +87,11 @@ func (w *twoStreams) well() {
 
 // open returns the states and causes of a stream's periods that are not final.
 func (w *twoStreams) open(stream string) string {
-	var r book.Report
-	request := book.Request{Stream: stream, Interval: book.Interval{Until: book.Stamp(time.Now())}, Fresh: true}
-	w.s.Must("reconcile", w.hub.Do(book.ReportCommand, request, &r))
+	var r completeness.Report
+	request := completeness.Request{Stream: stream, Interval: completeness.Interval{Until: completeness.Stamp(time.Now())}, Fresh: true}
+	w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &r))
 	time.Sleep(time.Minute)
-	w.s.Must("reconcile", w.hub.Do(book.ReportCommand, request, &r))
+	w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &r))
 	var words []string
 	for _, p := range r.Blocks[0].Shops[0].Periods {
 		if !p.State.Final() {
@@ -111,12 +111,12 @@ func (w *twoStreams) complete(streams ...string) {
 }
 
 func (w *twoStreams) setRawTo(stream string) {
-	w.s.Must("set raw_to", w.hub.Set("gw", devices.Edit{Entries: rightsTo(plan.Export{Subjects: []string{"mach.>"}, To: "TAGS"}), RawTo: &stream}))
+	w.s.Must("set raw_to", w.hub.Set("gw", registry.Edit{Entries: rightsTo(plan.Export{Subjects: []string{"mach.>"}, To: "TAGS"}), RawTo: &stream}))
 	time.Sleep(5 * time.Second)
 }
 
 func (w *twoStreams) joinWithoutExports() {
-	token, err := w.hub.Invite("gw", devices.Rights{Streams: []string{"*"}})
+	token, err := w.hub.Invite("gw", registry.Rights{Streams: []string{"*"}})
 	w.s.Must("invite", err)
 	w.s.Must("join", w.gw.Join(token))
 }
@@ -218,7 +218,7 @@ func TestLateRawToLeavesAGap(t *testing.T) {
 			w.setRawTo("MACH")
 			w.read(2)
 		})
-		time.Sleep(site.Patience)
+		time.Sleep(scenario.Patience)
 		w.read(1)
 		w.has("MACH", "3")
 		if open := w.open("MACH"); open != "gap "+string(fleet.RemovedEarly) {
@@ -237,7 +237,7 @@ func TestRuleJoinsAnExportThatHasReaders(t *testing.T) {
 		w.s.Must("add a reader", err)
 		w.offline(func() {
 			w.read(1)
-			edit := devices.Edit{Entries: rightsTo(plan.Export{Subjects: []string{"mach.>"}, To: "TAGS"}), Reduce: new("changes"), RawTo: new("MACH")}
+			edit := registry.Edit{Entries: rightsTo(plan.Export{Subjects: []string{"mach.>"}, To: "TAGS"}), Reduce: new("changes"), RawTo: new("MACH")}
 			request := &planning.SetRequest{Pattern: "gw", Edit: edit} // it needs neither --force nor --yes
 			w.s.Must("add the rule", w.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 		})
@@ -343,7 +343,7 @@ func TestRawToSurvivesRandomEdits(t *testing.T) {
 						w.s.Cut(w.gw, w.hub)
 					case 1:
 						w.s.Net.Heal()
-						time.Sleep(site.Patience)
+						time.Sleep(scenario.Patience)
 					case 2:
 						cutPower(w.gw)
 					}

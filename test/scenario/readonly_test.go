@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"errors"
@@ -23,7 +23,7 @@ func TestManualsReadOnlyUser(t *testing.T) {
 	_, accounts, _ := strings.Cut(section, "```conf")
 	accounts, _, _ = strings.Cut(accounts, "```")
 
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		ctx := s.T.Context()
 		h := s.Hubs(accounts, "hub")[0]
 		login := func(user string) jetstream.JetStream {

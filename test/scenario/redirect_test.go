@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -27,7 +27,7 @@ func TestKeepOutlastsARedirection(t *testing.T) {
 	} {
 		for _, crashes := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", crashes ", crashes), func(t *testing.T) {
-				runGuardedPlant(t, "", devices.Rights{Streams: []string{"SALES", "X", "Y"}}, func(p *guardedPlant) {
+				runGuardedPlant(t, "", registry.Rights{Streams: []string{"SALES", "X", "Y"}}, func(p *guardedPlant) {
 					settle := func() {
 						if crashes {
 							p.reboot(0)

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -17,15 +17,15 @@ import (
 func TestHubReloadLosesNothing(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(nodes), " nodes"), func(t *testing.T) {
-			site.Run(t, 1, func(s *site.Site) { hubReloadLosesNothing(s, s.Hubs("", nodes...)) })
+			scenario.Run(t, 1, func(s *scenario.Site) { hubReloadLosesNothing(s, s.Hubs("", nodes...)) })
 		})
 	}
 }
 
-func hubReloadLosesNothing(s *site.Site, hubs []*site.Machine) {
+func hubReloadLosesNothing(s *scenario.Site, hubs []*scenario.Machine) {
 	time.Sleep(5 * time.Second) // a new cluster first agrees on its state
 	edge := s.Edge("", "shop")
-	token, err := hubs[0].Invite("shop", devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "up"}, {Down: "down"}}}})
+	token, err := hubs[0].Invite("shop", registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "up"}, {Down: "down"}}}})
 	s.Must("invite", err)
 	s.Must("join", edge.Join(token))
 	atHub, atEdge := s.Connect(hubs[0]), s.Connect(edge)

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -18,7 +18,7 @@ import (
 
 // Two edges have a remote to one server, and write to the same import. Each writes the other's messages too.
 func TestRemoteMultipliesWrites(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs("", "a")[0]
 		s.Hubs("leafnodes { host: 0.0.0.0, port: 7422 }", "old")
 		js, err := jetstream.New(s.Connect(hub))
@@ -27,10 +27,10 @@ func TestRemoteMultipliesWrites(t *testing.T) {
 			_, err = js.CreateStream(s.T.Context(), jetstream.StreamConfig{Name: name, Subjects: []string{name}})
 			s.Must("create "+name, err)
 		}
-		var edges []*site.Machine
+		var edges []*scenario.Machine
 		for _, name := range []string{"one", "two"} {
 			edge := s.Edge(`leafnodes { remotes: [{url: "nats://old:7422"}] }`, name)
-			token, err := hub.Invite(name, devices.Rights{
+			token, err := hub.Invite(name, registry.Rights{
 				Plan:  plan.Plan{Imports: []plan.Import{{Stream: "jobs"}, {Stream: "news"}}},
 				Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs"}}},
 			})
@@ -55,7 +55,7 @@ func TestRemoteMultipliesWrites(t *testing.T) {
 // An edge has the link to its hub, and still a remote. Each stream gets each message once.
 func TestRemoteBesideTheLink(t *testing.T) {
 	for _, nodes := range [][]string{{"a"}, {"a", "b", "c"}} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			ctx, hubs := s.T.Context(), s.Hubs("leafnodes { host: 0.0.0.0, port: 7422 }", nodes...)
 			edge := s.Edge(`leafnodes { remotes: [{url: "nats://a:7422"}] }`, "shop")
 			office, till := s.Connect(hubs[0]), s.Connect(edge)
@@ -67,7 +67,7 @@ func TestRemoteBesideTheLink(t *testing.T) {
 					return err
 				})
 			}
-			token, err := hubs[len(hubs)-1].Invite(edge.Name, devices.Rights{
+			token, err := hubs[len(hubs)-1].Invite(edge.Name, registry.Rights{
 				Plan: plan.Plan{
 					Imports: []plan.Import{{Stream: "JOBS"}},
 					Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}, {Subjects: []string{"door.>"}, To: "DOORS"}},
@@ -98,13 +98,13 @@ func TestRemoteBesideTheLink(t *testing.T) {
 
 // The leaf node's connection stays, so only the missing heartbeats show that the consumer has died.
 func TestSourceBehindARemoteOutlastsItsOriginsLeader(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		ctx, hubs := s.T.Context(), s.AddHubs("shop", "a", "b", "c")
 		for _, m := range hubs {
 			m.Configure("leafnodes { host: 0.0.0.0, port: 7422 }", "domain: shop")
 			m.Start()
 		}
-		open := func(m *site.Machine) jetstream.JetStream {
+		open := func(m *scenario.Machine) jetstream.JetStream {
 			js, err := jetstream.New(s.Connect(m, nats.NoReconnect()))
 			s.Must("open JetStream", err)
 			return js
@@ -114,7 +114,7 @@ func TestSourceBehindARemoteOutlastsItsOriginsLeader(t *testing.T) {
 			origin, err = open(hubs[0]).CreateStream(ctx, jetstream.StreamConfig{Name: "SALES", Replicas: 3})
 			return err
 		})
-		leader := slices.IndexFunc(hubs, func(m *site.Machine) bool { return m.Name == origin.CachedInfo().Cluster.Leader })
+		leader := slices.IndexFunc(hubs, func(m *scenario.Machine) bool { return m.Name == origin.CachedInfo().Cluster.Leader })
 		other := hubs[(leader+1)%len(hubs)]
 		edge := s.Edge(`leafnodes { remotes: [{url: "nats://`+other.Name+`:7422"}] }`, "leaf")
 		out, err := open(edge).CreateStream(ctx, jetstream.StreamConfig{Name: "OUT", Sources: []*jetstream.StreamSource{{Name: "SALES", Domain: "shop"}}})

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -19,21 +19,21 @@ func TestRetainedCommandsOutlastAPowerCut(t *testing.T) {
 	for _, entry := range []plan.Live{{Up: "cmd.>"}, {Down: "cmd.>"}} {
 		for _, victim := range []string{"sender", "receiver"} {
 			t.Run(fmt.Sprint(entry.Direction(), "/", victim), func(t *testing.T) {
-				site.Run(t, 1, func(s *site.Site) { retainedCommandsOutlast(s, entry, victim == "sender") })
+				scenario.Run(t, 1, func(s *scenario.Site) { retainedCommandsOutlast(s, entry, victim == "sender") })
 			})
 		}
 	}
 }
 
-func retainedCommandsOutlast(s *site.Site, entry plan.Live, senderFails bool) {
+func retainedCommandsOutlast(s *scenario.Site, entry plan.Live, senderFails bool) {
 	from, to := s.Hubs(withMQTT, "hub")[0], s.Edge(withMQTT, "gw")
-	token, err := from.Invite("gw", devices.Rights{Plan: plan.Plan{Live: []plan.Live{entry}}})
+	token, err := from.Invite("gw", registry.Rights{Plan: plan.Plan{Live: []plan.Live{entry}}})
 	s.Must("invite", err)
 	s.Must("join", to.Join(token))
 	if entry.IsUp() {
 		from, to = to, from
 	}
-	dial := func(m *site.Machine) *mqtttest.Client {
+	dial := func(m *scenario.Machine) *mqtttest.Client {
 		return dialMQTT(s, m, mqtttest.Connect{ClientID: m.Name, Resume: true})
 	}
 	js, err := s.Connect(to).JetStream()
@@ -68,7 +68,7 @@ func retainedCommandsOutlast(s *site.Site, entry plan.Live, senderFails bool) {
 	if stream, _ := to.Node().Engine.Stream("CMD"); !senderFails && stream.State().Msgs != 2 {
 		s.T.Errorf("the stream has %d commands", stream.State().Msgs)
 	}
-	for _, m := range []*site.Machine{from, to} {
+	for _, m := range []*scenario.Machine{from, to} {
 		st, err := m.Status()
 		s.Must("status", err)
 		if st.MQTT.Loss != nil {

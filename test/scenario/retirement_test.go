@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -9,17 +9,17 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/completeness"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/completeness"
 )
 
 // wantPast demands the worst state of all the sink's time until now.
 func (r *retailer) wantPast(want string) {
 	r.T.Helper()
-	past := book.Interval{Until: time.Now()}
+	past := completeness.Interval{Until: time.Now()}
 	r.Await("the periods", func() error {
-		var report book.Report
-		err := r.anyNode().Do(book.ReportCommand, book.Request{Interval: past, Fresh: true}, &report)
+		var report completeness.Report
+		err := r.anyNode().Do(completeness.ReportCommand, completeness.Request{Interval: past, Fresh: true}, &report)
 		if err != nil || len(report.Blocks) != 1 || worstStates(report.Blocks[0].Shops, past) != want {
 			return fmt.Errorf("got %+v, %v; want %s", report, err, want)
 		}
@@ -29,9 +29,9 @@ func (r *retailer) wantPast(want string) {
 
 func (r *retailer) wantHistory(shop, text string) {
 	r.T.Helper()
-	var h devices.History
+	var h registry.History
 	r.Must("history", r.anyNode().Do(upkeep.HistoryCommand, upkeep.HistoryRequest{Edge: shop}, &h))
-	has := func(e devices.Event) bool { return strings.Contains(strings.Join(e.Changes, "\n"), text) }
+	has := func(e registry.Event) bool { return strings.Contains(strings.Join(e.Changes, "\n"), text) }
 	if !slices.ContainsFunc(h.Events, has) {
 		r.T.Errorf("the history lacks %q: %+v", text, h.Events)
 	}
@@ -78,10 +78,10 @@ func TestRetirement_ShopClosesWithOneCommand(t *testing.T) {
 		r.Must("revoke", r.closeDown("leeds"))
 		r.wantWell()
 		r.wantPast("leeds closed")
-		var report book.Report
-		r.Must("reconcile", r.anyNode().Do(book.ReportCommand, book.Request{Interval: book.Interval{Until: time.Now()}}, &report))
+		var report completeness.Report
+		r.Must("reconcile", r.anyNode().Do(completeness.ReportCommand, completeness.Request{Interval: completeness.Interval{Until: time.Now()}}, &report))
 		for _, p := range report.Blocks[0].Shops[0].Periods {
-			if p.Cause == book.Revoked && (p.Missing == nil || *p.Missing != 0) {
+			if p.Cause == completeness.Revoked && (p.Missing == nil || *p.Missing != 0) {
 				r.T.Errorf("the sheet has no total, because the signed time is %+v", p)
 			}
 		}

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"bytes"
@@ -25,12 +25,12 @@ import (
 	"petiole/storage/vfs/simfs"
 	"petiole/sync/auth"
 	"petiole/sync/budget"
-	"petiole/sync/transport"
-	"petiole/sync/transport/quic"
-	"petiole/sync/transport/tcp"
 	"petiole/sync/link"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
+	"petiole/sync/transport/tcp"
 	"petiole/sync/upgrade"
 	"petiole/test/scenario"
 )
@@ -43,9 +43,9 @@ const (
 
 // chain is a real hub with stand-ins for its edges.
 type chain struct {
-	*site.Site
-	hubs   []*site.Machine
-	desk   *site.Machine // the node at which the operator works
+	*scenario.Site
+	hubs   []*scenario.Machine
+	desk   *scenario.Machine // the node at which the operator works
 	file   *release.File
 	shops  []*standIn
 	trials struct {
@@ -55,7 +55,7 @@ type chain struct {
 }
 
 // newChain starts the hub, and signs a release with a random program of that size. Close it.
-func newChain(s *site.Site, size int, nodes ...string) *chain {
+func newChain(s *scenario.Site, size int, nodes ...string) *chain {
 	c := &chain{Site: s, hubs: s.Hubs("", nodes...)}
 	c.desk = c.hubs[0]
 	c.sign(release.Manifest{Version: newVersion, From: oldVersion, Trial: trialLength}, size)
@@ -103,7 +103,7 @@ func (c *chain) await(format string, args ...any) fleet.Rollout {
 		if strings.HasSuffix(r.Summary(), want) {
 			return r
 		}
-		if time.Since(began) > 5*site.Patience {
+		if time.Since(began) > 5*scenario.Patience {
 			c.T.Fatalf("%s, want%s\n%+v", r.Summary(), want, r)
 		}
 	}
@@ -154,7 +154,7 @@ type standIn struct {
 func (c *chain) open(name string, options ...func(*standIn)) *standIn {
 	var token string
 	c.Await("invite "+name, func() (err error) {
-		token, err = c.desk.Invite(name, devices.Rights{Streams: []string{"SALES"}})
+		token, err = c.desk.Invite(name, registry.Rights{Streams: []string{"SALES"}})
 		return err
 	})
 	return c.join(name, token, options...)
@@ -162,7 +162,7 @@ func (c *chain) open(name string, options ...func(*standIn)) *standIn {
 
 func (c *chain) join(name, token string, options ...func(*standIn)) *standIn {
 	e := &standIn{
-		c: c, name: name, carrier: carrier.TCP, device: linktest.Device(c.T), states: linktest.NewStates(), disk: simfs.New(c.Rand.Uint64()),
+		c: c, name: name, carrier: transport.TCP, device: linktest.Device(c.T), states: linktest.NewStates(), disk: simfs.New(c.Rand.Uint64()),
 		status: fleet.Upgrade{State: fleet.UpgradeIdle, Platform: release.Platform, Running: oldVersion},
 	}
 	for _, option := range options {

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -27,7 +27,7 @@ import (
 var rolloutEdges = flag.Int("rollout.edges", 12, "number of edges in TestRolloutInACluster; try 400")
 
 func runChain(t *testing.T, size int, nodes string, script func(*chain)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		c := newChain(s, size, strings.Fields(nodes)...)
 		defer c.close()
 		script(c)
@@ -39,7 +39,7 @@ func crashing(e *standIn) { e.crashes.Store(true) }
 func withoutConsent(e *standIn) { e.status.State = fleet.UpgradeOff }
 
 // programFile is the path of the release's program at a node.
-func (c *chain) programFile(node *site.Machine) string {
+func (c *chain) programFile(node *scenario.Machine) string {
 	return filepath.Join(node.Disk.Dir, rollout.Dir, c.file.Manifest.Programs[0].Hash)
 }
 
@@ -152,8 +152,8 @@ func (c *chain) checkNoDetails() {
 	time.Sleep(time.Minute) // the bucket is written
 	var view json.RawMessage
 	c.Must("the fleet view", c.desk.Do(overview.EdgesCommand, nil, &view))
-	stream, _ := c.desk.Node().Engine.Stream(edges.Stream)
-	records, err := edges.ReadBucket(stream)
+	stream, _ := c.desk.Node().Engine.Stream(tracker.Stream)
+	records, err := tracker.ReadBucket(stream)
 	c.Must("read the bucket", err)
 	for _, text := range []string{string(view), fmt.Sprintf("%s", records)} {
 		if !strings.Contains(text, "it crashed") || strings.Contains(text, "private") {
@@ -209,7 +209,7 @@ func TestRolloutAtARestoredHub(t *testing.T) {
 // A program crosses a slow line once, through cuts, restarts and a pause. Exports pass it meanwhile.
 func TestRolloutDownload(t *testing.T) {
 	const size = 2_000_000
-	for _, name := range []string{carrier.QUIC, carrier.TCP} {
+	for _, name := range []string{transport.QUIC, transport.TCP} {
 		t.Run(name, func(t *testing.T) {
 			runChain(t, size, "hub", func(c *chain) {
 				e := c.open("store-1", func(e *standIn) { e.carrier, e.sales = name, linktest.NewStream(1) })

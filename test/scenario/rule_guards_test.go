@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -27,17 +27,17 @@ const (
 
 // guardedPlant is an edge whose sensor publishes on plant.m1, and its hub.
 type guardedPlant struct {
-	*site.Site
-	hub, edge      *site.Machine
+	*scenario.Site
+	hub, edge      *scenario.Machine
 	sensor, office nats.JetStreamContext
 }
 
-func plantExport(to, rule string) devices.Rights {
-	return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: to, ExportSettings: plan.ExportSettings{Reduce: rule}}}}}
+func plantExport(to, rule string) registry.Rights {
+	return registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"plant.>"}, To: to, ExportSettings: plan.ExportSettings{Reduce: rule}}}}}
 }
 
-func runGuardedPlant(t *testing.T, settings string, rights devices.Rights, script func(*guardedPlant)) {
-	site.Run(t, 1, func(s *site.Site) {
+func runGuardedPlant(t *testing.T, settings string, rights registry.Rights, script func(*guardedPlant)) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		p := &guardedPlant{Site: s, hub: s.Hubs("", "hub")[0], edge: s.Edge(settings, "plant")}
 		token, err := p.hub.Invite("plant", rights)
 		s.Must("invite", err)
@@ -113,7 +113,7 @@ func TestHubRefusesReadingsUntilTheRuleApplies(t *testing.T) {
 			rights.Streams = []string{"*"}
 			runGuardedPlant(t, "link { plan: ask }", rights, func(p *guardedPlant) {
 				p.measure(1, "20", 5*time.Second)
-				p.Must("set the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s fields=temp")}))
+				p.Must("set the rule", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s fields=temp")}))
 				p.measure(5, privateReading, time.Second)
 				p.await("the stall", func(e fleet.Edge, _ fleet.Ledger) bool {
 					return e.Act && strings.Contains(e.Advice, "takes no readings")
@@ -133,7 +133,7 @@ func TestHubRefusesReadingsUntilTheRuleApplies(t *testing.T) {
 func TestNoChangeReachesTheHubOnceSummariesAreSet(t *testing.T) {
 	runGuardedPlant(t, "link { plan: ask }", plantExport("TEMPS", "changes"), func(p *guardedPlant) {
 		p.measure(1, "20", 5*time.Second)
-		p.Must("edit the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s fields=temp")}))
+		p.Must("edit the rule", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s fields=temp")}))
 		for i := range 3 {
 			p.measure(1, fmt.Sprint(privateText, i), time.Second)
 		}
@@ -170,9 +170,9 @@ func (p *guardedPlant) awaitStored(stream string, want uint64) {
 
 func TestOverruledRuleGuardsNothing(t *testing.T) {
 	for _, own := range []string{"", ", reduce: changes"} {
-		runGuardedPlant(t, `exports: [{ subjects: "plant.>", to: TEMPS`+own+` }]`, devices.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
+		runGuardedPlant(t, `exports: [{ subjects: "plant.>", to: TEMPS`+own+` }]`, registry.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
 			p.measure(1, "20", 5*time.Second)
-			p.Must("set the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s")}))
+			p.Must("set the rule", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s")}))
 			p.await("the refusal", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Plan != nil && len(e.Plan.Refused) == 1 })
 			p.measure(1, "21", 0)
 			p.awaitStored("TEMPS", 2)
@@ -185,7 +185,7 @@ func TestPendingPlanStopsNoRuleThatRuns(t *testing.T) {
 	rights.Exports = append(rights.Exports, plan.Export{Stream: "POS", To: "HOURLY", ExportSettings: plan.ExportSettings{Reduce: "every=1h"}})
 	runGuardedPlant(t, "link { plan: ask }", rights, func(p *guardedPlant) {
 		p.measure(1, "20", 5*time.Second)
-		p.Must("edit the plan", p.hub.Set("plant", devices.Edit{HubAPI: new(true)}))
+		p.Must("edit the plan", p.hub.Set("plant", registry.Edit{HubAPI: new(true)}))
 		p.await("the wait", func(e fleet.Edge, _ fleet.Ledger) bool {
 			return e.Plan != nil && e.Plan.State == plan.Pending && e.Plan.Asks
 		})
@@ -209,7 +209,7 @@ func TestFieldThatIsNeverFound(t *testing.T) {
 func TestRuleInANamedAccount(t *testing.T) {
 	const settings = `accounts { A { jetstream: enabled, users: [{ user: u, password: p }] } }, no_auth_user: u
 		exports: [{ account: A, subjects: "plant.>", to: TEMPS, reduce: "every=10s fields=temp" }]`
-	runGuardedPlant(t, settings, devices.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
+	runGuardedPlant(t, settings, registry.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
 		p.measure(5, privateReading, 0)
 		p.edge.PowerCut()
 		p.edge.Start()
@@ -224,7 +224,7 @@ func TestRuleInANamedAccount(t *testing.T) {
 func TestNoPlanReachesDeniedReadings(t *testing.T) {
 	const deny = `link { deny: "plant.>" }` + "\n"
 	const own = `exports: [{ subjects: "plant.>", to: TEMPS, reduce: "every=10s fields=temp" }]`
-	runGuardedPlant(t, deny+own, devices.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
+	runGuardedPlant(t, deny+own, registry.Rights{Streams: []string{"TEMPS"}}, func(p *guardedPlant) {
 		p.measure(5, privateReading, time.Second)
 		p.awaitSummarised(5)
 		greedy := plantExport("TEMPS", "")
@@ -233,7 +233,7 @@ func TestNoPlanReachesDeniedReadings(t *testing.T) {
 		for _, settings := range []string{deny + own, deny} {
 			p.edge.Configure(settings, "")
 			p.Must("reload", p.edge.Reload())
-			p.Must("set the plan", p.hub.Set("plant", devices.Edit{Entries: greedy, Manage: new(true)}))
+			p.Must("set the plan", p.hub.Set("plant", registry.Edit{Entries: greedy, Manage: new(true)}))
 			p.await("the refusals", func(e fleet.Edge, _ fleet.Ledger) bool {
 				return e.Plan != nil && len(e.Plan.Refused) == 4 && e.Domain == ""
 			})
@@ -254,7 +254,7 @@ func TestHeadOfficeFetchesAnIncident(t *testing.T) {
 		sub, err := there.SubscribeSync("plant.m1", nats.BindStream("RAW_TEMPS"), nats.StartSequence(2), nats.AckNone())
 		p.Must("subscribe", err)
 		for range 2 {
-			if m, err := sub.NextMsg(site.Patience); err != nil || string(m.Data) != privateReading {
+			if m, err := sub.NextMsg(scenario.Patience); err != nil || string(m.Data) != privateReading {
 				p.T.Fatalf("got %v, %v", m, err)
 			}
 		}
@@ -286,13 +286,13 @@ func TestRestoredHubKeepsARuleThatItHasForgotten(t *testing.T) {
 	runGuardedPlant(t, "", plantExport("TEMPS", ""), func(p *guardedPlant) {
 		backup, err := p.hub.Backup()
 		p.Must("back up", err)
-		p.Must("set the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s fields=temp")}))
+		p.Must("set the rule", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=10s fields=temp")}))
 		p.await("the rule", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Reduces("TEMPS") })
 		p.hub.Stop()
 		p.hub.Restore(backup)
 		p.hub.Start()
 		p.await("the edge", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Online && e.Reduces("TEMPS") })
-		request := &planning.SetRequest{Pattern: "plant", Edit: devices.Edit{HubAPI: new(true)}}
+		request := &planning.SetRequest{Pattern: "plant", Edit: registry.Edit{HubAPI: new(true)}}
 		if err := p.hub.Do(request.Command(), request, &[]planning.SetResult{}); err == nil || !strings.Contains(err.Error(), "set the rule again") {
 			p.T.Errorf("an unrelated edit gives %v", err)
 		}
@@ -303,7 +303,7 @@ func TestRestoredHubKeepsARuleThatItHasForgotten(t *testing.T) {
 // tells a steady sensor from a dead one.
 func TestAnHourWithoutResults(t *testing.T) {
 	runGuardedPlant(t, `link { carrier: quic, keepalive: "50s" }`, plantExport("TEMPS", "changes"), func(p *guardedPlant) {
-		request := &planning.SetRequest{Pattern: "plant", Edit: devices.Edit{Entries: plantExport("TEMPS", "")}, Expect: &plan.Expect{Within: time.Minute}}
+		request := &planning.SetRequest{Pattern: "plant", Edit: registry.Edit{Entries: plantExport("TEMPS", "")}, Expect: &plan.Expect{Within: time.Minute}}
 		p.Must("expect", p.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 		onLine := func() int64 { return p.Net.Bytes("plant", "hub") + p.Net.Bytes("hub", "plant") }
 		p.measure(60, "20", 5*time.Second)
@@ -346,7 +346,7 @@ func TestHubStoresLiveReadingsBesideSummaries(t *testing.T) {
 // A consumer or a republish at the edge passes the readings to subjects that the plan carries.
 func TestDenyFollowsStoredReadings(t *testing.T) {
 	const settings = `link { deny: "plant.>" }, exports: [{ subjects: "plant.>", to: TEMPS, reduce: "every=10s fields=temp" }]`
-	rights := devices.Rights{Streams: []string{"TEMPS"}, Plan: plan.Plan{
+	rights := registry.Rights{Streams: []string{"TEMPS"}, Plan: plan.Plan{
 		Live: []plan.Live{{Up: "dash.>"}}, Exports: []plan.Export{{Subjects: []string{"dash.>"}, To: "DASH"}},
 	}}
 	runGuardedPlant(t, settings, rights, func(p *guardedPlant) {
@@ -388,7 +388,7 @@ func TestRestoredReadingsRepeatTheirSummary(t *testing.T) {
 	runGuardedPlant(t, "", plantExport("TEMPS", "every=1h"), func(p *guardedPlant) {
 		p.measure(2, "20", 0)
 		restore := backUpStream(p.Site, p.Connect(p.edge), "RAW_TEMPS")
-		p.Must("close the window", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=1h stats=sum")}))
+		p.Must("close the window", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Reduce: new("every=1h stats=sum")}))
 		p.awaitStored("TEMPS", 1)
 		p.edge.Stop()
 
@@ -423,9 +423,9 @@ func TestDenyHoldsInheritedResults(t *testing.T) {
 			p.edge.Configure(`link { deny: "plant.m1" }`, "")
 			p.Must("reload", p.edge.Reload())
 			p.hub.Start()
-			p.Must("remove the export", p.hub.Set("plant", devices.Edit{Entries: plantExport("TEMPS", ""), Remove: true}))
-			shop := devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "TEMPS"}}}}
-			p.Must("set the plan", p.hub.Set("plant", devices.Edit{Entries: shop, Reduce: &next}))
+			p.Must("remove the export", p.hub.Set("plant", registry.Edit{Entries: plantExport("TEMPS", ""), Remove: true}))
+			shop := registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "TEMPS"}}}}
+			p.Must("set the plan", p.hub.Set("plant", registry.Edit{Entries: shop, Reduce: &next}))
 			p.Await("the stall", func() error {
 				st, err := p.edge.Status()
 				if err == nil && !strings.Contains(fmt.Sprint(st.Troubles()), "stream REDUCED_TEMPS has") {

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -36,7 +36,7 @@ func TestRunTimeOutlastsAnEdit(t *testing.T) {
 			runGuardedPlant(t, "", plantExport("RUN", "every=1m hold=1h stats=last"), func(p *guardedPlant) {
 				time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute)))
 				p.measure(1, "true", 330*time.Second)
-				p.Must("edit the rule", p.hub.Set("plant", devices.Edit{Entries: plantExport("RUN", ""), Reduce: &rule}))
+				p.Must("edit the rule", p.hub.Set("plant", registry.Edit{Entries: plantExport("RUN", ""), Reduce: &rule}))
 				time.Sleep(870 * time.Second)
 				p.measure(1, "false", 10*time.Minute)
 				if ran := p.runTime(); time.Duration(ran*1e9).Round(time.Second) != time.Duration(want)*time.Second {

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -21,7 +21,7 @@ const tills = `
 `
 
 func TestSendersReachTheHubOnlyInExports(t *testing.T) {
-	rights := devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm.>"}}, Exports: []plan.Export{
+	rights := registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm.>"}}, Exports: []plan.Export{
 		{Subjects: []string{"plant.>"}, To: "PLANT"},
 		{Subjects: []string{"door.>"}, To: "CHANGES", ExportSettings: plan.ExportSettings{Reduce: "changes"}},
 		{Subjects: []string{"oven.>"}, To: "SUMS", ExportSettings: plan.ExportSettings{Reduce: "every=1m"}},

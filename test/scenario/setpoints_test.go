@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"slices"
@@ -17,7 +17,7 @@ import (
 
 const withMQTT = "mqtt { host: 0.0.0.0, port: 1883 }"
 
-func dialMQTT(s *site.Site, m *site.Machine, connect mqtttest.Connect) *mqtttest.Client {
+func dialMQTT(s *scenario.Site, m *scenario.Machine, connect mqtttest.Connect) *mqtttest.Client {
 	conn, err := m.Dial(1883)
 	s.Must("dial", err)
 	return mqtttest.Dial(s.T, conn, packet.V311, connect)
@@ -25,15 +25,15 @@ func dialMQTT(s *site.Site, m *site.Machine, connect mqtttest.Connect) *mqtttest
 
 // setpoints are retained at a hub, and go down to a plant.
 type setpoints struct {
-	*site.Site
-	hubs  []*site.Machine
-	plant *site.Machine
+	*scenario.Site
+	hubs  []*scenario.Machine
+	plant *scenario.Machine
 }
 
 func runSetpoints(t *testing.T, nodes []string, script func(*setpoints)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		p := &setpoints{s, s.Hubs(withMQTT, nodes...), s.Edge(withMQTT, "plant")}
-		token, err := p.hubs[0].Invite("plant", devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Down: "set.>"}}}})
+		token, err := p.hubs[0].Invite("plant", registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Down: "set.>"}}}})
 		s.Must("invite", err)
 		s.Must("join", p.plant.Join(token))
 		script(p)
@@ -143,11 +143,11 @@ func TestSetpointsOutlastABackupThatHasNone(t *testing.T) {
 
 // replan gives the plant's live entry another subject.
 func (p *setpoints) replan(from, to string) {
-	entry := func(subject string) devices.Rights {
-		return devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Down: subject}}}}
+	entry := func(subject string) registry.Rights {
+		return registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Down: subject}}}}
 	}
-	p.Must("remove the entry", p.hubs[0].Set("plant", devices.Edit{Entries: entry(from), Remove: true}))
-	p.Must("add the entry", p.hubs[0].Set("plant", devices.Edit{Entries: entry(to)}))
+	p.Must("remove the entry", p.hubs[0].Set("plant", registry.Edit{Entries: entry(from), Remove: true}))
+	p.Must("add the entry", p.hubs[0].Set("plant", registry.Edit{Entries: entry(to)}))
 	time.Sleep(time.Minute)
 }
 

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"strings"
@@ -14,9 +14,9 @@ import (
 // The devices reach the nodes in turn, as through a load balancer.
 func TestSharedClientIDIsReported(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			hubs := s.Hubs("mqtt { host: 0.0.0.0, port: 1883 }", nodes...)
-			var hub *site.Machine
+			var hub *scenario.Machine
 			var old, next string
 			takeTurns := func(pause time.Duration) {
 				for i := range 10 {

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"errors"
@@ -14,16 +14,16 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/commands/planning"
-	"petiole/hub/periods"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/periods"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
-	"petiole/node/ops/storagetool"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/simdisk"
+	"petiole/node/ops/storagetool"
 	"petiole/sync/auth"
 	"petiole/test/scenario"
 )
@@ -31,14 +31,14 @@ import (
 // retailer has shops with the guide's plan, and a sink. Its law: each acknowledged sale is one row under its
 // shop's name, or the hub's check fails.
 type retailer struct {
-	*site.Site
-	hubs    []*site.Machine
+	*scenario.Site
+	hubs    []*scenario.Machine
 	archive archive
 	sold    map[string]int // the rows that the sink must have
 }
 
 func runRetailer(t *testing.T, nodes []string, script func(*retailer)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		r := &retailer{Site: s, archive: newArchive(s), sold: map[string]int{}}
 		r.hubs = s.Hubs(r.archive.settings("1s"), nodes...)
 		openOffice(s, r.hubs[0], len(nodes))
@@ -55,18 +55,18 @@ func runRetailers(t *testing.T, script func(*retailer)) {
 	})
 }
 
-func (r *retailer) anyNode() *site.Machine { return r.hubs[r.Rand.IntN(len(r.hubs))] }
+func (r *retailer) anyNode() *scenario.Machine { return r.hubs[r.Rand.IntN(len(r.hubs))] }
 
 // join invites a shop with the guide's export and these others, and uses the token at pc.
-func (r *retailer) join(pc *site.Machine, shop string, more ...plan.Export) {
+func (r *retailer) join(pc *scenario.Machine, shop string, more ...plan.Export) {
 	sales := plan.Export{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "{name}", Origin: true, Keep: "7d"}}
-	token, err := r.anyNode().Invite(shop, devices.Rights{Plan: plan.Plan{Exports: append(more, sales)}})
+	token, err := r.anyNode().Invite(shop, registry.Rights{Plan: plan.Plan{Exports: append(more, sales)}})
 	r.Must("invite "+shop, err)
 	r.Must("join as "+shop, pc.Join(token))
 }
 
 // open returns the computer of a new shop that has delivered some sales.
-func (r *retailer) open(shop string, more ...plan.Export) *site.Machine {
+func (r *retailer) open(shop string, more ...plan.Export) *scenario.Machine {
 	pc := r.Edge("", shop)
 	r.join(pc, shop, more...)
 	r.sell(pc, shop)
@@ -80,18 +80,18 @@ func (r *retailer) replacement(shop string) (token string) {
 	return token
 }
 
-func (r *retailer) collect(req devices.CollectRequest) {
-	r.Must("collect", r.anyNode().Do(upkeep.CollectCommand, req, &devices.Collected{}))
+func (r *retailer) collect(req registry.CollectRequest) {
+	r.Must("collect", r.anyNode().Do(upkeep.CollectCommand, req, &registry.Collected{}))
 }
 
-func (r *retailer) jetStream(m *site.Machine) nats.JetStreamContext {
+func (r *retailer) jetStream(m *scenario.Machine) nats.JetStreamContext {
 	js, err := r.Connect(m, nats.NoReconnect()).JetStream()
 	r.Must("open JetStream", err)
 	return js
 }
 
 // sell makes five sales at a computer that stands in that shop.
-func (r *retailer) sell(pc *site.Machine, shop string) {
+func (r *retailer) sell(pc *scenario.Machine, shop string) {
 	till := r.jetStream(pc)
 	for range 5 {
 		sale := fmt.Sprintf(`{"n":%d}`, len(r.sold))
@@ -102,7 +102,7 @@ func (r *retailer) sell(pc *site.Machine, shop string) {
 }
 
 // copyDisk gives a stopped machine the disk of another.
-func copyDisk(to, from *site.Machine) {
+func copyDisk(to, from *scenario.Machine) {
 	image := simdisk.Image{}
 	for name, content := range from.Snapshot() {
 		image[filepath.Join(to.Disk.Dir, from.Disk.Rel(name))] = content
@@ -111,7 +111,7 @@ func copyDisk(to, from *site.Machine) {
 }
 
 // clone stops a computer, and returns a copy that has not started.
-func (r *retailer) clone(pc *site.Machine, name string) *site.Machine {
+func (r *retailer) clone(pc *scenario.Machine, name string) *scenario.Machine {
 	pc.Stop()
 	m := r.AddEdge(name)
 	m.Configure("", "")
@@ -119,7 +119,7 @@ func (r *retailer) clone(pc *site.Machine, name string) *site.Machine {
 	return m
 }
 
-func resetStore(pc *site.Machine, o storagetool.ResetOptions) (err error) {
+func resetStore(pc *scenario.Machine, o storagetool.ResetOptions) (err error) {
 	pc.Stop()
 	pc.EditStore(func(dir string) { _, err = storagetool.Reset(dir, o) })
 	return err
@@ -128,12 +128,12 @@ func resetStore(pc *site.Machine, o storagetool.ResetOptions) (err error) {
 // backUpHubs returns a function that takes all nodes back to this moment.
 func (r *retailer) backUpHubs() (restore func()) {
 	var images []simdisk.Image
-	r.restartHubs(func(_ int, m *site.Machine) { images = append(images, m.Snapshot()) })
-	return func() { r.restartHubs(func(i int, m *site.Machine) { m.ReplaceDisk(images[i]) }) }
+	r.restartHubs(func(_ int, m *scenario.Machine) { images = append(images, m.Snapshot()) })
+	return func() { r.restartHubs(func(i int, m *scenario.Machine) { m.ReplaceDisk(images[i]) }) }
 }
 
 // restartHubs kills all nodes, and calls each for a node before it starts again.
-func (r *retailer) restartHubs(each func(int, *site.Machine)) {
+func (r *retailer) restartHubs(each func(int, *scenario.Machine)) {
 	for _, m := range r.hubs {
 		m.Kill()
 	}
@@ -153,7 +153,7 @@ func (r *retailer) ackRestore() {
 }
 
 // wantWell demands each sale as one row, and no alarm at the hub and at these computers.
-func (r *retailer) wantWell(pcs ...*site.Machine) {
+func (r *retailer) wantWell(pcs ...*scenario.Machine) {
 	r.T.Helper()
 	r.archive.await("the rows", r.sold)
 	wantAlarms(r.Site, "", slices.Concat(r.hubs, pcs)...)
@@ -187,8 +187,8 @@ func (r *retailer) closeGaps(shop, cause string) {
 	if cause != "" {
 		r.wantAlarm(health.ExportLost, cause)
 	}
-	var done reconcile.CloseResult
-	r.Must("close", r.anyNode().Do(reconcile.CloseCommand, reconcile.CloseRequest{Request: book.Request{Pattern: shop, AtHub: true}, Reason: "checked"}, &done))
+	var done periods.CloseResult
+	r.Must("close", r.anyNode().Do(periods.CloseCommand, periods.CloseRequest{Request: completeness.Request{Pattern: shop, AtHub: true}, Reason: "checked"}, &done))
 	if done.Gaps == 0 {
 		r.T.Fatalf("%s had no gap", shop)
 	}
@@ -240,10 +240,10 @@ func TestShop_CopyJoinsAsAnother(t *testing.T) {
 		ripon.Start()
 		r.Must("join", ripon.Join(r.replacement("ripon")))
 		r.sell(ripon, "ripon")
-		r.collect(devices.CollectRequest{Edge: "ripon"}) // this must not admit leeds as the old computer of ripon
+		r.collect(registry.CollectRequest{Edge: "ripon"}) // this must not admit leeds as the old computer of ripon
 		time.Sleep(80 * time.Second)
 		r.wantAlarm(health.NameConflict, "Run `hub invite 'leeds'`")
-		token, err := r.anyNode().Invite("leeds", devices.Rights{})
+		token, err := r.anyNode().Invite("leeds", registry.Rights{})
 		r.Must("invite", err)
 		r.Must("join", leeds.Join(token))
 		r.closeGapOfCopy("leeds")
@@ -280,7 +280,7 @@ func TestShop_CopyRunsUnderTheSameName(t *testing.T) {
 	runRetailers(t, func(r *retailer) {
 		leeds := r.open("leeds")
 		ripon := r.clone(leeds, "ripon")
-		for _, pc := range []*site.Machine{ripon, leeds} {
+		for _, pc := range []*scenario.Machine{ripon, leeds} {
 			pc.Start()
 			r.sell(pc, "leeds")
 			r.archive.await("the rows", r.sold)
@@ -323,7 +323,7 @@ func TestShop_IdleCopyRunsUnderTheSameName(t *testing.T) {
 	})
 }
 
-func (r *retailer) startWithNewKey(pc *site.Machine) {
+func (r *retailer) startWithNewKey(pc *scenario.Machine) {
 	pc.EditStore(func(dir string) { r.Must("remove the key", os.Remove(filepath.Join(dir, auth.DeviceFile))) })
 	pc.Start()
 }
@@ -416,7 +416,7 @@ func TestShop_RestoreAcrossAnEndedExport(t *testing.T) {
 		restore := r.backUpHubs()
 		exportTo := func(to string) {
 			x := plan.Export{Subjects: []string{"pos.>"}, To: to}
-			r.Must("export to "+to, r.anyNode().Set("ely", devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}))
+			r.Must("export to "+to, r.anyNode().Set("ely", registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}))
 			time.Sleep(time.Minute)
 		}
 		exportTo("SALE")
@@ -433,7 +433,7 @@ func TestShop_RestoreAcrossAnEndedExport(t *testing.T) {
 }
 
 func TestShop_RestoreAcrossASwap(t *testing.T) {
-	restoreAcrossASwap(t, func(r *retailer, m *site.Machine) func() {
+	restoreAcrossASwap(t, func(r *retailer, m *scenario.Machine) func() {
 		backup, err := m.Backup()
 		r.Must("back up", err)
 		return func() { m.Restore(backup) }
@@ -441,7 +441,7 @@ func TestShop_RestoreAcrossASwap(t *testing.T) {
 }
 
 func TestShop_DiskImageAcrossASwap(t *testing.T) {
-	restoreAcrossASwap(t, func(_ *retailer, m *site.Machine) func() {
+	restoreAcrossASwap(t, func(_ *retailer, m *scenario.Machine) func() {
 		time.Sleep(2 * time.Minute) // the image has a heartbeat
 		image := m.Snapshot()
 		return func() {
@@ -451,7 +451,7 @@ func TestShop_DiskImageAcrossASwap(t *testing.T) {
 	})
 }
 
-func restoreAcrossASwap(t *testing.T, save func(*retailer, *site.Machine) (restore func())) {
+func restoreAcrossASwap(t *testing.T, save func(*retailer, *scenario.Machine) (restore func())) {
 	runRetailer(t, []string{"hub"}, func(r *retailer) {
 		old, next := r.open("york"), r.Edge("", "spare")
 		restore := save(r, r.hubs[0])
@@ -459,10 +459,10 @@ func restoreAcrossASwap(t *testing.T, save func(*retailer, *site.Machine) (resto
 		r.wantWell(old)
 		old.Stop()
 		r.Must("join", next.Join(r.replacement("york")))
-		r.restartHubs(func(int, *site.Machine) { restore() })
+		r.restartHubs(func(int, *scenario.Machine) { restore() })
 		r.Must("join again", next.Join(r.replacement("york")))
 		r.wantAlarm(health.ExportLost, "`hub edges collect`")
-		r.collect(devices.CollectRequest{Edge: "york"})
+		r.collect(registry.CollectRequest{Edge: "york"})
 		old.Start()
 		r.wantList("york (old): step 10/0", "york: step 0/0")
 		r.ackRestore()
@@ -504,7 +504,7 @@ func TestShop_PlannedSwap(t *testing.T) {
 		prices, err := r.jetStream(r.hubs[0]).CreateKeyValue(&nats.KeyValueConfig{Bucket: "PRICES"})
 		r.Must("create a bucket", err)
 		more := plan.Plan{Imports: []plan.Import{{Stream: "KV_PRICES"}}, Live: []plan.Live{{Down: "cmd"}}}
-		r.Must("set", r.anyNode().Set("york", devices.Edit{Entries: devices.Rights{Plan: more}, Manage: new(true), Prefix: new("york")}))
+		r.Must("set", r.anyNode().Set("york", registry.Edit{Entries: registry.Rights{Plan: more}, Manage: new(true), Prefix: new("york")}))
 		_, err = r.Connect(old).Subscribe("cmd", func(m *nats.Msg) { m.Respond(nil) })
 		r.Must("subscribe", err)
 		office := r.Connect(r.hubs[0])
@@ -512,7 +512,7 @@ func TestShop_PlannedSwap(t *testing.T) {
 		r.Await("a command", command)
 
 		token := r.replacement("york")
-		r.collect(devices.CollectRequest{Edge: "york"})
+		r.collect(registry.CollectRequest{Edge: "york"})
 		r.Must("join", next.Join(token))
 		r.sell(old, "york")
 		r.sell(next, "york")
@@ -529,7 +529,7 @@ func TestShop_PlannedSwap(t *testing.T) {
 		old.Stop()
 		r.wantList("york (old): revoked 10/0", "york: step 5/0")
 		r.wantWell(next)
-		r.collect(devices.CollectRequest{Edge: "york", End: true})
+		r.collect(registry.CollectRequest{Edge: "york", End: true})
 		r.wantList("york: step 15/0")
 		r.wantWell(next)
 	})
@@ -552,17 +552,17 @@ func TestShop_ReplacedComputerStillSells(t *testing.T) {
 		r.sell(old, "york")
 		r.sell(next, "york")
 		r.wantList("york (revoked): revoked 0/0", "york: check 10/5")
-		r.restartHubs(func(int, *site.Machine) {})
+		r.restartHubs(func(int, *scenario.Machine) {})
 		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges collect york`")
 
-		r.collect(devices.CollectRequest{Edge: "york"})
+		r.collect(registry.CollectRequest{Edge: "york"})
 		r.wantAlarm(health.RefusedDeviceRuns, "restart its edge")
 		old.Stop()
 		old.Start()
 		r.wantWell(old, next)
 		r.wantList("york (old): step 15/0", "york: step 5/0")
 
-		r.collect(devices.CollectRequest{Edge: "york", End: true})
+		r.collect(registry.CollectRequest{Edge: "york", End: true})
 		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges forget U")
 		r.closeGaps("york", "replaced without a last report")
 		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "york", &struct{}{}))
@@ -590,11 +590,11 @@ func TestShop_DeadComputerIsReplaced(t *testing.T) {
 func (r *retailer) wantAnswer(want string) {
 	r.T.Helper()
 	r.Await("the answer", func() error {
-		var report book.Report
-		r.Must("reconcile", r.anyNode().Do(book.ReportCommand, book.Request{Stream: "SALES", AtHub: true, Fresh: true}, &report))
+		var report completeness.Report
+		r.Must("reconcile", r.anyNode().Do(completeness.ReportCommand, completeness.Request{Stream: "SALES", AtHub: true, Fresh: true}, &report))
 		var got string
 		for _, s := range report.Blocks[0].Shops {
-			got += fmt.Sprint(s.Edge, " ", book.Worst(s.Periods, report.Interval), ", ")
+			got += fmt.Sprint(s.Edge, " ", completeness.Worst(s.Periods, report.Interval), ", ")
 		}
 		if got += fmt.Sprint(slices.Sorted(maps.Keys(report.Absent))); got != want {
 			return fmt.Errorf("got %s, want %s", got, want)
@@ -609,7 +609,7 @@ func TestShop_DefersItsSyncs(t *testing.T) {
 		pc.Configure("", `sync_interval: "2m"`)
 		pc.Stop()
 		pc.Start()
-		r.Must("edit", r.hubs[0].Set("leeds", devices.Edit{Keep: new("8d")}))
+		r.Must("edit", r.hubs[0].Set("leeds", registry.Edit{Keep: new("8d")}))
 		r.wantAnswer("leeds complete, []")
 		pc.Stop()
 		r.Cut(pc, r.hubs...)

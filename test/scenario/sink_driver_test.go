@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"context"
@@ -67,7 +67,7 @@ func (d *scripted) Commit(ctx context.Context, b *sink.Batch) (sink.Position, er
 
 // runScripted starts a sink on a stream with a backlog of 300 messages of 1 kB.
 func runScripted(t *testing.T, d *scripted, script func(*sink.Sink, office)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs("", "hub")[0]
 		o := openOffice(s, hub, 1)
 		o.publish(300, strings.Repeat("1", 1000))
@@ -100,14 +100,14 @@ func (*unreachable) Peek(ctx context.Context) (sink.Position, error) {
 }
 
 func TestNewSinkMissesItsStreamBeforeTheDestinationAnswers(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs("", "hub")[0]
 		k := sink.Start(sink.Options{
 			Name: "SALES", Stream: "SALES", Destination: &unreachable{}, Label: "script", Engine: hub.Node().Engine, Now: time.Now, Log: hub.Node().Log,
 			StoreDir: t.TempDir(), Disk: vfs.OSDisk, Config: func(string, string) *api.StreamConfig { return nil },
 		})
 		defer k.Stop()
-		if _, problem := k.Periods(context.Background(), book.Request{Fresh: true}); !strings.Contains(problem, "there is no stream SALES") {
+		if _, problem := k.Periods(context.Background(), completeness.Request{Fresh: true}); !strings.Contains(problem, "there is no stream SALES") {
 			t.Errorf("the sink's problem is %q", problem)
 		}
 	})

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"errors"
@@ -7,14 +7,14 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/periods"
 	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 	"petiole/test/scenario"
 )
@@ -22,7 +22,7 @@ import (
 // A sink's missing stream is a problem, unless it is planned and has never existed.
 func TestSinkWaitsForTheFirstEdge(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			hubs := s.Hubs(newArchive(s).settings("1s"), nodes...)
 			want := func(problem string, waits bool) {
 				time.Sleep(3 * time.Minute)
@@ -32,7 +32,7 @@ func TestSinkWaitsForTheFirstEdge(t *testing.T) {
 				}
 			}
 			want("there is no stream SALES", false)
-			_, err := hubs[0].Invite("york", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			_, err := hubs[0].Invite("york", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
 			s.Must("invite", err)
 			want("", true)
 			o := openOffice(s, hubs[0], 1)
@@ -45,9 +45,9 @@ func TestSinkWaitsForTheFirstEdge(t *testing.T) {
 
 func TestReconcileSaysThatASinkWaitsForTheFirstEdge(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			hubs, york := s.Hubs(newArchive(s).settings("1s"), nodes...), s.Edge("", "york")
-			token, err := hubs[0].Invite("york", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			token, err := hubs[0].Invite("york", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
 			s.Must("invite", err)
 			york.Stop()
 			if err := york.Join(token); !errors.Is(err, admin.ErrNotRunning) {
@@ -55,8 +55,8 @@ func TestReconcileSaysThatASinkWaitsForTheFirstEdge(t *testing.T) {
 			}
 			time.Sleep(3 * time.Minute)
 			for _, hub := range hubs {
-				var r book.Report
-				s.Must("reconcile", hub.Do(book.ReportCommand, book.Request{Sink: "SALES", Fresh: true}, &r))
+				var r completeness.Report
+				s.Must("reconcile", hub.Do(completeness.ReportCommand, completeness.Request{Sink: "SALES", Fresh: true}, &r))
 				if len(r.Blocks) != 1 || !strings.Contains(r.Blocks[0].Problem, "waits for the first edge") {
 					s.T.Errorf("reconcile at %s gets %+v", hub.Name, r.Blocks)
 				}
@@ -67,13 +67,13 @@ func TestReconcileSaysThatASinkWaitsForTheFirstEdge(t *testing.T) {
 }
 
 // wantCountProblem checks why the stream SALES cannot be counted: alone, with its sink, and for a refill.
-func wantCountProblem(s *site.Site, hub *site.Machine, want string) {
+func wantCountProblem(s *scenario.Site, hub *scenario.Machine, want string) {
 	s.T.Helper()
 	for _, req := range []sink.CountRequest{{}, {Sink: "SALES"}, {Sink: "SALES", Pattern: "*", Refill: true}} {
 		req.ID, req.Account, req.Stream = "1", accounts.Global, "SALES"
 		req.Until = time.Now()
 		var c sink.Count
-		s.Must("count", hub.Do(reconcile.CountCommand, req, &c))
+		s.Must("count", hub.Do(periods.CountCommand, req, &c))
 		if !c.Done || !strings.Contains(c.Problem, want) {
 			s.T.Errorf("%s answers %+v with %+v, want %q", hub.Name, req, c, want)
 		}
@@ -81,7 +81,7 @@ func wantCountProblem(s *site.Site, hub *site.Machine, want string) {
 }
 
 func TestCountBlamesTheLeaderOfAStreamThatExists(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hubs := s.Hubs(newArchive(s).settings("1s"), "a", "b", "c")
 		openOffice(s, hubs[0], 1)
 		writer := writerOf(s, hubs)
@@ -97,7 +97,7 @@ func TestCountBlamesTheLeaderOfAStreamThatExists(t *testing.T) {
 }
 
 func TestSinkLogsNoFailureBeforeTheFleetFile(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs(newArchive(s).settings("1s"), "hub")[0]
 		hub.Stop()
 		var waits atomic.Bool

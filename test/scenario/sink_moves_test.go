@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"os"
@@ -13,7 +13,7 @@ import (
 )
 
 // move backs up the store of a program that is down, and restores it.
-func move(s *site.Site, m *site.Machine) {
+func move(s *scenario.Site, m *scenario.Machine) {
 	m.EditStore(func(dir string) {
 		backup := filepath.Join(s.T.TempDir(), "backup")
 		store, err := storagetool.Open(dir)
@@ -28,7 +28,7 @@ func move(s *site.Site, m *site.Machine) {
 }
 
 func TestSinkTellsAMoveFromARestore(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		sell := func(rows int) {
@@ -53,7 +53,7 @@ func TestSinkTellsAMoveFromARestore(t *testing.T) {
 }
 
 func TestSinkTakesNoRestartOfAnOriginForARestore(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hubs := s.Hubs(a.settings("1s"), "a", "b", "c")
 		o := openOffice(s, hubs[0], 3)

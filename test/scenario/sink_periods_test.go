@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"encoding/json"
@@ -11,36 +11,36 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/periods"
 	"petiole/hub/sinks/sink"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/test/scenario"
 )
 
 // audited is a hub whose sink writes a file each hour.
 type audited struct {
 	archive
-	hubs []*site.Machine
+	hubs []*scenario.Machine
 	sold int
 }
 
-func runAudited(t *testing.T, nodes []string, script func(*site.Site, *audited)) {
-	site.Run(t, 1, func(s *site.Site) {
+func runAudited(t *testing.T, nodes []string, script func(*scenario.Site, *audited)) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := &audited{archive: newArchive(s)}
 		a.hubs = s.Hubs(a.settings("1h"), nodes...)
 		script(s, a)
 	})
 }
 
-func (a *audited) join(shop *site.Machine) *site.Machine {
+func (a *audited) join(shop *scenario.Machine) *scenario.Machine {
 	var token string
 	a.s.Await("invite", func() (err error) {
-		token, err = a.hubs[0].Invite(shop.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{
+		token, err = a.hubs[0].Invite(shop.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{
 			{Subjects: []string{"pos.>"}, To: "SALES"},
 		}}})
 		return err
@@ -49,14 +49,14 @@ func (a *audited) join(shop *site.Machine) *site.Machine {
 	return shop
 }
 
-func (a *audited) js(m *site.Machine) nats.JetStreamContext {
+func (a *audited) js(m *scenario.Machine) nats.JetStreamContext {
 	js, err := a.s.Connect(m, nats.NoReconnect()).JetStream()
 	a.s.Must("use JetStream", err)
 	return js
 }
 
 // sell returns all time up to a second after the sale.
-func (a *audited) sell(shop *site.Machine) book.Interval {
+func (a *audited) sell(shop *scenario.Machine) completeness.Interval {
 	till := a.js(shop)
 	a.sold++
 	a.s.Await("sell", func() error {
@@ -64,39 +64,39 @@ func (a *audited) sell(shop *site.Machine) book.Interval {
 		return err
 	})
 	time.Sleep(time.Second)
-	return book.Interval{Until: book.Stamp(time.Now())}
+	return completeness.Interval{Until: completeness.Stamp(time.Now())}
 }
 
-func worstStates(shops []book.Shop, within book.Interval) string {
+func worstStates(shops []completeness.Shop, within completeness.Interval) string {
 	var words []string
 	for _, shop := range shops {
-		words = append(words, fmt.Sprint(shop.Edge, " ", book.Worst(shop.Periods, within)))
+		words = append(words, fmt.Sprint(shop.Edge, " ", completeness.Worst(shop.Periods, within)))
 	}
 	return strings.Join(words, ", ")
 }
 
-func (a *audited) wantFile(within book.Interval, want string, rows int) {
+func (a *audited) wantFile(within completeness.Interval, want string, rows int) {
 	a.s.T.Helper()
 	written := len(a.rows())
 	content, err := os.ReadFile(filepath.Join(a.dir, ".sink", "periods.json"))
 	a.s.Must("read the periods", err)
 	var list []sink.PeriodRow
 	a.s.Must("decode the periods", json.Unmarshal(content, &list))
-	if got := worstStates(sink.PeriodsOf(list).Shops(devices.Matcher("*", false), within), within); got != want || written != rows {
+	if got := worstStates(sink.PeriodsOf(list).Shops(registry.Matcher("*", false), within), within); got != want || written != rows {
 		a.s.T.Fatalf("%d rows and %s, want %d and %s:\n%s", written, got, rows, want, content)
 	}
 }
 
 // want waits for an answer of each running node, and compares it with the directory.
-func (a *audited) want(within book.Interval, want string, rows int) {
+func (a *audited) want(within completeness.Interval, want string, rows int) {
 	a.s.T.Helper()
 	for _, hub := range a.hubs {
 		if hub.Node() == nil {
 			continue
 		}
 		a.s.Await("the periods at "+hub.Name, func() error {
-			var r book.Report
-			err := hub.Do(book.ReportCommand, book.Request{Interval: within, Sink: "SALES", Fresh: true}, &r)
+			var r completeness.Report
+			err := hub.Do(completeness.ReportCommand, completeness.Request{Interval: within, Sink: "SALES", Fresh: true}, &r)
 			if err == nil && (len(r.Blocks) != 1 || r.Blocks[0].Problem != "" || worstStates(r.Blocks[0].Shops, within) != want) {
 				err = fmt.Errorf("got %+v, want %s", r, want)
 			}
@@ -106,21 +106,21 @@ func (a *audited) want(within book.Interval, want string, rows int) {
 	}
 }
 
-func (a *audited) closeGaps(within book.Interval) {
-	req := reconcile.CloseRequest{Request: book.Request{Interval: within}, Reason: "keyed in"}
-	a.s.Must("close", a.hubs[0].Do(reconcile.CloseCommand, req, &reconcile.CloseResult{}))
+func (a *audited) closeGaps(within completeness.Interval) {
+	req := periods.CloseRequest{Request: completeness.Request{Interval: within}, Reason: "keyed in"}
+	a.s.Must("close", a.hubs[0].Do(periods.CloseCommand, req, &periods.CloseResult{}))
 }
 
 func TestSinkWritesPeriodsBehindItsRows(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(nodes), " nodes"), func(t *testing.T) {
-			runAudited(t, nodes, func(s *site.Site, a *audited) {
+			runAudited(t, nodes, func(s *scenario.Site, a *audited) {
 				ely, hull := a.join(s.Edge("", "ely")), a.join(s.Edge("", "hull"))
 				a.want(a.sell(ely), "ely complete, hull complete", 1)
 				s.Cut(hull, a.hubs...)
 				a.sell(hull)
 				day := a.sell(ely)
-				s.Must("ask for marks", a.hubs[0].Do(book.ReportCommand, book.Request{AtHub: true, Fresh: true}, &book.Report{}))
+				s.Must("ask for marks", a.hubs[0].Do(completeness.ReportCommand, completeness.Request{AtHub: true, Fresh: true}, &completeness.Report{}))
 				time.Sleep(time.Minute)
 				a.wantFile(day, "ely waiting, hull waiting", 1)
 				a.want(day, "ely complete, hull waiting", 2)
@@ -139,7 +139,7 @@ func TestSinkWritesPeriodsBehindItsRows(t *testing.T) {
 }
 
 func TestSinkPeriodsShowItsOwnLosses(t *testing.T) {
-	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+	runAudited(t, []string{"hub"}, func(s *scenario.Site, a *audited) {
 		hub, ely := a.hubs[0], a.join(s.Edge("", "ely"))
 		before := a.sell(ely)
 		a.want(before, "ely complete", 1)
@@ -163,7 +163,7 @@ func TestSinkPeriodsShowItsOwnLosses(t *testing.T) {
 }
 
 func TestLateSinkKnowsNoEarlierPeriods(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := &audited{archive: newArchive(s), hubs: s.Hubs("", "hub")}
 		ely := a.join(s.Edge("", "ely"))
 		early := a.sell(ely)
@@ -171,20 +171,20 @@ func TestLateSinkKnowsNoEarlierPeriods(t *testing.T) {
 		s.Must("purge", a.js(a.hubs[0]).PurgeStream("SALES"))
 		reconfigure(s, a.hubs[0], a.settings("1s"))
 		a.want(early, "ely unknown", 0)
-		late := book.Interval{Since: a.sell(ely).Until, Until: a.sell(ely).Until}
+		late := completeness.Interval{Since: a.sell(ely).Until, Until: a.sell(ely).Until}
 		time.Sleep(16 * time.Minute) // without a demand
 		a.wantFile(late, "ely complete", 2)
 	})
 }
 
 func TestSinkPeriodsOutlastARestoreOfTheHub(t *testing.T) {
-	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+	runAudited(t, []string{"hub"}, func(s *scenario.Site, a *audited) {
 		hub, ely := a.hubs[0], a.join(s.Edge("", "ely"))
 		a.want(a.sell(ely), "ely complete", 1)
 		backup, err := hub.Backup()
 		s.Must("back up", err)
 		hull := a.join(s.Edge("", "hull"))
-		before := book.Interval{Until: book.Stamp(time.Now())}
+		before := completeness.Interval{Until: completeness.Stamp(time.Now())}
 		a.want(before, "ely complete, hull complete", 1)
 		hub.Kill()
 		day := a.sell(hull)
@@ -205,7 +205,7 @@ func TestSinkPeriodsOutlastARestoreOfTheHub(t *testing.T) {
 
 // The restored hub has neither the stream nor its books. Only the destination knows of the export.
 func TestSinkPeriodsWaitAfterARestoreFromBeforeTheStream(t *testing.T) {
-	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+	runAudited(t, []string{"hub"}, func(s *scenario.Site, a *audited) {
 		hub := a.hubs[0]
 		backup, err := hub.Backup()
 		s.Must("back up", err)
@@ -218,8 +218,8 @@ func TestSinkPeriodsWaitAfterARestoreFromBeforeTheStream(t *testing.T) {
 		hub.Start()
 		awaitSink(s, hub, "the error", func(st *fleet.Sink) bool { return st.Error != "" })
 		for pattern, want := range map[string]string{"": "ely waiting", "ely": "ely waiting", "york": ""} {
-			var r book.Report
-			s.Must("reconcile", hub.Do(book.ReportCommand, book.Request{Interval: day, Pattern: pattern, Fresh: true}, &r))
+			var r completeness.Report
+			s.Must("reconcile", hub.Do(completeness.ReportCommand, completeness.Request{Interval: day, Pattern: pattern, Fresh: true}, &r))
 			got := ""
 			for _, b := range r.Blocks {
 				if got += worstStates(b.Shops, day); !strings.Contains(b.Problem, "there is no stream SALES") {
@@ -237,7 +237,7 @@ func TestSinkPeriodsWaitAfterARestoreFromBeforeTheStream(t *testing.T) {
 }
 
 func TestSinkTellsABackupWithoutItsStreamFromADeletion(t *testing.T) {
-	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+	runAudited(t, []string{"hub"}, func(s *scenario.Site, a *audited) {
 		hub := a.hubs[0]
 		backup, err := hub.Backup()
 		s.Must("back up", err)
@@ -261,7 +261,7 @@ func TestSinkTellsABackupWithoutItsStreamFromADeletion(t *testing.T) {
 }
 
 func TestSinkPeriodsWaitForAnUnknownShop(t *testing.T) {
-	runAudited(t, []string{"hub"}, func(s *site.Site, a *audited) {
+	runAudited(t, []string{"hub"}, func(s *scenario.Site, a *audited) {
 		hub := a.hubs[0]
 		a.want(a.sell(a.join(s.Edge("", "ely"))), "ely complete", 1)
 		backup, err := hub.Backup()

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -23,17 +23,17 @@ func (o office) add(cfg nats.StreamConfig) {
 
 // The directory is missing from the first day, and the hub is killed before that is mended.
 func TestSinkRemembersLossesBeforeItsFirstCommit(t *testing.T) {
-	for want, lose := range map[string]func(office, *site.Machine){
-		"a gap: 5 of the messages 1 to 5": func(o office, hub *site.Machine) {
+	for want, lose := range map[string]func(office, *scenario.Machine){
+		"a gap: 5 of the messages 1 to 5": func(o office, hub *scenario.Machine) {
 			o.s.Must("purge", o.PurgeStream("SALES"))
 			wantCheck(o.s, hub, "5 of the waiting messages have already left")
 		},
-		"deleted before the sink had written 5 of the messages 1 to 5": func(o office, hub *site.Machine) {
+		"deleted before the sink had written 5 of the messages 1 to 5": func(o office, hub *scenario.Machine) {
 			o.s.Must("delete", o.DeleteStream("SALES"))
 			openOffice(o.s, hub, 1)
 		},
 	} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			a, hub := newArchive(s), s.Hubs("", "hub")[0]
 			o := openOffice(s, hub, 1)
 			s.Must("remove the directory", os.Remove(a.dir))
@@ -52,7 +52,7 @@ func TestSinkRemembersLossesBeforeItsFirstCommit(t *testing.T) {
 }
 
 func TestSinkReportsADirectoryEmptiedDuringAStop(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		o := openOffice(s, hub, 1)
@@ -76,7 +76,7 @@ func TestSinkMissesNoSequenceThatItsStreamNeverHad(t *testing.T) {
 		{Name: "SALES", Mirror: &nats.StreamSource{Name: "OLD"}},
 		{Name: "SALES", Mirror: &nats.StreamSource{Name: "OLD", OptStartSeq: 4}},
 	} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			hub := s.Hubs(newArchive(s).settings("1s"), "hub")[0]
 			js, err := s.Connect(hub).JetStream()
 			s.Must("open the office", err)
@@ -93,7 +93,7 @@ func TestSinkMissesNoSequenceThatItsStreamNeverHad(t *testing.T) {
 
 // The origin has lost 2 of 10 messages, and the mirror's limit drops 5 more.
 func TestSinkCountsWhatANewMirrorDrops(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		js, err := s.Connect(hub).JetStream()
@@ -112,7 +112,7 @@ func TestSinkCountsWhatANewMirrorDrops(t *testing.T) {
 }
 
 func TestSinkCountsAGapAtTheStreamsEnd(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		o := openOffice(s, hub, 1)
@@ -128,7 +128,7 @@ func TestSinkCountsAGapAtTheStreamsEnd(t *testing.T) {
 }
 
 func TestSinksOfTwoAccountsShareAName(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		const accounts = "accounts { A { jetstream: enabled }, B { jetstream: enabled, users: [{ user: u, password: p }] } }\nno_auth_user: u\n"
 		b := newArchive(s)
 		entry := func(account string, a archive) string {
@@ -146,7 +146,7 @@ func TestSinksOfTwoAccountsShareAName(t *testing.T) {
 }
 
 func TestSinkKnowsTheEdgeThroughCopiesAndPauses(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hubs := s.Hubs(a.settings("1s"), "a", "b", "c")
 		o := openOffice(s, hubs[0], 1)
@@ -166,7 +166,7 @@ func TestSinkKnowsTheEdgeThroughCopiesAndPauses(t *testing.T) {
 }
 
 func TestSinkKnowsTheEdgeWhileItsMirrorIsGone(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		js, err := s.Connect(hub).JetStream()
@@ -183,11 +183,11 @@ func TestSinkKnowsTheEdgeWhileItsMirrorIsGone(t *testing.T) {
 }
 
 // joinSeller joins an edge that exports pos to the stream SHOPS, and returns a function that sells there.
-func joinSeller(s *site.Site, hub *site.Machine) (sell func(payload string)) {
+func joinSeller(s *scenario.Site, hub *scenario.Machine) (sell func(payload string)) {
 	shop := s.AddEdge("shop")
 	shop.Configure("", "")
 	shop.Start()
-	token, err := hub.Invite("shop", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "SHOPS", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
+	token, err := hub.Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos"}, To: "SHOPS", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
 	s.Must("invite", err)
 	s.Must("join", shop.Join(token))
 	till, err := s.Connect(shop).JetStream()
@@ -208,7 +208,7 @@ func TestSinkSkipsWhatASourceCopiesAgain(t *testing.T) {
 			return err
 		},
 	} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			a := newArchive(s)
 			hub := s.Hubs(a.settings("1s"), "hub")[0]
 			js, err := s.Connect(hub).JetStream()
@@ -236,7 +236,7 @@ func TestSinkSkipsWhatASourceCopiesAgain(t *testing.T) {
 // Other subjects refill the origin first, so the sequences that the source copies never fall.
 func TestSinkNoticesTheNewHistoryOfAFilteredSource(t *testing.T) {
 	for _, restored := range []bool{false, true} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			a := newArchive(s)
 			hub := s.Hubs(a.settings("1s"), "hub")[0]
 			nc := s.Connect(hub)
@@ -283,7 +283,7 @@ func TestSinkWritesBeforeTheStreamForgets(t *testing.T) {
 		"max_bytes": {cfg: nats.StreamConfig{MaxBytes: 1000}, wait: 2 * time.Second},
 		"a purge":   {purge: true, wait: 2 * time.Second},
 	} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			a, hub := newArchive(s), s.Hubs("", "hub")[0]
 			hub.Stop()
 			hub.Configure(a.settings("1h"), `sync_interval: "2m"`)
@@ -314,7 +314,7 @@ func TestSinkWritesBeforeTheStreamForgets(t *testing.T) {
 }
 
 func TestSinkKeepsItsBatchThroughErrors(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("10s"), "hub")[0]
 		o := openOffice(s, hub, 1)
@@ -332,7 +332,7 @@ func TestSinkKeepsItsBatchThroughErrors(t *testing.T) {
 }
 
 func TestSinkRefusesAMirrorOfAFilteredMirror(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs(newArchive(s).settings("1s"), "hub")[0]
 		js, err := s.Connect(hub).JetStream()
 		s.Must("open the office", err)
@@ -347,7 +347,7 @@ func TestSinkRefusesAMirrorOfAFilteredMirror(t *testing.T) {
 
 // A service splits a sale into equal lines, and passes its headers on. The sink comes later.
 func TestSinkWritesMessagesWithCopiedOriginHeaders(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a, hub := newArchive(s), s.Hubs("", "hub")[0]
 		o, nc := openOffice(s, hub, 1), s.Connect(hub)
 		o.add(nats.StreamConfig{Name: "LINES", Subjects: []string{"line"}, RePublish: &nats.RePublish{Source: "line", Destination: "office"}})
@@ -367,7 +367,7 @@ func TestSinkWritesMessagesWithCopiedOriginHeaders(t *testing.T) {
 
 // The marks of the fleet are too large for each commit, and the writer ends before it saves that of the last sale.
 func TestNextWriterKnowsTheLatestRowsOfAFleet(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		openOffice(s, hub, 1)

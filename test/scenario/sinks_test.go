@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"bytes"
@@ -23,11 +23,11 @@ import (
 
 // archive is the directory of a sink for the stream SALES. All machines share it.
 type archive struct {
-	s   *site.Site
+	s   *scenario.Site
 	dir string
 }
 
-func newArchive(s *site.Site) archive { return archive{s, s.T.TempDir()} }
+func newArchive(s *scenario.Site) archive { return archive{s, s.T.TempDir()} }
 
 func (a archive) settings(every string) string {
 	return fmt.Sprintf("sinks: [{ stream: SALES, directory: %q, every: %q }]", a.dir, every)
@@ -73,7 +73,7 @@ func (a archive) await(what string, want map[string]int) {
 }
 
 // awaitSink waits until the status of a hub's only sink satisfies ok.
-func awaitSink(s *site.Site, hub *site.Machine, what string, ok func(*fleet.Sink) bool) {
+func awaitSink(s *scenario.Site, hub *scenario.Machine, what string, ok func(*fleet.Sink) bool) {
 	s.T.Helper()
 	s.Await(what, func() error {
 		if list := hub.Node().Sinks(); len(list) != 1 || !ok(&list[0]) {
@@ -84,7 +84,7 @@ func awaitSink(s *site.Site, hub *site.Machine, what string, ok func(*fleet.Sink
 }
 
 // wantCheck fails unless `status --check` has the text about a sink, or with "" nothing about one.
-func wantCheck(s *site.Site, hub *site.Machine, want string) {
+func wantCheck(s *scenario.Site, hub *scenario.Machine, want string) {
 	s.T.Helper()
 	st, err := hub.Status()
 	s.Must("status", err)
@@ -99,7 +99,7 @@ func wantCheck(s *site.Site, hub *site.Machine, want string) {
 	}
 }
 
-func reconfigure(s *site.Site, hub *site.Machine, settings string) {
+func reconfigure(s *scenario.Site, hub *scenario.Machine, settings string) {
 	hub.Configure(settings, "")
 	s.Must("reload "+hub.Name, hub.Reload())
 }
@@ -107,10 +107,10 @@ func reconfigure(s *site.Site, hub *site.Machine, settings string) {
 // office is a client of the hub that has created the stream SALES.
 type office struct {
 	nats.JetStreamContext
-	s *site.Site
+	s *scenario.Site
 }
 
-func openOffice(s *site.Site, hub *site.Machine, replicas int) office {
+func openOffice(s *scenario.Site, hub *scenario.Machine, replicas int) office {
 	js, err := s.Connect(hub).JetStream()
 	s.Must("open the office", err)
 	s.Await("create the stream", func() error {
@@ -127,7 +127,7 @@ func (o office) publish(n int, payload string) {
 	}
 }
 
-func writerOf(s *site.Site, hubs []*site.Machine) (writer *site.Machine) {
+func writerOf(s *scenario.Site, hubs []*scenario.Machine) (writer *scenario.Machine) {
 	s.Await("a writer", func() error {
 		for _, writer = range hubs {
 			if writer.Node().Sinks()[0].Writer {
@@ -143,12 +143,12 @@ func writerOf(s *site.Site, hubs []*site.Machine) (writer *site.Machine) {
 func TestSinkWritesEachSaleOnce(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(nodes), " nodes"), func(t *testing.T) {
-			site.Run(t, 1, func(s *site.Site) { sinkWritesEachSaleOnce(s, nodes) })
+			scenario.Run(t, 1, func(s *scenario.Site) { sinkWritesEachSaleOnce(s, nodes) })
 		})
 	}
 }
 
-func sinkWritesEachSaleOnce(s *site.Site, nodes []string) {
+func sinkWritesEachSaleOnce(s *scenario.Site, nodes []string) {
 	const ahead = 3 * time.Hour // the clock of shop0
 	a := newArchive(s)
 	hubs := s.Hubs(a.settings("1s"), nodes...)
@@ -161,7 +161,7 @@ func sinkWritesEachSaleOnce(s *site.Site, nodes []string) {
 		}
 		m.Configure("", "")
 		m.Start()
-		token, err := hubs[i%len(hubs)].Invite(m.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
+		token, err := hubs[i%len(hubs)].Invite(m.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
 		s.Must("invite", err)
 		s.Must("join", m.Join(token))
 		tills[m.Name], err = s.Connect(m).JetStream()
@@ -195,14 +195,14 @@ func sinkWritesEachSaleOnce(s *site.Site, nodes []string) {
 	}
 	backedUp := total
 
-	isolate := func(m *site.Machine) {
+	isolate := func(m *scenario.Machine) {
 		for _, other := range hubs {
 			if other != m {
 				s.Cut(m, other)
 			}
 		}
 	}
-	for _, fault := range []func(*site.Machine){(*site.Machine).Kill, isolate, (*site.Machine).Stop} {
+	for _, fault := range []func(*scenario.Machine){(*scenario.Machine).Kill, isolate, (*scenario.Machine).Stop} {
 		m := writerOf(s, hubs)
 		sell()
 		fault(m)
@@ -241,7 +241,7 @@ func sinkWritesEachSaleOnce(s *site.Site, nodes []string) {
 }
 
 func TestSinkNamesItsGaps(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a, hub := newArchive(s), s.Hubs("", "hub")[0]
 		o := openOffice(s, hub, 1)
 		o.publish(3, "1")
@@ -269,7 +269,7 @@ func TestSinkNamesItsGaps(t *testing.T) {
 }
 
 func TestHangingDatabaseHoldsNothingBack(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		db, err := s.Net.Host("db").Listen(":5432") // it never answers
 		s.Must("listen", err)
 		defer db.Close()
@@ -295,7 +295,7 @@ func TestHangingDatabaseHoldsNothingBack(t *testing.T) {
 }
 
 func TestNodesExposeALeaderWithoutTheSink(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hubs := s.Hubs(a.settings("1s"), "a", "b", "c")
 		openOffice(s, hubs[0], 1).publish(1, "1")
@@ -312,7 +312,7 @@ func TestNodesExposeALeaderWithoutTheSink(t *testing.T) {
 }
 
 func TestSecondHubStopsASinkUntilAReload(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		first := s.Hubs(a.settings("1s"), "first")[0]
 		o := openOffice(s, first, 1)
@@ -336,7 +336,7 @@ func TestSecondHubStopsASinkUntilAReload(t *testing.T) {
 
 // A trial of a backup runs beside its original, with the same sinks.
 func TestRestoredCopyOfARunningHubStopsItsSink(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		o := openOffice(s, hub, 1)
@@ -357,9 +357,9 @@ func TestRestoredCopyOfARunningHubStopsItsSink(t *testing.T) {
 }
 
 // backUpStream does what `nats stream backup` does. It returns the function that restores the stream.
-func backUpStream(s *site.Site, nc *nats.Conn, name string) (restore func(*nats.Conn)) {
+func backUpStream(s *scenario.Site, nc *nats.Conn, name string) (restore func(*nats.Conn)) {
 	request := func(subject string, body []byte) (reply map[string]json.RawMessage) {
-		m, err := nc.Request(subject, body, site.Patience)
+		m, err := nc.Request(subject, body, scenario.Patience)
 		s.Must(subject, err)
 		if json.Unmarshal(m.Data, &reply) == nil && reply["error"] != nil {
 			s.T.Fatalf("%s: %s", subject, m.Data)
@@ -371,7 +371,7 @@ func backUpStream(s *site.Site, nc *nats.Conn, name string) (restore func(*nats.
 	about := request("$JS.API.STREAM.SNAPSHOT."+name, []byte(`{"deliver_subject":"chunks"}`))
 	var chunks [][]byte
 	for more := true; more; {
-		m, err := sub.NextMsg(site.Patience)
+		m, err := sub.NextMsg(scenario.Patience)
 		s.Must("read a chunk", err)
 		_ = m.Respond(nil) // not every chunk wants an answer
 		chunks, more = append(chunks, m.Data), len(m.Data) > 0
@@ -388,7 +388,7 @@ func backUpStream(s *site.Site, nc *nats.Conn, name string) (restore func(*nats.
 // The restored stream passes the position again while the sink is away.
 func TestSinkNoticesARestoredStream(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			a := newArchive(s)
 			hubs := s.Hubs(a.settings("1s"), nodes...)
 			o := openOffice(s, hubs[0], len(hubs))
@@ -414,7 +414,7 @@ func TestSinkNoticesARestoredStream(t *testing.T) {
 }
 
 func TestSinkPassesDamage(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		const victim = `"k7Qx9ZpW2mVb4RtY"`
 		a, hub := newArchive(s), s.Hubs("", "hub")[0]
 		o := openOffice(s, hub, 1)
@@ -439,7 +439,7 @@ func TestSinkPassesDamage(t *testing.T) {
 
 // A refill is no first start: the lost files had the messages that the stream lacks.
 func TestRefillWithHolesFailsTheSinksCheck(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub := s.Hubs(a.settings("1s"), "hub")[0]
 		o := openOffice(s, hub, 1)
@@ -457,7 +457,7 @@ func TestRefillWithHolesFailsTheSinksCheck(t *testing.T) {
 }
 
 func TestSinkFollowsAnAccountsStreamThatIsScaled(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		const accounts = "accounts { A { jetstream: enabled, users: [{ user: u, password: p }] } }\nno_auth_user: u\n"
 		a := newArchive(s)
 		hubs := s.Hubs(accounts+strings.Replace(a.settings("1s"), "SALES", "SALES, account: A", 1), "a", "b", "c")
@@ -478,13 +478,13 @@ func TestSinkFollowsAnAccountsStreamThatIsScaled(t *testing.T) {
 
 // The restored shop reuses sequences, and its clock is behind its newest message.
 func TestSinkKeepsEqualSalesOfARestoredShop(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		a := newArchive(s)
 		hub, shop := s.Hubs(a.settings("1s"), "hub")[0], s.AddEdge("shop")
 		shop.Clock = time.Hour
 		shop.Configure("", "")
 		shop.Start()
-		token, err := hub.Invite(shop.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
+		token, err := hub.Invite(shop.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES", ExportSettings: plan.ExportSettings{Keep: "7d"}}}}})
 		s.Must("invite", err)
 		s.Must("join", shop.Join(token))
 		sold := 0

@@ -1,10 +1,10 @@
-// Package site runs a whole company in one process: the shipped hubs and edges, started through
-// [app.Start] from configuration files, in a [testing/synctest] bubble. Networks, disks and clocks
+// Package scenario runs a whole company in one process: the shipped hubs and edges, started through
+// [node.Start] from configuration files, in a [testing/synctest] bubble. Networks, disks and clocks
 // are simulated, so a minute of faults takes a moment. Operators use the admin socket, and clients
 // use nats.go.
 //
 // A test of this package must not be parallel; see [bubble.Test].
-package site
+package scenario
 
 import (
 	"fmt"

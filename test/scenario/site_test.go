@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"errors"
@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // shop is an edge with a till that publishes its sales.
 type shop struct {
-	*site.Machine
+	*scenario.Machine
 	carrier string
 	till    nats.JetStreamContext
 	sold    []string // the acknowledged sales
@@ -31,9 +31,9 @@ type shop struct {
 func (sh *shop) subject() string { return "pos." + sh.Name }
 
 // openShop starts an edge that joins the hub over one carrier, and exports its sales.
-func openShop(s *site.Site, hub *site.Machine, name, carrier string) *shop {
+func openShop(s *scenario.Site, hub *scenario.Machine, name, carrier string) *shop {
 	sh := &shop{Machine: s.Edge("link { carrier: "+carrier+" }", name), carrier: carrier}
-	token, err := hub.Invite(name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+	token, err := hub.Invite(name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
 	s.Must("invite "+name, err)
 	s.Must("join as "+name, sh.Join(token))
 	sh.till, err = s.Connect(sh.Machine).JetStream()
@@ -42,7 +42,7 @@ func openShop(s *site.Site, hub *site.Machine, name, carrier string) *shop {
 }
 
 // sell publishes ten sales, and repeats each until it is acknowledged.
-func (sh *shop) sell(s *site.Site) {
+func (sh *shop) sell(s *scenario.Site) {
 	for range 10 {
 		sale := fmt.Sprint(sh.Name, "-", len(sh.sold))
 		s.Await("publish "+sale, func() error {
@@ -83,19 +83,19 @@ func stored(js nats.JetStreamContext) (map[string][]string, error) {
 func TestSalesArriveOnce(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(nodes), " nodes"), func(t *testing.T) {
-			site.Run(t, 1, func(s *site.Site) { salesArriveOnce(s, s.Hubs("", nodes...)) })
+			scenario.Run(t, 1, func(s *scenario.Site) { salesArriveOnce(s, s.Hubs("", nodes...)) })
 		})
 	}
 }
 
-func salesArriveOnce(s *site.Site, hubs []*site.Machine) {
+func salesArriveOnce(s *scenario.Site, hubs []*scenario.Machine) {
 	office, err := s.Connect(hubs[0]).JetStream()
 	s.Must("open the office", err)
 	s.Await("create the hub's stream", func() error {
 		_, err := office.AddStream(&nats.StreamConfig{Name: "SALES", Replicas: len(hubs)})
 		return err
 	})
-	shops := []*shop{openShop(s, hubs[0], "north", carrier.QUIC), openShop(s, hubs[len(hubs)-1], "south", carrier.TCP)}
+	shops := []*shop{openShop(s, hubs[0], "north", transport.QUIC), openShop(s, hubs[len(hubs)-1], "south", transport.TCP)}
 	sell := func() {
 		for _, sh := range shops {
 			sh.sell(s)
@@ -144,7 +144,7 @@ func salesArriveOnce(s *site.Site, hubs []*site.Machine) {
 	sell()
 	awaitAtHub("all sales", sold())
 
-	for _, m := range append([]*site.Machine{shops[0].Machine, shops[1].Machine}, hubs...) {
+	for _, m := range append([]*scenario.Machine{shops[0].Machine, shops[1].Machine}, hubs...) {
 		s.Await("a clean status of "+m.Name, func() error {
 			st, err := m.Status()
 			if troubles := st.Troubles(); err == nil && len(troubles) > 0 {
@@ -162,9 +162,9 @@ func salesArriveOnce(s *site.Site, hubs []*site.Machine) {
 
 // An edge waits for its acknowledgements and for its last report. Both must leave it time to close its link.
 func TestStopOnADeadLine(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub := s.Hubs("", "hub")[0]
-		sh := openShop(s, hub, "north", carrier.QUIC)
+		sh := openShop(s, hub, "north", transport.QUIC)
 		sh.sell(s)
 		time.Sleep(5 * time.Second)
 		s.Must("link", sh.linked())

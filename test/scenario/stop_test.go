@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"context"
@@ -11,23 +11,23 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/node"
 	"petiole/node/uplink"
 	"petiole/test/scenario"
 )
 
 // afterLink returns an edge that calls fn whenever its link has closed.
-func afterLink(fn func() error) app.Program {
+func afterLink(fn func() error) node.Program {
 	p := uplink.Edge()
 	hooks := p.Hooks
-	p.Hooks = func(n *app.Node) app.Hooks {
+	p.Hooks = func(n *node.Node) node.Hooks {
 		h := hooks(n)
 		start := h.StartLink
-		h.StartLink = func() (*app.Link, error) {
+		h.StartLink = func() (*node.Link, error) {
 			link, err := start()
 			if link != nil {
 				closeLink := link.Close
@@ -43,9 +43,9 @@ func afterLink(fn func() error) app.Program {
 // A stopping edge serves clients for longer than its link. It acknowledges nothing then, but stores core publishes.
 // What a memory stream takes then is lost, and counted.
 func TestStopCountsTheLastMessages(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hub, edge := s.Hubs("", "hub")[0], s.Edge("", "shop")
-		token, err := hub.Invite("shop", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Stream: "M", To: "T"}}}})
+		token, err := hub.Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Stream: "M", To: "T"}}}})
 		s.Must("invite", err)
 		s.Must("join", edge.Join(token))
 		awaitLedger := func(stored, lost uint64) {

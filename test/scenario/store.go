@@ -1,4 +1,4 @@
-package site
+package scenario
 
 import (
 	"context"
@@ -7,8 +7,8 @@ import (
 	"path"
 	"path/filepath"
 
-	"petiole/node/ops/storagetool"
 	"petiole/internal/testkit/simdisk"
+	"petiole/node/ops/storagetool"
 )
 
 // Backup is a copy of a store.

@@ -1,11 +1,11 @@
-package site_test
+package scenario_test
 
 import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet/sources"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/sources"
 	"petiole/node/ops/admin"
 	"petiole/test/scenario"
 )
@@ -22,7 +22,7 @@ func runWatchedPlant(t *testing.T, script func(*guardedPlant)) {
 	}
 }
 
-func (p *guardedPlant) pollMeters(at *site.Machine, minutes int, meters ...string) {
+func (p *guardedPlant) pollMeters(at *scenario.Machine, minutes int, meters ...string) {
 	client := p.Connect(at)
 	defer client.Close()
 	for range minutes {

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"strings"
@@ -10,18 +10,18 @@ import (
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/test/scenario"
 )
 
 func (p *guardedPlant) collect(end bool) {
-	p.Must("collect", p.hub.Do(upkeep.CollectCommand, devices.CollectRequest{Edge: "plant", End: end}, &devices.Collected{}))
+	p.Must("collect", p.hub.Do(upkeep.CollectCommand, registry.CollectRequest{Edge: "plant", End: end}, &registry.Collected{}))
 }
 
 // swap lets a new computer join while the old one is collected.
-func (p *guardedPlant) swap() *site.Machine {
+func (p *guardedPlant) swap() *scenario.Machine {
 	next := p.Edge("", "spare")
 	token, err := p.hub.Replace("plant")
 	p.Must("replace", err)
@@ -165,13 +165,13 @@ func TestReplaceWarnsOfRunTimeAndSessions(t *testing.T) {
 
 // A shop uses the token of another one, and then gets its name back.
 func TestWrongTokenReportsSkippedJobs(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		center, shop := s.Hubs("", "hub")[0], s.Edge("", "shop")
 		js, err := s.Connect(center).JetStream()
 		s.Must("connect", err)
 		office{js, s}.add(nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.*"}})
 		joinAs := func(name string) {
-			token, err := center.Invite(name, devices.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS", Filter: "jobs." + name}}}})
+			token, err := center.Invite(name, registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS", Filter: "jobs." + name}}}})
 			s.Must("invite", err)
 			s.Must("join", shop.Join(token))
 			time.Sleep(time.Minute)

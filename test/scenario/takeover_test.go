@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"strings"
@@ -13,7 +13,7 @@ import (
 
 // After a fail-over, the shop's old node may still have the export open. The shop takes it over from itself.
 func TestFailOverIsNoClone(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		var takeovers atomic.Int32
 		hubs, shop := s.AddHubs("hub", "a", "b", "c"), s.AddEdge("shop")
 		for _, m := range append(hubs, shop) {
@@ -29,7 +29,7 @@ func TestFailOverIsNoClone(t *testing.T) {
 			m.Start()
 		}
 		s.Await("join", func() error {
-			token, err := hubs[0].Invite("shop", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+			token, err := hubs[0].Invite("shop", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
 			if err != nil {
 				return err
 			}

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -8,9 +8,9 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/test/scenario"
 )
 
@@ -25,7 +25,7 @@ func (p *guardedPlant) reboot(downtime time.Duration) {
 }
 
 // restoreHub kills the hub, and starts it from a backup.
-func (p *guardedPlant) restoreHub(b site.Backup) {
+func (p *guardedPlant) restoreHub(b scenario.Backup) {
 	p.hub.Kill()
 	p.hub.Restore(b)
 	p.hub.Start()
@@ -63,7 +63,7 @@ func TestDuplicateWindowOutlastsAPowerCut(t *testing.T) {
 		_, err = p.sensor.UpdateStream(limited)
 		wantError(p.T, err, "duplicate_window")
 
-		p.Must("shorten the window", p.hub.Set("plant", devices.Edit{Entries: plantExport("SALES", ""), DuplicateWindow: new(plan.NoDuplicateWindow)}))
+		p.Must("shorten the window", p.hub.Set("plant", registry.Edit{Entries: plantExport("SALES", ""), DuplicateWindow: new(plan.NoDuplicateWindow)}))
 		p.awaitDelivery()
 		sell(false)
 	})

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -20,7 +20,7 @@ import (
 
 // runLingering runs a script in works whose gateway has `link { linger }`.
 func runLingering(t *testing.T, seed uint64, linger string, script func(*works)) {
-	site.Run(t, seed, func(s *site.Site) {
+	scenario.Run(t, seed, func(s *scenario.Site) {
 		a := &audited{archive: newArchive(s), hubs: s.Hubs("", "hub")}
 		script(&works{a, a.hubs[0], s.Edge(fmt.Sprintf("%s\nlink { linger: %q }", servesMQTT, linger), "gw")})
 	})
@@ -140,8 +140,8 @@ func TestWhatDoesNotWaitForLinger(t *testing.T) {
 		"many bytes":         {setUp: plainExport, sent: 32, size: 16 << 10, want: 32},
 		"a stop":             {setUp: plainExport, sent: 1, want: 1, then: func(w *works) { w.gw.Stop() }},
 		"a mark": {setUp: plainExport, sent: 1, want: 1, then: func(w *works) {
-			request := book.Request{Stream: "MACH", Interval: book.Interval{Until: book.Stamp(time.Now())}, Fresh: true}
-			w.s.Must("reconcile", w.hub.Do(book.ReportCommand, request, &book.Report{}))
+			request := completeness.Request{Stream: "MACH", Interval: completeness.Interval{Until: completeness.Stamp(time.Now())}, Fresh: true}
+			w.s.Must("reconcile", w.hub.Do(completeness.ReportCommand, request, &completeness.Report{}))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

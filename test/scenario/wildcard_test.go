@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -20,7 +20,7 @@ import (
 func (p *guardedPlant) export(text, rule string) {
 	x, err := invite.ParseExport(text)
 	p.Must("parse "+text, err)
-	p.Must("export "+text, p.hub.Set("plant", devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}, Reduce: &rule}))
+	p.Must("export "+text, p.hub.Set("plant", registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}, Reduce: &rule}))
 	time.Sleep(10 * time.Second) // the plan arrives
 }
 
@@ -123,7 +123,7 @@ func TestEditsOfLeadingWildcardsDeliverEachMessageOnce(t *testing.T) {
 	const all = `{subjects: ">", except: "ack.*", to: B}`
 	streams := []string{"A", "B", "C", "D"}
 	for _, patience := range []time.Duration{syncTime + sensorPause, time.Hour} {
-		runGuardedPlant(t, "exports: ["+exceptEdits[0].exports+"]", devices.Rights{Streams: streams}, func(p *guardedPlant) {
+		runGuardedPlant(t, "exports: ["+exceptEdits[0].exports+"]", registry.Rights{Streams: streams}, func(p *guardedPlant) {
 			s, killed := &sensors{guardedPlant: p, acks: map[string]int{}}, false
 			for _, to := range []exceptEdit{
 				{all, "BBBB", "BBBB"},
@@ -140,7 +140,7 @@ func TestEditsOfLeadingWildcardsDeliverEachMessageOnce(t *testing.T) {
 
 func TestLeadingWildcardInheritsNoInternalBacklog(t *testing.T) {
 	const mqtt = "mqtt { host: 0.0.0.0, port: 1883 }\n"
-	runGuardedPlant(t, mqtt+`exports: [{ subjects: [a, _b, "$c"], to: A }]`, devices.Rights{Streams: []string{"A", "B"}}, func(p *guardedPlant) {
+	runGuardedPlant(t, mqtt+`exports: [{ subjects: [a, _b, "$c"], to: A }]`, registry.Rights{Streams: []string{"A", "B"}}, func(p *guardedPlant) {
 		p.Cut(p.edge, p.hub)
 		p.publishTopics("a", "_b", "$c")
 		p.edge.Configure(mqtt+`exports: [{ subjects: [">", "$c"], to: B }]`, "")

@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -23,7 +23,7 @@ func (p *guardedPlant) reconfigure(settings string) {
 }
 
 // awaitTrouble waits until `status --check` names a problem.
-func (p *guardedPlant) awaitTrouble(m *site.Machine, text string) {
+func (p *guardedPlant) awaitTrouble(m *scenario.Machine, text string) {
 	p.T.Helper()
 	p.Await(text, func() error {
 		st, err := m.Status()
@@ -92,7 +92,7 @@ func TestDeniedBacklogStays(t *testing.T) {
 		p.reconfigure(`link { deny: "hr.>" }`)
 		p.hub.Start()
 		rights.Exports[0].Subjects = []string{"hr.>"}
-		p.Must("narrow the export", p.hub.Set("plant", devices.Edit{Entries: rights, Remove: true}))
+		p.Must("narrow the export", p.hub.Set("plant", registry.Edit{Entries: rights, Remove: true}))
 		p.awaitTrouble(p.edge, "purge the denied subjects")
 		p.Must("purge", p.sensor.PurgeStream("EXPORT_TEMPS", &nats.StreamPurgeRequest{Subject: "hr.>"}))
 		p.awaitStored("TEMPS", 1)
@@ -107,7 +107,7 @@ func TestConsumerOfARevokedEdgeStops(t *testing.T) {
 }
 
 func consumerOfARevokedEdgeStops(t *testing.T, to string) {
-	rights := devices.Rights{Plan: plan.Plan{HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"$JS.API.>", to}}}}
+	rights := registry.Rights{Plan: plan.Plan{HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"$JS.API.>", to}}}}
 	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
 		_, err := p.office.AddStream(&nats.StreamConfig{Name: "J"})
 		p.Must("add the stream", err)
@@ -136,21 +136,21 @@ func TestRepeatedChangeSendsNoRestoredPlan(t *testing.T) {
 	runGuardedPlant(t, "", plantExport("TEMPS", ""), func(p *guardedPlant) {
 		backup, err := p.hub.Backup()
 		p.Must("back up", err)
-		set := func(e devices.Edit, want plan.State) {
+		set := func(e registry.Edit, want plan.State) {
 			t.Helper()
 			request := &planning.SetRequest{Pattern: "plant", Edit: e}
 			p.Must("set", p.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 			time.Sleep(3 * time.Second)
 			p.await("the plan", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Plan != nil && e.Plan.State == want })
 		}
-		set(devices.Edit{HubAPI: new(true)}, plan.Applied)
-		set(devices.Edit{Manage: new(true)}, plan.Applied)
+		set(registry.Edit{HubAPI: new(true)}, plan.Applied)
+		set(registry.Edit{Manage: new(true)}, plan.Applied)
 		p.hub.Stop()
 		p.hub.Restore(backup)
 		p.hub.Start()
 		p.await("the refusal", func(e fleet.Edge, _ fleet.Ledger) bool { return e.Online && e.Plan.HasNewer() })
-		set(devices.Edit{HubAPI: new(true)}, plan.Refused)
-		set(devices.Edit{Manage: new(true)}, plan.Applied)
+		set(registry.Edit{HubAPI: new(true)}, plan.Refused)
+		set(registry.Edit{Manage: new(true)}, plan.Applied)
 	})
 }
 
@@ -180,7 +180,7 @@ func TestCommandForAnExportedStreamIsReported(t *testing.T) {
 
 // A schedule at the hub reads and writes only while the edge that has set it may.
 func TestScheduleEndsWithItsRight(t *testing.T) {
-	rights := devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "jobs.plant.>"}, {Broadcast: "jobs.all"}}}}
+	rights := registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "jobs.plant.>"}, {Broadcast: "jobs.all"}}}}
 	runGuardedPlant(t, "", rights, func(p *guardedPlant) {
 		_, err := p.office.AddStream(&nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}})
 		p.Must("add the stream", err)
@@ -206,7 +206,7 @@ func TestScheduleEndsWithItsRight(t *testing.T) {
 		}
 		fires(true)
 		for _, remove := range []bool{true, false} {
-			request := &planning.SetRequest{Pattern: "plant", Edit: devices.Edit{Remove: remove}}
+			request := &planning.SetRequest{Pattern: "plant", Edit: registry.Edit{Remove: remove}}
 			request.Edit.Entries.Live = rights.Live[1:]
 			p.Must("set", p.hub.Do(request.Command(), request, &[]planning.SetResult{}))
 			fires(!remove)
@@ -218,7 +218,7 @@ func TestScheduleEndsWithItsRight(t *testing.T) {
 }
 
 func TestEdgeLearnsThatItsAccountIsGone(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		const account = "accounts { %s { jetstream: enabled, users: [{user: a, password: a}] } }"
 		p := &guardedPlant{Site: s, hub: s.Hubs(fmt.Sprintf(account, "SHOPS"), "hub")[0], edge: s.Edge("", "plant")}
 		rights := plantExport("TEMPS", "")

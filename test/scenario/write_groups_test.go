@@ -1,4 +1,4 @@
-package site_test
+package scenario_test
 
 import (
 	"fmt"
@@ -17,13 +17,13 @@ func TestGroupAtBothEndsGetsAWriteOnce(t *testing.T) {
 	for _, nodes := range [][]string{{"hub"}, {"a", "b", "c"}} {
 		for _, live := range [][]plan.Live{nil, {{Up: "jobs.>"}}} {
 			t.Run(fmt.Sprint(nodes, live), func(t *testing.T) {
-				site.Run(t, 1, func(s *site.Site) { groupGetsAWriteOnce(s, s.Hubs(servesMQTT, nodes...), live) })
+				scenario.Run(t, 1, func(s *scenario.Site) { groupGetsAWriteOnce(s, s.Hubs(servesMQTT, nodes...), live) })
 			})
 		}
 	}
 }
 
-func groupGetsAWriteOnce(s *site.Site, hubs []*site.Machine, live []plan.Live) {
+func groupGetsAWriteOnce(s *scenario.Site, hubs []*scenario.Machine, live []plan.Live) {
 	js, err := s.Connect(hubs[0]).JetStream()
 	s.Must("connect", err)
 	s.Await("the stream", func() error {
@@ -31,7 +31,7 @@ func groupGetsAWriteOnce(s *site.Site, hubs []*site.Machine, live []plan.Live) {
 		return err
 	})
 	edge := s.Edge(servesMQTT, "shop")
-	token, err := hubs[0].Invite("shop", devices.Rights{
+	token, err := hubs[0].Invite("shop", registry.Rights{
 		Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}, Live: live}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
 	})
 	s.Must("invite", err)
@@ -52,7 +52,7 @@ func groupGetsAWriteOnce(s *site.Site, hubs []*site.Machine, live []plan.Live) {
 		join(s.Connect(m), "2-ends", "hub-only", "with-the-publisher")
 	}
 	var sessions []*mqtttest.Client
-	for _, m := range []*site.Machine{edge, hubs[0]} {
+	for _, m := range []*scenario.Machine{edge, hubs[0]} {
 		c := mqttClientOf(s, m, mqtttest.Connect{ClientID: "worker", Resume: true})
 		c.Subscribe("$share/g/jobs/#", 1)
 		sessions = append(sessions, c)

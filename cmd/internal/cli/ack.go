@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/health"
+	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -27,7 +27,7 @@ again. A problem that still exists cannot be acknowledged: it ends with its caus
 At a hub, the events of edges need "hub edges ack". That also ends their alarm at the edge.`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 || slices.Contains(args, "") { // an unset shell variable must not select everything
-				return app.Exit(app.ExitUsage, fmt.Errorf("%s takes one code, or none for all events", cmd.CommandPath()))
+				return node.Exit(node.ExitUsage, fmt.Errorf("%s takes one code, or none for all events", cmd.CommandPath()))
 			}
 			return nil
 		},

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -46,7 +46,7 @@ func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	defer cancel()
 	st, err := admin.Socket{Path: path}.Ask(ctx)
 	escapeAnswer(cmd, &st)
-	return st, app.Exit(app.ExitUnavailable, f.explainNoAnswer(path, err))
+	return st, node.Exit(node.ExitUnavailable, f.explainNoAnswer(path, err))
 }
 
 // Do sends an admin command to the running program that the flags identify, and decodes the
@@ -98,9 +98,9 @@ func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, 
 // commandExit adds the exit code to the error of an admin command.
 func commandExit(err error) error {
 	if refusal, ok := errors.AsType[*admin.CommandError](err); ok {
-		return app.Exit(refusal.Exit, refusal)
+		return node.Exit(refusal.Exit, refusal)
 	}
-	return app.Exit(app.ExitUnavailable, err)
+	return node.Exit(node.ExitUnavailable, err)
 }
 
 // escapeAnswer makes a running program's response safe to print on a terminal. The response
@@ -115,18 +115,18 @@ func escapeAnswer(cmd *cobra.Command, answer any) {
 // explainNoAnswer adds a remedy to an error from the admin socket at path.
 func (f *Flags) explainNoAnswer(path string, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("this user may not open the admin socket: run the command as the user that runs %s, or as root (%w)", app.CommandName(f.kind()), err)
+		return fmt.Errorf("this user may not open the admin socket: run the command as the user that runs %s, or as root (%w)", node.CommandName(f.kind()), err)
 	}
 	if !errors.Is(err, admin.ErrNotRunning) {
 		return err
 	}
 	// Drop the dial error, which adds nothing. Show the absolute path, because a relative one
 	// depends on the working directory.
-	remedy := fmt.Sprintf("start %s with JetStream, or say where it runs with -c, -sd or --socket", app.CommandName(f.kind()))
+	remedy := fmt.Sprintf("start %s with JetStream, or say where it runs with -c, -sd or --socket", node.CommandName(f.kind()))
 	if f.Config != "" && f.StoreDir == "" && f.Socket == "" {
-		remedy = fmt.Sprintf("start %s if it is stopped. If it runs, and store_dir in %s has changed since, change that back or give the old directory with -sd", app.CommandName(f.kind()), f.Config)
+		remedy = fmt.Sprintf("start %s if it is stopped. If it runs, and store_dir in %s has changed since, change that back or give the old directory with -sd", node.CommandName(f.kind()), f.Config)
 	}
-	err = fmt.Errorf("%w on %s: %s", admin.ErrNotRunning, app.FullPath(path), remedy)
+	err = fmt.Errorf("%w on %s: %s", admin.ErrNotRunning, node.FullPath(path), remedy)
 	if f.Config != "" && !filepath.IsAbs(path) {
 		err = fmt.Errorf("%w; the store directory in %s is relative to the directory where the program was started: change to that, or give the absolute path with -sd", err, f.Config)
 	}
@@ -137,7 +137,7 @@ func (f *Flags) explainNoAnswer(path string, err error) error {
 // and files that the program was started with.
 func (f *Flags) SocketPath(cmd *cobra.Command) (string, error) {
 	if f.Remote != nil { // never ask a local hub in place of the one that the user has named
-		return "", app.Exit(app.ExitUsage, fmt.Errorf("%s works only on the hub's machine, without --hub", cmd.CommandPath()))
+		return "", node.Exit(node.ExitUsage, fmt.Errorf("%s works only on the hub's machine, without --hub", cmd.CommandPath()))
 	}
 	if f.Socket != "" {
 		return f.Socket, nil
@@ -147,18 +147,18 @@ func (f *Flags) SocketPath(cmd *cobra.Command) (string, error) {
 		return "", err
 	}
 	if f.Config != "" && !cfg.JetStream.Enabled && !cmd.Flags().Changed("store_dir") && !hasSocket(cfg) {
-		return "", app.Exit(app.ExitUnavailable, fmt.Errorf("%w: in %s JetStream is off, and without it a program answers only if it was started with --socket PATH", admin.ErrNotRunning, f.Config))
+		return "", node.Exit(node.ExitUnavailable, fmt.Errorf("%w: in %s JetStream is off, and without it a program answers only if it was started with --socket PATH", admin.ErrNotRunning, f.Config))
 	}
-	if cfg.JetStream.StoreDir, err = app.StoreDir(f.kind(), cfg); err != nil {
-		return "", app.Exit(app.ExitConfig, err)
+	if cfg.JetStream.StoreDir, err = node.StoreDir(f.kind(), cfg); err != nil {
+		return "", node.Exit(node.ExitConfig, err)
 	}
-	return app.SocketPath(cfg), nil
+	return node.SocketPath(cfg), nil
 }
 
 // hasSocket reports whether the store that cfg names has an admin socket. The program may have started
 // before an edit of the file turned JetStream off.
 func hasSocket(cfg *config.Config) bool {
-	_, err := os.Lstat(app.SocketPath(cfg))
+	_, err := os.Lstat(node.SocketPath(cfg))
 	return cfg.JetStream.StoreDir != "" && err == nil
 }
 
@@ -166,7 +166,7 @@ func hasSocket(cfg *config.Config) bool {
 // tolerates mistakes in the file, which may have been edited since the program read it.
 func (f *Flags) Locate(cmd *cobra.Command) (*config.Config, error) {
 	cfg, err := f.Load(cmd)
-	if err == nil || f.Config == "" || app.ExitCode(err) == app.ExitUsage {
+	if err == nil || f.Config == "" || node.ExitCode(err) == node.ExitUsage {
 		return cfg, err
 	}
 	cfg = config.Locate(f.Config, f.kind())

@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/health"
+	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/link"
 )
@@ -34,12 +34,12 @@ func TestAnswersAreEscaped(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"status", `\x1b[2J\nforged`, app.ExitOK},
-		{"status --check", "it does not listen [edge_port_down]\n" + `edge \x1b[2J\nforged`, app.ExitNotWell},
-		{"status --json", `"\u001b[2J\nforged"`, app.ExitOK},
+		{"status", `\x1b[2J\nforged`, node.ExitOK},
+		{"status --check", "it does not listen [edge_port_down]\n" + `edge \x1b[2J\nforged`, node.ExitNotWell},
+		{"status --json", `"\u001b[2J\nforged"`, node.ExitOK},
 	} {
 		var out strings.Builder
-		code := Run(Program{Server: app.Program{Program: config.Hub}}, append(strings.Fields(c.args), "--socket", socket), &out, &out)
+		code := Run(Program{Server: node.Program{Program: config.Hub}}, append(strings.Fields(c.args), "--socket", socket), &out, &out)
 		if code != c.code || !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), "\x1b") {
 			t.Errorf("%s: code %d, output %q", c.args, code, out.String())
 		}
@@ -47,7 +47,7 @@ func TestAnswersAreEscaped(t *testing.T) {
 }
 
 func TestCommandOfAnotherUser(t *testing.T) {
-	f := &Flags{program: Program{Server: app.Program{Program: config.Hub}}}
+	f := &Flags{program: Program{Server: node.Program{Program: config.Hub}}}
 	if err := f.explainNoAnswer("/store/admin.sock", fmt.Errorf("ask: %w", syscall.EACCES)); !strings.Contains(err.Error(), "as the user that runs hub, or as root") {
 		t.Error(err)
 	}

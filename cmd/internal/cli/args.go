@@ -126,7 +126,7 @@ func Args(args []string) ([]string, error) {
 			out = append(out, arg)
 		case spec.remedy != "":
 			typed, _, _ := strings.Cut(arg, "=") // show only the flag's name, because its value may be a URL with a password
-			return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s is not supported yet; %s", typed, spec.remedy))
+			return nil, node.Exit(node.ExitUsage, fmt.Errorf("%s is not supported yet; %s", typed, spec.remedy))
 		case hasValue:
 			out = append(out, "--"+spec.long+"="+value)
 		case spec.value && i+1 < len(args):

@@ -65,7 +65,7 @@ func TestArgs(t *testing.T) {
 func TestArgsRefusesByName(t *testing.T) {
 	for _, line := range []string{"-profile 8223", "--profile=8223", "-s", "-DVV"} {
 		_, err := Args(strings.Fields(line))
-		if err == nil || app.ExitCode(err) != app.ExitUsage || !strings.Contains(err.Error(), "is not supported yet; ") {
+		if err == nil || node.ExitCode(err) != node.ExitUsage || !strings.Contains(err.Error(), "is not supported yet; ") {
 			t.Errorf("%q: got %v", line, err)
 		}
 	}
@@ -134,7 +134,7 @@ func TestEveryFlagOfNatsServer(t *testing.T) {
 				}
 				got, err := Args([]string{dash + name, "X"})
 				if f.want == no {
-					if err == nil || app.ExitCode(err) != app.ExitUsage || !strings.HasPrefix(err.Error(), dash+name+" is not supported yet; ") {
+					if err == nil || node.ExitCode(err) != node.ExitUsage || !strings.HasPrefix(err.Error(), dash+name+" is not supported yet; ") {
 						t.Errorf("%s%s: %q, %v; want it refused by name", dash, name, got, err)
 					}
 					continue

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 	"petiole/storage/vfs"
 )
 
@@ -28,7 +28,7 @@ files that it names, and starts nothing. The exit code is 0 if the program would
 accept the file, and 78 if not.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.Config == "" {
-				return app.Exit(app.ExitUsage, fmt.Errorf("%s needs -c FILE", cmd.CommandPath()))
+				return node.Exit(node.ExitUsage, fmt.Errorf("%s needs -c FILE", cmd.CommandPath()))
 			}
 			return f.check(cmd)
 		},
@@ -41,7 +41,7 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(app.Check(f.program.Server, cfg), cfg.CheckListeners()); err != nil {
+	if err := cmp.Or(node.Check(f.program.Server, cfg), cfg.CheckListeners()); err != nil {
 		return err
 	}
 	if f.Test && cmd.Flags().NFlag() == 1 { // no error, because an edge checks a new release with -t and its own flags, which may be none
@@ -50,11 +50,11 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	for _, w := range slices.Concat(cfg.Warnings, missingDirs(cfg)) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
-	for _, w := range app.ListenerWarnings(cfg) {
+	for _, w := range node.ListenerWarnings(cfg) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
-	if dir, err := app.StoreDir(f.program.Server.Program, cfg); err == nil && cfg.JetStream.Enabled {
-		for _, note := range app.StoreNotes(vfs.OSDisk, dir) {
+	if dir, err := node.StoreDir(f.program.Server.Program, cfg); err == nil && cfg.JetStream.Enabled {
+		for _, note := range node.StoreNotes(vfs.OSDisk, dir) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), note.Text)
 		}
 	}

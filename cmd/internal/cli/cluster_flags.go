@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // addClusterFlags defines nats-server's cluster flags. An edge hides and refuses them.
@@ -28,7 +28,7 @@ func (f *Flags) applyClusterFlags(cmd *cobra.Command, cfg *config.Config) error 
 			continue
 		}
 		if f.kind() != config.Hub {
-			return fmt.Errorf("--%s: only hubs form clusters; `%s join` links an edge to one", flag.Name, app.CommandName(config.Edge))
+			return fmt.Errorf("--%s: only hubs form clusters; `%s join` links an edge to one", flag.Name, node.CommandName(config.Edge))
 		}
 		if err := flag.Apply(cfg, cmd.Flags().Lookup(flag.Name).Value.String()); err != nil {
 			return err

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet/rule"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/rule"
+	"petiole/node"
 	"petiole/node/ops/dryrun"
 )
 
@@ -86,16 +86,16 @@ A rule has changes, every, or both. docs/reference/summaries.md and docs/referen
 
 func (t *tryFlags) run(cmd *cobra.Command, f *Flags, args []string) (*dryrun.Report, error) {
 	if err := t.check(args); err != nil {
-		return nil, app.Exit(app.ExitUsage, err)
+		return nil, node.Exit(node.ExitUsage, err)
 	}
 	r, err := rule.Parse(strings.Join(args, " "))
 	if err != nil {
-		return nil, app.Exit(app.ExitUsage, err)
+		return nil, node.Exit(node.ExitUsage, err)
 	}
 	if filter, ok := input.CutTopic(t.csv.Subject); ok {
 		subjects, err := input.TopicSubjects(filter)
 		if err != nil {
-			return nil, app.Exit(app.ExitUsage, fmt.Errorf("--subject: %w", err))
+			return nil, node.Exit(node.ExitUsage, fmt.Errorf("--subject: %w", err))
 		}
 		t.csv.Subject = subjects[0] // without the parent, as in the rule's export
 	}
@@ -111,16 +111,16 @@ func (t *tryFlags) run(cmd *cobra.Command, f *Flags, args []string) (*dryrun.Rep
 		run, err = dryrun.NewFiles(r, t.csv, t.request.Show)
 	}
 	if err != nil {
-		return nil, app.Exit(app.ExitUsage, err)
+		return nil, node.Exit(node.ExitUsage, err)
 	}
 	for _, name := range slices.Concat(t.files, t.recordings) {
 		if err := readInto(run, name, cmd.InOrStdin()); err != nil {
-			return nil, app.Exit(app.ExitData, err)
+			return nil, node.Exit(node.ExitData, err)
 		}
 	}
 	report := run.Finish()
 	if report.Readings.Msgs == 0 {
-		return nil, app.Exit(app.ExitData, fmt.Errorf("the recording has no message on %q; record for longer, or check --subject", cmp.Or(t.csv.Subject, ">")))
+		return nil, node.Exit(node.ExitData, fmt.Errorf("the recording has no message on %q; record for longer, or check --subject", cmp.Or(t.csv.Subject, ">")))
 	}
 	return report, nil
 }
@@ -130,9 +130,9 @@ func (t *tryFlags) run(cmd *cobra.Command, f *Flags, args []string) (*dryrun.Rep
 func (t *tryFlags) judge(r *dryrun.Report, stderr io.Writer) error {
 	switch {
 	case r.Undefined.Msgs > 0 && t.request.Stream != "":
-		return app.Exit(app.ExitData, errors.New(r.Undefined.String()))
+		return node.Exit(node.ExitData, errors.New(r.Undefined.String()))
 	case r.Ledger.Unreadable == r.Readings.Msgs && r.Results.Msgs == 0:
-		return app.Exit(app.ExitData, errors.New("the rule can read none of the readings, so it would send nothing"))
+		return node.Exit(node.ExitData, errors.New("the rule can read none of the readings, so it would send nothing"))
 	case t.asJSON && r.Ledger.Unreadable > 0:
 		fmt.Fprintf(stderr, "warning: the results are incomplete: the rule cannot read %d of %d readings; see \"notes\"\n", r.Ledger.Unreadable, r.Readings.Msgs)
 	}

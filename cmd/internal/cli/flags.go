@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // Flags holds the values of the root command's flags, which are those of nats-server.
@@ -59,7 +59,7 @@ func (f configFlag) String() string { return f.Config }
 func (configFlag) Type() string     { return "string" }
 
 func (f configFlag) Set(path string) error {
-	if f.Config != "" && app.FullPath(f.Config) != app.FullPath(path) {
+	if f.Config != "" && node.FullPath(f.Config) != node.FullPath(path) {
 		f.replaced = f.Config
 	}
 	f.Config = path
@@ -92,7 +92,7 @@ func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
 func (f *Flags) Read(cmd *cobra.Command) (*config.Config, error) {
 	if f.Config == "" {
 		if cmd.Flags().Changed("config") { // an empty -c is probably an unset shell variable; running without the file would admit clients without authentication
-			return nil, app.Exit(app.ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
+			return nil, node.Exit(node.ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
 		}
 		cfg := config.Default()
 		if err := f.applyFlags(cmd, cfg); err != nil {
@@ -119,7 +119,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	}
 	if given("store_dir") {
 		if f.StoreDir == "" {
-			return app.Exit(app.ExitUsage, errors.New("-sd needs a directory"))
+			return node.Exit(node.ExitUsage, errors.New("-sd needs a directory"))
 		}
 		cfg.JetStream.StoreDir = f.StoreDir
 	}
@@ -129,13 +129,13 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	cfg.Host = cmp.Or(f.Addr, cfg.Host)
 	if given("port") {
 		if f.Port < -1 || f.Port == 0 || f.Port > 65535 {
-			return app.Exit(app.ExitUsage, fmt.Errorf("-p %d: accepted: 1 to 65535, or -1 for one the system chooses", f.Port))
+			return node.Exit(node.ExitUsage, fmt.Errorf("-p %d: accepted: 1 to 65535, or -1 for one the system chooses", f.Port))
 		}
 		cfg.Port = f.Port
 	}
 	if given("name") {
 		if f.Name == "" || strings.ContainsAny(f.Name, " \t\r\n") {
-			return app.Exit(app.ExitUsage, fmt.Errorf("-n %q: accepted: a name without blanks", f.Name))
+			return node.Exit(node.ExitUsage, fmt.Errorf("-n %q: accepted: a name without blanks", f.Name))
 		}
 		cfg.ServerName = f.Name
 	}
@@ -165,7 +165,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	}
 	if given("log_size_limit") {
 		if f.LogLimit < 0 {
-			return app.Exit(app.ExitUsage, fmt.Errorf("--log_size_limit %d: accepted: bytes, or 0 for no limit", f.LogLimit))
+			return node.Exit(node.ExitUsage, fmt.Errorf("--log_size_limit %d: accepted: bytes, or 0 for no limit", f.LogLimit))
 		}
 		cfg.Log.SizeLimit = f.LogLimit
 	}
@@ -173,31 +173,31 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 		cfg.ClientAdvertise = f.Advert
 	}
 	if (f.TLS || f.TLSFiles.Verify) && (f.TLSFiles.CertFile == "" || f.TLSFiles.KeyFile == "") {
-		return app.Exit(app.ExitUsage, errors.New("--tls and --tlsverify need a certificate and its key: name two PEM files with --tlscert and --tlskey"))
+		return node.Exit(node.ExitUsage, errors.New("--tls and --tlsverify need a certificate and its key: name two PEM files with --tlscert and --tlskey"))
 	}
 	if f.TLS || f.TLSFiles.Verify || given("tlscert") || given("tlskey") || given("tlscacert") {
 		t := f.TLSFiles
 		t.Timeout = config.DefaultTLSTimeout
 		if err := config.LoadTLS(&t); err != nil {
-			return app.Exit(app.ExitUsage, fmt.Errorf("--tls: %w", err))
+			return node.Exit(node.ExitUsage, fmt.Errorf("--tls: %w", err))
 		}
 		warnOfReplacedTLS(cfg, &t)
 		cfg.TLS = &t
 	}
 	if given("http_port") || given("https_port") {
 		if err := f.listenHTTP(cfg); err != nil {
-			return app.Exit(app.ExitUsage, err)
+			return node.Exit(node.ExitUsage, err)
 		}
 	}
 	if given("user") || given("pass") {
 		if f.User == "" || f.Pass == "" {
-			return app.Exit(app.ExitUsage, errors.New("--user and --pass are needed together"))
+			return node.Exit(node.ExitUsage, errors.New("--user and --pass are needed together"))
 		}
 		cfg.ReplaceLogins("--user", config.Authorization{User: f.User, Password: f.Pass})
 	}
 	if given("auth") {
 		if f.Token == "" { // probably an unset shell variable; an empty token would admit every client
-			return app.Exit(app.ExitUsage, errors.New("--auth needs a token; leave it out to run without authentication"))
+			return node.Exit(node.ExitUsage, errors.New("--auth needs a token; leave it out to run without authentication"))
 		}
 		if given("user") {
 			cfg.Warnings = append(cfg.Warnings, &config.Problem{Key: "--user", What: "has no effect beside --auth", Remedy: "keep one of them"})
@@ -207,7 +207,7 @@ func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	if given("store_dir") && !cfg.JetStream.Enabled {
 		cfg.Warnings = append(cfg.Warnings, UnusedStoreDir)
 	}
-	return app.Exit(app.ExitUsage, f.applyClusterFlags(cmd, cfg))
+	return node.Exit(node.ExitUsage, f.applyClusterFlags(cmd, cfg))
 }
 
 // warnOfReplacedTLS warns if the flags' TLS, t, checks less of a client's certificate than that of the file.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // Flags are applied before the file is validated, so -js satisfies settings that need JetStream.
@@ -22,9 +22,9 @@ func TestFlagsCountForTheFile(t *testing.T) {
 	for _, c := range []struct {
 		flags []string
 		want  int
-	}{{nil, app.ExitConfig}, {[]string{"-js", "-sd", t.TempDir()}, app.ExitOK}, {[]string{"-sd", t.TempDir()}, app.ExitConfig}} {
+	}{{nil, node.ExitConfig}, {[]string{"-js", "-sd", t.TempDir()}, node.ExitOK}, {[]string{"-sd", t.TempDir()}, node.ExitConfig}} {
 		var out bytes.Buffer
-		if code := Run(Program{Server: app.Program{Program: config.Hub}}, append([]string{"-t", "-c", path}, c.flags...), &out, &out); code != c.want {
+		if code := Run(Program{Server: node.Program{Program: config.Hub}}, append([]string{"-t", "-c", path}, c.flags...), &out, &out); code != c.want {
 			t.Errorf("%q: exit code %d, want %d\n%s", c.flags, code, c.want, &out)
 		}
 	}
@@ -36,7 +36,7 @@ func TestErrorsShowNoSecrets(t *testing.T) {
 		{"-t", "--client_advertise", "nats://u:hidden@host"}, {"-p", "nats://u:hidden@host"}, {"nats://u:hidden@host"}, {"-c", "nats://u:hidden@host"},
 	} {
 		var out bytes.Buffer
-		if code := Run(Program{Server: app.Program{Program: config.Edge}}, flags, &out, &out); code == app.ExitOK || strings.Contains(out.String(), "hidden") {
+		if code := Run(Program{Server: node.Program{Program: config.Edge}}, flags, &out, &out); code == node.ExitOK || strings.Contains(out.String(), "hidden") {
 			t.Errorf("%q: exit code %d\n%s", flags, code, &out)
 		}
 	}
@@ -79,23 +79,23 @@ func TestCheckOfFlags(t *testing.T) {
 		code        int
 		want        string
 	}{
-		{users, "--user till --pass b", app.ExitOK, "--user: replaces all logins of the file"},
-		{users, "--auth t", app.ExitOK, "--auth: replaces all logins of the file"},
-		{"authorization { user: a, password: b }", "--user till --pass b", app.ExitOK, ""},
-		{"", "--user till --pass b --auth t", app.ExitOK, "--user: has no effect beside --auth"},
-		{"", "", app.ExitOK, "-t alone checks no file"},
-		{"mqtt { port: 4222 }", "", app.ExitConfig, "edge.conf:1: mqtt: `listen` has port 4222 too"},
-		{"mqtt { port: 4222 }", "-p 4223 --auth t", app.ExitOK, ""},
-		{"", "-a 127.0.0.1 -m 4222", app.ExitConfig, "http: `listen` has port 4222 too"},
-		{`host: 127.0.0.1, mqtt { listen: "127.0.0.2:4222" }`, "", app.ExitOK, ""},
-		{`host: "127.0.0.1:4222"`, "", app.ExitConfig, "includes a port"},
-		{"store_dir: s", "-a ::1", app.ExitOK, "store_dir: JetStream is off"},
-		{"store_dir: s", "-a ::1 -js", app.ExitOK, ""},
-		{"ports_file_dir: no/such", "", app.ExitOK, "ports_file_dir: there is no directory"},
-		{"log_file: no/such/log", "", app.ExitOK, "log_file: there is no directory"},
-		{"https_port: 8222", "-m 8222", app.ExitOK, "-m: replaces the file's `https`"},
-		{`host: "::1"`, "", app.ExitOK, ""},
-		{`mqtt { listen: "0.0.0.0:1883" }`, "", app.ExitOK, "or put 127.0.0.1 into `listen` in `mqtt`"},
+		{users, "--user till --pass b", node.ExitOK, "--user: replaces all logins of the file"},
+		{users, "--auth t", node.ExitOK, "--auth: replaces all logins of the file"},
+		{"authorization { user: a, password: b }", "--user till --pass b", node.ExitOK, ""},
+		{"", "--user till --pass b --auth t", node.ExitOK, "--user: has no effect beside --auth"},
+		{"", "", node.ExitOK, "-t alone checks no file"},
+		{"mqtt { port: 4222 }", "", node.ExitConfig, "edge.conf:1: mqtt: `listen` has port 4222 too"},
+		{"mqtt { port: 4222 }", "-p 4223 --auth t", node.ExitOK, ""},
+		{"", "-a 127.0.0.1 -m 4222", node.ExitConfig, "http: `listen` has port 4222 too"},
+		{`host: 127.0.0.1, mqtt { listen: "127.0.0.2:4222" }`, "", node.ExitOK, ""},
+		{`host: "127.0.0.1:4222"`, "", node.ExitConfig, "includes a port"},
+		{"store_dir: s", "-a ::1", node.ExitOK, "store_dir: JetStream is off"},
+		{"store_dir: s", "-a ::1 -js", node.ExitOK, ""},
+		{"ports_file_dir: no/such", "", node.ExitOK, "ports_file_dir: there is no directory"},
+		{"log_file: no/such/log", "", node.ExitOK, "log_file: there is no directory"},
+		{"https_port: 8222", "-m 8222", node.ExitOK, "-m: replaces the file's `https`"},
+		{`host: "::1"`, "", node.ExitOK, ""},
+		{`mqtt { listen: "0.0.0.0:1883" }`, "", node.ExitOK, "or put 127.0.0.1 into `listen` in `mqtt`"},
 	} {
 		args := strings.Fields("-t " + c.flags)
 		if c.file != "" {
@@ -106,7 +106,7 @@ func TestCheckOfFlags(t *testing.T) {
 			args = append(args, "-c", path)
 		}
 		var stdout, stderr bytes.Buffer
-		code := Run(Program{Server: app.Program{Program: config.Edge}}, args, &stdout, &stderr)
+		code := Run(Program{Server: node.Program{Program: config.Edge}}, args, &stdout, &stderr)
 		if got := stderr.String(); code != c.code || !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s %s: exit code %d and %q, want %d and %q", c.flags, c.file, code, got, c.code, c.want)
 		}
@@ -146,8 +146,8 @@ func TestFlagsThatLiftGuards(t *testing.T) {
 		"configuration of edge is valid":     {"-c", a},
 	} {
 		var out bytes.Buffer
-		code := Run(Program{Server: app.Program{Program: config.Edge}}, append([]string{"-t", "-c", a}, flags...), &out, &out)
-		if code != app.ExitOK || !strings.HasPrefix(out.String(), want) {
+		code := Run(Program{Server: node.Program{Program: config.Edge}}, append([]string{"-t", "-c", a}, flags...), &out, &out)
+		if code != node.ExitOK || !strings.HasPrefix(out.String(), want) {
 			t.Errorf("%q: exit code %d\n%s", flags, code, &out)
 		}
 	}

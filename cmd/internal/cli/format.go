@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/term"
 
-	"petiole/node"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 )
 
 // WriteJSON prints v as indented JSON.
@@ -51,7 +51,7 @@ func Bytes(n uint64) string {
 
 // IsTerminal reports whether a command's output goes to a terminal.
 func IsTerminal(out io.Writer) bool {
-	if w, ok := out.(app.AdviceWriter); ok {
+	if w, ok := out.(node.AdviceWriter); ok {
 		out = w.Writer
 	}
 	f, ok := out.(*os.File)

@@ -4,8 +4,8 @@ import (
 	"os"
 	"strings"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // Invocation is what a launcher must know of a command line.
@@ -53,7 +53,7 @@ func Inspect(p config.Program, args []string) Invocation {
 			cfg = located
 		}
 	}
-	v.StoreDir, _ = app.StoreDir(p, cfg) // the command reports the error
+	v.StoreDir, _ = node.StoreDir(p, cfg) // the command reports the error
 	return v
 }
 

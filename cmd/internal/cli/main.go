@@ -1,5 +1,5 @@
 // Package cli is the command line of both programs: the flags, which match those of nats-server,
-// and the commands that edge and hub share. Without a subcommand it calls [app.Serve].
+// and the commands that edge and hub share. Without a subcommand it calls [node.Serve].
 package cli
 
 import (
@@ -12,18 +12,18 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/storagetool"
 )
 
 // Program describes the command line of edge or hub.
 type Program struct {
-	Server app.Program // what the command runs when it has no subcommand
-	Short  string      // the one-line description in the help
-	Long   string      // the text of --help-all
-	Brief  string      // the text of --help: the commands by purpose, on one screen
+	Server node.Program // what the command runs when it has no subcommand
+	Short  string       // the one-line description in the help
+	Long   string       // the text of --help-all
+	Brief  string       // the text of --help: the commands by purpose, on one screen
 
 	// Commands adds the subcommands that only this program has. It may be nil.
 	Commands func(root *cobra.Command, f *Flags)
@@ -34,7 +34,7 @@ type Program struct {
 	// Backup, if set, backs up a stopped store, which this version may be too old to verify.
 	Backup func(ctx context.Context, to string, o storagetool.BackupOptions) (*storagetool.Manifest, error)
 
-	supervisor *app.Supervisor // set when the program runs as a Windows service
+	supervisor *node.Supervisor // set when the program runs as a Windows service
 }
 
 // Main runs the program with the process's arguments, and exits with its code.
@@ -44,8 +44,8 @@ func Main(p Program) {
 
 // Run runs the program with args and returns its exit code.
 func Run(p Program, args []string, stdout, stderr io.Writer) int {
-	name := app.CommandName(p.Server.Program)
-	stderr = app.AdviceWriter{Writer: stderr}
+	name := node.CommandName(p.Server.Program)
+	stderr = node.AdviceWriter{Writer: stderr}
 	help := name // the command whose --help a usage error points to
 	args, err := Args(args)
 	if err == nil {
@@ -59,37 +59,37 @@ func Run(p Program, args []string, stdout, stderr io.Writer) int {
 		}
 	}
 	if err == nil {
-		return app.ExitOK
+		return node.ExitOK
 	}
-	for _, line := range app.ErrorLines(err) {
+	for _, line := range node.ErrorLines(err) {
 		if line != "" { // an empty message means that the command has already printed the problem
 			fmt.Fprintf(stderr, "%s: %s\n", name, escape.Line(line))
 		}
 	}
-	if app.ExitCode(err) == app.ExitUsage {
+	if node.ExitCode(err) == node.ExitUsage {
 		fmt.Fprintf(stderr, "%s: see %s --help\n", name, help)
 	}
-	return app.ExitCode(err)
+	return node.ExitCode(err)
 }
 
 // Command returns the program's root command. Without a subcommand, it runs the server.
 func Command(p Program) *cobra.Command {
 	f := &Flags{program: p}
 	root := &cobra.Command{
-		Use:           app.CommandName(p.Server.Program),
+		Use:           node.CommandName(p.Server.Program),
 		Short:         p.Short,
 		Long:          p.Long,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return app.Exit(app.ExitUsage, fmt.Errorf("unknown command %q%s", args[0], suggest(cmd, args[0])))
+				return node.Exit(node.ExitUsage, fmt.Errorf("unknown command %q%s", args[0], suggest(cmd, args[0])))
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.version {
-				fmt.Fprintln(cmd.OutOrStdout(), VersionLine(app.CommandName(p.Server.Program)))
+				fmt.Fprintln(cmd.OutOrStdout(), VersionLine(node.CommandName(p.Server.Program)))
 				return nil
 			}
 			if f.Signal != "" {
@@ -103,14 +103,14 @@ func Command(p Program) *cobra.Command {
 	}
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
 		if cmd.HasParent() && cmd.Parent().Name() != "storage" { // storage commands print stored data, so their output must not have "petiole-" added to command names
-			cmd.SetOut(app.AdviceWriter{Writer: cmd.OutOrStdout()})
+			cmd.SetOut(node.AdviceWriter{Writer: cmd.OutOrStdout()})
 		}
 		given := cmd.Flags().Changed
 		if cmd != root && !given("config") && !given("store_dir") && !given("socket") {
 			f.Config = installedConfig(p.Server.Program)
 		}
 	}
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return app.Exit(app.ExitUsage, err) })
+	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return node.Exit(node.ExitUsage, err) })
 
 	shared := root.PersistentFlags()
 	shared.VarP(configFlag{f}, "config", "c", "configuration `file`")
@@ -174,9 +174,9 @@ func Command(p Program) *cobra.Command {
 			c.Args = func(cmd *cobra.Command, args []string) error {
 				if len(args) > 0 {
 					if cmd.HasSubCommands() {
-						return app.Exit(app.ExitUsage, fmt.Errorf("unknown command %q of %s%s", args[0], cmd.CommandPath(), suggest(cmd, args[0])))
+						return node.Exit(node.ExitUsage, fmt.Errorf("unknown command %q of %s%s", args[0], cmd.CommandPath(), suggest(cmd, args[0])))
 					}
-					return app.Exit(app.ExitUsage, fmt.Errorf("%s takes no argument %q%s", cmd.CommandPath(), args[0], suggest(cmd, args[0])))
+					return node.Exit(node.ExitUsage, fmt.Errorf("%s takes no argument %q%s", cmd.CommandPath(), args[0], suggest(cmd, args[0])))
 				}
 				return nil
 			}
@@ -193,7 +193,7 @@ func NeedsCommand(c *cobra.Command) error {
 			names = append(names, sub.Name())
 		}
 	}
-	return app.Exit(app.ExitUsage, fmt.Errorf("%s needs a command: %s", c.CommandPath(), strings.Join(names, ", ")))
+	return node.Exit(node.ExitUsage, fmt.Errorf("%s needs a command: %s", c.CommandPath(), strings.Join(names, ", ")))
 }
 
 // dirs makes the shell complete directory names.
@@ -222,17 +222,17 @@ func serve(cmd *cobra.Command, f *Flags) error {
 	load := func() (*config.Config, error) {
 		next, err := f.Load(cmd)
 		if err == nil && f.Config == "" && next.Uplink == nil {
-			return nil, app.ErrNoFile
+			return nil, node.ErrNoFile
 		}
 		return next, err
 	}
-	return app.Serve(f.program.Server, cfg, app.ServeOptions{Load: load, Stderr: cmd.ErrOrStderr(), Supervisor: f.program.supervisor})
+	return node.Serve(f.program.Server, cfg, node.ServeOptions{Load: load, Stderr: cmd.ErrOrStderr(), Supervisor: f.program.supervisor})
 }
 
 // VersionLine is what --version prints.
 func VersionLine(program string) string {
-	line := fmt.Sprintf("%s: v%s (%s %s/%s", program, app.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
-	if c := app.Commit(); c != "" {
+	line := fmt.Sprintf("%s: v%s (%s %s/%s", program, node.Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
+	if c := node.Commit(); c != "" {
 		line += ", " + c
 	}
 	return line + ")"

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -28,7 +28,7 @@ func mqttCommand(f *Flags) *cobra.Command {
 		Use:   "sessions",
 		Short: "List the persistent sessions, the longest queue first",
 		Args: func(cmd *cobra.Command, args []string) error {
-			return app.Exit(app.ExitUsage, cobra.NoArgs(cmd, args))
+			return node.Exit(node.ExitUsage, cobra.NoArgs(cmd, args))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list []admin.Session
@@ -48,7 +48,7 @@ func mqttCommand(f *Flags) *cobra.Command {
 		Short: "Remove a session with its queued messages, and disconnect its client",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return app.Exit(app.ExitUsage, fmt.Errorf("name one client ID: %s CLIENT_ID", cmd.CommandPath()))
+				return node.Exit(node.ExitUsage, fmt.Errorf("name one client ID: %s CLIENT_ID", cmd.CommandPath()))
 			}
 			return nil
 		},
@@ -65,7 +65,7 @@ func mqttCommand(f *Flags) *cobra.Command {
 		Use:   "mqtt",
 		Short: "List and remove MQTT sessions",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs a command: sessions, or sessions rm", cmd.CommandPath()))
+			return node.Exit(node.ExitUsage, fmt.Errorf("%s needs a command: sessions, or sessions rm", cmd.CommandPath()))
 		},
 	}
 	c.AddCommand(sessions)

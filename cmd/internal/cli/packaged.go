@@ -8,18 +8,18 @@ import (
 	"runtime"
 	"strings"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // prefixHelp adds "petiole-" to the commands in a help text, if the program runs under its packaged
 // name. It changes quoted commands, and example lines that begin with the program's name.
 func prefixHelp(text string, p config.Program) string {
-	name, called := p.String()+" ", app.CommandName(p)+" "
+	name, called := p.String()+" ", node.CommandName(p)+" "
 	if name == called {
 		return text
 	}
-	text = strings.NewReplacer(`"hub `, `"`+app.PackagePrefix+"hub ", `"edge `, `"`+app.PackagePrefix+"edge ").Replace(text)
+	text = strings.NewReplacer(`"hub `, `"`+node.PackagePrefix+"hub ", `"edge `, `"`+node.PackagePrefix+"edge ").Replace(text)
 	return strings.ReplaceAll(strings.ReplaceAll("\n"+text, "\n  "+name, "\n  "+called), "\n"+name, "\n"+called)[1:]
 }
 
@@ -31,7 +31,7 @@ func installedConfig(p config.Program) string {
 		dir = os.Getenv("ProgramData")
 	}
 	path := filepath.Join(dir, "petiole", p.String()+".conf")
-	if _, err := os.Stat(path); !app.IsPackaged() || errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(path); !node.IsPackaged() || errors.Is(err, fs.ErrNotExist) {
 		return ""
 	}
 	return path // return the path even if the file is unreadable, so that loading it reports the permission error

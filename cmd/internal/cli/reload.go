@@ -27,12 +27,12 @@ the configuration, and 78 if it has refused it and keeps the previous one.`,
 				f.Signal = fmt.Sprint("reload=", service)
 				return f.sendSignal(cmd)
 			}
-			request := app.ReloadRequest{Program: f.kind().String()}
+			request := node.ReloadRequest{Program: f.kind().String()}
 			if cmd.Flags().Changed("config") {
-				request.File = app.FullPath(f.Config)
+				request.File = node.FullPath(f.Config)
 			}
-			var r app.ReloadResult
-			if err := f.Reconfigure(cmd, app.ReloadCommand, request, &r); err != nil {
+			var r node.ReloadResult
+			if err := f.Reconfigure(cmd, node.ReloadCommand, request, &r); err != nil {
 				return err
 			}
 			if asJSON {

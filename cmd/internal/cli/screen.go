@@ -28,8 +28,8 @@ func OnScreen(out io.Writer) bool { return IsTerminal(out) || os.Getenv(ScreenVa
 // Fit prints the text of write, with its lines folded to the terminal. It does so also if write fails.
 func Fit(out io.Writer, write func(io.Writer) error) error {
 	var text, folded strings.Builder
-	result := write(app.AdviceWriter{Writer: &text}) // packaged names make lines longer
-	if w, ok := out.(app.AdviceWriter); ok {
+	result := write(node.AdviceWriter{Writer: &text}) // packaged names make lines longer
+	if w, ok := out.(node.AdviceWriter); ok {
 		out = w.Writer
 	}
 	columns := columnsOf(out)

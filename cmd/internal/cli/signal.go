@@ -27,7 +27,7 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	name, which, given := strings.Cut(f.Signal, "=")
 	sig, ok := signalNumbers[name]
 	if !ok {
-		return app.Exit(app.ExitUsage, fmt.Errorf("unknown signal %q; accepted: %s, each alone or with =PID, =PIDFILE or =*", name,
+		return node.Exit(node.ExitUsage, fmt.Errorf("unknown signal %q; accepted: %s, each alone or with =PID, =PIDFILE or =*", name,
 			strings.Join(slices.Sorted(maps.Keys(signalNumbers)), ", ")))
 	}
 	var pids []int
@@ -35,7 +35,7 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	begins, all := strings.CutSuffix(which, "*")
 	switch {
 	case given && all:
-		pids, err = processesLike(app.CommandName(f.kind()), begins)
+		pids, err = processesLike(node.CommandName(f.kind()), begins)
 	case given:
 		if pid, err = readPID(which); err == nil && which != strconv.Itoa(pid) {
 			err = f.checkPIDFile(which, pid)
@@ -54,9 +54,9 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 		err := kill(pid, sig)
 		switch {
 		case errors.Is(err, syscall.ESRCH):
-			errs = append(errs, app.Exit(app.ExitUnavailable, fmt.Errorf("signal %q %d: no such process; is %s running? find it with -c or -sd instead of a number", name, pid, app.CommandName(f.kind()))))
+			errs = append(errs, node.Exit(node.ExitUnavailable, fmt.Errorf("signal %q %d: no such process; is %s running? find it with -c or -sd instead of a number", name, pid, node.CommandName(f.kind()))))
 		case err != nil:
-			errs = append(errs, app.Exit(app.ExitFailure, fmt.Errorf("signal %q %d: %w", name, pid, err)))
+			errs = append(errs, node.Exit(node.ExitFailure, fmt.Errorf("signal %q %d: %w", name, pid, err)))
 		}
 	}
 	return errors.Join(errs...)
@@ -66,15 +66,15 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 // the digits in begins.
 func processesLike(name, begins string) ([]int, error) {
 	if _, err := strconv.ParseUint(begins, 10, 32); begins != "" && err != nil {
-		return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s* is not a prefix of process ids; give a process id, a pid file, or * for all", begins))
+		return nil, node.Exit(node.ExitUsage, fmt.Errorf("%s* is not a prefix of process ids; give a process id, a pid file, or * for all", begins))
 	}
 	pids, err := processes(name)
 	if err != nil {
-		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("cannot list the running processes: %w; name one with --signal COMMAND=PID", err))
+		return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("cannot list the running processes: %w; name one with --signal COMMAND=PID", err))
 	}
 	pids = slices.DeleteFunc(pids, func(pid int) bool { return !strings.HasPrefix(strconv.Itoa(pid), begins) })
 	if len(pids) == 0 {
-		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("no %s processes running whose id begins with %q", name, begins))
+		return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("no %s processes running whose id begins with %q", name, begins))
 	}
 	return pids, nil
 }
@@ -89,11 +89,11 @@ func readPID(s string) (int, error) {
 		if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 			err = pathErr.Err
 		}
-		return 0, app.Exit(app.ExitUsage, fmt.Errorf("%s is neither a process id nor a pid file that can be read (%w)", cmp.Or(s, `""`), err))
+		return 0, node.Exit(node.ExitUsage, fmt.Errorf("%s is neither a process id nor a pid file that can be read (%w)", cmp.Or(s, `""`), err))
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || pid <= 0 {
-		return 0, app.Exit(app.ExitUsage, fmt.Errorf("%s is not a pid file: it does not hold the number of a process", s))
+		return 0, node.Exit(node.ExitUsage, fmt.Errorf("%s is not a pid file: it does not hold the number of a process", s))
 	}
 	return pid, nil
 }
@@ -106,7 +106,7 @@ func (f *Flags) checkPIDFile(path string, pid int) error {
 		return nil // without /proc there is no way to check, so trust the pid file
 	}
 	if comm, err := processName(strconv.Itoa(pid)); err == nil && comm != own && !isNamed(comm, name) {
-		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is stale: process %d is now %s; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
+		return node.Exit(node.ExitUnavailable, fmt.Errorf("%s is stale: process %d is now %s; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
 	}
 	return nil
 }
@@ -126,7 +126,7 @@ func processName(pid string) (string, error) {
 // findProcess returns the ID of the running program. With -c, -sd or -P it tries the admin socket,
 // then the pid file. Otherwise exactly one process must have the program's name.
 func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
-	name := app.CommandName(f.kind())
+	name := node.CommandName(f.kind())
 	given := cmd.Flags().Changed
 	if given("config") || given("store_dir") || given("pid") {
 		cfg, err := f.Locate(cmd)
@@ -138,7 +138,7 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 		if path, err := f.SocketPath(cmd); err == nil {
 			pid, err := admin.Process(cmd.Context(), path)
 			if err == nil || !errors.Is(err, admin.ErrNotRunning) {
-				return pid, app.Exit(app.ExitUnavailable, err)
+				return pid, node.Exit(node.ExitUnavailable, err)
 			}
 		}
 		if cfg.PIDFile != "" {
@@ -150,20 +150,20 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 				return pid, err
 			}
 		}
-		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("no running %s is found by its pid file or admin socket; name the process with --signal COMMAND=PID", name))
+		return 0, node.Exit(node.ExitUnavailable, fmt.Errorf("no running %s is found by its pid file or admin socket; name the process with --signal COMMAND=PID", name))
 	}
 	pids, err := processes(name)
 	switch {
 	case err != nil:
-		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("cannot list the running processes: %w; name one with --signal COMMAND=PID, or its configuration with -c", err))
+		return 0, node.Exit(node.ExitUnavailable, fmt.Errorf("cannot list the running processes: %w; name one with --signal COMMAND=PID, or its configuration with -c", err))
 	case len(pids) == 0:
-		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("no %s processes running", name))
+		return 0, node.Exit(node.ExitUnavailable, fmt.Errorf("no %s processes running", name))
 	case len(pids) > 1:
 		text := fmt.Sprintf("multiple %s processes running:", name)
 		for _, pid := range pids {
 			text += "\n" + strconv.Itoa(pid)
 		}
-		return 0, app.Exit(app.ExitUsage, errors.New(text+"\nname one with --signal COMMAND=PID, or its configuration with -c"))
+		return 0, node.Exit(node.ExitUsage, errors.New(text+"\nname one with --signal COMMAND=PID, or its configuration with -c"))
 	}
 	return pids[0], nil
 }

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 // TestProcessesLike finds the parent of this test by its name and a prefix of its ID.
@@ -28,8 +28,8 @@ func TestProcessesLike(t *testing.T) {
 		}
 	}
 	tooLong := (parent + "0000000")[:8] // no process id has eight digits
-	for begins, code := range map[string]int{"x": app.ExitUsage, "-1": app.ExitUsage, tooLong: app.ExitUnavailable, "0": app.ExitUnavailable} {
-		if pids, err := processesLike(name, begins); app.ExitCode(err) != code {
+	for begins, code := range map[string]int{"x": node.ExitUsage, "-1": node.ExitUsage, tooLong: node.ExitUnavailable, "0": node.ExitUnavailable} {
+		if pids, err := processesLike(name, begins); node.ExitCode(err) != code {
 			t.Errorf("%q: %v, %v", begins, pids, err)
 		}
 	}
@@ -37,11 +37,11 @@ func TestProcessesLike(t *testing.T) {
 
 // A stale pid file must not cause a signal to another program.
 func TestPIDFileOfAnother(t *testing.T) {
-	f := &Flags{program: Program{Server: app.Program{Program: config.Edge}}}
+	f := &Flags{program: Program{Server: node.Program{Program: config.Edge}}}
 	if _, err := processName("self"); err != nil {
 		t.Skip(err)
 	}
-	if err := f.checkPIDFile("edge.pid", os.Getppid()); app.ExitCode(err) != app.ExitUnavailable {
+	if err := f.checkPIDFile("edge.pid", os.Getppid()); node.ExitCode(err) != node.ExitUnavailable {
 		t.Errorf("the parent is taken for an edge: %v", err)
 	}
 	if err := f.checkPIDFile("edge.pid", os.Getpid()); err != nil {

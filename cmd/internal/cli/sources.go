@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/sources"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -32,7 +32,7 @@ Forget a source to end its alarm and its held values. The edge learns it again i
 			if q.Forget != "" {
 				name = admin.ForgetSourcesCommand
 			} else if cmd.Flags().Changed("forget") {
-				return app.Exit(app.ExitUsage, errors.New("--forget: name a source, or a pattern such as 'plant.m07*'"))
+				return node.Exit(node.ExitUsage, errors.New("--forget: name a source, or a pattern such as 'plant.m07*'"))
 			}
 			if len(args) > 0 {
 				q.Edge = args[0]

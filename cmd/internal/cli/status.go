@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/live"
 	"petiole/sync/transfer"
@@ -40,7 +40,7 @@ other problems, such as a silent edge.`,
 				return err
 			}
 			if check && st.Program != "" && st.Program != f.kind().String() {
-				return app.Exit(app.ExitUnavailable, app.OtherProgram(st.Program, f.kind().String()))
+				return node.Exit(node.ExitUnavailable, node.OtherProgram(st.Program, f.kind().String()))
 			}
 			if out := cmd.OutOrStdout(); !asJSON && OnScreen(out) {
 				return Fit(out, func(w io.Writer) error {

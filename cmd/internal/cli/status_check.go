@@ -6,20 +6,20 @@ import (
 	"io"
 	"slices"
 
-	"petiole/node"
 	"petiole/internal/base/health"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
 // checkStatus prints the problems in a status. The returned error carries the exit code.
 func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 	list := st.Troubles()
-	code := app.ExitOK
+	code := node.ExitOK
 	for _, t := range list {
 		if t.Severe {
-			code = app.ExitNotWell
-		} else if code == app.ExitOK {
-			code = app.ExitFailure
+			code = node.ExitNotWell
+		} else if code == node.ExitOK {
+			code = node.ExitFailure
 		}
 	}
 	switch {
@@ -35,10 +35,10 @@ func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 			fmt.Fprintln(out, ConditionText(health.Condition{Code: t.Code, Text: t.Text}))
 		}
 	}
-	if code == app.ExitOK {
+	if code == node.ExitOK {
 		return nil
 	}
-	return app.Exit(code, errors.New("")) // the problems have already been printed
+	return node.Exit(code, errors.New("")) // the problems have already been printed
 }
 
 // writeConditions prints the problems and the notes of a status.

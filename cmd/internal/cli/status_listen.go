@@ -9,18 +9,18 @@ import (
 // bound to. A port that is open to the network must not look like one on loopback.
 func withBoundURLs(original *admin.Status) *admin.Status {
 	st := *original
-	st.ClientURL, st.HTTPURL = app.BoundURL(st.ClientURL, st.Listen["clients"]), app.BoundURL(st.HTTPURL, st.Listen["http"])
+	st.ClientURL, st.HTTPURL = node.BoundURL(st.ClientURL, st.Listen["clients"]), node.BoundURL(st.HTTPURL, st.Listen["http"])
 	if st.WebSocket != nil {
 		st.WebSocket = new(*st.WebSocket)
-		st.WebSocket.URL = app.BoundURL(st.WebSocket.URL, st.Listen["websocket"])
+		st.WebSocket.URL = node.BoundURL(st.WebSocket.URL, st.Listen["websocket"])
 	}
 	if st.MQTT != nil {
 		st.MQTT = new(*st.MQTT)
-		st.MQTT.URL = app.BoundURL(st.MQTT.URL, st.Listen["mqtt"])
+		st.MQTT.URL = node.BoundURL(st.MQTT.URL, st.Listen["mqtt"])
 	}
 	if st.LeafNodes != nil {
 		st.LeafNodes = new(*st.LeafNodes)
-		st.LeafNodes.URL = app.BoundURL(st.LeafNodes.URL, st.Listen["leafnodes"])
+		st.LeafNodes.URL = node.BoundURL(st.LeafNodes.URL, st.Listen["leafnodes"])
 	}
 	return &st
 }

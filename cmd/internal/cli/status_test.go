@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/node"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
@@ -103,8 +103,8 @@ PROBLEMS
 		t.Errorf("%v\n%s", err, &out)
 	}
 	out.Reset()
-	if err := checkStatus(&out, st, false); app.ExitCode(err) != app.ExitNotWell || out.String() != problems {
-		t.Errorf("code %d\n%s", app.ExitCode(err), &out)
+	if err := checkStatus(&out, st, false); node.ExitCode(err) != node.ExitNotWell || out.String() != problems {
+		t.Errorf("code %d\n%s", node.ExitCode(err), &out)
 	}
 }
 

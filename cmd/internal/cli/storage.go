@@ -13,11 +13,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
-	"petiole/internal/nats/broker"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/nats/broker"
+	"petiole/node"
 	"petiole/node/ops/storagetool"
 	"petiole/storage"
 )
@@ -31,7 +31,7 @@ func storageCommand(f *Flags) *cobra.Command {
 		Long: `Inspect, repair or back up the store. Pass the same -c or -sd as to the program, and
 stop it for all commands but backup. stat, verify, dump and backup do not change the store.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs a command: %s", cmd.CommandPath(), names))
+			return node.Exit(node.ExitUsage, fmt.Errorf("%s needs a command: %s", cmd.CommandPath(), names))
 		},
 	}
 	c.AddCommand(storageStat(f), storageVerify(f), storageDump(f),
@@ -49,8 +49,8 @@ func (f *Flags) storeDir(cmd *cobra.Command) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir, err := app.StoreDir(f.kind(), cfg)
-	return dir, app.Exit(app.ExitConfig, err)
+	dir, err := node.StoreDir(f.kind(), cfg)
+	return dir, node.Exit(node.ExitConfig, err)
 }
 
 // withStore opens the store that the flags identify, and calls fn with it.
@@ -74,11 +74,11 @@ func (f *Flags) withStore(cmd *cobra.Command, fn func(*storagetool.Store) error)
 func (f *Flags) openError(dir string, err error) error {
 	switch {
 	case errors.Is(err, storage.ErrLocked):
-		return app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, app.CommandName(f.kind())))
+		return node.Exit(node.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, node.CommandName(f.kind())))
 	case errors.Is(err, storagetool.ErrNoStore):
-		return app.Exit(app.ExitCannotStore, fmt.Errorf("%w; say where the store is with -c or -sd", err))
+		return node.Exit(node.ExitCannotStore, fmt.Errorf("%w; say where the store is with -c or -sd", err))
 	}
-	return app.Exit(app.ExitCannotStore, err)
+	return node.Exit(node.ExitCannotStore, err)
 }
 
 // output wraps a command's output, so that a write error is not reported as a storage failure.
@@ -87,7 +87,7 @@ type output struct{ io.Writer }
 func (o output) Write(b []byte) (int, error) {
 	n, err := o.Writer.Write(b)
 	if err != nil {
-		err = app.Exit(app.ExitFailure, fmt.Errorf("print: %w", err))
+		err = node.Exit(node.ExitFailure, fmt.Errorf("print: %w", err))
 	}
 	return n, err
 }
@@ -101,20 +101,20 @@ func printLeftovers(cmd *cobra.Command, left []storagetool.Leftover) {
 
 // storageError adds the exit code to an error from storagetool.
 func storageError(err error) error {
-	var coded *app.Error
+	var coded *node.Error
 	switch {
 	case err == nil || errors.As(err, &coded):
 		return err
 	case errors.Is(err, storagetool.ErrNotBackup), errors.Is(err, storagetool.ErrBadBackup), errors.Is(err, storagetool.ErrDamaged),
 		errors.Is(err, storagetool.ErrNoBackup), errors.Is(err, storagetool.ErrOtherProgram), errors.Is(err, context.Canceled),
 		errors.Is(err, storagetool.ErrUnsettled), errors.Is(err, catalog.ErrNotMoved), errors.Is(err, storagetool.ErrNotReset):
-		return app.Exit(app.ExitFailure, err)
+		return node.Exit(node.ExitFailure, err)
 	case errors.Is(err, storagetool.ErrNoStream):
-		return app.Exit(app.ExitUsage, err)
+		return node.Exit(node.ExitUsage, err)
 	case errors.Is(err, storage.ErrFormat), errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS), errors.Is(err, storage.ErrLocked), errors.Is(err, storagetool.ErrExists), errors.Is(err, fs.ErrNotExist):
-		return app.Exit(app.ExitCannotStore, err)
+		return node.Exit(node.ExitCannotStore, err)
 	}
-	return app.Exit(app.ExitStorage, err)
+	return node.Exit(node.ExitStorage, err)
 }
 
 func storageStat(f *Flags) *cobra.Command {
@@ -136,7 +136,7 @@ damage, and 0 otherwise. It reads much less of the store than verify does.`,
 					err = writeStat(cmd.OutOrStdout(), st, f.kind().String())
 				}
 				if err == nil && len(st.Damage) > 0 {
-					err = app.Exit(app.ExitFailure, fmt.Errorf("store directory %s is damaged: %s", st.StoreDir, count(uint64(len(st.Damage)), "finding")))
+					err = node.Exit(node.ExitFailure, fmt.Errorf("store directory %s is damaged: %s", st.StoreDir, count(uint64(len(st.Damage)), "finding")))
 				}
 				return err
 			})
@@ -243,7 +243,7 @@ Nothing is changed. The exit code is 0 if nothing is damaged and 1 otherwise.`,
 					err = writeReport(cmd.OutOrStdout(), r)
 				}
 				if err == nil && len(r.Damage) > 0 {
-					err = app.Exit(app.ExitFailure, fmt.Errorf("store directory %s is damaged: %s", r.StoreDir, count(uint64(len(r.Damage)), "finding")))
+					err = node.Exit(node.ExitFailure, fmt.Errorf("store directory %s is damaged: %s", r.StoreDir, count(uint64(len(r.Damage)), "finding")))
 				}
 				return err
 			})
@@ -311,10 +311,10 @@ Records that were only in a process's memory are not shown. A dash means that th
 log has no record, as after a clean stop, which checkpoints everything.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.limit < 0 {
-				return app.Exit(app.ExitUsage, fmt.Errorf("--limit %d: accepted: 0 for no limit, or the number of records", o.limit))
+				return node.Exit(node.ExitUsage, fmt.Errorf("--limit %d: accepted: 0 for no limit, or the number of records", o.limit))
 			}
 			if o.asJSON && !o.positions {
-				return app.Exit(app.ExitUsage, errors.New("--json: records are printed as text; accepted: --positions --json"))
+				return node.Exit(node.ExitUsage, errors.New("--json: records are printed as text; accepted: --positions --json"))
 			}
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				group, err := groupOf(s, o.group)
@@ -448,7 +448,7 @@ func addAccountFlag(c *cobra.Command, flag string, name *string) {
 			return nil
 		}
 		if *name == "" {
-			return app.Exit(app.ExitUsage, fmt.Errorf("--account needs --%s: add that", flag))
+			return node.Exit(node.ExitUsage, fmt.Errorf("--account needs --%s: add that", flag))
 		}
 		if *account == broker.GlobalAccount {
 			return nil // streams of the global account have no prefix

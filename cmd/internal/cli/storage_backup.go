@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/base/escape"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/storagetool"
 	"petiole/storage"
@@ -38,7 +38,7 @@ A backup holds the device key: protect it as you protect the store.`,
 			ctx, to, report := cmd.Context(), args[0], io.Writer(output{cmd.OutOrStdout()})
 			if to == "-" {
 				if err := checkStandardOutput(cmd, o); err != nil {
-					return app.Exit(app.ExitUsage, err)
+					return node.Exit(node.ExitUsage, err)
 				}
 				if file, ok := cmd.OutOrStdout().(*os.File); ok {
 					o.OutputFile, _ = file.Stat() // the first write reports an unusable output
@@ -59,7 +59,7 @@ A backup holds the device key: protect it as you protect the store.`,
 				return err
 			}
 			if len(m.Behind) > 0 {
-				_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s. `%s status` says why; back up again when the cluster is well\n", behindText(m), app.CommandName(f.kind())) // the backup is complete anyway
+				_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s. `%s status` says why; back up again when the cluster is well\n", behindText(m), node.CommandName(f.kind())) // the backup is complete anyway
 			}
 			if m.Running {
 				f.warnOfStreamsElsewhere(cmd)
@@ -141,7 +141,7 @@ func (f *Flags) backup(ctx context.Context, cmd *cobra.Command, to string, o sto
 		return m, storageError(err)
 	}
 	err := f.withStore(cmd, func(s *storagetool.Store) (err error) {
-		o.Program, o.Owner, s.Progress = app.Version, f.kind().String(), o.Progress
+		o.Program, o.Owner, s.Progress = node.Version, f.kind().String(), o.Progress
 		if m, err = s.Backup(ctx, to, o); errors.Is(err, storagetool.ErrDamaged) {
 			err = fmt.Errorf("%w; or copy it as it is with --damaged", err)
 		}
@@ -149,7 +149,7 @@ func (f *Flags) backup(ctx context.Context, cmd *cobra.Command, to string, o sto
 	})
 	if errors.Is(err, storage.ErrLocked) {
 		dir, _ := f.storeDir(cmd) // withStore has found it
-		err = app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w, and %w; name its socket with --socket, or stop it", dir, storage.ErrLocked, asked))
+		err = node.Exit(node.ExitCannotStore, fmt.Errorf("store directory %s is %w, and %w; name its socket with --socket, or stop it", dir, storage.ErrLocked, asked))
 	}
 	return m, err
 }
@@ -174,15 +174,15 @@ func (f *Flags) backupRunning(ctx context.Context, cmd *cobra.Command, to string
 	switch {
 	case errors.As(err, &refusal):
 		escape.All(refusal)
-		return nil, app.Exit(refusal.Exit, fmt.Errorf("back up to %s: %w", to, refusal))
+		return nil, node.Exit(refusal.Exit, fmt.Errorf("back up to %s: %w", to, refusal))
 	case errors.Is(err, admin.ErrBrokenOff):
-		return nil, app.Exit(app.ExitUnavailable, err)
+		return nil, node.Exit(node.ExitUnavailable, err)
 	case connected || ctx.Err() != nil:
 		return m, storageError(err)
 	case errors.Is(err, admin.ErrNotRunning) && f.Socket == "":
-		return nil, fmt.Errorf("%w on %s", errNoProgram, app.FullPath(path))
+		return nil, fmt.Errorf("%w on %s", errNoProgram, node.FullPath(path))
 	case errors.As(err, &dial) && dial.Op == "dial" && f.Socket == "": // a stopped store may have a socket that this user cannot open
 		return nil, fmt.Errorf("%w (%v)", errNoProgram, dial)
 	}
-	return nil, app.Exit(app.ExitUnavailable, f.explainNoAnswer(path, err))
+	return nil, node.Exit(node.ExitUnavailable, f.explainNoAnswer(path, err))
 }

@@ -16,8 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/storagetool"
 	"petiole/storage"
 )
@@ -70,7 +70,7 @@ not be repaired.`,
 					lost += v.Report.LostMsgs()
 				}
 				if err == nil && (lost > 0 || failed > 0) {
-					err = app.Exit(app.ExitFailure, fmt.Errorf("%s lost, %s not repaired", count(lost, "message"), count(uint64(failed), "file")))
+					err = node.Exit(node.ExitFailure, fmt.Errorf("%s lost, %s not repaired", count(lost, "message"), count(uint64(failed), "file")))
 				}
 				return err
 			})
@@ -199,7 +199,7 @@ of their contents. The running program does the same automatically.`,
 					}
 				}
 				if err == nil && failed > 0 {
-					err = app.Exit(app.ExitFailure, fmt.Errorf("%s not compacted", count(failed, "file")))
+					err = node.Exit(node.ExitFailure, fmt.Errorf("%s not compacted", count(failed, "file")))
 				}
 				return err
 			})
@@ -234,7 +234,7 @@ func writeCompacted(out io.Writer, done []storagetool.Compacted) error {
 func noteConsent(p *printer, dir string) {
 	text, _ := os.ReadFile(filepath.Join(dir, config.LinkFile)) // a missing or invalid file allows nothing
 	choices, _ := config.ParseChoices(config.LinkFile, text)
-	edge := app.CommandName(config.Edge)
+	edge := node.CommandName(config.Edge)
 	if choices.Logs != nil && *choices.Logs {
 		p.line("note: as in the backup, the hub may read this edge's log; `%s allow --logs=false` withdraws that", edge)
 	}
@@ -274,17 +274,17 @@ and continues from the last point that both agree on.`,
 			p.line("%s: restored as of %s, %s, %s", dir, m.Created.Format(time.RFC3339), count(uint64(m.FileCount), "file"), size(m.FileBytes))
 			noteConsent(p, dir)
 			if storagetool.IsNodeStore(dir) {
-				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", app.CommandName(f.kind()))
+				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", node.CommandName(f.kind()))
 			}
 			if m.HasOrders && f.kind() == config.Hub {
 				p.line("note: the backup lacks later orders and cancellations. Unless its cluster still has those, the hub sends the edges no orders "+
-					"until you have reviewed `%s orders` and accepted the restore; `%[1]s status --check` says how", app.CommandName(config.Hub))
+					"until you have reviewed `%s orders` and accepted the restore; `%[1]s status --check` says how", node.CommandName(config.Hub))
 			}
 			if len(m.Behind) > 0 {
 				p.line("note: %s", behindText(&m.Manifest))
 			}
 			if m.Damaged {
-				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", app.CommandName(f.kind()))
+				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", node.CommandName(f.kind()))
 			}
 			return p.err
 		},
@@ -305,7 +305,7 @@ func untilInterrupted(cmd *cobra.Command) (context.Context, context.CancelFunc) 
 func exactArgs(n int, which string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != n {
-			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs %s", cmd.CommandPath(), which))
+			return node.Exit(node.ExitUsage, fmt.Errorf("%s needs %s", cmd.CommandPath(), which))
 		}
 		return nil
 	}

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
-	"petiole/internal/nats/broker"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/nats/broker"
+	"petiole/node"
 	"petiole/node/ops/storagetool"
 	"petiole/storage"
 )
@@ -32,18 +32,18 @@ before it is put in place, so a failed import leaves nothing behind.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if from == "" {
-				return app.Exit(app.ExitUsage, fmt.Errorf("%s needs --from-nats with the store_dir of nats-server", cmd.CommandPath()))
+				return node.Exit(node.ExitUsage, fmt.Errorf("%s needs --from-nats with the store_dir of nats-server", cmd.CommandPath()))
 			}
 			cfg, err := f.Load(cmd)
 			if err != nil {
 				return err
 			}
 			if cfg.Cluster != nil {
-				return app.Exit(app.ExitConfig, errors.New("a node of a cluster cannot import a store: import and start without the `cluster` block, and add it afterwards; or use `nats stream restore`"))
+				return node.Exit(node.ExitConfig, errors.New("a node of a cluster cannot import a store: import and start without the `cluster` block, and add it afterwards; or use `nats stream restore`"))
 			}
-			dir, err := app.StoreDir(f.kind(), cfg)
+			dir, err := node.StoreDir(f.kind(), cfg)
 			if err != nil {
-				return app.Exit(app.ExitConfig, err)
+				return node.Exit(node.ExitConfig, err)
 			}
 			printLeftovers(cmd, storagetool.Leftovers(dir))
 			ctx, stop := untilInterrupted(cmd)
@@ -65,9 +65,9 @@ before it is put in place, so a failed import leaves nothing behind.`,
 			}
 			switch {
 			case errors.Is(err, storagetool.ErrNotImported):
-				return app.Exit(app.ExitFailure, errors.New(escape.Line(err.Error()))) // the text has names from foreign files
+				return node.Exit(node.ExitFailure, errors.New(escape.Line(err.Error()))) // the text has names from foreign files
 			case errors.Is(err, storage.ErrLocked):
-				return app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first", dir, storage.ErrLocked))
+				return node.Exit(node.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first", dir, storage.ErrLocked))
 			case err != nil:
 				return storageError(err)
 			}

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
+	"petiole/internal/nats/broker"
+	"petiole/node"
 	"petiole/node/ops/storagetool"
 )
 
@@ -28,11 +28,11 @@ been stopped cleanly.`,
 			from, to := args[0], args[1]
 			for _, name := range args {
 				if name == "" || strings.ContainsAny(name, " \t\r\n") {
-					return app.Exit(app.ExitUsage, fmt.Errorf("%q is not an account; accepted: names without blanks, such as '$G'", name))
+					return node.Exit(node.ExitUsage, fmt.Errorf("%q is not an account; accepted: names without blanks, such as '$G'", name))
 				}
 			}
 			if from == to {
-				return app.Exit(app.ExitUsage, fmt.Errorf("the source %s and the destination %s are the same account", from, to))
+				return node.Exit(node.ExitUsage, fmt.Errorf("the source %s and the destination %s are the same account", from, to))
 			}
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				names, err := s.Move(from, to, stream)

@@ -39,7 +39,7 @@ next hub too. If the command is interrupted, the edge does not start until you r
 				p.line("%s has neither a device key nor a hub, so it needs no reset", dir)
 				return p.err
 			}
-			p.line("%s is reset; `%s join` makes it a new edge", dir, app.CommandName(f.kind()))
+			p.line("%s is reset; `%s join` makes it a new edge", dir, node.CommandName(f.kind()))
 			if done.Aside != "" {
 				p.line("the former key and messages are in %s; remove that before the disk goes to another shop", done.Aside)
 			}

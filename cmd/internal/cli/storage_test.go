@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/ops/storagetool"
 	"petiole/storage"
 	"petiole/storage/metadb"
@@ -83,9 +83,9 @@ func TestWritePositions(t *testing.T) {
 
 func TestNewerStore(t *testing.T) {
 	err := fmt.Errorf("store/meta.db: it has version 2: %w", storage.ErrFormat)
-	for _, err := range []error{app.StoreError("store", err), storageError(err)} {
-		var coded *app.Error
-		if !errors.As(err, &coded) || coded.Code != app.ExitCannotStore {
+	for _, err := range []error{node.StoreError("store", err), storageError(err)} {
+		var coded *node.Error
+		if !errors.As(err, &coded) || coded.Code != node.ExitCannotStore {
 			t.Errorf("exit code of %v", err)
 		}
 		contains(t, err.Error(), []string{"version 2", "start the version that wrote it"}, []string{"corrupt"})
@@ -115,11 +115,11 @@ func TestPrintToFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, args := range [][]string{{"dump"}, {"dump", "--positions"}, {"stat"}, {"stat", "--json"}, {"verify"}} {
-		c := Command(Program{Server: app.Program{Program: config.Edge}})
+		c := Command(Program{Server: node.Program{Program: config.Edge}})
 		c.SetArgs(append([]string{"storage", "--store_dir", dir}, args...))
 		c.SetOut(noRoom{})
-		if err := c.Execute(); app.ExitCode(err) != app.ExitFailure || !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("%v: exit code %d: %v", args, app.ExitCode(err), err)
+		if err := c.Execute(); node.ExitCode(err) != node.ExitFailure || !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("%v: exit code %d: %v", args, node.ExitCode(err), err)
 		}
 	}
 }

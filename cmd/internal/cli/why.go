@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/config/input"
 	"petiole/internal/nats/topic"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -36,7 +36,7 @@ comes from that edge. Name the subject as the hub sees it, with the prefix.`
 			"\nFor an MQTT topic, write 'topic Hall 1/door'.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || len(args) > most {
-				return app.Exit(app.ExitUsage, fmt.Errorf("name one subject: %s %s", cmd.Root().Name(), use))
+				return node.Exit(node.ExitUsage, fmt.Errorf("name one subject: %s %s", cmd.Root().Name(), use))
 			}
 			return nil
 		},
@@ -47,7 +47,7 @@ comes from that edge. Name the subject as the hub sees it, with the prefix.`
 			}
 			name, isTopic := input.CutTopic(q.Subject)
 			if isTopic && !topic.ValidName([]byte(name)) {
-				return app.Exit(app.ExitUsage, fmt.Errorf("%q is not the topic of a message: name one without + and #, such as 'topic plant/door'", name))
+				return node.Exit(node.ExitUsage, fmt.Errorf("%q is not the topic of a message: name one without + and #, such as 'topic plant/door'", name))
 			} else if isTopic {
 				q.Subject = string(topic.AppendSubject(nil, name))
 			}

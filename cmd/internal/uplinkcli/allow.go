@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/config/input"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/launcher"
 	"petiole/node/uplink"
@@ -46,12 +46,12 @@ func (f *consentFlags) read(cmd *cobra.Command, c *config.Choices) error {
 		return nil
 	}
 	if len(f.keys) == 0 {
-		return app.Exit(app.ExitUsage, errors.New("--upgrades is empty; accepted: public release keys, or none"))
+		return node.Exit(node.ExitUsage, errors.New("--upgrades is empty; accepted: public release keys, or none"))
 	}
 	for _, key := range f.keys {
 		key = strings.TrimSpace(key)
 		if err := config.CheckReleaseKey(key); err != nil {
-			return app.Exit(app.ExitUsage, fmt.Errorf("--upgrades %w", err))
+			return node.Exit(node.ExitUsage, fmt.Errorf("--upgrades %w", err))
 		}
 		if !slices.Contains(c.Upgrades, key) {
 			c.Upgrades = append(c.Upgrades, key)
@@ -92,22 +92,22 @@ func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices, rollback bool
 	case err != nil:
 		return err
 	case cfg.HubUnknown != "":
-		return app.Exit(app.ExitConfig, errors.New(cfg.HubUnknown))
+		return node.Exit(node.ExitConfig, errors.New(cfg.HubUnknown))
 	case cfg.Uplink == nil:
-		return app.Exit(app.ExitConfig, errors.New("this edge has joined no hub: pass the same -c or -sd as to the edge, or these flags to `edge join`"))
+		return node.Exit(node.ExitConfig, errors.New("this edge has joined no hub: pass the same -c or -sd as to the edge, or these flags to `edge join`"))
 	case !given.HasConsent():
 		_, err := showConsent(f, cmd)
 		return err
 	case !cfg.Joined():
-		return app.Exit(app.ExitConfig, errors.New("the configuration names the hub, so set `link { logs }` there; only an invited edge takes upgrades"))
+		return node.Exit(node.ExitConfig, errors.New("the configuration names the hub, so set `link { logs }` there; only an invited edge takes upgrades"))
 	}
 	if err := guardTrial(cfg, given); err != nil && !rollback {
 		return err
 	}
-	if err := uplink.SaveConsent(app.Machine{}, cfg, given); err != nil {
+	if err := uplink.SaveConsent(node.Machine{}, cfg, given); err != nil {
 		return err
 	}
-	refusal := f.Reconfigure(cmd, app.ReloadCommand, app.ReloadRequest{}, &app.ReloadResult{})
+	refusal := f.Reconfigure(cmd, node.ReloadCommand, node.ReloadRequest{}, &node.ReloadResult{})
 	refused := refusal != nil && !errors.Is(refusal, admin.ErrNotRunning)
 	now, err := showConsent(f, cmd)
 	applied := (given.Logs == nil || *given.Logs == now.Logs) && (given.Upgrades == nil || slices.Equal(given.Upgrades, now.Upgrades))
@@ -117,7 +117,7 @@ func allow(f *cli.Flags, cmd *cobra.Command, given config.Choices, rollback bool
 	case !applied && refused:
 		return fmt.Errorf("saved, but not in force until the edge reloads: %w", refusal)
 	case !applied:
-		return app.Exit(app.ExitConfig, fmt.Errorf("saved, but `link` in %s takes precedence: change `logs` or `upgrades` there", cfg.Path))
+		return node.Exit(node.ExitConfig, fmt.Errorf("saved, but `link` in %s takes precedence: change `logs` or `upgrades` there", cfg.Path))
 	case refused:
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this is in force, but the rest of the configuration is not reloaded: %v\n", refusal)
 	}
@@ -129,7 +129,7 @@ func guardTrial(cfg *config.Config, given config.Choices) error {
 	if !endsTrial(launcher.Store{FS: vfs.OS, Root: cfg.JetStream.StoreDir}, given) || checkStopped(cfg) == nil {
 		return nil
 	}
-	return app.Exit(app.ExitUsage, errors.New("nothing is saved: a release is on trial, and without its key the edge restarts with the previous version. "+
+	return node.Exit(node.ExitUsage, errors.New("nothing is saved: a release is on trial, and without its key the edge restarts with the previous version. "+
 		"That empties memory streams, also of what the hub lacks. Wait until `edge upgrade` shows the result, or add --rollback"))
 }
 
@@ -175,7 +175,7 @@ func checkStopped(cfg *config.Config) error {
 		return lock.Close()
 	}
 	if errors.Is(err, vfs.ErrLocked) {
-		return app.Exit(app.ExitUnavailable, fmt.Errorf("its store is in use, but no edge answers on %s; name its socket with --socket, or restart it", app.FullPath(app.SocketPath(cfg))))
+		return node.Exit(node.ExitUnavailable, fmt.Errorf("its store is in use, but no edge answers on %s; name its socket with --socket, or restart it", node.FullPath(node.SocketPath(cfg))))
 	}
 	return nil // no edge has run there
 }

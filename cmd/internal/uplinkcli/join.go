@@ -17,16 +17,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/httpproxy"
+	"petiole/internal/config"
+	"petiole/internal/config/input"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/config/input"
+	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/httpproxy"
 	"petiole/node/uplink"
 )
 
@@ -112,14 +112,14 @@ func (f *joinFlags) read(cmd *cobra.Command) (config.Choices, error) {
 		choices.Deny[i] = strings.TrimSpace(s)
 		read, err := config.ParseChoices("", config.Choices{Plan: plan.Ask, Deny: choices.Deny[i : i+1]}.Text())
 		if err != nil {
-			return choices, app.Exit(app.ExitUsage, fmt.Errorf("--deny %q: accepted: a subject such as 'hr.>'", s))
+			return choices, node.Exit(node.ExitUsage, fmt.Errorf("--deny %q: accepted: a subject such as 'hr.>'", s))
 		}
 		for _, w := range read.Warnings {
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s: --deny: %s; %s\n", f.program, w.What, w.Remedy)
 		}
 	}
 	if _, err := httpproxy.Parse(choices.Proxy); err != nil && choices.Proxy != "" {
-		return choices, app.Exit(app.ExitUsage, fmt.Errorf("--proxy %w", err))
+		return choices, node.Exit(node.ExitUsage, fmt.Errorf("--proxy %w", err))
 	}
 	if f.ask {
 		choices.Plan = plan.Ask
@@ -132,17 +132,17 @@ func givenToken(cmd *cobra.Command, args []string, file string) (string, error) 
 	text := strings.Join(args, " ")
 	switch {
 	case text != "" && file != "":
-		return "", app.Exit(app.ExitUsage, errors.New("both a token and --token-file are given: leave one of them out"))
+		return "", node.Exit(node.ExitUsage, errors.New("both a token and --token-file are given: leave one of them out"))
 	case file != "":
 		b, err := readTokenFile(file, cmd.InOrStdin())
 		if err != nil {
-			return "", app.Exit(app.ExitUsage, fmt.Errorf("--token-file: %w", err))
+			return "", node.Exit(node.ExitUsage, fmt.Errorf("--token-file: %w", err))
 		}
 		text = string(b)
 	case text == "":
 		text = os.Getenv(uplink.JoinVariable)
 		if text == "" {
-			return "", app.Exit(app.ExitUsage, errors.New("the token is missing: `hub invite NAME` prints the whole command at the hub"))
+			return "", node.Exit(node.ExitUsage, errors.New("the token is missing: `hub invite NAME` prints the whole command at the hub"))
 		}
 	}
 	return text, nil
@@ -159,9 +159,9 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 		p.What, p.Remedy = "the configuration names a hub already", "remove `hub` there, then join again; the invitation is still valid"
 		return &config.Error{Problems: []*config.Problem{p}}
 	}
-	dir, err := app.StoreDir(config.Edge, cfg)
+	dir, err := node.StoreDir(config.Edge, cfg)
 	if err != nil {
-		return app.Exit(app.ExitConfig, err)
+		return node.Exit(node.ExitConfig, err)
 	}
 	cfg.JetStream.StoreDir = dir
 	if _, err := httpproxy.Choose(cmp.Or(choices.Proxy, cfg.Link.Proxy)); err != nil {
@@ -182,7 +182,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), patience)
 	defer cancel()
-	w, err := uplink.JoinHub(ctx, app.Machine{}, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
+	w, err := uplink.JoinHub(ctx, node.Machine{}, cfg, t, choices, cfg.ServerName, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -270,11 +270,11 @@ func linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
 	defer cancel()
 	out := cmd.OutOrStdout()
 	var st uplink.LinkResult
-	err := admin.Socket{Path: app.SocketPath(cfg)}.Do(ctx, uplink.LinkCommand, nil, &st)
+	err := admin.Socket{Path: node.SocketPath(cfg)}.Do(ctx, uplink.LinkCommand, nil, &st)
 	escape.All(&st)
 	switch {
 	case errors.Is(err, admin.ErrNotRunning):
-		fmt.Fprintf(out, "joined as %s; the edge links when it starts next (saved in %s)\n", name, app.FullPath(filepath.Join(cfg.JetStream.StoreDir, config.JoinedFile)))
+		fmt.Fprintf(out, "joined as %s; the edge links when it starts next (saved in %s)\n", name, node.FullPath(filepath.Join(cfg.JetStream.StoreDir, config.JoinedFile)))
 		if err := checkStopped(cfg); err != nil {
 			fmt.Fprintf(cmd.ErrOrStderr(), "edge: the running edge keeps its earlier hub and consent until it reloads: %v\n", err)
 		}
@@ -292,7 +292,7 @@ func linkNow(cmd *cobra.Command, cfg *config.Config, name string) error {
 // AddJoinedHub adds the hub that an edge has joined to its configuration, unless the configuration
 // names a hub. It also turns JetStream on, unless that was explicitly turned off.
 func AddJoinedHub(cmd *cobra.Command, cfg *config.Config) {
-	dir, err := app.StoreDir(config.Edge, cfg)
+	dir, err := node.StoreDir(config.Edge, cfg)
 	if err != nil {
 		return // without a store directory, no join can have been saved
 	}

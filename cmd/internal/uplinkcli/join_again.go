@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 )
 
 // rejoinPause is the time that a person has to interrupt a second join.
@@ -62,7 +62,7 @@ func skipJoin(cmd *cobra.Command, cfg *config.Config, given config.Choices) erro
 		missing = append(missing, "--ask")
 	}
 	if len(missing) > 0 {
-		return app.Exit(app.ExitConfig, fmt.Errorf("not in force: %s; set `deny` or `plan: ask` in %s, and reload the edge", strings.Join(missing, ", "), file))
+		return node.Exit(node.ExitConfig, fmt.Errorf("not in force: %s; set `deny` or `plan: ask` in %s, and reload the edge", strings.Join(missing, ", "), file))
 	}
 	return nil
 }

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/node/uplink"
 )
@@ -18,7 +18,7 @@ import (
 // keptText describes the delivered messages that an edge would send to another hub, or is "" if it keeps none.
 // Only a running edge can count them.
 func keptText(ctx context.Context, cfg *config.Config) string {
-	st, err := admin.Socket{Path: app.SocketPath(cfg)}.Ask(ctx)
+	st, err := admin.Socket{Path: node.SocketPath(cfg)}.Ask(ctx)
 	if err == nil && st.Hub != nil {
 		return countText(uplink.Kept(st.Hub))
 	}

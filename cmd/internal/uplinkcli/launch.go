@@ -6,11 +6,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
 	"petiole/internal/fleet/release"
+	"petiole/node"
 	"petiole/node/ops/launcher"
 	"petiole/node/uplink"
 	"petiole/storage"
@@ -21,14 +21,14 @@ import (
 // release from the hub, that runs it in place of p.
 func Launch(p cli.Program) int {
 	if launcher.RunGuard() {
-		return app.ExitOK
+		return node.ExitOK
 	}
 	call := cli.Inspect(config.Edge, os.Args[1:])
 	store := launcher.Store{FS: vfs.OS, Root: call.StoreDir}
-	self, err := launcher.Self(store, app.Version, call.Config, filepath.Join(store.Root, config.LinkFile))
+	self, err := launcher.Self(store, node.Version, call.Config, filepath.Join(store.Root, config.LinkFile))
 	if err != nil {
 		warn(err)
-		return app.ExitFailure
+		return node.ExitFailure
 	}
 	p.Server = uplink.UpgradableEdge(self)
 	switch {
@@ -48,7 +48,7 @@ func Launch(p cli.Program) int {
 			return rootCommand{program, call}.run()
 		}
 		if err != nil {
-			warn(fmt.Errorf("the installed version %s runs this command, and not the release from the hub: %w", app.Version, err))
+			warn(fmt.Errorf("the installed version %s runs this command, and not the release from the hub: %w", node.Version, err))
 		}
 	}
 	return cli.Run(p, os.Args[1:], os.Stdout, os.Stderr)
@@ -64,7 +64,7 @@ func staysInstalled(call cli.Invocation) bool {
 
 // served records why a trial has ended, and explains a start that fails for want of a release.
 func served(self *launcher.Process, store launcher.Store, err error) error {
-	crashed := self.Launched() && app.IsCrash(err)
+	crashed := self.Launched() && node.IsCrash(err)
 	if !crashed {
 		self.EndRun()
 	}
@@ -74,7 +74,7 @@ func served(self *launcher.Process, store launcher.Store, err error) error {
 	if self.Trial() != nil {
 		why := launcher.Reason{Phrase: "it was stopped during its trial"}
 		if err != nil {
-			why = launcher.Because(fmt.Sprintf("it ended with exit code %d", app.ExitCode(err)), err)
+			why = launcher.Because(fmt.Sprintf("it ended with exit code %d", node.ExitCode(err)), err)
 		}
 		if st, _ := store.Load(); st.Upgrade.Step == launcher.Tried {
 			store.NoteReason(why)
@@ -86,15 +86,15 @@ func served(self *launcher.Process, store launcher.Store, err error) error {
 		if kept, failure := store.KeepTried(); failure != nil {
 			warn(failure)
 		} else if kept != "" {
-			return app.Exit(app.ExitRestart, fmt.Errorf("the failed trial has left a store that %s cannot read, so the next start runs %s again (%w)", app.Version, kept, err))
+			return node.Exit(node.ExitRestart, fmt.Errorf("the failed trial has left a store that %s cannot read, so the next start runs %s again (%w)", node.Version, kept, err))
 		}
 	}
-	if last := store.Version(); (tooNew || app.ExitCode(err) == app.ExitConfig) && release.Compare(last, app.Version) > 0 {
-		warn(fmt.Errorf("the hub had upgraded this edge to %s, and this is %s: install the package of %[1]s or a later one", last, app.Version))
+	if last := store.Version(); (tooNew || node.ExitCode(err) == node.ExitConfig) && release.Compare(last, node.Version) > 0 {
+		warn(fmt.Errorf("the hub had upgraded this edge to %s, and this is %s: install the package of %[1]s or a later one", last, node.Version))
 	}
 	return err
 }
 
 func warn(err error) {
-	fmt.Fprintf(os.Stderr, "%s: %s\n", app.CommandName(config.Edge), escape.Line(err.Error()))
+	fmt.Fprintf(os.Stderr, "%s: %s\n", node.CommandName(config.Edge), escape.Line(err.Error()))
 }

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"syscall"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
+	"petiole/node"
 	"petiole/node/ops/launcher"
 	"petiole/node/ops/storagetool"
 )
@@ -42,7 +42,7 @@ func (c rootCommand) run() int {
 		file, err := os.Open(name)
 		if err != nil {
 			warn(fmt.Errorf("--token-file: %w", err))
-			return app.ExitUsage
+			return node.ExitUsage
 		}
 		defer file.Close()
 		args, stdin = append(args, "--token-file=-"), file
@@ -60,7 +60,7 @@ func (c rootCommand) run() int {
 	code, err := c.program.RunAsOwner(ctx, args, env, stdin, os.Stdout, os.Stderr)
 	if err != nil {
 		warn(err)
-		return app.ExitFailure
+		return node.ExitFailure
 	}
 	return code
 }
@@ -72,7 +72,7 @@ func (c rootCommand) backup(ctx context.Context, to string, o storagetool.Backup
 		var said strings.Builder // after a success it has only the summary
 		code, err := c.program.RunAsOwner(ctx, args, c.environment(), nil, pipe, &said)
 		if code != 0 {
-			return app.Exit(code, errors.New(strings.TrimSpace(said.String())))
+			return node.Exit(code, errors.New(strings.TrimSpace(said.String())))
 		}
 		return err
 	})

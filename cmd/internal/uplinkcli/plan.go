@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/node/uplink"
 )
@@ -73,7 +73,7 @@ func acceptCommand(f *cli.Flags, p config.Program) *cobra.Command {
 		Long: wordsOf(p, `Show and apply the plan that waits for this edge's owner. The edge has to run. The
 command fails if the plan is not the one with the ID, or without an ID the one last shown.`),
 		Args: func(cmd *cobra.Command, args []string) error {
-			return app.Exit(app.ExitUsage, cobra.MaximumNArgs(1)(cmd, args))
+			return node.Exit(node.ExitUsage, cobra.MaximumNArgs(1)(cmd, args))
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var before, after uplink.PlanReport
@@ -121,7 +121,7 @@ func writePlan(out io.Writer, p config.Program, r *uplink.PlanReport) {
 	if r.Consent == plan.Accept {
 		fmt.Fprintln(out, "Later plans are accepted without asking; `link { plan: ask }` changes that.")
 	} else {
-		fmt.Fprintf(out, "Later plans wait for `%s plan accept`.\n", app.CommandName(p))
+		fmt.Fprintf(out, "Later plans wait for `%s plan accept`.\n", node.CommandName(p))
 	}
 }
 

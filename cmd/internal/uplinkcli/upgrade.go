@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/node"
 	"petiole/cmd/internal/cli"
 	"petiole/internal/fleet"
+	"petiole/node"
 	"petiole/node/uplink"
 )
 
@@ -40,7 +40,7 @@ func UpgradeCommand(f *cli.Flags) *cobra.Command {
 		Long: `Accept the release that waits for this edge's owner, as each does with "plan: ask".
 With VERSION, the command fails if another release waits.`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			return app.Exit(app.ExitUsage, cobra.MaximumNArgs(1)(cmd, args))
+			return node.Exit(node.ExitUsage, cobra.MaximumNArgs(1)(cmd, args))
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var version string

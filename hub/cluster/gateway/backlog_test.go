@@ -159,7 +159,7 @@ func TestThinLineLosesNothing(t *testing.T) {
 
 // bufferedNetwork dials connections that carry 16 KB a second. As with a socket, a write unblocks
 // only when much of the buffer is free.
-type bufferedNetwork struct{ mesh.Network }
+type bufferedNetwork struct{ routes.Network }
 
 func (n bufferedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	c, err := n.Network.Dial(ctx, addr)

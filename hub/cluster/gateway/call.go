@@ -49,7 +49,7 @@ func (g *Gateway) byToken(token []byte) broker.Gateway {
 	return nil
 }
 
-// Direct sends msg to the internal handlers of one node of another cluster, as [mesh.Mesh.Direct]
+// Direct sends msg to the internal handlers of one node of another cluster, as [routes.Mesh.Direct]
 // does within a cluster. It never blocks, and reports false if the message was not sent.
 func (g *Gateway) Direct(cluster, account string, msg *broker.Msg) bool {
 	o := g.byName(cluster)
@@ -77,7 +77,7 @@ func (g *Gateway) Serve(service string, fn func(ctx context.Context, cluster str
 }
 
 // Call calls a service on one node of another cluster. The response arrives after that node's list
-// of streams and its subscriptions. The errors are the same as for [mesh.Mesh.Call].
+// of streams and its subscriptions. The errors are the same as for [routes.Mesh.Call].
 func (g *Gateway) Call(ctx context.Context, cluster, service string, req []byte) ([]byte, error) {
 	o := g.byName(cluster)
 	if o == nil {

@@ -17,7 +17,7 @@ import (
 )
 
 // trickle is a network whose outgoing connections read 1,000 bytes a second.
-type trickle struct{ mesh.Network }
+type trickle struct{ routes.Network }
 
 func (n trickle) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	c, err := n.Network.Dial(ctx, addr)

@@ -35,18 +35,18 @@ import (
 // Options configure a node's gateway. Broker, Interest, Cluster, Name, ID and Listen are required.
 type Options struct {
 	Broker   *broker.Server
-	Interest *mesh.Interest // the subscriptions of the broker and of its cluster
-	Mesh     *mesh.Mesh     // not started yet; nil if the node has no routes
-	Joiner   *Joiner        // nil if the node accepts no tunnels
-	Meta     *metadb.DB     // keeps the other clusters' catalogs; nil if the node has no store
+	Interest *routes.Interest // the subscriptions of the broker and of its cluster
+	Mesh     *routes.Mesh     // not started yet; nil if the node has no routes
+	Joiner   *Joiner          // nil if the node accepts no tunnels
+	Meta     *metadb.DB       // keeps the other clusters' catalogs; nil if the node has no store
 	Cluster  string
 	Name, ID string // this node's name and id; the id is new at each start
 	Software string // the program's version
 
-	Network   mesh.Network // nil: the system's
-	Listen    string       // "host:port"
-	Advertise string       // the address at which other clusters reach this node; empty: derived from Listen
-	Remotes   []Remote     // the other clusters to connect to; an entry that names this cluster is skipped
+	Network   routes.Network // nil: the system's
+	Listen    string         // "host:port"
+	Advertise string         // the address at which other clusters reach this node; empty: derived from Listen
+	Remotes   []Remote       // the other clusters to connect to; an entry that names this cluster is skipped
 	// RejectUnknown makes the gateway neither accept nor dial clusters that Remotes does not list.
 	RejectUnknown bool
 	// Receipts makes the receipts of this node's MQTT clients wait for the sessions of other clusters, and
@@ -65,21 +65,21 @@ type Options struct {
 	Find func(account string)
 
 	// StreamOf, if set, names the stream that a message for internal handlers concerns; see
-	// [mesh.Options].
+	// [routes.Options].
 	StreamOf func(*broker.Msg) string
 
 	// MaxPending is the size in bytes from which the limits of the send queue for one cluster are
 	// derived, see [peering.Sender]. The default is 32 MiB.
 	MaxPending int
 	Log        *slog.Logger
-	Timing     mesh.Timing
+	Timing     routes.Timing
 }
 
 // Remote describes how to reach another cluster. It need not list all of that cluster's nodes,
 // because the rest are discovered.
 type Remote struct {
 	Name   string
-	Routes []mesh.Route
+	Routes []routes.Route
 	TLS    func() *tls.Config // nil means that Options.TLS is used
 }
 
@@ -110,7 +110,7 @@ type Gateway struct {
 	running  bool
 	remotes  map[string]*remote
 	inbound  map[*inbound]struct{}
-	returns  mesh.Returns      // of the nodes that have dialled
+	returns  routes.Returns    // of the nodes that have dialled
 	siblings map[string]string // gateway addresses of this cluster's other nodes, by name
 	catalog  catalog           // this cluster's streams; nil before the first call of SetCatalog
 }
@@ -143,7 +143,7 @@ func New(o Options) *Gateway {
 	o.Broker.SetGateways(g.byToken)
 	if o.Mesh != nil {
 		o.Mesh.Serve(gossipService, g.onSiblingGossip)
-		o.Mesh.Watch(func(mesh.Peer, bool) { g.poke() })
+		o.Mesh.Watch(func(routes.Peer, bool) { g.poke() })
 	}
 	return g
 }

@@ -294,6 +294,6 @@ func TestDirectAndCall(t *testing.T) {
 		cluster, _ := a.Locate("LINE", "NEW")
 		equal(t, string(from)+cluster, "ab", "the caller, and where the stream is")
 		_, err = a.Call(t.Context(), "c", "create", nil)
-		equal(t, errors.Is(err, mesh.ErrNotSent), true, err)
+		equal(t, errors.Is(err, routes.ErrNotSent), true, err)
 	})
 }

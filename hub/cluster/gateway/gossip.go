@@ -60,14 +60,14 @@ func (g *Gateway) gossip() {
 	}
 }
 
-func (g *Gateway) peers() []mesh.Peer {
+func (g *Gateway) peers() []routes.Peer {
 	if g.o.Mesh == nil {
 		return nil
 	}
 	return g.o.Mesh.Peers()
 }
 
-func (g *Gateway) directory(peers []mesh.Peer) directory {
+func (g *Gateway) directory(peers []routes.Peer) directory {
 	d := directory{Self: g.endpoint.Advertised(), Clusters: map[string][]string{}}
 	g.mu.RLock()
 	defer g.mu.RUnlock()

@@ -27,7 +27,7 @@ type Leaders interface {
 
 // Joiner joins the tunnels of other clusters to the nodes of this one.
 type Joiner struct {
-	Mesh    *mesh.Mesh
+	Mesh    *routes.Mesh
 	Leaders Leaders
 	// Member is false on a node without JetStream, which knows no leaders, and passes each tunnel on to a member.
 	Member bool

@@ -145,7 +145,7 @@ func (g *Gateway) targets(r *remote) (list []peering.Target) {
 		list = append(list, peering.Target{Route: route})
 	}
 	for _, addr := range r.addrs {
-		if !slices.ContainsFunc(r.Routes, func(o mesh.Route) bool { return o.Addr == addr }) {
+		if !slices.ContainsFunc(r.Routes, func(o routes.Route) bool { return o.Addr == addr }) {
 			list = append(list, peering.Discovered(addr, r.Routes))
 		}
 	}

@@ -69,7 +69,7 @@ func (a tunnelAnswer) err() error {
 // Accept registers the handler for the tunnels that other clusters open to a service. They reach no other
 // service of the mesh. via is the node of this cluster that has joined the tunnel. fn runs on its own
 // goroutine, and must close c. Call Accept before the mesh starts.
-func Accept(m *mesh.Mesh, service string, fn func(via string, c net.Conn)) {
+func Accept(m *routes.Mesh, service string, fn func(via string, c net.Conn)) {
 	m.Accept(meshService(service), fn)
 }
 

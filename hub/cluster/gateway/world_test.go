@@ -14,9 +14,9 @@ import (
 
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/routes"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
-	"petiole/internal/base/subject/transform"
 	"petiole/internal/testkit/simnet"
 )
 
@@ -33,7 +33,7 @@ type node struct {
 	t    *testing.T
 	name string
 	srv  *broker.Server
-	mesh *mesh.Mesh
+	mesh *routes.Mesh
 	acc  *broker.Account // the account LINE
 }
 
@@ -76,7 +76,7 @@ func rest() { pass(200 * time.Millisecond) }
 // start starts a node. Only the address of a1 is configured as a gateway; the node discovers all
 // other addresses.
 func (w *world) start(name string, edit func(*gateway.Options)) *node {
-	cluster, interest, host := name[:1], mesh.NewInterest(), w.Host(name)
+	cluster, interest, host := name[:1], routes.NewInterest(), w.Host(name)
 	srv, err := broker.New(broker.Options{
 		NoListen: true, ServerName: name, Cluster: cluster, Interest: interest.Change, NoAuthUser: "line",
 		Users: []broker.User{
@@ -100,13 +100,13 @@ func (w *world) start(name string, edit func(*gateway.Options)) *node {
 	})
 	check(w.t, err)
 	n := &node{t: w.t, name: name, srv: srv, acc: srv.Account().Named("LINE")}
-	n.mesh = mesh.New(mesh.Options{
+	n.mesh = routes.New(routes.Options{
 		Broker: srv, Interest: interest, Cluster: cluster, Name: name, ID: srv.ID(),
-		MaxPending: w.routeBacklog, Network: host, Listen: ":6222", Routes: []mesh.Route{{Addr: cluster + "1:6222"}},
+		MaxPending: w.routeBacklog, Network: host, Listen: ":6222", Routes: []routes.Route{{Addr: cluster + "1:6222"}},
 	})
 	o := gateway.Options{
 		Broker: srv, Interest: interest, Mesh: n.mesh, Cluster: cluster, Name: name, ID: srv.ID(),
-		Network: host, Listen: ":7222", Remotes: []gateway.Remote{{Name: "a", Routes: []mesh.Route{{Addr: "a1:7222"}}}},
+		Network: host, Listen: ":7222", Remotes: []gateway.Remote{{Name: "a", Routes: []routes.Route{{Addr: "a1:7222"}}}},
 	}
 	if edit != nil {
 		edit(&o)

@@ -56,10 +56,10 @@ type View struct {
 // identity is listed, the new node replaces it.
 type Admit struct {
 	Profile
-	Group group.ID
+	Group multiraft.ID
 	// Replica is the id of the node's replica of the meta group. It includes the node number that
 	// the node asks for; if that number is taken, the node gets another.
-	Replica group.ReplicaID
+	Replica multiraft.ReplicaID
 }
 
 // Drain starts or ends the draining of a node.
@@ -127,7 +127,7 @@ type RemovePeer struct {
 // that the node has a copy of the stream that the state does not list.
 type Replace struct {
 	Key
-	Old, New group.ReplicaID
+	Old, New multiraft.ReplicaID
 }
 
 // Settle reports that a stream's Raft group now has exactly the replicas that revision Rev assigned
@@ -142,7 +142,7 @@ type Settle struct {
 type Recover struct {
 	Spec
 	Node  string
-	Group group.ID // the Raft group that the node's copy of the stream belongs to, if any
+	Group multiraft.ID // the Raft group that the node's copy of the stream belongs to, if any
 }
 
 // Result is the outcome of a command.
@@ -153,9 +153,9 @@ type Result struct {
 	Skipped bool `json:"-"`
 	// Stale means that the command had no effect, because the state had changed since the command
 	// was made.
-	Stale   bool            `json:",omitempty"`
-	Created bool            `json:",omitempty"`
-	Replica group.ReplicaID `json:",omitempty"` // after Admit, the id of the admitted node's replica of the meta group
-	Moved   int             `json:",omitempty"` // the number of replicas that Rebalance has moved
+	Stale   bool                `json:",omitempty"`
+	Created bool                `json:",omitempty"`
+	Replica multiraft.ReplicaID `json:",omitempty"` // after Admit, the id of the admitted node's replica of the meta group
+	Moved   int                 `json:",omitempty"` // the number of replicas that Rebalance has moved
 	Rev     uint64
 }

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"petiole/hub/cluster/multiraft"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 )
 
 // Machine applies commands. It is not safe for concurrent use, but the states that it returns are.
@@ -126,9 +126,9 @@ func (t *step) random() uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// newID returns an unused replica id, in the range of [group.NewReplicaID].
-func (t *step) newID(n group.NodeID) group.ReplicaID {
-	return group.ReplicaID(1+t.random()>>17)<<16 | group.ReplicaID(n)
+// newID returns an unused replica id, in the range of [multiraft.NewReplicaID].
+func (t *step) newID(n multiraft.NodeID) multiraft.ReplicaID {
+	return multiraft.ReplicaID(1+t.random()>>17)<<16 | multiraft.ReplicaID(n)
 }
 
 // store adds or replaces a stream. For each node that has a replica of it, store withdraws any

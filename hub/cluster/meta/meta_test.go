@@ -43,7 +43,7 @@ func newDriver(t interface{ Fatalf(string, ...any) }, nodes ...string) *driver {
 // number.
 func (d *driver) admission(name string, tags ...string) *Admit {
 	d.serial++
-	return &Admit{Profile{Name: name, Identity: fmt.Sprint("id", d.serial), Version: Version, Tags: tags}, group.Meta, group.ReplicaID(d.serial<<16 | 1)}
+	return &Admit{Profile{Name: name, Identity: fmt.Sprint("id", d.serial), Version: Version, Tags: tags}, multiraft.Meta, multiraft.ReplicaID(d.serial<<16 | 1)}
 }
 
 func (d *driver) spec(name string, replicas int) Spec {
@@ -226,7 +226,7 @@ func TestRecoveryRevokesOrders(t *testing.T) {
 	spec.Config.Replicas = 1
 	d.do(Command{Settle: &Settle{spec.Key(), d.do(Command{Update: &Update{Account: "A", Config: spec.Config, Leader: "a"}}).Rev}})
 	a := d.State().Node("a")
-	for i, id := range []group.ID{a.Group, NextMetaGroup(a.Group, a.Number())} {
+	for i, id := range []multiraft.ID{a.Group, NextMetaGroup(a.Group, a.Number())} {
 		d.do(Command{Admit: &Admit{a.Profile, id, a.Replica}})
 		stones, s := slices.Collect(d.State().Tombstones("b")), d.State().Stream("A", "S")
 		if len(stones) != 2-i || !stones[0].Deleted || s.Pending != (i == 0) {

@@ -10,8 +10,8 @@ import (
 	"pgregory.net/rapid"
 
 	"petiole/hub/cluster/multiraft"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 )
 
 var nodeNames = []string{"a", "b", "c", "d", "e"}
@@ -35,7 +35,7 @@ func (d *driver) anyCommand(t *rapid.T) Command {
 			Command{Settle: &Settle{k, s.MembersRev - age}},
 			Command{Configured: &Configured{Key: k, Rev: s.ConfigRev - age, Config: s.Config}},
 			Command{RemovePeer: &RemovePeer{k, r.Node}},
-			Command{Replace: &Replace{k, r.ID, group.ReplicaID(d.serial<<16) | group.ReplicaID(r.ID.Node())}},
+			Command{Replace: &Replace{k, r.ID, multiraft.ReplicaID(d.serial<<16) | multiraft.ReplicaID(r.ID.Node())}},
 			Command{Recover: &Recover{s.Spec, node, s.Group}},
 			Command{OrderRemoval: &Tombstone{Node: r.Node, Key: k, UID: s.UID}},
 			Command{Delete: &Delete{Key: k}})
@@ -60,7 +60,7 @@ func encoded(t *rapid.T, s *State) []byte {
 func TestAnyCommands(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := newDriver(t, "a t", "b t", "c", "d")
-		twin, ids := NewMachine(d.State(), Version), map[group.ReplicaID]bool{}
+		twin, ids := NewMachine(d.State(), Version), map[multiraft.ReplicaID]bool{}
 		var frozen *State
 		var image []byte
 		for i := range rapid.IntRange(20, 60).Draw(t, "commands") {
@@ -128,7 +128,7 @@ func checkState(t *rapid.T, s *State) {
 	}
 }
 
-func checkChange(t *rapid.T, c Command, before, after *State, changed []Key, ids map[group.ReplicaID]bool) {
+func checkChange(t *rapid.T, c Command, before, after *State, changed []Key, ids map[multiraft.ReplicaID]bool) {
 	for stone := range after.tombstones.Values("") {
 		if stone.Rev == after.Rev && c.Delete == nil && (c.Settle == nil || c.Settle.Rev != before.streams.Get(c.Settle.path()).MembersRev) {
 			t.Fatalf("a tombstone without a deletion or a current report: %+v", stone)

@@ -122,7 +122,7 @@ func (t *step) depart(m *Move, s *Stream, p *api.Placement) *api.Error {
 }
 
 // nextGroup returns the ID of the group that succeeds a stream's group.
-func nextGroup(uid [16]byte, after group.ID) group.ID {
+func nextGroup(uid [16]byte, after multiraft.ID) multiraft.ID {
 	return FamilyOf(uid) + after&generationMask%generationMask + 1
 }
 

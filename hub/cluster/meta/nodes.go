@@ -27,7 +27,7 @@ func (t *step) admit(c *Admit) Result {
 	replica := c.Replica
 	if n.Identity != c.Identity {
 		for replica.Node() == 0 || t.Numbered(replica.Node()) != nil {
-			replica = t.newID(group.NodeID(t.random()))
+			replica = t.newID(multiraft.NodeID(t.random()))
 		}
 		if old != nil { // the node has returned with a new disk, so ban its previous identity
 			t.Removed = append(slices.Clip(t.Removed), old.Identity)

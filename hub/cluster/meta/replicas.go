@@ -8,7 +8,7 @@ import (
 )
 
 func (t *step) newReplica(node string) Replica {
-	var number group.NodeID // stays 0 if the node was removed from the cluster
+	var number multiraft.NodeID // stays 0 if the node was removed from the cluster
 	if n := t.Node(node); n != nil {
 		number = n.Number()
 	}

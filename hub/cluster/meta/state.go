@@ -21,8 +21,8 @@ import (
 
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/treap"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // State is the cluster's state after some command. It is immutable: nothing reachable from it may
@@ -77,8 +77,8 @@ type Node struct {
 	Profile
 	// Replica is the id of the node's replica of the meta group, and Group is the ID of that group.
 	// The replica's id includes the node's number.
-	Replica group.ReplicaID
-	Group   group.ID
+	Replica multiraft.ReplicaID
+	Group   multiraft.ID
 	// Since is the revision at which the node got its current replica of the meta group. As long as
 	// the node still has that replica, it cannot have lost a stream's replica unnoticed since that
 	// revision.
@@ -89,7 +89,7 @@ type Node struct {
 }
 
 // Number returns the node's number.
-func (n *Node) Number() group.NodeID { return n.Replica.Node() }
+func (n *Node) Number() multiraft.NodeID { return n.Replica.Node() }
 
 // Accepts reports whether the node accepts new replicas and leaderships. n may be nil.
 func (n *Node) Accepts() bool { return n != nil && !n.Draining && !n.Leaving }
@@ -138,11 +138,11 @@ type Stream struct {
 
 	// Group is the ID of the stream's Raft group. It is 0 for an unreplicated (local) stream, which
 	// has one replica and no Raft group.
-	Group group.ID
+	Group multiraft.ID
 	// Founders are the Raft group's first voters. Each starts from its node's copy of the stream.
 	// That copy may be missing only if Blank is set, which means that the stream starts empty.
-	Founders []group.ReplicaID `json:",omitempty"`
-	Blank    bool              `json:",omitempty"`
+	Founders []multiraft.ReplicaID `json:",omitempty"`
+	Blank    bool                  `json:",omitempty"`
 	// FoundedAt is set if the founders start from copies of another cluster's replicas. It is their log index.
 	FoundedAt uint64 `json:",omitempty"`
 	// Moves is the number of the stream's last completed move between clusters, or 0.
@@ -158,7 +158,7 @@ type Stream struct {
 // Replica is a node's copy of a stream.
 type Replica struct {
 	Node string
-	ID   group.ReplicaID
+	ID   multiraft.ReplicaID
 	Born uint64 // the revision of the state at which the replica got its ID
 	// Leaving means that the replica is to be removed, but may still vote.
 	Leaving bool `json:",omitempty"`
@@ -185,7 +185,7 @@ func (s *Stream) Nodes() (names []string) {
 }
 
 // Voters returns the ids of the stream's replicas, except for those that are being removed.
-func (s *Stream) Voters() (ids []group.ReplicaID) {
+func (s *Stream) Voters() (ids []multiraft.ReplicaID) {
 	for _, r := range s.Replicas {
 		if !r.Leaving {
 			ids = append(ids, r.ID)
@@ -204,29 +204,29 @@ func (s *Stream) clone() *Stream {
 // number that each recovery increments. So a node can match its Raft logs to its streams without
 // any meta state.
 const (
-	streamBit      group.ID = 1 << 62
-	generationMask group.ID = 1<<16 - 1
+	streamBit      multiraft.ID = 1 << 62
+	generationMask multiraft.ID = 1<<16 - 1
 )
 
 // FamilyOf returns the "family" of the stream with this UID. That is its Raft group ID without the
 // generation number, so it stays the same when a recovery gives the stream a new group.
-func FamilyOf(uid [16]byte) group.ID {
-	return streamBit | group.ID(binary.BigEndian.Uint64(uid[:])>>2)&^generationMask
+func FamilyOf(uid [16]byte) multiraft.ID {
+	return streamBit | multiraft.ID(binary.BigEndian.Uint64(uid[:])>>2)&^generationMask
 }
 
 // Family returns a Raft group ID without its generation number; see [FamilyOf]. For every meta
-// group, recovered or not, it returns [group.Meta].
-func Family(id group.ID) group.ID {
+// group, recovered or not, it returns [multiraft.Meta].
+func Family(id multiraft.ID) multiraft.ID {
 	if id.IsMeta() {
-		return group.Meta
+		return multiraft.Meta
 	}
 	return id &^ generationMask
 }
 
 // NextMetaGroup returns the ID of the new meta group that node n creates when it recovers the meta
 // group with the given id. If a cluster has two meta groups, the one with the higher ID wins.
-func NextMetaGroup(id group.ID, n group.NodeID) group.ID {
-	return (id | generationMask) + 1 + group.ID(n)
+func NextMetaGroup(id multiraft.ID, n multiraft.NodeID) multiraft.ID {
+	return (id | generationMask) + 1 + multiraft.ID(n)
 }
 
 // Tombstone tells a node to remove its copy of a stream.
@@ -264,7 +264,7 @@ func (s *State) Peer(peer string) *Node {
 }
 
 // Numbered returns the member with that number, or nil.
-func (s *State) Numbered(number group.NodeID) *Node {
+func (s *State) Numbered(number multiraft.NodeID) *Node {
 	for _, n := range s.Nodes {
 		if n.Number() == number {
 			return n
@@ -274,7 +274,7 @@ func (s *State) Numbered(number group.NodeID) *Node {
 }
 
 // Voters returns the ids of the replicas that the meta group with this ID should have as voters.
-func (s *State) Voters(id group.ID) (ids []group.ReplicaID) {
+func (s *State) Voters(id multiraft.ID) (ids []multiraft.ReplicaID) {
 	for _, n := range s.Nodes {
 		if n.Group == id {
 			ids = append(ids, n.Replica)

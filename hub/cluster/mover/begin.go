@@ -6,12 +6,12 @@ import (
 	"slices"
 	"time"
 
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/fleet/tracker"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/base/retry"
 )
 
 // tidyWait is how long a move waits for the clean-up of the one before.
@@ -75,7 +75,7 @@ func (m *Mover) check(ctx context.Context, s *meta.Stream, cfg *api.StreamConfig
 	switch {
 	case state.Move(k).Running():
 		return state.Move(k).Refusal()
-	case s.Config.IsMQTT() || edges.IsBucket(&s.Config):
+	case s.Config.IsMQTT() || tracker.IsBucket(&s.Config):
 		return refuse("stream %s cannot move, because each cluster keeps its own; connect its clients or edges to the other cluster", k)
 	case s.Config.IsOrders() || s.Config.IsReceipts():
 		return refuse("stream %s cannot move, because only this cluster's fleet file has its orders; give the other cluster's orders their own `from`", k)

@@ -15,7 +15,7 @@ import (
 
 const (
 	callService = "move.call" // a request and a response in JSON, from a node of any cluster
-	copyService = "move.copy" // a [group.CopyConn]
+	copyService = "move.copy" // a [multiraft.CopyConn]
 )
 
 // op names a call. Each may be repeated, or arrive late.

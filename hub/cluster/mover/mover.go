@@ -11,11 +11,11 @@ import (
 
 	"petiole/hub/cluster"
 	"petiole/hub/cluster/gateway"
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/access/accounts"
+	"petiole/hub/cluster/routes"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 type Options struct {
 	Name    string // the cluster's
 	Cluster *cluster.Node
-	Mesh    *mesh.Mesh
+	Mesh    *routes.Mesh
 	Gateway *gateway.Gateway
 	Router  Router
 	Readers Readers

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/hub/cluster"
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/health"
 	"petiole/storage/vfs"
 )
@@ -57,7 +57,7 @@ func (m *Mover) acceptCopy(_ string, conn net.Conn) {
 func (m *Mover) receiveCopy(conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(m.life.Context(), func() { conn.Close() })()
-	c := group.NewCopyConn(conn)
+	c := multiraft.NewCopyConn(conn)
 	var h hello
 	if receive(c, &h) != nil {
 		return
@@ -68,7 +68,7 @@ func (m *Mover) receiveCopy(conn net.Conn) {
 			return err
 		}
 		defer context.AfterFunc(ctx, func() { conn.Close() })()
-		if err = a.fill(ctx, group.NewCopyConn(&metered{conn, &a.meter}), in); isFull(err) {
+		if err = a.fill(ctx, multiraft.NewCopyConn(&metered{conn, &a.meter}), in); isFull(err) {
 			a.full.Store(&err)
 		}
 		if ctx.Err() == nil && !in.Move().Halted() {
@@ -95,7 +95,7 @@ func (m *Mover) admit(in *cluster.Inbound, h *hello) (*arrival, error) {
 	return a, in.Fits(h.Bytes)
 }
 
-func isFull(err error) bool { return vfs.IsNoSpace(err) || errors.Is(err, group.ErrQuota) }
+func isFull(err error) bool { return vfs.IsNoSpace(err) || errors.Is(err, multiraft.ErrQuota) }
 
 func unwelcome(err error) welcome {
 	switch {
@@ -108,7 +108,7 @@ func unwelcome(err error) welcome {
 }
 
 // fill follows the sender, and returns why that has ended.
-func (a *arrival) fill(ctx context.Context, c *group.CopyConn, in *cluster.Inbound) error {
+func (a *arrival) fill(ctx context.Context, c *multiraft.CopyConn, in *cluster.Inbound) error {
 	var w welcome
 	if index, damage := in.Applied(); damage == nil {
 		w.Index = index

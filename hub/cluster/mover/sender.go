@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"petiole/hub/cluster/gateway"
-	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/handover"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/jetstream"
+	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream"
 	"petiole/storage/replication"
 )
 
@@ -36,7 +36,7 @@ type welcome struct {
 	Final bool   `json:",omitempty"` // the error ends the move
 }
 
-func send(c *group.CopyConn, v any) error {
+func send(c *multiraft.CopyConn, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err
@@ -44,7 +44,7 @@ func send(c *group.CopyConn, v any) error {
 	return c.Send(b)
 }
 
-func receive(c *group.CopyConn, v any) error {
+func receive(c *multiraft.CopyConn, v any) error {
 	b, err := c.Receive()
 	if err != nil {
 		return err
@@ -86,7 +86,7 @@ func (s *sender) run(ctx context.Context) {
 		s.update(func() {
 			s.current, s.copy.Saved = time.Time{}, 0
 			s.trouble.set(fmt.Errorf("the copy on node %s: %w", s.node, err))
-			if errors.Is(err, group.ErrOutrun) {
+			if errors.Is(err, multiraft.ErrOutrun) {
 				s.copy.Outruns++
 			}
 		})
@@ -113,7 +113,7 @@ func (s *sender) connect(ctx context.Context) error {
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	c := group.NewCopyConn(&metered{conn, &s.meter})
+	c := multiraft.NewCopyConn(&metered{conn, &s.meter})
 	index, err := s.greet(c, sizeOf(machine))
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (s *sender) connect(ctx context.Context) error {
 }
 
 // ship sends a snapshot. That may take long, so earlier trouble counts again only if it fails.
-func (s *sender) ship(c *group.CopyConn, tail *group.Tail) (uint64, error) {
+func (s *sender) ship(c *multiraft.CopyConn, tail *multiraft.Tail) (uint64, error) {
 	var earlier trouble
 	s.update(func() { earlier, s.trouble = s.trouble, trouble{} })
 	s.meter.begin()
@@ -144,7 +144,7 @@ func (s *sender) ship(c *group.CopyConn, tail *group.Tail) (uint64, error) {
 }
 
 // greet returns the index that the copy has applied.
-func (s *sender) greet(c *group.CopyConn, size uint64) (uint64, error) {
+func (s *sender) greet(c *multiraft.CopyConn, size uint64) (uint64, error) {
 	if err := send(c, hello{s.d.move.MoveID, size}); err != nil {
 		return 0, err
 	}
@@ -162,7 +162,7 @@ func (s *sender) greet(c *group.CopyConn, size uint64) (uint64, error) {
 }
 
 // follow sends the entries above index, one batch for each round trip.
-func (s *sender) follow(ctx context.Context, c *group.CopyConn, tail *group.Tail, machine *jetstream.Replicated, index uint64) error {
+func (s *sender) follow(ctx context.Context, c *multiraft.CopyConn, tail *multiraft.Tail, machine *jetstream.Replicated, index uint64) error {
 	var lastSave time.Time
 	for wait := time.Duration(0); ctx.Err() == nil; wait = beat {
 		entries, more, err := next(ctx, tail, machine, index, wait)
@@ -198,7 +198,7 @@ func (s *sender) follow(ctx context.Context, c *group.CopyConn, tail *group.Tail
 }
 
 // next waits briefly for the entries that a copy at index may get, and reports whether there are more.
-func next(ctx context.Context, tail *group.Tail, machine *jetstream.Replicated, index uint64, wait time.Duration) ([]replication.Entry, bool, error) {
+func next(ctx context.Context, tail *multiraft.Tail, machine *jetstream.Replicated, index uint64, wait time.Duration) ([]replication.Entry, bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	if s := machine.Move(); s.Halted() && index >= s.Index {

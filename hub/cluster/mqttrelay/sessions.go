@@ -25,15 +25,15 @@ import (
 	"time"
 
 	"petiole/hub/cluster"
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/broker"
+	"petiole/hub/cluster/routes"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/broker"
 )
 
 // callWait limits a call whose caller has no deadline of its own.
@@ -43,7 +43,7 @@ const callWait = 10 * time.Second
 type Options struct {
 	Broker  *broker.Server
 	Engine  *jetstream.Engine
-	Mesh    *mesh.Mesh
+	Mesh    *routes.Mesh
 	Cluster *cluster.Node
 	Log     *slog.Logger
 	// SettleGateways waits briefly until the other clusters know the subscriptions of this one.

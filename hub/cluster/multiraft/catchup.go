@@ -1,4 +1,4 @@
-package group
+package multiraft
 
 import pb "go.etcd.io/raft/v3/raftpb"
 

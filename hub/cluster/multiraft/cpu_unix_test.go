@@ -1,6 +1,6 @@
 //go:build unix
 
-package group
+package multiraft
 
 import (
 	"syscall"

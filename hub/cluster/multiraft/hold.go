@@ -1,4 +1,4 @@
-package group
+package multiraft
 
 // holdTicks is how long the sender of a snapshot keeps the log entries that follow it for a
 // receiver that makes no progress.

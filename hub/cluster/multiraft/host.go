@@ -1,4 +1,4 @@
-// Package group runs all Raft groups of a node on one shared log, so that one sync serves them all.
+// Package multiraft runs all Raft groups of a node on one shared log, so that one sync serves them all.
 //
 //	Propose ─► batch ─► raft ─┬─► log ─► sync ──────────┬─► commit ─► worker ─► Machine.Apply
 //	                          └─► peers ─► their syncs ─┘
@@ -9,7 +9,7 @@
 // a slow machine delays neither heartbeats nor votes.
 //
 // README.md explains recovery, snapshots and trimming.
-package group
+package multiraft
 
 import (
 	"cmp"

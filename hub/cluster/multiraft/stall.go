@@ -1,4 +1,4 @@
-package group
+package multiraft
 
 // A follower reports that its state machine makes no progress after stallTicks. A leader whose
 // state machine makes no progress hands the leadership over only after the longer hangTicks. So a

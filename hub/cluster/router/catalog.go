@@ -104,7 +104,7 @@ func (r *Router) RefreshCatalog(ctx context.Context, want uint64) (err error) {
 		list, err = r.listCatalog(ctx, q)
 		r.updateHolds()
 	} else {
-		list, err = mesh.CallJSON[listing](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceCatalog, q)
+		list, err = routes.CallJSON[listing](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceCatalog, q)
 	}
 	if err == nil {
 		r.catalog.set(r.o.Gateway, list)
@@ -161,6 +161,6 @@ func (r *Router) SettleGateways(ctx context.Context) {
 	defer cancel()
 	index := r.o.Cluster.State().Index
 	survey(append(r.peers(), r.self), func(node string) (struct{}, error) {
-		return mesh.CallJSON[struct{}](ctx, r.o.Mesh, node, serviceSettle, index)
+		return routes.CallJSON[struct{}](ctx, r.o.Mesh, node, serviceSettle, index)
 	})
 }

@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"petiole/hub/cluster/gateway"
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
+	"petiole/hub/cluster/routes"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // home returns the other cluster that should get a message for a stream, or "". This cluster's own
@@ -112,7 +112,7 @@ func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
 // describeForGateway returns the info of this cluster's streams that another cluster has asked for.
 func (r *Router) describeForGateway(ctx context.Context, q *query) (descriptions, error) {
 	if r.o.Engine == nil {
-		return mesh.CallJSON[descriptions](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceDescribe, q)
+		return routes.CallJSON[descriptions](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceDescribe, q)
 	}
 	return r.describe(ctx, q), nil
 }

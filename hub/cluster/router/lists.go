@@ -65,7 +65,7 @@ func (r *request) streamList(ctx context.Context) (any, error) {
 		if home == "" {
 			return r.describe(ctx, q), nil
 		}
-		return mesh.CallJSON[descriptions](ctx, r.o.Gateway, home, serviceDescribe, q)
+		return routes.CallJSON[descriptions](ctx, r.o.Gateway, home, serviceDescribe, q)
 	})
 	res := &api.StreamListResponse{Paged: paged, Streams: []*api.StreamInfo{}, Offline: map[string]string{}}
 	for _, name := range names {
@@ -126,7 +126,7 @@ func (r *Router) describe(ctx context.Context, q *query) descriptions {
 		if node == "" {
 			return nil, errNoLeader
 		}
-		return mesh.CallJSON[descriptions](ctx, r.o.Mesh, node, serviceLed, &query{Account: q.Account, Streams: names, Wait: q.Wait / 2})
+		return routes.CallJSON[descriptions](ctx, r.o.Mesh, node, serviceLed, &query{Account: q.Account, Streams: names, Wait: q.Wait / 2})
 	}
 	found, open := descriptions{}, slices.Clone(q.Streams)
 	for {

@@ -8,13 +8,13 @@ import (
 	"reflect"
 	"strings"
 
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/mover"
-	"petiole/internal/nats/broker"
+	"petiole/hub/fleet/tracker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // SetMover lets edits move streams to other clusters. Call it before the broker starts.
@@ -91,7 +91,7 @@ func (r *Router) mayCross(account string, m *broker.Msg) bool {
 // announced returns the catalog's entry for a stream.
 func announced(s *meta.Stream) gateway.Stream {
 	return gateway.Stream{
-		Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects, PerCluster: edges.IsBucket(&s.Config),
+		Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects, PerCluster: tracker.IsBucket(&s.Config),
 		UID: hex.EncodeToString(s.UID[:]), Moves: s.Moves,
 	}
 }

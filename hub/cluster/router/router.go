@@ -19,13 +19,13 @@ import (
 
 	"petiole/hub/cluster"
 	"petiole/hub/cluster/gateway"
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/mover"
-	"petiole/internal/nats/broker"
+	"petiole/hub/cluster/routes"
 	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/broker"
 )
 
 const (
@@ -47,7 +47,7 @@ const (
 // Options configure a router.
 type Options struct {
 	Broker  *broker.Server
-	Mesh    *mesh.Mesh
+	Mesh    *routes.Mesh
 	Cluster *cluster.Node
 	Engine  *jetstream.Engine // nil on a node without JetStream
 	Gateway *gateway.Gateway  // nil without gateways
@@ -83,7 +83,7 @@ func New(o Options) *Router {
 		o.Mesh.Serve(serviceUsage, service(r.localUsage))
 		o.Mesh.Serve(serviceCatalog, service(r.listCatalog))
 	}
-	o.Mesh.Watch(func(p mesh.Peer, up bool) {
+	o.Mesh.Watch(func(p routes.Peer, up bool) {
 		if !up {
 			r.pulls.abort(hop{node: p.Name})
 		}

@@ -5,10 +5,10 @@ import (
 	"context"
 	"fmt"
 
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/broker"
+	"petiole/hub/cluster/routes"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // serviceTagged counts the members of the called node's cluster that have some tags.
@@ -40,7 +40,7 @@ func (r *Router) clusterWithTags(ctx context.Context, tags []string, replicas in
 	var unasked []string
 	for _, cluster := range r.o.Gateway.Known() {
 		ctx, cancel := context.WithTimeout(ctx, surveyWait)
-		n, err := mesh.CallJSON[int](ctx, r.o.Gateway, cluster, serviceTagged, tags)
+		n, err := routes.CallJSON[int](ctx, r.o.Gateway, cluster, serviceTagged, tags)
 		cancel()
 		switch {
 		case err != nil:
@@ -59,7 +59,7 @@ func (r *Router) clusterWithTags(ctx context.Context, tags []string, replicas in
 func (r *Router) countTagged(ctx context.Context, tags *[]string) (n int, _ error) {
 	if r.o.Engine == nil {
 		if member := cmp.Or(r.o.Cluster.Members()...); member != "" {
-			return mesh.CallJSON[int](ctx, r.o.Mesh, member, serviceTagged, tags)
+			return routes.CallJSON[int](ctx, r.o.Mesh, member, serviceTagged, tags)
 		}
 		return 0, nil
 	}

@@ -5,8 +5,8 @@ import (
 	"math"
 
 	"petiole/hub/cluster/routes"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // accountInfo adds up an account's usage on all nodes that respond. As in nats-server, the used
@@ -20,7 +20,7 @@ func (r *request) accountInfo(ctx context.Context) (any, error) {
 	name := r.acc.Name()
 	info := r.usage(name)
 	for _, part := range survey(r.peers(), func(node string) (api.AccountInfo, error) {
-		return mesh.CallJSON[api.AccountInfo](ctx, r.o.Mesh, node, serviceUsage, name)
+		return routes.CallJSON[api.AccountInfo](ctx, r.o.Mesh, node, serviceUsage, name)
 	}) {
 		info.AccountTier = info.Plus(part.AccountTier)
 		for tier, u := range info.Tiers {

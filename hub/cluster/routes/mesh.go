@@ -1,4 +1,4 @@
-// Package mesh connects every node of a cluster to every other. A message is sent once to each node
+// Package routes connects every node of a cluster to every other. A message is sent once to each node
 // that has interest, and is not forwarded from there. The mesh also carries Raft's frames, calls
 // (RPCs) and byte streams. One address is enough to join, because nodes gossip the other addresses.
 //
@@ -14,7 +14,7 @@
 // known when the request arrives. Every lane carries heartbeats, and the session ends when any lane
 // ends. A silent node counts as down at once, but its session survives a pause as long as the write
 // deadline.
-package mesh
+package routes
 
 import (
 	"context"
@@ -27,8 +27,8 @@ import (
 	"time"
 
 	"petiole/hub/cluster/peering"
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/network"
+	"petiole/internal/nats/broker"
 )
 
 type (

@@ -1,4 +1,4 @@
-package mesh
+package routes
 
 import (
 	"petiole/hub/cluster/peering"

@@ -1,12 +1,12 @@
-package mesh
+package routes
 
 import (
 	"maps"
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // A route stores nothing, but MQTT has acknowledged the messages at QoS 1 and 2 that it carries. So a session

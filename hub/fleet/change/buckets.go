@@ -10,7 +10,7 @@ import (
 )
 
 // AddNewBuckets adds the buckets that the updates begin to import.
-func AddNewBuckets(streams map[Stream]Use, updates []devices.Updated) {
+func AddNewBuckets(streams map[Stream]Use, updates []registry.Updated) {
 	for i := range updates {
 		for _, s := range newBuckets(&updates[i]) {
 			streams[s] = Use{}
@@ -18,7 +18,7 @@ func AddNewBuckets(streams map[Stream]Use, updates []devices.Updated) {
 	}
 }
 
-func newBuckets(u *devices.Updated) (buckets []Stream) {
+func newBuckets(u *registry.Updated) (buckets []Stream) {
 	for _, im := range u.Imports {
 		had := slices.ContainsFunc(u.Before.Imports, func(b plan.Import) bool { return b.Stream == im.Stream })
 		if !had && strings.HasPrefix(im.Stream, plan.BucketPrefix) {
@@ -29,7 +29,7 @@ func newBuckets(u *devices.Updated) (buckets []Stream) {
 }
 
 // bucketNotes warns of newly imported buckets without messages. Other streams are often empty.
-func (j *judge) bucketNotes(u *devices.Updated) (notes []string) {
+func (j *judge) bucketNotes(u *registry.Updated) (notes []string) {
 	for _, s := range newBuckets(u) {
 		if use, measured := j.Streams[s]; measured && !use.Unknown && use.Msgs == 0 {
 			notes = append(notes, fmt.Sprintf("the hub's bucket %s is missing or empty: check its name, or fill it", strings.TrimPrefix(s.Name, plan.BucketPrefix)))

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 )
 
 // {n} and {name} are meant to tell edges apart. This file finds where they do not, as for york-7 and hull-7.
@@ -20,7 +20,7 @@ type address struct {
 func prefixAddress(prefix string) address { return address{prefix, "prefix " + prefix} }
 
 // addressesOf lists the distinct addresses of an edge or a template.
-func addressesOf(r *devices.Rights) (list []address) {
+func addressesOf(r *registry.Rights) (list []address) {
 	seen := map[address]bool{}
 	add := func(a address) {
 		if a.text != "" && !seen[a] {
@@ -47,7 +47,7 @@ func addressesOf(r *devices.Rights) (list []address) {
 // holders lists the sorted names of the edges and invitations with an address, by account and label.
 type holders map[[2]string][]string
 
-func holdersOf(targets []devices.Target) holders {
+func holdersOf(targets []registry.Target) holders {
 	h := holders{}
 	for i := range targets {
 		for _, a := range addressesOf(&targets[i].Rights) {
@@ -73,18 +73,18 @@ func (h holders) find(account, label, name string) (has bool, other string) {
 
 // clashFinder has the indexes for one proposal.
 type clashFinder struct {
-	*devices.Proposal
-	given         *devices.Rights
+	*registry.Proposal
+	given         *registry.Rights
 	groupOf       func(name string) int
 	before, after holders
 }
 
-func newClashFinder(p *devices.Proposal, given *devices.Rights) *clashFinder {
-	return &clashFinder{p, given, devices.GroupFinder(p.NextGroups, p.Targets), holdersOf(p.Targets), holdersOf(p.After())}
+func newClashFinder(p *registry.Proposal, given *registry.Rights) *clashFinder {
+	return &clashFinder{p, given, registry.GroupFinder(p.NextGroups, p.Targets), holdersOf(p.Targets), holdersOf(p.After())}
 }
 
 // clashes returns a harm for each shared address that a placeholder newly gives the edge, and a note for each that it had.
-func (f *clashFinder) clashes(u *devices.Updated) (harms []devices.Harm, notes []string) {
+func (f *clashFinder) clashes(u *registry.Updated) (harms []registry.Harm, notes []string) {
 	spellings := f.spellings(u)
 	for _, a := range addressesOf(&u.Rights) {
 		_, other := f.after.find(u.Account, a.label, u.Name)
@@ -96,7 +96,7 @@ func (f *clashFinder) clashes(u *devices.Updated) (harms []devices.Harm, notes [
 			notes = append(notes, clashText(u.Name, a.label, other))
 		case had:
 		case plan.HasPlaceholder(spelling), !known && looksExpanded(a.text, u.Name, other):
-			harms = append(harms, devices.Harm{
+			harms = append(harms, registry.Harm{
 				Code: health.SubjectsShared, Edge: u.Name, Account: u.Account, Time: f.Time,
 				Shared: a.label, With: other,
 			})
@@ -106,14 +106,14 @@ func (f *clashFinder) clashes(u *devices.Updated) (harms []devices.Harm, notes [
 }
 
 // spellings says how the command, or else the edge's group, has written the text of each address.
-func (f *clashFinder) spellings(u *devices.Updated) map[string]string {
+func (f *clashFinder) spellings(u *registry.Updated) map[string]string {
 	spellings := map[string]string{}
-	add := func(template *devices.Rights) {
+	add := func(template *registry.Rights) {
 		for _, a := range append(addressesOf(template), prefixAddress(template.Prefix)) {
 			if text, err := plan.Expand(a.text, u.Word()); err == nil {
 				spellings[text] = a.text
 			}
-			spellings[devices.ExpandVerbatim(a.text, u.Name)] = a.text
+			spellings[registry.ExpandVerbatim(a.text, u.Name)] = a.text
 		}
 	}
 	if i := f.groupOf(u.Name); i >= 0 {

@@ -9,10 +9,10 @@ import (
 	"sync"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
 )
 
 // Stream names a stream of the hub. The global account is "".
@@ -36,7 +36,7 @@ type Facts struct {
 	Reports map[string]*fleet.Edge // by device key
 	Running map[string]*plan.Plan  // from [OfflinePlans.Known]
 	Streams map[Stream]Use         // those that [StreamsOf] and [AddNewBuckets] list
-	Given   devices.Rights         // what the command's flags name, with placeholders
+	Given   registry.Rights        // what the command's flags name, with placeholders
 }
 
 // Effect is what a change does to one edge or invitation.
@@ -51,16 +51,16 @@ type Effect struct {
 	// Renaming warns of a new prefix whose harm no alarm could follow. It needs --yes.
 	Renaming []string
 	Notes    []string
-	Harms    []devices.Harm
+	Harms    []registry.Harm
 	// Clashes are notes on the prefixes and filters that the edge already had, and shares with another.
 	Clashes []string
 	// Doubts become harms only if the edge confirms them after it has joined.
-	Doubts []devices.Harm
+	Doubts []registry.Harm
 }
 
 // judge holds the indexes that keep a judgement linear in the number of edges.
 type judge struct {
-	*devices.Proposal
+	*registry.Proposal
 	Facts
 	senders map[sending]bool
 	read    map[string][]plan.Export // by account: the distinct sources that go to streams with readers
@@ -76,7 +76,7 @@ type sending struct {
 }
 
 // Consequences returns the effect of each of the proposal's updates.
-func Consequences(p *devices.Proposal, f Facts) []Effect {
+func Consequences(p *registry.Proposal, f Facts) []Effect {
 	j, finder := newJudge(p, f), newClashFinder(p, &f.Given)
 	effects := make([]Effect, len(p.Updates))
 	for i := range p.Updates {
@@ -102,7 +102,7 @@ func Consequences(p *devices.Proposal, f Facts) []Effect {
 	return effects
 }
 
-func newJudge(p *devices.Proposal, f Facts) *judge {
+func newJudge(p *registry.Proposal, f Facts) *judge {
 	j := &judge{
 		Proposal: p,
 		Facts:    f,
@@ -133,7 +133,7 @@ func newJudge(p *devices.Proposal, f Facts) *judge {
 }
 
 // StreamsOf lists the streams that the harms concern, and those that the targets fill.
-func StreamsOf(harms []devices.Harm, targets ...devices.Target) map[Stream]Use {
+func StreamsOf(harms []registry.Harm, targets ...registry.Target) map[Stream]Use {
 	streams := map[Stream]Use{}
 	for i := range harms {
 		if h := &harms[i]; h.Code == health.ExportUnread || h.Code == health.ExportFiltered {
@@ -162,7 +162,7 @@ func CheckVersion(before, next *plan.Plan, report *fleet.Edge) error {
 
 // narrowedDelivery returns an error if an import's new filter ends the delivery of subjects. Its author may
 // mean to add a second filter, and what the import passes over is never delivered.
-func narrowedDelivery(u *devices.Updated) error {
+func narrowedDelivery(u *registry.Updated) error {
 	for _, before := range u.Before.Imports {
 		for _, next := range u.Imports {
 			if before.Conflicts(next) && before.Deliver && next.Deliver && !subject.Subset(before.Bound(), next.Bound()) {
@@ -175,7 +175,7 @@ func narrowedDelivery(u *devices.Updated) error {
 
 // endedImport returns an error if a joined edge loses an import that it depends on, or part of a protected
 // one. report may be nil.
-func endedImport(u *devices.Updated, report *fleet.Edge) error {
+func endedImport(u *registry.Updated, report *fleet.Edge) error {
 	for _, before := range u.Before.Imports {
 		i := slices.IndexFunc(u.Imports, plan.ImportNamed(before.Name()))
 		narrowed := i < 0 || !subject.Subset(before.AtEdge().Bound(), u.Imports[i].AtEdge().Bound())
@@ -194,7 +194,7 @@ func endedImport(u *devices.Updated, report *fleet.Edge) error {
 }
 
 // clusterRisk returns an error if a clustered site would lose an export or import by accident. report may be nil.
-func clusterRisk(u *devices.Updated, report *fleet.Edge) error {
+func clusterRisk(u *registry.Updated, report *fleet.Edge) error {
 	if u.Key == "" || report == nil || !report.Clustered {
 		return nil
 	}
@@ -205,7 +205,7 @@ func clusterRisk(u *devices.Updated, report *fleet.Edge) error {
 }
 
 // deliveryNotes warns if an edge without a link is to begin delivering an import.
-func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
+func deliveryNotes(u *registry.Updated, report *fleet.Edge) (notes []string) {
 	for _, im := range u.Imports {
 		had := slices.ContainsFunc(u.Before.Imports, func(b plan.Import) bool { return b.Stream == im.Stream && b.Deliver })
 		offline := report == nil || !report.Online
@@ -217,7 +217,7 @@ func deliveryNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 }
 
 // unexportedNotes warns that publishers will not notice the end of a stream's export. report may be nil.
-func unexportedNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
+func unexportedNotes(u *registry.Updated, report *fleet.Edge) (notes []string) {
 	for _, x := range u.Before.Exports {
 		if x.Stream == "" || covered(x, u.Exports) || !hasStream(report, x.Stream) {
 			continue
@@ -236,7 +236,7 @@ func unexportedNotes(u *devices.Updated, report *fleet.Edge) (notes []string) {
 }
 
 // undoNotes says where the messages stay that the undone change has diverted.
-func (j *judge) undoNotes(u *devices.Updated) (notes []string) {
+func (j *judge) undoNotes(u *registry.Updated) (notes []string) {
 	for _, x := range u.Before.Exports {
 		if j.Undoes != nil && u.Key != "" && !covered(x, exportsTo(u.Exports, x.To)) {
 			notes = append(notes, fmt.Sprintf("no message is moved: what it has sent to %s stays in that stream", x.To))

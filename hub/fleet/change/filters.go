@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 )
 
 // FilteredReader is a reader that takes only some subjects of its stream.
@@ -42,7 +42,7 @@ func afterPrefix(filter, prefix string) (string, bool) {
 }
 
 // reprefixed yields each export whose prefix changes, as it will be and as it would be with its former prefix.
-func reprefixed(u *devices.Updated) iter.Seq2[plan.Export, plan.Export] {
+func reprefixed(u *registry.Updated) iter.Seq2[plan.Export, plan.Export] {
 	return func(yield func(next, former plan.Export) bool) {
 		before := plan.WithUnreduced(u.Before.Exports)
 		for _, y := range plan.WithUnreduced(u.Exports) {
@@ -62,7 +62,7 @@ func reprefixed(u *devices.Updated) iter.Seq2[plan.Export, plan.Export] {
 
 // renaming warns of a new prefix that hides repeats from a sink. Only a table knows former prefixes, and only those of
 // direct edges. A site knows neither the sinks nor the filters of head office.
-func (j *judge) renaming(u *devices.Updated) []string {
+func (j *judge) renaming(u *registry.Updated) []string {
 	if u.Key == "" || j.Undoes != nil {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (j *judge) renaming(u *devices.Updated) []string {
 }
 
 // filtered finds the exports whose new prefix hides their messages from a reader.
-func (j *judge) filtered(u *devices.Updated) (harms []devices.Harm) {
+func (j *judge) filtered(u *registry.Updated) (harms []registry.Harm) {
 	for y, former := range reprefixed(u) {
 		use := j.Streams[Stream{u.Account, y.To}]
 		if i := slices.IndexFunc(use.Filtered, func(r FilteredReader) bool { return r.takes(former) && !r.takes(y) }); i >= 0 {
@@ -96,6 +96,6 @@ func (j *judge) filtered(u *devices.Updated) (harms []devices.Harm) {
 }
 
 // misses reports whether the harm's reader still leaves out the export's messages.
-func (u Use) misses(h *devices.Harm) bool {
+func (u Use) misses(h *registry.Harm) bool {
 	return slices.ContainsFunc(u.Filtered, func(r FilteredReader) bool { return r.Text == h.Reader && !r.takes(h.Export) })
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestAnEditSaysWhatItsRuleForgets(t *testing.T) {
-	edge := func(rule string) (t devices.Target) {
+	edge := func(rule string) (t registry.Target) {
 		t.Name, t.Key, t.Exports = "gw", "key", []plan.Export{{Subjects: []string{"a.>"}, To: "A", ExportSettings: plan.ExportSettings{Reduce: rule}}}
 		return t
 	}
@@ -23,7 +23,7 @@ func TestAnEditSaysWhatItsRuleForgets(t *testing.T) {
 		"every=1h":                          "[]",
 		next:                                "[]",
 	} {
-		p := &devices.Proposal{Updates: []devices.Updated{{Target: edge(next), Before: edge(was).Rights}}}
+		p := &registry.Proposal{Updates: []registry.Updated{{Target: edge(next), Before: edge(was).Rights}}}
 		if got := fmt.Sprint(Consequences(p, Facts{})[0].Notes); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: %s", was, got)
 		}

@@ -6,17 +6,17 @@ import (
 	"strings"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 )
 
 // Groups returns groups that give each edge what it has. Those of the edges that match no stored group, or
 // differ from theirs, come first; own is their number.
-func Groups(stored []devices.Group, all []devices.Target) (groups []devices.Group, own int) {
-	groupOf := devices.GroupFinder(stored, all)
-	var loose []*devices.Target
+func Groups(stored []registry.Group, all []registry.Target) (groups []registry.Group, own int) {
+	groupOf := registry.GroupFinder(stored, all)
+	var loose []*registry.Target
 	isLoose := map[string]bool{}
 	for i := range all {
 		t := &all[i]
@@ -25,7 +25,7 @@ func Groups(stored []devices.Group, all []devices.Target) (groups []devices.Grou
 			loose, isLoose[t.Name] = append(loose, t), true
 		}
 	}
-	templates := map[string]devices.Group{}
+	templates := map[string]registry.Group{}
 	for _, c := range classify(len(loose), func(i int) (forms []string) {
 		for _, g := range templatesOf(loose[i]) {
 			form := g.Meaning()
@@ -51,20 +51,20 @@ func Groups(stored []devices.Group, all []devices.Target) (groups []devices.Grou
 }
 
 // templatesOf returns the groups that fit a target: with {name}, with {n} too, and without placeholders.
-func templatesOf(t *devices.Target) (groups []devices.Group) {
+func templatesOf(t *registry.Target) (groups []registry.Group) {
 	essence := t.Essence()
 	for _, form := range []int{1, 2} {
 		r, _ := essence.Rewrite(func(text string) (string, error) { return textForms(text, t.Word())[form], nil })
-		if g := (devices.Group{Rights: r}); g.Fits(t) {
+		if g := (registry.Group{Rights: r}); g.Fits(t) {
 			groups = append(groups, g)
 		}
 	}
-	return append(groups, devices.Group{Rights: essence})
+	return append(groups, registry.Group{Rights: essence})
 }
 
 // Skipped returns a condition if some of the laggards need an operator: they are too old for their group's plan,
 // or could now take it. An unready edge only needs time, and gets a note.
-func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge, secrets logins.Secrets) (list health.List) {
+func Skipped(laggards []registry.Updated, reports map[string]*fleet.Edge, secrets logins.Secrets) (list health.List) {
 	var ready, unready, old, advice []string
 	var needs plan.Version
 	for i := range laggards {
@@ -95,8 +95,8 @@ func Skipped(laggards []devices.Updated, reports map[string]*fleet.Edge, secrets
 }
 
 // ErasesDifference reports whether an update undoes something in which the edge differs from its group.
-func ErasesDifference(u *devices.Updated, g *devices.Group) bool {
-	before := &devices.Target{Name: u.Name, Rights: u.Before}
+func ErasesDifference(u *registry.Updated, g *registry.Group) bool {
+	before := &registry.Target{Name: u.Name, Rights: u.Before}
 	base, err := g.For(before, before.Word())
 	if err != nil {
 		return false

@@ -9,22 +9,22 @@ import (
 	"unicode"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
-func (j *judge) harm(code health.Code, u *devices.Updated, x plan.Export) devices.Harm {
+func (j *judge) harm(code health.Code, u *registry.Updated, x plan.Export) registry.Harm {
 	x.ExportSettings = plan.ExportSettings{}
 	report := j.Reports[u.Key]
 	offline := u.Key != "" && (report == nil || !report.Online)
-	return devices.Harm{Code: code, Edge: u.Name, Account: u.Account, Export: x, Time: j.Time, Offline: offline}
+	return registry.Harm{Code: code, Edge: u.Name, Account: u.Account, Export: x, Time: j.Time, Offline: offline}
 }
 
 // ended finds the subjects and streams that lose their export.
-func (j *judge) ended(u *devices.Updated) (harms []devices.Harm) {
+func (j *judge) ended(u *registry.Updated) (harms []registry.Harm) {
 	for _, x := range u.Before.Exports {
 		if unsupported(j.Reports[u.Key], "export "+x.String()) && len(exportsTo(u.Exports, x.To)) > 0 { // it is corrected
 			continue
@@ -41,7 +41,7 @@ func (j *judge) ended(u *devices.Updated) (harms []devices.Harm) {
 
 // unread finds the messages that will go to a stream without readers, although the edge or others send
 // such messages to one with readers.
-func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
+func (j *judge) unread(u *registry.Updated) (harms []registry.Harm) {
 	before := withYielded(u.Before.Exports)
 	for _, y := range withYielded(u.Exports) {
 		to := j.Streams[Stream{u.Account, y.To}]
@@ -70,17 +70,17 @@ func (j *judge) unread(u *devices.Updated) (harms []devices.Harm) {
 }
 
 // Unread returns the harms of streams without readers that the targets would get if they were invited now.
-func Unread(targets []devices.Target, f Facts, now time.Time) (harms []devices.Harm) {
-	j := newJudge(&devices.Proposal{Time: now, Targets: targets}, f)
+func Unread(targets []registry.Target, f Facts, now time.Time) (harms []registry.Harm) {
+	j := newJudge(&registry.Proposal{Time: now, Targets: targets}, f)
 	for _, t := range targets {
-		harms = append(harms, j.unread(&devices.Updated{Target: t})...)
+		harms = append(harms, j.unread(&registry.Updated{Target: t})...)
 	}
 	return harms
 }
 
 // findCrossing narrows h to the subjects that it takes from a leading wildcard with readers, if there are any.
 // So "hall.>" takes "hall.door" from "*.door".
-func (j *judge) findCrossing(h *devices.Harm, before *devices.Rights) {
+func (j *judge) findCrossing(h *registry.Harm, before *registry.Rights) {
 	for _, w := range before.Exports {
 		had, reader := w.SetAmong(before.Exports), j.Streams[Stream{before.Account, w.To}].Reader
 		if taken := had.YieldTo(h.Export.Subjects).Except[len(had.Except):]; len(taken) > 0 && reader != "" {
@@ -116,7 +116,7 @@ func (j *judge) readAmong(account string, exports []plan.Export, x plan.Export) 
 
 // unsourced finds the new exports of streams that the edge has never reported. An invited edge has reported
 // nothing, so only a name that looks like a topic is a harm at once. So it is at a site, which usually exports by name.
-func (j *judge) unsourced(u *devices.Updated) (harms, doubts []devices.Harm) {
+func (j *judge) unsourced(u *registry.Updated) (harms, doubts []registry.Harm) {
 	site := j.Reports[u.Key] != nil && j.Reports[u.Key].Site
 	for _, x := range u.Exports {
 		switch h := j.harm(health.ExportNoSource, u, x); {
@@ -169,15 +169,15 @@ func lacksSource(e *fleet.Edge, x plan.Export) bool {
 const answerTime = 30 * time.Second
 
 // Open returns the stored harms that are not mended, and those of them that alarm now.
-func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time) (open, alarming []devices.Harm) {
-	byName := map[string][]*devices.Target{}
+func Open(harms []registry.Harm, targets []registry.Target, f Facts, now time.Time) (open, alarming []registry.Harm) {
+	byName := map[string][]*registry.Target{}
 	for i := range targets {
 		byName[targets[i].Name] = append(byName[targets[i].Name], &targets[i])
 	}
 	addresses := sync.OnceValue(func() holders { return holdersOf(targets) })
 	for _, h := range harms {
-		some := func(has func(t *devices.Target, e *fleet.Edge) bool) bool {
-			return slices.ContainsFunc(byName[h.Edge], func(t *devices.Target) bool { return has(t, f.Reports[t.Key]) })
+		some := func(has func(t *registry.Target, e *fleet.Edge) bool) bool {
+			return slices.ContainsFunc(byName[h.Edge], func(t *registry.Target) bool { return has(t, f.Reports[t.Key]) })
 		}
 		to := Stream{h.Account, h.Export.To}
 		lasts, alarms := false, true
@@ -189,7 +189,7 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 			lasts, h.With = addresses().find(h.Account, h.Shared, h.Edge)
 			lasts = lasts && h.With != ""
 		case h.Code == health.ExportEnded:
-			lasts = some(func(t *devices.Target, _ *fleet.Edge) bool { return !covered(h.Export, t.Exports) })
+			lasts = some(func(t *registry.Target, _ *fleet.Edge) bool { return !covered(h.Export, t.Exports) })
 		case h.Code == health.ExportMissing:
 			for _, t := range byName[h.Edge] {
 				stays, patterns := stillStranded(&h, t, f.Reports[t.Key])
@@ -197,16 +197,16 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 			}
 			alarms = used != nil
 		case h.Code == health.ExportUnread:
-			diverting := func(t *devices.Target, e *fleet.Edge) bool { return diverts(t, e, h.Export) }
+			diverting := func(t *registry.Target, e *fleet.Edge) bool { return diverts(t, e, h.Export) }
 			lasts = use.Reader == "" && (use.Unknown || use.Msgs > h.Had || some(diverting))
 			alarms = !use.Unknown // it may have been mended long ago
 		case h.Code == health.ExportFiltered: // an undo does not rename the stored messages
 			lasts, alarms = use.Unknown || use.misses(&h), !use.Unknown
 		case h.Code == health.ExportNoSource:
-			lasts = some(func(t *devices.Target, e *fleet.Edge) bool {
+			lasts = some(func(t *registry.Target, e *fleet.Edge) bool {
 				return covered(h.Export, t.Exports) && !hasStream(e, h.Export.Stream)
 			})
-			alarms = now.Sub(h.Time) >= answerTime && some(func(_ *devices.Target, e *fleet.Edge) bool {
+			alarms = now.Sub(h.Time) >= answerTime && some(func(_ *registry.Target, e *fleet.Edge) bool {
 				return lacksSource(e, h.Export) && e.Seen.Sub(e.Connected) >= answerTime
 			})
 		}
@@ -224,7 +224,7 @@ func Open(harms []devices.Harm, targets []devices.Target, f Facts, now time.Time
 }
 
 // diverts reports whether the edge's plan sends messages of x to its target, or an earlier plan still does. e may be nil.
-func diverts(t *devices.Target, e *fleet.Edge, x plan.Export) bool {
+func diverts(t *registry.Target, e *fleet.Edge, x plan.Export) bool {
 	planned := exportsTo(withYielded(t.Exports), x.To)
 	overlaps := func(y plan.Export) bool { return overlap(x, y) }
 	runsEarlierPlan := len(planned) == 0 && e != nil && fills(e, x.To)
@@ -236,14 +236,14 @@ func fills(e *fleet.Edge, to string) bool {
 }
 
 // Filled reports whether any edge exports to a stream.
-func Filled(s Stream, targets []devices.Target, f Facts) bool {
+func Filled(s Stream, targets []registry.Target, f Facts) bool {
 	for _, e := range f.Reports {
 		sameAccount := cmp.Or(e.Account, accounts.Global) == cmp.Or(s.Account, accounts.Global)
 		if sameAccount && e.Revoked.IsZero() && fills(e, s.Name) {
 			return true
 		}
 	}
-	plans := func(t devices.Target) bool { return t.Account == s.Account && t.Fills(s.Name) }
+	plans := func(t registry.Target) bool { return t.Account == s.Account && t.Fills(s.Name) }
 	return slices.ContainsFunc(targets, plans)
 }
 

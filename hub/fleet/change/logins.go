@@ -92,7 +92,7 @@ func unknownUsage(e *fleet.Edge) string {
 }
 
 // loginNotes warns if an edge's plan no longer replaces the users of its file. report may be nil.
-func loginNotes(u *devices.Updated, report *fleet.Edge) []string {
+func loginNotes(u *registry.Updated, report *fleet.Edge) []string {
 	if u.Before.Clients == nil || u.Clients != nil || report == nil || report.Logins == nil {
 		return nil
 	}
@@ -100,7 +100,7 @@ func loginNotes(u *devices.Updated, report *fleet.Edge) []string {
 }
 
 // Narrowed warns of the users of joined edges that lose the right to some subject.
-func Narrowed(updates []devices.Updated) []Summary {
+func Narrowed(updates []registry.Updated) []Summary {
 	var single []Summary
 	for i := range updates {
 		u := &updates[i]

@@ -4,11 +4,11 @@ import (
 	"slices"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
-	"petiole/internal/base/subject"
 )
 
 // An edge acknowledges an MQTT message that no export takes, because it may be meant to stay there. It is probably
@@ -21,7 +21,7 @@ type uplink struct {
 }
 
 // uplinkOf returns the uplink of a plan, and of the edge's own file. report may be nil.
-func uplinkOf(r *devices.Rights, report *fleet.Edge) uplink {
+func uplinkOf(r *registry.Rights, report *fleet.Edge) uplink {
 	up := uplink{unknown: len(r.Extra.Publish.Allow) > 0}
 	for _, x := range r.Exports {
 		up.sets = append(up.sets, x.Set())
@@ -57,7 +57,7 @@ type userOf struct{ account, name string }
 // routes has the patterns of each user that reach the hub from some edge.
 type routes map[userOf]map[string]bool
 
-func (all routes) add(r *devices.Rights) {
+func (all routes) add(r *registry.Rights) {
 	up := uplinkOf(r, nil)
 	for _, user := range r.Clients.All() {
 		key, rights := userOf{r.Account, user.Name}, user.Publishes()
@@ -75,7 +75,7 @@ func (all routes) add(r *devices.Rights) {
 }
 
 // suppose adds the narrow rights at an edge that sends subjects which the hub does not know.
-func (all routes) suppose(r *devices.Rights) {
+func (all routes) suppose(r *registry.Rights) {
 	if !uplinkOf(r, nil).unknown {
 		return
 	}
@@ -89,9 +89,9 @@ func (all routes) suppose(r *devices.Rights) {
 }
 
 // missing returns the sorted parts of a user's pattern that reach the hub from elsewhere, but not through up.
-func (all routes) missing(u *devices.Updated, user, pattern string, up uplink) (parts []string) {
+func (all routes) missing(u *registry.Updated, user, pattern string, up uplink) (parts []string) {
 	for route := range all[userOf{u.Account, user}] {
-		s := devices.ExpandVerbatim(route, u.Word())
+		s := registry.ExpandVerbatim(route, u.Word())
 		if subject.Overlaps(s, pattern) && !up.takes(subject.Intersect(s, pattern)) {
 			parts = append(parts, subject.Intersect(s, pattern))
 		}
@@ -124,7 +124,7 @@ func (j *judge) groupRoutes() routes {
 
 // staying returns the parts of a user's pattern that may stay at the edge, but may reach the hub from elsewhere.
 // The hub knows neither the users nor the exports of a site's edges, so each new user may come from there.
-func (j *judge) staying(u *devices.Updated, user, pattern string, up uplink) []string {
+func (j *judge) staying(u *registry.Updated, user, pattern string, up uplink) []string {
 	_, known := j.ofEdges()[userOf{u.Account, user}]
 	fromBelow := !known && j.tiered[u.Account]
 	if fromBelow && !up.unknown && isNarrow(pattern) && !up.takes(pattern) {
@@ -134,7 +134,7 @@ func (j *judge) staying(u *devices.Updated, user, pattern string, up uplink) []s
 }
 
 // arriving judges the rights to publish that a joined edge gains.
-func (j *judge) arriving(u *devices.Updated) []devices.Harm {
+func (j *judge) arriving(u *registry.Updated) []registry.Harm {
 	if !u.Changed || u.Key == "" || j.Undoes != nil {
 		return nil
 	}
@@ -157,7 +157,7 @@ func (j *judge) arriving(u *devices.Updated) []devices.Harm {
 // absent returns a doubt about the users that have no client at the edge yet, and some of whose messages would stay
 // there. A machine may move between two groups that have its user, without a change of plans. Each new edge
 // would have this doubt, so it needs a narrow right and a known route.
-func (j *judge) absent(u *devices.Updated) []devices.Harm {
+func (j *judge) absent(u *registry.Updated) []registry.Harm {
 	report := j.Reports[u.Key]
 	up, before := uplinkOf(&u.Rights, report), uplinkOf(&u.Before, nil)
 	var stranded []string
@@ -172,17 +172,17 @@ func (j *judge) absent(u *devices.Updated) []devices.Harm {
 }
 
 // strandedHarm returns at most one harm, so that many users cannot displace an edge's other harms.
-func (j *judge) strandedHarm(u *devices.Updated, patterns []string) []devices.Harm {
+func (j *judge) strandedHarm(u *registry.Updated, patterns []string) []registry.Harm {
 	if len(patterns) == 0 {
 		return nil
 	}
 	slices.Sort(patterns)
-	return []devices.Harm{j.harm(health.ExportMissing, u, plan.Export{Subjects: slices.Compact(patterns)})}
+	return []registry.Harm{j.harm(health.ExportMissing, u, plan.Export{Subjects: slices.Compact(patterns)})}
 }
 
 // stillStranded reports whether a harm of [judge.absent] lasts, and returns those of its patterns whose users have
 // clients. report may be nil.
-func stillStranded(h *devices.Harm, t *devices.Target, report *fleet.Edge) (lasts bool, used []string) {
+func stillStranded(h *registry.Harm, t *registry.Target, report *fleet.Edge) (lasts bool, used []string) {
 	up := uplinkOf(&t.Rights, report)
 	for _, user := range t.Clients.All() {
 		rights := user.Publishes()

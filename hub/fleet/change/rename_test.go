@@ -12,7 +12,7 @@ func TestOnlyANewNameDeletesAProtectedCopy(t *testing.T) {
 		{Stream: "KV_SOUTH", As: "KV_P"}: false, {Stream: "KV_P"}: false,
 		{Stream: "KV_NORTH", As: "KV_Q"}: true, {Stream: "KV_NORTH"}: true,
 	} {
-		var u devices.Updated
+		var u registry.Updated
 		u.Key, u.Imports = "joined", []plan.Import{next}
 		u.Before.Imports = []plan.Import{{Stream: "KV_NORTH", As: "KV_P", Protect: plan.On}}
 		if err := endedImport(&u, nil); (err != nil) != deletes {

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/rule"
-	"petiole/internal/base/subject"
 )
 
 // This file guards the commands that add or end the rule of an export.
@@ -86,7 +86,7 @@ func endsChanges(before *plan.Plan, x plan.Export) bool {
 }
 
 // CheckReinvited returns an error if a new invitation for a known edge drops one of its rules.
-func CheckReinvited(d *devices.Device, next *plan.Plan) error {
+func CheckReinvited(d *registry.Device, next *plan.Plan) error {
 	if x, ok := endedRule(&d.Plan, next); ok {
 		return fmt.Errorf("the export %q of %s has a rule, which this invitation would end: repeat it with --reduce '%s', or leave out the entries and change them afterwards with `hub edges set`", x, d.Name, x.Reduce)
 	}
@@ -94,7 +94,7 @@ func CheckReinvited(d *devices.Device, next *plan.Plan) error {
 }
 
 // ruleNotes returns the warnings about the rules in an edge's new plan.
-func (j *judge) ruleNotes(u *devices.Updated) []string {
+func (j *judge) ruleNotes(u *registry.Updated) []string {
 	known := u.Before.RuleBypasses()
 	notes := slices.DeleteFunc(u.RuleBypasses(), func(w string) bool { return slices.Contains(known, w) })
 	for _, x := range u.Before.Exports {

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 )
 
 // class is a set of items that have one form in common.
@@ -47,7 +47,7 @@ func classify(n int, formsOf func(item int) []string) (classes []class) {
 // generalised returns a text with the placeholder for the edge's name, and with that for its number too.
 func generalised(text, name string) (named, numbered string) {
 	named = replaceWord(replaceWord(text, name, "{name}"), plan.Token(name), "{name}")
-	return named, replaceWord(named, devices.NumberOf(name), "{n}")
+	return named, replaceWord(named, registry.NumberOf(name), "{n}")
 }
 
 // replaceWord replaces a word where it is no part of a longer word or number.
@@ -113,13 +113,13 @@ func NamesUpTo(most int, edges []string) string {
 
 // harmClass is one harm at several edges. The example's texts may have placeholders.
 type harmClass struct {
-	devices.Harm
+	registry.Harm
 	source  string
 	edges   []string
 	offline int
 }
 
-func classifyHarms(harms []devices.Harm) (list []harmClass) {
+func classifyHarms(harms []registry.Harm) (list []harmClass) {
 	forms := func(i int) []string {
 		h := &harms[i]
 		source := cmp.Or(h.Shared, h.Export.Stream, h.Export.Set().String())
@@ -146,7 +146,7 @@ func classifyHarms(harms []devices.Harm) (list []harmClass) {
 }
 
 // Warnings describes the harms of a change to its author.
-func Warnings(harms []devices.Harm) []Summary {
+func Warnings(harms []registry.Harm) []Summary {
 	list := []Summary{}
 	for _, h := range classifyHarms(harms) {
 		list = append(list, Summary{h.edges, h.Code, h.warning()})
@@ -198,7 +198,7 @@ func (h *harmClass) readers() string {
 }
 
 // Conditions describes the harms that alarm.
-func Conditions(harms []devices.Harm) (list health.List) {
+func Conditions(harms []registry.Harm) (list health.List) {
 	for _, h := range classifyHarms(harms) {
 		object := health.Object{Type: "export", Account: h.Account, Name: h.Export.To, Part: h.source}
 		if h.Code == health.SubjectsShared || h.Code == health.ExportMissing {

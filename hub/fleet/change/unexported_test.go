@@ -13,9 +13,9 @@ import (
 func TestTheExportOfAStreamEndsAndReturns(t *testing.T) {
 	report := &fleet.Edge{Exports: make([]fleet.Export, 1)}
 	effect := func(before, next []plan.Export) Effect {
-		var u devices.Updated
+		var u registry.Updated
 		u.Name, u.Key, u.Before.Exports, u.Exports = "york", "key", before, next
-		return Consequences(&devices.Proposal{Updates: []devices.Updated{u}}, Facts{Reports: map[string]*fleet.Edge{"key": report}})[0]
+		return Consequences(&registry.Proposal{Updates: []registry.Updated{u}}, Facts{Reports: map[string]*fleet.Edge{"key": report}})[0]
 	}
 	sales := []plan.Export{{Stream: "sales", To: "SALES"}}
 	report.Exports[0].Stream, report.Exports[0].Accepted = "sales", true

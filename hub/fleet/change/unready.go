@@ -45,7 +45,7 @@ func checkBacklog(before, next *plan.Plan, report *fleet.Edge, running *plan.Pla
 		}
 	}
 	ended := func(p *plan.Plan) []plan.Export {
-		return devices.Ended(plan.WithUnreduced(p.Exports), plan.WithUnreduced(next.Exports))
+		return registry.Ended(plan.WithUnreduced(p.Exports), plan.WithUnreduced(next.Exports))
 	}
 	for _, x := range ended(before) {
 		related := func(y plan.Export) bool { return y.To == x.To || overlap(y, x) }
@@ -73,7 +73,7 @@ type offlinePlan struct {
 
 // Known returns the plans that offline edges surely run, by device key. Call it before each change of plans.
 // In a cluster, starts says since when each node that responds has accepted edges.
-func (o *OfflinePlans) Known(r *fleet.Report, starts map[string]time.Time, targets []devices.Target) map[string]*plan.Plan {
+func (o *OfflinePlans) Known(r *fleet.Report, starts map[string]time.Time, targets []registry.Target) map[string]*plan.Plan {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	reports, kept, known := ReportsByKey(r.Edges), map[string]offlinePlan{}, map[string]*plan.Plan{}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestHarmsOfLeadingWildcards(t *testing.T) {
-	target := func(exports string) (t devices.Target) {
+	target := func(exports string) (t registry.Target) {
 		for text := range strings.FieldsSeq(exports) {
 			x, _ := invite.ParseExport(text)
 			t.Name, t.Exports = "gw", append(t.Exports, x)
@@ -28,8 +28,8 @@ func TestHarmsOfLeadingWildcards(t *testing.T) {
 		{"plant.>=READ >=NEW", ">=NEW", "export_unread plant.>=NEW"},
 		{"$own.>=READ", ">=READ", "export_ended $own.>=READ"},
 	} {
-		before := []devices.Target{target(c.before)}
-		p := &devices.Proposal{Targets: before, Updates: []devices.Updated{{Target: target(c.after), Before: before[0].Rights}}}
+		before := []registry.Target{target(c.before)}
+		p := &registry.Proposal{Targets: before, Updates: []registry.Updated{{Target: target(c.after), Before: before[0].Rights}}}
 		harms, got := Consequences(p, facts)[0].Harms, ""
 		for _, h := range harms {
 			got += fmt.Sprint(h.Code, " ", h.Export)

@@ -53,7 +53,7 @@ func Decode(request []byte, to any) error {
 
 // Usage returns an error with the exit code of a wrong command line.
 func Usage(format string, args ...any) error {
-	return app.Exit(app.ExitUsage, fmt.Errorf(format, args...))
+	return node.Exit(node.ExitUsage, fmt.Errorf(format, args...))
 }
 
 // Link is this node's listener for edges. [link.Hub] documents the methods.
@@ -64,7 +64,7 @@ type Link interface {
 }
 
 // Device returns the record of an invited edge.
-func Device(invited *devices.Registry, l Link, name string) (devices.Device, error) {
+func Device(invited *registry.Registry, l Link, name string) (registry.Device, error) {
 	d, err := invited.Device(name)
 	if err == nil {
 		return d, nil

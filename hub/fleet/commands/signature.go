@@ -17,15 +17,15 @@ import (
 
 // CheckReason returns an error if a closure cannot have that reason.
 func CheckReason(reason string) error {
-	if strings.TrimSpace(reason) == "" || len(reason) > book.MaxReason || !utf8.ValidString(reason) || strings.ContainsRune(reason, 0) {
-		return Usage("--close needs a reason of up to %d bytes in UTF-8, such as 'keyed in from the till roll'", book.MaxReason)
+	if strings.TrimSpace(reason) == "" || len(reason) > completeness.MaxReason || !utf8.ValidString(reason) || strings.ContainsRune(reason, 0) {
+		return Usage("--close needs a reason of up to %d bytes in UTF-8, such as 'keyed in from the till roll'", completeness.MaxReason)
 	}
 	return nil
 }
 
 // Sign returns the caller's signature.
-func Sign(ctx context.Context, reason string, at time.Time) book.Signature {
-	return book.Signature{By: admin.CallerOf(ctx).Login(), At: book.Stamp(at), Reason: reason}
+func Sign(ctx context.Context, reason string, at time.Time) completeness.Signature {
+	return completeness.Signature{By: admin.CallerOf(ctx).Login(), At: completeness.Stamp(at), Reason: reason}
 }
 
 // Books reaches this cluster's books.
@@ -33,12 +33,12 @@ type Books interface {
 	// Report has their summaries.
 	Report() fleet.Report
 	// ClosePeriods first brings them up to date, also for an empty list.
-	ClosePeriods([]book.Closing) error
+	ClosePeriods([]completeness.Closing) error
 }
 
 // SignOff returns the caller's signature for the remaining time of an edge's present computer, and where that
 // time begins. It is given before any gap is listed, so it needs a computer that has left nothing behind.
-func SignOff(ctx context.Context, books Books, d *devices.Device, reason string) (none devices.SignOff, from time.Time, _ error) {
+func SignOff(ctx context.Context, books Books, d *registry.Device, reason string) (none registry.SignOff, from time.Time, _ error) {
 	if err := CheckReason(reason); err != nil {
 		return none, from, err
 	}
@@ -59,7 +59,7 @@ func SignOff(ctx context.Context, books Books, d *devices.Device, reason string)
 		return none, from, fmt.Errorf("the computer of %q %s, so nothing is changed: %s, and then fill or close the gap that `hub reconcile %s` shows",
 			d.Name, cause, remedy, escape.ShellWord(d.Name))
 	}
-	return devices.SignOff{Key: d.Key, Signature: Sign(ctx, reason, time.Now())}, edges[i].WaitsSince(), nil
+	return registry.SignOff{Key: d.Key, Signature: Sign(ctx, reason, time.Now())}, edges[i].WaitsSince(), nil
 }
 
 // MaySignOff reports whether [SignOff] accepts a computer.

@@ -16,8 +16,8 @@ import (
 
 // File is the content of a fleet file.
 type File struct {
-	Groups    []devices.Group `json:"groups"`
-	Positions []string        `json:"positions,omitempty"` // file and line of each group
+	Groups    []registry.Group `json:"groups"`
+	Positions []string         `json:"positions,omitempty"` // file and line of each group
 	// DefaultsOf08 comes from the command line of 0.8. They are already filled into the groups.
 	DefaultsOf08 plan.ExportDefaults `json:"export_defaults,omitzero"`
 	Hours        []hours.Entry       `json:"hours,omitempty"`
@@ -38,14 +38,14 @@ func Read(path string) (f File, warnings []*config.Problem, _ error) {
 	loaded, warnings, err := config.LoadFleet(path)
 	f.Hours, f.Secrets = loaded.Hours, loaded.Secrets
 	for _, g := range loaded.Groups {
-		rights := devices.Rights{Account: g.Account, Streams: g.Streams, Plan: g.Plan, Extra: g.Extra, Prefix: g.Prefix, Expect: g.Expect}
-		f.Groups, f.Positions = append(f.Groups, devices.Group{Edges: g.Edges, Rights: rights}), append(f.Positions, g.Position)
+		rights := registry.Rights{Account: g.Account, Streams: g.Streams, Plan: g.Plan, Extra: g.Extra, Prefix: g.Prefix, Expect: g.Expect}
+		f.Groups, f.Positions = append(f.Groups, registry.Group{Edges: g.Edges, Rights: rights}), append(f.Positions, g.Position)
 	}
 	return f, warnings, err
 }
 
 // Format returns the file for groups. The first own of them are not among the stored groups.
-func Format(groups []devices.Group, own int) string {
+func Format(groups []registry.Group, own int) string {
 	var b strings.Builder
 	b.WriteString("# The first group that matches an edge gives it its whole plan. In `edges`, * matches any characters.\n" +
 		"# {name} is the edge's name, and {n} the number that ends it.\ngroups: [\n")
@@ -77,7 +77,7 @@ func FormatHours(list []hours.Entry) string {
 	return text + "]\n"
 }
 
-func groupLines(g *devices.Group) (lines []string) {
+func groupLines(g *registry.Group) (lines []string) {
 	r := g.Essence()
 	orders := r.OrderImports()
 	r.Plan = r.WithoutOrders()
@@ -150,7 +150,7 @@ func bracket(lines []string) string {
 func block(parts ...any) string {
 	var pairs []string
 	for _, part := range parts {
-		for key, value := range devices.Settings(part) {
+		for key, value := range registry.Settings(part) {
 			pairs = append(pairs, key+": "+literal(value))
 		}
 	}

@@ -40,7 +40,7 @@ func TestSampleAsEditorsSaveIt(t *testing.T) {
 		"no final line": strings.TrimSpace(sample),
 		"printed":       Format(want.Groups, 1),
 	} {
-		if got, err := read(t, text); err != nil || !devices.SameGroups(got.Groups, want.Groups) {
+		if got, err := read(t, text); err != nil || !registry.SameGroups(got.Groups, want.Groups) {
 			t.Errorf("%s: %v\n%s", name, err, Format(got.Groups, 0))
 		}
 	}
@@ -153,7 +153,7 @@ hours: [{ edges: ["*"], zone: "Europe/London", close: [SALES], open: ["Mo-Fr 08:
 	}}
 	for range 2 { // as written, and as printed
 		f, err := read(t, text)
-		if err != nil || !devices.SameHours(f.Hours, want) {
+		if err != nil || !registry.SameHours(f.Hours, want) {
 			t.Fatalf("%s: %+v, %v", text, f, err)
 		}
 		text = Format(f.Groups, 0) + FormatHours(f.Hours)

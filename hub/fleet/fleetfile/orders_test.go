@@ -23,7 +23,7 @@ func TestOrdersPrintAsTheyWereWritten(t *testing.T) {
 			t.Errorf("%s is not as in\n%s", e, printed)
 		}
 	}
-	if again, err := read(t, printed); err != nil || !devices.SameGroups(again.Groups, f.Groups) {
+	if again, err := read(t, printed); err != nil || !registry.SameGroups(again.Groups, f.Groups) {
 		t.Errorf("the printed file differs: %v", err)
 	}
 	rights, err := f.Groups[0].Expand("a1")

@@ -11,13 +11,13 @@ import (
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // headOffice is the reader of the streams that a site exports.
@@ -28,7 +28,7 @@ type Monitor struct {
 	Node      Node
 	Scope     Scope
 	Streams   Streams
-	Registry  *devices.Registry
+	Registry  *registry.Registry
 	SinkLabel func(*config.Sink) string // names a destination for people
 	Log       *slog.Logger
 }
@@ -39,11 +39,11 @@ type Node interface {
 	RecordEvent(health.Condition)
 }
 
-// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+// Scope reaches the edges of all nodes. pool.Listener documents the methods.
 type Scope interface {
 	Report() fleet.Report
 	Measure([]fleet.Stream) []fleet.Stream
-	Readers([]fleet.Stream) []edges.Reader
+	Readers([]fleet.Stream) []tracker.Reader
 }
 
 // Streams looks up the streams of all nodes and clusters.
@@ -55,7 +55,7 @@ type Streams interface {
 
 // Measure fills in the use of each stream. The targets' imports count as readers. A stream of another cluster
 // stays unknown, because that cluster may have further sinks and imports.
-func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []devices.Target) {
+func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []registry.Target) {
 	if len(streams) == 0 {
 		return
 	}
@@ -105,7 +105,7 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []device
 		edit(s, func(use *change.Use) { use.Exported = true })
 	}
 	readers := m.Scope.Readers(list)
-	slices.SortFunc(readers, func(a, b edges.Reader) int { return cmp.Compare(a.Text, b.Text) })
+	slices.SortFunc(readers, func(a, b tracker.Reader) int { return cmp.Compare(a.Text, b.Text) })
 	for _, r := range readers {
 		s := change.Stream{Account: r.Account, Name: r.Stream}
 		add(s, r.Text, false)
@@ -130,7 +130,7 @@ func (m *Monitor) sunk(sinks []config.Sink) map[change.Stream]string {
 }
 
 // Alarming returns the stored harms that fail the check.
-func (m *Monitor) Alarming(r *fleet.Report) []devices.Harm {
+func (m *Monitor) Alarming(r *fleet.Report) []registry.Harm {
 	harms := m.Registry.Harms()
 	if len(harms) == 0 {
 		return nil
@@ -143,19 +143,19 @@ func (m *Monitor) Alarming(r *fleet.Report) []devices.Harm {
 }
 
 // Typos returns the exports of joined edges that seem mistyped, while their alarms are open.
-func (m *Monitor) Typos() (list []book.Omission) {
+func (m *Monitor) Typos() (list []completeness.Omission) {
 	r := fleet.Report{Time: time.Now()}
-	if slices.ContainsFunc(m.Registry.Harms(), func(h devices.Harm) bool { return h.Code == health.ExportNoSource }) {
+	if slices.ContainsFunc(m.Registry.Harms(), func(h registry.Harm) bool { return h.Code == health.ExportNoSource }) {
 		r = m.Scope.Report()
 	}
 	for _, h := range m.Alarming(&r) {
-		t := book.Omission{Name: book.Name{Edge: h.Edge, Account: cmp.Or(h.Account, accounts.Global)}, Since: book.Stamp(h.Time)}
+		t := completeness.Omission{Name: completeness.Name{Edge: h.Edge, Account: cmp.Or(h.Account, accounts.Global)}, Since: completeness.Stamp(h.Time)}
 		switch _, err := m.Registry.Device(h.Edge); {
 		case err == nil && h.Code == health.ExportUnread && h.From != "":
-			t.Stream, t.Cause = h.From, book.MistypedTarget
+			t.Stream, t.Cause = h.From, completeness.MistypedTarget
 			t.Advice = "it sends to " + h.Export.To + " what others send to " + h.From
 		case err == nil && h.Code == health.ExportNoSource:
-			t.Stream, t.Cause = h.Export.To, book.MistypedSource
+			t.Stream, t.Cause = h.Export.To, completeness.MistypedSource
 			t.Advice = "it exports the stream " + h.Export.Stream + ", which it has never had"
 		default:
 			continue
@@ -167,18 +167,18 @@ func (m *Monitor) Typos() (list []book.Omission) {
 }
 
 // Acknowledge ends the alarms of the harms at the edges that a request selects, and returns them.
-func (m *Monitor) Acknowledge(req edges.AckRequest) (health.List, error) {
+func (m *Monitor) Acknowledge(req tracker.AckRequest) (health.List, error) {
 	_, isName := m.Registry.Target(req.Pattern)
-	matches := devices.Matcher(req.Pattern, isName)
-	chosen := func(h devices.Harm) bool {
+	matches := registry.Matcher(req.Pattern, isName)
+	chosen := func(h registry.Harm) bool {
 		return h.Edge != "" && matches(h.Edge) && cmp.Or(req.Code, h.Code) == h.Code
 	}
 	if !slices.ContainsFunc(m.Registry.Harms(), chosen) {
 		return nil, nil
 	}
-	events := change.Conditions(slices.DeleteFunc(m.Alarming(new(m.Scope.Report())), func(h devices.Harm) bool { return !chosen(h) }))
-	return events, m.Registry.EditHarms(func(all []devices.Harm) []devices.Harm {
-		return slices.DeleteFunc(all, func(h devices.Harm) bool { return chosen(h) && h.Among(events) })
+	events := change.Conditions(slices.DeleteFunc(m.Alarming(new(m.Scope.Report())), func(h registry.Harm) bool { return !chosen(h) }))
+	return events, m.Registry.EditHarms(func(all []registry.Harm) []registry.Harm {
+		return slices.DeleteFunc(all, func(h registry.Harm) bool { return chosen(h) && h.Among(events) })
 	})
 }
 
@@ -196,11 +196,11 @@ func (m *Monitor) NoteEndedSinks(before []config.Sink) {
 	}
 	m.Measure(ended, nil)
 	facts, targets := change.Facts{Reports: change.ReportsByKey(m.Scope.Report().Edges)}, m.Registry.Targets()
-	var harms []devices.Harm
+	var harms []registry.Harm
 	for s, use := range ended {
 		if change.Filled(s, targets, facts) {
 			m.Log.Warn("the last sink of a stream that edges fill has ended", "stream", accounts.Label(s.Account, s.Name))
-			harms = append(harms, devices.Harm{Code: health.ExportUnread, Account: s.Account, Export: plan.Export{To: s.Name}, Time: time.Now(), Reader: had[s], Had: use.Msgs})
+			harms = append(harms, registry.Harm{Code: health.ExportUnread, Account: s.Account, Export: plan.Export{To: s.Name}, Time: time.Now(), Reader: had[s], Had: use.Msgs})
 		}
 	}
 	m.store(harms)
@@ -217,7 +217,7 @@ func (m *Monitor) NoteSiteExports(added []config.Export) {
 		s := change.Stream{Account: x.Account, Name: x.Stream}
 		facts.Streams[s], exported[s] = change.Use{Reader: headOffice}, true
 	}
-	harms := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h devices.Harm) bool {
+	harms := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h registry.Harm) bool {
 		return !exported[change.Stream{Account: h.Account, Name: h.From}]
 	})
 	for i := range harms {
@@ -226,8 +226,8 @@ func (m *Monitor) NoteSiteExports(added []config.Export) {
 	m.store(harms)
 }
 
-func (m *Monitor) store(harms []devices.Harm) {
-	if len(harms) > 0 && m.Registry.EditHarms(func(all []devices.Harm) []devices.Harm { return append(all, harms...) }) != nil {
+func (m *Monitor) store(harms []registry.Harm) {
+	if len(harms) > 0 && m.Registry.EditHarms(func(all []registry.Harm) []registry.Harm { return append(all, harms...) }) != nil {
 		for _, c := range change.Conditions(harms) { // this node keeps them, until they are acknowledged
 			m.Node.RecordEvent(c)
 		}

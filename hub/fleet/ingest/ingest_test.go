@@ -18,9 +18,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/fleet/ingest"
-	"petiole/internal/nats/broker"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simnet/simtransport"
@@ -28,23 +28,23 @@ import (
 	"petiole/storage"
 	"petiole/storage/storetest"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
+	"petiole/sync/transport"
 )
 
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // network is the transport for the links between edge and hub in the running test. Outside of
 // simulate it is nil, which selects QUIC.
-var network carrier.Carrier
+var network transport.Carrier
 
 // simulate runs a test on a simulated clock and network. The test must not be parallel.
 func simulate(t *testing.T, test func(*testing.T)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		network = simcarrier.New()
+		network = simtransport.New()
 		t.Cleanup(func() {
 			time.Sleep(testwait.Patience) // let sleeping goroutines finish, because the simulated clock stops when the test ends
 			network = nil

@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/hub/fleet/tracker"
-	"petiole/hub/fleet/ingest"
 	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/ingest"
+	"petiole/hub/fleet/tracker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream/api"
@@ -28,30 +28,30 @@ func (m *Member) serveBooks() {
 	serveListener(m, serviceMarks, func(_ context.Context, l *Listener, n fleet.MarkNotice) ([]fleet.Link, error) {
 		return l.Hub.NotifyMarks(n), nil
 	})
-	serveListener(m, serviceStatements, func(ctx context.Context, l *Listener, q book.Query) ([]book.Statement, error) {
+	serveListener(m, serviceStatements, func(ctx context.Context, l *Listener, q completeness.Query) ([]completeness.Statement, error) {
 		tracker, err := l.openTracker(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("%w: try again, or see `hub status`", err)
 		}
 		return tracker.Statements(q)
 	})
-	serveListener(m, serviceClose, func(ctx context.Context, l *Listener, list []book.Closing) (none struct{}, _ error) {
+	serveListener(m, serviceClose, func(ctx context.Context, l *Listener, list []completeness.Closing) (none struct{}, _ error) {
 		tracker, err := l.openTracker(ctx)
 		if err != nil {
 			return none, err
 		}
 		return none, tracker.ClosePeriods(list)
 	})
-	mesh.ServeJSON(m.o.Mesh, serviceInspect, func(ctx context.Context, list []edges.Inquiry) ([]edges.History, error) {
+	routes.ServeJSON(m.o.Mesh, serviceInspect, func(ctx context.Context, list []tracker.Inquiry) ([]tracker.History, error) {
 		// The history of a deposed leader would look like a restore.
-		return slices.DeleteFunc(edges.Inspect(m.o.Engine, list), func(h edges.History) bool {
+		return slices.DeleteFunc(tracker.Inspect(m.o.Engine, list), func(h tracker.History) bool {
 			st, ok := m.o.Engine.StreamOf(h.Account, h.Stream)
 			return !ok || h.Epochs != nil && ingest.Confirm(ctx, st) != nil
 		}), nil
 	})
 }
 
-// booksReady is [edges.BookOptions.Ready].
+// booksReady is [tracker.BookOptions.Ready].
 func (l *Listener) booksReady(b *buckets) error {
 	if len(b.unread) > 0 {
 		return fmt.Errorf("the bucket %s has no leader: see `hub status`", api.BooksBucket)
@@ -63,32 +63,32 @@ func (l *Listener) notifyMarks(n fleet.MarkNotice) []fleet.Link {
 	return joined(callAll[[]fleet.Link](l, serviceMarks, n))
 }
 
-// inspect is [edges.Inspect] for all clusters.
-func (l *Listener) inspect(list []edges.Inquiry) []edges.History {
-	far := askHomes[edges.History](l.m, serviceInspect, list, func(q edges.Inquiry) streamID { return streamID{q.Account, q.Stream} })
-	return append(far, joined(callAll[[]edges.History](l, serviceInspect, list))...)
+// inspect is [tracker.Inspect] for all clusters.
+func (l *Listener) inspect(list []tracker.Inquiry) []tracker.History {
+	far := askHomes[tracker.History](l.m, serviceInspect, list, func(q tracker.Inquiry) streamID { return streamID{q.Account, q.Stream} })
+	return append(far, joined(callAll[[]tracker.History](l, serviceInspect, list))...)
 }
 
 // TrackerNode returns the node that keeps the books, or "" if no reachable node accepts edges.
-func TrackerNode(m *mesh.Mesh) string {
-	return findOwner(m, append(m.Peers(), mesh.Peer{Name: m.Name()}))
+func TrackerNode(m *routes.Mesh) string {
+	return findOwner(m, append(m.Peers(), routes.Peer{Name: m.Name()}))
 }
 
-// Statements is [edges.Tracker.Statements] for any node of a cluster.
-func Statements(ctx context.Context, m *mesh.Mesh, q book.Query) ([]book.Statement, error) {
+// Statements is [tracker.Tracker.Statements] for any node of a cluster.
+func Statements(ctx context.Context, m *routes.Mesh, q completeness.Query) ([]completeness.Statement, error) {
 	owner := TrackerNode(m)
 	if owner == "" {
 		return nil, ErrNoTracker
 	}
-	list, err := mesh.CallJSON[[]book.Statement](ctx, m, owner, serviceStatements, q)
+	list, err := routes.CallJSON[[]completeness.Statement](ctx, m, owner, serviceStatements, q)
 	return list, err
 }
 
-// ClosePeriods is [edges.Tracker.ClosePeriods] for the cluster.
-func (l *Listener) ClosePeriods(list []book.Closing) error {
+// ClosePeriods is [tracker.Tracker.ClosePeriods] for the cluster.
+func (l *Listener) ClosePeriods(list []completeness.Closing) error {
 	ctx, cancel := context.WithTimeout(l.work.ctx, 3*commitTimeout)
 	defer cancel()
-	if _, err := mesh.CallJSON[struct{}](ctx, l.m.o.Mesh, l.ownerName(), serviceClose, list); err != nil {
+	if _, err := routes.CallJSON[struct{}](ctx, l.m.o.Mesh, l.ownerName(), serviceClose, list); err != nil {
 		return fmt.Errorf("the cluster has not confirmed the closure (%w): run the command again", err)
 	}
 	return nil

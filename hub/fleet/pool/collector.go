@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"maps"
@@ -115,7 +115,7 @@ func (c *collector) ask(now time.Time) []connected {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for node, a := range c.nodes {
-		up := node == m.Name() || slices.ContainsFunc(peers, func(p mesh.Peer) bool { return p.Name == node })
+		up := node == m.Name() || slices.ContainsFunc(peers, func(p routes.Peer) bool { return p.Name == node })
 		a.late++
 		c.nodes[node] = a
 		if expired := a.late > 1 && now.Sub(a.at) > responseTTL; !up || expired {

@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"cmp"
@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"petiole/hub/cluster"
+	"petiole/hub/cluster/meta"
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/treap"
-	"petiole/hub/cluster/meta"
 )
 
 // devicesKey is the prefix of the keys under which the meta state stores the registry of invited
@@ -17,7 +17,7 @@ import (
 // serves as the registry's version.
 const devicesKey = "edges/devices/"
 
-// sharedDevices implements [devices.Shared].
+// sharedDevices implements [registry.Shared].
 type sharedDevices struct {
 	*cluster.Node
 	read    *meta.State // the state that entries reflects
@@ -45,14 +45,14 @@ func (s *sharedDevices) Entries() (entries *treap.Map[[]byte], version uint64) {
 	return s.entries, state.Value(devicesKey).Rev
 }
 
-func (s *sharedDevices) Swap(ctx context.Context, version uint64, entries []devices.Entry) error {
+func (s *sharedDevices) Swap(ctx context.Context, version uint64, entries []registry.Entry) error {
 	changes := []meta.Change{{Key: devicesKey, Value: []byte{1}, IfRev: cmp.Or(version, meta.Absent)}}
 	for _, e := range entries {
 		changes = append(changes, meta.Change{Key: devicesKey + e.Key, Value: e.Value})
 	}
 	err := s.Put(ctx, changes...)
 	if errors.Is(err, meta.ErrRevision) {
-		return devices.ErrConflict
+		return registry.ErrConflict
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package edgepool_test
+package pool_test
 
 import (
 	"context"
@@ -12,27 +12,27 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/ingest"
+	"petiole/hub/fleet/registry"
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/api"
-	"petiole/node/ops/admin"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/enginetest"
+	"petiole/node/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
 
-func (r *rig) tracker(i int) *devices.Registry { return r.Nodes[i].Node.Edges.Devices }
+func (r *rig) tracker(i int) *registry.Registry { return r.Nodes[i].Node.Edges.Devices }
 
-func invitation(name string) devices.Request {
-	return devices.Request{Name: name, Rights: devices.Rights{Streams: []string{"SALES"}}, Valid: time.Hour}
+func invitation(name string) registry.Request {
+	return registry.Request{Name: name, Rights: registry.Rights{Streams: []string{"SALES"}}, Valid: time.Hour}
 }
 
 // join redeems an invitation for a new device, and returns an option that gives an edge that
 // device's key.
-func join(b *devices.Registry, i devices.Invited) func(*link.EdgeOptions) {
+func join(b *registry.Registry, i registry.Invited) func(*link.EdgeOptions) {
 	device := must(nkeys.CreateUser())
 	must(b.Join(must(device.PublicKey()), i.Secret.String()))
 	return func(o *link.EdgeOptions) { o.Device, o.Config.Auth = device, auth.Login{} }
@@ -94,7 +94,7 @@ func TestReplaceAndRevoke(t *testing.T) {
 
 		r.kill(2)
 		r.Ready()
-		r.check(r.tracker(0).Revoke("shop", admin.Caller{}, devices.SignOff{}))
+		r.check(r.tracker(0).Revoke("shop", admin.Caller{}, registry.SignOff{}))
 		r.awaitRefusal(e, "shut out")
 		r.restart(2)
 		r.awaitRefusal(r.edge("again", 2, successor), "shut out")
@@ -107,7 +107,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 	var (
 		pinned string
 		device func(*link.EdgeOptions)
-		open   devices.Invited
+		open   registry.Invited
 	)
 	id, offer := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "EARLIER"}
 	single := func(i int, c *nodetest.Config) {
@@ -119,7 +119,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		defer cancel()
 		b, e := enginetest.Start(t, *c.Engine)
 		defer enginetest.Stop(t, b, e)
-		tracker := must(devices.Open(devices.Meta(e.Meta(), slog.Default())))
+		tracker := must(registry.Open(registry.Meta(e.Meta(), slog.Default())))
 		made := must(tracker.Invite(invitation("shop"), invitation("later")))
 		device, open = join(tracker, made[0]), made[1]
 		stored := make(chan error, 1)
@@ -140,7 +140,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		e.add(1)
 		r.drain(e)
 		later := join(r.tracker(1), open)
-		r.check(r.tracker(0).Revoke("later", admin.Caller{}, devices.SignOff{}))
+		r.check(r.tracker(0).Revoke("later", admin.Caller{}, registry.SignOff{}))
 		time.Sleep(time.Second)
 
 		// A node that restarts while the others are down is ready at once, and has the certificate,
@@ -156,7 +156,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		e.add(1)
 		r.awaitRefusal(r.edge("later", 2, later), "shut out")
 		r.Await("the edge hears why", func() bool { return strings.Contains(e.Status().Obstacle, "no majority") })
-		if err := r.tracker(2).Revoke("shop", admin.Caller{}, devices.SignOff{}); err == nil || e.acknowledged() != 1 {
+		if err := r.tracker(2).Revoke("shop", admin.Caller{}, registry.SignOff{}); err == nil || e.acknowledged() != 1 {
 			t.Errorf("without a majority: %d acknowledged, revoking gives %v", e.acknowledged(), err)
 		}
 		r.restart(1)
@@ -177,7 +177,7 @@ func TestStaleRefusal(t *testing.T) {
 		enter()
 		e := r.edge("shop", 2, shop)
 		r.Await("the edge knows all nodes", func() bool { return len(e.Status().LearnedURLs) == 2 })
-		r.check(r.tracker(2).Revoke("shop", admin.Caller{}, devices.SignOff{}))
+		r.check(r.tracker(2).Revoke("shop", admin.Caller{}, registry.SignOff{}))
 		e.Close()
 		r.net.Partition([]string{"n2"}, []string{"n0", "n1"})
 		time.Sleep(15 * time.Second)
@@ -207,7 +207,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		r.net.Partition([]string{r.Nodes[i].Name}, []string{r.Nodes[stale].Name})
-		r.check(r.tracker(leader).Revoke("shop", admin.Caller{}, devices.SignOff{}))
+		r.check(r.tracker(leader).Revoke("shop", admin.Caller{}, registry.SignOff{}))
 		time.Sleep(time.Second)
 		e.add(1)
 		if time.Sleep(10 * time.Second); e.acknowledged() != 1 {

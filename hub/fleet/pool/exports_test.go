@@ -1,4 +1,4 @@
-package edgepool_test
+package pool_test
 
 import (
 	"errors"
@@ -16,9 +16,9 @@ import (
 
 	"petiole/hub/fleet/tracker"
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/frame"
@@ -211,7 +211,7 @@ func TestNoMajorityIsNamed(t *testing.T) {
 		e.add(1)
 		r.drain(e)
 		r.Await("the bucket has the edge", func() bool {
-			s, ok := r.Nodes[0].Engine.Stream(edges.Stream)
+			s, ok := r.Nodes[0].Engine.Stream(tracker.Stream)
 			return ok && s.DurableState().Msgs > 0
 		})
 		r.kill(1)
@@ -248,7 +248,7 @@ func TestElectionIsNoIsolation(t *testing.T) {
 		e.add(1)
 		r.drain(e)
 		r.Await("the bucket has the edge", func() bool {
-			s, ok := r.Nodes[other].Engine.Stream(edges.Stream)
+			s, ok := r.Nodes[other].Engine.Stream(tracker.Stream)
 			return ok && s.DurableState().Msgs > 0
 		})
 		r.kill(leader)
@@ -330,7 +330,7 @@ func TestEdgesOfTwoClusters(t *testing.T) {
 		south.Await("the export waits", func() bool {
 			return strings.Contains(second.Status().Exports[0].LastError, `lives in cluster "north", and only a right that names it without a wildcard`)
 		})
-		south.Await("both keep a bucket", func() bool { return known(south, edges.Stream) && known(north, edges.Stream) })
+		south.Await("both keep a bucket", func() bool { return known(south, tracker.Stream) && known(north, tracker.Stream) })
 		for _, r := range []*rig{north, south} {
 			if conflicts := r.Nodes[0].Node.Gateway.Status().Troubles; len(conflicts) > 0 {
 				t.Error(conflicts)

@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"

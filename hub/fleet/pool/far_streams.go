@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"cmp"
@@ -10,22 +10,22 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/peering"
 	"petiole/hub/cluster/routes"
-	"petiole/internal/nats/access/accounts"
+	"petiole/hub/fleet/tracker"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 )
 
 // The tracker has the same questions about a stream of another cluster as about one of its own. Each takes
 // a list, and each node answers for the streams that it leads.
 
 // ServeClusters lets other clusters ask about this cluster's streams. The node needs no JetStream.
-func ServeClusters(m *mesh.Mesh, g *gateway.Gateway) {
+func ServeClusters(m *routes.Mesh, g *gateway.Gateway) {
 	for _, service := range []string{serviceShares, serviceBacklogs, serviceStreams, serviceReaders, serviceOutlines, serviceInspect} {
 		g.Serve(service, func(_ context.Context, _ string, questions []byte) ([]byte, error) {
-			nodes := append([]mesh.Peer{{Name: m.Name()}}, m.Peers()...)
+			nodes := append([]routes.Peer{{Name: m.Name()}}, m.Peers()...)
 			return json.Marshal(joined(callEach[[]json.RawMessage](m, nodes, service, json.RawMessage(questions))))
 		})
 	}
@@ -56,7 +56,7 @@ type farStreams struct {
 }
 
 type datedOutline struct {
-	edges.Outline
+	tracker.Outline
 	asked time.Time
 }
 
@@ -67,7 +67,7 @@ func askCluster[A any](m *Member, cluster, service string, questions any) (answe
 	}
 	ctx, cancel := context.WithTimeout(m.work.ctx, clusterTimeout)
 	defer cancel()
-	if answers, err = mesh.CallJSON[[]A](ctx, m.o.Regions, cluster, service, questions); ctx.Err() != nil {
+	if answers, err = routes.CallJSON[[]A](ctx, m.o.Regions, cluster, service, questions); ctx.Err() != nil {
 		m.far.silent.Store(cluster, time.Now())
 	}
 	return answers, err
@@ -98,7 +98,7 @@ func askLeaders[A any](l *Listener, service string, streams []fleet.Stream) []A 
 
 // fetchOutlines renews the remembered outlines of those streams that other clusters have.
 func (m *Member) fetchOutlines(streams []fleet.Stream) {
-	for _, o := range askHomes[edges.Outline](m, serviceOutlines, streams, idOfStream) {
+	for _, o := range askHomes[tracker.Outline](m, serviceOutlines, streams, idOfStream) {
 		m.far.outlines.Store(streamID{cmp.Or(o.Account, accounts.Global), o.Name}, datedOutline{o, time.Now()})
 	}
 }
@@ -110,7 +110,7 @@ func (f *farStreams) outline(id streamID) datedOutline {
 }
 
 // FarOutline describes a stream of another cluster. It reports false if no other cluster answers for it.
-func (m *Member) FarOutline(account, stream string) (edges.Outline, bool) {
+func (m *Member) FarOutline(account, stream string) (tracker.Outline, bool) {
 	id := streamID{account, stream}
 	if time.Since(m.far.outline(id).asked) >= outlineAge {
 		m.fetchOutlines([]fleet.Stream{{Account: account, Name: stream}})
@@ -119,27 +119,27 @@ func (m *Member) FarOutline(account, stream string) (edges.Outline, bool) {
 	return o.Outline, time.Since(o.asked) < outlineAge
 }
 
-// remoteCreated is [edges.Options.RemoteCreated].
+// remoteCreated is [tracker.Options.RemoteCreated].
 func (m *Member) remoteCreated(account, stream string) (created time.Time, exists bool) {
 	return m.far.outline(streamID{account, stream}).Created, m.o.Regions.Home(account, stream) != ""
 }
 
-// remoteCount is [edges.Count] for the streams of other clusters. It also learns when they were created.
-func (m *Member) remoteCount(positions []edges.Position) []edges.Backlog {
+// remoteCount is [tracker.Count] for the streams of other clusters. It also learns when they were created.
+func (m *Member) remoteCount(positions []tracker.Position) []tracker.Backlog {
 	streams := map[fleet.Stream]bool{}
 	for _, p := range positions {
 		streams[fleet.Stream{Account: p.Account, Name: p.Stream}] = true
 	}
 	m.fetchOutlines(slices.Collect(maps.Keys(streams)))
-	return askHomes[edges.Backlog](m, serviceBacklogs, positions, func(p edges.Position) streamID { return streamID{p.Account, p.Stream} })
+	return askHomes[tracker.Backlog](m, serviceBacklogs, positions, func(p tracker.Position) streamID { return streamID{p.Account, p.Stream} })
 }
 
-// remoteShares is [edges.Options.RemoteShares]. A stream takes its positions along when it moves, also by
+// remoteShares is [tracker.Options.RemoteShares]. A stream takes its positions along when it moves, also by
 // backup and restore. Only they tell it from an unrelated stream of the same name.
-func (m *Member) remoteShares(senders []edges.Sender) (list []edges.Share) {
+func (m *Member) remoteShares(senders []tracker.Sender) (list []tracker.Share) {
 	ctx, cancel := context.WithTimeout(m.work.ctx, clusterTimeout)
 	defer cancel()
-	byHome := map[string][]edges.Sender{}
+	byHome := map[string][]tracker.Sender{}
 	for _, from := range senders {
 		home, err := m.o.Regions.AwaitHome(ctx, from.Account, from.Stream)
 		_, arrived := m.o.Cluster.Leader(from.Account, from.Stream)
@@ -149,13 +149,13 @@ func (m *Member) remoteShares(senders []edges.Sender) (list []edges.Share) {
 	}
 	for home, senders := range byHome {
 		if home != "" {
-			if shares, err := askCluster[edges.Share](m, home, serviceShares, senders); !errors.Is(err, peering.ErrNoService) {
+			if shares, err := askCluster[tracker.Share](m, home, serviceShares, senders); !errors.Is(err, peering.ErrNoService) {
 				list = append(list, shares...)
 				continue
 			}
 		}
 		for _, from := range senders { // no cluster can show that it has the messages
-			list = append(list, edges.Share{Sender: from})
+			list = append(list, tracker.Share{Sender: from})
 		}
 	}
 	return list

@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/tracker"
 	"petiole/internal/fleet"
 	"petiole/sync/frame"
 )
@@ -35,17 +35,17 @@ func (m *Member) serveFleet() {
 		}
 		return tracker.Forget(name), nil
 	})
-	serveListener(m, serviceAcknowledge, func(ctx context.Context, l *Listener, req edges.AckRequest) (edges.AckResult, error) {
-		tracker, err := l.openTracker(ctx)
+	serveListener(m, serviceAcknowledge, func(ctx context.Context, l *Listener, req tracker.AckRequest) (tracker.AckResult, error) {
+		tr, err := l.openTracker(ctx)
 		if err != nil {
-			return edges.AckResult{}, err
+			return tracker.AckResult{}, err
 		}
-		return tracker.Acknowledge(req)
+		return tr.Acknowledge(req)
 	})
 	serveListener(m, serviceAcks, func(_ context.Context, l *Listener, n fleet.AckNotice) (bool, error) {
 		return l.Hub.NotifyAcks(n), nil
 	})
-	serveListener(m, serviceMostUsed, func(ctx context.Context, l *Listener, h edges.Hardware) (fleet.Use, error) {
+	serveListener(m, serviceMostUsed, func(ctx context.Context, l *Listener, h tracker.Hardware) (fleet.Use, error) {
 		tracker, err := l.openTracker(ctx)
 		if err != nil {
 			return fleet.Use{}, err
@@ -58,25 +58,25 @@ func (m *Member) serveFleet() {
 	serveListener(m, serviceUse, func(_ context.Context, l *Listener, n fleet.UseNotice) (bool, error) {
 		return l.Hub.NotifyUse(n), nil
 	})
-	mesh.ServeJSON(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
-		return edges.Measure(m.o.Engine, list), nil
+	routes.ServeJSON(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
+		return tracker.Measure(m.o.Engine, list), nil
 	})
-	mesh.ServeJSON(m.o.Mesh, serviceReaders, func(_ context.Context, list []fleet.Stream) ([]edges.Reader, error) {
-		return edges.Readers(m.o.Engine, list), nil
+	routes.ServeJSON(m.o.Mesh, serviceReaders, func(_ context.Context, list []fleet.Stream) ([]tracker.Reader, error) {
+		return tracker.Readers(m.o.Engine, list), nil
 	})
-	mesh.ServeJSON(m.o.Mesh, serviceOutlines, func(_ context.Context, list []fleet.Stream) ([]edges.Outline, error) {
-		return edges.Outlines(m.o.Engine, list), nil
+	routes.ServeJSON(m.o.Mesh, serviceOutlines, func(_ context.Context, list []fleet.Stream) ([]tracker.Outline, error) {
+		return tracker.Outlines(m.o.Engine, list), nil
 	})
-	mesh.ServeJSON(m.o.Mesh, serviceShares, func(_ context.Context, list []edges.Sender) ([]edges.Share, error) {
-		return edges.Shares(m.o.Engine, list), nil
+	routes.ServeJSON(m.o.Mesh, serviceShares, func(_ context.Context, list []tracker.Sender) ([]tracker.Share, error) {
+		return tracker.Shares(m.o.Engine, list), nil
 	})
-	mesh.ServeJSON(m.o.Mesh, serviceBacklogs, func(_ context.Context, list []edges.Position) ([]edges.Backlog, error) {
-		return edges.Count(m.o.Engine, list), nil
+	routes.ServeJSON(m.o.Mesh, serviceBacklogs, func(_ context.Context, list []tracker.Position) ([]tracker.Backlog, error) {
+		return tracker.Count(m.o.Engine, list), nil
 	})
 }
 
 func serveListener[Q, A any](m *Member, service string, fn func(context.Context, *Listener, Q) (A, error)) {
-	mesh.ServeJSON(m.o.Mesh, service, func(ctx context.Context, req Q) (resp A, err error) {
+	routes.ServeJSON(m.o.Mesh, service, func(ctx context.Context, req Q) (resp A, err error) {
 		if l := m.listener.Load(); l != nil {
 			return fn(ctx, l, req)
 		}
@@ -84,9 +84,9 @@ func serveListener[Q, A any](m *Member, service string, fn func(context.Context,
 	})
 }
 
-func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
+func (l *Listener) trackerOptions(b tracker.Buckets) tracker.Options {
 	c := &collector{l: l, nodes: map[string]connected{}}
-	return edges.Options{
+	return tracker.Options{
 		Engine:        l.m.o.Engine,
 		Buckets:       b,
 		Started:       l.since,
@@ -103,7 +103,7 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 		Devices:       l.m.Devices.Records,
 		Log:           l.m.o.Log,
 		NotifyUse:     l.notifyUse,
-		Books:         &edges.BookOptions{Registry: l.m.Devices, Ask: l.notifyMarks, Inspect: l.inspect},
+		Books:         &tracker.BookOptions{Registry: l.m.Devices, Ask: l.notifyMarks, Inspect: l.inspect},
 		RecordEvent:   l.m.o.RecordEvent,
 		NotifyAcks:    func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
 		NotifyClients: l.notifyClients,
@@ -115,10 +115,10 @@ func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
 	}
 }
 
-// notifyDamage is [edges.Options.NotifyDamage] for the edges of all nodes.
+// notifyDamage is [tracker.Options.NotifyDamage] for the edges of all nodes.
 func (l *Listener) notifyDamage(n fleet.DamageNotice) bool { return l.notifyEdge(serviceDamage, n) }
 
-// notifyUse is [edges.Options.NotifyUse] for the edges of all nodes.
+// notifyUse is [tracker.Options.NotifyUse] for the edges of all nodes.
 func (l *Listener) notifyUse(n fleet.UseNotice) bool { return l.notifyEdge(serviceUse, n) }
 
 // notifyEdge passes a notice to all nodes, and reports whether one has sent it to its edge.
@@ -131,7 +131,7 @@ func (l *Listener) notifyEdge(service string, notice any) bool {
 	return false
 }
 
-// created is [edges.Options.Created] for the streams of all nodes.
+// created is [tracker.Options.Created] for the streams of all nodes.
 func (l *Listener) created(account, stream string) time.Time {
 	if s := l.m.o.Cluster.State().Stream(account, stream); s != nil {
 		return s.Created
@@ -139,14 +139,14 @@ func (l *Listener) created(account, stream string) time.Time {
 	return time.Time{}
 }
 
-// shares is [edges.Shares] for the cluster.
-func (l *Listener) shares(senders []edges.Sender) []edges.Share {
-	return joined(callAll[[]edges.Share](l, serviceShares, senders))
+// shares is [tracker.Shares] for the cluster.
+func (l *Listener) shares(senders []tracker.Sender) []tracker.Share {
+	return joined(callAll[[]tracker.Share](l, serviceShares, senders))
 }
 
-// count is [edges.Count] for all clusters. It asks each stream's leader.
-func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
-	byLeader := map[string][]edges.Position{}
+// count is [tracker.Count] for all clusters. It asks each stream's leader.
+func (l *Listener) count(positions []tracker.Position) (list []tracker.Backlog) {
+	byLeader := map[string][]tracker.Position{}
 	for _, p := range positions {
 		if node, _ := l.m.o.Cluster.Leader(p.Account, p.Stream); node != "" {
 			byLeader[node] = append(byLeader[node], p)
@@ -154,7 +154,7 @@ func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
 	}
 	for node, led := range byLeader {
 		ctx, cancel := context.WithTimeout(l.work.ctx, commitTimeout)
-		backlogs, _ := mesh.CallJSON[[]edges.Backlog](ctx, l.m.o.Mesh, node, serviceBacklogs, led) // after an error the tracker keeps its last counts
+		backlogs, _ := routes.CallJSON[[]tracker.Backlog](ctx, l.m.o.Mesh, node, serviceBacklogs, led) // after an error the tracker keeps its last counts
 		cancel()
 		list = append(list, backlogs...)
 	}
@@ -167,7 +167,7 @@ func (l *Listener) count(positions []edges.Position) (list []edges.Backlog) {
 func (l *Listener) Report() fleet.Report {
 	r, err := callOwner[fleet.Report](l, serviceReport, nil)
 	if err != nil {
-		r = edges.Peek(l.trackerOptions(nil))
+		r = tracker.Peek(l.trackerOptions(nil))
 	} else {
 		here := l.Describe()
 		r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
@@ -195,13 +195,13 @@ func blameIsolation(r *fleet.Report) {
 	r.Judge()
 }
 
-// MostUsed is [edges.Tracker.MostUsed] for the cluster.
-func (l *Listener) MostUsed(h edges.Hardware) fleet.Use {
+// MostUsed is [tracker.Tracker.MostUsed] for the cluster.
+func (l *Listener) MostUsed(h tracker.Hardware) fleet.Use {
 	most, _ := callOwner[fleet.Use](l, serviceMostUsed, h) // after an error the tracker's notice corrects the count later
 	return most
 }
 
-// Forget is [edges.Tracker.Forget] for the cluster.
+// Forget is [tracker.Tracker.Forget] for the cluster.
 func (l *Listener) Forget(name string) (int, error) {
 	n, err := callOwner[int](l, serviceForget, name)
 	if err != nil {
@@ -210,26 +210,26 @@ func (l *Listener) Forget(name string) (int, error) {
 	return n, nil
 }
 
-// Acknowledge is [edges.Tracker.Acknowledge] for the cluster.
-func (l *Listener) Acknowledge(req edges.AckRequest) (edges.AckResult, error) {
-	result, err := callOwner[edges.AckResult](l, serviceAcknowledge, req)
+// Acknowledge is [tracker.Tracker.Acknowledge] for the cluster.
+func (l *Listener) Acknowledge(req tracker.AckRequest) (tracker.AckResult, error) {
+	result, err := callOwner[tracker.AckResult](l, serviceAcknowledge, req)
 	if err != nil {
 		err = fmt.Errorf("the cluster has not confirmed the acknowledgement (%w): try again when `hub status` shows all nodes", err)
 	}
 	return result, err
 }
 
-// Measure is [edges.Measure] for all clusters. During a leader change a stream may be listed twice.
+// Measure is [tracker.Measure] for all clusters. During a leader change a stream may be listed twice.
 func (l *Listener) Measure(streams []fleet.Stream) []fleet.Stream {
 	return askLeaders[fleet.Stream](l, serviceStreams, streams)
 }
 
-// Readers is [edges.Readers] for all clusters.
-func (l *Listener) Readers(streams []fleet.Stream) []edges.Reader {
-	return askLeaders[edges.Reader](l, serviceReaders, streams)
+// Readers is [tracker.Readers] for all clusters.
+func (l *Listener) Readers(streams []fleet.Stream) []tracker.Reader {
+	return askLeaders[tracker.Reader](l, serviceReaders, streams)
 }
 
-// Outlines is [edges.Outlines] for all clusters.
-func (l *Listener) Outlines(streams []fleet.Stream) []edges.Outline {
-	return askLeaders[edges.Outline](l, serviceOutlines, streams)
+// Outlines is [tracker.Outlines] for all clusters.
+func (l *Listener) Outlines(streams []fleet.Stream) []tracker.Outline {
+	return askLeaders[tracker.Outline](l, serviceOutlines, streams)
 }

@@ -1,4 +1,4 @@
-package edgepool_test
+package pool_test
 
 import (
 	"encoding/json"
@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"petiole/hub/cluster/meta"
 	"petiole/hub/fleet/pool"
 	"petiole/hub/fleet/tracker"
-	"petiole/hub/cluster/meta"
 	"petiole/internal/fleet"
 )
 
@@ -40,12 +40,12 @@ func TestFleetOnEveryNode(t *testing.T) {
 		r.drain(all...)
 		r.expectFleet("a:true b:true c:true d:true")
 		for _, h := range r.hubs {
-			if got := edges.Streams(h.Report().Edges, h.Measure); len(got) != 1 || got[0].Msgs != 7 {
+			if got := tracker.Streams(h.Report().Edges, h.Measure); len(got) != 1 || got[0].Msgs != 7 {
 				t.Errorf("streams %+v", got)
 			}
 		}
 		time.Sleep(5 * time.Second)
-		bucket := must(r.js(1).Stream(t.Context(), edges.Stream)).CachedInfo()
+		bucket := must(r.js(1).Stream(t.Context(), tracker.Stream)).CachedInfo()
 		if bucket.Config.Replicas != 3 || bucket.State.Msgs != 5 { // the count includes the key of the hub's own heartbeat record
 			t.Errorf("bucket %+v", bucket)
 		}
@@ -77,7 +77,7 @@ func TestReportWhileNodeHangs(t *testing.T) {
 			time.Sleep(5 * time.Second)
 			r.net.Partition(hung[:1], hung[1:])
 			begin, report := time.Now(), r.hubs[2].Report()
-			edges.Streams(report.Edges, r.hubs[2].Measure)
+			tracker.Streams(report.Edges, r.hubs[2].Measure)
 			if took := time.Since(begin); took > 2500*time.Millisecond || len(report.Edges) != 1 || !report.Edges[0].Online {
 				t.Errorf("%s hangs; after %v the edges are %+v", hung[0], took, report.Edges)
 			}
@@ -131,9 +131,9 @@ func TestReplacedTrackerIsFenced(t *testing.T) {
 		// This is all that a frozen node finds when it wakes: another claim, and other records.
 		r.check(r.Nodes[1].Node.Cluster.Put(t.Context(), meta.Change{Key: "edges/tracker", Value: []byte("n1 elsewhere")}))
 		for _, m := range r.Nodes {
-			if st, ok := m.Engine.Stream(edges.Stream); ok && st.Leading() {
+			if st, ok := m.Engine.Stream(tracker.Stream); ok && st.Leading() {
 				doc := must(json.Marshal(fleet.Edge{Name: "new", ID: "UNEW", Seen: time.Now()}))
-				r.check(edges.WriteBucket(m.Engine, st, []edges.Record{{Key: "new.UNEW", Time: time.Now(), Value: doc}}))
+				r.check(tracker.WriteBucket(m.Engine, st, []tracker.Record{{Key: "new.UNEW", Time: time.Now(), Value: doc}}))
 			}
 		}
 		r.expectFleet("closed:false new:false")
@@ -147,7 +147,7 @@ func TestFleetAtNodeWithoutEdges(t *testing.T) {
 		e.add(7)
 		r.drain(e)
 		r.Await("the report", func() bool {
-			report, ok := edgepool.RemoteReport(r.Nodes[2].Node.Mesh)
+			report, ok := pool.RemoteReport(r.Nodes[2].Node.Mesh)
 			return ok && len(report.Edges) == 1 && len(report.Hub.Streams) == 1 && report.Hub.Streams[0].Msgs == 7
 		})
 	})

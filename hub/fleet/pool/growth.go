@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/hub/fleet/registry"
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/access/accounts"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
-	"petiole/internal/jetstream"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 )
 
 // A stream that edges fill or import must outlast a node. If a client has created it with one replica, the node that has
@@ -40,7 +40,7 @@ func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 	if len(state.Nodes) < meta.GrownReplicas || state.Require(meta.GrowVersion) != nil {
 		return nil
 	}
-	var planned map[devices.StreamName]bool
+	var planned map[registry.StreamName]bool
 	for _, st := range m.o.Engine.Streams() {
 		s := state.Stream(st.Account(), st.Name())
 		if s == nil || s.Config.Replicas > 1 {
@@ -49,7 +49,7 @@ func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 		if planned == nil {
 			planned = m.Devices.PlannedStreams()
 		}
-		if !planned[devices.StreamName{Account: s.Account, Name: st.Name()}] && !st.Ingests() {
+		if !planned[registry.StreamName{Account: s.Account, Name: st.Name()}] && !st.Ingests() {
 			continue
 		}
 		if err := m.grow(ctx, s, st); err != nil {

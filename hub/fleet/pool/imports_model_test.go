@@ -1,4 +1,4 @@
-package edgepool_test
+package pool_test
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package edgepool_test
+package pool_test
 
 import (
 	"fmt"
@@ -6,18 +6,18 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/sync/imports"
 	"petiole/sync/link"
 )
 
 // importer starts an edge that imports JOBS through one node.
-func (r *rig) importer(node int) (*feed.Edge, *engine.Engine, *broker.Server) {
+func (r *rig) importer(node int) (*imports.Edge, *engine.Engine, *broker.Server) {
 	b, e := enginetest.Start(r.t, engine.Options{Dir: r.t.TempDir(), SegmentSize: 1 << 20})
-	imports := feed.NewEdge(feed.EdgeOptions{Engine: e})
+	imports := imports.NewEdge(imports.EdgeOptions{Engine: e})
 	imports.Set(&plan.Settings{Imports: []plan.Import{{Stream: "JOBS"}}})
 	r.t.Cleanup(imports.Close)
 	r.edge(fmt.Sprint("shop", node), node, func(o *link.EdgeOptions) {
@@ -34,7 +34,7 @@ func TestImportsFollowTheLeader(t *testing.T) {
 		leader := r.Leader("JOBS")
 		js := r.js((leader + 1) % 3)
 		must(js.Publish(t.Context(), "JOBS", []byte("a")))
-		var edges [3]*feed.Edge
+		var edges [3]*imports.Edge
 		var engines [3]*engine.Engine
 		for i := range edges {
 			edges[i], engines[i], _ = r.importer(i)
@@ -43,7 +43,7 @@ func TestImportsFollowTheLeader(t *testing.T) {
 			for i, e := range edges {
 				r.Await(fmt.Sprint("edge ", i, " has ", msgs, " messages through ", through), func() bool {
 					st := e.Status()[0]
-					return st.State == feed.Current && st.Through == through && st.Messages == msgs
+					return st.State == imports.Current && st.Through == through && st.Messages == msgs
 				})
 				s, _ := engines[i].Stream("JOBS")
 				uids[i] = s.UID()

@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -28,5 +28,5 @@ func (l *Listener) notifyClients(n fleet.ClientsNotice) bool { return l.notifyEd
 
 // ForgetAddress is [link.Hub.ForgetAddress] at the node that has the edge's link.
 func (l *Listener) ForgetAddress(ctx context.Context, node string, c link.ForgetCall) (logins.ForgetResult, error) {
-	return mesh.CallJSON[logins.ForgetResult](ctx, l.m.o.Mesh, node, serviceForgetAddress, c)
+	return routes.CallJSON[logins.ForgetResult](ctx, l.m.o.Mesh, node, serviceForgetAddress, c)
 }

@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -9,7 +9,7 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// leaders implements [ingest.Cluster] and [feed.Cluster].
+// leaders implements [ingest.Cluster] and [imports.Cluster].
 type leaders struct {
 	Options
 	service string // the mesh's service that Dial connects to

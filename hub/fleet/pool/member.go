@@ -1,4 +1,4 @@
-// Package edgepool makes the nodes of a cluster act as one hub for edges.
+// Package pool makes the nodes of a cluster act as one hub for edges.
 //
 //	exports          go to their stream's leader                    leaders.go, hub/fleet/ingest
 //	imports          come from their stream's leader                leaders.go, sync/imports
@@ -14,7 +14,7 @@
 // Every node with JetStream is a [Member], because it may lead a stream that edges write to. A node
 // that accepts connections from edges also has a [Listener]. Both start from the node's saved
 // state, and catch up with the cluster in the background.
-package edgepool
+package pool
 
 import (
 	"context"
@@ -25,13 +25,13 @@ import (
 	"time"
 
 	"petiole/hub/cluster"
+	"petiole/hub/cluster/gateway"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/ingest"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/logs"
-	"petiole/hub/cluster/gateway"
-	"petiole/hub/fleet/ingest"
-	"petiole/hub/cluster/routes"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/sync/imports"
 )
@@ -74,11 +74,11 @@ const (
 type Options struct {
 	Engine  *jetstream.Engine
 	Cluster *cluster.Node
-	Mesh    *mesh.Mesh
+	Mesh    *routes.Mesh
 	Regions Regions
-	// LinkedElsewhere is [edges.Options.Elsewhere].
+	// LinkedElsewhere is [tracker.Options.Elsewhere].
 	LinkedElsewhere func(account, device string) bool
-	// RecordEvent is [feed.HubOptions.RecordEvent].
+	// RecordEvent is [imports.HubOptions.RecordEvent].
 	RecordEvent func(health.Condition)
 	// Refilled is [ingest.Options.Refilled].
 	Refilled func(account, stream string)
@@ -89,14 +89,14 @@ type Options struct {
 // of the configuration.
 type Member struct {
 	Targets *ingest.Targets
-	Feeds   *feed.Hub
-	Devices *devices.Registry
+	Feeds   *imports.Hub
+	Devices *registry.Registry
 
 	o        Options
 	work     *workers
 	far      farStreams
 	listener atomic.Pointer[Listener]
-	logs     atomic.Pointer[edgelogs.Keeper]
+	logs     atomic.Pointer[logs.Keeper]
 
 	describe atomic.Pointer[func() fleet.Node]
 	surveyed atomic.Pointer[survey]
@@ -114,9 +114,9 @@ func NewMember(o Options) (*Member, error) {
 	m.wanted = make(chan struct{}, 1)
 	m.surveyed.Store(&survey{})
 	var err error
-	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
+	if m.Devices, err = registry.OpenShared(registry.SharedOptions{
 		Shared:  &sharedDevices{Node: o.Cluster},
-		Former:  devices.Meta(o.Engine.Meta(), o.Log),
+		Former:  registry.Meta(o.Engine.Meta(), o.Log),
 		Changed: m.review,
 		Joined:  m.reviewNamesakes,
 		Log:     o.Log,
@@ -127,7 +127,7 @@ func NewMember(o Options) (*Member, error) {
 	m.Targets = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Refilled: o.Refilled, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Targets.Serve)
 	gateway.Accept(o.Mesh, serviceExports, m.Targets.Serve)
-	m.Feeds = feed.NewHub(feed.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Devices, RecordEvent: o.RecordEvent, Log: o.Log})
+	m.Feeds = imports.NewHub(imports.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Devices, RecordEvent: o.RecordEvent, Log: o.Log})
 	o.Mesh.Accept(serviceFeed, m.Feeds.Serve)
 	gateway.Accept(o.Mesh, serviceFeed, m.Feeds.Serve)
 	m.serveFleet()
@@ -234,8 +234,8 @@ func (w *workers) followBy(watch func(func()) (cancel func()), fn func(context.C
 }
 
 // everyNode lists this node and all that are up.
-func (m *Member) everyNode() []mesh.Peer {
-	return append([]mesh.Peer{{Name: m.o.Mesh.Name()}}, m.o.Mesh.Peers()...)
+func (m *Member) everyNode() []routes.Peer {
+	return append([]routes.Peer{{Name: m.o.Mesh.Name()}}, m.o.Mesh.Peers()...)
 }
 
 // callAll calls this node and all nodes that are up, and returns the responses that arrive in time,
@@ -243,14 +243,14 @@ func (m *Member) everyNode() []mesh.Peer {
 // one report waits for a hung node only once.
 func callAll[A any](l *Listener, service string, req any) map[string]A {
 	m, hung := l.m.o.Mesh, l.owner.hung.Load()
-	nodes := slices.DeleteFunc(l.m.everyNode(), func(p mesh.Peer) bool {
+	nodes := slices.DeleteFunc(l.m.everyNode(), func(p routes.Peer) bool {
 		return hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < callTimeout
 	})
 	return callEach[A](m, nodes, service, req)
 }
 
 // callEach calls nodes, and returns the responses that arrive in time, by node.
-func callEach[A any](m *mesh.Mesh, nodes []mesh.Peer, service string, req any) map[string]A {
+func callEach[A any](m *routes.Mesh, nodes []routes.Peer, service string, req any) map[string]A {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	var (
@@ -260,7 +260,7 @@ func callEach[A any](m *mesh.Mesh, nodes []mesh.Peer, service string, req any) m
 	)
 	for _, p := range nodes {
 		wg.Go(func() {
-			if a, err := mesh.CallJSON[A](ctx, m, p.Name, service, req); err == nil {
+			if a, err := routes.CallJSON[A](ctx, m, p.Name, service, req); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				responses[p.Name] = a

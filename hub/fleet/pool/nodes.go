@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -7,11 +7,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/routes"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/retry"
 	"petiole/sync/link"
 )
 
@@ -42,7 +42,7 @@ type survey map[string]nodeState
 func (m *Member) SetDescribe(fn func() fleet.Node) { m.describe.Store(&fn) }
 
 func (m *Member) serveNodes() {
-	mesh.ServeJSON(m.o.Mesh, serviceNode, func(context.Context, any) (s nodeState, _ error) {
+	routes.ServeJSON(m.o.Mesh, serviceNode, func(context.Context, any) (s nodeState, _ error) {
 		s.Node = (*m.describe.Load())()
 		if left, limited := m.o.Engine.StoreLeft(); limited {
 			s.Left = &left
@@ -75,7 +75,7 @@ func (m *Member) survey(ctx context.Context) survey {
 	)
 	for _, p := range m.everyNode() {
 		wg.Go(func() {
-			s, err := mesh.CallJSON[nodeState](ctx, m.o.Mesh, p.Name, serviceNode, nil)
+			s, err := routes.CallJSON[nodeState](ctx, m.o.Mesh, p.Name, serviceNode, nil)
 			switch {
 			case errors.Is(err, context.DeadlineExceeded):
 				s.Node = fleet.Node{Free: -1, Trouble: "it is connected and does not answer: check its machine and its log"}

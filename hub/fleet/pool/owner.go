@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/fleet/tracker"
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/tracker"
 )
 
 // One node runs the tracker of edge health: the most senior one that responds. The other nodes call
@@ -40,7 +40,7 @@ type trackerOwner struct {
 	hung atomic.Pointer[timeout]
 
 	lock    chan struct{} // guards the next four fields
-	tracker *edges.Tracker
+	tracker *tracker.Tracker
 	buckets *buckets // those of the tracker
 	books   *buckets
 	waiting time.Time // since when the tracker waits for a bucket
@@ -115,7 +115,7 @@ func callOwner[A any](l *Listener, service string, req any) (A, error) {
 	ctx, cancel := context.WithTimeout(l.work.ctx, 2*callTimeout)
 	defer cancel()
 	if name := l.owner.name.Load(); name != nil {
-		resp, err := mesh.CallJSON[A](ctx, l.m.o.Mesh, *name, service, req)
+		resp, err := routes.CallJSON[A](ctx, l.m.o.Mesh, *name, service, req)
 		if ctx.Err() != nil {
 			l.owner.hung.Store(&timeout{*name, time.Now()})
 		}
@@ -123,7 +123,7 @@ func callOwner[A any](l *Listener, service string, req any) (A, error) {
 			return resp, err
 		}
 	}
-	return mesh.CallJSON[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
+	return routes.CallJSON[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
 }
 
 // runTracker keeps the tracker of edge health open for as long as this node is the one that should
@@ -134,20 +134,20 @@ func (l *Listener) runTracker() {
 	for {
 		select {
 		case <-l.work.ctx.Done():
-			l.closeTracker((*edges.Tracker).Close)
+			l.closeTracker((*tracker.Tracker).Close)
 			return
 		case <-tick.C:
 		}
 		switch {
 		case (leaders{Options: l.m.o}).Isolated(): // the other nodes choose one among themselves
 			l.ownerName()
-			l.closeTracker((*edges.Tracker).Abandon)
+			l.closeTracker((*tracker.Tracker).Abandon)
 			continue
 		case l.ownerName() != l.m.o.Mesh.Name():
-			l.closeTracker((*edges.Tracker).Close) // this writes only if the claim stands
+			l.closeTracker((*tracker.Tracker).Close) // this writes only if the claim stands
 			continue
 		case l.bucketHasReturned():
-			l.closeTracker((*edges.Tracker).Close)
+			l.closeTracker((*tracker.Tracker).Close)
 		}
 		if _, err := l.openTracker(l.work.ctx); err != nil {
 			l.m.o.Log.Debug("the edge tracker is not open yet", "error", err)
@@ -166,7 +166,7 @@ func (l *Listener) bucketHasReturned() bool {
 
 // openTracker returns the tracker of edge health. If it is not open yet and this node should run it,
 // openTracker first claims the role, and reads the key-value buckets from their leaders.
-func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
+func (l *Listener) openTracker(ctx context.Context) (*tracker.Tracker, error) {
 	k := &l.owner
 	select {
 	case k.lock <- struct{}{}:
@@ -203,11 +203,11 @@ func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
 	}
 	o := l.trackerOptions(b)
 	o.Books.Buckets, o.Books.Ready = books, func() error { return l.booksReady(books) }
-	k.tracker, k.buckets, k.books, k.waiting = edges.Open(o), b, books, time.Time{}
+	k.tracker, k.buckets, k.books, k.waiting = tracker.Open(o), b, books, time.Time{}
 	return k.tracker, nil
 }
 
-func (l *Listener) closeTracker(how func(*edges.Tracker)) {
+func (l *Listener) closeTracker(how func(*tracker.Tracker)) {
 	k := &l.owner
 	k.lock <- struct{}{}
 	defer func() { <-k.lock }()

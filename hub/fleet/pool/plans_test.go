@@ -1,4 +1,4 @@
-package edgepool_test
+package pool_test
 
 import (
 	"flag"
@@ -36,8 +36,8 @@ func (f *follower) option(o *link.EdgeOptions) {
 
 // addLive adds a live (forwarded) subject to the plans of all edges, through the given node.
 func (r *rig) addLive(node int, subject string) {
-	edit := devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: subject}}}}}
-	must(r.tracker(node).Update(devices.Update{Pattern: "*", Edit: func(t devices.Target) (devices.Rights, error) { return edit.Apply(t.Name, t.Rights) }}))
+	edit := registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: subject}}}}}
+	must(r.tracker(node).Update(registry.Update{Pattern: "*", Edit: func(t registry.Target) (registry.Rights, error) { return edit.Apply(t.Name, t.Rights) }}))
 }
 
 // responses returns how many connected edges have responded to their current plan with the given

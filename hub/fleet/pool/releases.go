@@ -1,11 +1,11 @@
-package edgepool
+package pool
 
 import (
 	"context"
 	"slices"
 
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/routes"
 	"petiole/hub/rollout"
 )
 
@@ -26,9 +26,9 @@ func (m *Member) ReleasePeers() rollout.Peers { return releasePeers{m.o} }
 type releasePeers struct{ o Options }
 
 // members returns the peers that are up. It leaves out the nodes without JetStream, which have no store.
-func (p releasePeers) members() []mesh.Peer {
+func (p releasePeers) members() []routes.Peer {
 	nodes := p.o.Cluster.State().Nodes
-	return slices.DeleteFunc(p.o.Mesh.Peers(), func(peer mesh.Peer) bool {
+	return slices.DeleteFunc(p.o.Mesh.Peers(), func(peer routes.Peer) bool {
 		return !slices.ContainsFunc(nodes, func(n *meta.Node) bool { return n.Name == peer.Name })
 	})
 }

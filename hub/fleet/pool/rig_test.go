@@ -1,4 +1,4 @@
-package edgepool_test
+package pool_test
 
 import (
 	"encoding/binary"
@@ -25,11 +25,11 @@ import (
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
-	"petiole/sync/transport/quic"
 	"petiole/sync/export"
 	"petiole/sync/link"
 	"petiole/sync/session"
 	"petiole/sync/transfer"
+	"petiole/sync/transport/quic"
 )
 
 // rig is a cluster whose nodes listen for edges.
@@ -43,7 +43,7 @@ type rig struct {
 }
 
 type hub struct {
-	*edgepool.Listener
+	*pool.Listener
 	sock net.PacketConn
 }
 
@@ -109,7 +109,7 @@ func (r *rig) listen(i int) {
 			Listen: fmt.Sprint("127.0.0.1:", 7000+i), Name: m.Name, TLS: auth.ServerTLS{Dir: m.Dir}, Clustered: true,
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"*"}}},
 		},
-		Targets: edges.Guard(m.Node.Edges.Targets), Devices: m.Node.Edges.Devices.Edges(), Obstacles: m.Node.Edges.Obstacles,
+		Targets: tracker.Guard(m.Node.Edges.Targets), Devices: m.Node.Edges.Devices.Edges(), Obstacles: m.Node.Edges.Obstacles,
 		Rights:   func(*auth.Identity) *plan.Rights { return &plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}} },
 		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Feeds.Attach},
 		Log:      slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
@@ -119,7 +119,7 @@ func (r *rig) listen(i int) {
 		}}},
 	}))
 	r.check(l.Start())
-	h.Listener = m.Node.Edges.Listen(edgepool.ListenerOptions{
+	h.Listener = m.Node.Edges.Listen(pool.ListenerOptions{
 		Hub: l, Advertise: []string{"quic://" + l.Addr().String()}, Describe: func() fleet.Hub { return fleet.Hub{Name: m.Name} },
 	})
 	r.hubs[i] = h

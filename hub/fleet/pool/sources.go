@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"context"
@@ -17,5 +17,5 @@ func (m *Member) serveSources() {
 
 // AskSources is [link.Hub.AskSources] at the node that has the edge's link.
 func (l *Listener) AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error) {
-	return mesh.CallJSON[[]byte](ctx, l.m.o.Mesh, node, serviceSources, c)
+	return routes.CallJSON[[]byte](ctx, l.m.o.Mesh, node, serviceSources, c)
 }

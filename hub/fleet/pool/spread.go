@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"cmp"
@@ -127,7 +127,7 @@ func (m *Member) Rebalance(ctx context.Context) (moved, left int) {
 	for round := 0; round < rebalanceRounds && ctx.Err() == nil; round++ {
 		asked := 0
 		for _, mv := range plan(loads) {
-			n, err := mesh.CallJSON[int](ctx, m.o.Mesh, mv.from, serviceMove, moveRequest{all[mv.to].URLs, mv.edges})
+			n, err := routes.CallJSON[int](ctx, m.o.Mesh, mv.from, serviceMove, moveRequest{all[mv.to].URLs, mv.edges})
 			if err != nil {
 				m.o.Log.Warn("a node has not moved its edges", "node", mv.from, "error", err)
 			}

@@ -1,4 +1,4 @@
-package edgepool
+package pool
 
 import (
 	"cmp"
@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"petiole/hub/fleet/ingest"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 )
 
 // TargetWarning says why a stream is a poor target for a new export, or returns "".

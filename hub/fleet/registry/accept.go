@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"encoding/json"
@@ -19,7 +19,7 @@ const maxAccepted = 256
 // accepted is an acceptance for the edges that [Matcher] selects. It keeps the pattern, because a restored
 // hub may not know all edges yet.
 type accepted struct {
-	feed.Acceptance
+	imports.Acceptance
 	Pattern string `json:"pattern"`
 	IsName  bool   `json:"is_name,omitempty"`
 }
@@ -29,8 +29,8 @@ func decodeAccepted(value []byte) (list []accepted) {
 	return list
 }
 
-// Acceptances implements [feed.AcceptanceStore].
-func (r *Registry) Acceptances(account, stream, edge string) (list []feed.Acceptance) {
+// Acceptances implements [imports.AcceptanceStore].
+func (r *Registry) Acceptances(account, stream, edge string) (list []imports.Acceptance) {
 	for _, a := range r.state.Load().accepted {
 		if a.Account == account && a.Stream == stream && Matcher(a.Pattern, a.IsName)(edge) {
 			list = append(list, a.Acceptance)
@@ -40,7 +40,7 @@ func (r *Registry) Acceptances(account, stream, edge string) (list []feed.Accept
 }
 
 // Accept stores acceptances for the edges that match a pattern. edges names those that the hub knows.
-func (r *Registry) Accept(streams []feed.Acceptance, pattern string, edges []string, by admin.Caller) error {
+func (r *Registry) Accept(streams []imports.Acceptance, pattern string, edges []string, by admin.Caller) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		list, event := slices.Clone(s.accepted), Event{By: by, Command: "accept", Pattern: pattern, Edges: edges}
 		for _, a := range streams {

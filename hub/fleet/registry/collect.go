@@ -1,12 +1,12 @@
-package devices
+package registry
 
 import (
 	"fmt"
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/node/ops/admin"
 )
 

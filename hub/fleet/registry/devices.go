@@ -1,9 +1,9 @@
-// Package devices is a hub's registry of invited edges: their keys, their rights, which of them are
+// Package registry is a hub's registry of invited edges: their keys, their rights, which of them are
 // revoked, and the open invitations.
 //
 // The registry is stored as key-value entries. A change writes a few entries atomically, to a
 // [Store] on a single hub and to a [Shared] in a cluster.
-package devices
+package registry
 
 import (
 	"cmp"

@@ -1,12 +1,12 @@
-package devices
+package registry
 
 import (
 	"cmp"
 	"fmt"
 	"slices"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 )
 
 // Edit is a change of an edge's rights, as `hub edges set` describes it. A nil field keeps the

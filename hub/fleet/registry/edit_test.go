@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"context"
@@ -26,7 +26,7 @@ func exports(texts ...string) (r Rights) {
 
 func live(entries ...plan.Live) Rights { return Rights{Plan: plan.Plan{Live: entries}} }
 
-func imports(text string) Rights {
+func importing(text string) Rights {
 	return Rights{Plan: plan.Plan{Imports: []plan.Import{plan.ParseImport(text)}}}
 }
 
@@ -49,7 +49,7 @@ func TestEdit(t *testing.T) {
 		"placeholders":         {edit: Edit{Entries: live(plan.Live{Up: "a.{n}"}), Prefix: new("{name}")}, added: "up a.7 (prefix shop_7)"},
 		"the same entry":       {edit: Edit{Entries: live(plan.Live{Down: "cmd.>"})}},
 		"overlapping entry":    {edit: Edit{Entries: live(plan.Live{Down: "cmd.open"})}, removed: down, added: "down cmd.open (prefix p)"},
-		"another filter":       {edit: Edit{Entries: imports("JOBS:{name}.>")}, removed: "import JOBS", added: "import JOBS:shop_7.>"},
+		"another filter":       {edit: Edit{Entries: importing("JOBS:{name}.>")}, removed: "import JOBS", added: "import JOBS:shop_7.>"},
 		"one more subject":     {edit: Edit{Entries: exports("door.>=SALES")}, removed: sales, added: "export pos.>,stock.>,door.>=SALES (prefix p, keep 7d)"},
 		"an option":            {edit: Edit{Entries: exports("pos.>=SALES"), Origin: new(true)}, removed: sales, added: "export pos.>,stock.>=SALES (prefix p, origin, keep 7d)"},
 		"a live priority":      {edit: Edit{Entries: live(plan.Live{Down: "cmd.>"}), Priority: new(plan.High)}, removed: down, added: "down cmd.> (prefix p, priority high)"},
@@ -69,12 +69,12 @@ func TestEdit(t *testing.T) {
 		"remove a stream":   {edit: Edit{Entries: exports("R=READINGS"), Remove: true}, removed: stream + "|write READINGS", ended: 1},
 		"remove live":       {edit: Edit{Entries: live(plan.Live{Down: "cmd.>"}), Remove: true}, removed: down},
 		"remove other live": {edit: Edit{Entries: live(plan.Live{Up: "cmd.>"}), Remove: true}},
-		"remove an import":  {edit: Edit{Entries: imports("JOBS"), Remove: true}, removed: "import JOBS"},
+		"remove an import":  {edit: Edit{Entries: importing("JOBS"), Remove: true}, removed: "import JOBS"},
 		"a needed right":    {edit: Edit{Entries: Rights{Streams: []string{"SALES"}}, Remove: true}},
 		"a further right":   {edit: Edit{Entries: Rights{Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"x.{name}"}}}}}, added: "publish x.shop_7"},
 		"own overlap":       {edit: Edit{Entries: live(plan.Live{Up: "a.>"}, plan.Live{Up: "a.b"})}, refusal: "overlaps"},
 		"two prefixes":      {edit: Edit{Entries: exports("S=SALES"), Prefix: new("q")}, refusal: "the same prefix"},
-		"import an export":  {edit: Edit{Entries: imports("R")}, refusal: "both imported and exported"},
+		"import an export":  {edit: Edit{Entries: importing("R")}, refusal: "both imported and exported"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			// Rights that an older version has stored have no field for the default prefix. The
@@ -109,11 +109,11 @@ func TestEdit(t *testing.T) {
 
 func TestOptionKeepsFilter(t *testing.T) {
 	for want, edit := range map[string]Edit{
-		"jobs.7.>": {Entries: imports("JOBS"), Priority: new(plan.Low)},
-		"other":    {Entries: imports("JOBS:other"), Priority: new(plan.Low)},
-		"":         {Entries: imports("JOBS")},
+		"jobs.7.>": {Entries: importing("JOBS"), Priority: new(plan.Low)},
+		"other":    {Entries: importing("JOBS:other"), Priority: new(plan.Low)},
+		"":         {Entries: importing("JOBS")},
 	} {
-		if next, err := edit.Apply("shop", imports("JOBS:jobs.7.>")); err != nil || next.Imports[0].Filter != want {
+		if next, err := edit.Apply("shop", importing("JOBS:jobs.7.>")); err != nil || next.Imports[0].Filter != want {
 			t.Errorf("%v, %v; want the filter %q", next.Imports, err, want)
 		}
 	}
@@ -188,7 +188,7 @@ func TestSucceed(t *testing.T) {
 
 func TestSuccessorGetsNoMoreThanAnEdit(t *testing.T) {
 	r, given := exports("pos.>=SALES"), exports("pos.>=NEW")
-	r.Streams, r.Imports, given.Imports = []string{"SALES"}, imports("JOBS:jobs.7.>").Imports, imports("JOBS").Imports
+	r.Streams, r.Imports, given.Imports = []string{"SALES"}, importing("JOBS:jobs.7.>").Imports, importing("JOBS").Imports
 	next := (&Edit{MaxBytes: new(plan.Volume)}).Succeed(r, given)
 	if got, want := describe(next), []string{"export pos.>=NEW", "import JOBS:jobs.7.>", "write NEW"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
@@ -310,7 +310,7 @@ func TestUniqueToken(t *testing.T) {
 func TestTokenInUse(t *testing.T) {
 	explicit := live(plan.Live{Down: "cmd.>", Prefix: "north"})
 	for _, uses := range []Rights{
-		live(plan.Live{Down: "cmd.>", Prefix: "a_b"}), imports("JOBS:jobs.shop-a_b.>"),
+		live(plan.Live{Down: "cmd.>", Prefix: "a_b"}), importing("JOBS:jobs.shop-a_b.>"),
 		{Plan: plan.Plan{Manage: true}},
 		{Extra: plan.Rights{Subscribe: plan.Permission{Allow: []string{"a_b.>"}}}},
 	} {
@@ -331,7 +331,7 @@ func TestTokenInUse(t *testing.T) {
 		refused(t, err, "would both be a_b")
 	}
 	b := open(t, &memory{})
-	if _, err := b.Invite(Request{Name: "東京", Rights: imports("KV_A")}, Request{Name: "大阪", Rights: imports("KV_A")}); err != nil {
+	if _, err := b.Invite(Request{Name: "東京", Rights: importing("KV_A")}, Request{Name: "大阪", Rights: importing("KV_A")}); err != nil {
 		t.Error(err)
 	}
 }

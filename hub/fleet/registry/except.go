@@ -1,10 +1,10 @@
-package devices
+package registry
 
 import (
 	"slices"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 )
 
 // nest gives each export an exception for the narrower subjects of the others.

@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"cmp"
@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Group gives edges their whole plan and rights.

@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"maps"
@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 )
 
 // Harm is an effect of a change that its author probably did not mean. It is stored together with the change.

@@ -1,12 +1,12 @@
-package devices
+package registry
 
 import (
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/node/ops/admin"
 	"petiole/sync/auth"
 )

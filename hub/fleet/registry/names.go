@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"cmp"
@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Announce keeps d informed of the names that the registry has given out, and makes the registry

@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"fmt"
@@ -18,13 +18,13 @@ type Retirement struct {
 // SignOff accepts in advance a device's time from its last mark up to its replacement or revocation.
 type SignOff struct {
 	Key string `json:"edge_id"`
-	book.Signature
+	completeness.Signature
 }
 
 // SignatureFor returns the signature if it concerns the device with that key.
-func (s SignOff) SignatureFor(key string) book.Signature {
+func (s SignOff) SignatureFor(key string) completeness.Signature {
 	if s.Key != key {
-		return book.Signature{}
+		return completeness.Signature{}
 	}
 	return s.Signature
 }

@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"cmp"
@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/waves"
 	"petiole/internal/fleet"
+	"petiole/internal/fleet/waves"
 	"petiole/node/ops/admin"
 )
 

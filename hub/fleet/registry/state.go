@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"encoding/json"
@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/waves"
-	"petiole/internal/fleet/logins"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/logins"
+	"petiole/internal/fleet/waves"
 	"petiole/node/ops/admin"
 	"petiole/sync/auth"
 )

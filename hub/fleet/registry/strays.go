@@ -1,4 +1,4 @@
-package devices
+package registry
 
 import (
 	"errors"
@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // Stray is a machine that has an edge's key, and cannot deliver its messages. It may dial only once an

@@ -1,19 +1,19 @@
-package edges
+package tracker
 
 import (
 	"slices"
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // An edge's acknowledgements are in its record. So they are saved together with the counts that they cover.
 
 // AckRequest selects events of edges.
 type AckRequest struct {
-	Pattern string      `json:"pattern"`        // as in [devices.Matcher]
+	Pattern string      `json:"pattern"`        // as in [registry.Matcher]
 	Code    health.Code `json:"code,omitempty"` // empty: all events
 }
 
@@ -37,7 +37,7 @@ func (t *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
 		t.scan(now, minWriteInterval)
 	}
 	edges := t.report(now).Edges
-	matches := devices.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
+	matches := registry.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
 	result, changed := t.addAcks(now, matches, req.Code, edges)
 	if req.Code == "" || req.Code == health.ExportLost {
 		t.books.acknowledge(matches)

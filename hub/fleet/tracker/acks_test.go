@@ -1,11 +1,11 @@
-package edges
+package tracker
 
 import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 func TestAckOutlastsTheEdgesUpgrade(t *testing.T) {

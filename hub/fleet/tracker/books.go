@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"slices"
@@ -13,7 +13,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// The files books*.go drive package book. Each scan shows the books the registry, the links and the streams, in
+// The files books*.go drive package completeness. Each scan shows the books the registry, the links and the streams, in
 // this order. It then asks for marks, and saves what has changed.
 
 // BookOptions configure a tracker's books.
@@ -29,11 +29,11 @@ type BookOptions struct {
 	Ready func() error
 }
 
-// Registry has the invited edges. [devices.Registry] documents the methods.
+// Registry has the invited edges. [registry.Registry] documents the methods.
 type Registry interface {
-	Records() []*devices.Device
-	Harms() []devices.Harm
-	Strays() (running []devices.Stray, forgotten []string)
+	Records() []*registry.Device
+	Harms() []registry.Harm
+	Strays() (running []registry.Stray, forgotten []string)
 	Departures() map[string]time.Time
 	Dismiss(name, key string) error
 }
@@ -44,7 +44,7 @@ const maxBooks = 10 * maxEdges
 // shop is an edge's name within its account.
 type shop struct{ account, name string }
 
-func shopOf(n book.Name) shop { return shop{n.Account, n.Edge} }
+func shopOf(n completeness.Name) shop { return shop{n.Account, n.Edge} }
 
 // books holds the books of a tracker's edges. It is safe for concurrent use.
 type books struct {
@@ -54,19 +54,19 @@ type books struct {
 
 	mu      sync.Mutex // guards what follows; taken before Tracker.mu, and never held while a bucket is written
 	opened  time.Time
-	byShop  map[shop][]*book.Book
+	byShop  map[shop][]*completeness.Book
 	roster  roster
 	links   map[id]*question
 	streams map[streamID]*watched
 	store   bookStore
-	shared  map[lineID][]*book.Book // the books of each computer that has several for one stream
+	shared  map[lineID][]*completeness.Book // the books of each computer that has several for one stream
 }
 
 // lineID names the lines of one computer for streams of one name.
 type lineID struct{ device, stream string }
 
 func newBooks(t *Tracker, now time.Time) *books {
-	bs := &books{t: t, o: t.o.Books, byShop: map[shop][]*book.Book{}, streams: map[streamID]*watched{}}
+	bs := &books{t: t, o: t.o.Books, byShop: map[shop][]*completeness.Book{}, streams: map[streamID]*watched{}}
 	bs.tryOpen(now)
 	return bs
 }
@@ -84,14 +84,14 @@ func (bs *books) tryOpen(now time.Time) bool {
 	bs.opened, bs.roster = now, readRoster(bs.o.Registry)
 	bs.load(now)
 	bs.followMoves(now)
-	bs.adopt(book.Stamp(now))
+	bs.adopt(completeness.Stamp(now))
 	bs.open.Store(true)
 	return true
 }
 
 // adopt begins the books of exports that the hub knew before it kept any. Their past is unknown.
 func (bs *books) adopt(now time.Time) {
-	begin := func(s shop, stream string) *book.Book {
+	begin := func(s shop, stream string) *completeness.Book {
 		b := bs.find(s, stream)
 		if b == nil {
 			b = bs.add(s, stream)
@@ -127,19 +127,19 @@ func (bs *books) adopt(now time.Time) {
 // wasOffered reports whether the hub has taken an offer of the export. For an edge without ledgers it can only guess.
 func wasOffered(x *fleet.Export) bool { return x.Accepted || x.Ledger == nil && x.Error == "" }
 
-func (bs *books) find(s shop, stream string) *book.Book {
+func (bs *books) find(s shop, stream string) *completeness.Book {
 	list := bs.byShop[s]
-	if i := slices.IndexFunc(list, func(b *book.Book) bool { return b.Stream == stream }); i >= 0 {
+	if i := slices.IndexFunc(list, func(b *completeness.Book) bool { return b.Stream == stream }); i >= 0 {
 		return list[i]
 	}
 	return nil
 }
 
 // add returns the book of a stream, and begins one if necessary.
-func (bs *books) add(s shop, stream string) *book.Book {
+func (bs *books) add(s shop, stream string) *completeness.Book {
 	b := bs.find(s, stream)
 	if b == nil {
-		b = &book.Book{Name: book.Name{Account: s.account, Stream: stream, Edge: s.name}}
+		b = &completeness.Book{Name: completeness.Name{Account: s.account, Stream: stream, Edge: s.name}}
 		bs.byShop[s] = append(bs.byShop[s], b)
 		bs.store.written[b] = time.Time{}
 	}
@@ -147,7 +147,7 @@ func (bs *books) add(s shop, stream string) *book.Book {
 }
 
 // all yields every book.
-func (bs *books) all(yield func(*book.Book) bool) {
+func (bs *books) all(yield func(*completeness.Book) bool) {
 	for _, list := range bs.byShop {
 		for _, b := range list {
 			if !yield(b) {
@@ -192,7 +192,7 @@ func (bs *books) observeLink(now time.Time, e *fleet.Edge) {
 }
 
 // admit gives a computer a line in the book of each of its exports. d is nil if it has no invitation.
-func (bs *books) admit(s shop, d *devices.Device, e *fleet.Edge) {
+func (bs *books) admit(s shop, d *registry.Device, e *fleet.Edge) {
 	var joined time.Time
 	if d != nil {
 		joined = d.Joined
@@ -283,12 +283,12 @@ func (bs *books) describe(edges []fleet.Edge) {
 func (bs *books) settledBelow(s shop, e *fleet.Edge) bool {
 	heard := e.LostBelow.Heard
 	open := func(c fleet.Completeness) bool { return c.OpenGaps > 0 }
-	settled := func(b *book.Book) bool { return !b.SettledBelow().Before(heard) }
+	settled := func(b *completeness.Book) bool { return !b.SettledBelow().Before(heard) }
 	return !heard.IsZero() && !slices.ContainsFunc(e.Books, open) && slices.ContainsFunc(bs.byShop[s], settled)
 }
 
 // sharedWith returns [fleet.Completeness.SharedWith].
-func (bs *books) sharedWith(b *book.Book) (name string) {
+func (bs *books) sharedWith(b *completeness.Book) (name string) {
 	for _, l := range b.Lines {
 		for _, other := range bs.shared[lineID{l.Device, b.Stream}] {
 			if other.Edge != b.Edge {

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"slices"
@@ -41,10 +41,10 @@ func (bs *books) followLinks(links []fleet.Edge) {
 }
 
 // wantsMark reports whether a line needs a later question than the one at the time asked.
-type wantsMark func(now, asked time.Time, b *book.Book, l *book.Line) bool
+type wantsMark func(now, asked time.Time, b *completeness.Book, l *completeness.Line) bool
 
 // markDue is the [wantsMark] of each scan.
-func (bs *books) markDue(now, asked time.Time, b *book.Book, l *book.Line) bool {
+func (bs *books) markDue(now, asked time.Time, b *completeness.Book, l *completeness.Line) bool {
 	due := fleet.Later(now.Truncate(markEvery), l.Void())
 	if w := bs.streams[streamOf(b)]; w != nil {
 		due = fleet.Later(due, w.Since)
@@ -56,11 +56,11 @@ func (bs *books) markDue(now, asked time.Time, b *book.Book, l *book.Line) bool 
 
 // ask sends one notice to the links of which a line wants a mark.
 func (bs *books) ask(now time.Time, wants wantsMark) {
-	notice := fleet.MarkNotice{Time: book.Stamp(now)}
+	notice := fleet.MarkNotice{Time: completeness.Stamp(now)}
 	due := map[id]*question{}
 	bs.mu.Lock()
 	for _, q := range bs.links {
-		wanted := slices.ContainsFunc(bs.byShop[q.shop], func(b *book.Book) bool {
+		wanted := slices.ContainsFunc(bs.byShop[q.shop], func(b *completeness.Book) bool {
 			l := b.Line(q.Edge)
 			return l != nil && wants(notice.Time, q.asked, b, l)
 		})

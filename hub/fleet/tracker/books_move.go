@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"slices"
@@ -15,7 +15,7 @@ func (bs *books) followMoves(now time.Time) {
 	if bs.o.Inspect != nil {
 		return
 	}
-	byStream := map[streamID][]*book.Book{}
+	byStream := map[streamID][]*completeness.Book{}
 	for b := range bs.all {
 		byStream[streamOf(b)] = append(byStream[streamOf(b)], b)
 	}
@@ -35,14 +35,14 @@ func (bs *books) followMoves(now time.Time) {
 }
 
 // hasMarks reports whether any of the books has a mark in a stream's history.
-func hasMarks(st *jetstream.Stream, list []*book.Book) bool {
+func hasMarks(st *jetstream.Stream, list []*completeness.Book) bool {
 	return slices.ContainsFunc(st.AppliedEpochs(), func(e command.Epoch) bool {
-		return slices.ContainsFunc(list, func(b *book.Book) bool { return b.MarkedIn(e.ID) })
+		return slices.ContainsFunc(list, func(b *completeness.Book) bool { return b.MarkedIn(e.ID) })
 	})
 }
 
 // move gives books to an account. A new book is saved before the old one is deleted, because it has never been written.
-func (bs *books) move(now time.Time, list []*book.Book, account string) {
+func (bs *books) move(now time.Time, list []*completeness.Book, account string) {
 	for _, b := range list {
 		if to := (shop{account, b.Edge}); bs.find(to, b.Stream) == nil {
 			b.MoveTo(now, bs.add(to, b.Stream))

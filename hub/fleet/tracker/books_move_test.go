@@ -1,13 +1,13 @@
-package edges
+package tracker
 
 import (
 	"slices"
 	"testing"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/nats/access/accounts"
 )
 
 func TestBooksFollowTheirStreamToAnotherAccount(t *testing.T) {
@@ -29,7 +29,7 @@ func TestBooksFollowTheirStreamToAnotherAccount(t *testing.T) {
 	for range 2 { // the second tracker reads what the first has saved
 		h.openBooks()
 		h.pass(time.Minute, time.Minute)
-		if list := h.books.statements(h.now, book.Query{}); len(list) != 1 || list[0].Account != "SHOPS" {
+		if list := h.books.statements(h.now, completeness.Query{}); len(list) != 1 || list[0].Account != "SHOPS" {
 			t.Fatalf("%+v", list)
 		}
 		h.wantPeriods("complete 12:15 gap 12:21 waiting")

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
-	"petiole/internal/base/health"
 )
 
 // whyClosed returns nil if the books are kept.
@@ -24,7 +24,7 @@ func (bs *books) whyClosed() (err error) {
 }
 
 // Statements returns those of the books that a query selects, sorted by name.
-func (t *Tracker) Statements(q book.Query) ([]book.Statement, error) {
+func (t *Tracker) Statements(q completeness.Query) ([]completeness.Statement, error) {
 	if err := t.books.whyClosed(); err != nil {
 		return nil, err
 	}
@@ -34,15 +34,15 @@ func (t *Tracker) Statements(q book.Query) ([]book.Statement, error) {
 	return t.books.statements(time.Now(), q), nil
 }
 
-func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement) {
+func (bs *books) statements(now time.Time, q completeness.Query) (list []completeness.Statement) {
 	bs.mu.Lock()
 	bs.followPlans(now, nil) // an edge that has just joined must not be missing
 	if !q.Fresh.IsZero() {
 		bs.rest(fleet.Earlier(q.Fresh, now))
 	}
 	selects := bs.selector(q)
-	selected := slices.DeleteFunc(slices.Collect(bs.all), func(b *book.Book) bool { return !selects(b) || b.Empty() })
-	slices.SortFunc(selected, func(a, b *book.Book) int { return a.Compare(b.Name) }) // statements are large
+	selected := slices.DeleteFunc(slices.Collect(bs.all), func(b *completeness.Book) bool { return !selects(b) || b.Empty() })
+	slices.SortFunc(selected, func(a, b *completeness.Book) int { return a.Compare(b.Name) }) // statements are large
 	list = slices.Grow(list, len(selected))
 	for _, b := range selected {
 		s := b.Answer(&q)
@@ -56,7 +56,7 @@ func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement)
 	}
 	bs.mu.Unlock()
 	if !q.Fresh.IsZero() {
-		bs.ask(now, func(now, asked time.Time, b *book.Book, l *book.Line) bool {
+		bs.ask(now, func(now, asked time.Time, b *completeness.Book, l *completeness.Line) bool {
 			unasked := asked.Before(q.Fresh) && !q.Fresh.After(now)
 			return l.Awaits(q.Fresh) && selects(b) && (unasked || now.Sub(asked) >= askAgain)
 		})
@@ -65,13 +65,13 @@ func (bs *books) statements(now time.Time, q book.Query) (list []book.Statement)
 }
 
 // selector returns whether a query selects a book. The caller holds bs.mu.
-func (bs *books) selector(q book.Query) func(*book.Book) bool {
+func (bs *books) selector(q completeness.Query) func(*completeness.Book) bool {
 	isName := false
 	for s := range bs.byShop {
 		isName = isName || s.name == q.Pattern
 	}
-	matches := devices.Matcher(q.Pattern, isName)
-	return func(b *book.Book) bool {
+	matches := registry.Matcher(q.Pattern, isName)
+	return func(b *completeness.Book) bool {
 		inStream := cmp.Or(q.Account, b.Account) == b.Account && cmp.Or(q.Stream, b.Stream) == b.Stream
 		return inStream && (q.Pattern == "" || matches(b.Edge))
 	}
@@ -79,7 +79,7 @@ func (bs *books) selector(q book.Query) func(*book.Book) bool {
 
 // ClosePeriods adds closures to books, and saves them. It also ends the alarm of an edge's counted losses once
 // no gap is left.
-func (t *Tracker) ClosePeriods(list []book.Closing) error {
+func (t *Tracker) ClosePeriods(list []completeness.Closing) error {
 	err := t.books.whyClosed()
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func (t *Tracker) ClosePeriods(list []book.Closing) error {
 	return cmp.Or(stopped, err)
 }
 
-func (t *Tracker) closePeriods(now time.Time, list []book.Closing) error {
+func (t *Tracker) closePeriods(now time.Time, list []completeness.Closing) error {
 	edges := t.report(now).Edges
 	t.scan(now, minWriteInterval) // each loss in that report now has its gap
 	settled := t.books.close(list)
@@ -104,7 +104,7 @@ func (t *Tracker) closePeriods(now time.Time, list []book.Closing) error {
 }
 
 // close returns the names of the edges whose last open gaps it has closed.
-func (bs *books) close(list []book.Closing) map[string]bool {
+func (bs *books) close(list []completeness.Closing) map[string]bool {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	for _, c := range list {
@@ -113,7 +113,7 @@ func (bs *books) close(list []book.Closing) map[string]bool {
 	settled := map[string]bool{}
 	for _, c := range list {
 		if !c.Waiting {
-			hasGaps := func(b *book.Book) bool { return b.Summary().OpenGaps > 0 }
+			hasGaps := func(b *completeness.Book) bool { return b.Summary().OpenGaps > 0 }
 			settled[c.Edge] = !slices.ContainsFunc(bs.byShop[shopOf(c.Name)], hasGaps)
 		}
 	}

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"time"
@@ -9,7 +9,7 @@ import (
 )
 
 // timetable returns the calendar and the pause of an edge.
-func (t *Tracker) timetable(name string) (table book.Timetable) {
+func (t *Tracker) timetable(name string) (table completeness.Timetable) {
 	if t.o.Calendar != nil {
 		table.Calendar = t.o.Calendar(name)
 	}
@@ -54,6 +54,6 @@ func (bs *books) absence(e *fleet.Edge, c *hours.Calendar) fleet.Absence {
 func (bs *books) rest(asked time.Time) {
 	for s, list := range bs.byShop {
 		table := bs.t.timetable(s.name)
-		book.Rest(list, &table, asked)
+		completeness.Rest(list, &table, asked)
 	}
 }

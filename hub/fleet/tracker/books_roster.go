@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -7,22 +7,22 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
 )
 
 // roster is an index of the invited edges.
 type roster struct {
-	byShop map[shop]*devices.Device
-	byKey  map[string]*devices.Device // also by the keys of replaced computers
+	byShop map[shop]*registry.Device
+	byKey  map[string]*registry.Device // also by the keys of replaced computers
 }
 
 func readRoster(from Registry) roster {
 	list := from.Records()
-	r := roster{make(map[shop]*devices.Device, len(list)), make(map[string]*devices.Device, len(list))}
+	r := roster{make(map[shop]*registry.Device, len(list)), make(map[string]*registry.Device, len(list))}
 	for _, d := range list {
 		r.byShop[shopOfDevice(d)], r.byKey[d.Key] = d, d
 		for _, key := range d.Former {
@@ -32,10 +32,10 @@ func readRoster(from Registry) roster {
 	return r
 }
 
-func shopOfDevice(d *devices.Device) shop { return shop{cmp.Or(d.Account, accounts.Global), d.Name} }
+func shopOfDevice(d *registry.Device) shop { return shop{cmp.Or(d.Account, accounts.Global), d.Name} }
 
 // shopOf returns whose books a link concerns, and that edge's record if it is invited.
-func (r *roster) shopOf(e *fleet.Edge) (shop, *devices.Device) {
+func (r *roster) shopOf(e *fleet.Edge) (shop, *registry.Device) {
 	s, d := shop{idOf(e).account, e.Name}, r.byKey[e.ID]
 	if d != nil && (d.Collection.Key == e.ID || e.Name == d.Name+oldSuffix) { // its row has another name, and may outlast the collection
 		s.name = d.Name
@@ -47,12 +47,12 @@ func (r *roster) shopOf(e *fleet.Edge) (shop, *devices.Device) {
 }
 
 // admits reports whether a computer of an edge may link.
-func admits(d *devices.Device, computer id, now time.Time) bool {
+func admits(d *registry.Device, computer id, now time.Time) bool {
 	return d.Key == computer.device && d.Revoked.IsZero() || d.Collecting(now) && d.Collection.Key == computer.device
 }
 
 // plans reports whether an edge's plan exports to a stream. d may be nil.
-func plans(d *devices.Device, stream string) bool {
+func plans(d *registry.Device, stream string) bool {
 	return d != nil && d.Fills(stream)
 }
 
@@ -64,7 +64,7 @@ func (bs *books) followPlans(now time.Time, links []fleet.Edge) {
 		linksOf[at] = append(linksOf[at], &links[i])
 	}
 	bs.roster = readRoster(bs.o.Registry)
-	harms := map[string][]devices.Harm{}
+	harms := map[string][]registry.Harm{}
 	for _, h := range bs.o.Registry.Harms() { // read after the plans, so that none lacks its harm
 		harms[h.Edge] = append(harms[h.Edge], h)
 	}
@@ -78,7 +78,7 @@ func (bs *books) followPlans(now time.Time, links []fleet.Edge) {
 		at := id{s.account, d.Key}
 		seen := sightings{present: linksOf[at], previous: bs.links[at]}
 		for _, b := range bs.byShop[s] {
-			p := book.Plan{Device: d.Key, Joined: d.Joined, Exports: d.Exports, Changed: d.Changed, Hash: d.Hash}
+			p := completeness.Plan{Device: d.Key, Joined: d.Joined, Exports: d.Exports, Changed: d.Changed, Hash: d.Hash}
 			p.Linked, p.LinkedAt = seen.linked(), seen.linkedAt
 			for _, h := range harms[s.name] {
 				if diverts := h.Code == health.ExportUnread && h.From == b.Stream && h.Export.To != b.Stream; diverts && h.Others {
@@ -138,7 +138,7 @@ func (bs *books) judge(now time.Time, edges []fleet.Edge) {
 			s := bs.standing(now, b, at, listed[at])
 			s.Watched, s.Dialed = bs.opened, dials[[2]string{b.Edge, l.Device}]
 			s.Excused = s.Excused || !departures[l.Device].IsZero()
-			own := func(o *book.Book) bool { return o == b }
+			own := func(o *completeness.Book) bool { return o == b }
 			s.Others = slices.DeleteFunc(slices.Clone(bs.shared[lineID{l.Device, b.Stream}]), own)
 			b.Judge(now, l, &s)
 		}
@@ -146,24 +146,24 @@ func (bs *books) judge(now time.Time, edges []fleet.Edge) {
 }
 
 // standing says whether a computer still stands for a book's edge. listedAs is its name in the list of edges, or "".
-func (bs *books) standing(now time.Time, b *book.Book, at id, listedAs string) book.Standing {
+func (bs *books) standing(now time.Time, b *completeness.Book, at id, listedAs string) completeness.Standing {
 	d := bs.roster.byKey[at.device]
 	switch {
 	case d == nil && listedAs == b.Edge: // it was not invited
-		return book.Standing{}
+		return completeness.Standing{}
 	case d == nil: // it is forgotten, or has another name now
-		return book.Standing{Out: now, Cause: book.Revoked, Excused: true}
+		return completeness.Standing{Out: now, Cause: completeness.Revoked, Excused: true}
 	case d.Key != at.device && d.Name == b.Edge:
-		return book.Standing{Out: d.Joined, Cause: book.Replaced, Invited: d.Invited, Collected: admits(d, at, now), SignOff: d.SignOff.SignatureFor(at.device)}
+		return completeness.Standing{Out: d.Joined, Cause: completeness.Replaced, Invited: d.Invited, Collected: admits(d, at, now), SignOff: d.SignOff.SignatureFor(at.device)}
 	case shopOfDevice(d) != shopOf(b.Name): // its store has joined under another name or account
-		return book.Standing{Out: d.Joined, Cause: book.Revoked, Excused: true}
+		return completeness.Standing{Out: d.Joined, Cause: completeness.Revoked, Excused: true}
 	}
-	return book.Standing{Out: d.Revoked, Cause: book.Revoked, Collected: admits(d, at, now), Excused: listedAs == "", SignOff: d.SignOff.SignatureFor(at.device)}
+	return completeness.Standing{Out: d.Revoked, Cause: completeness.Revoked, Collected: admits(d, at, now), Excused: listedAs == "", SignOff: d.SignOff.SignatureFor(at.device)}
 }
 
 // dismiss ends the collections that have got their farewell. The next scan repeats a failed attempt.
 func (bs *books) dismiss(now time.Time) {
-	var done []*devices.Device
+	var done []*registry.Device
 	bs.mu.Lock()
 	for s, d := range bs.roster.byShop {
 		if d.Collection.UntilFarewell && d.Collecting(now) && bs.hasFarewell(s, d.Collection.Key, d.Joined) {
@@ -202,12 +202,12 @@ func (bs *books) refusedDials() map[[2]string]time.Time {
 
 // findShared renews bs.shared.
 func (bs *books) findShared() {
-	bs.shared = map[lineID][]*book.Book{}
+	bs.shared = map[lineID][]*completeness.Book{}
 	for b := range bs.all {
 		for _, l := range b.Lines {
 			at := lineID{l.Device, b.Stream}
 			bs.shared[at] = append(bs.shared[at], b)
 		}
 	}
-	maps.DeleteFunc(bs.shared, func(_ lineID, list []*book.Book) bool { return len(list) == 1 })
+	maps.DeleteFunc(bs.shared, func(_ lineID, list []*completeness.Book) bool { return len(list) == 1 })
 }

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // BooksStream is the stream of the books' bucket. It is in the global account, and has the books of all accounts.
@@ -31,23 +31,23 @@ const (
 type bookStore struct {
 	buckets Buckets
 	budget  *rate.Limiter
-	written map[*book.Book]time.Time // has every book; zero if it was never saved
+	written map[*completeness.Book]time.Time // has every book; zero if it was never saved
 }
 
 // bookKey returns the key of a book's record.
-func bookKey(n book.Name) string {
+func bookKey(n completeness.Name) string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q", n.Account, n.Stream, n.Edge)))
 }
 
 // load reads the books. One that is lost begins again, with an unknown past.
 func (bs *books) load(now time.Time) {
-	bs.store = bookStore{bs.o.Buckets, rate.NewLimiter(bookRate, writeBurst), map[*book.Book]time.Time{}}
+	bs.store = bookStore{bs.o.Buckets, rate.NewLimiter(bookRate, writeBurst), map[*completeness.Book]time.Time{}}
 	if bs.o.Buckets == nil {
 		bs.store.buckets = localBuckets{bs.t.o.Engine, BooksStream, map[string]*jetstream.Stream{}}
 	}
 	all, err := bs.store.buckets.Read()
 	for _, r := range all[accounts.Global] {
-		var was book.Book
+		var was completeness.Book
 		if damage := json.Unmarshal(r.Value, &was); damage != nil {
 			err = damage
 			continue
@@ -92,23 +92,23 @@ func (bs *books) save(now time.Time, all bool) bool {
 }
 
 // due returns the books to be saved, the most urgent first.
-func (bs *books) due(now time.Time, all bool) (due []*book.Book) {
+func (bs *books) due(now time.Time, all bool) (due []*completeness.Book) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	written := bs.store.written
 	for b, at := range written {
-		if b.Change() == book.Event || b.Change() == book.Progress && (all || now.Sub(at).Abs() >= progressEvery) {
+		if b.Change() == completeness.Event || b.Change() == completeness.Progress && (all || now.Sub(at).Abs() >= progressEvery) {
 			due = append(due, b)
 		}
 	}
-	slices.SortFunc(due, func(a, b *book.Book) int {
+	slices.SortFunc(due, func(a, b *completeness.Book) int {
 		return cmp.Or(cmp.Compare(b.Change(), a.Change()), written[a].Compare(written[b]))
 	})
 	return due
 }
 
 // encode returns the records of the first books, as many as one write and the budget take.
-func (bs *books) encode(now time.Time, due []*book.Book, unlimited bool) (records []Record) {
+func (bs *books) encode(now time.Time, due []*completeness.Book, unlimited bool) (records []Record) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	size := 0
@@ -127,25 +127,25 @@ func (bs *books) encode(now time.Time, due []*book.Book, unlimited bool) (record
 }
 
 // unsaved makes books due again. nil stands for all.
-func (bs *books) unsaved(list []*book.Book) {
+func (bs *books) unsaved(list []*completeness.Book) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	if list == nil {
 		list = slices.Collect(bs.all)
 	}
 	for _, b := range list {
-		b.Touch(book.Event)
+		b.Touch(completeness.Event)
 	}
 }
 
 // dropEmpty forgets those of the saved books whose records were deleted.
-func (bs *books) dropEmpty(saved []*book.Book) {
+func (bs *books) dropEmpty(saved []*completeness.Book) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	for _, b := range saved {
-		if s := shopOf(b.Name); b.Empty() && b.Change() == book.Unchanged {
+		if s := shopOf(b.Name); b.Empty() && b.Change() == completeness.Unchanged {
 			delete(bs.store.written, b)
-			bs.byShop[s] = slices.DeleteFunc(bs.byShop[s], func(o *book.Book) bool { return o == b })
+			bs.byShop[s] = slices.DeleteFunc(bs.byShop[s], func(o *completeness.Book) bool { return o == b })
 			if len(bs.byShop[s]) == 0 {
 				delete(bs.byShop, s)
 			}

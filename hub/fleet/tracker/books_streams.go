@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"maps"
@@ -17,7 +17,7 @@ type Inquiry struct {
 	Devices []string `json:"devices,omitempty"` // whose shares it needs
 }
 
-// History is what a stream's leader says about it. [book.Stream] explains the fields.
+// History is what a stream's leader says about it. [completeness.Stream] explains the fields.
 type History struct {
 	Account string            `json:"account"`
 	Stream  string            `json:"stream"`
@@ -56,11 +56,11 @@ func Inspect(e *jetstream.Engine, inquiries []Inquiry) (list []History) {
 
 type streamID struct{ account, name string }
 
-func streamOf(b *book.Book) streamID { return streamID{b.Account, b.Stream} }
+func streamOf(b *completeness.Book) streamID { return streamID{b.Account, b.Stream} }
 
 // watched is what the books know of a stream.
 type watched struct {
-	book.Stream
+	completeness.Stream
 	forked   time.Time         // when it last lost a part of the known history
 	known    map[uint64]uint64 // its Ends when it last existed
 	answered bool              // at the last scan
@@ -75,7 +75,7 @@ func (w *watched) take(now time.Time, h *History, exists bool) {
 	epoch, end := w.Epoch, w.Ends[w.Epoch]
 	vanished := !exists && (epoch != 0 || w.Ends == nil)
 	if len(h.Epochs) > 0 || vanished {
-		w.Stream = book.Stream{Ends: map[uint64]uint64{}, Since: now}
+		w.Stream = completeness.Stream{Ends: map[uint64]uint64{}, Since: now}
 		for _, m := range h.Epochs.Through(h.Last) {
 			w.Epoch, w.Ends[m.Epoch] = m.Epoch, m.Through
 		}
@@ -128,7 +128,7 @@ func (bs *books) checkStreams(now time.Time) {
 	for at, w := range bs.streams {
 		w.answered = false
 		if len(answers[at]) == 1 { // two leaders answer during a change
-			w.take(book.Stamp(now), &answers[at][0], !absent[at])
+			w.take(completeness.Stamp(now), &answers[at][0], !absent[at])
 		}
 	}
 	for b := range bs.all {

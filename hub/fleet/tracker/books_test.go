@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"fmt"
@@ -7,20 +7,20 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 type noInvitations struct{}
 
-func (noInvitations) Records() []*devices.Device          { return nil }
-func (noInvitations) Harms() []devices.Harm               { return nil }
-func (noInvitations) Strays() ([]devices.Stray, []string) { return nil, nil }
-func (noInvitations) Dismiss(string, string) error        { return nil }
-func (noInvitations) Departures() map[string]time.Time    { return nil }
+func (noInvitations) Records() []*registry.Device          { return nil }
+func (noInvitations) Harms() []registry.Harm               { return nil }
+func (noInvitations) Strays() ([]registry.Stray, []string) { return nil, nil }
+func (noInvitations) Dismiss(string, string) error         { return nil }
+func (noInvitations) Departures() map[string]time.Time     { return nil }
 
 // startShops returns a hub without books, whose edges know marks.
 func startShops(t testing.TB, n int) *hub {
@@ -55,7 +55,7 @@ func (h *hub) openBooks() (notices *int) {
 func (h *hub) wantPeriods(want string) {
 	h.t.Helper()
 	var got string
-	for _, p := range book.Periods(h.books.statements(h.now, book.Query{Pattern: "shop-0"})) {
+	for _, p := range completeness.Periods(h.books.statements(h.now, completeness.Query{Pattern: "shop-0"})) {
 		if got += string(p.State); !p.Until.IsZero() {
 			got += p.Until.Format(" 15:04 ")
 		}
@@ -157,8 +157,8 @@ func TestAnAnswerCostsInProportionToTheFleet(t *testing.T) {
 }
 
 func (h *hub) answer() {
-	for _, of := range book.ByName(map[string][]book.Statement{"": h.books.statements(h.now, book.Query{Fresh: h.now})}) {
-		if book.Periods(of)[0].State != book.Complete {
+	for _, of := range completeness.ByName(map[string][]completeness.Statement{"": h.books.statements(h.now, completeness.Query{Fresh: h.now})}) {
+		if completeness.Periods(of)[0].State != completeness.Complete {
 			h.t.Fatalf("%+v", of)
 		}
 	}

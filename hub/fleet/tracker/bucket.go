@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/sync/frame"
 )

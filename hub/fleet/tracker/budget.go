@@ -1,11 +1,11 @@
-package edges
+package tracker
 
 import (
 	"cmp"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 )
 
 // An edge counts its monthly budget itself, so a restore from a backup or new hardware lowers the count. The hub

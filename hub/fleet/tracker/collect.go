@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet"
-	"petiole/sync/reduce"
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/rule"
+	"petiole/sync/reduce"
 )
 
 // A collected device has a row of its own. Its counts pass to the new device when the collection ends.
@@ -18,7 +18,7 @@ import (
 type collection struct {
 	name      string // of its row
 	successor id
-	shop      *devices.Device
+	shop      *registry.Device
 	succeeded bool // the successor has a row; until then this one stands for the shop
 }
 
@@ -26,7 +26,7 @@ type collection struct {
 const oldSuffix = " (old)"
 
 // collectedStanding returns the standing of the device that d collects. next is d's present device.
-func collectedStanding(d *devices.Device, next id) standing {
+func collectedStanding(d *registry.Device, next id) standing {
 	c := &collection{name: d.Name, successor: next, shop: d}
 	if d.Collection.Key != d.Key {
 		c.name += oldSuffix // metrics and alerts keep the plain name for the new device
@@ -103,7 +103,7 @@ func (t *Tracker) reportOverlaps(now time.Time, invited map[id]standing) {
 
 // heldAfterJoin returns for how long an old computer may have counted run time after its successor's join, if it had
 // no link until back. Its count ends at the join unless a reading, a summary or a change of the plan came in between.
-func heldAfterJoin(shop *devices.Device, x *fleet.Export, back time.Time) time.Duration {
+func heldAfterJoin(shop *registry.Device, x *fleet.Export, back time.Time) time.Duration {
 	r, err := rule.Parse(shop.RuleFor(x.Target()))
 	if err != nil || r.Hold == 0 {
 		return 0
@@ -120,7 +120,7 @@ const redialGrace = 15 * time.Second
 
 // mayBlankTags reports whether an old computer may have dated a Sparkplug node's death after that node's birth at its
 // successor, if it had no link until back.
-func mayBlankTags(shop *devices.Device, x *fleet.Export, back time.Time) bool {
+func mayBlankTags(shop *registry.Device, x *fleet.Export, back time.Time) bool {
 	r, err := rule.Parse(shop.RuleFor(x.Target()))
 	if err != nil || r.Read != rule.Sparkplug || !r.Changes {
 		return false

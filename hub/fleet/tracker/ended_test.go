@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"errors"
@@ -64,7 +64,7 @@ func TestEndedLink(t *testing.T) {
 		}
 	}
 	h.edges = []fleet.Edge{reporting("U2", 9, 0, 0)}
-	h.o.Devices = func() []*devices.Device { return []*devices.Device{{Key: "U2", Former: []string{"U1"}}} }
+	h.o.Devices = func() []*registry.Device { return []*registry.Device{{Key: "U2", Former: []string{"U1"}}} }
 	h.pass(time.Minute, scanInterval)
 	if l := h.counts(); l.Stored != 200 || l.Lost[fleet.EdgeReplaced].Msgs != 7 {
 		t.Errorf("after the replacement: %+v", l)
@@ -82,7 +82,7 @@ func TestStreamOfOfflineEdge(t *testing.T) {
 		stored    uint64
 	}{{nil, 100}, {map[string]uint64{"U1": 100}, 100}, {map[string]uint64{"U1": 10}, 10}, {nil, 0}, {map[string]uint64{"U1": 70}, 70}} {
 		h.open()
-		h.o.Devices = func() []*devices.Device { return []*devices.Device{{Key: "U1", Revoked: noon}} }
+		h.o.Devices = func() []*registry.Device { return []*registry.Device{{Key: "U1", Revoked: noon}} }
 		if step.positions != nil {
 			h.positions(step.positions)
 		}
@@ -160,10 +160,10 @@ func TestEdgeJoinsAnotherAccount(t *testing.T) {
 		h := startHub(t, t.TempDir(), noon, delivered(100, c.waiting))
 		h.pass(scanInterval, scanInterval)
 		h.edges = nil
-		h.o.Devices = func() []*devices.Device {
-			d := &devices.Device{Key: c.key, Former: []string{"U1"}, Joined: h.now}
+		h.o.Devices = func() []*registry.Device {
+			d := &registry.Device{Key: c.key, Former: []string{"U1"}, Joined: h.now}
 			d.Account = "B"
-			return []*devices.Device{d}
+			return []*registry.Device{d}
 		}
 		if e := h.find(t, "shop"); e.State != c.want || e.Act != (c.want == fleet.Silent) {
 			t.Errorf("%+v: %+v", c, e.Verdict)

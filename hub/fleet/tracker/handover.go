@@ -1,12 +1,12 @@
-package edges
+package tracker
 
 import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 )
 
 // An import's consumers stay on a replaced device, and end when the import is removed. New ones start where their

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"fmt"
@@ -71,7 +71,7 @@ func TestReplacedBacklog(t *testing.T) {
 	h.edges = []fleet.Edge{reporting("U2", 9, 1, 0)}
 	for range 2 {
 		h.open()
-		h.o.Devices = func() []*devices.Device { return []*devices.Device{{Key: "U2", Former: []string{"U1"}}} }
+		h.o.Devices = func() []*registry.Device { return []*registry.Device{{Key: "U2", Former: []string{"U1"}}} }
 		h.pass(time.Minute, scanInterval)
 		r := h.report(h.now)
 		l := r.Edges[0].Exports[0].Counts()
@@ -183,7 +183,7 @@ func (h *hub) replace(by fleet.Edge, stored uint64, former ...string) fleet.Ledg
 	h.edges = []fleet.Edge{by}
 	for range 2 {
 		h.open()
-		h.o.Devices = func() []*devices.Device { return []*devices.Device{{Key: by.ID, Former: former}} }
+		h.o.Devices = func() []*registry.Device { return []*registry.Device{{Key: by.ID, Former: former}} }
 		h.positions(map[string]uint64{"U1": stored, "U2": stored})
 		h.pass(time.Minute, scanInterval)
 	}
@@ -477,7 +477,7 @@ func TestReplacedWithoutRecord(t *testing.T) {
 	for _, before := range [][]fleet.Edge{nil, {silent}} {
 		h := startHub(t, t.TempDir(), noon, before...)
 		h.pass(time.Minute, scanInterval)
-		h.o.Devices = func() []*devices.Device { return []*devices.Device{{Key: "U2", Former: []string{"U1"}}} }
+		h.o.Devices = func() []*registry.Device { return []*registry.Device{{Key: "U2", Former: []string{"U1"}}} }
 		next, added := reporting("U2", 1, 0, 0), reporting("U2", 2, 0, 0).Exports[0]
 		next.Connected, added.Key, added.To = h.now, ">STOCK", "STOCK"
 		h.edges = []fleet.Edge{next}

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 
@@ -65,7 +65,7 @@ func (t *Tracker) noteBeginnings(now time.Time, invited map[id]standing) {
 }
 
 // relievedAt returns since when another computer of the shop delivers a stream in e's place, or zero.
-func (t *Tracker) relievedAt(shop *devices.Device, e *entry, stream string) time.Time {
+func (t *Tracker) relievedAt(shop *registry.Device, e *entry, stream string) time.Time {
 	next := t.edges[id{idOf(&e.edge).account, shop.Key}]
 	if next == nil || next == e {
 		return time.Time{}

@@ -1,13 +1,13 @@
-package edges
+package tracker
 
 import (
 	"cmp"
 	"slices"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/subject"
 )
 
 // mergeLive adds the hub's counts of live messages from the edge's earlier connections to those of

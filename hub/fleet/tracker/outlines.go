@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Outline is what an import depends on in a stream of the hub.

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"sync"

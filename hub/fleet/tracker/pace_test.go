@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"fmt"
@@ -41,7 +41,7 @@ func TestLargeFleetIsScannedLessOften(t *testing.T) {
 				t.Errorf("%d edges are scanned %d times in 21 s, want %d", size, got, want)
 			}
 			scans.Store(0)
-			if _, err := tracker.Statements(book.Query{Fresh: time.Now()}); err != nil {
+			if _, err := tracker.Statements(completeness.Query{Fresh: time.Now()}); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(6 * time.Second)

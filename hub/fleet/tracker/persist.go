@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"context"
@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"

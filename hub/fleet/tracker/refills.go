@@ -1,11 +1,11 @@
-package edges
+package tracker
 
 import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // A site reports `site_repeats` whenever its edges refill a stream. The hub's streams skip the repeats that they

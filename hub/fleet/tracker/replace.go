@@ -1,12 +1,12 @@
-package edges
+package tracker
 
 import (
 	"cmp"
 	"slices"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // maxReplaced is the most replaced devices that an export's description lists individually. The

@@ -1,10 +1,10 @@
-package edges
+package tracker
 
 import (
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // An edge notices a restored hub when it offers an export. This file covers the exports that it never offers

@@ -1,10 +1,10 @@
-package edges
+package tracker
 
 import (
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // An edge that starts from a disk image cannot tell that from a restart. But its imports resume before what it has

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"testing"
@@ -50,7 +50,7 @@ func TestDeletedStreamOfReplacedHardware(t *testing.T) {
 	h.run(accepted(100))
 	next := accepted(10)
 	next.ID = "U2"
-	h.o.Devices = func() []*devices.Device { return []*devices.Device{{Key: "U2", Former: []string{"U1"}}} }
+	h.o.Devices = func() []*registry.Device { return []*registry.Device{{Key: "U2", Former: []string{"U1"}}} }
 	h.run(next)
 	h.run()
 	h.wantCounts("before", 110, 0)

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Streams describes the hub's streams that the edges write to, and those with recent damage that they

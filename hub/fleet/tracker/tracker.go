@@ -1,7 +1,7 @@
-// Package edges tracks the health of every edge that has ever connected to a hub. For an offline
+// Package tracker tracks the health of every edge that has ever connected to a hub. For an offline
 // edge it keeps the last known state. The data is stored in a key-value bucket that only the hub
 // writes. Clients may read and watch it like any other bucket.
-package edges
+package tracker
 
 import (
 	"cmp"
@@ -15,12 +15,12 @@ import (
 	"golang.org/x/time/rate"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Options configure a Tracker.
@@ -40,7 +40,7 @@ type Options struct {
 	// Elsewhere reports whether an edge is connected to another cluster. It may be nil.
 	Elsewhere func(account, device string) bool
 	// Devices returns the invited edges. It may be nil.
-	Devices func() []*devices.Device
+	Devices func() []*registry.Device
 	// Profiles returns the labels and pauses, by name. It may be nil.
 	Profiles func() map[string]fleet.Profile
 	// Calendar returns an edge's opening hours, or nil. The function may be nil.
@@ -211,7 +211,7 @@ func (t *Tracker) do(f func()) error {
 		<-done
 		return nil
 	case <-t.done:
-		return devices.ErrClosed
+		return registry.ErrClosed
 	}
 }
 

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"context"
@@ -15,9 +15,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/testwait"
@@ -235,8 +235,8 @@ func TestDevices(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("old", 0), edge("out", 0))
 	h.pass(20*time.Second, scanInterval)
 	h.edges = nil
-	h.o.Devices = func() []*devices.Device {
-		return []*devices.Device{{Name: "till", Key: "UNEW", Former: []string{"UOLD"}}, {Name: "out", Key: "UOUT", Revoked: noon}}
+	h.o.Devices = func() []*registry.Device {
+		return []*registry.Device{{Name: "till", Key: "UNEW", Former: []string{"UOLD"}}, {Name: "out", Key: "UOUT", Revoked: noon}}
 	}
 	h.pass(20*time.Second, scanInterval)
 	expect := func(till string) {

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"slices"
@@ -12,7 +12,7 @@ import (
 // This file counts the losses of delivering imports that only the hub can see.
 
 // delivering has the edges with an import that delivers, by the keys of their present and former devices.
-type delivering map[string]*devices.Device
+type delivering map[string]*registry.Device
 
 func (t *Tracker) delivering() delivering {
 	if t.o.Devices == nil {

@@ -1,4 +1,4 @@
-package edges
+package tracker
 
 import (
 	"fmt"
@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/testkit/effort"
 )
 
@@ -46,22 +46,22 @@ type year struct {
 
 type modelShop struct {
 	fleet.Edge
-	ended   bool           // the tracker has yet to see the end of its link
-	outage  bool           // its line is down
-	backlog fleet.Arrivals // what it has sold without a link
-	trading book.Interval  // when it has sold today
-	late    time.Time      // when sales of a closed day have last arrived
+	ended   bool                  // the tracker has yet to see the end of its link
+	outage  bool                  // its line is down
+	backlog fleet.Arrivals        // what it has sold without a link
+	trading completeness.Interval // when it has sold today
+	late    time.Time             // when sales of a closed day have last arrived
 }
 
 func startYear(t *testing.T, first time.Time) *year {
 	y := &year{hub: startShops(t, 20), rand: rand.New(rand.NewPCG(1, uint64(first.Unix()))), agenda: map[int64][]func(){}, seen: map[string]int{}}
 	y.now = first.Add(-time.Hour)
-	var invited []*devices.Device
+	var invited []*registry.Device
 	for _, e := range y.edges {
 		s := &modelShop{Edge: e}
 		y.link(s)
 		y.shops = append(y.shops, s)
-		invited = append(invited, &devices.Device{Name: e.Name, Key: e.ID, Rights: devices.Rights{Expect: map[string]plan.Expect{"SALES": {Within: time.Hour, Open: true}}}})
+		invited = append(invited, &registry.Device{Name: e.Name, Key: e.ID, Rights: registry.Rights{Expect: map[string]plan.Expect{"SALES": {Within: time.Hour, Open: true}}}})
 	}
 	clustered := y.shops[len(y.shops)-1]
 	clustered.Site, clustered.Below = true, &fleet.Below{}
@@ -71,7 +71,7 @@ func startYear(t *testing.T, first time.Time) *year {
 		t.Fatal(err)
 	}
 	o := y.o
-	o.Calendar, o.Devices = func(string) *hours.Calendar { return calendar }, func() []*devices.Device { return invited }
+	o.Calendar, o.Devices = func(string) *hours.Calendar { return calendar }, func() []*registry.Device { return invited }
 	o.Links, o.Books = y.links, &BookOptions{Registry: noInvitations{}, Ask: y.answer}
 	y.Tracker = newTracker(o, y.now)
 	return y
@@ -157,7 +157,7 @@ func (y *year) minutes(least, most int) time.Duration {
 
 // planDay decides what a shop does on a trading day.
 func (y *year) planDay(s *modelShop, opens, closes time.Time) {
-	s.trading = book.Interval{Since: opens, Until: closes}
+	s.trading = completeness.Interval{Since: opens, Until: closes}
 	y.at(opens.Add(-y.minutes(1, 20)), "start", func() { y.start(s) })
 	y.at(closes, "closing time", func() {})
 	if y.rand.IntN(10) == 0 && s.Clock == 0 { // a backlog may span the hub's midnight
@@ -220,18 +220,18 @@ func (y *year) checkAlarms() {
 }
 
 // checkDay does what the nightly `hub reconcile` does.
-func (y *year) checkDay(day book.Interval) {
-	statements := y.books.statements(y.now, book.Query{Fresh: day.Until})
+func (y *year) checkDay(day completeness.Interval) {
+	statements := y.books.statements(y.now, completeness.Query{Fresh: day.Until})
 	if len(statements) != len(y.shops) {
 		y.t.Fatalf("%d books", len(statements))
 	}
 	for _, s := range y.shops {
-		periods := book.Periods(y.books.statements(y.now, book.Query{Pattern: s.Name}))
-		state := book.Worst(periods, day)
-		if s.Site && state == book.Closed {
+		periods := completeness.Periods(y.books.statements(y.now, completeness.Query{Pattern: s.Name}))
+		state := completeness.Worst(periods, day)
+		if s.Site && state == completeness.Closed {
 			y.seen["rest of a cluster"]++
 		}
-		if y.seen[string(state)]++; !state.Final() || state == book.Assumed || day.Overlaps(s.trading) && book.Worst(periods, s.trading) != book.Complete {
+		if y.seen[string(state)]++; !state.Final() || state == completeness.Assumed || day.Overlaps(s.trading) && completeness.Worst(periods, s.trading) != completeness.Complete {
 			y.t.Fatalf("%v: %s has %+v", y.now, s.Name, periods)
 		}
 	}
@@ -250,7 +250,7 @@ func runDays(t *testing.T, stretches []stretch, strays bool) {
 			day := time.Date(2027, time.Month(c.month), c.day, 0, 0, 0, 0, london)
 			y := startYear(t, day)
 			for _, s := range y.shops {
-				s.trading = book.Interval{Until: day}
+				s.trading = completeness.Interval{Until: day}
 			}
 			for range c.days {
 				opens, closes, trades := tradingDay(day)
@@ -263,7 +263,7 @@ func runDays(t *testing.T, stretches []stretch, strays bool) {
 				}
 				next := day.AddDate(0, 0, 1)
 				y.runUntil(next.Add(5 * time.Minute))
-				y.checkDay(book.Interval{Since: day, Until: next})
+				y.checkDay(completeness.Interval{Since: day, Until: next})
 				day = next
 			}
 			t.Log(y.seen)

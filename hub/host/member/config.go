@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"crypto/tls"
@@ -23,8 +23,8 @@ func OptionsFrom(c *config.Config, log *slog.Logger) Options {
 	}
 	if c := c.Cluster; c != nil {
 		o.Cluster.Nodes = c.Nodes
-		o.Mesh = mesh.Options{
-			Cluster: c.Name, Listen: c.Addr(), Advertise: c.Advertise, Routes: routes(c.Routes),
+		o.Mesh = routes.Options{
+			Cluster: c.Name, Listen: c.Addr(), Advertise: c.Advertise, Routes: routesTo(c.Routes),
 			User: c.User, Password: c.Password, TLS: renewingTLS(c.TLS, log),
 		}
 	}
@@ -35,7 +35,7 @@ func OptionsFrom(c *config.Config, log *slog.Logger) Options {
 func (n *Node) Reload(c *config.Config, log *slog.Logger) {
 	if c.Cluster != nil {
 		n.Mesh.SetLogin(c.Cluster.User, c.Cluster.Password)
-		n.Mesh.SetRoutes(routes(c.Cluster.Routes))
+		n.Mesh.SetRoutes(routesTo(c.Cluster.Routes))
 		n.Cluster.SetNodes(c.Cluster.Nodes)
 	}
 	if g := gatewayOptions(c.Gateway, log); g != nil {
@@ -52,14 +52,14 @@ func gatewayOptions(g *config.Gateway, log *slog.Logger) *gateway.Options {
 		User: g.User, Password: g.Password, TLS: renewingTLS(g.TLS, log),
 	}
 	for _, r := range g.Remotes {
-		o.Remotes = append(o.Remotes, gateway.Remote{Name: r.Name, Routes: routes(r.Routes), TLS: renewingTLS(r.TLS, log)})
+		o.Remotes = append(o.Remotes, gateway.Remote{Name: r.Name, Routes: routesTo(r.Routes), TLS: renewingTLS(r.TLS, log)})
 	}
 	return o
 }
 
-func routes(configured []config.Route) (list []mesh.Route) {
+func routesTo(configured []config.Route) (list []routes.Route) {
 	for _, r := range configured {
-		list = append(list, mesh.Route(r))
+		list = append(list, routes.Route(r))
 	}
 	return list
 }

@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -8,9 +8,9 @@ import (
 
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/routes"
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
 )
 
 const (
@@ -43,7 +43,7 @@ type connReport struct {
 type connCounter struct {
 	id      string
 	broker  *broker.Server
-	mesh    *mesh.Mesh
+	mesh    *routes.Mesh
 	gateway *gateway.Gateway // may be nil
 
 	changed, heard lifecycle.Signal
@@ -54,13 +54,13 @@ type connCounter struct {
 	reports map[string]*connReport // the other nodes' reports, by id
 }
 
-func startConnCounter(id string, b *broker.Server, m *mesh.Mesh, g *gateway.Gateway) *connCounter {
+func startConnCounter(id string, b *broker.Server, m *routes.Mesh, g *gateway.Gateway) *connCounter {
 	c := &connCounter{
 		id: id, broker: b, mesh: m, gateway: g,
 		changed: lifecycle.NewSignal(), heard: lifecycle.NewSignal(), reports: map[string]*connReport{},
 	}
 	m.Serve(connsService, func(_ context.Context, _ string, doc []byte) ([]byte, error) { return nil, c.receive(doc) })
-	m.Watch(func(p mesh.Peer, up bool) {
+	m.Watch(func(p routes.Peer, up bool) {
 		if up {
 			c.changed.Wake()
 		} else {

@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"cmp"
@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"petiole/hub/cluster/routes"
-	"petiole/sync/leafnode"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/sync/leafnode"
 )
 
 const (
@@ -41,7 +41,7 @@ const (
 // A node asks all others before it accepts a connection. This needs no majority, so both sides of a
 // partition may accept the same remote. When they meet again, the node with the lower name keeps it.
 type Leafs struct {
-	mesh *mesh.Mesh
+	mesh *routes.Mesh
 
 	changed lifecycle.Signal
 	ctx     context.Context
@@ -90,7 +90,7 @@ type leafState struct {
 }
 
 // newLeafs serves the other nodes. e is nil without JetStream.
-func newLeafs(m *mesh.Mesh, e *jetstream.Engine) *Leafs {
+func newLeafs(m *routes.Mesh, e *jetstream.Engine) *Leafs {
 	l := &Leafs{mesh: m, changed: lifecycle.NewSignal(), claims: map[*leafClaim]struct{}{}, excluded: map[claimRequest]exclusion{}}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	m.Serve(leafClaimService, func(ctx context.Context, from string, doc []byte) ([]byte, error) {
@@ -111,7 +111,7 @@ func newLeafs(m *mesh.Mesh, e *jetstream.Engine) *Leafs {
 		}
 		return json.Marshal(list[:min(len(list), maxUnacknowledged)])
 	})
-	m.Watch(func(mesh.Peer, bool) { l.changed.Wake() })
+	m.Watch(func(routes.Peer, bool) { l.changed.Wake() })
 	return l
 }
 
@@ -333,7 +333,7 @@ func (l *Leafs) apply(states map[string]leafState, granted map[string][]uint64) 
 // askPeers calls a service on all other nodes, and returns their responses by name. It fails if a node
 // is up but does not answer. A node that lacks the service fails it too, because that version would
 // treat the members of a queue group behind a leaf node as a group of their own.
-func askPeers[R any](ctx context.Context, m *mesh.Mesh, service string, req any) (responses map[string]R, failed error) {
+func askPeers[R any](ctx context.Context, m *routes.Mesh, service string, req any) (responses map[string]R, failed error) {
 	ctx, cancel := context.WithTimeout(ctx, leafTimeout)
 	defer cancel()
 	doc, _ := json.Marshal(req) // cannot fail: only plain fields

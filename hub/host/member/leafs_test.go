@@ -1,4 +1,4 @@
-package node_test
+package member_test
 
 import (
 	"fmt"
@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"petiole/hub/host/member/nodetest"
-	"petiole/sync/leafnode"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/simnet"
+	"petiole/sync/leafnode"
 )
 
 func TestLeafs_OneNodeTakesACluster(t *testing.T) {

@@ -1,11 +1,11 @@
-package node
+package member
 
 import (
 	"cmp"
 	"context"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/names"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/session"
 )

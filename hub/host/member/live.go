@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -16,14 +16,14 @@ func (n *Node) SetLive(h *live.Hub) {
 	}
 }
 
-// routeBroken implements [mesh.Options.MQTTInDoubt].
+// routeBroken implements [routes.Options.MQTTInDoubt].
 func (n *Node) routeBroken(node string, since time.Time, subjects map[string][]string) {
 	if h := n.live.Load(); h != nil {
 		h.RouteBroken(node, since, subjects)
 	}
 }
 
-// missedMQTT implements [mesh.Options.MQTTMissed].
+// missedMQTT implements [routes.Options.MQTTMissed].
 func (n *Node) missedMQTT(since time.Time) {
 	if n.MQTT != nil {
 		n.MQTT.RouteBroken(since)

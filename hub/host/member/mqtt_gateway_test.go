@@ -1,4 +1,4 @@
-package node_test
+package member_test
 
 import (
 	"slices"
@@ -8,17 +8,17 @@ import (
 	"time"
 
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/admin"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/simnet"
+	"petiole/node/ops/admin"
 )
 
 // startMQTTGateways starts two clusters that serve MQTT. near has one node, and far has three.

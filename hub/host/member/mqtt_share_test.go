@@ -1,4 +1,4 @@
-package node_test
+package member_test
 
 import (
 	"fmt"
@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 )
 

@@ -1,4 +1,4 @@
-package node_test
+package member_test
 
 import (
 	"slices"
@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 )
 

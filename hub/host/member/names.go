@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -8,9 +8,9 @@ import (
 
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/routes"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 // read waits at its source until something has changed, so an idle hub sends nothing.
 type nameExchange struct {
 	names   *names.Directory
-	mesh    *mesh.Mesh
+	mesh    *routes.Mesh
 	gateway *gateway.Gateway // may be nil
 
 	changed lifecycle.Signal // a node or a cluster may have become reachable
@@ -37,10 +37,10 @@ type nameExchange struct {
 	reading map[names.Source]bool
 }
 
-func startNameExchange(d *names.Directory, m *mesh.Mesh, g *gateway.Gateway) *nameExchange {
+func startNameExchange(d *names.Directory, m *routes.Mesh, g *gateway.Gateway) *nameExchange {
 	x := &nameExchange{names: d, mesh: m, gateway: g, changed: lifecycle.NewSignal(), reading: map[names.Source]bool{}}
 	m.Serve(namesService, x.serve(names.OwnClaims))
-	m.Watch(func(mesh.Peer, bool) { x.changed.Wake() })
+	m.Watch(func(routes.Peer, bool) { x.changed.Wake() })
 	if g != nil {
 		g.Serve(namesService, x.serve(names.ClusterClaims))
 		g.OnConnected(x.changed.Wake)

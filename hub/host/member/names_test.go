@@ -1,4 +1,4 @@
-package node_test
+package member_test
 
 import (
 	"fmt"
@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/names"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/simnet"
 )

@@ -1,8 +1,8 @@
-// Package node assembles one node of a cluster on a broker and an engine: the mesh, the gateway,
+// Package member assembles one node of a cluster on a broker and an engine: the mesh, the gateway,
 // the replicated groups and the router. Package hub and all tests use it, in this order:
 //
 //	broker.New, jetstream.Open, New, Broker.Start, Start … Leave, Broker.Shutdown, Close, Engine.Close
-package node
+package member
 
 import (
 	"cmp"
@@ -13,16 +13,16 @@ import (
 	"sync/atomic"
 
 	"petiole/hub/cluster"
-	"petiole/hub/fleet/pool"
 	"petiole/hub/cluster/gateway"
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/mover"
 	"petiole/hub/cluster/mqttrelay"
 	"petiole/hub/cluster/router"
-	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/names"
+	"petiole/hub/cluster/routes"
+	"petiole/hub/fleet/pool"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/names"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live"
 )
 
@@ -33,9 +33,9 @@ type Options struct {
 	Engine *jetstream.Engine // nil: the node has no JetStream
 	Names  *names.Directory  // nil: the node makes one
 	Log    *slog.Logger
-	// RecordEvent is [edgepool.Options.RecordEvent].
+	// RecordEvent is [pool.Options.RecordEvent].
 	RecordEvent func(health.Condition)
-	// Refilled is [edgepool.Options.Refilled].
+	// Refilled is [pool.Options.Refilled].
 	Refilled func(account, stream string)
 	// Readers is [mover.Options.Readers].
 	Readers mover.Readers
@@ -43,17 +43,17 @@ type Options struct {
 	// Mesh configures the routes to the other nodes. Its field Interest must be the one that the
 	// broker reports its subscriptions to. If its field Listen is empty, the node is a cluster by
 	// itself.
-	Mesh    mesh.Options
+	Mesh    routes.Options
 	Cluster cluster.Options
 	Gateway *gateway.Options // nil if there are no other clusters to connect to
 }
 
 // Node is one node of a cluster. Its fields do not change.
 type Node struct {
-	Mesh    *mesh.Mesh
+	Mesh    *routes.Mesh
 	Cluster *cluster.Node
 	Gateway *gateway.Gateway // nil without Options.Gateway
-	Edges   *edgepool.Member // nil without JetStream
+	Edges   *pool.Member     // nil without JetStream
 	MQTT    *mqttrelay.Relay // nil without JetStream
 	Mover   *mover.Mover     // nil without Options.Gateway
 	Leafs   *Leafs
@@ -86,17 +86,17 @@ func New(o Options) (*Node, error) {
 	}
 	n := &Node{Cluster: c, Names: o.Names, founded: o.Mesh.Listen != "" && len(o.Cluster.Nodes) > 0}
 	o.Mesh.MQTTInDoubt, o.Mesh.MQTTMissed = n.routeBroken, n.missedMQTT
-	n.Mesh = mesh.New(o.Mesh)
+	n.Mesh = routes.New(o.Mesh)
 	n.Mesh.Serve(live.RelayService, n.serveRelay)
-	n.Mesh.Watch(func(p mesh.Peer, up bool) {
+	n.Mesh.Watch(func(p routes.Peer, up bool) {
 		if h := n.live.Load(); h != nil && up {
 			h.NodeUp(p.Name)
 		} else if h != nil {
 			h.NodeLost()
 		}
 	})
-	if o.Engine != nil { // create the edgepool.Member before the router, because the member may still have to reconfigure the streams of a former single hub
-		n.Edges, err = edgepool.NewMember(edgepool.Options{
+	if o.Engine != nil { // create the pool.Member before the router, because the member may still have to reconfigure the streams of a former single hub
+		n.Edges, err = pool.NewMember(pool.Options{
 			Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Regions: regions{n}, LinkedElsewhere: n.linkedElsewhere,
 			RecordEvent: o.RecordEvent, Refilled: o.Refilled, Log: o.Cluster.Log,
 		})
@@ -120,7 +120,7 @@ func New(o Options) (*Node, error) {
 		o.Gateway.Mesh, o.Gateway.Joiner = n.Mesh, joiner
 		n.Gateway = gateway.New(*o.Gateway)
 		n.Gateway.ServeConfirmations(n.confirmCaptures)
-		edgepool.ServeClusters(n.Mesh, n.Gateway)
+		pool.ServeClusters(n.Mesh, n.Gateway)
 	}
 	n.router = router.New(router.Options{
 		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,

@@ -1,4 +1,4 @@
-package node
+package member
 
 import (
 	"context"
@@ -24,7 +24,7 @@ func (n *Node) reserveLost(o Options) {
 	}
 }
 
-// regions implements [edgepool.Regions]. The node gets its router and its gateway after its member.
+// regions implements [pool.Regions]. The node gets its router and its gateway after its member.
 type regions struct{ *Node }
 
 func (r regions) AwaitHome(ctx context.Context, account, stream string) (string, error) {

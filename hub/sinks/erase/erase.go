@@ -10,8 +10,8 @@ import (
 
 	"petiole/hub/fleet/commands"
 	"petiole/hub/sinks/sink"
-	"petiole/node"
 	"petiole/internal/fleet/completeness"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -54,8 +54,8 @@ var errNoTable = errors.New("no sink records the changes of its table, so nothin
 	"without `remember: false`; reload the hub with one, and then repeat your SQL")
 
 func (s *Service) erase(ctx context.Context, req sink.EraseRequest) (Answer, error) {
-	if !isText(req.Reason) || req.Reason == "" || len(req.Reason) > book.MaxReason {
-		return Answer{}, commands.Usage("give the reason that your SQL has set as petiole.reason, of up to %d bytes in UTF-8", book.MaxReason)
+	if !isText(req.Reason) || req.Reason == "" || len(req.Reason) > completeness.MaxReason {
+		return Answer{}, commands.Usage("give the reason that your SQL has set as petiole.reason, of up to %d bytes in UTF-8", completeness.MaxReason)
 	}
 	if err := CheckText(req.Text); req.Text != "" && err != nil {
 		return Answer{}, commands.Usage("%v", err)
@@ -66,7 +66,7 @@ func (s *Service) erase(ctx context.Context, req sink.EraseRequest) (Answer, err
 	req.By = admin.CallerOf(ctx)
 	a := s.Sinks(ctx, req)
 	if len(a.Tables)+len(a.Silent) == 0 {
-		return a, app.Exit(app.ExitConfig, errNoTable)
+		return a, node.Exit(node.ExitConfig, errNoTable)
 	}
 	return a, nil
 }
@@ -76,9 +76,9 @@ const minText = 3
 
 // CheckText returns why a text cannot name a customer. The error does not quote it.
 func CheckText(text string) error {
-	fits := len(strings.TrimSpace(text)) >= minText && len(text) <= book.MaxReason
+	fits := len(strings.TrimSpace(text)) >= minText && len(text) <= completeness.MaxReason
 	if !fits || !isText(text) {
-		return fmt.Errorf("the text must have %d to %d bytes in UTF-8; a reason with blanks needs quotes", minText, book.MaxReason)
+		return fmt.Errorf("the text must have %d to %d bytes in UTF-8; a reason with blanks needs quotes", minText, completeness.MaxReason)
 	}
 	if sink.DependsOnLayout(text) {
 		return errors.New("the text must be one value or one field, without braces or an exponent, because the table sorts and rewrites JSON")

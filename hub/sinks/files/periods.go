@@ -31,7 +31,7 @@ func (d *Directory) ReadPeriods(context.Context) (sink.Periods, error) {
 }
 
 // HasPeriods implements [sink.Destination]. It compares the whole file.
-func (d *Directory) HasPeriods(_ context.Context, all sink.Periods, _ book.Interval) (bool, error) {
+func (d *Directory) HasPeriods(_ context.Context, all sink.Periods, _ completeness.Interval) (bool, error) {
 	stored, wanted := sha256.New(), sha256.New()
 	err := errors.Join(d.copyPeriods(stored), encodePeriods(wanted, all))
 	return bytes.Equal(stored.Sum(nil), wanted.Sum(nil)), err

@@ -61,17 +61,17 @@ func (t *Table) createPeriods() []string {
 
 // ReadPeriods implements [sink.Destination].
 func (t *Table) ReadPeriods(ctx context.Context) (sink.Periods, error) {
-	return t.readPeriods(ctx, book.Interval{})
+	return t.readPeriods(ctx, completeness.Interval{})
 }
 
 // HasPeriods implements [sink.Destination].
-func (t *Table) HasPeriods(ctx context.Context, all sink.Periods, within book.Interval) (bool, error) {
+func (t *Table) HasPeriods(ctx context.Context, all sink.Periods, within completeness.Interval) (bool, error) {
 	found, err := t.readPeriods(ctx, within)
 	return err == nil && found.Equal(all.Touching(within)), err
 }
 
 // readPeriods returns the periods that overlap or touch an interval.
-func (t *Table) readPeriods(ctx context.Context, within book.Interval) (all sink.Periods, err error) {
+func (t *Table) readPeriods(ctx context.Context, within completeness.Interval) (all sink.Periods, err error) {
 	defer t.finishPeriods(&err)
 	if t.conn == nil {
 		return nil, sink.ErrConflict

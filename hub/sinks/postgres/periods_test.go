@@ -27,9 +27,9 @@ func (w *writer) writePeriods(all sink.Periods) error {
 func testPeriods(f fixture) {
 	const odd = `O'Hara "{periods}" \ $1`
 	at := morning.Add(time.Microsecond)
-	all := sink.Periods{"ely": {{State: book.Waiting}}, odd: {
-		{Interval: book.Interval{Until: at}, State: book.Closed, Cause: book.SinkGap, Missing: new(uint64(12)), Signature: book.Signature{By: "admin", At: at, Reason: "');--"}},
-		{Interval: book.Interval{Since: at}, State: book.Waiting},
+	all := sink.Periods{"ely": {{State: completeness.Waiting}}, odd: {
+		{Interval: completeness.Interval{Until: at}, State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)), Signature: completeness.Signature{By: "admin", At: at, Reason: "');--"}},
+		{Interval: completeness.Interval{Since: at}, State: completeness.Waiting},
 	}}
 	w, other := f.writer(Options{Table: "days"}), f.writer(Options{Table: "other days"})
 	for _, each := range []*writer{w, other} {
@@ -41,7 +41,7 @@ func testPeriods(f fixture) {
 			"days|"+odd+"|2010-12-01 08:26:00.000001+00|infinity|waiting|||||")
 
 	stale := w.position
-	all["ely"] = []book.Period{{State: book.Complete}}
+	all["ely"] = []completeness.Period{{State: completeness.Complete}}
 	must(f, w.writePeriods(all))
 	f.sql("SELECT count(*), count(DISTINCT xmin::text) FROM petiole_periods GROUP BY name ORDER BY name", "3|2\n3|1")
 	must(f, w.write(row(2, "2")))
@@ -66,14 +66,14 @@ func testOldPeriods(f fixture) {
 	const shops, days = 100, 100
 	day := func(n int) time.Time { return morning.AddDate(0, 0, n) }
 	markedAt := func(mark time.Time) sink.Periods {
-		var list []book.Period
+		var list []completeness.Period
 		var since time.Time
 		for n := 1; n <= days; n++ {
-			list = append(list, book.Period{Interval: book.Interval{Since: since, Until: day(n)}, State: book.States[n%2]})
+			list = append(list, completeness.Period{Interval: completeness.Interval{Since: since, Until: day(n)}, State: completeness.States[n%2]})
 			since = day(n)
 		}
 		list[days-1].Until = mark
-		list = append(list, book.Period{Interval: book.Interval{Since: mark}, State: book.Waiting})
+		list = append(list, completeness.Period{Interval: completeness.Interval{Since: mark}, State: completeness.Waiting})
 		all := sink.Periods{}
 		for shop := range shops {
 			all[fmt.Sprint("shop-", shop)] = list
@@ -88,7 +88,7 @@ func testOldPeriods(f fixture) {
 	f.sql("ANALYZE aged.petiole_periods", "")
 	has := func(want bool) {
 		f.Helper()
-		got, err := w.HasPeriods(w.ctx, all, book.Interval{Since: day(days + 1), Until: day(days + 2)})
+		got, err := w.HasPeriods(w.ctx, all, completeness.Interval{Since: day(days + 1), Until: day(days + 2)})
 		if err != nil || got != want {
 			f.Fatalf("HasPeriods gives %v, %v", got, err)
 		}
@@ -132,7 +132,7 @@ func testOldPeriods(f fixture) {
 func testRefusedPeriods(f fixture) {
 	f.sql("CREATE USER clerk PASSWORD '"+pgtest.Password+"'; CREATE SCHEMA tight; GRANT ALL ON SCHEMA tight TO clerk", "")
 	o := Options{URL: strings.Replace(f.server.URL("shop"), pgtest.User, "clerk", 1), Schema: "tight", Table: "sales"}
-	w, all := f.writer(o), sink.Periods{"ely": {{State: book.Waiting}}}
+	w, all := f.writer(o), sink.Periods{"ely": {{State: completeness.Waiting}}}
 	must(f, w.open())
 	refused := func(cause string) (remedy string) {
 		f.Helper()
@@ -160,7 +160,7 @@ func testRefusedPeriods(f fixture) {
 
 // Only an upgrade under a publication that takes new tables withholds the periods.
 func testPublishedPeriods(f fixture) {
-	all := sink.Periods{"ely": {{State: book.Waiting}}}
+	all := sink.Periods{"ely": {{State: completeness.Waiting}}}
 	for i, c := range []struct {
 		published, digest string
 		withheld          bool

@@ -28,7 +28,7 @@ SELECT coalesce(json_agg(t), '[]') FROM (
 	FROM {table} WHERE time >= $1 AND time < $2 GROUP BY edge) t`
 
 // Tally implements [sink.Table].
-func (t *Table) Tally(ctx context.Context, within book.Interval) (slice sink.Slice, err error) {
+func (t *Table) Tally(ctx context.Context, within completeness.Interval) (slice sink.Slice, err error) {
 	defer t.finish(&err)
 	if t.conn == nil {
 		return slice, sink.ErrConflict
@@ -40,7 +40,7 @@ func (t *Table) Tally(ctx context.Context, within book.Interval) (slice sink.Sli
 	return slice, err
 }
 
-func (t *Table) tally(ctx context.Context, within book.Interval, maxRows int) (sink.Slice, error) {
+func (t *Table) tally(ctx context.Context, within completeness.Interval, maxRows int) (sink.Slice, error) {
 	slice := sink.Slice{Until: within.Until}
 	since := boundOf(within.Since)
 	shorten := func(sql string, more ...string) error {
@@ -67,5 +67,5 @@ func (t *Table) tally(ctx context.Context, within book.Interval, maxRows int) (s
 
 // boundOf returns the first time from t on that a row can have. The server would round t to the nearest.
 func boundOf(t time.Time) string {
-	return book.Stamp(t.Add(time.Microsecond - 1)).Format(time.RFC3339Nano)
+	return completeness.Stamp(t.Add(time.Microsecond - 1)).Format(time.RFC3339Nano)
 }

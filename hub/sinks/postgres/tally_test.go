@@ -19,7 +19,7 @@ func testTally(f fixture) {
 	rows[5].Edge = "plant / gw"
 	must(f, w.openAndWrite(rows...))
 
-	rest := book.Interval{Since: rows[0].Time.Add(time.Nanosecond), Until: rows[6].Time}
+	rest := completeness.Interval{Since: rows[0].Time.Add(time.Nanosecond), Until: rows[6].Time}
 	var got []string
 	for i := 0; i < len(rows) && rest.Since.Before(rest.Until); i++ {
 		slice, err := w.tally(w.ctx, rest, 1)
@@ -93,7 +93,7 @@ func testTallyOfChanges(f fixture) {
 		}
 		for day, want := range []figures{c.day, c.next} {
 			since := morning.AddDate(0, 0, day)
-			slice, err := w.Tally(w.ctx, book.Interval{Since: since, Until: since.AddDate(0, 0, 1)})
+			slice, err := w.Tally(w.ctx, completeness.Interval{Since: since, Until: since.AddDate(0, 0, 1)})
 			must(f, err)
 			got := figures{vanished: len(slice.Vanished)}
 			for _, t := range slice.Edges {

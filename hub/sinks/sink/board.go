@@ -9,16 +9,16 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/lifecycle"
 )
 
 // DemandPatience is how long [Sink.Periods] waits for the writer.
 const DemandPatience = 4 * time.Second
 
-// LateProblem is the problem of a sink that is [book.Late].
+// LateProblem is the problem of a sink that is [completeness.Late].
 const LateProblem = "the sink has not caught up yet: try again, or see `hub status`"
 
 // maxRequests is how many IDs a board remembers. A forgotten request makes a new demand.
@@ -33,7 +33,7 @@ type board struct {
 
 	mu     sync.Mutex
 	posted posting
-	byID   map[uint64]uint64 // the numbers of recent demands, by [book.Request.ID]
+	byID   map[uint64]uint64 // the numbers of recent demands, by [completeness.Request.ID]
 }
 
 type posting struct {
@@ -47,11 +47,11 @@ type posting struct {
 	reusers    []string  // see [Survey]
 
 	demanded, served uint64
-	asked            book.Interval // spans the times of the demands that are not served
-	replaced         chan struct{} // closed by the next update
+	asked            completeness.Interval // spans the times of the demands that are not served
+	replaced         chan struct{}         // closed by the next update
 }
 
-func (v *posting) addDemand(asked book.Interval) {
+func (v *posting) addDemand(asked completeness.Interval) {
 	// A database refuses times before the year 1.
 	asked.Since = fleet.Later(asked.Since, time.Time{})
 	asked.Until = fleet.Later(asked.Until, time.Time{})
@@ -83,7 +83,7 @@ func (b *board) update(change func(*posting)) posting {
 
 // demand reports whether the writer has brought the periods up to date in time. A repeated id waits for its first
 // demand, because a slow writer would be late for each new one.
-func (b *board) demand(ctx context.Context, id uint64, asked book.Interval) bool {
+func (b *board) demand(ctx context.Context, id uint64, asked completeness.Interval) bool {
 	ctx, cancel := context.WithTimeout(ctx, DemandPatience)
 	defer cancel()
 	var own uint64
@@ -132,10 +132,10 @@ func (b *board) conditions() (list health.List) {
 	return list
 }
 
-// Periods returns the periods that this node has last seen in the destination, and [book.Block.Problem].
+// Periods returns the periods that this node has last seen in the destination, and [completeness.Block.Problem].
 // For a fresh request, the writer first looks for edits of its time, fetches the books, and commits
 // the rows that they need.
-func (s *Sink) Periods(ctx context.Context, req book.Request) (_ Periods, problem string) {
+func (s *Sink) Periods(ctx context.Context, req completeness.Request) (_ Periods, problem string) {
 	fresh, late := req.Fresh, false
 	if fresh && s.led() != nil {
 		s.wake.Wake() // the destination may be back
@@ -173,10 +173,10 @@ func (s *Sink) Periods(ctx context.Context, req book.Request) (_ Periods, proble
 }
 
 // Shops returns the periods that overlap an interval, of the edges that match.
-func (all Periods) Shops(matches func(edge string) bool, within book.Interval) (shops []book.Shop) {
+func (all Periods) Shops(matches func(edge string) bool, within completeness.Interval) (shops []completeness.Shop) {
 	for _, edge := range all.Edges() {
 		if matches(edge) {
-			shops = append(shops, book.Shop{Edge: edge, Periods: slices.Clone(timeline(all[edge]).within(within))})
+			shops = append(shops, completeness.Shop{Edge: edge, Periods: slices.Clone(timeline(all[edge]).within(within))})
 		}
 	}
 	return shops

@@ -14,11 +14,11 @@ func TestRepeatedRequestJoinsItsDemand(t *testing.T) {
 		c.table.delay.Store(int64(DemandPatience + time.Second))
 		defer c.table.delay.Store(0)
 		for i, want := range []string{LateProblem, ""} {
-			if _, problem := c.Periods(c.Context(), book.Request{Fresh: true, ID: 7}); problem != want {
+			if _, problem := c.Periods(c.Context(), completeness.Request{Fresh: true, ID: 7}); problem != want {
 				c.Errorf("request %d: %q", i, problem)
 			}
 		}
-		if _, problem := c.Periods(c.Context(), book.Request{Fresh: true, ID: 8}); problem != LateProblem {
+		if _, problem := c.Periods(c.Context(), completeness.Request{Fresh: true, ID: 8}); problem != LateProblem {
 			c.Errorf("another request has got an earlier confirmation: %q", problem)
 		}
 	})

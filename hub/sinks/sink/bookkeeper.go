@@ -24,7 +24,7 @@ type fetched struct {
 	last   uint64 // the stream's last sequence after the answer
 	demand uint64 // the number of demands before the question
 
-	asked book.Interval // see [posting]
+	asked completeness.Interval // see [posting]
 }
 
 // bookkeeper copies the books into the destination, behind the rows of its writer.
@@ -62,7 +62,7 @@ func (k *bookkeeper) fetch(ctx context.Context) {
 		if posted.demanded > posted.served {
 			timeout = demandedFetch
 		}
-		now := book.Stamp(w.o.Now())
+		now := completeness.Stamp(w.o.Now())
 		asking, cancel := context.WithTimeout(ctx, timeout)
 		a := w.o.Books(asking, cache.query(w.account, w.o.Stream))
 		cancel()
@@ -92,22 +92,22 @@ func (k *bookkeeper) fetch(ctx context.Context) {
 // bookCache has the statements of the clusters that have answered the last query.
 type bookCache struct {
 	versions  map[string]string
-	byCluster map[string][]book.Statement
-	byEdge    map[string][]book.Statement
-	pasts     book.Pasts
+	byCluster map[string][]completeness.Statement
+	byEdge    map[string][]completeness.Statement
+	pasts     completeness.Pasts
 }
 
 // query asks for what the cache lacks.
-func (c *bookCache) query(account, stream string) book.Query {
-	return book.Query{Account: account, Stream: stream, Unless: c.versions, Split: true, Pasts: c.pasts.IDs()}
+func (c *bookCache) query(account, stream string) completeness.Query {
+	return completeness.Query{Account: account, Stream: stream, Unless: c.versions, Split: true, Pasts: c.pasts.IDs()}
 }
 
 // add takes an answer, and returns [books.edges].
-func (c *bookCache) add(a book.Answer) map[string][]book.Statement {
+func (c *bookCache) add(a completeness.Answer) map[string][]completeness.Statement {
 	if len(a.Statements) == 0 && maps.Equal(a.Versions, c.versions) {
 		return c.byEdge
 	}
-	next := bookCache{versions: a.Versions, byCluster: map[string][]book.Statement{}, byEdge: map[string][]book.Statement{}}
+	next := bookCache{versions: a.Versions, byCluster: map[string][]completeness.Statement{}, byEdge: map[string][]completeness.Statement{}}
 	for cluster, version := range a.Versions {
 		if version == c.versions[cluster] {
 			next.byCluster[cluster] = c.byCluster[cluster]
@@ -118,7 +118,7 @@ func (c *bookCache) add(a book.Answer) map[string][]book.Statement {
 	for edge := range c.byEdge {
 		next.byEdge[edge] = nil
 	}
-	for _, group := range book.ByName(next.byCluster) {
+	for _, group := range completeness.ByName(next.byCluster) {
 		edge := text([]byte(group[0].Edge))
 		next.byEdge[edge] = append(next.byEdge[edge], group...)
 	}

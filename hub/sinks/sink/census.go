@@ -70,7 +70,7 @@ func exporterOf(edge string, periods Periods) string {
 }
 
 // tally returns the first slice of some time.
-func (w *writer) tally(ctx context.Context, within book.Interval) (slice Slice, err error) {
+func (w *writer) tally(ctx context.Context, within completeness.Interval) (slice Slice, err error) {
 	err = w.call(ctx, func(ctx context.Context) (err error) {
 		slice, err = w.table.Tally(ctx, within)
 		return err
@@ -141,7 +141,7 @@ func (c *orderedCount) discountErased() {
 
 // countLateRow adds a message's row to the census, if that has passed its time.
 func (c *orderedCount) countLateRow(r *Row, p Presence) {
-	at := book.Stamp(r.Time)
+	at := completeness.Stamp(r.Time)
 	switch {
 	case !at.Before(c.census.next):
 	case at.Before(c.w.rewound()): // the row may be older than its message

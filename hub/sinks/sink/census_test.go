@@ -54,7 +54,7 @@ func TestCensusHasRowsThatArriveMeanwhile(t *testing.T) {
 						time.Sleep(time.Second / 10)
 					}
 				})
-				count := c.run(c.request("*", book.Interval{Since: start}, false))
+				count := c.run(c.request("*", completeness.Interval{Since: start}, false))
 				if hull := count.Tallies[1]; hull.Messages != 1 || hull.Rows != 1 || count.Tallies[0].Rows != 1000 {
 					t.Errorf("counted %+v", count.Tallies)
 				}
@@ -93,7 +93,7 @@ func TestOwnErasuresLeaveNoHoles(t *testing.T) {
 			t.Run(fmt.Sprint(name, ", restored ", restored), func(t *testing.T) {
 				runChain(t, func(c *chain) {
 					c.sell("ely", 4)
-					period := book.Interval{Since: time.Now().Add(-time.Hour), Until: time.Now()}
+					period := completeness.Interval{Since: time.Now().Add(-time.Hour), Until: time.Now()}
 					time.Sleep(30 * time.Hour)
 					c.sell("ely", 3)
 					c.overwrite(test.erased...)
@@ -159,6 +159,6 @@ type tallyingEraser struct {
 	tallies *markingTable
 }
 
-func (d *tallyingEraser) Tally(ctx context.Context, within book.Interval) (Slice, error) {
+func (d *tallyingEraser) Tally(ctx context.Context, within completeness.Interval) (Slice, error) {
 	return d.tallies.Tally(ctx, within)
 }

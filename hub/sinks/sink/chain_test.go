@@ -17,12 +17,12 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/fleet/completeness"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/enginetest"
 	"petiole/storage/vfs"
@@ -108,7 +108,7 @@ func (d *memoryTable) ReadPeriods(context.Context) (Periods, error) {
 	return PeriodsOf(d.periods), nil
 }
 
-func (d *memoryTable) HasPeriods(_ context.Context, all Periods, within book.Interval) (bool, error) {
+func (d *memoryTable) HasPeriods(_ context.Context, all Periods, within completeness.Interval) (bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	since, until := Bounds(within)
@@ -150,7 +150,7 @@ func (d *memoryTable) LookUp(_ context.Context, rows []Row) (found []Presence, _
 }
 
 // Tally ends a slice after the time of its hundredth row.
-func (d *memoryTable) Tally(_ context.Context, within book.Interval) (Slice, error) {
+func (d *memoryTable) Tally(_ context.Context, within completeness.Interval) (Slice, error) {
 	d.mu.Lock()
 	before := d.tally
 	d.mu.Unlock()
@@ -190,7 +190,7 @@ type chain struct {
 	sales []sale // by their number, from 1
 
 	mu       sync.Mutex
-	closures map[string][]book.Closure
+	closures map[string][]completeness.Closure
 }
 
 type sale struct {
@@ -202,7 +202,7 @@ type sale struct {
 func runChain(t *testing.T, script func(*chain)) {
 	bubble.Test(t, func(t *testing.T) {
 		b, engine := enginetest.Start(t, jetstream.Options{Dir: t.TempDir(), SyncInterval: time.Hour})
-		c := &chain{T: t, table: &memoryTable{}, sales: []sale{{}}, closures: map[string][]book.Closure{}}
+		c := &chain{T: t, table: &memoryTable{}, sales: []sale{{}}, closures: map[string][]completeness.Closure{}}
 		nc, err := nats.Connect("", nats.InProcessServer(b))
 		c.must(err)
 		defer nc.Close()
@@ -213,7 +213,7 @@ func runChain(t *testing.T, script func(*chain)) {
 		c.Sink = Start(Options{
 			Name: "SALES", Stream: "SALES", Destination: c.table, Label: "table", Engine: engine, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 			StoreDir: t.TempDir(), Disk: vfs.OSDisk, Config: func(string, string) *api.StreamConfig { return nil },
-			Books: func(context.Context, book.Query) book.Answer { return c.books(engine) },
+			Books: func(context.Context, completeness.Query) completeness.Answer { return c.books(engine) },
 		})
 		defer func() { c.Stop() }()
 		time.Sleep(time.Second)
@@ -228,19 +228,19 @@ func (c *chain) must(err error) {
 	}
 }
 
-func (c *chain) books(engine *jetstream.Engine) book.Answer {
+func (c *chain) books(engine *jetstream.Engine) completeness.Answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	st, _ := engine.StreamOf(accounts.Global, "SALES")
-	epochs, now := st.AppliedEpochs(), book.Stamp(time.Now())
-	var list []book.Statement
+	epochs, now := st.AppliedEpochs(), completeness.Stamp(time.Now())
+	var list []completeness.Statement
 	for _, shop := range chainShops {
-		list = append(list, book.Statement{
-			Name: book.Name{Edge: shop}, Epoch: epochs[len(epochs)-1].ID, Marks: map[string]time.Time{"pc": now}, Closures: slices.Clone(c.closures[shop]),
-			Pending: []book.Finding{{Period: book.Period{Interval: book.Interval{Since: now}, State: book.Waiting}, Device: "pc"}},
+		list = append(list, completeness.Statement{
+			Name: completeness.Name{Edge: shop}, Epoch: epochs[len(epochs)-1].ID, Marks: map[string]time.Time{"pc": now}, Closures: slices.Clone(c.closures[shop]),
+			Pending: []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: now}, State: completeness.Waiting}, Device: "pc"}},
 		})
 	}
-	return book.Answer{Statements: map[string][]book.Statement{"": list}}
+	return completeness.Answer{Statements: map[string][]completeness.Statement{"": list}}
 }
 
 // sell makes n sales, and returns the number of the first. They have their rows afterwards.
@@ -296,7 +296,7 @@ func (c *chain) has(number int) (has bool) {
 // periods is like `hub reconcile`.
 func (c *chain) periods() Periods {
 	c.Helper()
-	all, problem := c.Periods(c.Context(), book.Request{Fresh: true})
+	all, problem := c.Periods(c.Context(), completeness.Request{Fresh: true})
 	if problem != "" {
 		c.Fatal(problem)
 	}
@@ -310,8 +310,8 @@ func (c *chain) sign(shop string) {
 	time.Sleep(time.Second)
 	c.mu.Lock()
 	for _, p := range periods {
-		if p.State == book.Gap {
-			c.closures[shop] = append(c.closures[shop], book.Closure{Interval: p.Interval, Signature: book.Signature{By: "anna", At: book.Stamp(time.Now()), Reason: "training"}})
+		if p.State == completeness.Gap {
+			c.closures[shop] = append(c.closures[shop], completeness.Closure{Interval: p.Interval, Signature: completeness.Signature{By: "anna", At: completeness.Stamp(time.Now()), Reason: "training"}})
 		}
 	}
 	c.mu.Unlock()
@@ -319,7 +319,7 @@ func (c *chain) sign(shop string) {
 	time.Sleep(time.Second)
 }
 
-func (c *chain) request(pattern string, within book.Interval, refill bool) CountRequest {
+func (c *chain) request(pattern string, within completeness.Interval, refill bool) CountRequest {
 	if within.Until.IsZero() {
 		within.Until = time.Now()
 	}
@@ -348,12 +348,12 @@ func (c *chain) run(req CountRequest) *Count {
 
 func (c *chain) count(pattern string) *Count {
 	c.Helper()
-	return c.run(c.request(pattern, book.Interval{}, false))
+	return c.run(c.request(pattern, completeness.Interval{}, false))
 }
 
 func (c *chain) refill(pattern string) *Count {
 	c.Helper()
-	return c.run(c.request(pattern, book.Interval{}, true))
+	return c.run(c.request(pattern, completeness.Interval{}, true))
 }
 
 // wantTallies compares a count with lines of messages, rows, duplicates, missing and refilled rows.

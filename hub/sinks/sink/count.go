@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/secret"
 )
 
 // This file passes a count between the command that polls it, and the writer that runs it.
@@ -34,7 +34,7 @@ type CountRequest struct {
 	Pattern string `json:"pattern,omitempty"`
 	// Exact says that Pattern is a name, even if it has a "*".
 	Exact bool `json:"exact,omitempty"`
-	book.Interval
+	completeness.Interval
 	// Midnights divide the period into days, in ascending order.
 	Midnights []time.Time `json:"midnights,omitempty"`
 	ByDay     bool        `json:"by_day,omitempty"`
@@ -58,11 +58,11 @@ func (r *CountRequest) dayOf(t time.Time) time.Time {
 
 // restOfDay returns the period from t up to the next midnight. A slice of a table then locks few partitions.
 // After the request's period, it returns 24 hours.
-func (r *CountRequest) restOfDay(t time.Time) book.Interval {
+func (r *CountRequest) restOfDay(t time.Time) completeness.Interval {
 	if !t.Before(r.Until) {
-		return book.Interval{Since: t, Until: t.Add(24 * time.Hour)}
+		return completeness.Interval{Since: t, Until: t.Add(24 * time.Hour)}
 	}
-	rest := book.Interval{Since: t, Until: r.Until}
+	rest := completeness.Interval{Since: t, Until: r.Until}
 	if i := slices.IndexFunc(r.Midnights, t.Before); i >= 0 {
 		rest.Until = fleet.Earlier(rest.Until, r.Midnights[i])
 	}
@@ -73,7 +73,7 @@ func (r *CountRequest) restOfDay(t time.Time) book.Interval {
 func (r *CountRequest) tallyIn(all map[section]*Tally, edge string, at time.Time) *Tally {
 	since := r.Since
 	if r.ByDay {
-		since = r.dayOf(book.Stamp(at))
+		since = r.dayOf(completeness.Stamp(at))
 	}
 	key := section{edge, since.UnixMicro()}
 	if all[key] == nil {

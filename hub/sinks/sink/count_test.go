@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/fleet/completeness"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/completeness"
 	"petiole/internal/testkit/effort"
 )
 
@@ -41,7 +41,7 @@ func TestCountReadsLateSalesButNoEarlierDays(t *testing.T) {
 	runChain(t, func(c *chain) {
 		c.sell("ely", 200)
 		time.Sleep(time.Hour)
-		day := book.Interval{Since: time.Now(), Until: time.Now().Add(time.Hour)}
+		day := completeness.Interval{Since: time.Now(), Until: time.Now().Add(time.Hour)}
 		c.sell("ely", 3)
 		time.Sleep(2 * time.Hour)
 		c.sell("ely", 4)
@@ -65,7 +65,7 @@ func TestCountSplitsDaysOfAnyLength(t *testing.T) {
 		for _, after := range []time.Duration{0, 24 * time.Hour, 25 * time.Hour} {
 			c.drop(c.sellAt("ely", 2, start.Add(after))-1, 1)
 		}
-		req := c.request("*", book.Interval{Since: start, Until: start.Add(49 * time.Hour)}, false)
+		req := c.request("*", completeness.Interval{Since: start, Until: start.Add(49 * time.Hour)}, false)
 		req.Midnights, req.ByDay = []time.Time{start.Add(25 * time.Hour)}, true
 		c.wantTallies(c.run(req), "ely 4 2 0 2 0, ely 2 2 0 0 0")
 		c.want("ely gap 2", true)
@@ -185,7 +185,7 @@ func TestSalesGoOnDuringACount(t *testing.T) {
 	runChain(t, func(c *chain) {
 		c.sell("ely", 5000)
 		c.table.with(func() { c.table.lookUp = func() error { time.Sleep(time.Second / 4); return nil } })
-		req := c.request("*", book.Interval{}, false)
+		req := c.request("*", completeness.Interval{}, false)
 		c.periods()
 		first := c.Count(c.Context(), req, matcher("*"))
 		if !c.has(c.sell("hull", 1)) || first.Done || first.Read == 0 || first.Total != 5000 {
@@ -290,9 +290,9 @@ func (h *countHistory) step() {
 			h.signed[n] = h.signed[n] || signedDeletion(timeline(all[h.sales[n].shop]).at(h.sales[n].time))
 		}
 	default:
-		pattern, within := []string{"*", shop}[h.random.IntN(2)], book.Interval{}
+		pattern, within := []string{"*", shop}[h.random.IntN(2)], completeness.Interval{}
 		if h.random.IntN(2) == 0 {
-			within = book.Interval{Since: h.sales[number].time, Until: h.sales[number].time.Add(3 * time.Second)}
+			within = completeness.Interval{Since: h.sales[number].time, Until: h.sales[number].time.Add(3 * time.Second)}
 		}
 		req := h.request(pattern, within, verb > 9)
 		h.checkCount(&req, h.run(req))
@@ -317,7 +317,7 @@ func (h *countHistory) checkCount(req *CountRequest, count *Count) {
 			continue
 		}
 		p := timeline(all[s.shop]).at(s.time)
-		if signed := signedDeletion(p) && p.State != book.Gap; !signed && (count.Unsigned == 0 || p.State != book.Gap) {
+		if signed := signedDeletion(p) && p.State != completeness.Gap; !signed && (count.Unsigned == 0 || p.State != completeness.Gap) {
 			h.Fatalf("sale %d has no row, but its period is %+v after %+v", n, p, count)
 		}
 		h.missed[n] = true
@@ -332,7 +332,7 @@ func (h *countHistory) checkRows() {
 			h.Fatalf("the signed sale %d is back", n)
 		case h.has(n):
 			delete(h.missed, n)
-		case p.State == book.Complete:
+		case p.State == completeness.Complete:
 			h.Fatalf("sale %d is still missing, but its time is complete", n)
 		}
 	}

@@ -224,7 +224,7 @@ func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	if c.scan.holes == 0 && !mayHideHoles {
 		c.found.proven, c.found.matches = c.order.Interval, c.order.matches
 		if unseen := fleet.Later(c.scan.trimmed, w.rewound()); !unseen.IsZero() {
-			c.found.proven.Since = fleet.Later(c.order.Since, book.Stamp(unseen).Add(time.Microsecond))
+			c.found.proven.Since = fleet.Later(c.order.Since, completeness.Stamp(unseen).Add(time.Microsecond))
 		}
 	}
 	return true, nil
@@ -386,7 +386,7 @@ func (w *writer) warnOfReturns(ctx context.Context, b *Batch) error {
 	}
 	var old []Row
 	for i := range b.Rows {
-		if !book.Stamp(b.Rows[i].Time).After(until) {
+		if !completeness.Stamp(b.Rows[i].Time).After(until) {
 			old = append(old, b.Rows[i])
 		}
 	}

@@ -46,14 +46,14 @@ type loss struct {
 }
 
 func (c *coverage) lose(x loss) {
-	c.Lost = fleet.Later(c.Lost, book.Stamp(x.Time))
+	c.Lost = fleet.Later(c.Lost, completeness.Stamp(x.Time))
 	for _, sum := range []*loss{&c.Unwritten, &c.Unlisted} {
 		*sum = loss{c.Lost, sum.Count + x.Count, sum.Rows || x.Rows}
 	}
 }
 
 // doubt makes the time before t unknown.
-func (c *coverage) doubt(t time.Time) { c.Began = fleet.Later(c.Began, book.Stamp(t)) }
+func (c *coverage) doubt(t time.Time) { c.Began = fleet.Later(c.Began, completeness.Stamp(t)) }
 
 // beginCoverage gives a position its first coverage. existed says that the destination had the position.
 func (p *Position) beginCoverage(existed bool, now time.Time) {
@@ -83,7 +83,7 @@ func (r roster) equal(o roster) bool {
 }
 
 // after returns the roster that follows from statements.
-func (r roster) after(statements []book.Statement) (next roster) {
+func (r roster) after(statements []completeness.Statement) (next roster) {
 	hash := func(device string) uint32 { return crc32.ChecksumIEEE([]byte(device)) }
 	var named []uint32
 	for i := range statements {
@@ -112,10 +112,10 @@ func (r roster) loses(next roster) bool {
 type books struct {
 	account, stream string
 
-	time      time.Time                   // before the clusters were asked
-	edges     map[string][]book.Statement // empty for an edge whose book has been deleted since an earlier answer
+	time      time.Time                           // before the clusters were asked
+	edges     map[string][]completeness.Statement // empty for an edge whose book has been deleted since an earlier answer
 	silent    map[string]string
-	omissions []book.Omission // of all streams
+	omissions []completeness.Omission // of all streams
 }
 
 // sheet is all that a destination stores about periods. Methods return a new one.
@@ -137,7 +137,7 @@ func (s sheet) verified() sheet {
 	}
 	s.periods, s.heads = maps.Clone(s.periods), nil
 	for edge, list := range s.periods {
-		if book.Bookless(list) { // it needs no rows
+		if completeness.Bookless(list) { // it needs no rows
 			continue
 		}
 		if s.Digest == newPosition {
@@ -172,7 +172,7 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 		if !r.equal(roster{}) {
 			next.rosters[edge] = r
 		}
-		next.Whole = next.Whole && list.last().State != book.Unknown
+		next.Whole = next.Whole && list.last().State != completeness.Unknown
 	}
 	for edge := range s.periods {
 		update(edge)
@@ -194,7 +194,7 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 
 // edgeAfter returns the periods of an edge that follow from list and all its statements. routine says that no loss,
 // silence or doubt has had a part in them.
-func (s sheet) edgeAfter(edge string, list timeline, all []book.Statement, b *books, epoch uint64) (_ timeline, _ roster, routine bool) {
+func (s sheet) edgeAfter(edge string, list timeline, all []completeness.Statement, b *books, epoch uint64) (_ timeline, _ roster, routine bool) {
 	r := s.rosters[edge]
 	lost := s.Unwritten
 	if list == nil {
@@ -203,20 +203,20 @@ func (s sheet) edgeAfter(edge string, list timeline, all []book.Statement, b *bo
 	_, listed := b.edges[edge]
 	proofs := slices.DeleteFunc(slices.Clone(all), lacksLines)
 	silent := func(cluster string) bool { _, ok := b.silent[cluster]; return ok }
-	ofOtherEpoch := func(st book.Statement) bool { return st.Epoch != epoch }
+	ofOtherEpoch := func(st completeness.Statement) bool { return st.Epoch != epoch }
 	// A silent cluster may have the books of an edge that is new, or of which a computer is missing.
 	mayBeInSilentCluster := len(b.silent) > 0 && (len(r.Clusters) == 0 || len(proofs) == 0 || r.loses(r.after(proofs)))
 	if mayBeInSilentCluster || slices.ContainsFunc(r.Clusters, silent) || slices.ContainsFunc(proofs, ofOtherEpoch) {
 		return list.expire(s.Confirmed).lose(lost), r, false
 	}
 	owesNothing := listed && len(all)+len(r.Awaited) == 0
-	if owesNothing && len(list) <= 1 && list.last().State == book.Waiting {
+	if owesNothing && len(list) <= 1 && list.last().State == completeness.Waiting {
 		return nil, roster{}, false // the export has ended before it ran
 	}
 
 	e := s.weigh(all, proofs, b.time)
 	end := e.periods.last()
-	provenAfterEnd := end.Cause == book.Ended && end.Since.Before(list.proven())
+	provenAfterEnd := end.Cause == completeness.Ended && end.Since.Before(list.proven())
 	if provenAfterEnd && len(r.Awaited)+len(r.Lost) > 0 {
 		proofs, e = nil, s.weigh(all, nil, b.time) // restored books do not know that the export has returned
 	}
@@ -234,14 +234,14 @@ func (s sheet) edgeAfter(edge string, list timeline, all []book.Statement, b *bo
 	if len(b.silent) > 0 { // the name may have returned there
 		list = list.expire(s.Confirmed)
 	}
-	omitted := slices.ContainsFunc(b.omissions, func(o book.Omission) bool { return o.Edge == edge })
+	omitted := slices.ContainsFunc(b.omissions, func(o completeness.Omission) bool { return o.Edge == edge })
 	return list, next, e.whole && lost.Time.IsZero() && len(b.silent) == 0 && !omitted
 }
 
 // weigh takes the closures of all statements, and the rest from proofs.
-func (c *coverage) weigh(all, proofs []book.Statement, now time.Time) *evidence {
+func (c *coverage) weigh(all, proofs []completeness.Statement, now time.Time) *evidence {
 	e := &evidence{time: now, found: c.Found}
-	var bare book.Statement
+	var bare completeness.Statement
 	for i := range all {
 		e.closures = append(e.closures, all[i].Closures...)
 		if lacksLines(all[i]) {
@@ -253,19 +253,19 @@ func (c *coverage) weigh(all, proofs []book.Statement, now time.Time) *evidence 
 	}
 	for i := range proofs {
 		for _, f := range slices.Concat(proofs[i].Findings, proofs[i].Pending) {
-			if f.Cause != "" && f.Cause != book.Ended && f.State != book.Waiting {
+			if f.Cause != "" && f.Cause != completeness.Ended && f.State != completeness.Waiting {
 				e.gaps = append(e.gaps, f)
 			}
 		}
 	}
-	slices.SortFunc(e.gaps, func(a, b book.Finding) int { return a.Since.Compare(b.Since) })
+	slices.SortFunc(e.gaps, func(a, b completeness.Finding) int { return a.Since.Compare(b.Since) })
 	bare.Began = c.Began
-	e.periods = book.Periods(append(slices.Clip(proofs), bare))
+	e.periods = completeness.Periods(append(slices.Clip(proofs), bare))
 	return e
 }
 
 // lacksLines reports whether a book only holds closures.
-func lacksLines(s book.Statement) bool {
-	ended := func(f book.Finding) bool { return f.Cause == book.Ended }
+func lacksLines(s completeness.Statement) bool {
+	ended := func(f completeness.Finding) bool { return f.Cause == completeness.Ended }
 	return len(s.Marks)+len(s.Pending) == 0 && !slices.ContainsFunc(s.Findings, ended)
 }

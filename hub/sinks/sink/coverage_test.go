@@ -17,29 +17,29 @@ func hour(h int) time.Time {
 	return time.Date(2027, 1, 2, h, 0, 0, 0, time.UTC)
 }
 
-func hours(since, until int) book.Interval {
-	return book.Interval{Since: hour(since), Until: hour(until)}
+func hours(since, until int) completeness.Interval {
+	return completeness.Interval{Since: hour(since), Until: hour(until)}
 }
 
-func finding(since, until int, state book.State, cause book.Cause) book.Finding {
-	return book.Finding{Period: book.Period{Interval: hours(since, until), State: state, Cause: cause}, Found: hour(max(since, until))}
+func finding(since, until int, state completeness.State, cause completeness.Cause) completeness.Finding {
+	return completeness.Finding{Period: completeness.Period{Interval: hours(since, until), State: state, Cause: cause}, Found: hour(max(since, until))}
 }
 
 // marked returns the statement of a computer that has answered up to an hour.
-func marked(device string, through int, findings ...book.Finding) book.Statement {
-	rest := finding(through, 0, book.Waiting, "")
+func marked(device string, through int, findings ...completeness.Finding) completeness.Statement {
+	rest := finding(through, 0, completeness.Waiting, "")
 	rest.Device = device
-	return book.Statement{Epoch: 1, Marks: map[string]time.Time{device: hour(through)}, Pending: []book.Finding{rest}, Findings: findings}
+	return completeness.Statement{Epoch: 1, Marks: map[string]time.Time{device: hour(through)}, Pending: []completeness.Finding{rest}, Findings: findings}
 }
 
-func endedAt(h int, findings ...book.Finding) book.Statement {
-	s := marked("pc", h, append(findings, finding(h, 0, book.Complete, book.Ended))...)
+func endedAt(h int, findings ...completeness.Finding) completeness.Statement {
+	s := marked("pc", h, append(findings, finding(h, 0, completeness.Complete, completeness.Ended))...)
 	s.Pending = nil
 	return s
 }
 
-func signedAt(h int, s book.Statement, v book.Interval) book.Statement {
-	s.Closures = append(s.Closures, book.Closure{Interval: v, Signature: book.Signature{By: "admin", At: hour(h), Reason: "\x00"}})
+func signedAt(h int, s completeness.Statement, v completeness.Interval) completeness.Statement {
+	s.Closures = append(s.Closures, completeness.Closure{Interval: v, Signature: completeness.Signature{By: "admin", At: hour(h), Reason: "\x00"}})
 	return s
 }
 
@@ -48,15 +48,15 @@ type oneShop struct {
 	*testing.T
 	sheet
 	silent    map[string]string
-	omissions []book.Omission
+	omissions []completeness.Omission
 }
 
 // at applies the books twice, and reloads the rows each time. Neither may change the result.
-func (o *oneShop) at(h int, want string, statements ...book.Statement) {
+func (o *oneShop) at(h int, want string, statements ...completeness.Statement) {
 	o.Helper()
 	b := &books{time: hour(h).Add(bookLag), silent: o.silent, omissions: o.omissions}
 	if statements != nil {
-		b.edges = map[string][]book.Statement{"ely": statements}
+		b.edges = map[string][]completeness.Statement{"ely": statements}
 	}
 	for range 2 {
 		o.sheet = o.after(b, 1)
@@ -88,14 +88,14 @@ func (o *oneShop) want(want string) {
 }
 
 func TestPeriodsFollowTheBooks(t *testing.T) {
-	dead, filled := finding(2, 4, book.Gap, book.Replaced), finding(2, 4, book.Complete, book.Replaced)
-	counted := finding(2, 4, book.Gap, book.Replaced)
+	dead, filled := finding(2, 4, completeness.Gap, completeness.Replaced), finding(2, 4, completeness.Complete, completeness.Replaced)
+	counted := finding(2, 4, completeness.Gap, completeness.Replaced)
 	counted.Missing = new(uint64(5))
 	for name, run := range map[string]func(o *oneShop){
 		"final time outlasts a restore of the hub": func(o *oneShop) {
 			o.at(5, "complete 5 waiting", marked("pc", 5))
 			o.at(6, "complete 5 waiting", marked("pc", 2))
-			o.at(7, "complete 5 gap:hub_restored 7 waiting", marked("pc", 7, finding(2, 7, book.Gap, "hub_restored")))
+			o.at(7, "complete 5 gap:hub_restored 7 waiting", marked("pc", 7, finding(2, 7, completeness.Gap, "hub_restored")))
 		},
 		"another epoch proves nothing": func(o *oneShop) {
 			stale := marked("pc", 5)
@@ -107,7 +107,7 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.at(6, "complete 2 complete:edge_replaced 4 complete 6 waiting", marked("pc", 6, filled))
 		},
 		"a restored hub's signature leaves the first": func(o *oneShop) {
-			wider := finding(2, 7, book.Gap, book.Replaced)
+			wider := finding(2, 7, completeness.Gap, completeness.Replaced)
 			o.at(5, "complete 2 closed:edge_replaced 4 complete 5 waiting", signedAt(5, marked("pc", 5, dead), dead.Interval))
 			o.at(8, "complete 2 closed:edge_replaced 4 complete 5 closed:edge_replaced 7 waiting", signedAt(8, marked("pc", 7, wider), wider.Interval))
 			if got := o.periods["ely"][1].At; !got.Equal(hour(5)) {
@@ -132,18 +132,18 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 		},
 		"a forgotten shop is closed": func(o *oneShop) {
 			o.at(2, "complete 2 waiting", marked("pc", 2))
-			o.at(3, "complete 2 gap:unrecorded", book.Statement{})
-			o.at(4, "complete 2 closed:unrecorded", signedAt(4, book.Statement{}, hours(2, 0)))
+			o.at(3, "complete 2 gap:unrecorded", completeness.Statement{})
+			o.at(4, "complete 2 closed:unrecorded", signedAt(4, completeness.Statement{}, hours(2, 0)))
 			o.at(5, "complete 2 closed:unrecorded")
 		},
 		"a book without a past is deleted": func(o *oneShop) {
-			o.at(2, "waiting", book.Statement{Epoch: 1, Pending: []book.Finding{finding(0, 0, book.Waiting, "")}})
-			o.at(3, "", []book.Statement{}...)
+			o.at(2, "waiting", completeness.Statement{Epoch: 1, Pending: []completeness.Finding{finding(0, 0, completeness.Waiting, "")}})
+			o.at(3, "", []completeness.Statement{}...)
 		},
 		"a computer returns": func(o *oneShop) {
 			o.at(5, "complete 5 waiting", marked("pc", 5))
 			back := marked("pc", 2)
-			back.Pending[0].Reopens, back.Pending[0].Cause = true, book.Returned
+			back.Pending[0].Reopens, back.Pending[0].Cause = true, completeness.Returned
 			o.at(6, "complete 2 waiting:returned", back)
 			o.at(7, "complete 7 waiting", marked("pc", 7))
 		},
@@ -154,9 +154,9 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.at(8, "complete 7 gap:unrecorded", endedAt(2)) // from a backup
 		},
 		"a diverted export returns": func(o *oneShop) {
-			o.at(3, "complete 2 gap:export_ended", endedAt(2, finding(2, 0, book.Gap, book.ExportEnded)))
-			o.at(4, "complete 2 closed:export_ended", signedAt(4, endedAt(2, finding(2, 0, book.Gap, book.ExportEnded)), hours(2, 0)))
-			o.at(7, "complete 2 closed:export_ended 4 closed:export_ended 5 complete 6 waiting", signedAt(5, marked("pc", 6, finding(2, 5, book.Gap, book.ExportEnded)), hours(2, 0)))
+			o.at(3, "complete 2 gap:export_ended", endedAt(2, finding(2, 0, completeness.Gap, completeness.ExportEnded)))
+			o.at(4, "complete 2 closed:export_ended", signedAt(4, endedAt(2, finding(2, 0, completeness.Gap, completeness.ExportEnded)), hours(2, 0)))
+			o.at(7, "complete 2 closed:export_ended 4 closed:export_ended 5 complete 6 waiting", signedAt(5, marked("pc", 6, finding(2, 5, completeness.Gap, completeness.ExportEnded)), hours(2, 0)))
 		},
 		"a gap is found in accepted waiting time": func(o *oneShop) {
 			refit := signedAt(5, marked("pc", 2), hours(2, 5))
@@ -271,7 +271,7 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 			o.at(5, "complete 2 gap:sink_gap 3 gap:edge_replaced=5 4 complete 5 waiting", marked("pc", 5, counted))
 		},
 		"a signature for unknown time lasts until the next refill": func(o *oneShop) {
-			signed := func(through int) book.Statement {
+			signed := func(through int) completeness.Statement {
 				s := signedAt(4, marked("pc", through), hours(1, 3))
 				s.Closures[0].Unknown = true
 				return s
@@ -308,12 +308,12 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 }
 
 func TestOnlyChangedShopsAreRewritten(t *testing.T) {
-	b := &books{time: hour(3), edges: map[string][]book.Statement{}}
+	b := &books{time: hour(3), edges: map[string][]completeness.Statement{}}
 	for i := range 2000 {
-		b.edges[fmt.Sprint(i)] = []book.Statement{marked("pc", 2)}
+		b.edges[fmt.Sprint(i)] = []completeness.Statement{marked("pc", 2)}
 	}
 	before := sheet{}.after(b, 1)
-	b.edges["7"] = []book.Statement{marked("pc", 3)}
+	b.edges["7"] = []completeness.Statement{marked("pc", 3)}
 	edit := before.after(b, 1).periods.EditOf(before.periods)
 	if len(edit.Delete) != 1 || len(edit.Insert) != 2 || edit.Insert[0].Edge != "7" {
 		t.Errorf("the edit is %v", edit)

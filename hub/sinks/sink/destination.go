@@ -36,7 +36,7 @@ type Destination interface {
 	ReadPeriods(ctx context.Context) (Periods, error)
 	// HasPeriods reports whether the stored periods that overlap an interval are those of all. If they are, it may
 	// still report false for an edit of another time.
-	HasPeriods(ctx context.Context, all Periods, within book.Interval) (bool, error)
+	HasPeriods(ctx context.Context, all Periods, within completeness.Interval) (bool, error)
 	// WritePeriods is like a Commit of p without rows, which also makes all the stored periods. stored has those
 	// that were last read or written. p has changed only in State and Exports.
 	WritePeriods(ctx context.Context, p Position, all, stored Periods) (Position, error)
@@ -50,7 +50,7 @@ type Table interface {
 	// LookUp says for each of some rows whether the table has it. The rows are as in a [Batch], and there is at least one.
 	LookUp(ctx context.Context, rows []Row) ([]Presence, error)
 	// Tally counts the rows from the start of an interval. It ends early if there are many, but it always advances.
-	Tally(ctx context.Context, within book.Interval) (Slice, error)
+	Tally(ctx context.Context, within completeness.Interval) (Slice, error)
 }
 
 // Indexer is a [Table] that needs an index to skip duplicates, and takes rows without it.

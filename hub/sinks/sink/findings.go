@@ -12,27 +12,31 @@ import (
 // This file decides what the missing rows that a count has found do to the periods. It does no I/O.
 
 // lostRows reports whether p is an open gap of the destination's rows.
-func lostRows(p book.Period) bool { return p.State == book.Gap && p.Cause == book.SinkMissing }
+func lostRows(p completeness.Period) bool {
+	return p.State == completeness.Gap && p.Cause == completeness.SinkMissing
+}
 
 // countedRows reports whether p is an open or closed gap that a count has found. A closed one
 // whose rows all have records is none any more.
-func countedRows(p book.Period) bool { return p.Cause == book.SinkMissing && orZero(p.Missing) > 0 }
+func countedRows(p completeness.Period) bool {
+	return p.Cause == completeness.SinkMissing && orZero(p.Missing) > 0
+}
 
 // signedDeletion reports whether someone has signed for missing rows of p. If further rows go, it is a gap
 // again. But it keeps the signature, because a refill could not tell those rows from the signed ones.
-func signedDeletion(p book.Period) bool { return countedRows(p) && signedGap(p) }
+func signedDeletion(p completeness.Period) bool { return countedRows(p) && signedGap(p) }
 
 // findings collects the missing rows of one count. They take room for each edge and day, not for each row.
 type findings struct {
 	periods Periods // when the count began
 	dayOf   func(time.Time) time.Time
 
-	gaps     map[section]*book.Period
+	gaps     map[section]*completeness.Period
 	refilled map[section]uint64  // by the start of a period
 	released map[section]*uint64 // likewise; the new counts of signed gaps whose rows have got records
 
 	// If the count has seen all messages of some edges in some time, no other row is missing there.
-	proven  book.Interval
+	proven  completeness.Interval
 	matches func(edge string) bool // nil if it has proven nothing
 }
 
@@ -40,7 +44,7 @@ func newFindings(periods Periods, dayOf func(time.Time) time.Time) *findings {
 	return &findings{
 		periods:  periods,
 		dayOf:    dayOf,
-		gaps:     map[section]*book.Period{},
+		gaps:     map[section]*completeness.Period{},
 		refilled: map[section]uint64{},
 		released: map[section]*uint64{},
 	}
@@ -48,16 +52,16 @@ func newFindings(periods Periods, dayOf func(time.Time) time.Time) *findings {
 
 // miss records a missing row. A gap runs from an edge's first missing row of a day to its last.
 func (f *findings) miss(edge string, at time.Time) {
-	at = book.Stamp(at)
+	at = completeness.Stamp(at)
 	list := timeline(f.periods[edge])
 	key := section{edge, list.sectionAt(at, f.dayOf(at)).UnixMicro()}
-	span := book.Interval{Since: at, Until: at.Add(time.Microsecond)}
+	span := completeness.Interval{Since: at, Until: at.Add(time.Microsecond)}
 	if p := list.at(at); signedDeletion(p) {
 		key.since, span = p.Since.UnixMicro(), p.Interval
 	}
 	gap := f.gaps[key]
 	if gap == nil {
-		gap = &book.Period{Interval: span, State: book.Gap, Cause: book.SinkMissing, Missing: new(uint64)}
+		gap = &completeness.Period{Interval: span, State: completeness.Gap, Cause: completeness.SinkMissing, Missing: new(uint64)}
 		f.gaps[key] = gap
 	}
 	gap.Since, gap.Until = fleet.Earlier(gap.Since, span.Since), fleet.Later(gap.Until, span.Until)
@@ -69,7 +73,7 @@ func (f *findings) miss(edge string, at time.Time) {
 func (l timeline) sectionAt(t, day time.Time) time.Time {
 	start := day
 	for _, p := range l {
-		if !signedGap(p) && p.State != book.Gap {
+		if !signedGap(p) && p.State != completeness.Gap {
 			continue
 		}
 		for _, end := range []time.Time{p.Since, p.Until} {
@@ -106,7 +110,7 @@ func (f *findings) release(key section, rest uint64) {
 func (f *findings) unsigned() (n uint64) {
 	for key, gap := range f.gaps {
 		p := timeline(f.periods[key.edge]).at(gap.Since)
-		if accepted := signedDeletion(p) && p.State != book.Gap && *gap.Missing <= *p.Missing; !accepted {
+		if accepted := signedDeletion(p) && p.State != completeness.Gap && *gap.Missing <= *p.Missing; !accepted {
 			n += *gap.Missing
 		}
 	}
@@ -124,12 +128,12 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 	for edge, list := range s.periods {
 		gaps := byEdge[edge]
 		unchanged := gaps == nil && len(f.released) == 0 && !slices.ContainsFunc(list, lostRows)
-		if book.Bookless(list) || unchanged {
+		if completeness.Bookless(list) || unchanged {
 			continue
 		}
 		delete(s.heads, edge)
-		slices.SortFunc(gaps, func(a, b book.Period) int { return a.Since.Compare(b.Since) })
-		s.periods[edge] = timeline(list).rewrite(func(t time.Time, old book.Period) book.Period {
+		slices.SortFunc(gaps, func(a, b completeness.Period) int { return a.Since.Compare(b.Since) })
+		s.periods[edge] = timeline(list).rewrite(func(t time.Time, old completeness.Period) completeness.Period {
 			next, ended := f.judge(edge, t, old, gaps.at(t))
 			if ended {
 				return timeline(list).beneath(old)
@@ -139,28 +143,28 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 				opened = true
 			}
 			return next
-		}, append(slices.Clip(gaps), book.Period{Interval: f.proven})...)
+		}, append(slices.Clip(gaps), completeness.Period{Interval: f.proven})...)
 	}
 	if opened {
-		s.Found = fleet.Later(s.Found, book.Stamp(now))
+		s.Found = fleet.Later(s.Found, completeness.Stamp(now))
 	}
 	return s, opened
 }
 
 // judge returns the state of an edge at a time, or that its gap has ended. found is the count's gap at that time, if any.
-func (f *findings) judge(edge string, t time.Time, old, found book.Period) (_ book.Period, ended bool) {
+func (f *findings) judge(edge string, t time.Time, old, found completeness.Period) (_ completeness.Period, ended bool) {
 	if rest := f.released[section{edge, old.Since.UnixMicro()}]; rest != nil && signedDeletion(old) {
 		old.Missing = rest
 		return old, false
 	}
 	proven := f.matches != nil && f.matches(edge) && f.proven.Contains(t)
-	if found.State != book.Gap {
+	if found.State != completeness.Gap {
 		filled := countedRows(old) && f.refilled[section{edge, old.Since.UnixMicro()}] >= *old.Missing
 		return old, lostRows(old) && (proven || filled)
 	}
 	grown := countedRows(old) && *found.Missing > *old.Missing
 	switch {
-	case old.State == book.Gap && !lostRows(old): // it needs a person already, and would be forgotten
+	case old.State == completeness.Gap && !lostRows(old): // it needs a person already, and would be forgotten
 		return old, false
 	case signedDeletion(old) && grown:
 		found.Signature = old.Signature
@@ -171,17 +175,17 @@ func (f *findings) judge(edge string, t time.Time, old, found book.Period) (_ bo
 }
 
 // beneath returns what a gap of rows has covered. Only the timeline remembers a closed gap of the sink.
-func (l timeline) beneath(gap book.Period) book.Period {
-	if before := l.at(gap.Since.Add(-time.Microsecond)); signedGap(before) && before.Cause == book.SinkGap {
+func (l timeline) beneath(gap completeness.Period) completeness.Period {
+	if before := l.at(gap.Since.Add(-time.Microsecond)); signedGap(before) && before.Cause == completeness.SinkGap {
 		return before
 	}
-	return book.Period{State: book.Waiting}
+	return completeness.Period{State: completeness.Waiting}
 }
 
 // hasGap reports whether an edge has an open gap with that cause.
-func (all Periods) hasGap(cause book.Cause) bool {
+func (all Periods) hasGap(cause completeness.Cause) bool {
 	for _, list := range all {
-		if slices.ContainsFunc(list, func(p book.Period) bool { return p.State == book.Gap && p.Cause == cause }) {
+		if slices.ContainsFunc(list, func(p completeness.Period) bool { return p.State == completeness.Gap && p.Cause == cause }) {
 			return true
 		}
 	}

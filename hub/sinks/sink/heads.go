@@ -9,7 +9,7 @@ import (
 
 // This file spares a mark the old periods of its edge. It does no I/O.
 
-// head says that an edge's first periods follow from a [book.Past] and the sink's losses, and need no change.
+// head says that an edge's first periods follow from a [completeness.Past] and the sink's losses, and need no change.
 type head struct {
 	periods            int // how many; the next is plainly complete, and has the end of the past
 	past               uint64
@@ -17,7 +17,7 @@ type head struct {
 }
 
 // headOf returns the head that an edge's periods can have, or zero.
-func (c *coverage) headOf(list timeline, statements []book.Statement) head {
+func (c *coverage) headOf(list timeline, statements []completeness.Statement) head {
 	if len(statements) != 1 || statements[0].Past == nil {
 		return head{}
 	}
@@ -29,7 +29,9 @@ func (c *coverage) headOf(list timeline, statements []book.Statement) head {
 	return head{i, past.ID, c.Began, c.Lost, c.Found}
 }
 
-func plainlyComplete(p book.Period) bool { return p.State == book.Complete && p.Cause == "" }
+func plainlyComplete(p completeness.Period) bool {
+	return p.State == completeness.Complete && p.Cause == ""
+}
 
 // followEdge is like [sheet.edgeAfter] for all periods of an edge. Once a pass has left the head as it was, later
 // ones skip it.
@@ -44,7 +46,7 @@ func (s sheet) followEdge(edge string, b *books, epoch uint64) (timeline, roster
 			return list.withTail(h.periods, next), r, h
 		}
 	}
-	whole := make([]book.Statement, len(statements))
+	whole := make([]completeness.Statement, len(statements))
 	for i := range statements {
 		whole[i] = statements[i].Whole()
 	}
@@ -57,7 +59,7 @@ func (s sheet) followEdge(edge string, b *books, epoch uint64) (timeline, roster
 
 // withTail replaces the periods after the first n. It returns l itself if they are the same.
 func (l timeline) withTail(n int, tail timeline) timeline {
-	if slices.EqualFunc(l[n:], tail, book.Period.Equal) {
+	if slices.EqualFunc(l[n:], tail, completeness.Period.Equal) {
 		return l
 	}
 	return slices.Concat(l[:n], tail)

@@ -15,19 +15,19 @@ import (
 
 // record is the stored form of a book with one computer. Tests change it freely, as a restore does.
 type record struct {
-	Began    time.Time      `json:"began"`
-	Gaps     []book.Finding `json:"gaps"`
-	Closures []book.Closure `json:"closures"`
+	Began    time.Time              `json:"began"`
+	Gaps     []completeness.Finding `json:"gaps"`
+	Closures []completeness.Closure `json:"closures"`
 
 	device string
 	mark   time.Time
 }
 
 // split returns the statement that a cluster gives a sink.
-func (r *record) split(t testing.TB) book.Statement {
+func (r *record) split(t testing.TB) completeness.Statement {
 	doc, err := json.Marshal(r)
 	line := fmt.Sprintf(`{"lines": [{"device": %q, "marks": [{"t": %[2]q}], "proven": %[2]q}]}`, r.device, r.mark.Format(time.RFC3339))
-	var b book.Book
+	var b completeness.Book
 	if err != nil || json.Unmarshal(doc, &b) != nil || json.Unmarshal([]byte(line), &b) != nil {
 		t.Fatalf("cannot read the book %s: %v", doc, err)
 	}
@@ -36,14 +36,14 @@ func (r *record) split(t testing.TB) book.Statement {
 	return s
 }
 
-func (r *record) lose(since, until time.Time) book.Interval {
-	gap := book.Period{Interval: book.Interval{Since: since, Until: until}, State: book.Gap, Cause: book.ReusedID, Missing: new(uint64(2))}
-	r.Gaps = append(slices.Clip(r.Gaps), book.Finding{Period: gap, Found: until})
+func (r *record) lose(since, until time.Time) completeness.Interval {
+	gap := completeness.Period{Interval: completeness.Interval{Since: since, Until: until}, State: completeness.Gap, Cause: completeness.ReusedID, Missing: new(uint64(2))}
+	r.Gaps = append(slices.Clip(r.Gaps), completeness.Finding{Period: gap, Found: until})
 	return gap.Interval
 }
 
-func (r *record) sign(v book.Interval, at time.Time) {
-	r.Closures = append(slices.Clip(r.Closures), book.Closure{Interval: v, Signature: book.Signature{By: "anna", At: at, Reason: "keyed in"}})
+func (r *record) sign(v completeness.Interval, at time.Time) {
+	r.Closures = append(slices.Clip(r.Closures), completeness.Closure{Interval: v, Signature: completeness.Signature{By: "anna", At: at, Reason: "keyed in"}})
 }
 
 // A sink that skips the heads writes the same periods as one that reads whole books each time.
@@ -64,14 +64,14 @@ func TestHeadsChangeNoPeriods(t *testing.T) {
 			case n < 12:
 				rec.lose(rec.mark, now)
 			case n < 22:
-				rec.sign(book.Interval{Since: earlier, Until: now}, now)
+				rec.sign(completeness.Interval{Since: earlier, Until: now}, now)
 			case n < 24:
 				rec.lose(earlier, earlier.Add(time.Hour))
 				rec.Gaps[len(rec.Gaps)-1].Reopens = r.IntN(2) == 0
 			case n < 26 && len(rec.Gaps) > 0:
 				rec.Gaps = slices.Clone(rec.Gaps)
 				filled := &rec.Gaps[r.IntN(len(rec.Gaps))]
-				filled.State, filled.Missing = book.Complete, nil
+				filled.State, filled.Missing = completeness.Complete, nil
 			case n == 26:
 				backup = rec
 			case n == 27:
@@ -91,7 +91,7 @@ func TestHeadsChangeNoPeriods(t *testing.T) {
 			case n == 32:
 				b.silent = map[string]string{"us": "cut"}
 			case n == 33:
-				b.omissions = []book.Omission{{Name: book.Name{Edge: "ely"}, Cause: book.MistypedSource, Since: earlier}}
+				b.omissions = []completeness.Omission{{Name: completeness.Name{Edge: "ely"}, Cause: completeness.MistypedSource, Since: earlier}}
 			case n == 34:
 				epoch = 2
 			case n == 35:
@@ -103,12 +103,12 @@ func TestHeadsChangeNoPeriods(t *testing.T) {
 				rec.mark = now
 			}
 			split := rec.split(t)
-			b.edges = map[string][]book.Statement{"ely": {split}}
+			b.edges = map[string][]completeness.Statement{"ely": {split}}
 			was := quick.heads["ely"]
 			if quick = quick.after(&b, epoch); was != (head{}) && was == quick.heads["ely"] {
 				skipped++
 			}
-			b.edges = map[string][]book.Statement{"ely": {split.Whole()}}
+			b.edges = map[string][]completeness.Statement{"ely": {split.Whole()}}
 			plain = plain.after(&b, epoch)
 			if !quick.periods.Equal(plain.periods) || quick.coverage != plain.coverage || !reflect.DeepEqual(quick.rosters, plain.rosters) {
 				got, _ := json.Marshal(quick.periods)
@@ -131,7 +131,7 @@ func agedFleet(t testing.TB, shops, months int) (sheet, *books) {
 		rec.mark = rec.mark.AddDate(0, 1, 0)
 	}
 	booksNow := func() *books {
-		b, statements := &books{time: rec.mark, edges: map[string][]book.Statement{}}, []book.Statement{rec.split(t)}
+		b, statements := &books{time: rec.mark, edges: map[string][]completeness.Statement{}}, []completeness.Statement{rec.split(t)}
 		for shop := range shops {
 			b.edges[fmt.Sprint("shop-", shop)] = statements
 		}
@@ -177,9 +177,9 @@ func BenchmarkRoundOfMarks(b *testing.B) {
 // Earlier releases take the digest of what package json gives.
 func TestDigestIsThatOfTheRows(t *testing.T) {
 	const odd = "<O'Hara> \"\\\u2028\té"
-	signed := book.Period{Interval: hours(0, 2), State: book.Closed, Cause: book.SinkGap, Missing: new(uint64(7))}
-	signed.Signature = book.Signature{By: odd, At: hour(3).Add(time.Microsecond), Reason: odd}
-	for _, all := range []Periods{{}, {odd: {signed, {Interval: hours(2, 0), State: book.Waiting}}, "": {{State: book.Complete}}}} {
+	signed := completeness.Period{Interval: hours(0, 2), State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(7))}
+	signed.Signature = completeness.Signature{By: odd, At: hour(3).Add(time.Microsecond), Reason: odd}
+	for _, all := range []Periods{{}, {odd: {signed, {Interval: hours(2, 0), State: completeness.Waiting}}, "": {{State: completeness.Complete}}}} {
 		doc, _ := json.Marshal(all.Rows(all.Edges()))
 		if want := fmt.Sprintf("%.12x", sha256.Sum256(append(doc, '\n'))); all.digest() != want {
 			t.Errorf("the digest of %s is %s, not %s", doc, all.digest(), want)
@@ -197,7 +197,7 @@ func TestEditsOfThePeriodsAreNoticed(t *testing.T) {
 		}
 		edit := func() {
 			c.table.with(func() {
-				c.table.periods = append(c.table.periods, PeriodRow{Edge: "ely", Since: "-infinity", Until: "1999-01-01T00:00:00.000000Z", State: book.Complete})
+				c.table.periods = append(c.table.periods, PeriodRow{Edge: "ely", Since: "-infinity", Until: "1999-01-01T00:00:00.000000Z", State: completeness.Complete})
 			})
 		}
 		wantMended := func(mended bool) {
@@ -218,9 +218,9 @@ func TestEditsOfThePeriodsAreNoticed(t *testing.T) {
 		wantMended(true)
 
 		edit()
-		c.Periods(c.Context(), book.Request{Interval: book.Interval{Since: time.Now().Add(-time.Minute)}, Fresh: true})
+		c.Periods(c.Context(), completeness.Request{Interval: completeness.Interval{Since: time.Now().Add(-time.Minute)}, Fresh: true})
 		wantMended(false)
-		c.Periods(c.Context(), book.Request{Interval: book.Interval{Until: time.Unix(0, 0)}, Fresh: true})
+		c.Periods(c.Context(), completeness.Request{Interval: completeness.Interval{Until: time.Unix(0, 0)}, Fresh: true})
 		wantMended(true)
 	})
 }

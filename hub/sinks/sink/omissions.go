@@ -6,12 +6,12 @@ import (
 	"petiole/internal/fleet/completeness"
 )
 
-// This file gives each [book.Omission] its waiting time. It does no I/O.
+// This file gives each [completeness.Omission] its waiting time. It does no I/O.
 
 // booked returns the periods without those of edges that have never had a book.
 func (all Periods) booked() Periods {
 	all = maps.Clone(all)
-	maps.DeleteFunc(all, func(_ string, list []book.Period) bool { return book.Bookless(list) })
+	maps.DeleteFunc(all, func(_ string, list []completeness.Period) bool { return completeness.Bookless(list) })
 	return all
 }
 
@@ -23,7 +23,7 @@ func (b *books) bookless(booked, stored Periods) Periods {
 	lists := func(edge string) bool { return booked[edge] != nil }
 	omitted := Periods{}
 	for edge, list := range stored {
-		if len(b.silent) > 0 && book.Bookless(list) && !lists(edge) { // the silent cluster may have found it
+		if len(b.silent) > 0 && completeness.Bookless(list) && !lists(edge) { // the silent cluster may have found it
 			omitted[edge] = list
 		}
 	}
@@ -42,7 +42,7 @@ func (b *books) bookless(booked, stored Periods) Periods {
 
 // doubted applies the omissions of an edge to what its books say.
 func (b *books) doubted(edge string, said timeline) timeline {
-	name := book.Name{Account: b.account, Stream: b.stream, Edge: edge}
+	name := completeness.Name{Account: b.account, Stream: b.stream, Edge: edge}
 	for _, o := range b.omissions {
 		if said != nil && o.Name == name && !o.Cause.Bookless() {
 			said = o.Apply(said)

@@ -8,8 +8,8 @@ import (
 
 func TestPeriodsShowOmissions(t *testing.T) {
 	const mistyped = "complete 2 waiting:mistyped_target"
-	of := func(cause book.Cause, stream string) []book.Omission {
-		return []book.Omission{{Name: book.Name{Edge: "ely", Stream: stream}, Cause: cause, Since: hour(2)}}
+	of := func(cause completeness.Cause, stream string) []completeness.Omission {
+		return []completeness.Omission{{Name: completeness.Name{Edge: "ely", Stream: stream}, Cause: cause, Since: hour(2)}}
 	}
 	for name, run := range map[string]func(o *oneShop){
 		"the rows vanish with it, also after a refill": func(o *oneShop) {
@@ -26,23 +26,23 @@ func TestPeriodsShowOmissions(t *testing.T) {
 		"the edge's book inherits no complete time": func(o *oneShop) {
 			o.at(3, mistyped)
 			o.omissions = nil
-			o.at(4, "gap:export_ended 4 waiting", marked("pc", 4, finding(0, 4, book.Gap, book.ExportEnded)))
+			o.at(4, "gap:export_ended 4 waiting", marked("pc", 4, finding(0, 4, completeness.Gap, completeness.ExportEnded)))
 		},
 		"it concerns another stream": func(o *oneShop) {
-			o.omissions = of(book.MistypedTarget, "STOCK")
+			o.omissions = of(completeness.MistypedTarget, "STOCK")
 			o.at(3, "")
 		},
 		"a mistyped source takes final time back": func(o *oneShop) {
 			o.at(3, "complete 3 waiting", marked("pc", 3))
-			o.omissions = of(book.MistypedSource, "")
+			o.omissions = of(completeness.MistypedSource, "")
 			o.at(4, "complete 2 waiting:mistyped_source 4 waiting", marked("pc", 4))
 			o.omissions = nil
 			o.at(5, "complete 5 waiting", marked("pc", 5))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			neighbour := sheet{periods: Periods{"hull": {{State: book.Waiting}}}}
-			run(&oneShop{T: t, sheet: neighbour, omissions: of(book.MistypedTarget, "")})
+			neighbour := sheet{periods: Periods{"hull": {{State: completeness.Waiting}}}}
+			run(&oneShop{T: t, sheet: neighbour, omissions: of(completeness.MistypedTarget, "")})
 		})
 	}
 }

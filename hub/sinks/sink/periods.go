@@ -10,19 +10,19 @@ import (
 )
 
 // Periods has the periods of each edge, in order. Goroutines share it, so a change makes a copy.
-type Periods map[string][]book.Period
+type Periods map[string][]completeness.Period
 
 // PeriodRow is a period as destinations store it.
 type PeriodRow struct {
-	Edge     string      `json:"edge"`
-	Since    string      `json:"since"` // RFC 3339, or "-infinity"
-	Until    string      `json:"until"` // RFC 3339, or "infinity"
-	State    book.State  `json:"state"`
-	Cause    *book.Cause `json:"cause"`
-	Missing  *int64      `json:"missing"`
-	ClosedBy *string     `json:"closed_by"`
-	ClosedAt *string     `json:"closed_at"`
-	Reason   *string     `json:"reason"`
+	Edge     string              `json:"edge"`
+	Since    string              `json:"since"` // RFC 3339, or "-infinity"
+	Until    string              `json:"until"` // RFC 3339, or "infinity"
+	State    completeness.State  `json:"state"`
+	Cause    *completeness.Cause `json:"cause"`
+	Missing  *int64              `json:"missing"`
+	ClosedBy *string             `json:"closed_by"`
+	ClosedAt *string             `json:"closed_at"`
+	Reason   *string             `json:"reason"`
 }
 
 // Edges returns the sorted names of the edges.
@@ -56,11 +56,11 @@ func (all Periods) Rows(edges []string) []PeriodRow {
 func PeriodsOf(rows []PeriodRow) Periods {
 	all := Periods{}
 	for _, r := range rows {
-		p := book.Period{
-			Interval:  book.Interval{Since: parseTime(r.Since), Until: parseTime(r.Until)},
+		p := completeness.Period{
+			Interval:  completeness.Interval{Since: parseTime(r.Since), Until: parseTime(r.Until)},
 			State:     r.State,
 			Cause:     orZero(r.Cause),
-			Signature: book.Signature{By: orZero(r.ClosedBy), At: parseTime(orZero(r.ClosedAt)), Reason: orZero(r.Reason)},
+			Signature: completeness.Signature{By: orZero(r.ClosedBy), At: parseTime(orZero(r.ClosedAt)), Reason: orZero(r.Reason)},
 		}
 		if r.Missing != nil {
 			p.Missing = new(uint64(*r.Missing))
@@ -68,16 +68,16 @@ func PeriodsOf(rows []PeriodRow) Periods {
 		all[r.Edge] = append(all[r.Edge], p)
 	}
 	for _, list := range all {
-		slices.SortFunc(list, func(a, b book.Period) int { return a.Since.Compare(b.Since) })
+		slices.SortFunc(list, func(a, b completeness.Period) int { return a.Since.Compare(b.Since) })
 	}
 	return all
 }
 
 // Touching returns the periods that overlap or touch an interval.
-func (all Periods) Touching(v book.Interval) Periods {
-	v.Since = book.Stamp(v.Since).Add(-time.Microsecond)
+func (all Periods) Touching(v completeness.Interval) Periods {
+	v.Since = completeness.Stamp(v.Since).Add(-time.Microsecond)
 	if !v.Until.IsZero() {
-		v.Until = book.Stamp(v.Until).Add(time.Microsecond)
+		v.Until = completeness.Stamp(v.Until).Add(time.Microsecond)
 	}
 	part := make(Periods, len(all))
 	for edge, list := range all {
@@ -89,10 +89,12 @@ func (all Periods) Touching(v book.Interval) Periods {
 // Equal reports whether the same edges have the same periods.
 func (all Periods) Equal(o Periods) bool { return maps.EqualFunc(all, o, samePeriods) }
 
-func samePeriods(a, b []book.Period) bool { return len(a) == len(b) && commonPeriods(a, b) == len(a) }
+func samePeriods(a, b []completeness.Period) bool {
+	return len(a) == len(b) && commonPeriods(a, b) == len(a)
+}
 
 // commonPeriods returns how many of the first periods are the same.
-func commonPeriods(a, b []book.Period) (n int) {
+func commonPeriods(a, b []completeness.Period) (n int) {
 	shorter := min(len(a), len(b))
 	if shorter > 0 && &a[0] == &b[0] {
 		return shorter
@@ -132,15 +134,15 @@ func (all Periods) EditOf(stored Periods) Edit {
 }
 
 // Bounds returns the ends of an interval as a [PeriodRow] has them.
-func Bounds(v book.Interval) (since, until string) {
+func Bounds(v completeness.Interval) (since, until string) {
 	return formatTime(v.Since, "-infinity"), formatTime(v.Until, "infinity")
 }
 
 // storable returns p as every destination will return it.
-func storable(p book.Period) book.Period {
-	p.Since = book.Stamp(p.Since)
-	p.Until = book.Stamp(p.Until)
-	p.At = book.Stamp(p.At)
+func storable(p completeness.Period) completeness.Period {
+	p.Since = completeness.Stamp(p.Since)
+	p.Until = completeness.Stamp(p.Until)
+	p.At = completeness.Stamp(p.At)
 	p.Reopens = false
 	p.By, p.Reason = text([]byte(p.By)), text([]byte(p.Reason))
 	if orZero(p.Missing) > math.MaxInt64 {
@@ -161,7 +163,7 @@ func formatTime(t time.Time, zero string) string {
 
 func parseTime(s string) time.Time {
 	t, _ := time.Parse(time.RFC3339, s) // an infinity gives the zero time
-	return book.Stamp(t)
+	return completeness.Stamp(t)
 }
 
 // OrNull returns nil for an empty text.

@@ -51,7 +51,7 @@ func (q quoter) quote(text string) string {
 }
 
 // appendRow appends a [PeriodRow]. edge is in JSON.
-func (q quoter) appendRow(b, edge []byte, p *book.Period) []byte {
+func (q quoter) appendRow(b, edge []byte, p *completeness.Period) []byte {
 	b = append(append(b, `{"edge":`...), edge...)
 	b = appendTime(append(b, `,"since":`...), p.Since, `"-infinity"`)
 	b = appendTime(append(b, `,"until":`...), p.Until, `"infinity"`)

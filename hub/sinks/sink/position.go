@@ -6,11 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file decides how a position moves. It does no I/O.
@@ -465,7 +465,7 @@ func (s *State) soften(kind EventKind, prefix string) {
 
 // endAlarms softens the alarms whose last gaps have been filled or closed.
 func (s *State) endAlarms(before, after Periods) {
-	for kind, cause := range map[EventKind]book.Cause{Gap: book.SinkGap, Missing: book.SinkMissing, Lacking: book.SinkMissing} {
+	for kind, cause := range map[EventKind]completeness.Cause{Gap: completeness.SinkGap, Missing: completeness.SinkMissing, Lacking: completeness.SinkMissing} {
 		if fails(s.Latest, kind) && before.hasGap(cause) && !after.hasGap(cause) {
 			s.soften(kind, "since filled or closed: ")
 		}

@@ -5,12 +5,12 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/secret"
 	"petiole/storage"
 )
 
@@ -111,7 +111,7 @@ func (p *progress) awaited() Periods {
 	p.mu.Unlock()
 	all := Periods{}
 	for edge := range decodeExports(saved).Rosters {
-		all[edge] = []book.Period{{State: book.Waiting}}
+		all[edge] = []completeness.Period{{State: completeness.Waiting}}
 	}
 	return all
 }

@@ -112,7 +112,7 @@ func newScan(st *jetstream.Stream, req *CountRequest, matches func(string) bool)
 // selects returns the tally of a message, or nil if the request leaves it out.
 func (s *scan) selects(m *storage.Message) *Tally {
 	from := originOf(m.Header)
-	at := book.Stamp(from.timeOf(m)) // as in its row
+	at := completeness.Stamp(from.timeOf(m)) // as in its row
 	if !s.request.Contains(at) {
 		return nil
 	}

@@ -23,7 +23,7 @@ const maxSigned = 100_000
 type signing struct {
 	w     *writer
 	order *order
-	gaps  map[section]book.Period // by their start
+	gaps  map[section]completeness.Period // by their start
 	found *findings
 
 	scan    *scan     // the pass through the stream
@@ -35,8 +35,8 @@ type signing struct {
 }
 
 // SignedRows reports whether p is a gap of counted rows that was closed with a reason, and that still covers their time.
-func SignedRows(p book.Period, reason string) bool {
-	return signedDeletion(p) && p.State != book.Gap && p.Reason == text([]byte(reason))
+func SignedRows(p completeness.Period, reason string) bool {
+	return signedDeletion(p) && p.State != completeness.Gap && p.Reason == text([]byte(reason))
 }
 
 // newSigning returns nil after it has ended the order, if the signatures stay as they are.
@@ -44,7 +44,7 @@ func (w *writer) newSigning(o *order, s *scan) counter {
 	c := &signing{
 		w:       w,
 		order:   o,
-		gaps:    map[section]book.Period{},
+		gaps:    map[section]completeness.Period{},
 		found:   newFindings(w.keeper.stored, o.dayOf),
 		scan:    s,
 		tallied: o.Since,
@@ -76,7 +76,7 @@ func (c *signing) findings() *findings { return c.found }
 
 // gapOf returns the key of the gap that has a row's time, and whether the signing has that gap.
 func (c *signing) gapOf(r *Row) (key section, ok bool) {
-	p := timeline(c.found.periods[r.exporter]).at(book.Stamp(r.Time))
+	p := timeline(c.found.periods[r.exporter]).at(completeness.Stamp(r.Time))
 	key = section{r.exporter, p.Since.UnixMicro()}
 	_, ok = c.gaps[key]
 	return key, ok

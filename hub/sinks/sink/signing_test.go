@@ -47,7 +47,7 @@ func (d *recordingTable) LookUp(ctx context.Context, rows []Row) ([]Presence, er
 	return found, err
 }
 
-func (d *recordingTable) Tally(ctx context.Context, within book.Interval) (Slice, error) {
+func (d *recordingTable) Tally(ctx context.Context, within completeness.Interval) (Slice, error) {
 	slice, err := d.memoryTable.Tally(ctx, within)
 	slice.Remembered, within.Until = true, slice.Until
 	d.with(func() {
@@ -73,7 +73,7 @@ func (c *chain) remember() *recordingTable {
 // record is what `hub reconcile --close` does after [chain.sign].
 func (c *chain) record(shop string) *Count {
 	c.Helper()
-	req := c.request(shop, book.Interval{}, false)
+	req := c.request(shop, completeness.Interval{}, false)
 	req.Record = "training"
 	return c.run(req)
 }
@@ -293,7 +293,7 @@ func (h *sheetHistory) check(count *Count) {
 	if got != want || got.Extra() != int64(h.byHand) || count.Unsigned != want.Missing {
 		h.Fatalf("counted %+v, with %d unsigned rows%s; want %+v, and %d extra rows", got, count.Unsigned, count.Problem, want, h.byHand)
 	}
-	if open := h.periods().hasGap(book.SinkMissing); open != (want.Missing > 0) {
+	if open := h.periods().hasGap(completeness.SinkMissing); open != (want.Missing > 0) {
 		h.Fatalf("%d rows are missing, and the periods are %+v", want.Missing, h.periods())
 	}
 }
@@ -312,7 +312,7 @@ func (d *markingTable) LookUp(ctx context.Context, rows []Row) ([]Presence, erro
 	return found, err
 }
 
-func (d *markingTable) Tally(ctx context.Context, within book.Interval) (Slice, error) {
+func (d *markingTable) Tally(ctx context.Context, within completeness.Interval) (Slice, error) {
 	slice, err := d.memoryTable.Tally(ctx, within)
 	d.with(func() {
 		slice.Remembered = true

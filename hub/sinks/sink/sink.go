@@ -10,15 +10,15 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage/vfs"
 )
 
@@ -62,7 +62,7 @@ type Options struct {
 	// Prefixes returns the prefixes that an edge uses in the stream, or has lately.
 	Prefixes func(edge string) []string
 	// Books asks all clusters. Without it the sink writes no periods.
-	Books func(context.Context, book.Query) book.Answer
+	Books func(context.Context, completeness.Query) completeness.Answer
 	// Awaited names a sink, a bridge or an export that still needs a message of the stream, or returns "".
 	// Only an [Eraser] needs it, History and Queue.
 	Awaited func(Erasable) string

@@ -14,14 +14,14 @@ import (
 // timeline has the periods of one edge, in order. Time without a period waits. Methods return a new one.
 //
 // A waiting period with a cause and a signature is a closed gap that still needs a mark, or its rows.
-type timeline []book.Period
+type timeline []completeness.Period
 
-func (l timeline) at(t time.Time) book.Period {
+func (l timeline) at(t time.Time) completeness.Period {
 	i := sort.Search(len(l), func(i int) bool { return l[i].Since.After(t) })
 	if i > 0 && l[i-1].Contains(t) {
 		return l[i-1]
 	}
-	return book.Period{State: book.Waiting}
+	return completeness.Period{State: completeness.Waiting}
 }
 
 // search returns the index of the first period that ends after t.
@@ -31,7 +31,7 @@ func (l timeline) search(t time.Time) int {
 }
 
 // within returns the periods that overlap an interval.
-func (l timeline) within(v book.Interval) timeline {
+func (l timeline) within(v completeness.Interval) timeline {
 	rest := l[l.search(v.Since):]
 	n := sort.Search(len(rest), func(i int) bool { return !rest[i].Overlaps(v) })
 	return rest[:n:n]
@@ -49,9 +49,9 @@ func (l timeline) coversAllTime() bool {
 	return len(l) > 0 && end.IsZero()
 }
 
-func (l timeline) last() book.Period {
+func (l timeline) last() completeness.Period {
 	if len(l) == 0 {
-		return book.Period{State: book.Waiting}
+		return completeness.Period{State: completeness.Waiting}
 	}
 	return l[len(l)-1]
 }
@@ -66,25 +66,27 @@ func (l timeline) proven() time.Time {
 	return time.Time{}
 }
 
-func arrived(p book.Period) bool { return p.State == book.Complete || p.State == book.Assumed }
+func arrived(p completeness.Period) bool {
+	return p.State == completeness.Complete || p.State == completeness.Assumed
+}
 
-func signedGap(p book.Period) bool { return p.Cause != "" && !p.At.IsZero() }
+func signedGap(p completeness.Period) bool { return p.Cause != "" && !p.At.IsZero() }
 
 // lostBeforeSink reports whether p is an open gap that has come from the books.
-func lostBeforeSink(p book.Period) bool {
-	return p.State == book.Gap && !p.Cause.OfSink() && p.Cause != book.Unrecorded
+func lostBeforeSink(p completeness.Period) bool {
+	return p.State == completeness.Gap && !p.Cause.OfSink() && p.Cause != completeness.Unrecorded
 }
 
 // rewrite cuts all time at the ends of l's periods and of others, and lets decide give each piece its state.
 // Two gaps with equal counts stay apart, because counts are compared by identity.
-func (l timeline) rewrite(decide func(t time.Time, old book.Period) book.Period, others ...book.Period) (next timeline) {
+func (l timeline) rewrite(decide func(t time.Time, old completeness.Period) completeness.Period, others ...completeness.Period) (next timeline) {
 	cuts := []time.Time{{}}
 	for _, p := range slices.Concat(l, others) {
 		cuts = append(cuts, p.Since, p.Until)
 	}
 	slices.SortFunc(cuts, time.Time.Compare)
 	for _, t := range slices.CompactFunc(cuts, time.Time.Equal) {
-		p, since := storable(decide(t, l.at(t))), book.Stamp(t)
+		p, since := storable(decide(t, l.at(t))), completeness.Stamp(t)
 		if n := len(next); n > 0 && next[n-1].Since.Equal(since) { // a destination cannot store so short a piece
 			next = next[:n-1]
 		}
@@ -95,24 +97,26 @@ func (l timeline) rewrite(decide func(t time.Time, old book.Period) book.Period,
 			}
 			next[n-1].Until = since
 		}
-		p.Interval = book.Interval{Since: since}
+		p.Interval = completeness.Interval{Since: since}
 		next = append(next, p)
 	}
 	next[len(next)-1].Until = time.Time{}
 	return next
 }
 
-func cutAt(t time.Time) book.Period { return book.Period{Interval: book.Interval{Since: t}} }
+func cutAt(t time.Time) completeness.Period {
+	return completeness.Period{Interval: completeness.Interval{Since: t}}
+}
 
 // takeBack makes the final time after since wait.
 func (l timeline) takeBack(since time.Time) timeline {
-	return l.rewrite(func(t time.Time, p book.Period) book.Period {
+	return l.rewrite(func(t time.Time, p completeness.Period) completeness.Period {
 		switch {
-		case t.Before(since), p.State == book.Gap, p.State == book.Unknown:
+		case t.Before(since), p.State == completeness.Gap, p.State == completeness.Unknown:
 		case signedGap(p):
-			p.State = book.Waiting
+			p.State = completeness.Waiting
 		default:
-			p = book.Period{State: book.Waiting}
+			p = completeness.Period{State: completeness.Waiting}
 		}
 		return p
 	}, cutAt(since))
@@ -129,9 +133,9 @@ func (l timeline) expire(confirmed time.Time) timeline {
 // withoutLosses drops the sink's own gaps, and the signatures for unknown time. The books keep those that still hold.
 // A signed deletion stays, so that no later refill undoes it.
 func (l timeline) withoutLosses() timeline {
-	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
-		if p.Cause.OfSink() && !signedDeletion(p) || p.Cause == book.Unproven {
-			return book.Period{State: book.Waiting}
+	return l.rewrite(func(_ time.Time, p completeness.Period) completeness.Period {
+		if p.Cause.OfSink() && !signedDeletion(p) || p.Cause == completeness.Unproven {
+			return completeness.Period{State: completeness.Waiting}
 		}
 		return p
 	})
@@ -143,10 +147,10 @@ func (l timeline) lose(x loss) timeline {
 		return l
 	}
 	proven := l.proven()
-	recentGap := func(p book.Period) bool { return p.State == book.Gap && !p.Since.Before(proven) }
-	gap := book.Period{State: book.Gap, Cause: book.SinkGap, Missing: &x.Count}
+	recentGap := func(p completeness.Period) bool { return p.State == completeness.Gap && !p.Since.Before(proven) }
+	gap := completeness.Period{State: completeness.Gap, Cause: completeness.SinkGap, Missing: &x.Count}
 	for _, p := range l {
-		if !signedDeletion(p) && (recentGap(p) || p.State == book.Waiting && signedGap(p)) {
+		if !signedDeletion(p) && (recentGap(p) || p.State == completeness.Waiting && signedGap(p)) {
 			x.Count += orZero(p.Missing)
 			if p.Missing == nil {
 				gap.Missing = nil
@@ -154,16 +158,16 @@ func (l timeline) lose(x loss) timeline {
 		}
 	}
 	if x.Rows {
-		gap.Cause, gap.Missing = book.SinkMissing, nil
+		gap.Cause, gap.Missing = completeness.SinkMissing, nil
 	}
-	return l.rewrite(func(t time.Time, p book.Period) book.Period {
-		signedOtherLoss := signedGap(p) && p.Cause != book.SinkMissing
+	return l.rewrite(func(t time.Time, p completeness.Period) completeness.Period {
+		signedOtherLoss := signedGap(p) && p.Cause != completeness.SinkMissing
 		if signedDeletion(p) || x.Rows && (lostBeforeSink(p) || signedOtherLoss) { // a gap over all time must not hide it
 			return p
 		}
-		closedByHours := p.State == book.Closed && p.Cause == ""
-		recentOtherGap := recentGap(p) && p.Cause != book.SinkMissing
-		unproven := p.State == book.Waiting || closedByHours || recentOtherGap
+		closedByHours := p.State == completeness.Closed && p.Cause == ""
+		recentOtherGap := recentGap(p) && p.Cause != completeness.SinkMissing
+		unproven := p.State == completeness.Waiting || closedByHours || recentOtherGap
 		if t.Before(x.Time) && (x.Rows || unproven) {
 			return gap
 		}
@@ -173,9 +177,9 @@ func (l timeline) lose(x loss) timeline {
 
 // orphan turns waiting time into a gap, even if it was accepted, because the books no longer expect its marks.
 func (l timeline) orphan() timeline {
-	return l.rewrite(func(_ time.Time, p book.Period) book.Period {
-		if (p.State == book.Waiting || p.State == book.Closed) && !signedGap(p) {
-			return book.Period{State: book.Gap, Cause: book.Unrecorded}
+	return l.rewrite(func(_ time.Time, p completeness.Period) completeness.Period {
+		if (p.State == completeness.Waiting || p.State == completeness.Closed) && !signedGap(p) {
+			return completeness.Period{State: completeness.Gap, Cause: completeness.Unrecorded}
 		}
 		return p
 	})
@@ -184,32 +188,32 @@ func (l timeline) orphan() timeline {
 // evidence is what the books say about one edge.
 type evidence struct {
 	time     time.Time
-	found    time.Time      // see [coverage]
-	periods  timeline       // nil if the books prove nothing
-	gaps     []book.Finding // open, closed or filled
-	closures []book.Closure
+	found    time.Time              // see [coverage]
+	periods  timeline               // nil if the books prove nothing
+	gaps     []completeness.Finding // open, closed or filled
+	closures []completeness.Closure
 	whole    bool // the books have each computer that the sink has waited for
 }
 
 // follow joins the stored periods with the books. lost is the time of the sink's latest loss.
 func (l timeline) follow(e *evidence, lost time.Time) timeline {
-	blank := book.Statement{Findings: []book.Finding{{Period: book.Period{State: book.Complete}}}, Closures: e.closures}
-	own := timeline(book.Periods([]book.Statement{blank}, l.ownGaps(e, lost)...))
-	return l.rewrite(func(t time.Time, old book.Period) book.Period {
+	blank := completeness.Statement{Findings: []completeness.Finding{{Period: completeness.Period{State: completeness.Complete}}}, Closures: e.closures}
+	own := timeline(completeness.Periods([]completeness.Statement{blank}, l.ownGaps(e, lost)...))
+	return l.rewrite(func(t time.Time, old completeness.Period) completeness.Period {
 		said, gap := e.periods.at(t), own.at(t)
 		next := said
 		switch {
-		case gap.State != book.Complete && e.periods == nil:
+		case gap.State != completeness.Complete && e.periods == nil:
 			next = gap
-		case gap.State != book.Complete:
+		case gap.State != completeness.Complete:
 			next = e.overlay(gap, said)
-		case !lost.After(old.Since), old.Cause == book.Unrecorded:
-		case said.State == book.Gap && old.State == book.Gap && old.Missing == nil:
+		case !lost.After(old.Since), old.Cause == completeness.Unrecorded:
+		case said.State == completeness.Gap && old.State == completeness.Gap && old.Missing == nil:
 			next.Missing = nil // see overlay
 		// In the other cases, the messages that have filled a gap may be among those that the sink has missed.
-		case old.State == book.Gap && (arrived(said) || said.State == book.Waiting) && t.Before(lost):
-			next = book.Period{State: book.Gap, Cause: book.SinkGap, Missing: old.Missing}
-		case old.State == book.Closed && signedGap(old) && arrived(said):
+		case old.State == completeness.Gap && (arrived(said) || said.State == completeness.Waiting) && t.Before(lost):
+			next = completeness.Period{State: completeness.Gap, Cause: completeness.SinkGap, Missing: old.Missing}
+		case old.State == completeness.Closed && signedGap(old) && arrived(said):
 			next = old
 		}
 		if !said.Reopens && stays(old, next) {
@@ -223,55 +227,55 @@ func (l timeline) follow(e *evidence, lost time.Time) timeline {
 //
 // A gap of the books shows through a wider one of the sink, and [timeline.follow] reopens the latter when the former
 // is filled. Any other gap keeps its cause, or it would be forgotten.
-func (e *evidence) overlay(gap, said book.Period) book.Period {
-	beside := func(p book.Period) bool { return p.State != book.Gap && p.Overlaps(gap.Interval) }
+func (e *evidence) overlay(gap, said completeness.Period) completeness.Period {
+	beside := func(p completeness.Period) bool { return p.State != completeness.Gap && p.Overlaps(gap.Interval) }
 	switch {
-	case said.State == book.Gap && gap.Cause.OfSink() && !signedDeletion(gap) && slices.ContainsFunc(e.periods, beside):
-		if gap.Cause == book.SinkGap { // the messages that the sink has missed may be of this time too
+	case said.State == completeness.Gap && gap.Cause.OfSink() && !signedDeletion(gap) && slices.ContainsFunc(e.periods, beside):
+		if gap.Cause == completeness.SinkGap { // the messages that the sink has missed may be of this time too
 			said.Missing = nil
 		}
 		return said
-	case said.State == book.Gap && countedRows(gap): // without its count, a signature would not stop a refill
-		gap.State = book.Gap
-	case said.State == book.Gap:
-		return book.Period{State: book.Gap, Cause: gap.Cause}
+	case said.State == completeness.Gap && countedRows(gap): // without its count, a signature would not stop a refill
+		gap.State = completeness.Gap
+	case said.State == completeness.Gap:
+		return completeness.Period{State: completeness.Gap, Cause: gap.Cause}
 	case signedGap(said) && !countedRows(gap):
 		gap.Missing = nil
-	case said.State == book.Waiting && gap.State == book.Closed:
-		gap.State = book.Waiting
+	case said.State == completeness.Waiting && gap.State == completeness.Closed:
+		gap.State = completeness.Waiting
 	}
 	return gap
 }
 
 // stays reports whether a stored period outranks a new one. The destination has its rows, whatever the hub loses.
-func stays(old, next book.Period) bool {
+func stays(old, next completeness.Period) bool {
 	switch {
-	case !old.State.Final(), old.State == book.Closed && old.Cause == "" && next.State == book.Gap:
+	case !old.State.Final(), old.State == completeness.Closed && old.Cause == "" && next.State == completeness.Gap:
 		return false
 	case old.State == next.State && signedGap(old) && !next.At.Equal(old.At): // a restored hub asks for a second signature
 		return true
 	case old.State == next.State:
-		return next.Cause == "" && old.Cause != "" && old.Cause != book.Ended
+		return next.Cause == "" && old.Cause != "" && old.Cause != completeness.Ended
 	}
 	return next.State.Worse(old.State)
 }
 
 // ownGaps returns the open and closed gaps that the books lack: the sink's, and those that a restore has taken.
-func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
+func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []completeness.Finding) {
 	for _, p := range l {
-		isGap := p.State == book.Gap || signedGap(p)
-		nowRecorded := p.Cause == book.Unrecorded && e.whole
+		isGap := p.State == completeness.Gap || signedGap(p)
+		nowRecorded := p.Cause == completeness.Unrecorded && e.whole
 		if !isGap || nowRecorded {
 			continue
 		}
-		f := book.Finding{Period: p, Found: fleet.Later(p.Since, p.Until)}
+		f := completeness.Finding{Period: p, Found: fleet.Later(p.Since, p.Until)}
 		if countedRows(p) && !e.found.IsZero() {
 			f.Found = e.found
 		} else if p.Cause.OfSink() {
 			f.Found = fleet.Later(f.Found, lost)
 		}
-		if p.State != book.Gap {
-			f.State = book.Closed
+		if p.State != completeness.Gap {
+			f.State = completeness.Closed
 		}
 		for _, f.Interval = range e.unexplained(p) {
 			if f.Until.IsZero() && e.periods != nil { // from now on the books answer
@@ -284,10 +288,12 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []book.Finding) {
 }
 
 // unexplained returns the parts of a stored gap that the books do not have. It may join gaps of several causes.
-func (e *evidence) unexplained(p book.Period) (parts []book.Interval) {
-	explains := func(g book.Finding) bool { return g.Cause.Family() == p.Cause.Family() && g.Overlaps(p.Interval) }
+func (e *evidence) unexplained(p completeness.Period) (parts []completeness.Interval) {
+	explains := func(g completeness.Finding) bool {
+		return g.Cause.Family() == p.Cause.Family() && g.Overlaps(p.Interval)
+	}
 	if !slices.ContainsFunc(e.gaps, explains) {
-		return []book.Interval{p.Interval}
+		return []completeness.Interval{p.Interval}
 	}
 	rest := p.Interval
 	for _, g := range e.gaps { // by their start
@@ -295,7 +301,7 @@ func (e *evidence) unexplained(p book.Period) (parts []book.Interval) {
 			continue
 		}
 		if g.Since.After(rest.Since) {
-			parts = append(parts, book.Interval{Since: rest.Since, Until: g.Since})
+			parts = append(parts, completeness.Interval{Since: rest.Since, Until: g.Since})
 		}
 		if g.Until.IsZero() || !rest.Contains(g.Until) {
 			return parts

@@ -1,6 +1,6 @@
-// Package book says for which times all messages of an edge have reached a stream of the hub. It has no clock
+// Package completeness says for which times all messages of an edge have reached a stream of the hub. It has no clock
 // and does no I/O. The README has the rules.
-package book
+package completeness
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package book
+package completeness
 
 import (
 	"crypto/sha256"

@@ -1,4 +1,4 @@
-package book
+package completeness
 
 import (
 	"encoding/json"

@@ -1,12 +1,12 @@
-package book
+package completeness
 
 import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/hours"
-	"petiole/internal/base/health"
 )
 
 // A signature for waiting time covers only what the hub knew then. This file handles the messages that turn up for

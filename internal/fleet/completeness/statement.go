@@ -1,4 +1,4 @@
-package book
+package completeness
 
 import (
 	"cmp"
@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // Statement is what a book says, without the figures that it needs to go on.

@@ -1,12 +1,12 @@
-package book
+package completeness
 
 import (
 	"slices"
 	"strings"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet"
 )
 
 // A subject that is new to an export has no past. One that a plan puts back has: its removal may have been a typo,

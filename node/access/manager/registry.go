@@ -1,7 +1,7 @@
-// Package registry manages an operator's accounts at run time. It loads an account when a user logs
+// Package manager manages an operator's accounts at run time. It loads an account when a user logs
 // in or another account imports from it. It applies the account's JWT to the broker and to
 // JetStream, and it decides logins.
-package registry
+package manager
 
 import (
 	"cmp"
@@ -16,12 +16,12 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 
+	"petiole/internal/base/retry"
+	"petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
-	"petiole/node/access/operator"
 	"petiole/internal/nats/access/resolver"
 	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream"
-	"petiole/internal/base/retry"
+	"petiole/node/access/operator"
 )
 
 // Options configure a [Registry].

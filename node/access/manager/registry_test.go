@@ -1,4 +1,4 @@
-package registry
+package manager
 
 import (
 	"context"
@@ -13,11 +13,11 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
-	"petiole/node/access/operator"
-	"petiole/node/access/operator/optest"
 	"petiole/internal/nats/access/resolver"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/access/operator"
+	"petiole/node/access/operator/optest"
 )
 
 // store is a resolver that the test fills. The test can give an account a gate, which is a channel:

@@ -21,15 +21,15 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/nats/broker/sender"
+	"petiole/internal/base/health"
+	"petiole/internal/base/network"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/broker/sender"
 	"petiole/node/deliver"
 	"petiole/node/orders"
-	"petiole/internal/base/network"
 	"petiole/storage/vfs"
 	"petiole/sync/imports"
 	"petiole/sync/link"
@@ -95,15 +95,15 @@ type Status struct {
 	Upgrade *fleet.Upgrade `json:"upgrade,omitempty"`
 	// Imports describes the hub streams that an edge keeps a copy of. Feeds describes the same at a
 	// hub, for its connected edges.
-	Imports []feed.Status    `json:"imports,omitempty"`
-	Feeds   []feed.HubStatus `json:"feeds,omitempty"`
+	Imports []imports.Status    `json:"imports,omitempty"`
+	Feeds   []imports.HubStatus `json:"feeds,omitempty"`
 	// Sinks describes the tables and directories into which a hub writes streams.
 	Sinks []fleet.Sink `json:"sinks,omitempty"`
 	// Deliver describes the streams and imports whose messages reach subscribers.
-	Deliver []deliverer.Status `json:"deliver,omitempty"`
+	Deliver []deliver.Status `json:"deliver,omitempty"`
 	// Dispatch describes the orders that wait at an edge, and Orders those of a hub.
-	Dispatch []dispatcher.Status `json:"dispatch,omitempty"`
-	Orders   []fleet.Orders      `json:"orders,omitempty"`
+	Dispatch []orders.Status `json:"dispatch,omitempty"`
+	Orders   []fleet.Orders  `json:"orders,omitempty"`
 	// Cluster describes a hub's connections to the other nodes; absent without a cluster.
 	Cluster *Cluster `json:"cluster,omitempty"`
 	// Replication describes the cluster's streams; absent without a cluster.

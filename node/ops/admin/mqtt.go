@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/sync/imports"
 )
 
@@ -87,7 +87,7 @@ func (m *MQTT) HeldText() string {
 	return fmt.Sprintf("%d MQTT message%s cannot be acknowledged until a stream has room or is back", m.Held, plural)
 }
 
-func (m *MQTT) conditions(imports []feed.Status) (list health.List) {
+func (m *MQTT) conditions(imports []imports.Status) (list health.List) {
 	if m == nil {
 		return nil
 	}

@@ -18,7 +18,7 @@ func TestMQTTLossFailsTheCheck(t *testing.T) {
 }
 
 func TestImportWithUnknownSubjectsFailsTheCheck(t *testing.T) {
-	st := &Status{Imports: []feed.Status{{Stream: "JOBS", SubjectsUnknown: true}, {Stream: "OTHER"}}}
+	st := &Status{Imports: []imports.Status{{Stream: "JOBS", SubjectsUnknown: true}, {Stream: "OTHER"}}}
 	if list := TroublesOf(st.PartConditions()); len(list) != 0 {
 		t.Errorf("the troubles without MQTT are %+v", list)
 	}

@@ -19,9 +19,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
+	"petiole/node"
 )
 
 // oracle is the path of a real nats-server. If it is set, the tests run against that server and
@@ -36,7 +36,7 @@ type server struct {
 	id   string
 	stop func()
 	sys  *nats.Conn
-	node *app.Node // nil for nats-server
+	node *node.Node // nil for nats-server
 }
 
 // start runs a server with the configuration.
@@ -57,7 +57,7 @@ func start(t *testing.T, conf string) *server {
 			t.Fatal(err)
 		}
 		cfg.Auth.Timeout = testwait.Patience
-		n, err := app.Start(app.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler))
+		n, err := node.Start(node.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

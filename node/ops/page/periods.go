@@ -17,14 +17,14 @@ const (
 
 // calendar is the data of the calendar.
 type calendar struct {
-	book.Report
-	Causes map[book.Cause]string `json:"causes"` // the display text for each cause in the report
+	completeness.Report
+	Causes map[completeness.Cause]string `json:"causes"` // the display text for each cause in the report
 }
 
 // calendarCache has the latest answer. It also lets only one request at a time reach the hub.
 type calendarCache struct {
 	sync.Mutex
-	within book.Interval
+	within completeness.Interval
 	made   time.Time
 	answer *calendar
 }
@@ -41,7 +41,7 @@ func (h *Handler) periods(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusBadRequest, "give `from` and a later `to` in RFC 3339, at most 32 days apart")
 		return
 	}
-	answer, err := h.calendarOf(r.Context(), book.Interval{Since: book.Stamp(since), Until: book.Stamp(until)})
+	answer, err := h.calendarOf(r.Context(), completeness.Interval{Since: completeness.Stamp(since), Until: completeness.Stamp(until)})
 	if err != nil {
 		writeError(w, http.StatusUnprocessableEntity, h.renamed(err.Error()))
 		return
@@ -49,19 +49,19 @@ func (h *Handler) periods(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, answer)
 }
 
-func (h *Handler) calendarOf(ctx context.Context, within book.Interval) (*calendar, error) {
+func (h *Handler) calendarOf(ctx context.Context, within completeness.Interval) (*calendar, error) {
 	last := &h.calendar
 	last.Lock()
 	defer last.Unlock()
 	if ctx.Err() != nil || last.within == within && time.Since(last.made) < calendarAge {
 		return last.answer, ctx.Err()
 	}
-	request, _ := json.Marshal(book.Request{Interval: within}) // the command refuses an empty request
-	report, err := h.Commands.Run(ctx, book.ReportCommand, request)
+	request, _ := json.Marshal(completeness.Request{Interval: within}) // the command refuses an empty request
+	report, err := h.Commands.Run(ctx, completeness.ReportCommand, request)
 	if err != nil {
 		return nil, err
 	}
-	c := &calendar{Report: *report.(*book.Report), Causes: map[book.Cause]string{}}
+	c := &calendar{Report: *report.(*completeness.Report), Causes: map[completeness.Cause]string{}}
 	for cluster, why := range c.Silent {
 		c.Silent[cluster] = h.renamed(why)
 	}

@@ -21,8 +21,8 @@ func testCalendarData(t *testing.T) {
 	h := page.New(page.Options{Login: &staff{}, Commands: &page.Commands{
 		On: func() bool { return false },
 		Run: func(_ context.Context, name string, request []byte) (any, error) {
-			var req book.Request
-			if runs++; json.Unmarshal(request, &req) != nil || name != book.ReportCommand || req.Fresh {
+			var req completeness.Request
+			if runs++; json.Unmarshal(request, &req) != nil || name != completeness.ReportCommand || req.Fresh {
 				t.Errorf("the page runs %s %s", name, request)
 			}
 			return sample.New("big").Periods(req.Interval), nil
@@ -37,7 +37,7 @@ func testCalendarData(t *testing.T) {
 			t.Errorf("%s: %d", bad, w.Code)
 		}
 	}
-	if w := ask(h, "GET", month, "", session); !strings.Contains(w.Body.String(), book.Replaced.Text()) {
+	if w := ask(h, "GET", month, "", session); !strings.Contains(w.Body.String(), completeness.Replaced.Text()) {
 		t.Errorf("%d %.200s", w.Code, w.Body)
 	}
 	w := ask(h, "GET", month, "", func(r *http.Request) { session(r); r.Header.Set("Accept-Encoding", "gzip") })

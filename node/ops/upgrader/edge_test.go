@@ -18,13 +18,13 @@ import (
 
 // Until a real edge is confirmed, it takes no value or file that its fallback might refuse.
 func TestLimitsOfATrial(t *testing.T) {
-	site.Run(t, 1, func(at *site.Site) {
+	scenario.Run(t, 1, func(at *scenario.Site) {
 		hub, edge := at.Hubs("", "hub")[0], at.Edge(fmt.Sprintf("link { upgrades: [%s] }", ownerKey), "shop")
-		token, err := hub.Invite("shop", devices.Rights{Streams: []string{"SALES"}})
+		token, err := hub.Invite("shop", registry.Rights{Streams: []string{"SALES"}})
 		at.Must("invite", err)
 		at.Must("join", edge.Join(token))
 		edge.Stop()
-		at.Must("change the plan", hub.Set("shop", devices.Edit{Manage: new(true)}))
+		at.Must("change the plan", hub.Set("shop", registry.Edit{Manage: new(true)}))
 
 		s := newShop(at.T, 0)
 		s.store = launcher.Store{FS: edge.Disk, Root: edge.Disk.Dir}

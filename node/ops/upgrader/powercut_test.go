@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/fleet"
-	"petiole/node/ops/launcher"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/launcher"
 	"petiole/storage/vfs/simfs"
 	"petiole/test/scenario"
 )
@@ -116,8 +116,8 @@ func TestPowerCutLeavesAProgram(t *testing.T) {
 // server is a real edge on the shop's disk. It acknowledges a message before each file call.
 type server struct {
 	*shop
-	site  *site.Site
-	edge  *site.Machine
+	site  *scenario.Site
+	edge  *scenario.Machine
 	js    nats.JetStreamContext
 	acked []uint64
 	off   bool
@@ -193,7 +193,7 @@ func TestPowerCutLosesNoMessage(t *testing.T) {
 		t.Skip("starts an edge more than a hundred times")
 	}
 	eachCut(t, func(n int32) (reached bool) {
-		site.Run(t, uint64(n), func(at *site.Site) {
+		scenario.Run(t, uint64(n), func(at *scenario.Site) {
 			v := &server{shop: newShop(at.T, 0), site: at, edge: at.AddEdge("shop")}
 			v.edge.Configure("", "")
 			v.store = launcher.Store{FS: v.edge.Disk, Root: v.edge.Disk.Dir}

@@ -23,9 +23,9 @@ import (
 // pair is a real hub and a real edge, which exports the memory stream M and imports JOBS. The shop
 // plays only the edge's process.
 type pair struct {
-	*site.Site
+	*scenario.Site
 	shop      *shop
-	hub, edge *site.Machine
+	hub, edge *scenario.Machine
 	office    nats.JetStreamContext // at the hub
 }
 
@@ -37,11 +37,11 @@ const (
 var consent = fmt.Sprintf("link { upgrades: [%s] }\n", ownerKey)
 
 func inPair(t *testing.T, script func(*pair)) {
-	site.Run(t, 1, func(at *site.Site) {
+	scenario.Run(t, 1, func(at *scenario.Site) {
 		p := &pair{Site: at, shop: newShop(at.T, 0), hub: at.Hubs("", "hub")[0], edge: at.Edge(consent, "shop")}
 		p.addStream(p.hub, nats.StreamConfig{Name: "JOBS"})
 		p.office = p.addStream(p.hub, nats.StreamConfig{Name: "SALES"})
-		token, err := p.hub.Invite("shop", devices.Rights{Streams: []string{"SALES"}, Extra: plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}}})
+		token, err := p.hub.Invite("shop", registry.Rights{Streams: []string{"SALES"}, Extra: plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}}})
 		at.Must("invite", err)
 		at.Must("join", p.edge.Join(token))
 		p.shop.store = launcher.Store{FS: p.edge.Disk, Root: p.edge.Disk.Dir}
@@ -52,7 +52,7 @@ func inPair(t *testing.T, script func(*pair)) {
 	})
 }
 
-func (p *pair) addStream(m *site.Machine, c nats.StreamConfig) nats.JetStreamContext {
+func (p *pair) addStream(m *scenario.Machine, c nats.StreamConfig) nats.JetStreamContext {
 	js, err := p.Connect(m, nats.NoReconnect()).JetStream()
 	p.Must("connect", err)
 	_, err = js.AddStream(&c)
@@ -109,7 +109,7 @@ func (p *pair) want(state fleet.UpgradeState, reason string) {
 	})
 }
 
-func (p *pair) wantTrouble(m *site.Machine, text string) {
+func (p *pair) wantTrouble(m *scenario.Machine, text string) {
 	p.T.Helper()
 	time.Sleep(time.Minute)
 	st, err := m.Status()
@@ -199,7 +199,7 @@ func TestDowngradesAreNotWell(t *testing.T) {
 	})
 }
 
-func (p *pair) set(edit devices.Edit) {
+func (p *pair) set(edit registry.Edit) {
 	p.T.Helper()
 	p.Must("change the plan", p.hub.Set("shop", edit))
 	time.Sleep(3 * time.Second)
@@ -208,13 +208,13 @@ func (p *pair) set(edit devices.Edit) {
 // The hub changes an edge's rights at once, so the edge must not wait with its half of an edit.
 func TestPlansApplyDuringATrial(t *testing.T) {
 	inPair(t, func(p *pair) {
-		up := devices.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm"}}}}
+		up := registry.Rights{Plan: plan.Plan{Live: []plan.Live{{Up: "alarm"}}}}
 		alarms, err := p.Connect(p.hub).SubscribeSync("*.alarm")
 		p.Must("subscribe", err)
-		p.set(devices.Edit{Manage: new(true), Entries: up, Prefix: new("north")})
+		p.set(registry.Edit{Manage: new(true), Entries: up, Prefix: new("north")})
 		p.order()
 		p.serveRestart()
-		p.set(devices.Edit{Manage: new(false), Entries: up, Prefix: new("south")})
+		p.set(registry.Edit{Manage: new(false), Entries: up, Prefix: new("south")})
 		p.Must("publish", p.Connect(p.edge, nats.NoReconnect()).Publish("alarm", nil))
 		if m, err := alarms.NextMsg(time.Second); err != nil || m.Subject != "south.alarm" {
 			p.T.Errorf("the hub gets %v, %v", m, err)

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/node/deliver"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/subject"
 )
 
 // DeliverSteps returns the step of a deliverer, if it selects a message that its stream has stored under subj.
-func DeliverSteps(d *deliverer.Status, subj string) []admin.Step {
+func DeliverSteps(d *deliver.Status, subj string) []admin.Step {
 	if !subject.AnyOverlap(d.Subjects, []string{subj}) {
 		return nil
 	}

@@ -8,14 +8,14 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // This file converts and checks JetStream's requests and acknowledgements as they cross the link. D
@@ -58,7 +58,7 @@ const (
 // routeToDomain decides how to send an API request or an acknowledgement that is addressed to the
 // peer's JetStream. It returns false for any other message.
 func (p *Peer) routeToDomain(m *broker.LeafMsg) (r traffic.Route, ok bool) {
-	prefixes, to, urgency := p.domainPrefixes(), m.Target(), carrier.UrgencyLive
+	prefixes, to, urgency := p.domainPrefixes(), m.Target(), transport.UrgencyLive
 	if prefixes.ack != "" && traffic.HasPrefix(to, prefixes.ack) {
 		r = traffic.Route{Channel: traffic.ChannelAnswer, Strip: len(prefixes.ack), Ack: true}
 		tag, rest, tagged := traffic.SplitTag(to[r.Strip:])
@@ -107,17 +107,17 @@ func asksForMore(payload []byte) bool { return traffic.HasPrefix(bytes.TrimSpace
 
 // ReplyUrgency returns the send priority for the replies to a message. Only replies to a request
 // for many stored messages, such as a pull request, get the low priority of bulk data.
-func ReplyUrgency(r *traffic.Route, f *frame.Message) carrier.Urgency {
+func ReplyUrgency(r *traffic.Route, f *frame.Message) transport.Urgency {
 	switch {
 	case r.Ack && asksForMore(f.Data), f.Channel == traffic.ChannelAPI && traffic.HasPrefix(f.Subject, opPull):
-		return carrier.UrgencyBulk
+		return transport.UrgencyBulk
 	case f.Channel == traffic.ChannelAPI && traffic.HasPrefix(f.Subject, opDirectGet):
 		if bytes.Contains(f.Data, []byte(`"batch"`)) || bytes.Contains(f.Data, []byte(`"multi_last"`)) {
-			return carrier.UrgencyBulk
+			return transport.UrgencyBulk
 		}
 		return traffic.UrgencyDirectGet
 	}
-	return min(r.Urgency, carrier.UrgencyLive)
+	return min(r.Urgency, transport.UrgencyLive)
 }
 
 // Codec rewrites the messages of JetStream for one lane. It is not safe for concurrent use.
@@ -287,7 +287,7 @@ func (p *Peer) RouteReserved(m *broker.LeafMsg) (traffic.Route, bool) {
 		}
 	}
 	if p.aliasOf(to) != "" {
-		return traffic.Route{Channel: traffic.ChannelAnswer, Urgency: carrier.UrgencyBulk, Inherited: true}, true
+		return traffic.Route{Channel: traffic.ChannelAnswer, Urgency: transport.UrgencyBulk, Inherited: true}, true
 	}
 	return p.routeToDomain(m)
 }

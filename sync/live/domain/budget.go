@@ -4,10 +4,10 @@ import (
 	"encoding/json"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/sync/transport"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // Limits on the acknowledgements that pass a used-up budget on one connection.
@@ -24,7 +24,7 @@ type ackAllowance struct{ deliveries, passed atomic.Int64 }
 // ExemptAck gives an acknowledgement high priority while the budget is used up. Otherwise the consumer
 // would deliver a finished job again.
 func (p *Peer) ExemptAck(m *broker.LeafMsg, r *traffic.Route) {
-	if r.Refused != "" || r.Channel != traffic.ChannelAnswer || r.Urgency != carrier.UrgencyLive || len(m.Header)+len(m.Data) > maxAckSize {
+	if r.Refused != "" || r.Channel != traffic.ChannelAnswer || r.Urgency != transport.UrgencyLive || len(m.Header)+len(m.Data) > maxAckSize {
 		return
 	}
 	if _, reply, _ := traffic.SplitTag(m.Target()[r.Strip:]); !r.Ack && !traffic.HasPrefix(reply, ackPrefix) {
@@ -35,7 +35,7 @@ func (p *Peer) ExemptAck(m *broker.LeafMsg, r *traffic.Route) {
 		return
 	}
 	if passed := p.acks.passed.Add(1); passed <= min(FirstAcks+AcksPerDelivery*p.acks.deliveries.Load(), maxAcks) {
-		r.Urgency = carrier.UrgencyLiveHigh
+		r.Urgency = transport.UrgencyLiveHigh
 	}
 }
 
@@ -47,7 +47,7 @@ func (p *Peer) ExemptAck(m *broker.LeafMsg, r *traffic.Route) {
 func (p *Peer) RefuseOverBudget(m *broker.LeafMsg, r *traffic.Route) bool {
 	var hdr, data []byte
 	switch op := m.Target()[r.Strip:]; {
-	case p.stops(carrier.UrgencyBulk) && p.createsEphemeral(op, m):
+	case p.stops(transport.UrgencyBulk) && p.createsEphemeral(op, m):
 		e := *api.ErrInsufficientResources
 		e.Description = RefusedConsumer
 		data, _ = json.Marshal(&api.Response{Error: &e}) // cannot fail: only strings and numbers
@@ -76,4 +76,4 @@ func (p *Peer) createsEphemeral(op []byte, m *broker.LeafMsg) bool {
 }
 
 // stops reports whether the monthly budget stops the messages of that urgency.
-func (p *Peer) stops(u carrier.Urgency) bool { return p.s.Window().Limits().Stopped.Has(u) }
+func (p *Peer) stops(u transport.Urgency) bool { return p.s.Window().Limits().Stopped.Has(u) }

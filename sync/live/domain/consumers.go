@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/transport"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // This file serves the push consumers whose deliver subject an entry carries. The sending end knows
@@ -125,7 +125,7 @@ func (c *Consumers) watch() {
 		c.any.Store(len(c.by) > 0)
 		rejudge := present && c.revoked != nil // a marker also ends when its consumer changes its leader
 		c.mu.Unlock()
-		if rejudge || c.crowded.Load() || p.account.Clustered() && p.stops(carrier.UrgencyBulk) {
+		if rejudge || c.crowded.Load() || p.account.Clustered() && p.stops(transport.UrgencyBulk) {
 			p.link.RefreshSoon()
 		}
 	})

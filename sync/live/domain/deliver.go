@@ -8,12 +8,12 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
-	"petiole/internal/base/subject"
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // Requests for a push consumer or a backup name a deliver subject, and so does the response to a
@@ -91,7 +91,7 @@ func deliverSubject(op, body []byte) (string, error) {
 
 // wrap returns the subject on which the peer publishes what is meant for x.
 func (c *Codec) wrap(x string) string {
-	return fmt.Sprintf("%s%s.%s", c.peer.peerPrefix, c.tags.Append(nil, carrier.UrgencyBulk, []byte(x)), x)
+	return fmt.Sprintf("%s%s.%s", c.peer.peerPrefix, c.tags.Append(nil, transport.UrgencyBulk, []byte(x)), x)
 }
 
 // wrapDeliverSubject returns the body of the request op with its deliver subject wrapped, if that is

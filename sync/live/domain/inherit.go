@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/base/subject"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // The deliver subject of a push consumer names the device that created it, and has a tag that only
@@ -89,7 +89,7 @@ func (p *Peer) judgeOffer(x string) {
 
 // tagInbox returns TAG.X for the inbox x.
 func (p *Peer) tagInbox(x string) string {
-	return traffic.NewTagger(p.key).Tagged(carrier.UrgencyBulk, x)
+	return traffic.NewTagger(p.key).Tagged(transport.UrgencyBulk, x)
 }
 
 // aliasInherited returns the inherited deliver subjects for the inbox in tagged, which has the form
@@ -163,7 +163,7 @@ func (p *Peer) restoreInherited(body []byte) []byte {
 func (p *Peer) WatchStrays() {
 	_, _ = p.link.Leaf().Watch(guard.LinkPrefix+">", func(in broker.Interest, present bool) { // it fails only if the link has ended, and ends with it
 		to := []byte(in.Subject)
-		if present && guard.MadeByLink(to) && p.answerPrefix(to) == 0 && subject.ValidLiteral(to) && traffic.AnswerUrgency(subject.Token(to, 2)) == carrier.UrgencyBulk {
+		if present && guard.MadeByLink(to) && p.answerPrefix(to) == 0 && subject.ValidLiteral(to) && traffic.AnswerUrgency(subject.Token(to, 2)) == transport.UrgencyBulk {
 			p.tally.Drop(fmt.Sprintf(dropStray, guard.Inner(in.Subject)), time.Now())
 		}
 	})

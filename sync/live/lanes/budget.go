@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 const dropNoRoom = "it is larger than the rest of the link's monthly budget; raise `monthly`, or give the entry `priority: high`"
@@ -18,17 +18,17 @@ const (
 
 // budgetUrgency returns the urgency by which the monthly budget treats a lane. Objects only borrow the
 // urgency of high priority.
-func budgetUrgency(u carrier.Urgency) carrier.Urgency {
+func budgetUrgency(u transport.Urgency) transport.Urgency {
 	if u == traffic.ObjectUrgency {
-		return carrier.UrgencyBulk
+		return transport.UrgencyBulk
 	}
 	return u
 }
 
 // WhyOverBudget returns why the edge's budget drops messages of that urgency, or "".
-func (s *Set) WhyOverBudget(u carrier.Urgency) string {
+func (s *Set) WhyOverBudget(u transport.Urgency) string {
 	switch {
-	case u == carrier.UrgencyBulk, !s.session.Window().Limits().Stopped.Has(budgetUrgency(u)): // deliveries wait instead
+	case u == transport.UrgencyBulk, !s.session.Window().Limits().Stopped.Has(budgetUrgency(u)): // deliveries wait instead
 		return ""
 	case u == traffic.ObjectUrgency:
 		return DropObjectsStopped
@@ -51,7 +51,7 @@ func (w *writer) admit() bool {
 	now := time.Now()
 	dropped := w.batch[:0]
 	for _, m := range w.batch {
-		if ln.urgency == carrier.UrgencyBulk && !m.Route.Write {
+		if ln.urgency == transport.UrgencyBulk && !m.Route.Write {
 			s.park(m, size, now)
 		} else {
 			ln.Drop(m, reason, now)
@@ -75,11 +75,11 @@ func (w *writer) admit() bool {
 }
 
 // whyNoRoom returns why the gate has refused a batch of a lane. The bulk lane drops only writes.
-func (s *Set) whyNoRoom(u carrier.Urgency) string {
+func (s *Set) whyNoRoom(u transport.Urgency) string {
 	switch {
 	case u == traffic.ObjectUrgency:
 		return cmp.Or(s.WhyOverBudget(u), dropObjectNoRoom)
-	case u != carrier.UrgencyBulk:
+	case u != transport.UrgencyBulk:
 		return cmp.Or(s.WhyOverBudget(u), dropNoRoom)
 	case s.StopsBulk():
 		return RefusedStopped
@@ -88,7 +88,7 @@ func (s *Set) whyNoRoom(u carrier.Urgency) string {
 }
 
 // StopsBulk reports whether the monthly budget stops deliveries and writes to imports.
-func (s *Set) StopsBulk() bool { return s.session.Window().Limits().Stopped.Has(carrier.UrgencyBulk) }
+func (s *Set) StopsBulk() bool { return s.session.Window().Limits().Stopped.Has(transport.UrgencyBulk) }
 
 // wireSize returns an upper bound for the bytes of a batch on the wire.
 func wireSize(batch []Item) (size int) {

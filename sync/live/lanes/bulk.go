@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"petiole/internal/base/subject"
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // The bulk lane is the low-priority lane that carries consumers' deliveries and status messages.
@@ -45,7 +45,7 @@ func nextPauseAt(pauseAt, queued int, waited time.Duration) int {
 
 // Backlog returns nil if the lane's queue is short. Otherwise it returns a channel that is closed
 // when the queue is short again.
-func (s *Set) Backlog(u carrier.Urgency) <-chan struct{} {
+func (s *Set) Backlog(u transport.Urgency) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ln := s.lanes[u]
@@ -94,7 +94,7 @@ func (s *Set) DiscardDeliveries(to string) {
 	s.discardParked(to)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ln := s.lanes[carrier.UrgencyBulk]
+	ln := s.lanes[transport.UrgencyBulk]
 	if ln == nil {
 		return
 	}

@@ -28,7 +28,7 @@ func (s *Set) EndDrain() {
 	defer s.mu.Unlock()
 	s.drainAbove = 0
 	for u, ln := range s.lanes {
-		if ln != nil && len(ln.items) > 0 && carrier.Urgency(u) != parkedLane {
+		if ln != nil && len(ln.items) > 0 && transport.Urgency(u) != parkedLane {
 			s.startWriter(ln, time.Now())
 		}
 	}
@@ -44,7 +44,7 @@ func (s *Set) sendsLarge() bool {
 func (s *Set) batchLimit(ln *lane) int {
 	size := ln.effort.batchSize()
 	switch {
-	case s.drainAbove == 0, ln.urgency == carrier.UrgencyLiveHigh, ln.urgency == carrier.UrgencyLive && s.sendsLarge():
+	case s.drainAbove == 0, ln.urgency == transport.UrgencyLiveHigh, ln.urgency == transport.UrgencyLive && s.sendsLarge():
 		return size
 	case len(ln.items) > 0 && ln.items[0].Msg.Size()+QueuedOverhead > s.drainAbove:
 		return 0

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
 )
 
 // lane queues and sends the live messages of one priority. It has a goroutine only while messages
@@ -46,7 +46,7 @@ func (s *Set) eachLane(fn func(*lane)) {
 }
 
 // lane returns the lane of an urgency, which it creates if necessary. The caller holds mu.
-func (s *Set) lane(u carrier.Urgency, now time.Time) *lane {
+func (s *Set) lane(u transport.Urgency, now time.Time) *lane {
 	if s.lanes[u] == nil {
 		s.lanes[u] = &lane{Queue: Queue{urgency: u, memory: s.memory, moved: now}, pauseAt: minPauseAt}
 	}

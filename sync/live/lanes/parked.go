@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/base/subject"
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // A delivery for which the monthly budget has no room is parked. So are the later messages for its
@@ -18,7 +18,7 @@ import (
 // parked delivery's client leaves. Otherwise every pull would use up a delivery of the same message.
 
 // parkedLane is the index of the parked messages in Set.lanes. That lane has no writer.
-const parkedLane = carrier.UrgencyBulkLow
+const parkedLane = transport.UrgencyBulkLow
 
 // What the status says about parked messages.
 const (

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/internal/nats/broker"
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // A queue does not guess what its line can carry. It takes a burst, and drops what has not left in
@@ -68,7 +68,7 @@ func (s speed) after(pause, period time.Duration) speed {
 type Queue struct {
 	items   []Item
 	bytes   int
-	urgency carrier.Urgency
+	urgency transport.Urgency
 	Lost    LostObjects
 	memory  *Memory
 
@@ -78,14 +78,14 @@ type Queue struct {
 }
 
 // NewQueue returns a queue without a lane, for the messages that wait for a connection.
-func NewQueue(memory *Memory) Queue { return Queue{urgency: carrier.UrgencyLive, memory: memory} }
+func NewQueue(memory *Memory) Queue { return Queue{urgency: transport.UrgencyLive, memory: memory} }
 
 // Len returns the number of items.
 func (q *Queue) Len() int { return len(q.items) }
 
 // isBulk reports whether lanes of that urgency carry consumers' deliveries or objects. Those have
 // other limits; see bulk.go and objects.go.
-func isBulk(u carrier.Urgency) bool { return u > carrier.UrgencyLive }
+func isBulk(u transport.Urgency) bool { return u > transport.UrgencyLive }
 
 // carried records that the line has taken n more bytes.
 func (q *Queue) carried(n int, now time.Time) {
@@ -104,7 +104,7 @@ func (q *Queue) isCrowded(now time.Time) bool {
 // limit returns how many bytes may wait, and the reason to drop a message beyond that.
 func (q *Queue) limit(m *broker.LeafMsg, now time.Time) (bytes int, full string) {
 	switch {
-	case q.urgency == carrier.UrgencyBulk, q.urgency == parkedLane:
+	case q.urgency == transport.UrgencyBulk, q.urgency == parkedLane:
 		return MaxBulkQueued, DropBulkFull
 	case q.urgency == traffic.ObjectUrgency:
 		return maxObjectsQueued, dropObjectsFull

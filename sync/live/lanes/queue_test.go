@@ -8,10 +8,10 @@ import (
 
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
-	"petiole/sync/transport"
 	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"
 	"petiole/sync/priority"
+	"petiole/sync/transport"
 )
 
 // Whatever is packed, a queue gives back its oldest messages unchanged, counts the others, and frees its memory.
@@ -19,7 +19,7 @@ func TestPacksKeepTheCounts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		total := new(traffic.Tally)
 		entries := []*traffic.Entry{{Channel: traffic.FirstEntry, LocalPrefix: "s1."}, {Channel: traffic.FirstEntry + 1}}
-		q := &Queue{urgency: carrier.UrgencyLive, memory: new(Memory)}
+		q := &Queue{urgency: transport.UrgencyLive, memory: new(Memory)}
 		show := func(m *broker.LeafMsg) string {
 			return fmt.Sprintf("%s %s %q %d %v %v %v", m.Subject, m.Reply, m.Header, len(m.Data), m.Request, m.Exported, m.Foreign)
 		}
@@ -63,7 +63,7 @@ func TestQueueFollowsTheLine(t *testing.T) {
 		crowded     bool
 	}{{0, MinQueued, false}, {10 << 10, MinQueued, false}, {1 << 20, 10 << 20, false}, {100 << 20, maxQueued, true}} {
 		now := time.Now()
-		q := &Queue{urgency: carrier.UrgencyLive, moved: now, bytes: 2 * crowdedAt}
+		q := &Queue{urgency: transport.UrgencyLive, moved: now, bytes: 2 * crowdedAt}
 		for range 3000 {
 			now = now.Add(10 * time.Millisecond)
 			q.carried(c.rate/100, now)

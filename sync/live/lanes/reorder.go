@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/internal/nats/broker"
-	"petiole/sync/transport"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // An edit of an entry's priority changes the lane of its subjects. Two steps keep their order: the queued
@@ -26,7 +26,7 @@ type precedence struct {
 type Table struct {
 	Outbound []*traffic.Entry
 	// UrgencyOf returns the lane that those entries give a subject. ok is false if none has it. It runs under the Set's lock.
-	UrgencyOf func(to []byte) (u carrier.Urgency, ok bool)
+	UrgencyOf func(to []byte) (u transport.Urgency, ok bool)
 }
 
 // SetTable makes t the current table, and moves the messages whose priority it changes. Call it before
@@ -49,7 +49,7 @@ func (s *Set) SetTable(t *Table) {
 				continue
 			}
 			changed = true
-			for _, u := range []carrier.Urgency{e.Urgency(), e.UrgencyFor(nil, true)} {
+			for _, u := range []transport.Urgency{e.Urgency(), e.UrgencyFor(nil, true)} {
 				s.lane(u, now).follow(old, now)
 			}
 		}
@@ -101,7 +101,7 @@ func (s *Set) requeue(now time.Time) {
 func isSuperseded(r *traffic.Route) bool { return r.Entry != nil && r.Entry.Superseded }
 
 // currentUrgency returns the lane of a message that an earlier table may have routed. The caller holds mu.
-func (s *Set) currentUrgency(m *broker.LeafMsg, r *traffic.Route) carrier.Urgency {
+func (s *Set) currentUrgency(m *broker.LeafMsg, r *traffic.Route) transport.Urgency {
 	if isSuperseded(r) {
 		if u, ok := s.table.UrgencyOf(m.Target()); ok {
 			return u

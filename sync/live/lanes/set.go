@@ -11,10 +11,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // Link is what a [Set] needs of its link.
@@ -63,7 +63,7 @@ type Set struct {
 	mu         sync.Mutex
 	closed     bool
 	handedOver bool // see HandOver
-	lanes      [carrier.UrgencyBulkLow + 1]*lane
+	lanes      [transport.UrgencyBulkLow + 1]*lane
 	table      *Table
 	parked     parking
 	drainAbove int            // during a drain, the size from which a batch is large; otherwise 0

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
+	"petiole/sync/transport"
 )
 
 // writer holds the buffers of a goroutine that writes a lane.
@@ -34,7 +34,7 @@ func (s *Set) write(ln *lane) error {
 		}
 		out.SetUrgency(ln.urgency)
 		out.ChargeAs(budgetUrgency(ln.urgency))
-		if ln.urgency == carrier.UrgencyBulk {
+		if ln.urgency == transport.UrgencyBulk {
 			out.Share()
 		}
 		if _, err := out.Write(frame.Append(nil, frame.TypeLiveLane, []byte{byte(ln.urgency)}, false)); err != nil {
@@ -77,7 +77,7 @@ func (s *Set) write(ln *lane) error {
 // If busy is false, the writer must end.
 func (w *writer) take() (version uint64, busy bool) {
 	s, ln := w.set, w.ln
-	bulk := ln.urgency == carrier.UrgencyBulk
+	bulk := ln.urgency == transport.UrgencyBulk
 	if bulk {
 		s.retryParked(ln)
 	}

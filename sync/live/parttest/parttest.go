@@ -9,9 +9,9 @@ import (
 
 	"petiole/internal/nats/broker"
 	"petiole/storage/metadb"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // Equal fails the test unless got and want are deeply equal.
@@ -53,18 +53,18 @@ func Session(t *testing.T, w io.Writer) *session.Session {
 }
 
 type conn struct {
-	carrier.Conn
+	transport.Conn
 	ctx context.Context
 	w   io.Writer
 }
 
-func (c conn) Context() context.Context                           { return c.ctx }
-func (c conn) Err() error                                         { return c.ctx.Err() }
-func (conn) Stats() carrier.Stats                                 { return carrier.Stats{} }
-func (c conn) OpenLane(context.Context) (carrier.SendLane, error) { return lane{c.w}, nil }
+func (c conn) Context() context.Context                             { return c.ctx }
+func (c conn) Err() error                                           { return c.ctx.Err() }
+func (conn) Stats() transport.Stats                                 { return transport.Stats{} }
+func (c conn) OpenLane(context.Context) (transport.SendLane, error) { return lane{c.w}, nil }
 
 type lane struct{ io.Writer }
 
-func (lane) ID() uint64                 { return 0 }
-func (lane) SetUrgency(carrier.Urgency) {}
-func (lane) Cancel()                    {}
+func (lane) ID() uint64                   { return 0 }
+func (lane) SetUrgency(transport.Urgency) {}
+func (lane) Cancel()                      {}

@@ -17,11 +17,11 @@ var errPaused = errors.New("the monthly budget has no room for the entry's retai
 const maxBudgetPause = time.Hour
 
 // laneUrgency returns the urgency of the entry's requests.
-func (f *flow) laneUrgency() carrier.Urgency {
+func (f *flow) laneUrgency() transport.Urgency {
 	if f.Priority == plan.High {
-		return carrier.UrgencyBulkHigh
+		return transport.UrgencyBulkHigh
 	}
-	return carrier.UrgencyBulkLow
+	return transport.UrgencyBulkLow
 }
 
 // checkBudget pauses the flow and returns errPaused if the budget stops its priority.

@@ -3,9 +3,9 @@ package traffic
 import (
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/transport"
 )
 
@@ -51,24 +51,24 @@ type Entry struct {
 // Objects have a lane of their own.
 const (
 	ObjectPrefix  = "$O." // chunks go to $O.BUCKET.C.ID, and descriptions to $O.BUCKET.M.NAME
-	ObjectUrgency = carrier.UrgencyBulkHigh
+	ObjectUrgency = transport.UrgencyBulkHigh
 )
 
 // Urgency returns the lane for the entry's priority.
-func (e *Entry) Urgency() carrier.Urgency {
+func (e *Entry) Urgency() transport.Urgency {
 	if e.Priority == plan.High {
-		return carrier.UrgencyLiveHigh
+		return transport.UrgencyLiveHigh
 	}
-	return carrier.UrgencyLive
+	return transport.UrgencyLive
 }
 
 // UrgencyFor returns the lane of a message on the subject to. delivery says that a consumer delivers there.
-func (e *Entry) UrgencyFor(to []byte, delivery bool) carrier.Urgency {
+func (e *Entry) UrgencyFor(to []byte, delivery bool) transport.Urgency {
 	switch {
 	case HasPrefix(to, ObjectPrefix):
 		return ObjectUrgency
 	case delivery && e.Broadcast == "" && e.Priority != plan.High:
-		return carrier.UrgencyBulk
+		return transport.UrgencyBulk
 	}
 	return e.Urgency()
 }

@@ -48,7 +48,7 @@ type Tagger struct {
 }
 
 // Append appends the tag that authenticates the reply subject x.
-func (t *Tagger) Append(dst []byte, u carrier.Urgency, x []byte) []byte {
+func (t *Tagger) Append(dst []byte, u transport.Urgency, x []byte) []byte {
 	if t.mac == nil {
 		t.mac = hmac.New(sha256.New, t.key)
 	}
@@ -61,7 +61,7 @@ func (t *Tagger) Append(dst []byte, u carrier.Urgency, x []byte) []byte {
 
 // Check reports whether tag was made by this end for the reply subject x.
 func (t *Tagger) Check(tag, x []byte) bool {
-	return len(tag) == TagLength && hmac.Equal(tag, t.Append(make([]byte, 0, TagLength), carrier.Urgency(tag[0]-'0'), x))
+	return len(tag) == TagLength && hmac.Equal(tag, t.Append(make([]byte, 0, TagLength), transport.Urgency(tag[0]-'0'), x))
 }
 
 // SplitTag splits "TAG.X" into the authentication tag and the original reply subject X.
@@ -72,21 +72,21 @@ func SplitTag(s []byte) (tag, x []byte, ok bool) {
 
 // AnswerUrgency returns the send priority for a reply, which is encoded in the tag of the reply
 // subject.
-func AnswerUrgency(tag []byte) carrier.Urgency {
-	if u := carrier.Urgency(tag[0] - '0'); u == carrier.UrgencyLiveHigh || u == carrier.UrgencyBulk {
+func AnswerUrgency(tag []byte) transport.Urgency {
+	if u := transport.Urgency(tag[0] - '0'); u == transport.UrgencyLiveHigh || u == transport.UrgencyBulk {
 		return u
 	}
-	return carrier.UrgencyLive
+	return transport.UrgencyLive
 }
 
 // UrgencyDirectGet marks the tag of a direct get for one message. It is no lane: all versions send the
-// answer with [carrier.UrgencyLive].
-const UrgencyDirectGet carrier.Urgency = 9
+// answer with [transport.UrgencyLive].
+const UrgencyDirectGet transport.Urgency = 9
 
 // WantsStored reports whether the requester has asked for stored messages, which keep their headers.
 func WantsStored(tag []byte) bool {
-	u := carrier.Urgency(tag[0] - '0')
-	return u == carrier.UrgencyBulk || u == UrgencyDirectGet
+	u := transport.Urgency(tag[0] - '0')
+	return u == transport.UrgencyBulk || u == UrgencyDirectGet
 }
 
 // HasPrefix is [bytes.HasPrefix] for a prefix that is a string.
@@ -107,6 +107,6 @@ func Answerable(leaf *broker.Leaf, reply []byte) bool {
 func NewTagger(key []byte) *Tagger { return &Tagger{key: key} }
 
 // Tagged returns TAG.X for the subject x.
-func (t *Tagger) Tagged(u carrier.Urgency, x string) string {
+func (t *Tagger) Tagged(u transport.Urgency, x string) string {
 	return string(t.Append(nil, u, []byte(x))) + "." + x
 }

@@ -6,7 +6,7 @@ import "petiole/sync/transport"
 type Route struct {
 	Channel uint64
 	Strip   int // length of the subject's prefix that is removed before the message is sent to the peer
-	Urgency carrier.Urgency
+	Urgency transport.Urgency
 	Refused string // why the message is not sent to the peer; empty if it is sent
 
 	Tally     *Tally

@@ -11,13 +11,13 @@ package writes
 import (
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/sync/transport"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
+	"petiole/sync/transport"
 )
 
 // Link is what a [Conn] needs of its link.
@@ -55,7 +55,7 @@ func (e *Edge) NewConn(s *session.Session, l Link) *Conn { return &Conn{s: s, li
 // sendWrite queues a write in the bulk lane, whose messages never expire. It returns why it could
 // not, or "".
 func (c *Conn) sendWrite(m *broker.LeafMsg, channel uint64) (refused string) {
-	r, subj := traffic.Route{Channel: channel, Urgency: carrier.UrgencyBulk, Tally: c.edge.o.Tally, Write: true}, m.Subject
+	r, subj := traffic.Route{Channel: channel, Urgency: transport.UrgencyBulk, Tally: c.edge.o.Tally, Write: true}, m.Subject
 	if traffic.HasPrefix(subj, domain.APIPrefix) {
 		r.Channel, r.Strip = traffic.ChannelAPI, len(domain.APIPrefix)
 	} else if traffic.HasPrefix(subj, api.HubAPIPrefix+".") {

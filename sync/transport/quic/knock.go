@@ -20,14 +20,14 @@ const (
 	icmpSize  = 2*(20+8) + knockSize // on the wire: the error that quotes a knock
 )
 
-// Knock implements [carrier.Knocker].
+// Knock implements [transport.Knocker].
 func (c *Carrier) Knock(ctx context.Context, addr netip.AddrPort, n int, interval time.Duration) bool {
 	// A connected socket reports ICMP errors, which cost more than the knocks do.
 	sock, err := network.Or(c.Network).DialPacket(addr)
 	if err != nil {
 		return false
 	}
-	sock = c.watch(sock, addr, &carrier.Options{})
+	sock = c.watch(sock, addr, &transport.Options{})
 	defer func() { _ = sock.Close() }() // ignore the error: nothing is lost
 	answered, errorsLeft := make(chan struct{}), n
 	go func() {

@@ -9,8 +9,8 @@ import (
 
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // One-way lanes that are full because their receiver does not read them do not block the control
@@ -25,7 +25,7 @@ func TestUnreadLanes(t *testing.T) {
 		}
 		certs, err := auth.LoadCertificates(&auth.ServerTLS{Dir: r.hubDir}, false, slog.New(slog.DiscardHandler))
 		check(err)
-		o := carrier.Options{TLS: certs.Config(), Key: certs.Key, Handshake: testwait.Patience, Idle: testwait.Patience}
+		o := transport.Options{TLS: certs.Config(), Key: certs.Key, Handshake: testwait.Patience, Idle: testwait.Patience}
 		ln, err := r.carrier().Listen(anyPort, o)
 		check(err)
 		defer ln.Close()
@@ -39,7 +39,7 @@ func TestUnreadLanes(t *testing.T) {
 		defer hub.Close(&frame.Error{})
 
 		bulk := make([]byte, 1<<20)
-		for _, c := range []carrier.Conn{edge, edge, edge, hub, hub} {
+		for _, c := range []transport.Conn{edge, edge, edge, hub, hub} {
 			l, err := c.OpenLane(t.Context())
 			check(err)
 			go l.Write(bulk) // this write blocks until the connection ends

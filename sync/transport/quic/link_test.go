@@ -19,10 +19,10 @@ import (
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/internal/testkit/udprelay"
-	"petiole/sync/transport"
-	"petiole/sync/transport/quic"
 	"petiole/sync/link"
 	"petiole/sync/session"
+	"petiole/sync/transport"
+	"petiole/sync/transport/quic"
 )
 
 // arrived returns a function that reports whether every export is active and the hub has its
@@ -319,6 +319,6 @@ func TestProbesKeepTheAddress(t *testing.T) {
 		}}}
 	})
 	testwait.Until(t, "a link", func() bool { return e.Status().Connected })
-	current.Load().Window().Conn.(carrier.Prober).Probe(t.Context())
+	current.Load().Window().Conn.(transport.Prober).Probe(t.Context())
 	testwait.Until(t, "the hub's answer", func() bool { return probes.Load() > 0 })
 }

@@ -12,8 +12,8 @@ import (
 	quicgo "github.com/quic-go/quic-go"
 
 	"petiole/internal/base/retry"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // quic-go can search for the largest packet that a path carries. But it searches on idle connections too,
@@ -184,7 +184,7 @@ func (c *Carrier) openSecond(addr netip.AddrPort, gate *sizeGate) (*quicgo.Trans
 	if err != nil {
 		return nil, err
 	}
-	t.Conn = c.watch(t.Conn, addr, &carrier.Options{})
+	t.Conn = c.watch(t.Conn, addr, &transport.Options{})
 	if udp, ok := t.Conn.(*watchedUDP); ok {
 		t.Conn = secondSocket{udp, gate}
 	}

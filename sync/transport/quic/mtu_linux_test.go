@@ -20,8 +20,8 @@ import (
 	"petiole/internal/testkit/testwait"
 	"petiole/internal/testkit/udprelay"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 func must[T any](v T, err error) T {
@@ -32,11 +32,11 @@ func must[T any](v T, err error) T {
 }
 
 // relayed connects an edge through a relay, and counts the large packets. transfer sends bytes to the hub.
-func relayed(t *testing.T) (edge *conn, hub carrier.Conn, relay *udprelay.Relay, large *atomic.Int64, transfer func(meanwhile func())) {
+func relayed(t *testing.T) (edge *conn, hub transport.Conn, relay *udprelay.Relay, large *atomic.Int64, transfer func(meanwhile func())) {
 	ctx, cancel := context.WithTimeout(t.Context(), testwait.Patience)
 	t.Cleanup(cancel)
 	certs := must(auth.LoadCertificates(&auth.ServerTLS{Dir: t.TempDir()}, false, slog.New(slog.DiscardHandler)))
-	o := carrier.Options{TLS: certs.Config(), Key: certs.Key, Handshake: testwait.Patience, Idle: testwait.Patience}
+	o := transport.Options{TLS: certs.Config(), Key: certs.Key, Handshake: testwait.Patience, Idle: testwait.Patience}
 	ln := must(new(Carrier).Listen("127.0.0.1:0", o))
 	t.Cleanup(func() { ln.Close() })
 	relay = must(udprelay.New(ln.Addr().String()))
@@ -157,7 +157,7 @@ func TestLargePacketsSurviveAShrinkingMTU(t *testing.T) {
 	edge.Close(&frame.Error{})
 	edge.sizer.shrinkWhenSlow()
 	<-hub.Context().Done()
-	if carrier.KindOf(hub.Err()) != carrier.ClosedByPeer {
+	if transport.KindOf(hub.Err()) != transport.ClosedByPeer {
 		t.Errorf("the hub has not heard of the end: %v", hub.Err())
 	}
 }

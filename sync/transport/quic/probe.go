@@ -36,7 +36,7 @@ const (
 
 type token [16]byte
 
-// probes is a connection's part of [carrier.Prober].
+// probes is a connection's part of [transport.Prober].
 type probes struct {
 	token  token
 	socket *quicgo.Transport

@@ -18,7 +18,7 @@ import (
 	"petiole/sync/transport"
 )
 
-// Carrier implements [carrier.Carrier]. The zero value uses the system's UDP sockets.
+// Carrier implements [transport.Carrier]. The zero value uses the system's UDP sockets.
 type Carrier struct {
 	Network network.Network // nil: the system's
 	// Count is told the bytes that dials and knocks send and receive, with IP headers. It may be nil.
@@ -40,7 +40,7 @@ const (
 	// The edge's connection window is large enough for the windows of all lanes together. It
 	// includes a margin, because quic-go extends a window only after a quarter of it has been read.
 	edgeStreamWindow = 512 << 10
-	edgeConnWindow   = (carrier.MaxLanes + 1) * edgeStreamWindow * 4 / 3
+	edgeConnWindow   = (transport.MaxLanes + 1) * edgeStreamWindow * 4 / 3
 
 	// The hub has thousands of connections, so its connection window is smaller: it has room for
 	// the initial windows of 47 lanes that are not being read. A lane's window grows only while the
@@ -73,16 +73,16 @@ func closeTransport(t *quicgo.Transport) error {
 }
 
 // config returns the settings that both ends share.
-func config(o *carrier.Options) *quicgo.Config {
+func config(o *transport.Options) *quicgo.Config {
 	return &quicgo.Config{
 		InitialPacketSize: packetSize, DisablePathMTUDiscovery: true,
 		HandshakeIdleTimeout: o.Handshake, MaxIdleTimeout: o.Idle, KeepAlivePeriod: o.KeepAlive,
 	}
 }
 
-// Dial implements [carrier.Carrier]. Each connection has its own socket, so that a dead NAT
+// Dial implements [transport.Carrier]. Each connection has its own socket, so that a dead NAT
 // binding does not affect the next one.
-func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
+func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	t, err := c.transport(networkOf(addr), ":0")
 	if err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 	}
 	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = edgeStreamWindow, edgeStreamWindow
 	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = edgeConnWindow, edgeConnWindow
-	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = -1, carrier.MaxLanes
+	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = -1, transport.MaxLanes
 	qc, err := t.Dial(ctx, net.UDPAddrFromAddrPort(addr), o.TLS, conf)
 	if err != nil {
 		_ = closeTransport(t) // ignore this error: the cause of the failed dial matters more
@@ -111,8 +111,8 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Optio
 	return dialed, nil
 }
 
-// Listen implements [carrier.Carrier].
-func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, error) {
+// Listen implements [transport.Carrier].
+func (c *Carrier) Listen(addr string, o transport.Options) (transport.Listener, error) {
 	purpose := "stateless reset"
 	if o.Node != "" { // each node needs its own key, or one node could reset another's connections (RFC 9000, section 21.11)
 		purpose += " " + o.Node
@@ -148,7 +148,7 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, erro
 	conf := config(&o)
 	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = hubInitialStream, hubStreamWindow
 	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = hubConnWindow, hubConnWindow
-	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = 1, carrier.MaxLanes
+	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = 1, transport.MaxLanes
 	l := &listener{transport: t, addr: t.Conn.LocalAddr()}
 	if l.ln, err = t.Listen(o.TLS, conf); err != nil {
 		return nil, errors.Join(err, l.Close())
@@ -185,7 +185,7 @@ type listener struct {
 func (l *listener) Addr() net.Addr { return l.addr }
 func (l *listener) Close() error   { return closeTransport(l.transport) }
 
-func (l *listener) Accept(ctx context.Context) (carrier.Conn, error) {
+func (l *listener) Accept(ctx context.Context) (transport.Conn, error) {
 	qc, err := l.ln.Accept(ctx)
 	if err != nil {
 		l.ln.Close()

@@ -17,8 +17,8 @@ import (
 	quicgo "github.com/quic-go/quic-go"
 
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // Small buffers give one log line that names the setting, and nothing on standard error.
@@ -69,24 +69,24 @@ func TestFailedWrites(t *testing.T) {
 func TestTranslate(t *testing.T) {
 	for _, c := range []struct {
 		err  error
-		kind carrier.Kind
+		kind transport.Kind
 		text string // expected in the explanation
 	}{
-		{&quicgo.ApplicationError{Remote: true, ErrorCode: 4, ErrorMessage: "who"}, carrier.ClosedByPeer, "who (auth)"},
-		{&quicgo.ApplicationError{ErrorCode: 4}, carrier.Other, ""},
-		{&quicgo.TransportError{ErrorCode: quicgo.InternalError, ErrorMessage: "sendmsg: network is unreachable"}, carrier.Unsent, "network is unreachable"},
-		{&net.OpError{Op: "write", Err: errors.New("no route")}, carrier.Unsent, "no route"},
-		{&quicgo.TransportError{Remote: true, ErrorCode: quicgo.InternalError, ErrorMessage: "x"}, carrier.Refused, ""},
-		{&quicgo.TransportError{Remote: true, ErrorCode: quicgo.ConnectionRefused}, carrier.Busy, ""},
-		{&quicgo.HandshakeTimeoutError{}, carrier.HandshakeTimeout, ""},
-		{&quicgo.IdleTimeoutError{}, carrier.IdleTimeout, "nothing heard"},
-		{&quicgo.StatelessResetError{}, carrier.PeerRestarted, "was restarted"},
-		{&quicgo.StreamError{}, carrier.LaneCanceled, ""},
-		{&quicgo.StreamError{Remote: true}, carrier.LaneCanceledByPeer, ""},
+		{&quicgo.ApplicationError{Remote: true, ErrorCode: 4, ErrorMessage: "who"}, transport.ClosedByPeer, "who (auth)"},
+		{&quicgo.ApplicationError{ErrorCode: 4}, transport.Other, ""},
+		{&quicgo.TransportError{ErrorCode: quicgo.InternalError, ErrorMessage: "sendmsg: network is unreachable"}, transport.Unsent, "network is unreachable"},
+		{&net.OpError{Op: "write", Err: errors.New("no route")}, transport.Unsent, "no route"},
+		{&quicgo.TransportError{Remote: true, ErrorCode: quicgo.InternalError, ErrorMessage: "x"}, transport.Refused, ""},
+		{&quicgo.TransportError{Remote: true, ErrorCode: quicgo.ConnectionRefused}, transport.Busy, ""},
+		{&quicgo.HandshakeTimeoutError{}, transport.HandshakeTimeout, ""},
+		{&quicgo.IdleTimeoutError{}, transport.IdleTimeout, "nothing heard"},
+		{&quicgo.StatelessResetError{}, transport.PeerRestarted, "was restarted"},
+		{&quicgo.StreamError{}, transport.LaneCanceled, ""},
+		{&quicgo.StreamError{Remote: true}, transport.LaneCanceledByPeer, ""},
 	} {
 		got := translate(c.err)
-		if text := carrier.Explain(got, "hub", time.Second).Error(); carrier.KindOf(got) != c.kind || !errors.Is(got, c.err) || !strings.Contains(text, c.text) {
-			t.Errorf("%v has kind %d and reads %q", c.err, carrier.KindOf(got), text)
+		if text := transport.Explain(got, "hub", time.Second).Error(); transport.KindOf(got) != c.kind || !errors.Is(got, c.err) || !strings.Contains(text, c.text) {
+			t.Errorf("%v has kind %d and reads %q", c.err, transport.KindOf(got), text)
 		}
 	}
 	if got := translate(io.EOF); got != io.EOF { // readers compare it directly
@@ -110,11 +110,11 @@ func TestAnswered(t *testing.T) {
 		}()
 		var calls atomic.Int32
 		var crowded atomic.Bool
-		_, err = new(Carrier).Dial(t.Context(), netip.MustParseAddrPort(hub.LocalAddr().String()), carrier.Options{
+		_, err = new(Carrier).Dial(t.Context(), netip.MustParseAddrPort(hub.LocalAddr().String()), transport.Options{
 			TLS: &tls.Config{ServerName: "hub", NextProtos: []string{frame.ALPN}}, Handshake: testwait.Patience,
 			Answered: func(c bool) bool { calls.Add(1); crowded.Store(c); return false },
 		})
-		if err == nil || carrier.KindOf(err) == carrier.HandshakeTimeout || calls.Load() != 1 || crowded.Load() != wantCrowded {
+		if err == nil || transport.KindOf(err) == transport.HandshakeTimeout || calls.Load() != 1 || crowded.Load() != wantCrowded {
 			t.Errorf("first byte %#x: %d calls, crowded %v, %v", firstByte, calls.Load(), crowded.Load(), err)
 		}
 	}
@@ -132,7 +132,7 @@ func TestStrayPacketsAreNotCounted(t *testing.T) {
 	}
 	edge, hub, total := socks[0], socks[1], 0
 	c := &Carrier{Count: func(_, received int) { total += received }}
-	sock := c.watch(edge, hub.LocalAddr().(*net.UDPAddr).AddrPort(), &carrier.Options{})
+	sock := c.watch(edge, hub.LocalAddr().(*net.UDPAddr).AddrPort(), &transport.Options{})
 	for _, from := range socks[1:] {
 		if _, err := from.WriteTo(make([]byte, 100), edge.LocalAddr()); err != nil {
 			t.Fatal(err)

@@ -47,7 +47,7 @@ func logBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
 
 // watch returns a socket that counts its traffic, and that applies o.Sparing and o.Answered.
 // Simulated sockets ignore o.Answered.
-func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *carrier.Options) net.PacketConn {
+func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *transport.Options) net.PacketConn {
 	w := &watcher{count: c.Count, header: 20 + 8, sparing: o.Sparing, port: int(peer.Port())}
 	if networkOf(peer) == "udp6" {
 		w.header = 40 + 8
@@ -75,7 +75,7 @@ type watcher struct {
 	sent, answered atomic.Bool // a packet has left, which only withholds records; a packet has arrived
 }
 
-// firstPacket calls [carrier.Options.Answered] once.
+// firstPacket calls [transport.Options.Answered] once.
 type firstPacket struct {
 	once     sync.Once
 	answered func(crowded bool) bool

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
+	"petiole/sync/transport"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 	linger = time.Second
 )
 
-// conn implements [carrier.Conn]. One goroutine reads the socket (receive.go), and never waits for a
+// conn implements [transport.Conn]. One goroutine reads the socket (receive.go), and never waits for a
 // lane's reader. Another runs only while there is something to write (send.go).
 type conn struct {
 	wire            wire
@@ -55,7 +55,7 @@ type conn struct {
 	rtt, deviation     time.Duration
 }
 
-func newConn(sock net.Conn, o *carrier.Options) *conn {
+func newConn(sock net.Conn, o *transport.Options) *conn {
 	c := &conn{wire: wire{Conn: sock, born: time.Now()}, idle: o.Idle, keepAlive: o.KeepAlive, spare: sharedWindow}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	c.changed.L = &c.mu
@@ -77,7 +77,7 @@ func (c *conn) start() {
 func (c *conn) watch() {
 	silence := c.wire.silence()
 	if silence >= c.idle {
-		c.fail(&carrier.Error{Kind: carrier.IdleTimeout, Err: errors.New("the connection was idle for too long")})
+		c.fail(&transport.Error{Kind: transport.IdleTimeout, Err: errors.New("the connection was idle for too long")})
 		return
 	}
 	c.mu.Lock()
@@ -146,29 +146,29 @@ func (c *conn) close(reason *frame.Error, cause error) {
 	}
 }
 
-func (c *conn) Secret() ([]byte, error)  { return carrier.Secret(c.tls.ConnectionState()) }
+func (c *conn) Secret() ([]byte, error)  { return transport.Secret(c.tls.ConnectionState()) }
 func (c *conn) RemoteAddr() net.Addr     { return c.wire.RemoteAddr() }
 func (c *conn) Context() context.Context { return c.ctx }
 func (c *conn) Err() error               { return context.Cause(c.ctx) }
 
 // Stats counts the bytes of TLS, without the headers of TCP and IP.
-func (c *conn) Stats() carrier.Stats {
+func (c *conn) Stats() transport.Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return carrier.Stats{
+	return transport.Stats{
 		RTT: c.rtt, RTTDeviation: c.deviation,
 		Arrivals: c.wire.arrivals.Load(), BytesReceived: c.wire.received.Load(), BytesSent: c.wire.sent.Load(),
 		HeadersSent: c.wire.overhead(),
 	}
 }
 
-func (c *conn) OpenControl() (carrier.Lane, error) {
+func (c *conn) OpenControl() (transport.Lane, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return control{c.senders[0], c.receivers[0]}, c.Err()
 }
 
-func (c *conn) AcceptControl(ctx context.Context) (carrier.Lane, error) {
+func (c *conn) AcceptControl(ctx context.Context) (transport.Lane, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.await(ctx, func() bool { return c.receivers[0].begun }); err != nil {
@@ -177,20 +177,20 @@ func (c *conn) AcceptControl(ctx context.Context) (carrier.Lane, error) {
 	return control{c.senders[0], c.receivers[0]}, nil
 }
 
-func (c *conn) OpenLane(ctx context.Context) (carrier.SendLane, error) {
+func (c *conn) OpenLane(ctx context.Context) (transport.SendLane, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.await(ctx, func() bool { return len(c.senders) <= carrier.MaxLanes }); err != nil {
+	if err := c.await(ctx, func() bool { return len(c.senders) <= transport.MaxLanes }); err != nil {
 		return nil, err
 	}
 	c.lastOwn++
-	s := newSender(c, c.lastOwn, carrier.UrgencyBulk)
+	s := newSender(c, c.lastOwn, transport.UrgencyBulk)
 	c.senders[s.id] = s
 	c.signal(header{kind: kindData, lane: s.id})
 	return s, nil
 }
 
-func (c *conn) AcceptLane(ctx context.Context) (carrier.ReceiveLane, error) {
+func (c *conn) AcceptLane(ctx context.Context) (transport.ReceiveLane, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.await(ctx, func() bool { return len(c.arrived) > 0 }); err != nil {

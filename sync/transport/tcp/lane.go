@@ -20,8 +20,8 @@ const (
 )
 
 var (
-	errCanceled       = &carrier.Error{Kind: carrier.LaneCanceled, Err: errors.New("the lane was canceled")}
-	errCanceledByPeer = &carrier.Error{Kind: carrier.LaneCanceledByPeer, Err: errors.New("the peer canceled the lane")}
+	errCanceled       = &transport.Error{Kind: transport.LaneCanceled, Err: errors.New("the lane was canceled")}
+	errCanceledByPeer = &transport.Error{Kind: transport.LaneCanceledByPeer, Err: errors.New("the peer canceled the lane")}
 )
 
 // half is what both ends of a lane have. The connection's lock guards it.
@@ -69,13 +69,13 @@ func (h *half) setDeadline(t time.Time) error {
 // sender is the writing end of a lane.
 type sender struct {
 	half
-	urgency carrier.Urgency
+	urgency transport.Urgency
 	credit  int    // bytes that the peer has room for
 	busy    bool   // a Write is under way
 	unsent  []byte // the rest of that Write
 }
 
-func newSender(c *conn, id uint64, u carrier.Urgency) *sender {
+func newSender(c *conn, id uint64, u transport.Urgency) *sender {
 	s := &sender{half: half{c: c, id: id}, urgency: u, credit: initialWindow}
 	s.changed.L = &c.mu
 	return s
@@ -101,7 +101,7 @@ func (s *sender) Write(p []byte) (int, error) {
 	return n, err
 }
 
-func (s *sender) SetUrgency(u carrier.Urgency) {
+func (s *sender) SetUrgency(u transport.Urgency) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
 	s.urgency = u

@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/pending"
 	"petiole/internal/base/network"
 	"petiole/internal/base/retry"
-	"petiole/sync/transport"
+	"petiole/internal/nats/access/pending"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 const (
@@ -25,8 +25,8 @@ const (
 	acceptPause = 100 * time.Millisecond
 )
 
-// Listen implements [carrier.Carrier].
-func (c *Carrier) Listen(addr string, o carrier.Options) (_ carrier.Listener, err error) {
+// Listen implements [transport.Carrier].
+func (c *Carrier) Listen(addr string, o transport.Options) (_ transport.Listener, err error) {
 	l := &listener{opts: o, ready: make(chan *conn), handshakes: pending.NewSet(maxHandshakes, handshakeGrace)}
 	l.socket, err = network.Quiet(c.Network, nil).Listen(addr)
 	if err != nil {
@@ -39,7 +39,7 @@ func (c *Carrier) Listen(addr string, o carrier.Options) (_ carrier.Listener, er
 
 type listener struct {
 	socket     net.Listener
-	opts       carrier.Options
+	opts       transport.Options
 	handshakes *pending.Set
 	ready      chan *conn
 
@@ -57,7 +57,7 @@ func (l *listener) Close() error {
 	return err
 }
 
-func (l *listener) Accept(ctx context.Context) (carrier.Conn, error) {
+func (l *listener) Accept(ctx context.Context) (transport.Conn, error) {
 	select {
 	case c := <-l.ready:
 		return c, nil

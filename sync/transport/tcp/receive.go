@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // receive reads segments until the connection ends, and then closes the socket.
@@ -22,11 +22,11 @@ func (c *conn) receive() {
 		}
 		if broken, ok := errors.AsType[*frame.Error](err); ok {
 			c.close(broken, broken)
-		} else if carrier.KindOf(err) == carrier.ClosedByPeer {
+		} else if transport.KindOf(err) == transport.ClosedByPeer {
 			c.fail(err)
 			return
 		} else if err != nil { // do not wrap err: readers of a lane take io.EOF for its regular end
-			c.fail(fmt.Errorf("the TCP connection with %s %w (%s)", c.RemoteAddr(), carrier.ErrBroken, err.Error()))
+			c.fail(fmt.Errorf("the TCP connection with %s %w (%s)", c.RemoteAddr(), transport.ErrBroken, err.Error()))
 		}
 	}
 	_, _ = io.Copy(io.Discard, c.wire.Conn) // see linger; any error ends that
@@ -53,7 +53,7 @@ func (c *conn) handle(h header, body []byte) error {
 		return c.onData(h.lane, body)
 	case kindClose:
 		text := string(body)
-		return &carrier.Error{Kind: carrier.ClosedByPeer, Code: frame.Code(h.lane), Text: text, Err: fmt.Errorf("the peer closed the connection: %q", text)}
+		return &transport.Error{Kind: transport.ClosedByPeer, Code: frame.Code(h.lane), Text: text, Err: fmt.Errorf("the peer closed the connection: %q", text)}
 	case kindReset:
 		if r != nil {
 			r.drop(errCanceledByPeer)
@@ -85,7 +85,7 @@ func (c *conn) onData(lane uint64, data []byte) error {
 	case r != nil:
 	case lane <= c.lastPeer: // canceled
 		return nil
-	case lane != c.lastPeer+1, len(c.receivers) > carrier.MaxLanes:
+	case lane != c.lastPeer+1, len(c.receivers) > transport.MaxLanes:
 		return violation("a lane is out of order, or there are too many")
 	default:
 		r = newReceiver(c, lane)

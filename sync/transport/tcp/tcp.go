@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"petiole/internal/base/network"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
-// Carrier implements [carrier.Carrier]. The zero value uses the system's sockets.
+// Carrier implements [transport.Carrier]. The zero value uses the system's sockets.
 type Carrier struct {
 	Network network.Network // nil: the system's
 	// Count is called with an estimate of the bytes that dialed connections take on the wire,
@@ -31,8 +31,8 @@ type Carrier struct {
 // CanBeSmall reports whether [Carrier.Small] works on this system.
 func CanBeSmall() bool { return limitSegments != nil }
 
-// Dial implements [carrier.Carrier].
-func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
+// Dial implements [transport.Carrier].
+func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	sock, err := c.Open(ctx, netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()).String())
 	if err != nil {
 		return nil, err
@@ -66,7 +66,7 @@ func (c *Carrier) Open(ctx context.Context, addr string) (sock net.Conn, err err
 var ErrForeign = errors.New("the answer is not from a petiole hub")
 
 // Client runs the TLS handshake on sock, and closes sock if that fails. It ignores o.Answered.
-func Client(ctx context.Context, sock net.Conn, o carrier.Options) (carrier.Conn, error) {
+func Client(ctx context.Context, sock net.Conn, o transport.Options) (transport.Conn, error) {
 	conf := o.TLS.Clone()
 	var untrusted error
 	conf.VerifyConnection = func(cs tls.ConnectionState) error {
@@ -86,7 +86,7 @@ func Client(ctx context.Context, sock net.Conn, o carrier.Options) (carrier.Conn
 		return c, nil
 	case untrusted != nil:
 		return nil, untrusted
-	case c.wire.arrivals.Load() > 0 && c.wire.failed == nil && ctx.Err() == nil && carrier.KindOf(err) == carrier.Other:
+	case c.wire.arrivals.Load() > 0 && c.wire.failed == nil && ctx.Err() == nil && transport.KindOf(err) == transport.Other:
 		return nil, fmt.Errorf("%w (%w)", ErrForeign, err)
 	}
 	return nil, err
@@ -94,7 +94,7 @@ func Client(ctx context.Context, sock net.Conn, o carrier.Options) (carrier.Conn
 
 // handshake completes TLS and starts the connection, or closes the socket.
 func (c *conn) handshake(ctx context.Context, timeout time.Duration) error {
-	errTimeout := &carrier.Error{Kind: carrier.HandshakeTimeout, Err: fmt.Errorf("the TLS handshake did not end within %v", timeout)}
+	errTimeout := &transport.Error{Kind: transport.HandshakeTimeout, Err: fmt.Errorf("the TLS handshake did not end within %v", timeout)}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errTimeout)
 	defer cancel()
 	err := c.tls.HandshakeContext(ctx)

@@ -18,8 +18,8 @@ import (
 
 	"petiole/internal/testkit/simnet"
 	"petiole/sync/auth"
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 const (
@@ -31,8 +31,8 @@ const (
 type rig struct {
 	*testing.T
 	net    *simnet.Network
-	ln     carrier.Listener
-	client carrier.Options
+	ln     transport.Listener
+	client transport.Options
 }
 
 func simulate(t *testing.T, test func(r *rig)) {
@@ -41,7 +41,7 @@ func simulate(t *testing.T, test func(r *rig)) {
 		r.net.SetDelay(delay)
 		certs, err := auth.LoadCertificates(&auth.ServerTLS{Dir: t.TempDir()}, false, slog.New(slog.DiscardHandler))
 		r.check(err)
-		r.client = carrier.Options{TLS: certs.Config(), Handshake: 10 * time.Second, Idle: idle}
+		r.client = transport.Options{TLS: certs.Config(), Handshake: 10 * time.Second, Idle: idle}
 		r.ln, err = (&Carrier{Network: r.net.Host("hub")}).Listen(":1", r.client)
 		r.check(err)
 		defer time.Sleep(2 * idle) // let the connections end
@@ -60,7 +60,7 @@ func (r *rig) check(err error) {
 	}
 }
 
-func (r *rig) pair() (edge, hub carrier.Conn) {
+func (r *rig) pair() (edge, hub transport.Conn) {
 	r.Helper()
 	edge, err := (&Carrier{Network: r.net.Host("edge")}).Dial(r.Context(), r.ln.Addr().(*net.TCPAddr).AddrPort(), r.client)
 	r.check(err)
@@ -70,7 +70,7 @@ func (r *rig) pair() (edge, hub carrier.Conn) {
 }
 
 // lane opens a lane, and returns both ends.
-func (r *rig) lane(from, to carrier.Conn) (carrier.SendLane, carrier.ReceiveLane) {
+func (r *rig) lane(from, to transport.Conn) (transport.SendLane, transport.ReceiveLane) {
 	r.Helper()
 	w, err := from.OpenLane(r.Context())
 	r.check(err)
@@ -93,7 +93,7 @@ func TestLanes(t *testing.T) {
 		}
 		var wg sync.WaitGroup
 		defer wg.Wait()
-		for _, ends := range [][2]carrier.Conn{{edge, hub}, {edge, hub}, {hub, edge}} {
+		for _, ends := range [][2]transport.Conn{{edge, hub}, {edge, hub}, {hub, edge}} {
 			unread, _ := r.lane(ends[0], ends[1])
 			go unread.Write(make([]byte, 4*initialWindow))
 			w, rd := r.lane(ends[0], ends[1])
@@ -121,13 +121,13 @@ func TestLanes(t *testing.T) {
 func TestUrgency(t *testing.T) {
 	simulate(t, func(r *rig) {
 		edge, hub := r.pair()
-		var bulk []carrier.SendLane
+		var bulk []transport.SendLane
 		for range 4 * simnet.Window / initialWindow {
 			w, _ := r.lane(edge, hub)
 			bulk = append(bulk, w)
 		}
 		w, rd := r.lane(edge, hub)
-		w.SetUrgency(carrier.UrgencyLive)
+		w.SetUrgency(transport.UrgencyLive)
 		for _, b := range bulk {
 			go b.Write(make([]byte, initialWindow))
 		}
@@ -147,10 +147,10 @@ func TestCancel(t *testing.T) {
 		edge, hub := r.pair()
 		w, rd := r.lane(edge, hub)
 		w.Cancel()
-		if _, err := rd.Read(make([]byte, 1)); carrier.KindOf(err) != carrier.LaneCanceledByPeer {
+		if _, err := rd.Read(make([]byte, 1)); transport.KindOf(err) != transport.LaneCanceledByPeer {
 			r.Errorf("read: %v", err)
 		}
-		for range carrier.MaxLanes {
+		for range transport.MaxLanes {
 			w, rd = r.lane(edge, hub)
 		}
 		rd.SetReadDeadline(time.Now().Add(time.Second))
@@ -163,7 +163,7 @@ func TestCancel(t *testing.T) {
 			r.Error("one lane too many")
 		}
 		rd.Cancel()
-		if _, err := w.Write(make([]byte, 2*initialWindow)); carrier.KindOf(err) != carrier.LaneCanceledByPeer {
+		if _, err := w.Write(make([]byte, 2*initialWindow)); transport.KindOf(err) != transport.LaneCanceledByPeer {
 			r.Errorf("write: %v", err)
 		}
 		r.lane(edge, hub)
@@ -182,13 +182,13 @@ func TestLifetime(t *testing.T) {
 		time.Sleep(5 * idle)
 		hub.Close(&frame.Error{Code: frame.CodeAuth, Text: "who"})
 		<-edge.Context().Done()
-		if err := carrier.Explain(edge.Err(), "hub", idle); err.Error() != "who (auth)" {
+		if err := transport.Explain(edge.Err(), "hub", idle); err.Error() != "who (auth)" {
 			r.Errorf("closed: %v", err)
 		}
 
 		edge, hub = r.pair()
 		r.net.Partition([]string{"edge"}, []string{"hub"})
-		if time.Sleep(idle + time.Second); carrier.KindOf(edge.Err()) != carrier.IdleTimeout || carrier.KindOf(hub.Err()) != carrier.IdleTimeout {
+		if time.Sleep(idle + time.Second); transport.KindOf(edge.Err()) != transport.IdleTimeout || transport.KindOf(hub.Err()) != transport.IdleTimeout {
 			r.Errorf("cut: %v and %v", edge.Err(), hub.Err())
 		}
 	})
@@ -198,7 +198,7 @@ func TestLifetime(t *testing.T) {
 func TestBadSegments(t *testing.T) {
 	full := append(header{kindData, 0, maxRecord}.append(nil), make([]byte, maxRecord)...)
 	var lanes []byte
-	for i := range uint64(carrier.MaxLanes + 1) {
+	for i := range uint64(transport.MaxLanes + 1) {
 		lanes = header{kind: kindData, lane: i + 1}.append(lanes)
 	}
 	simulate(t, func(r *rig) {
@@ -215,7 +215,7 @@ func TestBadSegments(t *testing.T) {
 			edge, _ := r.pair()
 			edge.(*conn).tls.Write(bad)
 			<-edge.Context().Done()
-			if err := carrier.Explain(edge.Err(), "hub", idle); frame.CodeOf(err) != frame.CodeProtocol {
+			if err := transport.Explain(edge.Err(), "hub", idle); frame.CodeOf(err) != frame.CodeProtocol {
 				r.Errorf("%s: %v", name, err)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 // exchange is a connection on which the edge sends messages, and the hub answers on the control lane.
 type exchange struct {
 	*rig
-	edge, hub     carrier.Conn
+	edge, hub     transport.Conn
 	up, answers   io.Writer
 	got, answered io.Reader
 }
@@ -66,7 +66,7 @@ func TestLoneMessageTakesOneRecordEachWay(t *testing.T) {
 func TestOnlyAnswersGoUnacknowledged(t *testing.T) {
 	simulate(t, func(r *rig) {
 		x := r.exchange()
-		acknowledged := func(what string, from carrier.Conn, w io.Writer, rd io.Reader) {
+		acknowledged := func(what string, from transport.Conn, w io.Writer, rd io.Reader) {
 			before := from.Stats().Arrivals
 			x.pass(w, rd, 1)
 			if time.Sleep(ackDelay + 2*delay); from.Stats().Arrivals == before {

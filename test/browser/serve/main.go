@@ -83,10 +83,10 @@ func handler() http.Handler {
 
 func commands(f *sample.Fleet) admin.Command {
 	return func(_ context.Context, name string, request []byte) (any, error) {
-		if name != book.ReportCommand {
+		if name != completeness.ReportCommand {
 			return warnings(request)
 		}
-		var req book.Request
+		var req completeness.Request
 		err := json.Unmarshal(request, &req)
 		return f.Periods(req.Interval), err
 	}

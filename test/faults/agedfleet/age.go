@@ -15,12 +15,12 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/hub"
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/fleet/ingest"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
+	"petiole/hub/fleet/tracker"
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 )
 
 // A book's past has the form and the size of one that has lived through 1,000 days.
@@ -49,12 +49,12 @@ func (w *world) age() {
 
 // ageBooks runs the nodes in this process, without edges and sinks, because only a hub can write the books.
 func (w *world) ageBooks() {
-	var nodes []*app.Node
+	var nodes []*node.Node
 	for _, n := range w.office.Nodes {
 		cfg, err := config.Load(w.office.Config(n), config.Hub)
 		w.Must(err)
 		cfg.Edges, cfg.Sinks = nil, nil
-		node, err := app.Start(hub.Program(), cfg, slog.New(slog.DiscardHandler))
+		node, err := node.Start(hub.Program(), cfg, slog.New(slog.DiscardHandler))
 		w.Must(err)
 		defer func() { w.Must(node.Stop()) }()
 		nodes = append(nodes, node)
@@ -64,7 +64,7 @@ func (w *world) ageBooks() {
 	w.Await(func() error {
 		for _, n := range nodes {
 			ctx, cancel := context.WithTimeout(w.Ctx, 5*time.Second)
-			st, ok := n.Engine.StreamOf(accounts.Global, edges.BooksStream)
+			st, ok := n.Engine.StreamOf(accounts.Global, tracker.BooksStream)
 			leads := ok && ingest.Confirm(ctx, st) == nil
 			cancel()
 			if leads {
@@ -74,7 +74,7 @@ func (w *world) ageBooks() {
 		}
 		return errors.New("no node leads the books")
 	})
-	records, err := edges.ReadBucket(bucket)
+	records, err := tracker.ReadBucket(bucket)
 	w.Must(err)
 	if len(records) != len(w.fleet) {
 		w.Must(fmt.Errorf("the hub has saved %d of %d books", len(records), len(w.fleet)))
@@ -86,7 +86,7 @@ func (w *world) ageBooks() {
 		w.Must(err)
 	}
 	for batch := range slices.Chunk(records, 20) {
-		w.Must(edges.WriteBucket(engine, bucket, batch))
+		w.Must(tracker.WriteBucket(engine, bucket, batch))
 	}
 }
 

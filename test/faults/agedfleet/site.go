@@ -15,9 +15,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/node"
-	"petiole/internal/config"
 	"petiole/internal/base/network"
+	"petiole/internal/config"
+	"petiole/node"
 	"petiole/node/uplink"
 	"petiole/storage/vfs"
 	"petiole/test/faults/rig"
@@ -31,7 +31,7 @@ type site struct {
 	address         net.IP
 	offline         *atomic.Bool // as in [line]
 	sales           int
-	node            *app.Node // nil while it is stopped
+	node            *node.Node // nil while it is stopped
 	stopJoining     func()
 }
 
@@ -53,13 +53,13 @@ func (s *site) load() (*config.Config, error) {
 func (s *site) start() error {
 	var link *uplink.Uplink
 	edge := uplink.Edge()
-	edge.Machine = app.Machine{Disk: sparseDisk{vfs.OSDisk}, Network: line{network.System, s.address, s.offline}}
-	edge.Hooks = func(n *app.Node) app.Hooks {
+	edge.Machine = node.Machine{Disk: sparseDisk{vfs.OSDisk}, Network: line{network.System, s.address, s.offline}}
+	edge.Hooks = func(n *node.Node) node.Hooks {
 		link = uplink.New(n)
 		return link.Hooks()
 	}
 	cfg, _ := s.load() // it cannot fail
-	node, err := app.Start(edge, cfg, slog.New(slog.DiscardHandler))
+	node, err := node.Start(edge, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

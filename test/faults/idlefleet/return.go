@@ -152,10 +152,10 @@ func (c *crowd) stateSize(ctx context.Context) error {
 	}
 	for {
 		var st jetstream.StreamState
-		if s, err := js.Stream(ctx, "KV_"+edges.Bucket); err == nil {
+		if s, err := js.Stream(ctx, "KV_"+tracker.Bucket); err == nil {
 			st = s.CachedInfo().State
 		} else if !errors.Is(err, jetstream.ErrStreamNotFound) { // the bucket may not exist yet, because the hub creates it with its first write
-			return fmt.Errorf("bucket %s: %w", edges.Bucket, err)
+			return fmt.Errorf("bucket %s: %w", tracker.Bucket, err)
 		}
 		if st.Msgs > uint64(len(c.edges)) { // the bucket has one key for the hub itself, so it has every edge once there are more keys than edges
 			return limit("the fleet's state in its bucket", float64(st.Bytes)/1000, float64(len(c.edges)+1), "KB")

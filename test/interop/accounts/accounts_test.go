@@ -22,8 +22,8 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
 )
 
 var (
@@ -135,7 +135,7 @@ func (g generator) pattern() string {
 type worlds struct {
 	file   string
 	nats   *server.Server
-	node   *app.Node
+	node   *node.Node
 	theirs *world
 	ours   *world
 }
@@ -156,7 +156,7 @@ func newWorlds(t *testing.T, seed uint64, text string) (*worlds, bool) {
 	if !w.nats.ReadyForConnections(10 * time.Second) {
 		t.Fatal("nats-server does not start")
 	}
-	if w.node, err = app.Start(app.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler)); err != nil {
+	if w.node, err = node.Start(node.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	w.theirs, w.ours = newWorld(t, w.nats.ClientURL()), newWorld(t, w.node.Broker.ClientURL())

@@ -18,9 +18,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"petiole/node/access/operator/optest"
-	"petiole/node"
 	"petiole/internal/config"
+	"petiole/node"
+	"petiole/node/access/operator/optest"
 )
 
 var record = flag.Bool("record", false, "write down what nats-server lets whom do in testdata/matrix.txt; remarks there stay")
@@ -287,7 +287,7 @@ func startPetiole(t *testing.T, conf string) (url, id string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := app.Start(app.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler))
+	n, err := node.Start(node.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,11 +25,11 @@ const (
 // a 64-bit edge can open.
 func (s *site) limit(ctx context.Context) error {
 	small, full, large := s.newStream("SMALL"), s.newStream("FULL"), s.newStream("LARGE")
-	return scenario.Do(ctx,
+	return steps.Do(ctx,
 		s.edgeOn(armv7), small.create, small.add(1), full.create, full.fill, s.reports("messages are refused"), s.kill,
 		s.edgeOn(armv7), full.intact, s.kill,
 		s.edgeOn(arm64), full.add(10), s.stopEdge,
-		s.edgeOn(armv7), full.purge, scenario.Eventually(full.add(1)), s.stopEdge,
+		s.edgeOn(armv7), full.purge, steps.Eventually(full.add(1)), s.stopEdge,
 
 		s.edgeOn(amd64), large.create, large.add(unmappableMiB), s.stopEdge,
 		s.edgeOn(armv7), large.refuses(1), s.reports("LARGE.*cannot be opened"), small.add(1), small.intact, s.stopEdge,
@@ -37,14 +37,14 @@ func (s *site) limit(ctx context.Context) error {
 }
 
 // reports expects that the edge's check fails with this problem, and names the remedy.
-func (s *site) reports(problem string) scenario.Action {
-	return scenario.Eventually(func(ctx context.Context) error {
+func (s *site) reports(problem string) steps.Action {
+	return steps.Eventually(func(ctx context.Context) error {
 		out, err := s.AtEdge(ctx, "status", "--check")
 		if err == nil {
 			return fmt.Errorf("status --check passes: %s", out)
 		}
 		fmt.Print(out)
-		return scenario.Match("status --check", out, problem+".*64-bit")
+		return steps.Match("status --check", out, problem+".*64-bit")
 	})
 }
 
@@ -64,7 +64,7 @@ func (s *stream) create(ctx context.Context) error {
 }
 
 // add publishes that many MiB. It returns the first refusal.
-func (s *stream) add(mib int) scenario.Action {
+func (s *stream) add(mib int) steps.Action {
 	return withClient(s.site.EdgeAddr, func(ctx context.Context, js jetstream.JetStream) error {
 		s.publisher.NC = js.Conn()
 		for range mib * (1 << 20 / messageSize) {
@@ -89,7 +89,7 @@ func (s *stream) fill(ctx context.Context) error {
 }
 
 // refuses expects that the stream has no room for that many MiB.
-func (s *stream) refuses(mib int) scenario.Action {
+func (s *stream) refuses(mib int) steps.Action {
 	return func(ctx context.Context) error {
 		err := s.add(mib)(ctx)
 		if refusal, ok := errors.AsType[*jetstream.APIError](err); !ok || refusal.ErrorCode != insufficientResources {
@@ -117,5 +117,5 @@ func (s *stream) intact(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return scenario.Judge(s.publisher.Ledger.Check(s.name, held))
+	return steps.Judge(s.publisher.Ledger.Check(s.name, held))
 }

@@ -23,23 +23,23 @@ var rounds = []struct{ edge, hub arch }{
 // moves kills the programs under load, and gives their stores to other architectures. The edge's store
 // then has a backlog, an import, and a message for an MQTT session.
 func (s *site) moves(ctx context.Context) error {
-	till := scenario.NewTill(s.EdgeAddr, s.HubAddr)
+	till := steps.NewTill(s.EdgeAddr, s.HubAddr)
 	killUnderLoad := func(ctx context.Context) error { return till.SellUntil(ctx, 1000, s.kill) }
 	first, last := rounds[0], rounds[len(rounds)-1]
-	actions := []scenario.Action{
-		s.hubOn(first.hub), s.setPrice("0"), s.edgeOn(first.edge), s.join, scenario.Eventually(s.hasPrice("0")),
+	actions := []steps.Action{
+		s.hubOn(first.hub), s.setPrice("0"), s.edgeOn(first.edge), s.join, steps.Eventually(s.hasPrice("0")),
 		panel("", "-E"), oven("0"), s.kill,
 	}
 	for i, on := range rounds {
 		before, now := strconv.Itoa(i), strconv.Itoa(i+1)
 		actions = append(actions,
 			s.edgeOn(on.edge), s.hasPrice(before), panel("^"+before+"\n$", "-C", "1"),
-			s.hubOn(on.hub), s.setPrice(now), scenario.Eventually(s.hasPrice(now)), till.Audit, servesPages,
+			s.hubOn(on.hub), s.setPrice(now), steps.Eventually(s.hasPrice(now)), till.Audit, servesPages,
 			// A clean stop moves the sales from the log into the stream's file.
 			s.stopEdge, s.edgeOn(on.edge), till.Audit, killUnderLoad,
 			s.edgeOn(on.edge), oven(now), killUnderLoad, s.verify)
 	}
-	return scenario.Do(ctx, append(actions, s.edgeOn(last.edge), s.hubOn(last.hub), till.Audit)...)
+	return steps.Do(ctx, append(actions, s.edgeOn(last.edge), s.hubOn(last.hub), till.Audit)...)
 }
 
 func (s *site) join(ctx context.Context) error {
@@ -50,7 +50,7 @@ func (s *site) join(ctx context.Context) error {
 	return err
 }
 
-func (s *site) stopEdge(context.Context) error { return s.Edge.Stop(scenario.Patience) }
+func (s *site) stopEdge(context.Context) error { return s.Edge.Stop(steps.Patience) }
 
 func (s *site) verify(ctx context.Context) error {
 	edge, err1 := s.AtEdge(ctx, "storage", "verify")
@@ -61,7 +61,7 @@ func (s *site) verify(ctx context.Context) error {
 	return nil
 }
 
-func (s *site) setPrice(price string) scenario.Action {
+func (s *site) setPrice(price string) steps.Action {
 	return withClient(s.HubAddr, func(ctx context.Context, js jetstream.JetStream) error {
 		prices, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "PRICES"})
 		if err == nil {
@@ -71,7 +71,7 @@ func (s *site) setPrice(price string) scenario.Action {
 	})
 }
 
-func (s *site) hasPrice(price string) scenario.Action {
+func (s *site) hasPrice(price string) steps.Action {
 	return withClient(s.EdgeAddr, func(ctx context.Context, js jetstream.JetStream) error {
 		prices, err := js.KeyValue(ctx, "PRICES")
 		if err != nil {
@@ -86,22 +86,22 @@ func (s *site) hasPrice(price string) scenario.Action {
 }
 
 // oven publishes a reading over MQTT.
-func oven(reading string) scenario.Action { return mosquitto("mosquitto_pub", "", "-m", reading) }
+func oven(reading string) steps.Action { return mosquitto("mosquitto_pub", "", "-m", reading) }
 
 // panel reads the oven's readings in a persistent session.
-func panel(want string, flags ...string) scenario.Action {
+func panel(want string, flags ...string) steps.Action {
 	return mosquitto("mosquitto_sub", want, append(flags, "-c", "-i", "panel")...)
 }
 
 // mosquitto repeats a client that fails, because MQTT's port may open after that of NATS.
-func mosquitto(program, want string, flags ...string) scenario.Action {
+func mosquitto(program, want string, flags ...string) steps.Action {
 	return func(ctx context.Context) error {
 		var out string
-		err := scenario.Await(ctx, func(ctx context.Context) (err error) {
+		err := steps.Await(ctx, func(ctx context.Context) (err error) {
 			out, err = rig.Output(ctx, program, append(flags, "-q", "2", "-L", "mqtt://"+mqttAddr+"/plant/oven")...)
 			return err
 		})
-		return errors.Join(err, scenario.Match(program, out, want))
+		return errors.Join(err, steps.Match(program, out, want))
 	}
 }
 

@@ -22,7 +22,7 @@ const (
 
 // site is an edge and a hub whose stores pass between architectures.
 type site struct {
-	*scenario.Site
+	*steps.Site
 	built *programs
 }
 
@@ -30,7 +30,7 @@ func newSite(dir string, built *programs) (*site, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return nil, err
 	}
-	s, err := scenario.NewSite(dir, "127.0.0.1", rig.Programs{})
+	s, err := steps.NewSite(dir, "127.0.0.1", rig.Programs{})
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +40,7 @@ func newSite(dir string, built *programs) (*site, error) {
 }
 
 // edgeOn starts the edge of an architecture.
-func (s *site) edgeOn(a arch) scenario.Action {
+func (s *site) edgeOn(a arch) steps.Action {
 	return func(ctx context.Context) error {
 		p, err := s.built.of(ctx, a)
 		if err != nil {
@@ -53,7 +53,7 @@ func (s *site) edgeOn(a arch) scenario.Action {
 }
 
 // hubOn starts the hub of an architecture.
-func (s *site) hubOn(a arch) scenario.Action {
+func (s *site) hubOn(a arch) steps.Action {
 	return func(ctx context.Context) error {
 		p, err := s.built.of(ctx, a)
 		if err != nil {
@@ -72,9 +72,9 @@ func (s *site) kill(context.Context) error {
 }
 
 // withClient returns an action that calls fn with a new connection.
-func withClient(addr string, fn func(context.Context, jetstream.JetStream) error) scenario.Action {
+func withClient(addr string, fn func(context.Context, jetstream.JetStream) error) steps.Action {
 	return func(ctx context.Context) error {
-		nc, err := nats.Connect(addr, nats.Timeout(scenario.Patience), nats.NoReconnect())
+		nc, err := nats.Connect(addr, nats.Timeout(steps.Patience), nats.NoReconnect())
 		if err != nil {
 			return err
 		}

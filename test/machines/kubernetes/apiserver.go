@@ -50,7 +50,7 @@ func runAPIServer(ctx context.Context, sh shell, t tools, cases []string) error 
 				edge:       newEdge(sh.using(helms.upgrades), namespace, "edge"),
 				serverSide: helms.installs == t.helm4,
 			}
-			return scenario.Do(ctx, sh.enterNamespace(namespace), helmCases[name](c))
+			return steps.Do(ctx, sh.enterNamespace(namespace), helmCases[name](c))
 		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", helms.name, err)
@@ -74,29 +74,29 @@ func (r release) markReady(ordinals ...int) step {
 
 // roll checks that the controller replaces n pods, each after the previous one has become ready.
 func (r release) roll(n int) step {
-	var steps []step
+	var list []step
 	for updated := 1; updated <= n; updated++ {
-		steps = append(steps, r.awaitPods(n, updated, n-1), r.markReady(n-updated))
+		list = append(list, r.awaitPods(n, updated, n-1), r.markReady(n-updated))
 	}
-	return scenario.All(append(steps, r.awaitPods(n, n, n))...)
+	return steps.All(append(list, r.awaitPods(n, n, n))...)
 }
 
 func (c helmCase) installHub(from source) step {
-	return scenario.All(c.installer.install(from), c.hub.awaitPods(3, 3, 0), c.hub.markReady(0, 1, 2), c.hub.awaitPods(3, 3, 3))
+	return steps.All(c.installer.install(from), c.hub.awaitPods(3, 3, 0), c.hub.markReady(0, 1, 2), c.hub.awaitPods(3, 3, 3))
 }
 
 // refuseRoot shows that the namespaces enforce the standard. So all other cases' pods meet it.
 func (c helmCase) refuseRoot() step {
-	return scenario.All(
+	return steps.All(
 		c.installer.install(current, "--set podSecurityContext.runAsNonRoot=false"),
-		scenario.Eventually(c.hub.prints("kubectl get events", `violates PodSecurity "restricted`)),
+		steps.Eventually(c.hub.prints("kubectl get events", `violates PodSecurity "restricted`)),
 		c.hub.upgrade(), c.hub.awaitPods(3, 3, 0),
 	)
 }
 
 func (c helmCase) changeValues() step {
 	hub := c.hub
-	return scenario.All(
+	return steps.All(
 		c.installHub(current),
 		hub.upgrade(), hub.awaitPods(3, 3, 3), // the same values restart no pod
 		hub.upgrade(manualValues), hub.roll(3),
@@ -109,12 +109,12 @@ func (c helmCase) changeValues() step {
 
 func (c helmCase) upgradeFormer() step {
 	hub := c.hub
-	return scenario.All(c.installHub(former), hub.upgrade(), hub.roll(3), hub.rollBack(), hub.roll(3))
+	return steps.All(c.installHub(former), hub.upgrade(), hub.roll(3), hub.rollBack(), hub.roll(3))
 }
 
 func (c helmCase) upgradeEdge() step {
 	edge, installer := c.edge, newEdge(c.installer.shell, c.edge.namespace, c.edge.name)
-	return scenario.All(
+	return steps.All(
 		installer.install(former), edge.roll(1),
 		edge.upgrade(), edge.roll(1),
 		edge.run("helm uninstall edge --cascade foreground --wait"),
@@ -125,7 +125,7 @@ func (c helmCase) upgradeEdge() step {
 
 func (c helmCase) changeNodes() step {
 	hub := c.hub
-	return scenario.All(
+	return steps.All(
 		hub.run("kubectl create secret generic hub"),
 		c.installHub(current),
 		// The old nodes restart with the new routes when the new node is ready.
@@ -143,9 +143,9 @@ func (c helmCase) scaleByHand() step {
 	const scale = "kubectl scale statefulset hub --replicas "
 	hub, shrink := c.hub, c.hub.upgrade()
 	if c.serverSide {
-		shrink = scenario.All(hub.refuses(hub.helm("upgrade", current), "conflict"), hub.upgrade("--force-conflicts"))
+		shrink = steps.All(hub.refuses(hub.helm("upgrade", current), "conflict"), hub.upgrade("--force-conflicts"))
 	}
-	return scenario.All(
+	return steps.All(
 		c.installer.install(current),
 		hub.run(scale+"0"), hub.run(scale+"3"), hub.upgrade("--set hub.nodes=4"),
 		hub.run(scale+"5"), shrink,
@@ -155,7 +155,7 @@ func (c helmCase) scaleByHand() step {
 // correctInstall corrects an installation whose pods never became ready. No pod may return with the mistake.
 func (c helmCase) correctInstall() step {
 	hub := c.hub
-	return scenario.All(
+	return steps.All(
 		c.installer.install(current, "--set image.tag=typo"), hub.awaitPods(3, 3, 0),
 		hub.upgrade(), hub.awaitPods(3, 1, 0),
 		hub.deletePods(), hub.awaitPods(3, 3, 0),
@@ -166,9 +166,9 @@ func (c helmCase) correctInstall() step {
 func (c helmCase) changePorts() step {
 	hub, change, beforeRollback := c.hub, c.upgradeWithRemedy, c.hub.run("kubectl delete service hub-edges")
 	if c.serverSide {
-		change, beforeRollback = hub.upgrade, scenario.All()
+		change, beforeRollback = hub.upgrade, steps.All()
 	}
-	return scenario.All(
+	return steps.All(
 		c.installer.install(current),
 		change("--set hub.service.udp=false"),
 		hub.upgrade("--set hub.service.udp=false,hub.service.port=444"), // any Helm can move a single port
@@ -197,6 +197,6 @@ func (c helmCase) upgradeWithRemedy(flags ...string) step {
 		if !ok {
 			return fmt.Errorf("the refusal of %v names no remedy: %s", flags, refusal)
 		}
-		return scenario.Do(ctx, c.hub.checkObjects, c.hub.run(remedy), c.hub.upgrade(flags...))
+		return steps.Do(ctx, c.hub.checkObjects, c.hub.run(remedy), c.hub.upgrade(flags...))
 	}
 }

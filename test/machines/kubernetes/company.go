@@ -34,7 +34,7 @@ func newCompany(sh shell, namespace string) company {
 
 func (c company) install(from source) step {
 	own := c.tills[0]
-	return scenario.All(
+	return steps.All(
 		c.hub.enterNamespace(c.hub.namespace),
 		// A password from a file often ends with a newline.
 		c.hub.run(`kubectl create secret generic hub --from-literal=app="$PASSWORD"$'\n' --from-literal=admin=0123 --from-literal=node="$PASSWORD"`),
@@ -54,7 +54,7 @@ func (c company) install(from source) step {
 // installEdge invites and installs a till's edge.
 func installEdge(t *till, from source) step {
 	edge := t.at
-	return scenario.All(
+	return steps.All(
 		edge.with("EDGE", edge.name).with("STREAM", t.stream).run(`
 kubectl exec hub-0 -- petiole-hub invite $EDGE --export "pos.>=$STREAM" >$EDGE.token
 kubectl create secret generic $EDGE --from-file=token=$EDGE.token --from-literal=app="$PASSWORD"`),
@@ -64,28 +64,28 @@ kubectl create secret generic $EDGE --from-file=token=$EDGE.token --from-literal
 
 // upgrade rolls the hub, and then the edges.
 func (c company) upgrade(flags ...string) step {
-	return scenario.All(
-		scenario.Eventually(c.hub.run("kubectl exec hub-0 -- petiole-hub status --check")),
+	return steps.All(
+		steps.Eventually(c.hub.run("kubectl exec hub-0 -- petiole-hub status --check")),
 		c.hub.upgrade(flags...), c.hub.awaitReady(3),
 		c.quic.upgrade(flags...), c.tcp.upgrade(flags...), c.awaitReady(),
 	)
 }
 
 func (c company) awaitReady() step {
-	return scenario.All(c.hub.awaitReady(3), c.quic.awaitReady(1), c.tcp.awaitReady(1))
+	return steps.All(c.hub.awaitReady(3), c.quic.awaitReady(1), c.tcp.awaitReady(1))
 }
 
 // checkHealth asks each program for its status, and the hub to compare its replicas.
 func (c company) checkHealth() step {
-	return scenario.All(
-		scenario.Eventually(c.hub.run("kubectl exec hub-0 -- petiole-hub verify")),
-		scenario.Eventually(c.hub.run("for pod in hub-{0,1,2}; do kubectl exec $pod -- petiole-hub status --check; done")),
-		scenario.Eventually(c.hub.run("for pod in {quic,tcp}-0; do kubectl exec $pod -- petiole-edge status --check; done")),
+	return steps.All(
+		steps.Eventually(c.hub.run("kubectl exec hub-0 -- petiole-hub verify")),
+		steps.Eventually(c.hub.run("for pod in hub-{0,1,2}; do kubectl exec $pod -- petiole-hub status --check; done")),
+		steps.Eventually(c.hub.run("for pod in {quic,tcp}-0; do kubectl exec $pod -- petiole-edge status --check; done")),
 	)
 }
 
 func (c company) uninstall() step {
-	return c.hub.run("helm uninstall quic tcp hub --cascade foreground --wait --timeout " + scenario.Patience.String())
+	return c.hub.run("helm uninstall quic tcp hub --cascade foreground --wait --timeout " + steps.Patience.String())
 }
 
 // awaitReady waits until n pods are ready with the latest values. It asks for the pods as well,
@@ -96,7 +96,7 @@ func (r release) awaitReady(n int) step {
 		roll = append(roll, r.awaitCounts("a further updated pod", func(got podCounts) bool { return got.UpdatedReplicas > done }))
 	}
 	wait := fmt.Sprintf("kubectl wait --for condition=Ready pod/%s-{0..%d}", r.name, n-1)
-	return scenario.All(scenario.All(roll...), r.awaitPods(n, n, n), scenario.Eventually(r.run(wait)))
+	return steps.All(steps.All(roll...), r.awaitPods(n, n, n), steps.Eventually(r.run(wait)))
 }
 
 func (r release) setSecret(key, value string) step {

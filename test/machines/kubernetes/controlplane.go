@@ -38,7 +38,7 @@ type controlPlane struct {
 
 // start starts etcd, the API server and the controllers. Call stop even after an error.
 func (c *controlPlane) start(address string) step {
-	return scenario.All(
+	return steps.All(
 		c.with("ADDRESS", address).run(writeCredentials),
 		c.daemon("etcd --data-dir etcd --unsafe-no-fsync"),
 		c.daemon("kube-apiserver --etcd-servers http://127.0.0.1:2379 --endpoint-reconciler-type none",
@@ -47,9 +47,9 @@ func (c *controlPlane) start(address string) step {
 			"--service-account-key-file cert.pem --service-account-signing-key-file key.pem --service-account-issuer rig",
 			"--kubelet-client-certificate cert.pem --kubelet-client-key key.pem --kubelet-preferred-address-types InternalIP"),
 		c.daemon("kubectl proxy"),
-		scenario.Eventually(func(ctx context.Context) error { return request(ctx, http.MethodGet, "/readyz", "", nil) }),
+		steps.Eventually(func(ctx context.Context) error { return request(ctx, http.MethodGet, "/readyz", "", nil) }),
 		c.daemon("kube-controller-manager --kubeconfig .kube/config --leader-elect=false --secure-port 0",
-			"--node-monitor-grace-period", scenario.Patience.String()),
+			"--node-monitor-grace-period", steps.Patience.String()),
 	)
 }
 

@@ -23,9 +23,9 @@ func buildImages(dir string) step {
 			if err != nil {
 				return err
 			}
-			return scenario.Do(ctx, scenario.Pack(s.in(dir), version, packages), sh.with("VERSION", version).run(imagesScript))
+			return steps.Do(ctx, steps.Pack(s.in(dir), version, packages), sh.with("VERSION", version).run(imagesScript))
 		}
 	}
-	pause := scenario.Go(current.in(dir), "build", "-o", packages+"/", "./test/machines/kubernetes/testdata/pause")
-	return scenario.All(pause, build(current), build(former))
+	pause := steps.Go(current.in(dir), "build", "-o", packages+"/", "./test/machines/kubernetes/testdata/pause")
+	return steps.All(pause, build(current), build(former))
 }

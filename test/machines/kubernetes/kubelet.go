@@ -44,24 +44,24 @@ func runKubelet(ctx context.Context, sh shell, t tools, cases []string) error {
 	if err := named("boot", plane.start(guest.HostIP), n.Boot)(ctx); err != nil {
 		return err
 	}
-	steps := []step{named("start the kubelet", n.join(plane, t))}
+	list := []step{named("start the kubelet", n.join(plane, t))}
 	for _, name := range cases {
 		c := newCompany(sh.using(t.helm4), name)
-		steps = append(steps, named(name, kubeletCases[name](c, n), c.checkHealth(), c.uninstall()))
+		list = append(list, named(name, kubeletCases[name](c, n), c.checkHealth(), c.uninstall()))
 	}
-	if err := scenario.Do(ctx, steps...); err != nil {
+	if err := steps.Do(ctx, list...); err != nil {
 		return errors.Join(err, n.saveLogs(ctx, sh.dir))
 	}
 	return nil
 }
 
 func (c company) upgradeFormer(node) step {
-	return scenario.All(named("install the last release", c.install(former)), named("upgrade it", c.whileSelling(c.upgrade())))
+	return steps.All(named("install the last release", c.install(former)), named("upgrade it", c.whileSelling(c.upgrade())))
 }
 
 func (c company) life(n node) step {
 	hub := c.hub
-	return scenario.All(
+	return steps.All(
 		named("install", c.install(current)),
 		named("delete pods", c.whileSelling(hub.run("kubectl delete pod hub-0 tcp-0"), c.awaitReady())),
 		named("refuse wrong secrets", c.refuseWrongSecrets()),
@@ -75,8 +75,8 @@ func (c company) life(n node) step {
 
 func (c company) refuseWrongSecrets() step {
 	twin := newEdge(c.hub.shell, c.hub.namespace, "twin")
-	logs := func(want string) step { return scenario.Eventually(twin.prints("kubectl logs twin-0 -c join", want)) }
-	return scenario.All(
+	logs := func(want string) step { return steps.Eventually(twin.prints("kubectl logs twin-0 -c join", want)) }
+	return steps.All(
 		c.hub.login("admin", "0123", nil), c.hub.login("admin", "", nats.ErrAuthorization),
 		c.hub.login("", "", nats.ErrAuthorization), c.hub.login("app", "", nats.ErrAuthorization),
 		c.quic.login("", "", nats.ErrAuthorization), c.quic.login("app", "", nats.ErrAuthorization),
@@ -91,10 +91,10 @@ func (c company) refuseWrongSecrets() step {
 
 // changePasswords restarts no pod. The next roll needs the new password for routes at all nodes.
 func (c company) changePasswords(n node) step {
-	return scenario.All(
+	return steps.All(
 		c.hub.setSecret("admin", "changed"), c.hub.setSecret("node", "changed"),
 		c.hub.run("kubectl annotate pod hub-{0,1,2} secret=changed"), // the kubelet then updates the files at once
-		scenario.Eventually(n.run("[ $(grep -l changed /var/lib/kubelet/pods/*/volumes/*/secret/node | wc -l) = 3 ]")),
+		steps.Eventually(n.run("[ $(grep -l changed /var/lib/kubelet/pods/*/volumes/*/secret/node | wc -l) = 3 ]")),
 		c.hub.run("for pod in hub-{0,1,2}; do kubectl exec $pod -- petiole-hub reload; done"),
 		c.hub.login("admin", "changed", nil), c.hub.login("admin", "0123", nats.ErrAuthorization),
 	)
@@ -102,7 +102,7 @@ func (c company) changePasswords(n node) step {
 
 // addUser upgrades to the manual's example.
 func (c company) addUser() step {
-	return scenario.All(
+	return steps.All(
 		c.hub.setSecret("till", "new"), c.quic.setSecret("till", "new"), c.tcp.setSecret("till", "new"),
 		c.upgrade(manualValues),
 		c.hub.login("till", "new", nil), c.quic.login("till", "new", nil),
@@ -114,11 +114,11 @@ func (c company) addUser() step {
 func (c company) killAll(n node) step {
 	hub := c.hub
 	health := "kubectl get --raw " + hub.path("pods", "hub-0:8222/proxy/healthz")
-	return scenario.All(
+	return steps.All(
 		n.run("kill -KILL $(pidof petiole-hub petiole-edge)"),
 		hub.run("kubectl scale statefulset hub --replicas 1"),
 		c.tcp.run(`kubectl patch secret tcp --patch '{"data": {"token": null}}'`), c.tcp.deletePods(), c.tcp.awaitReady(1),
-		hub.deletePods(), scenario.Eventually(hub.run(health+"?js-server-only=true")),
+		hub.deletePods(), steps.Eventually(hub.run(health+"?js-server-only=true")),
 		hub.refuses(health, "ServiceUnavailable"), hub.awaitPods(1, 1, 0),
 		hub.run("kubectl scale statefulset hub --replicas 3"), c.awaitReady(),
 	)

@@ -20,7 +20,7 @@ import (
 // dirVariable passes the working directory to the process in the network namespace.
 const dirVariable = "PETIOLE_KUBERNETES_DIR"
 
-type step = scenario.Action
+type step = steps.Action
 
 // suite is one of the program's two commands.
 type suite struct {
@@ -75,8 +75,8 @@ func run(ctx context.Context, args []string) (err error) {
 }
 
 // named prints how long its steps took, and adds the name to their error.
-func named(name string, steps ...step) step {
+func named(name string, list ...step) step {
 	return func(ctx context.Context) error {
-		return rig.Cases("kubernetes", []string{name}, func(string) error { return scenario.Do(ctx, steps...) })
+		return rig.Cases("kubernetes", []string{name}, func(string) error { return steps.Do(ctx, list...) })
 	}
 }

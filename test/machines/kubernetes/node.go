@@ -73,7 +73,7 @@ func (n node) put(dir string, files ...string) step {
 // join adds the node to a control plane. The rig's clients then reach Services through the node.
 func (n node) join(plane *controlPlane, t tools) step {
 	variables := fmt.Sprintf("HOST_IP=%s NODE_IP=%s POD_NETWORK=%s VOLUMES=%d\n", guest.HostIP, guest.IP, podNetwork, volumes)
-	return scenario.All(
+	return steps.All(
 		plane.daemon("kube-scheduler --kubeconfig .kube/config --leader-elect=false --secure-port 0"),
 		plane.run(writeCorefile), plane.daemon("coredns"),
 		plane.run(variables+createVolumes),
@@ -82,7 +82,7 @@ func (n node) join(plane *controlPlane, t tools) step {
 		n.put("/in", filepath.Join(plane.dir, ".kube/config"), filepath.Join(plane.dir, "cert.pem"), filepath.Join(plane.dir, "images"),
 			filepath.Join(t.kubernetes, "kubelet"), filepath.Join(t.kubernetes, "kube-proxy")),
 		n.run(variables+nodeScript),
-		scenario.Eventually(plane.run("kubectl wait --for condition=Ready node/guest")),
+		steps.Eventually(plane.run("kubectl wait --for condition=Ready node/guest")),
 	)
 }
 

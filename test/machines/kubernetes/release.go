@@ -45,10 +45,10 @@ func (r release) install(from source, flags ...string) step {
 }
 
 func (r release) upgrade(flags ...string) step {
-	return scenario.All(r.run(r.helm("upgrade", current, flags...)), r.checkObjects)
+	return steps.All(r.run(r.helm("upgrade", current, flags...)), r.checkObjects)
 }
 
-func (r release) rollBack() step { return scenario.All(r.run("helm rollback "+r.name), r.checkObjects) }
+func (r release) rollBack() step { return steps.All(r.run("helm rollback "+r.name), r.checkObjects) }
 
 func (r release) deletePods() step {
 	return r.run("kubectl delete pods -l app.kubernetes.io/instance=" + r.name)
@@ -122,7 +122,7 @@ func (r release) awaitPods(all, updated, ready int) step {
 }
 
 func (r release) awaitCounts(want string, ok func(podCounts) bool) step {
-	return scenario.Eventually(func(ctx context.Context) error {
+	return steps.Eventually(func(ctx context.Context) error {
 		var set struct {
 			Metadata struct{ Generation int }
 			Status   struct {

@@ -32,7 +32,7 @@ func (r release) connect(ctx context.Context, user, password string) (*nats.Conn
 
 // login waits until a login has the result want.
 func (r release) login(user, password string, want error) step {
-	return scenario.Eventually(func(ctx context.Context) error {
+	return steps.Eventually(func(ctx context.Context) error {
 		nc, err := r.connect(ctx, user, password)
 		nc.Close()
 		if !errors.Is(err, want) {
@@ -44,7 +44,7 @@ func (r release) login(user, password string, want error) step {
 
 // asClient calls fn with new connections until it succeeds.
 func (r release) asClient(fn func(context.Context, *nats.Conn) error) step {
-	return scenario.Eventually(func(ctx context.Context) error {
+	return steps.Eventually(func(ctx context.Context) error {
 		nc, err := r.connect(ctx, "app", password)
 		if err != nil {
 			return err
@@ -84,7 +84,7 @@ func (t *till) run(ctx context.Context) {
 
 // awaitSales waits for a few further acknowledgements.
 func (t *till) awaitSales(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, scenario.Patience)
+	ctx, cancel := context.WithTimeout(ctx, steps.Patience)
 	defer cancel()
 	n, _ := t.asker.Ledger.Acknowledged()
 	if err := t.asker.Ledger.WaitAcknowledged(ctx, n+2); err != nil {
@@ -99,11 +99,11 @@ func (t *till) audit(ctx context.Context, hub *nats.Conn) error {
 	if err != nil {
 		return err
 	}
-	return scenario.Judge(t.asker.Ledger.CheckCopy(t.stream, held))
+	return steps.Judge(t.asker.Ledger.CheckCopy(t.stream, held))
 }
 
 // whileSelling runs steps while all tills sell, and then audits all sales so far.
-func (c company) whileSelling(steps ...step) step {
+func (c company) whileSelling(list ...step) step {
 	var sales, audits []step
 	for _, t := range c.tills {
 		sales, audits = append(sales, t.awaitSales), append(audits, c.hub.asClient(t.audit))
@@ -116,7 +116,7 @@ func (c company) whileSelling(steps ...step) step {
 		for _, t := range c.tills {
 			tills.Go(func() { t.run(ctx) })
 		}
-		return scenario.Do(ctx, scenario.All(sales...), scenario.All(steps...), scenario.All(sales...))
+		return steps.Do(ctx, steps.All(sales...), steps.All(list...), steps.All(sales...))
 	}
-	return scenario.All(sell, scenario.All(audits...))
+	return steps.All(sell, steps.All(audits...))
 }

@@ -40,7 +40,7 @@ func writeSources(ctx context.Context, dir string) error {
 	_, values, _ := strings.Cut(string(manual), "```yaml\n")
 	values, _, _ = strings.Cut(values, "```")
 	_, err = rig.WriteFile(dir, "manual.yaml", values)
-	return errors.Join(err, os.Symlink(root, current.in(dir)), rig.Unpack(ctx, scenario.FormerCommit, former.in(dir)))
+	return errors.Join(err, os.Symlink(root, current.in(dir)), rig.Unpack(ctx, steps.FormerCommit, former.in(dir)))
 }
 
 func (s source) in(dir string) string { return filepath.Join(dir, string(s)) }

@@ -1,8 +1,8 @@
 //go:build linux
 
-// Package scenario has the parts of a test on a slow machine: a till that remembers each acknowledged
+// Package steps has the parts of a test on a slow machine: a till that remembers each acknowledged
 // sale, a hub that must get them all, and patient waits.
-package scenario
+package steps
 
 import (
 	"context"

@@ -17,7 +17,7 @@ import (
 
 // The versions of the packages. This checkout plays the last two.
 const (
-	former  = scenario.FormerVersion
+	former  = steps.FormerVersion
 	current = "100.0.0"
 	later   = "100.2.0"
 )
@@ -45,18 +45,18 @@ func (s supplies) build(ctx context.Context) error {
 		return err
 	}
 	source := s.path("source")
-	actions := []scenario.Action{
-		scenario.Go(s.root+"/test/interop", "build", "-o", s.path("nats"), "github.com/nats-io/natscli/nats"),
-		scenario.Go(s.root+"/packaging", "run", ".", "-new-key", s.path("key")),
-		func(ctx context.Context) error { return rig.Unpack(ctx, scenario.FormerCommit, source) },
-		scenario.Pack(source, former, s.path(former)),
-		scenario.Pack(s.root, current, s.path(current)),
-		scenario.Pack(s.root, later, s.path(later), "-sign", s.path("key"), "-trial", "1m"),
+	actions := []steps.Action{
+		steps.Go(s.root+"/test/interop", "build", "-o", s.path("nats"), "github.com/nats-io/natscli/nats"),
+		steps.Go(s.root+"/packaging", "run", ".", "-new-key", s.path("key")),
+		func(ctx context.Context) error { return rig.Unpack(ctx, steps.FormerCommit, source) },
+		steps.Pack(source, former, s.path(former)),
+		steps.Pack(s.root, current, s.path(current)),
+		steps.Pack(s.root, later, s.path(later), "-sign", s.path("key"), "-trial", "1m"),
 	}
 	for flaw, version := range failing {
 		actions = append(actions, func(ctx context.Context) error { return s.signFlawed(ctx, flaw, version) })
 	}
-	return scenario.Do(ctx, actions...)
+	return steps.Do(ctx, actions...)
 }
 
 // signFlawed makes a release of the edge with testdata/flaw.go. Its trial outlasts the step.
@@ -67,7 +67,7 @@ func (s supplies) signFlawed(ctx context.Context, flaw, version string) error {
 	}
 	edge := s.path(version + "/edge")
 	ldflags := "-s -w -X main.flaw=" + flaw + " -X petiole/node.Version=" + version
-	if err := scenario.Go(s.root, "build", "-overlay", overlay, "-ldflags", ldflags, "-o", edge, "./cmd/edge")(ctx); err != nil {
+	if err := steps.Go(s.root, "build", "-overlay", overlay, "-ldflags", ldflags, "-o", edge, "./cmd/edge")(ctx); err != nil {
 		return err
 	}
 	program, err := os.ReadFile(edge)

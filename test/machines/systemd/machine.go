@@ -19,28 +19,28 @@ type machine struct {
 }
 
 func (m *machine) run(ctx context.Context, script string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, scenario.Patience)
+	ctx, cancel := context.WithTimeout(ctx, steps.Patience)
 	defer cancel()
 	return m.Run(ctx, "export NATS_TIMEOUT=2m\n"+script)
 }
 
 // sh runs a script that must succeed.
-func (m *machine) sh(script string) scenario.Action { return m.prints(script, "") }
+func (m *machine) sh(script string) steps.Action { return m.prints(script, "") }
 
 // prints runs a script that must succeed and print want.
-func (m *machine) prints(script, want string) scenario.Action {
+func (m *machine) prints(script, want string) steps.Action {
 	return func(ctx context.Context) error {
 		out, err := m.run(ctx, script)
 		if err != nil {
 			return err
 		}
-		return scenario.Match(script, out, want)
+		return steps.Match(script, out, want)
 	}
 }
 
 // await repeats a script until it succeeds and prints want.
-func (m *machine) await(script, want string) scenario.Action {
-	return scenario.Eventually(m.prints(script, want))
+func (m *machine) await(script, want string) steps.Action {
+	return steps.Eventually(m.prints(script, want))
 }
 
 // mark makes logs ignore what the journal has so far.
@@ -51,7 +51,7 @@ func (m *machine) mark(ctx context.Context) error {
 }
 
 // logs waits for a line in a service's journal.
-func (m *machine) logs(role, want string) scenario.Action {
+func (m *machine) logs(role, want string) steps.Action {
 	return func(ctx context.Context) error {
 		const follow = "grep -m 1 -E %q < <(exec journalctl --follow --no-tail -o cat -u petiole-%s --since %s 2>&1); kill $! || true"
 		return m.sh(fmt.Sprintf(follow, want, role, m.marked))(ctx)
@@ -59,7 +59,7 @@ func (m *machine) logs(role, want string) scenario.Action {
 }
 
 // override adds lines to a service's unit, as systemctl edit does.
-func (m *machine) override(role, lines string) scenario.Action {
+func (m *machine) override(role, lines string) steps.Action {
 	dir := "/etc/systemd/system/petiole-" + role + ".service.d"
 	return m.sh(fmt.Sprintf("mkdir -p %s; printf %q >>%[1]s/override.conf; sync; systemctl daemon-reload", dir, lines))
 }

@@ -15,8 +15,8 @@ import (
 	"petiole/test/machines/guest"
 )
 
-// steps run in this order on one guest. Any may be left out.
-var steps = []struct {
+// allSteps run in this order on one guest. Any may be left out.
+var allSteps = []struct {
 	name string
 	run  func(*shop, context.Context) error
 }{
@@ -43,7 +43,7 @@ func main() { rig.Main("systemd", run) }
 
 func run(ctx context.Context, args []string) (err error) {
 	var names, chosen []string
-	for _, step := range steps {
+	for _, step := range allSteps {
 		names = append(names, step.name)
 	}
 	var built supplies
@@ -88,7 +88,7 @@ func run(ctx context.Context, args []string) (err error) {
 			return err
 		}
 		return rig.Cases("systemd", chosen, func(name string) error {
-			return s.withJournal(ctx, steps[slices.Index(names, name)].run(s, ctx))
+			return s.withJournal(ctx, allSteps[slices.Index(names, name)].run(s, ctx))
 		})
 	})
 }

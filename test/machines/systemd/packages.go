@@ -16,8 +16,8 @@ const wipe = "dpkg --purge petiole-edge petiole-hub; rm -rf /var/lib/petiole"
 // followGuide plays all of the guide's machines on this one.
 func (s *shop) followGuide(ctx context.Context) error {
 	here := &tutorial.Machine{Name: "guest", Run: func(script string) (string, error) { return s.run(ctx, script) }}
-	reader := tutorial.Reader{At: func(string) *tutorial.Machine { return here }, Patience: scenario.Patience, Log: os.Stdout}
-	return scenario.Do(ctx,
+	reader := tutorial.Reader{At: func(string) *tutorial.Machine { return here }, Patience: steps.Patience, Log: os.Stdout}
+	return steps.Do(ctx,
 		s.sh("ln -s /packages/"+current+" "+tutorial.Packages+"; systemctl start postgresql"),
 		s.sh("echo '127.0.0.1 hub.example.com' >>/etc/hosts"),
 		func(ctx context.Context) error { return reader.Follow(ctx, s.built.root+"/docs/guide.md") },
@@ -30,7 +30,7 @@ func (s *shop) installAndRemove(ctx context.Context) error {
 		state = "systemctl is-enabled petiole-edge; systemctl is-active petiole-edge || true"
 		kept  = "grep '# ours' /etc/petiole/edge.conf"
 	)
-	return scenario.Do(ctx,
+	return steps.Do(ctx,
 		// Another program has the ports of both status pages.
 		s.sh("systemd-run --unit other --socket-property ListenStream=127.0.0.1:8222 --socket-property ListenStream=127.0.0.1:8223 true"),
 		s.prints(install("edge", current), "without its status page: cannot listen on 127.0.0.1:8222"),
@@ -55,9 +55,9 @@ func (s *shop) installAndRemove(ctx context.Context) error {
 }
 
 // upgrade installs the current package over the former one. No file in /etc/petiole may change.
-func (s *shop) upgrade(role string) scenario.Action {
+func (s *shop) upgrade(role string) steps.Action {
 	const files = "ls -li --full-time /etc/petiole/*; cat /etc/petiole/*"
-	return scenario.All(
+	return steps.All(
 		s.runs(role, former),
 		s.sh("("+files+") >/run/before; "+install(role, current)+"; ("+files+") | diff /run/before -"),
 		s.runs(role, current),
@@ -70,5 +70,5 @@ func (s *shop) upgradeFormer(ctx context.Context) error {
 	if err := s.openWith(ctx, former); err != nil {
 		return err
 	}
-	return scenario.Do(ctx, s.stopOffice, s.till.Sell, s.upgrade("hub"), s.upgrade("edge"), s.startOffice, s.audit, s.well)
+	return steps.Do(ctx, s.stopOffice, s.till.Sell, s.upgrade("hub"), s.upgrade("edge"), s.startOffice, s.audit, s.well)
 }

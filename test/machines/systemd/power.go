@@ -18,7 +18,7 @@ func (s *shop) startedOnce(ctx context.Context) error {
 // reboot shuts down under load. Both services must end by themselves, and return.
 func (s *shop) reboot(ctx context.Context) error {
 	const lastLines = "journalctl --boot -1 -n 4 -o cat -u petiole-"
-	return scenario.Do(ctx,
+	return steps.Do(ctx,
 		s.open, s.underLoad(s.Halt), s.Boot, s.startedOnce,
 		s.prints(lastLines+"edge", "Deactivated successfully"),
 		s.prints(lastLines+"hub", "Deactivated successfully"),
@@ -27,14 +27,14 @@ func (s *shop) reboot(ctx context.Context) error {
 
 // cutUnderLoad cuts the power of a linked shop, which returns during an outage.
 func (s *shop) cutUnderLoad(ctx context.Context) error {
-	return scenario.Do(ctx,
+	return steps.Do(ctx,
 		s.open, s.underLoad(s.cut), s.stopOffice, s.Boot, s.startedOnce,
 		s.till.Sell, s.backlogAddsUp, s.startOffice, s.audit, s.well)
 }
 
 func (s *shop) backlogAddsUp(ctx context.Context) error {
 	var status string
-	err := scenario.Await(ctx, func(ctx context.Context) (err error) {
+	err := steps.Await(ctx, func(ctx context.Context) (err error) {
 		status, err = s.run(ctx, "petiole-edge status")
 		return err
 	})

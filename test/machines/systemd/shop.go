@@ -17,8 +17,8 @@ import (
 type shop struct {
 	machine
 	built         supplies
-	office        *scenario.Site // the hub outside
-	till, hubTill *scenario.Till
+	office        *steps.Site // the hub outside
+	till, hubTill *steps.Till
 	joined        bool
 }
 
@@ -27,17 +27,17 @@ func newShop(dir string, image guest.Image, built supplies, p rig.Programs) (_ *
 	if s.Guest, err = guest.New(guest.Config{Image: image, Dir: dir, SlowClock: true, Paced: true}); err != nil {
 		return nil, err
 	}
-	if s.office, err = scenario.NewSite(dir, guest.HostIP, p); err != nil {
+	if s.office, err = steps.NewSite(dir, guest.HostIP, p); err != nil {
 		return nil, err
 	}
-	s.till = scenario.NewTill(guest.IP+":4222", s.office.HubAddr)
-	s.hubTill = scenario.NewTill(guest.IP+":4223", guest.IP+":4223")
+	s.till = steps.NewTill(guest.IP+":4222", s.office.HubAddr)
+	s.hubTill = steps.NewTill(guest.IP+":4223", guest.IP+":4223")
 	return s, nil
 }
 
 // start boots the guest, and gives it the nats CLI and /packages/VERSION.
 func (s *shop) start(ctx context.Context) error {
-	if err := scenario.Do(ctx, s.startOffice, s.Boot); err != nil {
+	if err := steps.Do(ctx, s.startOffice, s.Boot); err != nil {
 		return err
 	}
 	for _, version := range []string{former, current, later} {
@@ -83,17 +83,17 @@ func (s *shop) openWith(ctx context.Context, version string) error {
 	if err != nil {
 		return err
 	}
-	return scenario.Do(ctx,
+	return steps.Do(ctx,
 		s.sh(install("*", version)),
 		s.sh(`sed -i 's/^listen: "127.0.0.1/listen: "0.0.0.0/' /etc/petiole/*.conf; sync; systemctl restart petiole-{edge,hub}`),
 		s.sh("petiole-edge join "+token+" --timeout 5m --logs --upgrades "+key),
-		s.sh(fmt.Sprintf("nats -s 127.0.0.1:4223 stream add %s --subjects %q --defaults", scenario.Stream, scenario.Subjects)),
+		s.sh(fmt.Sprintf("nats -s 127.0.0.1:4223 stream add %s --subjects %q --defaults", steps.Stream, steps.Subjects)),
 		s.audit)
 }
 
 // audit checks that both services have lost no sale.
 func (s *shop) audit(ctx context.Context) error {
-	return scenario.Do(ctx, s.till.Audit, s.hubTill.Audit)
+	return steps.Do(ctx, s.till.Audit, s.hubTill.Audit)
 }
 
 func (s *shop) well(ctx context.Context) error {
@@ -101,12 +101,12 @@ func (s *shop) well(ctx context.Context) error {
 }
 
 // runs checks the version of a running service.
-func (s *shop) runs(role, version string) scenario.Action {
+func (s *shop) runs(role, version string) steps.Action {
 	return s.await("systemctl -q is-active petiole-"+role+"; petiole-"+role+" status", `^.*\Q`+version+`\E`)
 }
 
 // underLoad runs an action while both tills sell.
-func (s *shop) underLoad(event scenario.Action) scenario.Action {
+func (s *shop) underLoad(event steps.Action) steps.Action {
 	return func(ctx context.Context) error {
 		return s.hubTill.SellUntil(ctx, 100, func(ctx context.Context) error { return s.till.SellUntil(ctx, 1000, event) })
 	}

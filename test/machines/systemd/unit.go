@@ -13,7 +13,7 @@ import (
 // reloads checks that systemctl reload fails after each kind of refusal.
 func (s *shop) reloads(ctx context.Context) error {
 	const typo = "$a max_paylod: 2MB"
-	actions := []scenario.Action{s.open}
+	actions := []steps.Action{s.open}
 	for _, role := range []string{"edge", "hub"} {
 		actions = append(actions,
 			s.refuses(role, typo, "max_paylod"),
@@ -22,7 +22,7 @@ func (s *shop) reloads(ctx context.Context) error {
 			s.mark, s.sh("systemctl reload petiole-"+role), s.logs(role, "configuration reloaded"))
 	}
 	// Without JetStream, the service has no socket.
-	return scenario.Do(ctx, append(actions,
+	return steps.Do(ctx, append(actions,
 		s.sh("cp /etc/petiole/edge.conf /run/full.conf; echo 'listen: 127.0.0.1:4222' >/etc/petiole/edge.conf; systemctl restart petiole-edge"),
 		s.refuses("edge", typo, "max_paylod"),
 		s.mark, s.sh("systemctl reload petiole-edge"), s.logs("edge", "gets a signal"), s.logs("edge", "reloaded"),
@@ -31,9 +31,9 @@ func (s *shop) reloads(ctx context.Context) error {
 }
 
 // refuses edits a configuration with sed, and undoes that after the reload. The same process must go on.
-func (s *shop) refuses(role, edit, reason string) scenario.Action {
+func (s *shop) refuses(role, edit, reason string) steps.Action {
 	conf, pid := "/etc/petiole/"+role+".conf", "systemctl show -p MainPID petiole-"+role
-	return scenario.All(
+	return steps.All(
 		s.mark,
 		s.sh(fmt.Sprintf("%s >/run/pid; sed -i.good '%s' %s; ! systemctl reload petiole-%s", pid, edit, conf, role)),
 		s.logs(role, reason),
@@ -42,7 +42,7 @@ func (s *shop) refuses(role, edit, reason string) scenario.Action {
 
 // hubSandbox lets the hub listen on port 443, and write a sink's files outside its store.
 func (s *shop) hubSandbox(ctx context.Context) error {
-	return scenario.Do(ctx,
+	return steps.Do(ctx,
 		s.open,
 		s.sh(`install -d -o petiole -g petiole /srv/sales
 			sed -i 's/# tcp: 443/tcp: 443/; $a sinks: [{ stream: SALES, directory: "/srv/sales", every: "10s" }]' /etc/petiole/hub.conf
@@ -57,7 +57,7 @@ func (s *shop) hubSandbox(ctx context.Context) error {
 
 // secondDisk moves the edge's store with a backlog. The first start lacks the unit's two lines.
 func (s *shop) secondDisk(ctx context.Context) error {
-	return scenario.Do(ctx,
+	return steps.Do(ctx,
 		s.open, s.stopOffice, s.till.Sell,
 		// With noauto, only RequiresMountsFor mounts the disk at a boot.
 		s.sh(fmt.Sprintf("mkfs.ext4 -q %s; mkdir /srv/data; echo '%[1]s /srv/data ext4 noauto' >>/etc/fstab; mount /srv/data", guest.SpareDisk)),

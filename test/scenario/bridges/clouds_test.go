@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/simnet"
@@ -241,20 +241,20 @@ func TestForbiddenTopicsLoseNothing(t *testing.T) {
 }
 
 func TestOvertakenValueIsNotRetained(t *testing.T) {
-	restart := func(end func(*site.Machine)) func(*site.Machine) {
-		return func(m *site.Machine) {
+	restart := func(end func(*scenario.Machine)) func(*scenario.Machine) {
+		return func(m *scenario.Machine) {
 			end(m)
 			m.Start()
 		}
 	}
 	for name, event := range map[string]struct {
 		nodes   int
-		befalls func(dialler *site.Machine)
+		befalls func(dialler *scenario.Machine)
 	}{
-		"nothing":    {1, func(*site.Machine) {}},
-		"restart":    {1, restart((*site.Machine).Stop)},
-		"power cut":  {1, restart((*site.Machine).PowerCut)},
-		"new leader": {3, (*site.Machine).Kill},
+		"nothing":    {1, func(*scenario.Machine) {}},
+		"restart":    {1, restart((*scenario.Machine).Stop)},
+		"power cut":  {1, restart((*scenario.Machine).PowerCut)},
+		"new leader": {3, (*scenario.Machine).Kill},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := &cloud{version: packet.V5}

@@ -39,7 +39,7 @@ func TestAtLeastOnceAndInOrder(t *testing.T) {
 				w.publish(w.hub, "york/data/sale", 1, 200)
 				w.publish(w.cloud, "york/cmd/open", 1, 200)
 				w.Net.Heal()
-				for began := time.Now(); w.bridge(w.hub).Sent < 50 && time.Since(began) < site.Patience; {
+				for began := time.Now(); w.bridge(w.hub).Sent < 50 && time.Since(began) < scenario.Patience; {
 					time.Sleep(5 * time.Millisecond)
 				}
 				if b := w.bridge(w.hub); b.Sent < 50 || b.Waiting == 0 {
@@ -55,10 +55,10 @@ func TestAtLeastOnceAndInOrder(t *testing.T) {
 	}
 }
 
-func (w *world) dialler() (found *site.Machine) {
+func (w *world) dialler() (found *scenario.Machine) {
 	w.T.Helper()
 	w.Await("one node that dials", func() error {
-		dialling := slices.DeleteFunc(slices.Clone(w.hubs), func(m *site.Machine) bool { return m.Node() == nil || w.bridge(m).Standby })
+		dialling := slices.DeleteFunc(slices.Clone(w.hubs), func(m *scenario.Machine) bool { return m.Node() == nil || w.bridge(m).Standby })
 		if len(dialling) != 1 {
 			return fmt.Errorf("%d nodes do", len(dialling))
 		}
@@ -68,15 +68,15 @@ func (w *world) dialler() (found *site.Machine) {
 	return found
 }
 
-func (w *world) besides(m *site.Machine) []*site.Machine {
-	return slices.DeleteFunc(slices.Clone(w.hubs), func(other *site.Machine) bool { return other == m })
+func (w *world) besides(m *scenario.Machine) []*scenario.Machine {
+	return slices.DeleteFunc(slices.Clone(w.hubs), func(other *scenario.Machine) bool { return other == m })
 }
 
 func TestClusterTakesOver(t *testing.T) {
-	faults := map[string]func(*world, *site.Machine){
-		"kill":      func(_ *world, m *site.Machine) { m.Kill() },
-		"stop":      func(_ *world, m *site.Machine) { m.Stop() },
-		"partition": func(w *world, m *site.Machine) { w.Cut(m, w.besides(m)...) },
+	faults := map[string]func(*world, *scenario.Machine){
+		"kill":      func(_ *world, m *scenario.Machine) { m.Kill() },
+		"stop":      func(_ *world, m *scenario.Machine) { m.Stop() },
+		"partition": func(w *world, m *scenario.Machine) { w.Cut(m, w.besides(m)...) },
 	}
 	for name, strike := range faults {
 		t.Run(name, func(t *testing.T) {

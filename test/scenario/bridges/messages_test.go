@@ -8,16 +8,16 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/test/scenario"
 )
 
-func (w *world) joinEdge(settings string, p plan.Plan) *site.Machine {
+func (w *world) joinEdge(settings string, p plan.Plan) *scenario.Machine {
 	edge := w.Edge(settings, "york")
-	token, err := w.hub.Invite("york", devices.Rights{Plan: p})
+	token, err := w.hub.Invite("york", registry.Rights{Plan: p})
 	w.Must("invite", err)
 	w.Must("join", edge.Join(token))
 	time.Sleep(5 * time.Second)

@@ -9,8 +9,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/test/scenario"
 )
@@ -58,8 +58,8 @@ func (w *world) wantText(code health.Code, text string) {
 }
 
 // leaderOfSalesFirst returns the hubs, beginning with the one that delivers.
-func (w *world) leaderOfSalesFirst() []*site.Machine {
-	i := slices.IndexFunc(w.hubs, func(m *site.Machine) bool {
+func (w *world) leaderOfSalesFirst() []*scenario.Machine {
+	i := slices.IndexFunc(w.hubs, func(m *scenario.Machine) bool {
 		st, ok := m.Node().Engine.StreamOf("$G", "SALES")
 		return ok && st.Leading()
 	})
@@ -172,7 +172,7 @@ func TestIncomingMessageWithoutReceiver(t *testing.T) {
 	}
 }
 
-func (w *world) addStream(m *site.Machine, cfg *nats.StreamConfig) {
+func (w *world) addStream(m *scenario.Machine, cfg *nats.StreamConfig) {
 	js, err := w.Connect(m).JetStream()
 	w.Must("use JetStream", err)
 	w.Await("create "+cfg.Name, func() error {

@@ -10,17 +10,17 @@ import (
 
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/test/scenario"
 )
 
 // admit lets m join a hub, and export to SALES under a prefix.
-func (w *world) admit(m, above *site.Machine, x plan.Export, prefix string) {
+func (w *world) admit(m, above *scenario.Machine, x plan.Export, prefix string) {
 	x.To, x.Prefix = "SALES", prefix
 	var token string
 	w.Await("invite "+m.Name, func() (err error) {
-		token, err = above.Invite(m.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
+		token, err = above.Invite(m.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
 		return err
 	})
 	w.Must("join", m.Join(token))
@@ -28,7 +28,7 @@ func (w *world) admit(m, above *site.Machine, x plan.Export, prefix string) {
 }
 
 // addSeller returns the function with which a new edge publishes.
-func (w *world) addSeller(name string, above *site.Machine, prefix string) func(subj, payload string) {
+func (w *world) addSeller(name string, above *scenario.Machine, prefix string) func(subj, payload string) {
 	edge := w.Edge("", name)
 	w.admit(edge, above, plan.Export{Subjects: []string{"data.>", "log.>"}}, prefix)
 	js, err := w.Connect(edge, nats.NoReconnect()).JetStream()
@@ -41,7 +41,7 @@ func (w *world) addSeller(name string, above *site.Machine, prefix string) func(
 }
 
 // addPlant returns the site hull.
-func (w *world) addPlant() *site.Machine {
+func (w *world) addPlant() *scenario.Machine {
 	plant := w.Hubs("", "hull")[0]
 	w.admit(plant, w.hub, plan.Export{Stream: "SALES"}, "hull")
 	return plant
@@ -99,7 +99,7 @@ func TestNewPrefixIsQuestioned(t *testing.T) {
 			run(t, 1, settings, func(w *world) {
 				w.addSeller("york", w.hub, "york")("data.sale", "1")
 				x := plan.Export{Subjects: []string{"data.>", "log.>"}, To: "SALES"}
-				req := planning.SetRequest{Pattern: "york", Edit: devices.Edit{Prefix: new("uk.york"), Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
+				req := planning.SetRequest{Pattern: "york", Edit: registry.Edit{Prefix: new("uk.york"), Entries: registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
 				err := w.hub.Do(req.Command(), req, &[]planning.SetResult{})
 				if (err == nil) != (c.reader == "") || err != nil && !strings.Contains(err.Error(), c.reader) {
 					w.T.Errorf("got %v, want a refusal that names %q", err, c.reader)
@@ -114,7 +114,7 @@ func TestSiteWarnsOfANewPrefix(t *testing.T) {
 		plant := w.addPlant()
 		w.addSeller("gw", plant, "gw")("data.sale", "1")
 		x := plan.Export{Subjects: []string{"data.>", "log.>"}, To: "SALES"}
-		req := planning.SetRequest{Pattern: "gw", Edit: devices.Edit{Prefix: new("gw.hall1"), Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
+		req := planning.SetRequest{Pattern: "gw", Edit: registry.Edit{Prefix: new("gw.hall1"), Entries: registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}}}
 		err := plant.Do(req.Command(), req, &[]planning.SetResult{})
 		if !strings.Contains(fmt.Sprint(err), "gw gets another prefix in SALES, which head office reads") {
 			w.T.Errorf("got %v", err)

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/node/ops/admin"
@@ -54,9 +54,9 @@ func theirs(user string) string {
 }
 
 type world struct {
-	*site.Site
-	hubs       []*site.Machine
-	hub, cloud *site.Machine
+	*scenario.Site
+	hubs       []*scenario.Machine
+	hub, cloud *scenario.Machine
 
 	mu  sync.Mutex
 	log strings.Builder
@@ -64,7 +64,7 @@ type world struct {
 
 // run starts the other broker, and a hub with these settings. No log and no status may show the password.
 func run(t *testing.T, nodes int, settings string, script func(*world)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		w := &world{Site: s, cloud: s.Hubs(theirs(""), "cloud")[0], hubs: s.AddHubs("home", []string{"a", "b", "c"}[:nodes]...)}
 		w.hub = w.hubs[0]
 		for _, m := range w.hubs {
@@ -87,7 +87,7 @@ func (w *world) logged(line string) {
 	w.log.WriteString(line + "\n")
 }
 
-func (w *world) reload(settings string, machines ...*site.Machine) {
+func (w *world) reload(settings string, machines ...*scenario.Machine) {
 	w.T.Helper()
 	for _, m := range machines {
 		m.Configure(settings, "")
@@ -95,7 +95,7 @@ func (w *world) reload(settings string, machines ...*site.Machine) {
 	}
 }
 
-func (w *world) status(m *site.Machine) admin.Status {
+func (w *world) status(m *scenario.Machine) admin.Status {
 	w.T.Helper()
 	st, err := m.Status()
 	w.Must("status", err)
@@ -105,10 +105,10 @@ func (w *world) status(m *site.Machine) admin.Status {
 	return st
 }
 
-func (w *world) bridge(m *site.Machine) fleet.Bridge { return w.status(m).MQTT.Bridges[0] }
+func (w *world) bridge(m *scenario.Machine) fleet.Bridge { return w.status(m).MQTT.Bridges[0] }
 
 // drained waits until m shows the bridge as connected, and without a backlog.
-func (w *world) drained(m *site.Machine) {
+func (w *world) drained(m *scenario.Machine) {
 	w.T.Helper()
 	w.Await("the bridge of "+m.Name, func() error {
 		if b := w.bridge(m); !b.Connected || b.Waiting > 0 {
@@ -119,13 +119,13 @@ func (w *world) drained(m *site.Machine) {
 }
 
 // alarms returns the failing conditions about bridges and MQTT.
-func (w *world) alarms(m *site.Machine) health.List {
+func (w *world) alarms(m *scenario.Machine) health.List {
 	return w.status(m).Conditions.Failing().Filter(func(c health.Condition) bool {
 		return strings.HasPrefix(string(c.Code), "bridge_") || strings.HasPrefix(string(c.Code), "mqtt_")
 	})
 }
 
-func (w *world) shows(m *site.Machine, code health.Code, text string) health.Condition {
+func (w *world) shows(m *scenario.Machine, code health.Code, text string) health.Condition {
 	w.T.Helper()
 	list := w.alarms(m)
 	i := slices.IndexFunc(list, func(c health.Condition) bool { return c.Code == code && strings.Contains(c.Text, text) })
@@ -135,7 +135,7 @@ func (w *world) shows(m *site.Machine, code health.Code, text string) health.Con
 	return list[i]
 }
 
-func (w *world) well(machines ...*site.Machine) {
+func (w *world) well(machines ...*scenario.Machine) {
 	w.T.Helper()
 	for _, m := range machines {
 		if list := w.alarms(m); len(list) > 0 {
@@ -144,14 +144,14 @@ func (w *world) well(machines ...*site.Machine) {
 	}
 }
 
-func (w *world) sessions(m *site.Machine) (list []admin.Session) {
+func (w *world) sessions(m *scenario.Machine) (list []admin.Session) {
 	w.T.Helper()
 	w.Must("list the sessions", m.Do(admin.SessionsCommand, admin.SessionRequest{}, &list))
 	return list
 }
 
 // session returns the zero value if there is none.
-func (w *world) session(m *site.Machine, id string) admin.Session {
+func (w *world) session(m *scenario.Machine, id string) admin.Session {
 	w.T.Helper()
 	for _, s := range w.sessions(m) {
 		if s.ClientID == id {
@@ -161,14 +161,14 @@ func (w *world) session(m *site.Machine, id string) admin.Session {
 	return admin.Session{}
 }
 
-func (w *world) dial(m *site.Machine, connect mqtttest.Connect) *mqtttest.Client {
+func (w *world) dial(m *scenario.Machine, connect mqtttest.Connect) *mqtttest.Client {
 	w.T.Helper()
 	conn, err := m.Dial(1883)
 	w.Must("dial", err)
 	return mqtttest.Dial(w.T, conn, packet.V311, connect)
 }
 
-func (w *world) send(m *site.Machine, messages ...mqtttest.Message) {
+func (w *world) send(m *scenario.Machine, messages ...mqtttest.Message) {
 	w.T.Helper()
 	c := w.dial(m, mqtttest.Connect{})
 	for _, message := range messages {
@@ -179,7 +179,7 @@ func (w *world) send(m *site.Machine, messages ...mqtttest.Message) {
 }
 
 // publish sends the numbers from first to last.
-func (w *world) publish(m *site.Machine, topic string, first, last int) {
+func (w *world) publish(m *scenario.Machine, topic string, first, last int) {
 	w.T.Helper()
 	var messages []mqtttest.Message
 	for _, n := range numbers(first, last) {
@@ -196,7 +196,7 @@ func numbers(first, last int) (list []string) {
 }
 
 // subscribe creates the persistent session that received reads.
-func (w *world) subscribe(m *site.Machine, filter string) {
+func (w *world) subscribe(m *scenario.Machine, filter string) {
 	w.T.Helper()
 	c := w.dial(m, mqtttest.Connect{ClientID: "reader", Resume: true})
 	c.Subscribe(filter, 1)
@@ -204,7 +204,7 @@ func (w *world) subscribe(m *site.Machine, filter string) {
 }
 
 // received returns the payloads that the session gets until it falls silent.
-func (w *world) received(m *site.Machine) (payloads []string) {
+func (w *world) received(m *scenario.Machine) (payloads []string) {
 	w.T.Helper()
 	c := w.dial(m, mqtttest.Connect{ClientID: "reader", Resume: true})
 	defer c.Disconnect()
@@ -218,7 +218,7 @@ func (w *world) received(m *site.Machine) (payloads []string) {
 	}
 }
 
-func (w *world) expect(m *site.Machine, want ...string) {
+func (w *world) expect(m *scenario.Machine, want ...string) {
 	w.T.Helper()
 	if got := w.received(m); !slices.Equal(got, want) {
 		w.T.Fatalf("the reader at %s has got %.40q, want %.40q", m.Name, got, want)
@@ -226,7 +226,7 @@ func (w *world) expect(m *site.Machine, want ...string) {
 }
 
 // expectAtLeastOnce wants the numbers from 1 to last in order, and at most that many repeats.
-func (w *world) expectAtLeastOnce(m *site.Machine, last, repeats int) {
+func (w *world) expectAtLeastOnce(m *scenario.Machine, last, repeats int) {
 	w.T.Helper()
 	got := w.received(m)
 	var firsts []string

@@ -7,8 +7,8 @@ import (
 
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/internal/fleet/completeness"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/completeness"
 )
 
 // days are the ordinary actions of people that take hours: signatures for a silent shop, and slow swaps. Each begins
@@ -112,7 +112,7 @@ func (d *days) signSilence(a args) {
 		d.night(time.Now().Truncate(24 * time.Hour).Add(24*time.Hour + time.Minute))
 	}
 	c.insist("books", d.agree)
-	wasClosed := d.stateOf(shop, sold) == book.Closed
+	wasClosed := d.stateOf(shop, sold) == completeness.Closed
 	_ = c.hub().AckEdges(shop.Name, health.ExportLate) // it may have none
 	mend()
 	c.insist("link the shops", c.linked)
@@ -126,7 +126,7 @@ func (d *days) signSilence(a args) {
 }
 
 // sellNow makes a sale, and returns its time.
-func (d *days) sellNow(shop *machine) (sold book.Interval) {
+func (d *days) sellNow(shop *machine) (sold completeness.Interval) {
 	d.c.sleep(time.Second)
 	d.c.insist("ring up", func() error {
 		sold.Since = time.Now()
@@ -151,13 +151,13 @@ func (d *days) pauseSigned(shop *machine, all bool) (resume func()) {
 }
 
 // stateOf returns the state of a shop's receipts at the hub.
-func (d *days) stateOf(shop *machine, during book.Interval) (state book.State) {
+func (d *days) stateOf(shop *machine, during completeness.Interval) (state completeness.State) {
 	d.c.insist("reconcile", func() error {
-		r, err := d.ask(book.Request{Pattern: shop.Name, Stream: receipts, AtHub: true})
+		r, err := d.ask(completeness.Request{Pattern: shop.Name, Stream: receipts, AtHub: true})
 		if err != nil || len(r.Blocks) != 1 {
 			return stuck("the answer is %+v, %v", r, err)
 		}
-		state = book.Worst(r.Blocks[0].Shops[0].Periods, during)
+		state = completeness.Worst(r.Blocks[0].Shops[0].Periods, during)
 		return nil
 	})
 	return state
@@ -165,7 +165,7 @@ func (d *days) stateOf(shop *machine, during book.Interval) (state book.State) {
 
 // agree checks that the command and the table give one answer.
 func (d *days) agree() error {
-	r, err := d.ask(book.Request{Fresh: true})
+	r, err := d.ask(completeness.Request{Fresh: true})
 	if err != nil {
 		return err
 	}
@@ -173,14 +173,14 @@ func (d *days) agree() error {
 }
 
 // checkBacklog checks that no time is closed while a link reports its messages, until someone signs during that link.
-func (d *days) checkBacklog(shop *machine, sold book.Interval) {
+func (d *days) checkBacklog(shop *machine, sold completeness.Interval) {
 	d.c.sleep(2 * scans)
 	if state := d.stateOf(shop, sold); state.Final() {
 		d.c.report("books", incomplete("%s reports a backlog of time that is %s", shop.Name, state))
 	}
 	d.c.insist("books", func() error {
 		for _, written := range d.writtenPeriods().Shops {
-			if state := book.Worst(written.Periods, sold); written.Edge == shop.Name && state.Final() {
+			if state := completeness.Worst(written.Periods, sold); written.Edge == shop.Name && state.Final() {
 				return incomplete("%s reports a backlog of time that the sink calls %s", shop.Name, state)
 			}
 		}
@@ -188,7 +188,7 @@ func (d *days) checkBacklog(shop *machine, sold book.Interval) {
 	})
 	d.c.insist("close", func() error { return d.sign(shop.Name, true) })
 	d.c.sleep(scans)
-	if state := d.stateOf(shop, sold); state != book.Closed {
+	if state := d.stateOf(shop, sold); state != completeness.Closed {
 		d.c.report("books", stuck("the time that was signed during the link of %s is %s", shop.Name, state))
 	}
 }
@@ -203,7 +203,7 @@ func (d *days) raisesLate(shop *machine) error {
 }
 
 // checkPatterns checks that no pause of a pattern has closed time before its signature.
-func checkPatterns(block book.Block) error {
+func checkPatterns(block completeness.Block) error {
 	for _, shop := range block.Shops {
 		for _, p := range shop.Periods {
 			if p.Reason == holiday && p.Since.Before(p.At) {
@@ -270,7 +270,7 @@ func (d *days) inviteSuccessor(shop *machine) (token string) {
 }
 
 // checkSpares checks that the time in which a spare has served is not complete, once the hub knows that spare.
-func (d *days) checkSpares(blocks []book.Block) error {
+func (d *days) checkSpares(blocks []completeness.Block) error {
 	for _, block := range blocks {
 		if block.Stream != receipts {
 			continue

@@ -35,8 +35,8 @@ type absentee struct {
 }
 
 // time returns the interval in which the shop has acknowledged it.
-func (x absentee) time() book.Interval {
-	return book.Interval{Since: book.Stamp(x.made), Until: x.acked.Add(time.Microsecond)}
+func (x absentee) time() completeness.Interval {
+	return completeness.Interval{Since: completeness.Stamp(x.made), Until: x.acked.Add(time.Microsecond)}
 }
 
 // watch checks each second that "complete" is true. It does not delay the steps.
@@ -44,7 +44,7 @@ func (b *books) watch() {
 	for ; b.c.ctx.Err() == nil && !b.c.T.Failed(); time.Sleep(time.Second) {
 		b.days.awaitMorning()
 		asked := time.Now()
-		r, err := b.ask(book.Request{AtHub: true})
+		r, err := b.ask(completeness.Request{AtHub: true})
 		if err != nil || b.mayLag(asked) {
 			r.Blocks = nil
 		}
@@ -62,7 +62,7 @@ func (b *books) mayLag(asked time.Time) bool {
 }
 
 // verify compares the hub's periods with its streams, and the sink's periods with its files.
-func (b *books) verify(atHub []book.Block, settled bool) error {
+func (b *books) verify(atHub []completeness.Block, settled bool) error {
 	for _, block := range atHub {
 		if err := cmp.Or(checkPatterns(block), b.compare(block, b.absentAtHub(block.Stream), settled)); err != nil {
 			return err
@@ -73,18 +73,18 @@ func (b *books) verify(atHub []book.Block, settled bool) error {
 }
 
 // compare checks that no complete period lacks a message. Once all has settled, it checks the counts of gaps too.
-func (b *books) compare(block book.Block, absent []absentee, settled bool) error {
+func (b *books) compare(block completeness.Block, absent []absentee, settled bool) error {
 	for _, shop := range block.Shops {
 		lacks := make([]uint64, len(shop.Periods))
 		for _, x := range absent {
-			i := slices.IndexFunc(shop.Periods, func(p book.Period) bool { return p.Overlaps(x.time()) })
+			i := slices.IndexFunc(shop.Periods, func(p completeness.Period) bool { return p.Overlaps(x.time()) })
 			if x.shop.Name != shop.Edge || i < 0 || b.wipedUnseen(block.Stream, x, absent) {
 				continue
 			}
 			switch p := shop.Periods[i]; {
-			case block.Sink != "" && p.Cause == book.Ended && !settled: // the sink has yet to learn of the export's return
-			case p.Cause == book.Ended && !settled && b.c.during(x.made, x.acked, []*machine{x.shop}, revoked): // a signature has given it up
-			case !book.Worst(shop.Periods, x.time()).Worse(book.Assumed) && shop.Periods[len(shop.Periods)-1].Overlaps(book.Interval{Since: x.acked}):
+			case block.Sink != "" && p.Cause == completeness.Ended && !settled: // the sink has yet to learn of the export's return
+			case p.Cause == completeness.Ended && !settled && b.c.during(x.made, x.acked, []*machine{x.shop}, revoked): // a signature has given it up
+			case !completeness.Worst(shop.Periods, x.time()).Worse(completeness.Assumed) && shop.Periods[len(shop.Periods)-1].Overlaps(completeness.Interval{Since: x.acked}):
 				return incomplete("%s lacks %s, but has the periods %s", block.Label, x.what, must(json.Marshal(shop)))
 			case !settled, b.signed, block.Stream == "TALLY": // a new gap may cover a closed one, and a summary has many readings
 			case p.Missing != nil && p.Contains(x.acked):
@@ -197,15 +197,15 @@ func (r *rules) absentReadings(summaries [][]byte) (absent []absentee) {
 }
 
 // writtenPeriods reads the sink's periods.
-func (b *books) writtenPeriods() book.Block {
-	block := book.Block{Stream: receipts, Sink: receipts, Label: "the sink"}
+func (b *books) writtenPeriods() completeness.Block {
+	block := completeness.Block{Stream: receipts, Sink: receipts, Label: "the sink"}
 	if b.dir == "" {
 		return block
 	}
 	var rows []struct {
 		Edge, Since, Until string
-		State              book.State
-		Cause              book.Cause
+		State              completeness.State
+		Cause              completeness.Cause
 		Missing            *uint64
 	}
 	if content, err := os.ReadFile(filepath.Join(b.dir, ".sink", "periods.json")); err == nil {
@@ -213,9 +213,9 @@ func (b *books) writtenPeriods() book.Block {
 	}
 	for i, row := range rows {
 		if i == 0 || row.Edge != rows[i-1].Edge {
-			block.Shops = append(block.Shops, book.Shop{Edge: row.Edge})
+			block.Shops = append(block.Shops, completeness.Shop{Edge: row.Edge})
 		}
-		shop, p := &block.Shops[len(block.Shops)-1], book.Period{State: row.State, Cause: row.Cause, Missing: row.Missing}
+		shop, p := &block.Shops[len(block.Shops)-1], completeness.Period{State: row.State, Cause: row.Cause, Missing: row.Missing}
 		p.Since, _ = time.Parse(time.RFC3339, row.Since) // an infinity gives the zero time
 		p.Until, _ = time.Parse(time.RFC3339, row.Until)
 		shop.Periods = append(shop.Periods, p)
@@ -240,7 +240,7 @@ func (b *books) writtenRows() (payloads [][]byte) {
 
 // check closes the books, as an accountant does. Gaps need a cause, and after a signature nothing may wait.
 func (b *books) check() error {
-	req := book.Request{Interval: book.Interval{Until: b.closing}, Fresh: true}
+	req := completeness.Request{Interval: completeness.Interval{Until: b.closing}, Fresh: true}
 	answer, err1 := b.ask(req)
 	req.Fresh, req.AtHub = false, true
 	r, err2 := b.ask(req)
@@ -261,12 +261,12 @@ func (b *books) check() error {
 		}
 		for _, shop := range block.Shops {
 			m, text := b.c.machine(shop.Edge), block.Label+" has "+string(must(json.Marshal(shop)))
-			switch worst := book.Worst(shop.Periods, req.Interval); {
-			case worst == book.Gap && !b.mayHaveGap(block, m):
+			switch worst := completeness.Worst(shop.Periods, req.Interval); {
+			case worst == completeness.Gap && !b.mayHaveGap(block, m):
 				return falseGap("%s", text)
-			case worst == book.Waiting && m.Clock < 0: // an edge answers only up to its own clock
+			case worst == completeness.Waiting && m.Clock < 0: // an edge answers only up to its own clock
 			case !worst.Final():
-				open, gaps = stuck("%s", text), gaps || worst == book.Gap
+				open, gaps = stuck("%s", text), gaps || worst == completeness.Gap
 			}
 		}
 	}
@@ -277,11 +277,11 @@ func (b *books) check() error {
 }
 
 // compareWithTable checks that the command and the sink's periods give one answer.
-func (b *books) compareWithTable(command book.Report) error {
-	states := func(block book.Block) map[string]book.State {
-		byEdge := map[string]book.State{}
+func (b *books) compareWithTable(command completeness.Report) error {
+	states := func(block completeness.Block) map[string]completeness.State {
+		byEdge := map[string]completeness.State{}
 		for _, shop := range block.Shops {
-			byEdge[shop.Edge] = book.Worst(shop.Periods, command.Interval)
+			byEdge[shop.Edge] = completeness.Worst(shop.Periods, command.Interval)
 		}
 		return byEdge
 	}
@@ -293,7 +293,7 @@ func (b *books) compareWithTable(command book.Report) error {
 		if said := states(block); !maps.Equal(said, written) {
 			return incomplete("the command says %v, and the sink has written %v", said, written)
 		}
-		if open := func(s book.State) bool { return !s.Final() }; len(command.Absent) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(written)), open) {
+		if open := func(s completeness.State) bool { return !s.Final() }; len(command.Absent) > 0 && !slices.ContainsFunc(slices.Collect(maps.Values(written)), open) {
 			return incomplete("only the command has these doubts: %v", command.Absent)
 		}
 	}
@@ -301,7 +301,7 @@ func (b *books) compareWithTable(command book.Report) error {
 }
 
 // mayHaveGap reports whether more has happened than cuts, kills, clean swaps and restores of the hub within `keep`.
-func (b *books) mayHaveGap(block book.Block, shop *machine) bool {
+func (b *books) mayHaveGap(block completeness.Block, shop *machine) bool {
 	c, at := b.c, []*machine{shop}
 	if c.ever(at, restored, diskFull, clockLeap) {
 		return true

@@ -63,7 +63,7 @@ func (p *presses) open() {
 }
 
 func (p *presses) plan(shop *machine, x plan.Export) {
-	p.c.editPlan(shop, devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}})
+	p.c.editPlan(shop, registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}})
 }
 
 // perSubject is the limit of the stream LINE.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/periods"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/simdisk"
@@ -82,8 +82,8 @@ func (b *books) open() {
 	b.c.loops.Go(b.watch)
 }
 
-func (b *books) export(to string) devices.Edit {
-	e := devices.Edit{Schedule: new(plan.Schedule)}
+func (b *books) export(to string) registry.Edit {
+	e := registry.Edit{Schedule: new(plan.Schedule)}
 	e.Entries.Exports = []plan.Export{{Subjects: []string{"receipt.>"}, To: to}}
 	if !b.options.yes("keep") {
 		e.Keep = new(string(plan.NoKeep))
@@ -112,26 +112,26 @@ func (b *books) publish(shop *machine, count int, every time.Duration) error {
 }
 
 // ask does what `hub reconcile` does. Any goroutine may call it.
-func (b *books) ask(req book.Request) (r book.Report, err error) {
+func (b *books) ask(req completeness.Request) (r completeness.Report, err error) {
 	hub := b.c.hub()
 	if !hub.running() {
 		return r, stuck("no hub runs")
 	}
-	err = hub.Do(book.ReportCommand, req, &r)
+	err = hub.Do(completeness.ReportCommand, req, &r)
 	return r, err
 }
 
 // reconcile asks for fresh marks. [books.watch] checks what comes of them.
-func (b *books) reconcile() { _, _ = b.ask(book.Request{Fresh: true}) }
+func (b *books) reconcile() { _, _ = b.ask(completeness.Request{Fresh: true}) }
 
 // sign closes the gaps of all shops, or the gaps and the waiting time of one.
 func (b *books) sign(shop string, atHub bool) error {
-	req := reconcile.CloseRequest{Request: book.Request{AtHub: atHub}, Reason: "keyed in"}
+	req := periods.CloseRequest{Request: completeness.Request{AtHub: atHub}, Reason: "keyed in"}
 	if shop != "all" {
 		req.Pattern = shop
 	}
-	var closed reconcile.CloseResult
-	err := b.c.hub().Do(reconcile.CloseCommand, req, &closed)
+	var closed periods.CloseResult
+	err := b.c.hub().Do(periods.CloseCommand, req, &closed)
 	b.signed = b.signed || err != nil || closed.Gaps > 0
 	return err
 }
@@ -143,7 +143,7 @@ func (c *company) signed() bool {
 }
 
 // change edits a shop's export for a time, and calls last before it undoes that.
-func (b *books) change(a args, e devices.Edit, last func(shop *machine)) {
+func (b *books) change(a args, e registry.Edit, last func(shop *machine)) {
 	shop := b.c.machine(a["at"])
 	if b.changed[shop] {
 		return
@@ -179,7 +179,7 @@ func (b *books) pause(a args) {
 func (b *books) redirect(a args) {
 	e := b.export(a["to"])
 	if a["to"] == "nothing" {
-		e = devices.Edit{Entries: b.export(receipts).Entries, Remove: true}
+		e = registry.Edit{Entries: b.export(receipts).Entries, Remove: true}
 	}
 	b.change(a, e, func(shop *machine) { b.harmed[shop] = b.harmed[shop] || !e.Remove })
 }
@@ -255,7 +255,7 @@ func (b *books) collect(shop, old *machine) {
 	c := b.c
 	order := func(end bool) {
 		c.insist("collect", func() error {
-			return c.hub().Do(upkeep.CollectCommand, devices.CollectRequest{Edge: shop.Name, End: end}, &devices.Collected{})
+			return c.hub().Do(upkeep.CollectCommand, registry.CollectRequest{Edge: shop.Name, End: end}, &registry.Collected{})
 		})
 	}
 	order(false)

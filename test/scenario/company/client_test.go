@@ -61,7 +61,7 @@ func (c *company) identify(payload []byte) *message {
 type client struct {
 	*nats.Conn
 	js     jetstream.JetStream
-	socket *site.Socket
+	socket *scenario.Socket
 	ctx    context.Context // ends with the connection
 }
 

@@ -18,7 +18,7 @@ const patience = 10 * time.Minute
 // company runs one history. Other goroutines than the script's may use only the fields that never
 // change, and the methods that say so.
 type company struct {
-	*site.Site
+	*scenario.Site
 	options          args // of the step "company"
 	shops, hubs, far []*machine
 	activities       map[string]activity
@@ -43,11 +43,11 @@ type task struct {
 }
 
 // play runs a history, and fails the test if a law is broken.
-func play(t *testing.T, h history.History) {
+func play(t *testing.T, h script.History) {
 	head, _ := h.Find("company")
 	options := companyParams.resolve(head, largest)
 	l := layoutOf(options)
-	site.Run(t, uint64(options.number("disks")), func(s *site.Site) {
+	scenario.Run(t, uint64(options.number("disks")), func(s *scenario.Site) {
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		c := &company{Site: s, options: options, ctx: ctx, activities: map[string]activity{}, cuts: map[[2]string]int{}}

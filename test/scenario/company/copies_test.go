@@ -148,7 +148,7 @@ func (k *copies) openDigest(kind, from string) {
 		k.digest.add(kind, b.east, domain)
 	}
 	if k.digest.imported != nil || k.digest.inputs[0] != k.news {
-		k.c.editPlan(shop, devices.Edit{Manage: new(true)})
+		k.c.editPlan(shop, registry.Edit{Manage: new(true)})
 	}
 	k.c.insist("create DIGEST", k.digest.create)
 }

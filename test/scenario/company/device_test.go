@@ -60,7 +60,7 @@ type device struct {
 // mqttConn is one connection of a device.
 type mqttConn struct {
 	at                      *machine
-	socket                  *site.Socket
+	socket                  *scenario.Socket
 	dialed, accepted, ended time.Time
 	stalled, unstalled      time.Time // the first stall's beginning, and the last one's end
 	saidGoodbye             bool

@@ -145,7 +145,7 @@ var jobRights = []string{"$JS.API.CONSUMER.CREATE.JOBLIST.>", "$JS.API.CONSUMER.
 func (d *domains) open() {
 	d.paths = watchPaths(d.c)
 	for _, shop := range d.c.shops {
-		e := devices.Edit{Manage: new(true), Prefix: new(shop.Name)}
+		e := registry.Edit{Manage: new(true), Prefix: new(shop.Name)}
 		entry := plan.Live{Up: "feed.>"}
 		if d.atHub {
 			e.Manage, e.HubAPI, entry = nil, new(true), plan.Live{Down: "feed.>"}
@@ -506,7 +506,7 @@ func (d *domains) withdraw(a args) {
 
 func (d *domains) setWithdrawn(r shopRight, off bool) {
 	d.withdrawn[r].set(off, func() {
-		e := devices.Edit{Remove: off}
+		e := registry.Edit{Remove: off}
 		switch {
 		case r.name == "plan" && d.atHub:
 			e.HubAPI = new(true)

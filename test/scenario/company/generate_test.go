@@ -12,10 +12,10 @@ import (
 //
 // A history has few activities and few kinds of trouble. They then meet often, and one excused loss
 // does not hide all others.
-func generate(seed uint64, only []string, frequent string) history.History {
+func generate(seed uint64, only []string, frequent string) script.History {
 	r := rand.New(rand.NewPCG(seed, 0))
-	head := history.Step{Verb: "company", Args: companyParams.choose(r, largest)}
-	h, l := history.History{head}, layoutOf(companyParams.resolve(head, largest))
+	head := script.Step{Verb: "company", Args: companyParams.choose(r, largest)}
+	h, l := script.History{head}, layoutOf(companyParams.resolve(head, largest))
 
 	used := sample(r, kinds[:len(kinds)-2], 1+r.IntN(3))
 	if seed%5 == 0 { // the books judge other activities too, so they get a fixed share
@@ -29,7 +29,7 @@ func generate(seed uint64, only []string, frequent string) history.History {
 	}
 	var work [][]verb
 	for _, k := range used {
-		h = append(h, history.Step{Verb: "use-" + k.name, Args: k.options.choose(r, l)})
+		h = append(h, script.Step{Verb: "use-" + k.name, Args: k.options.choose(r, l)})
 		work = append(work, k.make().verbs())
 	}
 	all := new(company).verbs()
@@ -43,7 +43,7 @@ func generate(seed uint64, only []string, frequent string) history.History {
 			verbs = troubles
 		}
 		v := weighted(r, verbs)
-		h = append(h, history.Step{Verb: v.name, Args: (v.params + pause).choose(r, l)})
+		h = append(h, script.Step{Verb: v.name, Args: (v.params + pause).choose(r, l)})
 	}
 	return h
 }

@@ -13,8 +13,8 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/imports"
 )
 
@@ -51,7 +51,7 @@ const importParams params = " max=0|0|0|8000|50000 priority=normal|high|low paus
 func (im *imported) edit(filter string, a args) {
 	im.confirm()
 	next := importEdit{Import: plan.Import{Stream: im.cfg.Name}, removed: a.yes("remove"), from: time.Now()}
-	e := devices.Edit{Remove: next.removed}
+	e := registry.Edit{Remove: next.removed}
 	if !next.removed {
 		next.Filter = filter
 	}
@@ -68,7 +68,7 @@ func (im *imported) edit(filter string, a args) {
 	im.editsMu.Unlock()
 	im.c.editPlan(im.shop, e)
 	if widens { // an edit with options keeps the filter
-		im.c.editPlan(im.shop, devices.Edit{Entries: e.Entries})
+		im.c.editPlan(im.shop, registry.Edit{Entries: e.Entries})
 	}
 	im.editsMu.Lock()
 	defer im.editsMu.Unlock()
@@ -90,12 +90,12 @@ func (im *imported) had(since time.Time, such func(importEdit) bool) bool {
 }
 
 // status returns the import's row of `edge status`, which may be empty.
-func (im *imported) status() (feed.Status, error) {
+func (im *imported) status() (imports.Status, error) {
 	st, err := im.shop.Status()
-	if i := slices.IndexFunc(st.Imports, func(s feed.Status) bool { return s.Stream == im.cfg.Name }); i >= 0 {
+	if i := slices.IndexFunc(st.Imports, func(s imports.Status) bool { return s.Stream == im.cfg.Name }); i >= 0 {
 		return st.Imports[i], nil
 	}
-	return feed.Status{}, err
+	return imports.Status{}, err
 }
 
 // confirm ends the earlier states if the shop runs the latest one.
@@ -107,7 +107,7 @@ func (im *imported) confirm() {
 	if im.c.current(im.shop) != nil {
 		return
 	}
-	if st, err := im.status(); err != nil || st.State != feed.Current || st.Filter != last.Filter || last.removed {
+	if st, err := im.status(); err != nil || st.State != imports.Current || st.Filter != last.Filter || last.removed {
 		return
 	}
 	im.editsMu.Lock()
@@ -199,7 +199,7 @@ func (im *imported) check(atHub []*jetstream.RawStreamMsg) error {
 	if err := im.differs(atHub); err != nil || im.planned().removed {
 		return err
 	}
-	if st, err := im.status(); err != nil || st.State != feed.Current {
+	if st, err := im.status(); err != nil || st.State != imports.Current {
 		return errors.Join(fmt.Errorf("%s shows its import as %+v", im.shop.Name, st), err)
 	}
 	e, err := im.c.atHub(im.shop)

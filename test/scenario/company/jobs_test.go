@@ -168,7 +168,7 @@ func (j *jobs) crowd(a args) {
 func ownBytes(shop *machine, cl *client) (n uint64) {
 	st, _ := shop.Status()
 	for info := range cl.js.ListStreams(cl.ctx).Info() {
-		if !slices.ContainsFunc(st.Imports, func(im feed.Status) bool { return im.Stream == info.Config.Name }) {
+		if !slices.ContainsFunc(st.Imports, func(im imports.Status) bool { return im.Stream == info.Config.Name }) {
 			n += info.State.Bytes
 		}
 	}

@@ -237,7 +237,7 @@ func (l *liveTraffic) setEntry(st shopTopic, e liveEntry) {
 		st.shop.set(liveList, st.topic.name, text)
 		s.set(e, func() { l.c.reload(st.shop) })
 	default:
-		edit := devices.Edit{Prefix: new(st.prefix()), Priority: &e.priority}
+		edit := registry.Edit{Prefix: new(st.prefix()), Priority: &e.priority}
 		if edit.Entries.Live = st.plan(e); e.filter == "" {
 			edit.Entries.Live, edit.Priority, edit.Remove = st.plan(old), nil, true
 		}

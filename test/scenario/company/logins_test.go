@@ -83,10 +83,10 @@ func (a *cashiers) give(shop *machine, secrets []string, force bool) (done bool)
 		if err := a.c.hub().Do(planning.PlanCommand, shop.Name, &view); err != nil || view == nil {
 			return errors.Join(errors.New("the hub shows no plan"), err)
 		}
-		group := devices.Group{Edges: []string{shop.Name}, Rights: view.Essence()}
+		group := registry.Group{Edges: []string{shop.Name}, Rights: view.Essence()}
 		group.Clients = &logins.Set{Users: []logins.User{{Name: cashierUser, Passwords: secrets}}}
 		req := planning.FleetRequest{Force: force, Overwrite: true, Intent: planning.Intent{Yes: true}}
-		req.Groups, req.Secrets = []devices.Group{group}, map[string]string{}
+		req.Groups, req.Secrets = []registry.Group{group}, map[string]string{}
 		for _, name := range secrets {
 			req.Secrets[name] = keyOfSecret(name)
 		}

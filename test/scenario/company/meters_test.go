@@ -53,7 +53,7 @@ func (m *meters) open() {
 		})
 	})
 	for _, shop := range m.c.shops {
-		e := devices.Edit{}
+		e := registry.Edit{}
 		e.Entries.Imports = []plan.Import{{Stream: "METERS"}}
 		if m.options.yes("filter") {
 			e.Entries.Imports[0].Filter = metersOf(shop) + ">"
@@ -95,7 +95,7 @@ func (m *meters) read(a args) {
 		return
 	}
 	st, err := shop.Status()
-	if err != nil || !slices.ContainsFunc(st.Imports, func(i feed.Status) bool { return i.Stream == "METERS" && !i.SubjectsUnknown }) {
+	if err != nil || !slices.ContainsFunc(st.Imports, func(i imports.Status) bool { return i.Stream == "METERS" && !i.SubjectsUnknown }) {
 		return
 	}
 	m.pool.send(shop, a, func(i int) *publication {
@@ -132,7 +132,7 @@ func (m *meters) sell(a args) {
 // permit grants or withdraws a shop's right to write.
 func (m *meters) permit(a args) {
 	shop, began := m.c.machine(a["at"]), time.Now()
-	e := devices.Edit{Remove: !a.yes("right")}
+	e := registry.Edit{Remove: !a.yes("right")}
 	e.Entries.Extra.Publish.Allow = []string{metersOf(shop) + ">"}
 	m.c.editPlan(shop, e)
 	for _, d := range m.denials {

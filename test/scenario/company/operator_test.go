@@ -23,7 +23,7 @@ type planEdit struct {
 
 // editPlan changes a shop's plan or rights. It returns when the hub has the change, which the shop may
 // get much later. A restore of the hub does not undo it.
-func (c *company) editPlan(shop *machine, edit devices.Edit) {
+func (c *company) editPlan(shop *machine, edit registry.Edit) {
 	defer c.begin(replanned, shop)()
 	e := planEdit{shop, func() error { return c.hub().Set(shop.Name, edit) }}
 	c.sendEdit(e)
@@ -85,7 +85,7 @@ func (c *company) join(shop *machine, invite func() (string, error)) {
 
 // backup is a copy of a store.
 type backup struct {
-	site.Backup
+	scenario.Backup
 	image simdisk.Image // replaces Backup; nothing tells the program that it was put back
 	began time.Time
 	edits int      // the number of plan edits before it
@@ -231,7 +231,7 @@ func (c *company) revoke(a args) {
 		m.revoke = nil
 		c.after(a.duration("for"), func() {
 			c.checkLockout(m, since)
-			c.join(m, func() (string, error) { return c.hub().Invite(m.Name, devices.Rights{}) })
+			c.join(m, func() (string, error) { return c.hub().Invite(m.Name, registry.Rights{}) })
 			end()
 		})
 		return nil
@@ -264,10 +264,10 @@ func (c *company) drain(a args) {
 func (c *company) budget(a args) {
 	c.lasting(limited, a, func(m *machine) func() {
 		if a["limit"] == "rate" {
-			c.editPlan(m, devices.Edit{Rate: new(plan.Rate(128_000))})
+			c.editPlan(m, registry.Edit{Rate: new(plan.Rate(128_000))})
 		} else {
-			c.editPlan(m, devices.Edit{Monthly: new(plan.Volume(1_000_000))})
+			c.editPlan(m, registry.Edit{Monthly: new(plan.Volume(1_000_000))})
 		}
-		return func() { c.editPlan(m, devices.Edit{Rate: new(plan.Rate), Monthly: new(plan.Volume)}) }
+		return func() { c.editPlan(m, registry.Edit{Rate: new(plan.Rate), Monthly: new(plan.Volume)}) }
 	})
 }

@@ -98,7 +98,7 @@ func (p *plant) configure(c *company, options args) {
 
 func (p *plant) open() {
 	for _, shop := range p.c.shops {
-		e := devices.Edit{Prefix: new("")}
+		e := registry.Edit{Prefix: new("")}
 		e.Entries.Live = []plan.Live{{Up: "plant.up.>"}, {Down: "plant.down.>"}}
 		p.c.editPlan(shop, e)
 	}

@@ -159,7 +159,7 @@ func (r *rights) configure(c *company, options args) {
 func (r *rights) open() {
 	r.paths = watchPaths(r.c)
 	for _, shop := range r.c.shops {
-		e := devices.Edit{Prefix: new(""), HubAPI: new(true)}
+		e := registry.Edit{Prefix: new(""), HubAPI: new(true)}
 		e.Entries.Extra.Publish.Allow = fileRights
 		e.Entries.Live = []plan.Live{{Up: "open.>"}, {Down: "open.>"}, {Up: "hr.>"}, {Down: "hr.>"}}
 		r.c.editPlan(shop, e)
@@ -407,7 +407,7 @@ func (r *rights) bar(a args) {
 
 func (r *rights) setBarred(b barrier, on bool) {
 	r.barred[b].set(on, func() {
-		e := devices.Edit{Remove: on}
+		e := registry.Edit{Remove: on}
 		switch b.name {
 		case "publish":
 			e.Entries.Extra.Publish.Allow = []string{"memo.>"}

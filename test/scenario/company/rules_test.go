@@ -92,7 +92,7 @@ func (r *rules) open() {
 func readingsOf(stream string) string { return strings.ToLower(stream) + ".>" }
 
 func (r *rules) setRule(shop *machine, to, rule string) {
-	e := devices.Edit{Reduce: &rule, Prefix: new(shop.Name)}
+	e := registry.Edit{Reduce: &rule, Prefix: new(shop.Name)}
 	e.Entries.Exports = []plan.Export{{Subjects: []string{readingsOf(to)}, To: to}}
 	r.c.editPlan(shop, e)
 }

@@ -78,7 +78,7 @@ func (s *sales) open() {
 
 func (s *sales) edit(a args) {
 	shop := s.c.machine(a["at"])
-	e := devices.Edit{Priority: new(must(plan.ParsePriority(a["priority"]))), Schedule: new(plan.Schedule), Prefix: new("")}
+	e := registry.Edit{Priority: new(must(plan.ParsePriority(a["priority"]))), Schedule: new(plan.Schedule), Prefix: new("")}
 	e.Entries.Exports = []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}
 	if s.options.yes("prefix") {
 		e.Prefix = new(shop.Name)

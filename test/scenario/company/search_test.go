@@ -131,7 +131,7 @@ func TestReplay(t *testing.T) {
 
 // TestPlay runs one history in this process. Without -play it is that of a company that does nothing.
 func TestPlay(t *testing.T) {
-	var h history.History
+	var h script.History
 	if *playFile != "" {
 		h = load(t, *playFile)
 		go detectStandstill()
@@ -140,12 +140,12 @@ func TestPlay(t *testing.T) {
 }
 
 // load reads a history, and refuses one with a mistake.
-func load(t *testing.T, file string) history.History {
+func load(t *testing.T, file string) script.History {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h, err := history.Parse(string(text))
+	h, err := script.Parse(string(text))
 	if err == nil {
 		h, err = validate(h)
 	}
@@ -173,7 +173,7 @@ func detectStandstill() {
 
 // failure is a run that has failed.
 type failure struct {
-	history history.History
+	history script.History
 	log     []byte
 	line    string // the first line that says why
 	kind    string // the part of line that shrinking keeps
@@ -183,7 +183,7 @@ var failureLine = regexp.MustCompile(`(?m)(BROKEN \[.*?\]|^panic: [^\d\n]{0,30}|
 
 // attempt runs a history until it fails, at most n times. Each run is a process of its own, so that a
 // panic or a deadlock can be shrunk too. env adds to its environment.
-func attempt(t *testing.T, h history.History, n int, env ...string) *failure {
+func attempt(t *testing.T, h script.History, n int, env ...string) *failure {
 	dir := must(os.MkdirTemp("", "history"))
 	defer os.RemoveAll(dir)
 	file := filepath.Join(dir, "history.txt")
@@ -207,7 +207,7 @@ func attempt(t *testing.T, h history.History, n int, env ...string) *failure {
 // shrunk returns a failure of the same kind with a shorter history.
 func (f *failure) shrunk(t *testing.T) *failure {
 	deadline := time.Now().Add(*shrink)
-	history.Shrink(f.history, func(h history.History) bool {
+	script.Shrink(f.history, func(h script.History) bool {
 		if !time.Now().Before(deadline) {
 			return false
 		}

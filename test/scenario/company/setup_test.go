@@ -42,10 +42,10 @@ const (
 
 // machine is a shop or a hub's node.
 type machine struct {
-	*site.Machine
+	*scenario.Machine
 	isShop bool
 	// rights are those of a shop's invitation. Later changes go through [company.editPlan].
-	rights   devices.Rights
+	rights   registry.Rights
 	settings [blocks]map[string]string
 	backups  []*backup    // the oldest first
 	invite   func() error // the command for which [company.join] waits, or nil
@@ -122,7 +122,7 @@ func (c *company) build(l layout) {
 	c.hubs, c.far = c.addCluster("near", l.hubs, "far", l.far), c.addCluster("far", l.far, "near", l.hubs)
 	for _, name := range l.shops {
 		// An invitation must permit something, also without activities.
-		m := &machine{Machine: c.AddEdge(name), isShop: true, rights: devices.Rights{Streams: []string{"UNUSED"}}}
+		m := &machine{Machine: c.AddEdge(name), isShop: true, rights: registry.Rights{Streams: []string{"UNUSED"}}}
 		if carrier := c.options["carrier"]; carrier != "any" {
 			m.set(linkBlock, "carrier", "carrier: "+carrier)
 		}

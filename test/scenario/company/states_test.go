@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 )
 
@@ -63,7 +63,7 @@ func statesOf(m *machine) string {
 
 func (s *states) open() {
 	for _, shop := range s.c.shops {
-		e := devices.Edit{Prefix: new("")}
+		e := registry.Edit{Prefix: new("")}
 		e.Entries.Live = []plan.Live{{Up: statesOf(shop) + ">"}, {Down: "state.down.>"}}
 		s.c.editPlan(shop, e)
 	}

@@ -39,7 +39,7 @@ func grammar() map[string]syntax {
 }
 
 // validate returns h without the steps and arguments that cannot be played, and an error that names them.
-func validate(h history.History) (valid history.History, mistakes error) {
+func validate(h script.History) (valid script.History, mistakes error) {
 	head, _ := h.Find("company")
 	head, _ = companyParams.validate(head, largest)
 	l, all := layoutOf(companyParams.resolve(head, largest)), grammar()
@@ -62,7 +62,7 @@ func validate(h history.History) (valid history.History, mistakes error) {
 }
 
 // validate returns s without its wrong arguments, and an error that names them.
-func (p params) validate(s history.Step, l layout) (valid history.Step, mistakes error) {
+func (p params) validate(s script.Step, l layout) (valid script.Step, mistakes error) {
 	choices := map[string][]string{}
 	for field := range strings.FieldsSeq(string(p)) {
 		key, text, _ := strings.Cut(field, "=")
@@ -87,7 +87,7 @@ func (p params) validate(s history.Step, l layout) (valid history.Step, mistakes
 var enumerations = []string{"nodes", "far", "shops", "qos", "version"}
 
 // isAmount reports whether a is a number or a time, as its default is.
-func isAmount(a history.Arg, byDefault string) bool {
+func isAmount(a script.Arg, byDefault string) bool {
 	isNumber := func(s string) bool {
 		_, err := strconv.ParseUint(s, 10, 31)
 		return err == nil
@@ -114,7 +114,7 @@ func TestValidate(t *testing.T) {
 		{"cut for=5", "cut", "cannot have for=5"},
 		{"company shops=9", "company", "cannot have shops=9"},
 	} {
-		h, err := validate(must(history.Parse(c.text)))
+		h, err := validate(must(script.Parse(c.text)))
 		if h.String() != c.valid+"\n" || (err == nil) != (c.mistake == "") || !strings.Contains(fmt.Sprint(err), c.mistake) {
 			t.Errorf("%q: got %q and %v, want %q and %q", c.text, h, err, c.valid, c.mistake)
 		}

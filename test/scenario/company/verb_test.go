@@ -28,19 +28,19 @@ type params string
 const pause params = " then=1s|0s|0s|3ms|12ms|100ms|1s|3s|12s"
 
 // choose returns random arguments.
-func (p params) choose(r *rand.Rand, l layout) (list []history.Arg) {
+func (p params) choose(r *rand.Rand, l layout) (list []script.Arg) {
 	for field := range strings.FieldsSeq(string(p)) {
 		key, text, _ := strings.Cut(field, "=")
 		choices := l.expand(text)
 		if value := choices[r.IntN(len(choices))]; value != choices[0] {
-			list = append(list, history.Arg{Key: key, Value: value})
+			list = append(list, script.Arg{Key: key, Value: value})
 		}
 	}
 	return list
 }
 
 // resolve adds the defaults to a step's arguments.
-func (p params) resolve(s history.Step, l layout) args {
+func (p params) resolve(s script.Step, l layout) args {
 	a := args{}
 	for field := range strings.FieldsSeq(string(p)) {
 		key, text, _ := strings.Cut(field, "=")

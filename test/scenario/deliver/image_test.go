@@ -9,7 +9,7 @@ import (
 )
 
 // revert starts m from an image that is taken before the events.
-func (w *world) revert(m *site.Machine, events func()) {
+func (w *world) revert(m *scenario.Machine, events func()) {
 	time.Sleep(5 * time.Second)
 	image := m.Snapshot()
 	events()

@@ -63,7 +63,7 @@ func TestDeviceThatReturnsAfterItsCommands(t *testing.T) {
 
 // A deliverer looks for new subscriptions only every few seconds.
 func TestDeviceThatReturnsJustBeforeARestart(t *testing.T) {
-	for name, end := range map[string]func(*site.Machine){"stop": (*site.Machine).Stop, "power cut": (*site.Machine).PowerCut} {
+	for name, end := range map[string]func(*scenario.Machine){"stop": (*scenario.Machine).Stop, "power cut": (*scenario.Machine).PowerCut} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 1, 1, func(w *world) {
 				w.down.subject = "other.cmd.a"

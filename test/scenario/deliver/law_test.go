@@ -86,7 +86,7 @@ func (h *history) traffic(headers ...string) {
 }
 
 // duringReplay calls fault at the moment at which a backlog begins to reach the subscribers of m.
-func (h *history) duringReplay(m *site.Machine, fault func()) {
+func (h *history) duringReplay(m *scenario.Machine, fault func()) {
 	subject := "plant.data.>"
 	if m == h.edge {
 		subject = "cmd.>"
@@ -95,12 +95,12 @@ func (h *history) duringReplay(m *site.Machine, fault func()) {
 	h.Cut(h.edge, h.hubs...)
 	h.traffic()
 	h.Net.Heal()
-	_, err := tap.NextMsg(site.Patience)
+	_, err := tap.NextMsg(scenario.Patience)
 	h.Must("the replay", err)
 	fault()
 }
 
-func (h *history) crash(victims ...*site.Machine) {
+func (h *history) crash(victims ...*scenario.Machine) {
 	for _, m := range victims {
 		[]func(){m.Kill, m.PowerCut}[h.Rand.IntN(2)]()
 	}
@@ -161,7 +161,7 @@ func (h *history) fillDisks() {
 }
 
 // restore takes m back to a state before some delivered messages. A hub then uses their sequences again.
-func (h *history) restore(m *site.Machine) {
+func (h *history) restore(m *scenario.Machine) {
 	h.settle()
 	time.Sleep(5 * time.Second)
 	backup, err := m.Backup()

@@ -12,7 +12,7 @@ import (
 )
 
 // persistent resumes the session that has the machine's name. Its window is short.
-func (w *world) persistent(m *site.Machine) *mqtttest.Client {
+func (w *world) persistent(m *scenario.Machine) *mqtttest.Client {
 	return w.dial(m, mqtttest.Connect{ClientID: m.Name, Resume: true, Properties: mqtttest.Int(packet.SessionExpiry, 3600).AppendInt(packet.ReceiveMaximum, 2)})
 }
 
@@ -28,7 +28,7 @@ func (f *flow) sendAt(levels string) (numbers []int) {
 func (w *world) receives(c *mqtttest.Client, want []int) {
 	w.T.Helper()
 	var got []int
-	for p, ok := c.Poll(site.Patience); ok; p, ok = c.Poll(time.Second) {
+	for p, ok := c.Poll(scenario.Patience); ok; p, ok = c.Poll(time.Second) {
 		c.Acknowledge(p.Message)
 		got = append(got, number(p.Payload))
 	}

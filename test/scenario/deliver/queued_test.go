@@ -22,7 +22,7 @@ func TestSessionOfADeviceThatHasMoved(t *testing.T) {
 				}
 				old, next := w.edge, w.Edge(withMQTT, "spare")
 				w.swap(next)
-				w.edge, w.down.to = next, []*site.Machine{next}
+				w.edge, w.down.to = next, []*scenario.Machine{next}
 				device := w.down.subscribe("device")
 				time.Sleep(time.Minute)
 				device.expect(w.down.send(1))

@@ -18,14 +18,14 @@ import (
 )
 
 // replaceBy lets next join without a collection.
-func (w *world) replaceBy(next *site.Machine) {
+func (w *world) replaceBy(next *scenario.Machine) {
 	token, err := w.hub.Replace("plant")
 	w.Must("replace", err)
 	w.useToken(next, token)
 }
 
 // useToken lets a computer join. A stopped one links at its next start.
-func (w *world) useToken(m *site.Machine, token string) {
+func (w *world) useToken(m *scenario.Machine, token string) {
 	if err := m.Join(token); m.Node() != nil || !errors.Is(err, admin.ErrNotRunning) {
 		w.Must("join", err)
 	}
@@ -33,7 +33,7 @@ func (w *world) useToken(m *site.Machine, token string) {
 }
 
 func (w *world) collect(end bool) {
-	w.Must("collect", w.hub.Do(upkeep.CollectCommand, devices.CollectRequest{Edge: "plant", End: end}, &devices.Collected{}))
+	w.Must("collect", w.hub.Do(upkeep.CollectCommand, registry.CollectRequest{Edge: "plant", End: end}, &registry.Collected{}))
 }
 
 // command sends n commands, and gives the hub time to count them.

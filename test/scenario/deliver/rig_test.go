@@ -15,12 +15,12 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/node/deliver"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/node/deliver"
 	"petiole/storage/storetest"
 	"petiole/test/scenario"
 )
@@ -42,21 +42,21 @@ func recipe() plan.Plan {
 
 // world is a hub and an edge.
 type world struct {
-	*site.Site
-	hubs     []*site.Machine
-	hub      *site.Machine // the first node
-	edge     *site.Machine
+	*scenario.Site
+	hubs     []*scenario.Machine
+	hub      *scenario.Machine // the first node
+	edge     *scenario.Machine
 	up, down *flow
 	sessions []*session
 }
 
 // run starts the hub with the streams of the recipe, and an edge that has not joined.
 func run(t *testing.T, seed uint64, nodes int, script func(*world)) {
-	site.Run(t, seed, func(s *site.Site) {
+	scenario.Run(t, seed, func(s *scenario.Site) {
 		w := &world{Site: s, hubs: s.Hubs(withDeliver, []string{"a", "b", "c"}[:nodes]...), edge: s.Edge(withMQTT, "plant")}
 		w.hub = w.hubs[0]
-		w.up = &flow{w: w, stream: "DATA", subject: "data.a", filter: "plant/data/#", origins: []*site.Machine{w.edge}, to: w.hubs}
-		w.down = &flow{w: w, stream: "CMD", subject: "plant.cmd.a", filter: "cmd/#", from: w.jetStream(w.hub), origins: w.hubs, to: []*site.Machine{w.edge}}
+		w.up = &flow{w: w, stream: "DATA", subject: "data.a", filter: "plant/data/#", origins: []*scenario.Machine{w.edge}, to: w.hubs}
+		w.down = &flow{w: w, stream: "CMD", subject: "plant.cmd.a", filter: "cmd/#", from: w.jetStream(w.hub), origins: w.hubs, to: []*scenario.Machine{w.edge}}
 		defer func() {
 			for _, s := range w.sessions {
 				s.leave()
@@ -75,7 +75,7 @@ func eachHub(t *testing.T, script func(*world)) {
 	}
 }
 
-func (w *world) jetStream(m *site.Machine) nats.JetStreamContext {
+func (w *world) jetStream(m *scenario.Machine) nats.JetStreamContext {
 	js, err := w.Connect(m).JetStream()
 	w.Must("use JetStream", err)
 	return js
@@ -97,13 +97,13 @@ func (w *world) putStream(cfg nats.StreamConfig) {
 // join links the edge, and gives it time to apply its plan.
 func (w *world) join(p plan.Plan) {
 	w.T.Helper()
-	token, err := w.hub.Invite("plant", devices.Rights{Plan: p})
+	token, err := w.hub.Invite("plant", registry.Rights{Plan: p})
 	w.Must("invite", err)
 	w.Must("join", w.edge.Join(token))
 	time.Sleep(5 * time.Second)
 }
 
-func (w *world) reload(settings string, machines ...*site.Machine) {
+func (w *world) reload(settings string, machines ...*scenario.Machine) {
 	w.T.Helper()
 	for _, m := range machines {
 		m.Configure(settings, "")
@@ -111,7 +111,7 @@ func (w *world) reload(settings string, machines ...*site.Machine) {
 	}
 }
 
-func (w *world) leader(stream string) (found *site.Machine) {
+func (w *world) leader(stream string) (found *scenario.Machine) {
 	w.T.Helper()
 	w.Await("a leader of "+stream, func() error {
 		for _, found = range w.hubs {
@@ -129,7 +129,7 @@ func (w *world) stepDown(stream string) {
 	w.Must("change the leader of "+stream, err)
 }
 
-func (w *world) failing(m *site.Machine) health.List {
+func (w *world) failing(m *scenario.Machine) health.List {
 	w.T.Helper()
 	st, err := m.Status()
 	w.Must("status", err)
@@ -137,7 +137,7 @@ func (w *world) failing(m *site.Machine) health.List {
 }
 
 // shows waits until the check of m fails with that code and text.
-func (w *world) shows(m *site.Machine, code health.Code, text string) (found health.Condition) {
+func (w *world) shows(m *scenario.Machine, code health.Code, text string) (found health.Condition) {
 	w.T.Helper()
 	w.Await(fmt.Sprintf("%s with %q at %s", code, text, m.Name), func() error {
 		list := w.failing(m)
@@ -165,14 +165,14 @@ func (w *world) well() {
 }
 
 // dial returns a client with a clean session.
-func (w *world) dial(m *site.Machine, connect mqtttest.Connect) *mqtttest.Client {
+func (w *world) dial(m *scenario.Machine, connect mqtttest.Connect) *mqtttest.Client {
 	conn, err := m.Dial(1883)
 	w.Must("dial", err)
 	return mqtttest.Dial(w.T, conn, packet.V5, connect)
 }
 
 // listen returns a plain NATS subscription that all nodes know.
-func (w *world) listen(m *site.Machine, subject string) *nats.Subscription {
+func (w *world) listen(m *scenario.Machine, subject string) *nats.Subscription {
 	sub, err := w.Connect(m).SubscribeSync(subject)
 	w.Must("subscribe", err)
 	time.Sleep(time.Second)
@@ -204,7 +204,7 @@ type flow struct {
 	w                       *world
 	stream, subject, filter string
 	from                    nats.JetStreamContext
-	origins, to             []*site.Machine
+	origins, to             []*scenario.Machine
 	size                    int // of a payload, at least
 	sent                    int
 }
@@ -213,7 +213,7 @@ type flow struct {
 func (f *flow) send(n int, headers ...string) (numbers []int) {
 	f.w.T.Helper()
 	// A client that reconnects holds a mutex meanwhile. To wait for that would stop the simulated clock.
-	running := slices.IndexFunc(f.origins, func(m *site.Machine) bool { return m.Node() != nil })
+	running := slices.IndexFunc(f.origins, func(m *scenario.Machine) bool { return m.Node() != nil })
 	nc := f.w.Connect(f.origins[running], nats.NoReconnect())
 	defer nc.Close()
 	js, err := nc.JetStream()
@@ -234,13 +234,13 @@ func (f *flow) send(n int, headers ...string) (numbers []int) {
 }
 
 // status returns that of the active deliverer, or the zero value.
-func (f *flow) status() deliverer.Status {
+func (f *flow) status() deliver.Status {
 	for _, m := range f.to {
 		if list := m.Node().Deliverers.Status(); len(list) > 0 && list[0].Active {
 			return list[0]
 		}
 	}
-	return deliverer.Status{}
+	return deliver.Status{}
 }
 
 // session is a persistent subscriber at QoS 2 that reconnects by itself.
@@ -303,7 +303,7 @@ func (s *session) sleep(d time.Duration) bool {
 	}
 }
 
-func (s *session) serve(conn *site.Socket) {
+func (s *session) serve(conn *scenario.Socket) {
 	const v = packet.V311
 	closed := make(chan struct{})
 	defer close(closed)

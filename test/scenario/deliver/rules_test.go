@@ -10,8 +10,8 @@ import (
 
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
@@ -58,7 +58,7 @@ func TestPropertiesAndRetain(t *testing.T) {
 		w.up.send(1, "Nmqtt-Retain", "1", "Nmqtt-Expiry", "600", "Nmqtt-Response", "doors/open", "Nats-Trace-Only", "false", "Unit", "bar")
 		time.Sleep(100 * time.Second)
 		w.Net.Heal()
-		m, err := plain.NextMsg(site.Patience)
+		m, err := plain.NextMsg(scenario.Patience)
 		w.Must("receive", err)
 		if m.Reply != "" || m.Header.Get("Nats-Trace-Only") != "" || m.Header.Get("Unit") != "bar" || m.Header.Get("Petiole-Edge") != "plant" {
 			w.T.Errorf("a NATS client gets %+v", m)
@@ -123,7 +123,7 @@ func TestEdgeRunsNoOldCommand(t *testing.T) {
 					p.Imports = plain
 				}
 				w.join(p)
-				w.Must("set", w.hub.Set("plant", devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Imports: plain}}, Deliver: new(true), Prefix: new("plant")}))
+				w.Must("set", w.hub.Set("plant", registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Imports: plain}}, Deliver: new(true), Prefix: new("plant")}))
 				time.Sleep(time.Second)
 				s.expect(w.down.send(2))
 				w.well()
@@ -198,7 +198,7 @@ func TestSecondCopiesAreRefused(t *testing.T) {
 		both.Live = []plan.Live{{Down: "cmd.a", Prefix: "plant"}}
 		unprefixed.Imports[0].Prefix = ""
 		for _, p := range []plan.Plan{both, unprefixed} {
-			if _, err := w.hub.Invite("plant", devices.Rights{Plan: p}); err == nil || !strings.Contains(err.Error(), "two copies") {
+			if _, err := w.hub.Invite("plant", registry.Rights{Plan: p}); err == nil || !strings.Contains(err.Error(), "two copies") {
 				w.T.Errorf("%v: %v", p.Lines(), err)
 			}
 		}
@@ -217,7 +217,7 @@ func TestSecondCopiesAreRefused(t *testing.T) {
 
 func TestEntriesOfTheEdgesOwnFile(t *testing.T) {
 	run(t, 1, 1, func(w *world) {
-		token, err := w.hub.Invite("plant", devices.Rights{Streams: []string{"DATA"}, Plan: plan.Plan{
+		token, err := w.hub.Invite("plant", registry.Rights{Streams: []string{"DATA"}, Plan: plan.Plan{
 			Imports: []plan.Import{{Stream: "CMD"}}, Live: []plan.Live{{Up: "data.>", Prefix: "plant"}},
 		}})
 		w.Must("invite", err)
@@ -301,7 +301,7 @@ func TestWhy(t *testing.T) {
 	run(t, 1, 1, func(w *world) {
 		w.join(recipe())
 		for _, c := range []struct {
-			at            *site.Machine
+			at            *scenario.Machine
 			subject, want string
 		}{
 			{w.hub, "plant.data.a", "stream DATA delivers plant.data.a: 0 waiting"},

@@ -15,7 +15,7 @@ import (
 )
 
 // swap lets next join while the old computer is collected.
-func (w *world) swap(next *site.Machine) {
+func (w *world) swap(next *scenario.Machine) {
 	token, err := w.hub.Replace("plant")
 	w.Must("replace", err)
 	w.collect(false)
@@ -23,7 +23,7 @@ func (w *world) swap(next *site.Machine) {
 }
 
 // retain publishes pairs such as "a=1 b=" below a topic, and gives them time to cross the link.
-func (w *world) retain(m *site.Machine, below, pairs string) {
+func (w *world) retain(m *scenario.Machine, below, pairs string) {
 	c := w.dial(m, mqtttest.Connect{})
 	for pair := range strings.FieldsSeq(pairs) {
 		name, value, _ := strings.Cut(pair, "=")
@@ -34,7 +34,7 @@ func (w *world) retain(m *site.Machine, below, pairs string) {
 }
 
 // retains checks the sorted pairs below a topic.
-func (w *world) retains(m *site.Machine, below, want string) {
+func (w *world) retains(m *scenario.Machine, below, want string) {
 	w.T.Helper()
 	c := w.dial(m, mqtttest.Connect{})
 	defer c.Disconnect()
@@ -79,7 +79,7 @@ func TestOldComputerYieldsSparkplugNodes(t *testing.T) {
 	eachHub(t, func(w *world) {
 		w.reload(withMQTT+`deliver: [{ stream: SPARKPLUG, subjects: "spBv1//0.>" }]`, w.hubs...)
 		w.join(plan.Plan{Exports: []plan.Export{{Subjects: []string{"spBv1//0.>"}, To: "SPARKPLUG"}}})
-		publish := func(m *site.Machine, pairs string) {
+		publish := func(m *scenario.Machine, pairs string) {
 			c := w.dial(m, mqtttest.Connect{})
 			for pair := range strings.FieldsSeq(pairs) {
 				name, value, _ := strings.Cut(pair, "=")

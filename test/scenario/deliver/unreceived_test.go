@@ -6,8 +6,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/test/scenario"
 )
 
@@ -15,7 +15,7 @@ import (
 func (w *world) useSpare() {
 	w.edge.Stop()
 	w.edge = w.Edge(withMQTT, "spare")
-	w.down.to = []*site.Machine{w.edge}
+	w.down.to = []*scenario.Machine{w.edge}
 	w.replaceBy(w.edge)
 }
 

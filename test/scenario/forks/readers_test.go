@@ -49,7 +49,7 @@ func addExport(rule string) func(*cell) {
 	return func(c *cell) {
 		c.create(c.hub, nats.StreamConfig{Name: c.to})
 		exports := []plan.Export{{Stream: c.from, To: c.to}}
-		edit := devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Exports: exports}}}
+		edit := registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Exports: exports}}}
 		if rule != "" {
 			edit.Reduce, edit.Keep = &rule, new("1d") // a recovered hub fetches the kept results again
 		}

@@ -35,7 +35,7 @@ func TestTable(t *testing.T) {
 		groups := e.groups()
 		for _, name := range slices.Sorted(maps.Keys(groups)) {
 			t.Run(e.name+"/"+name, func(t *testing.T) {
-				site.Run(t, 1, func(s *site.Site) { e.run(newWorld(s, e.nodes, groups[name])) })
+				scenario.Run(t, 1, func(s *scenario.Site) { e.run(newWorld(s, e.nodes, groups[name])) })
 			})
 		}
 	}
@@ -116,7 +116,7 @@ func (c *cell) surplus() (msgs uint64) {
 }
 
 // check returns the complaints of `status --check`.
-func (w *world) check(m *site.Machine) string {
+func (w *world) check(m *scenario.Machine) string {
 	st, err := m.Status()
 	w.Must("status of "+m.Name, err)
 	var text strings.Builder

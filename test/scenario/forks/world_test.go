@@ -16,10 +16,10 @@ import (
 // world is a hub and an edge, with the cells that go through an event together. All cells get the same
 // messages. Those are numbered from 1, and no number is used again.
 type world struct {
-	*site.Site
-	nodes     []*site.Machine
-	hub, edge *site.Machine // hub is the node that clients use
-	clients   map[*site.Machine]*nats.Conn
+	*scenario.Site
+	nodes     []*scenario.Machine
+	hub, edge *scenario.Machine // hub is the node that clients use
+	clients   map[*scenario.Machine]*nats.Conn
 	originAt  domain
 	cells     []*cell
 	published int
@@ -34,9 +34,9 @@ type cell struct {
 }
 
 // newWorld takes readers whose origins are at the same end.
-func newWorld(s *site.Site, nodes int, readers []reader) *world {
-	w := &world{Site: s, originAt: readers[0].origin, clients: map[*site.Machine]*nats.Conn{}}
-	rights := devices.Rights{Plan: plan.Plan{Manage: true}}
+func newWorld(s *scenario.Site, nodes int, readers []reader) *world {
+	w := &world{Site: s, originAt: readers[0].origin, clients: map[*scenario.Machine]*nats.Conn{}}
+	rights := registry.Rights{Plan: plan.Plan{Manage: true}}
 	for _, r := range readers {
 		c := &cell{world: w, reader: r, from: "ORIGIN_" + r.name, to: "TARGET_" + r.name}
 		w.cells = append(w.cells, c)
@@ -56,7 +56,7 @@ func newWorld(s *site.Site, nodes int, readers []reader) *world {
 }
 
 // origin returns the machine that has the origins.
-func (w *world) origin() *site.Machine {
+func (w *world) origin() *scenario.Machine {
 	if w.originAt == atEdge {
 		return w.edge
 	}
@@ -64,28 +64,28 @@ func (w *world) origin() *site.Machine {
 }
 
 // peer returns the other end of the link.
-func (w *world) peer() *site.Machine {
+func (w *world) peer() *scenario.Machine {
 	if w.originAt == atEdge {
 		return w.hub
 	}
 	return w.edge
 }
 
-func (w *world) client(m *site.Machine) *nats.Conn {
+func (w *world) client(m *scenario.Machine) *nats.Conn {
 	if w.clients[m] == nil {
 		w.clients[m] = w.Connect(m)
 	}
 	return w.clients[m]
 }
 
-func (w *world) js(m *site.Machine) nats.JetStreamContext {
+func (w *world) js(m *scenario.Machine) nats.JetStreamContext {
 	js, err := w.client(m).JetStream()
 	w.Must("open JetStream", err)
 	return js
 }
 
 // stop stops a program and its client.
-func (w *world) stop(m *site.Machine) {
+func (w *world) stop(m *scenario.Machine) {
 	if nc := w.clients[m]; nc != nil {
 		nc.Close()
 		delete(w.clients, m)
@@ -93,7 +93,7 @@ func (w *world) stop(m *site.Machine) {
 	m.Stop()
 }
 
-func (w *world) create(m *site.Machine, cfg nats.StreamConfig) {
+func (w *world) create(m *scenario.Machine, cfg nats.StreamConfig) {
 	if m == w.hub {
 		cfg.Replicas = len(w.nodes)
 	}
@@ -154,7 +154,7 @@ func (w *world) deliver(count int) {
 }
 
 // read extends list, which has the numbers of the stream's first messages, to the stream's end.
-func (w *world) read(m *site.Machine, stream string, list *[]int) error {
+func (w *world) read(m *scenario.Machine, stream string, list *[]int) error {
 	info, err := w.js(m).StreamInfo(stream)
 	if err != nil {
 		return err

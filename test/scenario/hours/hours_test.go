@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/internal/fleet/plan"
+	"petiole/hub/periods"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/effort"
 	"petiole/test/scenario"
 )
@@ -17,15 +17,15 @@ import (
 // Simulated time is not free, so these shops close late and open early. No quarter of an hour has their times.
 const lateHours = "00:20-23:50"
 
-func runEvening(t *testing.T, script func(*site.Site)) {
-	site.Run(t, 1, func(s *site.Site) {
+func runEvening(t *testing.T, script func(*scenario.Site)) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		sleepUntil("03-29 23:40")
 		script(s)
 	})
 }
 
 func TestNight(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.open(lateHours)
 		ely, leeds, york := c.addShop("ely"), c.addShop("leeds"), c.addShop("york")
@@ -69,7 +69,7 @@ func TestExportAddedAtNight(t *testing.T) {
 hours: [{ edges: ["*"], zone: "Europe/London", open: %q, close: [STOCK, %s] }]`
 	without := fmt.Sprintf(file, "", lateHours, "")
 	with := fmt.Sprintf(file, `{ subjects: ["pos.>"], to: SALES, keep: "7d", origin: true }`, lateHours, "SALES")
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.apply(without)
 		leeds, york := c.admit(c.Edge("", "leeds")), c.admit(c.Edge("", "york"))
@@ -105,7 +105,7 @@ hours: [{ edges: ["*"], zone: "Europe/London", open: %q, close: [STOCK, %s] }]`
 }
 
 func TestRestOutlastsEachLeader(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "a", "b", "c")
 		c.open(lateHours)
 		york := c.addShop("york")
@@ -122,7 +122,7 @@ func TestRestOutlastsEachLeader(t *testing.T) {
 }
 
 func TestRestoreDuringARest(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.open(lateHours)
 		hub, york := c.hub(), c.addShop("york")
@@ -145,7 +145,7 @@ func TestRestoreDuringARest(t *testing.T) {
 }
 
 func TestPauseBeginsLater(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.open("00:00-23:50")
 		york := c.addShop("york")
@@ -163,7 +163,7 @@ func TestPauseBeginsLater(t *testing.T) {
 }
 
 func TestPlantRestsWithItsGateways(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		office, plant := newChain(s, "office"), &chain{s, s.Hubs("", "plant")}
 		plant.open(lateHours)
 		plant.addStream(plant.hub(), "SALES")
@@ -196,7 +196,7 @@ func TestPlantRestsWithItsGateways(t *testing.T) {
 }
 
 func TestClusteredShopRests(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.open(lateHours)
 		nodes := s.Hubs("", "york", "york-2", "york-3")
@@ -221,7 +221,7 @@ func TestClusteredShopRests(t *testing.T) {
 
 // The check, the list of edges and the periods follow the hours that were in force at each moment.
 func TestHoursChangeDuringAnAbsence(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.open(lateHours)
 		york := c.addShop("york")
@@ -248,7 +248,7 @@ func TestHoursChangeDuringAnAbsence(t *testing.T) {
 }
 
 func TestPatternSignsNoEarlierOutage(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.open(lateHours)
 		hull, york := c.addShop("hull"), c.addShop("york")
@@ -266,18 +266,18 @@ func TestPatternSignsNoEarlierOutage(t *testing.T) {
 }
 
 func TestSeveralNamesSignTheirWaitingTime(t *testing.T) {
-	runEvening(t, func(s *site.Site) {
+	runEvening(t, func(s *scenario.Site) {
 		c := newChain(s, "hub")
 		c.open(lateHours)
-		shops := []*site.Machine{c.addShop("ely"), c.addShop("hull"), c.addShop("york")}
+		shops := []*scenario.Machine{c.addShop("ely"), c.addShop("hull"), c.addShop("york")}
 		sleepUntil("03-29 23:46")
 		for _, shop := range shops {
 			shop.PowerCut()
 		}
 		sleepUntil("03-29 23:55")
 		c.pause("*", "03-31 00:00")
-		req := reconcile.CloseRequest{Names: []string{"ely", "york"}, Reason: "holiday"}
-		c.Must("close", c.hub().Do(reconcile.CloseCommand, req, &reconcile.CloseResult{}))
+		req := periods.CloseRequest{Names: []string{"ely", "york"}, Reason: "holiday"}
+		c.Must("close", c.hub().Do(periods.CloseCommand, req, &periods.CloseResult{}))
 		c.want("ely closed, hull waiting, york closed")
 	})
 }
@@ -285,7 +285,7 @@ func TestSeveralNamesSignTheirWaitingTime(t *testing.T) {
 // The weekend has a holiday, and summer time begins.
 func TestEaster(t *testing.T) {
 	effort.Long(t)
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		sleepUntil("03-27 16:00")
 		c := newChain(s, "hub")
 		c.open("Mo-Sa 09:00-17:00; 2027 Mar 29 off")

@@ -12,8 +12,8 @@ import (
 
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/fleetfile"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/storage/storetest"
@@ -37,17 +37,17 @@ func sleepUntil(text string) { time.Sleep(time.Until(at(text))) }
 
 // chain is a hub with its shops.
 type chain struct {
-	*site.Site
-	hubs []*site.Machine
+	*scenario.Site
+	hubs []*scenario.Machine
 }
 
 // newChain starts a hub with a sink of SALES.
-func newChain(s *site.Site, nodes ...string) *chain {
+func newChain(s *scenario.Site, nodes ...string) *chain {
 	return &chain{s, s.Hubs(fmt.Sprintf(`sinks: [{ stream: SALES, directory: %q, every: "1h" }]`, s.T.TempDir()), nodes...)}
 }
 
 // hub returns a node that runs.
-func (c *chain) hub() *site.Machine {
+func (c *chain) hub() *scenario.Machine {
 	for _, m := range c.hubs {
 		if m.Node() != nil {
 			return m
@@ -81,28 +81,28 @@ func (c *chain) pause(pattern, until string) (results []upkeep.ProfileResult) {
 }
 
 // admit lets a machine join. Without exports, it gets those of the fleet file.
-func (c *chain) admit(m *site.Machine, exports ...plan.Export) *site.Machine {
-	token, err := c.hub().Invite(m.Name, devices.Rights{Plan: plan.Plan{Exports: exports}})
+func (c *chain) admit(m *scenario.Machine, exports ...plan.Export) *scenario.Machine {
+	token, err := c.hub().Invite(m.Name, registry.Rights{Plan: plan.Plan{Exports: exports}})
 	c.Must("invite", err)
 	c.Must("join", m.Join(token))
 	return m
 }
 
 // addShop returns a shop that has made a sale.
-func (c *chain) addShop(name string) *site.Machine {
+func (c *chain) addShop(name string) *scenario.Machine {
 	shop := c.admit(c.Edge("", name))
 	c.sell(shop, 1)
 	return shop
 }
 
-func (c *chain) addStream(m *site.Machine, name string, subjects ...string) {
+func (c *chain) addStream(m *scenario.Machine, name string, subjects ...string) {
 	js, err := c.Connect(m, nats.NoReconnect()).JetStream()
 	c.Must("use JetStream", err)
 	_, err = js.AddStream(&nats.StreamConfig{Name: name, Subjects: subjects})
 	c.Must("add the stream", err)
 }
 
-func (c *chain) sell(shop *site.Machine, n int) {
+func (c *chain) sell(shop *scenario.Machine, n int) {
 	till := c.Connect(shop, nats.NoReconnect())
 	defer till.Close()
 	js, err := till.JetStream()
@@ -117,14 +117,14 @@ func (c *chain) sell(shop *site.Machine, n int) {
 
 // states returns each edge's worst state in the time up to until, as `hub reconcile` lists them.
 func (c *chain) states(until time.Time) (string, error) {
-	var r book.Report
-	err := c.hub().Do(book.ReportCommand, book.Request{Stream: "SALES", Interval: book.Interval{Until: until}, Fresh: true}, &r)
+	var r completeness.Report
+	err := c.hub().Do(completeness.ReportCommand, completeness.Request{Stream: "SALES", Interval: completeness.Interval{Until: until}, Fresh: true}, &r)
 	if err != nil || len(r.Blocks) != 1 || r.Blocks[0].Problem != "" || len(r.Silent) > 0 {
 		return "", fmt.Errorf("%+v, %v", r, err)
 	}
 	var words []string
 	for _, shop := range r.Blocks[0].Shops {
-		words = append(words, fmt.Sprint(shop.Edge, " ", book.Worst(shop.Periods, r.Interval)))
+		words = append(words, fmt.Sprint(shop.Edge, " ", completeness.Worst(shop.Periods, r.Interval)))
 	}
 	return strings.Join(words, ", "), nil
 }

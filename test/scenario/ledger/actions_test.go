@@ -317,7 +317,7 @@ func (r *run) deleteAtHub() bool {
 		return false
 	}
 	st := pick(r, streams...)
-	if edges.IsBucket(st.SharedConfig()) {
+	if tracker.IsBucket(st.SharedConfig()) {
 		return false
 	}
 	r.note("  %s", st.Name())

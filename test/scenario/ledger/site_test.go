@@ -52,7 +52,7 @@ const (
 
 // node is a machine with a client.
 type node struct {
-	*site.Machine
+	*scenario.Machine
 	conn *nats.Conn // see client
 	// damaged holds the streams of the messages that damage has destroyed, by the messages' numbers.
 	damaged map[int]string
@@ -97,7 +97,7 @@ func (n *node) messages(fn func(stream string, id int)) {
 		fn(stream, id)
 	}
 	for _, st := range n.streams() {
-		if edges.IsBucket(st.SharedConfig()) {
+		if tracker.IsBucket(st.SharedConfig()) {
 			continue
 		}
 		check(st.Range(1, func(m storage.Message) bool {
@@ -109,7 +109,7 @@ func (n *node) messages(fn func(stream string, id int)) {
 
 // shop is an invited edge with its hub.
 type shop struct {
-	*site.Site
+	*scenario.Site
 	hub, edge node
 	opened    time.Time
 	isCut     bool
@@ -132,7 +132,7 @@ const (
 
 // script runs test on a shop that it must open.
 func script(t *testing.T, seed uint64, test func(*testing.T, *run)) {
-	site.Run(t, seed, func(s *site.Site) {
+	scenario.Run(t, seed, func(s *scenario.Site) {
 		s.Net.SetDelay(0) // the model does not know of messages that are on the line
 		sh := &shop{Site: s, hub: node{Machine: s.Hubs("", "hub")[0], damaged: map[int]string{}}, edge: node{Machine: s.AddEdge("shop")}}
 		defer sh.hub.hangUp()
@@ -150,7 +150,7 @@ var targets = []string{"A", "B", "C", "M", "R", "V", "X", "ALL"}
 func (s *shop) open(exports ...transfer.Export) {
 	s.exports, s.opened = exports, time.Now()
 	s.startEdge()
-	check(s.edge.Join(must(s.hub.Invite(s.edge.Name, devices.Rights{
+	check(s.edge.Join(must(s.hub.Invite(s.edge.Name, registry.Rights{
 		Streams: targets,
 		Extra:   plan.Rights{Read: []plan.Import{{Stream: "P"}, {Stream: "Q"}, {Stream: "ALL"}}, Publish: plan.Permission{Allow: []string{video}}},
 	}))))
@@ -239,7 +239,7 @@ func (s *shop) limitHubStreams() {
 
 // setRights grants the edge its streams at the hub, or revokes them while blocked is set.
 func (s *shop) setRights() {
-	err := s.hub.Set(s.edge.Name, devices.Edit{Entries: devices.Rights{Streams: targets}, Remove: s.blocked})
+	err := s.hub.Set(s.edge.Name, registry.Edit{Entries: registry.Rights{Streams: targets}, Remove: s.blocked})
 	if err != nil && !strings.Contains(err.Error(), "nothing is removed") {
 		check(err)
 	}

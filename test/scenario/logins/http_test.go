@@ -21,7 +21,7 @@ const httpPort = "websocket { host: 0.0.0.0, port: 8080, no_tls: true, http: tru
 // webShop is a shop whose tills speak HTTP.
 type webShop struct {
 	*chain
-	edge   *site.Machine
+	edge   *scenario.Machine
 	prices nats.KeyValue // at the hub
 }
 
@@ -66,7 +66,7 @@ func compress(text string) string {
 
 // webConn is a connection on which a request has begun.
 type webConn struct {
-	*site.Socket
+	*scenario.Socket
 	in *bufio.Reader
 }
 

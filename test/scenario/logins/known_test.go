@@ -13,11 +13,11 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/secret"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/base/health"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/access/secret"
 	"petiole/test/scenario"
 )
 
@@ -41,7 +41,7 @@ func (c *chain) shop(name string) *fleet.Edge {
 }
 
 // swap replaces the computer of leeds.
-func (c *chain) swap(name, settings string, collect bool) *site.Machine {
+func (c *chain) swap(name, settings string, collect bool) *scenario.Machine {
 	c.T.Helper()
 	token, err := c.hub.Retire("leeds", collect, "")
 	c.Must("replace", err)
@@ -70,7 +70,7 @@ func (c *chain) wantError(err error, text string) {
 }
 
 // checkPort reads the greeting of the port, and hangs up.
-func (c *chain) checkPort(m *site.Machine) {
+func (c *chain) checkPort(m *scenario.Machine) {
 	socket, err := m.Dial(nats.DefaultPort)
 	c.Must("dial", err)
 	_, err = bufio.NewReader(socket).ReadString('\n')
@@ -178,13 +178,13 @@ func TestChecksOfThePortRaiseNothing(t *testing.T) {
 }
 
 func TestGuardCountsTheOldComputer(t *testing.T) {
-	for name, end := range map[string]func(*chain, *site.Machine){
-		"stop": func(_ *chain, old *site.Machine) { old.Stop() },
-		"no link": func(c *chain, old *site.Machine) {
+	for name, end := range map[string]func(*chain, *scenario.Machine){
+		"stop": func(_ *chain, old *scenario.Machine) { old.Stop() },
+		"no link": func(c *chain, old *scenario.Machine) {
 			old.PowerCut()
 			time.Sleep(5 * time.Minute)
 			c.wantRefusal(everyShop(till("feb")), "--skip-unready", "hub edges collect leeds --end")
-			c.answer(c.hub, upkeep.CollectCommand, devices.CollectRequest{Edge: "leeds", End: true})
+			c.answer(c.hub, upkeep.CollectCommand, registry.CollectRequest{Edge: "leeds", End: true})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

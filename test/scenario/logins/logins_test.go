@@ -19,13 +19,13 @@ import (
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/secret"
-	"petiole/node"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/admin"
+	"petiole/internal/nats/access/secret"
 	"petiole/internal/testkit/simnet"
+	"petiole/node"
+	"petiole/node/ops/admin"
 	"petiole/node/uplink"
 	"petiole/test/scenario"
 )
@@ -249,7 +249,7 @@ func TestDeniedInboxFailsTheCheck(t *testing.T) {
 	})
 }
 
-func reconfigure(c *chain, m *site.Machine, settings string) {
+func reconfigure(c *chain, m *scenario.Machine, settings string) {
 	m.Configure(settings, "")
 	c.Must("reload "+m.Name, m.Reload())
 	time.Sleep(settle)
@@ -384,7 +384,7 @@ func TestLoginsThroughAComputersLife(t *testing.T) {
 		spare := c.Edge(consent, "spare")
 		c.Must("join", spare.Join(token))
 		c.wantSale(true, spare, jan)
-		c.answer(c.hub, upkeep.CollectCommand, devices.CollectRequest{Edge: "leeds"})
+		c.answer(c.hub, upkeep.CollectCommand, registry.CollectRequest{Edge: "leeds"})
 		time.Sleep(time.Minute)
 		c.apply(everyShop(till("jan, feb")))
 		if plan := c.answer(old, uplink.PlanCommand, nil); !strings.Contains(plan, "feb") {
@@ -445,7 +445,7 @@ func TestSecretsNeverChange(t *testing.T) {
 		wantMistake := func(passwords, text string) {
 			c.T.Helper()
 			_, err := c.try(everyShop(till(passwords)))
-			if e, ok := errors.AsType[*admin.CommandError](err); !ok || e.Exit != app.ExitConfig || !strings.Contains(e.Text, text) {
+			if e, ok := errors.AsType[*admin.CommandError](err); !ok || e.Exit != node.ExitConfig || !strings.Contains(e.Text, text) {
 				c.T.Errorf("%s: got %v, want %q", passwords, err, text)
 			}
 		}

@@ -22,7 +22,7 @@ const (
 func withOvens(group string) string { return strings.Replace(group, "exports: [", ovenExports, 1) }
 
 // publishAtYork publishes one message at QoS 1.
-func (c *chain) publishAtYork(york *site.Machine, user, topic string) {
+func (c *chain) publishAtYork(york *scenario.Machine, user, topic string) {
 	device, _ := c.device(york, user, password("jan", "york", user))
 	device.Publish(mqtttest.Message{Topic: topic, QoS: 1})
 	device.Disconnect()
@@ -157,7 +157,7 @@ func TestMachineMovesUpFromAPlant(t *testing.T) {
 		york := c.open("york", consent+mqttPort)
 		c.apply(hull + everyShop(till("jan"), screen)) // no machine can come from a plant without gateways
 
-		token, err := plant.Invite("gateway", devices.Rights{Streams: []string{"OVENS"}})
+		token, err := plant.Invite("gateway", registry.Rights{Streams: []string{"OVENS"}})
 		c.Must("invite the gateway", err)
 		c.Must("join the plant", c.Edge("", "gateway").Join(token))
 		time.Sleep(2 * time.Minute)

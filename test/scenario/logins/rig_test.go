@@ -19,8 +19,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/commands/planning"
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/fleetfile"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
@@ -41,15 +41,15 @@ const (
 
 // chain is a hub with the secrets jan, feb and mar.
 type chain struct {
-	*site.Site
-	hub *site.Machine
+	*scenario.Site
+	hub *scenario.Machine
 	dir string // has the fleet file and the folder secrets
 }
 
 func run(t *testing.T, script func(*chain)) { runWith(t, []string{"hub"}, script) }
 
 func runWith(t *testing.T, nodes []string, script func(*chain)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		c := &chain{Site: s, hub: s.Hubs("", nodes...)[0], dir: s.T.TempDir()}
 		c.Must("make the folder", os.Mkdir(filepath.Join(c.dir, "secrets"), 0o700))
 		for _, name := range []string{"jan", "feb", "mar"} {
@@ -117,31 +117,31 @@ func (c *chain) wantRefusal(groups, flag, text string) {
 }
 
 // open starts a shop's edge, and joins it.
-func (c *chain) open(name, settings string) *site.Machine {
+func (c *chain) open(name, settings string) *scenario.Machine {
 	c.T.Helper()
 	m := c.Edge(settings, name)
 	c.join(m, name)
 	return m
 }
 
-func (c *chain) join(m *site.Machine, name string) {
+func (c *chain) join(m *scenario.Machine, name string) {
 	c.T.Helper()
-	token, err := c.hub.Invite(name, devices.Rights{})
+	token, err := c.hub.Invite(name, registry.Rights{})
 	c.Must("invite "+name, err)
 	c.Must("join as "+name, m.Join(token))
 	time.Sleep(settle)
 }
 
-type dialed struct{ *site.Socket }
+type dialed struct{ *scenario.Socket }
 
 func (d dialed) Dial(_, _ string) (net.Conn, error) { return d.Socket, nil }
 
 // login returns a client that never reconnects.
-func (c *chain) login(m *site.Machine, user, password string) (*nats.Conn, error) {
+func (c *chain) login(m *scenario.Machine, user, password string) (*nats.Conn, error) {
 	return c.dial(m, "nats", nats.DefaultPort, nats.UserInfo(user, password))
 }
 
-func (c *chain) dial(m *site.Machine, scheme string, port int, options ...nats.Option) (*nats.Conn, error) {
+func (c *chain) dial(m *scenario.Machine, scheme string, port int, options ...nats.Option) (*nats.Conn, error) {
 	c.T.Helper()
 	socket, err := m.Dial(port)
 	c.Must("dial "+m.Name, err)
@@ -154,7 +154,7 @@ func (c *chain) dial(m *site.Machine, scheme string, port int, options ...nats.O
 }
 
 // stay returns a till that stays connected.
-func (c *chain) stay(m *site.Machine, password string) *nats.Conn {
+func (c *chain) stay(m *scenario.Machine, password string) *nats.Conn {
 	c.T.Helper()
 	nc, err := c.login(m, "till", password)
 	c.Must("log in at "+m.Name, err)
@@ -171,7 +171,7 @@ func sell(nc *nats.Conn) error {
 }
 
 // wantSale checks whether a new client of the user till can sell with a password.
-func (c *chain) wantSale(want bool, m *site.Machine, password string) {
+func (c *chain) wantSale(want bool, m *scenario.Machine, password string) {
 	c.T.Helper()
 	nc, err := c.login(m, "till", password)
 	if err == nil {
@@ -185,12 +185,12 @@ func (c *chain) wantSale(want bool, m *site.Machine, password string) {
 }
 
 // device returns an MQTT client with a persistent session, and its CONNACK.
-func (c *chain) device(m *site.Machine, user, password string) (*mqtttest.Client, mqtttest.Packet) {
+func (c *chain) device(m *scenario.Machine, user, password string) (*mqtttest.Client, mqtttest.Packet) {
 	c.T.Helper()
 	return c.deviceWithID(m, "id-"+user, user, password)
 }
 
-func (c *chain) deviceWithID(m *site.Machine, id, user, password string) (*mqtttest.Client, mqtttest.Packet) {
+func (c *chain) deviceWithID(m *scenario.Machine, id, user, password string) (*mqtttest.Client, mqtttest.Packet) {
 	c.T.Helper()
 	socket, err := m.Dial(1883)
 	c.Must("dial "+m.Name, err)
@@ -216,7 +216,7 @@ func (c *chain) wantAlarms(want string) {
 }
 
 // answer returns the JSON of an admin command.
-func (c *chain) answer(m *site.Machine, command string, request any) string {
+func (c *chain) answer(m *scenario.Machine, command string, request any) string {
 	c.T.Helper()
 	var raw json.RawMessage
 	c.Must(command, m.Do(command, request, &raw))

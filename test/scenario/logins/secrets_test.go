@@ -18,7 +18,7 @@ const (
 )
 
 // replace gives a shop a new computer.
-func (c *chain) replace(shop, settings string) *site.Machine {
+func (c *chain) replace(shop, settings string) *scenario.Machine {
 	c.T.Helper()
 	token, err := c.hub.Replace(shop)
 	c.Must("replace "+shop, err)
@@ -242,7 +242,7 @@ func TestStolenPasswordDoesNotReachTheNewComputer(t *testing.T) {
 				next := strings.Replace(everyShop(till("feb")), "clients", `live: [{ up: "alarm.>" }], clients`, 1)
 				c.apply(next)
 
-				var spare *site.Machine
+				var spare *scenario.Machine
 				if how == "invite" {
 					spare = c.Edge(consent, "spare")
 					c.join(spare, "leeds")

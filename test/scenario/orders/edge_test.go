@@ -8,8 +8,8 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 )
 
 // restartOffline gives a gateway a power cut, and cuts its link.
@@ -206,7 +206,7 @@ func TestIdleLinkStaysIdle(t *testing.T) {
 	run(t, 1, layout{nodes: 1, within: 3 * time.Hour}, func(w *world) {
 		hub := w.office[0]
 		plain := w.Edge(gatewaySettings, "plain")
-		token, err := hub.Invite("plain", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
+		token, err := hub.Invite("plain", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
 		w.Must("invite", err)
 		w.Must("join", plain.Join(token))
 		w.start("lathe")

@@ -89,9 +89,9 @@ func (w *world) finish() {
 }
 
 // withoutReceipts returns the two nodes of a cluster of five that have the orders, and lack their receipts.
-func (w *world) withoutReceipts() []*site.Machine {
+func (w *world) withoutReceipts() []*scenario.Machine {
 	w.T.Helper()
-	nodes := slices.DeleteFunc(slices.Clone(w.office), func(m *site.Machine) bool {
+	nodes := slices.DeleteFunc(slices.Clone(w.office), func(m *scenario.Machine) bool {
 		return streamAt(m, ordersStream) == nil || streamAt(m, receiptsStream) != nil
 	})
 	if len(nodes) != 2 {
@@ -111,8 +111,8 @@ func (w *world) note(format string, args ...any) {
 }
 
 // programs returns the nodes and the gateways' present computers.
-func (w *world) programs() []*site.Machine {
-	return slices.Concat(w.office, w.plant, []*site.Machine{w.gateways[0].Machine, w.gateways[1].Machine})
+func (w *world) programs() []*scenario.Machine {
+	return slices.Concat(w.office, w.plant, []*scenario.Machine{w.gateways[0].Machine, w.gateways[1].Machine})
 }
 
 // addressees returns the press and the lathe.
@@ -214,7 +214,7 @@ func (w *world) cutLine() {
 	if w.oneIn(2) {
 		m = pick(w, w.gateways...).Machine
 	}
-	others := slices.DeleteFunc(w.programs(), func(other *site.Machine) bool { return other == m })
+	others := slices.DeleteFunc(w.programs(), func(other *scenario.Machine) bool { return other == m })
 	if slices.Contains(w.plant, m) {
 		others = w.office
 	}
@@ -230,14 +230,14 @@ func (w *world) endProgram() {
 	}
 }
 
-func (w *world) end(m *site.Machine) {
+func (w *world) end(m *scenario.Machine) {
 	how := pick(w, "stop", "kill", "power cut", "power cut")
 	w.note("%s of %s", how, m.Name)
 	map[string]func(){"stop": m.Stop, "kill": m.Kill, "power cut": m.PowerCut}[how]()
 }
 
 // slowDisk makes each sync of a program's logs take a time, until the program ends.
-func slowDisk(m *site.Machine, d time.Duration) {
+func slowDisk(m *scenario.Machine, d time.Duration) {
 	m.Disk.Logs.SetHook(func(op simfs.Op, _ string) error {
 		if op == simfs.OpSync {
 			time.Sleep(d)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/hub/orders"
-	"petiole/internal/fleet/order"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/order"
 	"petiole/test/scenario"
 )
 
@@ -194,7 +194,7 @@ func (w *world) checkLaw() {
 		if states == nil {
 			return
 		}
-		if time.Since(began) > site.Patience+time.Minute {
+		if time.Since(began) > scenario.Patience+time.Minute {
 			w.T.Fatalf("the law is broken: %v\nThe check says:\n%s", states, messages(w.failing(at)))
 		}
 		time.Sleep(moment)
@@ -251,7 +251,7 @@ func (w *world) checkStream(rows []orders.Row) error {
 }
 
 // checkAlarms checks that the alarms about orders are those of the listing.
-func (w *world) checkAlarms(at *site.Machine, rows []orders.Row) error {
+func (w *world) checkAlarms(at *scenario.Machine, rows []orders.Row) error {
 	if list := w.failing(at, health.OrdersFailing); len(list) > 0 {
 		return fmt.Errorf("false alarm: %s", messages(list))
 	}
@@ -272,7 +272,7 @@ func (w *world) checkAlarms(at *site.Machine, rows []orders.Row) error {
 }
 
 // checkAlarm checks that the check fails with a code exactly if a row is a cause, and that it names such a row.
-func (w *world) checkAlarm(at *site.Machine, code health.Code, rows []orders.Row, isCause func(orders.Row) bool) error {
+func (w *world) checkAlarm(at *scenario.Machine, code health.Code, rows []orders.Row, isCause func(orders.Row) bool) error {
 	text := messages(w.failing(at, code))
 	named := func(r orders.Row) bool {
 		return isCause(r) && strings.Contains(text, fmt.Sprintf("order %d on %s", r.Number, r.Subject))

@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/base/retry"
 	"petiole/test/scenario"
 )
 
@@ -148,7 +148,7 @@ func (m *machine) after(c *connection) *connection {
 	return m.latest
 }
 
-func (m *machine) serve(ctx context.Context, c *connection, socket *site.Socket, s controller) {
+func (m *machine) serve(ctx context.Context, c *connection, socket *scenario.Socket, s controller) {
 	defer context.AfterFunc(ctx, func() { socket.Close() })()
 	defer func() {
 		socket.Close()
@@ -196,7 +196,7 @@ func (m *machine) note(c *connection, text string) *offer {
 	return o
 }
 
-func (m *machine) answer(o *offer, socket *site.Socket, id uint16, refuse bool) {
+func (m *machine) answer(o *offer, socket *scenario.Socket, id uint16, refuse bool) {
 	m.w.mu.Lock()
 	defer m.w.mu.Unlock()
 	if o.dead || o.job.ignored || !o.ended.IsZero() {

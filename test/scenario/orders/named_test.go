@@ -9,8 +9,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/fleet/order"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/order"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/simnet"
 	"petiole/test/scenario"
@@ -205,7 +205,7 @@ func TestMistypedTopicFailsTheCheck(t *testing.T) {
 	} {
 		t.Run(subj, func(t *testing.T) {
 			run(t, 1, layout{nodes: 5, within: time.Hour}, func(w *world) {
-				at := w.office[slices.IndexFunc(w.office, func(m *site.Machine) bool { return streamAt(m, ordersStream) == nil })]
+				at := w.office[slices.IndexFunc(w.office, func(m *scenario.Machine) bool { return streamAt(m, ordersStream) == nil })]
 				w.Must("publish", publishMQTT(at, subj, &job{text: "WO-1", expiry: time.Hour}))
 				time.Sleep(moment)
 				if text := messages(w.failing(at, health.MQTTLost)); strings.Contains(text, "Correct the MQTT topic") != fails {

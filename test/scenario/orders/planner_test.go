@@ -66,7 +66,7 @@ func (r *record) job(text string) *job {
 const publishTimeout = 2 * time.Second
 
 // publish sends an order once, with MQTT if it has an expiry, and otherwise with NATS.
-func (w *world) publish(at *site.Machine, j *job) error {
+func (w *world) publish(at *scenario.Machine, j *job) error {
 	w.add(j)
 	send := w.publishNATS
 	if j.expiry > 0 {
@@ -89,7 +89,7 @@ func (w *world) send(addressee string) *job {
 }
 
 // request sends one NATS request on a connection of its own. One that reconnects would stop the simulated clock.
-func (w *world) request(at *site.Machine, subj, payload string) (*nats.Msg, error) {
+func (w *world) request(at *scenario.Machine, subj, payload string) (*nats.Msg, error) {
 	dialer := simnet.Dialer{Host: w.Net.Host("planner"), Timeout: publishTimeout, FailIfOff: true}
 	nc, err := nats.Connect(at.Name, nats.SetCustomDialer(dialer), nats.SkipHostLookup(), nats.NoReconnect())
 	if err != nil {
@@ -99,7 +99,7 @@ func (w *world) request(at *site.Machine, subj, payload string) (*nats.Msg, erro
 	return nc.Request(subj, []byte(payload), publishTimeout)
 }
 
-func (w *world) publishNATS(at *site.Machine, subj string, j *job) error {
+func (w *world) publishNATS(at *scenario.Machine, subj string, j *job) error {
 	answer, err := w.request(at, subj, j.text)
 	if err == nil && strings.Contains(string(answer.Data), `"error"`) {
 		return fmt.Errorf("the hub answers %s", answer.Data)
@@ -107,7 +107,7 @@ func (w *world) publishNATS(at *site.Machine, subj string, j *job) error {
 	return err
 }
 
-func publishMQTT(at *site.Machine, subj string, j *job) error {
+func publishMQTT(at *scenario.Machine, subj string, j *job) error {
 	conn, err := at.Dial(mqttPort)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func publishMQTT(at *site.Machine, subj string, j *job) error {
 }
 
 // tryCancel does what `hub orders cancel` does.
-func (w *world) tryCancel(at *site.Machine, row orders.Row) (orders.Cancellation, error) {
+func (w *world) tryCancel(at *scenario.Machine, row orders.Row) (orders.Cancellation, error) {
 	var c cancellation
 	err := at.Do(hub.CancelOrdersCommand, orders.CancelRequest{Orders: []string{fmt.Sprint(row.Number)}}, &c.Cancellation)
 	c.failed, c.returned = err != nil || c.Count == 0, time.Now()

@@ -13,7 +13,7 @@ import (
 )
 
 // backUp returns a function that restores m to its present state, and starts it.
-func (w *world) backUp(m *site.Machine) (restore func()) {
+func (w *world) backUp(m *scenario.Machine) (restore func()) {
 	time.Sleep(moment)
 	backup, err := m.Backup()
 	w.Must("back up "+m.Name, err)
@@ -25,12 +25,12 @@ func (w *world) backUp(m *site.Machine) (restore func()) {
 	}
 }
 
-func (w *world) accept(at *site.Machine) {
+func (w *world) accept(at *scenario.Machine) {
 	w.T.Helper()
 	w.acceptFor(at, "*")
 }
 
-func (w *world) acceptFor(at *site.Machine, pattern string) {
+func (w *world) acceptFor(at *scenario.Machine, pattern string) {
 	w.T.Helper()
 	request := upkeep.AcceptRequest{Pattern: pattern, Streams: []string{ordersStream}}
 	w.Must("hub edges accept", at.Do(upkeep.AcceptCommand, request, &upkeep.AcceptResult{}))
@@ -74,7 +74,7 @@ const (
 	heldCopy  = "the protected copy stays as it is"
 )
 
-func (w *world) holdsNothing(at *site.Machine) {
+func (w *world) holdsNothing(at *scenario.Machine) {
 	w.T.Helper()
 	time.Sleep(time.Minute)
 	if held := w.failing(at, health.ImportHeld); len(held) > 0 {
@@ -89,7 +89,7 @@ func TestRestoreAwaitsAcceptanceWithoutAnEdge(t *testing.T) {
 			run(t, 1, l, func(w *world) {
 				office, below, press := w.office[0], w.plant, w.start("press")
 				if below == nil {
-					below = []*site.Machine{w.gateways[0].Machine, w.gateways[1].Machine}
+					below = []*scenario.Machine{w.gateways[0].Machine, w.gateways[1].Machine}
 				}
 				for range 2 {
 					w.Cut(office, below...)

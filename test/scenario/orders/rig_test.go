@@ -11,8 +11,8 @@ import (
 
 	"petiole/hub"
 	"petiole/hub/fleet/commands/planning"
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/fleetfile"
+	"petiole/hub/fleet/registry"
 	"petiole/hub/orders"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
@@ -57,11 +57,11 @@ var (
 
 // world is a company, and the record of what its publishers and machines have seen.
 type world struct {
-	*site.Site
+	*scenario.Site
 	layout
 	record
-	office   []*site.Machine
-	plant    []*site.Machine
+	office   []*scenario.Machine
+	plant    []*scenario.Machine
 	gateways []*gateway
 	machines []*machine
 	laptops  []*machine // they have the logins of machines
@@ -76,14 +76,14 @@ type gateway struct {
 
 // computer is one of a gateway's computers.
 type computer struct {
-	*site.Machine
+	*scenario.Machine
 	gateway  *gateway
 	scrapped bool            // it was replaced, and has never linked since
 	listed   map[uint64]bool // the orders that `hub edges replace` has listed for it
 }
 
 func run(t *testing.T, seed uint64, l layout, script func(*world)) {
-	site.Run(t, seed, func(s *site.Site) {
+	scenario.Run(t, seed, func(s *scenario.Site) {
 		w := &world{Site: s, layout: l, office: s.Hubs(hubSettings, []string{"a", "b", "c", "d", "e"}[:l.nodes]...)}
 		defer func() {
 			for _, m := range slices.Concat(w.machines, w.laptops) {
@@ -134,7 +134,7 @@ func (w *world) addComputer(g *gateway, name string) *computer {
 }
 
 // hubs returns the nodes to which the gateways link.
-func (w *world) hubs() []*site.Machine {
+func (w *world) hubs() []*scenario.Machine {
 	if w.plant != nil {
 		return w.plant
 	}
@@ -153,12 +153,12 @@ func (w *world) from(gateway string) string {
 }
 
 // apply does what `hub fleet apply` does, for a file that gives the gateways or the site one entry of `orders`.
-func (w *world) apply(at *site.Machine, entry string) {
+func (w *world) apply(at *scenario.Machine, entry string) {
 	w.T.Helper()
 	w.Await("apply the fleet file", func() error { return w.tryApply(at, entry) })
 }
 
-func (w *world) tryApply(at *site.Machine, entry string) error {
+func (w *world) tryApply(at *scenario.Machine, entry string) error {
 	w.T.Helper()
 	path := filepath.Join(w.T.TempDir(), "fleet.conf")
 	w.Must("save the fleet file", os.WriteFile(path, fmt.Appendf(nil, `groups: [{ edges: ["gw*", "hull"], orders: [%s] }]`, entry), 0o600))
@@ -173,11 +173,11 @@ func (w *world) tryApply(at *site.Machine, entry string) error {
 	return err
 }
 
-func (w *world) join(m, above *site.Machine, name string) {
+func (w *world) join(m, above *scenario.Machine, name string) {
 	w.T.Helper()
 	var token string
 	w.Await("invite "+name, func() (err error) {
-		token, err = above.Invite(name, devices.Rights{})
+		token, err = above.Invite(name, registry.Rights{})
 		return err
 	})
 	w.Must("join as "+name, m.Join(token))
@@ -204,7 +204,7 @@ func (w *world) swap(g *gateway) {
 }
 
 // running returns the first of the machines that runs, or nil.
-func running(machines []*site.Machine) *site.Machine {
+func running(machines []*scenario.Machine) *scenario.Machine {
 	for _, m := range machines {
 		if m.Node() != nil {
 			return m
@@ -214,7 +214,7 @@ func running(machines []*site.Machine) *site.Machine {
 }
 
 // leader waits until one of the nodes leads a stream.
-func (w *world) leader(nodes []*site.Machine, stream string) (m *site.Machine, st *jetstream.Stream) {
+func (w *world) leader(nodes []*scenario.Machine, stream string) (m *scenario.Machine, st *jetstream.Stream) {
 	w.T.Helper()
 	w.Await("a leader of "+stream, func() error {
 		for _, m = range nodes {
@@ -228,7 +228,7 @@ func (w *world) leader(nodes []*site.Machine, stream string) (m *site.Machine, s
 }
 
 // streamAt returns a stream of a running program, or nil.
-func streamAt(m *site.Machine, name string) *jetstream.Stream {
+func streamAt(m *scenario.Machine, name string) *jetstream.Stream {
 	if m.Node() == nil {
 		return nil
 	}
@@ -237,7 +237,7 @@ func streamAt(m *site.Machine, name string) *jetstream.Stream {
 }
 
 // list does what `hub orders` does.
-func (w *world) list(at *site.Machine, text string) []orders.Row {
+func (w *world) list(at *scenario.Machine, text string) []orders.Row {
 	w.T.Helper()
 	var l orders.Listing
 	w.Await("hub orders", func() error { return at.Do(hub.OrdersCommand, orders.ListRequest{Text: text}, &l) })
@@ -257,7 +257,7 @@ func (w *world) says(j *job, want string) {
 }
 
 // failing returns the conditions that fail the check of m, and have one of the codes.
-func (w *world) failing(m *site.Machine, codes ...health.Code) health.List {
+func (w *world) failing(m *scenario.Machine, codes ...health.Code) health.List {
 	w.T.Helper()
 	st, err := m.Status()
 	w.Must("the status of "+m.Name, err)
@@ -267,7 +267,7 @@ func (w *world) failing(m *site.Machine, codes ...health.Code) health.List {
 }
 
 // alarms waits until the check of m fails with that code and text.
-func (w *world) alarms(m *site.Machine, code health.Code, text string) {
+func (w *world) alarms(m *scenario.Machine, code health.Code, text string) {
 	w.T.Helper()
 	w.Await(fmt.Sprintf("%s with %q at %s", code, text, m.Name), func() error {
 		if !strings.Contains(messages(w.failing(m, code)), text) {

@@ -7,23 +7,23 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/periods"
 	"petiole/internal/fleet/completeness"
 	"petiole/test/scenario"
 )
 
 // wantBooks waits until a node gives these states for all time up to now. Silent clusters follow them.
-func (w *world) wantBooks(m *site.Machine, want string) {
+func (w *world) wantBooks(m *scenario.Machine, want string) {
 	w.T.Helper()
-	req := book.Request{AtHub: true, Fresh: true, Interval: book.Interval{Until: time.Now()}}
+	req := completeness.Request{AtHub: true, Fresh: true, Interval: completeness.Interval{Until: time.Now()}}
 	w.shows("the periods at "+m.Name, want, func() any {
-		var r book.Report
-		w.Must("hub reconcile", m.Do(book.ReportCommand, req, &r))
+		var r completeness.Report
+		w.Must("hub reconcile", m.Do(completeness.ReportCommand, req, &r))
 		var states []string
 		for _, b := range r.Blocks {
 			for _, s := range b.Shops {
-				states = append(states, fmt.Sprint(s.Edge, " ", book.Worst(s.Periods, r.Interval)))
+				states = append(states, fmt.Sprint(s.Edge, " ", completeness.Worst(s.Periods, r.Interval)))
 			}
 		}
 		return fmt.Sprint(states, slices.Collect(maps.Keys(r.Silent)))
@@ -48,10 +48,10 @@ func TestBooksOfTwoRegions(t *testing.T) {
 		bath.PowerCut()
 		w.Must("revoke", w.south.Do(upkeep.RevokeCommand, "bath", &upkeep.Revocation{}))
 		w.wantBooks(w.north.nodes[0], "[bath gap leeds complete] []")
-		for i, m := range []*site.Machine{w.north.nodes[1], w.south.nodes[1]} {
-			var done reconcile.CloseResult
-			w.Must("close", m.Do(reconcile.CloseCommand, reconcile.CloseRequest{Request: book.Request{AtHub: true}, Reason: "burnt"}, &done))
-			want := []reconcile.CloseResult{{Elsewhere: []string{"south"}}, {Gaps: 1, From: done.From, Until: done.Until}}[i]
+		for i, m := range []*scenario.Machine{w.north.nodes[1], w.south.nodes[1]} {
+			var done periods.CloseResult
+			w.Must("close", m.Do(periods.CloseCommand, periods.CloseRequest{Request: completeness.Request{AtHub: true}, Reason: "burnt"}, &done))
+			want := []periods.CloseResult{{Elsewhere: []string{"south"}}, {Gaps: 1, From: done.From, Until: done.Until}}[i]
 			if fmt.Sprint(done) != fmt.Sprint(want) {
 				t.Fatalf("%s has done %+v", m.Name, done)
 			}

@@ -140,14 +140,14 @@ func TestShopsOutlastAFaultDuringAMove(t *testing.T) {
 
 func TestMoveStrandsNoEdgeAndNoReader(t *testing.T) {
 	run(t, 1, func(w *world) {
-		oslo := w.open(w.north, "oslo", `exports: [{ subjects: "pos.>", to: SALES }]`, devices.Rights{Streams: []string{"*"}})
+		oslo := w.open(w.north, "oslo", `exports: [{ subjects: "pos.>", to: SALES }]`, registry.Rights{Streams: []string{"*"}})
 		w.sell(1, oslo)
 		w.wantRows()
 		w.wantWell(oslo)
 		oslo.Stop()
-		w.wantRefusal(edges.Stream, "each cluster keeps its own")
+		w.wantRefusal(tracker.Stream, "each cluster keeps its own")
 		w.wantRefusal("SALES", "`hub edges set oslo --streams SALES`")
-		w.Must("name the stream", w.north.Set("oslo", devices.Edit{Entries: devices.Rights{Streams: []string{"SALES"}}}))
+		w.Must("name the stream", w.north.Set("oslo", registry.Edit{Entries: registry.Rights{Streams: []string{"SALES"}}}))
 
 		const deliver = `deliver: [{ stream: SALES, subjects: "pos.>" }]`
 		north, south := w.settings(w.north), w.settings(w.south)

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/admin"
 	"petiole/test/scenario"
 )
 
@@ -23,7 +23,7 @@ func TestShopsOfBothRegionsOutlastEachNode(t *testing.T) {
 	run(t, 3, func(w *world) {
 		oslo, rome := w.open(w.north, "oslo", "", shopRights()), w.open(w.south, "rome", "", shopRights())
 		w.wantPrice("2.00", oslo, rome)
-		victims := []*site.Machine{w.leader(w.north, "SALES")}
+		victims := []*scenario.Machine{w.leader(w.north, "SALES")}
 		if effort.Full() {
 			victims = slices.Concat(w.north.nodes, w.south.nodes)
 		}
@@ -82,9 +82,9 @@ func TestCutAndRestartCreateNoSecondStream(t *testing.T) {
 
 func TestOnlyANamedRightCrosses(t *testing.T) {
 	run(t, 1, func(w *world) {
-		rome := w.open(w.south, "rome", `exports: [{ subjects: "pos.>", to: SALES }]`, devices.Rights{Streams: []string{"*"}})
+		rome := w.open(w.south, "rome", `exports: [{ subjects: "pos.>", to: SALES }]`, registry.Rights{Streams: []string{"*"}})
 		const refusal = "without a wildcard reaches another cluster: permit it at the hub with `hub edges set rome --streams SALES`"
-		name := devices.Edit{Entries: devices.Rights{Streams: []string{"SALES"}}}
+		name := registry.Edit{Entries: registry.Rights{Streams: []string{"SALES"}}}
 		w.sell(1, rome)
 		w.wantRow(w.south, refusal, exportError)
 		w.Must("name the stream", w.south.Set("rome", name))
@@ -150,7 +150,7 @@ func TestEdgesOwnClusterAcceptsARecreatedBucket(t *testing.T) {
 func TestImportOfAStalledMirrorIsStale(t *testing.T) {
 	run(t, 1, func(w *world) {
 		w.addStream(w.south, nats.StreamConfig{Name: "COPY", Mirror: &nats.StreamSource{Name: prices}})
-		w.open(w.south, "rome", "", devices.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "COPY"}}}})
+		w.open(w.south, "rome", "", registry.Rights{Plan: plan.Plan{Imports: []plan.Import{{Stream: "COPY"}}}})
 		w.wantRow(w.south, "current", importState)
 		w.cutGateway()
 		w.wantRow(w.south, "stale, lacks 0: the hub's stream does not copy KV_PRICES", importState)
@@ -163,7 +163,7 @@ func TestImportOfAStalledMirrorIsStale(t *testing.T) {
 func TestWritesToAFarImportAreStoredOnce(t *testing.T) {
 	run(t, 1, func(w *world) {
 		w.addStream(w.north, nats.StreamConfig{Name: "JOBS", Subjects: []string{"jobs.>"}})
-		rome := w.open(w.south, "rome", "mqtt { host: 0.0.0.0, port: 1883 }", devices.Rights{
+		rome := w.open(w.south, "rome", "mqtt { host: 0.0.0.0, port: 1883 }", registry.Rights{
 			Plan: plan.Plan{Imports: []plan.Import{{Stream: "JOBS"}}}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"jobs.>"}}},
 		})
 		w.wantRow(w.south, "current", importState)

@@ -16,9 +16,9 @@ import (
 
 	"petiole/hub/fleet/commands/overview"
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/storage/storetest"
 	"petiole/test/scenario"
 )
@@ -29,7 +29,7 @@ const prices = "KV_PRICES"
 
 // world is two clusters with the same sink. North begins with the stream SALES and the bucket PRICES.
 type world struct {
-	*site.Site
+	*scenario.Site
 	north, south *region
 	archive      string
 	sold         []string // each sale's edge and payload
@@ -37,15 +37,15 @@ type world struct {
 
 type region struct {
 	name  string
-	nodes []*site.Machine
+	nodes []*scenario.Machine
 	*client
 }
 
 // client uses one machine.
 type client struct {
-	*site.Machine
-	site *site.Site
-	node *app.Node // the run of the program that nc is connected to
+	*scenario.Machine
+	site *scenario.Site
+	node *node.Node // the run of the program that nc is connected to
 	nc   *nats.Conn
 }
 
@@ -60,7 +60,7 @@ func (c *client) js() nats.JetStreamContext {
 }
 
 func run(t *testing.T, nodes int, script func(*world)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		w := &world{Site: s, archive: t.TempDir()}
 		w.north, w.south = w.addRegion("north", nodes), w.addRegion("south", nodes)
 		for _, r := range []*region{w.north, w.south} {
@@ -118,19 +118,19 @@ func (w *world) cutGateway() {
 }
 
 // shopRights is the plan of the manual, with a protected import.
-func shopRights() devices.Rights {
-	return devices.Rights{Plan: plan.Plan{
+func shopRights() registry.Rights {
+	return registry.Rights{Plan: plan.Plan{
 		Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}, Imports: []plan.Import{{Stream: prices, Protect: plan.On}},
 	}}
 }
 
-func (w *world) open(r *region, name, settings string, rights devices.Rights) *client {
+func (w *world) open(r *region, name, settings string, rights registry.Rights) *client {
 	shop := w.Edge(settings, name)
 	w.join(r, shop, rights)
 	return &client{Machine: shop, site: w.Site}
 }
 
-func (w *world) join(r *region, shop *site.Machine, rights devices.Rights) {
+func (w *world) join(r *region, shop *scenario.Machine, rights registry.Rights) {
 	w.Await("invite "+shop.Name, func() error {
 		token, err := r.Invite(shop.Name, rights)
 		if err == nil {
@@ -246,7 +246,7 @@ func (w *world) wantWell(shops ...*client) {
 }
 
 // leader waits until a node of r leads a stream.
-func (w *world) leader(r *region, stream string) (found *site.Machine) {
+func (w *world) leader(r *region, stream string) (found *scenario.Machine) {
 	w.T.Helper()
 	w.Await("a leader of "+stream, func() error {
 		for _, found = range r.nodes {

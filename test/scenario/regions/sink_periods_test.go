@@ -15,14 +15,14 @@ func TestSinkHasThePeriodsOfBothRegions(t *testing.T) {
 			t.Helper()
 			w.sell(1, oslo, rome)
 			time.Sleep(time.Second)
-			req := book.Request{Sink: "SALES", Interval: book.Interval{Until: time.Now()}, Fresh: true}
+			req := completeness.Request{Sink: "SALES", Interval: completeness.Interval{Until: time.Now()}, Fresh: true}
 			w.shows("the periods", "["+want+"]", func() any {
-				var r book.Report
-				w.Must("reconcile", at.Do(book.ReportCommand, req, &r))
+				var r completeness.Report
+				w.Must("reconcile", at.Do(completeness.ReportCommand, req, &r))
 				var states []string
 				for _, b := range r.Blocks {
 					for _, shop := range b.Shops {
-						states = append(states, fmt.Sprint(shop.Edge, " ", book.Worst(shop.Periods, r.Interval), b.Problem))
+						states = append(states, fmt.Sprint(shop.Edge, " ", completeness.Worst(shop.Periods, r.Interval), b.Problem))
 					}
 				}
 				return states

@@ -1,9 +1,9 @@
-// Package history reads, writes and shrinks the scripts of a random test. A script has one step a line:
+// Package script reads, writes and shrinks the scripts of a random test. A script has one step a line:
 //
 //	# a comment
 //	sell at=shop2 count=50
 //	cut way=up for=20s
-package history
+package script
 
 import (
 	"fmt"

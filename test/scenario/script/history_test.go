@@ -1,4 +1,4 @@
-package history_test
+package script_test
 
 import (
 	"regexp"
@@ -8,12 +8,12 @@ import (
 )
 
 func TestShrink(t *testing.T) {
-	h, err := history.Parse("# why\nsell count=5\n\ncut way=up for=1s\nsell\nreload\nkill at=hub how=power\nsell count=9\n")
+	h, err := script.Parse("# why\nsell count=5\n\ncut way=up for=1s\nsell\nreload\nkill at=hub how=power\nsell count=9\n")
 	if err != nil {
 		t.Fatal(err)
 	}
 	fault, before := regexp.MustCompile(`(?s)cut way=up.*kill.*how=power`), h.String()
-	got := history.Shrink(h, func(h history.History) bool { return fault.MatchString(h.String()) })
+	got := script.Shrink(h, func(h script.History) bool { return fault.MatchString(h.String()) })
 	if want := "cut way=up\nkill how=power\n"; got.String() != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
@@ -23,7 +23,7 @@ func TestShrink(t *testing.T) {
 }
 
 func TestParseNamesTheLine(t *testing.T) {
-	_, err := history.Parse("sell\ncut up\n")
+	_, err := script.Parse("sell\ncut up\n")
 	if want := `line 2: "up" has no value: write KEY=VALUE`; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"fmt"
@@ -22,7 +22,7 @@ const withMQTT = "mqtt { host: 0.0.0.0, port: 1883 }\n"
 // chain is a gateway below a single site. All three tiers serve MQTT.
 type chain struct {
 	*world
-	plant, gw *site.Machine
+	plant, gw *scenario.Machine
 }
 
 // tierSettings has what each tier's file says beside that.
@@ -35,7 +35,7 @@ func runChain(t *testing.T, s tierSettings, script func(*chain)) {
 	})
 }
 
-func restartWith(m *site.Machine, settings string) {
+func restartWith(m *scenario.Machine, settings string) {
 	m.Stop()
 	m.Configure(settings, "")
 	m.Start()
@@ -46,12 +46,12 @@ func quiesce() { time.Sleep(time.Minute) }
 
 func (c *chain) link(plant, gw plan.Plan) {
 	c.T.Helper()
-	c.join(c.plant, c.office, "plant", devices.Rights{Plan: plant})
-	c.join(c.gw, c.plant, "gw", devices.Rights{Plan: gw})
+	c.join(c.plant, c.office, "plant", registry.Rights{Plan: plant})
+	c.join(c.gw, c.plant, "gw", registry.Rights{Plan: gw})
 	quiesce()
 }
 
-func (c *chain) all() []*site.Machine { return []*site.Machine{c.office, c.plant, c.gw} }
+func (c *chain) all() []*scenario.Machine { return []*scenario.Machine{c.office, c.plant, c.gw} }
 
 func (c *chain) wantHealthy() {
 	c.T.Helper()
@@ -62,12 +62,12 @@ func (c *chain) wantHealthy() {
 
 func liveEntries(entries ...plan.Live) plan.Plan { return plan.Plan{Live: entries} }
 
-func (w *world) newStream(m *site.Machine, name string, subjects ...string) {
+func (w *world) newStream(m *scenario.Machine, name string, subjects ...string) {
 	w.T.Helper()
 	w.Must("add "+name, errorOf(w.js(m).AddStream(&nats.StreamConfig{Name: name, Subjects: subjects})))
 }
 
-func (w *world) wantStored(m *site.Machine, stream string, want uint64) {
+func (w *world) wantStored(m *scenario.Machine, stream string, want uint64) {
 	w.T.Helper()
 	info, err := w.js(m).StreamInfo(stream)
 	if w.Must("read "+stream, err); info.State.Msgs != want {
@@ -76,14 +76,14 @@ func (w *world) wantStored(m *site.Machine, stream string, want uint64) {
 }
 
 // listen returns a subscription that all tiers know. queue may be empty.
-func (w *world) listen(m *site.Machine, subject, queue string) *nats.Subscription {
+func (w *world) listen(m *scenario.Machine, subject, queue string) *nats.Subscription {
 	sub, err := w.conn(m).QueueSubscribeSync(subject, queue)
 	w.Must("subscribe", err)
 	time.Sleep(5 * time.Second)
 	return sub
 }
 
-func (w *world) say(m *site.Machine, subject, text string) {
+func (w *world) say(m *scenario.Machine, subject, text string) {
 	w.Must("publish", w.conn(m).Publish(subject, []byte(text)))
 }
 
@@ -102,7 +102,7 @@ func (w *world) wantHeard(want string, subs ...*nats.Subscription) {
 }
 
 // wantAnswer checks that a request reaches a responder at another machine, and that the answer returns.
-func (w *world) wantAnswer(from *site.Machine, sent string, to *site.Machine, arrives string) {
+func (w *world) wantAnswer(from *scenario.Machine, sent string, to *scenario.Machine, arrives string) {
 	w.T.Helper()
 	sub, err := w.conn(to).Subscribe(arrives, func(m *nats.Msg) { _ = m.Respond([]byte("done")) }) // the requester notices a failure
 	w.Must("subscribe", err)
@@ -110,20 +110,20 @@ func (w *world) wantAnswer(from *site.Machine, sent string, to *site.Machine, ar
 	w.Must("unsubscribe", sub.Unsubscribe())
 }
 
-func (w *world) dialMQTT(m *site.Machine, connect mqtttest.Connect) *mqtttest.Client {
+func (w *world) dialMQTT(m *scenario.Machine, connect mqtttest.Connect) *mqtttest.Client {
 	conn, err := m.Dial(1883)
 	w.Must("dial", err)
 	return mqtttest.Dial(w.T, conn, packet.V311, connect)
 }
 
-func (w *world) publishMQTT(m *site.Machine, topic, payload string, retain bool) {
+func (w *world) publishMQTT(m *scenario.Machine, topic, payload string, retain bool) {
 	c := w.dialMQTT(m, mqtttest.Connect{})
 	c.Publish(mqtttest.Message{Topic: topic, Payload: payload, QoS: 1, Retain: retain})
 	c.Disconnect()
 }
 
 // openSession leaves a persistent session, which has the name of its filter.
-func (w *world) openSession(m *site.Machine, filter string) {
+func (w *world) openSession(m *scenario.Machine, filter string) {
 	c := w.dialMQTT(m, mqtttest.Connect{ClientID: filter, Resume: true})
 	c.Subscribe(filter, 1)
 	c.Disconnect()
@@ -141,14 +141,14 @@ func payloads(c *mqtttest.Client) string {
 }
 
 // wantQueued checks what a session has got since the last call.
-func (w *world) wantQueued(m *site.Machine, filter, want string) {
+func (w *world) wantQueued(m *scenario.Machine, filter, want string) {
 	w.T.Helper()
 	if got := payloads(w.dialMQTT(m, mqtttest.Connect{ClientID: filter, Resume: true})); got != want {
 		w.T.Errorf("%s has queued %q on %s, want %q", m.Name, got, filter, want)
 	}
 }
 
-func (w *world) wantRetained(m *site.Machine, filter, want string) {
+func (w *world) wantRetained(m *scenario.Machine, filter, want string) {
 	w.T.Helper()
 	c := w.dialMQTT(m, mqtttest.Connect{})
 	c.Subscribe(filter, 1)
@@ -158,7 +158,7 @@ func (w *world) wantRetained(m *site.Machine, filter, want string) {
 }
 
 // wantWhy checks that `why` has each text, in a line of the form "FROM: TO REACHED DETAIL".
-func (w *world) wantWhy(m *site.Machine, args string, texts ...string) {
+func (w *world) wantWhy(m *scenario.Machine, args string, texts ...string) {
 	w.T.Helper()
 	var paths []admin.Path
 	subject, edge, _ := strings.Cut(args, " --edge ")

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"cmp"
@@ -14,8 +14,8 @@ import (
 
 	"petiole/hub"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/node/uplink"
 	"petiole/test/scenario"
@@ -26,7 +26,7 @@ const systemAccount = "system_account: SYS, accounts { SYS { users: [{ user: sys
 // shop is the site leeds.
 type shop struct {
 	*world
-	nodes []*site.Machine
+	nodes []*scenario.Machine
 }
 
 // addShop adds a shop that exports its own stream SALES.
@@ -43,7 +43,7 @@ func runShop(t *testing.T, sales nats.StreamConfig, script func(*shop)) {
 }
 
 // holder waits until one of the running nodes holds the link.
-func (s *shop) holder() (holder *site.Machine) {
+func (s *shop) holder() (holder *scenario.Machine) {
 	s.T.Helper()
 	s.Await("a holder", func() error {
 		for _, holder = range s.nodes {
@@ -57,22 +57,22 @@ func (s *shop) holder() (holder *site.Machine) {
 }
 
 // roles returns the holder, and the other two nodes.
-func (s *shop) roles() (holder, second, third *site.Machine) {
+func (s *shop) roles() (holder, second, third *scenario.Machine) {
 	i := slices.Index(s.nodes, s.holder())
 	return s.nodes[i], s.nodes[(i+1)%3], s.nodes[(i+2)%3]
 }
 
-func (s *shop) replica(m *site.Machine) *jetstream.Stream {
+func (s *shop) replica(m *scenario.Machine) *jetstream.Stream {
 	st, _ := m.Node().Engine.StreamOf("$G", "SALES")
 	return st
 }
 
-func preferring(m *site.Machine) []byte {
+func preferring(m *scenario.Machine) []byte {
 	return fmt.Appendf(nil, `{"placement":{"preferred":%q}}`, m.Name)
 }
 
 // lead makes m the leader of a stream.
-func (s *shop) lead(m *site.Machine, stream string) {
+func (s *shop) lead(m *scenario.Machine, stream string) {
 	s.T.Helper()
 	s.shows("the leader of "+stream, m.Name, func() any {
 		_, _ = s.conn(m).Request("$JS.API.STREAM.LEADER.STEPDOWN."+stream, preferring(m), time.Second) // the result shows a failure
@@ -81,7 +81,7 @@ func (s *shop) lead(m *site.Machine, stream string) {
 }
 
 // handTo does what `nats server cluster step-down` does.
-func (s *shop) handTo(m *site.Machine) {
+func (s *shop) handTo(m *scenario.Machine) {
 	s.T.Helper()
 	sys := s.Connect(m, nats.UserInfo("sys", "sys"), nats.NoReconnect())
 	s.shows("the holder", m.Name, func() any {
@@ -102,19 +102,19 @@ func (s *shop) wantWhole() {
 }
 
 func TestLinkMoves(t *testing.T) {
-	for name, fault := range map[string]func(s *shop, m *site.Machine){
-		"stop":      func(_ *shop, m *site.Machine) { m.Stop() },
-		"power cut": func(_ *shop, m *site.Machine) { m.PowerCut() },
-		"swap":      func(_ *shop, m *site.Machine) { m.PowerCut(); m.ReplaceDisk(nil) },
-		"freeze":    func(s *shop, m *site.Machine) { s.Net.Host(m.Name).Pause() },
-		"isolation": func(s *shop, m *site.Machine) { _, b, c := s.roles(); s.Cut(m, b, c) },
-		"step-down": func(s *shop, _ *site.Machine) { _, b, _ := s.roles(); s.handTo(b) },
+	for name, fault := range map[string]func(s *shop, m *scenario.Machine){
+		"stop":      func(_ *shop, m *scenario.Machine) { m.Stop() },
+		"power cut": func(_ *shop, m *scenario.Machine) { m.PowerCut() },
+		"swap":      func(_ *shop, m *scenario.Machine) { m.PowerCut(); m.ReplaceDisk(nil) },
+		"freeze":    func(s *shop, m *scenario.Machine) { s.Net.Host(m.Name).Pause() },
+		"isolation": func(s *shop, m *scenario.Machine) { _, b, c := s.roles(); s.Cut(m, b, c) },
+		"step-down": func(s *shop, _ *scenario.Machine) { _, b, _ := s.roles(); s.handTo(b) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runShop(t, nats.StreamConfig{}, func(s *shop) {
 				for round := range 3 {
 					holder, other, _ := s.roles()
-					s.lead([]*site.Machine{holder, other}[round%2], "SALES")
+					s.lead([]*scenario.Machine{holder, other}[round%2], "SALES")
 					s.sell(other, 80) // more batches than head office keeps chain points of
 					if round == 2 {
 						s.Cut(s.office, s.nodes...)
@@ -135,7 +135,7 @@ func TestLinkMoves(t *testing.T) {
 
 func TestStreamChangesItsLeader(t *testing.T) {
 	runShop(t, nats.StreamConfig{Retention: nats.WorkQueuePolicy}, func(s *shop) {
-		s.Must("empty the queue", s.office.Set("leeds", devices.Edit{Entries: exporting("SALES"), Outbox: new(true)}))
+		s.Must("empty the queue", s.office.Set("leeds", registry.Edit{Entries: exporting("SALES"), Outbox: new(true)}))
 		for _, m := range append(s.nodes, s.nodes...) {
 			s.lead(m, "SALES")
 			s.sell(m, 20)
@@ -184,7 +184,7 @@ func TestHeadOfficeHearsOfEachNode(t *testing.T) {
 
 func TestLossesAndRefusalsOutliveTheHolder(t *testing.T) {
 	runShop(t, nats.StreamConfig{MaxMsgs: 10, MaxMsgSize: 200}, func(s *shop) {
-		s.Must("let the limit drop", s.office.Set("leeds", devices.Edit{Entries: exporting("SALES"), OnFull: new(string(plan.DropOldest))}))
+		s.Must("let the limit drop", s.office.Set("leeds", registry.Edit{Entries: exporting("SALES"), OnFull: new(string(plan.DropOldest))}))
 		quiesce()
 		s.sell(s.nodes[0], 4)
 		s.wantSales()
@@ -249,7 +249,7 @@ func TestLaggingNodeTakesOver(t *testing.T) {
 }
 
 // hang keeps a holder from giving its link up, as a slow reload does.
-func (s *shop) hang(m *site.Machine) (wake func()) {
+func (s *shop) hang(m *scenario.Machine) (wake func()) {
 	woken := make(chan struct{})
 	go func() { _ = m.Node().Reconfigure(func() error { <-woken; return nil }) }()
 	return sync.OnceFunc(func() { close(woken) })
@@ -332,7 +332,7 @@ func TestMirrorFollowsTheHolder(t *testing.T) {
 	runShop(t, nats.StreamConfig{}, func(s *shop) {
 		prices, err := s.js(s.office).CreateKeyValue(&nats.KeyValueConfig{Bucket: "PRICES"})
 		s.Must("add the bucket", err)
-		s.Must("grant", s.office.Set("leeds", devices.Edit{Entries: devices.Rights{Extra: plan.Rights{Read: []plan.Import{{Stream: "KV_PRICES"}}}}}))
+		s.Must("grant", s.office.Set("leeds", registry.Edit{Entries: registry.Rights{Extra: plan.Rights{Read: []plan.Import{{Stream: "KV_PRICES"}}}}}))
 		holder, second, third := s.roles()
 		s.Must("mirror", errorOf(s.js(third).CreateKeyValue(&nats.KeyValueConfig{Bucket: "PRICES", Replicas: 3, Mirror: &nats.StreamSource{Name: "PRICES", Domain: "hub"}})))
 		for i, event := range []func(){func() {}, func() { s.lead(second, "KV_PRICES") }, holder.PowerCut} {
@@ -365,7 +365,7 @@ func TestClusterNamesWhatItLacks(t *testing.T) {
 		edit(func(c *nats.StreamConfig) { c.Replicas = 3 })
 		s.wantWhole()
 
-		s.Must("set", s.office.Set("leeds", devices.Edit{Manage: new(true), Entries: devices.Rights{Plan: plan.Plan{
+		s.Must("set", s.office.Set("leeds", registry.Edit{Manage: new(true), Entries: registry.Rights{Plan: plan.Plan{
 			Exports: []plan.Export{{Subjects: []string{"temp.>"}, Except: []string{"temp.oil"}, To: "TEMPS"}},
 			Imports: []plan.Import{{Stream: "JOBS"}},
 			Live:    []plan.Live{{Up: "pos.sale"}, {Up: "alarm.>"}},

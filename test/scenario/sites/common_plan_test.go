@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"fmt"
@@ -12,15 +12,15 @@ import (
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
 	"petiole/test/scenario"
 )
 
 // commonPlan is what the guide gives each shop.
-func commonPlan() devices.Rights {
+func commonPlan() registry.Rights {
 	r := exporting("", "pos.>")
 	r.Exports[0].Keep, r.Exports[0].DuplicateWindow = "7d", "2d"
 	r.Imports = []plan.Import{{Stream: "KV_PRICES", Protect: plan.On}}
@@ -62,7 +62,7 @@ func (s *shop) wantPrices(want ...string) {
 }
 
 // payloads returns the messages of a stream, or a text that says that m lacks it.
-func (w *world) payloads(m *site.Machine, stream string) any {
+func (w *world) payloads(m *scenario.Machine, stream string) any {
 	st, ok := m.Node().Engine.StreamOf("$G", stream)
 	if !ok {
 		return "no stream"
@@ -84,7 +84,7 @@ func (s *shop) wantConfig(stream, want string, field func(api.StreamConfig) any)
 	})
 }
 
-func (s *shop) edit(e devices.Edit) {
+func (s *shop) edit(e registry.Edit) {
 	s.T.Helper()
 	s.Must("edit the plan", s.office.Set("leeds", e))
 }
@@ -131,7 +131,7 @@ func TestCommonPlanOutlivesEachDisk(t *testing.T) {
 func TestCommonPlanAfterARestoreOfHeadOffice(t *testing.T) {
 	for _, protect := range []bool{true, false} {
 		runPlannedShop(t, func(s *shop) {
-			s.edit(devices.Edit{Entries: devices.Rights{Plan: importing(commonPlan().Imports...)}, Protect: new(map[bool]plan.Switch{true: plan.On, false: plan.Off}[protect])})
+			s.edit(registry.Edit{Entries: registry.Rights{Plan: importing(commonPlan().Imports...)}, Protect: new(map[bool]plan.Switch{true: plan.On, false: plan.Off}[protect])})
 			s.sell(s.nodes[0], 2)
 			s.wantWhole()
 			backup, err := s.office.Backup()
@@ -165,7 +165,7 @@ func TestCommonPlanAfterARestoreOfHeadOffice(t *testing.T) {
 
 func TestKeepEndsInACluster(t *testing.T) {
 	runPlannedShop(t, func(s *shop) {
-		s.edit(devices.Edit{Entries: exporting("", "pos.>"), Keep: new("2m"), DuplicateWindow: new(plan.Duration("5m"))})
+		s.edit(registry.Edit{Entries: exporting("", "pos.>"), Keep: new("2m"), DuplicateWindow: new(plan.Duration("5m"))})
 		s.wantConfig("EXPORT_SALES", "5m0s", func(c api.StreamConfig) any { return c.Duplicates })
 		s.sell(s.nodes[0], 2)
 		s.wantWhole()
@@ -189,13 +189,13 @@ func TestImportEditsInACluster(t *testing.T) {
 		s.Must("delete a value", s.js(s.office).PurgeStream("KV_PRICES", &nats.StreamPurgeRequest{Subject: "$KV.PRICES.cake"}))
 		s.wantPrices("2.00", "1.00")
 
-		filtered := devices.Rights{Plan: importing(plan.Import{Stream: "KV_PRICES", Filter: "bun", Protect: plan.On})}
-		s.edit(devices.Edit{Entries: filtered})
+		filtered := registry.Rights{Plan: importing(plan.Import{Stream: "KV_PRICES", Filter: "bun", Protect: plan.On})}
+		s.edit(registry.Edit{Entries: filtered})
 		s.wantPrices("1.00")
 		s.wantWell()
-		s.edit(devices.Edit{Entries: filtered, Remove: true})
+		s.edit(registry.Edit{Entries: filtered, Remove: true})
 		s.shows("the removed import", "no stream", func() any { return s.payloads(s.nodes[1], "KV_PRICES") })
-		s.edit(devices.Edit{Entries: commonPlan()})
+		s.edit(registry.Edit{Entries: commonPlan()})
 		s.wantPrices("2.00", "1.00")
 		s.wantWell()
 
@@ -211,7 +211,7 @@ func TestExportEditsInACluster(t *testing.T) {
 		s.wantWhole()
 		wider := commonPlan()
 		wider.Exports[0].Subjects = []string{"pos.>", "stock.>"}
-		s.edit(devices.Edit{Entries: wider})
+		s.edit(registry.Edit{Entries: wider})
 		s.wantConfig("EXPORT_SALES", "[pos.> stock.>]", func(c api.StreamConfig) any { return c.Subjects })
 		s.Must("count the stock", errorOf(s.js(s.nodes[1]).Publish("stock.tea", []byte("stock"))))
 		s.sold = append(s.sold, "stock")
@@ -219,19 +219,19 @@ func TestExportEditsInACluster(t *testing.T) {
 
 		// The backlog follows the subjects to another stream of head office.
 		closed := plan.Schedule(time.Now().Add(6*time.Hour).Format("15:04-") + time.Now().Add(7*time.Hour).Format("15:04"))
-		sales := devices.Rights{Plan: plan.Plan{Exports: wider.Exports}}
-		s.edit(devices.Edit{Entries: sales, Schedule: &closed})
+		sales := registry.Rights{Plan: plan.Plan{Exports: wider.Exports}}
+		s.edit(registry.Edit{Entries: sales, Schedule: &closed})
 		quiesce()
 		delivered := slices.Clone(s.sold)
 		s.sell(s.nodes[2], 2)
 		renamed := commonPlan()
 		renamed.Exports[0].To, renamed.Exports[0].Subjects = "TILLS", wider.Exports[0].Subjects
-		s.edit(devices.Edit{Entries: sales, Remove: true})
+		s.edit(registry.Edit{Entries: sales, Remove: true})
 		s.wantConfig("EXPORT_SALES", "[EXPORT_SALES]", func(c api.StreamConfig) any { return c.Subjects })
 		holder, _, _ := s.roles()
 		holder.PowerCut()
 		holder.Start()
-		s.edit(devices.Edit{Entries: renamed})
+		s.edit(registry.Edit{Entries: renamed})
 		s.wantConfig("EXPORT_TILLS", "[pos.> stock.>]", func(c api.StreamConfig) any { return c.Subjects })
 		s.sell(s.nodes[0], 1)
 		s.shows("the new stream", fmt.Sprint(s.sold[len(delivered):]), func() any { return s.payloads(s.office, "TILLS") })
@@ -255,12 +255,12 @@ func (s *shop) wantNeedsForce(command string, request planning.FleetRequest, why
 
 func TestEditThatAClusterCannotRunNeedsForce(t *testing.T) {
 	runPlannedShop(t, func(s *shop) {
-		for why, edit := range map[string]func(*devices.Rights){
-			"leaves no subjects out": func(r *devices.Rights) { r.Exports[0].Except = []string{"pos.debug.>"} },
-			"import has no `as`":     func(r *devices.Rights) { r.Imports[0].Stream, r.Imports[0].As = "KV_NORTH", "KV_PRICES" },
+		for why, edit := range map[string]func(*registry.Rights){
+			"leaves no subjects out": func(r *registry.Rights) { r.Exports[0].Except = []string{"pos.debug.>"} },
+			"import has no `as`":     func(r *registry.Rights) { r.Imports[0].Stream, r.Imports[0].As = "KV_NORTH", "KV_PRICES" },
 		} {
 			var request planning.FleetRequest
-			request.Groups = []devices.Group{{Edges: []string{"*"}, Rights: commonPlan()}}
+			request.Groups = []registry.Group{{Edges: []string{"*"}, Rights: commonPlan()}}
 			edit(&request.Groups[0].Rights)
 			s.wantNeedsForce(planning.FleetApplyCommand, request, why)
 		}
@@ -270,7 +270,7 @@ func TestEditThatAClusterCannotRunNeedsForce(t *testing.T) {
 func TestHandMadeShopTakesTheCommonPlan(t *testing.T) {
 	runShop(t, nats.StreamConfig{}, func(s *shop) {
 		s.addPrices()
-		s.edit(devices.Edit{Entries: devices.Rights{Extra: plan.Rights{Read: []plan.Import{{Stream: "KV_PRICES"}}}}})
+		s.edit(registry.Edit{Entries: registry.Rights{Extra: plan.Rights{Read: []plan.Import{{Stream: "KV_PRICES"}}}}})
 		s.Must("mirror", errorOf(s.js(s.nodes[0]).CreateKeyValue(&nats.KeyValueConfig{Bucket: "PRICES", Replicas: 3, Mirror: &nats.StreamSource{Name: "PRICES", Domain: "hub"}})))
 		s.wantPrices("2.00")
 		s.sell(s.nodes[0], 3)
@@ -296,12 +296,12 @@ func TestPlanArrivesWhileANodeIsDown(t *testing.T) {
 	run(t, func(w *world) {
 		s := &shop{w, w.Hubs(systemAccount, "a", "b", "c")}
 		w.addPrices()
-		w.join(s.nodes[0], w.office, "leeds", devices.Rights{Plan: liveEntries(plan.Live{Up: "alarm.>"})})
+		w.join(s.nodes[0], w.office, "leeds", registry.Rights{Plan: liveEntries(plan.Live{Up: "alarm.>"})})
 		s.wantWell() // the cluster has formed
 		holder, _, down := s.roles()
 		down.PowerCut()
 		quiesce()
-		s.edit(devices.Edit{Entries: commonPlan()})
+		s.edit(registry.Edit{Entries: commonPlan()})
 		quiesce()
 		s.sell(holder, 2)
 		s.wantPrices("2.00")

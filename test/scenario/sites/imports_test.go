@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"testing"
@@ -7,12 +7,12 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/test/scenario"
 )
 
-func (c *chain) prices(m *site.Machine) nats.KeyValue {
+func (c *chain) prices(m *scenario.Machine) nats.KeyValue {
 	c.T.Helper()
 	kv, err := c.js(m).KeyValue("PRICES")
 	c.Must("open the bucket", err)
@@ -51,12 +51,12 @@ func TestEdgeOutlastsARebuildAtItsSite(t *testing.T) {
 			runPrices(t, func(c *chain) {
 				c.link(importing(plan.Import{Stream: "KV_PRICES", Filter: "tea"}), importing(plan.Import{Stream: "KV_PRICES", Filter: filter, Protect: plan.On}))
 				c.wantPrice("tea", "2.00")
-				uid := func(m *site.Machine) [16]byte {
+				uid := func(m *scenario.Machine) [16]byte {
 					st, _ := m.Node().Engine.Stream("KV_PRICES")
 					return st.UID()
 				}
 				atPlant, atEdge := uid(c.plant), uid(c.gw)
-				c.Must("widen the import", c.office.Set("plant", devices.Edit{Entries: devices.Rights{Plan: importing(plan.Import{Stream: "KV_PRICES"})}}))
+				c.Must("widen the import", c.office.Set("plant", registry.Edit{Entries: registry.Rights{Plan: importing(plan.Import{Stream: "KV_PRICES"})}}))
 				c.shows("the site's rebuild", "true", func() any { return uid(c.plant) != atPlant })
 				quiesce()
 				c.wantHealthy()
@@ -96,8 +96,8 @@ func TestSitePassesOnNoWritesOfEdges(t *testing.T) {
 		c.newStream(c.office, "ORDERS", "order.>")
 		both := importing(plan.Import{Stream: "KV_PRICES"}, plan.Import{Stream: "ORDERS"})
 		c.link(both, both)
-		rights := devices.Rights{Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"order.>", "$KV.>", "$JS.API.>"}}}}
-		c.Must("grant", c.office.Set("plant", devices.Edit{Entries: rights}))
+		rights := registry.Rights{Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"order.>", "$KV.>", "$JS.API.>"}}}}
+		c.Must("grant", c.office.Set("plant", registry.Edit{Entries: rights}))
 		c.wantError(errorOf(c.prices(c.gw).PutString("tea", "0")), plan.RelayedWrite)
 		c.wantError(errorOf(c.js(c.gw).Publish("order.tea", nil)), plan.RelayedWrite)
 		c.wantError(c.js(c.gw).PurgeStream("ORDERS"), plan.RelayedWrite)

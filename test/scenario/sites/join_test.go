@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 )
 
 // addPlant returns a single site, and a gateway below it.
-func (w *world) addPlant() (plant, gateway *site.Machine) {
+func (w *world) addPlant() (plant, gateway *scenario.Machine) {
 	plant, gateway = w.Hubs("", "plant")[0], w.Edge("", "gw")
 	w.join(plant, w.office, "plant", exporting("SALES"))
 	w.join(gateway, plant, "gw", exporting("", "pos.>"))
@@ -22,7 +22,7 @@ func (w *world) addPlant() (plant, gateway *site.Machine) {
 func TestSalesCrossTwoLinks(t *testing.T) {
 	run(t, func(w *world) {
 		plant, gateway := w.addPlant()
-		for _, m := range []*site.Machine{plant, w.office} {
+		for _, m := range []*scenario.Machine{plant, w.office} {
 			w.sell(gateway, 5)
 			m.PowerCut()
 			w.sell(gateway, 5)
@@ -43,7 +43,7 @@ func TestEachLinkRestartsAlone(t *testing.T) {
 	run(t, func(w *world) {
 		plant, _ := w.addPlant()
 		below, above := plant.Node().Status().Edges.Edges[0].Since, plant.Node().Uplink()
-		w.Must("restart the uplink", w.office.Set("plant", devices.Edit{Entries: devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"temp.>"}, To: "TEMPS"}}}}}))
+		w.Must("restart the uplink", w.office.Set("plant", registry.Edit{Entries: registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"temp.>"}, To: "TEMPS"}}}}}))
 		w.Await("the new export", func() error { return errorOf(w.js(plant).Publish("temp.1", nil)) })
 		w.Must("reload", plant.Reload())
 		if now := plant.Node().Status().Edges.Edges[0].Since; !now.Equal(below) || plant.Node().Uplink() == above {

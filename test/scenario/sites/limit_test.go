@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"os"
@@ -10,7 +10,7 @@ import (
 	"petiole/test/scenario"
 )
 
-func (w *world) inviteSite(above *site.Machine, name string) (token string) {
+func (w *world) inviteSite(above *scenario.Machine, name string) (token string) {
 	w.Await("invite "+name, func() (err error) {
 		token, err = above.Invite(name, exporting("SALES"))
 		return err

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"testing"
@@ -7,8 +7,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/live/flight"
 	"petiole/test/scenario"
 )
@@ -18,7 +18,7 @@ func TestLiveMessagesCrossASite(t *testing.T) {
 		lower := liveEntries(plan.Live{Up: "ask.>", Prefix: "{name}"}, plan.Live{Down: "cmd.>"}, plan.Live{Broadcast: "news"}, plan.Live{Up: "secret.>"})
 		c.link(liveEntries(plan.Live{Up: "gw.>", Prefix: "plant"}, plan.Live{Down: "cmd.>", Prefix: "plant"}, plan.Live{Broadcast: "news"}, plan.Live{Up: "secret.>"}), lower)
 		second := c.Edge("", "second")
-		c.join(second, c.plant, "second", devices.Rights{Plan: lower})
+		c.join(second, c.plant, "second", registry.Rights{Plan: lower})
 		c.wantAnswer(c.office, "plant.cmd.open", c.gw, "cmd.open")
 		c.wantAnswer(c.gw, "ask.price", c.office, "plant.gw.ask.price")
 
@@ -65,7 +65,7 @@ func TestHeadOfficeStoresLiveMessagesOnce(t *testing.T) {
 				c.newStream(c.plant, "SALES")
 				c.newStream(c.office, "HEARD", "gw.pos.>")
 				c.link(plan.Plan{Exports: exporting("SALES").Exports, Live: []plan.Live{{Up: "*.pos.>"}}}, tc.gw)
-				c.Must("grant", c.plant.Set("gw", devices.Edit{Entries: devices.Rights{Streams: []string{"SALES"}}}))
+				c.Must("grant", c.plant.Set("gw", registry.Edit{Entries: registry.Rights{Streams: []string{"SALES"}}}))
 				quiesce()
 				ear := c.listen(c.office, "gw.pos.>", "")
 				c.sell(c.gw, 1)
@@ -92,14 +92,14 @@ func TestWhatComesDownIsNotExported(t *testing.T) {
 
 func TestDomainsReachOneTier(t *testing.T) {
 	runChain(t, tierSettings{}, func(c *chain) {
-		everything := devices.Rights{Plan: plan.Plan{Manage: true, HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{">", "$JS.>"}}}}
+		everything := registry.Rights{Plan: plan.Plan{Manage: true, HubAPI: true}, Extra: plan.Rights{Publish: plan.Permission{Allow: []string{">", "$JS.>"}}}}
 		c.join(c.plant, c.office, "plant", everything)
 		c.join(c.gw, c.plant, "gw", everything)
 		for _, m := range c.all() {
 			c.newStream(m, m.Name)
 		}
 		quiesce()
-		ask := func(m *site.Machine, prefix string) any {
+		ask := func(m *scenario.Machine, prefix string) any {
 			answer, err := c.conn(m).Request(prefix+".API.STREAM.NAMES", nil, time.Second)
 			if err != nil {
 				return err
@@ -116,7 +116,7 @@ func TestDomainsReachOneTier(t *testing.T) {
 }
 
 // runLiveShop starts a clustered site that serves MQTT, and a gateway below it.
-func runLiveShop(t *testing.T, script func(s *shop, gw *site.Machine)) {
+func runLiveShop(t *testing.T, script func(s *shop, gw *scenario.Machine)) {
 	run(t, func(w *world) {
 		restartWith(w.office, withMQTT+`deliver: [{ stream: SALES, subjects: "leeds.>" }]`)
 		s := &shop{w, w.Hubs(withMQTT+`deliver: [{ stream: CMD, subjects: "order.>" }]
@@ -130,7 +130,7 @@ func runLiveShop(t *testing.T, script func(s *shop, gw *site.Machine)) {
 		rights.Extra.Read = []plan.Import{{Stream: "CMD"}}
 		w.join(s.nodes[0], w.office, "leeds", rights)
 		gw := w.Edge(withMQTT, "gw")
-		w.join(gw, s.nodes[1], "gw", devices.Rights{Plan: liveEntries(plan.Live{Up: "alarm.>"}, plan.Live{Down: "cmd.>"})})
+		w.join(gw, s.nodes[1], "gw", registry.Rights{Plan: liveEntries(plan.Live{Up: "alarm.>"}, plan.Live{Down: "cmd.>"})})
 		w.openSession(w.office, "alarm/fire")
 		w.openSession(s.nodes[0], "order/#")
 		quiesce()
@@ -139,7 +139,7 @@ func runLiveShop(t *testing.T, script func(s *shop, gw *site.Machine)) {
 }
 
 func TestLiveMessagesFollowTheHolder(t *testing.T) {
-	runLiveShop(t, func(s *shop, gw *site.Machine) {
+	runLiveShop(t, func(s *shop, gw *scenario.Machine) {
 		first, second, _ := s.roles()
 		for _, change := range []func(){
 			func() { s.handTo(second) },
@@ -150,7 +150,7 @@ func TestLiveMessagesFollowTheHolder(t *testing.T) {
 			change()
 			quiesce()
 			s.publishMQTT(s.office, "order/tea", "tea", false)
-			for _, m := range append([]*site.Machine{gw}, s.nodes...) {
+			for _, m := range append([]*scenario.Machine{gw}, s.nodes...) {
 				s.wantAnswer(s.office, "cmd.open", m, "cmd.open")
 				s.wantAnswer(m, "alarm.test", s.office, "alarm.test")
 				s.publishMQTT(m, "alarm/fire", m.Name, false)
@@ -177,26 +177,26 @@ func TestLiveMessagesFollowTheHolder(t *testing.T) {
 }
 
 func TestLiveLossesOutliveTheHolder(t *testing.T) {
-	for name, around := range map[string]func(s *shop, holder *site.Machine, publish func()){
-		"in flight": func(s *shop, holder *site.Machine, publish func()) {
+	for name, around := range map[string]func(s *shop, holder *scenario.Machine, publish func()){
+		"in flight": func(s *shop, holder *scenario.Machine, publish func()) {
 			s.Cut(s.office, s.nodes...)
 			publish()
 			time.Sleep(15 * time.Second)
 			holder.PowerCut()
 		},
-		"no holder": func(s *shop, holder *site.Machine, publish func()) {
+		"no holder": func(s *shop, holder *scenario.Machine, publish func()) {
 			_, second, third := s.roles()
 			s.Cut(holder, second, third)
 			publish()
 			holder.PowerCut()
 		},
-		"the publisher's node is cut off": func(s *shop, holder *site.Machine, publish func()) {
+		"the publisher's node is cut off": func(s *shop, holder *scenario.Machine, publish func()) {
 			_, second, third := s.roles()
 			s.Cut(second, holder, third)
 			quiesce()
 			publish()
 		},
-		"the next holder has never linked": func(s *shop, holder *site.Machine, publish func()) {
+		"the next holder has never linked": func(s *shop, holder *scenario.Machine, publish func()) {
 			s.Cut(s.office, s.nodes...)
 			holder.Stop()
 			quiesce()
@@ -204,7 +204,7 @@ func TestLiveLossesOutliveTheHolder(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runLiveShop(t, func(s *shop, _ *site.Machine) {
+			runLiveShop(t, func(s *shop, _ *scenario.Machine) {
 				holder, other, _ := s.roles()
 				around(s, holder, func() {
 					s.Must("publish", s.conn(other).PublishMsg(&nats.Msg{Subject: "alarm.fire", Data: []byte("lost"), Header: nats.Header{"Nmqtt-Pub": {"1"}}}))
@@ -226,25 +226,25 @@ func TestLiveLossesOutliveTheHolder(t *testing.T) {
 }
 
 func TestClusterRefusesLiveEntries(t *testing.T) {
-	runLiveShop(t, func(s *shop, gw *site.Machine) {
-		entry := devices.Rights{Plan: liveEntries(plan.Live{Up: "pos.>"})}
-		s.Must("add the entry", s.office.Set("leeds", devices.Edit{Entries: entry, Prefix: new("")}))
+	runLiveShop(t, func(s *shop, gw *scenario.Machine) {
+		entry := registry.Rights{Plan: liveEntries(plan.Live{Up: "pos.>"})}
+		s.Must("add the entry", s.office.Set("leeds", registry.Edit{Entries: entry, Prefix: new("")}))
 		s.wantCheck(s.office, "--no-retain")
-		s.Must("follow the advice", s.office.Set("leeds", devices.Edit{Entries: entry, Prefix: new(""), NoRetain: new(true)}))
+		s.Must("follow the advice", s.office.Set("leeds", registry.Edit{Entries: entry, Prefix: new(""), NoRetain: new(true)}))
 		s.wantAnswer(s.nodes[2], "pos.test", s.office, "pos.test")
 		s.wantCheck(s.office, "[]")
 
 		both := exporting("", "pos.>")
 		both.Live = entry.Live
-		s.Must("export it too", s.nodes[0].Set("gw", devices.Edit{Entries: both}))
+		s.Must("export it too", s.nodes[0].Set("gw", registry.Edit{Entries: both}))
 		s.wantCheck(s.office, "replace the entry with `deliver`")
-		s.Must("follow the advice", s.office.Set("leeds", devices.Edit{Entries: entry, Remove: true}))
+		s.Must("follow the advice", s.office.Set("leeds", registry.Edit{Entries: entry, Remove: true}))
 		s.wantCheck(s.office, "[]")
 		ear := s.listen(s.office, "leeds.>", "")
 		s.sell(gw, 1)
 		s.wantHeard("sale-0", ear)
 
-		s.Must("add an entry for orders", s.office.Set("leeds", devices.Edit{Entries: devices.Rights{Plan: liveEntries(plan.Live{Down: "order.>"})}, Prefix: new(""), NoRetain: new(true)}))
+		s.Must("add an entry for orders", s.office.Set("leeds", registry.Edit{Entries: registry.Rights{Plan: liveEntries(plan.Live{Down: "order.>"})}, Prefix: new(""), NoRetain: new(true)}))
 		s.wantCheck(s.nodes[0], "two copies")
 	})
 }

@@ -1,12 +1,12 @@
-package tiers
+package sites
 
 import (
 	"strconv"
 	"testing"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/sync/live/retained"
 	"petiole/test/scenario"
@@ -53,7 +53,7 @@ func (c *chain) setValues(value string) {
 func (c *chain) wantValues(value string) {
 	c.T.Helper()
 	for _, topic := range []string{"state/a", "cmd/a"} {
-		for m, topic := range map[*site.Machine]string{c.gw: topic, c.office: "plant/gw/" + topic} {
+		for m, topic := range map[*scenario.Machine]string{c.gw: topic, c.office: "plant/gw/" + topic} {
 			c.wantRetained(m, topic, value)
 			c.wantQueued(m, topic, value)
 		}
@@ -101,7 +101,7 @@ func TestRestoredSiteSetsNoValueBack(t *testing.T) {
 		c.setValues("new")
 		quiesce()
 		c.wantValues("new")
-		for _, away := range []*site.Machine{c.office, c.gw, nil} {
+		for _, away := range []*scenario.Machine{c.office, c.gw, nil} {
 			if c.Net.Heal(); away != nil {
 				c.plant.PowerCut()
 				c.Cut(c.plant, away)
@@ -117,7 +117,7 @@ func TestRestoredSiteSetsNoValueBack(t *testing.T) {
 
 func TestWillsCrossASite(t *testing.T) {
 	eachWay(t, func(c *chain) {
-		connect := func(m *site.Machine, topic, will string) {
+		connect := func(m *scenario.Machine, topic, will string) {
 			c.dialMQTT(m, mqtttest.Connect{ClientID: "device", KeepAlive: 10, Will: &mqtttest.Message{Topic: topic, Payload: will, QoS: 1, Retain: true}})
 		}
 		connect(c.gw, "state/a", "silent")

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"fmt"
@@ -9,13 +9,13 @@ import (
 
 	"petiole/hub/sinks/sink"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/reduce"
 	"petiole/storage"
+	"petiole/sync/reduce"
 	"petiole/test/scenario"
 )
 
 // wantRowsByEdge waits until a sink of SALES would have that many rows of each edge, and returns them by their IDs.
-func (w *world) wantRowsByEdge(hub *site.Machine, want map[string]int) (rows map[[16]byte]sink.Row) {
+func (w *world) wantRowsByEdge(hub *scenario.Machine, want map[string]int) (rows map[[16]byte]sink.Row) {
 	w.T.Helper()
 	w.shows("the rows at "+hub.Name, fmt.Sprint(want), func() any {
 		rows = map[[16]byte]sink.Row{}
@@ -32,7 +32,7 @@ func (w *world) wantRowsByEdge(hub *site.Machine, want map[string]int) (rows map
 }
 
 // addPlainGateway joins an edge whose export asks for no origin.
-func (w *world) addPlainGateway(name string, plant *site.Machine, settings plan.ExportSettings) *site.Machine {
+func (w *world) addPlainGateway(name string, plant *scenario.Machine, settings plan.ExportSettings) *scenario.Machine {
 	m, rights := w.Edge("", name), exporting("", "pos.>")
 	rights.Exports[0].ExportSettings = settings
 	w.join(m, plant, name, rights)

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"testing"
@@ -6,10 +6,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/periods"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/completeness"
+	"petiole/hub/periods"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/completeness"
 	"petiole/node/uplink"
 	"petiole/test/scenario"
 )
@@ -22,7 +22,7 @@ func TestPlantBecomesACluster(t *testing.T) {
 		w.Must("age out", w.js(plant).PurgeStream("SALES"))
 		w.Must("leave", plant.Leave(false))
 		plant.Stop()
-		for _, m := range []*site.Machine{plant, w.AddHubs("", "b")[0], w.AddHubs("", "c")[0]} {
+		for _, m := range []*scenario.Machine{plant, w.AddHubs("", "b")[0], w.AddHubs("", "c")[0]} {
 			m.Configure(`cluster { name: hull, port: 6222, authorization { user: node, password: secret }, nodes: [plant, b, c], routes: ["plant:6222", "b:6222", "c:6222"] }`, "")
 			m.Start()
 		}
@@ -35,8 +35,8 @@ func TestPlantBecomesACluster(t *testing.T) {
 		w.wantCheck(w.office, "export_lost: edge plant") // for the swap, or for the messages that have aged out
 		w.wantCheck(w.office, ").]")                     // there is no computer to collect
 		time.Sleep(time.Minute)
-		request := reconcile.CloseRequest{Request: book.Request{Pattern: "plant"}, Reason: "clustered"}
-		w.Must("close", w.office.Do(reconcile.CloseCommand, request, &reconcile.CloseResult{}))
+		request := periods.CloseRequest{Request: completeness.Request{Pattern: "plant"}, Reason: "clustered"}
+		w.Must("close", w.office.Do(periods.CloseCommand, request, &periods.CloseResult{}))
 		w.wantPeriod("closed")
 		w.wantCheck(w.office, "[]")
 	})
@@ -54,23 +54,23 @@ func TestSiteRefusesAMistypedTarget(t *testing.T) {
 }
 
 func TestTargetWasMistypedBeforeTheSiteExports(t *testing.T) {
-	for name, export := range map[string]func(*world, *site.Machine){
-		"hub join": func(w *world, plant *site.Machine) { w.join(plant, w.office, "plant", exporting("SALES")) },
-		"beside another reader": func(w *world, plant *site.Machine) {
+	for name, export := range map[string]func(*world, *scenario.Machine){
+		"hub join": func(w *world, plant *scenario.Machine) { w.join(plant, w.office, "plant", exporting("SALES")) },
+		"beside another reader": func(w *world, plant *scenario.Machine) {
 			w.Must("add a consumer", errorOf(w.js(plant).AddConsumer("SALES", &nats.ConsumerConfig{Durable: "local"})))
 			w.join(plant, w.office, "plant", exporting("SALES"))
 		},
-		"variable": func(w *world, plant *site.Machine) {
+		"variable": func(w *world, plant *scenario.Machine) {
 			token, err := w.office.Invite("plant", exporting("SALES"))
 			w.Must("invite", err)
 			w.T.Setenv(uplink.JoinVariable, token)
 			w.restartAsProcess(plant)
 		},
-		"later plan": func(w *world, plant *site.Machine) {
+		"later plan": func(w *world, plant *scenario.Machine) {
 			stock := exporting("", "stock.>")
 			stock.Exports[0].Prefix = ""
 			w.join(plant, w.office, "plant", stock)
-			w.Must("add the export", w.office.Set("plant", devices.Edit{Entries: exporting("SALES")}))
+			w.Must("add the export", w.office.Set("plant", registry.Edit{Entries: exporting("SALES")}))
 		},
 	} {
 		t.Run(name, func(t *testing.T) { run(t, func(w *world) { w.mistypeBefore(export) }) })
@@ -78,7 +78,7 @@ func TestTargetWasMistypedBeforeTheSiteExports(t *testing.T) {
 }
 
 // mistypeBefore gives one of a plant's gateways a wrong target, and then lets the plant export the right one.
-func (w *world) mistypeBefore(export func(*world, *site.Machine)) {
+func (w *world) mistypeBefore(export func(*world, *scenario.Machine)) {
 	plant, gateway, stray, rights := w.Hubs("", "plant")[0], w.Edge("", "gw"), w.Edge("", "stray"), exporting("", "pos.>")
 	w.join(gateway, plant, "gw", exporting("", "pos.>"))
 	rights.Exports[0].To = "SALE"
@@ -107,8 +107,8 @@ func TestExportedStreamIsMistyped(t *testing.T) {
 		w.join(plant, w.office, "plant", exporting("SALE"))
 		w.sell(gateway, 1)
 		doubted := func() any {
-			var r book.Report
-			w.Must("hub reconcile", w.office.Do(book.ReportCommand, book.Request{Fresh: true, Interval: book.Interval{Until: time.Now()}}, &r))
+			var r completeness.Report
+			w.Must("hub reconcile", w.office.Do(completeness.ReportCommand, completeness.Request{Fresh: true, Interval: completeness.Interval{Until: time.Now()}}, &r))
 			return r.Absent
 		}
 		w.shows("the doubts", "map[plant:it exports the stream SALE,", doubted)
@@ -131,8 +131,8 @@ func TestRestoredPlantRefusesAGateway(t *testing.T) {
 		plant.Start()
 		sign := func() {
 			time.Sleep(2 * time.Minute)
-			request := reconcile.CloseRequest{Request: book.Request{Pattern: "plant"}, Reason: "restored"}
-			w.Must("close", w.office.Do(reconcile.CloseCommand, request, &reconcile.CloseResult{}))
+			request := periods.CloseRequest{Request: completeness.Request{Pattern: "plant"}, Reason: "restored"}
+			w.Must("close", w.office.Do(periods.CloseCommand, request, &periods.CloseResult{}))
 		}
 		sign()
 		time.Sleep(time.Second)

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"testing"
@@ -19,7 +19,7 @@ func TestCorrectingAClustersPlanNeedsNoFlag(t *testing.T) {
 		ordinary := exporting("", "pos.>")
 		ordinary.Exports[0].Except, ordinary.Imports = []string{"pos.test"}, []plan.Import{{Stream: "JOBS", Protect: plan.On}}
 		w.applyFleet(ordinary, planning.Intent{})
-		w.join(node, w.office, "york", devices.Rights{})
+		w.join(node, w.office, "york", registry.Rights{})
 		w.wantCheck(w.office, "a cluster")
 		w.applyFleet(exporting("SALES"), planning.Intent{})
 		w.sell(node, 1)
@@ -29,12 +29,12 @@ func TestCorrectingAClustersPlanNeedsNoFlag(t *testing.T) {
 }
 
 // applyFleet gives all edges these rights.
-func (w *world) applyFleet(rights devices.Rights, flags planning.Intent) {
+func (w *world) applyFleet(rights registry.Rights, flags planning.Intent) {
 	w.T.Helper()
 	var request planning.FleetRequest
 	var result planning.FleetResult
 	request.Intent = flags
-	request.Groups = []devices.Group{{Edges: []string{"*"}, Rights: rights}}
+	request.Groups = []registry.Group{{Edges: []string{"*"}, Rights: rights}}
 	if w.Must("apply", w.office.Do(planning.FleetApplyCommand, request, &result)); !result.Done {
 		w.T.Fatalf("%+v", result)
 	}

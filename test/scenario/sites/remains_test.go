@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"bytes"
@@ -23,8 +23,8 @@ import (
 // expiring is a till whose copies expire, perhaps behind a site.
 type expiring struct {
 	*world
-	till  *site.Machine
-	below []*site.Machine      // the till and the site's nodes
+	till  *scenario.Machine
+	below []*scenario.Machine  // the till and the site's nodes
 	times map[string]time.Time // of the sales, as head office has them
 }
 
@@ -68,7 +68,7 @@ func (x *expiring) gone(customer string) bool {
 }
 
 // filesWith returns the files of the machines that contain one of the texts.
-func filesWith(machines []*site.Machine, texts ...string) (names []string) {
+func filesWith(machines []*scenario.Machine, texts ...string) (names []string) {
 	for _, m := range machines {
 		for name, content := range m.Snapshot() {
 			if slices.ContainsFunc(texts, func(text string) bool { return bytes.Contains(content, []byte(text)) }) {
@@ -98,7 +98,7 @@ func (x *expiring) watch(d time.Duration, known map[string]bool) {
 	}
 }
 
-func restart(m *site.Machine) { m.Stop(); m.Start() }
+func restart(m *scenario.Machine) { m.Stop(); m.Start() }
 
 // "Gone" means that no file of the edge has the text. For a site that includes its nodes and its edges.
 func TestGoneMeansNoFileHasIt(t *testing.T) {
@@ -114,7 +114,7 @@ func TestGoneMeansNoFileHasIt(t *testing.T) {
 func (x *expiring) sellAndFail() {
 	known, first := map[string]bool{}, x.sellTo()
 	for _, m := range x.below {
-		x.shows("the search", m.Name+":", func() any { return filesWith([]*site.Machine{m}, first) })
+		x.shows("the search", m.Name+":", func() any { return filesWith([]*scenario.Machine{m}, first) })
 	}
 	x.watch(time.Minute, known)
 	for _, m := range x.below[:len(x.below)-1] { // the site is done before its till
@@ -142,7 +142,7 @@ func (x *expiring) sellAndFail() {
 	if len(known) < len(x.times) {
 		x.T.Fatalf("of %d sales, only these are gone: %v; the answer is %+v", len(x.times), slices.Sorted(maps.Keys(known)), x.answer())
 	}
-	if len(filesWith([]*site.Machine{x.office}, first)) == 0 {
+	if len(filesWith([]*scenario.Machine{x.office}, first)) == 0 {
 		x.T.Error("head office has lost the first sale")
 	}
 }
@@ -184,7 +184,7 @@ func TestCopiesGoWithinADay(t *testing.T) {
 // The topmost hub overwrites nothing by itself.
 func TestHeadOfficeKeepsWhatHasExpired(t *testing.T) {
 	run(t, func(w *world) {
-		customer, office := w.addTill("1h").sellTo(), []*site.Machine{w.office}
+		customer, office := w.addTill("1h").sellTo(), []*scenario.Machine{w.office}
 		w.Must("purge", w.js(w.office).PurgeStream("SALES"))
 		w.office.Kill()
 		w.office.Start()
@@ -227,12 +227,12 @@ func TestEdgeOverwritesAllThatIsRemoved(t *testing.T) {
 			time.Sleep(time.Minute)
 			w.Must("remove", remove.do(w.js(edge)))
 			time.Sleep(time.Minute)
-			if len(filesWith([]*site.Machine{edge}, remove.texts...)) == 0 {
+			if len(filesWith([]*scenario.Machine{edge}, remove.texts...)) == 0 {
 				t.Fatalf("the search does not find %q", remove.texts)
 			}
 			edge.Kill()
 			edge.Start()
-			w.shows("the files", "[]", func() any { return filesWith([]*site.Machine{edge}, remove.texts...) })
+			w.shows("the files", "[]", func() any { return filesWith([]*scenario.Machine{edge}, remove.texts...) })
 		}
 		info, err := w.js(edge).StreamInfo("KV_cards")
 		if err != nil || info.State.Msgs != 2 {

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"testing"
@@ -24,9 +24,9 @@ func TestSiteServesARenamedImport(t *testing.T) {
 		c.wantHealthy()
 
 		// No right lets a write reach head office's own bucket PRICES.
-		rights := devices.Rights{Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"job.>", "$KV.>", "$JS.API.>"}}}}
+		rights := registry.Rights{Extra: plan.Rights{Publish: plan.Permission{Allow: []string{"job.>", "$KV.>", "$JS.API.>"}}}}
 		for _, hubAPI := range []bool{false, true} {
-			c.Must("grant", c.office.Set("plant", devices.Edit{Entries: rights, HubAPI: &hubAPI}))
+			c.Must("grant", c.office.Set("plant", registry.Edit{Entries: rights, HubAPI: &hubAPI}))
 			quiesce()
 			c.wantError(errorOf(c.prices(c.plant).PutString("tea", "0")), api.RenamedWrite("KV_NORTH"))
 			c.wantError(errorOf(c.js(c.plant).Publish("$KV.PRICES.tea", nil)), api.RenamedWrite("KV_NORTH"))
@@ -36,7 +36,7 @@ func TestSiteServesARenamedImport(t *testing.T) {
 		c.wantWhy(c.plant, "$KV.PRICES.tea", api.RenamedWrite("KV_NORTH"))
 
 		change := func(stream string, name *string) {
-			c.Must("import "+stream, c.office.Set("plant", devices.Edit{Entries: devices.Rights{Plan: importing(plan.Import{Stream: stream})}, As: name}))
+			c.Must("import "+stream, c.office.Set("plant", registry.Edit{Entries: registry.Rights{Plan: importing(plan.Import{Stream: stream})}, As: name}))
 		}
 		change("KV_SOUTH", new("PRICES"))
 		c.wantPrice("tea", "SOUTH")

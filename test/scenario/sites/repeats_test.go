@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"fmt"
@@ -7,8 +7,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/test/scenario"
 )
 
@@ -19,7 +19,7 @@ func (w *world) awaitMessages(n int) {
 }
 
 // wantRepeats waits for the alarm at head office, and ends it there for the site too.
-func (w *world) wantRepeats(nodes ...*site.Machine) {
+func (w *world) wantRepeats(nodes ...*scenario.Machine) {
 	w.T.Helper()
 	w.wantCheck(w.office, string(health.SiteRepeats))
 	w.Must("acknowledge", w.office.AckEdges("*", health.SiteRepeats))
@@ -34,7 +34,7 @@ func (w *world) wantRepeats(nodes ...*site.Machine) {
 
 // wantSkipped waits until head office has counted the repeats, and the site's alarm has ended by itself. Head office
 // must not show the alarm meanwhile.
-func (w *world) wantSkipped(n uint64, nodes ...*site.Machine) {
+func (w *world) wantSkipped(n uint64, nodes ...*scenario.Machine) {
 	w.T.Helper()
 	w.wantCheck(nodes[0], "edges resend messages to stream SALES")
 	w.shows("the skipped repeats, and the site's alarm", fmt.Sprint([]any{n, false}), func() any {
@@ -42,7 +42,7 @@ func (w *world) wantSkipped(n uint64, nodes ...*site.Machine) {
 		if row.Conditions.Failing().Has(health.SiteRepeats) {
 			w.T.Fatalf("head office has %v", row.Conditions)
 		}
-		alarms := func(m *site.Machine) bool {
+		alarms := func(m *scenario.Machine) bool {
 			st, err := m.Status()
 			w.Must("status", err)
 			return st.Conditions.Failing().Has(health.SiteRepeats)

@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"testing"
@@ -12,19 +12,19 @@ import (
 )
 
 // reuseID sends a new sale with the ID of the first. Its moment must become a gap, without ever being complete.
-func (w *world) reuseID(m *site.Machine) {
+func (w *world) reuseID(m *scenario.Machine) {
 	w.T.Helper()
 	if ack, err := w.js(m).Publish("pos.sale", []byte("another"), nats.MsgId(w.sold[0])); err != nil || !ack.Duplicate {
 		w.T.Fatalf("%+v, %v", ack, err)
 	}
-	moment := book.Interval{Since: time.Now().Add(-time.Millisecond), Until: time.Now()}
+	moment := completeness.Interval{Since: time.Now().Add(-time.Millisecond), Until: time.Now()}
 	w.shows("the period", "[gap reused_id 1]", func() any {
-		var r book.Report
-		w.Must("hub reconcile", w.office.Do(book.ReportCommand, book.Request{AtHub: true, Fresh: true, Interval: moment}, &r))
+		var r completeness.Report
+		w.Must("hub reconcile", w.office.Do(completeness.ReportCommand, completeness.Request{AtHub: true, Fresh: true, Interval: moment}, &r))
 		for _, p := range r.Blocks[0].Shops[0].Periods {
 			switch {
 			case !p.Overlaps(moment):
-			case p.State == book.Complete:
+			case p.State == completeness.Complete:
 				w.T.Fatal("a mark has overtaken the count")
 			case p.Missing != nil:
 				return []any{p.State, p.Cause, *p.Missing}
@@ -34,9 +34,9 @@ func (w *world) reuseID(m *site.Machine) {
 	})
 }
 
-func (w *world) closeGaps(hub *site.Machine) {
+func (w *world) closeGaps(hub *scenario.Machine) {
 	w.T.Helper()
-	w.Must("close", hub.Do(reconcile.CloseCommand, reconcile.CloseRequest{Reason: "keyed in"}, &reconcile.CloseResult{}))
+	w.Must("close", hub.Do(periods.CloseCommand, periods.CloseRequest{Reason: "keyed in"}, &periods.CloseResult{}))
 }
 
 func TestReusedIDsAtASite(t *testing.T) {

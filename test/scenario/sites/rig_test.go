@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"fmt"
@@ -11,10 +11,10 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 	"petiole/storage"
 	"petiole/storage/storetest"
 	"petiole/test/scenario"
@@ -24,29 +24,29 @@ func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // world is a head office, and what a test adds below it.
 type world struct {
-	*site.Site
-	office  *site.Machine
+	*scenario.Site
+	office  *scenario.Machine
 	sold    []string // the acknowledged payloads
-	clients map[*app.Node]*nats.Conn
+	clients map[*node.Node]*nats.Conn
 }
 
 func run(t *testing.T, script func(*world)) { runSeed(t, 1, script) }
 
 func runSeed(t *testing.T, seed uint64, script func(*world)) {
-	site.Run(t, seed, func(s *site.Site) {
-		script(&world{Site: s, office: s.Hubs("", "office")[0], clients: map[*app.Node]*nats.Conn{}})
+	scenario.Run(t, seed, func(s *scenario.Site) {
+		script(&world{Site: s, office: s.Hubs("", "office")[0], clients: map[*node.Node]*nats.Conn{}})
 	})
 }
 
 // conn connects again after a restart. nats.go would hold a mutex for that, which stops the simulated clock.
-func (w *world) conn(m *site.Machine) *nats.Conn {
+func (w *world) conn(m *scenario.Machine) *nats.Conn {
 	if nc := w.clients[m.Node()]; nc == nil || nc.IsClosed() {
 		w.clients[m.Node()] = w.Connect(m, nats.NoReconnect())
 	}
 	return w.clients[m.Node()]
 }
 
-func (w *world) js(m *site.Machine) nats.JetStreamContext {
+func (w *world) js(m *scenario.Machine) nats.JetStreamContext {
 	js, err := w.conn(m).JetStream()
 	w.Must("use JetStream", err)
 	return js
@@ -55,13 +55,13 @@ func (w *world) js(m *site.Machine) nats.JetStreamContext {
 func errorOf[T any](_ T, err error) error { return err }
 
 // exporting returns the rights to send a stream, or subjects, to SALES.
-func exporting(stream string, subjects ...string) devices.Rights {
+func exporting(stream string, subjects ...string) registry.Rights {
 	x := plan.Export{Stream: stream, Subjects: subjects, To: "SALES", ExportSettings: plan.ExportSettings{Prefix: "{name}"}}
-	return devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}
+	return registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}}
 }
 
 // join lets m join the hub above under a name.
-func (w *world) join(m, above *site.Machine, name string, rights devices.Rights) {
+func (w *world) join(m, above *scenario.Machine, name string, rights registry.Rights) {
 	w.T.Helper()
 	var token string
 	w.Await("invite "+name, func() (err error) {
@@ -72,7 +72,7 @@ func (w *world) join(m, above *site.Machine, name string, rights devices.Rights)
 }
 
 // sell repeats each sale with its ID until it is acknowledged.
-func (w *world) sell(m *site.Machine, n int) {
+func (w *world) sell(m *scenario.Machine, n int) {
 	w.T.Helper()
 	for range n {
 		sale := fmt.Sprint("sale-", len(w.sold))
@@ -130,7 +130,7 @@ func (w *world) wantLedger(stored, lost, refused int) {
 }
 
 // wantCheck waits until the failing conditions of m contain a text. "[]" stands for none.
-func (w *world) wantCheck(m *site.Machine, want string) {
+func (w *world) wantCheck(m *scenario.Machine, want string) {
 	w.T.Helper()
 	w.shows("the check of "+m.Name, want, func() any {
 		st, err := m.Status()
@@ -145,12 +145,12 @@ func (w *world) wantCheck(m *site.Machine, want string) {
 
 // period returns what `hub reconcile` at head office says about all time up to until.
 func (w *world) period(until time.Time) string {
-	var r book.Report
-	w.Must("hub reconcile", w.office.Do(book.ReportCommand, book.Request{AtHub: true, Fresh: true, Interval: book.Interval{Until: until}}, &r))
+	var r completeness.Report
+	w.Must("hub reconcile", w.office.Do(completeness.ReportCommand, completeness.Request{AtHub: true, Fresh: true, Interval: completeness.Interval{Until: until}}, &r))
 	var states []any
 	for _, b := range r.Blocks {
 		for _, s := range b.Shops {
-			states = append(states, book.Worst(s.Periods, r.Interval))
+			states = append(states, completeness.Worst(s.Periods, r.Interval))
 		}
 	}
 	return fmt.Sprint(states...)

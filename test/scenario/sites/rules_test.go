@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"testing"
@@ -31,7 +31,7 @@ func TestSiteRefusesARuleOnItsEdgesReadings(t *testing.T) {
 					w.T.Fatalf("the period is %s, and head office has %q", period, got)
 				}
 
-				w.Must("remove the rule", w.office.Set("plant", devices.Edit{Entries: exporting("SALES"), Reduce: new("")}))
+				w.Must("remove the rule", w.office.Set("plant", registry.Edit{Entries: exporting("SALES"), Reduce: new("")}))
 				w.shows("the reading at head office", "21", func() any { return w.stored() })
 				w.wantCheck(plant, "[]")
 			})

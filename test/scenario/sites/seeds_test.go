@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"context"
@@ -30,7 +30,7 @@ type tills struct {
 }
 
 // sell repeats each sale at the next of the machines until it is acknowledged.
-func (ts *tills) sell(ctx context.Context, w *world, name string, at ...*site.Machine) {
+func (ts *tills) sell(ctx context.Context, w *world, name string, at ...*scenario.Machine) {
 	dialer := simnet.Dialer{Host: w.Net.Host(name), Timeout: time.Second, FailIfOff: true}
 	var nc *nats.Conn
 	defer func() { nc.Close() }()
@@ -91,7 +91,7 @@ func TestSeeds(t *testing.T) {
 				}
 				retention := []nats.RetentionPolicy{nats.LimitsPolicy, nats.WorkQueuePolicy}[w.Rand.IntN(2)]
 				s := w.addShop(nats.StreamConfig{Retention: retention, Metadata: map[string]string{"petiole.ingest": "true"}}, []string{"a", "b", "c"}[:1+2*(seed%2)]...)
-				w.Must("empty the queue", w.office.Set("leeds", devices.Edit{Entries: exporting("SALES"), Outbox: new(retention == nats.WorkQueuePolicy)}))
+				w.Must("empty the queue", w.office.Set("leeds", registry.Edit{Entries: exporting("SALES"), Outbox: new(retention == nats.WorkQueuePolicy)}))
 				gateway := w.Edge("", "gw")
 				w.join(gateway, s.nodes[0], "gw", exporting("", "pos.>"))
 				s.sellThroughFaults(gateway)
@@ -100,8 +100,8 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
-func (s *shop) sellThroughFaults(gateways ...*site.Machine) {
-	all := slices.Concat([]*site.Machine{s.office}, gateways, s.nodes)
+func (s *shop) sellThroughFaults(gateways ...*scenario.Machine) {
+	all := slices.Concat([]*scenario.Machine{s.office}, gateways, s.nodes)
 	s.sell(all[1], 1)
 	s.wantWhole()
 
@@ -126,8 +126,8 @@ func (s *shop) sellThroughFaults(gateways ...*site.Machine) {
 }
 
 // disturb causes up to three faults. None of them may lose a message.
-func (s *shop) disturb(all []*site.Machine) {
-	pick := func() *site.Machine { return all[s.Rand.IntN(len(all))] }
+func (s *shop) disturb(all []*scenario.Machine) {
+	pick := func() *scenario.Machine { return all[s.Rand.IntN(len(all))] }
 	for i := range 1 + s.Rand.IntN(3) {
 		m, fault := pick(), s.Rand.IntN(7)
 		fmt.Fprintf(s.T.Output(), "fault %d at %s\n", fault, m.Name)
@@ -155,7 +155,7 @@ func (s *shop) disturb(all []*site.Machine) {
 	}
 }
 
-func (s *shop) mend(all []*site.Machine) {
+func (s *shop) mend(all []*scenario.Machine) {
 	s.Net.Heal()
 	for _, m := range all {
 		s.Net.Host(m.Name).Resume()

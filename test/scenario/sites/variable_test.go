@@ -1,4 +1,4 @@
-package tiers
+package sites
 
 import (
 	"context"
@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub"
-	"petiole/node"
 	"petiole/internal/fleet/invite"
+	"petiole/node"
 	"petiole/node/uplink"
 	"petiole/test/scenario"
 )
@@ -26,7 +26,7 @@ func TestJoinByVariableThroughAChangeOfLeader(t *testing.T) {
 		w.sell(s.nodes[0], 3)
 		w.Cut(w.office, s.nodes...)
 		w.T.Setenv(uplink.JoinVariable, token)
-		byName := map[string]*site.Machine{}
+		byName := map[string]*scenario.Machine{}
 		for _, n := range s.nodes {
 			w.restartAsProcess(n)
 			byName[n.Name] = n
@@ -68,11 +68,11 @@ func TestOwnTokenInTheVariable(t *testing.T) {
 	})
 }
 
-// restartAsProcess restarts a hub, and runs the hook that only [app.Serve] would.
-func (w *world) restartAsProcess(m *site.Machine) {
+// restartAsProcess restarts a hub, and runs the hook that only [node.Serve] would.
+func (w *world) restartAsProcess(m *scenario.Machine) {
 	var serve func(context.Context)
 	p := hub.Program()
-	p.Hooks = func(n *app.Node) app.Hooks {
+	p.Hooks = func(n *node.Node) node.Hooks {
 		h := hub.Program().Hooks(n)
 		serve = h.Run
 		return h

@@ -7,8 +7,8 @@ import (
 
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/node/ops/admin"
@@ -45,10 +45,10 @@ func TestForgettingEndsHeldValues(t *testing.T) {
 func TestLateDeathAtAReplacedComputer(t *testing.T) {
 	const birth = "\x12\x09\x0a\x03Run\x20\x04\x58\x01" // the Int64 Run is 1
 	for _, when := range []string{"linked", "restarted without a link", "unaware"} {
-		site.Run(t, 1, func(s *site.Site) {
+		scenario.Run(t, 1, func(s *scenario.Site) {
 			const mqtt = "mqtt { host: 0.0.0.0, port: 1883 }"
 			p := &plant{Site: s, hub: s.Hubs("", "hub")[0], edge: s.Edge(mqtt, "plant")}
-			publish := func(at *site.Machine, kind, payload string) {
+			publish := func(at *scenario.Machine, kind, payload string) {
 				time.Sleep(time.Minute)
 				node := mqtttest.Dial(s.T, must(at.Dial(1883)), packet.V311, mqtttest.Connect{})
 				node.Publish(mqtttest.Message{Topic: "spBv1.0/hall/" + kind + "/press", Payload: payload, QoS: 1})
@@ -57,11 +57,11 @@ func TestLateDeathAtAReplacedComputer(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 			}
 			export := plan.Export{Subjects: []string{"spBv1//0.>"}, To: "OUT", ExportSettings: plan.ExportSettings{Reduce: "changes read=sparkplug"}}
-			s.Must("join", p.edge.Join(must(p.hub.Invite("plant", devices.Rights{Plan: plan.Plan{Exports: []plan.Export{export}}}))))
+			s.Must("join", p.edge.Join(must(p.hub.Invite("plant", registry.Rights{Plan: plan.Plan{Exports: []plan.Export{export}}}))))
 			publish(p.edge, "NBIRTH", birth)
 
 			collect := func() {
-				s.Must("collect", p.hub.Do(upkeep.CollectCommand, devices.CollectRequest{Edge: "plant"}, &devices.Collected{}))
+				s.Must("collect", p.hub.Do(upkeep.CollectCommand, registry.CollectRequest{Edge: "plant"}, &registry.Collected{}))
 			}
 			spare, token := s.Edge(mqtt, "spare"), must(p.hub.Replace("plant"))
 			if when != "unaware" {

@@ -13,9 +13,9 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 	"petiole/storage"
 	"petiole/storage/storetest"
@@ -28,8 +28,8 @@ var morning = time.Date(2010, 12, 1, 8, 0, 0, 0, time.UTC)
 
 // plant is an edge that exports to the hub's stream OUT. Its clock moves only when a test sets it.
 type plant struct {
-	*site.Site
-	edge, hub *site.Machine
+	*scenario.Site
+	edge, hub *scenario.Machine
 	limits    string // the edge's JetStream settings
 	repeats   uint64 // the surplus of results that finish expects
 	clock     atomic.Int64
@@ -48,13 +48,13 @@ const (
 )
 
 func run(t *testing.T, export string, script func(*plant)) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		p := &plant{Site: s, hub: s.Hubs("", "hub")[0], edge: s.AddEdge("plant")}
 		p.clock.Store(morning.UnixNano())
 		p.edge.Now = func() time.Time { return time.Unix(0, p.clock.Load()) }
 		p.configure("")
 		p.start()
-		token, err := p.hub.Invite("plant", devices.Rights{Streams: []string{"*"}})
+		token, err := p.hub.Invite("plant", registry.Rights{Streams: []string{"*"}})
 		s.Must("invite", err)
 		s.Must("join", p.edge.Join(token))
 		p.export(export)
@@ -101,7 +101,7 @@ func (p *plant) publishOn(subject string, values ...any) {
 	}
 }
 
-func streamOf(m *site.Machine, name string) *jetstream.Stream {
+func streamOf(m *scenario.Machine, name string) *jetstream.Stream {
 	st, _ := m.Node().Engine.StreamOf(accounts.Global, name)
 	return st
 }

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"petiole/hub/fleet/registry"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/reduce"
 	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
-	"petiole/internal/base/health"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/admin"
+	"petiole/sync/reduce"
 	"petiole/test/scenario"
 )
 
@@ -40,7 +40,7 @@ func (p *plant) poll(times int, payload string, subjects ...string) {
 }
 
 // reports checks that the machines have a condition whose severity and text contain want, or with "" none.
-func (p *plant) reports(code health.Code, want string, machines ...*site.Machine) {
+func (p *plant) reports(code health.Code, want string, machines ...*scenario.Machine) {
 	p.T.Helper()
 	for _, m := range machines {
 		var got string
@@ -55,7 +55,7 @@ func (p *plant) reports(code health.Code, want string, machines ...*site.Machine
 	}
 }
 
-func (p *plant) sources(at *site.Machine, command, forget string) (l sources.Listing) {
+func (p *plant) sources(at *scenario.Machine, command, forget string) (l sources.Listing) {
 	p.T.Helper()
 	p.Must(command, at.Do(command, sources.Request{Edge: "plant", Forget: forget}, &l))
 	return l
@@ -143,12 +143,12 @@ func TestRuleWithTokensHidesItsSources(t *testing.T) {
 
 // The list needs several chunks, and each node can fetch it.
 func TestSourcesInACluster(t *testing.T) {
-	site.Run(t, 1, func(s *site.Site) {
+	scenario.Run(t, 1, func(s *scenario.Site) {
 		hubs, p := s.Hubs("", "a", "b", "c"), &plant{Site: s, edge: s.Edge("", "plant")}
 		x := plan.Export{Subjects: []string{"plant.>"}, To: "OUT", ExportSettings: plan.ExportSettings{ExpectEach: "1h"}}
 		var token string
 		s.Await("invite", func() (err error) {
-			token, err = hubs[0].Invite("plant", devices.Rights{Streams: []string{"OUT"}, Plan: plan.Plan{Exports: []plan.Export{x}}})
+			token, err = hubs[0].Invite("plant", registry.Rights{Streams: []string{"OUT"}, Plan: plan.Plan{Exports: []plan.Export{x}}})
 			return err
 		})
 		s.Must("join", p.edge.Join(token))
@@ -215,7 +215,7 @@ func TestDoubtsOutlastPowerCuts(t *testing.T) {
 		p.reports(health.CounterDoubtful, "plant.moved. note", p.edge, p.hub)
 		p.Must("acknowledge", p.hub.AckEdges("plant", health.CounterDoubtful))
 		time.Sleep(time.Minute)
-		for _, m := range []*site.Machine{p.edge, p.hub} {
+		for _, m := range []*scenario.Machine{p.edge, p.hub} {
 			if failing := must(m.Status()).Conditions.Failing(); failing.Has(health.CounterDoubtful) {
 				p.T.Errorf("%s still has %v", m.Name, failing)
 			}

@@ -23,11 +23,11 @@ func check(t *testing.T, err error) {
 
 // node is a machine with a client.
 type node struct {
-	*site.Machine
+	*scenario.Machine
 	js jetstream.JetStream
 }
 
-func connect(s *site.Site, m *site.Machine) *node {
+func connect(s *scenario.Site, m *scenario.Machine) *node {
 	s.T.Helper()
 	js, err := jetstream.New(s.Connect(m))
 	check(s.T, err)
@@ -35,9 +35,9 @@ func connect(s *site.Site, m *site.Machine) *node {
 }
 
 // join links the edge to the hub, with one export.
-func (n *node) join(t *testing.T, hub *site.Machine, x plan.Export) {
+func (n *node) join(t *testing.T, hub *scenario.Machine, x plan.Export) {
 	t.Helper()
-	token, err := hub.Invite(n.Name, devices.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
+	token, err := hub.Invite(n.Name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{x}}})
 	check(t, err)
 	check(t, n.Join(token))
 }

@@ -34,7 +34,7 @@ func TestWeek(t *testing.T) {
 	if !*full {
 		minutes = 20
 	}
-	site.Run(t, 1, func(world *site.Site) {
+	scenario.Run(t, 1, func(world *scenario.Site) {
 		t := world.T
 		hub, edge := world.Hubs("", "hub")[0], world.AddEdge("shop")
 		if !*full { // a small disk makes the edge recycle its log within the short days
@@ -155,7 +155,7 @@ func (s *shop) sell(t *testing.T) {
 }
 
 // verify checks that the hub has each sale once, in order and unchanged.
-func verify(t *testing.T, hub *site.Machine, sold uint64) {
+func verify(t *testing.T, hub *scenario.Machine, sold uint64) {
 	t.Helper()
 	sales, ok := hub.Node().Engine.Stream("SALES")
 	if !ok {

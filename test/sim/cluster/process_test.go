@@ -19,10 +19,10 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/routes"
 	"petiole/hub/host/member"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simdisk"
 	"petiole/internal/testkit/simnet"
@@ -52,7 +52,7 @@ type process struct {
 
 	broker    *broker.Server
 	engine    *jetstream.Engine
-	node      *node.Node
+	node      *member.Node
 	listeners []net.Listener
 	closed    bool
 
@@ -68,7 +68,7 @@ func (m *machine) newProcess() *process {
 }
 
 func (p *process) start() (err error) {
-	w, log, interest := p.w, p.logger(), mesh.NewInterest()
+	w, log, interest := p.w, p.logger(), routes.NewInterest()
 	p.disk.Logs.SetHook(p.hook)
 	p.broker, p.engine, err = enginetest.Open(broker.Options{
 		ServerName: p.name, Cluster: p.cluster, NoListen: true, Interest: interest.Change, Log: slog.New(slog.DiscardHandler),
@@ -80,22 +80,22 @@ func (p *process) start() (err error) {
 	if err != nil {
 		return err
 	}
-	var routes []mesh.Route
+	var links []routes.Route
 	for _, m := range w.in(p.cluster) {
-		routes = append(routes, mesh.Route{Addr: m.name + meshPort})
+		links = append(links, routes.Route{Addr: m.name + meshPort})
 	}
-	o := node.Options{
+	o := member.Options{
 		Broker: p.broker, Engine: p.engine, Log: log,
-		Mesh: mesh.Options{Interest: interest, Cluster: p.cluster, Network: p.host, Listen: meshPort, Routes: routes},
+		Mesh: routes.Options{Interest: interest, Cluster: p.cluster, Network: p.host, Listen: meshPort, Routes: links},
 		Cluster: cluster.Options{
 			FS: p.disk, Dir: filepath.Join(p.disk.Dir, "cluster"), Nodes: names(w.in(p.cluster)), OnFail: p.onFail,
-			Host: group.Options{Budget: 256 << 10 << (w.seed % 3), SegmentSize: 64 << 10},
+			Host: multiraft.Options{Budget: 256 << 10 << (w.seed % 3), SegmentSize: 64 << 10},
 		},
 	}
 	if w.regions != nil {
 		w.regions.join(p, &o)
 	}
-	p.node, err = node.New(o)
+	p.node, err = member.New(o)
 	if err != nil {
 		return err
 	}

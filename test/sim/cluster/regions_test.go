@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"petiole/hub/cluster/gateway"
-	"petiole/hub/cluster/routes"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/routes"
 	"petiole/hub/host/member"
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 )
 
@@ -54,12 +54,12 @@ func acrossRegions(t *testing.T, p plan, sizes []int, script func(*regions)) {
 }
 
 // join gives a node its gateway.
-func (r *regions) join(p *process, o *node.Options) {
+func (r *regions) join(p *process, o *member.Options) {
 	o.Gateway, o.Cluster.Tags = &gateway.Options{Listen: gatewayPort, Receipts: p.w.mqtt}, []string{"region:" + p.cluster}
 	for _, name := range slices.Compact(slices.Clone(p.w.clusters)) {
 		remote := gateway.Remote{Name: name}
 		for _, m := range p.w.in(name) {
-			remote.Routes = append(remote.Routes, mesh.Route{Addr: m.name + gatewayPort})
+			remote.Routes = append(remote.Routes, routes.Route{Addr: m.name + gatewayPort})
 		}
 		o.Gateway.Remotes = append(o.Gateway.Remotes, remote)
 	}

@@ -2,9 +2,9 @@
 package explain
 
 import (
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
 	"petiole/node/deliver"
 	"petiole/node/ops/admin"
 )
@@ -15,7 +15,7 @@ type Explainer struct {
 	Streams Streams
 	// Only [Explainer.Why] needs these.
 	Scope      Scope
-	Deliverers *deliverer.Set
+	Deliverers *deliver.Set
 }
 
 // Node is the running hub.
@@ -25,7 +25,7 @@ type Node interface {
 	Sinks() []fleet.Sink
 }
 
-// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+// Scope reaches the edges of all nodes. pool.Listener documents the methods.
 type Scope interface {
 	Report() fleet.Report
 	Why(admin.WhyRequest) [][]admin.Path

@@ -6,16 +6,16 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/node/deliver"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/why"
-	"petiole/internal/base/subject"
 )
 
 // exportPaths says how to read the messages that edges of q.Account export on q.Subject. It returns
 // nil if no export by subject takes them.
-func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, delivered []deliverer.Status, q admin.WhyRequest) []admin.Path {
+func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, delivered []deliver.Status, q admin.WhyRequest) []admin.Path {
 	chosen := map[string]fleet.Export{} // by stream; one that works, if there is any
 	for i := range known {
 		for _, x := range known[i].Exports {
@@ -47,7 +47,7 @@ func exportPaths(known []fleet.Edge, sinksOf func(stream string) []admin.Step, d
 }
 
 // subscriberSteps says whether the hub's subscribers get a message that an export has stored in a stream.
-func subscriberSteps(delivered []deliverer.Status, stream string, q admin.WhyRequest) []admin.Step {
+func subscriberSteps(delivered []deliver.Status, stream string, q admin.WhyRequest) []admin.Step {
 	detail := fmt.Sprintf("an export only stores it in stream %s; read it with `nats sub --stream %[1]s`, or add the stream to `deliver`", stream)
 	for _, d := range delivered {
 		if d.Account != q.Account || d.Stream != stream {

@@ -8,16 +8,16 @@ import (
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 )
 
 // Report returns the edges of this cluster.
 func (b *Builder) Report() fleet.Report {
 	r := b.Scope.Report()
-	r.Hub.Streams = edges.Streams(r.Edges, b.Scope.Measure)
-	edges.MarkStale(r.Edges, b.Scope.Outlines)
+	r.Hub.Streams = tracker.Streams(r.Edges, b.Scope.Measure)
+	tracker.MarkStale(r.Edges, b.Scope.Outlines)
 	r.Harms = change.Conditions(b.Impact.Alarming(&r))
 	if laggards := b.Registry.Laggards(); len(laggards) > 0 {
 		r.Harms = append(r.Harms, change.Skipped(laggards, change.ReportsByKey(r.Edges), b.Registry.Secrets())...)
@@ -36,7 +36,7 @@ func (b *Builder) Report() fleet.Report {
 		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
 	}
 	if !slices.ContainsFunc(r.Edges, func(e fleet.Edge) bool { return e.Revoked.IsZero() }) {
-		groupOf := devices.GroupFinder(b.Registry.Fleet())
+		groupOf := registry.GroupFinder(b.Registry.Fleet())
 		r.ExampleHasGroup = groupOf(fleet.ExampleEdge) >= 0
 	}
 	return r

@@ -4,10 +4,10 @@ package overview
 import (
 	"time"
 
-	"petiole/hub/fleet/registry"
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/fleet/impact"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/tracker"
 	"petiole/hub/rollout"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
@@ -19,19 +19,19 @@ type Builder struct {
 	Link  interface{ LastDistrusted() time.Time }
 	Scope Scope
 
-	Registry *devices.Registry
+	Registry *registry.Registry
 	Impact   *impact.Monitor
 	Rollout  *rollout.Driver
 	Names    *names.Directory
 	Gateway  *gateway.Gateway // nil without other clusters
 }
 
-// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+// Scope reaches the edges of all nodes. pool.Listener documents the methods.
 type Scope interface {
 	Report() fleet.Report
 	RefusedEdges() []fleet.Edge
 	Measure([]fleet.Stream) []fleet.Stream
-	Outlines([]fleet.Stream) []edges.Outline
+	Outlines([]fleet.Stream) []tracker.Outline
 }
 
 // Node is the running hub.

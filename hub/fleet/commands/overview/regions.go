@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/fleet/registry"
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/peering"
-	"petiole/internal/fleet"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // Each cluster invites, plans and tracks its own edges. `hub edges` asks the others for their lists.
@@ -109,7 +109,7 @@ func (b *Builder) OtherClusters(_ context.Context, pattern string) ([]string, er
 	return nil, nil
 }
 
-// departures is the result of [devices.Registry.Departures].
+// departures is the result of [registry.Registry.Departures].
 type departures map[string]time.Time
 
 // lastDialSlack allows for the clocks of two clusters, and for a dial before the edge has read its new join file.
@@ -117,7 +117,7 @@ const lastDialSlack = time.Minute
 
 // explains reports whether a revoked device has joined another cluster since it last dialed this one.
 // A later dial comes from a copy of its disk.
-func (d departures) explains(m devices.Stray) bool {
+func (d departures) explains(m registry.Stray) bool {
 	return m.Code == health.RefusedDeviceRuns && m.Last.Before(d[m.Key].Add(lastDialSlack))
 }
 

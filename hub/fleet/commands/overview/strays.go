@@ -5,12 +5,12 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
-// addStrays shows the machines that cannot deliver; see [devices.Stray].
-func (b *Builder) addStrays(r *fleet.Report, strays []devices.Stray) {
+// addStrays shows the machines that cannot deliver; see [registry.Stray].
+func (b *Builder) addStrays(r *fleet.Report, strays []registry.Stray) {
 	for _, m := range strays {
 		row := fleet.Edge{
 			Name: m.Name, Version: m.Version, Address: m.Addr, Seen: m.First, Stranger: true, Refused: m.Code.Kind().Title,
@@ -32,7 +32,7 @@ func (b *Builder) addStrays(r *fleet.Report, strays []devices.Stray) {
 	}
 }
 
-func (b *Builder) strayCondition(m devices.Stray) health.Condition {
+func (b *Builder) strayCondition(m registry.Stray) health.Condition {
 	admitted, _ := b.Registry.Find(m.Key)
 	switch {
 	case m.Code == health.NameConflict:
@@ -51,7 +51,7 @@ func (b *Builder) strayCondition(m devices.Stray) health.Condition {
 }
 
 // nameConflict names the steps that are left. A restore is the likely cause if the hub has never had the name.
-func (b *Builder) nameConflict(m devices.Stray) health.Condition {
+func (b *Builder) nameConflict(m registry.Stray) health.Condition {
 	const cause = "Its messages wait, because the hub knows its key as %[2]q. "
 	const rejoin = "`hub invite '%[1]s'`, and use the token on this machine."
 	holder := b.Registry.NameOf(m.Key)

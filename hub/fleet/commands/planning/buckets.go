@@ -7,14 +7,14 @@ import (
 
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // bucketNotes returns a function that warns of new imports that name a bucket in place of its stream.
-func (p *Planner) bucketNotes() func(next, before *devices.Rights) []string {
+func (p *Planner) bucketNotes() func(next, before *registry.Rights) []string {
 	known := map[change.Stream]string{}
-	return func(next, before *devices.Rights) (notes []string) {
+	return func(next, before *registry.Rights) (notes []string) {
 		for _, im := range next.Imports {
 			if slices.ContainsFunc(before.Imports, func(former plan.Import) bool { return former.Stream == im.Stream }) {
 				continue

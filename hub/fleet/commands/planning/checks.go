@@ -7,16 +7,16 @@ import (
 
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/sync/live/domain"
 )
 
 // CheckRights returns an error unless an edge can apply the plan in r. A plan is the configuration
 // that the hub sends to an edge.
-func CheckRights(r *devices.Rights) error {
+func CheckRights(r *registry.Rights) error {
 	if _, err := config.ParseExports(r.Exports); err != nil {
 		return commands.Usage("--export is not valid for an edge: %v", err)
 	}
@@ -27,11 +27,11 @@ func CheckRights(r *devices.Rights) error {
 	}
 	timed := *r
 	timed.Changed = time.Unix(0, 1) // validate with a placeholder time, because the registry adds one later and it counts towards the plan's size
-	return app.Exit(app.ExitUsage, timed.Validate())
+	return node.Exit(node.ExitUsage, timed.Validate())
 }
 
 // check validates the rights and the account of an edge that is to be invited.
-func (p *Planner) check(name string, r *devices.Rights) error {
+func (p *Planner) check(name string, r *registry.Rights) error {
 	if err := cmp.Or(CheckRights(r), p.checkImportDeliveries(r)); err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (p *Planner) check(name string, r *devices.Rights) error {
 }
 
 // checkNext returns an error unless a target can have these rights.
-func (p *Planner) checkNext(t *devices.Target, next *devices.Rights) error {
+func (p *Planner) checkNext(t *registry.Target, next *registry.Rights) error {
 	if err := cmp.Or(CheckRights(next), p.checkImportDeliveries(next)); err != nil || !next.Manage || t.Manage {
 		return err
 	}
@@ -78,7 +78,7 @@ func (p *Planner) checkAccount(given string) error {
 }
 
 // checkImportDeliveries refuses the imports of a plan that the edge would not deliver.
-func (p *Planner) checkImportDeliveries(r *devices.Rights) error {
+func (p *Planner) checkImportDeliveries(r *registry.Rights) error {
 	for _, im := range r.Imports {
 		if slip := config.FilterSlip(im); im.Deliver && slip != nil {
 			return commands.Usage("the import of %s would deliver nothing: %s; %s", im.Stream, slip.What(), slip.Remedy())

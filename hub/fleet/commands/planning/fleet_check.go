@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"petiole/hub/fleet/change"
+	"petiole/hub/fleet/fleetfile"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
-	"petiole/hub/fleet/fleetfile"
-	"petiole/node"
 	"petiole/internal/base/health"
+	"petiole/node"
 )
 
 // FileCheck has the remarks on a fleet file without mistakes.
@@ -25,12 +25,12 @@ type FileCheck struct {
 // CheckFile finds the mistakes that a file shows by itself. It applies the file to an empty hub that has invited
 // the edges which the file names. braced allows other words in braces than placeholders.
 func CheckFile(ctx context.Context, file fleetfile.File, braced bool) (result FileCheck, _ error) {
-	registry, err := devices.Open(emptyHub{})
+	reg, err := registry.Open(emptyHub{})
 	if err != nil {
 		return result, err
 	}
-	c := &fleetChange{req: &FleetRequest{File: file}, groupOf: devices.GroupFinder(file.Groups, nil)}
-	c.Planner = &Planner{Registry: registry, Engine: emptyHub{}, Streams: emptyHub{}}
+	c := &fleetChange{req: &FleetRequest{File: file}, groupOf: registry.GroupFinder(file.Groups, nil)}
+	c.Planner = &Planner{Registry: reg, Engine: emptyHub{}, Streams: emptyHub{}}
 	mistakes := c.checkGroups(braced, c.checkUsable)
 	if err := checkHours(file.Hours); err != nil {
 		mistakes = append(mistakes, err)
@@ -38,17 +38,17 @@ func CheckFile(ctx context.Context, file fleetfile.File, braced bool) (result Fi
 	if len(mistakes) == 0 {
 		result, mistakes = c.applyToNamed(ctx)
 	}
-	return result, app.Exit(app.ExitConfig, errors.Join(mistakes...))
+	return result, node.Exit(node.ExitConfig, errors.Join(mistakes...))
 }
 
 // checkUsable returns the error that any edge of the group, or of one of its patterns, would get.
-func (c *fleetChange) checkUsable(g *devices.Group, sample *devices.Rights) error {
+func (c *fleetChange) checkUsable(g *registry.Group, sample *registry.Rights) error {
 	for _, edge := range g.Edges {
 		if !strings.Contains(edge, "*") {
-			if err := devices.CheckName(edge); err != nil {
+			if err := registry.CheckName(edge); err != nil {
 				return err
 			}
-		} else if !strings.HasSuffix(edge, "*") && devices.NumberOf(edge) == "" && mentions(g.Rights, "{n}") {
+		} else if !strings.HasSuffix(edge, "*") && registry.NumberOf(edge) == "" && mentions(g.Rights, "{n}") {
 			return errors.New("the group has {n}, but no name that matches " + edge + " ends with a number; use {name}")
 		}
 	}
@@ -57,12 +57,12 @@ func (c *fleetChange) checkUsable(g *devices.Group, sample *devices.Rights) erro
 
 // applyToNamed invites the edges that the file names, and tries the file on them. It reports one mistake for each group.
 func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mistakes []error) {
-	var requests []devices.Request
+	var requests []registry.Request
 	for i := range c.req.Groups {
 		g := &c.req.Groups[i]
 		for _, edge := range slices.Compact(slices.Sorted(slices.Values(g.Edges))) {
 			if !strings.Contains(edge, "*") && c.groupOf(edge) == i {
-				requests = append(requests, devices.Request{Name: edge, Rights: devices.Rights{Account: g.Account}, Valid: time.Hour})
+				requests = append(requests, registry.Request{Name: edge, Rights: registry.Rights{Account: g.Account}, Valid: time.Hour})
 			}
 		}
 	}
@@ -71,31 +71,31 @@ func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mista
 	}
 	result.Warnings, mistakes = c.shadowWarnings(), make([]error, len(c.req.Groups))
 	edit := c.editor(ctx)
-	err := c.Registry.Apply(c.req.Groups, devices.Update{
+	err := c.Registry.Apply(c.req.Groups, registry.Update{
 		Secrets:  assumeSecrets(&c.req.File),
 		TakeWeak: true, // the real hub may have it
-		Edit: func(t devices.Target) (devices.Rights, error) {
+		Edit: func(t registry.Target) (registry.Rights, error) {
 			next, err := edit(t)
 			if i := c.groupOf(t.Name); err != nil {
 				next, mistakes[i] = t.Rights, cmp.Or(mistakes[i], err)
 			}
 			return next, nil
 		},
-		Review: func(p *devices.Proposal) ([]devices.Harm, error) {
+		Review: func(p *registry.Proposal) ([]registry.Harm, error) {
 			c.effects = change.Consequences(p, change.Facts{})
 			return nil, errWithheld
 		},
 	})
-	result.Harms = change.Warnings(slices.DeleteFunc(c.harms(), func(h devices.Harm) bool { return h.Code != health.SubjectsShared }))
+	result.Harms = change.Warnings(slices.DeleteFunc(c.harms(), func(h registry.Harm) bool { return h.Code != health.SubjectsShared }))
 	return result, append(mistakes, withheldIsDone(err))
 }
 
 // emptyHub is the store, the [Engine] and the [Streams] of a hub that has every account, and nothing else.
 type emptyHub struct{}
 
-func (emptyHub) Load(func(devices.Entry)) error                      { return nil }
-func (emptyHub) Save([]devices.Entry) error                          { return nil }
+func (emptyHub) Load(func(registry.Entry)) error                     { return nil }
+func (emptyHub) Save([]registry.Entry) error                         { return nil }
 func (emptyHub) Domain() string                                      { return "" }
 func (emptyHub) Serves(string) bool                                  { return true }
-func (emptyHub) Outline(_, _ string) (edges.Outline, bool)           { return edges.Outline{}, false }
+func (emptyHub) Outline(_, _ string) (tracker.Outline, bool)         { return tracker.Outline{}, false }
 func (emptyHub) TargetWarning(_ context.Context, _, _ string) string { return "" }

@@ -12,13 +12,13 @@ import (
 
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands"
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/fleetfile"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -33,9 +33,9 @@ const (
 
 // FleetView has the groups that give each edge what it has.
 type FleetView struct {
-	Groups   []devices.Group `json:"groups"`
-	Unstored int             `json:"unstored"` // how many of the first groups are not stored
-	Hours    []hours.Entry   `json:"hours,omitempty"`
+	Groups   []registry.Group `json:"groups"`
+	Unstored int              `json:"unstored"` // how many of the first groups are not stored
+	Hours    []hours.Entry    `json:"hours,omitempty"`
 }
 
 // FleetRequest applies a fleet file, or undoes a change.
@@ -47,13 +47,13 @@ type FleetRequest struct {
 	// SkipUnready leaves out the edges with a [change.Effect.Unready], even with Force.
 	SkipUnready bool `json:"skip_unready,omitempty"`
 	// Step is the change that an undo must concern, or nil for the latest.
-	Step *devices.Step `json:"step,omitempty"`
+	Step *registry.Step `json:"step,omitempty"`
 }
 
 // FleetResult says what a [FleetRequest] does, or would do.
 type FleetResult struct {
 	Done      bool             `json:"done"`             // false for a diff, and if Refusals or Harms have stopped it
-	Undoes    *devices.Step    `json:"undoes,omitempty"` // set for an undo
+	Undoes    *registry.Step   `json:"undoes,omitempty"` // set for an undo
 	Changes   []change.Summary `json:"changes"`
 	Regroups  bool             `json:"groups_change"`
 	Unchanged int              `json:"unchanged"`
@@ -88,11 +88,11 @@ func (p *Planner) fleetCommand(ctx context.Context, name string, request []byte)
 	}
 	if name == FleetShowCommand {
 		groups, own := change.Groups(p.Registry.Fleet())
-		return FleetView{append([]devices.Group{}, groups...), own, p.Registry.Hours()}, nil
+		return FleetView{append([]registry.Group{}, groups...), own, p.Registry.Hours()}, nil
 	}
 	req.DryRun = name != FleetApplyCommand && name != FleetUndoCommand
 	c := &fleetChange{req: req, review: p.newReview(req.Intent), skipped: map[string]string{}}
-	update := devices.Update{
+	update := registry.Update{
 		By:       admin.CallerOf(ctx),
 		Behind:   c.behind,
 		Disputed: c.disputed,
@@ -128,7 +128,7 @@ type fleetChange struct {
 	refusals []change.Summary
 }
 
-func about(u *devices.Updated, lines ...string) change.Summary {
+func about(u *registry.Updated, lines ...string) change.Summary {
 	return change.Summary{Edges: []string{u.Name}, Lines: lines}
 }
 
@@ -137,7 +137,7 @@ const maxPatterns = 1000
 
 // checkGroups checks each group by itself, also one that matches no edge yet. braced allows other words in braces
 // than placeholders, as an old invitation may have. more is a further check.
-func (c *fleetChange) checkGroups(braced bool, more func(g *devices.Group, sample *devices.Rights) error) (mistakes []error) {
+func (c *fleetChange) checkGroups(braced bool, more func(g *registry.Group, sample *registry.Rights) error) (mistakes []error) {
 	patterns := 0
 	for i := range c.req.Groups {
 		g := &c.req.Groups[i]
@@ -156,20 +156,20 @@ func (c *fleetChange) checkGroups(braced bool, more func(g *devices.Group, sampl
 }
 
 func (c *fleetChange) mistake(group int, err error) error {
-	return app.Exit(app.ExitConfig, fmt.Errorf("%s: %w; nothing is changed", c.req.Position(group), err))
+	return node.Exit(node.ExitConfig, fmt.Errorf("%s: %w; nothing is changed", c.req.Position(group), err))
 }
 
-func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
+func (c *fleetChange) apply(ctx context.Context, u registry.Update) error {
 	if err := checkHours(c.req.Hours); err != nil {
 		return err
 	}
-	c.req.Groups = devices.SpellOut(c.req.Groups, c.req.DefaultsOf08)
+	c.req.Groups = registry.SpellOut(c.req.Groups, c.req.DefaultsOf08)
 	all := c.Registry.Targets()
 	braced, accountErrors := false, map[string]error{}
 	for i := range all {
 		braced, accountErrors[all[i].Account] = braced || checkPlaceholders(all[i].Rights, false) != nil, nil
 	}
-	mistakes := c.checkGroups(braced, func(g *devices.Group, _ *devices.Rights) error {
+	mistakes := c.checkGroups(braced, func(g *registry.Group, _ *registry.Rights) error {
 		if _, known := accountErrors[g.Account]; !known {
 			accountErrors[g.Account] = c.checkAccount(g.Account)
 		}
@@ -178,20 +178,20 @@ func (c *fleetChange) apply(ctx context.Context, u devices.Update) error {
 	if len(mistakes) > 0 {
 		return mistakes[0]
 	}
-	c.groupOf, u.Edit, u.Secrets = devices.GroupFinder(c.req.Groups, all), c.editor(ctx), c.req.Secrets
+	c.groupOf, u.Edit, u.Secrets = registry.GroupFinder(c.req.Groups, all), c.editor(ctx), c.req.Secrets
 	u.Hours, u.TakeWeak = c.req.Hours, c.req.Force
 	err := c.Registry.Apply(c.req.Groups, u)
-	if _, isMistake := errors.AsType[devices.SecretError](err); isMistake {
-		return app.Exit(app.ExitConfig, fmt.Errorf("%w; nothing is changed", err))
+	if _, isMistake := errors.AsType[registry.SecretError](err); isMistake {
+		return node.Exit(node.ExitConfig, fmt.Errorf("%w; nothing is changed", err))
 	}
 	return err
 }
 
-// editor returns the [devices.Update.Edit] for the file.
-func (c *fleetChange) editor(ctx context.Context) func(devices.Target) (devices.Rights, error) {
+// editor returns the [registry.Update.Edit] for the file.
+func (c *fleetChange) editor(ctx context.Context) func(registry.Target) (registry.Rights, error) {
 	tokens := c.newTokenChooser(false, false, "", nil)
 	fits := map[string]bool{}
-	return func(t devices.Target) (devices.Rights, error) {
+	return func(t registry.Target) (registry.Rights, error) {
 		admin.Progress(ctx)
 		i := c.groupOf(t.Name)
 		if i < 0 || t.Key == "" && fits[t.Name] { // a replacement follows only a change of its device
@@ -214,7 +214,7 @@ func (c *fleetChange) editor(ctx context.Context) func(devices.Target) (devices.
 }
 
 // forVersion returns next, unless the edge is too old for it.
-func (c *fleetChange) forVersion(t *devices.Target, next devices.Rights) devices.Rights {
+func (c *fleetChange) forVersion(t *registry.Target, next registry.Rights) registry.Rights {
 	if err := change.CheckVersion(&plan.Plan{}, &next.Plan, c.reports[t.Key]); err != nil {
 		c.skipped[t.Name] = err.Error()
 		return t.Rights
@@ -222,8 +222,8 @@ func (c *fleetChange) forVersion(t *devices.Target, next devices.Rights) devices
 	return next
 }
 
-// skip is [devices.Update.Skip].
-func (c *fleetChange) skip(t devices.Target, next *devices.Rights, secrets logins.Secrets) bool {
+// skip is [registry.Update.Skip].
+func (c *fleetChange) skip(t registry.Target, next *registry.Rights, secrets logins.Secrets) bool {
 	if !c.req.SkipUnready || t.Key == "" {
 		return false
 	}
@@ -235,11 +235,11 @@ func (c *fleetChange) skip(t devices.Target, next *devices.Rights, secrets login
 }
 
 // rightsFrom returns the rights that a group gives a target.
-func (c *fleetChange) rightsFrom(g *devices.Group, t *devices.Target, tokens *tokenChooser) (devices.Rights, error) {
+func (c *fleetChange) rightsFrom(g *registry.Group, t *registry.Target, tokens *tokenChooser) (registry.Rights, error) {
 	if g.Account != t.Account {
 		return t.Rights, fmt.Errorf("a file cannot change an edge's account: give it a group with `account: %q`, or move it with `hub edges replace --account`", cmp.Or(t.Account, accounts.Global))
 	}
-	next, err := tokens.forGroup(g, t.Verbatim()).expand(t.Name, &t.Rights, func(word string) (devices.Rights, error) { return g.For(t, word) })
+	next, err := tokens.forGroup(g, t.Verbatim()).expand(t.Name, &t.Rights, func(word string) (registry.Rights, error) { return g.For(t, word) })
 	if err != nil {
 		return next, err
 	}
@@ -255,7 +255,7 @@ func (c *fleetChange) decide(ctx context.Context) error {
 		return err
 	}
 	c.refusals, c.needs = nil, map[string]bool{}
-	storedGroupOf := devices.GroupFinder(c.Groups, c.Targets)
+	storedGroupOf := registry.GroupFinder(c.Groups, c.Targets)
 	for i := range c.Updates {
 		u, e := &c.Updates[i], &c.effects[i]
 		// A cluster's import may have taken over a mirror, which an undo does not bring back.
@@ -288,7 +288,7 @@ func (c *fleetChange) decide(ctx context.Context) error {
 }
 
 // refuseRisks names both kinds of risk, because --force for one would accept the other too.
-func (c *fleetChange) refuseRisks(u *devices.Updated, e *change.Effect) {
+func (c *fleetChange) refuseRisks(u *registry.Updated, e *change.Effect) {
 	if e.Unready != nil {
 		c.refuse(u, NeedsSkip, e.Unready.Cause+"; nothing is changed: wait, or add --skip-unready to change only the other edges, or add --force, and "+e.Unready.Loss)
 	}
@@ -297,7 +297,7 @@ func (c *fleetChange) refuseRisks(u *devices.Updated, e *change.Effect) {
 	}
 }
 
-func (c *fleetChange) refuse(u *devices.Updated, flag, reason string) {
+func (c *fleetChange) refuse(u *registry.Updated, flag, reason string) {
 	c.refusals, c.needs[flag] = append(c.refusals, about(u, reason)), true
 }
 
@@ -348,15 +348,15 @@ func (c *fleetChange) result(ctx context.Context) *FleetResult {
 
 // regroups reports whether the file has other groups or hours than the hub. For a diff, those that `show` prints count as the hub's.
 func (c *fleetChange) regroups(plansChange bool) bool {
-	if !devices.SameHours(c.Hours, c.NextHours) {
+	if !registry.SameHours(c.Hours, c.NextHours) {
 		return true
 	}
-	if devices.SameGroups(c.req.Groups, c.Groups) {
+	if registry.SameGroups(c.req.Groups, c.Groups) {
 		return false
 	}
 	if plansChange || !c.DryRun {
 		return true
 	}
 	shown, _ := change.Groups(c.Groups, c.Targets)
-	return !devices.SameGroups(c.req.Groups, shown)
+	return !registry.SameGroups(c.req.Groups, shown)
 }

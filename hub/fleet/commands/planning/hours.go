@@ -9,21 +9,21 @@ import (
 
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
+	"petiole/node"
 )
 
 func checkHours(entries []hours.Entry) error {
-	if err := devices.CheckHours(entries); err != nil {
-		return app.Exit(app.ExitConfig, err)
+	if err := registry.CheckHours(entries); err != nil {
+		return node.Exit(node.ExitConfig, err)
 	}
 	return nil
 }
 
 // hoursChanges says how a change of the list `hours` affects each edge and open invitation.
-func hoursChanges(p *devices.Proposal) []change.Summary {
+func hoursChanges(p *registry.Proposal) []change.Summary {
 	before, next := describeHours(p.Hours), describeHours(p.NextHours)
 	var list []change.Summary
 	for i, t := range p.Targets {
@@ -39,7 +39,7 @@ func hoursChanges(p *devices.Proposal) []change.Summary {
 }
 
 // closesFrom returns from when the changes of [hoursChanges] sign for time, or zero.
-func closesFrom(p *devices.Proposal, changes []change.Summary) (from time.Time) {
+func closesFrom(p *registry.Proposal, changes []change.Summary) (from time.Time) {
 	if len(changes) > 0 && slices.ContainsFunc(p.NextHours, func(e hours.Entry) bool { return len(e.Close) > 0 }) {
 		return p.Time
 	}
@@ -54,7 +54,7 @@ func (r *review) hoursNotes(changes []change.Summary) (notes []change.Summary) {
 			changed[name] = true
 		}
 	}
-	entryOf := devices.HoursFinder(r.NextHours)
+	entryOf := registry.HoursFinder(r.NextHours)
 	shut := make([]bool, len(r.NextHours))
 	for i, entry := range r.NextHours {
 		calendar, err := entry.Calendar()
@@ -86,7 +86,7 @@ func staysOpen(e *fleet.Edge, shut bool) string {
 }
 
 // changedCalendars describes the entries with new hours or new edges, also those that match no edge yet.
-func changedCalendars(p *devices.Proposal) (list []change.Summary) {
+func changedCalendars(p *registry.Proposal) (list []change.Summary) {
 	key := func(e hours.Entry) string { return fmt.Sprintf("%q %q %q", e.Edges, e.Zone, e.Open) }
 	unchanged := map[string]bool{}
 	for _, e := range p.Hours {
@@ -105,7 +105,7 @@ func changedCalendars(p *devices.Proposal) (list []change.Summary) {
 
 // describeHours returns a function that lists what the entries say about an edge.
 func describeHours(entries []hours.Entry) func(name string) []string {
-	entryOf := devices.HoursFinder(entries)
+	entryOf := registry.HoursFinder(entries)
 	return func(name string) (lines []string) {
 		i := entryOf(name)
 		if i < 0 {
@@ -121,8 +121,8 @@ func describeHours(entries []hours.Entry) func(name string) []string {
 }
 
 // hoursWarnings names what has no effect, and so may be mistyped, and what `close` omits.
-func hoursWarnings(p *devices.Proposal) (warnings []string) {
-	entryOf, byEntry := devices.HoursFinder(p.NextHours), map[int][]devices.Target{}
+func hoursWarnings(p *registry.Proposal) (warnings []string) {
+	entryOf, byEntry := registry.HoursFinder(p.NextHours), map[int][]registry.Target{}
 	var alwaysOpen []string
 	for _, t := range p.After() {
 		i := entryOf(t.Name)
@@ -134,14 +134,14 @@ func hoursWarnings(p *devices.Proposal) (warnings []string) {
 	for i, e := range p.NextHours {
 		revoked := slices.DeleteFunc(slices.Clone(p.Revoked), func(name string) bool { return entryOf(name) != i })
 		for _, edge := range e.Edges {
-			named := func(t devices.Target) bool { return t.Name == edge || strings.Contains(edge, "*") }
+			named := func(t registry.Target) bool { return t.Name == edge || strings.Contains(edge, "*") }
 			isShadowed := entryOf(edge) < i // which has its own warning
 			if edge != "*" && !isShadowed && !slices.ContainsFunc(byEntry[i], named) {
 				warnings = append(warnings, explainIdle(fmt.Sprintf("hours[%d]", i), "entry", []string{edge}, revoked)...)
 			}
 		}
 		for _, stream := range e.Close {
-			if len(byEntry[i]) > 0 && !slices.ContainsFunc(byEntry[i], func(t devices.Target) bool { return t.Fills(stream) }) {
+			if len(byEntry[i]) > 0 && !slices.ContainsFunc(byEntry[i], func(t registry.Target) bool { return t.Fills(stream) }) {
 				warnings = append(warnings, fmt.Sprintf("hours[%d]: `close` names %s, but no plan of these edges exports to it", i, stream))
 			}
 		}
@@ -153,7 +153,7 @@ func hoursWarnings(p *devices.Proposal) (warnings []string) {
 }
 
 // unclosedWarnings names the streams that `close` begins to omit. That may be intended, so later changes are silent.
-func unclosedWarnings(p *devices.Proposal) (warnings []string) {
+func unclosedWarnings(p *registry.Proposal) (warnings []string) {
 	before, next := unclosed(p.Hours, p.Targets), unclosed(p.NextHours, p.After())
 	for _, stream := range slices.Sorted(maps.Keys(next)) {
 		maps.DeleteFunc(next[stream], func(edge string, _ bool) bool { return before[stream][edge] })
@@ -166,8 +166,8 @@ func unclosedWarnings(p *devices.Proposal) (warnings []string) {
 }
 
 // unclosed returns, for each stream, the edges that export to it and whose calendars close only other streams.
-func unclosed(entries []hours.Entry, targets []devices.Target) map[string]map[string]bool {
-	entryOf, edges := devices.HoursFinder(entries), map[string]map[string]bool{}
+func unclosed(entries []hours.Entry, targets []registry.Target) map[string]map[string]bool {
+	entryOf, edges := registry.HoursFinder(entries), map[string]map[string]bool{}
 	for _, t := range targets {
 		i := entryOf(t.Name)
 		if i < 0 || len(entries[i].Close) == 0 {

@@ -39,7 +39,7 @@ func (c *fleetChange) shadowWarnings() (warnings []string) {
 }
 
 func shadowedHours(entries []hours.Entry) (warnings []string) {
-	entryOf := devices.HoursFinder(entries)
+	entryOf := registry.HoursFinder(entries)
 	for i, e := range entries {
 		if taken, first := shadowed(e.Edges, i, entryOf); len(taken) > 0 {
 			warnings = append(warnings, fmt.Sprintf("hours[%d]: can never match, because of an earlier entry: %s; move this entry before hours[%d]",
@@ -80,7 +80,7 @@ func (c *fleetChange) idleWarnings() (warnings []string) {
 func explainIdle(position, kind string, idle, revoked []string) (warnings []string) {
 	var shutOut, unknown []string
 	for _, edge := range idle {
-		if len(revoked) > 0 && slices.ContainsFunc(revoked, devices.Matcher(edge, false)) {
+		if len(revoked) > 0 && slices.ContainsFunc(revoked, registry.Matcher(edge, false)) {
 			shutOut = append(shutOut, edge)
 		} else {
 			unknown = append(unknown, edge)
@@ -97,7 +97,7 @@ func explainIdle(position, kind string, idle, revoked []string) (warnings []stri
 
 // checkFutureDeliveries checks the imports of a group without edges, for a name that it matches. A failure does not
 // stop the file, because the hub's stream may change before the first invitation.
-func (c *fleetChange) checkFutureDeliveries(g *devices.Group) error {
+func (c *fleetChange) checkFutureDeliveries(g *registry.Group) error {
 	sample, err := g.Expand(strings.ReplaceAll(cmp.Or(g.Edges...), "*", "1"))
 	if err != nil {
 		return nil // the name does not suit the group's placeholders, which `fleet check` reports

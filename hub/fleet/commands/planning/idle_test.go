@@ -15,8 +15,8 @@ type oneStream struct {
 	subject string
 }
 
-func (s oneStream) Outline(_, _ string) (edges.Outline, bool) {
-	return edges.Outline{Subjects: []string{s.subject}}, true
+func (s oneStream) Outline(_, _ string) (tracker.Outline, bool) {
+	return tracker.Outline{Subjects: []string{s.subject}}, true
 }
 
 func TestDeliveriesAreCheckedBeforeTheFirstEdge(t *testing.T) {
@@ -26,12 +26,12 @@ func TestDeliveriesAreCheckedBeforeTheFirstEdge(t *testing.T) {
 		{"*", "*.cmd.>", "{name}.cmd.>", "{name}", ""},
 		{"york", "york.cmd.>", "", "{name}", ""},
 	} {
-		g := devices.Group{Edges: []string{c.edge}}
+		g := registry.Group{Edges: []string{c.edge}}
 		g.Imports = []plan.Import{{Stream: "CMD", Filter: c.filter, Prefix: c.prefix, Deliver: true}}
 		change := &fleetChange{req: &FleetRequest{}}
-		change.req.Groups = []devices.Group{g}
-		change.groupOf = devices.GroupFinder(change.req.Groups, nil)
-		change.Planner, change.Proposal = &Planner{Streams: oneStream{subject: c.subject}}, &devices.Proposal{}
+		change.req.Groups = []registry.Group{g}
+		change.groupOf = registry.GroupFinder(change.req.Groups, nil)
+		change.Planner, change.Proposal = &Planner{Streams: oneStream{subject: c.subject}}, &registry.Proposal{}
 		got := strings.Join(change.idleWarnings(), "\n")
 		if !strings.Contains(got, c.want) || strings.Contains(got, "will refuse") != (c.want != "") {
 			t.Errorf("%+v: %s", c, got)

@@ -11,32 +11,32 @@ import (
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
-	"petiole/node"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
 // InviteRequest is the request that `hub invite` and `hub edges replace` send to the running hub.
 type InviteRequest struct {
-	Name           string        `json:"name"`
-	Count          int           `json:"count,omitempty"` // number of edges, named Name-1, Name-2 and so on; 0: one edge called Name
-	Names          []invite.Name `json:"names,omitempty"` // a list of names, used instead of Name
-	Replace        bool          `json:"replace,omitempty"`
-	Collect        bool          `json:"collect,omitempty"` // with Replace, as in [devices.Retirement]
-	Close          string        `json:"close,omitempty"`   // with Replace, the reason of a [devices.SignOff]
-	devices.Rights               // the edge's rights; if Replace is set, an empty field keeps the edge's current value
-	Expected       *plan.Expect  `json:"expected,omitempty"` // for the exports in Rights, or without any for the edge
-	Options        devices.Edit  `json:"options,omitzero"`   // the flags that were given, because Rights cannot tell false from absent
-	Valid          time.Duration `json:"valid_ns"`
-	URLs           []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
+	Name            string        `json:"name"`
+	Count           int           `json:"count,omitempty"` // number of edges, named Name-1, Name-2 and so on; 0: one edge called Name
+	Names           []invite.Name `json:"names,omitempty"` // a list of names, used instead of Name
+	Replace         bool          `json:"replace,omitempty"`
+	Collect         bool          `json:"collect,omitempty"` // with Replace, as in [registry.Retirement]
+	Close           string        `json:"close,omitempty"`   // with Replace, the reason of a [registry.SignOff]
+	registry.Rights               // the edge's rights; if Replace is set, an empty field keeps the edge's current value
+	Expected        *plan.Expect  `json:"expected,omitempty"` // for the exports in Rights, or without any for the edge
+	Options         registry.Edit `json:"options,omitzero"`   // the flags that were given, because Rights cannot tell false from absent
+	Valid           time.Duration `json:"valid_ns"`
+	URLs            []string      `json:"urls,omitempty"` // the hub's addresses; empty: the hub determines them
 	Intent
 
-	tokens  *tokenChooser                    // set by the hub
-	by      admin.Caller                     // likewise
-	review  devices.Review                   // likewise
-	groupOf func(name string) *devices.Group // likewise; it returns nil if none matches
+	tokens  *tokenChooser                     // set by the hub
+	by      admin.Caller                      // likewise
+	review  registry.Review                   // likewise
+	groupOf func(name string) *registry.Group // likewise; it returns nil if none matches
 }
 
 // Command returns the name of the admin command that takes i, and returns an [InviteResponse].
@@ -53,8 +53,8 @@ type InviteResponse struct {
 	Guess  bool         `json:"urls_guessed"` // true if the URLs were taken from the machine's network interfaces, so edges may not be able to reach them
 	Tokens []Invitation `json:"invitations"`
 
-	Warnings []string       `json:"warnings,omitempty"`
-	Harms    []devices.Harm `json:"harms,omitempty"`
+	Warnings []string        `json:"warnings,omitempty"`
+	Harms    []registry.Harm `json:"harms,omitempty"`
 	// ClosedFrom is where the time begins that a replacement has signed for, or zero.
 	ClosedFrom time.Time `json:"closed_from,omitzero"`
 	// Plans says what a dry run would grant.
@@ -109,7 +109,7 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 	if err := p.checkReadmitted(ctx, i, out); err != nil {
 		return nil, err
 	}
-	var made []devices.Invited
+	var made []registry.Invited
 	switch {
 	case i.Replace:
 		made, err = p.replace(ctx, i, out)
@@ -140,10 +140,10 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 }
 
 // groupFinder returns a function that finds the stored group of a name, or nil.
-func (p *Planner) groupFinder() func(name string) *devices.Group {
+func (p *Planner) groupFinder() func(name string) *registry.Group {
 	groups, all := p.Registry.Fleet()
-	indexOf := devices.GroupFinder(groups, all)
-	return func(name string) *devices.Group {
+	indexOf := registry.GroupFinder(groups, all)
+	return func(name string) *registry.Group {
 		if i := indexOf(name); i >= 0 {
 			return &groups[i]
 		}
@@ -160,12 +160,12 @@ func (i *InviteRequest) account() string {
 }
 
 // request returns the request that makes the device registry invite a new edge. An edge that was
-// revoked gets its former rights back, unless the invitation specifies others; see [devices.Edit.Readmit].
+// revoked gets its former rights back, unless the invitation specifies others; see [registry.Edit.Readmit].
 // A new edge without entries gets those of its group.
-func (p *Planner) request(i *InviteRequest, name string) (devices.Request, error) {
-	r, err := i.tokens.expand(name, &devices.Rights{Account: i.account()}, i.expandRights)
+func (p *Planner) request(i *InviteRequest, name string) (registry.Request, error) {
+	r, err := i.tokens.expand(name, &registry.Rights{Account: i.account()}, i.expandRights)
 	d, unknown := p.Registry.Device(name)
-	var inherited devices.Rights
+	var inherited registry.Rights
 	var fromGroup bool
 	if unknown == nil {
 		inherited, fromGroup = p.inherited(i, &d)
@@ -189,16 +189,18 @@ func (p *Planner) request(i *InviteRequest, name string) (devices.Request, error
 	return request, err
 }
 
-// needsUniqueToken is [devices.Request.UniqueToken] for the rights of a group.
-func needsUniqueToken(g *devices.Group) bool { return !g.ExportsOnly() && mentions(g.Rights, "{name}") }
+// needsUniqueToken is [registry.Request.UniqueToken] for the rights of a group.
+func needsUniqueToken(g *registry.Group) bool {
+	return !g.ExportsOnly() && mentions(g.Rights, "{name}")
+}
 
 // fromGroup returns the request that invites an edge as if the command had named the group's entries.
-func (i *InviteRequest) fromGroup(name string, g *devices.Group) (devices.Request, error) {
+func (i *InviteRequest) fromGroup(name string, g *registry.Group) (registry.Request, error) {
 	if i.Account != "" && i.account() != g.Account {
-		return devices.Request{}, commands.Usage("the group of %q has another account: leave out --account, or name the edge's entries", name)
+		return registry.Request{}, commands.Usage("the group of %q has another account: leave out --account, or name the edge's entries", name)
 	}
 	named := InviteRequest{Rights: g.Rights}
-	r, err := i.tokens.forGroup(g, g.ExportsOnly()).expand(name, &devices.Rights{Account: g.Account}, named.expandRights)
+	r, err := i.tokens.forGroup(g, g.ExportsOnly()).expand(name, &registry.Rights{Account: g.Account}, named.expandRights)
 	r.Prefix = r.FirstPrefix()
 	i.Options.SetSwitches(&r)
 	request := i.request(name, r)
@@ -206,12 +208,12 @@ func (i *InviteRequest) fromGroup(name string, g *devices.Group) (devices.Reques
 	return request, err
 }
 
-func checkReinvited(d *devices.Device, next *plan.Plan) error {
-	return app.Exit(app.ExitUsage, change.CheckReinvited(d, next))
+func checkReinvited(d *registry.Device, next *plan.Plan) error {
+	return node.Exit(node.ExitUsage, change.CheckReinvited(d, next))
 }
 
 // request completes an edge's rights, and returns the registry's request to invite that edge.
-func (i *InviteRequest) request(name string, r devices.Rights) devices.Request {
+func (i *InviteRequest) request(name string, r registry.Rights) registry.Request {
 	r.PermitExports()
 	var streams []string
 	if len(i.Exports) > 0 {
@@ -221,15 +223,15 @@ func (i *InviteRequest) request(name string, r devices.Rights) devices.Request {
 	if r.Account == accounts.Global {
 		r.Account = ""
 	}
-	return devices.Request{By: i.by, Review: i.review, Name: name, Rights: r, Valid: i.Valid, UniqueToken: !i.ExportsOnly() && mentions(i.Rights, "{name}")}
+	return registry.Request{By: i.by, Review: i.review, Name: name, Rights: r, Valid: i.Valid, UniqueToken: !i.ExportsOnly() && mentions(i.Rights, "{name}")}
 }
 
-func (p *Planner) inviteNew(ctx context.Context, i *InviteRequest) ([]devices.Invited, error) {
-	if err := devices.CheckName(i.Name); err != nil {
-		return nil, app.Exit(app.ExitUsage, err)
+func (p *Planner) inviteNew(ctx context.Context, i *InviteRequest) ([]registry.Invited, error) {
+	if err := registry.CheckName(i.Name); err != nil {
+		return nil, node.Exit(node.ExitUsage, err)
 	}
 	checked := 0 // length of the last name whose rights were validated; one validation per length is enough, because such names differ only in digits
-	request := func(name string) (devices.Request, error) {
+	request := func(name string) (registry.Request, error) {
 		r, err := p.request(i, name)
 		err = cmp.Or(err, ctx.Err()) // stop if the caller has disconnected: it would never receive the invitations, which would still reserve the edges' names
 		if err == nil && (len(name) != checked || i.Empty()) {
@@ -254,7 +256,7 @@ func (p *Planner) inviteNew(ctx context.Context, i *InviteRequest) ([]devices.In
 
 // replace issues an invitation for a new device that takes the place of an existing edge. The new
 // device inherits all rights that the request does not specify.
-func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResponse) ([]devices.Invited, error) {
+func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResponse) ([]registry.Invited, error) {
 	d, err := commands.Device(p.Registry, p.Link, i.Name)
 	if err != nil {
 		return nil, err
@@ -291,16 +293,16 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 	out.Warnings = append(out.Warnings, slices.Concat(i.backlogWarnings(&d, old), p.oldDeviceWarnings(&d, old))...)
 	out.Warnings = append(out.Warnings, p.removedValueWarnings(&request)...)
 	made, err := p.Registry.Replace(request)
-	return []devices.Invited{made}, err
+	return []registry.Invited{made}, err
 }
 
 // expandRights returns the rights for one edge, with {name} replaced by its name and {n} by its
 // number.
-func (i *InviteRequest) expandRights(name string) (devices.Rights, error) {
+func (i *InviteRequest) expandRights(name string) (registry.Rights, error) {
 	expand := i.Expand
 	if i.ExportsOnly() {
 		expand = i.ExpandVerbatim
 	}
 	r, err := expand(name)
-	return r, app.Exit(app.ExitUsage, err)
+	return r, node.Exit(node.ExitUsage, err)
 }

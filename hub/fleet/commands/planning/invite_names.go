@@ -16,7 +16,7 @@ const maxBadNames = 20
 
 // inviteListed invites all edges that are listed in i.Names. If one cannot be invited, it invites
 // none.
-func (p *Planner) inviteListed(ctx context.Context, i *InviteRequest) ([]devices.Invited, error) {
+func (p *Planner) inviteListed(ctx context.Context, i *InviteRequest) ([]registry.Invited, error) {
 	if len(i.Names) > MaxInvited {
 		return nil, commands.Usage("--names: the list has %d names, and the hub invites %d at a time: split it", len(i.Names), MaxInvited)
 	}
@@ -31,7 +31,7 @@ func (p *Planner) inviteListed(ctx context.Context, i *InviteRequest) ([]devices
 		return nil, err
 	}
 	var (
-		requests []devices.Request
+		requests []registry.Request
 		bad      []error
 		lines    = map[string]int{}
 	)
@@ -55,7 +55,7 @@ func (p *Planner) inviteListed(ctx context.Context, i *InviteRequest) ([]devices
 	}
 	if n := len(bad); n > 0 {
 		bad = append(bad[:min(n, maxBadNames)], fmt.Errorf("no edge is invited; lines to correct: %d", n))
-		return nil, app.Exit(app.ExitData, errors.Join(bad...))
+		return nil, node.Exit(node.ExitData, errors.Join(bad...))
 	}
 	return p.Registry.Invite(requests...)
 }

@@ -10,10 +10,10 @@ import (
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
 )
 
 // warnings says what new invitations change for the edges that have joined before. It names doubtful entries,
@@ -42,7 +42,7 @@ func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []str
 		if notes := groupNotes(u); len(differing) == 0 && len(notes) > 0 {
 			differing = []string{fmt.Sprintf("%q: %s", u.Name, notes[0])}
 		}
-		targets = append(targets, targetNotes(&u.Rights, &devices.Rights{})...)
+		targets = append(targets, targetNotes(&u.Rights, &registry.Rights{})...)
 	}
 	slices.Sort(targets)
 	warnings = slices.Concat(warnings, shared, differing, slices.Compact(targets))
@@ -51,23 +51,23 @@ func (i *InviteRequest) warnings(ctx context.Context, r *review) (warnings []str
 
 // changeWarnings lists what the named edge loses and gains when it uses its invitation. The hub cannot
 // know its backlog at that time, so an export that ends is no error.
-func changeWarnings(name string, before, next *devices.Rights) (warnings []string) {
+func changeWarnings(name string, before, next *registry.Rights) (warnings []string) {
 	for _, line := range next.GrantsFrom(before) {
 		warnings = append(warnings, fmt.Sprintf("%q changes: %s", name, line))
 	}
-	for _, x := range devices.Ended(before.Exports, next.Exports) {
+	for _, x := range registry.Ended(before.Exports, next.Exports) {
 		warnings = append(warnings, fmt.Sprintf("the export %q of %q ends or loses subjects; if the same store joins, the hub may never get the messages that wait there: to keep them, repeat the command with that export", x, name))
 	}
 	return warnings
 }
 
 // reportOf returns what the hub knows of a device. That is empty before its first link.
-func (p *Planner) reportOf(d *devices.Device) *fleet.Edge {
+func (p *Planner) reportOf(d *registry.Device) *fleet.Edge {
 	return cmp.Or(change.ReportsByKey(p.Scope.Report().Edges)[d.Key], &fleet.Edge{})
 }
 
 // removedValueWarnings names the imports whose retained values a new computer may be unable to restore.
-func (p *Planner) removedValueWarnings(r *devices.Request) (warnings []string) {
+func (p *Planner) removedValueWarnings(r *registry.Request) (warnings []string) {
 	for _, im := range r.Imports {
 		if !im.Deliver {
 			continue
@@ -81,7 +81,7 @@ func (p *Planner) removedValueWarnings(r *devices.Request) (warnings []string) {
 }
 
 // backlogWarnings says what becomes of the last messages of a replaced device, unless the command has settled that.
-func (i *InviteRequest) backlogWarnings(d *devices.Device, old *fleet.Edge) []string {
+func (i *InviteRequest) backlogWarnings(d *registry.Device, old *fleet.Edge) []string {
 	switch {
 	case i.Collect, i.Close != "", old.Seen.IsZero(), !old.Online && !d.Revoked.IsZero():
 		return nil
@@ -98,7 +98,7 @@ func (i *InviteRequest) backlogWarnings(d *devices.Device, old *fleet.Edge) []st
 }
 
 // oldDeviceWarnings names what else stays in the store of a replaced device, such as what its owner has allowed.
-func (p *Planner) oldDeviceWarnings(d *devices.Device, old *fleet.Edge) (warnings []string) {
+func (p *Planner) oldDeviceWarnings(d *registry.Device, old *fleet.Edge) (warnings []string) {
 	if old.Online && slices.ContainsFunc(d.Exports, func(x plan.Export) bool { return plan.Summarises(x.Reduce) }) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q sends its last summaries only when their period ends: it needs --collect, and must stay on until then", d.Name))
 	}
@@ -124,10 +124,10 @@ func (p *Planner) oldDeviceWarnings(d *devices.Device, old *fleet.Edge) (warning
 }
 
 // grantsOf lists all that invitations grant.
-func grantsOf(invitations []devices.Updated) []change.Summary {
+func grantsOf(invitations []registry.Updated) []change.Summary {
 	var single []change.Summary
 	for i := range invitations {
-		single = append(single, about(&invitations[i], invitations[i].GrantsFrom(&devices.Rights{})...))
+		single = append(single, about(&invitations[i], invitations[i].GrantsFrom(&registry.Rights{})...))
 	}
 	return change.Summarise(single)
 }

@@ -12,7 +12,7 @@ import (
 
 // lingerWarnings names the streams that begin to have both `linger` and `close`. That may be intended, so later
 // changes are silent.
-func lingerWarnings(p *devices.Proposal) (warnings []string) {
+func lingerWarnings(p *registry.Proposal) (warnings []string) {
 	before, next := lingering(p.Hours, p.Targets, p.Groups), lingering(p.NextHours, p.After(), p.NextGroups)
 	for _, stream := range slices.Sorted(maps.Keys(next)) {
 		edges := slices.DeleteFunc(next[stream], func(edge string) bool { return slices.Contains(before[stream], edge) })
@@ -28,17 +28,17 @@ func lingerWarnings(p *devices.Proposal) (warnings []string) {
 
 // lingering returns, for each stream, the edges whose exports linger and whose calendars close it. A group's
 // pattern that matches no edge yet stands for its future edges.
-func lingering(entries []hours.Entry, targets []devices.Target, groups []devices.Group) map[string][]string {
+func lingering(entries []hours.Entry, targets []registry.Target, groups []registry.Group) map[string][]string {
 	all := slices.Clone(targets)
 	for i := range groups {
 		for _, pattern := range groups[i].Edges {
-			matches := devices.Matcher(pattern, false)
-			if groups[i].Linger != "" && !slices.ContainsFunc(targets, func(t devices.Target) bool { return matches(t.Name) }) {
-				all = append(all, devices.Target{Name: pattern, Rights: groups[i].Rights})
+			matches := registry.Matcher(pattern, false)
+			if groups[i].Linger != "" && !slices.ContainsFunc(targets, func(t registry.Target) bool { return matches(t.Name) }) {
+				all = append(all, registry.Target{Name: pattern, Rights: groups[i].Rights})
 			}
 		}
 	}
-	entryOf, edges := devices.HoursFinder(entries), map[string][]string{}
+	entryOf, edges := registry.HoursFinder(entries), map[string][]string{}
 	for _, t := range all {
 		i := entryOf(t.Name)
 		if i < 0 || t.Linger == "" {

@@ -10,10 +10,10 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/hub/orders"
-	"petiole/node"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
+	"petiole/node"
 )
 
 // ordersTimeout limits how long a change of plans waits for the leader of a stream of orders.
@@ -36,7 +36,7 @@ func (c *fleetChange) prepareOrders(ctx context.Context, create bool) error {
 		err = service.Prepare(ctx, c.Proposal)
 	}
 	if err != nil {
-		return app.Exit(app.ExitConfig, fmt.Errorf("%s; nothing is changed", escape.Line(err.Error())))
+		return node.Exit(node.ExitConfig, fmt.Errorf("%s; nothing is changed", escape.Line(err.Error())))
 	}
 	return nil
 }
@@ -64,7 +64,7 @@ const maxListedOrders = 1000
 
 // checkFetchedOrders guards the invitation of a computer that follows another. The new one gets the open orders, and
 // the old one may have delivered some without a link. It returns the warnings, or the error that asks for --yes.
-func (p *Planner) checkFetchedOrders(ctx context.Context, i *InviteRequest, d *devices.Device) ([]string, error) {
+func (p *Planner) checkFetchedOrders(ctx context.Context, i *InviteRequest, d *registry.Device) ([]string, error) {
 	old := p.reportOf(d)
 	if old.Seen.IsZero() { // a crash may have taken the record of its first link
 		old = &fleet.Edge{Seen: d.Joined}
@@ -109,7 +109,7 @@ func (p *Planner) checkReadmitted(ctx context.Context, i *InviteRequest, out *In
 	return nil
 }
 
-func (p *Planner) fetchedOrders(ctx context.Context, d *devices.Device, old *fleet.Edge) ([]orders.Row, error) {
+func (p *Planner) fetchedOrders(ctx context.Context, d *registry.Device, old *fleet.Edge) ([]orders.Row, error) {
 	service, err := p.Orders()
 	if err != nil {
 		return nil, err

@@ -7,10 +7,10 @@ import (
 
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands"
-	"petiole/hub/fleet/registry"
-	"petiole/hub/logs"
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/fleet/impact"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/tracker"
+	"petiole/hub/logs"
 	"petiole/hub/orders"
 	"petiole/internal/config"
 	"petiole/node/ops/admin"
@@ -26,9 +26,9 @@ type Planner struct {
 	// URLs completes the given addresses, or returns this node's. guess is true if they are those of its interfaces.
 	URLs func(given []string) (urls []string, guess bool, err error)
 
-	Registry *devices.Registry
+	Registry *registry.Registry
 	Impact   *impact.Monitor
-	Logs     *edgelogs.Keeper
+	Logs     *logs.Keeper
 	// Orders returns the service that follows orders, or why it does not run.
 	Orders func() (*orders.Service, error)
 	Log    *slog.Logger
@@ -48,7 +48,7 @@ type Engine interface {
 	Serves(account string) bool
 }
 
-// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+// Scope reaches the edges of all nodes. pool.Listener documents the methods.
 type Scope interface {
 	commands.Books
 	Sync(context.Context) error
@@ -57,7 +57,7 @@ type Scope interface {
 
 // Streams looks up the streams of all nodes and clusters.
 type Streams interface {
-	Outline(account, stream string) (_ edges.Outline, known bool)
+	Outline(account, stream string) (_ tracker.Outline, known bool)
 	TargetWarning(ctx context.Context, account, stream string) string
 }
 

@@ -12,7 +12,7 @@ const PlanCommand = "edge-plan"
 
 // PlanView describes the settings that the hub gives to an invited edge.
 type PlanView struct {
-	devices.Target
+	registry.Target
 	Domain string `json:"domain"` // the JetStream domain under which the hub's clients reach the edge's API; the edge answers there only if its plan or its own configuration enables `manage`
 	// Skipped is true while the edge lacks a change of its group in the fleet file.
 	Skipped bool `json:"skipped,omitempty"`
@@ -24,6 +24,6 @@ func (p *Planner) planOf(_ context.Context, name string) (*PlanView, error) {
 	if !ok {
 		return nil, nil
 	}
-	skipped := slices.ContainsFunc(p.Registry.Laggards(), func(u devices.Updated) bool { return u.Name == t.Name })
+	skipped := slices.ContainsFunc(p.Registry.Laggards(), func(u registry.Updated) bool { return u.Name == t.Name })
 	return &PlanView{Target: t, Domain: t.TokenOf(name), Skipped: skipped}, nil
 }

@@ -12,7 +12,7 @@ import (
 const applyNewest = "apply the newest fleet file with its original secrets"
 
 // behindNote says what to do about an edge that has a newer plan.
-func (r *review) behindNote(u *devices.Updated) string {
+func (r *review) behindNote(u *registry.Updated) string {
 	const note = "the edge has a newer plan, as after a restore of the hub, and keeps it until this one is the same; "
 	if use := r.lostPassword(u); use != "" {
 		return note + applyNewest + ", because its " + use
@@ -25,7 +25,7 @@ func (r *review) behindNote(u *devices.Updated) string {
 }
 
 // lostPassword describes a password in use that only an edge's newer plan has, or returns "".
-func (r *review) lostPassword(u *devices.Updated) string {
+func (r *review) lostPassword(u *registry.Updated) string {
 	if !r.behind(u.Target) {
 		return ""
 	}
@@ -37,7 +37,7 @@ func (r *review) lostPassword(u *devices.Updated) string {
 
 // checkOutdatedUsers refuses to invite an edge again while the hub's users may be older than those of its computer.
 // A join replaces even a newer plan.
-func (p *Planner) checkOutdatedUsers(i *InviteRequest, d *devices.Device) error {
+func (p *Planner) checkOutdatedUsers(i *InviteRequest, d *registry.Device) error {
 	if i.Yes || d.Clients == nil || !p.reportOf(d).Plan.HasNewer() {
 		return nil
 	}
@@ -45,8 +45,8 @@ func (p *Planner) checkOutdatedUsers(i *InviteRequest, d *devices.Device) error 
 		"nothing is changed: %s, and then repeat the command with --yes", d.Name, applyNewest)
 }
 
-// disputed is [devices.Update.Disputed].
-func (r *review) disputed(secret string, targets []devices.Target) bool {
+// disputed is [registry.Update.Disputed].
+func (r *review) disputed(secret string, targets []registry.Target) bool {
 	for i := range targets {
 		t, report := &targets[i], r.reports[targets[i].Key]
 		hasPlan := report != nil && report.Plan != nil

@@ -11,9 +11,9 @@ import (
 
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // review gathers the facts for one command that changes plans, and keeps their judgement.
@@ -21,11 +21,11 @@ type review struct {
 	*Planner
 	reports map[string]*fleet.Edge // by device key; nil for an invitation, which concerns no running edge
 	running map[string]*plan.Plan  // see [change.Facts.Running]
-	given   devices.Rights         // see [change.Facts.Given]
+	given   registry.Rights        // see [change.Facts.Given]
 	Intent
 
-	*devices.Proposal // nil until the registry has called judge
-	effects           []change.Effect
+	*registry.Proposal // nil until the registry has called judge
+	effects            []change.Effect
 }
 
 // newReview begins the review of a change that concerns joined edges.
@@ -48,9 +48,9 @@ func withheldIsDone(err error) error {
 	return err
 }
 
-// judge returns the [devices.Review]. decide sees the effects, and may cancel the change.
-func (r *review) judge(decide func() error) devices.Review {
-	return func(p *devices.Proposal) ([]devices.Harm, error) {
+// judge returns the [registry.Review]. decide sees the effects, and may cancel the change.
+func (r *review) judge(decide func() error) registry.Review {
+	return func(p *registry.Proposal) ([]registry.Harm, error) {
 		after := p.After()
 		facts := change.Facts{Reports: r.reports, Running: r.running, Given: r.given, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
 		change.AddNewBuckets(facts.Streams, p.Updates)
@@ -72,7 +72,7 @@ func (r *review) judge(decide func() error) devices.Review {
 	}
 }
 
-func (r *review) harms() (all []devices.Harm) {
+func (r *review) harms() (all []registry.Harm) {
 	for i := range r.effects {
 		all = append(all, r.effects[i].Harms...)
 	}
@@ -106,8 +106,8 @@ func (r *review) refuseHarms() error {
 	return fmt.Errorf("%s Nothing is changed: if you mean the harm, add --yes", strings.Join(lines, " "))
 }
 
-// behind is [devices.Update.Behind].
-func (r *review) behind(t devices.Target) bool {
+// behind is [registry.Update.Behind].
+func (r *review) behind(t registry.Target) bool {
 	return r.reports[t.Key] != nil && r.reports[t.Key].Plan.HasNewer()
 }
 
@@ -126,9 +126,9 @@ func (r *review) announce(edges string) {
 }
 
 // groupNotes returns a function that notes if an update leaves an edge unlike its group.
-func (r *review) groupNotes() func(*devices.Updated) []string {
-	groupOf := devices.GroupFinder(r.Groups, r.Targets)
-	return func(u *devices.Updated) []string {
+func (r *review) groupNotes() func(*registry.Updated) []string {
+	groupOf := registry.GroupFinder(r.Groups, r.Targets)
+	return func(u *registry.Updated) []string {
 		switch i := groupOf(u.Name); {
 		case !u.Changed || i < 0 || r.Groups[i].Fits(&u.Target):
 			return nil
@@ -141,10 +141,10 @@ func (r *review) groupNotes() func(*devices.Updated) []string {
 
 // targetNotes returns a function that warns about the streams that an edge's exports begin to fill, or that it
 // begins to import. It asks the cluster once for each stream.
-func (r *review) targetNotes(ctx context.Context) func(next, before *devices.Rights) []string {
+func (r *review) targetNotes(ctx context.Context) func(next, before *registry.Rights) []string {
 	known := map[change.Stream]string{}
 	bucketNotes := r.bucketNotes()
-	return func(next, before *devices.Rights) (notes []string) {
+	return func(next, before *registry.Rights) (notes []string) {
 		for _, x := range plan.WithUnreduced(next.Exports) {
 			if before.Fills(x.To) {
 				continue

@@ -10,13 +10,13 @@ import (
 
 // inherited returns the rights from which an invitation for an existing edge starts. `apply` skips a revoked edge,
 // so that one gets its group's changes now. fromGroup is true if all its rights come from there.
-func (p *Planner) inherited(i *InviteRequest, d *devices.Device) (_ devices.Rights, fromGroup bool) {
+func (p *Planner) inherited(i *InviteRequest, d *registry.Device) (_ registry.Rights, fromGroup bool) {
 	g := i.groupOf(d.Name)
 	if d.Revoked.IsZero() || g == nil || g.Account != d.Account {
 		return d.Rights, false
 	}
-	t := &devices.Target{Name: d.Name, Rights: d.Rights}
-	build := func(word string) (devices.Rights, error) { return g.For(t, word) }
+	t := &registry.Target{Name: d.Name, Rights: d.Rights}
+	build := func(word string) (registry.Rights, error) { return g.For(t, word) }
 	next, err := i.tokens.forGroup(g, t.Verbatim()).expand(d.Name, &d.Rights, build)
 	switch {
 	case err != nil: // the next apply reports it
@@ -31,7 +31,7 @@ func (p *Planner) inherited(i *InviteRequest, d *devices.Device) (_ devices.Righ
 }
 
 // mayCatchUp reports whether a revoked edge can take its group's plan without the guards of `apply`.
-func (p *Planner) mayCatchUp(i *InviteRequest, d *devices.Device, next *plan.Plan) bool {
+func (p *Planner) mayCatchUp(i *InviteRequest, d *registry.Device, next *plan.Plan) bool {
 	if change.CheckReinvited(d, next) != nil {
 		return false
 	}
@@ -39,7 +39,7 @@ func (p *Planner) mayCatchUp(i *InviteRequest, d *devices.Device, next *plan.Pla
 		return true
 	}
 	// The old computer links again, and may have a backlog, copies and an older version.
-	endsExport := len(devices.Ended(plan.WithUnreduced(d.Exports), plan.WithUnreduced(next.Exports))) > 0
+	endsExport := len(registry.Ended(plan.WithUnreduced(d.Exports), plan.WithUnreduced(next.Exports))) > 0
 	changesImport := slices.ContainsFunc(d.Imports, func(im plan.Import) bool { return !slices.Contains(next.Imports, im) })
 	return !endsExport && !changesImport && change.CheckVersion(&d.Plan, next, p.reportOf(d)) == nil
 }

@@ -14,17 +14,17 @@ import (
 
 // rotator returns a function that replaces a password in so many joined shops, and derives what each of them gets.
 func rotator(tb testing.TB, shops int) (rotate func()) {
-	registry, err := devices.Open(emptyHub{})
+	reg, err := registry.Open(emptyHub{})
 	if err != nil {
 		tb.Fatal(err)
 	}
-	rights := devices.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}}
-	invited, err := registry.InviteMany("shop", shops, func(name string) (devices.Request, error) {
-		return devices.Request{Name: name, Rights: rights, Valid: time.Hour}, nil
+	rights := registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}}
+	invited, err := reg.InviteMany("shop", shops, func(name string) (registry.Request, error) {
+		return registry.Request{Name: name, Rights: rights, Valid: time.Hour}, nil
 	})
 	for _, i := range invited {
 		if err == nil {
-			_, err = registry.Join("key of "+i.Name, i.Secret.String())
+			_, err = reg.Join("key of "+i.Name, i.Secret.String())
 		}
 	}
 	if err != nil {
@@ -36,9 +36,9 @@ func rotator(tb testing.TB, shops int) (rotate func()) {
 		name := fmt.Sprint("secret", round)
 		rights.Clients = &logins.Set{Users: []logins.User{{Name: "till", Passwords: []string{name}}}}
 		c := &fleetChange{req: &FleetRequest{Force: true}}
-		c.Planner = &Planner{Registry: registry, Engine: emptyHub{}, Streams: emptyHub{}}
-		c.req.Groups, c.req.Secrets = []devices.Group{{Edges: []string{"*"}, Rights: rights}}, map[string]string{name: strings.Repeat(name, 8)}
-		err := c.apply(tb.Context(), devices.Update{Skip: c.skip, Review: func(p *devices.Proposal) ([]devices.Harm, error) {
+		c.Planner = &Planner{Registry: reg, Engine: emptyHub{}, Streams: emptyHub{}}
+		c.req.Groups, c.req.Secrets = []registry.Group{{Edges: []string{"*"}, Rights: rights}}, map[string]string{name: strings.Repeat(name, 8)}
+		err := c.apply(tb.Context(), registry.Update{Skip: c.skip, Review: func(p *registry.Proposal) ([]registry.Harm, error) {
 			c.Proposal, c.effects = p, change.Consequences(p, change.Facts{})
 			return nil, c.decide(tb.Context())
 		}})
@@ -46,7 +46,7 @@ func rotator(tb testing.TB, shops int) (rotate func()) {
 			tb.Fatalf("the password is not rotated: %v", err)
 		}
 		for _, i := range invited {
-			if e, err := registry.Edges().Find("key of " + i.Name); err != nil || e.Plan.Clients.WithHashes(e.Name, e.Secrets).Hash("till", name) == "" {
+			if e, err := reg.Edges().Find("key of " + i.Name); err != nil || e.Plan.Clients.WithHashes(e.Name, e.Secrets).Hash("till", name) == "" {
 				tb.Fatalf("%s gets no hash: %v", i.Name, err)
 			}
 		}

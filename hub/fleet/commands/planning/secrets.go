@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/fleetfile"
+	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/logins"
 )
 
@@ -20,13 +20,13 @@ func (p *Planner) hasSecret(_ context.Context, text string) (bool, error) {
 }
 
 // adviceOnSecrets warns of the secrets that a change gives to a group or an edge.
-func adviceOnSecrets(p *devices.Proposal) []string {
+func adviceOnSecrets(p *registry.Proposal) []string {
 	added := addedSecrets(p)
 	return append(adviceOnHashes(p.Secrets, added), adviceOnCopies(p.Secrets, added)...)
 }
 
 // addedSecrets returns the sorted names of the secrets that a change gives to a group or an edge.
-func addedSecrets(p *devices.Proposal) []string {
+func addedSecrets(p *registry.Proposal) []string {
 	added := map[string]bool{}
 	add := func(next *logins.Set, had []string) {
 		for _, name := range next.SecretNames() {
@@ -74,7 +74,7 @@ func adviceOnCopies(secrets logins.Secrets, added []string) (advice []string) {
 	return advice
 }
 
-func secretNames(groups []devices.Group) (names []string) {
+func secretNames(groups []registry.Group) (names []string) {
 	for i := range groups {
 		names = append(names, groups[i].Clients.SecretNames()...)
 	}

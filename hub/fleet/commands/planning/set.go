@@ -9,17 +9,17 @@ import (
 
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 	"petiole/node/ops/admin"
 )
 
 // SetRequest changes the plan and the rights of invited edges.
 type SetRequest struct {
-	Pattern string       `json:"pattern"`
-	Edit    devices.Edit `json:"edit"`
-	Force   bool         `json:"force,omitempty"`
-	Expect  *plan.Expect `json:"expect,omitempty"` // for the exports in Edit, or without any for the edge
+	Pattern string        `json:"pattern"`
+	Edit    registry.Edit `json:"edit"`
+	Force   bool          `json:"force,omitempty"`
+	Expect  *plan.Expect  `json:"expect,omitempty"` // for the exports in Edit, or without any for the edge
 	Intent
 }
 
@@ -46,7 +46,7 @@ type SetResult struct {
 	NameToken  string   `json:"name_token,omitempty"` // what {name} stands for, if that is not the name
 	Notes      []string `json:"notes,omitempty"`
 
-	Harms []devices.Harm `json:"harms,omitempty"`
+	Harms []registry.Harm `json:"harms,omitempty"`
 }
 
 // set changes the plan and the rights of all edges and invitations that match the request. If one
@@ -62,12 +62,12 @@ func (p *Planner) set(ctx context.Context, req *SetRequest) ([]SetResult, error)
 	r.given = req.Edit.Prefixed()
 	adds := !req.Edit.Remove && (mentions(req.Edit, "{name}") || req.Edit.Manage != nil && *req.Edit.Manage)
 	tokens := p.newTokenChooser(adds, false, "", nil)
-	_, err := p.Registry.Update(devices.Update{
+	_, err := p.Registry.Update(registry.Update{
 		By: admin.CallerOf(ctx), Pattern: req.Pattern, Renew: req.Force, Behind: r.behind,
 		UniqueToken:   !req.Edit.Remove && mentions(req.Edit, "{name}"),
 		SpelledPrefix: req.Edit.Prefix != nil && !mentions([]any{req.Edit.Prefix, req.Edit.PerLive}, "{name}"),
-		Edit: func(t devices.Target) (devices.Rights, error) {
-			next, err := tokens.expand(t.Name, &t.Rights, func(word string) (devices.Rights, error) { return req.Edit.Apply(word, t.Rights) })
+		Edit: func(t registry.Target) (registry.Rights, error) {
+			next, err := tokens.expand(t.Name, &t.Rights, func(word string) (registry.Rights, error) { return req.Edit.Apply(word, t.Rights) })
 			if err != nil {
 				return next, commands.Usage("%v; nothing is changed", err)
 			}
@@ -104,10 +104,10 @@ func (r *SetRequest) decide(v *review) error {
 			return fmt.Errorf("edge %q has a newer plan, as after a restore of the hub, whose %s; nothing is changed: %s, or add --yes, and those clients are locked out",
 				name, v.lostPassword(&v.Updates[i]), applyNewest)
 		case r.Edit.Remove: // it ends only what it names
-			e.Harms = slices.DeleteFunc(e.Harms, func(h devices.Harm) bool { return h.Code == health.ExportEnded })
+			e.Harms = slices.DeleteFunc(e.Harms, func(h registry.Harm) bool { return h.Code == health.ExportEnded })
 		}
 	}
-	if r.Edit.Remove && !slices.ContainsFunc(v.Updates, func(u devices.Updated) bool { return u.Changed }) {
+	if r.Edit.Remove && !slices.ContainsFunc(v.Updates, func(u registry.Updated) bool { return u.Changed }) {
 		return errors.New("nothing is removed: `hub edges show NAME` lists an edge's entries; the right to write a stream stays while an export needs it")
 	}
 	return v.refuseHarms()
@@ -132,7 +132,7 @@ func (r *SetRequest) results(ctx context.Context, v *review, tokens map[string]s
 }
 
 // editNotes names the entries that the edit may have missed. word is what {name} stands for.
-func (r *SetRequest) editNotes(u *devices.Updated, word string) (notes []string) {
+func (r *SetRequest) editNotes(u *registry.Updated, word string) (notes []string) {
 	for _, l := range r.Edit.Leftovers(&u.Before, &u.Rights) {
 		note := fmt.Sprintf("it still gets %s; to end that: --remove --prefix '%s' --down '%s'", l.HubSubject(), l.Prefix, l.Down)
 		if l.IsUp() {

@@ -28,7 +28,7 @@ func (p *Planner) newTokenChooser(needed, raw bool, account string, listed []inv
 	return &tokenChooser{Planner: p, needed: needed, raw: raw, chosen: map[string]string{}, users: sync.OnceValue(func() map[[2]string]int {
 		targets := p.Registry.Targets()
 		for _, n := range listed {
-			targets = append(targets, devices.Target{Name: n.Name, Rights: devices.Rights{Account: account}})
+			targets = append(targets, registry.Target{Name: n.Name, Rights: registry.Rights{Account: account}})
 		}
 		seen, users := map[string]bool{}, map[[2]string]int{}
 		for _, t := range targets {
@@ -42,16 +42,16 @@ func (p *Planner) newTokenChooser(needed, raw bool, account string, listed []inv
 }
 
 // forGroup returns a chooser for the rights that a group gives. It shares its choices with c.
-func (c tokenChooser) forGroup(g *devices.Group, raw bool) *tokenChooser {
+func (c tokenChooser) forGroup(g *registry.Group, raw bool) *tokenChooser {
 	c.needed, c.raw = g.Manage || mentions(g.Rights, "{name}"), raw
 	return &c
 }
 
 // expand returns an edge's rights. build makes them from the word that {name} stands for. current
 // holds the edge's rights so far, or only its account.
-func (c *tokenChooser) expand(name string, current *devices.Rights, build func(word string) (devices.Rights, error)) (devices.Rights, error) {
+func (c *tokenChooser) expand(name string, current *registry.Rights, build func(word string) (registry.Rights, error)) (registry.Rights, error) {
 	token := plan.Token(name)
-	with := func(token string) (devices.Rights, error) {
+	with := func(token string) (registry.Rights, error) {
 		r, err := build(token)
 		r.Token = token
 		c.note(name, token)
@@ -96,7 +96,7 @@ func mentions(request any, placeholder string) bool {
 // would give all edges the same subjects. An invitation with nothing but exports may have other words
 // in braces, but no other spelling of {name} or {n}.
 func checkPlaceholders(request any, exportsOnly bool) error {
-	if r, ok := request.(devices.Rights); ok { // `to` has placeholders of its own, and only `from` takes these
+	if r, ok := request.(registry.Rights); ok { // `to` has placeholders of its own, and only `from` takes these
 		var from []string
 		for _, im := range r.OrderImports() {
 			from = append(from, im.From())

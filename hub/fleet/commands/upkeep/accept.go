@@ -9,8 +9,8 @@ import (
 
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 	"petiole/sync/imports"
 )
@@ -35,7 +35,7 @@ func (s *Service) accept(ctx context.Context, req AcceptRequest) (AcceptResult, 
 		return AcceptResult{}, commands.Usage("name the stream to accept, such as --import KV_PRICES")
 	}
 	result := AcceptResult{Streams: slices.Compact(slices.Sorted(slices.Values(req.Streams)))}
-	var list []feed.Acceptance
+	var list []imports.Acceptance
 	for _, stream := range result.Streams {
 		byAccount := s.importers(req.Pattern, stream)
 		if len(byAccount) == 0 {
@@ -74,7 +74,7 @@ func (s *Service) importers(pattern, stream string) map[string][]string {
 	for _, i := range s.Registry.Unused() { // a restored hub also withholds the orders of an edge that has yet to join
 		note(i.Account, i.Name, slices.ContainsFunc(i.OrderImports(), plan.ImportNamed(stream)))
 	}
-	matches := devices.Matcher(pattern, isName)
+	matches := registry.Matcher(pattern, isName)
 	for account, names := range byAccount {
 		byAccount[account] = slices.DeleteFunc(names, func(name string) bool { return !matches(name) })
 	}

@@ -11,10 +11,10 @@ import (
 	"petiole/node/ops/admin"
 )
 
-// AckCommand takes an [edges.AckRequest], and returns an [edges.AckResult].
+// AckCommand takes an [tracker.AckRequest], and returns an [tracker.AckResult].
 const AckCommand = "edge-ack"
 
-func (s *Service) acknowledge(ctx context.Context, req edges.AckRequest) (edges.AckResult, error) {
+func (s *Service) acknowledge(ctx context.Context, req tracker.AckRequest) (tracker.AckResult, error) {
 	result, err := s.Scope.Acknowledge(req)
 	if err != nil {
 		return result, err
@@ -26,9 +26,9 @@ func (s *Service) acknowledge(ctx context.Context, req edges.AckRequest) (edges.
 	case result.Edges+len(harms) == 0:
 		return result, fmt.Errorf("no edge matches %.128q: `hub edges` lists them all", req.Pattern)
 	case len(result.Events) == 0:
-		return result, app.CheckAckCode(req.Code, nil)
+		return result, node.CheckAckCode(req.Code, nil)
 	}
-	event := devices.AckEvent(result.Events, admin.CallerOf(ctx))
+	event := registry.AckEvent(result.Events, admin.CallerOf(ctx))
 	event.Pattern = req.Pattern
 	if err := s.Registry.Record(event); err != nil {
 		return result, fmt.Errorf("the events are acknowledged, but the history may not say so: %w", err)

@@ -9,10 +9,10 @@ import (
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
-	"petiole/node"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/link"
 )
@@ -56,7 +56,7 @@ func (s *Service) forgetAddress(ctx context.Context, req AddressRequest) (done l
 	}
 	slices.Sort(done.Users)
 	done.Users = slices.Compact(done.Users)
-	event := devices.Event{
+	event := registry.Event{
 		By:      admin.CallerOf(ctx),
 		Command: "forget",
 		Pattern: req.Edge,
@@ -88,7 +88,7 @@ const maxZone = 64
 func checkForgets(e *fleet.Edge) error {
 	switch {
 	case !e.Online:
-		return app.Exit(app.ExitUnavailable, fmt.Errorf("edge %q is not linked, and only the edge can forget its clients: try again when it is", e.Name))
+		return node.Exit(node.ExitUnavailable, fmt.Errorf("edge %q is not linked, and only the edge can forget its clients: try again when it is", e.Name))
 	case e.Logins == nil:
 		return fmt.Errorf("edge %q reports no clients, because its file lacks `link { clients: true }`: end an alarm about them with `hub edges ack`", e.Name)
 	}
@@ -102,7 +102,7 @@ func (s *Service) forgetAt(ctx context.Context, e *fleet.Edge, addr string) ([]s
 	result, err := s.Scope.ForgetAddress(ctx, e.Node, link.ForgetCall{Account: e.Account, Edge: e.ID, Addr: addr})
 	switch {
 	case err != nil:
-		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("edge %q: %.300s; try again", e.Name, escape.Line(err.Error())))
+		return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("edge %q: %.300s; try again", e.Name, escape.Line(err.Error())))
 	case result.Connected:
 		return nil, fmt.Errorf("a client at %s is connected to edge %q: switch it off first, or give it its new password", addr, e.Name)
 	}

@@ -7,10 +7,10 @@ import (
 	"petiole/node/ops/admin"
 )
 
-// CollectCommand takes a [devices.CollectRequest], and returns a [devices.Collected].
+// CollectCommand takes a [registry.CollectRequest], and returns a [registry.Collected].
 const CollectCommand = "edge-collect"
 
-func (s *Service) collect(ctx context.Context, req devices.CollectRequest) (devices.Collected, error) {
+func (s *Service) collect(ctx context.Context, req registry.CollectRequest) (registry.Collected, error) {
 	done, err := s.Registry.Collect(req, admin.CallerOf(ctx))
 	if err == nil {
 		s.Link.Review()

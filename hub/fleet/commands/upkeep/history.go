@@ -9,7 +9,7 @@ import (
 	"petiole/internal/fleet"
 )
 
-// HistoryCommand takes a [HistoryRequest], and returns a [devices.History].
+// HistoryCommand takes a [HistoryRequest], and returns a [registry.History].
 const HistoryCommand = "edge-history"
 
 // HistoryRequest selects events.
@@ -18,9 +18,9 @@ type HistoryRequest struct {
 	Limit int    `json:"limit,omitempty"` // 0: all events
 }
 
-func (s *Service) history(_ context.Context, req HistoryRequest) (devices.History, error) {
+func (s *Service) history(_ context.Context, req HistoryRequest) (registry.History, error) {
 	if req.Limit < 0 {
-		return devices.History{}, commands.Usage("--limit %d: accepted: a number of entries, or 0 for all", req.Limit)
+		return registry.History{}, commands.Usage("--limit %d: accepted: a number of entries, or 0 for all", req.Limit)
 	}
 	return s.Registry.History(s.nameOf(req.Edge), req.Limit), nil
 }

@@ -10,9 +10,9 @@ import (
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/logs"
-	"petiole/node"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
+	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
@@ -41,7 +41,7 @@ func (s *Service) logsOf(ctx context.Context, q fleet.LogRequest) (*fleet.Log, e
 	} else {
 		log, err = s.Logs.Recent(ctx, found.key, cmp.Or(q.Lines, defaultRecentLines), monthlyOf(found.device, edges))
 		if err != nil {
-			return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("no recent lines of edge %q: %.300s; --kept shows what the hub has", q.Edge, escape.Line(err.Error())))
+			return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("no recent lines of edge %q: %.300s; --kept shows what the hub has", q.Edge, escape.Line(err.Error())))
 		}
 		by := admin.CallerOf(ctx)
 		s.Log.Info("a user has fetched an edge's log", "edge", q.Edge, "lines", len(log.Lines), "user", cmp.Or(by.User, by.UID), "addr", by.Address)
@@ -56,10 +56,10 @@ func (s *Service) logsOf(ctx context.Context, q fleet.LogRequest) (*fleet.Log, e
 // foundLog locates an edge's log.
 type foundLog struct {
 	device    string // the edge's present key
-	key       edgelogs.Key
-	earlier   []edgelogs.Key // of its devices, from before they were invited
-	namesakes []string       // the keys of other devices with its name
-	began     time.Time      // zero if the log's age is unknown
+	key       logs.Key
+	earlier   []logs.Key // of its devices, from before they were invited
+	namesakes []string   // the keys of other devices with its name
+	began     time.Time  // zero if the log's age is unknown
 }
 
 // findLog finds an edge's log by its name or its device key. The claims to a name rank in this order:
@@ -72,9 +72,9 @@ func (s *Service) findLog(edge string, edges []fleet.Edge) (f foundLog, _ error)
 	}
 	keys := others(edges)
 	if invited && (d.Revoked.IsZero() || len(keys) == 0) {
-		f = foundLog{device: d.Key, key: edgelogs.Invited(d.Name), namesakes: others(slices.Concat(edges, s.forgotten()))}
+		f = foundLog{device: d.Key, key: logs.Invited(d.Name), namesakes: others(slices.Concat(edges, s.forgotten()))}
 		for _, key := range own {
-			f.earlier = append(f.earlier, edgelogs.Device(key))
+			f.earlier = append(f.earlier, logs.Device(key))
 		}
 		if len(d.Former) == 0 {
 			f.began = d.Joined
@@ -91,7 +91,7 @@ func (s *Service) findLog(edge string, edges []fleet.Edge) (f foundLog, _ error)
 	case 0:
 		return f, fmt.Errorf("no edge %q has linked: `hub edges` lists those that have", edge)
 	case 1:
-		f.device, f.key = keys[0], edgelogs.Device(keys[0])
+		f.device, f.key = keys[0], logs.Device(keys[0])
 		return f, nil
 	}
 	return f, commands.Usage("%d edges have the name %q: give a device key from `hub edges show` or `hub edges history`", len(keys), edge)
@@ -108,13 +108,13 @@ func monthlyOf(device string, edges []fleet.Edge) int64 {
 }
 
 // findInvited finds an invited edge by its name, or by a key that it has or had.
-func (s *Service) findInvited(edge string) (devices.Device, bool) {
+func (s *Service) findInvited(edge string) (registry.Device, bool) {
 	for _, d := range s.Registry.List() {
 		if d.Name == edge || d.Key == edge || slices.Contains(d.Former, edge) {
 			return d, true
 		}
 	}
-	return devices.Device{}, false
+	return registry.Device{}, false
 }
 
 // keysOf returns the device keys that a name or a key stands for.

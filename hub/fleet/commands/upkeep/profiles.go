@@ -27,7 +27,7 @@ const (
 
 // ProfileRequest labels, pauses or resumes edges.
 type ProfileRequest struct {
-	Pattern string    `json:"pattern"` // as in [devices.Matcher]; a label needs a name
+	Pattern string    `json:"pattern"` // as in [registry.Matcher]; a label needs a name
 	Label   string    `json:"label,omitempty"`
 	From    time.Time `json:"from,omitzero"`
 	Until   time.Time `json:"until,omitzero"`
@@ -127,18 +127,18 @@ func (s *Service) editProfiles(ctx context.Context, command string, request []by
 	switch err := cmp.Or(commands.Decode(request, &req), req.checkPause(time.Now()), s.Scope.Sync(ctx)); {
 	case err != nil:
 		return nil, err
-	case req.Label != "" && devices.CheckName(req.Label) != nil:
+	case req.Label != "" && registry.CheckName(req.Label) != nil:
 		return nil, commands.Usage("%.200q cannot be a label: use up to 128 bytes of printable characters", req.Label)
 	}
 	reports := s.reportsByName()
 	names := s.knownNames(reports)
 	named := slices.Contains(names, req.Pattern)
-	matches := devices.Matcher(req.Pattern, command == LabelCommand || named)
+	matches := registry.Matcher(req.Pattern, command == LabelCommand || named)
 	names = slices.DeleteFunc(names, func(name string) bool { return !matches(name) })
 	if len(names) == 0 {
 		return nil, fmt.Errorf("no edge matches %.128q: `hub edges` lists them all", req.Pattern)
 	}
-	event := devices.Event{By: admin.CallerOf(ctx), Command: command, Pattern: req.Pattern}
+	event := registry.Event{By: admin.CallerOf(ctx), Command: command, Pattern: req.Pattern}
 	conflicts := map[string]Conflict{}
 	changed, err := s.Registry.EditProfiles(names, event, func(name string, p *fleet.Profile, now time.Time) {
 		switch command {

@@ -47,17 +47,17 @@ func (s *Service) revokeSigned(ctx context.Context, req SignedRevocation) (*Revo
 // revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
 // its invitation.
 func (s *Service) revoke(ctx context.Context, name string) (*Revocation, error) {
-	return s.revokeWith(ctx, name, devices.SignOff{})
+	return s.revokeWith(ctx, name, registry.SignOff{})
 }
 
-func (s *Service) revokeWith(ctx context.Context, name string, signOff devices.SignOff) (*Revocation, error) {
+func (s *Service) revokeWith(ctx context.Context, name string, signOff registry.SignOff) (*Revocation, error) {
 	done := &Revocation{Closed: signOff.Key != ""}
 	for _, t := range s.Registry.Targets() {
 		if t.Name == name {
 			done.Edge, done.Invitation = done.Edge || t.Key != "", done.Invitation || t.Key == ""
 		}
 	}
-	if err := s.Registry.Revoke(name, admin.CallerOf(ctx), signOff); errors.Is(err, devices.ErrUnknown) {
+	if err := s.Registry.Revoke(name, admin.CallerOf(ctx), signOff); errors.Is(err, registry.ErrUnknown) {
 		_, err = commands.Device(s.Registry, s.Link, name)
 		return nil, err
 	} else if err != nil {
@@ -90,7 +90,7 @@ type Revocation struct {
 
 // forget removes the offline edges and the strays with this name from the hub's list.
 func (s *Service) forget(ctx context.Context, name string) (none struct{}, _ error) {
-	event := devices.Event{By: admin.CallerOf(ctx), Command: "forget", Pattern: name, Edges: []string{name}}
+	event := registry.Event{By: admin.CallerOf(ctx), Command: "forget", Pattern: name, Edges: []string{name}}
 	for _, edge := range s.Scope.Report().Edges {
 		if edge.ID == name { // the command also takes a device key
 			event.Edges[0] = edge.Name
@@ -103,7 +103,7 @@ func (s *Service) forget(ctx context.Context, name string) (none struct{}, _ err
 	if err != nil {
 		return none, err
 	}
-	other := func(m devices.Stray) bool { return name != m.Name && name != m.Key && name != m.DistinctName() }
+	other := func(m registry.Stray) bool { return name != m.Name && name != m.Key && name != m.DistinctName() }
 	strays, _ := s.Registry.Strays()
 	strays = slices.DeleteFunc(strays, other)
 	if n+len(strays) == 0 { // a stranger may claim the name of a known edge

@@ -7,17 +7,17 @@ import (
 	"slices"
 
 	"petiole/hub/logs"
-	"petiole/node"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/sources"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/link"
 	"petiole/sync/watch"
 )
 
 // SourcesTimeout bounds a command about an edge's sources.
-const SourcesTimeout = edgelogs.FetchTimeout
+const SourcesTimeout = logs.FetchTimeout
 
 func (s *Service) listSources(ctx context.Context, q sources.Request) (*sources.Listing, error) {
 	return s.askSources(ctx, sources.Request{Edge: q.Edge})
@@ -40,7 +40,7 @@ func (s *Service) askSources(ctx context.Context, q sources.Request) (*sources.L
 	}
 	i := slices.IndexFunc(edges, func(e fleet.Edge) bool { return e.ID == found.device && e.Online })
 	if i < 0 {
-		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("edge %q is not linked, and only the edge knows its sources: run `edge sources` there", q.Edge))
+		return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("edge %q is not linked, and only the edge knows its sources: run `edge sources` there", q.Edge))
 	}
 	e := &edges[i]
 	ctx, cancel := context.WithTimeout(ctx, SourcesTimeout)
@@ -50,7 +50,7 @@ func (s *Service) askSources(ctx context.Context, q sources.Request) (*sources.L
 	})
 	if err != nil {
 		remedy := "try again, or run `edge sources` there"
-		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("edge %q: %.300s; %s", q.Edge, escape.Line(err.Error()), remedy))
+		return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("edge %q: %.300s; %s", q.Edge, escape.Line(err.Error()), remedy))
 	}
 	return &l, nil
 }

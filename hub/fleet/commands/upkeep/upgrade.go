@@ -100,7 +100,7 @@ func (s *Service) checkUpgrade(request []byte) (q upgradeRequest, _ error) {
 		return q, commands.Usage("this release was ordered with hours: repeat --at '%s', or let edges restart at any time with --at none", last.Hours)
 	}
 	q.Hours = string(hours)
-	if devices.CheckName(q.Pattern) != nil {
+	if registry.CheckName(q.Pattern) != nil {
 		return q, commands.Usage("%.200q is no pattern of edges' names: write one such as 'store-*'", q.Pattern)
 	}
 	if err := s.Rollout.Check(q.Release); err != nil {

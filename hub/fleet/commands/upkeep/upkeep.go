@@ -6,10 +6,10 @@ import (
 	"log/slog"
 
 	"petiole/hub/fleet/commands"
-	"petiole/hub/fleet/registry"
-	"petiole/hub/logs"
-	"petiole/hub/fleet/tracker"
 	"petiole/hub/fleet/impact"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/fleet/tracker"
+	"petiole/hub/logs"
 	"petiole/hub/rollout"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
@@ -23,15 +23,15 @@ type Service struct {
 	Link  commands.Link
 	Scope Scope
 
-	Registry *devices.Registry
+	Registry *registry.Registry
 	Impact   *impact.Monitor
-	Feeds    *feed.Hub
-	Logs     *edgelogs.Keeper
+	Feeds    *imports.Hub
+	Logs     *logs.Keeper
 	Rollout  *rollout.Driver
 	Log      *slog.Logger
 }
 
-// Scope reaches the edges of all nodes. edgepool.Listener documents the methods.
+// Scope reaches the edges of all nodes. pool.Listener documents the methods.
 type Scope interface {
 	commands.Books
 	RefusedEdges() []fleet.Edge
@@ -39,7 +39,7 @@ type Scope interface {
 	AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error)
 	ForgetAddress(ctx context.Context, node string, c link.ForgetCall) (logins.ForgetResult, error)
 	Forget(name string) (int, error)
-	Acknowledge(edges.AckRequest) (edges.AckResult, error)
+	Acknowledge(tracker.AckRequest) (tracker.AckResult, error)
 }
 
 // Commands lists the package's admin commands.

@@ -15,14 +15,14 @@ import (
 // host is a node's access to the network, from one start of the node until it stops. Its method
 // Kill closes all listeners and connections.
 type host interface {
-	mesh.Network
+	routes.Network
 	Kill()
 }
 
 // loopback is a host on real sockets. It maps "name:port" to ports that the system chooses, so a
 // restarted node keeps its address without binding a freed port.
 type loopback struct {
-	mesh.Network // nil: a node uses only the methods below
+	routes.Network // nil: a node uses only the methods below
 
 	name  string
 	ports *sync.Map // real addresses by "name:port", shared by all hosts

@@ -21,8 +21,8 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/hub/cluster/routes"
 	"petiole/hub/host/member"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
@@ -44,7 +44,7 @@ type Options struct {
 type Config struct {
 	Broker broker.Options
 	Engine *jetstream.Options // set it to nil for a node without JetStream; the cluster's own files use the same FS as the engine
-	Node   node.Options
+	Node   member.Options
 }
 
 // Cluster is a running cluster. It stops when the test ends.
@@ -62,7 +62,7 @@ type Member struct {
 	Name, Dir string
 	Broker    *broker.Server
 	Engine    *jetstream.Engine
-	Node      *node.Node
+	Node      *member.Node
 
 	host  host
 	pipes sync.WaitGroup
@@ -104,26 +104,26 @@ func (c *Cluster) boot(name string) host {
 }
 
 func (c *Cluster) config(i int) *Config {
-	m, interest := c.Nodes[i], mesh.NewInterest()
+	m, interest := c.Nodes[i], routes.NewInterest()
 	log := slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("at", m.Name)
 	failed := func(err error) { c.t.Errorf("%s has failed: %v", m.Name, err) }
 	cfg := &Config{
 		Broker: broker.Options{NoListen: true, ServerName: m.Name, Cluster: c.o.Name, Interest: interest.Change, JetStream: true, APILevel: jetstream.APILevel},
 		Engine: &jetstream.Options{Dir: m.Dir, SegmentSize: 256 << 10, Log: log, OnFail: failed},
-		Node: node.Options{
+		Node: member.Options{
 			Log:     log,
-			Mesh:    mesh.Options{Interest: interest, Cluster: c.o.Name, Network: m.host, Listen: meshPort, Advertise: m.Name + meshPort},
-			Cluster: cluster.Options{OnFail: failed, Host: group.Options{SegmentSize: 256 << 10}},
+			Mesh:    routes.Options{Interest: interest, Cluster: c.o.Name, Network: m.host, Listen: meshPort, Advertise: m.Name + meshPort},
+			Cluster: cluster.Options{OnFail: failed, Host: multiraft.Options{SegmentSize: 256 << 10}},
 		},
 	}
 	for j := range c.o.Nodes {
 		cfg.Node.Cluster.Nodes = append(cfg.Node.Cluster.Nodes, c.name(j))
-		cfg.Node.Mesh.Routes = append(cfg.Node.Mesh.Routes, mesh.Route{Addr: c.name(j) + meshPort})
+		cfg.Node.Mesh.Routes = append(cfg.Node.Mesh.Routes, routes.Route{Addr: c.name(j) + meshPort})
 	}
 	if len(c.o.Gateways) > 0 {
 		g := &gateway.Options{Listen: gatewayPort, Advertise: m.Name + gatewayPort}
 		for _, name := range c.o.Gateways {
-			g.Remotes = append(g.Remotes, gateway.Remote{Name: name, Routes: []mesh.Route{{Addr: name + "0" + gatewayPort}}})
+			g.Remotes = append(g.Remotes, gateway.Remote{Name: name, Routes: []routes.Route{{Addr: name + "0" + gatewayPort}}})
 		}
 		cfg.Node.Gateway = g
 	}
@@ -158,7 +158,7 @@ func (m *Member) start(cfg *Config) (err error) {
 	}
 	b := m.Broker
 	cfg.Node.Broker, cfg.Node.Engine = b, m.Engine
-	if m.Node, err = node.New(cfg.Node); err != nil {
+	if m.Node, err = member.New(cfg.Node); err != nil {
 		return err
 	}
 	if err := b.Start(); err != nil {

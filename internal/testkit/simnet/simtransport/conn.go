@@ -1,4 +1,4 @@
-package simcarrier
+package simtransport
 
 import (
 	"cmp"
@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/sync/transport"
 	"petiole/sync/frame"
+	"petiole/sync/transport"
 )
 
 // conn is one end of a connection. The callers of end, send, deliver and receive hold the
@@ -31,7 +31,7 @@ type conn struct {
 
 	handshake *lane
 	state     tls.ConnectionState
-	stats     carrier.Stats
+	stats     transport.Stats
 	packets   []packet // packets in flight to the peer, in order
 	controls  []*lane  // control lanes that the peer has opened and this end has not accepted yet
 	lanes     []*lane
@@ -48,7 +48,7 @@ type packet struct {
 func newConn(n *Network, addr netip.AddrPort, idle, keepAlive time.Duration) *conn {
 	c := &conn{n: n, addr: addr, changed: sync.NewCond(&n.mu), idle: idle, keepAlive: min(keepAlive, idle/2)}
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
-	c.idleTimer = c.after(idle, func() { c.end(failure(carrier.IdleTimeout, "the connection was idle for too long")) })
+	c.idleTimer = c.after(idle, func() { c.end(failure(transport.IdleTimeout, "the connection was idle for too long")) })
 	if keepAlive > 0 {
 		c.pingTimer = c.after(c.keepAlive, func() { c.send(packet{}) })
 	}
@@ -106,7 +106,7 @@ func (c *conn) deliver() {
 		if !gone {
 			c.peer.receive(p)
 		} else if p.size > 0 { // the peer is gone, so simulate a reset; it comes just after one network delay, so that a close frame from the peer arrives first
-			c.after(c.n.delay+time.Nanosecond, func() { c.end(failure(carrier.PeerRestarted, "the connection was reset")) })
+			c.after(c.n.delay+time.Nanosecond, func() { c.end(failure(transport.PeerRestarted, "the connection was reset")) })
 		}
 	}
 }
@@ -136,18 +136,18 @@ func (c *conn) shakeHands(ctx context.Context, t *tls.Conn) error {
 	}
 	if err != nil {
 		c.Close(&frame.Error{})
-		return &carrier.Error{Kind: carrier.Refused, Err: err}
+		return &transport.Error{Kind: transport.Refused, Err: err}
 	}
 	c.state = t.ConnectionState()
 	return nil
 }
 
-func (c *conn) Secret() ([]byte, error)  { return carrier.Secret(c.state) }
+func (c *conn) Secret() ([]byte, error)  { return transport.Secret(c.state) }
 func (c *conn) RemoteAddr() net.Addr     { return net.UDPAddrFromAddrPort(c.peer.addr) }
 func (c *conn) Context() context.Context { return c.ctx }
 func (c *conn) Err() error               { return context.Cause(c.ctx) }
 
-func (c *conn) Stats() carrier.Stats {
+func (c *conn) Stats() transport.Stats {
 	c.n.mu.Lock()
 	defer c.n.mu.Unlock()
 	c.stats.RTT = 2 * c.n.delay
@@ -157,25 +157,25 @@ func (c *conn) Stats() carrier.Stats {
 func (c *conn) Close(reason *frame.Error) {
 	c.n.mu.Lock()
 	defer c.n.mu.Unlock()
-	closed := failure(carrier.ClosedByPeer, "the peer closed the connection: "+reason.Text)
+	closed := failure(transport.ClosedByPeer, "the peer closed the connection: "+reason.Text)
 	closed.Code, closed.Text = reason.Code, reason.Text
 	c.send(packet{apply: func() { c.peer.end(closed) }})
 	c.end(net.ErrClosed)
 }
 
-func (c *conn) OpenControl() (carrier.Lane, error) {
+func (c *conn) OpenControl() (transport.Lane, error) {
 	return c.open(context.Background(), &c.peer.controls)
 }
 
-func (c *conn) OpenLane(ctx context.Context) (carrier.SendLane, error) {
+func (c *conn) OpenLane(ctx context.Context) (transport.SendLane, error) {
 	return c.open(ctx, &c.peer.lanes)
 }
 
-func (c *conn) AcceptControl(ctx context.Context) (carrier.Lane, error) {
+func (c *conn) AcceptControl(ctx context.Context) (transport.Lane, error) {
 	return c.accept(ctx, &c.controls)
 }
 
-func (c *conn) AcceptLane(ctx context.Context) (carrier.ReceiveLane, error) {
+func (c *conn) AcceptLane(ctx context.Context) (transport.ReceiveLane, error) {
 	return c.accept(ctx, &c.lanes)
 }
 

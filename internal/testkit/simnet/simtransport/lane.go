@@ -1,4 +1,4 @@
-package simcarrier
+package simtransport
 
 import (
 	"bytes"
@@ -89,7 +89,7 @@ func (l *lane) receive(data []byte) {
 func (l *lane) ID() uint64 { return l.id }
 
 // SetUrgency does nothing: the simulated network has unlimited bandwidth, so lanes never compete.
-func (l *lane) SetUrgency(carrier.Urgency) {}
+func (l *lane) SetUrgency(transport.Urgency) {}
 
 func (l *lane) Cancel() {
 	l.c.n.mu.Lock()
@@ -97,8 +97,8 @@ func (l *lane) Cancel() {
 	if l.err != nil {
 		return
 	}
-	l.err = failure(carrier.LaneCanceled, "the lane was canceled")
-	l.c.send(packet{apply: func() { l.peer.err = failure(carrier.LaneCanceledByPeer, "the peer canceled the lane") }})
+	l.err = failure(transport.LaneCanceled, "the lane was canceled")
+	l.c.send(packet{apply: func() { l.peer.err = failure(transport.LaneCanceledByPeer, "the peer canceled the lane") }})
 	l.c.changed.Broadcast()
 }
 
@@ -118,7 +118,7 @@ func (l *lane) setDeadline(deadline *time.Time, t time.Time) error {
 type tlsLane struct {
 	net.Conn
 	lane     *lane
-	answered func(bool) bool // the callback Answered of [carrier.Options]; nil after the first read
+	answered func(bool) bool // the callback Answered of [transport.Options]; nil after the first read
 }
 
 func (t *tlsLane) Write(p []byte) (int, error) { return t.lane.Write(p) }

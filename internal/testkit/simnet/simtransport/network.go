@@ -1,8 +1,8 @@
-// Package simcarrier is an in-memory carrier of the link, for tests in a [testing/synctest] bubble.
+// Package simtransport is an in-memory carrier of the link, for tests in a [testing/synctest] bubble.
 //
 // It performs a real TLS handshake, and then passes bytes unencrypted. Like QUIC it acknowledges
 // packets, pings when idle, gives up after silence, and resets connections that a listener has forgotten.
-package simcarrier
+package simtransport
 
 import (
 	"cmp"
@@ -22,7 +22,7 @@ import (
 // retransmit is the pause before an end tries again to reach its peer.
 const retransmit = 50 * time.Millisecond
 
-// Network is a [carrier.Carrier] whose connections come from 127.0.0.1.
+// Network is a [transport.Carrier] whose connections come from 127.0.0.1.
 type Network struct {
 	mu        sync.Mutex // guards all state of the network, its listeners, connections and lanes
 	delay     time.Duration
@@ -64,8 +64,8 @@ func (n *Network) Packets(from ...net.Addr) (count int) {
 	return count
 }
 
-// Listen implements [carrier.Carrier]. The host must be an IP address.
-func (n *Network) Listen(address string, o carrier.Options) (carrier.Listener, error) {
+// Listen implements [transport.Carrier]. The host must be an IP address.
+func (n *Network) Listen(address string, o transport.Options) (transport.Listener, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
@@ -88,14 +88,14 @@ func (n *Network) freePort(ip netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ip, n.port)
 }
 
-// Dial implements [carrier.Carrier].
-func (n *Network) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
+// Dial implements [transport.Carrier].
+func (n *Network) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	return n.DialFrom(ctx, netip.AddrFrom4([4]byte{127, 0, 0, 1}), addr, o)
 }
 
 // DialFrom is Dial from another IP address.
-func (n *Network) DialFrom(ctx context.Context, from netip.Addr, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, o.Handshake, failure(carrier.HandshakeTimeout, "the handshake timed out"))
+func (n *Network) DialFrom(ctx context.Context, from netip.Addr, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, o.Handshake, failure(transport.HandshakeTimeout, "the handshake timed out"))
 	defer cancel()
 	for {
 		if c := n.connect(from, netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()), &o); c != nil {
@@ -113,7 +113,7 @@ func (n *Network) DialFrom(ctx context.Context, from netip.Addr, addr netip.Addr
 }
 
 // connect returns the dialing end of a new connection, or nil if no listener can be reached.
-func (n *Network) connect(from netip.Addr, to netip.AddrPort, o *carrier.Options) *conn {
+func (n *Network) connect(from netip.Addr, to netip.AddrPort, o *transport.Options) *conn {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	l := n.listeners[to]
@@ -141,7 +141,7 @@ func (n *Network) connect(from netip.Addr, to netip.AddrPort, o *carrier.Options
 type listener struct {
 	n       *Network
 	addr    netip.AddrPort
-	opts    carrier.Options
+	opts    transport.Options
 	changed *sync.Cond
 	stopped bool    // the listener accepts no new connections
 	conns   []*conn // all connections so far
@@ -150,7 +150,7 @@ type listener struct {
 
 func (l *listener) Addr() net.Addr { return net.UDPAddrFromAddrPort(l.addr) }
 
-func (l *listener) Accept(ctx context.Context) (carrier.Conn, error) {
+func (l *listener) Accept(ctx context.Context) (transport.Conn, error) {
 	l.n.mu.Lock()
 	defer l.n.mu.Unlock()
 	if err := await(ctx, l.changed, func() bool { return l.stopped || len(l.ready) > 0 }); err != nil || l.stopped {
@@ -193,6 +193,6 @@ func pop[T any](queue *[]T) T {
 	return first
 }
 
-func failure(kind carrier.Kind, text string) *carrier.Error {
-	return &carrier.Error{Kind: kind, Err: errors.New(text)}
+func failure(kind transport.Kind, text string) *transport.Error {
+	return &transport.Error{Kind: kind, Err: errors.New(text)}
 }

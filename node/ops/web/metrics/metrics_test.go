@@ -17,11 +17,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"petiole/node"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
+	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/page/sample"
 	"petiole/node/ops/web/metrics"
@@ -34,7 +34,7 @@ func source(t *testing.T) *metrics.Source {
 	cfg := config.Default()
 	cfg.Host, cfg.Port = "127.0.0.1", -1
 	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, t.TempDir()
-	n, err := app.Start(app.Program{Program: config.Hub}, cfg, slog.New(slog.DiscardHandler))
+	n, err := node.Start(node.Program{Program: config.Hub}, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
