@@ -6,8 +6,8 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/export"
-	"petiole/sync/frame"
 )
 
 // `hub recover` continues from one node's copy, which may be a backup. Messages that only the other nodes had leave
@@ -29,7 +29,7 @@ func (t *tenure) compareGroups() (now groups, changed, recovered bool) {
 	recovered = known && before.Meta != now.Meta
 	for _, k := range t.exportedStreams() {
 		if s := state.Stream(k.Account, k.Name); s != nil && s.Group != 0 {
-			uid := frame.UID(s.UID).String()
+			uid := exportdata.UID(s.UID).String()
 			former, had := before.Streams[uid]
 			now.Streams[uid], recovered = s.Group, recovered || had && former != s.Group
 		}

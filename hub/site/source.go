@@ -10,11 +10,11 @@ import (
 	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"
 	"petiole/sync/export"
-	"petiole/sync/frame"
 )
 
 const (
@@ -94,7 +94,7 @@ type savedRun struct {
 }
 
 func (s *source) savedRuns() (key string, list []savedRun) {
-	key = runsPrefix + frame.UID(s.UID()).String()
+	key = runsPrefix + exportdata.UID(s.UID()).String()
 	value, _ := s.tenure.node.Cluster.Value(key)
 	_ = json.Unmarshal(value, &list) // there are none at first
 	return key, list

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/lazyregexp"
-	"petiole/internal/mqtt/packet"
-	"petiole/internal/nats/topic"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/mqttspec"
+	"petiole/internal/nats/topic"
 )
 
 // DefaultBridgeWindow is what mosquitto has in flight by default. AWS IoT Core and Azure Event Grid allow 100.
@@ -77,7 +77,7 @@ func (b *Bridge) keys() []key {
 		{names: []string{"out"}, accepts: filters, set: stringsKey(&b.Out, validFilter)},
 		{names: []string{"in"}, accepts: filters, set: stringsKey(&b.In, validFilter)},
 		{names: []string{"window"}, accepts: "1 to 1024 messages", set: intKey(&b.Window, 1, 1024)},
-		{names: []string{"max_packet_size"}, accepts: "bytes, 1KB to 256MB", set: intKey(&b.MaxPacketSize, 1000, packet.MaxSize)},
+		{names: []string{"max_packet_size"}, accepts: "bytes, 1KB to 256MB", set: intKey(&b.MaxPacketSize, 1000, mqttspec.MaxSize)},
 		{names: []string{"retain"}, accepts: "true or false", set: boolKey(&b.Retain)},
 	}
 }
@@ -108,7 +108,7 @@ func (b *Bridge) check(d *decoder, earlier []Bridge) bool {
 		d.fail(b.at, what, "", remedy)
 		return false
 	}
-	sendable := len(b.Password) <= packet.MaxString && packet.ValidString([]byte(b.User+b.ClientID))
+	sendable := len(b.Password) <= mqttspec.MaxString && mqttspec.ValidString([]byte(b.User+b.ClientID))
 	all := slices.Concat(b.Out, b.In)
 	asSubject := slices.IndexFunc(all, hasSubjectWildcard)
 	switch {

@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
+	"petiole/internal/config/input"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
-	"petiole/internal/fleet/plan"
-	"petiole/internal/config/input"
-	"petiole/internal/base/subject"
-	"petiole/sync/frame"
 )
 
 const (
@@ -63,10 +63,10 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 	var exports exportList
 	d.list(v, func(item value) { exports.add(d, item) })
 	c.Exports = exports.list
-	if n := len(c.Exports); n > frame.MaxOffers {
+	if n := len(c.Exports); n > exportdata.MaxExports {
 		d.warnings = append(d.warnings, &Problem{
 			File: v.file, Line: v.line, Key: v.key,
-			What:   fmt.Sprintf("%d streams are exported, a hub accepts %d per edge at a time: the others wait", n, frame.MaxOffers),
+			What:   fmt.Sprintf("%d streams are exported, a hub accepts %d per edge at a time: the others wait", n, exportdata.MaxExports),
 			Remedy: "export fewer, or run a second edge",
 		})
 	}

@@ -8,12 +8,12 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
-	"petiole/sync/frame"
 )
 
 // A batch from an edge waits for the log's next periodic sync. It must get its response even if a
@@ -45,7 +45,7 @@ func TestIngestBeforeDamage(t *testing.T) {
 
 	done := make(chan error, 1)
 	s.Ingest(&command.Ingest{
-		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed([16]byte{}, 1, 1),
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: exportdata.Seed([16]byte{}, 1, 1),
 		Msgs: []command.IngestMsg{{Seq: 1, Time: 1, Subject: "S"}},
 	}, func(_ command.Position, err error) { done <- err })
 	publish(s, "damaged", func() {})
@@ -74,7 +74,7 @@ func TestIngestIsReadableWhenAnswered(t *testing.T) {
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
 	durable := make(chan uint64, 1)
 	s.Ingest(&command.Ingest{
-		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed([16]byte{}, 1, 1),
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: exportdata.Seed([16]byte{}, 1, 1),
 		Msgs: []command.IngestMsg{{Seq: 1, Time: 1, Subject: "S"}},
 	}, func(command.Position, error) { durable <- s.DurableState().Last })
 	n.e.Kick()

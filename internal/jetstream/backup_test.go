@@ -20,10 +20,10 @@ import (
 	"petiole/internal/jetstream/chunked"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // backupRig is a server with a client, in a synctest bubble.
@@ -281,7 +281,7 @@ func TestBackup_PositionsMatchItsMessages(t *testing.T) {
 		export := func(seq uint64, subject string) { // each under an incarnation of its own
 			done := make(chan error, 1)
 			s.Ingest(&command.Ingest{
-				Edge: "E", UID: uid, Incarnation: seq, Base: seq, First: seq, Through: seq, PrevChain: frame.Seed(uid, seq, seq), Chain: [16]byte{byte(seq)},
+				Edge: "E", UID: uid, Incarnation: seq, Base: seq, First: seq, Through: seq, PrevChain: exportdata.Seed(uid, seq, seq), Chain: [16]byte{byte(seq)},
 				Msgs: []command.IngestMsg{{Seq: seq, Time: time.Now().UnixNano(), Subject: subject}},
 			}, func(_ command.Position, err error) { done <- err })
 			r.e.Kick()

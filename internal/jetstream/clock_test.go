@@ -16,19 +16,19 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/memstore"
 	"petiole/storage/msgstore"
-	"petiole/sync/frame"
 )
 
 // agesModel simulates a stream whose wall clock jumps in both directions and whose process is
@@ -135,7 +135,7 @@ func (a *agesModel) publish() {
 		n := uint64(len(a.log))
 		uid := [16]byte{byte(n), byte(n >> 8)}
 		r = a.apply((&command.Ingest{
-			Edge: "E", UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed(uid, 1, 1),
+			Edge: "E", UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: exportdata.Seed(uid, 1, 1),
 			Msgs: []command.IngestMsg{{Seq: 1, Time: a.wall() - a.rnd.Int64N(int64(100*time.Hour)), Subject: "s", Header: hdr}},
 		}).AppendTo(nil))
 	} else {
@@ -524,7 +524,7 @@ func TestIngestedAge(t *testing.T) {
 	sent := time.Now().Add(-5 * time.Hour).UnixNano()
 	done := make(chan error, 1)
 	s.Ingest(&command.Ingest{
-		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, PrevChain: frame.Seed([16]byte{}, 1, 1),
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, PrevChain: exportdata.Seed([16]byte{}, 1, 1),
 		Msgs: []command.IngestMsg{
 			{Seq: 1, Time: sent, Subject: "s"},
 			{Seq: 2, Time: sent + 1, Subject: "s", Header: []byte("NATS/1.0\r\nNats-TTL: 30m\r\n\r\n")},
@@ -559,7 +559,7 @@ func TestAgesOfOlderProgram(t *testing.T) {
 	s := must2(n.e.Stream("S"))
 	done := make(chan error, 1)
 	s.Ingest(&command.Ingest{
-		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed([16]byte{}, 1, 1),
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: exportdata.Seed([16]byte{}, 1, 1),
 		Msgs: []command.IngestMsg{{Seq: 1, Time: time.Now().Add(-5 * time.Hour).UnixNano(), Subject: "s"}},
 	}, func(_ command.Position, err error) { done <- err })
 	n.e.Kick()

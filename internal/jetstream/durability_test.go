@@ -17,11 +17,11 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/vfs"
-	"petiole/sync/frame"
 )
 
 // A copy of a running server's store directory is equivalent to what a kill leaves, and must
@@ -377,7 +377,7 @@ func TestIngestAndWatch(t *testing.T) {
 			})()
 			uid := [16]byte{7}
 			in := &command.Ingest{Edge: "E", UID: uid, Incarnation: 1, Base: 1}
-			prev := frame.Seed(uid, 1, 1)
+			prev := exportdata.Seed(uid, 1, 1)
 			type outcome struct {
 				pos command.Position
 				err error

@@ -19,6 +19,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
@@ -28,7 +29,6 @@ import (
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
-	"petiole/sync/frame"
 )
 
 // within fails the test if fn takes so long that it must be deadlocked.
@@ -176,7 +176,7 @@ func TestOversize(t *testing.T) {
 	uid := [16]byte{7}
 	for _, subj := range []string{"", strings.Repeat("a", 40_000), "a b", "a..b"} {
 		in := &command.Ingest{
-			Edge: "E", UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 2, PrevChain: frame.Seed(uid, 1, 1),
+			Edge: "E", UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 2, PrevChain: exportdata.Seed(uid, 1, 1),
 			Msgs: []command.IngestMsg{{Seq: 1, Subject: "good"}, {Seq: 2, Subject: subj}},
 		}
 		res := make(chan error, 1)

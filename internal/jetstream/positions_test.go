@@ -9,9 +9,9 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/testkit/testwait"
-	"petiole/sync/frame"
 )
 
 // ingestOne stores one batch from an edge's export in the stream s. The batch has the sequences
@@ -22,7 +22,7 @@ func ingestOne(t *testing.T, n *node, s *Stream, edge string, uid [16]byte, firs
 	if pos, ok := s.Position(edge, uid); ok {
 		in.PrevChain = pos.Chain
 	} else {
-		in.PrevChain = frame.Seed(uid, 1, 1)
+		in.PrevChain = exportdata.Seed(uid, 1, 1)
 	}
 	in.Chain = [16]byte{byte(through)}
 	for seq := first; seq <= through; seq++ {

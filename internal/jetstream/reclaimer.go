@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
@@ -82,7 +82,7 @@ func (k victimKind) isImport() bool { return k > excess && k < unsent }
 // spareKind returns the kind of the messages that s has only for a keep duration.
 func spareKind(s *Stream) victimKind {
 	configured := func(h command.Hold) bool {
-		return h.Rules.Keep() > 0 && h.Rules&command.HoldYields == 0 && !plan.IsRawRow(h.To)
+		return h.Rules.Keep() > 0 && h.Rules&command.HoldYields == 0 && !strings.HasSuffix(h.To, exportdata.RawSuffix)
 	}
 	switch {
 	case slices.ContainsFunc(s.Holds(), configured):

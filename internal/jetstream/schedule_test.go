@@ -12,15 +12,15 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
-	"petiole/sync/frame"
 )
 
 func scheduleMsg(on, pattern string) *nats.Msg {
@@ -141,7 +141,7 @@ func TestCopiedSchedulesNeverFire(t *testing.T) {
 func exportSchedule(t *testing.T, s *Stream, pattern string) {
 	uid, header := [16]byte{7}, wire.AppendHeader(nil, "Nats-Schedule", pattern, "Nats-Schedule-Target", "s.out")
 	s.Ingest(&command.Ingest{
-		Edge: "EDGE", UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed(uid, 1, 1),
+		Edge: "EDGE", UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: exportdata.Seed(uid, 1, 1),
 		Msgs: []command.IngestMsg{{Seq: 1, Time: time.Now().UnixNano(), Subject: "s.copied", Header: header}},
 	}, func(_ command.Position, err error) {
 		if err != nil {

@@ -5,8 +5,9 @@ import (
 	"strconv"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttheader"
+	"petiole/internal/nats/mqttspec"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
 )
@@ -156,7 +157,7 @@ func (m *message) readHeader(header []byte) (response []byte) {
 			}
 		case mqttheader.Correlation:
 			value = wire.Unescape(value)
-			if len(value) <= packet.MaxString && first(packet.CorrelationData) {
+			if len(value) <= mqttspec.MaxString && first(packet.CorrelationData) {
 				m.props = m.props.AppendBytes(packet.CorrelationData, value)
 			}
 		case mqttheader.Response:
@@ -187,4 +188,4 @@ func (m *message) addUser(name, value []byte) {
 	}
 }
 
-func validString(s []byte) bool { return len(s) <= packet.MaxString && packet.ValidString(s) }
+func validString(s []byte) bool { return len(s) <= mqttspec.MaxString && mqttspec.ValidString(s) }

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttspec"
 )
 
 // This file opens the two sessions of a splice.
@@ -32,7 +33,7 @@ func (s *splice) openLocal(ctx context.Context) error {
 	login := &packet.ConnectFields{Version: packet.V5, ClientID: []byte(s.sessionID()), Username: []byte(s.As)}
 	attach := func(context.Context) (net.Conn, error) { return s.host.Broker.AttachMQTT() }
 	s.local.input = make(chan *packet.FromServer, readAhead)
-	s.readers.Go(func() { s.local.read(s.open, attach, packet.AppendConnect(nil, login, props), packet.MaxLength) })
+	s.readers.Go(func() { s.local.read(s.open, attach, packet.AppendConnect(nil, login, props), mqttspec.MaxLength) })
 	ack, err := s.await(ctx, &s.local, packet.Connack)
 	switch {
 	case err != nil:

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttspec"
 	"petiole/internal/nats/topic"
 )
 
@@ -87,7 +88,7 @@ func newOutbound(s *splice) outbound {
 		s:       s,
 		filters: parseFilters(s.Out...),
 		window:  s.Window,
-		maxSize: packet.MaxSize,
+		maxSize: mqttspec.MaxSize,
 		retain:  s.Retain,
 		due:     time.NewTimer(0),
 	}
@@ -98,7 +99,7 @@ func (o *outbound) obey(announced packet.Properties) {
 	if n, ok := announced.Int(packet.ReceiveMaximum); ok && n > 0 {
 		o.window = min(o.window, int(n))
 	}
-	if n, ok := announced.Int(packet.MaximumPacketSize); ok && n < packet.MaxSize {
+	if n, ok := announced.Int(packet.MaximumPacketSize); ok && n < mqttspec.MaxSize {
 		o.maxSize = int(n)
 	}
 	if n, ok := announced.Int(packet.RetainAvailable); ok && n == 0 {

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/metadb"
+	"petiole/sync/imports"
 )
 
 // start says where a deliverer begins. The node saves it, because the stream or the link may come much later.
@@ -138,18 +139,8 @@ func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err 
 	return s, s.Fixed && !s.Used, err
 }
 
-// Grant is the hub's answer to an import that delivers.
-type Grant struct {
-	Last     uint64 // of the hub's stream
-	Restored bool   // that stream comes from a snapshot
-	Replaced bool   // another computer has taken this one's place
-	// Succeeded is when this computer has taken another one's place, in Unix nanoseconds by the hub's clock, or zero.
-	Succeeded int64
-	Away      Absence
-}
-
 // Granted notes the hub's answer. The import must store no message before Granted has succeeded.
-func (s *Set) Granted(id broker.StreamID, g Grant) error {
+func (s *Set) Granted(id broker.StreamID, g imports.DeliveryGrant) error {
 	s.starts.granted.Store(id, g.Last)
 	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
 	isNew := !exists || st.State().Msgs == 0
@@ -158,8 +149,8 @@ func (s *Set) Granted(id broker.StreamID, g Grant) error {
 		if !s.Fixed && !allNew {
 			s.After, s.Restore = g.Last, isNew
 		}
-		if g.Away.To != 0 && g.Away != s.Away {
-			s.Away, s.Back = g.Away, g.Last
+		if g.Away.To != 0 && Absence(g.Away) != s.Away {
+			s.Away, s.Back = Absence(g.Away), g.Last
 		}
 		s.Fixed = true
 		s.Replaced = g.Replaced

@@ -8,6 +8,7 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/nats/broker"
 	"petiole/storage/metadb"
+	"petiole/sync/imports"
 )
 
 // linkGrace is how long a started edge waits for its hub. Meanwhile it may learn of cancellations, and of orders that
@@ -62,12 +63,12 @@ func (g *gate) change(edit func()) {
 	g.changed.Wake()
 }
 
-func (g *gate) granted(c Contact) {
+func (g *gate) granted(c imports.OrdersGrant) {
 	g.change(func() {
 		g.feeding, g.collected = true, c.Collected
 		g.record.Retired = g.record.Retired || c.Collected
 		if !c.HubTime.IsZero() {
-			g.hubTime, g.heardAt = c.hubTime(g.o.Now()), time.Now()
+			g.hubTime, g.heardAt = hubTime(c, g.o.Now()), time.Now()
 		}
 		if c.Held { // it will hear no more
 			g.open()
@@ -75,12 +76,12 @@ func (g *gate) granted(c Contact) {
 	})
 }
 
-// maxDelay limits [Contact.Delay]. After that time the link would have ended, so the hub has waited with its answer.
+// maxDelay limits [imports.OrdersGrant.Delay]. After that time the link would have ended, so the hub has waited with its answer.
 const maxDelay = time.Minute
 
 // hubTime returns the hub's present time. That is the edge's own if it may be right, and otherwise the latest possible
 // one, so that no order runs late.
-func (c Contact) hubTime(own time.Time) time.Time {
+func hubTime(c imports.OrdersGrant, own time.Time) time.Time {
 	latest := c.HubTime.Add(min(c.Delay, maxDelay))
 	if own.Before(c.HubTime) || own.After(latest) {
 		return latest

@@ -26,6 +26,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/nats/broker"
+	"petiole/sync/imports"
 )
 
 // Clients are the MQTT connections of a node.
@@ -162,16 +163,8 @@ func (s *Set) gateOf(id broker.StreamID) *gate {
 	return s.gates[id]
 }
 
-// Contact is what the hub says when it opens the feed of an import of orders.
-type Contact struct {
-	HubTime   time.Time
-	Delay     time.Duration // HubTime may be this old
-	Held      bool          // the import gets no changes, because the hub was restored
-	Collected bool          // another computer has replaced this one
-}
-
 // Granted notes that the hub has opened an import's feed, or has described it again.
-func (s *Set) Granted(id broker.StreamID, c Contact) { s.gateOf(id).granted(c) }
+func (s *Set) Granted(id broker.StreamID, c imports.OrdersGrant) { s.gateOf(id).granted(c) }
 
 // Current notes that an import has the same orders as the hub.
 func (s *Set) Current(id broker.StreamID) { s.gateOf(id).current() }

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"slices"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // An export may leave a stream to a rule, and return later. A hub that then loses the export's earlier
@@ -14,10 +14,10 @@ import (
 // results, so the export keeps a list of them, and sends them as gaps. The list also has the backlog
 // that other exports have taken from a capture stream; see kept.go.
 
-func reducedKey(uid frame.UID, to string) string { return "ceded/" + Key(uid, to) }
+func reducedKey(uid exportdata.UID, to string) string { return "ceded/" + Key(uid, to) }
 
 // LoadReduced returns [State.Reduced].
-func LoadReduced(states StateStore, uid frame.UID, to string) (Repeats, error) {
+func LoadReduced(states StateStore, uid exportdata.UID, to string) (Repeats, error) {
 	return loadList(states, reducedKey(uid, to))
 }
 
@@ -38,7 +38,7 @@ func noteReduced(states StateStore, src Source, to string, ceded storage.Span, l
 	return saveReduced(states, src.UID(), to, &list)
 }
 
-func saveReduced(states StateStore, uid frame.UID, to string, list *Repeats) error {
+func saveReduced(states StateStore, uid exportdata.UID, to string, list *Repeats) error {
 	encoded, _ := json.Marshal(list) // numbers always encode
 	return states.Put(reducedKey(uid, to), encoded)
 }

@@ -6,8 +6,8 @@ import (
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/history"
-	"petiole/sync/frame"
 )
 
 // A stream that is restored from its own backup has a new UID, and positions refer to other streams. Exports
@@ -17,7 +17,7 @@ import (
 const forRules = ""
 
 // epochsKey names the record of [jetstream.Stream.Epochs].
-func epochsKey(uid frame.UID, to string) string { return "epochs/" + Key(uid, to) }
+func epochsKey(uid exportdata.UID, to string) string { return "epochs/" + Key(uid, to) }
 
 // epochSource is a Source with the methods of a [jetstream.Stream] for epochs.
 type epochSource interface {
@@ -60,7 +60,7 @@ func BeginEpoch(src Source, after uint64, states StateStore, to string) error {
 	return NoteEpochs(src, states, to)
 }
 
-func notedEpochs(states StateStore, uid frame.UID, to string) history.List {
+func notedEpochs(states StateStore, uid exportdata.UID, to string) history.List {
 	record, _ := states.Get(epochsKey(uid, to)) // a damaged record counts as none
 	return history.DecodeList(record)
 }
@@ -75,7 +75,7 @@ func restoresOf(src Source) []command.Restore {
 
 // inherited returns the last sequence that src has from the stream uid, or 0. That stream may have gone back
 // since the backup, so this is only an upper bound of what they share.
-func inherited(src Source, uid frame.UID) uint64 {
+func inherited(src Source, uid exportdata.UID) uint64 {
 	last := uint64(math.MaxUint64)
 	for _, r := range slices.Backward(restoresOf(src)) {
 		last = min(last, r.Last)
@@ -87,7 +87,7 @@ func inherited(src Source, uid frame.UID) uint64 {
 }
 
 // sharedWith returns how much of the backup of src a reader has passed who has read the stream uid up to through.
-func sharedWith(src Source, uid frame.UID, through uint64, states StateStore, to string) history.Result {
+func sharedWith(src Source, uid exportdata.UID, through uint64, states StateStore, to string) history.Result {
 	restores := restoresOf(src)
 	if len(restores) == 0 {
 		return history.Result{}

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // A stream may have messages on subjects that are not exported. The cursor sends consecutive
@@ -75,14 +75,14 @@ func (c *Cursor) Ahead() uint64 { return max(c.next, c.filter.through+1) }
 // a cursor does. A mismatch does not prove that edge and hub have different messages: the export
 // may have had other subjects when the batch was sent.
 func filteredChain(src Source, only []string) Recompute {
-	var ch frame.Chainer
+	var ch exportdata.Chainer
 	s := subjectFilter{only: only}
-	return func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error) {
+	return func(from exportdata.ChainPoint, through uint64, h exportdata.Hash) (exportdata.Chain, bool, error) {
 		ch.Hash = h
 		at, passed, chain := from.Through, from.Through, from.Chain
 		flush := func() {
 			if passed > at {
-				chain = ch.Gap(chain, frame.Gap{First: at + 1, Last: passed, Reason: frame.GapOther})
+				chain = ch.Gap(chain, exportdata.Gap{First: at + 1, Last: passed, Reason: exportdata.GapOther})
 				at = passed
 			}
 		}

@@ -6,6 +6,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/frame"
 )
 
@@ -54,7 +55,7 @@ func TestSubjectFilter(t *testing.T) {
 				for _, m := range b.Msgs {
 					got = append(got, m.Seq)
 				}
-				chain, whole, err := Chain(src, st.Only)(frame.ChainPoint{Through: b.First - 1, Chain: b.Prev}, b.Through, st.Hash)
+				chain, whole, err := Chain(src, st.Only)(exportdata.ChainPoint{Through: b.First - 1, Chain: b.Prev}, b.Through, st.Hash)
 				if err != nil || whole && chain != b.Chain {
 					t.Fatalf("batch %d to %d: what is stored gives another chain (%v)", b.First, b.Through, err)
 				}
@@ -81,14 +82,14 @@ func TestSubjectFilterLost(t *testing.T) {
 	for seq := range uint64(7) {
 		src.remove(seq + 1)
 	}
-	d := Decision{State: State{Incarnation: 1, Base: 1, Only: []string{"s"}}, Next: 1, Chain: frame.Seed(src.uid, 1, 1)}
+	d := Decision{State: State{Incarnation: 1, Base: 1, Only: []string{"s"}}, Next: 1, Chain: exportdata.Seed(src.uid, 1, 1)}
 	c := NewCursor(src, 1, &d, false, 0)
 	c.SetLost(func() uint64 { return 2 })
 	bs, err := c.Read(nil, 1<<20)
 	if err != nil || len(bs) != 1 || bs[0].Missing != 2 || bs[0].Msgs != 3 {
 		t.Fatalf("%+v, %v", bs, err)
 	}
-	want := []frame.Gap{{First: 1, Last: 5, Reason: frame.GapOther}, {First: 6, Last: 7, Reason: frame.GapRemoved}}
+	want := []exportdata.Gap{{First: 1, Last: 5, Reason: exportdata.GapOther}, {First: 6, Last: 7, Reason: exportdata.GapRemoved}}
 	if got := decode(t, bs)[0].Gaps; !slices.Equal(got, want) {
 		t.Errorf("gaps %v, want %v", got, want)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/exports"
 	"petiole/sync/frame"
 )
@@ -20,9 +21,9 @@ type model struct {
 
 var errRefused = errors.New("refused")
 
-var hashes = []frame.Hash{frame.SHA256, frame.XXH64}
+var hashes = []exportdata.Hash{exportdata.SHA256, exportdata.XXH64}
 
-func (h *model) apply(uid frame.UID, b *frame.Batch) error {
+func (h *model) apply(uid exportdata.UID, b *frame.Batch) error {
 	n := frame.Position{Incarnation: b.Incarnation, Through: b.Through, Chain: b.Chain, Past: h.pos.Past, Gaps: h.pos.Gaps}
 	n.Msgs = h.pos.Msgs + uint64(len(b.Msgs))
 	for _, g := range b.Gaps {
@@ -39,12 +40,12 @@ func (h *model) apply(uid frame.UID, b *frame.Batch) error {
 			return errRefused
 		}
 		n.History = append(n.History, h.pos.History[max(0, len(h.pos.History)-7):]...)
-	case b.First != b.Base || b.Prev != frame.Seed(uid, b.Incarnation, b.Base):
+	case b.First != b.Base || b.Prev != exportdata.Seed(uid, b.Incarnation, b.Base):
 		return errRefused
 	case h.known:
 		n.Past = append(slices.Clone(n.Past), frame.IncarnationEnd{Incarnation: h.pos.Incarnation, Through: h.pos.Through})
 	}
-	n.History = append(n.History, frame.ChainPoint{Through: b.Through, Chain: b.Chain})
+	n.History = append(n.History, exportdata.ChainPoint{Through: b.Through, Chain: b.Chain})
 	for _, m := range b.Msgs {
 		h.data = append(h.data, string(m.Data))
 	}
@@ -111,7 +112,7 @@ func (s *store) open() {
 type world struct {
 	t      *rapid.T
 	stamp  int
-	hash   frame.Hash // of the next connection
+	hash   exportdata.Hash // of the next connection
 	hubs   [2]*model
 	olds   [2]*model // backups of the hubs
 	stores [2]*store // the edge, and a running clone or nil

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // The hub's position also passes the messages that were lost. A backup may still have them, so the ledger
@@ -82,7 +82,7 @@ func (hs Holes) firstIn(src Source, only []string, first, last uint64) uint64 {
 }
 
 // Holes returns where the exports of a stream to this ledger's target have lost messages.
-func (x *Ledger) Holes(uid frame.UID) (all Holes) {
+func (x *Ledger) Holes(uid exportdata.UID) (all Holes) {
 	x.all.mu.Lock()
 	defer x.all.mu.Unlock()
 	for _, r := range x.all.records {

@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
-	"petiole/internal/base/subject"
-	"petiole/sync/frame"
+	"petiole/internal/jetstream/exportdata"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Spec names an export as it is configured.
@@ -433,7 +433,7 @@ func (ls *Ledgers) heirs(r *record, l *streamLedger, src Tallier, stays bool) (s
 
 // SetDeleting records that the deletion of a stream begins or has ended, and makes the next Save of its
 // ledgers durable. After a crash no comparison could count a deleted stream's messages.
-func (ls *Ledgers) SetDeleting(uid frame.UID, deleting bool, now time.Time) {
+func (ls *Ledgers) SetDeleting(uid exportdata.UID, deleting bool, now time.Time) {
 	ls.Changed()
 	ls.Update(now)
 	ls.mu.Lock()

@@ -3,6 +3,7 @@ package export
 import (
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 )
@@ -16,7 +17,7 @@ type Lingerer interface {
 var _ Lingerer = engine{}
 
 func (s engine) Linger(d time.Duration, urgent func(account, stream string, subject []byte) bool) func() {
-	return s.e.Linger(d, urgent)
+	return s.e.Linger(min(d, plan.MaxSyncDelay), urgent)
 }
 
 func (s engine) StoreDeferred() { s.e.StoreDeferred() }

@@ -10,8 +10,8 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // A copy of a shop's store may become another shop. The hub has no position for the new key, and the new
@@ -95,7 +95,7 @@ func loadForeign(states StateStore) (foreignStreams, error) {
 
 // of returns the former owner's part for an export. The new shop may have a target of its own, which then
 // leaves out what all former exports of the stream have delivered.
-func (all foreignStreams) of(uid frame.UID, to string) Foreign {
+func (all foreignStreams) of(uid exportdata.UID, to string) Foreign {
 	least, found := all[uid.String()][to]
 	if found {
 		return least

@@ -11,10 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/frame"
 )
 
@@ -68,10 +69,10 @@ const maxStreams = 8
 
 func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }
 
-func uidOf(src Source) string { return frame.UID(src.UID()).String() }
+func uidOf(src Source) string { return exportdata.UID(src.UID()).String() }
 
 // parseUID reverses uidOf. A malformed UID matches no stream.
-func parseUID(s string) (uid frame.UID) {
+func parseUID(s string) (uid exportdata.UID) {
 	decoded, _ := hex.DecodeString(s)
 	copy(uid[:], decoded)
 	return uid

@@ -9,12 +9,13 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/frame"
 )
 
@@ -208,7 +209,7 @@ func (r *Reduction) identity() [16]byte {
 
 // AskForBacklogs gets the hub's positions of the backlogs that a rule has taken over from a backup.
 // x is the ledger of the rule's results; for other exports it does nothing.
-func (x *Ledger) AskForBacklogs(ask func(frame.UID) (frame.Position, error)) error {
+func (x *Ledger) AskForBacklogs(ask func(exportdata.UID) (frame.Position, error)) error {
 	r := x.record
 	hasReadings := func(s Spec) bool { return s.Account == r.Account && s.To == plan.RawRow(r.To) }
 	if !slices.ContainsFunc(x.all.specs, hasReadings) {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -119,24 +120,24 @@ func refetchedFrom(src Source, first, agreed uint64) uint64 {
 
 // rechain continues the hash chain over one batch as a cursor would, with gaps for the sequences
 // that have no message. first is the stream's first sequence.
-func rechain(src Source, first uint64, from frame.ChainPoint, through uint64, h frame.Hash) (chain frame.Chain, msgs int, err error) {
-	links := frame.Chainer{Hash: h}
+func rechain(src Source, first uint64, from exportdata.ChainPoint, through uint64, h exportdata.Hash) (chain exportdata.Chain, msgs int, err error) {
+	links := exportdata.Chainer{Hash: h}
 	at, chain := from.Through, from.Chain
-	gap := func(last uint64, reason frame.GapReason) {
+	gap := func(last uint64, reason exportdata.GapReason) {
 		if last > at {
-			chain, at = links.Gap(chain, frame.Gap{First: at + 1, Last: last, Reason: reason}), last
+			chain, at = links.Gap(chain, exportdata.Gap{First: at + 1, Last: last, Reason: reason}), last
 		}
 	}
-	gap(min(through, max(first, 1)-1), frame.GapRemoved)
+	gap(min(through, max(first, 1)-1), exportdata.GapRemoved)
 	err = src.Range(at+1, func(m storage.Message) bool {
 		if m.Seq > through {
 			return false
 		}
-		gap(m.Seq-1, frame.GapDeleted)
+		gap(m.Seq-1, exportdata.GapDeleted)
 		chain, at = links.Msg(chain, m.Seq, m.Subject, m.Header, m.Data), m.Seq
 		msgs++
 		return true
 	})
-	gap(through, frame.GapDeleted)
+	gap(through, exportdata.GapDeleted)
 	return chain, msgs, err
 }

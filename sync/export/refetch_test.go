@@ -4,9 +4,10 @@ import (
 	"encoding/json"
 	"testing"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/enginetest"
 	"petiole/sync/frame"
 )
@@ -19,7 +20,7 @@ func TestAdoptRefetched(t *testing.T) {
 	}
 }
 
-func testAdoptRefetched(t *testing.T, h frame.Hash) {
+func testAdoptRefetched(t *testing.T, h exportdata.Hash) {
 	for _, c := range []struct {
 		name   string
 		change func(*fake)
@@ -36,7 +37,7 @@ func testAdoptRefetched(t *testing.T, h frame.Hash) {
 		f := newFake()
 		hub := frame.Position{Incarnation: frame.NextIncarnation(1, false), Past: []frame.IncarnationEnd{}}
 		st := Begin(f.uid, f.DurableState())
-		d := Decision{Next: 1, Chain: frame.Seed(f.uid, hub.Incarnation, 1), State: State{Incarnation: hub.Incarnation, Base: 1, Hash: h}}
+		d := Decision{Next: 1, Chain: exportdata.Seed(f.uid, hub.Incarnation, 1), State: State{Incarnation: hub.Incarnation, Base: 1, Hash: h}}
 		cursor := NewCursor(f, 1, &d, false, 0)
 		for range 4 {
 			for range 3 {

@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/nats/wire"
 	"petiole/storage"
@@ -61,10 +62,10 @@ func (r *Repeats) add(seq uint64) {
 	}
 }
 
-func repeatsKey(uid frame.UID, to string) string { return "repeats/" + Key(uid, to) }
+func repeatsKey(uid exportdata.UID, to string) string { return "repeats/" + Key(uid, to) }
 
 // LoadRepeats returns an export's stored list. It is empty if there is none.
-func LoadRepeats(states StateStore, uid frame.UID, to string) (Repeats, error) {
+func LoadRepeats(states StateStore, uid exportdata.UID, to string) (Repeats, error) {
 	return loadList(states, repeatsKey(uid, to))
 }
 
@@ -80,16 +81,16 @@ func loadList(states StateStore, key string) (r Repeats, _ error) {
 }
 
 // Save stores the list durably.
-func (r *Repeats) Save(states StateStore, uid frame.UID, to string) error {
+func (r *Repeats) Save(states StateStore, uid exportdata.UID, to string) error {
 	b, _ := json.Marshal(r) // numbers always encode
 	return states.Put(repeatsKey(uid, to), b)
 }
 
 // Overlap describes what the hub has from a restored stream beyond their common history.
 type Overlap struct {
-	Former []frame.UID // the streams whose history the restored one continues
+	Former []exportdata.UID // the streams whose history the restored one continues
 	// Siblings are the other streams that this store has restored from a backup of the same history.
-	Siblings []frame.UID
+	Siblings []exportdata.UID
 	Msgs     uint64 // at most so many messages
 	// Resent is how many of them the backup itself has, and the export cannot skip by their sequences.
 	// ResentThrough is the last of those sequences, or 0 if it is unknown.
@@ -99,7 +100,7 @@ type Overlap struct {
 }
 
 // related reports whether a stream has had the same origins from the same start as the restored one.
-func (o *Overlap) related(uid frame.UID) bool {
+func (o *Overlap) related(uid exportdata.UID) bool {
 	return slices.Contains(o.Former, uid) || slices.Contains(o.Siblings, uid)
 }
 
@@ -108,12 +109,12 @@ type Recopier struct {
 	stream  *jetstream.Stream
 	overlap Overlap
 	next    uint64               // the first sequence that the export sends
-	sources map[uint64]*recopied // by frame.SourceID
+	sources map[uint64]*recopied // by exportdata.SourceID
 }
 
 // recopied is one of these origins.
 type recopied struct {
-	id  uint64 // see frame.SourceID
+	id  uint64 // see exportdata.SourceID
 	src *api.StreamSource
 	via Refetcher // the local copies between the origin and the stream
 	// stableAfter is the time since which the origin's sequences have kept their meaning. Before its own
@@ -131,7 +132,7 @@ type recopied struct {
 // mark is what the hub has from an origin through one stream. The origin may have gone back between
 // two streams, so each mark is compared on its own.
 type mark struct {
-	frame.SourceMark
+	exportdata.SourceMark
 	last     uint64 // the last sequence of Latest
 	proves   bool   // a matching message shows that the hub has all earlier ones
 	forked   uint64 // the sequence from which the origin has other messages, or 0
@@ -144,7 +145,7 @@ type mark struct {
 func (k *mark) mayHave(seq uint64) bool { return seq <= k.last && (k.forked == 0 || seq < k.forked) }
 
 // compare checks one of the origin's messages against the marks. The stream has it under seq.
-func (s *recopied) compare(seq uint64, m frame.Sourced) {
+func (s *recopied) compare(seq uint64, m exportdata.Sourced) {
 	switch back := m.Seq <= s.previous; {
 	case s.until > 0:
 		return
@@ -159,7 +160,7 @@ func (s *recopied) compare(seq uint64, m frame.Sourced) {
 	}
 	s.previous = m.Seq
 	for _, k := range s.marks {
-		switch i := slices.IndexFunc(k.Latest, func(had frame.Sourced) bool { return had.Seq == m.Seq }); {
+		switch i := slices.IndexFunc(k.Latest, func(had exportdata.Sourced) bool { return had.Seq == m.Seq }); {
 		case !k.proves || k.unlike || k.forked > 0 || i < 0:
 		case k.Latest[i] == m:
 			s.proven = max(s.proven, m.Seq)
@@ -200,7 +201,7 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 			s.stableAfter = math.MinInt64
 		}
 		name, filters, destinations := origin.Identity()
-		s.id = frame.SourceID([]byte(name), []byte(filters), []byte(destinations))
+		s.id = exportdata.SourceID([]byte(name), []byte(filters), []byte(destinations))
 		r.sources[s.id] = s
 	}
 	for _, k := range hub.Marks {
@@ -257,7 +258,7 @@ func (r *Recopier) reached(s *recopied, k *mark) bool {
 	_ = r.stream.View(func(store storage.Store, _ sync.Locker) error { // after an error, the export waits and counts a surplus
 		return storage.RangeIntact(store, max(store.SeqAtTime(k.Time), k.searched+1), func(m storage.Message) bool {
 			value, _ := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
-			id, _, ok := frame.ParseSourced(value, nil)
+			id, _, ok := exportdata.ParseSourced(value, nil)
 			k.reached, k.searched = m.Seq < r.next || ok && id == s.id, m.Seq
 			return !k.reached
 		})
@@ -289,7 +290,7 @@ func (r *Recopier) Lags() bool {
 // Find lists the repeats among the exported messages from the sequence next on. doubtful is how many
 // others the hub may have too; these are sent, because a duplicate is better than a loss.
 func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint64, err error) {
-	err = r.each(next, only, func(seq uint64, s *recopied, m frame.Sourced) { s.compare(seq, m) })
+	err = r.each(next, only, func(seq uint64, s *recopied, m exportdata.Sourced) { s.compare(seq, m) })
 	if err != nil {
 		return list, 0, err
 	}
@@ -309,7 +310,7 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 			doubtful += r.overlap.Msgs
 		}
 	}
-	err = r.each(next, only, func(seq uint64, s *recopied, m frame.Sourced) {
+	err = r.each(next, only, func(seq uint64, s *recopied, m exportdata.Sourced) {
 		mayHave := func(k *mark) bool { return k.mayHave(m.Seq) || seq < s.from && m.Seq <= k.last }
 		switch {
 		case s.until > 0 && seq >= s.until: // the origin has gone back since the marks, so these are new
@@ -324,11 +325,11 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 }
 
 // each calls fn for the durable, exported messages from next on that came from one of the origins.
-func (r *Recopier) each(next uint64, only []string, fn func(seq uint64, s *recopied, m frame.Sourced)) error {
+func (r *Recopier) each(next uint64, only []string, fn func(seq uint64, s *recopied, m exportdata.Sourced)) error {
 	filter, last := subjectFilter{only: only}, r.stream.DurableState().Last
 	return storage.RangeIntact(r.stream, next, func(m storage.Message) bool {
 		value, _ := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
-		id, sourced, ok := frame.ParseSourced(value, m.Data)
+		id, sourced, ok := exportdata.ParseSourced(value, m.Data)
 		if ok && m.Seq <= last && r.sources[id] != nil && filter.takes(m.Subject) {
 			fn(m.Seq, r.sources[id], sourced)
 		}
@@ -338,9 +339,9 @@ func (r *Recopier) each(next uint64, only []string, fn func(seq uint64, s *recop
 
 // avoiding makes re give up on the batches that had repeats as gaps.
 func (r *Repeats) avoiding(re Recompute) Recompute {
-	return func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error) {
+	return func(from exportdata.ChainPoint, through uint64, h exportdata.Hash) (exportdata.Chain, bool, error) {
 		if r.within(from.Through+1, through) {
-			return frame.Chain{}, false, nil
+			return exportdata.Chain{}, false, nil
 		}
 		return re(from, through, h)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/frame"
 )
 
@@ -32,7 +33,7 @@ func (x *Ledger) Overlap(src Source, hub *frame.Position, d *Decision) Overlap {
 	})
 	resent := heldBetween(src, d.State.Only, d.Next-1, through)
 	ahead := max(hub.Through-min(hub.Through, d.Next-1), resent)
-	return Overlap{Former: []frame.UID{src.UID()}, Msgs: min(ahead, hub.Msgs), Resent: resent, ResentThrough: through}
+	return Overlap{Former: []exportdata.UID{src.UID()}, Msgs: min(ahead, hub.Msgs), Resent: resent, ResentThrough: through}
 }
 
 // justRestored reports whether no hub has answered for l since `storage restore`. [MarkRestored] clears Agreed.
@@ -54,7 +55,7 @@ func (x *Ledger) resentToCopy(l *streamLedger, hub *frame.Position, d *Decision)
 }
 
 // Replaces reports whether the stream uid had the name of the one that the export reads now.
-func (x *Ledger) Replaces(uid frame.UID) (yes bool) {
+func (x *Ledger) Replaces(uid exportdata.UID) (yes bool) {
 	x.with(func(l *streamLedger) {
 		yes = slices.ContainsFunc(x.record.Streams, func(o *streamLedger) bool { return o.UID == uid.String() && o.Stream == l.Stream })
 	})

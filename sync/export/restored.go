@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/frame"
 )
 
@@ -17,16 +18,16 @@ type Descendant interface {
 
 // Predecessors knows the streams that an export has sent before its present one. [Ledger] implements it.
 type Predecessors interface {
-	Holes(uid frame.UID) Holes
-	Replaces(uid frame.UID) bool
+	Holes(uid exportdata.UID) Holes
+	Replaces(uid exportdata.UID) bool
 }
 
 // AskPosition asks the hub for the whole position of a former stream.
-type AskPosition func(frame.UID) (frame.Position, error)
+type AskPosition func(exportdata.UID) (frame.Position, error)
 
 // confirm returns how far the hub is known to have the last history of a stream that went back while it was
 // exported. A sequence alone does not say to which history a position belongs, but its incarnation does.
-func (ask AskPosition) confirm(uid frame.UID, sent *State) (through uint64, confirmed bool, _ error) {
+func (ask AskPosition) confirm(uid exportdata.UID, sent *State) (through uint64, confirmed bool, _ error) {
 	hub, err := ask(uid)
 	switch _, refused := errors.AsType[*frame.Error](err); {
 	case refused: // the export goes on without this proof
@@ -150,7 +151,7 @@ func firstLacking(src Source, only []string, passed []stretch) uint64 {
 }
 
 // rootKey names the record of the earliest former stream of a restored one.
-func rootKey(uid frame.UID, to string) string { return "root/" + Key(uid, to) }
+func rootKey(uid exportdata.UID, to string) string { return "root/" + Key(uid, to) }
 
 // FindSiblings sets o.Siblings for the restored stream src, whose export begins at the sequence next.
 // A backup knows nothing of its earlier restores, so each restored stream records where it comes from.
@@ -160,7 +161,7 @@ func FindSiblings(o *Overlap, src Source, next uint64, states StateStore, to str
 	}
 	for _, other := range others {
 		root, err := states.Get(rootKey(other.UID, to))
-		sameRoot := err == nil && len(root) == len(frame.UID{}) && slices.Contains(o.Former, frame.UID(root))
+		sameRoot := err == nil && len(root) == len(exportdata.UID{}) && slices.Contains(o.Former, exportdata.UID(root))
 		if !sameRoot || o.related(other.UID) {
 			continue // without the record, its messages are sent again
 		}
@@ -190,7 +191,7 @@ func isMirror(src Source) bool {
 	return ok && st.SharedConfig().Mirror != nil
 }
 
-func formerState(states StateStore, uid frame.UID, to string) (State, bool) {
+func formerState(states StateStore, uid exportdata.UID, to string) (State, bool) {
 	return loadState(states, Key(uid, to))
 }
 
@@ -204,7 +205,7 @@ func loadState(states StateStore, key string) (State, bool) {
 }
 
 // earlierKey names the record of a mirror's last batches before its present incarnation.
-func earlierKey(uid frame.UID, to string) string { return "earlier/" + Key(uid, to) }
+func earlierKey(uid exportdata.UID, to string) string { return "earlier/" + Key(uid, to) }
 
 // KeepEarlier records the hub's chain points for [FormerMirror], if src is a mirror and d begins a new
 // incarnation. The export's state then has none until it sends a message. st is the state before d.
@@ -234,7 +235,7 @@ func FormerMirror(src Source, states StateStore, to string, o Overlap, others []
 		}
 		earlier, _ := loadState(states, earlierKey(other.UID, to))
 		for _, former := range []State{earlier, latest} {
-			former.History = slices.DeleteFunc(former.History, func(p frame.ChainPoint) bool { return p.Through > other.Through })
+			former.History = slices.DeleteFunc(former.History, func(p exportdata.ChainPoint) bool { return p.Through > other.Through })
 			if len(former.History) > 0 && former.Acknowledged() > furthest.Acknowledged() {
 				furthest, found = former, true
 			}

@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
 	"petiole/sync/frame"
 )
@@ -26,13 +27,13 @@ type formerStates struct {
 func (s formerStates) Get(key string) ([]byte, error) { return s.values[key], nil }
 
 // lostIn has the holes of an export's earlier streams, which all had the same name.
-type lostIn map[frame.UID]Holes
+type lostIn map[exportdata.UID]Holes
 
-func (l lostIn) Holes(uid frame.UID) Holes { return l[uid] }
-func (lostIn) Replaces(frame.UID) bool     { return true }
+func (l lostIn) Holes(uid exportdata.UID) Holes { return l[uid] }
+func (lostIn) Replaces(exportdata.UID) bool     { return true }
 
 func TestSkipRestored(t *testing.T) {
-	first, second := frame.UID{1}, frame.UID{2}
+	first, second := exportdata.UID{1}, exportdata.UID{2}
 	src := &restoredSource{lineage: command.Lineage{Restores: []command.Restore{{UID: first, Last: 10}, {UID: second, Last: 20}}}}
 	here := []State{{UID: first}, {UID: second}}
 	const before = 3
@@ -65,7 +66,7 @@ func TestSkipRestored(t *testing.T) {
 // heldSource has the messages first through last.
 type heldSource struct {
 	restoredSource
-	uid         frame.UID
+	uid         exportdata.UID
 	first, last uint64
 }
 
@@ -85,8 +86,8 @@ func (s formerStates) Put(key string, value []byte) error {
 
 // The backup has the messages 6 to 10 of the stream root.
 func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
-	root, sibling := frame.UID{1}, frame.UID{2}
-	restore := func(uid frame.UID, last uint64) *heldSource {
+	root, sibling := exportdata.UID{1}, exportdata.UID{2}
+	restore := func(uid exportdata.UID, last uint64) *heldSource {
 		return &heldSource{restoredSource{lineage: command.Lineage{Restores: []command.Restore{{UID: root, Last: last}}}}, uid, 6, last}
 	}
 	for name, c := range map[string]struct {
@@ -133,7 +134,7 @@ func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
 			begin(restore(sibling, c.sent))
 			hub = append(hub, frame.OtherStream{UID: sibling, Through: 12, Msgs: 7})
 		}
-		if st, o := begin(restore(frame.UID{3}, 10)); st.Origin != c.next || o.Resent != c.resent {
+		if st, o := begin(restore(exportdata.UID{3}, 10)); st.Origin != c.next || o.Resent != c.resent {
 			t.Errorf("%s: the export begins at %d and repeats %d, want %d and %d", name, st.Origin, o.Resent, c.next, c.resent)
 		}
 	}
@@ -163,4 +164,4 @@ func TestRestoredBucketLeavesStaleKeys(t *testing.T) {
 }
 
 // refusePosition is the [AskPosition] of a hub that confirms nothing.
-func refusePosition(frame.UID) (frame.Position, error) { return frame.Position{}, &frame.Error{} }
+func refusePosition(exportdata.UID) (frame.Position, error) { return frame.Position{}, &frame.Error{} }

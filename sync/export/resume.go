@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/exports"
 	"petiole/storage"
 	"petiole/sync/frame"
@@ -48,7 +49,7 @@ type Decision struct {
 	// Next is the first sequence to send. Chain is the value of the hash chain just before that
 	// sequence.
 	Next  uint64
-	Chain frame.Chain
+	Chain exportdata.Chain
 	// Sent must get the batches of State.Incarnation, and their acknowledgements.
 	Sent *exports.Sent
 	// Reverted says that the process has gone back without a start. The caller must begin an epoch.
@@ -159,13 +160,13 @@ func Resume(st State, src Source, hub frame.Position, known bool) (Decision, err
 		st.Incarnation, st.Base, st.Adopted, st.History = hub.Incarnation, d.Next, true, nil
 	}
 	st.Base = min(st.Base, d.Next) // a hub restored from a backup may need messages from before the point where this incarnation began
-	st.Acknowledge(frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
+	st.Acknowledge(exportdata.ChainPoint{Through: hub.Through, Chain: hub.Chain})
 	d.State, d.Chain, d.Sent = st, hub.Chain, own[hub.Incarnation].Sent
 	return d, nil
 }
 
 func prior(hub frame.Position) Prior {
-	return Prior{hub.Incarnation, frame.ChainPoint{Through: hub.Through, Chain: hub.Chain}}
+	return Prior{hub.Incarnation, exportdata.ChainPoint{Through: hub.Through, Chain: hub.Chain}}
 }
 
 // ownRuns holds, by incarnation number, how far this store exported under each incarnation that it
@@ -250,7 +251,7 @@ func (o ownRuns) begin(st State, hub frame.Position, d Decision) Decision {
 	st.Base, st.Adopted, st.History = d.Next, false, nil
 	st.Origin = min(st.Origin, st.Base)
 	st.Prior = prior(hub)
-	d.State, d.Chain, d.Sent = st, frame.Seed(st.UID, st.Incarnation, st.Base), o[st.Incarnation].Sent
+	d.State, d.Chain, d.Sent = st, exportdata.Seed(st.UID, st.Incarnation, st.Base), o[st.Incarnation].Sent
 	return d
 }
 
@@ -354,7 +355,7 @@ type comparison struct {
 
 // compare recomputes the hashes of the hub's batches from the stored messages. It checks the
 // batches whose last sequence is greater than from and at most bound.
-func compare(points []frame.ChainPoint, from, bound uint64, re Recompute) (c comparison, err error) {
+func compare(points []exportdata.ChainPoint, from, bound uint64, re Recompute) (c comparison, err error) {
 	c.joined = from
 	for i := 1; i < len(points) && !c.refuted; i++ {
 		if points[i].Through <= from || points[i].Through > bound {
@@ -378,10 +379,10 @@ func compare(points []frame.ChainPoint, from, bound uint64, re Recompute) (c com
 // hubPoints returns the last sequence and hash of each of the hub's latest batches. If the start of
 // the hub's incarnation is known, that point comes first. Unless the argument certain is true, an
 // incarnation is assumed to start right after the previous one.
-func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
+func hubPoints(st *State, hub frame.Position, certain bool) []exportdata.ChainPoint {
 	points := hub.History
 	if n := len(points); n == 0 || points[n-1].Through != hub.Through {
-		points = append(append([]frame.ChainPoint(nil), points...), frame.ChainPoint{Through: hub.Through, Chain: hub.Chain})
+		points = append(append([]exportdata.ChainPoint(nil), points...), exportdata.ChainPoint{Through: hub.Through, Chain: hub.Chain})
 	}
 	base := uint64(0)
 	if st.Incarnation == hub.Incarnation && !st.Adopted {
@@ -394,12 +395,12 @@ func hubPoints(st *State, hub frame.Position, certain bool) []frame.ChainPoint {
 	if base == 0 || base > points[0].Through {
 		return points
 	}
-	return append([]frame.ChainPoint{{Through: base - 1, Chain: frame.Seed(st.UID, hub.Incarnation, base)}}, points...)
+	return append([]exportdata.ChainPoint{{Through: base - 1, Chain: exportdata.Seed(st.UID, hub.Incarnation, base)}}, points...)
 }
 
 // Recompute continues the hash chain from the point from over the stored messages up to the
 // sequence through. It returns false if some of these messages are no longer stored.
-type Recompute func(from frame.ChainPoint, through uint64, h frame.Hash) (frame.Chain, bool, error)
+type Recompute func(from exportdata.ChainPoint, through uint64, h exportdata.Hash) (exportdata.Chain, bool, error)
 
 // maxRecompute bounds the messages hashed for one comparison with the hub. It exceeds the size of a
 // batch, so a comparison is abandoned only if the nearest known hash is more than one batch away.
@@ -407,7 +408,7 @@ const maxRecompute = 1 << 17
 
 // same reports whether hashing the stored messages between two points of the hash chain gives the
 // second point's hash. Both results are false if that cannot be checked.
-func same(from, to frame.ChainPoint, re Recompute) (yes, no bool, err error) {
+func same(from, to exportdata.ChainPoint, re Recompute) (yes, no bool, err error) {
 	if to.Through <= from.Through || to.Through-from.Through > maxRecompute {
 		return false, false, nil
 	}
@@ -419,7 +420,7 @@ func same(from, to frame.ChainPoint, re Recompute) (yes, no bool, err error) {
 }
 
 // Begin returns the state of a new export, which starts at the stream's first message.
-func Begin(uid frame.UID, have storage.State) State {
+func Begin(uid exportdata.UID, have storage.State) State {
 	first := max(have.First, 1)
 	return State{UID: uid, Incarnation: 1, Base: first, Origin: first, RunsRecorded: true}
 }

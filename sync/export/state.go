@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // stateVersion is the first byte of an encoded State.
@@ -16,7 +16,7 @@ var errState = errors.New("export state cannot be read")
 
 // Acknowledge appends the ends of batches that the hub has acknowledged, in ascending order, to
 // s.History. It keeps the latest MaxHistory of them.
-func (s *State) Acknowledge(points ...frame.ChainPoint) {
+func (s *State) Acknowledge(points ...exportdata.ChainPoint) {
 	for _, r := range points {
 		// If the hub went back to an older position, messages are sent again. Drop the recorded
 		// batch ends from that position on.
@@ -78,7 +78,7 @@ func (s *State) cede(delivered, through uint64) bool {
 // clone returns a copy that shares nothing with s.
 func (s *State) clone() State {
 	c := *s
-	c.History = append([]frame.ChainPoint(nil), s.History...)
+	c.History = append([]exportdata.ChainPoint(nil), s.History...)
 	return c
 }
 
@@ -105,7 +105,7 @@ func (s *State) Encode() []byte {
 	b = binary.AppendUvarint(b, flags)
 	b = binary.AppendUvarint(b, s.Prior.Incarnation)
 	b = appendPoint(b, s.Prior.End)
-	b = appendPoint(appendPoint(b, frame.ChainPoint{Through: s.Ceded.First}), frame.ChainPoint{Through: s.Ceded.Last})
+	b = appendPoint(appendPoint(b, exportdata.ChainPoint{Through: s.Ceded.First}), exportdata.ChainPoint{Through: s.Ceded.Last})
 	b = binary.AppendUvarint(b, uint64(len(s.History)))
 	for _, r := range s.History {
 		b = appendPoint(b, r)
@@ -113,7 +113,7 @@ func (s *State) Encode() []byte {
 	return b
 }
 
-func appendPoint(b []byte, r frame.ChainPoint) []byte {
+func appendPoint(b []byte, r exportdata.ChainPoint) []byte {
 	return append(binary.AppendUvarint(b, r.Through), r.Chain[:]...)
 }
 
@@ -122,7 +122,7 @@ func DecodeState(b []byte) (State, error) {
 	if len(b) < 17 || b[0] != stateVersion {
 		return State{}, fmt.Errorf("version or length: %w", errState)
 	}
-	s := State{UID: frame.UID(b[1:17])}
+	s := State{UID: exportdata.UID(b[1:17])}
 	b = b[17:]
 	bad := false
 	next := func() uint64 {
@@ -134,8 +134,8 @@ func DecodeState(b []byte) (State, error) {
 		b = b[n:]
 		return v
 	}
-	point := func() frame.ChainPoint {
-		r := frame.ChainPoint{Through: next()}
+	point := func() exportdata.ChainPoint {
+		r := exportdata.ChainPoint{Through: next()}
 		if len(b) < len(r.Chain) {
 			bad, b = true, nil
 			return r

@@ -3,13 +3,13 @@ package export
 import (
 	"testing"
 
-	"petiole/sync/frame"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // An export that returns twice, and sends nothing in between, skips both ranges. A hub that lacks the
 // export's own messages gets them again.
 func TestCededRanges(t *testing.T) {
-	st := State{Base: 1, History: []frame.ChainPoint{{Through: 3}}}
+	st := State{Base: 1, History: []exportdata.ChainPoint{{Through: 3}}}
 	if st.cede(0, 3) || !st.cede(0, 5) {
 		t.Fatalf("ceded %v", st.Ceded)
 	}

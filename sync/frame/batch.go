@@ -5,52 +5,14 @@ import (
 	"fmt"
 
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/exportdata"
 )
 
-// GapReason says why messages are missing.
-type GapReason uint8
-
-// Reasons of a gap.
+// Kinds of record in a batch.
 const (
-	// GapRemoved: the stream's limits or a purge removed the messages before they were sent.
-	GapRemoved GapReason = 1
-	// GapDeleted: they were deleted one by one inside the stream (consumed
-	// from a work queue, replaced as the last of a subject, deleted by hand).
-	GapDeleted GapReason = 2
-	// GapDamaged: the messages are damaged on the edge's disk.
-	GapDamaged GapReason = 3
-	// GapOther: the messages exist, but their subjects are not exported, or the hub has them already.
-	GapOther GapReason = 4
+	recordGap = 0
+	recordMsg = 1
 )
-
-func (r GapReason) String() string {
-	switch r {
-	case GapRemoved:
-		return "removed"
-	case GapDeleted:
-		return "deleted"
-	case GapDamaged:
-		return "damaged"
-	case GapOther:
-		return "other"
-	}
-	return fmt.Sprintf("reason %d", uint8(r))
-}
-
-// Gap is a range of consecutive sequences, from First to Last inclusive, that have no messages.
-type Gap struct {
-	First, Last uint64
-	Reason      GapReason
-}
-
-// Msg is one message of a batch.
-type Msg struct {
-	Seq     uint64 // sequence in the edge's stream
-	Time    int64  // when the edge stored it, in Unix nanoseconds
-	Subject string
-	Header  []byte // nil if none
-	Data    []byte
-}
 
 // Batch covers the sequences First to Through of an export. Each sequence is either a message or
 // part of a gap.
@@ -69,10 +31,10 @@ type Batch struct {
 	Base        uint64 // first sequence that the export sent under this incarnation number
 	First       uint64
 	Through     uint64
-	Prev        Chain // hash chain before the sequence First
-	Chain       Chain // hash chain after the sequence Through
-	Gaps        []Gap
-	Msgs        []Msg
+	Prev        exportdata.Chain // hash chain before the sequence First
+	Chain       exportdata.Chain // hash chain after the sequence Through
+	Gaps        []exportdata.Gap
+	Msgs        []exportdata.Msg
 
 	// OnlySummaries is not sent. The hub sets it if its stream must reject all other messages.
 	OnlySummaries bool
@@ -103,7 +65,7 @@ type Builder struct {
 	subject []byte // of the previous message
 	time    int64
 	content []byte
-	chainer Chainer
+	chainer exportdata.Chainer
 	plain   backoff
 
 	brief  bool
@@ -113,7 +75,7 @@ type Builder struct {
 
 // Reset starts a new batch at sequence first. prev is the value of the hash chain just before that
 // sequence.
-func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev Chain) {
+func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev exportdata.Chain) {
 	b.head = Batch{
 		Offer: offer, Incarnation: incarnation, Base: base,
 		First: first, Through: first - 1, Prev: prev, Chain: prev,
@@ -124,7 +86,7 @@ func (b *Builder) Reset(offer uint32, incarnation, base, first uint64, prev Chai
 }
 
 // SetHash chooses the function of the chain. Call it before the first batch.
-func (b *Builder) SetHash(h Hash) { b.chainer.Hash = h }
+func (b *Builder) SetHash(h exportdata.Hash) { b.chainer.Hash = h }
 
 // Empty reports whether nothing has been added.
 func (b *Builder) Empty() bool { return b.count == 0 }
@@ -160,8 +122,8 @@ func (b *Builder) Msg(time int64, subject string, header, data []byte) {
 }
 
 // Gap adds the sequences from Through()+1 to last as missing.
-func (b *Builder) Gap(last uint64, reason GapReason) {
-	g := Gap{First: b.head.Through + 1, Last: last, Reason: reason}
+func (b *Builder) Gap(last uint64, reason exportdata.GapReason) {
+	g := exportdata.Gap{First: b.head.Through + 1, Last: last, Reason: reason}
 	if g.Last < g.First {
 		return
 	}
@@ -170,7 +132,7 @@ func (b *Builder) Gap(last uint64, reason GapReason) {
 	b.head.Chain = b.chainer.Gap(b.head.Chain, g)
 	b.head.Through = last
 	b.count++
-	if reason != GapOther {
+	if reason != exportdata.GapOther {
 		b.gaps++
 		b.missing += g.Last - g.First + 1
 	}
@@ -180,7 +142,9 @@ func (b *Builder) Gap(last uint64, reason GapReason) {
 func (b *Builder) Through() uint64 { return b.head.Through }
 
 // End returns the batch's last sequence so far, and the value of the hash chain at that sequence.
-func (b *Builder) End() ChainPoint { return ChainPoint{b.head.Through, b.head.Chain} }
+func (b *Builder) End() exportdata.ChainPoint {
+	return exportdata.ChainPoint{b.head.Through, b.head.Chain}
+}
 
 // Counts returns the number of messages, of gaps and of sequences in gaps, and the messages' bytes.
 // Gaps with the reason GapOther are not counted.
@@ -221,7 +185,7 @@ func appendBatchHead(c []byte, h *Batch, count uint64) []byte {
 // allocate one per message. It is not safe for concurrent use.
 type Decoder struct {
 	subjects map[string]string
-	chainer  Chainer
+	chainer  exportdata.Chainer
 	before   batchEnd // end of the previous batch
 	delta    deltaDecoder
 }
@@ -287,7 +251,7 @@ func (d *Decoder) records(in *varint.Reader, b *Batch, through, count uint64) (m
 	for ; count > 0 && in.Len() > 0; count-- {
 		switch kind := in.Byte(); {
 		case kind == recordGap:
-			g := Gap{First: seq + 1, Reason: GapReason(in.Byte())}
+			g := exportdata.Gap{First: seq + 1, Reason: exportdata.GapReason(in.Byte())}
 			n := in.Uint()
 			if in.Failed() || n == 0 || n > through-seq {
 				return 0, fmt.Errorf("gap in batch: %w", ErrMalformed)
@@ -307,7 +271,7 @@ func (d *Decoder) records(in *varint.Reader, b *Batch, through, count uint64) (m
 			}
 			seq++
 			chain = d.chainer.Msg(chain, seq, subject, header, data)
-			b.Msgs = append(b.Msgs, Msg{seq, time, subject, header, data})
+			b.Msgs = append(b.Msgs, exportdata.Msg{seq, time, subject, header, data})
 		default:
 			return 0, fmt.Errorf("record kind %d in batch: %w", kind, ErrMalformed)
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // tagSize is the length in bytes of the check value in a brief (compact) frame: a checksum, or the
@@ -16,11 +17,11 @@ const tagSize = 4
 type batchEnd struct {
 	Offer             uint32
 	Incarnation, Base uint64
-	ChainPoint
+	exportdata.ChainPoint
 }
 
 func (b *Batch) end() batchEnd {
-	return batchEnd{b.Offer, b.Incarnation, b.Base, ChainPoint{b.Through, b.Chain}}
+	return batchEnd{b.Offer, b.Incarnation, b.Base, exportdata.ChainPoint{b.Through, b.Chain}}
 }
 
 // SetBrief enables the compact ("brief") frame format for small batches that directly follow the
@@ -36,7 +37,7 @@ func (b *Builder) SetBrief(on bool) { b.brief = on }
 // shows whether they agree.
 func (b *Builder) appendBrief(dst []byte) ([]byte, bool) {
 	h := &b.head
-	follows := b.before == batchEnd{h.Offer, h.Incarnation, h.Base, ChainPoint{h.First - 1, h.Prev}}
+	follows := b.before == batchEnd{h.Offer, h.Incarnation, h.Base, exportdata.ChainPoint{h.First - 1, h.Prev}}
 	b.before = h.end()
 	if !b.brief || !follows || len(b.records) > maxDelta {
 		return dst, false

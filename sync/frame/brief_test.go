@@ -6,6 +6,8 @@ import (
 	"io"
 	"math/rand/v2"
 	"testing"
+
+	"petiole/internal/jetstream/exportdata"
 )
 
 // reading returns a typical sensor message: a few digits differ from the previous one.
@@ -21,7 +23,7 @@ func TestBriefBatches(t *testing.T) {
 	b.SetBrief(true)
 	var wire []byte
 	var want []string
-	next, chain := uint64(7), Seed(UID{1}, 1, 7)
+	next, chain := uint64(7), exportdata.Seed(exportdata.UID{1}, 1, 7)
 	var sizes []int
 	for i := range 500 {
 		b.Reset(3, 1, 7, next, chain)
@@ -35,7 +37,7 @@ func TestBriefBatches(t *testing.T) {
 			want = append(want, string(data))
 		}
 		if i%10 == 3 {
-			b.Gap(b.Through()+uint64(1+r.IntN(5)), GapDeleted)
+			b.Gap(b.Through()+uint64(1+r.IntN(5)), exportdata.GapDeleted)
 		}
 		wire = b.AppendFrames(wire, true)
 		if msgs, _, _, _ := b.Counts(); msgs == 1 && i%50 != 49 && i > 50 {
@@ -83,7 +85,7 @@ func TestBriefBatches(t *testing.T) {
 func TestBriefRefuses(t *testing.T) {
 	var b Builder
 	b.SetBrief(true)
-	b.Reset(1, 1, 1, 1, Seed(UID{}, 1, 1))
+	b.Reset(1, 1, 1, 1, exportdata.Seed(exportdata.UID{}, 1, 1))
 	b.Msg(1, "s", nil, []byte("one"))
 	first := b.AppendFrames(nil, false)
 	b.Reset(1, 1, 1, 2, b.End().Chain)
@@ -116,7 +118,7 @@ func TestBriefRefuses(t *testing.T) {
 	if _, _, err := NewReader(bytes.NewReader(second), 0).Next(nil); err == nil {
 		t.Error("a brief frame is taken by who does not allow them")
 	}
-	a, err := DecodeAck(AppendAck(nil, 5, &Position{Through: 1 << 40, Chain: Chain{1, 2, 3, 4, 5}})[briefHeader:])
+	a, err := DecodeAck(AppendAck(nil, 5, &Position{Through: 1 << 40, Chain: exportdata.Chain{1, 2, 3, 4, 5}})[briefHeader:])
 	if err != nil || a != (Ack{Offer: 5, Through: 1 << 40, Tag: [4]byte{1, 2, 3, 4}}) {
 		t.Errorf("%+v, %v", a, err)
 	}
@@ -161,7 +163,7 @@ func BenchmarkBrief(b *testing.B) {
 		data[i] = reading(r, i)
 	}
 	var wire []byte
-	next, chain := uint64(1), Chain{}
+	next, chain := uint64(1), exportdata.Chain{}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		bd.Reset(1, 1, 1, next, chain)

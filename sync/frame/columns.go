@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // A time or a length between two payloads interrupts a match, and spoils the statistics of the text.
@@ -37,7 +38,7 @@ var BatchLayout = &Layout{Type: TypeBatch, Walk: func(f *Fields) {
 	for range 5 {
 		f.Uint(ColumnShape)
 	}
-	f.bytes(columnNoise, 2*uint64(len(Chain{})))
+	f.bytes(columnNoise, 2*uint64(len(exportdata.Chain{})))
 	for n := f.Uint(ColumnShape); n > 0 && !f.Failed(); n-- {
 		if f.Uint(ColumnShape) == recordMsg {
 			f.Message()

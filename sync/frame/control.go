@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // AuthKind says how an edge logs in. Every edge also proves that it owns its device key.
@@ -156,7 +157,7 @@ type Offer struct {
 	ID          uint32
 	Stream      string // the edge's stream, at most MaxName bytes
 	To          string // the hub's stream, at most MaxName bytes
-	UID         UID
+	UID         exportdata.UID
 	Incarnation uint64
 	Base        uint64
 	First, Last uint64 // the sequences that the edge holds, for display
@@ -184,7 +185,7 @@ const (
 const MaxName = 255
 
 // MaxOffers bounds the concurrent exports on one connection.
-const MaxOffers = 256
+const MaxOffers = exportdata.MaxExports
 
 // Append appends o as a frame.
 func (o *Offer) Append(dst []byte) []byte {
@@ -244,11 +245,11 @@ func DecodeOffer(content []byte) (Offer, error) {
 // Position is an export's progress at the hub. The hub stores it atomically with the messages.
 type Position struct {
 	Incarnation uint64
-	Through     uint64       // every sequence up to and including this one is stored, was rejected, or was reported as missing
-	Chain       Chain        // the hash chain over this incarnation's messages and gaps up to Through
-	History     []ChainPoint // last sequence and hash of each of the latest batches, oldest first; the last batch ends at Through
-	Gaps        uint64       // number of sequences that the edge reported as lost or that the hub's stream rejected
-	Msgs        uint64       // number of messages stored so far
+	Through     uint64                  // every sequence up to and including this one is stored, was rejected, or was reported as missing
+	Chain       exportdata.Chain        // the hash chain over this incarnation's messages and gaps up to Through
+	History     []exportdata.ChainPoint // last sequence and hash of each of the latest batches, oldest first; the last batch ends at Through
+	Gaps        uint64                  // number of sequences that the edge reported as lost or that the hub's stream rejected
+	Msgs        uint64                  // number of messages stored so far
 	// Past lists where earlier incarnations ended, oldest first. Only an Accept carries it.
 	Past []IncarnationEnd
 	// Others lists the edge's other streams that have written to the hub's stream. Only an Accept
@@ -258,7 +259,7 @@ type Position struct {
 	// the export's source marks, or without a position those of the other streams. Only an Accept
 	// carries them.
 	Damaged uint64
-	Marks   []SourceMark
+	Marks   []exportdata.SourceMark
 	// Unclaimed counts the messages of the hub's stream that belong to no position, as in a former mirror.
 	// Only an Accept without a position carries it.
 	Unclaimed uint64
@@ -270,7 +271,7 @@ type Position struct {
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
 type OtherStream struct {
-	UID     UID
+	UID     exportdata.UID
 	Msgs    uint64
 	Through uint64 // the hub's position
 }
@@ -309,7 +310,7 @@ func readPosition(in *varint.Reader) Position {
 		return p
 	}
 	for ; n > 0 && !in.Failed(); n-- {
-		r := ChainPoint{Through: in.Uint()}
+		r := exportdata.ChainPoint{Through: in.Uint()}
 		in.Fill(r.Chain[:])
 		p.History = append(p.History, r)
 	}
@@ -391,7 +392,7 @@ func (a *Accept) Append(dst []byte) []byte {
 		}
 		p, flags := &a.Position, a.Position.flags()
 		if p.Damaged > 0 || len(p.Marks) > 0 || p.Unclaimed > 0 || flags != 0 {
-			c = AppendMarks(binary.AppendUvarint(c, p.Damaged), p.Marks)
+			c = exportdata.AppendMarks(binary.AppendUvarint(c, p.Damaged), p.Marks)
 		}
 		if p.Unclaimed > 0 || flags != 0 {
 			c = binary.AppendUvarint(c, p.Unclaimed)
@@ -416,7 +417,7 @@ func DecodeAccept(content []byte) (Accept, error) {
 		}
 	}
 	if in.Len() > 0 {
-		a.Position.Damaged, a.Position.Marks = in.Uint(), ReadMarks(&in)
+		a.Position.Damaged, a.Position.Marks = in.Uint(), exportdata.ReadMarks(&in)
 	}
 	if in.Len() > 0 {
 		a.Position.Unclaimed = in.Uint()

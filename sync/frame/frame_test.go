@@ -14,6 +14,7 @@ import (
 	"github.com/klauspost/compress/s2"
 	"pgregory.net/rapid"
 
+	"petiole/internal/jetstream/exportdata"
 	_ "petiole/internal/testkit/seeded"
 )
 
@@ -24,7 +25,7 @@ func TestBuilderPausesCompression(t *testing.T) {
 	for _, c := range []struct{ noisy, missed int }{{1, 0}, {tryEvery, 0}, {tryEvery + 1, tryEvery - 1}, {100*tryEvery - 1, 1}} {
 		var b Builder
 		shrinks := func(data []byte) bool {
-			b.Reset(1, 1, 1, 1, Chain{})
+			b.Reset(1, 1, 1, 1, exportdata.Chain{})
 			b.Msg(1, "s", nil, data)
 			return len(b.AppendFrames(nil, true)) < len(data)
 		}
@@ -57,13 +58,13 @@ func genBatch(t *rapid.T) (*Batch, *Builder) {
 	n := rapid.IntRange(1, 30).Draw(t, "records")
 	for range n {
 		if rapid.IntRange(0, 4).Draw(t, "kind") == 0 {
-			g := Gap{First: b.Through() + 1, Reason: GapReason(rapid.Byte().Draw(t, "reason"))}
+			g := exportdata.Gap{First: b.Through() + 1, Reason: exportdata.GapReason(rapid.Byte().Draw(t, "reason"))}
 			g.Last = g.First + rapid.Uint64Range(0, 1<<30).Draw(t, "run")
 			b.Gap(g.Last, g.Reason)
 			want.Gaps = append(want.Gaps, g)
 			continue
 		}
-		m := Msg{
+		m := exportdata.Msg{
 			Seq: b.Through() + 1, Time: rapid.Int64().Draw(t, "time"),
 			Subject: rapid.SampledFrom([]string{"a", "a.b", "plant.line1.temperature", strings.Repeat("x", 300)}).Draw(t, "subject"),
 			Header:  bytesOf.Draw(t, "header"), Data: bytesOf.Draw(t, "data"),
@@ -137,10 +138,10 @@ func TestBatchOfTooManyRecords(t *testing.T) {
 		add  func(b *Builder)
 	}{
 		{"messages", func(b *Builder) { b.Msg(1, "s", nil, nil) }},
-		{"gaps", func(b *Builder) { b.Gap(b.Through()+1, GapDeleted) }},
+		{"gaps", func(b *Builder) { b.Gap(b.Through()+1, exportdata.GapDeleted) }},
 	} {
 		var b Builder
-		b.Reset(1, 1, 1, 1, Chain{})
+		b.Reset(1, 1, 1, 1, exportdata.Chain{})
 		decode := func() error {
 			_, content, err := NewReader(bytes.NewReader(b.AppendFrames(nil, true)), 1<<20).Next(nil)
 			if err != nil {
@@ -266,7 +267,7 @@ func genPosition(t *rapid.T) Position {
 	}
 	copy(p.Chain[:], rapid.SliceOfN(rapid.Byte(), 16, 16).Draw(t, "chain"))
 	for range rapid.IntRange(0, MaxHistory).Draw(t, "points") {
-		r := ChainPoint{Through: rapid.Uint64().Draw(t, "point")}
+		r := exportdata.ChainPoint{Through: rapid.Uint64().Draw(t, "point")}
 		r.Chain[rapid.IntRange(0, 15).Draw(t, "i")] = rapid.Byte().Draw(t, "c")
 		p.History = append(p.History, r)
 	}
@@ -304,7 +305,7 @@ func TestControlRoundTrips(t *testing.T) {
 		gw, err := DecodeWelcome(next(t, w.Append(nil), TypeWelcome))
 		same(t, gw, w, err)
 
-		o := Offer{ID: rapid.Uint32Range(1, math.MaxUint32).Draw(t, "oid"), Stream: genString(t, "st"), To: "T" + genString(t, "to"), UID: UID{1, 2}, Incarnation: 3, Base: 4, First: 5, Last: 6, Account: genString(t, "oa"), Kept: rapid.Uint64().Draw(t, "kept"), Nested: rapid.Bool().Draw(t, "nested")}
+		o := Offer{ID: rapid.Uint32Range(1, math.MaxUint32).Draw(t, "oid"), Stream: genString(t, "st"), To: "T" + genString(t, "to"), UID: exportdata.UID{1, 2}, Incarnation: 3, Base: 4, First: 5, Last: 6, Account: genString(t, "oa"), Kept: rapid.Uint64().Draw(t, "kept"), Nested: rapid.Bool().Draw(t, "nested")}
 		g, err := DecodeOffer(next(t, o.Append(nil), TypeOffer))
 		same(t, g, o, err)
 
@@ -318,7 +319,7 @@ func TestControlRoundTrips(t *testing.T) {
 			a.Position.Past[i] = IncarnationEnd{Incarnation: uint64(i) << 40, Through: uint64(i)}
 		}
 		for i := range rapid.IntRange(0, MaxOthers).Draw(t, "others") {
-			a.Position.Others = append(a.Position.Others, OtherStream{UID{byte(i)}, uint64(i) << 30, uint64(i)})
+			a.Position.Others = append(a.Position.Others, OtherStream{exportdata.UID{byte(i)}, uint64(i) << 30, uint64(i)})
 		}
 		ga, err := DecodeAccept(next(t, a.Append(nil), TypeAccept))
 		same(t, ga, a, err)
@@ -361,15 +362,15 @@ func TestLongNames(t *testing.T) {
 
 // The hash chain is part of the protocol, so its values for given inputs must never change.
 func TestChainIsFixed(t *testing.T) {
-	var c Chainer
-	uid := UID{0: 0xaa, 15: 0x55}
-	seed := Seed(uid, 3, 1000)
+	var c exportdata.Chainer
+	uid := exportdata.UID{0: 0xaa, 15: 0x55}
+	seed := exportdata.Seed(uid, 3, 1000)
 	msg := c.Msg(seed, 1000, "plant.line1", []byte("NATS/1.0\r\n\r\n"), []byte("21.5"))
-	gap := c.Gap(msg, Gap{First: 1001, Last: 1005, Reason: GapRemoved})
+	gap := c.Gap(msg, exportdata.Gap{First: 1001, Last: 1005, Reason: exportdata.GapRemoved})
 	large := c.Msg(gap, 1006, "plant.line1", nil, make([]byte, 10_000))
 	for _, v := range []struct {
 		name string
-		got  Chain
+		got  exportdata.Chain
 		want string
 	}{
 		{"seed", seed, "1c69753798dfd0160b0cc0c7143066db"}, {"message", msg, "d4dc890922a42afe314ad584a147bcbb"}, {"gap", gap, "91b9eacbbe39233a08c8169d5d987283"}, {"large", large, "ee5ac030d81eae40095b477cfbcf5b37"},
@@ -379,7 +380,7 @@ func TestChainIsFixed(t *testing.T) {
 		}
 	}
 	// The paths for small and large messages give the same hash.
-	data := make([]byte, small)
+	data := make([]byte, 4<<10) // the most that the small path takes
 	one := c.Msg(seed, 1, "s", nil, data)
 	data = append(data, 0)
 	two := c.Msg(seed, 1, "s", data[:1], data[1:])
@@ -390,16 +391,16 @@ func TestChainIsFixed(t *testing.T) {
 
 func FuzzReader(f *testing.F) {
 	var b Builder
-	b.Reset(1, 1, 1, 1, Chain{})
+	b.Reset(1, 1, 1, 1, exportdata.Chain{})
 	b.Msg(5, "a.b", []byte("NATS/1.0\r\n\r\n"), []byte("data"))
-	b.Gap(9, GapDeleted)
+	b.Gap(9, exportdata.GapDeleted)
 	b.Msg(6, "a.b", nil, bytes.Repeat([]byte("z"), 2000))
 	f.Add(b.AppendFrames(nil, true))
 	f.Add(b.AppendFrames(nil, false))
 	f.Add(Append(nil, TypeBatch, make([]byte, 2*MaxPayload), true))
 	h := Hello{MaxVersion: 1, EdgeID: "U1", Auth: AuthPassword, User: "u", Password: "p", DeviceSig: []byte("s")}
 	f.Add(h.Append(nil))
-	p := Position{Incarnation: 1, Through: 2, History: []ChainPoint{{Through: 2}}}
+	p := Position{Incarnation: 1, Through: 2, History: []exportdata.ChainPoint{{Through: 2}}}
 	f.Add(AppendPosition(AppendPing(nil, 1), 1, &p))
 	a := Accept{Offer: 1, Known: true, Position: p}
 	f.Add(a.Append((&Error{Code: 1, Text: "x"}).Append(nil)))
@@ -443,9 +444,9 @@ func FuzzReader(f *testing.F) {
 // FuzzBatch fuzzes the content of batches and live frames directly, without the frame's checksum.
 func FuzzBatch(f *testing.F) {
 	var b Builder
-	b.Reset(1, 1, 1, 1, Chain{})
+	b.Reset(1, 1, 1, 1, exportdata.Chain{})
 	b.Msg(5, "a.b", []byte("NATS/1.0\r\n\r\n"), []byte("data"))
-	b.Gap(9, GapDeleted)
+	b.Gap(9, exportdata.GapDeleted)
 	_, content, _ := NewReader(bytes.NewReader(b.AppendFrames(nil, false)), 0).Next(nil)
 	f.Add(content)
 	f.Add(append(liveMessage.AppendHead(nil), liveMessage.Data...))
@@ -491,7 +492,7 @@ func BenchmarkBatch(b *testing.B) {
 	var wire, content []byte
 	msgs := 0
 	for b.Loop() {
-		bld.Reset(1, 1, 1, 1, Chain{})
+		bld.Reset(1, 1, 1, 1, exportdata.Chain{})
 		for bld.Fits(len(data) + 20) {
 			bld.Msg(int64(msgs), "plant.line1.temperatur", nil, data)
 			msgs++

@@ -12,6 +12,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"pgregory.net/rapid"
+
+	"petiole/internal/jetstream/exportdata"
 )
 
 func always([]byte) bool { return true }
@@ -26,7 +28,7 @@ func zstdReader(wire io.Reader) *Reader {
 // salesBatch returns the S2 frames of n sales of 500 articles, and of a message of noise random bytes.
 func salesBatch(seed uint64, n, noise int) []byte {
 	var b Builder
-	b.Reset(1, 1, 1, 1, Chain{})
+	b.Reset(1, 1, 1, 1, exportdata.Chain{})
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	for i := range n {
 		article := rand.NewPCG(rnd.Uint64N(500), 0)
@@ -179,7 +181,7 @@ func TestZstdBacksOff(t *testing.T) {
 	packed := func(batches int, mask byte) (n int) {
 		for range batches {
 			var b Builder
-			b.Reset(1, 1, 1, 1, Chain{})
+			b.Reset(1, 1, 1, 1, exportdata.Chain{})
 			for data := make([]byte, 128); b.Fits(len(data) + 1); b.Msg(0, "s", nil, data) {
 				for i := range data {
 					data[i] = byte(random.Uint64()) & mask

@@ -4,9 +4,27 @@ import (
 	"strings"
 
 	"petiole/internal/nats/broker"
-	"petiole/node/deliver"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
+
+// Deliverers publish the messages of imports. They learn from the feeds which of those are new.
+type Deliverers interface {
+	// Granted notes the hub's answer. The import must store no message before Granted has succeeded.
+	Granted(broker.StreamID, DeliveryGrant) error
+	// Absent notes that the hub lacks the stream.
+	Absent(broker.StreamID)
+}
+
+// DeliveryGrant is the hub's answer to an import that delivers.
+type DeliveryGrant struct {
+	Last     uint64 // of the hub's stream
+	Restored bool   // that stream comes from a snapshot
+	Replaced bool   // another computer has taken this one's place
+	// Succeeded is when this computer has taken another one's place, in Unix nanoseconds by the hub's clock, or zero.
+	Succeeded int64
+	Away      auth.Absence
+}
 
 // noStream begins the hub's refusal of a stream that does not exist. No release has a code for that alone.
 const noStream = "the hub has no stream "
@@ -18,12 +36,12 @@ func (f *edgeFeed) noteGrant(g *grant) error {
 	}
 	_, link, _ := f.edge.state()
 	replaced := link != nil && link.s.Has(frame.FeatureReplaced)
-	return f.edge.o.Deliverers.Granted(f.streamID(), deliver.Grant{
+	return f.edge.o.Deliverers.Granted(f.streamID(), DeliveryGrant{
 		Last:      g.Last,
 		Restored:  g.Restored,
 		Replaced:  replaced,
 		Succeeded: g.Succeeded,
-		Away:      deliver.Absence(g.Away),
+		Away:      g.Away,
 	})
 }
 

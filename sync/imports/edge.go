@@ -23,8 +23,6 @@ import (
 	"petiole/internal/jetstream/service"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
-	"petiole/node/deliver"
-	"petiole/node/orders"
 	"petiole/sync/frame"
 	"petiole/sync/session"
 	"petiole/sync/transport"
@@ -75,9 +73,9 @@ type EdgeOptions struct {
 	// Exports are the link's exports; see [Edge.Circles].
 	Exports []Export
 	// Deliverers learn where the hub's streams end. Only imports that deliver need them.
-	Deliverers *deliver.Set
+	Deliverers Deliverers
 	// Dispatchers learn what the hub says about orders. Only imports of orders need them.
-	Dispatchers *orders.Set
+	Dispatchers Dispatchers
 	// AwaitExported reports whether the hub gets all that a stream has now, before ctx ends. Only imports of orders need it.
 	AwaitExported func(ctx context.Context, stream broker.StreamID) bool
 	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.

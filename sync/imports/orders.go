@@ -10,13 +10,34 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/nats/broker"
-	"petiole/node/orders"
 )
 
 // An import of orders is a protected import with five additions. Its grant has the hub's clock. It follows a removal
 // at once. And it confirms a batch only after it has asked for the removals, so the hub knows when it has them.
 // An edge that offers the orders also waits until the hub has a receipt for each offer of those that it has dropped.
 // After a rollback of the stream it gets only removals, until an operator accepts that.
+
+// Dispatchers offer the orders of imports. They learn from the feeds whether those orders are current.
+type Dispatchers interface {
+	// Granted notes that the hub has opened a feed, or has described it again.
+	Granted(broker.StreamID, OrdersGrant)
+	// Current notes that an import has the same orders as the hub.
+	Current(broker.StreamID)
+	// Ended notes that a feed has ended.
+	Ended(broker.StreamID)
+	// Age returns for how long each offer has had its receipt.
+	Age(broker.StreamID) time.Duration
+	// Settle waits until the offers so far have their receipts.
+	Settle(context.Context, broker.StreamID) error
+}
+
+// OrdersGrant is what the hub says when it opens the feed of an import of orders.
+type OrdersGrant struct {
+	HubTime   time.Time
+	Delay     time.Duration // HubTime may be this old
+	Held      bool          // the import gets no changes, because the hub was restored
+	Collected bool          // another computer has replaced this one
+}
 
 // dispatches reports whether the edge itself offers the orders of the feed's import.
 func (f *edgeFeed) dispatches() bool { return f.orders.To != "" }
@@ -26,7 +47,7 @@ func (f *edgeFeed) noteOrders(g *grant) {
 	if !f.dispatches() {
 		return
 	}
-	c := orders.Contact{Held: g.Verdict == verdictHold, Collected: g.Collected}
+	c := OrdersGrant{Held: g.Verdict == verdictHold, Collected: g.Collected}
 	if g.Now != 0 {
 		c.HubTime, c.Delay = time.Unix(0, g.Now), f.roundTrip
 	}

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/sync/frame"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // DefaultWindow is the default limit on an export's bytes in flight.
@@ -66,9 +66,9 @@ func (s *SlowStart) Acked(bytes int64, after time.Duration) {
 
 // Item is one batch under way.
 type Item struct {
-	End     frame.ChainPoint // last sequence covered, and the value of the hash chain at that sequence
-	Wire    int64            // bytes on the wire
-	Bytes   int64            // bytes of its messages
+	End     exportdata.ChainPoint // last sequence covered, and the value of the hash chain at that sequence
+	Wire    int64                 // bytes on the wire
+	Bytes   int64                 // bytes of its messages
 	Msgs    uint64
 	Repeats uint64   // messages that are left out because the hub has them
 	Gaps    uint64   // number of gaps (ranges of missing sequences)
@@ -120,13 +120,13 @@ func (w *Window) Through() uint64 { return w.through }
 
 // BatchEnd returns the end (sequence and hash) of the batch in flight whose last sequence is
 // through.
-func (w *Window) BatchEnd(through uint64) (frame.ChainPoint, bool) {
+func (w *Window) BatchEnd(through uint64) (exportdata.ChainPoint, bool) {
 	for _, it := range w.items[w.head:] {
 		if it.End.Through == through {
 			return it.End, true
 		}
 	}
-	return frame.ChainPoint{}, false
+	return exportdata.ChainPoint{}, false
 }
 
 // Sent records that a batch is in flight.
@@ -141,7 +141,7 @@ func (w *Window) Sent(it Item) {
 
 // Ack applies the hub's position and calls fn for each batch that it acknowledges. It returns
 // ErrAck if the position is not the end of a batch in flight. An old position changes nothing.
-func (w *Window) Ack(through uint64, chain frame.Chain, now time.Time, fn func(Item)) error {
+func (w *Window) Ack(through uint64, chain exportdata.Chain, now time.Time, fn func(Item)) error {
 	if through <= w.through {
 		return nil
 	}
@@ -149,7 +149,7 @@ func (w *Window) Ack(through uint64, chain frame.Chain, now time.Time, fn func(I
 	for end < len(w.items) && w.items[end].End.Through < through {
 		end++
 	}
-	if end == len(w.items) || w.items[end].End != (frame.ChainPoint{Through: through, Chain: chain}) {
+	if end == len(w.items) || w.items[end].End != (exportdata.ChainPoint{Through: through, Chain: chain}) {
 		return fmt.Errorf("position %d: %w", through, ErrAck)
 	}
 	for ; w.head <= end; w.head++ {

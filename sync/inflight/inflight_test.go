@@ -8,12 +8,12 @@ import (
 
 	"pgregory.net/rapid"
 
+	"petiole/internal/jetstream/exportdata"
 	_ "petiole/internal/testkit/seeded"
-	"petiole/sync/frame"
 )
 
-func point(n uint64) frame.ChainPoint {
-	return frame.ChainPoint{Through: n, Chain: frame.Chain{byte(n)}}
+func point(n uint64) exportdata.ChainPoint {
+	return exportdata.ChainPoint{Through: n, Chain: exportdata.Chain{byte(n)}}
 }
 
 // The window agrees with a plain list of the batches in flight, for any order of sends and
@@ -50,7 +50,7 @@ func TestWindowModel(t *testing.T) {
 				model = model[n:]
 			},
 			"again": func(t *rapid.T) {
-				if err := w.Ack(w.Through(), frame.Chain{}, now, func(Item) { t.Fatal("settled twice") }); err != nil {
+				if err := w.Ack(w.Through(), exportdata.Chain{}, now, func(Item) { t.Fatal("settled twice") }); err != nil {
 					t.Fatal(err)
 				}
 			},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
@@ -108,7 +109,7 @@ func TestTooManyOffers(t *testing.T) {
 		h := r.dialRaw(t)
 		h.hello(r)
 		for id := uint32(2); id <= frame.MaxOffers+1; id++ {
-			o := frame.Offer{ID: id, Stream: "S", To: fmt.Sprint("PLANT", id), UID: frame.UID{3}, Incarnation: 1, Base: 1}
+			o := frame.Offer{ID: id, Stream: "S", To: fmt.Sprint("PLANT", id), UID: exportdata.UID{3}, Incarnation: 1, Base: 1}
 			h.ctl.Write(o.Append(nil))
 			for {
 				typ, content, err := h.r.Next(nil)

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/nats/access/pending"
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/testwait"
@@ -82,7 +83,7 @@ func (h *hostile) hello(r *rig) {
 
 func (h *hostile) offer(id uint32) {
 	h.t.Helper()
-	o := frame.Offer{ID: id, Stream: "S", To: "PLANT", UID: frame.UID{3}, Incarnation: 1, Base: 1}
+	o := frame.Offer{ID: id, Stream: "S", To: "PLANT", UID: exportdata.UID{3}, Incarnation: 1, Base: 1}
 	h.ctl.Write(o.Append(nil))
 	for {
 		typ, _, err := h.r.Next(nil)
@@ -147,7 +148,7 @@ func raw(n uint32, typ frame.Type, flags byte, payload []byte) []byte {
 
 func goodBatch(first uint64) []byte {
 	var b frame.Builder
-	b.Reset(1, 1, 1, first, frame.Seed(frame.UID{3}, 1, 1))
+	b.Reset(1, 1, 1, first, exportdata.Seed(exportdata.UID{3}, 1, 1))
 	b.Msg(1, "s", nil, []byte("data"))
 	return b.AppendFrames(nil, false)
 }
@@ -159,7 +160,7 @@ func TestHostileEdges(t *testing.T) {
 		badCRC := goodBatch(1)
 		badCRC[len(badCRC)-1] ^= 1
 		var wrongChain frame.Builder
-		wrongChain.Reset(1, 1, 1, 1, frame.Chain{})
+		wrongChain.Reset(1, 1, 1, 1, exportdata.Chain{})
 		wrongChain.Msg(1, "s", nil, []byte("data"))
 		chain := wrongChain.AppendFrames(nil, false)
 		_, content, _ := frame.NewReader(bytes.NewReader(chain), 0).Next(nil)
@@ -299,7 +300,7 @@ func TestLargeMessageThatStops(t *testing.T) {
 // largeBatch is one message in ten frames.
 func largeBatch() []byte {
 	var b frame.Builder
-	b.Reset(1, 1, 1, 1, frame.Seed(frame.UID{3}, 1, 1))
+	b.Reset(1, 1, 1, 1, exportdata.Seed(exportdata.UID{3}, 1, 1))
 	data := make([]byte, 9*frame.MaxPayload)
 	rand.Read(data)
 	b.Msg(1, "s", nil, data)

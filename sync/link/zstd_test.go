@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/testkit/linktest"
 	"petiole/sync/frame"
 	"petiole/sync/priority"
@@ -58,10 +59,10 @@ func TestHubBoundsHistories(t *testing.T) {
 		id := uint32(1)
 		export := func() (forget func(), refused bool) {
 			id++
-			o := frame.Offer{ID: id, Stream: "S", To: fmt.Sprint("PLANT", id), UID: frame.UID{3}, Incarnation: 1, Base: 1}
+			o := frame.Offer{ID: id, Stream: "S", To: fmt.Sprint("PLANT", id), UID: exportdata.UID{3}, Incarnation: 1, Base: 1}
 			h.ctl.Write(o.Append(nil))
 			var b frame.Builder
-			b.Reset(id, 1, 1, 1, frame.Seed(o.UID, 1, 1))
+			b.Reset(id, 1, 1, 1, exportdata.Seed(o.UID, 1, 1))
 			for i := range 200 {
 				b.Msg(1, "s", nil, bytes.Repeat([]byte{byte(i % 7), byte(i % 11)}, 9))
 			}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/frame"
 	"petiole/sync/transport"
 )
@@ -35,7 +36,7 @@ func TestLagFollowsTheLine(t *testing.T) {
 // packedFlags packs a batch, and returns the flags of its frame.
 func packedFlags(p *Packer, more bool) uint8 {
 	var b frame.Builder
-	b.Reset(1, 1, 1, 1, frame.Chain{})
+	b.Reset(1, 1, 1, 1, exportdata.Chain{})
 	for i := range 200 {
 		b.Msg(0, "s", nil, fmt.Appendf(nil, "the reading is %d", i*i))
 	}

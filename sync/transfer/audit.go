@@ -7,14 +7,14 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/audit"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
-	"petiole/sync/frame"
 )
 
 // This file drives package audit. An export is audited before its offer, and its dropped messages before each
@@ -142,7 +142,7 @@ func (x *exporter) auditStall(refused bool) {
 
 // unaudited returns the export's sources that have not read src so far.
 func (x *exporter) unaudited(src export.Source, now time.Time) []audit.Scope {
-	a, uid := x.sender.audits, frame.UID(src.UID()).String()
+	a, uid := x.sender.audits, exportdata.UID(src.UID()).String()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.DeleteFunc(x.conf.scopes(src), func(s audit.Scope) bool { return a.targets[x.dest.to].Continue(s.ID, uid, now) })
@@ -231,7 +231,7 @@ func (x *exporter) auditIntake(src export.Source, lists map[string][]unstored.En
 	if x.conf.Stream == "" || x.conf.Results {
 		return
 	}
-	a, uid := x.sender.audits, frame.UID(src.UID()).String()
+	a, uid := x.sender.audits, exportdata.UID(src.UID()).String()
 	lost, edited := a.targets[x.dest.to].CountUncaptured(x.conf.scopes(src)[0], uid, lists, wallClock())
 	a.changed(lost, dropsEvery)
 	a.changed(edited, 0)

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
@@ -13,7 +14,7 @@ func TestExceptionsAreNoReadingsOfARule(t *testing.T) {
 	x := whole
 	x.Except = []string{"plant.alarm.>"}
 	for subject, want := range map[string]bool{"plant.temp": true, "plant.alarm.fire": false} {
-		batch := &frame.Batch{Msgs: []frame.Msg{{Subject: subject}}}
+		batch := &frame.Batch{Msgs: []exportdata.Msg{{Subject: subject}}}
 		if got := (&Receiver{id: &auth.Identity{}}).hasReadings(x, &frame.Offer{Stream: "EXPORT_ALARMS", To: "ALARMS"}, batch); got != want {
 			t.Errorf("%s: %v", subject, got)
 		}

@@ -6,9 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/jetstream/exportdata"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/sync/export"
 	"petiole/sync/frame"
@@ -165,7 +166,7 @@ func (s *Sender) deleteEnded(ctx context.Context, deriver export.Deriver) {
 
 // askPosition returns the hub's position of another stream at the export's destination. Only the response
 // to an offer has chain points, so it makes an offer and withdraws it.
-func (x *exporter) askPosition(s *outbound, uid frame.UID) (frame.Position, error) {
+func (x *exporter) askPosition(s *outbound, uid exportdata.UID) (frame.Position, error) {
 	r := &run{x: x, s: s, accept: make(chan frame.Accept, 1)}
 	r.ctx, r.cancel = context.WithCancelCause(s.Context())
 	defer r.cancel(nil)

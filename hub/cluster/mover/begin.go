@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
-	"petiole/hub/fleet/tracker"
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -75,7 +74,7 @@ func (m *Mover) check(ctx context.Context, s *meta.Stream, cfg *api.StreamConfig
 	switch {
 	case state.Move(k).Running():
 		return state.Move(k).Refusal()
-	case s.Config.IsMQTT() || tracker.IsBucket(&s.Config):
+	case s.Config.IsMQTT() || s.Config.IsFleetBucket():
 		return refuse("stream %s cannot move, because each cluster keeps its own; connect its clients or edges to the other cluster", k)
 	case s.Config.IsOrders() || s.Config.IsReceipts():
 		return refuse("stream %s cannot move, because only this cluster's fleet file has its orders; give the other cluster's orders their own `from`", k)

@@ -11,7 +11,6 @@ import (
 	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/mover"
-	"petiole/hub/fleet/tracker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/broker"
@@ -91,7 +90,7 @@ func (r *Router) mayCross(account string, m *broker.Msg) bool {
 // announced returns the catalog's entry for a stream.
 func announced(s *meta.Stream) gateway.Stream {
 	return gateway.Stream{
-		Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects, PerCluster: tracker.IsBucket(&s.Config),
+		Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects, PerCluster: s.Config.IsFleetBucket(),
 		UID: hex.EncodeToString(s.UID[:]), Moves: s.Moves,
 	}
 }

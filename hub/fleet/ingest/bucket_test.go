@@ -17,6 +17,7 @@ import (
 	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
@@ -127,7 +128,7 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 			if _, err := n.engine.EnsureStream(api.StreamConfig{Name: name, Replicas: 1, Metadata: map[string]string{engine.MetaIngest: "true"}}); err != nil {
 				t.Fatal(err)
 			}
-			uid := frame.UID{9}
+			uid := exportdata.UID{9}
 			id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 			target, err := ingest.New(ingest.Options{Engine: n.engine}).Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "KV_cfg", To: name, UID: uid})
 			if err != nil {
@@ -140,7 +141,7 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 				t.Fatal(err)
 			}
 			var b frame.Builder
-			b.Reset(1, 1, 1, 1, frame.Seed(uid, 1, 1))
+			b.Reset(1, 1, 1, 1, exportdata.Seed(uid, 1, 1))
 			for i := range revisions {
 				b.Msg(1, "$KV.cfg.k", nil, fmt.Append(nil, i))
 			}

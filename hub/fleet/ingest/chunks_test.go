@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"petiole/hub/fleet/ingest"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
@@ -35,12 +36,12 @@ func TestObjectBearsRepeatedChunks(t *testing.T) {
 			info := fmt.Sprintf(`{"name":"o","bucket":"D","nuid":"N","size":3,"chunks":3,"digest":"SHA-256=%s"}`, base64.URLEncoding.EncodeToString(sum[:]))
 			var sent uint64
 			for i, p := range c.parts {
-				uid, run, first := frame.UID{p.edge}, uint64(i+1), uint64(p.from+1)+uint64(p.edge)*c.offset
+				uid, run, first := exportdata.UID{p.edge}, uint64(i+1), uint64(p.from+1)+uint64(p.edge)*c.offset
 				id := &auth.Identity{EdgeID: fmt.Sprint("E", p.edge), Streams: []string{"*"}}
 				target, err := targets.Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "OBJ_D", To: "OBJ_D", UID: uid})
 				must(t, err)
 				var b frame.Builder
-				b.Reset(1, run, first, first, frame.Seed(uid, run, first))
+				b.Reset(1, run, first, first, exportdata.Seed(uid, run, first))
 				for k := p.from; k < p.to; k++ {
 					if sent++; k < 3 {
 						b.Msg(1, "$O.D.C.N", nil, []byte{"abc"[k]})

@@ -8,8 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
@@ -17,10 +18,10 @@ import (
 
 // exportKey identifies an export.
 type exportKey struct {
-	Account string    `json:"account"`
-	Edge    string    `json:"edge"` // public device key
-	To      string    `json:"to"`
-	UID     frame.UID `json:"uid"`
+	Account string         `json:"account"`
+	Edge    string         `json:"edge"` // public device key
+	To      string         `json:"to"`
+	UID     exportdata.UID `json:"uid"`
 }
 
 // request is an edge's request to open an export, after its permissions have been checked. Nodes

@@ -14,6 +14,7 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"
@@ -47,7 +48,7 @@ func (f stallingFile) Datasync() error {
 	return f.File.Datasync()
 }
 
-var exportUID = frame.UID{9}
+var exportUID = exportdata.UID{9}
 
 // openExport opens an edge's export to the stream PLANT, with origin headers.
 func openExport(ctx context.Context, t *testing.T, targets *ingest.Targets, edge string) transfer.Target {
@@ -64,8 +65,8 @@ func submit(t *testing.T, target transfer.Target, incarnation, seq uint64, at ti
 	t.Helper()
 	done := make(chan error, 1)
 	err := target.Ingest(t.Context(), &frame.Batch{
-		Incarnation: incarnation, Base: seq, First: seq, Through: seq, Prev: frame.Seed(exportUID, incarnation, seq),
-		Msgs: []frame.Msg{{Seq: seq, Time: at.UnixNano(), Subject: "s"}},
+		Incarnation: incarnation, Base: seq, First: seq, Through: seq, Prev: exportdata.Seed(exportUID, incarnation, seq),
+		Msgs: []exportdata.Msg{{Seq: seq, Time: at.UnixNano(), Subject: "s"}},
 	}, func(_ frame.Position, err error) { done <- err })
 	if err != nil {
 		done <- err
@@ -175,7 +176,7 @@ func TestTimestampBesideAnotherExport(t *testing.T) {
 	for name, age := range map[string]time.Duration{"overtaken": 3 * time.Hour, "in order": time.Hour} {
 		subtest(t, name, func(t *testing.T) {
 			n := startNode(t, t.TempDir())
-			other := frame.UID{7}
+			other := exportdata.UID{7}
 			first, err := ingest.New(ingest.Options{Engine: n.engine}).Open(t.Context(),
 				&auth.Identity{EdgeID: "E", Streams: []string{"PLANT"}}, &frame.Offer{ID: 2, Stream: "T", To: "PLANT", UID: other})
 			if err != nil {
@@ -183,8 +184,8 @@ func TestTimestampBesideAnotherExport(t *testing.T) {
 			}
 			done := make(chan error, 1)
 			if err := first.Ingest(t.Context(), &frame.Batch{
-				Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: frame.Seed(other, 1, 1),
-				Msgs: []frame.Msg{{Seq: 1, Time: time.Now().Add(-2 * time.Hour).UnixNano(), Subject: "t"}},
+				Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: exportdata.Seed(other, 1, 1),
+				Msgs: []exportdata.Msg{{Seq: 1, Time: time.Now().Add(-2 * time.Hour).UnixNano(), Subject: "t"}},
 			}, func(_ frame.Position, err error) { done <- err }); err != nil {
 				t.Fatal(err)
 			}

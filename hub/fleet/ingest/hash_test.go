@@ -5,13 +5,14 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/transfer"
 )
 
 // nextHashes has the hashes that the edges' links use in turn. If it is empty, they use xxHash.
-var nextHashes []frame.Hash
+var nextHashes []exportdata.Hash
 
 // onlySHA256 makes the hub offer no xxHash to the links that start now.
 var onlySHA256 atomic.Bool
@@ -19,8 +20,8 @@ var onlySHA256 atomic.Bool
 // withEachHash is simulate with either hash, and with another one for each start of a link.
 func withEachHash(t *testing.T, test func(*testing.T)) {
 	t.Helper()
-	for name, hashes := range map[string][]frame.Hash{
-		"xxHash": nil, "SHA-256": {frame.SHA256}, "xxHash first": {frame.XXH64, frame.SHA256}, "SHA-256 first": {frame.SHA256, frame.XXH64},
+	for name, hashes := range map[string][]exportdata.Hash{
+		"xxHash": nil, "SHA-256": {exportdata.SHA256}, "xxHash first": {exportdata.XXH64, exportdata.SHA256}, "SHA-256 first": {exportdata.SHA256, exportdata.XXH64},
 	} {
 		nextHashes = hashes
 		subtest(t, name, test)
@@ -31,12 +32,12 @@ func withEachHash(t *testing.T, test func(*testing.T)) {
 
 // turnHash chooses the hash for the next link.
 func turnHash() {
-	h := frame.XXH64
+	h := exportdata.XXH64
 	if len(nextHashes) > 0 {
 		h = nextHashes[0]
 		nextHashes = append(nextHashes[1:], h)
 	}
-	onlySHA256.Store(h == frame.SHA256)
+	onlySHA256.Store(h == exportdata.SHA256)
 }
 
 // hashTargets obeys onlySHA256.

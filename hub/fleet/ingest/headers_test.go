@@ -8,6 +8,7 @@ import (
 	"petiole/hub/fleet/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -30,7 +31,7 @@ func TestReservedHeaders(t *testing.T) {
 		n := startNode(t, t.TempDir())
 		targets := ingest.New(ingest.Options{Engine: n.engine, Patience: 1})
 		for room := 1; room <= len(headers); room++ {
-			name, uid := fmt.Sprint("S", room), frame.UID{9}
+			name, uid := fmt.Sprint("S", room), exportdata.UID{9}
 			s, err := n.engine.EnsureStream(api.StreamConfig{
 				Name: name, MaxMsgs: int64(room), Discard: api.DiscardNew, Metadata: map[string]string{engine.MetaIngest: "true"},
 			})
@@ -41,14 +42,14 @@ func TestReservedHeaders(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			b := frame.Batch{Incarnation: 1, Base: 1, First: 1, Prev: frame.Seed(uid, 1, 1)}
+			b := frame.Batch{Incarnation: 1, Base: 1, First: 1, Prev: exportdata.Seed(uid, 1, 1)}
 			b.Chain = b.Prev
-			var links frame.Chainer
+			var links exportdata.Chainer
 			var want []string
-			chains := map[uint64]frame.Chain{}
+			chains := map[uint64]exportdata.Chain{}
 			for i, h := range headers { // leave a gap in the sequence numbers before each message
-				gap := frame.Gap{First: b.Through + 1, Last: b.Through + 1, Reason: frame.GapRemoved}
-				m := frame.Msg{Seq: b.Through + 2, Subject: "s", Header: []byte(h.sent)}
+				gap := exportdata.Gap{First: b.Through + 1, Last: b.Through + 1, Reason: exportdata.GapRemoved}
+				m := exportdata.Msg{Seq: b.Through + 2, Subject: "s", Header: []byte(h.sent)}
 				chains[gap.Last] = links.Gap(b.Chain, gap)
 				chains[m.Seq] = links.Msg(chains[gap.Last], m.Seq, m.Subject, m.Header, nil)
 				b.Gaps, b.Msgs, b.Through, b.Chain = append(b.Gaps, gap), append(b.Msgs, m), m.Seq, chains[m.Seq]

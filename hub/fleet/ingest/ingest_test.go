@@ -20,6 +20,7 @@ import (
 	"petiole/hub/fleet/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/enginetest"
@@ -469,13 +470,13 @@ func TestIdleExportKeepsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
 		targets := ingest.New(ingest.Options{Engine: h.engine})
-		uid := frame.UID{9}
+		uid := exportdata.UID{9}
 		target, err := targets.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
 		if err != nil {
 			t.Fatal(err)
 		}
 		var b frame.Builder
-		b.Reset(1, 1, 1, 1, frame.Seed(uid, 1, 1))
+		b.Reset(1, 1, 1, 1, exportdata.Seed(uid, 1, 1))
 		b.Msg(1, "s", nil, make([]byte, 1<<20))
 		kept := take(t, target, &b)
 		runtime.GC()
@@ -492,7 +493,7 @@ func TestClockAhead(t *testing.T) {
 		h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
 		targets := ingest.New(ingest.Options{Engine: h.engine})
 		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
-		uid := frame.UID{9}
+		uid := exportdata.UID{9}
 		target, err := targets.Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
 		if err != nil {
 			t.Fatal(err)
@@ -500,7 +501,7 @@ func TestClockAhead(t *testing.T) {
 		now := time.Now()
 		old, near, far := now.Add(-time.Hour).UnixNano(), now.Add(2*time.Second).UnixNano(), now.AddDate(70, 0, 0).UnixNano()
 		var b frame.Builder
-		b.Reset(1, 1, 1, 1, frame.Seed(uid, 1, 1))
+		b.Reset(1, 1, 1, 1, exportdata.Seed(uid, 1, 1))
 		for _, at := range []int64{old, near, far} {
 			b.Msg(at, "s", nil, nil)
 		}
@@ -523,7 +524,7 @@ func TestPositionIsDurable(t *testing.T) {
 		_, e := enginetest.Start(t, engine.Options{Dir: t.TempDir(), SyncInterval: time.Hour})
 		targets := ingest.New(ingest.Options{Engine: e})
 		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
-		uid := frame.UID{9}
+		uid := exportdata.UID{9}
 		offer := &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid}
 		target, err := targets.Open(t.Context(), id, offer)
 		if err != nil {
@@ -532,11 +533,11 @@ func TestPositionIsDurable(t *testing.T) {
 		if _, known := target.Position(); known {
 			t.Fatal("known before it began")
 		}
-		seed := frame.Seed(uid, 1, 1)
+		seed := exportdata.Seed(uid, 1, 1)
 		done := make(chan uint64, 1) // the stream's durable sequence when the position was reported
 		err = target.Ingest(t.Context(), &frame.Batch{
-			Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: seed, Chain: frame.Chain{1},
-			Msgs: []frame.Msg{{Seq: 1, Time: 1, Subject: "s"}},
+			Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: seed, Chain: exportdata.Chain{1},
+			Msgs: []exportdata.Msg{{Seq: 1, Time: 1, Subject: "s"}},
 		}, func(frame.Position, error) {
 			st, _ := e.Stream("PLANT")
 			done <- st.DurableState().Last

@@ -11,6 +11,7 @@ import (
 	"petiole/hub/fleet/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -47,15 +48,15 @@ func openPlant(t *testing.T, n *node, targets *ingest.Targets, site bool, cfg ap
 
 // send exports one batch, with a message for each header block.
 func (x plantExport) send(subject string, headers ...string) error {
-	pos, known := x.stream.Position("P", frame.UID{})
+	pos, known := x.stream.Position("P", exportdata.UID{})
 	if !known {
-		pos.Chain = frame.Seed(frame.UID{}, 1, 1)
+		pos.Chain = exportdata.Seed(exportdata.UID{}, 1, 1)
 	}
 	b := frame.Batch{Incarnation: 1, Base: 1, First: pos.Through + 1, Through: pos.Through, Prev: pos.Chain, Chain: pos.Chain}
 	for _, h := range headers {
-		m := frame.Msg{Seq: b.Through + 1, Subject: subject, Header: []byte(strings.ReplaceAll("NATS/1.0|"+h+"|", "|", "\r\n"))}
+		m := exportdata.Msg{Seq: b.Through + 1, Subject: subject, Header: []byte(strings.ReplaceAll("NATS/1.0|"+h+"|", "|", "\r\n"))}
 		m.Data = []byte{byte(m.Seq)} // equal messages would be repeats
-		b.Msgs, b.Through, b.Chain = append(b.Msgs, m), m.Seq, new(frame.Chainer).Msg(b.Chain, m.Seq, m.Subject, m.Header, m.Data)
+		b.Msgs, b.Through, b.Chain = append(b.Msgs, m), m.Seq, new(exportdata.Chainer).Msg(b.Chain, m.Seq, m.Subject, m.Header, m.Data)
 	}
 	done := make(chan error, 1)
 	if err := x.Ingest(x.t.Context(), &b, func(_ frame.Position, err error) { done <- err }); err != nil {
@@ -106,7 +107,7 @@ func TestNestedOrigins(t *testing.T) {
 
 		x = openPlant(t, n, targets, true, api.StreamConfig{Name: "SMALL", MaxMsgSize: 1})
 		x.stores("s", two, nested+viaPlant, nested+viaPlant)
-		if pos, _ := x.stream.Position("P", frame.UID{}); len(pos.History) != 1 {
+		if pos, _ := x.stream.Position("P", exportdata.UID{}); len(pos.History) != 1 {
 			t.Errorf("one batch took %d records", len(pos.History))
 		}
 

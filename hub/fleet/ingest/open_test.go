@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/fleet/ingest"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
@@ -35,14 +36,14 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 		}
 		targets := ingest.New(ingest.Options{Engine: n.engine})
 		open := func(stream string, may ...string) (transfer.Target, error) {
-			return targets.Open(ctx, &auth.Identity{EdgeID: "E", User: "u", Streams: may}, &frame.Offer{ID: 1, To: stream, UID: frame.UID{9}})
+			return targets.Open(ctx, &auth.Identity{EdgeID: "E", User: "u", Streams: may}, &frame.Offer{ID: 1, To: stream, UID: exportdata.UID{9}})
 		}
 		target, err := open("FILLED", "*")
 		if err != nil {
 			t.Fatal(err)
 		}
 		var b frame.Builder
-		b.Reset(1, 1, 1, 1, frame.Seed(frame.UID{9}, 1, 1))
+		b.Reset(1, 1, 1, 1, exportdata.Seed(exportdata.UID{9}, 1, 1))
 		b.Msg(1, "s", nil, nil)
 		take(t, target, &b)
 		for _, subject := range []string{"own.a", "drained.a", "filled.a"} {
@@ -79,7 +80,7 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 			if target, err = open(stream, stream); err != nil {
 				t.Fatal(err)
 			}
-			b.Reset(1, 1, 1, 1, frame.Seed(frame.UID{9}, 1, 1))
+			b.Reset(1, 1, 1, 1, exportdata.Seed(exportdata.UID{9}, 1, 1))
 			b.Msg(1, "s", nil, nil)
 			take(t, target, &b)
 		}

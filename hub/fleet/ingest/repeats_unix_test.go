@@ -15,12 +15,12 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/formats"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
 	"petiole/sync/export"
-	"petiole/sync/frame"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
 )
@@ -101,7 +101,7 @@ func fillSite(b *testing.B, subjects int) *node {
 	if err != nil {
 		b.Fatal(err)
 	}
-	in := &command.Ingest{Edge: "gateways", Incarnation: 1, Base: 1, PrevChain: frame.Seed(frame.UID{}, 1, 1)}
+	in := &command.Ingest{Edge: "gateways", Incarnation: 1, Base: 1, PrevChain: exportdata.Seed(exportdata.UID{}, 1, 1)}
 	in.Chain = in.PrevChain
 	data, done := bytes.Repeat([]byte("0123456789abcdef"), 8), make(chan error, 1)
 	for in.Through < backlog {
@@ -110,7 +110,7 @@ func fillSite(b *testing.B, subjects int) *node {
 			in.Through++
 			gateway := command.Annotation{Edge: fmt.Sprint("gw-", in.Through/8%10), Stream: "EXPORT_PLANT"}
 			subject := fmt.Sprint(gateway.Edge, ".temp.", in.Through/80%uint64(subjects))
-			in.Msgs = append(in.Msgs, gateway.Apply(&frame.Msg{Seq: in.Through, Time: int64(in.Through) * 1_000_003, Subject: subject, Data: data}))
+			in.Msgs = append(in.Msgs, gateway.Apply(&exportdata.Msg{Seq: in.Through, Time: int64(in.Through) * 1_000_003, Subject: subject, Data: data}))
 		}
 		st.Ingest(in, func(_ command.Position, err error) { done <- err })
 		if err := <-done; err != nil {

@@ -4,10 +4,11 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"petiole/sync/reduce"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	protocol "petiole/internal/nats/wire"
 	"petiole/sync/frame"
+	"petiole/sync/reduce"
 )
 
 // firstRewritten returns the index of the first message that the hub has to change before storing it,
@@ -86,7 +87,7 @@ func (x *export) cutRewritten(rest *command.Ingest) *command.Ingest {
 	part.Through, part.Chain, part.Msgs, part.Gaps = m.Seq, chain, rest.Msgs[:i+1], rest.Gaps[:gaps]
 	if x.rejects(m) { // it must not reach the log either
 		part.Msgs = part.Msgs[:i]
-		part.Gaps = append(slices.Clip(part.Gaps), command.Gap{First: m.Seq, Last: m.Seq, Reason: uint8(frame.GapDeleted)})
+		part.Gaps = append(slices.Clip(part.Gaps), command.Gap{First: m.Seq, Last: m.Seq, Reason: uint8(exportdata.GapDeleted)})
 	}
 	if m.Seq == rest.Through {
 		rest.Msgs, rest.Gaps = part.Msgs, part.Gaps

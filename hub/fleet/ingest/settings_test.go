@@ -14,6 +14,7 @@ import (
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/sync/auth"
@@ -277,7 +278,7 @@ func TestSealedWhileFull(t *testing.T) {
 			t.Fatal(err)
 		}
 		targets := ingest.New(ingest.Options{Engine: n.engine, Patience: time.Millisecond})
-		uid := frame.UID{9}
+		uid := exportdata.UID{9}
 		target, err := targets.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "S", UID: uid})
 		if err != nil {
 			t.Fatal(err)
@@ -289,10 +290,10 @@ func TestSealedWhileFull(t *testing.T) {
 		if err := s.Reconfigure(func(c *api.StreamConfig) { c.Sealed = true }); err != nil {
 			t.Fatal(err)
 		}
-		seed := frame.Seed(uid, 1, 1)
+		seed := exportdata.Seed(uid, 1, 1)
 		for name, b := range map[string]*frame.Batch{
-			"a gap":     {Gaps: []frame.Gap{{First: 1, Last: 1, Reason: frame.GapRemoved}}},
-			"a message": {Msgs: []frame.Msg{{Seq: 1, Subject: "s"}}},
+			"a gap":     {Gaps: []exportdata.Gap{{First: 1, Last: 1, Reason: exportdata.GapRemoved}}},
+			"a message": {Msgs: []exportdata.Msg{{Seq: 1, Subject: "s"}}},
 		} {
 			b.Incarnation, b.Base, b.First, b.Through, b.Prev = 1, 1, 1, 1, seed
 			done := make(chan error, 1)

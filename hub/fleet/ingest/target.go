@@ -9,6 +9,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/stream"
 	"petiole/sync/frame"
 )
@@ -68,7 +69,7 @@ func (t *target) start() error {
 		refilled(t.req.Account, t.req.To)
 	}
 	for _, r := range p.History {
-		t.pos.History = append(t.pos.History, frame.ChainPoint{Through: r.Through, Chain: r.Chain})
+		t.pos.History = append(t.pos.History, exportdata.ChainPoint{Through: r.Through, Chain: r.Chain})
 	}
 	for _, r := range p.Past {
 		t.pos.Past = append(t.pos.Past, frame.IncarnationEnd(r))

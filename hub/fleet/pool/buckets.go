@@ -92,7 +92,7 @@ func (l *Listener) fetchBuckets(ctx context.Context, kind bucketKind) (*buckets,
 		return nil, err
 	}
 	for s := range o.Cluster.State().All() {
-		if s.Config.Name != kind.stream || !tracker.IsBucket(&s.Config) {
+		if s.Config.Name != kind.stream || !s.Config.IsFleetBucket() {
 			continue
 		}
 		if records, err := b.fetch(ctx, s.Account); err != nil {

@@ -18,6 +18,7 @@ import (
 	"petiole/hub/host/member/nodetest"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/nats/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/export"
@@ -146,7 +147,7 @@ func TestIsolatedNode(t *testing.T) {
 }
 
 func firstBatch() *frame.Batch {
-	return &frame.Batch{Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: frame.Seed(frame.UID{}, 1, 1), Msgs: []frame.Msg{{Seq: 1, Subject: "s"}}}
+	return &frame.Batch{Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: exportdata.Seed(exportdata.UID{}, 1, 1), Msgs: []exportdata.Msg{{Seq: 1, Subject: "s"}}}
 }
 
 // An edge has moved to another node, and one of its batches is still delayed at the previous node.

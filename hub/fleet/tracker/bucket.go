@@ -12,9 +12,9 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // Record is one key and its value in one of the tracker's key-value buckets.
@@ -48,7 +48,7 @@ func (l localBuckets) Read() (map[string][]Record, error) {
 	all := map[string][]Record{}
 	var errs []error
 	for _, st := range l.engine.Streams() {
-		if cfg := st.Config(); cfg.Name == l.stream && IsBucket(&cfg) {
+		if cfg := st.Config(); cfg.Name == l.stream && cfg.IsFleetBucket() {
 			records, err := ReadBucket(st)
 			all[st.Account()], errs = records, append(errs, err)
 			l.written[st.Account()] = st
@@ -90,14 +90,8 @@ func BucketConfig(stream string) api.StreamConfig {
 	return api.StreamConfig{
 		Name: stream, Description: about + " Written by the hub.",
 		MaxMsgsPer: 1, Discard: api.DiscardNew, AllowDirect: true, DenyDelete: true, DenyPurge: true, Replicas: 1,
-		Metadata: map[string]string{jetstream.MetaIngest: "true", markerKey: "true"},
+		Metadata: map[string]string{jetstream.MetaIngest: "true", api.MetaFleet: "true"},
 	}
-}
-
-// IsBucket reports whether a stream is one of the tracker's key-value buckets, and not a
-// user's stream of the same name.
-func IsBucket(cfg *api.StreamConfig) bool {
-	return api.IsFleetStream(cfg.Name) && cfg.Metadata[markerKey] == "true"
 }
 
 // ErrForged means that a bucket is marked as the hub's own in its metadata, but holds records that
@@ -155,7 +149,7 @@ var deleted = []byte("NATS/1.0\r\nKV-Operation: DEL\r\n\r\n")
 // WriteBucket stores records in a stream that this node leads. If calls overlap, one may fail.
 func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) error {
 	cfg := st.Config()
-	if !IsBucket(&cfg) {
+	if !cfg.IsFleetBucket() {
 		return errors.New("a user's bucket has that name: recreate it under another name")
 	}
 	if st.Own() {
@@ -168,13 +162,13 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 	}
 	at, known := st.Position(writer, writerUID)
 	if !known {
-		at = command.Position{Incarnation: 1, Chain: frame.Seed(writerUID, 1, 1)}
+		at = command.Position{Incarnation: 1, Chain: exportdata.Seed(writerUID, 1, 1)}
 	}
 	in := command.Ingest{
 		Edge: writer, UID: writerUID, Incarnation: at.Incarnation, Base: 1,
 		First: at.Through + 1, Through: at.Through, PrevChain: at.Chain, Chain: at.Chain,
 	}
-	var links frame.Chainer
+	var links exportdata.Chainer
 	for _, r := range records {
 		in.Through++
 		m := command.IngestMsg{Seq: in.Through, Time: r.Time.UnixNano(), Subject: subjectPrefix(st) + r.Key, Data: r.Value}

@@ -24,9 +24,6 @@ const Bucket = api.EdgesBucket
 // Stream is the name of the bucket's stream.
 const Stream = "KV_" + Bucket
 
-// markerKey is the metadata key that distinguishes the hub's bucket from a user's bucket of the same name.
-const markerKey = "petiole.edges"
-
 // logInterval is the least time between two warnings about the same bucket.
 const logInterval = time.Hour
 

@@ -8,8 +8,9 @@ import (
 	"time"
 	"unicode"
 
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/rule"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // An export with a rule has two halves. The first ends inside the edge:
@@ -18,7 +19,6 @@ import (
 const (
 	RawPrefix     = "RAW_"
 	ReducedPrefix = "REDUCED_"
-	rawSuffix     = "/raw" // no stream's name has a slash
 )
 
 // maxRuleTarget keeps the derived names within the 128 bytes that a hub shows of an edge's names.
@@ -31,13 +31,13 @@ func RawStream(to string) string { return RawPrefix + to }
 func ReducedStream(to string) string { return ReducedPrefix + to }
 
 // RawRow names the destination of the readings in holds and ledgers, such as "TEMPS/raw".
-func RawRow(to string) string { return to + rawSuffix }
+func RawRow(to string) string { return to + exportdata.RawSuffix }
 
 // CutRawRow undoes [RawRow]. It returns any other name unchanged, and false.
-func CutRawRow(row string) (to string, ok bool) { return strings.CutSuffix(row, rawSuffix) }
+func CutRawRow(row string) (to string, ok bool) { return strings.CutSuffix(row, exportdata.RawSuffix) }
 
 // IsRawRow reports whether row is a result of [RawRow].
-func IsRawRow(row string) bool { return strings.HasSuffix(row, rawSuffix) }
+func IsRawRow(row string) bool { return strings.HasSuffix(row, exportdata.RawSuffix) }
 
 // ParseRule returns a rule in canonical form, or "" for "none".
 func ParseRule(text string) (string, error) {

@@ -81,3 +81,11 @@ const BooksBucket = "petiole-books"
 
 // IsFleetStream reports whether a stream has the name of [EdgesBucket] or [BooksBucket].
 func IsFleetStream(name string) bool { return name == "KV_"+EdgesBucket || name == "KV_"+BooksBucket }
+
+// MetaFleet is the metadata key that tells such a bucket from a user's bucket of the same name.
+const MetaFleet = "petiole.edges"
+
+// IsFleetBucket reports whether a stream is the hub's own [EdgesBucket] or [BooksBucket].
+func (c *StreamConfig) IsFleetBucket() bool {
+	return IsFleetStream(c.Name) && c.Metadata[MetaFleet] == "true"
+}

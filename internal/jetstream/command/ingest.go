@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/base/varint"
-	"petiole/sync/frame"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // Errors that the hub's stream returns for an [Ingest]. The stream is unchanged after each of them.
@@ -34,7 +34,7 @@ const (
 	// before they were exported.
 	GapDeleted uint8 = 1
 	// GapOther: the messages are not part of the export. They do not count as missing.
-	GapOther = uint8(frame.GapOther)
+	GapOther = uint8(exportdata.GapOther)
 )
 
 // Ingest appends a batch from an edge and updates the export's position atomically.
@@ -106,7 +106,7 @@ type Gap struct {
 }
 
 // IngestMsg is one exported message. After Decode, its header and data alias the record.
-type IngestMsg = frame.Msg
+type IngestMsg = exportdata.Msg
 
 // Position records how far the hub has stored an edge's stream.
 type Position struct {
@@ -166,11 +166,11 @@ type ChainPoint struct {
 // ChainAt returns the running hash of the export's history up to and including the sequence
 // through. That sequence must belong to a message of the batch, or be the last of one of its gaps.
 func (c *Ingest) ChainAt(through uint64) [16]byte {
-	links := frame.Chainer{Hash: frame.Chain(c.Chain).Hash()}
-	chain, gaps := frame.Chain(c.PrevChain), c.Gaps
+	links := exportdata.Chainer{Hash: exportdata.Chain(c.Chain).Hash()}
+	chain, gaps := exportdata.Chain(c.PrevChain), c.Gaps
 	gapsBefore := func(seq uint64) {
 		for ; len(gaps) > 0 && gaps[0].First < seq; gaps = gaps[1:] {
-			chain = links.Gap(chain, frame.Gap{First: gaps[0].First, Last: gaps[0].Last, Reason: frame.GapReason(gaps[0].Reason)})
+			chain = links.Gap(chain, exportdata.Gap{First: gaps[0].First, Last: gaps[0].Last, Reason: exportdata.GapReason(gaps[0].Reason)})
 		}
 	}
 	for i := range c.Msgs {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/sync/frame"
+	"petiole/internal/jetstream/exportdata"
 )
 
 // Sent remembers the chain points that this process has produced under one incarnation, until a hub
@@ -25,17 +25,17 @@ type sentBatch struct {
 // Points abbreviates the chain at each place in a batch where a hub may stop. A full hub stores only a part.
 type Points []uint32
 
-func abbreviate(c frame.Chain) uint32 { return binary.LittleEndian.Uint32(c[:]) }
+func abbreviate(c exportdata.Chain) uint32 { return binary.LittleEndian.Uint32(c[:]) }
 
 // Add appends a point, unless it is the latest one.
-func (p *Points) Add(c frame.Chain) {
+func (p *Points) Add(c exportdata.Chain) {
 	if n, short := len(*p), abbreviate(c); n == 0 || (*p)[n-1] != short {
 		*p = append(*p, short)
 	}
 }
 
 // Add records a batch, and copies its points. It replaces other contents that an earlier attempt had from first on.
-func (s *Sent) Add(first uint64, end frame.ChainPoint, points Points) {
+func (s *Sent) Add(first uint64, end exportdata.ChainPoint, points Points) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if n := len(s.batches); n > 0 && s.batches[n-1].last >= first {
@@ -59,13 +59,13 @@ func (s *Sent) Acknowledge(through uint64) uint64 {
 }
 
 // Has reports whether p was produced by this process, or lies within what a hub has acknowledged to it.
-func (s *Sent) Has(p frame.ChainPoint) bool {
+func (s *Sent) Has(p exportdata.ChainPoint) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.has(p)
 }
 
-func (s *Sent) has(p frame.ChainPoint) bool {
+func (s *Sent) has(p exportdata.ChainPoint) bool {
 	return p.Through <= s.acked || slices.ContainsFunc(s.batches, func(b sentBatch) bool {
 		return b.first <= p.Through && p.Through <= b.last && slices.Contains(b.points, abbreviate(p.Chain))
 	})

@@ -3,7 +3,6 @@ package service
 import (
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/ordering"
 )
@@ -14,10 +13,10 @@ type Linger struct {
 	urgent func(account, stream string, subject []byte) bool
 }
 
-// NewLinger returns a policy that defers records for d, but for less than a second. urgent reports whether an export
+// NewLinger returns a policy that defers records for d. urgent reports whether an export
 // waits for a stream's messages on a subject. It must not block.
 func NewLinger(d time.Duration, urgent func(account, stream string, subject []byte) bool) *Linger {
-	return &Linger{ordering.Deferred{Delay: min(d, plan.MaxSyncDelay)}, urgent}
+	return &Linger{ordering.Deferred{Delay: d}, urgent}
 }
 
 // linger returns the node's policy, or nil if there is none or the stream has a reader that waits.

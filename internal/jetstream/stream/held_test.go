@@ -10,8 +10,8 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // reopen returns the machine as a restart would restore it.
@@ -197,7 +197,7 @@ func TestFreeingEndsWithRetention(t *testing.T) {
 func TestAnnotationIsExemptFromMaxMsgSize(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgSize = 10 })
 	c := command.Ingest{
-		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, PrevChain: frame.Seed([16]byte{}, 1, 1),
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, PrevChain: exportdata.Seed([16]byte{}, 1, 1),
 		Annotation: command.Annotation{Edge: "till", Stream: "S"},
 		Msgs:       []command.IngestMsg{{Seq: 1, Subject: "s", Data: make([]byte, 10)}, {Seq: 2, Subject: "s", Data: make([]byte, 11)}},
 	}

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // ErrFull reports that the stream is full and refuses new messages. The returned position shows how
@@ -39,7 +39,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			r.Err = command.ErrDiverged
 			return nil
 		}
-	case c.First != c.Base || c.PrevChain != frame.Seed(c.UID, c.Incarnation, c.Base), c.Arrival.Overtaken(pos):
+	case c.First != c.Base || c.PrevChain != exportdata.Seed(c.UID, c.Incarnation, c.Base), c.Arrival.Overtaken(pos):
 		r.Err = command.ErrOutOfOrder
 		return nil
 	}

@@ -17,10 +17,10 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	_ "petiole/internal/testkit/seeded"
 	"petiole/storage"
 	"petiole/storage/memstore"
-	"petiole/sync/frame"
 )
 
 // unlimited is a normalized configuration without limits.
@@ -491,7 +491,7 @@ type batch struct {
 func (b batch) command() *command.Ingest {
 	uid := [16]byte{9}
 	c := &command.Ingest{Edge: "E", UID: uid, Incarnation: b.inc, Base: b.base, First: b.first, Gaps: b.gaps}
-	c.PrevChain = frame.Seed(uid, b.inc, b.base)
+	c.PrevChain = exportdata.Seed(uid, b.inc, b.base)
 	if b.prev != 0 {
 		c.PrevChain = [16]byte{b.prev}
 	}
@@ -774,7 +774,7 @@ func TestIngestPrunesPositions(t *testing.T) {
 		t.Helper()
 		uid := [16]byte{byte(life), byte(life >> 8)}
 		c := &command.Ingest{
-			Edge: edge, UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed(uid, 1, 1),
+			Edge: edge, UID: uid, Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: exportdata.Seed(uid, 1, 1),
 			Msgs: []command.IngestMsg{{Seq: 1, Time: at, Subject: "e"}},
 		}
 		if r := m.Apply(c.AppendTo(nil)); r.Err != nil || r.Fatal != nil {

@@ -5,26 +5,26 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/jetstream/command"
-	"petiole/internal/nats/wire"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
+	"petiole/internal/nats/wire"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
-// PrefixMarks starts the keys of the exports' [frame.SourceMark] lists. The rest is as for PrefixPos.
+// PrefixMarks starts the keys of the exports' [exportdata.SourceMark] lists. The rest is as for PrefixPos.
 const PrefixMarks = "marks:"
 
 // marks holds the source marks of the exports that have any, by the keys of their positions. The
 // source that was active last comes first.
 type marks struct {
-	lists map[string][]frame.SourceMark
+	lists map[string][]exportdata.SourceMark
 	dirty map[string]struct{}
 }
 
-func (s *marks) set(key string, list []frame.SourceMark) {
+func (s *marks) set(key string, list []exportdata.SourceMark) {
 	if s.lists == nil {
-		s.lists, s.dirty = map[string][]frame.SourceMark{}, map[string]struct{}{}
+		s.lists, s.dirty = map[string][]exportdata.SourceMark{}, map[string]struct{}{}
 	}
 	s.lists[key], s.dirty[key] = list, struct{}{}
 }
@@ -35,20 +35,20 @@ func (s *marks) note(key string, uid [16]byte, in *command.IngestMsg) {
 		return
 	}
 	value, _ := wire.HeaderValue(in.Header, HeaderStreamSource)
-	source, msg, ok := frame.ParseSourced(value, in.Data)
+	source, msg, ok := exportdata.ParseSourced(value, in.Data)
 	if !ok {
 		return
 	}
 	list := s.lists[key]
-	i := slices.IndexFunc(list, func(k frame.SourceMark) bool { return k.Source == source })
+	i := slices.IndexFunc(list, func(k exportdata.SourceMark) bool { return k.Source == source })
 	if i < 0 {
-		i = min(len(list), frame.MaxMarks-1)
-		list = append(list[:i], frame.SourceMark{UID: uid, Source: source})
+		i = min(len(list), exportdata.MaxMarks-1)
+		list = append(list[:i], exportdata.SourceMark{UID: uid, Source: source})
 	}
 	k := list[i]
 	k.Time = in.Time
-	k.Latest = slices.DeleteFunc(k.Latest, func(m frame.Sourced) bool { return m.Seq >= msg.Seq }) // the origin has gone back
-	k.Latest = append(slices.Delete(k.Latest, 0, max(0, len(k.Latest)-frame.MarkLength+1)), msg)
+	k.Latest = slices.DeleteFunc(k.Latest, func(m exportdata.Sourced) bool { return m.Seq >= msg.Seq }) // the origin has gone back
+	k.Latest = append(slices.Delete(k.Latest, 0, max(0, len(k.Latest)-exportdata.MarkLength+1)), msg)
 	copy(list[1:], list[:i])
 	list[0] = k
 	s.set(key, list)
@@ -64,7 +64,7 @@ func (s *marks) drop(key string) {
 // restore loads a saved list, and reports whether it is valid.
 func (s *marks) restore(key string, value []byte) bool {
 	r := varint.NewReader(value)
-	version, list := r.Byte(), frame.ReadMarks(&r)
+	version, list := r.Byte(), exportdata.ReadMarks(&r)
 	if r.Failed() || version != 1 {
 		return false
 	}
@@ -78,7 +78,7 @@ func (s *marks) changes(kvs []storage.KV) []storage.KV {
 	for key := range s.dirty {
 		kv := storage.KV{Key: PrefixMarks + key}
 		if list := s.lists[key]; list != nil {
-			kv.Value = frame.AppendMarks([]byte{1}, list)
+			kv.Value = exportdata.AppendMarks([]byte{1}, list)
 		}
 		kvs = append(kvs, kv)
 	}
@@ -92,7 +92,7 @@ func (s *marks) touch() {
 }
 
 // SourceMarks returns a copy of an export's source marks.
-func (m *Machine) SourceMarks(edge string, uid [16]byte) []frame.SourceMark {
+func (m *Machine) SourceMarks(edge string, uid [16]byte) []exportdata.SourceMark {
 	list := slices.Clone(m.marks.lists[posKey(edge, uid)])
 	for i := range list {
 		list[i].Latest = slices.Clone(list[i].Latest)

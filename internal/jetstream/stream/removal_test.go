@@ -9,8 +9,8 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // goOn continues the unfinished long removal, such as a purge, by the given number of messages. It
@@ -123,7 +123,7 @@ func TestFindTTLs(t *testing.T) {
 		m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge = 10 * time.Second })
 		m.SetRemovalBatch(10)
 		in := &command.Ingest{Edge: "E", UID: [16]byte{1}, Incarnation: 1, Base: 1, First: 1, Through: 100}
-		in.PrevChain = frame.Seed(in.UID, 1, 1)
+		in.PrevChain = exportdata.Seed(in.UID, 1, 1)
 		for i := range uint64(100) {
 			msg := command.IngestMsg{Seq: i + 1, Time: int64(i), Subject: "s"}
 			if ttl := []string{"", "never", "5s", ""}[i%4]; ttl != "" {

@@ -10,9 +10,9 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
 	"petiole/storage/memstore"
-	"petiole/sync/frame"
 )
 
 var dawn = time.Date(2026, 1, 1, 6, 0, 0, 0, time.UTC)
@@ -40,7 +40,7 @@ func siteBatch(after uint64, msgs []command.IngestMsg) []byte {
 		Edge: "P", Incarnation: 1, Base: 1, First: after + 1, Through: after + uint64(len(msgs)), Msgs: slices.Clone(msgs),
 		Annotation: command.Annotation{Edge: "plant", Stream: "R", Site: "plant"}, Arrival: command.Arrival{Time: dawn.Add(24*time.Hour).UnixNano() + int64(after)},
 	}
-	c.PrevChain = frame.Seed(c.UID, 1, 1)
+	c.PrevChain = exportdata.Seed(c.UID, 1, 1)
 	c.Chain = c.PrevChain
 	for i := range c.Msgs {
 		c.Msgs[i].Seq = c.First + uint64(i)

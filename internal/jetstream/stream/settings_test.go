@@ -10,18 +10,18 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // sent returns the edge's next batch, which starts after the machine's position.
 func sent(m *Machine, msgs ...command.IngestMsg) *command.Ingest {
-	c := &command.Ingest{Edge: "E", UID: [16]byte{7}, Incarnation: 1, Base: 1, First: 1, PrevChain: frame.Seed([16]byte{7}, 1, 1)}
+	c := &command.Ingest{Edge: "E", UID: [16]byte{7}, Incarnation: 1, Base: 1, First: 1, PrevChain: exportdata.Seed([16]byte{7}, 1, 1)}
 	if p, ok := m.Position(c.Edge, c.UID); ok {
 		c.First, c.PrevChain = p.Through+1, p.Chain
 	}
-	var links frame.Chainer
-	chain := frame.Chain(c.PrevChain)
+	var links exportdata.Chainer
+	chain := exportdata.Chain(c.PrevChain)
 	for i := range msgs {
 		msgs[i].Seq = c.First + uint64(i)
 		chain = links.Msg(chain, msgs[i].Seq, msgs[i].Subject, msgs[i].Header, msgs[i].Data)
@@ -128,13 +128,13 @@ func TestIngestTakesWhatFits(t *testing.T) {
 // includes the sequence gaps before that position.
 func TestIngestCutAfterAGap(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs, c.Discard = 1, api.DiscardNew })
-	seed := frame.Seed(frame.UID{7}, 1, 1)
-	var links frame.Chainer
-	gap := frame.Gap{First: 2, Last: 4, Reason: frame.GapRemoved}
+	seed := exportdata.Seed(exportdata.UID{7}, 1, 1)
+	var links exportdata.Chainer
+	gap := exportdata.Gap{First: 2, Last: 4, Reason: exportdata.GapRemoved}
 	want := links.Gap(links.Msg(seed, 1, "a", nil, []byte("1")), gap)
 	c := &command.Ingest{
 		Edge: "E", UID: [16]byte{7}, Incarnation: 1, Base: 1, First: 1, Through: 5, PrevChain: seed, Chain: [16]byte{9},
-		Gaps: []command.Gap{{First: 2, Last: 4, Reason: uint8(frame.GapRemoved)}},
+		Gaps: []command.Gap{{First: 2, Last: 4, Reason: uint8(exportdata.GapRemoved)}},
 		Msgs: []command.IngestMsg{{Seq: 1, Subject: "a", Data: []byte("1")}, {Seq: 5, Subject: "a"}},
 	}
 	r := apply(t, m, c.AppendTo(nil))

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttspec"
 )
 
 // Packet is a packet from the server.
@@ -40,7 +41,7 @@ func Read(r *bufio.Reader, v packet.Version) (Packet, error) {
 	if err != nil {
 		return Packet{}, err
 	}
-	if length > packet.MaxLength {
+	if length > mqttspec.MaxLength {
 		return Packet{}, BreachError(fmt.Sprintf("the server sent a packet of %d bytes", length))
 	}
 	body := make([]byte, length)
@@ -137,7 +138,7 @@ func (d *decoder) publish(m *Message, first byte) {
 }
 
 func validTopic(name string) bool {
-	return name != "" && packet.ValidString([]byte(name)) && !strings.ContainsAny(name, "+#")
+	return name != "" && mqttspec.ValidString([]byte(name)) && !strings.ContainsAny(name, "+#")
 }
 
 func (d *decoder) outcome(p *Packet) {
@@ -177,7 +178,7 @@ func (d *decoder) properties(t packet.Type) packet.Properties {
 	for p := range list.All() {
 		d.require(p.ID == packet.UserProperty || bytes.IndexByte(allowed, byte(p.ID)) >= 0, "a property that does not belong there")
 		d.require(!seen[p.ID] || p.ID == packet.UserProperty || p.ID == packet.SubscriptionID, "a repeated property")
-		d.require(p.ID == packet.CorrelationData || packet.ValidString(p.Name) && packet.ValidString(p.Value), "an invalid string")
+		d.require(p.ID == packet.CorrelationData || mqttspec.ValidString(p.Name) && mqttspec.ValidString(p.Value), "an invalid string")
 		d.require(p.ID != packet.ResponseTopic || validTopic(string(p.Value)), "an invalid response topic")
 		d.require(p.ID != packet.SubscriptionID || p.Int > 0, "subscription identifier 0")
 		seen[p.ID] = true

@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"encoding/binary"
 	"io"
+
+	"petiole/internal/nats/mqttspec"
 )
 
 // This file is the client's side, as far as a bridge needs it: MQTT 3.1.1 and 5, without wills.
@@ -74,7 +76,7 @@ func ReadFromServer(src *bufio.Reader, v Version, maxPayload int) (*FromServer, 
 	if !isAnswer && !isRelease && p.Type != Publish {
 		return nil, errorf(ProtocolError, "a packet begins with the byte 0x%02X", first)
 	}
-	const longestHead = 2 + MaxString + 2 + 4*MaxString // topic, identifier, and more properties than brokers pass on
+	const longestHead = 2 + mqttspec.MaxString + 2 + 4*mqttspec.MaxString // topic, identifier, and more properties than brokers pass on
 	body, cut, err := readBody(src, longestHead+maxPayload+1)
 	if err != nil {
 		return nil, err

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+
+	"petiole/internal/nats/mqttspec"
 )
 
 func TestReadFromServer(t *testing.T) {
@@ -38,7 +40,7 @@ func TestReadFromServer(t *testing.T) {
 
 func TestLongPayloadIsCut(t *testing.T) {
 	const limit, size = 100, 1 << 20
-	for _, topicLength := range []int{1, MaxString} {
+	for _, topicLength := range []int{1, mqttspec.MaxString} {
 		head := PublishHead{QoS: 1, ID: 1, Topic: bytes.Repeat([]byte("a"), topicLength)}
 		wire := AppendPingresp(append(head.Append(nil, V311, size), make([]byte, size)...))
 		src := bufio.NewReader(bytes.NewReader(wire))

@@ -73,15 +73,6 @@ func (t Type) String() string {
 	return typeNames[t]
 }
 
-const (
-	// MaxString is the most bytes in a topic, in any other string and in binary data.
-	MaxString = 1<<16 - 1
-	// MaxLength is the most bytes that can follow the fixed header of a packet.
-	MaxLength = 1<<28 - 1
-	// MaxSize is the size of the largest packet, with its fixed header.
-	MaxSize = 5 + MaxLength
-)
-
 // Packet is one packet from a client. Fields that its type does not have are zero.
 type Packet struct {
 	Type Type

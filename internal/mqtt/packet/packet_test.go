@@ -11,6 +11,7 @@ import (
 
 	. "petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttspec"
 )
 
 const (
@@ -258,7 +259,7 @@ func FuzzNext(f *testing.F) {
 		case n == 0:
 		case p.Type == packet.Subscribe, p.Type == packet.Unsubscribe:
 			for filter := range p.Filters() {
-				if !packet.ValidString(filter) {
+				if !mqttspec.ValidString(filter) {
 					t.Fatalf("Next accepted the filter %q", filter)
 				}
 			}

@@ -3,6 +3,8 @@ package packet
 import (
 	"encoding/binary"
 	"iter"
+
+	"petiole/internal/nats/mqttspec"
 )
 
 // PropertyID identifies a property of MQTT 5.
@@ -226,7 +228,7 @@ func checkProperty(p Property, in Type, repeated bool) *Error {
 		return &Error{TopicAliasInvalid, "the topic alias is 0"}
 	case rule.nonZero && p.Int == 0, rule.encoding == asFlag && p.Int > 1:
 		return errorf(ProtocolError, "property 0x%02X must not be %d", id, p.Int)
-	case rule.encoding != asBinary && !(ValidString(p.Name) && ValidString(p.Value)):
+	case rule.encoding != asBinary && !(mqttspec.ValidString(p.Name) && mqttspec.ValidString(p.Value)):
 		return errString
 	case p.ID == ResponseTopic && (len(p.Value) == 0 || hasWildcard(p.Value)):
 		return &Error{ProtocolError, "the response topic is empty or contains + or #"}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"unicode/utf8"
+
+	"petiole/internal/nats/mqttspec"
 )
 
 var (
@@ -66,7 +68,7 @@ func (r *reader) binary() []byte { return r.take(int(r.uint16())) }
 
 func (r *reader) string() []byte {
 	s := r.binary()
-	if !ValidString(s) {
+	if !mqttspec.ValidString(s) {
 		r.fail(errString)
 	}
 	return s
@@ -81,7 +83,7 @@ func (r *reader) topicName() []byte {
 	}
 	switch {
 	case found == 0:
-	case !ValidString(name):
+	case !mqttspec.ValidString(name):
 		r.fail(errString)
 	case hasWildcard(name):
 		r.fail(errWildcard)
@@ -122,12 +124,6 @@ func varint(buf []byte, shortest bool) (value, n int, err *Error) {
 		}
 	}
 	return 0, 0, nil
-}
-
-// ValidString reports whether a packet may carry s as a string: it is UTF-8 without U+0000, and has
-// at most MaxString bytes. A client closes its connection when it gets any other string.
-func ValidString(s []byte) bool {
-	return len(s) <= MaxString && utf8.Valid(s) && bytes.IndexByte(s, 0) < 0
 }
 
 func hasWildcard(name []byte) bool { return bytes.ContainsAny(name, "+#") }

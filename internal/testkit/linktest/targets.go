@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/auth"
@@ -28,8 +29,8 @@ type Targets struct {
 
 // HubStream is one stream of [Targets].
 type HubStream struct {
-	Msgs      []frame.Msg // as stored; Seq is the edge's sequence
-	Gaps      []frame.Gap
+	Msgs      []exportdata.Msg // as stored; Seq is the edge's sequence
+	Gaps      []exportdata.Gap
 	Positions map[string]*frame.Position
 }
 
@@ -52,7 +53,7 @@ type memTarget struct {
 	s      *Targets
 	name   string
 	key    string
-	uid    frame.UID
+	uid    exportdata.UID
 	slots  chan struct{} // semaphore with one element for each batch in progress
 	last   chan struct{} // closed when the latest batch is done
 }
@@ -137,7 +138,7 @@ func (t *memTarget) apply(b *frame.Batch) (frame.Position, error) {
 		case b.Prev != p.Chain:
 			return *p, &frame.Error{Code: frame.CodeDiverged, Text: "diverged"}
 		}
-	case b.First != b.Base || b.Prev != frame.Seed(t.uid, b.Incarnation, b.Base):
+	case b.First != b.Base || b.Prev != exportdata.Seed(t.uid, b.Incarnation, b.Base):
 		return frame.Position{}, &frame.Error{Code: frame.CodeOrder, Text: "not at base"}
 	}
 	n := frame.Position{Incarnation: b.Incarnation, Through: b.Through, Chain: b.Chain}
@@ -151,7 +152,7 @@ func (t *memTarget) apply(b *frame.Batch) (frame.Position, error) {
 			n.Past = append(slices.Clone(n.Past), frame.IncarnationEnd{Incarnation: p.Incarnation, Through: p.Through})
 		}
 	}
-	n.History = append(n.History, frame.ChainPoint{Through: b.Through, Chain: b.Chain})
+	n.History = append(n.History, exportdata.ChainPoint{Through: b.Through, Chain: b.Chain})
 	for _, m := range b.Msgs {
 		m.Data = append([]byte(nil), m.Data...)
 		m.Header = append([]byte(nil), m.Header...)

@@ -13,6 +13,7 @@ import (
 	paho3packets "github.com/eclipse/paho.mqtt.golang/packets"
 
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttspec"
 )
 
 // This file compares our codec with Paho's two codecs on random packets.
@@ -115,7 +116,7 @@ func (d draw) id() uint16 { return oneOf(d, 1, 0xFF, 0x100, 0xFFFF, uint16(1+d.I
 // size is mostly small. Otherwise it is near a length whose encoding takes one more byte.
 func (d draw) size() int {
 	if d.IntN(40) == 0 {
-		return oneOf(d, 1<<14, 1<<14, packet.MaxString) - d.IntN(24)
+		return oneOf(d, 1<<14, 1<<14, mqttspec.MaxString) - d.IntN(24)
 	}
 	return oneOf(d, 0, 0, 0, 104) + d.IntN(24)
 }
@@ -180,7 +181,7 @@ func (d draw) properties(ids ...packet.PropertyID) *paho5packets.Properties {
 		case **uint32:
 			*field = new(max(d.Uint32()>>d.IntN(32), 1))
 		case **int:
-			*field = new(max(d.IntN(packet.MaxLength+1)>>d.IntN(28), 1))
+			*field = new(max(d.IntN(mqttspec.MaxLength+1)>>d.IntN(28), 1))
 		}
 	}
 	if props.AuthMethod == "" {

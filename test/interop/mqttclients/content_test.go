@@ -12,6 +12,7 @@ import (
 	paho3packets "github.com/eclipse/paho.mqtt.golang/packets"
 
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttspec"
 )
 
 // content is a packet in a form that belongs to no codec. In a CONNECT, the fields of a message
@@ -47,7 +48,7 @@ func readByUs(raw []byte, v packet.Version) (c content, n int, err error) {
 		known = 0
 	}
 	var p packet.Packet
-	if n, _, err = packet.Next(raw, known, packet.MaxSize, &p); n == 0 {
+	if n, _, err = packet.Next(raw, known, mqttspec.MaxSize, &p); n == 0 {
 		return c, 0, err
 	}
 	c = content{Type: p.Type, ID: p.ID, Reason: byte(p.Reason), Properties: propertiesOfOurs(p.Properties)}

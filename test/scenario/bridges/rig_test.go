@@ -17,6 +17,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/mqttspec"
 	"petiole/node/ops/admin"
 	"petiole/storage/storetest"
 	"petiole/test/scenario"
@@ -266,7 +267,7 @@ func serveFake(conn net.Conn, speaks packet.Version, answer func(*packet.Packet)
 	var version packet.Version
 	for buf := make([]byte, 4096); ; {
 		var p packet.Packet
-		n, _, err := packet.Next(input, version, packet.MaxSize, &p)
+		n, _, err := packet.Next(input, version, mqttspec.MaxSize, &p)
 		if err == nil && n == 0 {
 			n, err = conn.Read(buf)
 			input = append(input, buf[:n]...)

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/hub/fleet/tracker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
@@ -317,7 +316,7 @@ func (r *run) deleteAtHub() bool {
 		return false
 	}
 	st := pick(r, streams...)
-	if tracker.IsBucket(st.SharedConfig()) {
+	if st.SharedConfig().IsFleetBucket() {
 		return false
 	}
 	r.note("  %s", st.Name())

@@ -14,7 +14,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/fleet/registry"
-	"petiole/hub/fleet/tracker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
@@ -97,7 +96,7 @@ func (n *node) messages(fn func(stream string, id int)) {
 		fn(stream, id)
 	}
 	for _, st := range n.streams() {
-		if tracker.IsBucket(st.SharedConfig()) {
+		if st.SharedConfig().IsFleetBucket() {
 			continue
 		}
 		check(st.Range(1, func(m storage.Message) bool {

@@ -15,12 +15,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 var (
@@ -454,7 +454,7 @@ func (s *sim) recovered(last bool) bool {
 			e.inc, e.through = 1, 0
 		}
 		if e.through == 0 {
-			e.chain = frame.Seed(e.uid, e.inc, 1)
+			e.chain = exportdata.Seed(e.uid, e.inc, 1)
 		}
 	}
 	return s.err == nil

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exportdata"
 	"petiole/storage"
-	"petiole/sync/frame"
 )
 
 // streamNames lists the streams that the workload may create. The name determines what kind of
@@ -406,7 +406,7 @@ func (s *sim) ingest() {
 		if pos, ok := st.positions[name]; ok {
 			e.inc, e.through, e.chain = pos.Incarnation, pos.Through, pos.Chain
 		} else {
-			e.chain = frame.Seed(e.uid, 1, 1)
+			e.chain = exportdata.Seed(e.uid, 1, 1)
 		}
 		s.edges[name] = e
 	}

@@ -1,4 +1,4 @@
-package frame
+package exportdata
 
 import (
 	"crypto/sha256"
@@ -79,7 +79,7 @@ func Seed(uid UID, incarnation, base uint64) Chain {
 	return SHA256.sum(b)
 }
 
-// Kinds of record, in the chain and in a batch.
+// Kinds of record in the chain.
 const (
 	recordGap = 0
 	recordMsg = 1
