@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/host/member"
 	"petiole/internal/base/health"
 	"petiole/internal/base/retry"
 	"petiole/internal/config"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node"
 )
 
@@ -31,16 +31,16 @@ const (
 
 // configuredReader is an entry of `sinks` or `deliver`.
 type configuredReader struct {
-	Stream meta.Key
+	Stream accounts.StreamID
 	Sink   string // empty for a delivery
 }
 
 func configuredReaders(cfg *config.Config) (list []configuredReader) {
 	for _, c := range cfg.Deliver {
-		list = append(list, configuredReader{Stream: streamKey(c.Account, c.Stream)})
+		list = append(list, configuredReader{Stream: accounts.StreamOf(c.Account, c.Stream)})
 	}
 	for _, c := range cfg.Sinks {
-		list = append(list, configuredReader{streamKey(c.Account, c.Stream), c.Name})
+		list = append(list, configuredReader{accounts.StreamOf(c.Account, c.Stream), c.Name})
 	}
 	return list
 }
@@ -55,7 +55,7 @@ func (c configuredReader) String() string {
 // sinkIn returns the reader's entry of `sinks`, or nil.
 func (c configuredReader) sinkIn(cfg *config.Config) *config.Sink {
 	for i, s := range cfg.Sinks {
-		if s.Name == c.Sink && streamKey(s.Account, s.Stream) == c.Stream {
+		if s.Name == c.Sink && accounts.StreamOf(s.Account, s.Stream) == c.Stream {
 			return &cfg.Sinks[i]
 		}
 	}

@@ -1,7 +1,6 @@
 package hub
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/mover"
 	"petiole/hub/sinks/sink"
 	"petiole/internal/config"
@@ -37,7 +35,7 @@ func (m *clusterMember) recoverMove(ctx context.Context, req RecoverMoveRequest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
-	k, plan := streamKey(req.Account, req.Stream), m.node.Mover.PlanTake
+	k, plan := accounts.StreamOf(req.Account, req.Stream), m.node.Mover.PlanTake
 	if req.Discard {
 		plan = m.node.Mover.PlanDiscard
 	}
@@ -57,11 +55,7 @@ type streamReaders struct{ node *node.Node }
 // peekTimeout leaves time to refuse an edit before its client gives up.
 const peekTimeout = 3 * time.Second
 
-func streamKey(account, stream string) meta.Key {
-	return meta.Key{Account: cmp.Or(account, accounts.Global), Name: stream}
-}
-
-func (r streamReaders) Leaving(ctx context.Context, k meta.Key) (list []mover.Reader, _ error) {
+func (r streamReaders) Leaving(ctx context.Context, k accounts.StreamID) (list []mover.Reader, _ error) {
 	cfg := r.node.Config()
 	for _, c := range configuredReaders(cfg) {
 		if err := r.checkOrigins(k, c); err != nil {
@@ -85,7 +79,7 @@ func (r streamReaders) Leaving(ctx context.Context, k meta.Key) (list []mover.Re
 
 // checkOrigins refuses to separate the stream of a reader from its origins. They add origin headers only for a
 // reader in their own cluster.
-func (r streamReaders) checkOrigins(moving meta.Key, reader configuredReader) error {
+func (r streamReaders) checkOrigins(moving accounts.StreamID, reader configuredReader) error {
 	read, state := reader.Stream, clusterNode(r.node).Cluster.State()
 	together := slices.DeleteFunc(streamsOf(r.node).Feeders(read.Account, read.Name), func(name string) bool { return state.Stream(read.Account, name) == nil })
 	if moving.Account == read.Account && len(together) > 1 && slices.Contains(together, moving.Name) {
@@ -94,7 +88,7 @@ func (r streamReaders) checkOrigins(moving meta.Key, reader configuredReader) er
 	return nil
 }
 
-func (r streamReaders) Arriving(ctx context.Context, k meta.Key, want mover.Reader) error {
+func (r streamReaders) Arriving(ctx context.Context, k accounts.StreamID, want mover.Reader) error {
 	cfg := r.node.Config()
 	if want.Sink == "" {
 		if !cfg.Deliver.Overlaps(k.Account, k.Name, ">") {

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"petiole/hub/cluster"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 )
 
@@ -43,7 +43,7 @@ func (m *clusterMember) recover(ctx context.Context, req RecoverRequest) (list [
 		return nil, err
 	}
 	if req.Stream != "" && !stranded(&now.Meta) {
-		if err := m.node.Cluster.State().RecoveryRefusal(streamKey(req.Account, req.Stream), [16]byte{}); err != nil {
+		if err := m.node.Cluster.State().RecoveryRefusal(accounts.StreamOf(req.Account, req.Stream), [16]byte{}); err != nil {
 			return nil, forOperator(err)
 		}
 	}

@@ -20,7 +20,6 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/secret"
-	"petiole/internal/nats/broker"
 	"petiole/node"
 )
 
@@ -128,7 +127,7 @@ func (s *sinks) start(c *config.Sink) (*sink.Sink, error) {
 		Books:    func(ctx context.Context, q completeness.Query) completeness.Answer { return askBooks(ctx, n, q) },
 		Awaited:  func(m sink.Erasable) string { return s.awaited(c, m) },
 		History:  erasureHistory{n, c},
-		Queue:    mqttQueue{n, broker.StreamID{Account: cmp.Or(c.Account, accounts.Global), Name: c.Stream}},
+		Queue:    mqttQueue{n, accounts.StreamOf(c.Account, c.Stream)},
 		Prefixes: func(edge string) []string { return prefixesOf(n, c, edge) },
 		Planned: func() bool {
 			registry := registryOf(n)

@@ -10,7 +10,7 @@ import (
 	"petiole/hub/host/member"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/erasure"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node"
 	"petiole/node/deliver"
 )
@@ -32,8 +32,8 @@ const (
 )
 
 type queueRequest struct {
-	Stream broker.StreamID `json:"stream"`
-	Step   queueStep       `json:"step"`
+	Stream accounts.StreamID `json:"stream"`
+	Step   queueStep         `json:"step"`
 }
 
 type queueAnswer struct {
@@ -44,7 +44,7 @@ type queueAnswer struct {
 // mqttQueue implements [petiole/hub/sinks/sink.Queue] for one stream.
 type mqttQueue struct {
 	node   *node.Node
-	stream broker.StreamID
+	stream accounts.StreamID
 }
 
 func (q mqttQueue) Unsent(ctx context.Context) (map[string][]uint64, error) {

@@ -69,10 +69,10 @@ func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]
 	if err != nil {
 		return nil, err
 	}
-	byStream := map[filledStream][]completeness.Statement{}
-	var streams []filledStream // in order, so that equal books give equal supplies
+	byStream := map[accounts.StreamID][]completeness.Statement{}
+	var streams []accounts.StreamID // in order, so that equal books give equal supplies
 	for _, st := range statements {
-		at := filledStream{st.Account, st.Stream}
+		at := accounts.StreamID{Account: st.Account, Name: st.Stream}
 		if byStream[at] == nil {
 			streams = append(streams, at)
 		}
@@ -80,11 +80,11 @@ func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]
 	}
 	supplies, all := make([]completeness.Supply, len(exported)), slices.Concat(exported...)
 	for _, f := range streams {
-		unexported := !slices.ContainsFunc(all, f.is)
+		unexported := !contains(all, f)
 		for i, sources := range exported {
-			direct := slices.ContainsFunc(sources, f.is)
+			direct := contains(sources, f)
 			indirect := slices.ContainsFunc(sources, func(x completeness.Source) bool { return s.copies(x, f) || unexported && s.passesBy(x, f) })
-			trimmed := slices.ContainsFunc(sources, func(x completeness.Source) bool { return f.is(x) && x.Trimmed })
+			trimmed := slices.ContainsFunc(sources, func(x completeness.Source) bool { return x.StreamID() == f && x.Trimmed })
 			if supply := &supplies[i]; direct || indirect {
 				supply.Statements = append(supply.Statements, byStream[f]...)
 				supply.Indirect, supply.Trimmed = supply.Indirect || indirect, supply.Trimmed || trimmed
@@ -103,25 +103,23 @@ func doubtOf(sources []completeness.Source, omissions []completeness.Omission) s
 		if o.Cause == completeness.UnknownEdge {
 			return "it refuses an edge that it does not know, as after a restore"
 		}
-		if slices.ContainsFunc(sources, filledStream{o.Account, o.Stream}.is) {
+		if contains(sources, accounts.StreamID{Account: o.Account, Name: o.Stream}) {
 			return "an export of its edge " + o.Edge + " seems mistyped"
 		}
 	}
 	return ""
 }
 
-// filledStream is a stream of the site to which its edges export.
-type filledStream struct{ account, name string }
-
-func (f filledStream) is(x completeness.Source) bool {
-	return x.Account == f.account && x.Stream == f.name
+// contains reports whether one of the sources is that stream.
+func contains(sources []completeness.Source, stream accounts.StreamID) bool {
+	return slices.ContainsFunc(sources, func(x completeness.Source) bool { return x.StreamID() == stream })
 }
 
 // copies reports whether x may get the messages of f through mirrors, sources or f's republish.
-func (s siteEdges) copies(x completeness.Source, f filledStream) bool {
+func (s siteEdges) copies(x completeness.Source, f accounts.StreamID) bool {
 	streams := streamsOf(s.node)
 	var republished []string
-	if c := streams.Config(f.account, f.name); c != nil && c.RePublish != nil && x.Account == f.account {
+	if c := streams.Config(f.Account, f.Name); c != nil && c.RePublish != nil && x.Account == f.Account {
 		to := c.RePublish.Destination
 		if i := strings.IndexAny(to, "{$"); i >= 0 { // a function can give any tokens
 			to = to[:strings.LastIndexByte(to[:i], '.')+1] + ">"
@@ -129,9 +127,9 @@ func (s siteEdges) copies(x completeness.Source, f filledStream) bool {
 		republished = []string{cmp.Or(to, ">")}
 	}
 	reads := func(src *api.StreamSource) bool {
-		return src != nil && src.Name == f.name && (src.External == nil) == (x.Account == f.account)
+		return src != nil && src.Name == f.Name && (src.External == nil) == (x.Account == f.Account)
 	}
-	return !f.is(x) && slices.ContainsFunc(streams.Feeders(x.Account, x.Stream), func(name string) bool {
+	return x.StreamID() != f && slices.ContainsFunc(streams.Feeders(x.Account, x.Stream), func(name string) bool {
 		c := streams.Config(x.Account, name)
 		return c != nil && (reads(c.Mirror) || slices.ContainsFunc(c.Sources, reads) || subject.AnyOverlap(c.Subjects, republished))
 	})
@@ -139,10 +137,10 @@ func (s siteEdges) copies(x completeness.Source, f filledStream) bool {
 
 // passesBy reports whether an export selects subjects that edges send to f. It does not get those messages, although
 // its owner probably expects that.
-func (s siteEdges) passesBy(x completeness.Source, f filledStream) bool {
+func (s siteEdges) passesBy(x completeness.Source, f accounts.StreamID) bool {
 	reg := registryOf(s.node)
-	return len(x.Subjects) > 0 && x.Account == f.account && reg != nil && slices.ContainsFunc(reg.List(), func(d registry.Device) bool {
-		return cmp.Or(d.Account, accounts.Global) == f.account && subject.AnyOverlap(x.Subjects, storedSubjects(&d, f.name))
+	return len(x.Subjects) > 0 && x.Account == f.Account && reg != nil && slices.ContainsFunc(reg.List(), func(d registry.Device) bool {
+		return cmp.Or(d.Account, accounts.Global) == f.Account && subject.AnyOverlap(x.Subjects, storedSubjects(&d, f.Name))
 	})
 }
 

@@ -1,8 +1,6 @@
 package hub
 
 import (
-	"cmp"
-
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/nats/access/accounts"
@@ -17,7 +15,7 @@ func (s siteEdges) remains(exported []completeness.Source) []*fleet.Remains {
 		if !known && s.node.Config().Edges != nil {
 			list[i] = &fleet.Remains{}
 		}
-		list[i] = list[i].And(filled[filledStream{x.Account, x.Stream}])
+		list[i] = list[i].And(filled[accounts.StreamID{Account: x.Account, Name: x.Stream}])
 		for f := range filled {
 			if s.copies(x, f) {
 				list[i] = list[i].And(&fleet.Remains{Stay: "its stream " + x.Stream + " copies other streams"})
@@ -28,12 +26,12 @@ func (s siteEdges) remains(exported []completeness.Source) []*fleet.Remains {
 }
 
 // remainsByStream joins the answers of the edges that fill each stream.
-func remainsByStream(edges []fleet.Edge) map[filledStream]*fleet.Remains {
-	all := map[filledStream]*fleet.Remains{}
+func remainsByStream(edges []fleet.Edge) map[accounts.StreamID]*fleet.Remains {
+	all := map[accounts.StreamID]*fleet.Remains{}
 	for i := range edges {
 		e := &edges[i]
 		add := func(to string, r *fleet.Remains) {
-			f := filledStream{cmp.Or(e.Account, accounts.Global), to}
+			f := accounts.StreamOf(e.Account, to)
 			all[f] = all[f].And(r)
 		}
 		for _, b := range e.Books {

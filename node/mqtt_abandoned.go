@@ -10,7 +10,7 @@ import (
 	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 )
 
 // A held MQTT message was never acknowledged, so it is no loss if its client leaves. But a device that keeps
@@ -20,7 +20,7 @@ import (
 // ready for use.
 type abandoned struct {
 	mu       sync.Mutex
-	byStream map[broker.StreamID]abandonment
+	byStream map[accounts.StreamID]abandonment
 }
 
 type abandonment struct {
@@ -30,7 +30,7 @@ type abandonment struct {
 }
 
 // noteAbandoned is [petiole/internal/mqtt.Options.Abandoned].
-func (n *Node) noteAbandoned(id broker.StreamID, subj []byte) {
+func (n *Node) noteAbandoned(id accounts.StreamID, subj []byte) {
 	selects := func(x config.Export) bool {
 		bySubject := x.Set().Covers(subject.SetOf(string(subj)))
 		return displayAccount(x.Account) == displayAccount(id.Account) && (x.Stream == id.Name || bySubject)
@@ -46,7 +46,7 @@ func (n *Node) noteAbandoned(id broker.StreamID, subj []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.byStream == nil {
-		a.byStream = map[broker.StreamID]abandonment{}
+		a.byStream = map[accounts.StreamID]abandonment{}
 	}
 	next := abandonment{lastSeq: lastSeq, msgs: 1, last: time.Now()}
 	if earlier := a.byStream[id]; earlier.lastSeq == lastSeq {
@@ -56,7 +56,7 @@ func (n *Node) noteAbandoned(id broker.StreamID, subj []byte) {
 }
 
 // lastSeq reports false if the node has no replica of the stream.
-func (n *Node) lastSeq(id broker.StreamID) (seq uint64, exists bool) {
+func (n *Node) lastSeq(id accounts.StreamID) (seq uint64, exists bool) {
 	if n.Engine == nil {
 		return 0, false
 	}

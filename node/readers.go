@@ -6,7 +6,6 @@ import (
 
 	"petiole/internal/base/escape"
 	"petiole/internal/base/health"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/nats/access/accounts"
 )
 
@@ -19,7 +18,7 @@ const (
 	readerRefilled = "may get messages again, because edges resend them after a restore or a deletion of the stream: check for repeated work"
 )
 
-func readerCondition(code health.Code, stream catalog.ID, consumer, text string) health.Condition {
+func readerCondition(code health.Code, stream accounts.StreamID, consumer, text string) health.Condition {
 	account := displayAccount(stream.Account)
 	text = fmt.Sprintf("consumer %s of stream %s %s", consumer, accounts.Label(account, stream.Name), text)
 	reader := health.Object{Type: health.ConsumerObject, Account: account, Name: stream.Name, Part: consumer}
@@ -28,8 +27,8 @@ func readerCondition(code health.Code, stream catalog.ID, consumer, text string)
 
 // missReporter returns [jetstream.Options.Missed]. Messages may expire as soon as the engine is open, so a report waits
 // until opened is closed. The node then has its journal, unless its start has failed.
-func (n *Node) missReporter(opened <-chan struct{}) func(catalog.ID, string, uint64) {
-	return func(stream catalog.ID, consumer string, missed uint64) {
+func (n *Node) missReporter(opened <-chan struct{}) func(accounts.StreamID, string, uint64) {
+	return func(stream accounts.StreamID, consumer string, missed uint64) {
 		go func() {
 			<-opened
 			if n.journal != nil {
@@ -49,7 +48,7 @@ func (n *Node) readerProblems() (list health.List) {
 		if !ok {
 			continue
 		}
-		id := catalog.ID{Account: st.Account(), Name: st.Name()}
+		id := accounts.StreamID{Account: st.Account(), Name: st.Name()}
 		for _, consumer := range st.Readers(at) {
 			list.Add(readerCondition(health.ImportRepeats, id, consumer, readerRestored).Occurred(1, at))
 		}
@@ -68,7 +67,7 @@ func (n *Node) NoteRefill(account, stream string) {
 		return
 	}
 	now := time.Now()
-	id := catalog.ID{Account: account, Name: stream}
+	id := accounts.StreamID{Account: account, Name: stream}
 	for _, consumer := range st.Readers(now) {
 		n.RecordEvent(readerCondition(health.ImportRepeats, id, consumer, readerRefilled).Occurred(1, now))
 	}

@@ -8,6 +8,7 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
 )
 
 // quorumLostAfter is how long a stream is without a leader before an advisory reports it. The
@@ -64,7 +65,7 @@ func (a *advisor) metaEvents() {
 
 // streamEvent publishes advisories for a stream and its consumers: a new leader, or a lost quorum
 // if leader is "".
-func (a *advisor) streamEvent(k meta.Key, leader string) {
+func (a *advisor) streamEvent(k accounts.StreamID, leader string) {
 	info := a.n.Info(k.Account, k.Name)
 	if info == nil {
 		return

@@ -10,6 +10,7 @@ import (
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/accounts"
 )
 
 const (
@@ -32,7 +33,7 @@ func (n *Node) Barrier(ctx context.Context) (behind []string) {
 }
 
 // StreamBarrier is like Barrier, for the meta state and one stream. It reports whether both have caught up.
-func (n *Node) StreamBarrier(ctx context.Context, k meta.Key) bool {
+func (n *Node) StreamBarrier(ctx context.Context, k accounts.StreamID) bool {
 	return len(n.barrier(ctx, func() []*meta.Stream {
 		if s := n.State().Stream(k.Account, k.Name); s != nil {
 			return []*meta.Stream{s}

@@ -13,6 +13,7 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // entryTimeout is how long a replica waits for the log entry at which a digest is requested.
@@ -29,7 +30,7 @@ type Digest struct {
 // digestRequest asks a replica for a hash of its current state. If At is set, it asks for the hash
 // that the replica will have when it reaches that log index.
 type digestRequest struct {
-	meta.Key
+	accounts.StreamID
 	At uint64 `json:",omitempty"`
 }
 
@@ -37,7 +38,7 @@ type digestRequest struct {
 // the digests of the meta state. The error names the nodes that returned no digest. An unreplicated
 // stream has no digest.
 func (n *Node) Digests(ctx context.Context, account, name string) ([]Digest, error) {
-	return n.digests(ctx, digestRequest{Key: meta.Key{Account: account, Name: name}})
+	return n.digests(ctx, digestRequest{StreamID: accounts.StreamID{Account: account, Name: name}})
 }
 
 // AlignedDigests is Digests for a stream that keeps changing. It measures the stream's write rate,
@@ -95,7 +96,7 @@ func (n *Node) serveDigest(ctx context.Context, _ string, req digestRequest) (d 
 		b, err := s.Encode()
 		return Digest{n.o.Name, s.Index, sha256.Sum256(b)}, err
 	}
-	m := n.local.get(req.Key).machine
+	m := n.local.get(req.StreamID).machine
 	if m == nil {
 		return d, multiraft.ErrNotFound
 	}

@@ -3,8 +3,8 @@ package cluster
 import (
 	"context"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -15,7 +15,7 @@ import (
 // message everywhere. A replica of another group may have given that sequence to another message.
 
 type donationRequest struct {
-	meta.Key
+	accounts.StreamID
 	Group multiraft.ID
 	Span  storage.Span
 }
@@ -42,7 +42,7 @@ func (r *reconciler) donors(s *observation) (list []msgstore.Donor) {
 }
 
 // donor asks a node for messages, until a request fails.
-func (n *Node) donor(node string, k meta.Key, id multiraft.ID) msgstore.Donor {
+func (n *Node) donor(node string, k accounts.StreamID, id multiraft.ID) msgstore.Donor {
 	failed := false
 	return func(span storage.Span) (list []storage.Message) {
 		if failed {
@@ -63,7 +63,7 @@ func (n *Node) donor(node string, k meta.Key, id multiraft.ID) msgstore.Donor {
 }
 
 func (n *Node) serveDonation(_ context.Context, _ string, req donationRequest) (list []donatedMessage, _ error) {
-	h := n.local.get(req.Key)
+	h := n.local.get(req.StreamID)
 	if h.group == nil || h.id != req.Group || !sharesHistory(h.group.Status()) {
 		return nil, multiraft.ErrNotFound
 	}

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/erasure"
+	"petiole/internal/nats/access/accounts"
 )
 
 // erasureTimeout is how long a replica may take to reach the index of an erasureRequest, and to answer.
@@ -17,7 +17,7 @@ const erasureTimeout = 5 * time.Second
 
 // erasureRequest asks a replica whether it has unfinished erasures, once it has applied the entry At.
 type erasureRequest struct {
-	meta.Key
+	accounts.StreamID
 	At uint64
 }
 
@@ -49,7 +49,7 @@ func (n *Node) serveErasure(ctx context.Context, _ string, req erasureRequest) (
 	ctx, cancel := context.WithTimeout(ctx, erasureTimeout)
 	defer cancel()
 	for {
-		m := n.local.get(req.Key).machine
+		m := n.local.get(req.StreamID).machine
 		if m == nil {
 			return false, multiraft.ErrNotFound
 		}

@@ -9,6 +9,7 @@ import (
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 )
 
 // localCopy describes what this node stores under one stream name. The zero value means nothing.
@@ -40,29 +41,29 @@ type inventory struct {
 	dir *directory
 
 	mu     sync.Mutex
-	copies map[meta.Key]localCopy
-	keys   map[multiraft.ID]meta.Key       // stream names, by [meta.Family] of the stream's group ID
-	logs   map[multiraft.ID][]multiraft.ID // the IDs of each stream's Raft logs in ascending order, by [meta.Family]
+	copies map[accounts.StreamID]localCopy
+	keys   map[multiraft.ID]accounts.StreamID // stream names, by [meta.Family] of the stream's group ID
+	logs   map[multiraft.ID][]multiraft.ID    // the IDs of each stream's Raft logs in ascending order, by [meta.Family]
 	// The events that advisories are published for: the streams that this node has begun to lead,
 	// and for each stream without a leader the time since which it has had none.
-	elected    map[meta.Key]bool
-	leaderless map[meta.Key]time.Time
+	elected    map[accounts.StreamID]bool
+	leaderless map[accounts.StreamID]time.Time
 }
 
 func newInventory(dir *directory) *inventory {
 	return &inventory{
-		dir: dir, copies: map[meta.Key]localCopy{}, keys: map[multiraft.ID]meta.Key{}, logs: map[multiraft.ID][]multiraft.ID{},
-		elected: map[meta.Key]bool{}, leaderless: map[meta.Key]time.Time{},
+		dir: dir, copies: map[accounts.StreamID]localCopy{}, keys: map[multiraft.ID]accounts.StreamID{}, logs: map[multiraft.ID][]multiraft.ID{},
+		elected: map[accounts.StreamID]bool{}, leaderless: map[accounts.StreamID]time.Time{},
 	}
 }
 
-func (v *inventory) get(k meta.Key) localCopy {
+func (v *inventory) get(k accounts.StreamID) localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.copies[k]
 }
 
-func (v *inventory) all() map[meta.Key]localCopy {
+func (v *inventory) all() map[accounts.StreamID]localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return maps.Clone(v.copies)
@@ -82,7 +83,7 @@ func (v *inventory) of(family multiraft.ID) []localCopy {
 	return nil
 }
 
-func (v *inventory) keyOf(id multiraft.ID) (meta.Key, bool) {
+func (v *inventory) keyOf(id multiraft.ID) (accounts.StreamID, bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	k, ok := v.keys[meta.Family(id)]
@@ -91,7 +92,7 @@ func (v *inventory) keyOf(id multiraft.ID) (meta.Key, bool) {
 
 // edit changes the inventory's entry for this node's copy of a stream, and then updates what other
 // nodes are told about whether this node leads the stream.
-func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
+func (v *inventory) edit(k accounts.StreamID, change func(*localCopy)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	h := v.copies[k]
@@ -112,7 +113,7 @@ func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 	}
 }
 
-func (v *inventory) announceLocked(k meta.Key, h *localCopy) {
+func (v *inventory) announceLocked(k accounts.StreamID, h *localCopy) {
 	var claim leaderClaim
 	var st multiraft.Status
 	if h.local {
@@ -135,7 +136,7 @@ func (v *inventory) announceLocked(k meta.Key, h *localCopy) {
 
 // takeEvents returns the streams that the node has begun to lead, and the streams that have had no
 // leader for d. A leaderless stream is returned again after another d.
-func (v *inventory) takeEvents(d time.Duration) (elected, leaderless []meta.Key) {
+func (v *inventory) takeEvents(d time.Duration) (elected, leaderless []accounts.StreamID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	elected = slices.Collect(maps.Keys(v.elected))

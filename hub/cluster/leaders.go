@@ -9,6 +9,7 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage/replication"
 )
 
@@ -93,7 +94,7 @@ func (n *Node) Members() []string {
 // stepDown is the request that asks a leader to hand over its leadership. If its stream key is the
 // zero value, it concerns the meta group.
 type stepDown struct {
-	meta.Key
+	accounts.StreamID
 	Placement *api.Placement
 }
 
@@ -102,7 +103,7 @@ type stepDown struct {
 func (n *Node) StepDown(ctx context.Context, account, name string, p *api.Placement) error {
 	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
-	k := meta.Key{Account: account, Name: name}
+	k := accounts.StreamID{Account: account, Name: name}
 	if _, err := n.AwaitLeader(ctx, account, name); err != nil {
 		return err
 	}
@@ -144,7 +145,7 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	var want []multiraft.ReplicaID
 	state, p := n.State(), req.Placement
 	if s := state.Stream(req.Account, req.Name); s != nil {
-		g, want = n.local.get(req.Key).group, s.Voters()
+		g, want = n.local.get(req.StreamID).group, s.Voters()
 	} else if replica := n.member.replica.Load(); req.Name == "" && replica != nil {
 		g, want = replica.Group, state.Voters(replica.id)
 	}

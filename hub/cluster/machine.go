@@ -11,8 +11,9 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
-	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage/record"
 	"petiole/storage/replication"
 )
@@ -42,9 +43,9 @@ type proposalResult chan metaResponse
 
 // stateChange says what a new meta state has changed.
 type stateChange struct {
-	keys       []meta.Key // the streams
-	all        bool       // any stream may be affected
-	onlyValues bool       // or nothing, if the commands were refused
+	keys       []accounts.StreamID // the streams
+	all        bool                // any stream may be affected
+	onlyValues bool                // or nothing, if the commands were refused
 }
 
 func newMachine(disk files, version int, onChange func(stateChange)) *machine {
@@ -112,7 +113,7 @@ func (m *machine) Apply(entries []replication.Entry) (err error) {
 // log index corresponds to exactly one state.
 func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
 	before := m.state.Load()
-	var changed []meta.Key
+	var changed []accounts.StreamID
 	for _, command := range e.Commands {
 		res, keys, err := m.core.Apply(e.Index, command)
 		if err != nil {

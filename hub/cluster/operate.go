@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // RemoveNode removes a node, given by name or identity, and bans its identity permanently. An
@@ -37,7 +38,7 @@ func (n *Node) Rebalance(ctx context.Context) (replicas, leaders int, err error)
 	if err != nil {
 		return 0, 0, err
 	}
-	var moving []meta.Key
+	var moving []accounts.StreamID
 	for s := range n.State().All() {
 		if s.MembersRev == res.Rev {
 			moving = append(moving, s.Key())
@@ -54,7 +55,7 @@ func (n *Node) Rebalance(ctx context.Context) (replicas, leaders int, err error)
 }
 
 func (n *Node) spreadLeaders(ctx context.Context) int {
-	state, present := n.State(), map[meta.Key]string{}
+	state, present := n.State(), map[accounts.StreamID]string{}
 	for s := range state.All() {
 		present[s.Key()] = n.leaderOf(s)
 	}

@@ -15,6 +15,7 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 	"petiole/storage"
 	"petiole/storage/record"
@@ -159,7 +160,7 @@ func TestLearnersMakeNoQuorum(t *testing.T) {
 	st := multiraft.Status{Last: 9, Members: []multiraft.Member{
 		{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true}, {Replica: 3, Voter: true}, {Replica: 4, Current: true},
 	}}
-	k, replicas := meta.Key{Name: "S"}, []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 4}, {Node: "c", ID: 3}}
+	k, replicas := accounts.StreamID{Name: "S"}, []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 4}, {Node: "c", ID: 3}}
 	groups := map[multiraft.ID]multiraft.Status{7: st}
 	v := survey{state: new(meta.State), reports: map[string]report{}}
 	connect := func(node string) {
@@ -175,7 +176,7 @@ func TestLearnersMakeNoQuorum(t *testing.T) {
 		t.Errorf("two voters: %+v", g)
 	}
 	st.Serving = true
-	groups[7], v.leaders = st, map[meta.Key]string{k: "a"}
+	groups[7], v.leaders = st, map[accounts.StreamID]string{k: "a"}
 	if g := v.describe(k, 7, replicas, 3); g.Current() != 1 {
 		t.Errorf("%d replicas count as current: %+v", g.Current(), g)
 	}
@@ -240,7 +241,7 @@ func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 		{multiraft.Status{Damaged: true, Cause: "bad page"}, "copied again: bad page; check that disk"},
 		{multiraft.Status{Lost: true, Restored: true, Cause: "restored"}, "is lost, and is copied again: restored replica_missing}"},
 	} {
-		v := survey{state: new(meta.State), leaders: map[meta.Key]string{s.Key(): "a"}, reports: map[string]report{}}
+		v := survey{state: new(meta.State), leaders: map[accounts.StreamID]string{s.Key(): "a"}, reports: map[string]report{}}
 		for node, st := range map[string]multiraft.Status{"a": lead, "b": c.own} {
 			v.contacts = append(v.contacts, contact{name: node, nodeInfo: nodeInfo{Identity: node}})
 			v.reports[node] = report{Groups: map[multiraft.ID]multiraft.Status{meta.FamilyOf(s.UID): st}}

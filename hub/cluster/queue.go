@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/meta"
-	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 )
 
 // queue is a FIFO work queue that gives each key to one worker at a time. A key that is added while
@@ -16,10 +16,10 @@ type queue struct {
 	wake lifecycle.Signal
 
 	mu      sync.Mutex
-	order   []meta.Key
-	wanted  map[meta.Key]bool
-	running map[meta.Key]bool
-	later   map[meta.Key]postponed
+	order   []accounts.StreamID
+	wanted  map[accounts.StreamID]bool
+	running map[accounts.StreamID]bool
+	later   map[accounts.StreamID]postponed
 }
 
 // The delay before a stream's key is retried doubles from minRetry to maxRetry. Adding the key to
@@ -32,10 +32,10 @@ type postponed struct {
 }
 
 func newQueue() *queue {
-	return &queue{wake: lifecycle.NewSignal(), wanted: map[meta.Key]bool{}, running: map[meta.Key]bool{}, later: map[meta.Key]postponed{}}
+	return &queue{wake: lifecycle.NewSignal(), wanted: map[accounts.StreamID]bool{}, running: map[accounts.StreamID]bool{}, later: map[accounts.StreamID]postponed{}}
 }
 
-func (q *queue) add(keys ...meta.Key) {
+func (q *queue) add(keys ...accounts.StreamID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, k := range keys {
@@ -44,7 +44,7 @@ func (q *queue) add(keys ...meta.Key) {
 	}
 }
 
-func (q *queue) addLocked(k meta.Key) {
+func (q *queue) addLocked(k accounts.StreamID) {
 	if !q.wanted[k] && !q.running[k] {
 		q.order = append(q.order, k)
 		q.wake.Wake()
@@ -66,7 +66,7 @@ func (q *queue) addDue() {
 }
 
 // work calls fn for queued keys until ctx ends. fn returns true to have the key retried later.
-func (q *queue) work(ctx context.Context, fn func(meta.Key) bool) {
+func (q *queue) work(ctx context.Context, fn func(accounts.StreamID) bool) {
 	for ctx.Err() == nil {
 		if k, ok := q.take(); ok {
 			q.finish(k, fn(k))
@@ -79,7 +79,7 @@ func (q *queue) work(ctx context.Context, fn func(meta.Key) bool) {
 	}
 }
 
-func (q *queue) take() (k meta.Key, ok bool) {
+func (q *queue) take() (k accounts.StreamID, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.order) == 0 {
@@ -94,7 +94,7 @@ func (q *queue) take() (k meta.Key, ok bool) {
 	return k, true
 }
 
-func (q *queue) finish(k meta.Key, again bool) {
+func (q *queue) finish(k accounts.StreamID, again bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	delete(q.running, k)

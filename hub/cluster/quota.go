@@ -6,11 +6,11 @@ import (
 	"math"
 	"sync"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
 )
 
 // followerSlack returns by how many bytes a follower may exceed a storage limit. A leader exceeds its limit
@@ -44,11 +44,11 @@ type quota struct {
 	*budget
 	n       *Node
 	machine *jetstream.Replicated
-	key     meta.Key
+	key     accounts.StreamID
 	name    string // the name of the configuration option that sets the limit
 }
 
-func (r *reconciler) quotaOf(k meta.Key, m *jetstream.Replicated) *quota {
+func (r *reconciler) quotaOf(k accounts.StreamID, m *jetstream.Replicated) *quota {
 	cfg := m.Spec().Config
 	q := &quota{budget: r.files, n: r.n, machine: m, key: k, name: limitKey(&cfg)}
 	if cfg.Storage == api.MemoryStorage {
@@ -96,7 +96,7 @@ func (q *quota) Reserve(ctx context.Context, source multiraft.NodeID) (release f
 	}, nil
 }
 
-func (n *Node) serveSize(_ context.Context, _ string, k meta.Key) (int64, error) {
+func (n *Node) serveSize(_ context.Context, _ string, k accounts.StreamID) (int64, error) {
 	if m := n.local.get(k).machine; m != nil {
 		return m.Size(), nil
 	}

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage/replication"
 )
 
@@ -34,7 +35,7 @@ type reconciler struct {
 
 	adoption struct {
 		sync.Mutex
-		pending map[meta.Key]bool // unreplicated streams of this node that the saved meta state did not list
+		pending map[accounts.StreamID]bool // unreplicated streams of this node that the saved meta state did not list
 	}
 }
 
@@ -48,7 +49,7 @@ func newReconciler(n *Node) *reconciler {
 	for _, m := range r.engine.AllReplicated() {
 		r.hold(m)
 	}
-	r.adoption.pending = map[meta.Key]bool{}
+	r.adoption.pending = map[accounts.StreamID]bool{}
 	for _, k := range r.engineKeys() {
 		if r.get(k).machine == nil && n.State().Stream(k.Account, k.Name) == nil {
 			r.adoption.pending[k] = true
@@ -94,7 +95,7 @@ func (r *reconciler) start() {
 	})
 }
 
-func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id multiraft.ID, standby bool) {
+func (r *reconciler) attach(k accounts.StreamID, m *jetstream.Replicated, id multiraft.ID, standby bool) {
 	g := r.n.host.Group(id)
 	m.Attach(&versionGate{g, r.n})
 	g.Limit(r.quotaOf(k, m))
@@ -108,10 +109,10 @@ func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id multiraft.ID
 // markAll schedules all streams to be reconciled again. It does not block.
 func (r *reconciler) markAll() { r.audit.Wake() }
 
-func (r *reconciler) allKeys() (keys []meta.Key) {
+func (r *reconciler) allKeys() (keys []accounts.StreamID) {
 	state, name := r.n.State(), r.n.o.Name
 	for t := range state.Tombstones(name) {
-		keys = append(keys, t.Key)
+		keys = append(keys, t.StreamID)
 	}
 	for s := range state.All() {
 		if s.On(name) != nil {
@@ -119,7 +120,7 @@ func (r *reconciler) allKeys() (keys []meta.Key) {
 		}
 	}
 	for m := range state.Moves() {
-		keys = append(keys, m.Key)
+		keys = append(keys, m.StreamID)
 	}
 	for k := range r.all() {
 		keys = append(keys, k)
@@ -127,12 +128,12 @@ func (r *reconciler) allKeys() (keys []meta.Key) {
 	return append(keys, r.engineKeys()...)
 }
 
-func (r *reconciler) engineKeys() (keys []meta.Key) {
+func (r *reconciler) engineKeys() (keys []accounts.StreamID) {
 	for _, s := range r.engine.Streams() {
-		keys = append(keys, meta.Key{Account: s.Account(), Name: s.Name()})
+		keys = append(keys, accounts.StreamID{Account: s.Account(), Name: s.Name()})
 	}
 	for _, s := range r.engine.OfflineStreams() {
-		keys = append(keys, meta.Key{Account: s.Account, Name: s.Name})
+		keys = append(keys, accounts.StreamID{Account: s.Account, Name: s.Name})
 	}
 	return keys
 }
@@ -158,7 +159,7 @@ func (r *reconciler) logsAt(family multiraft.ID) (newest, older multiraft.ID) {
 // observation holds the facts about one stream name, and the objects that they were read from.
 type observation struct {
 	facts
-	key   meta.Key
+	key   accounts.StreamID
 	state *meta.State
 	copy  localCopy
 	// The values of the [membership] fields with the same names. They are read before the meta
@@ -171,7 +172,7 @@ type observation struct {
 
 // observe collects the facts about a stream name. While this node's meta state may be outdated, it
 // leaves the result's field me nil, and the caller must then not change the store.
-func (r *reconciler) observe(k meta.Key) *observation {
+func (r *reconciler) observe(k accounts.StreamID) *observation {
 	stateUsable, restored := r.n.member.stateUsable.Load(), r.n.member.restored.Load()
 	state, me := r.n.member.entry()
 	s := &observation{key: k, state: state, copy: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
@@ -237,7 +238,7 @@ func listed(cfg api.StreamConfig) api.StreamConfig {
 var errLater = errors.New("not yet")
 
 // reconcile takes the due steps for one stream name, and reports whether to retry later.
-func (r *reconciler) reconcile(k meta.Key) (again bool) {
+func (r *reconciler) reconcile(k accounts.StreamID) (again bool) {
 	for range maxSteps {
 		s := r.observe(k)
 		if s.copy.inbound != nil && !s.arriving {
@@ -273,7 +274,7 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 }
 
 // recordResult records the result of reconcile for a stream name. trouble is "" if there is no problem.
-func (r *reconciler) recordResult(k meta.Key, trouble string) {
+func (r *reconciler) recordResult(k accounts.StreamID, trouble string) {
 	if r.get(k).trouble != trouble {
 		r.edit(k, func(h *localCopy) { h.trouble = trouble })
 		if trouble != "" {

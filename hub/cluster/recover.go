@@ -8,6 +8,7 @@ import (
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 )
 
@@ -17,7 +18,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := ensureDeadline(ctx)
 	defer cancel()
 	led := func() bool { return n.MetaLeader() != "" }
-	noLeader := refusal("%s; if its majority is gone for good, first run `%s`", errLeaderless, meta.RecoverCommand(meta.Key{}))
+	noLeader := refusal("%s; if its majority is gone for good, first run `%s`", errLeaderless, meta.RecoverCommand(accounts.StreamID{}))
 	if !n.awaitFor(ctx, gracePeriod, led) {
 		return noLeader
 	}
@@ -27,7 +28,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	case err != nil:
 		return err
 	}
-	k := meta.Key{Account: account, Name: name}
+	k := accounts.StreamID{Account: account, Name: name}
 	var s *observation
 	var leader string
 	healthy := n.awaitFor(ctx, gracePeriod, func() bool { // wait for a leader first, because an election may be in progress
@@ -61,7 +62,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 }
 
 // markRecovering precedes a recovery that may give up acknowledged messages. A full disk must not prevent that.
-func (n *Node) markRecovering(k meta.Key, uid [16]byte) {
+func (n *Node) markRecovering(k accounts.StreamID, uid [16]byte) {
 	if err := n.o.Engine.MarkRecovering(uid); err != nil {
 		n.log.Warn("a recovery cannot be recorded; create the stream's mirrors and sources on nats-server again, and compare it with its own origins", "stream", k.String(), "err", err)
 	}
@@ -155,7 +156,7 @@ func (v *survey) metaObstacle() string {
 	for _, c := range v.contacts {
 		replicas = append(replicas, meta.Replica{Node: c.name})
 	}
-	g := v.describe(meta.Key{}, multiraft.Meta, replicas, 0)
+	g := v.describe(accounts.StreamID{}, multiraft.Meta, replicas, 0)
 	if why := RecoveryObstacle(&g, v.self); why != "" {
 		return why
 	}

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/escape"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 )
 
@@ -33,7 +33,7 @@ type report struct {
 // not arrived when ctx ends.
 func (n *Node) Status(ctx context.Context) admin.Replication {
 	v := n.survey(ctx, allFamilies)
-	v.leaders = map[meta.Key]string{{}: n.MetaLeader()}
+	v.leaders = map[accounts.StreamID]string{{}: n.MetaLeader()}
 	for s := range v.state.All() {
 		v.leaders[s.Key()] = n.leaderOf(s)
 	}
@@ -90,7 +90,7 @@ func (n *Node) failingCopies() (list []string) {
 		}
 		for _, c := range s.Copies() {
 			if c.Error != nil { // escape the text, because it may come from another server
-				list = append(list, escape.Line(fmt.Sprintf("stream %s does not copy %s: %s", meta.Key{Account: s.Account(), Name: s.Name()}, c.Label(), c.Error.Description)))
+				list = append(list, escape.Line(fmt.Sprintf("stream %s does not copy %s: %s", accounts.StreamID{Account: s.Account(), Name: s.Name()}, c.Label(), c.Error.Description)))
 			}
 		}
 	}

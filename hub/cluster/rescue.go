@@ -6,6 +6,7 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/multiraft"
+	"petiole/internal/nats/access/accounts"
 )
 
 // A group recovers without an operator only if that loses nothing: no other replica can have an
@@ -96,7 +97,7 @@ func (m *membership) diagnose() {
 		return
 	}
 	v := n.survey(n.ctx, multiraft.Meta)
-	m.advice.Store(new(v.remedy(meta.Key{}, new(v.describe(meta.Key{}, multiraft.Meta, metaReplicas(v.state), 0)))))
+	m.advice.Store(new(v.remedy(accounts.StreamID{}, new(v.describe(accounts.StreamID{}, multiraft.Meta, metaReplicas(v.state), 0)))))
 	if replica == nil || replica != m.replica.Load() || replica.id < n.dir.newest() || !soleSurvivor(replica.Status(), v.metaReplicaLost) {
 		return
 	}

@@ -61,7 +61,7 @@ func (r *reconciler) take(a action, s *observation) error {
 	case adopt:
 		return r.adopt(s)
 	case requestRemoval:
-		return r.report(meta.Command{OrderRemoval: &meta.Tombstone{Node: s.me.Name, Key: s.key, UID: s.uid}})
+		return r.report(meta.Command{OrderRemoval: &meta.Tombstone{Node: s.me.Name, StreamID: s.key, UID: s.uid}})
 	case reportUnassigned, replace:
 		return r.replace(s)
 	case salvage:
@@ -71,7 +71,7 @@ func (r *reconciler) take(a action, s *observation) error {
 	case recoverRestored:
 		return r.recoverRestored(s)
 	case reportCreated:
-		return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})
+		return r.report(meta.Command{Settle: &meta.Settle{StreamID: s.key, Rev: s.stream.MembersRev}})
 	case catchUpMeta:
 		return r.catchUpMeta(s)
 	case configure:
@@ -245,7 +245,7 @@ func conflictingStream(state *meta.State, spec *meta.Spec, node string) *meta.St
 // replace has the meta state list this node's replica. An intact replica is listed under the id
 // that it has. Any other replica gets a new id.
 func (r *reconciler) replace(s *observation) error {
-	c := &meta.Replace{Key: s.key, New: s.status.Self}
+	c := &meta.Replace{StreamID: s.key, New: s.status.Self}
 	if s.log != s.stream.Group || s.status.Lost || c.New.Node() != s.me.Number() {
 		c.New = multiraft.NewReplicaID(s.me.Number())
 	}
@@ -290,7 +290,7 @@ func (r *reconciler) configure(s *observation) error {
 	if now := n.State().Stream(s.key.Account, s.key.Name); now == nil || now.ConfigRev != s.stream.ConfigRev || now.Pending != s.stream.Pending {
 		return nil
 	}
-	c := &meta.Configured{Key: s.key, Rev: s.stream.ConfigRev}
+	c := &meta.Configured{StreamID: s.key, Rev: s.stream.ConfigRev}
 	outdated := s.hasOutdatedConfig()
 	if cfg := s.stream.Config; s.stream.Pending || outdated {
 		err := s.served.CheckConfig(&cfg)
@@ -347,7 +347,7 @@ func (r *reconciler) changeMembers(s *observation) error {
 	if !done() || readLinearizably(r.n.ctx, g.Read) != nil || !done() {
 		return errLater
 	}
-	return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})
+	return r.report(meta.Command{Settle: &meta.Settle{StreamID: s.key, Rev: s.stream.MembersRev}})
 }
 
 func (r *reconciler) handOver(s *observation) error {

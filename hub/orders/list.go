@@ -8,9 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/order"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -57,12 +56,12 @@ type Listing struct {
 var ErrNone = errors.New("this hub follows no orders: give a group of the fleet file the key `orders`, and apply the file")
 
 // selected returns the streams of a selection.
-func (s *Service) selected(sel Selection) ([]broker.StreamID, error) {
+func (s *Service) selected(sel Selection) ([]accounts.StreamID, error) {
 	all := s.followed()
 	if len(all) == 0 {
 		return nil, ErrNone
 	}
-	list := slices.DeleteFunc(slices.Clone(all), func(id broker.StreamID) bool {
+	list := slices.DeleteFunc(slices.Clone(all), func(id accounts.StreamID) bool {
 		return cmp.Or(sel.Account, id.Account) != id.Account || cmp.Or(sel.Stream, id.Name) != id.Name
 	})
 	if len(list) == 0 {

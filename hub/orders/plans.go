@@ -1,7 +1,6 @@
 package orders
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 	"sync"
@@ -13,14 +12,13 @@ import (
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 )
 
 // plans has the routes of all streams, as one state of the registry has them. It is immutable.
 type plans struct {
-	routes map[broker.StreamID]order.Routes
-	inUse  map[broker.StreamID]bool // an edge that is not revoked, or an invitation, takes its orders
-	state  <-chan struct{}          // identifies that state
+	routes map[accounts.StreamID]order.Routes
+	inUse  map[accounts.StreamID]bool // an edge that is not revoked, or an invitation, takes its orders
+	state  <-chan struct{}            // identifies that state
 }
 
 // planCache keeps the latest plans.
@@ -46,7 +44,7 @@ func (c *planCache) of(registry *registry.Registry) (*plans, error) {
 }
 
 func readPlans(registry *registry.Registry) *plans {
-	p := &plans{routes: map[broker.StreamID]order.Routes{}, inUse: map[broker.StreamID]bool{}}
+	p := &plans{routes: map[accounts.StreamID]order.Routes{}, inUse: map[accounts.StreamID]bool{}}
 	for _, d := range registry.List() {
 		p.add(&d.Rights, order.Route{Edge: d.Name, Plain: !d.Site, Revoked: !d.Revoked.IsZero()})
 	}
@@ -69,13 +67,13 @@ func (p *plans) add(rights *registry.Rights, r order.Route) {
 }
 
 // streamOf returns the stream of orders that an import of an edge reads.
-func streamOf(rights *registry.Rights, im plan.Import) broker.StreamID {
-	return broker.StreamID{Account: cmp.Or(rights.Account, accounts.Global), Name: im.Stream}
+func streamOf(rights *registry.Rights, im plan.Import) accounts.StreamID {
+	return accounts.StreamOf(rights.Account, im.Stream)
 }
 
 // receiptsOf returns the stream that has the receipts for a stream of orders.
-func receiptsOf(id broker.StreamID) broker.StreamID {
-	return broker.StreamID{Account: id.Account, Name: plan.ReceiptsStream(id.Name)}
+func receiptsOf(id accounts.StreamID) accounts.StreamID {
+	return accounts.StreamID{Account: id.Account, Name: plan.ReceiptsStream(id.Name)}
 }
 
 // unsavedContact is how much later than its report says an edge may have been linked. A hub saves that time once a

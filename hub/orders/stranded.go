@@ -8,7 +8,7 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/escape"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file finds the open orders that a change of `from` would leave behind.
@@ -21,7 +21,7 @@ type openOrders struct {
 
 // Stranded returns the reason to refuse each such update, by its index.
 func (s *Service) Stranded(ctx context.Context, updates []registry.Updated) (map[int]error, error) {
-	leaving := map[broker.StreamID]map[string][]int{} // the updates, by the `from` that they leave
+	leaving := map[accounts.StreamID]map[string][]int{} // the updates, by the `from` that they leave
 	for i := range updates {
 		u := &updates[i]
 		for _, im := range u.Before.OrderImports() {

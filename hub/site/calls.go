@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/routes"
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/export"
@@ -27,7 +27,7 @@ const (
 )
 
 type holdRequest struct {
-	Stream meta.Key
+	Stream accounts.StreamID
 	UID    [16]byte
 	Hold   export.Hold
 }

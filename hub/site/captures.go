@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/internal/base/retry"
 	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node"
 	"petiole/sync/export"
 )
@@ -28,7 +28,7 @@ type captures struct {
 	// Only tenure.run uses these.
 	pause    retry.Backoff
 	next     time.Time
-	subjects map[meta.Key][]string // of all streams, at the last review
+	subjects map[accounts.StreamID][]string // of all streams, at the last review
 }
 
 // Settle implements [uplink.Home]. It waits a moment for the replicas, so that the link begins with its holds.
@@ -75,7 +75,7 @@ func (r *replicas) Find(x *export.SubjectExport) (export.Location, error) {
 // tells the link of changed subjects in the streams that this node lacks.
 func (c *captures) review() {
 	t := c.tenure
-	subjects := map[meta.Key][]string{}
+	subjects := map[accounts.StreamID][]string{}
 	for s := range t.node.Cluster.State().All() {
 		subjects[s.Key()] = s.Config.Subjects
 	}
@@ -97,7 +97,7 @@ func (c *captures) review() {
 }
 
 // suppliers returns the streams from which exports by subject take messages, or have taken them.
-func (t *tenure) suppliers() (list []meta.Key) {
+func (t *tenure) suppliers() (list []accounts.StreamID) {
 	exports := t.app.Config().Exports
 	for s := range t.node.Cluster.State().All() {
 		k := s.Key()
@@ -120,7 +120,7 @@ func stores(cfg *api.StreamConfig, subjects []string) bool {
 func selects(h export.Hold) bool { return len(h.Subjects) > 0 }
 
 // exportedStreams returns the suppliers, and the streams that exports name.
-func (t *tenure) exportedStreams() []meta.Key {
+func (t *tenure) exportedStreams() []accounts.StreamID {
 	list := t.suppliers()
 	for _, x := range t.app.Config().Exports {
 		if k := keyOf(x.Account, x.Stream); x.Stream != "" && !slices.Contains(list, k) {

@@ -8,12 +8,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 	"petiole/sync/imports"
 )
@@ -146,7 +146,7 @@ func (e *editor) release(donors []*jetstream.Stream, heir *api.StreamConfig) err
 	return nil
 }
 
-func (e *editor) update(k meta.Key, change func(*api.StreamConfig)) error {
+func (e *editor) update(k accounts.StreamID, change func(*api.StreamConfig)) error {
 	s := e.tenure.replicas.listed(k)
 	if s == nil {
 		return api.ErrStreamNotFound
@@ -161,7 +161,7 @@ func (e *editor) update(k meta.Key, change func(*api.StreamConfig)) error {
 }
 
 // edit runs a change of a stream, and waits until this node's replica has it.
-func (e *editor) edit(k meta.Key, change func(context.Context) error) error {
+func (e *editor) edit(k accounts.StreamID, change func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(e.tenure.ctx, 3*callTimeout) // it outlasts an election
 	defer cancel()
 	err := e.tenure.claim.confirm(ctx) // a successor may have a later plan

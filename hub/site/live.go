@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage/metadb"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/traffic"
@@ -90,7 +91,7 @@ func (m *participant) reportVacancy(least time.Duration) {
 }
 
 // relayedSubjects returns the subjects on which subscribers get what edges have exported to a stream.
-func (m *participant) relayedSubjects(c *config.Config, stream meta.Key) (subjects []string) {
+func (m *participant) relayedSubjects(c *config.Config, stream accounts.StreamID) (subjects []string) {
 	for _, d := range c.Deliver {
 		if keyOf(d.Account, d.Stream) == stream {
 			subjects = append(subjects, d.Subjects...)

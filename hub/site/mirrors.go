@@ -5,16 +5,16 @@ import (
 	"maps"
 	"time"
 
-	"petiole/hub/cluster/meta"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // The pause between two requests to lead the same stream doubles within these bounds.
 const minPull, maxPull = 2 * time.Second, time.Minute
 
 // mirrors has the streams that the holder has lately asked to lead. Only its node can read from head office.
-type mirrors map[meta.Key]pull
+type mirrors map[accounts.StreamID]pull
 
 type pull struct {
 	pause retry.Backoff
@@ -24,7 +24,7 @@ type pull struct {
 // pull asks to lead each stream that copies one of head office.
 func (m mirrors) pull(t *tenure) {
 	c, self := t.node.Cluster, t.node.Mesh.Name()
-	maps.DeleteFunc(m, func(_ meta.Key, p pull) bool { return time.Since(p.next) > maxPull })
+	maps.DeleteFunc(m, func(_ accounts.StreamID, p pull) bool { return time.Since(p.next) > maxPull })
 	for s := range c.State().All() {
 		k := s.Key()
 		if k != keyOf(t.app.Config().Link.Account, k.Name) || !readsHeadOffice(&s.Config) || s.On(self) == nil {

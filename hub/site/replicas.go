@@ -9,9 +9,10 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 )
 
@@ -22,8 +23,8 @@ type replicas struct {
 	refusals *refusals
 
 	mu      sync.Mutex
-	open    map[meta.Key]*source
-	awaited map[meta.Key]bool // a goroutine tries to admit these
+	open    map[accounts.StreamID]*source
+	awaited map[accounts.StreamID]bool // a goroutine tries to admit these
 }
 
 var _ interface {
@@ -36,12 +37,12 @@ var _ interface {
 
 func (r *replicas) engine() *jetstream.Engine { return r.tenure.app.Engine }
 
-func (r *replicas) listed(k meta.Key) *meta.Stream {
+func (r *replicas) listed(k accounts.StreamID) *meta.Stream {
 	return r.tenure.node.Cluster.State().Stream(k.Account, k.Name)
 }
 
 // local returns this node's replica of a listed stream, or nil.
-func (r *replicas) local(k meta.Key) *jetstream.Stream {
+func (r *replicas) local(k accounts.StreamID) *jetstream.Stream {
 	st, ok := r.engine().StreamOf(k.Account, k.Name)
 	if s := r.listed(k); !ok || s == nil || s.UID != st.UID() || s.On(r.tenure.node.Mesh.Name()) == nil {
 		return nil
@@ -71,7 +72,7 @@ func (r *replicas) Stream(account, name string) (export.Source, bool) {
 }
 
 // await tells the link when a stream is admitted or deleted.
-func (r *replicas) await(k meta.Key) {
+func (r *replicas) await(k accounts.StreamID) {
 	var pause retry.Backoff
 	for r.listed(k) != nil && !r.admit(k) {
 		if !retry.Sleep(r.tenure.ctx, pause.Next(tick/50, tick)) {
@@ -84,7 +85,7 @@ func (r *replicas) await(k meta.Key) {
 	r.engine().ReviewStreams()
 }
 
-func (r *replicas) admit(k meta.Key) bool {
+func (r *replicas) admit(k accounts.StreamID) bool {
 	st := r.local(k)
 	if st == nil || r.CatchUp(k.Account, k.Name) != nil {
 		return false

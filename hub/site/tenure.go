@@ -7,13 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/host/member"
 	"petiole/internal/base/health"
 	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node"
 	"petiole/node/ops/admin"
 	"petiole/sync/export"
@@ -43,7 +43,7 @@ func beginTenure(ctx context.Context, a *node.Node, n *member.Node, r *refusals)
 	t := &tenure{app: a, node: n}
 	t.editor, t.captures.tenure = &editor{tenure: t}, t
 	t.ctx, t.end = context.WithCancel(ctx)
-	t.replicas = &replicas{tenure: t, refusals: r, open: map[meta.Key]*source{}, awaited: map[meta.Key]bool{}}
+	t.replicas = &replicas{tenure: t, refusals: r, open: map[accounts.StreamID]*source{}, awaited: map[accounts.StreamID]bool{}}
 	if t.claim, err = newClaim(t.ctx, n.Cluster, n.Mesh.Name()); err == nil {
 		t.states = &states{claim: t.claim, lazy: map[string][]byte{}}
 		err = t.countRecovery()

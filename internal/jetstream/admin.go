@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/proposal"
@@ -20,6 +19,7 @@ import (
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -33,8 +33,8 @@ type admin struct {
 	// wantedHolds returns the retention holds that exports want on a stream. A hold keeps messages
 	// until the hub has stored them; see Engine.OnKeep.
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
-	planner     atomic.Pointer[Planner]    // see Engine.OnSubjects
-	heir        atomic.Pointer[catalog.ID] // the stream that is currently taking over subjects from a capture stream (one created to store an export's subjects); see handover.go
+	planner     atomic.Pointer[Planner]           // see Engine.OnSubjects
+	heir        atomic.Pointer[accounts.StreamID] // the stream that is currently taking over subjects from a capture stream (one created to store an export's subjects); see handover.go
 
 	aroundDelete atomic.Pointer[func(uid [16]byte) (done func())] // see Engine.AroundDelete
 
@@ -72,7 +72,7 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 	if refused := requests.CheckOrigins(cfg, a.streams.configOf(acc.Name())); refused != nil {
 		return nil, false, refused
 	}
-	id := catalog.ID{Account: acc.Name(), Name: cfg.Name}
+	id := accounts.StreamID{Account: acc.Name(), Name: cfg.Name}
 	s, refused = a.streams.lookup(id)
 	if refused != nil {
 		return nil, false, refused
@@ -131,7 +131,7 @@ func (a *admin) tryCreate(acc *tenant.Account, name string, cfg *api.StreamConfi
 		return err
 	}
 	group := a.catalog.Allocate()
-	if err := a.stores.prepare(catalog.ID{Account: acc.Name(), Name: name}, group, cfg.Storage); err != nil {
+	if err := a.stores.prepare(accounts.StreamID{Account: acc.Name(), Name: name}, group, cfg.Storage); err != nil {
 		return err
 	}
 	cmd := command.StreamCreate{Group: uint64(group), UID: uid, Created: created.UnixNano(), Name: name, Config: b}
@@ -154,7 +154,7 @@ func (a *admin) tryCreate(acc *tenant.Account, name string, cfg *api.StreamConfi
 
 // checkOverlap refuses subjects that overlap those of another stream in the account.
 func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
-	if !a.subjects.claim(a.streams, catalog.ID{Account: acc.Name(), Name: cfg.Name}, cfg.Intake()) {
+	if !a.subjects.claim(a.streams, accounts.StreamID{Account: acc.Name(), Name: cfg.Name}, cfg.Intake()) {
 		return api.ErrStreamSubjectOverlap
 	}
 	return nil
@@ -162,13 +162,13 @@ func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
 
 // checkAccount checks cfg against the account's limits. old is the stream being updated, or nil.
 func (a *admin) checkAccount(acc *tenant.Account, cfg *api.StreamConfig, old *Stream) *api.Error {
-	return acc.CheckStream(cfg, old == nil, a.streams.configs(func(id catalog.ID) bool { return id.Account == acc.Name() && id.Name != cfg.Name }))
+	return acc.CheckStream(cfg, old == nil, a.streams.configs(func(id accounts.StreamID) bool { return id.Account == acc.Name() && id.Name != cfg.Name }))
 }
 
 // checkQuota checks cfg against the server's storage limits. old is the stream being updated, or
 // nil.
 func (a *admin) checkQuota(cfg *api.StreamConfig, old *Stream) error {
-	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(id catalog.ID) bool { return old == nil || id != old.replica.ID }))
+	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(id accounts.StreamID) bool { return old == nil || id != old.replica.ID }))
 }
 
 // addHolds adds the retention holds that exports want on a stream with the configuration cfg. A
@@ -413,7 +413,7 @@ func (s *Stream) BeforeDelete() {
 
 // removeNamed deletes the stream with the given name, even if it is offline and cannot be repaired.
 func (a *admin) removeNamed(acc *tenant.Account, name string, force bool) error {
-	s, _ := a.streams.lookup(catalog.ID{Account: acc.Name(), Name: name})
+	s, _ := a.streams.lookup(accounts.StreamID{Account: acc.Name(), Name: name})
 	if fn := a.aroundDelete.Load(); fn != nil && s != nil {
 		done := (*fn)(s.UID())
 		defer done()
@@ -432,7 +432,7 @@ func (a *admin) removeLocal(account, name string, force bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var group storage.GroupID
-	id := catalog.ID{Account: account, Name: name}
+	id := accounts.StreamID{Account: account, Name: name}
 	s, offline := a.streams.lookup(id)
 	switch d := a.repairs.Find(id); {
 	case s != nil && s.replica.Config().Import != nil && !force:

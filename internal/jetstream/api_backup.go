@@ -7,15 +7,15 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/backup"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/chunked"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // maxTransfers limits the backups and restores that an account runs on this node at the same time.
@@ -83,7 +83,7 @@ func (r *request) streamSnapshot() (any, error) {
 	return &api.SnapshotResponse{Config: cfg, State: b.State()}, nil
 }
 
-func (r *request) sendBackup(id catalog.ID, b *backup.Backup, to *chunked.Sender) {
+func (r *request) sendBackup(id accounts.StreamID, b *backup.Backup, to *chunked.Sender) {
 	defer r.endTransfer()
 	done := api.BackupEvent{Start: time.Now().UTC()}
 	r.announceTransfer(api.SnapshotCreateType, api.SnapshotCreateSubject, api.BackupEvent{State: b.State()})

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -97,7 +98,7 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 // reports whether recovery already knows a later stream of the same name. A name is reused only
 // after a deletion, so the stream with the higher group ID is the one that exists. If the known
 // stream is the earlier one, superseded deletes it, because the record of its deletion may be lost.
-func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record) bool {
+func (a *applier) superseded(id accounts.StreamID, group storage.GroupID, r *wal.Record) bool {
 	had := storage.GroupID(0)
 	if s := a.streams.get(id); s != nil {
 		had = s.replica.Group

@@ -4,14 +4,14 @@ import (
 	"errors"
 	"sync"
 
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
 // draft is a new stream's file that has not been synced yet; see msgstore.Options.Draft.
 type draft struct {
-	id   catalog.ID
+	id   accounts.StreamID
 	file *filestore.Store
 }
 

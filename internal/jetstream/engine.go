@@ -32,6 +32,7 @@ import (
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/vfs"
@@ -162,7 +163,7 @@ func newEngine(o Options) *Engine {
 	e.admin = &admin{resources: res, streams: e.streams, stores: e.stores}
 	e.factory = &streamEnv{resources: res, admin: e.admin}
 	e.applier = &applier{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, groups: map[storage.GroupID]*Stream{}}
-	e.replicated = &replicatedEnv{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, byID: map[catalog.ID]*Replicated{}}
+	e.replicated = &replicatedEnv{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, byID: map[accounts.StreamID]*Replicated{}}
 	e.placer = &placer{replicatedEnv: e.replicated, applier: e.applier, admin: e.admin}
 	*e.repairer = repairer{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, applier: e.applier}
 	e.maintenance = &maintenance{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
-	"petiole/internal/jetstream/imports"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/imports"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file connects package imports to the engine.
@@ -46,9 +46,11 @@ func (a importStreams) All(yield func(imports.Stream) bool) {
 	}
 }
 
-func (a importStreams) Subjects(yield func(catalog.ID, subject.Set) bool) { a.streams.subjects(yield) }
+func (a importStreams) Subjects(yield func(accounts.StreamID, subject.Set) bool) {
+	a.streams.subjects(yield)
+}
 
-func (a importStreams) Lookup(id catalog.ID) (imports.Stream, *api.Error) {
+func (a importStreams) Lookup(id accounts.StreamID) (imports.Stream, *api.Error) {
 	s, offline := a.streams.lookup(id)
 	if s == nil {
 		return nil, offline
@@ -56,7 +58,7 @@ func (a importStreams) Lookup(id catalog.ID) (imports.Stream, *api.Error) {
 	return streamParts{s}, nil
 }
 
-func (a importStreams) Create(id catalog.ID, cfg *api.StreamConfig, replaced imports.Stream) error {
+func (a importStreams) Create(id accounts.StreamID, cfg *api.StreamConfig, replaced imports.Stream) error {
 	acc := a.accounts.Get(id.Account)
 	old, replaces := replaced.(streamParts)
 	// An import has no max_bytes of its own, so an account that requires it still takes imports.
@@ -71,4 +73,6 @@ func (a importStreams) Create(id catalog.ID, cfg *api.StreamConfig, replaced imp
 	return err
 }
 
-func (a importStreams) Remove(id catalog.ID) error { return a.removeLocal(id.Account, id.Name, true) }
+func (a importStreams) Remove(id accounts.StreamID) error {
+	return a.removeLocal(id.Account, id.Name, true)
+}

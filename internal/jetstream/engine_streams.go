@@ -6,10 +6,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 
@@ -24,8 +25,8 @@ func (e *Engine) StreamOf(account, name string) (*Stream, bool) { return e.strea
 func (e *Engine) Streams() []*Stream {
 	m := e.streams.all()
 	list := make([]*Stream, 0, len(m))
-	for _, name := range slices.SortedFunc(maps.Keys(m), catalog.ID.Compare) {
-		if !name.Restoring() {
+	for _, name := range slices.SortedFunc(maps.Keys(m), accounts.StreamID.Compare) {
+		if !catalog.Restoring(name) {
 			list = append(list, m[name])
 		}
 	}
@@ -80,7 +81,7 @@ func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel 
 
 // Exports reports whether a stream's export sends its messages on subj to a hub. It does not block.
 func (e *Engine) Exports(account, stream string, subj []byte) bool {
-	_, sent := e.admin.isExported(catalog.ID{Account: account, Name: stream}, subj)
+	_, sent := e.admin.isExported(accounts.StreamID{Account: account, Name: stream}, subj)
 	return sent
 }
 
@@ -108,7 +109,7 @@ type OfflineStream struct {
 
 // OfflineSpec describes a stream that is offline because its files are damaged.
 func (e *Engine) OfflineSpec(account, name string) (Spec, bool) {
-	d := e.repairs.Find(catalog.ID{Account: account, Name: name})
+	d := e.repairs.Find(accounts.StreamID{Account: account, Name: name})
 	if d == nil {
 		return Spec{}, false
 	}
@@ -120,8 +121,8 @@ func (e *Engine) OfflineSpec(account, name string) (Spec, bool) {
 func (e *Engine) OfflineStreams() []OfflineStream {
 	var list []OfflineStream
 	m := e.repairs.Offline.All()
-	for _, id := range slices.SortedFunc(maps.Keys(m), catalog.ID.Compare) {
-		if id.Restoring() {
+	for _, id := range slices.SortedFunc(maps.Keys(m), accounts.StreamID.Compare) {
+		if catalog.Restoring(id) {
 			continue
 		}
 		d := m[id]

@@ -6,10 +6,11 @@ import (
 	"log/slog"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/erasure"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/accounts"
 )
 
 const (
@@ -27,7 +28,7 @@ type dailyErasure struct {
 	eraser  *erasure.Eraser
 	wanted  func() bool // see Options.ErasesRemoved
 	log     *slog.Logger
-	owed    map[catalog.ID]*owedErasure
+	owed    map[accounts.StreamID]*owedErasure
 }
 
 // owedErasure is the state of a stream that had removed messages when the day's erasure began.
@@ -59,9 +60,9 @@ func (d *dailyErasure) run(ctx context.Context) {
 // begin lists the streams that have removed messages since their last receipts.
 func (d *dailyErasure) begin() {
 	d.eraser.WakeForOrphans()
-	d.owed = map[catalog.ID]*owedErasure{}
+	d.owed = map[accounts.StreamID]*owedErasure{}
 	for id, s := range d.streams.all() {
-		if had, due := s.receipts(); !had.Covers(due) && !id.Restoring() {
+		if had, due := s.receipts(); !had.Covers(due) && !catalog.Restoring(id) {
 			d.owed[id] = &owedErasure{uid: s.UID(), had: had}
 		}
 	}

@@ -3,11 +3,12 @@ package jetstream
 import (
 	"sync"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // expectations tells the broker which subjects a stream must store before a receipt may succeed; see
@@ -19,17 +20,17 @@ type expectations struct {
 	mu        sync.Mutex
 	streams   map[uint64]expectedStream // by group ID
 	exports   []*broker.Expectation
-	elsewhere map[catalog.ID]bool // see Engine.SetElsewhere
+	elsewhere map[accounts.StreamID]bool // see Engine.SetElsewhere
 }
 
 type expectedStream struct {
-	id catalog.ID
+	id accounts.StreamID
 	*broker.Expectation
 	subjects subject.Set
 }
 
-func newExpectations(accounts *tenant.Registry) *expectations {
-	return &expectations{accounts: accounts, streams: map[uint64]expectedStream{}, elsewhere: map[catalog.ID]bool{}}
+func newExpectations(tenants *tenant.Registry) *expectations {
+	return &expectations{accounts: tenants, streams: map[uint64]expectedStream{}, elsewhere: map[accounts.StreamID]bool{}}
 }
 
 // onRecord is the catalog's callback. rec is nil if the stream is removed.
@@ -65,7 +66,7 @@ func (x *expectations) selectLocked(group uint64, s expectedStream) {
 	}
 }
 
-func (x *expectations) setElsewhere(id catalog.ID, elsewhere bool) {
+func (x *expectations) setElsewhere(id accounts.StreamID, elsewhere bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.elsewhere[id] == elsewhere {

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // A capture stream is one that the edge creates to store an export's subjects while no other stream
@@ -92,7 +92,7 @@ func (a *admin) plan(account string, cfg *api.StreamConfig) (Plan, error) {
 }
 
 // inherits implements [service.Env.Inherits].
-func (a *admin) inherits(id catalog.ID) bool {
+func (a *admin) inherits(id accounts.StreamID) bool {
 	heir := a.heir.Load()
 	return heir != nil && *heir == id
 }
@@ -151,7 +151,7 @@ func (h *handover) run(configure func() error) error {
 	if h.partOf == nil && len(h.Donors) == 0 && len(h.Holds) == 0 { // the zero value too
 		return configure()
 	}
-	a, id := h.a, catalog.ID{Account: h.acc.Name(), Name: h.cfg.Name}
+	a, id := h.a, accounts.StreamID{Account: h.acc.Name(), Name: h.cfg.Name}
 	if h.partOf != nil {
 		h.partOf.add(id)
 		return a.withoutSubscribing(id, configure)
@@ -187,7 +187,7 @@ func (h *handover) run(configure func() error) error {
 }
 
 // withoutSubscribing creates or changes a stream, and leaves its subscriptions as they are.
-func (a *admin) withoutSubscribing(id catalog.ID, configure func() error) error {
+func (a *admin) withoutSubscribing(id accounts.StreamID, configure func() error) error {
 	a.heir.Store(&id)
 	defer a.heir.Store(nil)
 	return configure()
@@ -237,7 +237,7 @@ func (h *handover) giveBack(gifts []donation) (err error) {
 
 // inherit transfers the capture streams' broker subscriptions to the stream identified by id. If
 // that is not possible, it closes the subscriptions.
-func (h *handover) inherit(id catalog.ID, subs []*broker.Subscription) (*service.Intake, error) {
+func (h *handover) inherit(id accounts.StreamID, subs []*broker.Subscription) (*service.Intake, error) {
 	_, svc, err := h.a.streams.serving(id.Account, id.Name)
 	if err == nil {
 		if err = svc.Intake.Inherit(subs); err == nil {

@@ -5,16 +5,16 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/bubble"
 )
 
 func TestPauseGathersChores(t *testing.T) {
 	const streams, wakeAt = 1000, time.Millisecond
-	online := map[catalog.ID]*Stream{}
+	online := map[accounts.StreamID]*Stream{}
 	for i := range streams {
-		online[catalog.ID{Name: strconv.Itoa(i)}] = nil
+		online[accounts.StreamID{Name: strconv.Itoa(i)}] = nil
 	}
 	bubble.Test(t, func(t *testing.T) {
 		res := &resources{life: lifecycle.New(nil), housekeeping: lifecycle.NewSignal()}

@@ -6,8 +6,6 @@ import (
 	"os"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/compaction"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/filestore"
@@ -15,6 +13,8 @@ import (
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
 )
@@ -55,7 +55,7 @@ type Options struct {
 	// BeforeCopy is [service.Env.BeforeCopy].
 	BeforeCopy func(account, stream, source, target string)
 	// Missed is [service.Env.Missed].
-	Missed func(id catalog.ID, consumer string, n uint64)
+	Missed func(id accounts.StreamID, consumer string, n uint64)
 	// BeforeDelete, if set, is called before a stream of this node is deleted. It must not block.
 	BeforeDelete func(*Stream)
 	// ErasesRemoved, if set, says whether removed messages are overwritten after a start and once a

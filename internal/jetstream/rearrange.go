@@ -3,15 +3,15 @@ package jetstream
 import (
 	"slices"
 
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/accounts"
 )
 
 // rearrangement lists the streams whose subscriptions do not follow their configurations yet. It holds
 // their names by account.
 type rearrangement map[string][]string
 
-func (r rearrangement) add(id catalog.ID) {
+func (r rearrangement) add(id accounts.StreamID) {
 	if !slices.Contains(r[id.Account], id.Name) {
 		r[id.Account] = append(r[id.Account], id.Name)
 	}

@@ -9,13 +9,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -131,7 +131,7 @@ func TestHeldMessageGoesOnlyWhereItLacks(t *testing.T) {
 		second := p.lack(p.send("s.1", "second", &broker.Receipt{}), "OFFICE/S later")
 		second = p.lack(p.send("s.1", "second", &broker.Receipt{Only: second}), "OFFICE/S later")
 		reconfigure(t, office, func(c *api.StreamConfig) { c.MaxMsgs = 10 })
-		third := p.lack(p.send("s.1", "third", &broker.Receipt{Skip: []broker.StreamID{second[0].Stream}}), "OFFICE/S later")
+		third := p.lack(p.send("s.1", "third", &broker.Receipt{Skip: []accounts.StreamID{second[0].Stream}}), "OFFICE/S later")
 		p.hold(1, office)
 		p.lack(p.send("s.1", "second", &broker.Receipt{Only: second}))
 		p.lack(p.send("s.1", "third", &broker.Receipt{Only: third}))
@@ -201,7 +201,7 @@ func TestMissingInterestIsNoSuccess(t *testing.T) {
 		p.e.ExpectExports(map[string][]subject.Set{"LINE": {subject.SetOf("s.>", "t")}})
 		first := p.lack(p.send("s.1", "first", &broker.Receipt{}), "LINE/ later")
 		capture := p.create("LINE", api.StreamConfig{Name: "EXPORT", Subjects: []string{"s.>"}, Metadata: map[string]string{api.MetaExport: "HUB"}})
-		second := p.lack(p.send("s.1", "second", &broker.Receipt{Skip: []broker.StreamID{first[0].Stream}}), "LINE/EXPORT later")
+		second := p.lack(p.send("s.1", "second", &broker.Receipt{Skip: []accounts.StreamID{first[0].Stream}}), "LINE/EXPORT later")
 		p.lack(p.send("s.1", "first", &broker.Receipt{Only: first}))
 		heir := p.create("LINE", api.StreamConfig{Name: "HEIR", Subjects: []string{"s.>"}}, Plan{Donors: []*Stream{capture}})
 		p.lack(p.send("s.1", "second", &broker.Receipt{Only: second}))

@@ -11,13 +11,13 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
@@ -63,7 +63,7 @@ func TestRepairWaitsForRoom(t *testing.T) {
 	if down := n.e.OfflineStreams(); len(down) != 1 || down[0].Quarantined || n.e.Damage().Quarantines != 0 {
 		t.Fatalf("%+v", down)
 	}
-	d := n.e.repairs.Find(catalog.ID{Account: broker.GlobalAccount, Name: "S"})
+	d := n.e.repairs.Find(accounts.StreamID{Account: broker.GlobalAccount, Name: "S"})
 	testwait.Until(t, "its records are parked", func() bool { return d.Holds() == 0 })
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -15,7 +16,7 @@ import (
 func (rp *repairer) StillOffline(d *repair.Stream) bool { return rp.applier.isOffline(d) }
 
 // Announce implements [repair.Streams].
-func (rp *repairer) Announce(id catalog.ID, adv *api.StreamDamagedAdvisory) {
+func (rp *repairer) Announce(id accounts.StreamID, adv *api.StreamDamagedAdvisory) {
 	if rp.applier.live {
 		rp.accounts.Get(id.Account).Announce(api.AdvisoryStreamDamaged, api.AdvisoryStreamDamagedSubject+"."+id.Name, adv)
 	}

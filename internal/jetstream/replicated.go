@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/lifecycle"
@@ -17,6 +16,8 @@ import (
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/replication"
 )
@@ -26,7 +27,7 @@ import (
 // It never repairs itself: after damage it stops until a snapshot replaces its files.
 type Replicated struct {
 	env     *replicatedEnv
-	id      catalog.ID
+	id      accounts.StreamID
 	member  membership
 	current atomic.Pointer[generation]
 	// mu is held while the replica's Stream is added to or removed from the set of online streams.

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/replica"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -26,7 +27,7 @@ type replicatedEnv struct {
 	names   nameLocks
 
 	mu   sync.Mutex // guards byID
-	byID map[catalog.ID]*Replicated
+	byID map[accounts.StreamID]*Replicated
 }
 
 // newReplicated returns a replica whose files are not opened yet.
@@ -45,13 +46,13 @@ func (env *replicatedEnv) add(r *Replicated, g *generation) {
 	env.byID[r.id] = r
 }
 
-func (env *replicatedEnv) find(id catalog.ID) *Replicated {
+func (env *replicatedEnv) find(id accounts.StreamID) *Replicated {
 	env.mu.Lock()
 	defer env.mu.Unlock()
 	return env.byID[id]
 }
 
-func (env *replicatedEnv) forget(id catalog.ID) {
+func (env *replicatedEnv) forget(id accounts.StreamID) {
 	env.streams.reserve(id, false)
 	env.mu.Lock()
 	defer env.mu.Unlock()
@@ -125,7 +126,7 @@ func (env *replicatedEnv) erasables(yield func(erasure.Replica) bool) {
 // Operations on different names run in parallel, and so can share disk syncs.
 type nameLocks struct{ held sync.Map }
 
-func (l *nameLocks) lock(id catalog.ID) (unlock func()) {
+func (l *nameLocks) lock(id accounts.StreamID) (unlock func()) {
 	mine := make(chan struct{})
 	for {
 		other, taken := l.held.LoadOrStore(id, mine)

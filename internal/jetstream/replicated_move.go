@@ -3,8 +3,8 @@ package jetstream
 import (
 	"errors"
 
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage/replication"
 )
 
@@ -68,5 +68,5 @@ func (r *Replicated) followHalt(g *generation) {
 // SetElsewhere says whether another cluster serves a stream of which this node has a copy. Receipts then do
 // not wait for that copy.
 func (e *Engine) SetElsewhere(account, name string, elsewhere bool) {
-	e.expected.setElsewhere(catalog.ID{Account: account, Name: name}, elsewhere)
+	e.expected.setElsewhere(accounts.StreamID{Account: account, Name: name}, elsewhere)
 }

@@ -23,6 +23,7 @@ import (
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )
@@ -98,7 +99,7 @@ func (res *resources) awaitProposed() {
 }
 
 // isExported implements [service.Env.Exports].
-func (res *resources) isExported(id catalog.ID, subject []byte) (selected, sent bool) {
+func (res *resources) isExported(id accounts.StreamID, subject []byte) (selected, sent bool) {
 	selects := res.exportFilter.Load()
 	if selects == nil {
 		return false, false

@@ -10,9 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/metadb"
 	"petiole/storage/msgstore"
@@ -151,7 +151,7 @@ func TestParkedRecordsKeepTheirRules(t *testing.T) {
 			}
 		})
 		testwait.Until(t, "its records are parked", func() bool {
-			d := n.e.repairs.Find(catalog.ID{Account: broker.GlobalAccount, Name: "S"})
+			d := n.e.repairs.Find(accounts.StreamID{Account: broker.GlobalAccount, Name: "S"})
 			return d.Quarantined() && d.Holds() == 0
 		})
 		n.stop()

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -32,7 +33,7 @@ type stager struct {
 	*admin
 	restorer *backup.Restorer
 	// lockName keeps a cluster from placing a stream of that name on this node.
-	lockName func(catalog.ID) (unlock func())
+	lockName func(accounts.StreamID) (unlock func())
 }
 
 // staging is one stream that is being restored. It implements [backup.Target].
@@ -91,7 +92,9 @@ func (a *stager) begin(acc *tenant.Account, cfg *api.StreamConfig, created time.
 	return r, nil
 }
 
-func (r *staging) id(name string) catalog.ID { return catalog.ID{Account: r.acc.Name(), Name: name} }
+func (r *staging) id(name string) accounts.StreamID {
+	return accounts.StreamID{Account: r.acc.Name(), Name: name}
+}
 
 func (r *staging) taken(name string) bool {
 	s, offline := r.streams.lookup(r.id(name))
@@ -209,7 +212,7 @@ func (r *staging) discard() {
 	}
 }
 
-func (a *stager) removeHidden(id catalog.ID) {
+func (a *stager) removeHidden(id accounts.StreamID) {
 	err := a.removeLocal(id.Account, id.Name, true)
 	if err != nil && !errors.Is(err, api.ErrStreamNotFound) && !a.life.Closing() {
 		a.log.Warn("an unfinished restore keeps its disk space until the next start", "stream", id.String(), "err", err)
@@ -219,7 +222,7 @@ func (a *stager) removeHidden(id catalog.ID) {
 // removeUnfinished deletes the hidden streams of restores that a stop has interrupted.
 func (a *stager) removeUnfinished() {
 	for id := range a.streams.subjects {
-		if id.Restoring() {
+		if catalog.Restoring(id) {
 			a.log.Warn("a restore was interrupted and its data is deleted: restore the stream again", "stream", id.String())
 			a.removeHidden(id)
 		}

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/memstore"
 	"petiole/storage/msgstore"
@@ -128,7 +129,7 @@ func (st *stores) foundDamage(f *filestore.Store, seq uint64, err error) {
 
 // prepare creates the store of a new stream ahead of time, so that the applier need not touch the
 // disk. It syncs nothing, because the creation record in the log makes the stream durable.
-func (st *stores) prepare(id catalog.ID, g storage.GroupID, t api.StorageType) error {
+func (st *stores) prepare(id accounts.StreamID, g storage.GroupID, t api.StorageType) error {
 	if t == api.MemoryStorage {
 		return nil
 	}

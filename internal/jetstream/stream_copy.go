@@ -6,15 +6,15 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // This file has the engine's part of mirrors and sources. Package service runs them.
@@ -133,7 +133,7 @@ func (s *Stream) keepForCopies(svc *service.Service, cfg *api.StreamConfig) erro
 // whether online or offline.
 func (set *streamSet) configOf(account string) requests.Lookup {
 	return func(name string) *api.StreamConfig {
-		id := catalog.ID{Account: account, Name: name}
+		id := accounts.StreamID{Account: account, Name: name}
 		if s := set.get(id); s != nil {
 			return s.replica.Config()
 		}
@@ -147,7 +147,7 @@ func (set *streamSet) configOf(account string) requests.Lookup {
 // directMirror returns a mirror on this node that answers direct gets on behalf of the named
 // stream, or nil.
 func (f *frontend) directMirror(account, name string) *Stream {
-	s, _ := f.streams.find(account, f.mirrors.Direct(catalog.ID{Account: account, Name: name}))
+	s, _ := f.streams.find(account, f.mirrors.Direct(accounts.StreamID{Account: account, Name: name}))
 	return s
 }
 

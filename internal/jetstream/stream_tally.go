@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/catalog"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -114,7 +114,7 @@ func (e *Engine) TakeRefusals() map[Refusal]uint64 { return e.refusals.Take() }
 func (e *Engine) CountDenied(account string, subj []byte) (counted bool) {
 	for _, s := range e.Streams() {
 		if s.Account() == account && subject.In(s.SharedConfig().Intake(), subj) {
-			e.refusals.Add(catalog.ID{Account: account, Name: s.Name()}, string(subj), 1)
+			e.refusals.Add(accounts.StreamID{Account: account, Name: s.Name()}, string(subj), 1)
 			counted = true
 		}
 	}

@@ -9,12 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // streamSet finds streams by name. The applier adds and removes local streams. A replicated stream
@@ -24,21 +24,21 @@ type streamSet struct {
 	restores atomic.Uint64 // counts the streams that were added without the admin's check for overlapping subjects: repaired streams and replicas
 
 	mu     sync.RWMutex // guards online, and makes the method restore atomic
-	online map[catalog.ID]*Stream
+	online map[accounts.StreamID]*Stream
 	// reserved holds the names of the replicated streams. Such a stream exists, and its name is
 	// taken, even while it is not online.
-	reserved map[catalog.ID]bool
+	reserved map[accounts.StreamID]bool
 	// shared is set once the method snapshot has returned the online map to a caller. The next
 	// change must then copy the map first.
 	shared atomic.Bool
 }
 
 func newStreamSet(offline *repair.Offline) *streamSet {
-	return &streamSet{offline: offline, online: map[catalog.ID]*Stream{}, reserved: map[catalog.ID]bool{}}
+	return &streamSet{offline: offline, online: map[accounts.StreamID]*Stream{}, reserved: map[accounts.StreamID]bool{}}
 }
 
 // all returns the online streams. The map never changes, and must not be changed.
-func (set *streamSet) all() map[catalog.ID]*Stream {
+func (set *streamSet) all() map[accounts.StreamID]*Stream {
 	online, _ := set.snapshot()
 	return online
 }
@@ -51,20 +51,20 @@ func (set *streamSet) len() int {
 }
 
 // get returns an online stream, or nil.
-func (set *streamSet) get(id catalog.ID) *Stream {
+func (set *streamSet) get(id accounts.StreamID) *Stream {
 	set.mu.RLock()
 	defer set.mu.RUnlock()
 	return set.online[id]
 }
 
 func (set *streamSet) find(account, name string) (*Stream, bool) {
-	s := set.get(catalog.ID{Account: account, Name: name})
+	s := set.get(accounts.StreamID{Account: account, Name: name})
 	return s, s != nil
 }
 
 // lookup returns an online stream, the error for an offline stream, or neither. Unlike find, it
 // cannot miss a stream that is just coming back online.
-func (set *streamSet) lookup(id catalog.ID) (*Stream, *api.Error) {
+func (set *streamSet) lookup(id accounts.StreamID) (*Stream, *api.Error) {
 	set.mu.RLock()
 	s, d := set.online[id], set.offline.Find(id)
 	absent := s == nil && set.reserved[id]
@@ -83,7 +83,7 @@ func (set *streamSet) serving(account, name string) (*Stream, *service.Service, 
 	s, ok := set.find(account, name)
 	if !ok {
 		var offline *api.Error
-		s, offline = set.lookup(catalog.ID{Account: account, Name: name})
+		s, offline = set.lookup(accounts.StreamID{Account: account, Name: name})
 		if s == nil {
 			return nil, nil, cmp.Or(offline, api.ErrStreamNotFound)
 		}
@@ -109,7 +109,7 @@ func (set *streamSet) of(a *tenant.Account) []*Stream {
 }
 
 // configs yields the configuration of each stream, online or offline, for which keep reports true.
-func (set *streamSet) configs(keep func(catalog.ID) bool) iter.Seq[*api.StreamConfig] {
+func (set *streamSet) configs(keep func(accounts.StreamID) bool) iter.Seq[*api.StreamConfig] {
 	return func(yield func(*api.StreamConfig) bool) {
 		online, offline := set.snapshot()
 		for id, s := range online {
@@ -139,7 +139,7 @@ func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.Accou
 
 // offlineError returns the error for requests to an offline stream, or nil if the stream is not
 // offline.
-func (set *streamSet) offlineError(id catalog.ID) *api.Error {
+func (set *streamSet) offlineError(id accounts.StreamID) *api.Error {
 	if d := set.offline.Find(id); d != nil {
 		return d.Refusal()
 	}
@@ -148,7 +148,7 @@ func (set *streamSet) offlineError(id catalog.ID) *api.Error {
 
 // snapshot returns the online and the offline streams. A stream that is just going offline or
 // coming back online is in at least one of the two maps.
-func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair.Stream) {
+func (set *streamSet) snapshot() (map[accounts.StreamID]*Stream, map[accounts.StreamID]*repair.Stream) {
 	set.mu.RLock()
 	defer set.mu.RUnlock()
 	set.shared.Store(true)
@@ -156,7 +156,7 @@ func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair
 }
 
 // subjects yields the subjects of all streams, online and offline.
-func (set *streamSet) subjects(yield func(catalog.ID, subject.Set) bool) {
+func (set *streamSet) subjects(yield func(accounts.StreamID, subject.Set) bool) {
 	online, offline := set.snapshot()
 	for id, s := range online {
 		if !yield(id, s.replica.Config().Intake()) {
@@ -206,7 +206,7 @@ func (set *streamSet) restore(d *repair.Stream, s *Stream) {
 }
 
 // reserve reserves or frees the name of a replicated stream.
-func (set *streamSet) reserve(id catalog.ID, on bool) {
+func (set *streamSet) reserve(id accounts.StreamID, on bool) {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	set.restores.Add(1)

@@ -4,8 +4,8 @@ import (
 	"encoding/hex"
 	"slices"
 
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // subjectIndex keeps two streams of an account from taking the same subject. The index holds all
@@ -23,7 +23,7 @@ type subjectIndex struct {
 func indexKey(account, subj string) string { return hex.EncodeToString([]byte(account)) + "." + subj }
 
 // claim reports whether the stream may take the subjects. If so, it adds them to the index.
-func (c *subjectIndex) claim(set *streamSet, id catalog.ID, wanted subject.Set) bool {
+func (c *subjectIndex) claim(set *streamSet, id accounts.StreamID, wanted subject.Set) bool {
 	// Also rebuild the index after a repair, which may have restored a stream's earlier subjects.
 	if restores := set.restores.Load(); c.index == nil || c.index.Len() > c.limit || restores != c.restores {
 		c.index, c.restores = new(subject.Index[struct{}]), restores

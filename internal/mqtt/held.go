@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
@@ -63,7 +64,7 @@ func (q *ackQueue) awaitSuccessor(p *publication, lacks []broker.Lack) []broker.
 }
 
 // withStreams returns the union of a list and the streams in lacks. It does not modify the list.
-func withStreams(list []broker.StreamID, lacks []broker.Lack) []broker.StreamID {
+func withStreams(list []accounts.StreamID, lacks []broker.Lack) []accounts.StreamID {
 	for _, l := range lacks {
 		if !slices.Contains(list, l.Stream) {
 			list = append(slices.Clip(list), l.Stream)
@@ -73,7 +74,7 @@ func withStreams(list []broker.StreamID, lacks []broker.Lack) []broker.StreamID 
 }
 
 // within reports whether the list has all streams in lacks.
-func within(lacks []broker.Lack, list []broker.StreamID) bool {
+func within(lacks []broker.Lack, list []accounts.StreamID) bool {
 	return !slices.ContainsFunc(lacks, func(l broker.Lack) bool { return !slices.Contains(list, l.Stream) })
 }
 
@@ -111,7 +112,7 @@ func (q *ackQueue) round() (more bool) {
 	list := slices.Clone(q.list)
 	q.mu.Unlock()
 
-	var tried, refusing []broker.StreamID
+	var tried, refusing []accounts.StreamID
 	for _, p := range list {
 		q.mu.Lock()
 		lacks := p.lacks

@@ -12,9 +12,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // Defaults of [Options].
@@ -61,7 +62,7 @@ type Options struct {
 	// it reports true, the acknowledgement waits until another goroutine calls saved.
 	Unstored func(e unstored.Entry, saved func()) (wait bool)
 	// Abandoned, if set, is called for each message that a stream still refused when its client left.
-	Abandoned func(stream broker.StreamID, subject []byte)
+	Abandoned func(stream accounts.StreamID, subject []byte)
 	// Unsure, if set, is called when a cluster may have lost acknowledged messages. It must not block.
 	Unsure func()
 	// Lent, if set, is called with 1 when a client without a persistent session takes messages from the backlog of a

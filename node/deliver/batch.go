@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
@@ -97,7 +98,7 @@ func (d *deliverer) newBatch(spec *Spec, page service.Page, withOwn bool) *batch
 }
 
 // streamHash returns [broker.Position.Stream].
-func streamHash(id broker.StreamID) uint64 {
+func streamHash(id accounts.StreamID) uint64 {
 	h := fnv.New64a()
 	fmt.Fprint(h, id)
 	return h.Sum64()

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -56,7 +56,7 @@ func (d *deliverer) bridgeNotes() (list health.List) {
 }
 
 // Unsent returns the sequences of a stream that wait in the session of each bridge. This node must lead the account's queue.
-func Unsent(e *jetstream.Engine, id broker.StreamID) (map[string][]uint64, error) {
+func Unsent(e *jetstream.Engine, id accounts.StreamID) (map[string][]uint64, error) {
 	queue, backlogs, err := e.BridgeBacklogs(id.Account)
 	if err != nil || len(backlogs) == 0 {
 		return nil, err

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
@@ -23,7 +24,7 @@ const minRetry, maxRetry = 20 * time.Millisecond, time.Second
 // deliverer serves one stream.
 type deliverer struct {
 	set  *Set
-	id   broker.StreamID
+	id   accounts.StreamID
 	spec atomic.Pointer[Spec]
 	stop context.CancelFunc
 	wake lifecycle.Signal

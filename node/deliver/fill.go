@@ -10,6 +10,7 @@ import (
 	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
@@ -123,5 +124,5 @@ func (it *item) onlyFills(account string) {
 	it.fills = true
 	it.sent = true
 	it.producer = broker.Producer{}
-	it.lacks = []broker.Lack{{Stream: broker.StreamID{Account: account, Name: api.MQTTRetained}}}
+	it.lacks = []broker.Lack{{Stream: accounts.StreamID{Account: account, Name: api.MQTTRetained}}}
 }

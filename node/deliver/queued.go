@@ -6,7 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -19,7 +19,7 @@ const maxDated = 10_000
 // OldestQueued returns when the hub has stored the oldest message in the queues of the MQTT sessions. It returns
 // zero unless this computer is replaced, and its imports have brought all those messages.
 func (s *Set) OldestQueued() (oldest time.Time) {
-	imports := map[uint64]broker.StreamID{}
+	imports := map[uint64]accounts.StreamID{}
 	for _, d := range s.list() {
 		if s.starts.get(d.id).Replaced {
 			imports[streamHash(d.id)] = d.id
@@ -28,7 +28,7 @@ func (s *Set) OldestQueued() (oldest time.Time) {
 	if len(imports) == 0 {
 		return time.Time{}
 	}
-	firsts := map[broker.StreamID]uint64{}
+	firsts := map[accounts.StreamID]uint64{}
 	for _, account := range s.o.Engine.Accounts() {
 		if !s.findFirsts(account, imports, firsts) {
 			return time.Time{}
@@ -47,7 +47,7 @@ func (s *Set) OldestQueued() (oldest time.Time) {
 }
 
 // findFirsts adds the first sequence of each import that an account's queue has. It returns false if the queue may have any other message.
-func (s *Set) findFirsts(account string, imports map[uint64]broker.StreamID, firsts map[broker.StreamID]uint64) bool {
+func (s *Set) findFirsts(account string, imports map[uint64]accounts.StreamID, firsts map[accounts.StreamID]uint64) bool {
 	queue, exists := s.o.Engine.StreamOf(account, api.MQTTQueue)
 	if !exists {
 		return true
@@ -58,7 +58,7 @@ func (s *Set) findFirsts(account string, imports map[uint64]broker.StreamID, fir
 	imported := true
 	visit := func(m storage.Message) bool {
 		e, _ := mqttsession.ReadEnvelope(m.Header)
-		var id broker.StreamID
+		var id accounts.StreamID
 		id, imported = imports[e.Position.Stream]
 		if imported && firsts[id] == 0 {
 			firsts[id] = e.Position.Seq
@@ -70,7 +70,7 @@ func (s *Set) findFirsts(account string, imports map[uint64]broker.StreamID, fir
 }
 
 // storedAt returns the time of an import's message, which is the hub's.
-func (s *Set) storedAt(id broker.StreamID, seq uint64) (_ time.Time, ok bool) {
+func (s *Set) storedAt(id accounts.StreamID, seq uint64) (_ time.Time, ok bool) {
 	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
 	if !exists {
 		return time.Time{}, false

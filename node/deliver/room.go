@@ -8,12 +8,13 @@ import (
 
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
 // Query asks a node whether its subscribers have room for a batch.
 type Query struct {
-	Stream   broker.StreamID     `json:"stream"`
+	Stream   accounts.StreamID   `json:"stream"`
 	Subjects map[string][]string `json:"subjects"` // of the batch, by account
 	// Absentees asks for [service.Room.Awaited].
 	Absentees bool `json:"absentees,omitempty"`

@@ -32,6 +32,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
@@ -49,7 +50,7 @@ type Options struct {
 
 // Spec describes one deliverer. Its functions may run on any goroutine.
 type Spec struct {
-	Stream   broker.StreamID
+	Stream   accounts.StreamID
 	Subjects []string // select stored messages
 	Prefix   string   // is removed from the subjects that have it
 	// Queues gives at least QoS 1 also to the messages for which FromHub holds. Exported messages always get that, so
@@ -93,8 +94,8 @@ type Set struct {
 	running sync.WaitGroup
 
 	mu     sync.Mutex
-	active []*deliverer                      // in the order of their specs; replaced, never modified
-	ended  map[broker.StreamID]chan struct{} // is closed when the stream's latest deliverer has returned
+	active []*deliverer                        // in the order of their specs; replaced, never modified
+	ended  map[accounts.StreamID]chan struct{} // is closed when the stream's latest deliverer has returned
 	closed bool
 }
 
@@ -104,7 +105,7 @@ func NewSet(o Options) *Set {
 		o:      o,
 		began:  time.Now(),
 		starts: &starts{meta: o.Engine.Meta()},
-		ended:  map[broker.StreamID]chan struct{}{},
+		ended:  map[accounts.StreamID]chan struct{}{},
 	}
 }
 
@@ -118,7 +119,7 @@ func (s *Set) Apply(specs []Spec) {
 	if s.closed {
 		return
 	}
-	unwanted := map[broker.StreamID]*deliverer{}
+	unwanted := map[accounts.StreamID]*deliverer{}
 	for _, d := range s.active {
 		unwanted[d.id] = d
 	}
@@ -205,7 +206,7 @@ func (s *Set) list() []*deliverer {
 	return s.active
 }
 
-func (s *Set) find(id broker.StreamID) *deliverer {
+func (s *Set) find(id accounts.StreamID) *deliverer {
 	for _, d := range s.list() {
 		if d.id == id {
 			return d

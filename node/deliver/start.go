@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/sync/imports"
@@ -16,8 +16,8 @@ import (
 
 // start says where a deliverer begins. The node saves it, because the stream or the link may come much later.
 type start struct {
-	Stream broker.StreamID `json:"stream"`
-	Since  time.Time       `json:"since"` // when the node learned of `deliver`
+	Stream accounts.StreamID `json:"stream"`
+	Since  time.Time         `json:"since"` // when the node learned of `deliver`
 	// Fixed says that After is the end of the hub's stream at that time. At a hub, Of is that stream's identity.
 	Fixed bool   `json:"fixed,omitempty"`
 	After uint64 `json:"after,omitempty"`
@@ -85,7 +85,7 @@ func (ss *starts) update(change func()) error {
 	return err
 }
 
-func (ss *starts) ensureLocked(id broker.StreamID) (s *start, isNew bool) {
+func (ss *starts) ensureLocked(id accounts.StreamID) (s *start, isNew bool) {
 	if i := slices.IndexFunc(ss.list, func(s start) bool { return s.Stream == id }); i >= 0 {
 		return &ss.list[i], false
 	}
@@ -94,7 +94,7 @@ func (ss *starts) ensureLocked(id broker.StreamID) (s *start, isNew bool) {
 }
 
 // edit is update for one start.
-func (ss *starts) edit(id broker.StreamID, change func(*start)) error {
+func (ss *starts) edit(id accounts.StreamID, change func(*start)) error {
 	return ss.update(func() {
 		s, _ := ss.ensureLocked(id)
 		change(s)
@@ -102,7 +102,7 @@ func (ss *starts) edit(id broker.StreamID, change func(*start)) error {
 }
 
 // get returns one start. It ignores a failure to save the list, because a full disk must not stop the delivery.
-func (ss *starts) get(id broker.StreamID) (s start) {
+func (ss *starts) get(id accounts.StreamID) (s start) {
 	_ = ss.edit(id, func(saved *start) { s = *saved })
 	return s
 }
@@ -140,7 +140,7 @@ func (ss *starts) find(spec *Spec, st *jetstream.Stream) (s start, ok bool, err 
 }
 
 // Granted notes the hub's answer. The import must store no message before Granted has succeeded.
-func (s *Set) Granted(id broker.StreamID, g imports.DeliveryGrant) error {
+func (s *Set) Granted(id accounts.StreamID, g imports.DeliveryGrant) error {
 	s.starts.granted.Store(id, g.Last)
 	st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
 	isNew := !exists || st.State().Msgs == 0
@@ -163,6 +163,6 @@ func (s *Set) Granted(id broker.StreamID, g imports.DeliveryGrant) error {
 }
 
 // Absent notes that the hub lacks the stream of an import that delivers. All its messages will then be new.
-func (s *Set) Absent(id broker.StreamID) {
+func (s *Set) Absent(id accounts.StreamID) {
 	_ = s.starts.edit(id, func(s *start) { s.Absent = true }) // the import asks again
 }

@@ -133,7 +133,7 @@ func (s *Set) Conditions() (list health.List) {
 		}
 	}
 	for _, st := range s.o.Engine.Streams() {
-		id := broker.StreamID{Account: st.Account(), Name: st.Name()}
+		id := accounts.StreamID{Account: st.Account(), Name: st.Name()}
 		if !st.Leading() || s.find(id) != nil {
 			continue
 		}
@@ -146,7 +146,7 @@ func (s *Set) Conditions() (list health.List) {
 
 // Refilled notes that an edge sends messages to a stream again. That reveals the restores that wentBack cannot see.
 func (s *Set) Refilled(account, stream string) {
-	d := s.find(broker.StreamID{Account: account, Name: stream})
+	d := s.find(accounts.StreamID{Account: account, Name: stream})
 	if d == nil {
 		return
 	}
@@ -168,12 +168,12 @@ func (d *deliverer) wentBack() (at time.Time, ok bool) {
 }
 
 // condition returns a condition whose text begins with the stream.
-func condition(code health.Code, id broker.StreamID, format string, args ...any) health.Condition {
+func condition(code health.Code, id accounts.StreamID, format string, args ...any) health.Condition {
 	text := "stream " + accounts.Label(shownAccount(id), id.Name) + " " + fmt.Sprintf(format, args...)
 	return code.New("%s", escape.Line(text)).Of(health.Object{Type: "stream", Account: shownAccount(id), Name: id.Name})
 }
 
-func shownAccount(id broker.StreamID) string {
+func shownAccount(id accounts.StreamID) string {
 	if id.Account == broker.GlobalAccount {
 		return ""
 	}

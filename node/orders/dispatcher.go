@@ -12,7 +12,7 @@ import (
 
 	"petiole/internal/fleet/order"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/deliver"
 )
 
@@ -26,7 +26,7 @@ const (
 // dispatcher serves one import.
 type dispatcher struct {
 	o     Options
-	id    broker.StreamID
+	id    accounts.StreamID
 	spec  atomic.Pointer[Spec]
 	gate  *gate
 	inbox inbox

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/storage"
@@ -92,7 +93,7 @@ type rig struct {
 
 var entry = plan.OrdersImport("orders.gw", plan.Orders{To: "cmd.{user}.>", Within: "1h"})
 
-var importID = broker.StreamID{Account: broker.GlobalAccount, Name: entry.Stream}
+var importID = accounts.StreamID{Account: broker.GlobalAccount, Name: entry.Stream}
 
 func newRig(t *testing.T) *rig {
 	r := &rig{T: t}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage/metadb"
 	"petiole/sync/imports"
 )
@@ -47,7 +47,7 @@ type gateRecord struct {
 
 const gateBucket = "orders"
 
-func newGate(o Options, id broker.StreamID) *gate {
+func newGate(o Options, id accounts.StreamID) *gate {
 	g := &gate{o: o, key: id.Account + " " + id.Name, began: time.Now(), changed: lifecycle.NewSignal()}
 	if doc, err := o.Engine.Meta().Get(gateBucket, g.key); err == nil {
 		_ = json.Unmarshal(doc, &g.record) // without the record, a restored edge waits for its hub once more

@@ -25,6 +25,7 @@ import (
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/sync/imports"
 )
@@ -48,7 +49,7 @@ type Options struct {
 }
 
 // importOf returns an import, or nil.
-func (o *Options) importOf(id broker.StreamID) source {
+func (o *Options) importOf(id accounts.StreamID) source {
 	if st, ok := o.Engine.StreamOf(id.Account, id.Name); ok && st.SharedConfig().IsImport() {
 		return st
 	}
@@ -66,8 +67,8 @@ type Spec struct {
 	Confine func(header []byte) []byte
 }
 
-func (s *Spec) id() broker.StreamID {
-	return broker.StreamID{Account: s.Account, Name: s.Import.Stream}
+func (s *Spec) id() accounts.StreamID {
+	return accounts.StreamID{Account: s.Account, Name: s.Import.Stream}
 }
 
 // Set runs the dispatchers of a node.
@@ -76,12 +77,12 @@ type Set struct {
 	active atomic.Pointer[[]*dispatcher] // in the order of their specs
 
 	mu     sync.Mutex
-	gates  map[broker.StreamID]*gate // the link may hear of an import before its dispatcher starts
+	gates  map[accounts.StreamID]*gate // the link may hear of an import before its dispatcher starts
 	closed bool
 }
 
 // NewSet returns a set without dispatchers.
-func NewSet(o Options) *Set { return &Set{o: o, gates: map[broker.StreamID]*gate{}} }
+func NewSet(o Options) *Set { return &Set{o: o, gates: map[accounts.StreamID]*gate{}} }
 
 // Apply makes the dispatchers those of specs. One that ends first stores the receipts of the orders in flight, so Apply
 // may wait for a moment. Calls must not overlap.
@@ -136,7 +137,7 @@ func (s *Set) list() []*dispatcher {
 }
 
 // find returns an import's dispatcher, or nil.
-func (s *Set) find(id broker.StreamID) *dispatcher {
+func (s *Set) find(id accounts.StreamID) *dispatcher {
 	for _, d := range s.list() {
 		if d.id == id {
 			return d
@@ -154,7 +155,7 @@ func (s *Set) noteReceiver(account, user, clientID string) {
 	}
 }
 
-func (s *Set) gateOf(id broker.StreamID) *gate {
+func (s *Set) gateOf(id accounts.StreamID) *gate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.gates[id] == nil {
@@ -164,16 +165,16 @@ func (s *Set) gateOf(id broker.StreamID) *gate {
 }
 
 // Granted notes that the hub has opened an import's feed, or has described it again.
-func (s *Set) Granted(id broker.StreamID, c imports.OrdersGrant) { s.gateOf(id).granted(c) }
+func (s *Set) Granted(id accounts.StreamID, c imports.OrdersGrant) { s.gateOf(id).granted(c) }
 
 // Current notes that an import has the same orders as the hub.
-func (s *Set) Current(id broker.StreamID) { s.gateOf(id).current() }
+func (s *Set) Current(id accounts.StreamID) { s.gateOf(id).current() }
 
 // Ended notes that an import's feed has ended.
-func (s *Set) Ended(id broker.StreamID) { s.gateOf(id).ended() }
+func (s *Set) Ended(id accounts.StreamID) { s.gateOf(id).ended() }
 
 // Age returns for how long an import's dispatcher has run. An offer from before that time may lack its receipt.
-func (s *Set) Age(id broker.StreamID) time.Duration {
+func (s *Set) Age(id accounts.StreamID) time.Duration {
 	if d := s.find(id); d != nil {
 		return time.Since(d.began)
 	}
@@ -181,7 +182,7 @@ func (s *Set) Age(id broker.StreamID) time.Duration {
 }
 
 // Settle waits until the orders that an import has dropped get no further offer, and each of their offers has a receipt.
-func (s *Set) Settle(ctx context.Context, id broker.StreamID) error {
+func (s *Set) Settle(ctx context.Context, id accounts.StreamID) error {
 	d := s.find(id)
 	if d == nil {
 		return nil

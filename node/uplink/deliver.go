@@ -8,7 +8,6 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/node/deliver"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/why"
@@ -41,7 +40,7 @@ func (u *Uplink) deliverSpec(s *plan.Settings, im plan.Import) deliver.Spec {
 	acc := u.node.Engine.BrokerAccount(cmp.Or(s.Account, accounts.Global))
 	mayAim := func(subj []byte) bool { return live.HubMayAim(s, u.copies.current.Load(), acc, subj) }
 	return deliver.Spec{
-		Stream: broker.StreamID{Account: acc.Name(), Name: im.Stream}, Subjects: []string{im.Bound()}, Prefix: im.Prefix, Edge: u.nameAtHub(""),
+		Stream: accounts.StreamID{Account: acc.Name(), Name: im.Stream}, Subjects: []string{im.Bound()}, Prefix: im.Prefix, Edge: u.nameAtHub(""),
 		Check: func(cfg *api.StreamConfig) error {
 			if reason := s.DeniesDelivery(im); reason != "" {
 				return fmt.Errorf("%s; narrow the import's filter", reason)

@@ -8,7 +8,6 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/node/orders"
 	"petiole/sync/transfer"
 )
@@ -55,7 +54,7 @@ func (u *Uplink) withoutForeignReceipts(c *config.Config, exports []transfer.Exp
 }
 
 // awaitExported is [petiole/sync/imports.EdgeOptions.AwaitExported].
-func (u *Uplink) awaitExported(ctx context.Context, stream broker.StreamID) bool {
+func (u *Uplink) awaitExported(ctx context.Context, stream accounts.StreamID) bool {
 	l := u.link.Load()
 	return l != nil && l.AwaitExported(ctx, stream)
 }

@@ -3,7 +3,7 @@ package imports
 import (
 	"strings"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
@@ -11,9 +11,9 @@ import (
 // Deliverers publish the messages of imports. They learn from the feeds which of those are new.
 type Deliverers interface {
 	// Granted notes the hub's answer. The import must store no message before Granted has succeeded.
-	Granted(broker.StreamID, DeliveryGrant) error
+	Granted(accounts.StreamID, DeliveryGrant) error
 	// Absent notes that the hub lacks the stream.
-	Absent(broker.StreamID)
+	Absent(accounts.StreamID)
 }
 
 // DeliveryGrant is the hub's answer to an import that delivers.
@@ -53,6 +53,6 @@ func (f *edgeFeed) noteRefusal(err error) error {
 	return err
 }
 
-func (f *edgeFeed) streamID() broker.StreamID {
-	return broker.StreamID{Account: f.stream.Account(), Name: f.req.Config.Name}
+func (f *edgeFeed) streamID() accounts.StreamID {
+	return accounts.StreamID{Account: f.stream.Account(), Name: f.req.Config.Name}
 }

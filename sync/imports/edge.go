@@ -77,7 +77,7 @@ type EdgeOptions struct {
 	// Dispatchers learn what the hub says about orders. Only imports of orders need them.
 	Dispatchers Dispatchers
 	// AwaitExported reports whether the hub gets all that a stream has now, before ctx ends. Only imports of orders need it.
-	AwaitExported func(ctx context.Context, stream broker.StreamID) bool
+	AwaitExported func(ctx context.Context, stream accounts.StreamID) bool
 	// ServerID is the broker's. With it, the edge finds out whether a remote is its hub.
 	ServerID string
 	// Mirrors is nil unless the link is that of a clustered site.

@@ -9,7 +9,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/nats/broker"
+	"petiole/internal/nats/access/accounts"
 )
 
 // An import of orders is a protected import with five additions. Its grant has the hub's clock. It follows a removal
@@ -20,15 +20,15 @@ import (
 // Dispatchers offer the orders of imports. They learn from the feeds whether those orders are current.
 type Dispatchers interface {
 	// Granted notes that the hub has opened a feed, or has described it again.
-	Granted(broker.StreamID, OrdersGrant)
+	Granted(accounts.StreamID, OrdersGrant)
 	// Current notes that an import has the same orders as the hub.
-	Current(broker.StreamID)
+	Current(accounts.StreamID)
 	// Ended notes that a feed has ended.
-	Ended(broker.StreamID)
+	Ended(accounts.StreamID)
 	// Age returns for how long each offer has had its receipt.
-	Age(broker.StreamID) time.Duration
+	Age(accounts.StreamID) time.Duration
 	// Settle waits until the offers so far have their receipts.
-	Settle(context.Context, broker.StreamID) error
+	Settle(context.Context, accounts.StreamID) error
 }
 
 // OrdersGrant is what the hub says when it opens the feed of an import of orders.
@@ -73,7 +73,7 @@ func (f *edgeFeed) confirmOrders(have func([]byte) []byte) {
 		ctx, cancel := context.WithTimeout(f.ctx, 2*order.ConfirmWithin)
 		defer cancel()
 		id := f.streamID()
-		receipts := broker.StreamID{Account: id.Account, Name: plan.ReceiptsStream(id.Name)}
+		receipts := accounts.StreamID{Account: id.Account, Name: plan.ReceiptsStream(id.Name)}
 		if f.edge.o.Dispatchers.Settle(ctx, id) != nil || !f.edge.o.AwaitExported(ctx, receipts) {
 			<-ctx.Done()
 		}

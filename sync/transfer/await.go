@@ -5,11 +5,12 @@ import (
 	"context"
 	"slices"
 
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
 // AwaitExported reports whether the hub acknowledges, before ctx ends, all durable messages that a stream has now.
-func (s *Sender) AwaitExported(ctx context.Context, stream broker.StreamID) bool {
+func (s *Sender) AwaitExported(ctx context.Context, stream accounts.StreamID) bool {
 	i := slices.IndexFunc(s.exports, func(x *exporter) bool {
 		return x.conf.Stream == stream.Name && cmp.Or(x.conf.Account, broker.GlobalAccount) == stream.Account
 	})

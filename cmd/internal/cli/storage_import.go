@@ -12,7 +12,7 @@ import (
 
 	"petiole/internal/base/escape"
 	"petiole/internal/config"
-	"petiole/internal/jetstream/catalog"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/node"
 	"petiole/node/ops/storagetool"
@@ -92,7 +92,7 @@ func importProgress(out io.Writer) func(storagetool.ImportProgress) {
 			return
 		}
 		printed = time.Now()
-		line := fmt.Sprintf("stream %d of %d, %s", p.Number, p.Streams, catalog.ID{Account: p.Account, Name: p.Stream})
+		line := fmt.Sprintf("stream %d of %d, %s", p.Number, p.Streams, accounts.StreamID{Account: p.Account, Name: p.Stream})
 		if p.Messages > 0 {
 			line += ": " + count(p.Messages, "message")
 			if p.Messages <= p.Expected {

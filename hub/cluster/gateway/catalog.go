@@ -8,6 +8,7 @@ import (
 
 	"petiole/hub/cluster/peering"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Stream describes one stream in the list (catalog) that a cluster announces to the others.
@@ -33,15 +34,13 @@ type RemoteStream struct {
 	Connected bool // false if the stream's cluster is disconnected; the entry then comes from the last list of streams that the cluster sent
 }
 
-type streamID struct{ account, name string }
-
 // catalog lists the streams of one cluster.
-type catalog map[streamID]Stream
+type catalog map[accounts.StreamID]Stream
 
 func catalogOf(streams []Stream) catalog {
 	c := make(catalog, len(streams))
 	for _, s := range streams {
-		c[streamID{s.Account, s.Name}] = s
+		c[accounts.StreamID{Account: s.Account, Name: s.Name}] = s
 	}
 	return c
 }
@@ -64,7 +63,7 @@ func diff(old, now catalog) catalogChange {
 	}
 	for id := range old {
 		if _, ok := now[id]; !ok {
-			change.Delete = append(change.Delete, Stream{Account: id.account, Name: id.name})
+			change.Delete = append(change.Delete, Stream{Account: id.Account, Name: id.Name})
 		}
 	}
 	return change
@@ -100,13 +99,13 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 		r.catalog = catalog{}
 	}
 	for _, s := range change.Put {
-		r.captures.setStream(r.catalog[streamID{s.Account, s.Name}], false)
+		r.captures.setStream(r.catalog[accounts.StreamID{Account: s.Account, Name: s.Name}], false)
 		r.captures.setStream(s, true)
-		r.catalog[streamID{s.Account, s.Name}] = s
+		r.catalog[accounts.StreamID{Account: s.Account, Name: s.Name}] = s
 	}
 	for _, s := range change.Delete {
-		r.captures.setStream(r.catalog[streamID{s.Account, s.Name}], false)
-		delete(r.catalog, streamID{s.Account, s.Name})
+		r.captures.setStream(r.catalog[accounts.StreamID{Account: s.Account, Name: s.Name}], false)
+		delete(r.catalog, accounts.StreamID{Account: s.Account, Name: s.Name})
 	}
 	g.logDuplicates(change.Put, r)
 }
@@ -116,7 +115,7 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 // holds g.mu.
 func (g *Gateway) logDuplicates(changed []Stream, r *remote) {
 	for _, s := range changed {
-		id := streamID{s.Account, s.Name}
+		id := accounts.StreamID{Account: s.Account, Name: s.Name}
 		ours, here := g.catalog[id]
 		if theirs, there := r.catalog[id]; here && there && r.heard && !s.PerCluster && !succeeds(ours, theirs) {
 			g.log.Error("a stream exists in two clusters, and each uses its own: save the messages of one, then delete it",

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"encoding/hex"
 	"slices"
+
+	"petiole/internal/nats/access/accounts"
 )
 
 // Is reports whether the entry describes the stream with this UID.
@@ -30,7 +32,7 @@ func (g *Gateway) Find(account, name string) (best RemoteStream, found bool) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
 	for _, r := range g.remotes {
-		entry, has := r.catalog[streamID{account, name}]
+		entry, has := r.catalog[accounts.StreamID{Account: account, Name: name}]
 		if s, elsewhere := g.resolve(r, entry); has && elsewhere && (!found || s.Moves > best.Moves || s.Moves == best.Moves && s.Cluster < best.Cluster) {
 			best, found = s, true
 		}

@@ -3,6 +3,7 @@ package meta
 import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Version is the highest version of the cluster protocol that this program knows. It must be raised
@@ -96,7 +97,7 @@ type Update struct {
 
 // Grow sets [Stream.Grows] for a stream with one replica that edges depend on. It needs GrowVersion.
 type Grow struct {
-	Key
+	accounts.StreamID
 	Limits Limits
 }
 
@@ -105,7 +106,7 @@ const GrowVersion = 9
 
 // Configured reports a stream's actual configuration after its leader has processed revision Rev.
 type Configured struct {
-	Key
+	accounts.StreamID
 	Rev     uint64
 	Config  api.StreamConfig
 	Refusal *api.Error `json:",omitempty"`
@@ -113,27 +114,27 @@ type Configured struct {
 
 // Delete deletes a stream, or all of the account's if All is set.
 type Delete struct {
-	Key
+	accounts.StreamID
 	All bool `json:",omitempty"`
 }
 
 // RemovePeer moves one replica to another node.
 type RemovePeer struct {
-	Key
+	accounts.StreamID
 	Peer string
 }
 
 // Replace gives a lost replica a new id on the same node. If Old is 0, the command instead reports
 // that the node has a copy of the stream that the state does not list.
 type Replace struct {
-	Key
+	accounts.StreamID
 	Old, New multiraft.ReplicaID
 }
 
 // Settle reports that a stream's Raft group now has exactly the replicas that revision Rev assigned
 // to it.
 type Settle struct {
-	Key
+	accounts.StreamID
 	Rev uint64
 }
 

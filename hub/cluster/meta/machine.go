@@ -11,13 +11,14 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Machine applies commands. It is not safe for concurrent use, but the states that it returns are.
 type Machine struct {
 	state    *State
 	known    int // the highest version of the cluster protocol that this program supports
-	subjects subject.Index[Key]
+	subjects subject.Index[accounts.StreamID]
 }
 
 // NewMachine returns a machine that starts from s. known is the program's [Version].
@@ -35,7 +36,7 @@ func (m *Machine) State() *State { return m.state }
 // Apply applies an encoded command. It returns the streams whose entries have changed, or whose
 // removal orders (tombstones) have. After an error the state is unchanged, and no later command may
 // be applied.
-func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key, err error) {
+func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []accounts.StreamID, err error) {
 	var c Command
 	switch err := json.Unmarshal(command, &c); {
 	case c.Version > m.state.CommonVersion(c.Version):
@@ -71,7 +72,7 @@ type step struct {
 	view    View
 	seed    string
 	drawn   uint64
-	changed []Key
+	changed []accounts.StreamID
 }
 
 func (t *step) run(c *Command) Result {
@@ -135,21 +136,21 @@ func (t *step) newID(n multiraft.NodeID) multiraft.ReplicaID {
 // pending order to remove the stream (a tombstone), so that the node keeps its copy.
 func (t *step) store(s *Stream) {
 	k := s.Key()
-	if old := t.streams.Get(k.path()); old != nil {
+	if old := t.streams.Get(pathOf(k)); old != nil {
 		t.drop(old)
 	} else {
 		t.changed = append(t.changed, k)
 	}
-	t.streams = t.streams.With(k.path(), s)
+	t.streams = t.streams.With(pathOf(k), s)
 	t.count(1, s)
 	t.machine.claim(s)
 	for _, r := range s.Replicas {
-		t.tombstones = t.tombstones.Without((&Tombstone{Node: r.Node, Key: k, UID: s.UID}).path())
+		t.tombstones = t.tombstones.Without((&Tombstone{Node: r.Node, StreamID: k, UID: s.UID}).path())
 	}
 }
 
 func (t *step) drop(s *Stream) {
-	t.streams = t.streams.Without(s.Key().path())
+	t.streams = t.streams.Without(pathOf(s.Key()))
 	t.count(-1, s)
 	t.machine.release(s)
 	t.changed = append(t.changed, s.Key())

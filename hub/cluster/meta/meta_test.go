@@ -15,6 +15,7 @@ import (
 
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // driver applies commands to a meta state machine as the meta leader would.
@@ -24,7 +25,7 @@ type driver struct {
 	view    View
 	serial  uint64
 	last    []byte
-	changed []Key
+	changed []accounts.StreamID
 }
 
 // newDriver returns a driver whose cluster has the given nodes. Each string holds a node's name and
@@ -118,7 +119,7 @@ func TestRebalance(t *testing.T) {
 	if moved := d.do(Command{Rebalance: true}).Moved; moved != 60 {
 		t.Errorf("%d replicas moved, want 60", moved)
 	}
-	leaders, leads := map[Key]string{}, map[string]int{}
+	leaders, leads := map[accounts.StreamID]string{}, map[string]int{}
 	for s := range d.State().All() {
 		d.do(Command{Settle: &Settle{s.Key(), s.MembersRev}})
 		leaders[s.Key()] = slices.Min(s.Nodes())
@@ -169,7 +170,7 @@ func TestHugeReservations(t *testing.T) {
 	if create("HUGE", math.MaxInt64, 0) != nil || create("S", 1, 3) == nil || create("UNBOUNDED", -1, 3) != nil {
 		t.Fatal("the sum has overflowed")
 	}
-	d.do(Command{Delete: &Delete{Key: Key{"A", "HUGE"}}})
+	d.do(Command{Delete: &Delete{StreamID: accounts.StreamID{Account: "A", Name: "HUGE"}}})
 	if err := create("S", 1, 3); err != nil {
 		t.Fatal(err)
 	}
@@ -222,7 +223,7 @@ func TestRecoveryRevokesOrders(t *testing.T) {
 	spec := d.spec("S", 2)
 	d.do(Command{Create: &Create{Spec: spec}})
 	d.do(Command{Adopt: &Adopt{d.spec("DELETED", 1), "b"}})
-	d.do(Command{Delete: &Delete{Key: Key{"A", "DELETED"}}})
+	d.do(Command{Delete: &Delete{StreamID: accounts.StreamID{Account: "A", Name: "DELETED"}}})
 	spec.Config.Replicas = 1
 	d.do(Command{Settle: &Settle{spec.Key(), d.do(Command{Update: &Update{Account: "A", Config: spec.Config, Leader: "a"}}).Rev}})
 	a := d.State().Node("a")

@@ -12,6 +12,7 @@ import (
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 var nodeNames = []string{"a", "b", "c", "d", "e"}
@@ -33,12 +34,12 @@ func (d *driver) anyCommand(t *rapid.T) Command {
 		commands = append(commands,
 			Command{Update: &Update{k.Account, *cfg, limits, node}},
 			Command{Settle: &Settle{k, s.MembersRev - age}},
-			Command{Configured: &Configured{Key: k, Rev: s.ConfigRev - age, Config: s.Config}},
+			Command{Configured: &Configured{StreamID: k, Rev: s.ConfigRev - age, Config: s.Config}},
 			Command{RemovePeer: &RemovePeer{k, r.Node}},
 			Command{Replace: &Replace{k, r.ID, multiraft.ReplicaID(d.serial<<16) | multiraft.ReplicaID(r.ID.Node())}},
 			Command{Recover: &Recover{s.Spec, node, s.Group}},
-			Command{OrderRemoval: &Tombstone{Node: r.Node, Key: k, UID: s.UID}},
-			Command{Delete: &Delete{Key: k}})
+			Command{OrderRemoval: &Tombstone{Node: r.Node, StreamID: k, UID: s.UID}},
+			Command{Delete: &Delete{StreamID: k}})
 	}
 	for stone := range d.State().Tombstones(node) {
 		commands = append(commands, Command{CopyRemoved: stone})
@@ -128,14 +129,14 @@ func checkState(t *rapid.T, s *State) {
 	}
 }
 
-func checkChange(t *rapid.T, c Command, before, after *State, changed []Key, ids map[multiraft.ReplicaID]bool) {
+func checkChange(t *rapid.T, c Command, before, after *State, changed []accounts.StreamID, ids map[multiraft.ReplicaID]bool) {
 	for stone := range after.tombstones.Values("") {
-		if stone.Rev == after.Rev && c.Delete == nil && (c.Settle == nil || c.Settle.Rev != before.streams.Get(c.Settle.path()).MembersRev) {
+		if stone.Rev == after.Rev && c.Delete == nil && (c.Settle == nil || c.Settle.Rev != before.streams.Get(pathOf(c.Settle.StreamID)).MembersRev) {
 			t.Fatalf("a tombstone without a deletion or a current report: %+v", stone)
 		}
 	}
 	for old := range before.All() {
-		now := after.streams.Get(old.Key().path())
+		now := after.streams.Get(pathOf(old.Key()))
 		if now != old && !slices.Contains(changed, old.Key()) {
 			t.Fatalf("the change of %v is not reported", old.Key())
 		}

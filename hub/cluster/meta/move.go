@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // MovePhase says how far a cluster has come with its part of a move.
@@ -30,7 +30,7 @@ const (
 
 // MoveID names a move. The numbers of a stream's moves rise, whichever clusters take part.
 type MoveID struct {
-	Key
+	accounts.StreamID
 	UID    [16]byte
 	Number uint64
 }
@@ -70,37 +70,37 @@ func (m *Move) Refusal() *api.Error {
 }
 
 // Move returns the latest move of the streams with this name, or nil.
-func (s *State) Move(k Key) *Move {
+func (s *State) Move(k accounts.StreamID) *Move {
 	if s.moves == nil {
 		return nil
 	}
-	return s.moves.Get(k.path())
+	return s.moves.Get(pathOf(k))
 }
 
 // Moves yields the latest move of each name.
 func (s *State) Moves() iter.Seq[*Move] { return s.moves.Values("") }
 
 // LastMove returns the highest number that a move of this name has had, as far as this cluster knows.
-func (s *State) LastMove(k Key) (number uint64) {
+func (s *State) LastMove(k accounts.StreamID) (number uint64) {
 	if m := s.Move(k); m != nil {
 		number = m.Number
 	}
-	if st := s.streams.Get(k.path()); st != nil {
+	if st := s.streams.Get(pathOf(k)); st != nil {
 		number = max(number, st.Moves)
 	}
 	return number
 }
 
 // Elsewhere reports whether a stream belongs to another cluster, so that no copy of it may serve here.
-func (s *State) Elsewhere(k Key, uid [16]byte) bool {
-	m, st := s.Move(k), s.streams.Get(k.path())
+func (s *State) Elsewhere(k accounts.StreamID, uid [16]byte) bool {
+	m, st := s.Move(k), s.streams.Get(pathOf(k))
 	return m != nil && m.UID == uid && (st == nil || st.UID != uid) && !s.Deleted(uid)
 }
 
 // ArrivalObstacle returns why no stream of this name can begin to move here, or "".
-func (s *State) ArrivalObstacle(k Key) string {
+func (s *State) ArrivalObstacle(k accounts.StreamID) string {
 	switch m := s.Move(k); {
-	case s.streams.Get(k.path()) != nil:
+	case s.streams.Get(pathOf(k)) != nil:
 		return "has a stream of that name; delete one of the two, or wait until the last move is complete"
 	case m.In(Arriving):
 		return fmt.Sprintf("has the copies of an earlier move; if they stay, run `%s` there", RecoverCommand(k, "--discard"))
@@ -116,7 +116,7 @@ func (s *State) ArrivalObstacle(k Key) string {
 }
 
 // RecoverCommand returns the command line that recovers a stream, or the meta group for the zero key.
-func RecoverCommand(k Key, flags ...string) string {
+func RecoverCommand(k accounts.StreamID, flags ...string) string {
 	words := append([]string{"hub recover"}, flags...)
 	if k.Name != "" && k.Account != accounts.Global {
 		words = append(words, "--account", k.Account)
@@ -127,7 +127,7 @@ func RecoverCommand(k Key, flags ...string) string {
 // moveOn returns a running move that needs a node, or nil.
 func (s *State) moveOn(node string) *Move {
 	for m := range s.Moves() {
-		if m.Running() && cmp.Or(s.streams.Get(m.path()), m.Stream).On(node) != nil {
+		if m.Running() && cmp.Or(s.streams.Get(pathOf(m.StreamID)), m.Stream).On(node) != nil {
 			return m
 		}
 	}
@@ -136,11 +136,11 @@ func (s *State) moveOn(node string) *Move {
 
 // setMove replaces the move of a name. An arriving stream counts against the limits of its account and nodes.
 func (s *State) setMove(m *Move) {
-	if old := s.Move(m.Key); old.In(Arriving) {
+	if old := s.Move(m.StreamID); old.In(Arriving) {
 		s.count(-1, old.Stream)
 	}
 	if m.In(Arriving) {
 		s.count(1, m.Stream)
 	}
-	s.moves = s.moves.With(m.path(), m)
+	s.moves = s.moves.With(pathOf(m.StreamID), m)
 }

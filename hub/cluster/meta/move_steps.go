@@ -53,10 +53,10 @@ type MoveStep struct {
 }
 
 func (t *step) moveStep(c *MoveStep) Result {
-	old, s := t.Move(c.Key), t.streams.Get(c.path())
+	old, s := t.Move(c.StreamID), t.streams.Get(pathOf(c.StreamID))
 	m := *cmp.Or(old, &Move{})
 	fresh := Move{MoveID: c.MoveID, Cluster: c.Cluster, Taken: m.Taken, Began: c.Time}
-	listed, unused := s != nil && s.UID == c.UID, c.Number > t.LastMove(c.Key)
+	listed, unused := s != nil && s.UID == c.UID, c.Number > t.LastMove(c.StreamID)
 	in := func(phases ...MovePhase) bool { return old.Is(c.MoveID, phases...) }
 	var err *api.Error
 	switch op := c.Op; {
@@ -95,9 +95,9 @@ func (t *step) moveStep(c *MoveStep) Result {
 
 	case op == MoveSeize && unused && listed:
 		t.keep(&m, s, c.MoveID)
-	case op == MoveSeize && unused && c.Recover != nil && t.Elsewhere(c.Key, c.UID):
+	case op == MoveSeize && unused && c.Recover != nil && t.Elsewhere(c.StreamID, c.UID):
 		err = t.seize(&m, c.Recover, c.Number)
-	case op == MoveDiscard && in(Arriving, Left, Over) && t.Elsewhere(c.Key, c.UID):
+	case op == MoveDiscard && in(Arriving, Left, Over) && t.Elsewhere(c.StreamID, c.UID):
 		t.discard(&m)
 	default:
 		return Result{Stale: true}
@@ -107,14 +107,14 @@ func (t *step) moveStep(c *MoveStep) Result {
 			m.Stream = nil
 		}
 		t.setMove(&m)
-		t.changed = append(t.changed, c.Key)
+		t.changed = append(t.changed, c.StreamID)
 	}
 	return Result{Err: err}
 }
 
 func (t *step) depart(m *Move, s *Stream, p *api.Placement) *api.Error {
 	if !s.Settled || s.Pending {
-		return refusal("the replicas or the configuration of stream %s are changing; try again when `hub status` shows it as current", m.Key)
+		return refusal("the replicas or the configuration of stream %s are changing; try again when `hub status` shows it as current", m.StreamID)
 	}
 	m.Phase, m.Stream = Preparing, &Stream{Spec: s.Spec, Grows: s.Grows, Sized: s.Sized, Group: nextGroup(s.UID, max(s.Group, 1))}
 	m.Stream.Config.Placement = p
@@ -134,7 +134,7 @@ func (t *step) removeCopies(s *Stream) {
 
 func (t *step) arrive(m *Move, from *Stream, limits Limits) *api.Error {
 	s := &Stream{Spec: from.Spec, Grows: from.Grows, Sized: from.Sized, Group: from.Group}
-	if why := t.ArrivalObstacle(m.Key); why != "" {
+	if why := t.ArrivalObstacle(m.StreamID); why != "" {
 		return refusal("the new cluster %s", why)
 	}
 	if t.overlaps(s.Account, &s.Config) {
@@ -185,7 +185,7 @@ func (t *step) seize(m *Move, c *Recover, number uint64) *api.Error {
 	if err := t.refound(c); err != nil {
 		return err
 	}
-	s := t.streams.Get(m.path()).clone()
+	s := t.streams.Get(pathOf(m.StreamID)).clone()
 	s.Moves = number
 	t.setConfig(s, &s.Config)
 	t.store(s)
@@ -195,7 +195,7 @@ func (t *step) seize(m *Move, c *Recover, number uint64) *api.Error {
 
 func (t *step) discard(m *Move) {
 	for _, n := range t.Nodes {
-		stone := &Tombstone{Node: n.Name, Key: m.Key, UID: m.UID, Rev: t.Rev}
+		stone := &Tombstone{Node: n.Name, StreamID: m.StreamID, UID: m.UID, Rev: t.Rev}
 		t.tombstones = t.tombstones.With(stone.path(), stone)
 	}
 	m.Phase = Over

@@ -1,6 +1,10 @@
 package meta
 
-import "slices"
+import (
+	"slices"
+
+	"petiole/internal/nats/access/accounts"
+)
 
 // NeedsRepair reports whether the command Repair would change anything. Repair moves replicas off
 // draining or leaving nodes, adds missing replicas, and removes the nodes that have left.
@@ -71,7 +75,7 @@ func (t *step) rebalance() (moved int) {
 			if (s.Group == 0) != local || !s.Settled || offline || t.Move(s.Key()).Running() {
 				continue
 			}
-			for t.moveToIdlest(t.streams.Get(s.Key().path())) {
+			for t.moveToIdlest(t.streams.Get(pathOf(s.Key()))) {
 				moved++
 			}
 		}
@@ -103,12 +107,12 @@ func (t *step) moveToIdlest(s *Stream) bool {
 // SpreadLeaders returns the leader changes that even out the leaderships across the nodes, given
 // the current leaders. Afterwards no stream's leader leads two more streams than any of that
 // stream's followers. The exception is a stream's preferred node, which always leads if it can.
-func (s *State) SpreadLeaders(v View, leaders map[Key]string) map[Key]string {
+func (s *State) SpreadLeaders(v View, leaders map[accounts.StreamID]string) map[accounts.StreamID]string {
 	count := map[string]int{}
 	for _, name := range leaders {
 		count[name]++
 	}
-	moves := map[Key]string{}
+	moves := map[accounts.StreamID]string{}
 	for again := true; again; {
 		again = false
 		for st := range s.All() {

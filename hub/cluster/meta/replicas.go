@@ -5,6 +5,7 @@ import (
 
 	"petiole/hub/cluster/multiraft"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 func (t *step) newReplica(node string) Replica {
@@ -57,11 +58,11 @@ func (t *step) move(old *Stream, nodes []string) {
 }
 
 func (t *step) removePeer(c *RemovePeer) *api.Error {
-	old := t.streams.Get(c.path())
+	old := t.streams.Get(pathOf(c.StreamID))
 	if old == nil {
 		return api.ErrStreamNotFound
 	}
-	if err := t.Move(c.Key).Refusal(); err != nil {
+	if err := t.Move(c.StreamID).Refusal(); err != nil {
 		return err
 	}
 	n := t.Peer(c.Peer)
@@ -80,7 +81,7 @@ func (t *step) removePeer(c *RemovePeer) *api.Error {
 }
 
 func (t *step) replace(c *Replace) bool {
-	old, n := t.streams.Get(c.path()), t.Numbered(c.New.Node())
+	old, n := t.streams.Get(pathOf(c.StreamID)), t.Numbered(c.New.Node())
 	if old == nil || old.Group == 0 || n == nil {
 		return false
 	}
@@ -100,7 +101,7 @@ func (t *step) replace(c *Replace) bool {
 }
 
 func (t *step) settle(c *Settle) bool {
-	old := t.streams.Get(c.path())
+	old := t.streams.Get(pathOf(c.StreamID))
 	if old == nil || old.MembersRev != c.Rev {
 		return false
 	}
@@ -118,7 +119,7 @@ func (t *step) settle(c *Settle) bool {
 }
 
 // RecoveryRefusal refuses to recover a stream that another cluster may serve: the recovery could lose its halt.
-func (s *State) RecoveryRefusal(k Key, uid [16]byte) *api.Error {
+func (s *State) RecoveryRefusal(k accounts.StreamID, uid [16]byte) *api.Error {
 	switch m := s.Move(k); {
 	case m.Running():
 		return refusal("stream %s is in a move, and cluster %s may serve it; first run `%s`", k, m.Cluster, RecoverCommand(k, "--take"))

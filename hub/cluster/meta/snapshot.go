@@ -53,7 +53,7 @@ func Decode(b []byte, known int) (*State, error) {
 	}
 	s := snap.State
 	for _, st := range snap.Streams {
-		s.streams = s.streams.With(st.Key().path(), st)
+		s.streams = s.streams.With(pathOf(st.Key()), st)
 		s.count(1, st)
 	}
 	for _, m := range snap.Moves {

@@ -94,12 +94,7 @@ func (n *Node) Number() multiraft.NodeID { return n.Replica.Node() }
 // Accepts reports whether the node accepts new replicas and leaderships. n may be nil.
 func (n *Node) Accepts() bool { return n != nil && !n.Draining && !n.Leaving }
 
-// Key names a stream.
-type Key struct{ Account, Name string }
-
-func (k Key) String() string { return accounts.Label(k.Account, k.Name) }
-
-func (k Key) path() string { return k.Account + "\x00" + k.Name }
+func pathOf(k accounts.StreamID) string { return k.Account + "\x00" + k.Name }
 
 // Spec describes a stream apart from its replicas.
 type Spec struct {
@@ -110,7 +105,9 @@ type Spec struct {
 }
 
 // Key returns the stream's account and name.
-func (s *Spec) Key() Key { return Key{s.Account, s.Config.Name} }
+func (s *Spec) Key() accounts.StreamID {
+	return accounts.StreamID{Account: s.Account, Name: s.Config.Name}
+}
 
 // Preferred returns the node that the stream's placement prefers, or "".
 func (s *Spec) Preferred() string {
@@ -232,14 +229,16 @@ func NextMetaGroup(id multiraft.ID, n multiraft.NodeID) multiraft.ID {
 // Tombstone tells a node to remove its copy of a stream.
 type Tombstone struct {
 	Node string
-	Key
+	accounts.StreamID
 	UID     [16]byte
 	Rev     uint64
 	Deleted bool      // the whole stream is deleted, not only this replica
 	Created time.Time // when the stream was created
 }
 
-func (t *Tombstone) path() string { return t.Node + "\x00" + t.Key.path() + "\x00" + string(t.UID[:]) }
+func (t *Tombstone) path() string {
+	return t.Node + "\x00" + pathOf(t.StreamID) + "\x00" + string(t.UID[:])
+}
 
 // Node returns the member of that name, or nil.
 func (s *State) Node(name string) *Node {
@@ -285,7 +284,7 @@ func (s *State) Voters(id multiraft.ID) (ids []multiraft.ReplicaID) {
 
 // Stream returns an account's stream, or nil.
 func (s *State) Stream(account, name string) *Stream {
-	return s.streams.Get(Key{account, name}.path())
+	return s.streams.Get(pathOf(accounts.StreamID{Account: account, Name: name}))
 }
 
 // Streams yields an account's streams, sorted by name.
@@ -303,6 +302,6 @@ func (s *State) Tombstones(node string) iter.Seq[*Tombstone] {
 }
 
 // TombstonesOf yields the pending orders for a node to remove its copies of streams with one name.
-func (s *State) TombstonesOf(node string, k Key) iter.Seq[*Tombstone] {
-	return s.tombstones.Values(node + "\x00" + k.path() + "\x00")
+func (s *State) TombstonesOf(node string, k accounts.StreamID) iter.Seq[*Tombstone] {
+	return s.tombstones.Values(node + "\x00" + pathOf(k) + "\x00")
 }

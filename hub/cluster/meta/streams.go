@@ -83,7 +83,7 @@ func (t *step) create(c *Create) Result {
 // streams have the same name, messages go to the one that was created in a later second.
 func (t *step) postdate(s *Stream) {
 	for stone := range t.tombstones.Values("") {
-		if stone.Key == s.Key() && stone.Created.Unix() >= s.Created.Unix() {
+		if stone.StreamID == s.Key() && stone.Created.Unix() >= s.Created.Unix() {
 			s.Created = time.Unix(stone.Created.Unix()+1, 0).UTC()
 		}
 	}
@@ -148,7 +148,7 @@ func (s *Stream) MayGrow() bool {
 
 // grow leaves the new replicas to the command Repair.
 func (t *step) grow(c *Grow) *api.Error {
-	old := t.streams.Get(c.path())
+	old := t.streams.Get(pathOf(c.StreamID))
 	if old == nil || !old.MayGrow() {
 		return nil
 	}
@@ -192,7 +192,7 @@ func (t *step) setConfig(s *Stream, cfg *api.StreamConfig) {
 
 // configured replaces the listed configuration with the one that the stream actually has.
 func (t *step) configured(c *Configured) bool {
-	old := t.streams.Get(c.path())
+	old := t.streams.Get(pathOf(c.StreamID))
 	if old == nil || old.ConfigRev != c.Rev || c.Config.Name != c.Name {
 		return false
 	}
@@ -210,7 +210,7 @@ func (t *step) configured(c *Configured) bool {
 }
 
 func (t *step) delete(c *Delete) *api.Error {
-	doomed := []*Stream{t.streams.Get(c.path())}
+	doomed := []*Stream{t.streams.Get(pathOf(c.StreamID))}
 	if c.All {
 		doomed = slices.Collect(t.Streams(c.Account))
 	} else if doomed[0] == nil {
@@ -232,22 +232,22 @@ func (t *step) delete(c *Delete) *api.Error {
 }
 
 func (t *step) addTombstone(node string, s *Stream, deleted bool) {
-	stone := &Tombstone{Node: node, Key: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Created: s.Created}
+	stone := &Tombstone{Node: node, StreamID: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Created: s.Created}
 	t.tombstones = t.tombstones.With(stone.path(), stone)
 }
 
 func (t *step) orderRemoval(c *Tombstone) bool {
-	if s := t.streams.Get(c.Key.path()); !t.Deleted(c.UID) || s != nil && s.UID == c.UID {
+	if s := t.streams.Get(pathOf(c.StreamID)); !t.Deleted(c.UID) || s != nil && s.UID == c.UID {
 		return false
 	}
 	c.Rev, c.Deleted = t.Rev, true
 	t.tombstones = t.tombstones.With(c.path(), c)
-	t.changed = append(t.changed, c.Key)
+	t.changed = append(t.changed, c.StreamID)
 	return true
 }
 
 func (t *step) hasTombstone(node string, s *Spec) bool {
-	return t.tombstones.Get((&Tombstone{Node: node, Key: s.Key(), UID: s.UID}).path()) != nil
+	return t.tombstones.Get((&Tombstone{Node: node, StreamID: s.Key(), UID: s.UID}).path()) != nil
 }
 
 func (t *step) dropTombstone(c *Tombstone) bool {
@@ -255,6 +255,6 @@ func (t *step) dropTombstone(c *Tombstone) bool {
 		return false
 	}
 	t.tombstones = t.tombstones.Without(c.path())
-	t.changed = append(t.changed, c.Key)
+	t.changed = append(t.changed, c.StreamID)
 	return true
 }

@@ -11,6 +11,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/access/accounts"
 )
 
 // tidyWait is how long a move waits for the clean-up of the one before.
@@ -21,41 +22,41 @@ func (m *Mover) Begin(ctx context.Context, s *meta.Stream, cfg *api.StreamConfig
 	if err := m.check(ctx, s, cfg, to); err != nil {
 		return err
 	}
-	id := meta.MoveID{Key: s.Key(), UID: s.UID}
+	id := meta.MoveID{StreamID: s.Key(), UID: s.UID}
 	last, err := m.consult(ctx, id, to)
 	if err != nil {
 		return err
 	}
-	if old := m.o.Cluster.State().Move(id.Key); old.In(meta.Ending) && m.connected(old.Cluster) {
+	if old := m.o.Cluster.State().Move(id.StreamID); old.In(meta.Ending) && m.connected(old.Cluster) {
 		if err := m.announce(ctx, old); err != nil { // the new move replaces its record
 			return api.ErrClusterNotAvail
 		}
 	}
-	id.Number = max(last, m.lastMove(id.Key)) + 1
+	id.Number = max(last, m.lastMove(id.StreamID)) + 1
 	step := meta.MoveStep{Op: meta.MoveDepart, MoveID: id, Cluster: to, Placement: cfg.Placement, Time: time.Now().UTC()}
 	if err := m.record(ctx, step); err != nil {
 		return err
 	}
 	var mv *meta.Move
 	err = m.o.Cluster.Await(ctx, func() bool {
-		mv = m.o.Cluster.State().Move(id.Key)
+		mv = m.o.Cluster.State().Move(id.StreamID)
 		return !mv.Is(id, meta.Preparing)
 	})
 	switch {
 	case err != nil:
 		return err
 	case mv == nil || mv.MoveID != id || mv.Cluster != to:
-		return refuse("another request has changed stream %s meanwhile; see `hub status`", id.Key)
+		return refuse("another request has changed stream %s meanwhile; see `hub status`", id.StreamID)
 	case mv.Failure != nil:
 		return mv.Failure
 	case len(mv.Targets) == 0:
-		return refuse("the move of stream %s was cancelled", id.Key)
+		return refuse("the move of stream %s was cancelled", id.StreamID)
 	}
 	return nil
 }
 
 // lastMove returns the highest number of a stream's moves that this node knows of.
-func (m *Mover) lastMove(k meta.Key) uint64 {
+func (m *Mover) lastMove(k accounts.StreamID) uint64 {
 	home, _ := m.o.Gateway.Find(k.Account, k.Name)
 	last := max(m.o.Cluster.State().LastMove(k), home.Moves)
 	if own := m.o.Cluster.CopyOf(k); own != nil {
@@ -100,7 +101,7 @@ func (m *Mover) consult(ctx context.Context, id meta.MoveID, to string) (last ui
 	list, err := askAll(ctx, m.askOffer, names, request{Op: opOffer, MoveID: id})
 	for i, res := range list {
 		if o := res.Offer; o.Obstacle != "" && (o.Listed || to == names[i]) {
-			return 0, refuse("stream %s cannot move: cluster %s %s", id.Key, names[i], o.Obstacle)
+			return 0, refuse("stream %s cannot move: cluster %s %s", id.StreamID, names[i], o.Obstacle)
 		}
 		last = max(last, res.Offer.Last)
 	}
@@ -117,7 +118,7 @@ func (m *Mover) askOffer(ctx context.Context, name string, req request) (respons
 }
 
 // Cancel ends a stream's move, unless the stream is given. It needs no other cluster. The meta state must be current.
-func (m *Mover) Cancel(ctx context.Context, k meta.Key) error {
+func (m *Mover) Cancel(ctx context.Context, k accounts.StreamID) error {
 	mv := m.o.Cluster.State().Move(k)
 	if !mv.In(meta.Preparing, meta.Leaving) {
 		return api.ErrStreamMoveNotInProgress
@@ -152,11 +153,11 @@ func (m *Mover) cancelAtLeader(ctx context.Context, id meta.MoveID) error {
 	case err != nil:
 		return err
 	case s.Last != command.MoveEnd:
-		return errGiven(id.Key)
+		return errGiven(id.StreamID)
 	}
 	return m.stay(ctx, id, s)
 }
 
-func errGiven(k meta.Key) error {
+func errGiven(k accounts.StreamID) error {
 	return refuse("it is too late to cancel, because the other cluster may serve stream %s already; move it back afterwards", k)
 }

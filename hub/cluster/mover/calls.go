@@ -108,11 +108,11 @@ func (m *Mover) dispatchStored(ctx context.Context, req *request) (res response,
 		err = m.o.Cluster.Sync(ctx)
 		res.Index = m.o.Cluster.State().Index
 	case opCopy:
-		res.Copy = m.o.Cluster.CopyOf(req.Key)
+		res.Copy = m.o.Cluster.CopyOf(req.StreamID)
 	case opReaders:
 		err = m.checkReaders(ctx, req)
 	case opServing:
-		err = m.o.Cluster.AwaitServing(ctx, req.Key)
+		err = m.o.Cluster.AwaitServing(ctx, req.StreamID)
 	case opCancel:
 		err = m.cancelAtLeader(ctx, req.MoveID)
 	default:

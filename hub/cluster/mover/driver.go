@@ -81,7 +81,7 @@ func (d *driver) observe() *handover.Facts {
 	mv := d.move
 	home, _ := d.o.Gateway.Find(mv.Account, mv.Name)
 	f := &handover.Facts{Accepted: mv.In(meta.Leaving), Listed: home.Is(mv.UID) && home.Moves == mv.Number}
-	machine, _ := d.o.Cluster.Led(mv.Key)
+	machine, _ := d.o.Cluster.Led(mv.StreamID)
 	if machine != nil {
 		f.Stream = machine.Move()
 	}
@@ -102,9 +102,9 @@ func (d *driver) observe() *handover.Facts {
 	switch {
 	case p.Halted && f.Age >= haltPatience && d.trouble.err != nil:
 		p.Problem = new(health.MoveHalted.New("stream %s is halted until cluster %s confirms that it serves it: %v. Connect the clusters, and start their nodes; if %[2]s is gone for good, run `%[4]s`",
-			mv.Key, mv.Cluster, d.trouble.err, meta.RecoverCommand(mv.Key, "--take")))
+			mv.StreamID, mv.Cluster, d.trouble.err, meta.RecoverCommand(mv.StreamID, "--take")))
 	case stuck.lasts():
-		p.Problem = new(health.MoveWaits.New("the move of stream %s to cluster %s waits: %v. Mend that, or run `nats stream cluster cancel-move %s`", mv.Key, mv.Cluster, stuck.err, mv.Name))
+		p.Problem = new(health.MoveWaits.New("the move of stream %s to cluster %s waits: %v. Mend that, or run `nats stream cluster cancel-move %s`", mv.StreamID, mv.Cluster, stuck.err, mv.Name))
 	}
 	d.progress.Store(p)
 	return f
@@ -154,8 +154,8 @@ func (d *driver) prepare(ctx context.Context) error {
 func (d *driver) findTargets(ctx context.Context) (_ []api.DesiredPeer, err error) {
 	req := request{Op: opArrive, MoveID: d.move.MoveID, Cluster: d.o.Name, Stream: d.move.Stream}
 	if d.o.Readers != nil {
-		if req.Readers, err = d.o.Readers.Leaving(ctx, req.Key); err != nil {
-			return nil, refuse("stream %s cannot move: %v", req.Key, err)
+		if req.Readers, err = d.o.Readers.Leaving(ctx, req.StreamID); err != nil {
+			return nil, refuse("stream %s cannot move: %v", req.StreamID, err)
 		}
 	}
 	res, err := d.askCluster(ctx, d.move.Cluster, req)
@@ -164,7 +164,7 @@ func (d *driver) findTargets(ctx context.Context) (_ []api.DesiredPeer, err erro
 
 // commit commits a command in the log of a stream that this node leads, and returns the state of that move.
 func (m *Mover) commit(id meta.MoveID, c command.Move) (command.MoveState, error) {
-	machine, _ := m.o.Cluster.Led(id.Key)
+	machine, _ := m.o.Cluster.Led(id.StreamID)
 	if machine == nil || machine.Spec().UID != id.UID {
 		return command.MoveState{}, replication.ErrNotLeader
 	}

@@ -55,9 +55,9 @@ type Router interface {
 // Readers checks that the sinks and deliveries of a stream go on in its new cluster. Its errors are refusals.
 type Readers interface {
 	// Leaving lists them, at the source.
-	Leaving(context.Context, meta.Key) ([]Reader, error)
+	Leaving(context.Context, accounts.StreamID) ([]Reader, error)
 	// Arriving checks one of them, at a node of the target.
-	Arriving(context.Context, meta.Key, Reader) error
+	Arriving(context.Context, accounts.StreamID, Reader) error
 }
 
 // Reader is a sink with the position that the source has read. For a delivery it is zero.
@@ -138,7 +138,7 @@ func (m *Mover) supervise() {
 	for {
 		state, next := m.o.Cluster.State(), map[task]context.CancelFunc{}
 		for mv := range state.Moves() {
-			m.reportFailure(before.Move(mv.Key), mv)
+			m.reportFailure(before.Move(mv.StreamID), mv)
 			t, work := task{mv.MoveID, mv.Phase}, m.work(mv)
 			if work == nil {
 				continue
@@ -166,13 +166,13 @@ func (m *Mover) supervise() {
 // reportFailure fails this node's check when it sees an accepted move fail. The edit reports an earlier refusal.
 func (m *Mover) reportFailure(before, now *meta.Move) {
 	if m.o.RecordEvent != nil && now.Failure != nil && len(now.Targets) > 0 && before.Is(now.MoveID, meta.Preparing, meta.Leaving) {
-		c := health.MoveFailed.New("stream %s has not moved to cluster %s: %s", now.Key, now.Cluster, now.Failure.Description)
-		m.o.RecordEvent(c.Of(Object(now.Key)).Occurred(1, time.Now()))
+		c := health.MoveFailed.New("stream %s has not moved to cluster %s: %s", now.StreamID, now.Cluster, now.Failure.Description)
+		m.o.RecordEvent(c.Of(Object(now.StreamID)).Occurred(1, time.Now()))
 	}
 }
 
 // Object names a stream in a condition.
-func Object(k meta.Key) health.Object {
+func Object(k accounts.StreamID) health.Object {
 	o := health.Object{Type: "stream", Name: k.Name}
 	if k.Account != accounts.Global {
 		o.Account = k.Account

@@ -42,7 +42,7 @@ func (a *arrival) progress() cluster.MoveProgress {
 	p := cluster.MoveProgress{MoveID: mv.MoveID, Copied: a.meter.of(size), Bytes: size, Halted: a.halted.Load()}
 	if a.meter.idle() >= patience {
 		p.Problem = new(health.MoveWaits.New("the move of stream %s waits, because cluster %s sends nothing. See `hub status` there. If it shows no move, run `%s` here; if %[2]s is gone for good, run `%[4]s`",
-			mv.Key, mv.Cluster, meta.RecoverCommand(mv.Key, "--discard"), meta.RecoverCommand(mv.Key, "--take")))
+			mv.StreamID, mv.Cluster, meta.RecoverCommand(mv.StreamID, "--discard"), meta.RecoverCommand(mv.StreamID, "--take")))
 	}
 	return p
 }

@@ -7,6 +7,7 @@ import (
 	"petiole/hub/cluster"
 	"petiole/hub/cluster/meta"
 	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/accounts"
 )
 
 // watchCatalogs fences each stream that another cluster has under a higher move number. This cluster was then
@@ -19,7 +20,7 @@ func (m *Mover) watchCatalogs() {
 			if s == nil || !other.Is(s.UID) || other.Moves <= s.Moves {
 				continue
 			}
-			if id := (meta.MoveID{Key: s.Key(), UID: s.UID, Number: other.Moves}); !state.Move(id.Key).Is(id, meta.Leaving) {
+			if id := (meta.MoveID{StreamID: s.Key(), UID: s.UID, Number: other.Moves}); !state.Move(id.StreamID).Is(id, meta.Leaving) {
 				_ = m.record(ctx, meta.MoveStep{Op: meta.MoveSupersede, MoveID: id, Cluster: other.Cluster}) // the next round tries again
 			}
 		}
@@ -33,10 +34,10 @@ type Recovery struct {
 }
 
 // PlanTake plans to continue a stream in this cluster, without the other cluster of its move. The meta state must be current.
-func (m *Mover) PlanTake(ctx context.Context, k meta.Key) (*Recovery, error) {
+func (m *Mover) PlanTake(ctx context.Context, k accounts.StreamID) (*Recovery, error) {
 	state, own := m.o.Cluster.State(), m.o.Cluster.CopyOf(k)
 	s, mv := state.Stream(k.Account, k.Name), state.Move(k)
-	seize := meta.MoveStep{Op: meta.MoveSeize, MoveID: meta.MoveID{Key: k, Number: m.lastMove(k) + 1}}
+	seize := meta.MoveStep{Op: meta.MoveSeize, MoveID: meta.MoveID{StreamID: k, Number: m.lastMove(k) + 1}}
 	home, located := m.o.Gateway.Find(k.Account, k.Name)
 	switch {
 	case s != nil && mv.Running() && m.connected(mv.Cluster):
@@ -73,7 +74,7 @@ func (m *Mover) planTakeBack(mv *meta.Move, seize meta.MoveStep) *Recovery {
 				return refuse("cluster %s is connected, but does not answer (%v); mend it, or turn all its nodes off", mv.Cluster, err)
 			case res.Differs:
 				return refuse("cluster %s is connected, and has taken stream %s; if it serves the stream, run `%s` here; otherwise turn all its nodes off, and repeat this command",
-					mv.Cluster, mv.Key, meta.RecoverCommand(mv.Key, "--discard"))
+					mv.Cluster, mv.StreamID, meta.RecoverCommand(mv.StreamID, "--discard"))
 			}
 			return m.force(ctx, seize)
 		},
@@ -81,9 +82,9 @@ func (m *Mover) planTakeBack(mv *meta.Move, seize meta.MoveStep) *Recovery {
 }
 
 // checkNewest refuses if a connected node has a better copy than own.
-func (m *Mover) checkNewest(ctx context.Context, k meta.Key, own *cluster.Copy) error {
+func (m *Mover) checkNewest(ctx context.Context, k accounts.StreamID, own *cluster.Copy) error {
 	nodes := m.o.Cluster.Members()
-	list, err := askAll(ctx, m.askNode, nodes, request{Op: opCopy, MoveID: meta.MoveID{Key: k}})
+	list, err := askAll(ctx, m.askNode, nodes, request{Op: opCopy, MoveID: meta.MoveID{StreamID: k}})
 	for i, res := range list {
 		if c := res.Copy; c != nil && c.Spec.UID == own.Spec.UID && c.Index > own.Index {
 			return refuse("node %s has a newer copy; run the command there", nodes[i])
@@ -93,7 +94,7 @@ func (m *Mover) checkNewest(ctx context.Context, k meta.Key, own *cluster.Copy) 
 }
 
 // PlanDiscard plans to remove this cluster's copies of a stream that belongs to another. The meta state must be current.
-func (m *Mover) PlanDiscard(_ context.Context, k meta.Key) (*Recovery, error) {
+func (m *Mover) PlanDiscard(_ context.Context, k accounts.StreamID) (*Recovery, error) {
 	state, step := m.o.Cluster.State(), meta.MoveDiscard
 	mv := state.Move(k)
 	switch home, _ := m.o.Gateway.Find(k.Account, k.Name); {
@@ -113,7 +114,7 @@ func (m *Mover) force(ctx context.Context, c meta.MoveStep) error {
 	case err != nil:
 		return err
 	case stale:
-		return refuse("the move of stream %s has gone on meanwhile; see `hub status`", c.Key)
+		return refuse("the move of stream %s has gone on meanwhile; see `hub status`", c.StreamID)
 	}
 	m.o.Log.Warn("an operator has overruled a stream's move between clusters", "stream", c.String(), "step", string(c.Op))
 	return nil

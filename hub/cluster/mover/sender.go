@@ -99,7 +99,7 @@ func (s *sender) run(ctx context.Context) {
 // connect serves one connection, and returns why it has ended.
 func (s *sender) connect(ctx context.Context) error {
 	mv := s.d.move
-	machine, g := s.d.o.Cluster.Led(mv.Key)
+	machine, g := s.d.o.Cluster.Led(mv.StreamID)
 	if machine == nil {
 		return replication.ErrNotLeader
 	}

@@ -26,10 +26,10 @@ func (m *Mover) offer(ctx context.Context, req *request) (o offer, _ error) {
 	defer cancel()
 	_ = m.o.Cluster.Await(tidying, func() bool { // an obstacle that stays is the answer
 		state = m.o.Cluster.State()
-		o.Obstacle = state.ArrivalObstacle(req.Key)
+		o.Obstacle = state.ArrivalObstacle(req.StreamID)
 		return o.Obstacle == ""
 	})
-	o.Listed, o.Last = state.Stream(req.Account, req.Name) != nil, state.LastMove(req.Key)
+	o.Listed, o.Last = state.Stream(req.Account, req.Name) != nil, state.LastMove(req.StreamID)
 	nodes := m.o.Cluster.Members()
 	list, err := askAll(ctx, m.askNode, nodes, request{Op: opCopy, MoveID: req.MoveID})
 	if i := slices.IndexFunc(list, func(r response) bool { return r.Copy != nil }); i >= 0 && o.Obstacle == "" {
@@ -49,14 +49,14 @@ func (m *Mover) arrive(ctx context.Context, req *request) (targets []api.Desired
 		return nil, err
 	}
 	state := m.o.Cluster.State()
-	mv := state.Move(req.Key)
+	mv := state.Move(req.StreamID)
 	if !mv.Is(req.MoveID, meta.Arriving) {
-		return nil, refuse("cluster %s has ended this move of stream %s; move it again", m.o.Name, req.Key)
+		return nil, refuse("cluster %s has ended this move of stream %s; move it again", m.o.Name, req.StreamID)
 	}
 	for _, name := range mv.Stream.Nodes() {
 		n := state.Node(name)
 		if n == nil {
-			return nil, refuse("node %s was removed; move stream %s again", name, req.Key)
+			return nil, refuse("node %s was removed; move stream %s again", name, req.StreamID)
 		}
 		targets = append(targets, api.DesiredPeer{Name: name, Peer: n.Identity})
 	}
@@ -69,8 +69,8 @@ func (m *Mover) checkReaders(ctx context.Context, req *request) error {
 		return nil
 	}
 	for _, r := range req.Readers {
-		if err := m.o.Readers.Arriving(ctx, req.Key, r); err != nil {
-			return refuse("stream %s cannot move: node %s %v", req.Key, m.self, err)
+		if err := m.o.Readers.Arriving(ctx, req.StreamID, r); err != nil {
+			return refuse("stream %s cannot move: node %s %v", req.StreamID, m.self, err)
 		}
 	}
 	return nil
@@ -82,7 +82,7 @@ func (m *Mover) take(ctx context.Context, req *request) (differs bool, _ error) 
 	if err := m.record(ctx, meta.MoveStep{Op: meta.MoveTake, MoveID: req.MoveID, Index: req.Index}); err != nil {
 		return false, err
 	}
-	switch mv := m.o.Cluster.State().Move(req.Key); {
+	switch mv := m.o.Cluster.State().Move(req.StreamID); {
 	case mv == nil || mv.Taken < req.Number:
 		return false, refuse("it no longer has its copies, so take the stream back")
 	case mv.Taken > req.Number:

@@ -6,8 +6,9 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // expectations makes receipts wait for all streams of the cluster. A stream without a leader has no
@@ -15,7 +16,7 @@ import (
 type expectations struct {
 	mu      sync.Mutex
 	state   *meta.State
-	streams map[meta.Key]*expectedStream
+	streams map[accounts.StreamID]*expectedStream
 }
 
 type expectedStream struct {
@@ -61,7 +62,7 @@ func (r *Relay) expectStreams() {
 	}
 	x.state = state
 	if x.streams == nil {
-		x.streams = map[meta.Key]*expectedStream{}
+		x.streams = map[accounts.StreamID]*expectedStream{}
 	}
 	for entry := range state.All() {
 		s := x.streams[entry.Key()]

@@ -29,7 +29,7 @@ func (in *Inbox) beginDetours() {
 // publish delivers a message to its subscribers: directly, or through a queue if the account's
 // messages have hit a full route. It reports false if the message is dropped.
 func (in *Inbox) publish(t Type, r *relay, m *broker.Forwarded) bool {
-	id := streamID{r.account, broker.WholeAccount}
+	id := queueKey{r.account, broker.WholeAccount}
 	if r.detour == detourTaken && !in.queues.has(id) {
 		r.detour = noDetour
 	}

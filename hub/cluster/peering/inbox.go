@@ -88,7 +88,7 @@ type Inbox struct {
 // NewInbox returns an inbox. When ctx ends, the inbox discards its queued messages, because
 // otherwise they could be delivered out of order with the next connection's messages.
 func NewInbox(ctx context.Context, o InboxOptions) *Inbox {
-	in := &Inbox{o: o, dec: newDecoder(o.Account, nil), queues: newQueues(ctx, o), readers: readers{ctx: ctx, o: o, slow: map[streamID]bool{}}}
+	in := &Inbox{o: o, dec: newDecoder(o.Account, nil), queues: newQueues(ctx, o), readers: readers{ctx: ctx, o: o, slow: map[queueKey]bool{}}}
 	in.progress.to = o.Feedback
 	if o.Gateway {
 		in.dec.pace = func(p *broker.Publisher) { p.PaceByRoutes(ctx.Done()) }
@@ -117,7 +117,7 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 	case slices.ContainsFunc(m.Groups, broker.IsLeaderGroup):
 		return in.split(t, r, m, early)
 	case early:
-		return in.add(entry{stream: streamID{account: m.Account}, typ: t, size: len(m.Data), early: true}, func(dst []byte) []byte {
+		return in.add(entry{stream: queueKey{account: m.Account}, typ: t, size: len(m.Data), early: true}, func(dst []byte) []byte {
 			return appendForwarded(dst, m)
 		})
 	}
@@ -140,7 +140,7 @@ func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carri
 		if foreign {
 			queued.MarkForeign()
 		}
-		e := entry{stream: streamID{m.Account, broker.LeaderKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
+		e := entry{stream: queueKey{m.Account, broker.LeaderKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
 		if in.o.Gateway {
 			e.subject = r.LeaderSubject(m, claim)
 		}
@@ -163,7 +163,7 @@ func (in *Inbox) Directed(content []byte) error {
 		return nil
 	}
 	r.GrantGrace(m.Reply)
-	e := entry{stream: streamID{r.account, in.o.StreamOf.Name(m)}, typ: TypeDirected, size: len(content)}
+	e := entry{stream: queueKey{r.account, in.o.StreamOf.Name(m)}, typ: TypeDirected, size: len(content)}
 	e.early = m.Client != nil && in.queues.early(m.Client.Server, r, m.Reply)
 	in.count(m.Header, m.Data, in.add(e, func(dst []byte) []byte { return append(dst, content...) }))
 	return nil

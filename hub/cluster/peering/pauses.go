@@ -7,13 +7,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
+	"petiole/internal/nats/broker"
 )
 
 // sendPause queues a frame of TypePause or TypeSlowReader, which asks the peer to pause the
 // publishers of a stream or subject. A backlog of 0 tells the peer to resume them.
-func sendPause(out *Outbox, t Type, id streamID, backlog int) {
+func sendPause(out *Outbox, t Type, id queueKey, backlog int) {
 	out.Add(func(dst []byte) []byte {
 		frame := appendText(appendText(beginFrame(dst, t), id.account), id.name)
 		return endFrame(binary.AppendUvarint(frame, uint64(backlog)), len(dst))
@@ -27,7 +27,7 @@ type pauses struct {
 	some   atomic.Bool // true if byID is not empty; can be read without the lock
 
 	mu     sync.Mutex // also guards the fields of each pause
-	byID   map[streamID]*pause
+	byID   map[queueKey]*pause
 	excess int // the bytes that were sent despite a pause and are still queued at the peer, summed over all pauses
 }
 
@@ -35,20 +35,20 @@ type pauses struct {
 // [broker.Pause].
 type pause struct {
 	of       *pauses
-	id       streamID
+	id       queueKey
 	resumed  chan struct{}
 	reported time.Time // when the peer last reported on this pause; the peer reports whenever the stream makes progress
 	excess   int       // bytes that were sent despite the pause, and are still queued at the peer
 }
 
 func newPauses(ctx context.Context, s *Sender) *pauses {
-	return &pauses{ctx: ctx, sender: s, byID: map[streamID]*pause{}}
+	return &pauses{ctx: ctx, sender: s, byID: map[queueKey]*pause{}}
 }
 
 // frame applies a request to pause or resume publishers, as encoded by sendPause.
 func (s *pauses) frame(content []byte) error {
 	in := varint.NewReader(content)
-	id, backlog := streamID{in.Text(), in.Text()}, in.Uint()
+	id, backlog := queueKey{in.Text(), in.Text()}, in.Uint()
 	if in.Failed() {
 		return readErr(&in, "pause")
 	}
@@ -76,7 +76,7 @@ func (s *pauses) find(account, name string) broker.Pause {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.byID[streamID{account, name}]; p != nil {
+	if p := s.byID[queueKey{account, name}]; p != nil {
 		return p
 	}
 	return nil

@@ -23,13 +23,13 @@ const (
 // its reply subject.
 const earlyBit = 0x80
 
-// streamID names a stream.
-type streamID struct{ account, name string }
+// queueKey names what a queue or a pause is about: a stream or a subject of an account.
+type queueKey struct{ account, name string }
 
 // queue holds the received messages that wait for one stream. It has its own goroutine, and is
 // removed when it is empty.
 type queue struct {
-	id      streamID
+	id      queueKey
 	chunks  []*[]byte
 	bytes   int // the size of the queued messages, including the chunk that is being passed to the broker
 	paused  bool
@@ -50,7 +50,7 @@ func newChunk(size int) *[]byte {
 
 // entry describes a message that is added to a queue.
 type entry struct {
-	stream  streamID
+	stream  queueKey
 	typ     Type
 	size    int    // the approximate size of the message, in bytes
 	paced   bool   // a consumer delivers this message; consumers slow down to the connection's speed, so the message is never dropped
@@ -76,13 +76,13 @@ type queues struct {
 	overflowed bool
 
 	mu       sync.Mutex // guards the fields below, and those of each queue
-	byStream map[streamID]*queue
+	byStream map[queueKey]*queue
 	bytes    int
 	beyond   int // the bytes in long queues that do not count against the shared limit
 }
 
 func newQueues(ctx context.Context, o InboxOptions) *queues {
-	s := &queues{ctx: ctx, o: o, shrunk: make(chan struct{}, 1), byStream: map[streamID]*queue{}}
+	s := &queues{ctx: ctx, o: o, shrunk: make(chan struct{}, 1), byStream: map[queueKey]*queue{}}
 	s.decoders.New = func() any { return newDecoder(o.Account, func(p *broker.Publisher) { p.PaceYielding(ctx.Done()) }) }
 	return s
 }
@@ -118,7 +118,7 @@ func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool
 	defer s.mu.Unlock()
 	q := s.byStream[e.stream]
 	if q == nil {
-		q = &queue{id: streamID{e.stream.account, strings.Clone(e.stream.name)}}
+		q = &queue{id: queueKey{e.stream.account, strings.Clone(e.stream.name)}}
 		s.byStream[q.id], s.fresh = q, append(s.fresh, q)
 		s.bytes += queueCost
 	} else if s.o.Feedback == nil && !e.paced && q.bytes > 2*s.roomLocked() {
@@ -169,7 +169,7 @@ func (s *queues) reportLocked(q *queue, names ...string) {
 		backlog = q.bytes
 	}
 	for _, name := range names {
-		sendPause(s.o.Feedback, TypePause, streamID{q.id.account, name}, backlog)
+		sendPause(s.o.Feedback, TypePause, queueKey{q.id.account, name}, backlog)
 	}
 }
 
@@ -190,7 +190,7 @@ func (s *queues) flush(d *decoder, q *queue) {
 }
 
 // has reports whether any messages for a stream are queued, or are being passed to the broker.
-func (s *queues) has(id streamID) bool {
+func (s *queues) has(id queueKey) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byStream[id] != nil

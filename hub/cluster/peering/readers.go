@@ -27,7 +27,7 @@ type readers struct {
 	watchers sync.WaitGroup
 
 	mu   sync.Mutex
-	slow map[streamID]bool // the subjects that are currently reported as having slow subscribers, by account and subject
+	slow map[queueKey]bool // the subjects that are currently reported as having slow subscribers, by account and subject
 }
 
 // sample counts the bytes of a message that is about to be delivered. About once per probeEvery
@@ -41,7 +41,7 @@ func (s *readers) sample(r *relay, m *broker.Forwarded) {
 	if r.probe == nil {
 		r.probe = r.acc.NewProbe(s.o.Gateway)
 	}
-	id := streamID{r.account, string(m.Target())}
+	id := queueKey{r.account, string(m.Target())}
 	if !r.probe.Congested(id.name) {
 		return
 	}
@@ -55,7 +55,7 @@ func (s *readers) sample(r *relay, m *broker.Forwarded) {
 }
 
 // watch tells the sending node when a subject's slow subscribers have caught up or are gone.
-func (s *readers) watch(a *broker.Account, id streamID) {
+func (s *readers) watch(a *broker.Account, id queueKey) {
 	a.NewProbe(s.o.Gateway).Await([]byte(id.name), s.ctx.Done())
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -11,6 +11,7 @@ import (
 	"petiole/hub/cluster/routes"
 	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
@@ -38,7 +39,7 @@ func (r *Router) Home(account, stream string) string {
 	if r.o.Gateway == nil || state.Stream(account, stream) != nil {
 		return ""
 	}
-	if m := state.Move(meta.Key{Account: account, Name: stream}); m.In(meta.Left, meta.Arriving) { // the catalogs may lag
+	if m := state.Move(accounts.StreamID{Account: account, Name: stream}); m.In(meta.Left, meta.Arriving) { // the catalogs may lag
 		return m.Cluster
 	}
 	name, _ := r.o.Gateway.Locate(account, stream)

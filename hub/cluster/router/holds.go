@@ -7,11 +7,12 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/mover"
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // linger is how long a node still takes a moved stream's publishes after it has stopped asking for them.
@@ -69,7 +70,7 @@ func (a *account) refuseHeld(stream string, m *broker.Msg) {
 	if len(m.Reply) > 0 {
 		a.PublishBytes(m.Reply, nil, nil, api.AppendPubErr(nil, stream, api.ErrClusterNotAvail))
 	} else if a.r.o.RecordEvent != nil {
-		k := meta.Key{Account: a.Name(), Name: strings.Clone(stream)}
+		k := accounts.StreamID{Account: a.Name(), Name: strings.Clone(stream)}
 		c := health.MoveDropped.New("messages for stream %s were dropped, because its move held them for over %v or they exceeded %d MiB; publish them again, and wait for acknowledgements",
 			k, leaderTimeout, streamBudget>>20)
 		a.r.o.RecordEvent(c.Of(mover.Object(k)).Occurred(1, time.Now()))

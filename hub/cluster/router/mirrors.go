@@ -5,15 +5,16 @@ import (
 	"sync"
 
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // mirrorIndex finds the mirrors of a stream. It is rebuilt on demand after the meta state changes.
 type mirrorIndex struct {
 	mu       sync.Mutex
 	state    *meta.State
-	byOrigin map[meta.Key][]*meta.Stream
+	byOrigin map[accounts.StreamID][]*meta.Stream
 }
 
 // of returns the mirrors in an account whose origin has the given name. The caller must not modify
@@ -22,15 +23,15 @@ func (x *mirrorIndex) of(state *meta.State, account, origin string) []*meta.Stre
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.state != state {
-		x.state, x.byOrigin = state, map[meta.Key][]*meta.Stream{}
+		x.state, x.byOrigin = state, map[accounts.StreamID][]*meta.Stream{}
 		for s := range state.All() {
 			if m := s.Config.Mirror; m != nil {
-				key := meta.Key{Account: s.Account, Name: m.Name}
+				key := accounts.StreamID{Account: s.Account, Name: m.Name}
 				x.byOrigin[key] = append(x.byOrigin[key], s)
 			}
 		}
 	}
-	return x.byOrigin[meta.Key{Account: account, Name: origin}]
+	return x.byOrigin[accounts.StreamID{Account: account, Name: origin}]
 }
 
 func (c engineCluster) Alternates(account, stream string) (names []string) {

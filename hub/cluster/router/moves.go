@@ -13,6 +13,7 @@ import (
 	"petiole/hub/cluster/mover"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 )
 
@@ -73,7 +74,7 @@ func (r *request) cancelMove(ctx context.Context) (any, error) {
 	}
 	waiting, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	if err := r.mover.Cancel(waiting, meta.Key{Account: r.acc.Name(), Name: r.Stream}); err != nil {
+	if err := r.mover.Cancel(waiting, accounts.StreamID{Account: r.acc.Name(), Name: r.Stream}); err != nil {
 		return nil, err
 	}
 	info, err := r.changed(ctx)
@@ -84,7 +85,7 @@ func (r *request) cancelMove(ctx context.Context) (any, error) {
 // follow a stream that has moved from here.
 func (r *Router) mayCross(account string, m *broker.Msg) bool {
 	return !broker.CrossedGateway(m.Reply) ||
-		r.o.Cluster.State().Move(meta.Key{Account: account, Name: jetstream.TargetOf(m).Stream}).In(meta.Left, meta.Over)
+		r.o.Cluster.State().Move(accounts.StreamID{Account: account, Name: jetstream.TargetOf(m).Stream}).In(meta.Left, meta.Over)
 }
 
 // announced returns the catalog's entry for a stream.

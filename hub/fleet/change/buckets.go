@@ -7,10 +7,11 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // AddNewBuckets adds the buckets that the updates begin to import.
-func AddNewBuckets(streams map[Stream]Use, updates []registry.Updated) {
+func AddNewBuckets(streams map[accounts.StreamID]Use, updates []registry.Updated) {
 	for i := range updates {
 		for _, s := range newBuckets(&updates[i]) {
 			streams[s] = Use{}
@@ -18,11 +19,11 @@ func AddNewBuckets(streams map[Stream]Use, updates []registry.Updated) {
 	}
 }
 
-func newBuckets(u *registry.Updated) (buckets []Stream) {
+func newBuckets(u *registry.Updated) (buckets []accounts.StreamID) {
 	for _, im := range u.Imports {
 		had := slices.ContainsFunc(u.Before.Imports, func(b plan.Import) bool { return b.Stream == im.Stream })
 		if !had && strings.HasPrefix(im.Stream, plan.BucketPrefix) {
-			buckets = append(buckets, Stream{u.Account, im.Stream})
+			buckets = append(buckets, accounts.StreamOf(u.Account, im.Stream))
 		}
 	}
 	return buckets

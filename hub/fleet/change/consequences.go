@@ -13,10 +13,8 @@ import (
 	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
-
-// Stream names a stream of the hub. The global account is "".
-type Stream struct{ Account, Name string }
 
 // Use is what the hub knows about a stream. The zero value describes one that does not exist.
 type Use struct {
@@ -33,10 +31,10 @@ type Use struct {
 
 // Facts are what a judgement needs beyond the registry.
 type Facts struct {
-	Reports map[string]*fleet.Edge // by device key
-	Running map[string]*plan.Plan  // from [OfflinePlans.Known]
-	Streams map[Stream]Use         // those that [StreamsOf] and [AddNewBuckets] list
-	Given   registry.Rights        // what the command's flags name, with placeholders
+	Reports map[string]*fleet.Edge    // by device key
+	Running map[string]*plan.Plan     // from [OfflinePlans.Known]
+	Streams map[accounts.StreamID]Use // those that [StreamsOf] and [AddNewBuckets] list
+	Given   registry.Rights           // what the command's flags name, with placeholders
 }
 
 // Effect is what a change does to one edge or invitation.
@@ -71,7 +69,7 @@ type judge struct {
 
 // sending is a stream that gets summaries, or other messages.
 type sending struct {
-	Stream
+	accounts.StreamID
 	summaries bool
 }
 
@@ -119,7 +117,7 @@ func newJudge(p *registry.Proposal, f Facts) *judge {
 			j.tiered[t.Account] = true
 		}
 		for _, x := range t.Exports {
-			to, source := Stream{t.Account, x.To}, [3]string{t.Account, x.Stream, x.Set().String()}
+			to, source := accounts.StreamOf(t.Account, x.To), [3]string{t.Account, x.Stream, x.Set().String()}
 			summaries := plan.Summarises(x.Reduce)
 			if relays := report != nil && report.Site; summaries || !relays { // a site may pass on either kind
 				j.senders[sending{to, summaries}] = true
@@ -133,16 +131,16 @@ func newJudge(p *registry.Proposal, f Facts) *judge {
 }
 
 // StreamsOf lists the streams that the harms concern, and those that the targets fill.
-func StreamsOf(harms []registry.Harm, targets ...registry.Target) map[Stream]Use {
-	streams := map[Stream]Use{}
+func StreamsOf(harms []registry.Harm, targets ...registry.Target) map[accounts.StreamID]Use {
+	streams := map[accounts.StreamID]Use{}
 	for i := range harms {
 		if h := &harms[i]; h.Code == health.ExportUnread || h.Code == health.ExportFiltered {
-			streams[Stream{h.Account, h.Export.To}] = Use{}
+			streams[accounts.StreamOf(h.Account, h.Export.To)] = Use{}
 		}
 	}
 	for i := range targets {
 		for _, x := range plan.WithUnreduced(targets[i].Exports) {
-			streams[Stream{targets[i].Account, x.To}] = Use{}
+			streams[accounts.StreamOf(targets[i].Account, x.To)] = Use{}
 		}
 	}
 	return streams

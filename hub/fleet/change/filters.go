@@ -10,6 +10,7 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // FilteredReader is a reader that takes only some subjects of its stream.
@@ -69,7 +70,7 @@ func (j *judge) renaming(u *registry.Updated) []string {
 	const repeats = "One that is sent again gets a new row, even if it was voided or erased. Let tills empty their journals first."
 	for y := range reprefixed(u) {
 		change := fmt.Sprintf("%s gets another prefix in %s", u.Name, y.To)
-		switch use := j.Streams[Stream{u.Account, y.To}]; {
+		switch use := j.Streams[accounts.StreamOf(u.Account, y.To)]; {
 		case use.Exported:
 			return []string{
 				change + ", which head office reads. First see that its consumers, `deliver` and bridges take the new subjects.",
@@ -85,7 +86,7 @@ func (j *judge) renaming(u *registry.Updated) []string {
 // filtered finds the exports whose new prefix hides their messages from a reader.
 func (j *judge) filtered(u *registry.Updated) (harms []registry.Harm) {
 	for y, former := range reprefixed(u) {
-		use := j.Streams[Stream{u.Account, y.To}]
+		use := j.Streams[accounts.StreamOf(u.Account, y.To)]
 		if i := slices.IndexFunc(use.Filtered, func(r FilteredReader) bool { return r.takes(former) && !r.takes(y) }); i >= 0 {
 			h := j.harm(health.ExportFiltered, u, y)
 			h.Export.Prefix, h.Reader = y.Prefix, use.Filtered[i].Text

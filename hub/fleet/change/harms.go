@@ -44,7 +44,7 @@ func (j *judge) ended(u *registry.Updated) (harms []registry.Harm) {
 func (j *judge) unread(u *registry.Updated) (harms []registry.Harm) {
 	before := withYielded(u.Before.Exports)
 	for _, y := range withYielded(u.Exports) {
-		to := j.Streams[Stream{u.Account, y.To}]
+		to := j.Streams[accounts.StreamOf(u.Account, y.To)]
 		added, ok := uncovered(y, exportsTo(before, y.To))
 		if u.Account != u.Before.Account {
 			added, ok = y, true
@@ -82,7 +82,7 @@ func Unread(targets []registry.Target, f Facts, now time.Time) (harms []registry
 // So "hall.>" takes "hall.door" from "*.door".
 func (j *judge) findCrossing(h *registry.Harm, before *registry.Rights) {
 	for _, w := range before.Exports {
-		had, reader := w.SetAmong(before.Exports), j.Streams[Stream{before.Account, w.To}].Reader
+		had, reader := w.SetAmong(before.Exports), j.Streams[accounts.StreamOf(before.Account, w.To)].Reader
 		if taken := had.YieldTo(h.Export.Subjects).Except[len(had.Except):]; len(taken) > 0 && reader != "" {
 			h.Export.Subjects, h.Export.Except, h.From, h.Reader = taken, nil, w.To, reader
 			return
@@ -106,7 +106,7 @@ func withYielded(exports []plan.Export) []plan.Export {
 func (j *judge) readAmong(account string, exports []plan.Export, x plan.Export) (stream, reader string) {
 	for i := range exports {
 		if other := &exports[i]; overlap(*other, x) {
-			if reader := j.Streams[Stream{account, other.To}].Reader; reader != "" {
+			if reader := j.Streams[accounts.StreamOf(account, other.To)].Reader; reader != "" {
 				return other.To, reader
 			}
 		}
@@ -179,7 +179,7 @@ func Open(harms []registry.Harm, targets []registry.Target, f Facts, now time.Ti
 		some := func(has func(t *registry.Target, e *fleet.Edge) bool) bool {
 			return slices.ContainsFunc(byName[h.Edge], func(t *registry.Target) bool { return has(t, f.Reports[t.Key]) })
 		}
-		to := Stream{h.Account, h.Export.To}
+		to := accounts.StreamOf(h.Account, h.Export.To)
 		lasts, alarms := false, true
 		var used []string // the part of the harm's subjects that alarms, if not all
 		switch use := f.Streams[to]; {
@@ -236,14 +236,14 @@ func fills(e *fleet.Edge, to string) bool {
 }
 
 // Filled reports whether any edge exports to a stream.
-func Filled(s Stream, targets []registry.Target, f Facts) bool {
+func Filled(s accounts.StreamID, targets []registry.Target, f Facts) bool {
 	for _, e := range f.Reports {
-		sameAccount := cmp.Or(e.Account, accounts.Global) == cmp.Or(s.Account, accounts.Global)
+		sameAccount := cmp.Or(e.Account, accounts.Global) == s.Account
 		if sameAccount && e.Revoked.IsZero() && fills(e, s.Name) {
 			return true
 		}
 	}
-	plans := func(t registry.Target) bool { return t.Account == s.Account && t.Fills(s.Name) }
+	plans := func(t registry.Target) bool { return t.Account == accounts.Short(s.Account) && t.Fills(s.Name) }
 	return slices.ContainsFunc(targets, plans)
 }
 

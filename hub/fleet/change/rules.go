@@ -9,6 +9,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/rule"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file guards the commands that add or end the rule of an export.
@@ -112,7 +113,7 @@ func (j *judge) ruleNotes(u *registry.Updated) []string {
 		if u.Key != "" && endsChanges(&u.Before.Plan, x) {
 			notes = append(notes, "the hub rejects the changes that its previous rule selects until the edge applies this plan, and counts them as lost")
 		}
-		to := Stream{u.Account, x.To}
+		to := accounts.StreamOf(u.Account, x.To)
 		if j.Streams[to].Msgs > 0 && (j.senders[sending{to, false}] || !j.senders[sending{to, true}]) {
 			notes = append(notes, fmt.Sprintf("summaries will join the messages that %s already has; if its readers expect readings, export to a new stream", x.To))
 		}

@@ -7,6 +7,7 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/invite"
+	"petiole/internal/nats/access/accounts"
 )
 
 func TestHarmsOfLeadingWildcards(t *testing.T) {
@@ -17,7 +18,7 @@ func TestHarmsOfLeadingWildcards(t *testing.T) {
 		}
 		return t
 	}
-	facts := Facts{Streams: map[Stream]Use{{Name: "READ"}: {Reader: "a table"}}}
+	facts := Facts{Streams: map[accounts.StreamID]Use{accounts.StreamOf("", "READ"): {Reader: "a table"}}}
 	for _, c := range []struct{ before, after, want string }{
 		{"plant.>=READ", "plant.>=READ *.events.rpc=NEW", ""},
 		{"plant.>=READ", "plant.>=READ >=NEW", ""},

@@ -55,25 +55,25 @@ type Streams interface {
 
 // Measure fills in the use of each stream. The targets' imports count as readers. A stream of another cluster
 // stays unknown, because that cluster may have further sinks and imports.
-func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []registry.Target) {
+func (m *Monitor) Measure(streams map[accounts.StreamID]change.Use, targets []registry.Target) {
 	if len(streams) == 0 {
 		return
 	}
 	var list []fleet.Stream
 	for s := range streams {
-		list = append(list, fleet.Stream{Account: s.Account, Name: s.Name})
-		streams[s] = change.Use{Unknown: m.Streams.Config(cmp.Or(s.Account, accounts.Global), s.Name) != nil || m.Streams.Home(s.Account, s.Name) != ""}
+		list = append(list, fleet.Stream{Account: accounts.Short(s.Account), Name: s.Name})
+		streams[s] = change.Use{Unknown: m.Streams.Config(s.Account, s.Name) != nil || m.Streams.Home(s.Account, s.Name) != ""}
 	}
 	for _, s := range m.Scope.Measure(list) {
-		streams[change.Stream{Account: s.Account, Name: s.Name}] = change.Use{Msgs: s.Msgs, Unknown: m.Streams.Home(s.Account, s.Name) != ""}
+		streams[accounts.StreamOf(s.Account, s.Name)] = change.Use{Msgs: s.Msgs, Unknown: m.Streams.Home(s.Account, s.Name) != ""}
 	}
-	edit := func(s change.Stream, set func(*change.Use)) {
+	edit := func(s accounts.StreamID, set func(*change.Use)) {
 		if use, wanted := streams[s]; wanted {
 			set(&use)
 			streams[s] = use
 		}
 	}
-	add := func(s change.Stream, reader string, sink bool) {
+	add := func(s accounts.StreamID, reader string, sink bool) {
 		if streams[s].Reader == "" {
 			edit(s, func(use *change.Use) { use.Reader, use.Sink = reader, sink })
 		}
@@ -85,14 +85,14 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []regist
 	for s := range m.sunk(slices.DeleteFunc(slices.Clone(m.Node.Config().Sinks), isTable)) {
 		edit(s, func(use *change.Use) { use.Files = true })
 	}
-	addFilters := func(s change.Stream, reader string, filters []string) {
+	addFilters := func(s accounts.StreamID, reader string, filters []string) {
 		if len(filters) > 0 {
 			r := change.FilteredReader{Text: reader, Filters: filters}
 			edit(s, func(use *change.Use) { use.Filtered = append(use.Filtered, r) })
 		}
 	}
 	for _, d := range m.Node.Config().Deliver {
-		s := change.Stream{Account: d.Account, Name: d.Stream}
+		s := accounts.StreamOf(d.Account, d.Stream)
 		add(s, "`deliver`", false)
 		addFilters(s, "`deliver`", d.Subjects)
 		for _, b := range m.Node.Config().BridgesOf(d.Account) {
@@ -100,30 +100,30 @@ func (m *Monitor) Measure(streams map[change.Stream]change.Use, targets []regist
 		}
 	}
 	for _, x := range m.Node.Config().Exports { // only a site has any
-		s := change.Stream{Account: x.Account, Name: x.Stream}
+		s := accounts.StreamOf(x.Account, x.Stream)
 		add(s, headOffice, false)
 		edit(s, func(use *change.Use) { use.Exported = true })
 	}
 	readers := m.Scope.Readers(list)
 	slices.SortFunc(readers, func(a, b tracker.Reader) int { return cmp.Compare(a.Text, b.Text) })
 	for _, r := range readers {
-		s := change.Stream{Account: r.Account, Name: r.Stream}
+		s := accounts.StreamOf(r.Account, r.Stream)
 		add(s, r.Text, false)
 		addFilters(s, r.Text, r.Filters)
 	}
 	for i := range targets {
 		for _, im := range targets[i].Imports {
-			add(change.Stream{Account: targets[i].Account, Name: im.Stream}, "the imports of edges", false)
+			add(accounts.StreamOf(targets[i].Account, im.Stream), "the imports of edges", false)
 		}
 	}
 }
 
 // sunk returns a destination for each stream whose messages reach one of the sinks.
-func (m *Monitor) sunk(sinks []config.Sink) map[change.Stream]string {
-	destinations := map[change.Stream]string{}
+func (m *Monitor) sunk(sinks []config.Sink) map[accounts.StreamID]string {
+	destinations := map[accounts.StreamID]string{}
 	for _, c := range slices.Backward(sinks) {
 		for _, name := range m.Streams.Feeders(c.Account, c.Stream) {
-			destinations[change.Stream{Account: c.Account, Name: name}] = "the " + m.SinkLabel(&c)
+			destinations[accounts.StreamOf(c.Account, name)] = "the " + m.SinkLabel(&c)
 		}
 	}
 	return destinations
@@ -185,7 +185,7 @@ func (m *Monitor) Acknowledge(req tracker.AckRequest) (health.List, error) {
 // NoteEndedSinks stores a harm for each target of an export that a reload has left without a sink.
 func (m *Monitor) NoteEndedSinks(before []config.Sink) {
 	had, has := m.sunk(before), m.sunk(m.Node.Config().Sinks)
-	ended := map[change.Stream]change.Use{}
+	ended := map[accounts.StreamID]change.Use{}
 	for s := range had {
 		if has[s] == "" && m.Streams.Home(s.Account, s.Name) == "" { // an idle sink has read nothing
 			ended[s] = change.Use{}
@@ -200,7 +200,7 @@ func (m *Monitor) NoteEndedSinks(before []config.Sink) {
 	for s, use := range ended {
 		if change.Filled(s, targets, facts) {
 			m.Log.Warn("the last sink of a stream that edges fill has ended", "stream", accounts.Label(s.Account, s.Name))
-			harms = append(harms, registry.Harm{Code: health.ExportUnread, Account: s.Account, Export: plan.Export{To: s.Name}, Time: time.Now(), Reader: had[s], Had: use.Msgs})
+			harms = append(harms, registry.Harm{Code: health.ExportUnread, Account: accounts.Short(s.Account), Export: plan.Export{To: s.Name}, Time: time.Now(), Reader: had[s], Had: use.Msgs})
 		}
 	}
 	m.store(harms)
@@ -212,13 +212,13 @@ func (m *Monitor) NoteSiteExports(added []config.Export) {
 	targets := m.Registry.Targets()
 	facts := change.Facts{Streams: change.StreamsOf(nil, targets...)}
 	m.Measure(facts.Streams, targets)
-	exported := map[change.Stream]bool{}
+	exported := map[accounts.StreamID]bool{}
 	for _, x := range added {
-		s := change.Stream{Account: x.Account, Name: x.Stream}
+		s := accounts.StreamOf(x.Account, x.Stream)
 		facts.Streams[s], exported[s] = change.Use{Reader: headOffice}, true
 	}
 	harms := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h registry.Harm) bool {
-		return !exported[change.Stream{Account: h.Account, Name: h.From}]
+		return !exported[accounts.StreamOf(h.Account, h.From)]
 	})
 	for i := range harms {
 		harms[i].Had = 0 // the stream's earlier messages have gone astray too

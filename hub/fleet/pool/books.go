@@ -12,6 +12,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 const (
@@ -65,7 +66,9 @@ func (l *Listener) notifyMarks(n fleet.MarkNotice) []fleet.Link {
 
 // inspect is [tracker.Inspect] for all clusters.
 func (l *Listener) inspect(list []tracker.Inquiry) []tracker.History {
-	far := askHomes[tracker.History](l.m, serviceInspect, list, func(q tracker.Inquiry) streamID { return streamID{q.Account, q.Stream} })
+	far := askHomes[tracker.History](l.m, serviceInspect, list, func(q tracker.Inquiry) accounts.StreamID {
+		return accounts.StreamID{Account: q.Account, Name: q.Stream}
+	})
 	return append(far, joined(callAll[[]tracker.History](l, serviceInspect, list))...)
 }
 

@@ -1,7 +1,6 @@
 package pool
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -45,9 +44,7 @@ const (
 	outlineAge = 2 * time.Second
 )
 
-type streamID struct{ account, name string }
-
-func idOfStream(s fleet.Stream) streamID { return streamID{cmp.Or(s.Account, accounts.Global), s.Name} }
+func idOfStream(s fleet.Stream) accounts.StreamID { return accounts.StreamOf(s.Account, s.Name) }
 
 // farStreams remembers the answers of other clusters.
 type farStreams struct {
@@ -75,11 +72,11 @@ func askCluster[A any](m *Member, cluster, service string, questions any) (answe
 
 // askHomes passes each question about a stream of another cluster to that cluster. A cluster that does not
 // answer is like a stream without a leader.
-func askHomes[A, Q any](m *Member, service string, questions []Q, about func(Q) streamID) (answers []A) {
+func askHomes[A, Q any](m *Member, service string, questions []Q, about func(Q) accounts.StreamID) (answers []A) {
 	byHome := map[string][]Q{}
 	for _, q := range questions {
 		id := about(q)
-		if home := m.o.Regions.Home(id.account, id.name); home != "" {
+		if home := m.o.Regions.Home(id.Account, id.Name); home != "" {
 			byHome[home] = append(byHome[home], q)
 		}
 	}
@@ -99,11 +96,11 @@ func askLeaders[A any](l *Listener, service string, streams []fleet.Stream) []A 
 // fetchOutlines renews the remembered outlines of those streams that other clusters have.
 func (m *Member) fetchOutlines(streams []fleet.Stream) {
 	for _, o := range askHomes[tracker.Outline](m, serviceOutlines, streams, idOfStream) {
-		m.far.outlines.Store(streamID{cmp.Or(o.Account, accounts.Global), o.Name}, datedOutline{o, time.Now()})
+		m.far.outlines.Store(accounts.StreamOf(o.Account, o.Name), datedOutline{o, time.Now()})
 	}
 }
 
-func (f *farStreams) outline(id streamID) datedOutline {
+func (f *farStreams) outline(id accounts.StreamID) datedOutline {
 	known, _ := f.outlines.Load(id)
 	o, _ := known.(datedOutline)
 	return o
@@ -111,7 +108,7 @@ func (f *farStreams) outline(id streamID) datedOutline {
 
 // FarOutline describes a stream of another cluster. It reports false if no other cluster answers for it.
 func (m *Member) FarOutline(account, stream string) (tracker.Outline, bool) {
-	id := streamID{account, stream}
+	id := accounts.StreamID{Account: account, Name: stream}
 	if time.Since(m.far.outline(id).asked) >= outlineAge {
 		m.fetchOutlines([]fleet.Stream{{Account: account, Name: stream}})
 	}
@@ -121,7 +118,7 @@ func (m *Member) FarOutline(account, stream string) (tracker.Outline, bool) {
 
 // remoteCreated is [tracker.Options.RemoteCreated].
 func (m *Member) remoteCreated(account, stream string) (created time.Time, exists bool) {
-	return m.far.outline(streamID{account, stream}).Created, m.o.Regions.Home(account, stream) != ""
+	return m.far.outline(accounts.StreamID{Account: account, Name: stream}).Created, m.o.Regions.Home(account, stream) != ""
 }
 
 // remoteCount is [tracker.Count] for the streams of other clusters. It also learns when they were created.
@@ -131,7 +128,9 @@ func (m *Member) remoteCount(positions []tracker.Position) []tracker.Backlog {
 		streams[fleet.Stream{Account: p.Account, Name: p.Stream}] = true
 	}
 	m.fetchOutlines(slices.Collect(maps.Keys(streams)))
-	return askHomes[tracker.Backlog](m, serviceBacklogs, positions, func(p tracker.Position) streamID { return streamID{p.Account, p.Stream} })
+	return askHomes[tracker.Backlog](m, serviceBacklogs, positions, func(p tracker.Position) accounts.StreamID {
+		return accounts.StreamID{Account: p.Account, Name: p.Stream}
+	})
 }
 
 // remoteShares is [tracker.Options.RemoteShares]. A stream takes its positions along when it moves, also by

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
-	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
 	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
@@ -40,7 +39,7 @@ func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 	if len(state.Nodes) < meta.GrownReplicas || state.Require(meta.GrowVersion) != nil {
 		return nil
 	}
-	var planned map[registry.StreamName]bool
+	var planned map[accounts.StreamID]bool
 	for _, st := range m.o.Engine.Streams() {
 		s := state.Stream(st.Account(), st.Name())
 		if s == nil || s.Config.Replicas > 1 {
@@ -49,7 +48,7 @@ func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 		if planned == nil {
 			planned = m.Devices.PlannedStreams()
 		}
-		if !planned[registry.StreamName{Account: s.Account, Name: st.Name()}] && !st.Ingests() {
+		if !planned[accounts.StreamID{Account: s.Account, Name: st.Name()}] && !st.Ingests() {
 			continue
 		}
 		if err := m.grow(ctx, s, st); err != nil {

@@ -181,19 +181,16 @@ func (r *Registry) PlansFor(account, stream string) bool {
 		slices.ContainsFunc(targets, func(t Target) bool { return fills(&t.Rights) })
 }
 
-// StreamName names a stream of the hub, with the full name of its account.
-type StreamName struct{ Account, Name string }
-
 // PlannedStreams returns the streams that groups, invitations and edges export to, or import.
-func (r *Registry) PlannedStreams() map[StreamName]bool {
-	s, streams := r.state.Load(), map[StreamName]bool{}
+func (r *Registry) PlannedStreams() map[accounts.StreamID]bool {
+	s, streams := r.state.Load(), map[accounts.StreamID]bool{}
 	add := func(rights *Rights) {
 		account := cmp.Or(rights.Account, accounts.Global)
 		for _, x := range plan.WithUnreduced(rights.Exports) {
-			streams[StreamName{account, x.To}] = true
+			streams[accounts.StreamID{Account: account, Name: x.To}] = true
 		}
 		for _, im := range rights.Imports {
-			streams[StreamName{account, im.Stream}] = true
+			streams[accounts.StreamID{Account: account, Name: im.Stream}] = true
 		}
 	}
 	for i := range s.fleet.groups {

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/frame"
 )
 
@@ -57,7 +58,7 @@ type books struct {
 	byShop  map[shop][]*completeness.Book
 	roster  roster
 	links   map[id]*question
-	streams map[streamID]*watched
+	streams map[accounts.StreamID]*watched
 	store   bookStore
 	shared  map[lineID][]*completeness.Book // the books of each computer that has several for one stream
 }
@@ -66,7 +67,7 @@ type books struct {
 type lineID struct{ device, stream string }
 
 func newBooks(t *Tracker, now time.Time) *books {
-	bs := &books{t: t, o: t.o.Books, byShop: map[shop][]*completeness.Book{}, streams: map[streamID]*watched{}}
+	bs := &books{t: t, o: t.o.Books, byShop: map[shop][]*completeness.Book{}, streams: map[accounts.StreamID]*watched{}}
 	bs.tryOpen(now)
 	return bs
 }

@@ -7,6 +7,7 @@ import (
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 )
 
 // followMoves moves the books of each stream that `storage move` has given to another account. That command
@@ -15,7 +16,7 @@ func (bs *books) followMoves(now time.Time) {
 	if bs.o.Inspect != nil {
 		return
 	}
-	byStream := map[streamID][]*completeness.Book{}
+	byStream := map[accounts.StreamID][]*completeness.Book{}
 	for b := range bs.all {
 		byStream[streamOf(b)] = append(byStream[streamOf(b)], b)
 	}
@@ -27,8 +28,8 @@ func (bs *books) followMoves(now time.Time) {
 		delete(byName, st.Name)
 	}
 	for at, list := range byStream {
-		marked := slices.DeleteFunc(slices.Clone(byName[at.name]), func(st *jetstream.Stream) bool { return !hasMarks(st, list) })
-		if len(marked) == 1 && marked[0].Account() != at.account {
+		marked := slices.DeleteFunc(slices.Clone(byName[at.Name]), func(st *jetstream.Stream) bool { return !hasMarks(st, list) })
+		if len(marked) == 1 && marked[0].Account() != at.Account {
 			bs.move(now, list, marked[0].Account())
 		}
 	}

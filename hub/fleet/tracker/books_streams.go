@@ -7,6 +7,7 @@ import (
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/history"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Inquiry asks for the [History] of a stream.
@@ -54,9 +55,9 @@ func Inspect(e *jetstream.Engine, inquiries []Inquiry) (list []History) {
 	return list
 }
 
-type streamID struct{ account, name string }
-
-func streamOf(b *completeness.Book) streamID { return streamID{b.Account, b.Stream} }
+func streamOf(b *completeness.Book) accounts.StreamID {
+	return accounts.StreamID{Account: b.Account, Name: b.Stream}
+}
 
 // watched is what the books know of a stream.
 type watched struct {
@@ -109,13 +110,13 @@ func (bs *books) checkStreams(now time.Time) {
 	if len(inquiries) == 0 {
 		return
 	}
-	answers, absent := map[streamID][]History{}, map[streamID]bool{}
+	answers, absent := map[accounts.StreamID][]History{}, map[accounts.StreamID]bool{}
 	for _, h := range bs.inspect(inquiries) {
-		at := streamID{h.Account, h.Stream}
+		at := accounts.StreamID{Account: h.Account, Name: h.Stream}
 		answers[at] = append(answers[at], h)
 	}
 	for _, q := range inquiries {
-		if at := (streamID{q.Account, q.Stream}); answers[at] == nil && bs.absent(at) {
+		if at := (accounts.StreamID{Account: q.Account, Name: q.Stream}); answers[at] == nil && bs.absent(at) {
 			h := History{Shares: map[string]uint64{}}
 			for _, device := range q.Devices {
 				h.Shares[device] = 0
@@ -142,7 +143,7 @@ func (bs *books) checkStreams(now time.Time) {
 func (bs *books) inquiries() (list []Inquiry) {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
-	devices := map[streamID][]string{}
+	devices := map[accounts.StreamID][]string{}
 	for b := range bs.all {
 		wanted := devices[streamOf(b)]
 		for _, l := range b.Lines {
@@ -152,12 +153,12 @@ func (bs *books) inquiries() (list []Inquiry) {
 		}
 		devices[streamOf(b)] = wanted
 	}
-	maps.DeleteFunc(bs.streams, func(at streamID, _ *watched) bool { _, used := devices[at]; return !used })
+	maps.DeleteFunc(bs.streams, func(at accounts.StreamID, _ *watched) bool { _, used := devices[at]; return !used })
 	for at, wanted := range devices {
 		if bs.streams[at] == nil {
 			bs.streams[at] = &watched{}
 		}
-		list = append(list, Inquiry{at.account, at.name, bs.streams[at].Epoch, wanted})
+		list = append(list, Inquiry{at.Account, at.Name, bs.streams[at].Epoch, wanted})
 	}
 	return list
 }
@@ -170,11 +171,11 @@ func (bs *books) inspect(list []Inquiry) []History {
 }
 
 // absent reports whether no cluster is known to have a stream.
-func (bs *books) absent(at streamID) bool {
+func (bs *books) absent(at accounts.StreamID) bool {
 	if remote := bs.t.o.RemoteCreated; remote != nil {
-		if _, exists := remote(at.account, at.name); exists {
+		if _, exists := remote(at.Account, at.Name); exists {
 			return false
 		}
 	}
-	return bs.t.deleted(at.account, at.name)
+	return bs.t.deleted(at.Account, at.Name)
 }

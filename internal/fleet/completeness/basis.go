@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file turns a site's books into the basis of its marks. below.go takes that into head office's book.
@@ -17,6 +18,9 @@ type Source struct {
 	Subjects        []string
 	Trimmed         bool // its export began after its first sequence
 }
+
+// StreamID names the stream.
+func (x Source) StreamID() accounts.StreamID { return accounts.StreamOf(x.Account, x.Stream) }
 
 // Supply describes the edges behind a site's exports to one stream of its head office.
 type Supply struct {

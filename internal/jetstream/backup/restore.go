@@ -6,15 +6,16 @@ import (
 	"io"
 	"time"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/chunked"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 
@@ -33,7 +34,9 @@ type Restore struct {
 }
 
 // name names the stream in logs.
-func (r *Restore) name() string { return catalog.ID{Account: r.acc.Name(), Name: r.cfg.Name}.String() }
+func (r *Restore) name() string {
+	return accounts.StreamID{Account: r.acc.Name(), Name: r.cfg.Name}.String()
+}
 
 // HiddenConfig returns the configuration of the hidden stream. It has the settings that decide what is
 // stored, and what counts against the account's limits.

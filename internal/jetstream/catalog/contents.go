@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )
@@ -171,7 +172,7 @@ func Applied(meta *metadb.DB) (storage.LSN, error) {
 // Newest keeps only the newest stream of each name in c. The others were deleted, and their
 // directories had not been removed yet.
 func (c *Contents) Newest() {
-	last := map[ID]uint64{}
+	last := map[accounts.StreamID]uint64{}
 	for i := range c.Records {
 		r := &c.Records[i]
 		last[r.ID()] = max(last[r.ID()], r.Group)

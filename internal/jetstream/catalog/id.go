@@ -1,25 +1,14 @@
 package catalog
 
 import (
-	"cmp"
 	"strings"
 
 	"petiole/internal/nats/access/accounts"
 )
 
-// ID identifies a stream. Names are unique only within an account.
-type ID struct{ Account, Name string }
-
-// String names the stream in log messages. It omits the global account.
-func (id ID) String() string { return accounts.Label(id.Account, id.Name) }
-
 // ID returns the stream's account and name.
-func (r *Record) ID() ID {
-	return ID{cmp.Or(r.Account, accounts.Global), r.Name}
-}
-
-func (id ID) Compare(o ID) int {
-	return cmp.Or(strings.Compare(id.Account, o.Account), strings.Compare(id.Name, o.Name))
+func (r *Record) ID() accounts.StreamID {
+	return accounts.StreamOf(r.Account, r.Name)
 }
 
 // KeyAccount is the key under which a stream's store saves the name of the stream's account. It
@@ -31,5 +20,5 @@ const KeyAccount = "account"
 // name, because it has a dot.
 const RestoreSuffix = ".restore"
 
-// Restoring reports whether the stream is being filled from a backup.
-func (id ID) Restoring() bool { return strings.HasSuffix(id.Name, RestoreSuffix) }
+// Restoring reports whether a stream is being filled from a backup.
+func Restoring(id accounts.StreamID) bool { return strings.HasSuffix(id.Name, RestoreSuffix) }

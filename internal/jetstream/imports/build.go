@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // HiddenSuffix ends the name under which an import is filled. A single log record then gives it its real
@@ -21,7 +21,7 @@ func (ip *Importer) Build(account string, cfg *api.StreamConfig) error {
 	if !ip.o.Accounts.Enabled(account) {
 		return api.ErrNotEnabledForAccount
 	}
-	id := catalog.ID{Account: account, Name: cfg.Name + HiddenSuffix}
+	id := accounts.StreamID{Account: account, Name: cfg.Name + HiddenSuffix}
 	if err := ip.o.Streams.Remove(id); err != nil && !errors.Is(err, api.ErrStreamNotFound) {
 		return err
 	}
@@ -46,7 +46,7 @@ func (s *Import) Check() error {
 // That is an import, or a site's empty stream of orders. It fails if another of the edge's own streams has the
 // same name or overlapping subjects. The caller holds Options.Changes.
 func (ip *Importer) predecessor(account string, cfg *api.StreamConfig) (Stream, error) {
-	old, offline := ip.o.Streams.Lookup(catalog.ID{Account: account, Name: cfg.Name})
+	old, offline := ip.o.Streams.Lookup(accounts.StreamID{Account: account, Name: cfg.Name})
 	switch {
 	case offline != nil:
 		return nil, offline

@@ -10,15 +10,15 @@ import (
 	"log/slog"
 	"sync"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Stream is one of the engine's online streams.
@@ -39,14 +39,14 @@ type Streams interface {
 	// All yields the online streams.
 	All(yield func(Stream) bool)
 	// Subjects yields the subjects of all streams, online and offline.
-	Subjects(yield func(catalog.ID, subject.Set) bool)
+	Subjects(yield func(accounts.StreamID, subject.Set) bool)
 	// Lookup returns an online stream, the error for an offline one, or neither.
-	Lookup(catalog.ID) (Stream, *api.Error)
+	Lookup(accounts.StreamID) (Stream, *api.Error)
 	// Create creates a hidden import within the account's limits. On a full disk it takes the file of
 	// replaced, which may be nil. The caller holds Options.Changes.
-	Create(id catalog.ID, cfg *api.StreamConfig, replaced Stream) error
+	Create(id accounts.StreamID, cfg *api.StreamConfig, replaced Stream) error
 	// Remove deletes a stream. It takes Options.Changes.
-	Remove(catalog.ID) error
+	Remove(accounts.StreamID) error
 }
 
 // Options has what an Importer needs of the engine.

@@ -3,10 +3,10 @@ package imports
 import (
 	"math"
 
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/nats/access/accounts"
 )
 
 // An import is only a copy, so the edge's own messages come first. An import leaves a reserve of each
@@ -103,7 +103,7 @@ func (ip *Importer) Replaced(r *replica.Replica) Stream {
 	if !r.Hidden() {
 		return nil
 	}
-	if old, _ := ip.o.Streams.Lookup(catalog.ID{Account: r.ID.Account, Name: r.Config().Name}); old != nil && old.Replica().Config().Import != nil {
+	if old, _ := ip.o.Streams.Lookup(accounts.StreamID{Account: r.ID.Account, Name: r.Config().Name}); old != nil && old.Replica().Config().Import != nil {
 		return old
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -82,7 +83,7 @@ type Stream struct {
 }
 
 // ID returns the stream's account and name.
-func (d *Stream) ID() catalog.ID { return d.Record.ID() }
+func (d *Stream) ID() accounts.StreamID { return d.Record.ID() }
 
 // Group returns the stream's group ID.
 func (d *Stream) Group() storage.GroupID { return storage.GroupID(d.Record.Group) }
@@ -146,13 +147,13 @@ func (d *Stream) close() error {
 
 // Offline is the set of offline streams. Reads take no lock.
 type Offline struct {
-	mu      sync.Mutex                             // serializes changes
-	byID    atomic.Pointer[map[catalog.ID]*Stream] // copy on write
+	mu      sync.Mutex                                    // serializes changes
+	byID    atomic.Pointer[map[accounts.StreamID]*Stream] // copy on write
 	byGroup atomic.Pointer[map[storage.GroupID]*Stream]
 }
 
 // All returns the offline streams. The map must not be changed.
-func (o *Offline) All() map[catalog.ID]*Stream {
+func (o *Offline) All() map[accounts.StreamID]*Stream {
 	if m := o.byID.Load(); m != nil {
 		return *m
 	}
@@ -160,7 +161,7 @@ func (o *Offline) All() map[catalog.ID]*Stream {
 }
 
 // Find returns the offline stream with that ID, or nil.
-func (o *Offline) Find(id catalog.ID) *Stream { return o.All()[id] }
+func (o *Offline) Find(id accounts.StreamID) *Stream { return o.All()[id] }
 
 // Of returns the offline stream with that group ID, or nil.
 func (o *Offline) Of(g storage.GroupID) *Stream {
@@ -172,14 +173,14 @@ func (o *Offline) Of(g storage.GroupID) *Stream {
 
 // Add adds a stream that has gone offline.
 func (o *Offline) Add(d *Stream) {
-	o.change(func(byID map[catalog.ID]*Stream, byGroup map[storage.GroupID]*Stream) {
+	o.change(func(byID map[accounts.StreamID]*Stream, byGroup map[storage.GroupID]*Stream) {
 		byID[d.ID()], byGroup[d.Group()] = d, d
 	})
 }
 
 // Remove removes a stream that is back online or deleted, and calls its AtEnd callbacks.
 func (o *Offline) Remove(d *Stream) {
-	o.change(func(byID map[catalog.ID]*Stream, byGroup map[storage.GroupID]*Stream) {
+	o.change(func(byID map[accounts.StreamID]*Stream, byGroup map[storage.GroupID]*Stream) {
 		delete(byID, d.ID())
 		delete(byGroup, d.Group())
 	})
@@ -189,10 +190,10 @@ func (o *Offline) Remove(d *Stream) {
 	d.ends = nil
 }
 
-func (o *Offline) change(fn func(map[catalog.ID]*Stream, map[storage.GroupID]*Stream)) {
+func (o *Offline) change(fn func(map[accounts.StreamID]*Stream, map[storage.GroupID]*Stream)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	byID, byGroup := map[catalog.ID]*Stream{}, map[storage.GroupID]*Stream{}
+	byID, byGroup := map[accounts.StreamID]*Stream{}, map[storage.GroupID]*Stream{}
 	maps.Copy(byID, o.All())
 	if m := o.byGroup.Load(); m != nil {
 		maps.Copy(byGroup, *m)

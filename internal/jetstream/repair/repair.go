@@ -21,11 +21,11 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -39,7 +39,7 @@ type Streams interface {
 	// Rebuild restores a stream from its files, its spill file and the log, and brings it online.
 	Rebuild(*Stream) error
 	// Announce publishes an advisory in the stream's account.
-	Announce(catalog.ID, *api.StreamDamagedAdvisory)
+	Announce(accounts.StreamID, *api.StreamDamagedAdvisory)
 }
 
 // Log is the interface through which repairs use the log.
@@ -368,7 +368,7 @@ func (r *Repairs) quarantine(d *Stream, err error) {
 
 // Report counts a successful repair, writes it to the server's log output, and publishes an
 // advisory.
-func (r *Repairs) Report(id catalog.ID, cause error, since time.Time, reports []msgstore.RepairReport) {
+func (r *Repairs) Report(id accounts.StreamID, cause error, since time.Time, reports []msgstore.RepairReport) {
 	if undamaged(cause) && len(reports) == 0 {
 		r.o.Log.Info("a stream's files have been opened: it serves again", "stream", id.String(), "took", time.Since(since))
 		return

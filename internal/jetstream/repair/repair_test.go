@@ -18,6 +18,7 @@ import (
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -37,7 +38,9 @@ type engine struct {
 
 func (e *engine) StillOffline(d *Stream) bool { return e.r.Of(d.Group()) == d }
 
-func (e *engine) Announce(_ catalog.ID, adv *api.StreamDamagedAdvisory) { e.told = append(e.told, adv) }
+func (e *engine) Announce(_ accounts.StreamID, adv *api.StreamDamagedAdvisory) {
+	e.told = append(e.told, adv)
+}
 
 func next(list *[]error) error {
 	if len(*list) == 0 {

@@ -4,14 +4,14 @@ import (
 	"sync"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Refusal identifies the stream and subject of refused publishes.
 type Refusal struct {
-	Stream  catalog.ID
+	Stream  accounts.StreamID
 	Subject string // empty if unknown
 	// Repeat says that the stream knew their IDs, and acknowledged them. Reused says that their payloads differed.
 	// With Reused alone, the stream has stored them under the IDs of old messages.
@@ -29,7 +29,7 @@ type Refusals struct {
 }
 
 // Add counts n refused publishes to a subject of the stream id.
-func (rs *Refusals) Add(id catalog.ID, subject string, n uint64) {
+func (rs *Refusals) Add(id accounts.StreamID, subject string, n uint64) {
 	rs.add(Refusal{Stream: id, Subject: subject}, n)
 }
 

@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
@@ -27,6 +26,7 @@ import (
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )
@@ -65,7 +65,7 @@ type Env struct {
 // Replica is one copy of a stream.
 type Replica struct {
 	// Immutable.
-	ID      catalog.ID
+	ID      accounts.StreamID
 	Group   storage.GroupID
 	UID     [16]byte
 	Lineage *command.Lineage // as when the replica was opened; not nil; see also LatestLineage
@@ -236,7 +236,7 @@ func (r *Replica) Unlock() { r.mu.Unlock() }
 // Hidden reports whether the replica is still being built, as an import of a hub's stream or from a
 // backup. It then has a temporary name, and clients do not see it.
 func (r *Replica) Hidden() bool {
-	return r.ID.Name != r.Config().Name && r.Config().Import != nil || r.ID.Restoring()
+	return r.ID.Name != r.Config().Name && r.Config().Import != nil || catalog.Restoring(r.ID)
 }
 
 // String names the stream in logs.

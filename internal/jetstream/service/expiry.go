@@ -3,6 +3,7 @@ package service
 import (
 	"time"
 
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
 )
@@ -43,7 +44,7 @@ func (e *Expiry) applied(removed uint64) {
 
 // next returns when the next Expire command is due.
 func (e *Expiry) next() (int64, bool) {
-	if e.r.ID.Restoring() { // a delete marker needs a sequence after all messages of the backup
+	if catalog.Restoring(e.r.ID) { // a delete marker needs a sequence after all messages of the backup
 		return 0, false
 	}
 	at, ok := e.r.Machine.NextExpiry()

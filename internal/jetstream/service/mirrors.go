@@ -4,26 +4,26 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/jetstream/catalog"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Mirrors lists the mirrors that this node leads and that have caught up with the streams that they
 // mirror. The zero value is ready for use.
 type Mirrors struct {
 	mu       sync.RWMutex
-	byOrigin map[catalog.ID][]*driver
+	byOrigin map[accounts.StreamID][]*driver
 }
 
 func (m *Mirrors) set(d *driver, listed bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	id := catalog.ID{Account: d.r.ID.Account, Name: d.source.Name}
+	id := accounts.StreamID{Account: d.r.ID.Account, Name: d.source.Name}
 	list := slices.DeleteFunc(m.byOrigin[id], func(other *driver) bool { return other == d })
 	if listed {
 		list = append(list, d)
 	}
 	if m.byOrigin == nil {
-		m.byOrigin = map[catalog.ID][]*driver{}
+		m.byOrigin = map[accounts.StreamID][]*driver{}
 	}
 	m.byOrigin[id] = list
 	if len(list) == 0 {
@@ -33,7 +33,7 @@ func (m *Mirrors) set(d *driver, listed bool) {
 
 // Direct returns the name of a mirror that answers direct gets on behalf of the stream origin, or
 // "".
-func (m *Mirrors) Direct(origin catalog.ID) string {
+func (m *Mirrors) Direct(origin accounts.StreamID) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for _, d := range m.byOrigin[origin] {

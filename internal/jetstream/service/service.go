@@ -21,10 +21,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
@@ -38,6 +36,8 @@ import (
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/wal"
@@ -81,11 +81,11 @@ type Env struct {
 	ImportRoom func(r *replica.Replica, want int64) (room int64, limit string)
 	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It
 	// may be nil.
-	Inherits func(catalog.ID) bool
+	Inherits func(accounts.StreamID) bool
 	// Acks admits the publishes that get a PubAck. A stopping edge closes it. It may be nil.
 	Acks *Gate
 	// Exports reports how a stream exports a subject to a hub; see [broker.Msg.Capture].
-	Exports func(id catalog.ID, subject []byte) (selected, sent bool)
+	Exports func(id accounts.StreamID, subject []byte) (selected, sent bool)
 	// Withholds reports whether a stream must not take a delivered, republished or scheduled message on the
 	// subject to, because of the subjects under which it was stored. It must not block, and may be nil.
 	Withholds func(account string, to []byte, stored ...[]byte) bool
@@ -95,7 +95,7 @@ type Env struct {
 	BeforeCopy func(account, stream, source, target string)
 	// Missed is called when a stream of exports has removed n messages that a durable consumer had yet to read.
 	// It must not block, and may be nil.
-	Missed func(id catalog.ID, consumer string, n uint64)
+	Missed func(id accounts.StreamID, consumer string, n uint64)
 	// RestoredSteps returns a stream's [command.Lineage.Steps] in the backup that the whole store comes from, if any.
 	RestoredSteps func(storage.GroupID) map[string]uint64
 }

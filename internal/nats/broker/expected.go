@@ -5,8 +5,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/nats/access/callout"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/callout"
 )
 
 // Expectation says that a stream captures some subjects, whether or not it is subscribed to them
@@ -105,7 +106,7 @@ func (a *Account) checkExpected(m *message, queueServed bool) {
 			if x.remote != nil || named != (x.stream != "") || x.queue && queueServed || x.leavesOut(m.to) {
 				continue
 			}
-			t := target{stream: StreamID{a.name, x.stream}}
+			t := target{stream: accounts.StreamID{Account: a.name, Name: x.stream}}
 			if !x.queue {
 				t.subject = string(m.subj)
 			}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file serves the leader subscriptions that hold a stream's subjects while it moves to another cluster.
@@ -26,7 +27,7 @@ func (a *Account) HideLeader(subs []*Subscription) (hidden []*Subscription) {
 // unless another cluster has been asked to store it.
 func (m *Msg) PostponeReceipt(stream, reason string) bool {
 	r := m.receipt()
-	if r != nil && !slices.Contains(r.assigned, StreamID{m.pub.acc.name, AnyLeader}) {
+	if r != nil && !slices.Contains(r.assigned, accounts.StreamID{Account: m.pub.acc.name, Name: AnyLeader}) {
 		part, _ := m.Join(stream)
 		part.Fail(RetryLater, reason)
 	}

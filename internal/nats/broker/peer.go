@@ -8,8 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/guard"
 )
 
 // Peer is another server that has clients in the same account. The account's index holds the peer's
@@ -249,7 +250,7 @@ func (s *PeerSubscription) mustRefuse(p *Publisher) bool {
 	case r == nil || !isQueueTerm(s.setTerm) || AtLeaves(s.queue):
 		return s.excludes(p)
 	case s.gateway != nil: // another cluster's MQTT queue ignores a message unless askClusters has chosen it
-		return !slices.Contains(r.assigned, StreamID{p.acc.name, s.group})
+		return !slices.Contains(r.assigned, accounts.StreamID{Account: p.acc.name, Name: s.group})
 	}
 	return s.excludes(p) && p.readElsewhere(s.group) // or else the queue's leader decides, whose access may be newer
 }

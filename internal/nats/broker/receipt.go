@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+
+	"petiole/internal/nats/access/accounts"
 )
 
 // Receipt tells a publisher whether every stream that captures a message has stored it. It travels
@@ -31,7 +33,7 @@ type Receipt struct {
 	// Skip lists streams that must store an earlier message first. They do not get this one. If they
 	// capture it, they lack it with [RetryLater]. An empty name stands for all streams of the
 	// account except the internal ones.
-	Skip []StreamID
+	Skip []accounts.StreamID
 	// Producer identifies the message, so that no stream stores it twice. It is optional.
 	Producer Producer
 	// Sender is like Producer, for a message that has none. It serves only streams beyond a link, whose
@@ -45,13 +47,13 @@ type Receipt struct {
 
 	delivered bool // a receiver has taken the message; set before the receipt is sealed
 
-	served []StreamID // the shared subscriptions, by account, whose copy went to a client or a leaf of this server
+	served []accounts.StreamID // the shared subscriptions, by account, whose copy went to a client or a leaf of this server
 
 	// These fields serve gateways; see receipt_gateway.go. Only the routing goroutine uses them.
-	entered  bool       // the receipt stands for one in another cluster
-	queue    string     // for such a receipt: the queue's name, if it must answer
-	taken    []string   // the queue groups for which the queue must not store the message
-	assigned []StreamID // the queue groups, by account, for which askClusters has chosen a cluster
+	entered  bool                // the receipt stands for one in another cluster
+	queue    string              // for such a receipt: the queue's name, if it must answer
+	taken    []string            // the queue groups for which the queue must not store the message
+	assigned []accounts.StreamID // the queue groups, by account, for which askClusters has chosen a cluster
 
 	mu      sync.Mutex
 	parts   []*Part
@@ -64,9 +66,6 @@ type Receipt struct {
 	first Part
 	room  [1]*Part
 }
-
-// StreamID names a stream. The name is empty for an export that has no stream yet.
-type StreamID struct{ Account, Name string }
 
 // Producer identifies a message by its sender and a sequence. A sequence is a pair of an epoch and
 // a counter, and the epoch is compared first. The floor is the lowest sequence that the sender may
@@ -98,15 +97,15 @@ const (
 
 // Lack describes a stream that captures a message, but has not confirmed it.
 type Lack struct {
-	Stream StreamID
+	Stream accounts.StreamID
 	Cause  Cause
 	Reason string // for the log
 
-	subject string     // see target
-	taken   []string   // see Receipt.noteTaken
-	served  []StreamID // Receipt.served of the first attempt
-	sent    bool       // see Part.MarkSent
-	assumed bool       // see Account.ExpectAtHub
+	subject string              // see target
+	taken   []string            // see Receipt.noteTaken
+	served  []accounts.StreamID // Receipt.served of the first attempt
+	sent    bool                // see Part.MarkSent
+	assumed bool                // see Account.ExpectAtHub
 }
 
 // Internal reports whether the stream has joined by [Msg.JoinInternal].
@@ -114,7 +113,7 @@ func (l *Lack) Internal() bool { return l.subject == "" }
 
 // target is a stream as the receiver of one message.
 type target struct {
-	stream StreamID
+	stream accounts.StreamID
 	// subject is the message's subject in the stream's account. It is empty for an internal stream,
 	// which has no subjects of its own.
 	subject string
@@ -140,7 +139,7 @@ type Part struct {
 // receipt.
 func (m *Msg) Join(stream string) (part *Part, store bool) {
 	if r := m.receipt(); r != nil {
-		return r.joinAs(target{StreamID{m.pub.acc.name, stream}, string(m.Subject)}, m.Subject)
+		return r.joinAs(target{accounts.StreamID{Account: m.pub.acc.name, Name: stream}, string(m.Subject)}, m.Subject)
 	}
 	return nil, true
 }
@@ -149,7 +148,7 @@ func (m *Msg) Join(stream string) (part *Part, store bool) {
 // stores messages in addition to the stream that has the subject.
 func (m *Msg) JoinInternal(stream string) (part *Part, store bool) {
 	if r := m.receipt(); r != nil {
-		return r.joinAs(target{stream: StreamID{m.pub.acc.name, stream}}, m.Subject)
+		return r.joinAs(target{stream: accounts.StreamID{Account: m.pub.acc.name, Name: stream}}, m.Subject)
 	}
 	return nil, true
 }
@@ -188,7 +187,7 @@ func (r *Receipt) join(t target) (part *Part, store bool) {
 	r.parts = append(r.parts, part)
 	r.pending++
 	r.mu.Unlock()
-	if slices.Contains(r.Skip, t.stream) || t.subject != "" && slices.Contains(r.Skip, StreamID{Account: t.stream.Account}) {
+	if slices.Contains(r.Skip, t.stream) || t.subject != "" && slices.Contains(r.Skip, accounts.StreamID{Account: t.stream.Account}) {
 		part.Fail(RetryLater, reasonSkipped)
 		return nil, false
 	}
@@ -197,7 +196,7 @@ func (r *Receipt) join(t target) (part *Part, store bool) {
 
 // streamCopy numbers one of the subjects under which a stream gets a message.
 type streamCopy struct {
-	stream  StreamID
+	stream  accounts.StreamID
 	subject string // empty if another node has chosen the number
 	number  int
 }

@@ -3,6 +3,8 @@ package broker
 import (
 	"slices"
 	"sync"
+
+	"petiole/internal/nats/access/accounts"
 )
 
 // A node that is cut off or was frozen does not know what the cluster has decided meanwhile. A stream
@@ -98,7 +100,7 @@ func (a *Account) confirmNoStream(m *message) {
 	if list == nil {
 		return
 	}
-	if part := m.src.receipt.joinIfAbsent(target{StreamID{Account: a.name}, string(m.subj)}); part != nil {
+	if part := m.src.receipt.joinIfAbsent(target{accounts.StreamID{Account: a.name}, string(m.subj)}); part != nil {
 		to := slices.Clone(m.to)
 		list.confirmAbsence(part, func() bool { return a.expectsStream(to) })
 	}
@@ -110,7 +112,7 @@ func (a *Account) confirmNoQueue(r *Receipt, locate QueueLocator) {
 	if list == nil {
 		return
 	}
-	if part := r.joinIfAbsent(target{stream: StreamID{a.name, list.queue}}); part != nil {
+	if part := r.joinIfAbsent(target{stream: accounts.StreamID{Account: a.name, Name: list.queue}}); part != nil {
 		list.confirmAbsence(part, func() bool {
 			name, _ := locate(a.name)
 			return name != ""

@@ -1,16 +1,20 @@
 package broker
 
-import "testing"
+import (
+	"testing"
+
+	"petiole/internal/nats/access/accounts"
+)
 
 func TestEachSubjectOfAMessageHasItsOwnProducer(t *testing.T) {
-	queue := StreamID{"B", "Q"}
-	producer := func(r *Receipt, stream StreamID, subject string) string {
+	queue := accounts.StreamID{Account: "B", Name: "Q"}
+	producer := func(r *Receipt, stream accounts.StreamID, subject string) string {
 		part, _ := r.joinAs(target{stream: stream}, []byte(subject))
 		return part.Producer().Name
 	}
 	r := &Receipt{Producer: Producer{Name: "p"}}
 	first, second := producer(r, queue, "a.pos"), producer(r, queue, "audit")
-	if first != "p" || second == first || producer(r, queue, "audit") != second || producer(r, StreamID{"B", "S"}, "audit") != "p" {
+	if first != "p" || second == first || producer(r, queue, "audit") != second || producer(r, accounts.StreamID{Account: "B", Name: "S"}, "audit") != "p" {
 		t.Errorf("the copies are %+v", r.copies)
 	}
 	note := r.noteFor([]remotePart{{Stream: "Q", Queue: true, Copy: 1}})

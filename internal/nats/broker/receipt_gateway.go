@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"petiole/internal/nats/access/callout"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/callout"
 )
 
 // This file carries receipts over gateways. The publisher's node joins the receipt for each stream of
@@ -72,7 +73,7 @@ const unknownStream = "any stream of another cluster"
 
 // remoteQueue returns the target for the queue of another cluster.
 func remoteQueue(account, queue, cluster string) target {
-	return target{stream: StreamID{account, queue + " of cluster " + cluster}}
+	return target{stream: accounts.StreamID{Account: account, Name: queue + " of cluster " + cluster}}
 }
 
 // askClusters joins the receipt of m for the streams of other clusters, and adds the copies for them.
@@ -87,7 +88,7 @@ func (p *Publisher) askClusters(e *subject.Entry[destination], m *message) {
 	groups := assignGroups(e, m.to, filters)
 	for name, cluster := range groups {
 		if cluster != "" {
-			r.assigned = append(r.assigned, StreamID{p.acc.name, name})
+			r.assigned = append(r.assigned, accounts.StreamID{Account: p.acc.name, Name: name})
 		}
 	}
 	for i, f := range filters {
@@ -105,14 +106,14 @@ func (p *Publisher) askClusters(e *subject.Entry[destination], m *message) {
 		r.noteTaken(t, groups, name)
 		r.expect(t, reason)
 	}
-	anyStream := target{StreamID{p.acc.name, unknownStream}, string(m.subj)}
+	anyStream := target{accounts.StreamID{Account: p.acc.name, Name: unknownStream}, string(m.subj)}
 	switch {
 	case storedHere: // this cluster's stream takes precedence
 	case stream != nil && !slices.Contains(r.Skip, anyStream.stream):
-		r.assigned = append(r.assigned, StreamID{p.acc.name, AnyLeader})
+		r.assigned = append(r.assigned, accounts.StreamID{Account: p.acc.name, Name: AnyLeader})
 		p.askRemoteStream(r, stream, m)
 	case stream != nil || reason != "":
-		r.assigned = append(r.assigned, StreamID{p.acc.name, AnyLeader})
+		r.assigned = append(r.assigned, accounts.StreamID{Account: p.acc.name, Name: AnyLeader})
 		r.expect(anyStream, cmp.Or(reason, reasonSkipped))
 	}
 }
@@ -242,7 +243,7 @@ func (p *Publisher) askRemoteQueue(r *Receipt, f *remoteCapture, groups map[stri
 
 // askRemoteStream sends m to a stream of another cluster.
 func (p *Publisher) askRemoteStream(r *Receipt, s *remoteCapture, m *message) {
-	c := p.joinRemote(r, target{StreamID{p.acc.name, s.Stream}, string(m.subj)}, s, nil)
+	c := p.joinRemote(r, target{accounts.StreamID{Account: p.acc.name, Name: s.Stream}, string(m.subj)}, s, nil)
 	if c == nil {
 		return
 	}
@@ -291,7 +292,7 @@ func (p *Publisher) passToQueue(r *Receipt, subj []byte) {
 	for _, d := range members {
 		if s, ok := d.(*PeerSubscription); ok && s.key == "" && s.term == setMemberTerm && s.live() {
 			if peer, answers := s.peer.(ReceiptPeer); answers {
-				p.joinFor(peer, r, target{stream: StreamID{p.acc.name, r.queue}})
+				p.joinFor(peer, r, target{stream: accounts.StreamID{Account: p.acc.name, Name: r.queue}})
 				return
 			}
 		}

@@ -3,6 +3,8 @@ package broker
 import (
 	"slices"
 	"strings"
+
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file carries receipts over routes. The publisher's node joins the receipt on behalf of each
@@ -57,13 +59,13 @@ func (p *Publisher) joinFor(peer ReceiptPeer, r *Receipt, t target) bool {
 // joinReceipt reports whether the peer is to get the current message, which has a receipt, for s.
 func (s *PeerSubscription) joinReceipt(p *Publisher) bool {
 	if s.gateway != nil {
-		return !slices.Contains(p.src.receipt.assigned, StreamID{p.acc.name, s.group})
+		return !slices.Contains(p.src.receipt.assigned, accounts.StreamID{Account: p.acc.name, Name: s.group})
 	}
 	peer, answers := s.peer.(ReceiptPeer)
 	if !answers || s.key == "" || strings.Contains(s.key, ".") { // a key with a dot is a domain's, not a stream's
 		return true
 	}
-	return p.joinFor(peer, p.src.receipt, target{StreamID{p.acc.name, s.key}, string(p.subj)})
+	return p.joinFor(peer, p.src.receipt, target{accounts.StreamID{Account: p.acc.name, Name: s.key}, string(p.subj)})
 }
 
 // formerQueue reports whether s is the queue's member in a queue group, at a node that will not answer
@@ -104,8 +106,8 @@ func (n *receiptNote) open(a *Account, m *Forwarded) (r *Receipt, seal func()) {
 	seq := n.Sequences
 	r = &Receipt{relayed: true, StreamsOnly: n.StreamsOnly, Producer: Producer{string(n.Producer), seq[0], seq[1], seq[2], seq[3]}}
 	for _, part := range due {
-		r.Only = append(r.Only, Lack{Stream: StreamID{a.name, part.Stream}})
-		r.copies = append(r.copies, streamCopy{stream: StreamID{a.name, part.Stream}, number: part.Copy})
+		r.Only = append(r.Only, Lack{Stream: accounts.StreamID{Account: a.name, Name: part.Stream}})
+		r.copies = append(r.copies, streamCopy{stream: accounts.StreamID{Account: a.name, Name: part.Stream}, number: part.Copy})
 		if part.Queue {
 			r.queue, r.taken = part.Stream, part.Taken
 		}
@@ -132,7 +134,7 @@ func (n *receiptNote) open(a *Account, m *Forwarded) (r *Receipt, seal func()) {
 	return r, func() {
 		for _, part := range due {
 			if !part.Queue || !queue.hasSeen(a, r) {
-				r.expect(target{stream: StreamID{a.name, part.Stream}}, reasonNotServing)
+				r.expect(target{stream: accounts.StreamID{Account: a.name, Name: part.Stream}}, reasonNotServing)
 			}
 		}
 		r.seal()

@@ -3,6 +3,7 @@ package broker
 import (
 	"strings"
 
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/topic"
 )
 
@@ -47,7 +48,7 @@ func (p *Publisher) askQueueLeader(r *Receipt) {
 		return
 	}
 	name, leader := (*locate)(p.acc.name)
-	switch t := (target{stream: StreamID{p.acc.name, name}}); {
+	switch t := (target{stream: accounts.StreamID{Account: p.acc.name, Name: name}}); {
 	case name == "":
 		p.acc.confirmNoQueue(r, *locate)
 	case leader == nil:
@@ -65,7 +66,7 @@ func (q *servedQueue) hasSeen(a *Account, r *Receipt) bool {
 		return false
 	}
 	if q.leading != nil {
-		q.leading.Confirm(r.joinIfAbsent(target{stream: StreamID{a.name, q.name}}))
+		q.leading.Confirm(r.joinIfAbsent(target{stream: accounts.StreamID{Account: a.name, Name: q.name}}))
 	}
 	return true
 }
@@ -75,7 +76,7 @@ func (q *servedQueue) hasSeen(a *Account, r *Receipt) bool {
 // node has got its copy, so the retry serves such a group again: a duplicate is better than a loss.
 func (p *Publisher) noteServed(group string) {
 	if r := p.src.receipt; r != nil && strings.HasPrefix(group, topic.SharePrefix) {
-		r.served = append(r.served, StreamID{p.acc.name, group})
+		r.served = append(r.served, accounts.StreamID{Account: p.acc.name, Name: group})
 	}
 }
 

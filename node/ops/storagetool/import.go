@@ -12,13 +12,13 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/backup"
-	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/jetstream/natsformat"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/storage/vfs"
 	"petiole/storage/wal"
 )
@@ -312,7 +312,7 @@ var natsSessionStreams = []string{"$MQTT_msgs", "$MQTT_sess", "$MQTT_qos2in", "$
 
 // add copies one stream.
 func (r *ImportReport) add(ctx context.Context, e *jetstream.Engine, account string, from *natsStream) error {
-	id, cfg := catalog.ID{Account: account, Name: from.Name()}, from.config
+	id, cfg := accounts.StreamID{Account: account, Name: from.Name()}, from.config
 	if slices.Contains(natsSessionStreams, id.Name) {
 		r.note("stream %s is left out: the MQTT sessions of nats-server cannot be imported", id)
 		return nil
@@ -390,7 +390,7 @@ func (r *ImportReport) compare(dir string, progress Progress) error {
 	}
 	for i := range r.Streams {
 		c := &r.Streams[i]
-		id := catalog.ID{Account: c.Account, Name: c.Stream}
+		id := accounts.StreamID{Account: c.Account, Name: c.Stream}
 		st, exists := stored[id.String()]
 		c.Stored.Messages, c.Stored.Last = st.Messages, st.Last
 		want := c.Found

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/cluster/meta"
 	"petiole/hub/cluster/mover"
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 func pair(t *testing.T, script func(r *regions, n, s *machine)) {
@@ -192,7 +192,7 @@ func TestMoveEndsIfWritesOutrunIt(t *testing.T) {
 }
 
 // overrule does what `hub recover --take --force` or `--discard --force` does.
-func overrule(plan func(context.Context, meta.Key) (*mover.Recovery, error)) error {
+func overrule(plan func(context.Context, accounts.StreamID) (*mover.Recovery, error)) error {
 	r, err := plan(context.Background(), keyOf("SALES"))
 	if err != nil {
 		return err

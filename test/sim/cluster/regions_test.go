@@ -18,6 +18,7 @@ import (
 	"petiole/hub/host/member"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 )
@@ -172,7 +173,9 @@ func (r *regions) refused(what string, err error, want *api.Error, text string) 
 	r.stopIfViolated()
 }
 
-func keyOf(stream string) meta.Key { return meta.Key{Account: broker.GlobalAccount, Name: stream} }
+func keyOf(stream string) accounts.StreamID {
+	return accounts.StreamID{Account: broker.GlobalAccount, Name: stream}
+}
 
 // serving lists the clusters in which a node serves a stream.
 func (r *regions) serving(stream string) (clusters []string) {

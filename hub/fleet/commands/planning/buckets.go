@@ -1,11 +1,9 @@
 package planning
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
-	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
@@ -13,13 +11,13 @@ import (
 
 // bucketNotes returns a function that warns of new imports that name a bucket in place of its stream.
 func (p *Planner) bucketNotes() func(next, before *registry.Rights) []string {
-	known := map[change.Stream]string{}
+	known := map[accounts.StreamID]string{}
 	return func(next, before *registry.Rights) (notes []string) {
 		for _, im := range next.Imports {
 			if slices.ContainsFunc(before.Imports, func(former plan.Import) bool { return former.Stream == im.Stream }) {
 				continue
 			}
-			s := change.Stream{Account: cmp.Or(next.Account, accounts.Global), Name: im.Stream}
+			s := accounts.StreamOf(next.Account, im.Stream)
 			if _, asked := known[s]; !asked {
 				known[s] = p.bucketNote(s)
 			}
@@ -31,7 +29,7 @@ func (p *Planner) bucketNotes() func(next, before *registry.Rights) []string {
 	}
 }
 
-func (p *Planner) bucketNote(s change.Stream) string {
+func (p *Planner) bucketNote(s accounts.StreamID) string {
 	exists := func(prefix string) bool {
 		_, known := p.Streams.Outline(s.Account, prefix+s.Name)
 		return known

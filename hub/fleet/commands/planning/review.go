@@ -142,14 +142,14 @@ func (r *review) groupNotes() func(*registry.Updated) []string {
 // targetNotes returns a function that warns about the streams that an edge's exports begin to fill, or that it
 // begins to import. It asks the cluster once for each stream.
 func (r *review) targetNotes(ctx context.Context) func(next, before *registry.Rights) []string {
-	known := map[change.Stream]string{}
+	known := map[accounts.StreamID]string{}
 	bucketNotes := r.bucketNotes()
 	return func(next, before *registry.Rights) (notes []string) {
 		for _, x := range plan.WithUnreduced(next.Exports) {
 			if before.Fills(x.To) {
 				continue
 			}
-			to := change.Stream{Account: cmp.Or(next.Account, accounts.Global), Name: x.To}
+			to := accounts.StreamOf(next.Account, x.To)
 			if _, asked := known[to]; !asked {
 				known[to] = r.Streams.TargetWarning(ctx, to.Account, to.Name)
 			}
