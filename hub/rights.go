@@ -4,11 +4,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/sync/auth"
 )
 

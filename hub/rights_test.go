@@ -4,9 +4,9 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/auth"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/cmd/internal/uplinkcli"
 	"petiole/cmd/internal/cli"
+	"petiole/cmd/internal/uplinkcli"
 	"petiole/internal/config"
 	"petiole/node/uplink"
 )

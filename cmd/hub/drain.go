@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
 	"petiole/cmd/internal/cli"
+	"petiole/hub"
 	"petiole/internal/config/input"
 )
 

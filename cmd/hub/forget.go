@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/fleet/commands/upkeep"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/fleet/commands/upkeep"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet/logins"
 	"petiole/node/ops/admin"

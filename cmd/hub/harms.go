@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/cmd/internal/cli"
 	"petiole/hub/fleet/change"
 	"petiole/hub/fleet/commands/planning"
-	"petiole/cmd/internal/cli"
 )
 
 func defineIntent(c *cobra.Command, i *planning.Intent) {

@@ -16,8 +16,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
-	"petiole/cmd/internal/uplinkcli"
 	"petiole/cmd/internal/cli"
+	"petiole/cmd/internal/uplinkcli"
 	"petiole/internal/config"
 	"petiole/internal/testkit/apptest"
 	"petiole/node/uplink"

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub"
 	"petiole/cmd/internal/cli"
+	"petiole/hub"
 )
 
 func rebalanceCommand(f *cli.Flags) *cobra.Command {

@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"petiole/hub/fleet/commands/upkeep"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/fleet/commands/upkeep"
 )
 
 func sourcesCommand(f *cli.Flags) *cobra.Command {

@@ -9,9 +9,9 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 )
 
 // importLag returns the table cells for what an import lacks: the number of messages, and the age

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // A backlog that waits for its schedule does not shrink, but it will leave.

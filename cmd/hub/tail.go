@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/hub/tail"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/tail"
 	"petiole/internal/base/escape"
 	"petiole/node/ops/admin"
 )

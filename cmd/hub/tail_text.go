@@ -8,8 +8,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"petiole/hub/tail"
 	"petiole/cmd/internal/cli"
+	"petiole/hub/tail"
 	"petiole/internal/base/escape"
 )
 

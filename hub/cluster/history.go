@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage/record"
 )
 

@@ -4,9 +4,9 @@ import (
 	"cmp"
 
 	"petiole/hub/cluster/meta"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 )
 

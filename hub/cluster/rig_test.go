@@ -21,15 +21,15 @@ import (
 	"petiole/hub/cluster"
 	"petiole/hub/cluster/meta"
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
-	"petiole/node/ops/admin"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/admin"
 	"petiole/storage/vfs"
 )
 

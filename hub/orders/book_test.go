@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 )
 
 var sent = time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)

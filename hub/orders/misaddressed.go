@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/order"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/broker"
 )
 
 // This file finds the orders that a planner has sent to the wrong edge, or with the wrong first word.

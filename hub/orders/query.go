@@ -5,10 +5,10 @@ import (
 	"strconv"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/order"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/topic"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet/order"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
 	"petiole/storage"
 )
 

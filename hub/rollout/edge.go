@@ -8,9 +8,9 @@ import (
 	"io"
 	"time"
 
-	"petiole/internal/fleet/waves"
-	"petiole/internal/fleet"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet"
+	"petiole/internal/fleet/waves"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/session"

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/fleet/waves"
-	"petiole/internal/fleet/release"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet/release"
+	"petiole/internal/fleet/waves"
 )
 
 // errNoCopy is the normal state of a restored hub, because backups omit the programs.

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/waves"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/release"
+	"petiole/internal/fleet/waves"
 	"petiole/node/ops/admin"
 )
 

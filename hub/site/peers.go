@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/base/health"
 )
 
 // peers is what the holder has learned from heartbeats.

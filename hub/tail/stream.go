@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"petiole/hub/fleet/commands"
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // responseTimeout limits each request to the stream's leader.

@@ -10,10 +10,10 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/config/input"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/config/input"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Account is one entry of the accounts block. Its clients see each other's messages, and those of

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/plan"
 )
 
 func rateKey(to *plan.Rate) key {

@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/base/network"
+	"petiole/internal/nats/access/secret"
 )
 
 // DefaultClusterPort is the default port for routes between the nodes of a cluster.

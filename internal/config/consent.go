@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/fleet/release"
+	"petiole/internal/nats/access/secret"
 )
 
 // logsKey is the owner's consent that the hub reads the edge's log.

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
 )
 
 const acceptsDefaultDomains = "a block { ACCOUNT: DOMAIN }"

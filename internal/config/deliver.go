@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Delivery takes the messages of a hub's stream to the hub's subscribers.

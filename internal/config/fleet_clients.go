@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/fleet/logins"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/logins"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file decodes a fleet file's users, and reads their secrets.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 )
 
 const acceptsOrders = `a list of { to: "cmd.{user}.>", within: "3d" }`

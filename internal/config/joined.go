@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/fleet/invite"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/saved"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/invite"
+	"petiole/internal/fleet/plan"
 )
 
 // JoinedFile is the file in an edge's store directory that records the hub that it has joined.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/plan"
 )
 
 const (

@@ -14,12 +14,12 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/base/lazyregexp"
+	"petiole/internal/config/input"
+	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/certs"
 	"petiole/internal/nats/access/secret"
-	"petiole/internal/fleet/plan"
-	"petiole/internal/config/input"
-	"petiole/internal/base/lazyregexp"
 )
 
 // Load reads the file at path for program p and fills in defaults. The optional functions in the

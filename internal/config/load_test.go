@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/spelling"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/frame"
 )
 

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/config/input"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/config/input"
 )
 
 const mappingsAccepted = "a block { SUBJECT: DESTINATION, SUBJECT: [ { destination, weight }, ... ] }"

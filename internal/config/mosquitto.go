@@ -8,9 +8,9 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/config/input"
 	"petiole/internal/base/saved"
+	"petiole/internal/config/input"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/mosquitto"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/base/lazyregexp"
-	"petiole/internal/nats/topic"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/topic"
 )
 
 // DefaultMQTTTimeout is the time that an MQTT client has for its TLS handshake, and for CONNECT. Small devices on

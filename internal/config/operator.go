@@ -17,9 +17,9 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/access/certs"
 	"petiole/internal/base/lazyregexp"
 	"petiole/internal/base/saved"
+	"petiole/internal/nats/access/certs"
 )
 
 // Operator configures operator mode: the trusted operators, and where the JWTs of their accounts

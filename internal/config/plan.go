@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/saved"
+	"petiole/internal/config/input"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/config/input"
-	"petiole/internal/base/saved"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Files in the store directory of an edge that has joined a hub, beside [JoinedFile].

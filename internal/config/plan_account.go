@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // PlanWarning says, with the remedy, why the hub's plan cannot serve the edge's clients. Otherwise it returns "".

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file decides which of the plan's users an edge admits.

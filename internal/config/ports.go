@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/network"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
-	"petiole/internal/base/network"
 )
 
 // ClientPort holds what the blocks `websocket` and `mqtt` have in common: a port for clients with TLS

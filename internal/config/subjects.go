@@ -6,9 +6,9 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/nats/access/secret"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/secret"
 )
 
 // warnSlip reports a slip, which may be nil.

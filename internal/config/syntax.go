@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/base/lazyregexp"
+	"petiole/internal/nats/access/secret"
 )
 
 var lineInMessage = lazyregexp.New(`(?i)^parse error on line (\d+): '(.*)'$|\((?:.*):(\d+):\d+\)$`)

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
-	"petiole/internal/base/health"
 )
 
 // Activity says when an export last got a message.

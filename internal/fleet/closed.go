@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 )
 
 // Profile is what the hub's operator has said about an edge. It belongs to the name, so it outlasts the device.

@@ -3,10 +3,10 @@ package fleet
 import (
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/base/health"
 )
 
 // Slots is the number of values in a history: one for each half hour of the last day, plus the

@@ -6,8 +6,8 @@ package fleet
 import (
 	"time"
 
-	"petiole/internal/fleet/sources"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/sources"
 )
 
 // Report describes the edges of a hub. At an edge, it describes only that edge.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 )
 
 // Import describes an edge's copy of one stream of the hub.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet/release"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/release"
 )
 
 var now = time.Date(2026, 3, 10, 14, 32, 0, 0, time.UTC)

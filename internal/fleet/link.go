@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/plan"
 )
 
 // sentence returns an error's text for use before a full stop.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet/sources"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/sources"
 )
 
 // FormerSources says how many sources a replaced computer has watched. Its successor starts without their list, so

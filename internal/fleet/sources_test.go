@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/hours"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/sources"
-	"petiole/internal/base/health"
 )
 
 func TestSourcesFollowTheCalendar(t *testing.T) {

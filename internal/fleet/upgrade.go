@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/release"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/release"
 )
 
 // UpgradeState is an edge's step in an upgrade from the hub.

@@ -13,9 +13,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/testwait"
 )
 

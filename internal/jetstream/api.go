@@ -8,12 +8,12 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

@@ -1,11 +1,11 @@
 package jetstream
 
 import (
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/imports"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

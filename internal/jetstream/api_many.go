@@ -4,8 +4,8 @@ import (
 	"errors"
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/broker"
 )
 
 // This file sends API responses that consist of many messages. Such a response is sent outside the

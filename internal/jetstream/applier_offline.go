@@ -7,14 +7,14 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/callout"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/callout"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/wal"
 )

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // BenchmarkPublish takes messages from the handler through the log (without

@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 )

@@ -14,10 +14,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
 )

@@ -17,13 +17,13 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/internal/testkit/bubble"
 	"petiole/storage"
 )

@@ -1,8 +1,8 @@
 package jetstream
 
 import (
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // RegisterAccount makes the engine respond to an account's JetStream requests. The response is an

@@ -8,12 +8,12 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/storage"
 )

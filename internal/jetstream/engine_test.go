@@ -15,9 +15,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"

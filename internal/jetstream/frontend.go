@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"unsafe"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 )
 
 // frontend takes the clients' requests, acknowledgements and flow control, and routes them to the

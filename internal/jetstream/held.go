@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/service"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/broker"
 )
 
 // While a stream moves to another cluster, its publishes may find no leader. The cluster then holds them,

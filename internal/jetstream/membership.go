@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/replication"
 )

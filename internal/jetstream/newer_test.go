@@ -14,9 +14,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"go.etcd.io/bbolt"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/metadb"
 	"petiole/storage/vfs"

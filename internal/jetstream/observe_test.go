@@ -7,9 +7,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/broker"
 )
 
 // With many consumers, each has the right pending count, even if one commit both stores messages

@@ -17,10 +17,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/spill"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"

@@ -18,11 +18,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/replication"

@@ -10,8 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/replication"

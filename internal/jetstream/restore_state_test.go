@@ -12,13 +12,13 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
 )

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

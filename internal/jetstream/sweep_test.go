@@ -7,8 +7,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 )
 

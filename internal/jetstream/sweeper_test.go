@@ -18,12 +18,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/testwait"
 )

@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/checkpointer"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 )

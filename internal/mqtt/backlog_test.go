@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

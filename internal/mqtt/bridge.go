@@ -3,10 +3,10 @@ package mqtt
 import (
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/topic"
-	"petiole/internal/base/subject"
 )
 
 // This file serves the bridges of mosquitto, and the server's own.

@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/broker"
 )
 
 // withUser returns options with one user.

@@ -3,10 +3,10 @@ package mqtt
 import (
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
 )

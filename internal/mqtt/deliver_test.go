@@ -7,10 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 )
 

@@ -6,9 +6,9 @@ import (
 
 	"pgregory.net/rapid"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

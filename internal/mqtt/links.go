@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/base/retry"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/lifecycle"
 )
 
 // Both ends show the state of a link as mosquitto shows that of a bridge. Unlike the rest of $SYS/broker/, a change

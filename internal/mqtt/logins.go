@@ -6,9 +6,9 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/mqttsession"
 )
 
 // This file finds the present rights of a user whose client is not connected: the owner of a session or a will.

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt"
-	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/access/mosquitto"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

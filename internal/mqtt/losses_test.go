@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 func retainMany(c *mqtttest.Client, n int, qos uint8, payload string) {

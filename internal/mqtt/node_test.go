@@ -5,11 +5,11 @@ import (
 	"net"
 	"testing"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
-	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/storage/vfs/simfs"
 )

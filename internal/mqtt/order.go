@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // A deliverer's messages reach a persistent session in two ways: QoS 0 live, and QoS 1 and 2 through the queue. The

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 func TestOrderThroughRepeatsAndRestores(t *testing.T) {

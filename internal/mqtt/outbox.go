@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 )
 
 // outbox holds the messages that wait for a client, and those that it has yet to acknowledge. A

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 )
 
 // This file publishes the QoS 2 messages of a persistent session exactly once. Each gets a sequence,

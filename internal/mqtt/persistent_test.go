@@ -10,10 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 )
 
 // slowSession is a persistent session whose records become durable only when the test says so.

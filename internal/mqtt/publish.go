@@ -3,8 +3,8 @@ package mqtt
 import (
 	"bytes"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
 )

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // This file stores retained messages, and sends them to new subscriptions.

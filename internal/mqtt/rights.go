@@ -4,9 +4,9 @@ import (
 	"errors"
 	"slices"
 
+	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
 )

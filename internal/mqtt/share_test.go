@@ -9,10 +9,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 )
 
 func TestPersistentShareWithholds(t *testing.T) {

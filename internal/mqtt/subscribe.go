@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
 )

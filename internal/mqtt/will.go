@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 )
 

@@ -3,10 +3,10 @@ package mqtt
 import (
 	"testing"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/access/mosquitto"
+	"petiole/internal/nats/broker"
 )
 
 // Anonymous clients, tokens and nkeys all lack a user name.

@@ -6,12 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/mqtt"
-	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/mosquitto"
+	"petiole/internal/nats/broker"
 )
 
 // watchWills returns a client that subscribes to the topics below "will".

@@ -13,11 +13,11 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/base/retry"
 )
 
 const (

@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/broker"
 )
 
 const (

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
 	"petiole/internal/base/health"
 	"petiole/internal/base/subject"
+	"petiole/internal/config"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // An export is a way to the hub that the live link does not see. So without `manage`, a push consumer

@@ -7,16 +7,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/health"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/mqtt"
-	"petiole/internal/base/subject"
-	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 )
 

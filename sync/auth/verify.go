@@ -9,8 +9,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	secrets "petiole/internal/nats/access/secret"
 	"petiole/internal/fleet/plan"
+	secrets "petiole/internal/nats/access/secret"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 )

@@ -3,11 +3,11 @@ package export
 import (
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/audit"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/subject"
 )
 
 // described is a Source with a configuration.

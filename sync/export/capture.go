@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // SubjectExport is an export that selects messages by subject. It reads each subject from the

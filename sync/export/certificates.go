@@ -4,9 +4,9 @@ import (
 	"iter"
 	"strings"
 
-	"petiole/sync/reduce"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/sync/reduce"
 )
 
 // CertificatesOf finds the copies of Sparkplug's births among an account's retained messages.

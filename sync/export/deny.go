@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

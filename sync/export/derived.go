@@ -9,13 +9,13 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/reduce"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/nats/access/accounts"
+	"petiole/sync/reduce"
 )
 
 // A derived stream has the results of an export's rule, and the state of its reducer. This file

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/jetstream"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream"
 )
 
 // Only a capture stream can leave subjects out, because it does so before it stores a message. Holds and

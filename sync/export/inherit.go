@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/base/subject"
 )
 
 // When exports are renamed or merged, the unsent messages of a removed export pass to the exports

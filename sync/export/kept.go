@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

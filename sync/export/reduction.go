@@ -10,15 +10,15 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
-	"petiole/sync/reduce"
 	"petiole/internal/fleet/rule"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/base/subject"
 	"petiole/storage"
+	"petiole/sync/reduce"
 )
 
 // The keys of a reducer's state in its derived stream.

@@ -7,10 +7,10 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/sync/reduce"
 	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
 	"petiole/sync/internal/display"
+	"petiole/sync/reduce"
 )
 
 // In the ledger of a rule's readings the derived stream takes the hub's part: a reading counts as

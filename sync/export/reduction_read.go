@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/sync/reduce"
 	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
+	"petiole/sync/reduce"
 )
 
 const (

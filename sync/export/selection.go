@@ -1,8 +1,8 @@
 package export
 
 import (
-	"petiole/internal/jetstream"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream"
 )
 
 // SelectionOf returns the subjects of which a reader of src gets every message. only lists those that it reads, or

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Settle makes the streams match the configured exports. choices lists the exports that select

@@ -3,9 +3,9 @@ package export
 import (
 	"slices"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 )
 

@@ -18,11 +18,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/nats/access/secret"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/websocket"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/retry"
 )
 
 // This file accepts leaf nodes.

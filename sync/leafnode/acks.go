@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // The reply subject of a consumer's delivery has a short and a long form:

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"sync"
 
-	"petiole/internal/fleet/names"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/names"
 )
 
 const (

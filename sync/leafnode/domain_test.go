@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/names"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
 )
 

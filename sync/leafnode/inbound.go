@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // This file processes what the peer sends after the handshake.

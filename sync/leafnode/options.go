@@ -13,8 +13,8 @@ import (
 	"net/url"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/names"
+	"petiole/internal/nats/broker"
 )
 
 // Defaults of [Options]; they are those of nats-server.

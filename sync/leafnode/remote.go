@@ -23,10 +23,10 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/nats/wire"
 	"petiole/internal/base/retry"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/wire"
 )
 
 // This file joins other servers as their leaf node.

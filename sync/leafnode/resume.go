@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file asks a new connection for the acknowledgements that consumers still wait for.

@@ -1,9 +1,9 @@
 package leafnode
 
 import (
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/base/subject"
 )
 
 // rights say what crosses a connection. They do not change while it lasts.

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/base/retry"
 )
 
 // An edge uploads what a remote brings, like any other message: it exports it, or writes it to an import.

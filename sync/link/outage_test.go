@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/base/httpproxy"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/httpproxy"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

@@ -9,8 +9,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/live/lanes"

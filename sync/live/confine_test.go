@@ -8,12 +8,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/retained"
 )

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"

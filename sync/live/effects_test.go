@@ -7,9 +7,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 )
 
 // Headers give the peer no subject beyond its entries, at either end. The publisher gets the reason.

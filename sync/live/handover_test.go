@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/frame"
 )

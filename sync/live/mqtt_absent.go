@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/absent"
 	"petiole/sync/live/traffic"

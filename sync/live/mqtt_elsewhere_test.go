@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/sync/live/retained"
 )
 

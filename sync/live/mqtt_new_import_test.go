@@ -6,11 +6,11 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/access/accounts"
 )
 
 func TestMQTTWriteBeforeTheImportArrives(t *testing.T) {

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/nats/mqttheader"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
+	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/effort"
 	"petiole/sync/live/retained"

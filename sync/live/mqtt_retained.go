@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"petiole/internal/fleet/names"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/names"
 	"petiole/sync/auth"
 	"petiole/sync/live/traffic"
 )

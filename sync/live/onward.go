@@ -4,8 +4,8 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

@@ -3,9 +3,9 @@ package live
 import (
 	"strconv"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/secret"
-	"petiole/internal/fleet"
 	"petiole/internal/base/lazyregexp"
+	"petiole/internal/fleet"
+	"petiole/internal/nats/access/secret"
 )
 
 // entry is a log record at the edge. It keeps its attributes apart, because the policy at the time

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/fleet/sparkplug"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/sparkplug"
 )
 
 const manyMetrics = "the rule's Sparkplug nodes have more than 10,000 metrics; divide them among several rules"

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/fleet/sparkplug"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/sparkplug"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"petiole/internal/base/decimal"
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/varint"
+	"petiole/internal/fleet/rule"
 )
 
 // After an outage, a Sparkplug node sends its present values first, and its history later. So a counter's whole rise

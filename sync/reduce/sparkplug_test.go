@@ -15,8 +15,8 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"petiole/internal/fleet/sparkplug"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/sparkplug"
 )
 
 func pbNumber(field protowire.Number, n int64) string {

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/varint"
+	"petiole/internal/fleet/rule"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"petiole/internal/fleet/sparkplug"
 	"petiole/internal/base/varint"
+	"petiole/internal/fleet/sparkplug"
 )
 
 // A birth's entry is large, and rarely changes. What its messages change is stored in pages, which are extras: page 0

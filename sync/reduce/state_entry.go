@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 
 	"petiole/internal/base/decimal"
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/varint"
+	"petiole/internal/fleet/rule"
 )
 
 // A stored entry has its key, its order, its [entryKind], and the values of that kind. A strict rule has

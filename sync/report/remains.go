@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/retry"
+	"petiole/internal/fleet"
 	"petiole/sync/internal/display"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 )
 

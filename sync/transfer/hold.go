@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 )
 

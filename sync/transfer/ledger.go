@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 )
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/sync/reduce"
 	"petiole/internal/fleet/sources"
 	"petiole/sync/frame"
+	"petiole/sync/reduce"
 	"petiole/sync/session"
 )
 

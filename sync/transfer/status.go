@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"

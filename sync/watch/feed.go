@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 	"petiole/sync/export"
 )

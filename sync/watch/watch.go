@@ -12,13 +12,13 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
+	"petiole/internal/base/retry"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/sources"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 	"petiole/sync/export"
 )
 

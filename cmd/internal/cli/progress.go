@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/base/escape"
-	"petiole/node/ops/storagetool"
 	"petiole/internal/base/retry"
+	"petiole/node/ops/storagetool"
 )
 
 // progressInterval is the least time between two updates of a [progressLine].

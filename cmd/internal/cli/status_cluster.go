@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 )
 

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 )
 

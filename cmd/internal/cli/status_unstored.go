@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/unstored"
+	"petiole/internal/nats/access/accounts"
 )
 
 // shownUnstored is how many entries a status prints. Its JSON has all.

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/internal/config"
 	"petiole/internal/base/escape"
+	"petiole/internal/config"
 	"petiole/node/ops/admin"
 	"petiole/node/uplink"
 )

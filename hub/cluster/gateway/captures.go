@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"petiole/hub/cluster/peering"
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/retry"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // An MQTT acknowledgement waits for every stream that captures the message, so a node must know what

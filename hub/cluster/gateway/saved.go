@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage/metadb"
 )
 

@@ -1,9 +1,9 @@
 package meta
 
 import (
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/base/subject"
 )
 
 // PlaceRestore makes the checks of the command Create for a stream that is to be restored from a

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"petiole/hub/cluster/gateway"
-	"petiole/hub/cluster/peering"
 	"petiole/hub/cluster/meta"
+	"petiole/hub/cluster/peering"
 	"petiole/internal/base/retry"
 )
 

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/base/retry"
 )
 
 // moveWithin is how long a connection may be without the queue's leader. It is less than the time for

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // Retain is [petiole/internal/jetstream.Engine.Retain] at the leader of the retained messages. It does

@@ -8,9 +8,9 @@ import (
 	"net"
 	"sync"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // server is the leader's end of a link.

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 )
 

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
+	"petiole/internal/nats/broker"
 )
 
 // These flags are part of the encoded description of a client.

@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
-	"petiole/internal/nats/access/pending"
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/base/network"
 	"petiole/internal/base/retry"
+	"petiole/internal/nats/access/pending"
+	"petiole/internal/nats/access/secret"
 )
 
 // Route is the address and login of another node.

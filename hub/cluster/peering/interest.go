@@ -8,8 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
+	"petiole/internal/nats/broker"
 )
 
 // Key identifies what a subscription is for: a subject in an account, with an optional queue group.

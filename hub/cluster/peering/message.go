@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
+	"petiole/internal/nats/broker"
 )
 
 // Flags of a message.

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
+	"petiole/internal/nats/broker"
 )
 
 // receiptLife is the least time for which a part waits for its answer. None comes for a message that

@@ -4,10 +4,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

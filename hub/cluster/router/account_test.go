@@ -10,10 +10,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/host/member/nodetest"
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // withAccounts enables JetStream for two accounts: for A with limits, and for B, which also imports

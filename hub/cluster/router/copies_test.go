@@ -8,9 +8,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/host/member/nodetest"
+	engine "petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
-	engine "petiole/internal/jetstream"
 )
 
 // messages waits one second, and then returns the number of messages in a stream.

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"petiole/hub/cluster"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 )
 
 // engineCluster implements [jetstream.Cluster]. When a stream is deleted through it, this node

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
 )
 
 // In operator mode a node loads an account from the resolver when a client logs in. But the node

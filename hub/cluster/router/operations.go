@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // scope defines where an operation runs, and which clients may request it.

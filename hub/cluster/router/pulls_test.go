@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/host/member/nodetest"
+	engine "petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
-	engine "petiole/internal/jetstream"
 )
 
 // guestImportsAPI lets the account GUEST use the JetStream of HOST.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // These are the limits on queued messages, and the fixed overheads that count against those limits,

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/fleet/logins"
+	"petiole/internal/nats/access/guard"
 )
 
 // clientsLines returns a group's block `clients`, with one line for each user. set may be nil.

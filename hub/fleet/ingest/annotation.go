@@ -7,8 +7,8 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/command"
 	"petiole/sync/auth"
 	"petiole/sync/frame"
 )

@@ -3,9 +3,9 @@ package ingest
 import (
 	"math"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 )
 
 // adoptBuckets converts exported key-value buckets that are stored as ordinary streams,

@@ -8,8 +8,8 @@ import (
 	"net"
 	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
 )
 

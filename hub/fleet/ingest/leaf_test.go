@@ -7,8 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/testwait"
 	"petiole/sync/transfer"
 )

@@ -8,10 +8,10 @@ import (
 	"time"
 	"unicode"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	protocol "petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
-	"petiole/node/ops/storagetool"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/storagetool"
 	"petiole/sync/transfer"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet/plan"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage/vfs"
 	"petiole/sync/export"

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/sparkplug"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/broker"
 	"petiole/sync/auth"
 )
 

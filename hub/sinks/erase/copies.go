@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 )
 
 // This file judges the copies that edges have of erased messages. It does no I/O.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/hub/sinks/sink"
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/access/accounts"
 )
 
 func TestJudgeCopies(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"petiole/hub/sinks/sink"
-	"petiole/sync/reduce"
 	"petiole/internal/fleet/rule"
 	"petiole/storage"
+	"petiole/sync/reduce"
 )
 
 func testRepairs(f fixture) {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 )
 
 // An edge can export a message a second time from another place: when a source copies it again, or when a

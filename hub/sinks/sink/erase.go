@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/node/ops/admin"
 )
 

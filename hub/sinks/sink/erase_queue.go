@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
 	"petiole/storage"
 )
 

@@ -24,10 +24,10 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/effort"
 	"petiole/internal/testkit/enginetest"
+	"petiole/node/ops/admin"
 	"petiole/storage/vfs"
 )
 

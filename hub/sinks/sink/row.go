@@ -12,11 +12,11 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"petiole/sync/reduce"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/nats/wire"
 	"petiole/storage"
+	"petiole/sync/reduce"
 )
 
 // origin has the values of the headers that the hub adds to an exported message. A missing header is nil.

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	feeds "petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // maxSources bounds a position, because the hub's clients can forge the header of a source.

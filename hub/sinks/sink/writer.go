@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"petiole/internal/base/health"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
 	"petiole/storage"
 )
 

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/lazyregexp"
-	"petiole/internal/nats/topic"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/topic"
 )
 
 // splitAll splits text at all commas, and trims the items.

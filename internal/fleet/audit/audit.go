@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/base/subject"
 )
 
 // Target audits an edge's exports to one stream of the hub. It is stored as JSON. Its methods report whether it

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/base/subject"
 )
 
 const (

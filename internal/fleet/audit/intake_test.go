@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet/unstored"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/unstored"
 )
 
 func TestGivenUpSubjectCountsUntilADayAfterItsFirstLoss(t *testing.T) {

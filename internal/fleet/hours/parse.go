@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/localtime"
 	"petiole/internal/base/lazyregexp"
+	"petiole/internal/fleet/localtime"
 )
 
 // This file reads a subset of OpenStreetMap's opening_hours, as specified in version 0.7:

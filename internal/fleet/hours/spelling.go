@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/localtime"
 	"petiole/internal/base/lazyregexp"
+	"petiole/internal/fleet/localtime"
 )
 
 var (

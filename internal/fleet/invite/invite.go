@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/config/input"
+	"petiole/internal/fleet/plan"
 )
 
 // Welcome is the hub's response to an edge that joins.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // Change compares an edge's logins before and after a change of its plan.

@@ -14,9 +14,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/access/secret"
-	"petiole/internal/base/subject"
 )
 
 // Limits of a [Set].

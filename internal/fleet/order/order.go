@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

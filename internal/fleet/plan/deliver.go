@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file has the rules for imports that deliver.

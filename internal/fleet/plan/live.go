@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // Live is a live entry: subjects whose messages cross the link as they are published, and are not

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // An entry of the fleet file's `orders` is a protected import and an export. The import brings the open orders, and

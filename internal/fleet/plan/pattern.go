@@ -8,8 +8,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // A leading wildcard in a live entry matches no subject that begins with "$" or "_". Otherwise ">"

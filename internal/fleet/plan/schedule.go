@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/localtime"
 	"petiole/internal/base/lazyregexp"
+	"petiole/internal/fleet/localtime"
 )
 
 // Schedule is the part of each day in which an export or an import may use the link, such as

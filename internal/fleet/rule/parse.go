@@ -11,9 +11,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"petiole/internal/fleet/localtime"
 	"petiole/internal/base/decimal"
 	"petiole/internal/base/spelling"
+	"petiole/internal/fleet/localtime"
 	"petiole/internal/jetstream/cron"
 )
 

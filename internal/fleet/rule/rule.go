@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"petiole/internal/base/decimal"
-	"petiole/internal/fleet/sparkplug"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/sparkplug"
 )
 
 const (

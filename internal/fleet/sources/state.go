@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/varint"
+	"petiole/internal/fleet/rule"
 )
 
 const stateVersion = 1

@@ -3,8 +3,8 @@ package unstored
 import (
 	"testing"
 
-	"petiole/internal/nats/topic"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/topic"
 )
 
 func TestNearlyIn(t *testing.T) {

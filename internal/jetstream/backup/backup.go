@@ -13,10 +13,10 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/nats/wire"
 )

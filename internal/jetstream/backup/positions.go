@@ -9,9 +9,9 @@ import (
 	"io"
 	"strings"
 
+	"petiole/internal/base/varint"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/varint"
 )
 
 // The backup of a hub's stream has the positions of the edges' exports as its extra data: the byte

@@ -8,13 +8,13 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/jetstream/natsformat"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/jetstream/natsformat"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // The backup of an account includes its MQTT streams, and the nats tool stops at the first stream

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/service"
 )

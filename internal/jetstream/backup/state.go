@@ -8,12 +8,12 @@ import (
 	"iter"
 	"slices"
 
+	"petiole/internal/base/varint"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/varint"
 )
 
 // A backup has the state that its messages do not show as extra data:

@@ -15,10 +15,10 @@ import (
 	"time"
 	"unicode"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/retry"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"math"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/varint"
+	"petiole/internal/nats/access/guard"
 )
 
 // Kinds of the commands of MQTT sessions. Only the queue of an account's sessions has such records.

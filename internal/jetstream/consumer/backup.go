@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/natsformat"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/storage"
 )
 

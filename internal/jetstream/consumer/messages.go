@@ -4,8 +4,8 @@ import (
 	"math"
 	"slices"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 	"petiole/storage"
 )
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/api"
 	"petiole/storage"
 )
 

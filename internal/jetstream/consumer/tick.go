@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 )
 
 // Deadline returns the time of the next Tick, or the zero time if none is needed. Any other method

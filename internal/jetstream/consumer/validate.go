@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"petiole/internal/base/lazyregexp"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 )
 
 // Defaults of a configuration.

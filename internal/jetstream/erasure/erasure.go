@@ -24,8 +24,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"petiole/internal/jetstream/filestore"
 	"petiole/internal/base/retry"
+	"petiole/internal/jetstream/filestore"
 	"petiole/storage"
 )
 

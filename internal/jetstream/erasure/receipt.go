@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
 

@@ -13,8 +13,8 @@ import (
 	"math"
 	"slices"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/command"
 )
 
 // List holds a stream's epochs, oldest first. Messages older than the list count under its first epoch.

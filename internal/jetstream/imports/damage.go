@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

@@ -3,9 +3,9 @@ package imports
 import (
 	"sync"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/replica"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

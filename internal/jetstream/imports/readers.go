@@ -8,12 +8,12 @@ import (
 	"strings"
 	"sync"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

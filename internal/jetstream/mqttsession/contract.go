@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file is the contract between the code that serves MQTT connections and the leader of an

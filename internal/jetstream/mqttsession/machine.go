@@ -10,9 +10,9 @@ import (
 	"maps"
 	"slices"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/guard"
 	"petiole/storage"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/mqttheader"
 	"petiole/storage"
 	"petiole/storage/memstore"

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
 

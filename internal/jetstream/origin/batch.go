@@ -5,9 +5,9 @@ import (
 	"sync"
 	"unsafe"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/nats/broker"
 )
 
 const (

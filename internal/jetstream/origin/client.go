@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/lazyregexp"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

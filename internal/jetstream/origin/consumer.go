@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
-	"petiole/internal/base/retry"
+	"petiole/internal/nats/broker"
 )
 
 const (

@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
+	"petiole/internal/nats/broker"
 )
 
 // Request describes a mirror, source or import that wants to read its origin stream. Feeds must not

@@ -11,11 +11,11 @@ import (
 	"time"
 	"unsafe"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

@@ -1,10 +1,10 @@
 package proposal
 
 import (
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 )
 
 // Answers collects the responses to the records of one commit. Only the goroutine that applies the

@@ -3,10 +3,10 @@ package proposal
 import (
 	"errors"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 )
 
 // ErrUnknown means that a command may or may not take effect: its node lost the leadership before

@@ -1,9 +1,9 @@
 package proposal
 
 import (
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 )
 
 // Settle tells a receipt what the stream's state machine did with the message. refused is nil if the

@@ -6,13 +6,13 @@ import (
 	"strings"
 	"syscall"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
 	"petiole/internal/jetstream/exports"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/access/accounts"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 )

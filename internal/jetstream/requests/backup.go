@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/jetstream/natsformat"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/storage"
 )
 

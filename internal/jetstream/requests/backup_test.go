@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/natsformat"
 )
 
 func TestRestoredConsumers_ObeyOnlyTheOperatorsLimits(t *testing.T) {

@@ -9,10 +9,10 @@ import (
 	"time"
 	"unicode"
 
-	"petiole/internal/nats/access/guard"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 const (

@@ -3,10 +3,10 @@ package requests
 import (
 	"slices"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 )
 
 // ConsumerChange is a request to create or update a consumer, with the state needed to validate it.

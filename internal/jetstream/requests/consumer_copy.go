@@ -5,10 +5,10 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
-	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
 )
 
 // CopiedThrough returns how far the mirror or source has copied that asks for the consumer cfg, or

@@ -5,9 +5,9 @@ import (
 	"cmp"
 	"encoding/json"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/subject"
 )
 
 // originErrors holds the validation errors for the settings of a stream to copy from. Mirrors and

@@ -1,8 +1,8 @@
 package requests
 
 import (
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 	"petiole/storage"
 )
 

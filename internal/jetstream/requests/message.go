@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
 	"petiole/storage"
 )
 

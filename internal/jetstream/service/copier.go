@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/base/retry"
 )
 
 const (

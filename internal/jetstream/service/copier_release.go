@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/origin"
-	"petiole/internal/base/retry"
 )
 
 // A work queue or an interest stream keeps its messages for a copy's durable consumer. This file

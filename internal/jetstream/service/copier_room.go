@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/base/retry"
 )
 
 // An import removes most old messages only after it has stored the new ones. This file keeps an

@@ -8,13 +8,13 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
-	"petiole/internal/base/retry"
 	"petiole/storage"
 )
 

@@ -4,9 +4,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

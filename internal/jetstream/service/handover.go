@@ -5,9 +5,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // handover lets a capture stream, which an edge creates to store an export's subjects, pass these

@@ -7,9 +7,9 @@ import (
 	"time"
 	"unsafe"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/storage"
 )

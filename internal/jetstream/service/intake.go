@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/command"
@@ -17,6 +16,7 @@ import (
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

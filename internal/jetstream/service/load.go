@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"

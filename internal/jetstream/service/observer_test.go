@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
@@ -15,6 +14,7 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/memstore"
 )

@@ -5,9 +5,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/memstore"
 )

@@ -6,12 +6,12 @@ import (
 	"crypto/sha256"
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 )
 
 // This file stores the messages whose publishers wait for a [broker.Receipt] instead of a PubAck.

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
-	"petiole/internal/base/retry"
 )
 
 // Overdraft says what a Reduced record may use when there is no room for it.

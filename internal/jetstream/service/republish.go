@@ -4,11 +4,11 @@ import (
 	"log/slog"
 	"strconv"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 )

@@ -8,11 +8,11 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 	"petiole/storage"

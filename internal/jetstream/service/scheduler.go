@@ -5,11 +5,11 @@ import (
 	"math"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 )
 
 // wallCheck is the longest time for which a schedule's timer runs. Timers follow the monotonic clock,

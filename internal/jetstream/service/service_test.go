@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 	"petiole/storage/memstore"
 )
 

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 )
 

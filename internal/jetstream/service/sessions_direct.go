@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // This file gives the QoS 0 messages of shared subscriptions to connected sessions, without a record. As for any client,

@@ -3,9 +3,9 @@ package service
 import (
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // The reasons for a drop: the limit that it names, and the remedy.

@@ -9,13 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/retry"
 )
 
 // This file passes the messages of a shared subscription that no session takes to the group's clients, which are its

@@ -4,9 +4,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // The will of a connection that ended before the service began is published late. Its device may be back

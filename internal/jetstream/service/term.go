@@ -4,13 +4,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/jetstream/tenant"
+	"petiole/internal/nats/broker"
 )
 
 // term holds what the components of a service share during one term of leadership: the replica, one

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"strings"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

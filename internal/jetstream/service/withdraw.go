@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/retry"
+	"petiole/internal/nats/broker"
 )
 
 // Gate lets streams stop taking publishes, without failing one that is on its way. The zero value is open.

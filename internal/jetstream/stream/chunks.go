@@ -6,10 +6,10 @@ import (
 	"strconv"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

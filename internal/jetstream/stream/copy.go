@@ -7,10 +7,10 @@ import (
 	"maps"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

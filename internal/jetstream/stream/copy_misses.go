@@ -3,8 +3,8 @@ package stream
 import (
 	"strings"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
 

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/varint"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/history"
-	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

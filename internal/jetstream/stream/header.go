@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // Names of headers that a publish may carry (ADR-8, ADR-9, ADR-31, ADR-43).

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

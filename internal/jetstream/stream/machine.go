@@ -12,9 +12,9 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/varint"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

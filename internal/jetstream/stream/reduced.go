@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
 

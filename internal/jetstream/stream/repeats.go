@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/jetstream/command"
 	"petiole/internal/base/varint"
+	"petiole/internal/jetstream/command"
 	"petiole/storage"
 )
 

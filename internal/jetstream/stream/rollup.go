@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strconv"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/cron"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/storage"
 )
 

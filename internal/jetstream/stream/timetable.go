@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
+	"petiole/internal/base/varint"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/cron"
-	"petiole/internal/base/subject"
-	"petiole/internal/base/varint"
 	"petiole/storage"
 )
 

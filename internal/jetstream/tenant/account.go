@@ -6,9 +6,9 @@ import (
 	"iter"
 	"sync/atomic"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/nats/broker"
 )
 
 // Limits holds an account's limits. Where a field is zero, only the server's limit applies.

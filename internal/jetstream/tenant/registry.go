@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 )
 
 // Registry holds the accounts of an engine.

@@ -3,9 +3,9 @@ package broker
 import (
 	"bytes"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/topic"
-	"petiole/internal/base/subject"
 )
 
 // A subscription's permissions may exclude some of its subjects. Its interest says so to other nodes and to

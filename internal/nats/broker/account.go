@@ -8,8 +8,8 @@ import (
 	"time"
 	"unsafe"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/accounts"
 )
 
 // Account is a subject space. Its clients and handlers see each other's messages, and no others. It

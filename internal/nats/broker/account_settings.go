@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
 )
 
 // AccountOptions hold an account's exports, imports and limits. Users refer to the account in

@@ -3,8 +3,8 @@ package broker
 import (
 	"sync"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // Answerable reports whether a request with this reply subject may cross between this account and a

@@ -10,8 +10,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/secret"
 )
 
 // Guest is the name of the anonymous user of [Options.Guests].

@@ -16,13 +16,13 @@ import (
 	"log/slog"
 	"time"
 
+	"petiole/internal/base/network"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/nats/broker/known"
 	"petiole/internal/nats/broker/sender"
-	"petiole/internal/nats/access/mosquitto"
-	"petiole/internal/base/network"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject/transform"
 )
 
 // Defaults of [Options]; they are those of nats-server.

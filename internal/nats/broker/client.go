@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/wire"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/wire"
 )
 
 // Sizes of read buffers in bytes. A buffer returns to its pool when the client has no more input

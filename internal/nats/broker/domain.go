@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
 )
 
 // newMap compiles an account's subject mappings. It adds mappings that turn the subjects below a

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // Gateway is a peer that represents another cluster.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/topic"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/topic"
 )
 
 // This file helps the shared subscriptions of MQTT to find out whether a message has another member to go to.

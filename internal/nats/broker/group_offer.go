@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/wire"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/wire"
 )
 
 // This file lets the queue of MQTT sessions pass a shared message to the group's clients in this cluster.

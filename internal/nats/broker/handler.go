@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"petiole/internal/nats/access/callout"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/callout"
 )
 
 // Msg is a message passed to a [Handler]. Its contents are valid only during the call and must not

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"slices"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // HandlerSet is a handler with many subscriptions. It gets one copy of a message, however many of

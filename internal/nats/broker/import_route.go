@@ -7,10 +7,10 @@ import (
 	"time"
 	"unsafe"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // An importRoute carries out one import. It is a destination in the source account, and republishes

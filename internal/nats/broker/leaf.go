@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // LeafOptions configure a [Leaf]. The callbacks run concurrently on the goroutines of publishers,

@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // This file sends messages to leaves.

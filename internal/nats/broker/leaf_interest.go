@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file tells leaves which subjects have receivers in their account.

@@ -3,10 +3,10 @@ package broker
 import (
 	"slices"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // This file lets a link keep retained messages current, and count the messages that an absent peer misses.

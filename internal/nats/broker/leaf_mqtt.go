@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"strconv"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // nats-server's MQTT sessions take messages at QoS 1 and 2, and retained ones, only from its streams.

@@ -3,9 +3,9 @@ package broker
 import (
 	"bytes"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker/sender"
-	"petiole/internal/base/subject"
 )
 
 // This file publishes the messages of leaves, by the rules for clients in publish.go.

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/effort"
 )
 

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // This file implements nats-server's message tracing. A client names a subject in the header

@@ -5,8 +5,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/testwait"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"sync/atomic"
 
-	"petiole/internal/nats/wire"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/wire"
 )
 
 // This file holds the subscriptions of MQTT clients, and sends them messages.

@@ -4,10 +4,10 @@ import (
 	"bytes"
 	"strconv"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/wire"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/wire"
 )
 
 // Every message from a client passes two functions. checkPublish applies trace headers, mappings

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file carries receipts over the link, for writes to imports. The edge joins the receipt on behalf of

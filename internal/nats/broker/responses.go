@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
-	"petiole/internal/base/subject"
 )
 
 // responseRouter carries an account's responses back to requesters in other accounts. Each request

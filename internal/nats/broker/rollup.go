@@ -3,8 +3,8 @@ package broker
 import (
 	"bytes"
 
-	"petiole/internal/nats/wire"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/wire"
 )
 
 // A rollup on a subject with wildcards makes a stream remove the messages of all matching subjects.

@@ -22,6 +22,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/pending"
 	"petiole/internal/nats/access/secret"
@@ -29,7 +30,6 @@ import (
 	"petiole/internal/nats/httpapi"
 	"petiole/internal/nats/websocket"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/retry"
 )
 
 // ErrServerClosed says that the server has been shut down or not started.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // This file publishes messages that have crossed a link in a stream, and finds the subscribers that cannot keep up.

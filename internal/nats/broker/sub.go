@@ -5,9 +5,9 @@ import (
 	"strconv"
 	"sync/atomic"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 // systemGroup is the queue group of nats-server's own subscriptions; clients

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 )
 
 // This file tells the link who waits for a consumer's deliveries, and whose deliveries they are.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"unicode"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 )
 
 const (

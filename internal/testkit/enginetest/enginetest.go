@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 )
 
 // Start runs an engine on a broker without a port, until [Stop] or the end of the test.

@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/jwt/v2"
 
 	"petiole/internal/nats/access/callout"
-	"petiole/node/access/operator"
 	"petiole/internal/nats/broker"
+	"petiole/node/access/operator"
 )
 
 // Configured decides logins by the auth_callout block, for accounts from the configuration file.

@@ -9,8 +9,8 @@ import (
 	"github.com/nats-io/jwt/v2"
 
 	"petiole/internal/nats/access/callout"
-	"petiole/node/access/operator"
 	"petiole/internal/nats/broker"
+	"petiole/node/access/operator"
 )
 
 // grant is a service's decision to admit a client.

@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/jwt/v2"
 
 	"petiole/internal/nats/access/callout"
-	"petiole/node/access/operator"
 	"petiole/internal/nats/broker"
+	"petiole/node/access/operator"
 )
 
 // OperatorMode decides the logins of an operator's accounts that use an authorization service.

@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
-	"petiole/node/access/operator/optest"
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
+	"petiole/node/access/operator/optest"
 )
 
 // payload returns the JSON payload of a JWT.

@@ -16,13 +16,13 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
+	"petiole/internal/base/subject/transform"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/base/subject"
-	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // Trust holds the operator keys that may sign accounts.

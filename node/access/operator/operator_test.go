@@ -12,10 +12,10 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/node/access/operator/optest"
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
+	"petiole/node/access/operator/optest"
 )
 
 func claimsOf(t testing.TB, token string) *jwt.OperatorClaims {

@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
 )
 
 // ReadUser decodes a user JWT, and returns it with the key of the user's account. It verifies the

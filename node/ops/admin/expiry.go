@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/nats/access/certs"
 	"petiole/internal/base/health"
+	"petiole/internal/nats/access/certs"
 )
 
 // Credentials is the [Expiry.Block] of an edge's credentials.

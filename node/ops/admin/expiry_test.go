@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/access/certs"
 	"petiole/internal/base/health"
+	"petiole/internal/nats/access/certs"
 )
 
 func TestExpiry(t *testing.T) {

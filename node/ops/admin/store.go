@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/access/accounts"
 )
 
 // JetStream summarises the store.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/sheet"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/rule"
 )
 
 // CSV says how rows become readings. Its fields are the flags of `export try`, which errors name.

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/sync/reduce"
 	"petiole/internal/base/decimal"
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/sheet"
+	"petiole/internal/fleet/rule"
+	"petiole/sync/reduce"
 )
 
 // file turns the rows of one CSV file into readings.

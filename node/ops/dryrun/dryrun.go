@@ -11,12 +11,12 @@ import (
 	"math"
 	"time"
 
-	"petiole/internal/fleet/plan"
-	"petiole/sync/reduce"
-	"petiole/internal/fleet/rule"
-	"petiole/internal/fleet/sparkplug"
-	"petiole/internal/fleet/sources"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/fleet/rule"
+	"petiole/internal/fleet/sources"
+	"petiole/internal/fleet/sparkplug"
+	"petiole/sync/reduce"
 )
 
 // Command is the admin command that tries a rule on a stream. It takes a [Request], and returns a [Report].

@@ -13,11 +13,11 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"petiole/sync/reduce"
-	"petiole/internal/fleet/rule"
 	"petiole/internal/base/saved"
-	"petiole/internal/nats/topic"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/rule"
+	"petiole/internal/nats/topic"
+	"petiole/sync/reduce"
 )
 
 const (

@@ -8,10 +8,10 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 )
 
 // accountConnz lists the connections of an account.

@@ -20,8 +20,8 @@ import (
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/resolver"
 	"petiole/internal/nats/broker"
-	"petiole/node/ops/monitor"
 	"petiole/internal/testkit/testwait"
+	"petiole/node/ops/monitor"
 )
 
 // actor is a key pair that signs JWTs.

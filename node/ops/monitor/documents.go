@@ -4,9 +4,9 @@ import (
 	"errors"
 	"fmt"
 
+	"petiole/internal/jetstream"
 	"petiole/internal/nats/broker"
 	"petiole/sync/leafnode"
-	"petiole/internal/jetstream"
 )
 
 // Source holds the parts of the server that the documents describe. Broker is required.

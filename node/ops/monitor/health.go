@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"slices"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 )
 

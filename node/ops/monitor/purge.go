@@ -6,9 +6,9 @@ import (
 	"errors"
 	"strings"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/access/secret"
 	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/api"
 )
 
 // purgeSubject is where users of the system account request the deletion of all streams of an

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // document is the content of fleet.json: a report, and the cursor for the next request.

@@ -17,9 +17,9 @@ import (
 
 	"github.com/klauspost/compress/gzhttp"
 
+	"petiole/internal/base/network"
 	"petiole/internal/fleet"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/network"
 )
 
 // Options configure the page's data and its login.

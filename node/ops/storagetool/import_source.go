@@ -14,8 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"

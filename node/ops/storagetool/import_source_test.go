@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/natsformat"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 )
 

@@ -16,9 +16,9 @@ import (
 	"syscall"
 	"testing"
 
-	"petiole/internal/jetstream/natsformat"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/testkit/enginetest"
 	"petiole/storage"
 	"petiole/storage/metadb"

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/jetstream/natsformat"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/natsformat"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/enginetest"
 )
 

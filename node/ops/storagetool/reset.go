@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/config"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/layout"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/sync/auth"

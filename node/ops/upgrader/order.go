@@ -8,12 +8,12 @@ import (
 	"maps"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/release"
 	"petiole/internal/jetstream/formats"
 	"petiole/node/ops/launcher"
-	"petiole/internal/base/retry"
 	"petiole/storage/vfs"
 	"petiole/sync/upgrade"
 )

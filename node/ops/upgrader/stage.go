@@ -8,10 +8,10 @@ import (
 	"io"
 	"syscall"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
 	"petiole/node/ops/launcher"
-	"petiole/internal/base/retry"
 	"petiole/storage/vfs"
 	"petiole/sync/upgrade"
 )

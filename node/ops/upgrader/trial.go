@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/node/ops/launcher"
-	"petiole/internal/base/retry"
 )
 
 // stopTime is how long before its guard's deadline a trial gives up, so that it can stop cleanly.

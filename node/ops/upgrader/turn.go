@@ -7,10 +7,10 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/node/ops/launcher"
-	"petiole/internal/base/retry"
 )
 
 const (

@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"net/http"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 // guarded returns a check that names problems only after the page's login.

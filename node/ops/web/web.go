@@ -17,11 +17,11 @@ import (
 
 	"golang.org/x/net/netutil"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
-	"petiole/node/ops/monitor"
 	"petiole/internal/base/network"
+	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
+	"petiole/node/ops/monitor"
 )
 
 const (

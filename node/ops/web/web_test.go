@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 	"petiole/node/ops/monitor"
 )
 

@@ -9,16 +9,16 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/health"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/rule"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/base/health"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
-	"petiole/internal/base/subject"
 	"petiole/sync/live"
 )
 

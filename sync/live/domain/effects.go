@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/guard"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
-	"petiole/internal/base/subject"
 	"petiole/sync/live/traffic"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

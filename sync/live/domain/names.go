@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/internal/display"
 	"petiole/sync/live/traffic"

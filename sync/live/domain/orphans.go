@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/internal/base/subject"
+	"petiole/internal/fleet"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/fleet"
-	"petiole/internal/base/subject"
 	"petiole/sync/internal/display"
 	"petiole/sync/live/traffic"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"

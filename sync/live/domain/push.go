@@ -5,9 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/base/subject"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

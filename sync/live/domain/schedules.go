@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/sync/internal/display"
 	"petiole/sync/live/traffic"

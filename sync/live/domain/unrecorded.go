@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/storage/metadb"
 	"petiole/sync/live/traffic"
 )

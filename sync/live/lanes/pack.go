@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/base/varint"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"
 )

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/wire"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"

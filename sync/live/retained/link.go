@@ -16,8 +16,8 @@ package retained
 import (
 	"context"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 )

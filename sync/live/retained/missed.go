@@ -1,8 +1,8 @@
 package retained
 
 import (
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/traffic"
 )
 

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/nats/broker"
 )
 
 // unknownHash stands in missedScope for a message that may have arrived. No value has this hash.

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/guard"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/guard"
 )
 
 // Each message is checked against its entry, and at a hub against the edge's rights. This file decides

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
 )
 
 // Counters count messages at one end: at an edge since its start, and at a hub since the edge has

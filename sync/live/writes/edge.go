@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/live/traffic"

@@ -4,8 +4,8 @@ import (
 	"io"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"

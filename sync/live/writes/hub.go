@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/base/subject"
+	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/frame"
 	"petiole/sync/live/traffic"
 	"petiole/sync/session"

@@ -10,9 +10,9 @@ import (
 	"petiole/internal/testkit/linktest"
 	"petiole/internal/testkit/simnet"
 	"petiole/sync/auth"
-	"petiole/sync/transport/quic"
 	"petiole/sync/link"
 	"petiole/sync/transfer"
+	"petiole/sync/transport/quic"
 )
 
 // quick holds intervals for tests that are at most a tenth of the defaults. The exception is the

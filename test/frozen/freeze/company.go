@@ -14,9 +14,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/packet"
-	"petiole/internal/base/retry"
 	"petiole/internal/testkit/pgtest"
 	"petiole/test/faults/rig"
 	"petiole/test/frozen"

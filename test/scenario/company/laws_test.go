@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 )
 
 // violation is a broken law.

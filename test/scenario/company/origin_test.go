@@ -9,8 +9,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/base/subject"
+	"petiole/internal/jetstream/chunked/transfertest"
 )
 
 // origin is a stream that others copy. It knows what was published, and what may have been removed.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/sync/transfer"

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/fleet/order"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet/order"
 )
 
 func TestOrderEndsAtTheShorterWithin(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/sync/reduce"
 	"petiole/storage"
+	"petiole/sync/reduce"
 )
 
 func summaryID(m storage.Message) string {

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/sync/reduce"
 	"petiole/internal/fleet/rule"
-	"petiole/node/ops/dryrun"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/dryrun"
+	"petiole/sync/reduce"
 )
 
 // Through power cuts, the hub gets what a dry run promises.

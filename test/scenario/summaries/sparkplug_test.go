@@ -16,8 +16,8 @@ import (
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/topic"
-	"petiole/node/ops/dryrun"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/dryrun"
 	"petiole/storage"
 )
 

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/nats/access/accounts"
 	"petiole/internal/base/health"
-	"petiole/node/ops/admin"
+	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/simnet"
+	"petiole/node/ops/admin"
 )
 
 // The stream BULK is larger than the logs, so its entries are archived. It has a limit, message IDs and a

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/node/ops/admin"
 	"petiole/internal/testkit/effort"
+	"petiole/node/ops/admin"
 )
 
 // till publishes without pause, message IDs or repeats, so each failure and each double shows.

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/nats/broker"
 )
 
 // This file adds a workload that the model does not cover, but that a second node (the twin) must

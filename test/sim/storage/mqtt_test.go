@@ -11,13 +11,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/storage"
 )

@@ -16,10 +16,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/stream"
+	"petiole/internal/nats/broker"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/simbolt"

@@ -4,12 +4,12 @@ import (
 	"path"
 	"strings"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/why"
-	"petiole/internal/base/subject"
 	"petiole/sync/live"
 )
 

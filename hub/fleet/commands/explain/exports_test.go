@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 	"petiole/sync/live"
 )

@@ -3,10 +3,10 @@ package explain
 import (
 	"fmt"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/why"
-	"petiole/internal/base/subject"
 )
 
 // onwardSteps returns a step for each sink, and each export of a site, that takes a stream's message on subj.

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 
-	"petiole/internal/nats/access/accounts"
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/subject"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/why"
-	"petiole/internal/base/subject"
 	"petiole/sync/live"
 	"petiole/sync/live/domain"
 )

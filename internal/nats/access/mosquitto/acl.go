@@ -6,8 +6,8 @@ import (
 	"strings"
 	"unicode"
 
-	"petiole/internal/nats/access/guard"
 	"petiole/internal/base/saved"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/topic"
 )
 

@@ -6,8 +6,8 @@ import (
 	"iter"
 	"strings"
 
-	"petiole/internal/nats/access/secret"
 	"petiole/internal/base/saved"
+	"petiole/internal/nats/access/secret"
 )
 
 // LineError is a fault in one line of a file. It never quotes a password.

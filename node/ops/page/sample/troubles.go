@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"petiole/internal/fleet"
 	"petiole/internal/base/health"
+	"petiole/internal/fleet"
 )
 
 const (

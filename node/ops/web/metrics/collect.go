@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"petiole/internal/nats/broker"
+	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 )
 

@@ -12,9 +12,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/internal/nats/broker"
 	"petiole/node/ops/admin"
 )
 

@@ -3,8 +3,8 @@ package metrics
 import (
 	"cmp"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
 )
 
 // orders reports one stream of a hub's orders. Zeros would claim that all is delivered, so unknown counts are left out.

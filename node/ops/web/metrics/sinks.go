@@ -3,8 +3,8 @@ package metrics
 import (
 	"cmp"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet"
+	"petiole/internal/nats/broker"
 )
 
 // sink reports one sink of a hub.

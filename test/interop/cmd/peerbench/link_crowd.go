@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/internal/nats/broker"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/nats/broker"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
