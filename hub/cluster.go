@@ -8,11 +8,11 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/hub/cluster"
-	"petiole/hub/cluster/gateway"
 	"petiole/hub/cluster/routes"
 	"petiole/hub/fleet/commands/overview"
 	"petiole/hub/fleet/pool"
 	"petiole/hub/host/member"
+	"petiole/hub/site"
 	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
@@ -27,42 +27,25 @@ import (
 // clusterMember makes a running hub, an [node.Node], part of its cluster. It implements [node.Cluster].
 type clusterMember struct {
 	interest *routes.Interest
-	sinks    *sinks
-	orders   *orderDesk
-	app      *node.Node   // nil before Open
+	hub      *assembly
 	node     *member.Node // nil before Open
-	idle     *idleReaders // nil without a gateway
 	started  atomic.Bool  // set once the listeners have their addresses
 	unshare  func()       // stops the synchronization of account JWTs that shareAccounts has started; nil before Start
 }
 
-// newClusterMember returns the hub's implementation of [node.Cluster], or nil for a single server.
-// A hub that has a gateway but no cluster block runs as a cluster of one node.
-func newClusterMember(c *config.Config, sinks *sinks, orders *orderDesk) node.Cluster {
-	if c.Cluster == nil && c.Gateway == nil {
-		return nil
-	}
-	return &clusterMember{interest: routes.NewInterest(), sinks: sinks, orders: orders}
-}
-
-// clusterNode returns the hub's cluster node, or nil if the hub is not part of a cluster.
-func clusterNode(n *node.Node) *member.Node {
-	if m, ok := n.Cluster().(*clusterMember); ok {
-		return m.node
-	}
-	return nil
+func newClusterMember(a *assembly) *clusterMember {
+	return &clusterMember{interest: routes.NewInterest(), hub: a}
 }
 
 func (m *clusterMember) Prepare(o *broker.Options) { o.Interest = m.interest.Change }
 
 func (m *clusterMember) Open(n *node.Node) (err error) {
-	m.app = n
 	c := n.Config()
 	o := member.OptionsFrom(c, n.Log)
 	o.Broker, o.Engine, o.Names, o.RecordEvent = n.Broker, n.Engine, n.Names, n.RecordEvent
 	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = n.Machine().Disk, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
 	o.Mesh.Network, o.Mesh.Interest, o.Mesh.Software = n.Machine().Network, m.interest, node.Version
-	o.Readers, o.Refilled = streamReaders{n}, reportRefill(n)
+	o.Readers, o.Refilled = m.hub.readers, site.ReportRefill(m.hub.Host)
 	o.Mesh.Find = func(account string) {
 		if nkeys.IsValidPublicAccountKey(account) { // only an operator's accounts are named by a public key; all others come from the configuration
 			n.FindAccount(account)
@@ -74,17 +57,9 @@ func (m *clusterMember) Open(n *node.Node) (err error) {
 	case err != nil:
 		return node.StoreError(c.JetStream.StoreDir, err)
 	}
-	serveRoom(n, m.node)
-	m.sinks.servePeriods(m.node)
-	m.sinks.serveCounts(m.node)
-	m.sinks.serveErasures(m.node)
-	serveQueue(n, m.node)
-	m.orders.serve(m.node)
-	serveOmissions(n, m.node.Mesh)
+	m.hub.Join(m.node)
 	if m.node.Gateway != nil {
 		overview.Serve(n, m.node.Gateway)
-		serveBooks(n, m.node.Gateway)
-		m.idle = newIdleReaders(n, m.node)
 	}
 	if m.node.Edges != nil {
 		m.node.Edges.SetDescribe(n.Self)
@@ -94,10 +69,10 @@ func (m *clusterMember) Open(n *node.Node) (err error) {
 }
 
 func (m *clusterMember) Start() error {
-	c := m.app.Config()
+	c := m.hub.Config()
 	if c.Cluster != nil && !c.Cluster.NoAdvertise {
-		m.node.Mesh.SetClientURL(m.app.Broker.ClientAddrs())
-		m.node.Mesh.SetWebSocketURL(m.app.Broker.WebSocketAddrs())
+		m.node.Mesh.SetClientURL(m.hub.Broker.ClientAddrs())
+		m.node.Mesh.SetWebSocketURL(m.hub.Broker.WebSocketAddrs())
 	}
 	m.unshare = m.shareAccounts()
 	switch err := m.node.Start(); {
@@ -108,13 +83,12 @@ func (m *clusterMember) Start() error {
 	}
 	m.started.Store(true)
 	if c.Cluster != nil {
-		m.app.Log.Info("Listening for route connections on " + node.BoundAddr(c.Cluster.Host, m.node.Mesh.Addr()))
-		m.app.Log.Info("this hub is part of a cluster", "name", c.ClusterName(), "listen", m.node.Mesh.Addr().String(), "routes", len(c.Cluster.Routes))
+		m.hub.Log.Info("Listening for route connections on " + node.BoundAddr(c.Cluster.Host, m.node.Mesh.Addr()))
+		m.hub.Log.Info("this hub is part of a cluster", "name", c.ClusterName(), "listen", m.node.Mesh.Addr().String(), "routes", len(c.Cluster.Routes))
 	}
 	if c.Gateway != nil {
-		m.idle.start()
-		m.app.Log.Info("Listening for gateways connections on " + node.BoundAddr(c.Gateway.Host, m.node.Gateway.Addr()))
-		m.app.Log.Info("this hub connects to other clusters", "name", c.ClusterName(), "listen", m.node.Gateway.Addr().String(), "gateways", len(c.Gateway.Remotes))
+		m.hub.Log.Info("Listening for gateways connections on " + node.BoundAddr(c.Gateway.Host, m.node.Gateway.Addr()))
+		m.hub.Log.Info("this hub connects to other clusters", "name", c.ClusterName(), "listen", m.node.Gateway.Addr().String(), "gateways", len(c.Gateway.Remotes))
 	}
 	return nil
 }
@@ -135,16 +109,13 @@ func (m *clusterMember) CatchUp() (behind []string) {
 	return m.node.Cluster.Barrier(context.Background())
 }
 
-func (m *clusterMember) Reload(c *config.Config) { m.node.Reload(c, m.app.Log) }
+func (m *clusterMember) Reload(c *config.Config) { m.node.Reload(c, m.hub.Log) }
 
 func (m *clusterMember) Leave(ctx context.Context) error { return m.node.Leave(ctx) }
 
 func (m *clusterMember) Close() error {
 	if m.node == nil {
 		return nil
-	}
-	if m.idle != nil {
-		m.idle.stop()
 	}
 	if m.unshare != nil {
 		m.unshare()
@@ -153,7 +124,7 @@ func (m *clusterMember) Close() error {
 }
 
 func (m *clusterMember) Routes() *admin.Cluster {
-	if !m.started.Load() || m.app.Config().Cluster == nil {
+	if !m.started.Load() || m.hub.Config().Cluster == nil {
 		return nil
 	}
 	st := m.node.Mesh.Status()
@@ -172,7 +143,7 @@ func (m *clusterMember) Fleet() (fleet.Report, bool) {
 		return fleet.Report{}, false
 	}
 	r, ok := pool.RemoteReport(m.node.Mesh)
-	here := m.app.Hub()
+	here := m.hub.Hub()
 	r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
 	return r, ok
 }
@@ -182,15 +153,15 @@ func (m *clusterMember) Gateways() *admin.Gateways {
 		return nil
 	}
 	st := m.node.Gateway.Status()
-	st.Troubles = append(st.Troubles, admin.TroublesOf(m.idle.conditions())...)
+	st.Troubles = append(st.Troubles, admin.TroublesOf(m.hub.readers.Conditions())...)
 	return &st
 }
 
 func (m *clusterMember) Replication(ctx context.Context) *admin.Replication {
-	if m.app.Engine == nil {
+	if m.hub.Engine == nil {
 		return nil
 	}
-	return m.survey(ctx)
+	return new(m.node.Cluster.Status(ctx))
 }
 
 func (m *clusterMember) MQTT() node.MQTTRelay { return m.node.MQTT }
@@ -223,18 +194,10 @@ func (m *clusterMember) Health() error { return m.node.Cluster.Health() }
 
 func (m *clusterMember) Removed() error { return m.node.Cluster.Removed() }
 
-// gatewayOf returns a node's gateway, or nil.
-func gatewayOf(n *node.Node) *gateway.Gateway {
-	if member := clusterNode(n); member != nil {
-		return member.Gateway
-	}
-	return nil
-}
-
 // ungrownStreams is [pool.Member.Conditions] for any hub.
-func ungrownStreams(n *node.Node) health.List {
-	if member := clusterNode(n); member != nil && member.Edges != nil {
-		return member.Edges.Conditions()
+func (a *assembly) ungrownStreams() health.List {
+	if m := a.Member(); m != nil && m.Edges != nil {
+		return m.Edges.Conditions()
 	}
 	return nil
 }

@@ -11,9 +11,9 @@ import (
 // shareAccounts synchronizes the account resolver with the resolvers of other nodes and clusters
 // until stop is called. Call it before the node starts.
 func (m *clusterMember) shareAccounts() (stop func()) {
-	m.app.ServeAccounts(m.node.Mesh.Serve)
+	m.hub.ServeAccounts(m.node.Mesh.Serve)
 	if g := m.node.Gateway; g != nil {
-		m.app.ServeAccounts(g.Serve)
+		m.hub.ServeAccounts(g.Serve)
 	}
 	connected := lifecycle.NewSignal()
 	m.node.Mesh.Watch(func(_ routes.Peer, up bool) {
@@ -21,16 +21,7 @@ func (m *clusterMember) shareAccounts() (stop func()) {
 			connected.Wake()
 		}
 	})
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		m.app.FollowAccounts(ctx, m.accountPeers, connected)
-	}()
-	return func() {
-		cancel()
-		<-done
-	}
+	return inBackground(func(ctx context.Context) { m.hub.FollowAccounts(ctx, m.accountPeers, connected) })
 }
 
 func (m *clusterMember) accountPeers() map[string]node.Peer {

@@ -23,6 +23,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/base/retry"
 	"petiole/internal/config"
 	"petiole/internal/testkit/testwait"
 	"petiole/node"
@@ -352,7 +353,7 @@ func insist(ctx context.Context, request func(context.Context) error) error {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
 		err := request(attempt)
 		cancel()
-		if err == nil || pause(ctx) != nil {
+		if err == nil || !retry.Sleep(ctx, 200*time.Millisecond) {
 			return err
 		}
 	}
@@ -364,7 +365,9 @@ func TestRemovedNodeIsNotReady(t *testing.T) {
 	sys := userOf(t, nodes[0], "sys")
 	document(t, sys, "HEALTHZ", `{"server_name":"n1"}`, `"status":"ok"`)
 	document(t, sys, "HEALTHZ", `{"server_name":"n2"}`, `"status":"ok"`)
-	if err := insist(patient(t), func(ctx context.Context) error { return clusterNode(nodes[0]).Cluster.RemoveNode(ctx, "n2") }); err != nil {
+	if err := insist(patient(t), func(ctx context.Context) error {
+		return nodes[0].Cluster().(*clusterMember).node.Cluster.RemoveNode(ctx, "n2")
+	}); err != nil {
 		t.Fatal(err)
 	}
 	document(t, userOf(t, nodes[2], "sys"), "HEALTHZ", `{"server_name":"n2","js-server-only":true}`, "was removed from the cluster")

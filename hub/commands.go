@@ -11,85 +11,91 @@ import (
 	"petiole/hub/fleet/commands/overview"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/hub/periods"
-	"petiole/hub/sinks/erase"
-	"petiole/internal/fleet/completeness"
+	"petiole/hub/fleet/registry"
+	"petiole/hub/host"
+	"petiole/hub/site"
+	"petiole/internal/base/health"
 	"petiole/node"
 	"petiole/node/ops/admin"
 )
 
-// edgeCommands joins the packages that serve the operator's commands about edges.
-type edgeCommands struct {
-	node      *node.Node
-	planner   planning.Planner
-	upkeep    upkeep.Service
-	overview  overview.Builder
-	explainer explain.Explainer
-	periods   periods.Service
-	erasures  erase.Service
-}
+// addCommands sets the hooks of the admin commands. Those that need a listener come with it; see [assembly.edgeCommands].
+func (a *assembly) addCommands(h *node.Hooks) {
+	all := commands.Table{}
+	for _, f := range a.features {
+		maps.Copy(all, f.Commands())
+	}
+	for name := range all {
+		h.Commands[name] = runFrom(all)
+	}
+	h.Command = a.commandWithoutEdges
 
-func newEdgeCommands(e edgeServer, sinks *sinks, desk *orderDesk) *edgeCommands {
-	n := e.node
-	return &edgeCommands{
-		node: n,
-		planner: planning.Planner{
-			Node: n, Engine: n.Engine, Link: e.Hub, Scope: e.scope, Streams: streamsOf(n), URLs: e.urls,
-			Registry: e.invited, Impact: e.impact, Logs: e.logs, Orders: desk.running, Log: n.Log,
-		},
-		upkeep: upkeep.Service{
-			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Feeds: e.feeds, Logs: e.logs, Rollout: e.rollout, Log: n.Log,
-		},
-		overview: overview.Builder{
-			Link: e.Hub, Scope: e.scope, Registry: e.invited, Impact: e.impact, Rollout: e.rollout, Names: n.Names, Gateway: gatewayOf(n),
-		},
-		explainer: explain.Explainer{Node: n, Scope: e.scope, Streams: streamsOf(n), Deliverers: n.Deliverers},
-		periods:   newReconciler(n, e, sinks),
-		erasures:  erase.Service{Sinks: sinks.erase},
+	// The roles hold also while the hub accepts no edges.
+	h.RemoteRoles = map[string]admin.Role{admin.StatusCommand: admin.Viewer, admin.AckCommand: admin.Admin}
+	for _, table := range []commands.Table{all, a.edgeCommands(&listener{Listener: &host.Listener{}})} {
+		for name, command := range table {
+			if command.Role != 0 {
+				h.RemoteRoles[name] = command.Role
+			}
+		}
 	}
 }
 
-func (c *edgeCommands) table() commands.Table {
+// runFrom returns the command that runs those of a table.
+func runFrom(t commands.Table) admin.Command {
+	return func(ctx context.Context, name string, request []byte) (any, error) {
+		command, ok := t[name]
+		if !ok {
+			return nil, node.UnknownCommand(name)
+		}
+		return command.Run(withUserName(ctx), name, request)
+	}
+}
+
+// edgeCommands lists the commands about edges.
+func (a *assembly) edgeCommands(l *listener) commands.Table {
+	planner := &planning.Planner{
+		Node: a, Engine: a.Engine, Link: l.Hub, Scope: l.Scope, Streams: a.Streams(), URLs: l.urls,
+		Registry: l.Registry, Impact: l.Impact, Guard: a.orders, HasLog: a.logs.HasLines, Log: a.Log,
+	}
+	keeper := &upkeep.Service{Link: l.Hub, Scope: l.Scope, Registry: l.Registry, Impact: l.Impact, Feeds: l.Imports, Log: a.Log}
+	explainer := a.explainer()
+	explainer.Scope, explainer.Deliverers = l.Scope, a.Deliverers
 	t := commands.Table{
-		admin.WhyCommand:              {Run: whyCommand(c.node, c.explainer.Why)},
-		overview.EdgesCommand:         {Role: admin.Viewer, Run: c.listEdges},
-		overview.OtherClustersCommand: {Role: admin.Viewer, Run: commands.Typed(c.overview.OtherClusters)},
+		admin.WhyCommand:              {Run: a.whyCommand(explainer.Why)},
+		overview.EdgesCommand:         {Role: admin.Viewer, Run: a.listEdges},
+		overview.OtherClustersCommand: {Role: admin.Viewer, Run: commands.Typed(a.overview(l).OtherClusters)},
 	}
-	maps.Copy(t, c.planner.Commands())
-	maps.Copy(t, c.upkeep.Commands())
-	maps.Copy(t, c.periods.Commands())
-	maps.Copy(t, c.erasures.Commands())
+	maps.Copy(t, planner.Commands())
+	maps.Copy(t, keeper.Commands())
+	maps.Copy(t, a.featureCommands(l.Listener))
 	return t
 }
 
-// run is [node.Link.Command].
-func (c *edgeCommands) run(ctx context.Context, name string, request []byte) (any, error) {
-	command, ok := c.table()[name]
-	if !ok {
-		return nil, node.UnknownCommand(name)
+func (a *assembly) featureCommands(l *host.Listener) commands.Table {
+	t := commands.Table{}
+	for _, f := range a.features {
+		maps.Copy(t, f.EdgeCommands(l))
 	}
-	return command.Run(withUserName(ctx), name, request)
+	return t
 }
 
-// remoteRoles returns [node.Hooks.RemoteRoles]. They hold also while the hub accepts no edges.
-func remoteRoles() map[string]admin.Role {
-	roles := map[string]admin.Role{admin.StatusCommand: admin.Viewer, admin.AckCommand: admin.Admin}
-	table := new(edgeCommands).table()
-	maps.Copy(table, new(orderDesk).commands())
-	for name, command := range table {
-		if command.Role != 0 {
-			roles[name] = command.Role
-		}
+func (a *assembly) overview(l *listener) *overview.Builder {
+	return &overview.Builder{
+		Link: l.Hub, Scope: l.Scope, Registry: l.Registry, Impact: l.Impact, Rollout: a.rollout.Progress, Names: a.Names, Gateway: a.Gateway(),
 	}
-	return roles
 }
 
-func (c *edgeCommands) listEdges(ctx context.Context, _ string, _ []byte) (any, error) {
-	list, _ := overview.List(ctx, c.node, gatewayOf(c.node))
+func (a *assembly) explainer() *explain.Explainer {
+	return &explain.Explainer{Node: a, Streams: a.Streams(), Sinks: a.sinks.Status}
+}
+
+func (a *assembly) listEdges(ctx context.Context, _ string, _ []byte) (any, error) {
+	list, _ := overview.List(ctx, a, a.Gateway())
 	return list, nil
 }
 
-func whyCommand(n *node.Node, why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command {
+func (a *assembly) whyCommand(why func(admin.WhyRequest) ([]admin.Path, error)) admin.Command {
 	return func(ctx context.Context, _ string, request []byte) (any, error) {
 		q, err := node.ParseWhy(request)
 		if err != nil {
@@ -99,29 +105,22 @@ func whyCommand(n *node.Node, why func(admin.WhyRequest) ([]admin.Path, error)) 
 		if _, unknown := errors.AsType[explain.UnknownEdgeError](err); unknown {
 			return nil, node.Exit(node.ExitUsage, err)
 		}
-		if err == nil && n.Config().Joined() {
-			paths = withHeadOffice(ctx, n, request, paths)
+		if err == nil && a.Config().Joined() {
+			paths = site.WithHeadOffice(ctx, a.Host, request, paths)
 		}
 		return paths, err
 	}
 }
 
 // commandWithoutEdges runs an admin command at a hub that accepts no edges.
-func commandWithoutEdges(ctx context.Context, n *node.Node, sinks *sinks, name string, request []byte) (any, error) {
-	if name == admin.WhyCommand {
-		e := explain.Explainer{Node: n, Streams: streamsOf(n)}
-		return whyCommand(n, e.WithoutEdges)(ctx, name, request)
-	}
-	if (name == completeness.ReportCommand || name == periods.CountCommand) && clusterNode(n) != nil { // other nodes or clusters may accept edges
-		s := newReconciler(n, edgeServer{}, sinks)
-		return s.Commands()[name].Run(withUserName(ctx), name, request)
-	}
-	if name == erase.Command && clusterNode(n) != nil {
-		s := erase.Service{Sinks: sinks.erase}
-		return s.Commands()[name].Run(withUserName(ctx), name, request)
+func (a *assembly) commandWithoutEdges(ctx context.Context, name string, request []byte) (any, error) {
+	t := a.featureCommands(nil)
+	t[admin.WhyCommand] = commands.Command{Run: a.whyCommand(a.explainer().WithoutEdges)}
+	if _, known := t[name]; known {
+		return runFrom(t)(ctx, name, request)
 	}
 	if name == overview.EdgesCommand {
-		if list, ok := overview.List(ctx, n, gatewayOf(n)); ok { // other nodes accept edges
+		if list, ok := overview.List(ctx, a, a.Gateway()); ok { // other nodes accept edges
 			return list, nil
 		}
 	}
@@ -139,4 +138,18 @@ func withUserName(ctx context.Context) context.Context {
 		by.User = u.Username
 	}
 	return admin.WithCaller(ctx, by)
+}
+
+// sharedAcks is [node.Hooks.SharedAcks].
+func (a *assembly) sharedAcks() node.AckStore {
+	if invited := a.Registry(); invited != nil {
+		return ackStore{invited}
+	}
+	return nil
+}
+
+type ackStore struct{ *registry.Registry }
+
+func (s ackStore) Acknowledge(ctx context.Context, events health.List) error {
+	return s.Registry.Acknowledge(events, admin.CallerOf(withUserName(ctx)))
 }

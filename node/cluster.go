@@ -49,8 +49,6 @@ type Cluster interface {
 	Subjects(account, stream string) []string
 	// Configs is like Subjects for the configurations of all of an account's streams.
 	Configs(account string) []*api.StreamConfig
-	// Command returns the admin command of that name, or nil.
-	Command(name string) admin.Command
 	// Log returns the log of the replicas, or nil if the node has none.
 	Log() *wal.Log
 	// CatchUp waits a few seconds at most until the store has everything that the replicas' groups

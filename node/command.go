@@ -45,11 +45,6 @@ func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any
 	if command := n.hooks.Commands[name]; command != nil {
 		return command(ctx, name, request)
 	}
-	if n.cluster != nil {
-		if command := n.cluster.Command(name); command != nil {
-			return command(ctx, name, request)
-		}
-	}
 	link, _ := n.listener.await()
 	if link == nil && n.Config().Edges != nil { // a configuration reload is restarting the link to the edges, so wait until it has finished
 		n.changing.Lock()

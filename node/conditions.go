@@ -34,7 +34,7 @@ func (n *Node) surveyWith(links []*Link, settled bool, mqtt *admin.MQTT, tlsFile
 	s := &survey{status: n.describe(links, mqtt), acks: n.acks()}
 	s.report, s.linked = n.Fleet()
 	problems := slices.Concat(
-		n.surveyOrders(s),
+		n.surveyFeatures(s),
 		n.problems(s.status.Expiries, tlsFiles),
 		n.settingProblems(),
 		n.lockoutProblems(),
@@ -60,10 +60,10 @@ func (n *Node) surveyWith(links []*Link, settled bool, mqtt *admin.MQTT, tlsFile
 	return s
 }
 
-// surveyOrders adds the counts of orders to s, and returns their problems.
-func (n *Node) surveyOrders(s *survey) (list health.List) {
-	if n.hooks.Orders != nil {
-		s.status.Orders, list = n.hooks.Orders()
+// surveyFeatures runs [Hooks.Survey], and judges the dispatchers. It returns the problems.
+func (n *Node) surveyFeatures(s *survey) (list health.List) {
+	if n.hooks.Survey != nil {
+		list = n.hooks.Survey(&s.status)
 		s.report.Orders = s.status.Orders
 	}
 	for _, d := range s.status.Dispatch {

@@ -61,12 +61,16 @@ func (n *Node) Hub() fleet.Hub {
 	return fleet.Hub{Name: nodes[0].Name, Version: Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: nodes}
 }
 
-// Sinks describes the sinks of a hub.
-func (n *Node) Sinks() []fleet.Sink {
-	if n.hooks.Sinks == nil {
-		return nil
+// FeatureStatus returns a status that has only what [Hooks.Describe] adds. It does not wait.
+func (n *Node) FeatureStatus() (st admin.Status) {
+	n.describeFeatures(&st)
+	return st
+}
+
+func (n *Node) describeFeatures(st *admin.Status) {
+	if n.hooks.Describe != nil {
+		n.hooks.Describe(st)
 	}
-	return n.hooks.Sinks()
 }
 
 // Self describes this server, with the first reason why it does not serve. It asks no other node.

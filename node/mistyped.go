@@ -28,12 +28,12 @@ type slips struct {
 }
 
 // slip says which stream a subject resembles.
-type slip struct{ stream, order bool }
+type slip struct{ stream, expected bool }
 
 // noteUnstored is [mqtt.Options.Unstored].
 func (n *Node) noteUnstored(e unstored.Entry, saved func()) (wait bool) {
 	if e.Cause == unstored.NoStream && e.Acknowledged {
-		if s := n.slipOf(e.Key); s.stream || s.order && e.Unheard {
+		if s := n.slipOf(e.Key); s.stream || s.expected && e.Unheard {
 			e.Cause = unstored.Mistyped
 			n.journal.loseMQTT(mqtt.Drop(e.Cause))
 		}
@@ -55,8 +55,8 @@ func (n *Node) slipOf(k unstored.Key) slip {
 		c.intakes[k.Account] = n.intakes(k.Account)
 	}
 	s := slip{
-		stream: slices.ContainsFunc(c.intakes[k.Account], func(in subject.Set) bool { return unstored.NearlyIn(in, k.Subject) }),
-		order:  n.hooks.ResemblesOrder != nil && n.hooks.ResemblesOrder(k.Account, k.Subject),
+		stream:   slices.ContainsFunc(c.intakes[k.Account], func(in subject.Set) bool { return unstored.NearlyIn(in, k.Subject) }),
+		expected: n.hooks.Expects != nil && n.hooks.Expects(k.Account, k.Subject),
 	}
 	c.bySubject[k] = s
 	return s

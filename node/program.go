@@ -42,8 +42,8 @@ func (p *Program) validate(cfg *config.Config) error {
 // Hooks are all that a program adds to a node, in the order of the node's life. Any field may be
 // nil. Errors carry exit codes; see [Exit].
 //
-// Run and Command may call [Node.Reconfigure]. Sinks and SharedAcks run at any time. The other functions run under
-// its lock already.
+// Run and Command may call [Node.Reconfigure]. Those from Complete to Started, and those from CheckReload
+// to Stop, run under its lock already, except for MayBeDenied, BeforeCopy and Forwards. The others run at any time.
 type Hooks struct {
 	// Complete adds what the store says to a configuration, at the start and before each reload.
 	Complete func(*config.Config)
@@ -58,8 +58,8 @@ type Hooks struct {
 	MayBeDenied func(stored []byte) bool
 	// BeforeCopy is called before a stream's schedule copies a message, which may precede Prepare. It may block.
 	BeforeCopy func(account, stream, source, target string)
-	// ErasesRemoved is [jetstream.Options.ErasesRemoved]. It runs at any time.
-	ErasesRemoved func() bool
+	// Forwards reports whether the node has its messages only on their way to a hub. It then overwrites removed ones.
+	Forwards func() bool
 	// HoldWrites delays the messages that need a link. The node calls it before clients can connect
 	// and before a link restarts, and calls release after StartLink. At a stop it never calls release.
 	HoldWrites func() (release func())
@@ -76,12 +76,12 @@ type Hooks struct {
 	StoreGrows bool
 	// Problems lists further problems of the program's settings. It does not wait.
 	Problems func() health.List
-	// Sinks describes the node's sinks. It does not wait.
-	Sinks func() []fleet.Sink
-	// Orders counts a hub's open orders, and lists their problems. It may wait briefly for other nodes.
-	Orders func() ([]fleet.Orders, health.List)
-	// ResemblesOrder reports whether only its first word keeps a subject from being an order's. It runs at any time.
-	ResemblesOrder func(account, subj string) bool
+	// Describe adds the state of the program's features to a status. It does not wait.
+	Describe func(*admin.Status)
+	// Survey adds what they must ask other nodes for, and lists the problems. It may wait briefly.
+	Survey func(*admin.Status) health.List
+	// Expects reports whether a subject nearly matches one on which the program expects messages.
+	Expects func(account, subj string) bool
 	// Inventory is [page.Options.Inventory].
 	Inventory func(ctx context.Context, region string) page.Inventory
 	// SharedAcks returns where a hub keeps acknowledgements with their history. If it returns nil, the node's
@@ -91,7 +91,7 @@ type Hooks struct {
 	Run func(context.Context)
 	// Commands has the admin commands that precede those of a link.
 	Commands map[string]admin.Command
-	// Command runs the admin commands that neither the node, its cluster nor its link takes.
+	// Command runs the admin commands that neither the node nor its link takes.
 	Command admin.Command
 	// RemoteRoles lists the commands that the HTTP listener takes, each with the lowest role that may send it.
 	RemoteRoles map[string]admin.Role

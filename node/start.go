@@ -235,7 +235,7 @@ func (n *Node) openStore() error {
 		CompressExports: cfg.JetStream.CompressExports,
 		Clustered:       n.cluster != nil,
 		BeforeCopy:      n.hooks.BeforeCopy,
-		ErasesRemoved:   n.hooks.ErasesRemoved,
+		ErasesRemoved:   n.hooks.Forwards,
 		BeforeDelete:    n.noteDeletion,
 		Missed:          n.missReporter(opened),
 		Withholds: func(account string, to []byte, stored ...[]byte) bool {

@@ -68,7 +68,8 @@ func (n *Node) describe(links []*Link, mqtt *admin.MQTT) admin.Status {
 	for _, link := range links {
 		link.Describe(&st)
 	}
-	st.Sinks, st.NameConflicts = n.Sinks(), n.Names.Conflicts()
+	n.describeFeatures(&st)
+	st.NameConflicts = n.Names.Conflicts()
 	st.Deliver, st.Dispatch = n.Deliverers.Status(), n.Dispatchers.Status()
 	n.describePorts(&st)
 	n.surveyCluster(&st)

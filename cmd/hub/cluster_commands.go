@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub"
+	"petiole/hub/nodes"
 	"petiole/node"
 )
 
@@ -38,6 +38,6 @@ func optionalArg(to *string, what string) cobra.PositionalArgs {
 }
 
 // accountFlag defines the flag that limits s to one account.
-func accountFlag(c *cobra.Command, s *hub.StreamFilter) {
+func accountFlag(c *cobra.Command, s *nodes.StreamFilter) {
 	c.Flags().StringVar(&s.Account, "account", "", "only streams of this `account`; users without one are in '$G'")
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub"
+	"petiole/hub/nodes"
 	"petiole/internal/config/input"
 )
 
 func drainCommand(f *cli.Flags) *cobra.Command {
-	var req hub.DrainRequest
+	var req nodes.DrainRequest
 	c := &cobra.Command{
 		Use:   "drain [NODE]",
 		Short: "Move streams and leaderships off a node before maintenance",
@@ -24,8 +24,8 @@ take. It keeps its clients and edges. The edges move to other nodes when it stop
 The exit code is 0 if the node can stop without interrupting a stream.`,
 		Args: optionalArg(&req.Node, "node"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var r hub.DrainReport
-			if err := askCluster(cmd, f, hub.DrainCommand, req, &r); err != nil {
+			var r nodes.DrainReport
+			if err := askCluster(cmd, f, nodes.DrainCommand, req, &r); err != nil {
 				return err
 			}
 			switch out := cmd.OutOrStdout(); {

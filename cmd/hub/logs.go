@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/logs"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
@@ -38,7 +37,7 @@ Times are UTC, by the edge's clock. NAME may be a device key.`,
 			defer cancel()
 			q.Edge = args[0]
 			var raw json.RawMessage // DoContext would escape the line breaks of a stack
-			if err := f.DoContext(ctx, cmd, upkeep.LogsCommand, q, &raw); err != nil {
+			if err := f.DoContext(ctx, cmd, admin.LogsCommand, q, &raw); err != nil {
 				return err
 			}
 			var log fleet.Log

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub"
+	"petiole/hub/nodes"
 )
 
 func rebalanceCommand(f *cli.Flags) *cobra.Command {
@@ -18,8 +18,8 @@ placement. Use it after adding or restarting nodes. Streams keep serving while t
 Large streams keep moving after the command returns; repeat it later to spread their leaders.
 Edges move away from the nodes that have the most, without losing messages.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var r hub.RebalanceReport
-			if err := askCluster(cmd, f, hub.RebalanceCommand, struct{}{}, &r); err != nil {
+			var r nodes.RebalanceReport
+			if err := askCluster(cmd, f, nodes.RebalanceCommand, struct{}{}, &r); err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "replicas reassigned: %d, leaders moved: %d\n", r.Replicas, r.Leaders)

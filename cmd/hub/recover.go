@@ -9,12 +9,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub"
+	"petiole/hub/nodes"
 	"petiole/node"
 )
 
 func recoverCommand(f *cli.Flags) *cobra.Command {
-	var req hub.RecoverRequest
+	var req nodes.RecoverRequest
 	var take, discard bool
 	c := &cobra.Command{
 		Use:   "recover [STREAM]",
@@ -34,10 +34,10 @@ this cluster removes the copies that it has kept of a stream of another cluster.
 		Args: optionalArg(&req.Stream, "stream"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if take || discard {
-				return recoverMove(cmd, f, hub.RecoverMoveRequest{RecoverRequest: req, Discard: discard})
+				return recoverMove(cmd, f, nodes.RecoverMoveRequest{RecoverRequest: req, Discard: discard})
 			}
-			var list []hub.Recovery
-			if err := askCluster(cmd, f, hub.RecoverCommand, req, &list); err != nil {
+			var list []nodes.Recovery
+			if err := askCluster(cmd, f, nodes.RecoverCommand, req, &list); err != nil {
 				return err
 			}
 			return writeRecoveries(cmd.OutOrStdout(), list, req.Force)
@@ -51,12 +51,12 @@ this cluster removes the copies that it has kept of a stream of another cluster.
 	return c
 }
 
-func recoverMove(cmd *cobra.Command, f *cli.Flags, req hub.RecoverMoveRequest) error {
+func recoverMove(cmd *cobra.Command, f *cli.Flags, req nodes.RecoverMoveRequest) error {
 	if req.Stream == "" {
 		return node.Exit(node.ExitUsage, errors.New("--take and --discard need the name of a stream"))
 	}
 	var effect string
-	if err := askCluster(cmd, f, hub.RecoverMoveCommand, req, &effect); err != nil {
+	if err := askCluster(cmd, f, nodes.RecoverMoveCommand, req, &effect); err != nil {
 		return err
 	}
 	if !req.Force {
@@ -68,7 +68,7 @@ func recoverMove(cmd *cobra.Command, f *cli.Flags, req hub.RecoverMoveRequest) e
 }
 
 // writeRecoveries prints the outcome. It returns nil if no group is left without a majority.
-func writeRecoveries(out io.Writer, list []hub.Recovery, force bool) (err error) {
+func writeRecoveries(out io.Writer, list []nodes.Recovery, force bool) (err error) {
 	if len(list) == 0 {
 		fmt.Fprintln(out, "nothing to recover: no majority is missing")
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub"
+	"petiole/hub/nodes"
 	"petiole/internal/base/escape"
 	"petiole/node"
 )
@@ -30,7 +30,7 @@ machine can join again with an empty store.`,
 					"that is for a cluster's node; for an edge, use `hub edges revoke %s`", escape.ShellWord(nodeName))
 			}
 			var gone bool
-			if err := askCluster(cmd, f, hub.RemoveCommand, nodeName, &gone); err != nil {
+			if err := askCluster(cmd, f, nodes.RemoveCommand, nodeName, &gone); err != nil {
 				return err
 			}
 			if gone {

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/rollout"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
@@ -55,11 +55,11 @@ A new rollout replaces the last. Repeat the command to let failed edges try agai
 			case len(args) == 2:
 				progress, err = startUpgrade(f, cmd, args[0], args[1], cmp.Or(hours...))
 			case stop:
-				err = f.Do(cmd, upkeep.UpgradeStopCommand, struct{}{}, &progress)
+				err = f.Do(cmd, rollout.StopCommand, struct{}{}, &progress)
 			case resume:
-				err = f.Do(cmd, upkeep.UpgradeResumeCommand, struct{}{}, &progress)
+				err = f.Do(cmd, rollout.ResumeCommand, struct{}{}, &progress)
 			default:
-				err = f.Do(cmd, upkeep.UpgradeProgressCommand, struct{}{}, &progress)
+				err = f.Do(cmd, rollout.ProgressCommand, struct{}{}, &progress)
 			}
 			if err != nil {
 				return err
@@ -92,7 +92,7 @@ func startUpgrade(f *cli.Flags, cmd *cobra.Command, pattern, path, hours string)
 	if err != nil {
 		return nil, usage("%s: %v", path, err)
 	}
-	return upkeep.StartUpgrade(func(command string, request, answer any) error {
+	return rollout.Begin(func(command string, request, answer any) error {
 		ctx, cancel := admin.WithPatience(cmd.Context(), uploadTimeout)
 		defer cancel()
 		return f.DoContext(ctx, cmd, command, request, answer)

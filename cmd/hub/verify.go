@@ -11,13 +11,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/cmd/internal/cli"
-	"petiole/hub"
+	"petiole/hub/nodes"
 	"petiole/internal/config/input"
 	"petiole/node/ops/admin"
 )
 
 func verifyCommand(f *cli.Flags) *cobra.Command {
-	var req hub.VerifyRequest
+	var req nodes.VerifyRequest
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "verify [STREAM]",
@@ -31,9 +31,9 @@ or behind, or a stream changed too fast ("busy"); 2 if replicas differ.
 "hub storage verify" checks the files of a stopped node.`,
 		Args: optionalArg(&req.Stream, "stream"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var list []hub.Comparison
+			var list []nodes.Comparison
 			stop := cli.ShowWaiting(cmd, "the nodes read their replicas")
-			err := askCluster(cmd, f, hub.VerifyCommand, req, &list)
+			err := askCluster(cmd, f, nodes.VerifyCommand, req, &list)
 			stop()
 			switch {
 			case err != nil:
@@ -42,7 +42,7 @@ or behind, or a stream changed too fast ("busy"); 2 if replicas differ.
 			default:
 				err = writeComparisons(cmd.OutOrStdout(), list)
 			}
-			return cmp.Or(err, hub.WorstVerdict(list))
+			return cmp.Or(err, nodes.WorstVerdict(list))
 		},
 	}
 	accountFlag(c, &req.StreamFilter)
@@ -52,18 +52,18 @@ or behind, or a stream changed too fast ("busy"); 2 if replicas differ.
 	return c
 }
 
-func writeComparisons(out io.Writer, list []hub.Comparison) error {
+func writeComparisons(out io.Writer, list []nodes.Comparison) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "STREAM\tVERDICT\tREPLICAS")
 	for _, c := range list {
-		var nodes, details []string
+		var names, details []string
 		for _, d := range c.Replicas {
-			nodes = append(nodes, d.Node)
+			names = append(names, d.Node)
 			details = append(details, fmt.Sprintf("%s: %.16s at index %d", d.Node, d.Sum, d.Index))
 		}
 		text := strings.Join(append([]string{c.Problem}, details...), "\n\t\t")
-		if c.Verdict == hub.Equal {
-			text = cmp.Or(strings.Join(nodes, ", "), "not replicated")
+		if c.Verdict == nodes.Equal {
+			text = cmp.Or(strings.Join(names, ", "), "not replicated")
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", (&admin.Group{Account: c.Account, Name: c.Stream}).Label(), c.Verdict, text)
 	}

@@ -1,4 +1,4 @@
-// Package logs is the hub's end of package logs. It fetches an edge's recent lines, and keeps its
+// Package logs is the hub's end of package sync/logs. It fetches an edge's recent lines, and keeps its
 // warnings and crashes in files that no client can reach. Each node of a cluster has a copy.
 package logs
 
@@ -58,7 +58,7 @@ type Options struct {
 	Disk  vfs.Disk
 	Log   *slog.Logger
 	// CallAll passes a call to [Keeper.Serve] on each node of a cluster, including this one, and yields
-	// the answers as they come. It is nil for a single hub.
+	// the answers as they come. Without it, the keeper asks only itself.
 	CallAll func(context.Context, Call) iter.Seq[Answer]
 }
 

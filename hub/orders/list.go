@@ -161,7 +161,7 @@ func (t *term) firstRows(most int, keep func(*entry) bool) (rows []Row, _ error)
 
 // eachOrder calls fn under the book's lock for each order of the stream, oldest first. fn may ask for its row.
 func (t *term) eachOrder(fn func(e *entry, m *storage.Message, row func() Row)) error {
-	now, linkOf := t.o.Now(), t.links()
+	now, linkOf := t.now(), t.links()
 	linkOf("") // asks other nodes, which must not happen under the book's lock
 	return t.scanBook(func(b *book, e *entry, m *storage.Message) {
 		fn(e, m, func() Row {

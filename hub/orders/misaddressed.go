@@ -61,7 +61,7 @@ func (t *term) misaddressed(awaited map[order.Stop]order.Order, now time.Time) (
 	if len(awaited) == 0 {
 		return nil
 	}
-	report, _ := t.o.Fleet()
+	report, _ := t.host.Fleet()
 	h := homesOf(report.Edges, t.id.Account)
 	var first order.Order
 	var text string
@@ -85,7 +85,7 @@ func (s *Service) Resembles(account, subj string) bool {
 	if s == nil {
 		return false
 	}
-	p, err := s.plans.of(s.o.Registry())
+	p, err := s.plans.of(s.host.Registry())
 	if err != nil {
 		return false
 	}

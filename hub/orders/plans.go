@@ -83,7 +83,7 @@ const unsavedContact = 2 * time.Minute
 // linkOf returns what a report on an edge says about its copy of a stream of orders.
 func (s *Service) linkOf(e *fleet.Edge, stream string) order.Link {
 	l := order.Link{Online: e.Online, Seen: e.Seen}
-	mayHaveCrashed := s.o.Cluster != nil || s.began.After(e.Seen) // any node may have tracked the edge
+	mayHaveCrashed := s.host.SharesEdges() || s.began.After(e.Seen) // any node may have tracked the edge
 	if mayHaveCrashed && !e.Stopped && !e.Seen.IsZero() {
 		l.Seen = e.Seen.Add(unsavedContact)
 	}

@@ -15,7 +15,7 @@ import (
 
 // withholds reports whether the stream gives some edge no further orders, because of its rollback r. The caller holds mu.
 func (t *term) withholds(r jetstream.Rollback, b *book) bool {
-	registry := t.o.Registry()
+	registry := t.host.Registry()
 	if r.ID == 0 || registry == nil || t.accepted == b.plans {
 		return false
 	}

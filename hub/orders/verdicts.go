@@ -16,7 +16,7 @@ func (t *term) passVerdicts(ctx context.Context) error {
 	if time.Since(t.judged) < judgeEvery {
 		return nil
 	}
-	now := t.o.Now()
+	now := t.now()
 	var unrefused uint64
 	if err := t.withBook(func(b *book) { unrefused = t.cached.of(b, now).unrefused }); err != nil || unrefused == 0 {
 		return err

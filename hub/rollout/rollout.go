@@ -35,7 +35,7 @@ type Options struct {
 	Disk     vfs.FS
 	StoreDir string
 	Version  string // this program's
-	Peers    Peers  // nil at a single hub
+	Peers    Peers  // may be nil
 	Log      *slog.Logger
 }
 
@@ -50,8 +50,9 @@ type Driver struct {
 	stock    atomic.Pointer[stock]
 	restock  chan struct{} // a program has turned out missing or damaged
 
-	stop context.CancelFunc
-	wg   sync.WaitGroup
+	running atomic.Bool // from Start to Close
+	stop    context.CancelFunc
+	wg      sync.WaitGroup
 }
 
 // New returns a driver that is not started.
@@ -68,12 +69,14 @@ func New(o Options) *Driver {
 func (d *Driver) Start() {
 	ctx, stop := context.WithCancel(context.Background())
 	d.stop = stop
+	d.running.Store(true)
 	d.wg.Go(func() { d.expireTrials(ctx) })
 	d.wg.Go(func() { d.keepPrograms(ctx) })
 }
 
 // Close ends the background work.
 func (d *Driver) Close() {
+	d.running.Store(false)
 	d.stop()
 	d.wg.Wait()
 }

@@ -1,194 +1,78 @@
-// Package site lets a cluster join a head office. The meta leader runs an edge's link, and is then the holder.
-// It reads its own replicas, and keeps the link's state in the meta state. The other nodes stand by.
-// See README.md.
+// Package site lets a hub join a head office. The hub then runs an edge's link, and answers for its own edges.
+// In a cluster, the meta leader runs that link, and keeps its state in the meta state. See README.md.
 package site
 
 import (
-	"context"
 	"errors"
-	"reflect"
-	"sync/atomic"
-	"time"
+	"os"
+	"path/filepath"
 
-	"petiole/hub/host/member"
-	"petiole/internal/base/retry"
+	"petiole/hub/host"
+	"petiole/hub/periods"
 	"petiole/internal/config"
-	"petiole/internal/fleet/plan"
-	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/fleet/invite"
 	"petiole/node"
+	"petiole/node/deliver"
 	"petiole/node/uplink"
 	"petiole/sync/auth"
 )
 
-const (
-	// tick is the pause between the attempts of anything that has failed, and between heartbeats.
-	tick = time.Second
-	// callTimeout bounds a write to the meta state, and a call to another node.
-	callTimeout = 3 * time.Second
-)
-
-// participant is one node's part in the link. It implements [uplink.Cluster].
-type participant struct {
-	app    *node.Node
-	node   func() *member.Node // nil until the cluster is open
-	uplink *uplink.Uplink
-
-	tenure   atomic.Pointer[tenure] // nil unless this node holds the link
-	last     atomic.Pointer[tenure] // the latest, which may still be closing its link
-	view     atomic.Pointer[view]   // the holder's latest answer to this node
-	refusals refusals               // those that no ledger has yet
-	applied  settings               // only run uses it
-	vacancy  vacancy                // only run uses it
+// Hooks returns the hooks with which a hub can join another. deliverImports is [uplink.Site.Deliver].
+func Hooks(h *host.Host, books *periods.Reader, deliverImports func([]deliver.Spec)) node.Hooks {
+	warnOfEdgeStore(h)
+	s := uplink.Site{
+		Check:      func() error { return checkSite(h) },
+		CheckToken: func(t *invite.Token) error { return checkNotOwnToken(h, t) },
+		Deliver:    deliverImports,
+		Exporting:  siteEdges{h}.judgePlans,
+		Below:      belowOf(h, books),
+		Remains:    siteEdges{h}.remains,
+	}
+	if c := h.Config(); c.Cluster != nil && c.JetStream.Enabled {
+		return clusterHooks(h.Node, s, h.Member)
+	}
+	return uplink.NewSite(h.Node, s).SiteHooks()
 }
 
-// settings is what the link's configuration depends on, beside the node's own file.
-type settings struct {
-	files  map[string]uint64 // their revisions
-	limits *plan.Cluster
+// checkSite is [uplink.Site.Check].
+func checkSite(h *host.Host) error {
+	c := h.Config()
+	switch {
+	case c.Gateway != nil:
+		return node.Exit(node.ExitConfig, errors.New("a hub with gateways is a region, and cannot join: reach head office through a gateway, or remove the `gateway` block and restart"))
+	case len(c.LeafNodes.Remotes) > 0:
+		return node.Exit(node.ExitConfig, errors.New("a hub with `leafnodes { remotes }` cannot join, because messages could circle: remove them, and reload"))
+	case storeHas(c, auth.DeviceFile):
+		return node.Exit(node.ExitConfig, errors.New("this store is an edge's, so head office would get its messages twice: give the hub a store directory of its own"))
+	}
+	return checkNoSites(h)
 }
 
-// Hooks is [uplink.Uplink.SiteHooks] for a node of a cluster.
-func Hooks(n *node.Node, s uplink.Site, clusterNode func() *member.Node) node.Hooks {
-	m := &participant{app: n, node: clusterNode}
-	s.Cluster = m
-	m.uplink = uplink.NewSite(n, s)
-	up := m.uplink.SiteHooks()
-	ctx, cancel := context.WithCancel(context.Background())
-	h := up
-	h.Prepare = func() {
-		m.serve(up.Command)
-		joined := *n.Config() // edges must find a site from their first connection on
-		up.Complete(&joined)
-		n.SetConfigLocked(&joined)
-		up.Prepare()
-		n.ApplyUsersLocked()
-	}
-	h.StartLink = func() (*node.Link, error) {
-		l, err := up.StartLink()
-		if t := m.tenure.Load(); t != nil && l != nil {
-			t.extend(l)
-		}
-		return l, err
-	}
-	h.Started = func() { up.Started(); go m.run(ctx) }
-	h.Stop = func() { cancel(); up.Stop() } // run may be waiting for the caller's lock
-	for _, name := range []string{uplink.PlanCommand, uplink.AcceptPlanCommand, uplink.SiteWhyCommand} {
-		h.Commands[name] = m.atHolder(up.Command)
-	}
-	return h
-}
-
-// run makes the link follow the meta state, until ctx ends.
-func (m *participant) run(ctx context.Context) {
-	changed := lifecycle.NewSignal()
-	defer m.node().Cluster.Watch(changed.Wake)()
-	var failure string
-	for ctx.Err() == nil {
-		if _, err := m.ReadFile(auth.SiteFile); err != nil && m.applied.files == nil { // most clusters never join
-			retry.SleepOrWake(ctx, time.Hour, changed)
-			continue
-		}
-		switch err := m.step(ctx); {
-		case errors.Is(err, node.ErrStopping):
-			return
-		case err != nil:
-			if err.Error() != failure {
-				m.app.Log.Warn("the link to head office cannot follow the cluster yet", "error", err)
-			}
-			failure = err.Error()
-			retry.Sleep(ctx, tick)
-		default:
-			failure = ""
-			retry.SleepOrWake(ctx, tick, changed)
-		}
-	}
-}
-
-// step gives the link up or takes it over, and applies changed settings.
-func (m *participant) step(ctx context.Context) error {
-	if t := m.tenure.Load(); t != nil && (!m.leads() || !t.claim.stands() || t.recovered.Load()) {
-		if err := m.release(t); err != nil {
-			return err
-		}
-	}
-	if err := m.follow(); err != nil {
-		return err
-	}
-	m.watchVacancy()
-	if m.tenure.Load() == nil && m.leads() {
-		return m.takeOver(ctx)
+// Check refuses settings under which a single site would silently lose its link.
+func Check(c *config.Config) error {
+	switch {
+	case !storeHas(c, auth.SiteFile) || !storeHas(c, config.JoinedFile):
+	case c.Gateway != nil:
+		return errors.New("this hub has joined another, and a hub with gateways is a region: start it without the `gateway` block, and run `hub leave` first")
+	case c.Cluster != nil:
+		return errors.New("this hub has joined another as a single server: start it without the `cluster` block, run `hub leave` first, and join again as a cluster; a cluster runs no imports, rules or exports by subject, so check `hub plan` before you leave")
+	case len(c.LeafNodes.Remotes) > 0:
+		return errors.New("this hub has joined another, so messages could circle through `leafnodes { remotes }`: remove them, and let the other server join this hub's port for leaf nodes, or run `hub leave` before you add them")
 	}
 	return nil
 }
 
-func (m *participant) leads() bool { return m.node().Cluster.MetaLeader() == m.node().Mesh.Name() }
-
-// follow applies the files, and the limits that come from the exported streams.
-func (m *participant) follow() error {
-	c := m.app.Config()
-	now := settings{files: map[string]uint64{}, limits: m.Limits(c, c.Exports)}
-	for key, v := range m.node().Cluster.Values(filesPrefix) {
-		now.files[key] = v.Rev
-	}
-	if reflect.DeepEqual(now, m.applied) {
-		return nil
-	}
-	err := m.app.Reconfigure(func() error { return m.uplink.FollowLocked(false) })
-	if err == nil {
-		m.applied = now
-	}
-	return err
+// storeHas reports whether the store directory has a file.
+func storeHas(c *config.Config, name string) bool {
+	_, err := os.Lstat(filepath.Join(c.JetStream.StoreDir, name))
+	return err == nil && c.JetStream.Enabled && c.JetStream.StoreDir != ""
 }
 
-func (m *participant) takeOver(ctx context.Context) error {
-	if former := holderOf(m.node().Cluster); former != "" && former != m.node().Mesh.Name() {
-		_, _ = call[struct{}](ctx, m.node().Mesh, former, releaseService, nil) // a dead node saves nothing more
-	}
-	t, err := beginTenure(ctx, m.app, m.node(), &m.refusals)
-	if err != nil {
-		return err
-	}
-	m.last.Store(t)
-	if err := m.setTenure(t); err != nil {
-		return errors.Join(err, m.release(t))
-	}
-	m.app.Log.Info("this node holds the link to head office")
-	m.reportVacancy(0) // the link counts from now on
-	go t.run()
-	return nil
-}
-
-// release closes the link, which gets a moment to save its state.
-func (m *participant) release(t *tenure) error {
-	defer t.end()
-	defer time.AfterFunc(callTimeout, t.end).Stop()
-	m.app.Log.Info("this node gives up the link to head office")
-	m.vacancy.since = time.Now()
-	return m.setTenure(nil)
-}
-
-func (m *participant) setTenure(t *tenure) error {
-	return m.app.Reconfigure(func() error {
-		m.tenure.Store(t)
-		return m.uplink.FollowLocked(true)
-	})
-}
-
-// Home implements [uplink.Cluster].
-func (m *participant) Home() uplink.Home {
-	if t := m.tenure.Load(); t != nil {
-		return t
-	}
-	return nil
-}
-
-// AwaitTurn implements [uplink.Cluster].
-func (m *participant) AwaitTurn(ctx context.Context) {
-	for !m.app.Config().Joined() && retry.Sleep(ctx, tick) {
-		if m.leads() && m.node().Cluster.Sync(ctx) == nil {
-			if _, err := m.ReadFile(config.JoinedFile); err != nil {
-				return
-			}
-		}
+// warnOfEdgeStore logs a warning if the hub is about to open the store of an edge.
+func warnOfEdgeStore(h *host.Host) {
+	js := h.Config().JetStream
+	key := filepath.Join(js.StoreDir, auth.DeviceFile)
+	if storeHas(h.Config(), auth.DeviceFile) {
+		h.Log.Warn("the store directory is that of an edge: the hub serves its streams as its own, although no edge exported them; if that is a mistake, stop the hub and name its own store directory with -c or -sd", "store_dir", js.StoreDir, "device_key", key)
 	}
 }

@@ -80,8 +80,10 @@ type Spec struct {
 	// Misdated reports whether the age of a message from that edge cannot be trusted. It is nil at an edge, because
 	// only the hub compares clocks.
 	Misdated func(edge string, stamped time.Time) bool
-	// AskNodes returns the result of [Set.Answer] at the other nodes. It is nil without a cluster.
+	// AskNodes returns the result of [Set.Answer] at the other nodes. It is nil at an edge.
 	AskNodes func(context.Context, *Query) ([]Answer, error)
+	// MayBeElsewhere says that other nodes may have the stream.
+	MayBeElsewhere bool
 }
 
 func (s *Spec) isImport() bool { return s.Edge != "" }

@@ -78,7 +78,7 @@ func (d *deliverer) status() Status {
 	st, ok := d.set.o.Engine.StreamOf(d.id.Account, d.id.Name)
 	if !ok {
 		s.Summary = "the stream does not exist yet"
-		if spec.AskNodes != nil {
+		if spec.MayBeElsewhere {
 			s.Summary += ", or is on other nodes or in another cluster"
 		}
 		return s

@@ -14,8 +14,8 @@ import (
 	"petiole/sync/transfer"
 )
 
-// erasesRemoved is [node.Hooks.ErasesRemoved]. The topmost hub overwrites messages only on request.
-func (u *Uplink) erasesRemoved() bool { return u.site == nil || u.node.Config().Uplink != nil }
+// forwards is [node.Hooks.Forwards]. The topmost hub overwrites messages only on request.
+func (u *Uplink) forwards() bool { return u.site == nil || u.node.Config().Uplink != nil }
 
 // remains is [report.Options.Remains].
 func (u *Uplink) remains(exports []transfer.ExportStatus) map[string]*fleet.Remains {

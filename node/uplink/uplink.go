@@ -68,8 +68,7 @@ func (u *Uplink) Hooks() node.Hooks {
 		Reloaded:    u.reloaded,
 		Stop:        u.stop,
 		Ended:       u.logs.Close,
-
-		ErasesRemoved: u.erasesRemoved,
+		Forwards:    u.forwards,
 	}
 	if u.site == nil { // a site shows its edges, and only one node of its cluster knows its own link
 		hooks.Links = &u.hubState

@@ -12,13 +12,13 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
 	hublogs "petiole/hub/logs"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/testkit/effort"
 	"petiole/node"
+	"petiole/node/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/logs"
 	"petiole/test/scenario"
@@ -37,7 +37,7 @@ func awaitLog(s *scenario.Site, h *scenario.Machine, q fleet.LogRequest, want st
 	s.T.Helper()
 	s.Await(fmt.Sprintf("find %q by %+v at %s", want, q, h.Name), func() error {
 		log = fleet.Log{}
-		err := h.Do(upkeep.LogsCommand, q, &log)
+		err := h.Do(admin.LogsCommand, q, &log)
 		if err == nil && !strings.Contains(fmt.Sprint(log), want) {
 			err = fmt.Errorf("the log is %v", log)
 		}
@@ -95,7 +95,7 @@ func TestLogsKeepSecrets(t *testing.T) {
 				s.T.Error(log)
 			}
 		}
-		if err := h.Do(upkeep.LogsCommand, fleet.LogRequest{Edge: "silent"}, &fleet.Log{}); err == nil || !strings.Contains(err.Error(), "edge allow --logs") {
+		if err := h.Do(admin.LogsCommand, fleet.LogRequest{Edge: "silent"}, &fleet.Log{}); err == nil || !strings.Contains(err.Error(), "edge allow --logs") {
 			s.T.Errorf("without consent: %v", err)
 		}
 		awaitLog(s, h, fleet.LogRequest{Edge: "silent", Kept: true}, logs.NoConsent)
@@ -201,7 +201,7 @@ func TestLogsObeyTheBudget(t *testing.T) {
 			s.Must("publish", err)
 		}
 		time.Sleep(time.Minute)
-		if err := h.Do(upkeep.LogsCommand, fleet.LogRequest{Edge: "shop"}, &fleet.Log{}); !strings.Contains(fmt.Sprint(err), logs.NoBudget) {
+		if err := h.Do(admin.LogsCommand, fleet.LogRequest{Edge: "shop"}, &fleet.Log{}); !strings.Contains(fmt.Sprint(err), logs.NoBudget) {
 			s.T.Errorf("the command ends with %v", err)
 		}
 		edge.Node().Log.Warn("held back")
@@ -232,8 +232,8 @@ func TestReadsKeepToTheirShare(t *testing.T) {
 			fillLog(s, edge)
 			var err error
 			for range 200 {
-				s.Must("--kept", h.Do(upkeep.LogsCommand, fleet.LogRequest{Edge: "shop", Kept: true}, &fleet.Log{}))
-				err = h.Do(upkeep.LogsCommand, fleet.LogRequest{Edge: "shop"}, &fleet.Log{})
+				s.Must("--kept", h.Do(admin.LogsCommand, fleet.LogRequest{Edge: "shop", Kept: true}, &fleet.Log{}))
+				err = h.Do(admin.LogsCommand, fleet.LogRequest{Edge: "shop"}, &fleet.Log{})
 			}
 			if !strings.Contains(fmt.Sprint(err), logs.NoShare) {
 				s.T.Errorf("the command ends with %v", err)
@@ -254,7 +254,7 @@ func TestFetchCostsOnlyItsLines(t *testing.T) {
 		time.Sleep(time.Minute)
 		fillLog(s, edge)
 		fetch := func(lines int) error {
-			return h.Do(upkeep.LogsCommand, fleet.LogRequest{Edge: "shop", Lines: lines}, &fleet.Log{})
+			return h.Do(admin.LogsCommand, fleet.LogRequest{Edge: "shop", Lines: lines}, &fleet.Log{})
 		}
 		for range 20 {
 			s.Must("fetch one line", fetch(1))
@@ -278,9 +278,9 @@ func TestSlowFetchNamesTheRate(t *testing.T) {
 		fillLog(s, edge)
 		var recent, kept fleet.Log
 		fetched := make(chan error)
-		go func() { fetched <- h.Do(upkeep.LogsCommand, fleet.LogRequest{Edge: "shop", Lines: 1000}, &recent) }()
+		go func() { fetched <- h.Do(admin.LogsCommand, fleet.LogRequest{Edge: "shop", Lines: 1000}, &recent) }()
 		time.Sleep(9 * time.Second)
-		s.Must("--kept", h.Do(upkeep.LogsCommand, fleet.LogRequest{Edge: "shop", Kept: true}, &kept))
+		s.Must("--kept", h.Do(admin.LogsCommand, fleet.LogRequest{Edge: "shop", Kept: true}, &kept))
 		s.Must("fetch", <-fetched)
 		if notes := fmt.Sprint(recent.Notes, kept.Notes); !strings.Contains(notes, "`rate`") || strings.Contains(notes, "monthly") || strings.Contains(notes, "share") {
 			s.T.Error(notes)

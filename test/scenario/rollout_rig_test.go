@@ -15,8 +15,8 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/rollout"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
@@ -83,7 +83,7 @@ func (c *chain) close() {
 func (c *chain) upgrade(pattern string) {
 	c.T.Helper()
 	c.Await("upgrade", func() error {
-		_, err := upkeep.StartUpgrade(c.desk.Do, c.file, pattern, "")
+		_, err := rollout.Begin(c.desk.Do, c.file, pattern, "")
 		return err
 	})
 }
@@ -99,7 +99,7 @@ func (c *chain) await(format string, args ...any) fleet.Rollout {
 	c.T.Helper()
 	want := ": " + fmt.Sprintf(format, args...)
 	for began := time.Now(); ; time.Sleep(2 * time.Second) {
-		r := c.do(upkeep.UpgradeProgressCommand)
+		r := c.do(rollout.ProgressCommand)
 		if strings.HasSuffix(r.Summary(), want) {
 			return r
 		}

@@ -68,7 +68,7 @@ func TestRolloutInACluster(t *testing.T) {
 		for _, e := range c.shops {
 			e.crashes.Store(false)
 		}
-		c.do(upkeep.UpgradeResumeCommand)
+		c.do(rollout.ResumeCommand)
 		c.Await("a third of the trials", func() error {
 			if begun := c.count(0, 0); begun < n/3 {
 				return fmt.Errorf("%d have begun", begun)
@@ -93,7 +93,7 @@ func TestRolloutRefusesAReleaseThatCouldNotLink(t *testing.T) {
 			"needs a hub of 2.0.0 or later": {Version: "2.1.0", From: "2.0.0", Oldest: "2.0.0", Trial: trialLength},
 		} {
 			c.sign(manifest, 1000)
-			_, err := upkeep.StartUpgrade(c.desk.Do, c.file, "*", "")
+			_, err := rollout.Begin(c.desk.Do, c.file, "*", "")
 			if err == nil || !strings.Contains(err.Error(), want) {
 				c.T.Errorf("got %v, want %q", err, want)
 			}
@@ -135,11 +135,11 @@ func TestRolloutFollowsTheRegistry(t *testing.T) {
 		if r := c.await("stopped; 0 done, 2 waiting, 1 not possible"); len(r.Former) != 1 || r.Former[0].Name != later.name {
 			c.T.Errorf("the stop's cause is not shown: %+v", r)
 		}
-		c.do(upkeep.UpgradeStopCommand)
+		c.do(rollout.StopCommand)
 		if c.alarmed() {
 			c.T.Error("--stop has not ended the alarm")
 		}
-		c.do(upkeep.UpgradeResumeCommand)
+		c.do(rollout.ResumeCommand)
 		c.await("incomplete; 2 done, 1 not possible")
 		if other.fetched() > 0 {
 			c.T.Error("an edge outside the pattern has got the release")
@@ -186,7 +186,7 @@ func TestRolloutAtARestoredHub(t *testing.T) {
 		c.Must("back up", err)
 		first.start()
 		c.await("running; 1 done, 1 waiting")
-		c.do(upkeep.UpgradeStopCommand)
+		c.do(rollout.StopCommand)
 		c.desk.Stop()
 		c.desk.Restore(backup)
 		c.desk.Start()
@@ -236,7 +236,7 @@ func TestRolloutDownload(t *testing.T) {
 						e.start()
 					},
 					func() {
-						c.do(upkeep.UpgradeStopCommand)
+						c.do(rollout.StopCommand)
 						time.Sleep(2 * time.Second)
 						before := e.fetched()
 						time.Sleep(time.Minute)
@@ -244,7 +244,7 @@ func TestRolloutDownload(t *testing.T) {
 							c.T.Error("the download continues after --stop")
 						}
 						e.awaitState(fleet.UpgradeWaiting)
-						c.do(upkeep.UpgradeResumeCommand)
+						c.do(rollout.ResumeCommand)
 						e.awaitState(fleet.UpgradeFetching)
 					},
 					func() { c.upgrade("store-*") },
@@ -270,7 +270,7 @@ func TestRolloutKeepsTheBudget(t *testing.T) {
 		e := c.open("store-1", func(e *standIn) { e.budget = plan.Budget{Rate: 8 * perSecond, Monthly: 2 * size} })
 		c.upgrade(e.name)
 		time.Sleep(3 * time.Minute)
-		if r := c.do(upkeep.UpgradeProgressCommand); e.fetched() > 0 || !strings.Contains(r.Edges[0].Reason, "monthly budget") {
+		if r := c.do(rollout.ProgressCommand); e.fetched() > 0 || !strings.Contains(r.Edges[0].Reason, "monthly budget") {
 			c.T.Errorf("%d bytes have crossed: %+v", e.fetched(), r)
 		}
 		e.stop()
@@ -315,10 +315,10 @@ func TestRolloutNamesANodeWithoutTheRelease(t *testing.T) {
 		c.desk = full
 		c.open("store-1")
 		c.desk = c.hubs[0]
-		_, err := upkeep.StartUpgrade(c.desk.Do, c.file, "store-*", "02:00-05:00")
+		_, err := rollout.Begin(c.desk.Do, c.file, "store-*", "02:00-05:00")
 		c.Must("upgrade", err)
 		time.Sleep(time.Minute)
-		got := c.do(upkeep.UpgradeProgressCommand).Trouble
+		got := c.do(rollout.ProgressCommand).Trouble
 		if !strings.Contains(got, "node c lacks") || !strings.Contains(got, "'store-*' FILE --at '02:00-05:00'") || !c.alarmed() {
 			c.T.Errorf("trouble: %q", got)
 		}

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/nodes"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
@@ -215,7 +215,7 @@ func TestSetpointsOutlastARestoreOfAClustersNode(t *testing.T) {
 			want := ""
 			if alone {
 				p.Await("the recovery", func() error {
-					return p.hubs[0].Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &[]hub.Recovery{})
+					return p.hubs[0].Do(nodes.RecoverCommand, nodes.RecoverRequest{Force: true}, &[]nodes.Recovery{})
 				})
 				want = "retained_held"
 			}

@@ -294,7 +294,7 @@ func TestSinkWritesBeforeTheStreamForgets(t *testing.T) {
 			s.Must("set the limit", err)
 			time.Sleep(time.Second)
 			o.publish(3, "1")
-			if k := hub.Node().Sinks()[0]; k.Waiting != 3 {
+			if k := hub.Node().FeatureStatus().Sinks[0]; k.Waiting != 3 {
 				t.Errorf("%s: %s", name, k.Summary)
 			}
 			time.Sleep(time.Millisecond)

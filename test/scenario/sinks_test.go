@@ -76,7 +76,7 @@ func (a archive) await(what string, want map[string]int) {
 func awaitSink(s *scenario.Site, hub *scenario.Machine, what string, ok func(*fleet.Sink) bool) {
 	s.T.Helper()
 	s.Await(what, func() error {
-		if list := hub.Node().Sinks(); len(list) != 1 || !ok(&list[0]) {
+		if list := hub.Node().FeatureStatus().Sinks; len(list) != 1 || !ok(&list[0]) {
 			return fmt.Errorf("%s has %+v", hub.Name, list)
 		}
 		return nil
@@ -130,7 +130,7 @@ func (o office) publish(n int, payload string) {
 func writerOf(s *scenario.Site, hubs []*scenario.Machine) (writer *scenario.Machine) {
 	s.Await("a writer", func() error {
 		for _, writer = range hubs {
-			if writer.Node().Sinks()[0].Writer {
+			if writer.Node().FeatureStatus().Sinks[0].Writer {
 				return nil
 			}
 		}
@@ -280,7 +280,7 @@ func TestHangingDatabaseHoldsNothingBack(t *testing.T) {
 		wantCheck(s, hub, "")
 		time.Sleep(11 * time.Second)
 		wantCheck(s, hub, "table sales has been failing for 1 min")
-		if k := hub.Node().Sinks()[0]; k.Waiting != 3 || strings.Contains(fmt.Sprint(k), "hush") {
+		if k := hub.Node().FeatureStatus().Sinks[0]; k.Waiting != 3 || strings.Contains(fmt.Sprint(k), "hush") {
 			t.Errorf("status %+v", k)
 		}
 		began := time.Now()

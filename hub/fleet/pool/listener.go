@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
-	"petiole/hub/rollout"
 	"petiole/internal/fleet"
 	"petiole/node/ops/admin"
 	"petiole/sync/link"
@@ -31,8 +30,6 @@ type ListenerOptions struct {
 	Advertise []string
 	// Describe returns the hub as this node sees it.
 	Describe func() fleet.Hub
-	// Rollout shares the programs of releases with the other nodes. It may be nil.
-	Rollout *rollout.Driver
 	// FindAccount loads an account that this node has not needed yet. It may be nil.
 	FindAccount func(account string)
 	// Explain describes what this node's connections to edges would do with a message. It may be

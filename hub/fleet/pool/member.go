@@ -7,7 +7,6 @@
 //	URLs, keyring    are too; each node adds its own                listener.go, sync/link
 //	the fleet        is tracked by one node, which polls the rest   owner.go, fleet.go, hub/fleet/tracker
 //	books            are kept by the same node                      books.go, hub/fleet/tracker
-//	releases         are files that each node copies                releases.go, hub/rollout
 //	their streams    grow to three replicas                         growth.go
 //	nodes            poll each other, and balance their edges       nodes.go, spread.go
 //
@@ -29,7 +28,6 @@ import (
 	"petiole/hub/cluster/routes"
 	"petiole/hub/fleet/ingest"
 	"petiole/hub/fleet/registry"
-	"petiole/hub/logs"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
@@ -96,7 +94,6 @@ type Member struct {
 	work     *workers
 	far      farStreams
 	listener atomic.Pointer[Listener]
-	logs     atomic.Pointer[logs.Keeper]
 
 	describe atomic.Pointer[func() fleet.Node]
 	surveyed atomic.Pointer[survey]
@@ -132,14 +129,12 @@ func NewMember(o Options) (*Member, error) {
 	gateway.Accept(o.Mesh, serviceFeed, m.Feeds.Serve)
 	m.serveFleet()
 	m.serveWhy()
-	m.serveLogs()
 	m.serveBuckets(edgesBucket)
 	m.serveBuckets(booksBucket)
 	m.serveBooks()
 	m.serveSources()
 	m.serveKnownClients()
 	m.serveNodes()
-	m.serveReleases()
 	return m, nil
 }
 

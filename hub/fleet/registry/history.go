@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/node/ops/admin"
 )
@@ -253,4 +254,19 @@ func (r *Registry) History(edge string, limit int) History {
 	}
 	slices.Reverse(h.Events)
 	return h
+}
+
+// ForgottenKey precedes a device key in an event of `forget`.
+const ForgottenKey = "- entry of "
+
+// Forgotten returns the names and keys of the edges that `forget` has removed from the list.
+func (r *Registry) Forgotten() (edges []fleet.Edge) {
+	for _, event := range r.History("", 0).Events {
+		for _, change := range event.Changes {
+			if key, ok := strings.CutPrefix(change, ForgottenKey); ok && len(event.Edges) == 1 {
+				edges = append(edges, fleet.Edge{Name: event.Edges[0], ID: key})
+			}
+		}
+	}
+	return edges
 }

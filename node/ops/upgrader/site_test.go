@@ -10,8 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/rollout"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/release"
@@ -92,7 +92,7 @@ func (p *pair) order() {
 	p.Must("sign", release.Write(&b, m, ownerSeed, map[string][]byte{release.Platform: []byte("program")}))
 	file, err := release.Open(bytes.NewReader(b.Bytes()), int64(b.Len()))
 	p.Must("open the release", err)
-	_, err = upkeep.StartUpgrade(p.hub.Do, file, "shop", "")
+	_, err = rollout.Begin(p.hub.Do, file, "shop", "")
 	p.Must("order", err)
 }
 
@@ -101,7 +101,7 @@ func (p *pair) want(state fleet.UpgradeState, reason string) {
 	p.T.Helper()
 	p.Await(string(state), func() error {
 		var r fleet.Rollout
-		p.Must("progress", p.hub.Do(upkeep.UpgradeProgressCommand, nil, &r))
+		p.Must("progress", p.hub.Do(rollout.ProgressCommand, nil, &r))
 		if e := r.Edges[0]; e.State != state || !strings.Contains(e.Reason, reason) {
 			return fmt.Errorf("%+v", e)
 		}
@@ -191,7 +191,7 @@ func TestDowngradesAreNotWell(t *testing.T) {
 		p.order()
 		p.serveRestart()
 		p.want(fleet.UpgradeDone, "")
-		p.Must("pause", p.hub.Do(upkeep.UpgradeStopCommand, nil, &fleet.Rollout{}))
+		p.Must("pause", p.hub.Do(rollout.StopCommand, nil, &fleet.Rollout{}))
 		p.Must("lose the release", p.shop.store.Prune(launcher.State{}))
 		p.relaunch()
 		p.wantTrouble(p.edge, "install the package of 2.0.0")
@@ -308,7 +308,7 @@ func TestRestoreIsADowngrade(t *testing.T) {
 		p.order()
 		p.serveRestart()
 		p.want(fleet.UpgradeDone, "")
-		p.Must("pause", p.hub.Do(upkeep.UpgradeStopCommand, nil, &fleet.Rollout{}))
+		p.Must("pause", p.hub.Do(rollout.StopCommand, nil, &fleet.Rollout{}))
 		p.edge.Stop()
 		p.hub.Stop()
 		p.hub.Start()

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/rollout"
 	"petiole/internal/fleet"
 	"petiole/sync/upgrade"
 )
@@ -43,7 +43,7 @@ func TestStopOutlastsAnImageOfTheHub(t *testing.T) {
 		p.edge.Stop()
 		p.order()
 		image := p.hub.Snapshot()
-		p.Must("stop", p.hub.Do(upkeep.UpgradeStopCommand, nil, &fleet.Rollout{}))
+		p.Must("stop", p.hub.Do(rollout.StopCommand, nil, &fleet.Rollout{}))
 		p.edge.Start()
 		time.Sleep(5 * time.Second)
 		p.hub.Stop()

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"petiole/hub"
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/nodes"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/simdisk"
 	"petiole/test/scenario"
@@ -178,7 +178,7 @@ func (c *company) restore(m *machine, b *backup) {
 	m.Start()
 	if len(c.far) > 0 { // a hub with gateways is a cluster of one node, and that cluster is gone
 		c.insist("recover", func() error {
-			return errors.Join(m.Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &[]hub.Recovery{}), hasMetaLeader(m))
+			return errors.Join(m.Do(nodes.RecoverCommand, nodes.RecoverRequest{Force: true}, &[]nodes.Recovery{}), hasMetaLeader(m))
 		})
 	}
 	for _, e := range c.edits[b.edits:] {
@@ -252,11 +252,11 @@ func (c *company) drain(a args) {
 		return
 	}
 	c.lasting(drained, a, func(m *machine) func() {
-		ask := func(r hub.DrainRequest) {
-			c.insist("drain", func() error { return c.hub().Do(hub.DrainCommand, r, &hub.DrainReport{}) })
+		ask := func(r nodes.DrainRequest) {
+			c.insist("drain", func() error { return c.hub().Do(nodes.DrainCommand, r, &nodes.DrainReport{}) })
 		}
-		ask(hub.DrainRequest{Node: m.Name})
-		return func() { ask(hub.DrainRequest{Node: m.Name, Undo: true}) }
+		ask(nodes.DrainRequest{Node: m.Name})
+		return func() { ask(nodes.DrainRequest{Node: m.Name, Undo: true}) }
 	})
 }
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"petiole/hub"
+	"petiole/hub/nodes"
 	"petiole/internal/jetstream/chunked/transfertest"
 )
 
@@ -104,7 +104,7 @@ func laggingNode(w *world) func() {
 		w.hub, w.nodes = survivor, w.nodes[2:]
 		survivor.Start()
 		w.Await("the recovery", func() error {
-			return errors.Join(survivor.Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &[]hub.Recovery{}), w.hubServes())
+			return errors.Join(survivor.Do(nodes.RecoverCommand, nodes.RecoverRequest{Force: true}, &[]nodes.Recovery{}), w.hubServes())
 		})
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
 	"petiole/hub/orders"
 )
 
@@ -24,7 +23,7 @@ func TestOnlyOpenOrdersKeepFromFromChanging(t *testing.T) {
 				w.T.Fatalf("%s answers %s, want %s", node.Name, got, refusal)
 			}
 		}
-		w.Must("cancel", w.office[0].Do(hub.CancelOrdersCommand, orders.CancelRequest{Orders: []string{"orders.gw1.>"}}, new(orders.Cancellation)))
+		w.Must("cancel", w.office[0].Do(orders.CancelCommand, orders.CancelRequest{Orders: []string{"orders.gw1.>"}}, new(orders.Cancellation)))
 		w.Must("apply", w.tryApply(w.office[0], shared))
 		w.pair = true
 		time.Sleep(time.Minute)

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
 	"petiole/hub/orders"
 	"petiole/internal/testkit/effort"
 	"petiole/storage/vfs/simfs"
@@ -200,7 +199,7 @@ func (w *world) cancelAmidOffer() {
 func (w *world) cancelOne() {
 	at := pick(w, slices.Concat(w.office, w.plant)...)
 	var open orders.Listing
-	if at.Node() == nil || at.Do(hub.OrdersCommand, orders.ListRequest{}, &open) != nil || len(open.Orders) == 0 {
+	if at.Node() == nil || at.Do(orders.ListCommand, orders.ListRequest{}, &open) != nil || len(open.Orders) == 0 {
 		return
 	}
 	row := open.Orders[max(w.Rand.IntN(len(open.Orders)), w.Rand.IntN(len(open.Orders)))]

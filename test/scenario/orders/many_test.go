@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
 	"petiole/hub/orders"
 	"petiole/internal/testkit/effort"
 )
@@ -20,7 +19,7 @@ func TestManyOpenOrders(t *testing.T) {
 
 		var l orders.Listing
 		listing := heap.Growth(func() {
-			w.Must("list", office.Do(hub.OrdersCommand, orders.ListRequest{}, &l))
+			w.Must("list", office.Do(orders.ListCommand, orders.ListRequest{}, &l))
 		})
 		if len(l.Orders) != orders.MaxRows || !l.Cut || l.Orders[orders.MaxRows-1].Number != count {
 			w.T.Errorf("the listing has %d orders, and says %t about a cut; want the latest %d", len(l.Orders), l.Cut, orders.MaxRows)
@@ -28,7 +27,7 @@ func TestManyOpenOrders(t *testing.T) {
 
 		var c orders.Cancellation
 		cancelling := heap.Growth(func() {
-			w.Must("cancel", office.Do(hub.CancelOrdersCommand, orders.CancelRequest{Orders: []string{"orders.gw1.>"}}, &c))
+			w.Must("cancel", office.Do(orders.CancelCommand, orders.CancelRequest{Orders: []string{"orders.gw1.>"}}, &c))
 		})
 		if c.Count != count || len(c.Orders) != orders.MaxRows {
 			w.T.Errorf("the hub has cancelled %d orders, and names %d; want %d and %d", c.Count, len(c.Orders), count, orders.MaxRows)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
 	"petiole/hub/orders"
 	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
@@ -134,7 +133,7 @@ func publishMQTT(at *scenario.Machine, subj string, j *job) error {
 // tryCancel does what `hub orders cancel` does.
 func (w *world) tryCancel(at *scenario.Machine, row orders.Row) (orders.Cancellation, error) {
 	var c cancellation
-	err := at.Do(hub.CancelOrdersCommand, orders.CancelRequest{Orders: []string{fmt.Sprint(row.Number)}}, &c.Cancellation)
+	err := at.Do(orders.CancelCommand, orders.CancelRequest{Orders: []string{fmt.Sprint(row.Number)}}, &c.Cancellation)
 	c.failed, c.returned = err != nil || c.Count == 0, time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
 	"petiole/hub/fleet/commands/upkeep"
+	"petiole/hub/nodes"
 	"petiole/internal/base/health"
 	"petiole/test/scenario"
 )
@@ -220,7 +220,7 @@ func TestRecoveredClusterAwaitsAcceptance(t *testing.T) {
 		w.office[2].PowerCut()
 		restore()
 		w.Await("the recovery", func() error {
-			return node.Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &[]hub.Recovery{})
+			return node.Do(nodes.RecoverCommand, nodes.RecoverRequest{Force: true}, &[]nodes.Recovery{})
 		})
 		w.alarms(node, health.ImportHeld, forgetful+"order 2 was sent")
 		w.Net.Heal()

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub"
 	"petiole/hub/fleet/commands/planning"
 	"petiole/hub/fleet/fleetfile"
 	"petiole/hub/fleet/registry"
@@ -240,7 +239,7 @@ func streamAt(m *scenario.Machine, name string) *jetstream.Stream {
 func (w *world) list(at *scenario.Machine, text string) []orders.Row {
 	w.T.Helper()
 	var l orders.Listing
-	w.Await("hub orders", func() error { return at.Do(hub.OrdersCommand, orders.ListRequest{Text: text}, &l) })
+	w.Await("hub orders", func() error { return at.Do(orders.ListCommand, orders.ListRequest{Text: text}, &l) })
 	return l.Orders
 }
 

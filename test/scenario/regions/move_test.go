@@ -92,7 +92,7 @@ func TestShopsAndSinkSeeOnlyANewLeader(t *testing.T) {
 					w.wantPrice(to.name, oslo, rome, riga)
 					w.wantRows()
 					w.wantWell(oslo, rome, riga)
-					if s := w.leader(to, "SALES").Node().Sinks()[0]; !s.Writer || len(s.Events) > 0 || s.Repeated > 0 {
+					if s := w.leader(to, "SALES").Node().FeatureStatus().Sinks[0]; !s.Writer || len(s.Events) > 0 || s.Repeated > 0 {
 						w.T.Errorf("the sink in %s: %+v", to.name, s)
 					}
 				}

@@ -37,7 +37,7 @@ func TestShopsOfBothRegionsOutlastEachNode(t *testing.T) {
 			w.wantPrice(m.Name, oslo, rome)
 		}
 		w.wantWell(oslo, rome)
-		if s := w.south.Node().Sinks()[0]; s.Home != "north" || s.Error != "" {
+		if s := w.south.Node().FeatureStatus().Sinks[0]; s.Home != "north" || s.Error != "" {
 			t.Errorf("the sink in south: %+v", s)
 		}
 		if others := w.list(w.north).Others; len(others) != 1 || others[0].Report == nil || others[0].Edges[0].Name != "rome" {

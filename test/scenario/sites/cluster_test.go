@@ -12,8 +12,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub"
 	"petiole/hub/fleet/registry"
+	"petiole/hub/nodes"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
@@ -313,9 +313,9 @@ func TestRecoveryFromAnOlderReplica(t *testing.T) {
 		leader.PowerCut()
 		s.Cut(survivor, s.office)
 		s.Await("the recovery", func() error { // it is refused until both nodes count as gone
-			var done []hub.Recovery
-			err := survivor.Do(hub.RecoverCommand, hub.RecoverRequest{Force: true}, &done)
-			recovered := func(r hub.Recovery) bool { return strings.Contains(r.Label, "SALES") && r.Problem == "" }
+			var done []nodes.Recovery
+			err := survivor.Do(nodes.RecoverCommand, nodes.RecoverRequest{Force: true}, &done)
+			recovered := func(r nodes.Recovery) bool { return strings.Contains(r.Label, "SALES") && r.Problem == "" }
 			if err == nil && !slices.ContainsFunc(done, recovered) {
 				return fmt.Errorf("got %+v", done)
 			}

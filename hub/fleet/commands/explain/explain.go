@@ -13,6 +13,7 @@ import (
 type Explainer struct {
 	Node    Node
 	Streams Streams
+	Sinks   func() []fleet.Sink
 	// Only [Explainer.Why] needs these.
 	Scope      Scope
 	Deliverers *deliver.Set
@@ -22,7 +23,6 @@ type Explainer struct {
 type Node interface {
 	Config() *config.Config
 	Explain(account, subject string) (broker.Explanation, error)
-	Sinks() []fleet.Sink
 }
 
 // Scope reaches the edges of all nodes. pool.Listener documents the methods.

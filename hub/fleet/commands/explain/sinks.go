@@ -12,7 +12,7 @@ import (
 
 // sinkSteps returns a step for each sink of a stream, and of its mirrors and sources.
 func (e *Explainer) sinkSteps(account, stream string) (steps []admin.Step) {
-	sinks := e.Node.Sinks()
+	sinks := e.Sinks()
 	for i := range sinks {
 		s := &sinks[i]
 		if s.Account != accounts.Short(account) || !slices.Contains(e.Streams.Feeders(s.Account, s.Stream), stream) {

@@ -117,7 +117,7 @@ func (b *Builder) applyPlans(r *fleet.Report) {
 // addRollout adds the rollout's progress to a report. The report has more readers than the edges' logs,
 // so its reasons lose their details.
 func (b *Builder) addRollout(r *fleet.Report) {
-	r.Rollout = b.Rollout.Progress(r.Edges)
+	r.Rollout = b.Rollout(r.Edges)
 	for i := range r.Edges {
 		r.Edges[i].Upgrade = r.Edges[i].Upgrade.WithoutDetail()
 	}

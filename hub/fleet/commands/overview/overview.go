@@ -8,7 +8,6 @@ import (
 	"petiole/hub/fleet/impact"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
-	"petiole/hub/rollout"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/names"
@@ -21,7 +20,7 @@ type Builder struct {
 
 	Registry *registry.Registry
 	Impact   *impact.Monitor
-	Rollout  *rollout.Driver
+	Rollout  func([]fleet.Edge) *fleet.Rollout // describes the rollout, or returns nil
 	Names    *names.Directory
 	Gateway  *gateway.Gateway // nil without other clusters
 }

@@ -251,7 +251,7 @@ func (c *fleetChange) decide(ctx context.Context) error {
 	if c.req.Step != nil && c.Undoes != nil && !c.req.Step.Time.Equal(c.Undoes.Time) {
 		return fmt.Errorf("the last change is now the %v, so nothing is undone: repeat the command", c.Undoes)
 	}
-	if err := c.findStrandedOrders(ctx); err != nil {
+	if err := c.noteObjections(ctx); err != nil {
 		return err
 	}
 	c.refusals, c.needs = nil, map[string]bool{}
@@ -278,7 +278,7 @@ func (c *fleetChange) decide(ctx context.Context) error {
 		c.needs[NeedsYes] = true
 	}
 	withheld := len(c.refusals)+len(c.needs) > 0
-	if err := c.prepareOrders(ctx, !withheld && !c.DryRun); err != nil {
+	if err := c.Guard.Prepare(ctx, c.Proposal, !withheld && !c.DryRun); err != nil {
 		return err
 	}
 	if withheld {

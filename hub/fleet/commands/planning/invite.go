@@ -283,7 +283,7 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 			return nil, err
 		}
 	}
-	fetched, err := p.checkFetchedOrders(ctx, i, &d)
+	fetched, err := p.checkSuccession(ctx, i, &d)
 	if err != nil {
 		return nil, err
 	}

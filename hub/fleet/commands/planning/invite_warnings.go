@@ -114,7 +114,7 @@ func (p *Planner) oldDeviceWarnings(d *registry.Device, old *fleet.Edge) (warnin
 				"after the join, `hub edges show` says where they must start", im.Stream, d.Name))
 		}
 	}
-	if old.SharesLog || old.Reported == nil && p.Logs.HasLines(d.Key) {
+	if old.SharesLog || old.Reported == nil && p.HasLog(d.Key) {
 		warnings = append(warnings, fmt.Sprintf("the old computer of %q had allowed logs: run `edge allow --logs` on the new one", d.Name))
 	}
 	if old.Upgrade != nil && old.Upgrade.State != fleet.UpgradeOff {

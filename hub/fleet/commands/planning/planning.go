@@ -10,8 +10,6 @@ import (
 	"petiole/hub/fleet/impact"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
-	"petiole/hub/logs"
-	"petiole/hub/orders"
 	"petiole/internal/config"
 	"petiole/node/ops/admin"
 )
@@ -28,9 +26,9 @@ type Planner struct {
 
 	Registry *registry.Registry
 	Impact   *impact.Monitor
-	Logs     *logs.Keeper
-	// Orders returns the service that follows orders, or why it does not run.
-	Orders func() (*orders.Service, error)
+	Guard    Guard
+	// HasLog reports whether the hub has lines of a device's log.
+	HasLog func(device string) bool
 	Log    *slog.Logger
 
 	offline change.OfflinePlans

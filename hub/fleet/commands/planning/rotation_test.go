@@ -1,6 +1,7 @@
 package planning
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -36,7 +37,7 @@ func rotator(tb testing.TB, shops int) (rotate func()) {
 		name := fmt.Sprint("secret", round)
 		rights.Clients = &logins.Set{Users: []logins.User{{Name: "till", Passwords: []string{name}}}}
 		c := &fleetChange{req: &FleetRequest{Force: true}}
-		c.Planner = &Planner{Registry: reg, Engine: emptyHub{}, Streams: emptyHub{}}
+		c.Planner = &Planner{Registry: reg, Engine: emptyHub{}, Streams: emptyHub{}, Guard: noOrders{}}
 		c.req.Groups, c.req.Secrets = []registry.Group{{Edges: []string{"*"}, Rights: rights}}, map[string]string{name: strings.Repeat(name, 8)}
 		err := c.apply(tb.Context(), registry.Update{Skip: c.skip, Review: func(p *registry.Proposal) ([]registry.Harm, error) {
 			c.Proposal, c.effects = p, change.Consequences(p, change.Facts{})
@@ -70,4 +71,12 @@ func TestRotationGrowsLinearly(t *testing.T) {
 	if many > 15*few {
 		t.Errorf("%.0f allocations for 50 shops, and %.0f for 500", few, many)
 	}
+}
+
+// noOrders is the guard of a fleet that has none, and replaces no computer.
+type noOrders struct{ Guard }
+
+func (noOrders) Prepare(context.Context, *registry.Proposal, bool) error { return nil }
+func (noOrders) Objections(context.Context, *registry.Proposal) (map[int]error, error) {
+	return nil, nil
 }

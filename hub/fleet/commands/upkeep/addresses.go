@@ -32,7 +32,7 @@ func (s *Service) forgetAddress(ctx context.Context, req AddressRequest) (done l
 	if err != nil {
 		return done, err
 	}
-	d, invited := s.findInvited(req.Edge)
+	d, invited := commands.FindInvited(s.Registry, req.Edge)
 	report := change.ReportsByKey(s.Scope.Report().Edges)[d.Key]
 	if !invited || report == nil {
 		return done, fmt.Errorf("no invited edge %.128q has linked: `hub edges` lists those that have", req.Edge)

@@ -2,11 +2,9 @@ package upkeep
 
 import (
 	"context"
-	"strings"
 
 	"petiole/hub/fleet/commands"
 	"petiole/hub/fleet/registry"
-	"petiole/internal/fleet"
 )
 
 // HistoryCommand takes a [HistoryRequest], and returns a [registry.History].
@@ -30,28 +28,13 @@ func (s *Service) nameOf(edge string) string {
 	if edge == "" {
 		return ""
 	}
-	if d, ok := s.findInvited(edge); ok {
+	if d, ok := commands.FindInvited(s.Registry, edge); ok {
 		return d.Name
 	}
-	for _, known := range s.forgotten() {
+	for _, known := range s.Registry.Forgotten() {
 		if known.ID == edge {
 			return known.Name
 		}
 	}
 	return edge
-}
-
-// forgottenKey precedes a device key in an event of `forget`.
-const forgottenKey = "- entry of "
-
-// forgotten returns the names and keys of the edges that `forget` has removed from the list.
-func (s *Service) forgotten() (edges []fleet.Edge) {
-	for _, event := range s.Registry.History("", 0).Events {
-		for _, change := range event.Changes {
-			if key, ok := strings.CutPrefix(change, forgottenKey); ok && len(event.Edges) == 1 {
-				edges = append(edges, fleet.Edge{Name: event.Edges[0], ID: key})
-			}
-		}
-	}
-	return edges
 }

@@ -96,7 +96,7 @@ func (s *Service) forget(ctx context.Context, name string) (none struct{}, _ err
 			event.Edges[0] = edge.Name
 		}
 		if (edge.ID == name || edge.Name == name) && edge.ID != "" && !edge.Online && !edge.Stranger {
-			event.Changes = append(event.Changes, forgottenKey+edge.ID)
+			event.Changes = append(event.Changes, registry.ForgottenKey+edge.ID)
 		}
 	}
 	n, err := s.Scope.Forget(name)

@@ -5,8 +5,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
-	"petiole/hub/logs"
+	"petiole/hub/fleet/commands"
 	"petiole/internal/base/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/sources"
@@ -17,7 +18,7 @@ import (
 )
 
 // SourcesTimeout bounds a command about an edge's sources.
-const SourcesTimeout = logs.FetchTimeout
+const SourcesTimeout = 2 * time.Minute
 
 func (s *Service) listSources(ctx context.Context, q sources.Request) (*sources.Listing, error) {
 	return s.askSources(ctx, sources.Request{Edge: q.Edge})
@@ -34,11 +35,11 @@ func (s *Service) forgetSources(ctx context.Context, q sources.Request) (*source
 // askSources runs a request at the linked edge, because the hub keeps no sources.
 func (s *Service) askSources(ctx context.Context, q sources.Request) (*sources.Listing, error) {
 	edges := s.Scope.Report().Edges
-	found, err := s.findLog(q.Edge, edges)
+	found, err := commands.Find(s.Registry, q.Edge, edges)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(edges, func(e fleet.Edge) bool { return e.ID == found.device && e.Online })
+	i := slices.IndexFunc(edges, func(e fleet.Edge) bool { return e.ID == found.Key && e.Online })
 	if i < 0 {
 		return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("edge %q is not linked, and only the edge knows its sources: run `edge sources` there", q.Edge))
 	}

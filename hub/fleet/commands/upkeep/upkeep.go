@@ -1,4 +1,4 @@
-// Package upkeep serves the commands about edges that change no plan, such as revoke, logs and upgrade.
+// Package upkeep serves the commands about edges that change no plan, such as revoke, pause and history.
 package upkeep
 
 import (
@@ -9,8 +9,6 @@ import (
 	"petiole/hub/fleet/impact"
 	"petiole/hub/fleet/registry"
 	"petiole/hub/fleet/tracker"
-	"petiole/hub/logs"
-	"petiole/hub/rollout"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/logins"
 	"petiole/node/ops/admin"
@@ -26,8 +24,6 @@ type Service struct {
 	Registry *registry.Registry
 	Impact   *impact.Monitor
 	Feeds    *imports.Hub
-	Logs     *logs.Keeper
-	Rollout  *rollout.Driver
 	Log      *slog.Logger
 }
 
@@ -46,11 +42,8 @@ type Scope interface {
 func (s *Service) Commands() commands.Table {
 	t := commands.Table{}
 	t.Add(admin.Viewer, commands.Typed(s.history), HistoryCommand)
-	t.Add(admin.Viewer, commands.Typed(s.logsOf), LogsCommand)
 	t.Add(admin.Viewer, commands.Typed(s.listSources), admin.SourcesCommand)
 	t.Add(admin.Admin, commands.Typed(s.forgetSources), admin.ForgetSourcesCommand)
-	t.Add(admin.Viewer, s.upgrade, UpgradeProgressCommand)
-	t.Add(admin.Admin, s.upgrade, upgradeCheckCommand, upgradeUploadCommand, upgradeCommand, UpgradeStopCommand, UpgradeResumeCommand)
 	t.Add(admin.Admin, s.editProfiles, LabelCommand, PauseCommand, pauseCommandOf08, ResumeCommand)
 	t.Add(admin.Admin, commands.Typed(s.accept), AcceptCommand)
 	t.Add(admin.Admin, commands.Typed(s.acknowledge), AckCommand)
