@@ -132,20 +132,20 @@ func (l *listener) listen() (err error) {
 func (l *listener) linkOptions(tracking <-chan struct{}) link.HubOptions {
 	a, c := l.hub, l.hub.Config()
 	o := link.HubOptions{
-		Config:   linkConfig(c, a.Broker),
-		Targets:  a.deliver.Answerable(tracker.Guard(l.Targets), l.Live),
-		Rights:   admission.Rights(a.Config, invitedToken(l.Registry, a.Names)),
-		Devices:  site.Tiered(a.Host, l.Registry.Edges()),
-		Admit:    a.admit,
-		Describe: l.describeEdge,
-		Limits:   a.EdgeLimits,
-		Copied:   l.noteCopy,
-		Observe:  a.ObserveEdge,
-		Respond:  a.AnswerEdge,
-		Services: []func(*session.Session, *auth.Identity){l.attach},
-		Carrier:  &quic.Carrier{Network: a.Machine().Network, Log: a.Log},
-		Software: node.Version,
-		Log:      a.Log,
+		Config:    linkConfig(c, a.Broker),
+		Targets:   a.deliver.Answerable(tracker.Guard(l.Targets), l.Live),
+		Rights:    admission.Rights(a.Config, invitedToken(l.Registry, a.Names)),
+		Devices:   site.Tiered(a.Host, l.Registry.Edges()),
+		Admit:     a.admit,
+		Describe:  l.describeEdge,
+		Limits:    a.EdgeLimits,
+		Copied:    l.noteCopy,
+		Observe:   a.ObserveEdge,
+		Respond:   a.AnswerEdge,
+		Services:  []func(*session.Session, *auth.Identity){l.attach},
+		Transport: &quic.Transport{Network: a.Machine().Network, Log: a.Log},
+		Software:  node.Version,
+		Log:       a.Log,
 	}
 	o.Config.Clustered, o.Config.Advertises = a.Clustered(), advertises(c.Edges)
 	o.MostUsed = func(ctx context.Context, id *auth.Identity) fleet.Use {
@@ -160,7 +160,7 @@ func (l *listener) linkOptions(tracking <-chan struct{}) link.HubOptions {
 		o.Login = admission.Login(a.Node)
 	}
 	if !c.Edges.NoTCP {
-		o.TCP = &tcp.Carrier{Network: a.Machine().Network}
+		o.TCP = &tcp.Transport{Network: a.Machine().Network}
 	}
 	if m := a.Member(); m != nil {
 		o.CountOlder, o.Obstacles = m.Edges.CountOlder, m.Edges.Obstacles

@@ -14,26 +14,26 @@ import (
 // An acknowledged MQTT message without a stream is local traffic, unless it was probably meant for a stream.
 
 const (
-	// slipsLast is how long a judgement of a subject holds. Then streams or plans may have changed.
-	slipsLast = 5 * time.Second
-	maxSlips  = 1 << 14 // limits the judgements that are kept
+	// typosLast is how long a judgement of a subject holds. Then streams or plans may have changed.
+	typosLast = 5 * time.Second
+	maxTypos  = 1 << 14 // limits the judgements that are kept
 )
 
-// slips caches the judgements. The zero value is empty.
-type slips struct {
+// typos caches the judgements. The zero value is empty.
+type typos struct {
 	mu        sync.Mutex
 	began     time.Time
 	intakes   map[string][]subject.Set // by account
-	bySubject map[unstored.Key]slip
+	bySubject map[unstored.Key]typo
 }
 
-// slip says which stream a subject resembles.
-type slip struct{ stream, expected bool }
+// typo says which stream a subject resembles.
+type typo struct{ stream, expected bool }
 
 // noteUnstored is [mqtt.Options.Unstored].
 func (n *Node) noteUnstored(e unstored.Entry, saved func()) (wait bool) {
 	if e.Cause == unstored.NoStream && e.Acknowledged {
-		if s := n.slipOf(e.Key); s.stream || s.expected && e.Unheard {
+		if s := n.typoOf(e.Key); s.stream || s.expected && e.Unheard {
 			e.Cause = unstored.Mistyped
 			n.journal.loseMQTT(mqtt.Drop(e.Cause))
 		}
@@ -41,12 +41,12 @@ func (n *Node) noteUnstored(e unstored.Entry, saved func()) (wait bool) {
 	return n.unstored.add(e, saved)
 }
 
-func (n *Node) slipOf(k unstored.Key) slip {
-	c := &n.slips
+func (n *Node) typoOf(k unstored.Key) typo {
+	c := &n.typos
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.began) >= slipsLast || len(c.bySubject) >= maxSlips {
-		c.began, c.intakes, c.bySubject = time.Now(), map[string][]subject.Set{}, map[unstored.Key]slip{}
+	if time.Since(c.began) >= typosLast || len(c.bySubject) >= maxTypos {
+		c.began, c.intakes, c.bySubject = time.Now(), map[string][]subject.Set{}, map[unstored.Key]typo{}
 	}
 	if s, judged := c.bySubject[k]; judged {
 		return s
@@ -54,7 +54,7 @@ func (n *Node) slipOf(k unstored.Key) slip {
 	if c.intakes[k.Account] == nil {
 		c.intakes[k.Account] = n.intakes(k.Account)
 	}
-	s := slip{
+	s := typo{
 		stream:   slices.ContainsFunc(c.intakes[k.Account], func(in subject.Set) bool { return unstored.NearlyIn(in, k.Subject) }),
 		expected: n.hooks.Expects != nil && n.hooks.Expects(k.Account, k.Subject),
 	}

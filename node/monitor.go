@@ -18,7 +18,7 @@ func (n *Node) startMonitor(cfg *config.Config) {
 	if cfg.SystemAccount == "" {
 		return
 	}
-	m, err := monitor.Start(monitor.Options{Source: n.source(), Account: cfg.SystemAccount, Log: n.Log, Reload: n.reloadForSystem})
+	m, err := monitor.Start(monitor.Options{ServerParts: n.source(), Account: cfg.SystemAccount, Log: n.Log, Reload: n.reloadForSystem})
 	if err != nil { // cannot normally happen, because the configuration has been validated
 		n.Log.Error("the system account is not served", "error", err)
 		return
@@ -27,8 +27,8 @@ func (n *Node) startMonitor(cfg *config.Config) {
 }
 
 // source returns the data source for nats-server's monitoring documents, such as varz.
-func (n *Node) source() monitor.Source {
-	src := monitor.Source{
+func (n *Node) source() monitor.ServerParts {
+	src := monitor.ServerParts{
 		Broker: n.Broker, Engine: n.Engine, HTTP: n.describeHTTP,
 		Cluster: n.cluster, Edges: func() monitor.Edges { return n.Edges() }, Leafs: n.leafs, LeafConfig: n.leafVarz,
 		JetStream: func() monitor.JetStreamConfig {

@@ -75,7 +75,7 @@ type Node struct {
 	operator *operatorMode // nil unless in operator mode
 	journal  *journal      // nil if JetStream is off
 	unstored *unstoredList // likewise
-	slips    slips
+	typos    typos
 	clients  *clientKeeper // nil if JetStream is off
 	denials  denials
 	mqtt     *mqttService // nil if MQTT is off

@@ -55,7 +55,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 			if r.Uplink != nil {
 				link := &r.Uplink.Edges[0]
 				link.DropDetails()
-				link.Node, r.Conditions = s.status.LinkHolder, r.Conditions.WithoutDetails()
+				link.Node, r.Conditions = s.status.LinkLeader, r.Conditions.WithoutDetails()
 			}
 			return r, s.linked
 		},

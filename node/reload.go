@@ -101,13 +101,13 @@ var settings = []setting{
 	{"link.account", relinks, func(c *config.Config) any { return c.Link.Account }},
 	{"link.keepalive", relinks, func(c *config.Config) any { return c.Link.KeepAlive }},
 	{"link.linger", relinks, func(c *config.Config) any { return c.Link.Linger }},
-	{"link.carrier", relinks, func(c *config.Config) any { return c.Link.Carrier }},
+	{"link.carrier", relinks, func(c *config.Config) any { return c.Link.Transport }},
 	{"link.proxy", relinks, func(c *config.Config) any { return c.Link.Proxy }},
 	{"link.clients", relinks, func(c *config.Config) any { return c.Link.Clients }},
 	{"link", applied, func(c *config.Config) any {
 		l := c.Link
 		l.Live, l.Imports, l.Account = nil, nil, ""
-		l.Carrier, l.Proxy, l.Clients, l.Linger = "", "", false, 0
+		l.Transport, l.Proxy, l.Clients, l.Linger = "", "", false, 0
 		return l
 	}},
 	{"plan", applied, func(c *config.Config) any { return c.Plan }},

@@ -168,10 +168,10 @@ func (n *Node) noteGone(s *jetstream.Stream, last time.Time) {
 	if cfg.IsCapture() || cfg.IsDerived() || cfg.IsMQTT() || cfg.Import != nil {
 		return
 	}
-	had := unstored.Tally{Uncounted: 1, First: s.Created(), Last: last}
+	had := unstored.TimedCount{Uncounted: 1, First: s.Created(), Last: last}
 	for _, subj := range cfg.Subjects {
 		key := unstored.Key{Account: s.Account(), Subject: subj, Cause: unstored.Deleted, Acknowledged: true}
-		n.unstored.add(unstored.Entry{Key: key, Tally: had}, nil)
+		n.unstored.add(unstored.Entry{Key: key, TimedCount: had}, nil)
 	}
 }
 

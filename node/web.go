@@ -76,16 +76,16 @@ func (n *Node) exportProblems() health.List {
 
 // metrics returns the handler for Prometheus scrapes. Public metrics omit the names of edges.
 func (n *Node) metrics(public bool) http.Handler {
-	return metrics.Handler(func() (*metrics.Source, error) { return n.metricsSource(public) }, n.Log)
+	return metrics.Handler(func() (*metrics.Inputs, error) { return n.metricsSource(public) }, n.Log)
 }
 
 // metricsSource returns the source of the metrics, or an error while the node starts or stops.
-func (n *Node) metricsSource(public bool) (*metrics.Source, error) {
+func (n *Node) metricsSource(public bool) (*metrics.Inputs, error) {
 	if err := n.unready(); err != nil {
 		return nil, err
 	}
 	scraped := sync.OnceValue(func() *survey { return n.survey(n.mqttTotals()) }) // a scrape needs no list of sessions
-	return &metrics.Source{
+	return &metrics.Inputs{
 		Program: n.program.Program.String(), Version: Version, Broker: n.Broker, Engine: n.Engine, Public: public,
 		Status: func() admin.Status { return scraped().status },
 		Fleet:  func() (fleet.Report, bool) { return scraped().report, scraped().linked },

@@ -28,7 +28,7 @@ func TestTable(t *testing.T) {
 			EdgeReport: fleet.EdgeReport{Disk: fleet.Disk{Free: 5 << 30}},
 		},
 		fleet.Edge{
-			Name: "store-2", Online: true, Carrier: "tcp", Version: "1.2", Address: "192.0.2.2:4711", RTT: 80 * time.Millisecond,
+			Name: "store-2", Online: true, Transport: "tcp", Version: "1.2", Address: "192.0.2.2:4711", RTT: 80 * time.Millisecond,
 			Exports: []fleet.Export{
 				{ExportReport: fleet.ExportReport{Stream: "POS", Subjects: []string{"pos.>"}, To: "SALES", Waiting: 1200, WaitingBytes: 4096, Oldest: ago(time.Hour), Comes: 1, Leaves: 11, Error: "it is sealed"}},
 				{ExportReport: fleet.ExportReport{Stream: "STOCK", To: "STOCK", Error: "the hub's stream is full"}},

@@ -53,7 +53,7 @@ func TestFleetCheckExitCodes(t *testing.T) {
 		{Needs: []string{"--overwrite", "--yes"}}:   4,
 		{Needs: []string{"--force", "--overwrite"}}: 5,
 		{Needs: []string{"--skip-unready"}}:         5,
-		{Harms: some, Refusals: some}:               1,
+		{RiskyChanges: some, Refusals: some}:        1,
 	} {
 		if got := node.ExitCode(missingFlags(r, false)); got != want {
 			t.Errorf("%+v: got %d, want %d", r, got, want)

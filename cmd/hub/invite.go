@@ -185,7 +185,7 @@ func (i *inviteFlags) send(cmd *cobra.Command, f *cli.Flags) error {
 	}
 	cli.WriteLines(cmd.ErrOrStderr(), "hub: ", append(rights.RuleBypasses(), got.Warnings...))
 	writeSignedFrom(cmd.ErrOrStderr(), "hub: ", got.ClosedFrom, time.Local)
-	writeHarms(cmd.ErrOrStderr(), "hub: ", change.Warnings(got.Harms))
+	writeRiskyChanges(cmd.ErrOrStderr(), "hub: ", change.Warnings(got.RiskyChanges))
 	writeOutcome(cmd, i.Intent)
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
 		return cli.WriteJSON(cmd.OutOrStdout(), got)

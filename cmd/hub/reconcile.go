@@ -292,7 +292,7 @@ func (o *reconcileFlags) close(cmd *cobra.Command, f *cli.Flags, zone *time.Loca
 		fmt.Fprintln(cmd.ErrOrStderr(), "hub: waiting time is closed only up to now. To close later time, run `hub edges pause NAME --until TIME --close REASON`")
 	}
 	for _, a := range done.Unacknowledged {
-		fmt.Fprintf(cmd.ErrOrStderr(), "hub: %s also counts messages outside the gap, so it still fails the check. Once its cause is mended, run `hub edges ack %s %[1]s`\n",
+		fmt.Fprintf(cmd.ErrOrStderr(), "hub: %s also counts messages outside the gap, so it still fails the check. Once its cause is fixed, run `hub edges ack %s %[1]s`\n",
 			a.Code, escape.ShellWord(a.Edge))
 	}
 	if o.json {

@@ -79,7 +79,7 @@ func (o *reconcileFlags) countBlock(cmd *cobra.Command, f *cli.Flags, b *complet
 	if c.Count, err = pollCount(cmd, f, b.Label, req); err != nil {
 		return nil, err
 	}
-	lacksRows := slices.ContainsFunc(c.Tallies, func(t sink.Tally) bool { return t.Missing > 0 })
+	lacksRows := slices.ContainsFunc(c.Tallies, func(t sink.RowTally) bool { return t.Missing > 0 })
 	if o.refill && lacksRows {
 		req.ID, req.Refill = rand.Text(), true
 		c.Count, err = pollCount(cmd, f, b.Label, req)

@@ -67,7 +67,7 @@ func (v *periodView) writeCount(out io.Writer, b *completeness.Block) {
 			inDoubt = append(inDoubt, row.edgeText())
 		}
 	}
-	var sum sink.Tally
+	var sum sink.RowTally
 	var unlisted uint64 // missing rows of edges without periods
 	for _, t := range c.Tallies {
 		sum.Add(t)

@@ -120,12 +120,12 @@ func (v *periodView) sheet(b *completeness.Block) (rows []countRow) {
 		cuts = slices.Insert(cuts, 1, midnights(v.Interval, v.zone)...)
 	}
 	periods, tallies := periodsByEdge(b), c.Tallies
-	surplus := surplusOf(tallies)
+	duplicates := duplicatesOf(tallies)
 	mayHaveOthers := len(b.Shops) > 1 || v.some
 	for _, edge := range countedEdges(b, c.Count) {
 		losses := lossesOf(periods[edge], c.atHub[edge])
 		for i, since := range cuts[:len(cuts)-1] {
-			t := sink.Tally{Edge: edge}
+			t := sink.RowTally{Edge: edge}
 			if len(tallies) > 0 && tallies[0].Edge == edge && tallies[0].Since.Equal(since) {
 				t, tallies = tallies[0], tallies[1:]
 			}
@@ -139,7 +139,7 @@ func (v *periodView) sheet(b *completeness.Block) (rows []countRow) {
 				State:    completeness.Worst(periods[edge], day),
 				Reason:   sink.OrNull(reasonsWithin(periods[edge], day)),
 				Lost:     lostWithin(losses, day, v.Since),
-				taken:    b.Sink != "" && c.taken(&t, surplus, periods[edge], day),
+				taken:    b.Sink != "" && c.taken(&t, duplicates, periods[edge], day),
 			}
 			trimmed := !c.Trimmed.IsZero() && !since.After(c.Trimmed)
 			mayLackMessages := !c.Compared || t.Extra() > 0 // without a table, any line may
@@ -159,7 +159,7 @@ func (v *periodView) sheet(b *completeness.Block) (rows []countRow) {
 }
 
 // fill sets the figures of a count. whole says that the stream has the line's messages.
-func (r *countRow) fill(c *sink.Count, t *sink.Tally, whole bool) {
+func (r *countRow) fill(c *sink.Count, t *sink.RowTally, whole bool) {
 	ofStream := func(f figure) figure {
 		if whole {
 			return f
@@ -211,7 +211,7 @@ func countedEdges(b *completeness.Block, c *sink.Count) (edges []string) {
 
 // taken reports whether a restore or a deletion of the stream has taken messages of an edge's day, and they are not back.
 // Then rows lack their messages, or the stream's periods do not prove what the sink's have proven.
-func (c *blockCount) taken(t *sink.Tally, s surplus, periods []completeness.Period, day completeness.Interval) bool {
+func (c *blockCount) taken(t *sink.RowTally, s duplicates, periods []completeness.Period, day completeness.Interval) bool {
 	if !day.Since.Before(c.Rewound) {
 		return false
 	}
@@ -225,13 +225,13 @@ func (c *blockCount) taken(t *sink.Tally, s surplus, periods []completeness.Peri
 }
 
 // unexplained counts the extra rows that nobody has entered, or moved to their time.
-func unexplained(t *sink.Tally) int64 { return t.Extra() - int64(t.ByHand+t.Moved) }
+func unexplained(t *sink.RowTally) int64 { return t.Extra() - int64(t.ByHand+t.Moved) }
 
-// surplus has the sum of all edges' unexplained rows, by the start of their day. A row with another edge cancels out.
-type surplus map[int64]int64
+// duplicates has the sum of all edges' unexplained rows, by the start of their day. A row with another edge cancels out.
+type duplicates map[int64]int64
 
-func surplusOf(tallies []sink.Tally) surplus {
-	s := surplus{}
+func duplicatesOf(tallies []sink.RowTally) duplicates {
+	s := duplicates{}
 	for i := range tallies {
 		s[tallies[i].Since.UnixNano()] += unexplained(&tallies[i])
 	}
@@ -239,13 +239,13 @@ func surplusOf(tallies []sink.Tally) surplus {
 }
 
 // lacksMessages reports whether a line has rows whose messages are on no line.
-func (s surplus) lacksMessages(t *sink.Tally) bool {
+func (s duplicates) lacksMessages(t *sink.RowTally) bool {
 	return unexplained(t) > 0 && s[t.Since.UnixNano()] > 0
 }
 
 // provesOwn reports whether the table has all that the hub and its own clients have stored on a day.
 // These have no marks, and only a restore can take their messages.
-func (c *blockCount) provesOwn(t *sink.Tally, day completeness.Interval) bool {
+func (c *blockCount) provesOwn(t *sink.RowTally, day completeness.Interval) bool {
 	return c.Compared && t.Missing == 0 && !day.Since.Before(c.Rewound)
 }
 
@@ -253,7 +253,7 @@ func arrived(s completeness.State) bool {
 	return s == completeness.Complete || s == completeness.Assumed
 }
 
-// reasonsWithin joins the reasons of a day's signatures.
+// reasonsWithin joins the reasons of a day's sign-offs.
 func reasonsWithin(periods []completeness.Period, day completeness.Interval) string {
 	var reasons []string
 	for _, p := range periods {

@@ -22,7 +22,7 @@ func period(since, until int, state completeness.State, cause completeness.Cause
 		p.Missing = &missing[0]
 	}
 	if state == completeness.Closed {
-		p.Signature = completeness.Signature{By: "anna", At: hour(60), Reason: "till roll"}
+		p.SignOff = completeness.SignOff{By: "anna", At: hour(60), Reason: "till roll"}
 	}
 	return p
 }
@@ -50,7 +50,7 @@ func (d *twoDays) view() *periodView {
 func newTwoDays() *twoDays {
 	return &twoDays{
 		block: completeness.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales"},
-		count: sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.Tally{
+		count: sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.RowTally{
 			{Edge: "ely", Since: hour(0), Messages: 10, Rows: 10},
 			{Edge: "ely", Since: hour(24), Messages: 10, Rows: 10},
 		}},
@@ -71,7 +71,7 @@ func TestSheet(t *testing.T) {
 		"each kind of difference": {
 			func(d *twoDays) {
 				d.count.Remembered = true
-				d.count.Tallies[0] = sink.Tally{
+				d.count.Tallies[0] = sink.RowTally{
 					Edge: "ely", Since: hour(0), Messages: 30, Rows: 27, Duplicates: 2, NoData: 1, Deleted: 5, Corrected: 6, Erased: 7, Doubled: 8,
 				}
 				d.periods = []completeness.Period{complete(0, 8), period(8, 9, completeness.Closed, "dropped", 3), complete(9, 48)}
@@ -150,7 +150,7 @@ func TestSheet(t *testing.T) {
 		"a hole may be the message of a deleted row": {
 			func(d *twoDays) {
 				d.count.Holes, d.count.Remembered = 1, true
-				d.count.Tallies[1] = sink.Tally{Edge: "ely", Since: hour(24), Messages: 9, Rows: 9, Deleted: 1}
+				d.count.Tallies[1] = sink.RowTally{Edge: "ely", Since: hour(24), Messages: 9, Rows: 9, Deleted: 1}
 			},
 			"10,10,0,0,0,complete,,10,0,0,0,0,0,0", "9,9,0,0,0,complete,,?,0,1,0,0,0,?", 0,
 		},
@@ -181,7 +181,7 @@ func TestSheet(t *testing.T) {
 		"rows have another edge, and a restore has taken nothing": {
 			func(d *twoDays) {
 				d.count.Rewound, d.count.Tallies[0].Rows = hour(50), 12
-				d.count.Tallies = append(d.count.Tallies, sink.Tally{Edge: "york", Since: hour(0), Messages: 2})
+				d.count.Tallies = append(d.count.Tallies, sink.RowTally{Edge: "york", Since: hour(0), Messages: 2})
 			},
 			"10,12,0,0,0,complete,,10,0,,,,,2", plain, 0,
 		},
@@ -252,7 +252,7 @@ func TestSheetLineWithoutEdge(t *testing.T) {
 		"no table":           {func(c *sink.Count) { c.Compared = false }, "unknown unknown unknown"},
 	} {
 		d := newTwoDays()
-		d.count.Tallies = append([]sink.Tally{{Since: hour(0), Messages: 4, Rows: 4}}, d.count.Tallies...)
+		d.count.Tallies = append([]sink.RowTally{{Since: hour(0), Messages: 4, Rows: 4}}, d.count.Tallies...)
 		c.change(&d.count)
 		row := d.view().sheet(&d.block)[0]
 		if got := fmt.Sprintf("%s %s %s", row.State, row.Acknowledged, row.Lost); row.Edge != "" || got != c.want {
@@ -265,7 +265,7 @@ func TestRestoreTakesTheHubsOwnMessage(t *testing.T) {
 	for stream, want := range map[string]int{"SALES": node.ExitFailure, "ORDERS_RECEIPTS": 0} {
 		d := newTwoDays()
 		d.block.Stream, d.count.Rewound = stream, hour(30)
-		d.count.Tallies = append([]sink.Tally{{Since: hour(0), Messages: 3, Rows: 4}}, d.count.Tallies...)
+		d.count.Tallies = append([]sink.RowTally{{Since: hour(0), Messages: 3, Rows: 4}}, d.count.Tallies...)
 		v := d.view()
 		if code, row := node.ExitCode(v.verdict()), v.sheet(&d.block)[0]; code != want || row.Messages != unknownFigure {
 			t.Errorf("%s: the exit code is %d, want %d; the line is %+v", stream, code, want, row)

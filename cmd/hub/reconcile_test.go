@@ -74,7 +74,7 @@ func chainView() *periodView {
 	shops := []completeness.Shop{
 		{Edge: "ely", Periods: []completeness.Period{{
 			Interval: completeness.Interval{Since: at(-2), Until: at(26)}, State: completeness.Closed, Cause: "dropped", Missing: new(uint64(12)),
-			Signature: completeness.Signature{By: "admin", At: at(27), Reason: `=1+1, "x";@y`},
+			SignOff: completeness.SignOff{By: "admin", At: at(27), Reason: `=1+1, "x";@y`},
 		}}},
 		{Edge: "hull", Periods: []completeness.Period{{Interval: completeness.Interval{Since: at(17)}, State: completeness.Waiting}}, Delay: completeness.Delay{Text: "no link", Since: at(18)}},
 		{Edge: "leeds", Delay: completeness.Delay{Stuck: true}, Periods: []completeness.Period{

@@ -72,7 +72,7 @@ and others when they return. "hub edges show NAME" says whether an edge has appl
 			}
 			defer writeOutcome(cmd, req.Intent)
 			if asJSON {
-				writeHarms(cmd.ErrOrStderr(), "", change.Warnings(harmsOf(results)))
+				writeRiskyChanges(cmd.ErrOrStderr(), "", change.Warnings(riskyChangesOf(results)))
 				return cli.WriteJSON(cmd.OutOrStdout(), results)
 			}
 			for _, r := range results {
@@ -131,13 +131,13 @@ func writeResults(out io.Writer, results []planning.SetResult) {
 		}
 		cli.WriteLines(out, "", []string{names[0] + ": " + note})
 	}
-	writeHarms(out, "", change.Warnings(harmsOf(results)))
+	writeRiskyChanges(out, "", change.Warnings(riskyChangesOf(results)))
 	fmt.Fprintf(out, "edges changed: %d, invitations changed: %d, unchanged: %d\n", edges, invitations, len(results)-edges-invitations)
 }
 
-func harmsOf(results []planning.SetResult) (harms []registry.Harm) {
+func riskyChangesOf(results []planning.SetResult) (riskyChanges []registry.RiskyChange) {
 	for _, r := range results {
-		harms = append(harms, r.Harms...)
+		riskyChanges = append(riskyChanges, r.RiskyChanges...)
 	}
-	return harms
+	return riskyChanges
 }

@@ -114,7 +114,7 @@ func (d *Feature) specOf(c config.Delivery) deliver.Spec {
 		AskNodes:       d.askRoom,
 		MayBeElsewhere: h.Streams().Leaders() != nil,
 		Mismatch:       (&subjectCheck{host: h, Delivery: c}).mismatch,
-		Oversights:     []deliver.OversightFinder{newPrefixCheck(h, c).oversights, newTypoCheck(h, c).oversights},
+		Findings:       []deliver.Finder{newPrefixCheck(h, c).findings, newTypoCheck(h, c).findings},
 	}
 	spec.Queues = c.QoS == 1 || spec.CheckBridges != nil
 	return spec

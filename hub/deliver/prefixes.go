@@ -58,8 +58,8 @@ func newPrefixCheck(h *host.Host, c config.Delivery) *prefixCheck {
 	return &prefixCheck{Delivery: c, host: h, selections: selectionsOf(h, c)}
 }
 
-// oversights is a [deliver.OversightFinder].
-func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliver.Oversight) {
+// findings is a [deliver.Finder].
+func (c *prefixCheck) findings(msgs []storage.Message, mapped func(string) string) (list []deliver.Finding) {
 	c.followPlans()
 	if len(c.widenings) == 0 {
 		return nil
@@ -68,15 +68,15 @@ func (c *prefixCheck) oversights(msgs []storage.Message, mapped func(string) str
 		subj := msgs[i].Subject
 		for end := range len(subj) {
 			if subj[end] == '.' {
-				list = c.appendOversights(list, subj[:end], &msgs[i], mapped)
+				list = c.appendFindings(list, subj[:end], &msgs[i], mapped)
 			}
 		}
 	}
 	return list
 }
 
-// appendOversights adds those that a message shows, unless list has them.
-func (c *prefixCheck) appendOversights(list []deliver.Oversight, prefix string, m *storage.Message, mapped func(string) string) []deliver.Oversight {
+// appendFindings adds those that a message shows, unless list has them.
+func (c *prefixCheck) appendFindings(list []deliver.Finding, prefix string, m *storage.Message, mapped func(string) string) []deliver.Finding {
 	subj := m.Subject
 	delivered := subject.MatchesAny(c.Subjects, subj)
 	var (
@@ -96,15 +96,15 @@ func (c *prefixCheck) appendOversights(list []deliver.Oversight, prefix string, 
 			continue
 		}
 		cause := deliver.Cause{Prefix: prefix, Bridge: w.of.bridge, Pattern: w.written}
-		listed := slices.ContainsFunc(list, func(o deliver.Oversight) bool { return o.Cause == cause })
+		listed := slices.ContainsFunc(list, func(o deliver.Finding) bool { return o.Cause == cause })
 		if !listed && (w.site == "" || c.isSite(w.site)) {
-			list = append(list, deliver.Oversight{Cause: cause, Example: seen})
+			list = append(list, deliver.Finding{Cause: cause, Example: seen})
 		}
 	}
 	return list
 }
 
-// meantForDelivery reports whether a mended `deliver` would select a subject. The operator then learns of both
+// meantForDelivery reports whether a fixed `deliver` would select a subject. The operator then learns of both
 // patterns at once.
 func (c *prefixCheck) meantForDelivery(prefix string, m *storage.Message) bool {
 	return slices.ContainsFunc(c.widenings[prefix], func(w widening) bool {

@@ -35,8 +35,8 @@ func newTypoCheck(h *host.Host, c config.Delivery) *typoCheck {
 	return check
 }
 
-// oversights is a [deliver.OversightFinder].
-func (c *typoCheck) oversights(msgs []storage.Message, mapped func(string) string) (list []deliver.Oversight) {
+// findings is a [deliver.Finder].
+func (c *typoCheck) findings(msgs []storage.Message, mapped func(string) string) (list []deliver.Finding) {
 	for i := 0; i < len(msgs) && len(c.unproven) > 0; i++ {
 		subj := msgs[i].Subject
 		delivered := subject.MatchesAny(c.Subjects, subj)
@@ -51,7 +51,7 @@ func (c *typoCheck) oversights(msgs []storage.Message, mapped func(string) strin
 			meant, nearly := p.respelled(seen)
 			if nearly && c.isMistyped(p, meant) {
 				cause := deliver.Cause{Bridge: p.of.bridge, Mistyped: p.written, Pattern: meant}
-				list = append(list, deliver.Oversight{Cause: cause, Example: seen})
+				list = append(list, deliver.Finding{Cause: cause, Example: seen})
 			}
 			return nearly
 		})

@@ -146,5 +146,5 @@ func (h *Host) Statements(ctx context.Context, q completeness.Query) (list []com
 }
 
 func (h *Host) neverHadEdges() bool {
-	return h.Config().Edges == nil && (h.Engine == nil || h.Streams().Config(accounts.Global, tracker.BooksStream) == nil)
+	return h.Config().Edges == nil && (h.Engine == nil || h.Streams().Config(accounts.Global, tracker.CompletenessStream) == nil)
 }

@@ -39,7 +39,7 @@ func (h *Host) OpenScope(l *Listener, urls []string) {
 		Profiles:      l.Registry.Profiles,
 		RecordEvent:   h.RecordEvent,
 		NotifyClients: l.NotifyClients,
-		Books:         &tracker.BookOptions{Registry: l.Registry, Ask: l.NotifyMarks},
+		Completeness:  &tracker.CompletenessOptions{Registry: l.Registry, Ask: l.NotifyWatermarks},
 		Calendar:      l.Registry.Calendar,
 	}), h.Engine, l.Hub, local.Why}
 }

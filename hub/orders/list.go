@@ -149,7 +149,7 @@ func failingThenNewest(a, b Row) int {
 	return 1
 }
 
-// firstRows returns a row for each of the oldest orders that keep selects, up to most. keep may use the book.
+// firstRows returns a row for each of the oldest orders that keep selects, up to most. keep may use the list of open orders.
 func (t *term) firstRows(most int, keep func(*entry) bool) (rows []Row, _ error) {
 	err := t.eachOrder(func(e *entry, _ *storage.Message, row func() Row) {
 		if len(rows) < most && keep(e) {
@@ -159,11 +159,11 @@ func (t *term) firstRows(most int, keep func(*entry) bool) (rows []Row, _ error)
 	return rows, err
 }
 
-// eachOrder calls fn under the book's lock for each order of the stream, oldest first. fn may ask for its row.
+// eachOrder calls fn under the term's lock for each order of the stream, oldest first. fn may ask for its row.
 func (t *term) eachOrder(fn func(e *entry, m *storage.Message, row func() Row)) error {
 	now, linkOf := t.now(), t.links()
-	linkOf("") // asks other nodes, which must not happen under the book's lock
-	return t.scanBook(func(b *book, e *entry, m *storage.Message) {
+	linkOf("") // asks other nodes, which must not happen under the term's lock
+	return t.scanOpen(func(b *openOrders, e *entry, m *storage.Message) {
 		fn(e, m, func() Row {
 			path := b.path(e.Subject)
 			row := t.row(e.ID, e.Subject, order.TextOf(m.Data), e.judge(path, now, linkOf))
@@ -173,10 +173,10 @@ func (t *term) eachOrder(fn func(e *entry, m *storage.Message, row func() Row)) 
 	})
 }
 
-// scanBook calls fn under the book's lock for each order of the stream, oldest first.
-func (t *term) scanBook(fn func(*book, *entry, *storage.Message)) error {
+// scanOpen calls fn under the term's lock for each order of the stream, oldest first.
+func (t *term) scanOpen(fn func(*openOrders, *entry, *storage.Message)) error {
 	var failure error
-	err := t.withBook(func(b *book) {
+	err := t.withOpen(func(b *openOrders) {
 		failure = t.stream.Scan(1, func(m storage.Message) bool {
 			if e := b.entries[m.Seq]; e != nil {
 				fn(b, e, &m)

@@ -67,7 +67,7 @@ func (t *term) misaddressed(awaited map[order.Stop]order.Order, now time.Time) (
 	var text string
 	t.mu.Lock()
 	for stop, o := range awaited {
-		home, found := h.elsewhere(t.book.path(o.Subject))
+		home, found := h.elsewhere(t.openOrders.path(o.Subject))
 		if found && now.Sub(o.SentAt()) >= misaddressedAfter && (text == "" || o.Number < first.Number) {
 			first, text = o, fmt.Sprintf("order %d on %s waits at %s, but %s logs in only at %s", o.Number, o.Subject, stop.Edge, stop.To, home)
 		}

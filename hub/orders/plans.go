@@ -71,7 +71,7 @@ func streamOf(rights *registry.Rights, im plan.Import) accounts.StreamID {
 	return accounts.StreamOf(rights.Account, im.Stream)
 }
 
-// receiptsOf returns the stream that has the receipts for a stream of orders.
+// fingerprintsOf returns the stream that has the receipts for a stream of orders.
 func receiptsOf(id accounts.StreamID) accounts.StreamID {
 	return accounts.StreamID{Account: id.Account, Name: plan.ReceiptsStream(id.Name)}
 }

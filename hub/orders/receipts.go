@@ -136,7 +136,7 @@ func awaitReceipts(ctx context.Context, st *jetstream.Stream, seq uint64) {
 	}
 }
 
-// findReceipts returns all receipts with the given orders' numbers. It reads the whole stream, because the clock may
+// findFingerprints returns all receipts with the given orders' numbers. It reads the whole stream, because the clock may
 // have been set since an order was sent.
 func findReceipts(ctx context.Context, st *jetstream.Stream, numbers []uint64) (page, error) {
 	p := page{End: position{st.Identity(), st.DurableState().Last}}

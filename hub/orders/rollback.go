@@ -14,7 +14,7 @@ import (
 )
 
 // withholds reports whether the stream gives some edge no further orders, because of its rollback r. The caller holds mu.
-func (t *term) withholds(r jetstream.Rollback, b *book) bool {
+func (t *term) withholds(r jetstream.Rollback, b *openOrders) bool {
 	registry := t.host.Registry()
 	if r.ID == 0 || registry == nil || t.accepted == b.plans {
 		return false

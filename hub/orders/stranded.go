@@ -13,8 +13,8 @@ import (
 
 // This file finds the open orders that a change of `from` would leave behind.
 
-// openOrders describes those below one `from`.
-type openOrders struct {
+// openCount describes those below one `from`.
+type openCount struct {
 	Count  uint64   `json:"count"`
 	Oldest []uint64 `json:"oldest"` // the numbers of up to maxNamed
 }
@@ -54,20 +54,20 @@ func (s *Service) Stranded(ctx context.Context, updates []registry.Updated) (map
 	return reasons, nil
 }
 
-func (s *Service) openCall() call[[]string, map[string]openOrders] {
+func (s *Service) openCall() call[[]string, map[string]openCount] {
 	return termCall(s, "open", (*term).openBelow)
 }
 
 // openBelow returns an entry for each `from` that has open orders.
-func (t *term) openBelow(ctx context.Context, froms []string) (map[string]openOrders, error) {
+func (t *term) openBelow(ctx context.Context, froms []string) (map[string]openCount, error) {
 	if _, err := t.catchUp(ctx); err != nil {
 		return nil, err
 	}
-	open := map[string]openOrders{}
+	open := map[string]openCount{}
 	for _, from := range froms {
-		open[from] = openOrders{}
+		open[from] = openCount{}
 	}
-	err := t.withBook(func(b *book) {
+	err := t.withOpen(func(b *openOrders) {
 		for _, number := range slices.Sorted(maps.Keys(b.entries)) {
 			e := b.entries[number]
 			for end := range len(e.Subject) {
@@ -80,11 +80,11 @@ func (t *term) openBelow(ctx context.Context, froms []string) (map[string]openOr
 			}
 		}
 	})
-	maps.DeleteFunc(open, func(_ string, o openOrders) bool { return o.Count == 0 })
+	maps.DeleteFunc(open, func(_ string, o openCount) bool { return o.Count == 0 })
 	return open, err
 }
 
-func (o openOrders) with(number uint64) openOrders {
+func (o openCount) with(number uint64) openCount {
 	o.Count++
 	if len(o.Oldest) < maxNamed {
 		o.Oldest = append(o.Oldest, number)

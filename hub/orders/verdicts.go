@@ -18,14 +18,14 @@ func (t *term) passVerdicts(ctx context.Context) error {
 	}
 	now := t.now()
 	var unrefused uint64
-	if err := t.withBook(func(b *book) { unrefused = t.cached.of(b, now).unrefused }); err != nil || unrefused == 0 {
+	if err := t.withOpen(func(b *openOrders) { unrefused = t.cached.of(b, now).unrefused }); err != nil || unrefused == 0 {
 		return err
 	}
 	t.judged = time.Now()
 	linkOf := t.links()
 	linkOf("") // see eachOrder
 	var refusals []record
-	err := t.scanBook(func(b *book, e *entry, m *storage.Message) {
+	err := t.scanOpen(func(b *openOrders, e *entry, m *storage.Message) {
 		if e.closed || e.failure != nil {
 			return
 		}

@@ -13,7 +13,7 @@ type Alarm struct {
 	Code health.Code `json:"code"`
 }
 
-// alarmsOfDrops returns [CloseResult.Unacknowledged]. A signature does not end these alarms, because their counts
+// alarmsOfDrops returns [CloseResult.Unacknowledged]. A sign-off does not end these alarms, because their counts
 // have other causes too, such as orders for a device.
 func (s *Service) alarmsOfDrops(c *closer) (alarms []Alarm) {
 	signed := map[string]bool{}
@@ -21,7 +21,7 @@ func (s *Service) alarmsOfDrops(c *closer) (alarms []Alarm) {
 		isClosedDrop := func(f completeness.Finding) bool {
 			return f.Cause == completeness.MQTTDropped && slices.ContainsFunc(closed, f.Overlaps)
 		}
-		for _, statement := range c.books[name] {
+		for _, statement := range c.statements[name] {
 			signed[name.Edge] = signed[name.Edge] || slices.ContainsFunc(statement.Findings, isClosedDrop)
 		}
 	}

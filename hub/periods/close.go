@@ -95,7 +95,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	case err != nil:
 		return nil, err
 	case r.Silent[""] != "":
-		return nil, fmt.Errorf("nothing is closed, because the books do not answer: %s", r.Silent[""])
+		return nil, fmt.Errorf("nothing is closed, because the completeness logs do not answer: %s", r.Silent[""])
 	case len(r.Blocks)+len(r.Silent) == 0:
 		return nil, ErrNoMatch
 	}
@@ -103,12 +103,12 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 		return nil, err
 	}
 	c := closer{
-		signature: commands.Sign(ctx, req.Reason, r.Time),
-		books:     map[completeness.Name][]completeness.Statement{}, gaps: map[completeness.Name][]completeness.Interval{}, elsewhere: map[string]bool{},
+		signOff:    commands.SignOff(ctx, req.Reason, r.Time),
+		statements: map[completeness.Name][]completeness.Statement{}, gaps: map[completeness.Name][]completeness.Interval{}, elsewhere: map[string]bool{},
 		sinkGaps: s.sinkGaps(ctx, req.Request),
 	}
 	for _, statements := range groups {
-		c.books[statements[0].Name] = statements
+		c.statements[statements[0].Name] = statements
 	}
 	for cluster := range r.Silent {
 		c.elsewhere[cluster] = true
@@ -128,9 +128,9 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	if err := s.Scope.ClosePeriods(c.closings); err != nil {
 		return nil, err
 	}
-	answer := s.Books(ctx, completeness.Query{Stream: req.Stream, Pattern: req.Pattern})
+	answer := s.Statements(ctx, completeness.Query{Stream: req.Stream, Pattern: req.Pattern})
 	c.describe(answer.Statements[""])
-	s.Log.Info("periods closed", "edges", cmp.Or(req.Pattern, strings.Join(req.Names, " "), "*"), "gaps", c.Gaps, "waiting", c.Waiting, "unknown", c.Unknown, "by", c.signature.By, "reason", req.Reason)
+	s.Log.Info("periods closed", "edges", cmp.Or(req.Pattern, strings.Join(req.Names, " "), "*"), "gaps", c.Gaps, "waiting", c.Waiting, "unknown", c.Unknown, "by", c.signOff.By, "reason", req.Reason)
 	c.Unacknowledged = s.alarmsOfDrops(&c)
 	req.Interval = r.Interval
 	if s.Sinks != nil {
@@ -143,7 +143,7 @@ func (s *Service) close(ctx context.Context, req CloseRequest) (*CloseResult, er
 	return &c.CloseResult, nil
 }
 
-// sinkGaps returns the losses of all sinks, at any time. A closure is kept in the stream's book, so it reaches them all.
+// sinkGaps returns the losses of all sinks, at any time. A closure is kept in the stream's completeness log, so it reaches them all.
 func (s *Service) sinkGaps(ctx context.Context, req completeness.Request) map[completeness.Name][]completeness.Period {
 	if s.Sinks == nil {
 		return nil
@@ -166,18 +166,18 @@ func (s *Service) sinkGaps(ctx context.Context, req completeness.Request) map[co
 // closer collects the closures of one request.
 type closer struct {
 	CloseResult
-	signature completeness.Signature
-	books     map[completeness.Name][]completeness.Statement
-	gaps      map[completeness.Name][]completeness.Interval // those that are counted; several sinks may list one
-	sinkGaps  map[completeness.Name][]completeness.Period
-	closings  []completeness.Closing
-	taken     []takenPeriod
-	starts    []time.Time // of the time that the closings accept
-	elsewhere map[string]bool
-	history   map[string][]string // by edge
+	signOff    completeness.SignOff
+	statements map[completeness.Name][]completeness.Statement
+	gaps       map[completeness.Name][]completeness.Interval // those that are counted; several sinks may list one
+	sinkGaps   map[completeness.Name][]completeness.Period
+	closings   []completeness.Closing
+	taken      []takenPeriod
+	starts     []time.Time // of the time that the closings accept
+	elsewhere  map[string]bool
+	history    map[string][]string // by edge
 }
 
-// takenPeriod is a period that the signature accepts.
+// takenPeriod is a period that the sign-off accepts.
 type takenPeriod struct {
 	name completeness.Name
 	completeness.Period
@@ -185,7 +185,7 @@ type takenPeriod struct {
 
 // add closes the listed periods of one edge and stream, as [CloseRequest] says.
 func (c *closer) add(name completeness.Name, listed []completeness.Period, r *completeness.Report, pattern string) {
-	statements := c.books[name]
+	statements := c.statements[name]
 	atHub := completeness.Periods(statements)
 	unlisted := slices.DeleteFunc(slices.Concat(atHub, c.sinkGaps[name]), func(p completeness.Period) bool {
 		return p.State != completeness.Gap || p.Overlaps(r.Interval)
@@ -231,7 +231,7 @@ func firstOpen(periods []completeness.Period, closure completeness.Interval, sta
 }
 
 func (c *closer) take(name completeness.Name, p completeness.Period, unlisted []completeness.Period) {
-	closure := completeness.Closure{Interval: p.Interval, Signature: c.signature, Waiting: p.State == completeness.Waiting, Unknown: p.State == completeness.Unknown}
+	closure := completeness.Closure{Interval: p.Interval, SignOff: c.signOff, Waiting: p.State == completeness.Waiting, Unknown: p.State == completeness.Unknown}
 	closing := completeness.Closing{Name: name, Closure: closure}
 	gap := p.State == completeness.Gap
 	switch {
@@ -274,7 +274,7 @@ func (c *closer) spare(name completeness.Name, whole completeness.Interval, unli
 }
 
 // describe gives the result and the history the time that is signed, by the statements after the closure.
-// A signature that ends an old computer's line reaches beyond its period.
+// A sign-off that ends an old computer's line reaches beyond its period.
 func (c *closer) describe(after []completeness.Statement) {
 	findings := map[completeness.Name][]completeness.Finding{}
 	for i := range after {
@@ -283,7 +283,7 @@ func (c *closer) describe(after []completeness.Statement) {
 	for _, t := range c.taken {
 		listed := t.Interval
 		for _, f := range findings[t.name] {
-			signedNow := f.State == completeness.Closed && f.At.Equal(c.signature.At)
+			signedNow := f.State == completeness.Closed && f.At.Equal(c.signOff.At)
 			if signedNow && f.Overlaps(listed) {
 				t.Interval = t.Join(f.Interval)
 				c.From = fleet.Earlier(c.From, f.Since)
@@ -297,7 +297,7 @@ func (c *closer) describe(after []completeness.Statement) {
 	}
 }
 
-// record says in the history what the signature has accepted.
+// record says in the history what the sign-off has accepted.
 func (c *closer) record(name completeness.Name, p completeness.Period) {
 	bound := func(t time.Time, open string) string {
 		if t.IsZero() {
@@ -312,5 +312,5 @@ func (c *closer) record(name completeness.Name, p completeness.Period) {
 	if c.history == nil {
 		c.history = map[string][]string{}
 	}
-	c.history[name.Edge] = append(c.history[name.Edge], fmt.Sprintf("%s: %q", text, c.signature.Reason))
+	c.history[name.Edge] = append(c.history[name.Edge], fmt.Sprintf("%s: %q", text, c.signOff.Reason))
 }

@@ -34,9 +34,9 @@ func TestClosureSparesUnlistedGaps(t *testing.T) {
 	}
 	name := completeness.Name{Edge: "leeds"}
 	c := closer{
-		books:    map[completeness.Name][]completeness.Statement{name: {{Findings: []completeness.Finding{{Period: gap(2, 3)}, {Period: gap(8, 12)}, {Period: gap(14, 15)}}}}},
-		sinkGaps: map[completeness.Name][]completeness.Period{name: {gap(1, 10), gap(5, 6)}},
-		gaps:     map[completeness.Name][]completeness.Interval{},
+		statements: map[completeness.Name][]completeness.Statement{name: {{Findings: []completeness.Finding{{Period: gap(2, 3)}, {Period: gap(8, 12)}, {Period: gap(14, 15)}}}}},
+		sinkGaps:   map[completeness.Name][]completeness.Period{name: {gap(1, 10), gap(5, 6)}},
+		gaps:       map[completeness.Name][]completeness.Interval{},
 	}
 	c.add(name, []completeness.Period{gap(1, 10)}, &completeness.Report{Interval: hours(7, 9)}, "")
 	var closed []completeness.Interval
@@ -53,14 +53,14 @@ func TestClosureSparesUnlistedGaps(t *testing.T) {
 
 func TestHistoryHasTheSignedSpan(t *testing.T) {
 	day := func(n int) time.Time { return time.Date(2027, 1, n, 0, 0, 0, 0, time.UTC) }
-	name, signature := completeness.Name{Stream: "SALES", Edge: "leeds"}, completeness.Signature{At: day(9), Reason: "till roll"}
-	signed := func(since int, s completeness.Signature) completeness.Finding {
-		return completeness.Finding{Period: completeness.Period{Interval: completeness.Interval{Since: day(since), Until: s.At}, State: completeness.Closed, Signature: s}}
+	name, signOff := completeness.Name{Stream: "SALES", Edge: "leeds"}, completeness.SignOff{At: day(9), Reason: "till roll"}
+	signed := func(since int, s completeness.SignOff) completeness.Finding {
+		return completeness.Finding{Period: completeness.Period{Interval: completeness.Interval{Since: day(since), Until: s.At}, State: completeness.Closed, SignOff: s}}
 	}
 	gap := completeness.Period{Interval: completeness.Interval{Since: day(4), Until: day(5)}, State: completeness.Gap, Cause: completeness.Replaced}
-	c := closer{signature: signature, taken: []takenPeriod{{name, gap}}}
+	c := closer{signOff: signOff, taken: []takenPeriod{{name, gap}}}
 	c.From = gap.Since
-	c.describe([]completeness.Statement{{Name: name, Findings: []completeness.Finding{signed(1, completeness.Signature{At: day(6)}), signed(4, signature)}}})
+	c.describe([]completeness.Statement{{Name: name, Findings: []completeness.Finding{signed(1, completeness.SignOff{At: day(6)}), signed(4, signOff)}}})
 	if !c.From.Equal(day(4)) || !c.Until.Equal(day(9)) {
 		t.Errorf("signed from %v to %v", c.From, c.Until)
 	}

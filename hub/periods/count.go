@@ -19,7 +19,7 @@ func (s *Service) count(ctx context.Context, req sink.CountRequest) (*sink.Count
 	case req.Refill && (req.Pattern == "" || req.Sink == ""):
 		return nil, commands.Usage("a refill needs a pattern and a sink")
 	}
-	req.By = commands.Sign(ctx, "", time.Time{}).By
+	req.By = commands.SignOff(ctx, "", time.Time{}).By
 	if c := s.Count(ctx, req); c != nil {
 		return c, nil
 	}

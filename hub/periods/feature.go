@@ -17,7 +17,7 @@ type Feature struct {
 // EdgeCommands implements [host.Feature]. A node that accepts no edges can read and count, but takes no sign-off.
 func (f Feature) EdgeCommands(l *host.Listener) commands.Table {
 	h := f.Reader.host
-	s := &Service{Books: f.Reader.Ask, Sinks: f.Sinks.Periods, Count: f.Sinks.Count, Fleet: h.Fleet, Log: h.Log}
+	s := &Service{Statements: f.Reader.Ask, Sinks: f.Sinks.Periods, Count: f.Sinks.Count, Fleet: h.Fleet, Log: h.Log}
 	all := s.Commands()
 	switch {
 	case l != nil:

@@ -22,7 +22,7 @@ func TestWaitForFreshMarks(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, readings := time.Now(), 0
-			s := Service{Books: func(_ context.Context, q completeness.Query) completeness.Answer {
+			s := Service{Statements: func(_ context.Context, q completeness.Query) completeness.Answer {
 				if readings++; !q.Fresh.Equal(began) {
 					t.Fatalf("the edges are asked for %v", q.Fresh)
 				}

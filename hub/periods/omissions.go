@@ -37,7 +37,7 @@ func showOmission(b *completeness.Block, o *completeness.Omission, within comple
 	}
 	lists := func(edge string) bool {
 		i, found := find(edge)
-		return found && !completeness.Bookless(b.Shops[i].Periods)
+		return found && !completeness.Unlogged(b.Shops[i].Periods)
 	}
 	if !o.Concerns(b.Account, b.Stream, lists) {
 		return false

@@ -26,12 +26,12 @@ func agedStatement(r *rand.Rand, n int) completeness.Statement {
 		return completeness.Interval{Since: hourOfYear(since), Until: hourOfYear(since + length)}
 	}
 	closure := func(v completeness.Interval) completeness.Closure {
-		signature := completeness.Signature{By: "admin", At: v.Until.Add(time.Duration(r.IntN(99)-9) * time.Hour), Reason: "keyed in"}
-		return completeness.Closure{Interval: v, Signature: signature, Waiting: r.IntN(8) == 0, Unknown: r.IntN(8) == 0}
+		signOff := completeness.SignOff{By: "admin", At: v.Until.Add(time.Duration(r.IntN(99)-9) * time.Hour), Reason: "keyed in"}
+		return completeness.Closure{Interval: v, SignOff: signOff, Waiting: r.IntN(8) == 0, Unknown: r.IntN(8) == 0}
 	}
-	mark := hourOfYear(hoursOfYear - r.IntN(1+r.IntN(hoursOfYear)))
-	s := completeness.Statement{Name: completeness.Name{Stream: "SALES", Edge: "leeds"}, Marks: map[string]time.Time{"pc": mark}}
-	s.Pending = []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: mark}, State: completeness.Waiting}, Device: "pc"}}
+	watermark := hourOfYear(hoursOfYear - r.IntN(1+r.IntN(hoursOfYear)))
+	s := completeness.Statement{Name: completeness.Name{Stream: "SALES", Edge: "leeds"}, Watermarks: map[string]time.Time{"pc": watermark}}
+	s.Pending = []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: watermark}, State: completeness.Waiting}, Device: "pc"}}
 	if r.IntN(3) == 0 {
 		s.Began = span().Since
 	}
@@ -63,21 +63,21 @@ func TestARangeGivesTheSamePeriods(t *testing.T) {
 	var whole, sent, repeats int
 	size := func(s completeness.Statement) int { return len(s.Findings) + len(s.Closures) }
 	for range 1000 {
-		books, older := map[string][]completeness.Statement{"": {agedStatement(r, 100)}}, map[string]bool{}
+		statements, older := map[string][]completeness.Statement{"": {agedStatement(r, 100)}}, map[string]bool{}
 		for _, cluster := range []string{"north", "south"} {
 			if r.IntN(5) == 0 {
-				books[cluster], older[cluster] = []completeness.Statement{agedStatement(r, 100)}, r.IntN(2) == 0
+				statements[cluster], older[cluster] = []completeness.Statement{agedStatement(r, 100)}, r.IntN(2) == 0
 			}
 		}
-		s := Service{Books: func(_ context.Context, q completeness.Query) completeness.Answer {
+		s := Service{Statements: func(_ context.Context, q completeness.Query) completeness.Answer {
 			answer := completeness.Answer{Statements: map[string][]completeness.Statement{}}
-			for cluster, list := range books {
+			for cluster, list := range statements {
 				statement := list[0]
 				if !older[cluster] && !slices.Contains(q.Whole, statement.Edge) {
 					statement = statement.Around(completeness.Interval{Since: q.From, Until: q.Until})
 				}
 				answer.Statements[cluster] = []completeness.Statement{statement}
-				if len(books) == 1 {
+				if len(statements) == 1 {
 					whole, sent = whole+size(list[0]), sent+size(statement)
 				}
 			}
@@ -92,7 +92,7 @@ func TestARangeGivesTheSamePeriods(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := streamBlocks(completeness.ByName(books), within); !reflect.DeepEqual(got.Blocks, want) {
+		if want := streamBlocks(completeness.ByName(statements), within); !reflect.DeepEqual(got.Blocks, want) {
 			gotText, _ := json.Marshal(got.Blocks)
 			wantText, _ := json.Marshal(want)
 			t.Fatalf("within %v:\n got %s\nwant %s", within, gotText, wantText)

@@ -12,38 +12,38 @@ import (
 	"petiole/internal/fleet/completeness"
 )
 
-// Each cluster keeps the books of its own edges. Sinks and `hub reconcile` need those of all clusters.
+// Each cluster keeps the completeness logs of its own edges. Sinks and `hub reconcile` need those of all clusters.
 
 const (
-	booksService = "fleet.books"
-	// ReadTimeout limits a reading of the books.
+	statementsService = "fleet.books"
+	// ReadTimeout limits a reading of the completeness logs.
 	ReadTimeout = 4 * time.Second
 )
 
-// clusterQuery and clusterBooks are one cluster's part of a [completeness.Query] and its [completeness.Answer].
+// clusterQuery and clusterStatements are one cluster's part of a [completeness.Query] and its [completeness.Answer].
 type clusterQuery struct {
 	completeness.Query
 	Known string `json:"known,omitempty"` // a version
 }
 
-type clusterBooks struct {
+type clusterStatements struct {
 	Statements []completeness.Statement `json:"statements,omitempty"`
 	Omissions  []completeness.Omission  `json:"omissions,omitempty"` // the version does not cover them
 	Version    string                   `json:"version,omitempty"`
 	Silent     string                   `json:"silent,omitempty"`
 }
 
-// Reader reads the books of all clusters.
+// Reader reads the completeness logs of all clusters.
 type Reader struct {
 	host     *host.Host
-	clusters *host.Call[clusterQuery, clusterBooks]
+	clusters *host.Call[clusterQuery, clusterStatements]
 	suspects *host.Call[any, []completeness.Omission]
 }
 
 // NewReader returns the reader of a hub.
 func NewReader(h *host.Host) *Reader {
 	r := &Reader{host: h}
-	r.clusters = host.ClusterCall(h, booksService, host.Infallible(r.answer))
+	r.clusters = host.ClusterCall(h, statementsService, host.Infallible(r.answer))
 	r.suspects = host.NodeCall(h, omissionsService, r.listSuspects)
 	return r
 }
@@ -70,26 +70,26 @@ func (r *Reader) Ask(ctx context.Context, q completeness.Query) completeness.Ans
 	return a
 }
 
-func partOf(reply host.Reply[clusterBooks]) clusterBooks {
+func partOf(reply host.Reply[clusterStatements]) clusterStatements {
 	switch {
 	case errors.Is(reply.Err, host.ErrNotSent):
-		return clusterBooks{Silent: "it is not connected: see `hub status`"}
+		return clusterStatements{Silent: "it is not connected: see `hub status`"}
 	case reply.Err != nil:
-		return clusterBooks{Silent: "it does not answer: try again, or see `hub status` there"}
+		return clusterStatements{Silent: "it does not answer: try again, or see `hub status` there"}
 	}
 	return reply.Answer
 }
 
-func (r *Reader) answer(ctx context.Context, q clusterQuery) clusterBooks {
+func (r *Reader) answer(ctx context.Context, q clusterQuery) clusterStatements {
 	list, omissions, err := r.ReadOwn(ctx, q.Query)
 	if err != nil {
-		return clusterBooks{Silent: err.Error()}
+		return clusterStatements{Silent: err.Error()}
 	}
 	hash := sha256.New()
 	if err := json.NewEncoder(hash).Encode(list); err != nil {
-		return clusterBooks{Silent: err.Error()}
+		return clusterStatements{Silent: err.Error()}
 	}
-	b := clusterBooks{Omissions: omissions, Version: fmt.Sprintf("%.12x", hash.Sum(nil))}
+	b := clusterStatements{Omissions: omissions, Version: fmt.Sprintf("%.12x", hash.Sum(nil))}
 	if b.Version != q.Known {
 		b.Statements = list
 	}
@@ -98,7 +98,7 @@ func (r *Reader) answer(ctx context.Context, q clusterQuery) clusterBooks {
 
 // ReadOwn returns all that decides whether time is complete in this cluster. Every reader begins here.
 func (r *Reader) ReadOwn(ctx context.Context, q completeness.Query) ([]completeness.Statement, []completeness.Omission, error) {
-	omissions, err := r.omissions(ctx) // first, because the change that ends one may begin a book
+	omissions, err := r.omissions(ctx) // first, because the change that ends one may begin a completeness log
 	if err != nil {
 		return nil, nil, err
 	}

@@ -10,7 +10,7 @@ import (
 
 const omissionsService = "fleet.omissions"
 
-// omissions returns the edges that this cluster's books may omit.
+// omissions returns the edges that this cluster's completeness logs may omit.
 func (r *Reader) omissions(ctx context.Context) ([]completeness.Omission, error) {
 	list, err := r.suspects.AtListener(ctx, nil) // if there is none, the statements decide whether that is an error
 	if len(list) == 0 {
@@ -20,7 +20,7 @@ func (r *Reader) omissions(ctx context.Context) ([]completeness.Omission, error)
 	return completeness.Unexplained(list, all), err
 }
 
-// listSuspects returns the cluster's mistyped exports and unknown edges, even if a book shows them.
+// listSuspects returns the cluster's mistyped exports and unknown edges, even if a completeness log shows them.
 func (r *Reader) listSuspects(context.Context, any) ([]completeness.Omission, error) {
 	l := r.host.Listener()
 	if l == nil {

@@ -1,4 +1,4 @@
-// Package periods serves `hub reconcile`. It joins the books of all clusters with the periods that the sinks
+// Package periods serves `hub reconcile`. It joins the completeness logs of all clusters with the periods that the sinks
 // have written.
 package periods
 
@@ -23,11 +23,11 @@ import (
 // Service runs the commands.
 type Service struct {
 	// Scope is nil at a node that accepts no edges.
-	Scope commands.Books
-	// History records signatures. It is set together with Scope.
+	Scope commands.Periods
+	// History records sign-offs. It is set together with Scope.
 	History *registry.Registry
-	// Books asks all clusters.
-	Books func(context.Context, completeness.Query) completeness.Answer
+	// Statements asks all clusters.
+	Statements func(context.Context, completeness.Query) completeness.Answer
 	// Sinks returns a block for each matching sink that has periods, and why clusters have not answered. It may be nil.
 	Sinks func(ctx context.Context, req completeness.Request) (blocks []completeness.Block, silent map[string]string)
 	// Count begins or polls a count at the stream's leader. It returns nil if that does not answer.
@@ -47,15 +47,15 @@ func (s *Service) Commands() commands.Table {
 }
 
 const (
-	// scanWait lets the books see an edge that has just linked, or a computer that has just been revoked.
+	// scanWait lets the completeness logs see an edge that has just linked, or a computer that has just been revoked.
 	scanWait = 2500 * time.Millisecond
-	// freshWait covers a scan that sees a new link, the edge's report, and the scan that accepts its mark.
+	// freshWait covers a scan that sees a new link, the edge's report, and the scan that accepts its watermark.
 	freshWait = 6 * time.Second
-	// maxFreshWait applies while marks keep arriving, as from a large fleet at a busy hub.
+	// maxFreshWait applies while watermarks keep arriving, as from a large fleet at a busy hub.
 	maxFreshWait = 20 * time.Second
 )
 
-// pollPause returns the pause between two readings of n books. Many cost much, so they are read once for each scan.
+// pollPause returns the pause between two readings of n completeness logs. Many cost much, so they are read once for each scan.
 func pollPause(n int) time.Duration {
 	return min(max(time.Duration(n)*time.Millisecond, time.Second/2), 2*time.Second)
 }
@@ -81,7 +81,7 @@ func (s *Service) gather(ctx context.Context, req completeness.Request, from tim
 	var answer completeness.Answer
 	for expected := 0; ; {
 		r.Time = completeness.Stamp(time.Now())
-		answer = s.Books(ctx, q)
+		answer = s.Statements(ctx, q)
 		groups, r.Silent = completeness.ByName(answer.Statements), answer.Silent
 		if moved := unjoinable(groups, q.Whole); len(moved) > 0 {
 			q.Whole = slices.Concat(q.Whole, moved)
@@ -89,7 +89,7 @@ func (s *Service) gather(ctx context.Context, req completeness.Request, from tim
 		}
 		r.Blocks = streamBlocks(groups, req.Interval)
 		before, wait := expected, freshWait
-		expected = expectedMarks(r.Blocks, now)
+		expected = expectedWatermarks(r.Blocks, now)
 		if expected < before {
 			wait = maxFreshWait
 		} else if slices.ContainsFunc(r.Blocks, func(b completeness.Block) bool { return awaitsSite(b, now) }) {
@@ -113,7 +113,7 @@ func (s *Service) gather(ctx context.Context, req completeness.Request, from tim
 	return r, groups, ctx.Err()
 }
 
-// unjoinable returns the edges that need their whole books, apart from those for which these were asked.
+// unjoinable returns the edges that need their whole completeness logs, apart from those for which these were asked.
 func unjoinable(groups [][]completeness.Statement, asked []string) (edges []string) {
 	for _, statements := range groups {
 		if edge := statements[0].Edge; !completeness.Joinable(statements) && !slices.Contains(asked, edge) {
@@ -151,13 +151,13 @@ func streamBlocks(groups [][]completeness.Statement, within completeness.Interva
 	return blocks
 }
 
-// stalls reports whether an edge waits for more than its next mark.
+// stalls reports whether an edge waits for more than its next watermark.
 func stalls(b completeness.Block) bool {
 	return slices.ContainsFunc(b.Shops, func(s completeness.Shop) bool { return s.Waits() && !s.Delay.Brief })
 }
 
-// expectedMarks counts the linked edges that should soon answer for an earlier time.
-func expectedMarks(blocks []completeness.Block, asked time.Time) (n int) {
+// expectedWatermarks counts the linked edges that should soon answer for an earlier time.
+func expectedWatermarks(blocks []completeness.Block, asked time.Time) (n int) {
 	for _, b := range blocks {
 		for _, s := range b.Shops {
 			if answersSoon(s, asked) {

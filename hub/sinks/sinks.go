@@ -32,9 +32,9 @@ import (
 // Feature runs the sinks of a node's configuration. The node's lock orders its changes.
 type Feature struct {
 	host.Idle
-	host    *host.Host
-	books   func(context.Context, completeness.Query) completeness.Answer
-	entries atomic.Pointer[[]entry] // in the order of the configuration; nil unless the node runs
+	host       *host.Host
+	statements func(context.Context, completeness.Query) completeness.Answer
+	entries    atomic.Pointer[[]entry] // in the order of the configuration; nil unless the node runs
 
 	streamCounts sink.StreamCounts
 
@@ -51,9 +51,9 @@ func declare[Q, A any](h *host.Host, service string, forNode, forCluster func(co
 	return calls[Q, A]{host.NodeCall(h, service, forNode), host.ClusterCall(h, service, forCluster)}
 }
 
-// New returns the feature. books is [sink.Options.Books].
-func New(h *host.Host, books func(context.Context, completeness.Query) completeness.Answer) *Feature {
-	s := &Feature{host: h, books: books}
+// New returns the feature. completeness logs is [sink.Options.Books].
+func New(h *host.Host, statements func(context.Context, completeness.Query) completeness.Answer) *Feature {
+	s := &Feature{host: h, statements: statements}
 	s.counts = declare(h, countService, host.Infallible(s.nodeCount), host.Infallible(s.clusterCount))
 	s.erasures = declare(h, eraseService, host.Infallible(s.nodeErase), host.Infallible(s.clusterErase))
 	s.blocks = declare(h, periodsService, s.nodeBlocks, s.clusterBlocks)
@@ -165,14 +165,14 @@ func (s *Feature) start(c *config.Sink) (*sink.Sink, error) {
 	o := sink.Options{
 		Name: c.Name, Account: c.Account, Stream: c.Stream, Destination: to, Label: Label(c), Engine: h.Engine, Now: h.Machine().Now, Log: h.Log,
 		StoreDir: h.Config().JetStream.StoreDir, Disk: h.Machine().Disk,
-		Config:   h.Streams().Config,
-		Books:    s.books,
-		Awaited:  func(m sink.Erasable) string { return s.awaited(c, m) },
-		History:  erasureHistory{h, c},
-		Queue:    mqttQueue{s, accounts.StreamOf(c.Account, c.Stream)},
-		Prefixes: func(edge string) []string { return prefixesOf(h, c, edge) },
-		Cluster:  h.Streams().Leaders(),
-		Home:     func() string { return h.Streams().Home(c.Account, c.Stream) },
+		Config:     h.Streams().Config,
+		Statements: s.statements,
+		Awaited:    func(m sink.Erasable) string { return s.awaited(c, m) },
+		History:    erasureHistory{h, c},
+		Queue:      mqttQueue{s, accounts.StreamOf(c.Account, c.Stream)},
+		Prefixes:   func(edge string) []string { return prefixesOf(h, c, edge) },
+		Cluster:    h.Streams().Leaders(),
+		Home:       func() string { return h.Streams().Home(c.Account, c.Stream) },
 		Planned: func() bool {
 			registry := h.Registry()
 			return registry != nil && registry.PlansFor(c.Account, c.Stream)

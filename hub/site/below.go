@@ -23,8 +23,8 @@ import (
 
 // belowOf returns what a site's link needs to know about the site's edges.
 func belowOf(h *host.Host, reader *periods.Reader) *report.Below {
-	books := &siteBooks{siteEdges: siteEdges{h}, reader: reader}
-	return &report.Below{Edges: siteEdges{h}.sums, Books: books.supplies}
+	statements := &siteStatements{siteEdges: siteEdges{h}, reader: reader}
+	return &report.Below{Edges: siteEdges{h}.sums, Statements: statements.supplies}
 }
 
 // siteEdges reads the state of a site's edges. Their listener may restart, or run on another node.
@@ -45,8 +45,8 @@ func (s siteEdges) judgePlans(added []config.Export) {
 	}
 }
 
-// siteBooks reads a site's books, and keeps their pasts.
-type siteBooks struct {
+// siteStatements reads a site's completeness logs, and keeps their pasts.
+type siteStatements struct {
 	siteEdges
 	reader *periods.Reader
 
@@ -54,7 +54,7 @@ type siteBooks struct {
 	pasts completeness.Pasts
 }
 
-func (s *siteBooks) read(ctx context.Context, fresh time.Time) ([]completeness.Statement, []completeness.Omission, error) {
+func (s *siteStatements) read(ctx context.Context, fresh time.Time) ([]completeness.Statement, []completeness.Omission, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, periods.ReadTimeout)
@@ -66,13 +66,13 @@ func (s *siteBooks) read(ctx context.Context, fresh time.Time) ([]completeness.S
 	return statements, omissions, err
 }
 
-func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]completeness.Source) ([]completeness.Supply, error) {
+func (s *siteStatements) supplies(ctx context.Context, fresh time.Time, exported [][]completeness.ExportedStream) ([]completeness.Supply, error) {
 	statements, omissions, err := s.read(ctx, fresh)
 	if err != nil {
 		return nil, err
 	}
 	byStream := map[accounts.StreamID][]completeness.Statement{}
-	var streams []accounts.StreamID // in order, so that equal books give equal supplies
+	var streams []accounts.StreamID // in order, so that equal completeness logs give equal supplies
 	for _, st := range statements {
 		at := accounts.StreamID{Account: st.Account, Name: st.Stream}
 		if byStream[at] == nil {
@@ -85,8 +85,8 @@ func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]
 		unexported := !contains(all, f)
 		for i, sources := range exported {
 			direct := contains(sources, f)
-			indirect := slices.ContainsFunc(sources, func(x completeness.Source) bool { return s.copies(x, f) || unexported && s.passesBy(x, f) })
-			trimmed := slices.ContainsFunc(sources, func(x completeness.Source) bool { return x.StreamID() == f && x.Trimmed })
+			indirect := slices.ContainsFunc(sources, func(x completeness.ExportedStream) bool { return s.copies(x, f) || unexported && s.passesBy(x, f) })
+			trimmed := slices.ContainsFunc(sources, func(x completeness.ExportedStream) bool { return x.StreamID() == f && x.Trimmed })
 			if supply := &supplies[i]; direct || indirect {
 				supply.Statements = append(supply.Statements, byStream[f]...)
 				supply.Indirect, supply.Trimmed = supply.Indirect || indirect, supply.Trimmed || trimmed
@@ -100,7 +100,7 @@ func (s *siteBooks) supplies(ctx context.Context, fresh time.Time, exported [][]
 }
 
 // doubtOf returns [completeness.Supply.Doubt] for the first omission that concerns one of the sources.
-func doubtOf(sources []completeness.Source, omissions []completeness.Omission) string {
+func doubtOf(sources []completeness.ExportedStream, omissions []completeness.Omission) string {
 	for _, o := range omissions {
 		if o.Cause == completeness.UnknownEdge {
 			return "it refuses an edge that it does not know, as after a restore"
@@ -113,12 +113,12 @@ func doubtOf(sources []completeness.Source, omissions []completeness.Omission) s
 }
 
 // contains reports whether one of the sources is that stream.
-func contains(sources []completeness.Source, stream accounts.StreamID) bool {
-	return slices.ContainsFunc(sources, func(x completeness.Source) bool { return x.StreamID() == stream })
+func contains(sources []completeness.ExportedStream, stream accounts.StreamID) bool {
+	return slices.ContainsFunc(sources, func(x completeness.ExportedStream) bool { return x.StreamID() == stream })
 }
 
 // copies reports whether x may get the messages of f through mirrors, sources or f's republish.
-func (s siteEdges) copies(x completeness.Source, f accounts.StreamID) bool {
+func (s siteEdges) copies(x completeness.ExportedStream, f accounts.StreamID) bool {
 	streams := s.host.Streams()
 	var republished []string
 	if c := streams.Config(f.Account, f.Name); c != nil && c.RePublish != nil && x.Account == f.Account {
@@ -139,7 +139,7 @@ func (s siteEdges) copies(x completeness.Source, f accounts.StreamID) bool {
 
 // passesBy reports whether an export selects subjects that edges send to f. It does not get those messages, although
 // its owner probably expects that.
-func (s siteEdges) passesBy(x completeness.Source, f accounts.StreamID) bool {
+func (s siteEdges) passesBy(x completeness.ExportedStream, f accounts.StreamID) bool {
 	reg := s.host.Registry()
 	return len(x.Subjects) > 0 && x.Account == f.Account && reg != nil && slices.ContainsFunc(reg.List(), func(d registry.Device) bool {
 		return cmp.Or(d.Account, accounts.Global) == f.Account && subject.AnyOverlap(x.Subjects, storedSubjects(&d, f.Name))

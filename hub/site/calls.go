@@ -17,13 +17,13 @@ import (
 
 // The services that the nodes of a site offer each other.
 const (
-	holdService      = "site.hold"      // from the holder to a stream's leader
-	releaseService   = "site.release"   // from the next holder; it returns when the link is closed
-	heartbeatService = "site.heartbeat" // to the holder
-	refusalsService  = "site.refusals"  // to the holder
-	collectService   = "site.collect"   // from the holder; it returns when that has the node's refusals
-	unstoredService  = "site.unstored"  // from the holder
-	commandService   = "site.command"   // to the holder
+	holdService      = "site.hold"      // from the link leader to a stream's leader
+	releaseService   = "site.release"   // from the next link leader; it returns when the link is closed
+	heartbeatService = "site.heartbeat" // to the link leader
+	refusalsService  = "site.refusals"  // to the link leader
+	collectService   = "site.collect"   // from the link leader; it returns when that has the node's refusals
+	unstoredService  = "site.unstored"  // from the link leader
+	commandService   = "site.command"   // to the link leader
 )
 
 type holdRequest struct {
@@ -37,7 +37,7 @@ type commandRequest struct {
 	Request []byte
 }
 
-var errNoHolder = errors.New("no node holds the link to head office now: if that lasts, start a majority of the nodes")
+var errNoLinkLeader = errors.New("no node holds the link to head office now: if that lasts, start a majority of the nodes")
 
 // serve registers the services. run runs a command of the link.
 func (m *participant) serve(run admin.Command) {
@@ -45,8 +45,8 @@ func (m *participant) serve(run admin.Command) {
 	routes.ServeJSON(links, heartbeatService, m.answerHeartbeat)
 	routes.ServeJSON(links, refusalsService, m.acceptRefusals)
 	routes.ServeJSON(links, unstoredService, func(context.Context, struct{}) (any, error) { return m.app.Unstored(), nil })
-	routes.ServeJSON(links, collectService, func(ctx context.Context, holder string) (any, error) {
-		return struct{}{}, m.forwardRefusals(ctx, holder)
+	routes.ServeJSON(links, collectService, func(ctx context.Context, leader string) (any, error) {
+		return struct{}{}, m.forwardRefusals(ctx, leader)
 	})
 	routes.ServeJSON(links, holdService, func(_ context.Context, q holdRequest) (any, error) {
 		st, ok := m.app.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
@@ -62,22 +62,22 @@ func (m *participant) serve(run admin.Command) {
 		return struct{}{}, nil
 	})
 	routes.ServeJSON(links, commandService, func(ctx context.Context, q commandRequest) (any, error) {
-		if m.tenure.Load() == nil {
-			return nil, errNoHolder
+		if m.term.Load() == nil {
+			return nil, errNoLinkLeader
 		}
 		return run(ctx, q.Name, q.Request)
 	})
 }
 
-// atHolder returns a command that runs on the holder's node.
-func (m *participant) atHolder(run admin.Command) admin.Command {
+// atLinkLeader returns a command that runs on the link leader's node.
+func (m *participant) atLinkLeader(run admin.Command) admin.Command {
 	return func(ctx context.Context, name string, request []byte) (any, error) {
-		if m.tenure.Load() != nil || !m.app.Config().Joined() {
+		if m.term.Load() != nil || !m.app.Config().Joined() {
 			return run(ctx, name, request)
 		}
-		answer, err := routes.CallJSON[json.RawMessage](ctx, m.node().Mesh, holderOf(m.node().Cluster), commandService, commandRequest{name, request})
+		answer, err := routes.CallJSON[json.RawMessage](ctx, m.node().Mesh, linkLeaderOf(m.node().Cluster), commandService, commandRequest{name, request})
 		if _, refused := errors.AsType[*routes.RemoteError](err); err != nil && !refused {
-			return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("%w (%w)", errNoHolder, err))
+			return nil, node.Exit(node.ExitUnavailable, fmt.Errorf("%w (%w)", errNoLinkLeader, err))
 		}
 		return answer, err
 	}

@@ -22,7 +22,7 @@ const minResettle, maxResettle = 2 * time.Second, 5 * time.Minute
 // captures runs the exports by subject with the edge's code, which reads this node's replicas. So it waits until
 // the replicas that it needs have caught up.
 type captures struct {
-	tenure  *tenure
+	term    *term
 	current atomic.Pointer[export.Captures] // nil until the streams match the link's exports
 
 	// Only tenure.run uses these.
@@ -32,7 +32,7 @@ type captures struct {
 }
 
 // Settle implements [uplink.Home]. It waits a moment for the replicas, so that the link begins with its holds.
-func (t *tenure) Settle(choices []export.SubjectExport, named export.Named) {
+func (t *term) Settle(choices []export.SubjectExport, named export.Named) {
 	t.captures.current.Store(nil)
 	var wg sync.WaitGroup
 	for _, k := range t.exportedStreams() {
@@ -45,16 +45,16 @@ func (t *tenure) Settle(choices []export.SubjectExport, named export.Named) {
 }
 
 func (c *captures) settle(next export.Captures) {
-	c.tenure.editor.failed.Store(false)
-	next.Settle(c.tenure.states, c.tenure.app.Log)
+	c.term.editor.failed.Store(false)
+	next.Settle(c.term.states, c.term.app.Log)
 	c.current.Store(&next)
 }
 
 // ready reports whether this node can read the streams of the exports by subject. It leaves out those that
 // cannot be exported, because their exports say so.
 func (c *captures) ready() bool {
-	r, ready := c.tenure.replicas, true
-	for _, k := range c.tenure.suppliers() {
+	r, ready := c.term.replicas, true
+	for _, k := range c.term.suppliers() {
 		if _, ok := r.Stream(k.Account, k.Name); !ok && r.Check(k.Account, k.Name) == nil {
 			ready = false
 		}
@@ -64,7 +64,7 @@ func (c *captures) ready() bool {
 
 // Find implements [export.Finder]. Until the streams are ready it finds none, as if they were under repair.
 func (r *replicas) Find(x *export.SubjectExport) (export.Location, error) {
-	c := &r.tenure.captures
+	c := &r.term.captures
 	if current := c.current.Load(); current != nil && c.ready() {
 		return current.Find(x)
 	}
@@ -74,7 +74,7 @@ func (r *replicas) Find(x *export.SubjectExport) (export.Location, error) {
 // review restarts a link that could not settle its streams, because that must happen while no export runs. It also
 // tells the link of changed subjects in the streams that this node lacks.
 func (c *captures) review() {
-	t := c.tenure
+	t := c.term
 	subjects := map[accounts.StreamID][]string{}
 	for s := range t.node.Cluster.State().All() {
 		subjects[s.Key()] = s.Config.Subjects
@@ -97,7 +97,7 @@ func (c *captures) review() {
 }
 
 // suppliers returns the streams from which exports by subject take messages, or have taken them.
-func (t *tenure) suppliers() (list []accounts.StreamID) {
+func (t *term) suppliers() (list []accounts.StreamID) {
 	exports := t.app.Config().Exports
 	for s := range t.node.Cluster.State().All() {
 		k := s.Key()
@@ -120,7 +120,7 @@ func stores(cfg *api.StreamConfig, subjects []string) bool {
 func selects(h export.Hold) bool { return len(h.Subjects) > 0 }
 
 // exportedStreams returns the suppliers, and the streams that exports name.
-func (t *tenure) exportedStreams() []accounts.StreamID {
+func (t *term) exportedStreams() []accounts.StreamID {
 	list := t.suppliers()
 	for _, x := range t.app.Config().Exports {
 		if k := keyOf(x.Account, x.Stream); x.Stream != "" && !slices.Contains(list, k) {
@@ -132,7 +132,7 @@ func (t *tenure) exportedStreams() []accounts.StreamID {
 
 // Storing implements [export.Replicas].
 func (r *replicas) Storing(account string, subjects []string) (names []string) {
-	for _, cfg := range r.tenure.editor.Configs(keyOf(account, "").Account) {
+	for _, cfg := range r.term.editor.Configs(keyOf(account, "").Account) {
 		if stores(&cfg, subjects) {
 			names = append(names, cfg.Name)
 		}

@@ -16,15 +16,15 @@ import (
 
 var errDeposed = errors.New("another node holds the link to head office now")
 
-// claim is a fencing token in the meta state. Each write of the holder is conditional on it.
+// claim is a fencing token in the meta state. Each write of the link leader is conditional on it.
 type claim struct {
-	ctx     context.Context // ends with the tenure
+	ctx     context.Context // ends with the term
 	cluster *cluster.Node
 	value   []byte // a random word, and the node's name
 	writing lifecycle.Lock
 }
 
-// newClaim deposes the former holder. The meta state then has all of that one's writes.
+// newClaim deposes the former link leader. The meta state then has all of that one's writes.
 func newClaim(ctx context.Context, c *cluster.Node, name string) (*claim, error) {
 	k := &claim{ctx: ctx, cluster: c, value: []byte(rand.Text() + " " + name)}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -34,8 +34,8 @@ func newClaim(ctx context.Context, c *cluster.Node, name string) (*claim, error)
 	return k, c.Put(ctx, meta.Change{Key: claimKey, Value: k.value, IfRev: cmp.Or(rev, meta.Absent)})
 }
 
-// holderOf returns the node with the latest claim, or "".
-func holderOf(c *cluster.Node) string {
+// linkLeaderOf returns the node with the latest claim, or "".
+func linkLeaderOf(c *cluster.Node) string {
 	value, _ := c.Value(claimKey)
 	_, name, _ := strings.Cut(string(value), " ")
 	return name

@@ -20,7 +20,7 @@ import (
 
 // editor changes the cluster's streams for the edge's code, which decides what exports and imports need.
 type editor struct {
-	tenure  *tenure
+	term    *term
 	placing lifecycle.Lock
 	failed  atomic.Bool // a stream has missed an edit since [captures.settle] began
 }
@@ -32,7 +32,7 @@ var _ interface {
 } = (*editor)(nil)
 
 func (e *editor) Configs(account string) (list []api.StreamConfig) {
-	for s := range e.tenure.node.Cluster.State().All() {
+	for s := range e.term.node.Cluster.State().All() {
 		if s.Key().Account == account {
 			list = append(list, s.Config)
 		}
@@ -57,7 +57,7 @@ func (*editor) Discard(*jetstream.Stream) (bool, error) { return false, nil }
 
 func (e *editor) Hold(st *jetstream.Stream, h *export.Hold) error {
 	k := keyOf(st.Account(), st.Name())
-	return e.noteFailure(e.edit(k, func(context.Context) error { return e.tenure.hold(holdRequest{k, st.UID(), *h}) }))
+	return e.noteFailure(e.edit(k, func(context.Context) error { return e.term.hold(holdRequest{k, st.UID(), *h}) }))
 }
 
 func (e *editor) Update(st *jetstream.Stream, change func(*api.StreamConfig)) error {
@@ -97,11 +97,11 @@ func (e *editor) Create(account string, cfg *api.StreamConfig, plan jetstream.Pl
 		return err
 	}
 	err = e.edit(k, func(ctx context.Context) error {
-		_, err := e.tenure.node.Cluster.CreateStream(ctx, k.Account, normal)
+		_, err := e.term.node.Cluster.CreateStream(ctx, k.Account, normal)
 		return err
 	})
 	for i := 0; err == nil && i < len(plan.Holds); i++ {
-		if st := e.tenure.replicas.local(k); st != nil { // otherwise the export sets its hold when it finds the stream
+		if st := e.term.replicas.local(k); st != nil { // otherwise the export sets its hold when it finds the stream
 			err = e.Hold(st, &plan.Holds[i])
 		}
 	}
@@ -111,9 +111,9 @@ func (e *editor) Create(account string, cfg *api.StreamConfig, plan jetstream.Pl
 // countNodes first waits for the nodes that are joining a new cluster. Its founder holds the link before they are members.
 func (e *editor) countNodes() (int, error) {
 	select {
-	case <-e.tenure.node.Cluster.Ready():
-		return len(e.tenure.node.Cluster.State().Nodes), nil
-	case <-e.tenure.ctx.Done():
+	case <-e.term.node.Cluster.Ready():
+		return len(e.term.node.Cluster.State().Nodes), nil
+	case <-e.term.ctx.Done():
 		return 0, errDeposed
 	case <-time.After(callTimeout):
 		return 0, errors.New("the cluster's nodes are still joining")
@@ -122,10 +122,10 @@ func (e *editor) countNodes() (int, error) {
 
 func (e *editor) Delete(st *jetstream.Stream) error {
 	k := keyOf(st.Account(), st.Name())
-	if s := e.tenure.replicas.listed(k); s == nil || s.UID != st.UID() {
+	if s := e.term.replicas.listed(k); s == nil || s.UID != st.UID() {
 		return nil
 	}
-	return e.edit(k, func(ctx context.Context) error { return e.tenure.node.Cluster.DeleteStream(ctx, k.Account, k.Name) })
+	return e.edit(k, func(ctx context.Context) error { return e.term.node.Cluster.DeleteStream(ctx, k.Account, k.Name) })
 }
 
 // release makes the donors give up the subjects that heir takes.
@@ -147,7 +147,7 @@ func (e *editor) release(donors []*jetstream.Stream, heir *api.StreamConfig) err
 }
 
 func (e *editor) update(k accounts.StreamID, change func(*api.StreamConfig)) error {
-	s := e.tenure.replicas.listed(k)
+	s := e.term.replicas.listed(k)
 	if s == nil {
 		return api.ErrStreamNotFound
 	}
@@ -157,22 +157,22 @@ func (e *editor) update(k accounts.StreamID, change func(*api.StreamConfig)) err
 	if refused != nil {
 		return refused
 	}
-	return e.edit(k, func(ctx context.Context) error { return e.tenure.node.Cluster.UpdateStream(ctx, k.Account, normal) })
+	return e.edit(k, func(ctx context.Context) error { return e.term.node.Cluster.UpdateStream(ctx, k.Account, normal) })
 }
 
 // edit runs a change of a stream, and waits until this node's replica has it.
 func (e *editor) edit(k accounts.StreamID, change func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(e.tenure.ctx, 3*callTimeout) // it outlasts an election
+	ctx, cancel := context.WithTimeout(e.term.ctx, 3*callTimeout) // it outlasts an election
 	defer cancel()
-	err := e.tenure.claim.confirm(ctx) // a successor may have a later plan
+	err := e.term.claim.confirm(ctx) // a successor may have a later plan
 	if err == nil {
 		err = change(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	r := e.tenure.replicas
-	for s := r.listed(k); s != nil && s.On(e.tenure.node.Mesh.Name()) != nil && !r.admit(k); s = r.listed(k) {
+	r := e.term.replicas
+	for s := r.listed(k); s != nil && s.On(e.term.node.Mesh.Name()) != nil && !r.admit(k); s = r.listed(k) {
 		if !retry.Sleep(ctx, tick/50) {
 			return fmt.Errorf("this node has not caught up with the leader of %s", k.Name)
 		}

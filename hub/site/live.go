@@ -18,7 +18,7 @@ import (
 	"petiole/sync/live/traffic"
 )
 
-// liveRecords keeps the records about live messages in the meta state. A change of the holder is then like an
+// liveRecords keeps the records about live messages in the meta state. A change of the link leader is then like an
 // edge's restart.
 type liveRecords struct {
 	node  *member.Node
@@ -26,7 +26,7 @@ type liveRecords struct {
 }
 
 // LiveRecords implements [uplink.Home].
-func (t *tenure) LiveRecords() traffic.Meta { return liveRecords{t.node, t.claim} }
+func (t *term) LiveRecords() traffic.Meta { return liveRecords{t.node, t.claim} }
 
 func (r liveRecords) ForEach(bucket, prefix string, fn func(key string, value []byte) error) error {
 	bucket = livePrefix + bucket + "/"
@@ -50,14 +50,14 @@ func (r liveRecords) Put(bucket string, kvs ...metadb.KV) error {
 }
 
 // SessionLeader implements [uplink.Home].
-func (t *tenure) SessionLeader(account string) (string, bool) {
+func (t *term) SessionLeader(account string) (string, bool) {
 	return t.node.Cluster.Leader(account, api.MQTTQueue)
 }
 
 // MQTTLoss implements [uplink.Home].
-func (t *tenure) MQTTLoss() *fleet.MQTTLoss { return t.peers.addMQTTLoss(t.app.MQTTLoss()) }
+func (t *term) MQTTLoss() *fleet.MQTTLoss { return t.peers.addMQTTLoss(t.app.MQTTLoss()) }
 
-// vacancy finds the acknowledged MQTT messages that head office has missed while this node had no holder.
+// vacancy finds the acknowledged MQTT messages that head office has missed while this node had no link leader.
 type vacancy struct {
 	absent.Watch
 	since time.Time // earlier messages were sent, counted or reported
@@ -70,13 +70,13 @@ func (m *participant) watchVacancy() {
 		m.vacancy.Stop()
 		return
 	}
-	_ = m.vacancy.Follow(m.app.Broker, liveRecords{node: m.node()}) // the holder logs a damaged record
-	if m.tenure.Load() == nil {
+	_ = m.vacancy.Follow(m.app.Broker, liveRecords{node: m.node()}) // the link leader logs a damaged record
+	if m.term.Load() == nil {
 		m.reportVacancy(staleAfter)
 	}
 }
 
-// reportVacancy reports the messages since a holder last answered, unless that was less than least ago.
+// reportVacancy reports the messages since a link leader last answered, unless that was less than least ago.
 func (m *participant) reportVacancy(least time.Duration) {
 	v := &m.vacancy
 	if answer := m.view.Load(); answer != nil && answer.heard.After(v.since) {

@@ -13,7 +13,7 @@ import (
 // The pause between two requests to lead the same stream doubles within these bounds.
 const minPull, maxPull = 2 * time.Second, time.Minute
 
-// mirrors has the streams that the holder has lately asked to lead. Only its node can read from head office.
+// mirrors has the streams that the link leader has lately asked to lead. Only its node can read from head office.
 type mirrors map[accounts.StreamID]pull
 
 type pull struct {
@@ -22,7 +22,7 @@ type pull struct {
 }
 
 // pull asks to lead each stream that copies one of head office.
-func (m mirrors) pull(t *tenure) {
+func (m mirrors) pull(t *term) {
 	c, self := t.node.Cluster, t.node.Mesh.Name()
 	maps.DeleteFunc(m, func(_ accounts.StreamID, p pull) bool { return time.Since(p.next) > maxPull })
 	for s := range c.State().All() {

@@ -30,12 +30,12 @@ type participant struct {
 	node   func() *member.Node // nil until the cluster is open
 	uplink *uplink.Uplink
 
-	tenure   atomic.Pointer[tenure] // nil unless this node holds the link
-	last     atomic.Pointer[tenure] // the latest, which may still be closing its link
-	view     atomic.Pointer[view]   // the holder's latest answer to this node
-	refusals refusals               // those that no ledger has yet
-	applied  settings               // only run uses it
-	vacancy  vacancy                // only run uses it
+	term     atomic.Pointer[term] // nil unless this node holds the link
+	last     atomic.Pointer[term] // the latest, which may still be closing its link
+	view     atomic.Pointer[view] // the link leader's latest answer to this node
+	refusals refusals             // those that no ledger has yet
+	applied  settings             // only run uses it
+	vacancy  vacancy              // only run uses it
 }
 
 // settings is what the link's configuration depends on, beside the node's own file.
@@ -62,7 +62,7 @@ func clusterHooks(n *node.Node, s uplink.Site, clusterNode func() *member.Node) 
 	}
 	h.StartLink = func() (*node.Link, error) {
 		l, err := up.StartLink()
-		if t := m.tenure.Load(); t != nil && l != nil {
+		if t := m.term.Load(); t != nil && l != nil {
 			t.extend(l)
 		}
 		return l, err
@@ -70,7 +70,7 @@ func clusterHooks(n *node.Node, s uplink.Site, clusterNode func() *member.Node) 
 	h.Started = func() { up.Started(); go m.run(ctx) }
 	h.Stop = func() { cancel(); up.Stop() } // run may be waiting for the caller's lock
 	for _, name := range []string{uplink.PlanCommand, uplink.AcceptPlanCommand, uplink.SiteWhyCommand} {
-		h.Commands[name] = m.atHolder(up.Command)
+		h.Commands[name] = m.atLinkLeader(up.Command)
 	}
 	return h
 }
@@ -103,7 +103,7 @@ func (m *participant) run(ctx context.Context) {
 
 // step gives the link up or takes it over, and applies changed settings.
 func (m *participant) step(ctx context.Context) error {
-	if t := m.tenure.Load(); t != nil && (!m.leads() || !t.claim.stands() || t.recovered.Load()) {
+	if t := m.term.Load(); t != nil && (!m.leads() || !t.claim.stands() || t.recovered.Load()) {
 		if err := m.release(t); err != nil {
 			return err
 		}
@@ -112,7 +112,7 @@ func (m *participant) step(ctx context.Context) error {
 		return err
 	}
 	m.watchVacancy()
-	if m.tenure.Load() == nil && m.leads() {
+	if m.term.Load() == nil && m.leads() {
 		return m.takeOver(ctx)
 	}
 	return nil
@@ -138,15 +138,15 @@ func (m *participant) follow() error {
 }
 
 func (m *participant) takeOver(ctx context.Context) error {
-	if former := holderOf(m.node().Cluster); former != "" && former != m.node().Mesh.Name() {
+	if former := linkLeaderOf(m.node().Cluster); former != "" && former != m.node().Mesh.Name() {
 		_, _ = call[struct{}](ctx, m.node().Mesh, former, releaseService, nil) // a dead node saves nothing more
 	}
-	t, err := beginTenure(ctx, m.app, m.node(), &m.refusals)
+	t, err := beginTerm(ctx, m.app, m.node(), &m.refusals)
 	if err != nil {
 		return err
 	}
 	m.last.Store(t)
-	if err := m.setTenure(t); err != nil {
+	if err := m.setTerm(t); err != nil {
 		return errors.Join(err, m.release(t))
 	}
 	m.app.Log.Info("this node holds the link to head office")
@@ -156,24 +156,24 @@ func (m *participant) takeOver(ctx context.Context) error {
 }
 
 // release closes the link, which gets a moment to save its state.
-func (m *participant) release(t *tenure) error {
+func (m *participant) release(t *term) error {
 	defer t.end()
 	defer time.AfterFunc(callTimeout, t.end).Stop()
 	m.app.Log.Info("this node gives up the link to head office")
 	m.vacancy.since = time.Now()
-	return m.setTenure(nil)
+	return m.setTerm(nil)
 }
 
-func (m *participant) setTenure(t *tenure) error {
+func (m *participant) setTerm(t *term) error {
 	return m.app.Reconfigure(func() error {
-		m.tenure.Store(t)
+		m.term.Store(t)
 		return m.uplink.FollowLocked(true)
 	})
 }
 
 // Home implements [uplink.Cluster].
 func (m *participant) Home() uplink.Home {
-	if t := m.tenure.Load(); t != nil {
+	if t := m.term.Load(); t != nil {
 		return t
 	}
 	return nil

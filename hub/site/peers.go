@@ -12,7 +12,7 @@ import (
 	"petiole/internal/fleet/logins"
 )
 
-// peers is what the holder has learned from heartbeats.
+// peers is what the link leader has learned from heartbeats.
 type peers struct {
 	mu     sync.Mutex
 	byName map[string]peer
@@ -20,7 +20,7 @@ type peers struct {
 
 type peer struct {
 	heard      time.Time
-	ahead      time.Duration // of the holder's clock
+	ahead      time.Duration // of the link leader's clock
 	conditions health.List
 	mqttLoss   *fleet.MQTTLoss
 	logins     []logins.Login

@@ -21,7 +21,7 @@ type groups struct {
 
 // compareGroups returns the present groups. It reports whether they differ from the recorded ones, and whether
 // a recovery is the cause.
-func (t *tenure) compareGroups() (now groups, changed, recovered bool) {
+func (t *term) compareGroups() (now groups, changed, recovered bool) {
 	state := t.node.Cluster.State()
 	var before groups
 	known := json.Unmarshal(state.Value(groupsKey).Data, &before) == nil
@@ -37,13 +37,13 @@ func (t *tenure) compareGroups() (now groups, changed, recovered bool) {
 	return now, !known || recovered || !maps.Equal(now.Streams, before.Streams), recovered
 }
 
-func (t *tenure) saveGroups(g groups) error {
+func (t *term) saveGroups(g groups) error {
 	value, _ := json.Marshal(g) // strings and numbers always encode
 	return t.claim.put(meta.Change{Key: groupsKey, Value: value})
 }
 
-// countRecovery runs before the tenure's first link opens the ledgers.
-func (t *tenure) countRecovery() error {
+// countRecovery runs before the term's first link opens the ledgers.
+func (t *term) countRecovery() error {
 	now, _, recovered := t.compareGroups()
 	if recovered {
 		if err := export.MarkRestored(t.states); err != nil {
@@ -53,8 +53,8 @@ func (t *tenure) countRecovery() error {
 	return t.saveGroups(now)
 }
 
-// noteGroups records the groups of new exports, and ends the tenure after a recovery.
-func (t *tenure) noteGroups() {
+// noteGroups records the groups of new exports, and ends the term after a recovery.
+func (t *term) noteGroups() {
 	switch now, changed, recovered := t.compareGroups(); {
 	case recovered:
 		t.recovered.Store(true)

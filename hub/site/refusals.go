@@ -9,9 +9,9 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 )
 
-// refusals counts the publishes that streams have turned away, on their way from a leader to the holder's ledgers.
+// refusals counts the publishes that streams have turned away, on their way from a leader to the link leader's ledgers.
 type refusals struct {
-	forwarding lifecycle.Lock // held while counts travel to the holder
+	forwarding lifecycle.Lock // held while counts travel to the link leader
 
 	mu     sync.Mutex
 	counts map[jetstream.Refusal]uint64
@@ -50,8 +50,8 @@ func (rs *refusals) take(e *jetstream.Engine) map[jetstream.Refusal]uint64 {
 	return counts
 }
 
-// forwardRefusals returns nil once the holder has all that this node had counted before the call.
-func (m *participant) forwardRefusals(ctx context.Context, holder string) error {
+// forwardRefusals returns nil once the link leader has all that this node had counted before the call.
+func (m *participant) forwardRefusals(ctx context.Context, leader string) error {
 	m.refusals.forwarding.Lock()
 	defer m.refusals.forwarding.Unlock()
 	var list []refusal
@@ -61,7 +61,7 @@ func (m *participant) forwardRefusals(ctx context.Context, holder string) error 
 	if len(list) == 0 {
 		return nil
 	}
-	_, err := call[struct{}](ctx, m.node().Mesh, holder, refusalsService, list)
+	_, err := call[struct{}](ctx, m.node().Mesh, leader, refusalsService, list)
 	if err != nil {
 		m.refusals.add(list)
 	}
@@ -69,8 +69,8 @@ func (m *participant) forwardRefusals(ctx context.Context, holder string) error 
 }
 
 func (m *participant) acceptRefusals(_ context.Context, list []refusal) (any, error) {
-	if m.tenure.Load() == nil || m.app.Uplink() == nil {
-		return nil, errNoHolder
+	if m.term.Load() == nil || m.app.Uplink() == nil {
+		return nil, errNoLinkLeader
 	}
 	m.refusals.add(list)
 	return struct{}{}, nil
@@ -78,12 +78,12 @@ func (m *participant) acceptRefusals(_ context.Context, list []refusal) (any, er
 
 // CollectRefusals asks each connected replica, because any of them may have led the stream a moment ago.
 func (r *replicas) CollectRefusals(account, name string) error {
-	s, routes := r.listed(keyOf(account, name)), r.tenure.node.Mesh
+	s, routes := r.listed(keyOf(account, name)), r.term.node.Mesh
 	for _, peer := range routes.PeerNames() {
 		if s == nil || s.On(peer) == nil {
 			continue
 		}
-		if _, err := call[struct{}](r.tenure.ctx, routes, peer, collectService, routes.Name()); err != nil {
+		if _, err := call[struct{}](r.term.ctx, routes, peer, collectService, routes.Name()); err != nil {
 			return fmt.Errorf("collect the refusals of node %s: %w", peer, err)
 		}
 	}

@@ -16,14 +16,14 @@ import (
 	"petiole/sync/export"
 )
 
-// replicas offers the holder's replicas to the link. A replica is admitted once it has caught up within this tenure.
+// replicas offers the link leader's replicas to the link. A replica is admitted once it has caught up within this term.
 // Before that, the ledgers would take its lag for a loss.
 type replicas struct {
-	tenure   *tenure
+	term     *term
 	refusals *refusals
 
 	mu      sync.Mutex
-	open    map[accounts.StreamID]*source
+	open    map[accounts.StreamID]*exportedReplica
 	awaited map[accounts.StreamID]bool // a goroutine tries to admit these
 }
 
@@ -35,16 +35,16 @@ var _ interface {
 	export.Finder
 } = (*replicas)(nil)
 
-func (r *replicas) engine() *jetstream.Engine { return r.tenure.app.Engine }
+func (r *replicas) engine() *jetstream.Engine { return r.term.app.Engine }
 
 func (r *replicas) listed(k accounts.StreamID) *meta.Stream {
-	return r.tenure.node.Cluster.State().Stream(k.Account, k.Name)
+	return r.term.node.Cluster.State().Stream(k.Account, k.Name)
 }
 
 // local returns this node's replica of a listed stream, or nil.
 func (r *replicas) local(k accounts.StreamID) *jetstream.Stream {
 	st, ok := r.engine().StreamOf(k.Account, k.Name)
-	if s := r.listed(k); !ok || s == nil || s.UID != st.UID() || s.On(r.tenure.node.Mesh.Name()) == nil {
+	if s := r.listed(k); !ok || s == nil || s.UID != st.UID() || s.On(r.term.node.Mesh.Name()) == nil {
 		return nil
 	}
 	return st
@@ -66,7 +66,7 @@ func (r *replicas) Stream(account, name string) (export.Source, bool) {
 		return nil, false
 	}
 	if _, ended := src.laterEpochs(); ended {
-		r.open[k] = newSource(r.tenure, st)
+		r.open[k] = newSource(r.term, st)
 	}
 	return r.open[k], true
 }
@@ -75,7 +75,7 @@ func (r *replicas) Stream(account, name string) (export.Source, bool) {
 func (r *replicas) await(k accounts.StreamID) {
 	var pause retry.Backoff
 	for r.listed(k) != nil && !r.admit(k) {
-		if !retry.Sleep(r.tenure.ctx, pause.Next(tick/50, tick)) {
+		if !retry.Sleep(r.term.ctx, pause.Next(tick/50, tick)) {
 			return
 		}
 	}
@@ -93,7 +93,7 @@ func (r *replicas) admit(k accounts.StreamID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if src := r.open[k]; src == nil || src.Stream != st {
-		r.open[k] = newSource(r.tenure, st)
+		r.open[k] = newSource(r.term, st)
 	}
 	return true
 }
@@ -104,19 +104,19 @@ func (r *replicas) Repairing(account, name string) bool { return r.listed(keyOf(
 func (r *replicas) WatchStreams(fn func()) (cancel func()) { return r.engine().WatchStreams(fn) }
 
 func (r *replicas) CatchUp(account, name string) error {
-	ctx, cancel := context.WithTimeout(r.tenure.ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(r.term.ctx, callTimeout)
 	defer cancel()
-	if !r.tenure.node.Cluster.StreamBarrier(ctx, keyOf(account, name)) {
+	if !r.term.node.Cluster.StreamBarrier(ctx, keyOf(account, name)) {
 		return fmt.Errorf("this node has not caught up with the leader of %s", name)
 	}
-	if _, _, recovered := r.tenure.compareGroups(); recovered || !r.tenure.claim.stands() {
+	if _, _, recovered := r.term.compareGroups(); recovered || !r.term.claim.stands() {
 		return errDeposed
 	}
 	return nil
 }
 
 func (r *replicas) Check(account, name string) error {
-	s, nodes := r.listed(keyOf(account, name)), len(r.tenure.node.Cluster.State().Nodes)
+	s, nodes := r.listed(keyOf(account, name)), len(r.term.node.Cluster.State().Nodes)
 	switch {
 	case s == nil:
 	case s.Config.Retention == api.InterestPolicy: // it could drop messages before it has the hold
@@ -125,7 +125,7 @@ func (r *replicas) Check(account, name string) error {
 		return fmt.Errorf("a cluster exports no stream in memory: create %s again with --storage file", name)
 	case len(s.Config.Origins()) > 0: // only their leaders know what they lack
 		return fmt.Errorf("a cluster exports no mirror and no stream with sources: export the streams that %s copies", name)
-	case s.Config.Replicas < min(nodes, 3), s.Config.Replicas < nodes && s.On(r.tenure.node.Mesh.Name()) == nil:
+	case s.Config.Replicas < min(nodes, 3), s.Config.Replicas < nodes && s.On(r.term.node.Mesh.Name()) == nil:
 		return lacksReplicas(name, nodes)
 	}
 	return nil
@@ -137,8 +137,8 @@ func lacksReplicas(stream string, nodes int) error {
 
 // problems names the exports that would stop if another node held the link.
 func (r *replicas) problems() (list health.List) {
-	nodes := len(r.tenure.node.Cluster.State().Nodes)
-	for _, k := range r.tenure.exportedStreams() {
+	nodes := len(r.term.node.Cluster.State().Nodes)
+	for _, k := range r.term.exportedStreams() {
 		if s := r.listed(k); s != nil && s.Config.Replicas < nodes && r.Check(k.Account, k.Name) == nil {
 			list.Add(health.LinkSetup.New("%v", lacksReplicas(k.Name, nodes)))
 		}
@@ -149,9 +149,9 @@ func (r *replicas) problems() (list health.List) {
 // Now reads the slowest clock among the exported streams' leaders, because they date the messages.
 func (r *replicas) Now() time.Time {
 	var offsets []time.Duration
-	for _, k := range r.tenure.exportedStreams() {
-		leader, _ := r.tenure.node.Cluster.Leader(k.Account, k.Name)
-		offsets = append(offsets, r.tenure.peers.clockOffset(leader))
+	for _, k := range r.term.exportedStreams() {
+		leader, _ := r.term.node.Cluster.Leader(k.Account, k.Name)
+		offsets = append(offsets, r.term.peers.clockOffset(leader))
 	}
 	if len(offsets) == 0 {
 		return r.engine().Now()

@@ -18,15 +18,15 @@ import (
 )
 
 // Hooks returns the hooks with which a hub can join another. deliverImports is [uplink.Site.Deliver].
-func Hooks(h *host.Host, books *periods.Reader, deliverImports func([]deliver.Spec)) node.Hooks {
+func Hooks(h *host.Host, statements *periods.Reader, deliverImports func([]deliver.Spec)) node.Hooks {
 	warnOfEdgeStore(h)
 	s := uplink.Site{
-		Check:      func() error { return checkSite(h) },
-		CheckToken: func(t *invite.Token) error { return checkNotOwnToken(h, t) },
-		Deliver:    deliverImports,
-		Exporting:  siteEdges{h}.judgePlans,
-		Below:      belowOf(h, books),
-		Remains:    siteEdges{h}.remains,
+		Check:          func() error { return checkSite(h) },
+		CheckToken:     func(t *invite.Token) error { return checkNotOwnToken(h, t) },
+		Deliver:        deliverImports,
+		Exporting:      siteEdges{h}.judgePlans,
+		Below:          belowOf(h, statements),
+		ResidualCopies: siteEdges{h}.residualCopies,
 	}
 	if c := h.Config(); c.Cluster != nil && c.JetStream.Enabled {
 		return clusterHooks(h.Node, s, h.Member)

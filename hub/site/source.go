@@ -22,11 +22,11 @@ const (
 	maxRuns   = 256 // for each stream; a restored head office asks about an old one
 )
 
-// source is the holder's replica of a stream, up to the end of the epoch in which it was opened. The epochs of a run
+// exportedReplica is the link leader's replica of a stream, up to the end of the epoch in which it was opened. The epochs of a run
 // thus say which messages it can have sent, whatever happens to the stream later.
-type source struct {
+type exportedReplica struct {
 	*jetstream.Stream
-	tenure *tenure
+	term   *term
 	epochs history.List
 	opened uint64
 	ended  sync.Once
@@ -35,19 +35,19 @@ type source struct {
 	running map[uint64]export.Run // this source's runs, by incarnation
 }
 
-var _ export.Tallier = (*source)(nil)
+var _ export.Tallier = (*exportedReplica)(nil)
 
-func newSource(t *tenure, st *jetstream.Stream) *source {
+func newSource(t *term, st *jetstream.Stream) *exportedReplica {
 	opened := st.DurableState().Last
-	return &source{Stream: st, tenure: t, opened: opened, epochs: st.AppliedEpochs(), running: map[uint64]export.Run{}}
+	return &exportedReplica{Stream: st, term: t, opened: opened, epochs: st.AppliedEpochs(), running: map[uint64]export.Run{}}
 }
 
 // laterEpochs returns the stream's epochs, and reports whether the source's has ended. The link then hears of that.
-func (s *source) laterEpochs() (now history.List, ended bool) {
+func (s *exportedReplica) laterEpochs() (now history.List, ended bool) {
 	now = s.AppliedEpochs()
 	ended = !slices.Equal(latest(now, 1), latest(s.epochs, 1))
 	if ended {
-		s.ended.Do(func() { go s.tenure.app.Engine.ReviewStreams() })
+		s.ended.Do(func() { go s.term.app.Engine.ReviewStreams() })
 	}
 	return now, ended
 }
@@ -65,7 +65,7 @@ func endOf(then, now history.List, last uint64) uint64 {
 	return last
 }
 
-func (s *source) DurableState() storage.State {
+func (s *exportedReplica) DurableState() storage.State {
 	st := s.Stream.DurableState() // first, because an epoch precedes its messages
 	if now, ended := s.laterEpochs(); ended {
 		st.Last = endOf(s.epochs, now, st.Last)
@@ -74,14 +74,14 @@ func (s *source) DurableState() storage.State {
 	return st
 }
 
-func (s *source) Opened() uint64 { return s.opened }
+func (s *exportedReplica) Opened() uint64 { return s.opened }
 
-func (s *source) Epochs() (history.List, error) { return s.epochs, nil }
+func (s *exportedReplica) Epochs() (history.List, error) { return s.epochs, nil }
 
-func (s *source) Confirm(h *export.Hold) error { return s.Hold(h) }
+func (s *exportedReplica) Confirm(h *export.Hold) error { return s.Hold(h) }
 
-func (s *source) Hold(h *export.Hold) error {
-	return s.tenure.hold(holdRequest{keyOf(s.Account(), s.Name()), s.UID(), *h})
+func (s *exportedReplica) Hold(h *export.Hold) error {
+	return s.term.hold(holdRequest{keyOf(s.Account(), s.Name()), s.UID(), *h})
 }
 
 // savedRun is a run in the meta state. Its end follows from the stream's present epochs, so it is right even if
@@ -93,14 +93,14 @@ type savedRun struct {
 	Epochs      []byte `json:"epochs"`
 }
 
-func (s *source) savedRuns() (key string, list []savedRun) {
+func (s *exportedReplica) savedRuns() (key string, list []savedRun) {
 	key = runsPrefix + exportdata.UID(s.UID()).String()
-	value, _ := s.tenure.node.Cluster.Value(key)
+	value, _ := s.term.node.Cluster.Value(key)
 	_ = json.Unmarshal(value, &list) // there are none at first
 	return key, list
 }
 
-func (s *source) Runs() (runs []export.Run) {
+func (s *exportedReplica) Runs() (runs []export.Run) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, list := s.savedRuns()
@@ -116,7 +116,7 @@ func (s *source) Runs() (runs []export.Run) {
 	return runs
 }
 
-func (s *source) NoteRuns(runs ...export.Run) error {
+func (s *exportedReplica) NoteRuns(runs ...export.Run) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	key, list := s.savedRuns()
@@ -135,7 +135,7 @@ func (s *source) NoteRuns(runs ...export.Run) error {
 		list = append(list, saved)
 	}
 	value, _ := json.Marshal(list[max(len(list)-maxRuns, 0):]) // numbers and bytes always encode
-	if err := s.tenure.claim.put(meta.Change{Key: key, Value: value}); err != nil {
+	if err := s.term.claim.put(meta.Change{Key: key, Value: value}); err != nil {
 		return err
 	}
 	s.running = running

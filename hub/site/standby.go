@@ -15,10 +15,10 @@ import (
 	"petiole/node/ops/admin"
 )
 
-// staleAfter is how long a heartbeat and its answer hold. It outlasts a change of the holder.
+// staleAfter is how long a heartbeat and its answer hold. It outlasts a change of the link leader.
 const staleAfter = 10 * time.Second
 
-// heartbeat tells the holder what only another node knows.
+// heartbeat tells the link leader what only another node knows.
 type heartbeat struct {
 	Node       string
 	Clock      time.Time
@@ -27,7 +27,7 @@ type heartbeat struct {
 	Logins     []logins.Login
 }
 
-// view is the holder's answer: its link, as the other nodes show it.
+// view is the link leader's answer: its link, as the other nodes show it.
 type view struct {
 	Status   admin.Status // has only the link's fields
 	Report   fleet.Report
@@ -39,9 +39,9 @@ type view struct {
 }
 
 func (m *participant) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
-	t, l := m.tenure.Load(), m.app.Uplink()
+	t, l := m.term.Load(), m.app.Uplink()
 	if t == nil || l == nil || h.Node == m.node().Mesh.Name() { // its own heartbeats end as it takes over
-		return nil, errNoHolder
+		return nil, errNoLinkLeader
 	}
 	ahead := h.Clock.Sub(m.app.Engine.Now())
 	forget := t.peers.note(h.Node, peer{ahead: ahead, conditions: h.Conditions, mqttLoss: h.MQTTLoss, logins: h.Logins})
@@ -58,7 +58,7 @@ func (m *participant) Standby() *node.Link {
 	return &node.Link{
 		Describe: func(st *admin.Status) {
 			v := &m.currentView().Status
-			st.Hub, st.LinkHolder, st.Live, st.Plan = v.Hub, v.LinkHolder, v.Live, v.Plan
+			st.Hub, st.LinkLeader, st.Live, st.Plan = v.Hub, v.LinkLeader, v.Live, v.Plan
 		},
 		Fleet: func() fleet.Report {
 			r := m.currentView().Report
@@ -78,14 +78,14 @@ func (m *participant) currentView() *view {
 	if v := m.view.Load(); v != nil && time.Since(v.heard) < staleAfter {
 		return v
 	}
-	return &view{Problems: health.List{health.LinkRestarting.New("%v", errNoHolder)}}
+	return &view{Problems: health.List{health.LinkRestarting.New("%v", errNoLinkLeader)}}
 }
 
 func (m *participant) sendHeartbeats(ctx context.Context) {
 	conditions := m.app.WatchConditions()
 	for {
 		list, _ := conditions()
-		m.sendHeartbeat(ctx, list.Filter(func(c health.Condition) bool { // the holder knows its link better
+		m.sendHeartbeat(ctx, list.Filter(func(c health.Condition) bool { // the link leader knows its link better
 			return c.Fails() && !c.OfLink() && c.Code != health.LinkRestarting
 		}))
 		if !retry.Sleep(ctx, tick) {
@@ -95,12 +95,12 @@ func (m *participant) sendHeartbeats(ctx context.Context) {
 }
 
 func (m *participant) sendHeartbeat(ctx context.Context, conditions health.List) {
-	if m.forwardRefusals(ctx, holderOf(m.node().Cluster)) != nil {
+	if m.forwardRefusals(ctx, linkLeaderOf(m.node().Cluster)) != nil {
 		return
 	}
 	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions, MQTTLoss: m.app.MQTTLoss()}
 	h.Logins = m.app.Logins(time.Now())
-	v, err := call[view](ctx, m.node().Mesh, holderOf(m.node().Cluster), heartbeatService, h)
+	v, err := call[view](ctx, m.node().Mesh, linkLeaderOf(m.node().Cluster), heartbeatService, h)
 	if err != nil {
 		return
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // states keeps the link's states and ledgers in the meta state. Lazy values wait in memory for the next write,
-// so the holder's death is like an edge's power cut.
+// so the link leader's death is like an edge's power cut.
 type states struct {
 	claim   *claim
 	writing lifecycle.Lock

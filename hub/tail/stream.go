@@ -46,7 +46,7 @@ func Read(ctx context.Context, account *broker.Account, q Request) (Page, error)
 	return page, err
 }
 
-// stream is a [source] that uses the JetStream API, and so reaches a leader on any node.
+// stream is a [filteredStream] that uses the JetStream API, and so reaches a leader on any node.
 type stream struct {
 	account      *broker.Account
 	name, filter string

@@ -78,8 +78,8 @@ func messageOf(stored *api.StoredMsg) Message {
 	return m
 }
 
-// source is a stream, filtered by subject.
-type source interface {
+// filteredStream is a stream, filtered by subject.
+type filteredStream interface {
 	info(context.Context) (*api.StreamInfo, error)
 	// next returns the first message at or after a sequence, or nil.
 	next(ctx context.Context, seq uint64) (*api.StoredMsg, error)
@@ -87,14 +87,14 @@ type source interface {
 
 // reader fills one page.
 type reader struct {
-	source
+	filteredStream
 	page      Page
 	wantsEdge func(name string) bool // nil without that filter
 	unnamed   bool                   // the filter has met a message that names no edge
 }
 
-func read(ctx context.Context, from source, q Request) (Page, error) {
-	r := reader{source: from}
+func read(ctx context.Context, from filteredStream, q Request) (Page, error) {
+	r := reader{filteredStream: from}
 	if q.Edge != "" {
 		r.wantsEdge = registry.Matcher(q.Edge, false)
 	}

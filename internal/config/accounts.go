@@ -426,7 +426,7 @@ func subjectKey(to *string) func(*decoder, value, string) {
 			d.wrong(v, accepts)
 			return
 		}
-		d.warnSlip(v, input.CheckSubject(s), "")
+		d.warnTypo(v, input.CheckSubject(s), "")
 		*to = s
 	}
 }

@@ -88,7 +88,7 @@ func (l *exportList) add(d *decoder, item value) {
 	}
 	d.omitParents(item, &e)
 	d.checkPlaceholders(item, &e)
-	d.warnSlip(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To), input.CheckStreams(e.RawTo)), "")
+	d.warnTypo(item, cmp.Or(input.CheckStreams(e.Stream), input.CheckStreams(e.To), input.CheckStreams(e.RawTo)), "")
 	own := e.To != ""
 	if !own {
 		e.To = e.Stream
@@ -174,7 +174,7 @@ func prefixKey(to *string) func(*decoder, value, string) {
 			d.wrong(v, accepts)
 			return
 		}
-		d.warnSlip(v, input.CheckPrefix(text), "")
+		d.warnTypo(v, input.CheckPrefix(text), "")
 		*to = text
 	}
 }

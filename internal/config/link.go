@@ -92,7 +92,7 @@ func (c *Config) imports(d *decoder, v value, _ string) {
 			i.Stream = plan.BucketPrefix + bucket
 		}
 		i.SetName(i.As)
-		d.warnSlip(item, cmp.Or(input.CheckStreams(i.Stream), FilterSlip(i)), "")
+		d.warnTypo(item, cmp.Or(input.CheckStreams(i.Stream), FilterTypo(i)), "")
 		addEntry(d, item, &c.Link.Imports, i)
 	})
 }
@@ -138,7 +138,7 @@ func (c *Config) link(d *decoder, v value, _ string) {
 		{names: []string{"plan"}, accepts: "accept or ask", set: enumKey((*string)(&l.Plan), string(plan.Accept), string(plan.Ask))},
 		{names: []string{"manage"}, accepts: "true or false", set: optionalBoolKey(&l.Manage)},
 		{names: []string{"hub_api"}, accepts: "true or false", set: optionalBoolKey(&l.HubAPI)},
-		carrierKey(&l.Carrier),
+		transportKey(&l.Transport),
 		proxyKey(&l.Proxy),
 		keepAliveKey(&l.KeepAlive),
 		{names: []string{"clients"}, accepts: "true or false", set: boolKey(&l.Clients)},
@@ -177,7 +177,7 @@ func rightsKeys(r *plan.Rights) []key {
 			to.Allow, to.Deny = s.Allow, s.Deny
 			if name == "publish" {
 				for _, typed := range s.Allow {
-					d.warnSlip(v, input.CheckHubRight(typed), "")
+					d.warnTypo(v, input.CheckHubRight(typed), "")
 				}
 			}
 			if len(s.Allow) == 0 && len(s.Deny) > 0 {
@@ -198,7 +198,7 @@ func rightsKeys(r *plan.Rights) []key {
 				}
 				i := plan.ParseImport(text)
 				i.SetName(i.As)
-				d.warnSlip(item, cmp.Or(input.CheckStreams(i.Stream), FilterSlip(i)), "")
+				d.warnTypo(item, cmp.Or(input.CheckStreams(i.Stream), FilterTypo(i)), "")
 				r.Read = append(r.Read, i)
 			})
 		}},
@@ -214,7 +214,7 @@ func (c *Config) UsesLink() bool {
 
 // checkEntries validates live, imports and jwt_rights against the other settings.
 func (d *decoder) checkEntries(c *Config, at func(string) value) {
-	d.checkCarriers(c, at)
+	d.checkTransports(c, at)
 	d.checkClients(c, at)
 	if c.UsesLink() && !c.JetStream.Enabled {
 		d.fail(at("jetstream"), "the link to a hub needs JetStream, which is off", "", "turn `jetstream` on")

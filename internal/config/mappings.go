@@ -31,7 +31,7 @@ func (d *decoder) mappings(v value, accepts string) (list []transform.Mapping) {
 			d.fail(item, "is not a valid subject", "a subject such as orders.* or orders.>", "")
 			continue
 		}
-		d.warnSlip(item, input.CheckPrefix(source), "")
+		d.warnTypo(item, input.CheckPrefix(source), "")
 		mp := transform.Mapping{Source: source}
 		before := len(d.problems)
 		if to, ok := item.raw.(string); ok {

@@ -50,7 +50,7 @@ func (m *MQTT) mosquittoKeys() []key {
 				d.fail(v, e.What, "", e.Remedy)
 				return
 			}
-			for _, e := range l.ACL.Slips {
+			for _, e := range l.ACL.Typos {
 				v.file, v.line = path, e.Line
 				d.warn(v, e.What, e.Remedy)
 			}

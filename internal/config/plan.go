@@ -199,7 +199,7 @@ func (c *Config) SetJoined(h *JoinedHub) {
 			c.warnOfPlan(h.File, "live", input.CheckSubject(l.Subject()))
 		}
 		for _, i := range h.Plan.Imports {
-			c.warnOfPlan(h.File, "imports", FilterSlip(i))
+			c.warnOfPlan(h.File, "imports", FilterTypo(i))
 		}
 		c.warnOfDenials(h)
 	}
@@ -233,10 +233,10 @@ func (c *Config) ClearJoined() {
 	})
 }
 
-// warnOfPlan adds a warning for a slip in the hub's plan. slip may be nil.
-func (c *Config) warnOfPlan(file, key string, slip *input.Slip) {
-	if slip != nil {
-		c.Warnings = append(c.Warnings, &Problem{File: file, Key: key, What: slip.What(), Remedy: slip.Remedy() + " at the hub, with `hub edges set`"})
+// warnOfPlan adds a warning for a typo in the hub's plan. slip may be nil.
+func (c *Config) warnOfPlan(file, key string, typo *input.Typo) {
+	if typo != nil {
+		c.Warnings = append(c.Warnings, &Problem{File: file, Key: key, What: typo.What(), Remedy: typo.Remedy() + " at the hub, with `hub edges set`"})
 	}
 }
 

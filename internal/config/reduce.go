@@ -12,7 +12,7 @@ import (
 func reduceKey(to *string) key {
 	return key{names: []string{"reduce"}, accepts: `a rule in quotes, such as "changes deadband=2" or "every=1h"`, set: func(d *decoder, v value, accepts string) {
 		parsedKey(to, plan.ParseRule)(d, v, accepts)
-		if what, remedy, ok := strings.Cut(rule.Slip(*to), "; "); ok {
+		if what, remedy, ok := strings.Cut(rule.Typo(*to), "; "); ok {
 			d.warn(v, what, remedy)
 		}
 	}}

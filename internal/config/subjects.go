@@ -11,15 +11,15 @@ import (
 	"petiole/internal/nats/access/secret"
 )
 
-// warnSlip reports a slip, which may be nil.
-func (d *decoder) warnSlip(v value, slip *input.Slip, consequence string) {
-	if slip == nil {
+// warnTypo reports a typo, which may be nil.
+func (d *decoder) warnTypo(v value, typo *input.Typo, consequence string) {
+	if typo == nil {
 		return
 	}
 	d.warnings = slices.DeleteFunc(d.warnings, func(p *Problem) bool { // this warning says more
 		return p.What == hasTypographicQuotes && p.File == v.file && p.Line == v.line && p.Key == v.key
 	})
-	d.warn(v, secret.MaskKeys(slip.What())+consequence, secret.MaskKeys(slip.Remedy()))
+	d.warn(v, secret.MaskKeys(typo.What())+consequence, secret.MaskKeys(typo.Remedy()))
 }
 
 // subjectListKey is like stringsKey, and warns of slips. An item may end in a queue group.
@@ -37,7 +37,7 @@ func subjectListKey(to *[]string, valid func(string) bool) func(*decoder, value,
 				return
 			}
 			if !pasted {
-				d.warnSlip(item, input.CheckPermission(cmp.Or(typed, text)), "")
+				d.warnTypo(item, input.CheckPermission(cmp.Or(typed, text)), "")
 			}
 			if plan.HasPlaceholder(strings.ToLower(text)) {
 				d.checkBraces(item, text)
@@ -53,7 +53,7 @@ func streamListKey(to *[]string, valid func(string) bool) func(*decoder, value, 
 		before := len(*to)
 		stringsKey(to, valid)(d, v, accepts)
 		for _, name := range (*to)[before:] {
-			d.warnSlip(v, input.CheckStreams(name), "")
+			d.warnTypo(v, input.CheckStreams(name), "")
 		}
 	}
 }
@@ -77,7 +77,7 @@ func (d *decoder) split(v value, text string) []string {
 		subjects = input.Subjects(text)
 	}
 	for _, s := range subjects {
-		d.warnSlip(v, input.CheckSubject(s), "")
+		d.warnTypo(v, input.CheckSubject(s), "")
 	}
 	return subjects
 }
@@ -130,7 +130,7 @@ func denyKey(to *[]string) func(*decoder, value, string) {
 				return
 			}
 			for _, s := range subjects {
-				d.warnSlip(item, input.CheckSubject(s), ", so it denies "+secret.MaskKeys(input.DeniedText(s)))
+				d.warnTypo(item, input.CheckSubject(s), ", so it denies "+secret.MaskKeys(input.DeniedText(s)))
 			}
 			d.checkBraces(item, text)
 			*to = append(*to, text)
@@ -138,16 +138,16 @@ func denyKey(to *[]string) func(*decoder, value, string) {
 	}
 }
 
-// FilterSlip returns the slip in the filter of an import, or nil.
-func FilterSlip(i plan.Import) *input.Slip {
-	slip := input.CheckSubject(i.Filter)
+// FilterTypo returns the typo in the filter of an import, or nil.
+func FilterTypo(i plan.Import) *input.Typo {
+	typo := input.CheckSubject(i.Filter)
 	if strings.HasPrefix(i.Stream, plan.BucketPrefix) && !strings.ContainsAny(i.Filter, "#+*>,'\"") {
 		return nil // a key may have slashes
 	}
-	if slip != nil && len(slip.Meant) > 1 {
-		slip.Why, slip.Meant = "is one filter, and an import cannot have several", slip.Meant[:1]
+	if typo != nil && len(typo.Meant) > 1 {
+		typo.Why, typo.Meant = "is one filter, and an import cannot have several", typo.Meant[:1]
 	}
-	return slip
+	return typo
 }
 
 // checkPlaceholders warns of words in braces in an export. Only its prefix may have {name} and {n}.

@@ -59,7 +59,7 @@ func (r *Report) Below() *Below {
 	return b
 }
 
-// HasEdges reports whether e is a site that has edges, or may have some. They can sell while it is away, so it never rests.
+// HasEdges reports whether e is a site that has edges, or may have some. They can sell while it is away, so it has no closed hours.
 func (e *Edge) HasEdges() bool { return e.Site && (e.Below == nil || e.Below.Edges > 0) }
 
 // Label returns a heading such as "its 12 edges".

@@ -18,13 +18,13 @@ type Profile struct {
 	From   time.Time `json:"paused_from,omitzero"`
 	Until  time.Time `json:"paused_until,omitzero"`
 	// Signed is zero unless the pause closes the time in which the edge is away.
-	Signed Signature `json:"pause_closes,omitzero"`
+	Signed SignOff `json:"pause_closes,omitzero"`
 	// Pattern has given the pause. It is empty if the edge was named, or the hub was older than 0.8.
 	Pattern string `json:"pause_pattern,omitempty"`
 }
 
-// Signature says who has signed a pause, when and why.
-type Signature struct {
+// SignOff says who has signed a pause, when and why.
+type SignOff struct {
 	By     string    `json:"by"`
 	At     time.Time `json:"at"`
 	Reason string    `json:"reason"`
@@ -103,7 +103,7 @@ func (r *Report) closure(e *Edge) string {
 			expected = append(expected, x.Expect)
 		}
 	}
-	rests := e.Hours != nil && e.Hours.Rests
+	rests := e.Hours != nil && e.Hours.InClosedHours
 	applies := func(x plan.Expect) bool { return !(rests && x.Open) && x.Applies(r.localTime(e)) }
 	switch {
 	case slices.ContainsFunc(expected, applies):

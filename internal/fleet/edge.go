@@ -36,9 +36,9 @@ type Edge struct {
 	// Unheard is how long the hub had heard nothing when it gave the link up at Seen.
 	Unheard time.Duration `json:"unheard_ns,omitempty"`
 	RTT     time.Duration `json:"rtt_ns"`
-	// Carrier is "quic" or "tcp". CarrierReason says how and why the link uses TCP.
-	Carrier       string `json:"carrier,omitempty"`
-	CarrierReason string `json:"carrier_reason,omitempty"`
+	// Transport is "quic" or "tcp". TransportReason says how and why the link uses TCP.
+	Transport       string `json:"carrier,omitempty"`
+	TransportReason string `json:"carrier_reason,omitempty"`
 	// Obstacle says why work waits on the edge's current path, while it finds no better one. At an edge
 	// without a link it says why its proxy refuses.
 	Obstacle string `json:"obstacle,omitempty"`
@@ -93,8 +93,8 @@ type Edge struct {
 	Exports []Export `json:"exports"`
 	// Former has the removed exports that need no attention. Only the hub's tracker gets them.
 	Former []Export `json:"former_exports,omitempty"`
-	// Books says how far each target stream is complete. Only a hub sets it.
-	Books []Completeness `json:"books,omitempty"`
+	// Completeness says how far each target stream is complete. Only a hub sets it.
+	Completeness []Completeness `json:"books,omitempty"`
 	// Expect holds the hub's expectations, by the stream that an export fills. The key "" is for the
 	// edge as a whole.
 	Expect map[string]plan.Expect `json:"expect,omitempty"`
@@ -135,8 +135,8 @@ type EdgeReport struct {
 	Reported *Reported `json:"reported,omitempty"`
 	// Below is nil unless the edge is a site. Only its head office sets it.
 	Below *Below `json:"below,omitempty"`
-	// Marking goes only to the hub's books.
-	Marking Marking `json:"marking,omitzero"`
+	// Watermarking goes only to the hub's completeness logs.
+	Watermarking Watermarking `json:"marking,omitzero"`
 }
 
 // EdgeRecord is what the hub remembers about an edge. It outlasts each report and connection.

@@ -22,7 +22,7 @@ type Export struct {
 	// SinceReport is the part of the ledger's stored messages that the hub has added since the edge's
 	// report. It may include resent messages that the report still counts as lost.
 	SinceReport uint64 `json:"-"`
-	// Arrivals is the same for all exports to one stream. It goes only to the hub's books.
+	// Arrivals is the same for all exports to one stream. It goes only to the hub's completeness logs.
 	Arrivals Arrivals `json:"arrivals,omitzero"`
 }
 
@@ -52,12 +52,12 @@ type ExportReport struct {
 	// Retired says that the export is no longer configured. It is listed while its messages
 	// wait, and for a day after a loss.
 	Retired bool `json:"retired,omitempty"`
-	// Mark is zero until the export has answered a [MarkNotice]. It goes only to the hub's books.
-	Mark Mark `json:"mark,omitzero"`
-	// Audit is set in the first export to each stream of the hub. It goes only to the books too.
+	// Watermark is zero until the export has answered a [WatermarkNotice]. It goes only to the hub's completeness logs.
+	Watermark Watermark `json:"mark,omitzero"`
+	// Audit is set in the first export to each stream of the hub. It goes only to the completeness logs too.
 	Audit *Audit `json:"audit,omitempty"`
-	// Remains may be nil in a stored record.
-	Remains *Remains `json:"remains,omitempty"`
+	// ResidualCopies may be nil in a stored record.
+	ResidualCopies *ResidualCopies `json:"remains,omitempty"`
 	// StreamMissing says that the edge lacks the stream that the export names.
 	StreamMissing bool `json:"stream_missing,omitempty"`
 	// Uncounted is the time of the latest loss that no count shows, by the edge's clock. It does not expire.

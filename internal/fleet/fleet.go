@@ -19,8 +19,8 @@ type Report struct {
 	Edges []Edge `json:"edges"` // sorted so that the edges with the worst health come first
 	// Conditions has the hub's own problems. [Report.Judge] sets those that concern the fleet as a whole.
 	Conditions health.List `json:"conditions,omitempty"`
-	// Harms has the conditions that changes of plans, or of the hub's store, have caused. [Report.Judge] adds them to Conditions.
-	Harms health.List `json:"-"`
+	// RiskyChanges has the conditions that changes of plans, or of the hub's store, have caused. [Report.Judge] adds them to Conditions.
+	RiskyChanges health.List `json:"-"`
 	// Acks has the acknowledgements of the reporting program's own events.
 	Acks health.Acks `json:"-"`
 	// Advice has a sentence for each cause that many edges share. See [Verdict.Shared].

@@ -31,9 +31,9 @@ type Ledger struct {
 	// so they count neither as acknowledged nor as lost. Nor do the messages that a restored stream
 	// has copied again, and that the hub has.
 	Superseded uint64 `json:"superseded_msgs,omitempty"`
-	// Surplus counts the messages in Stored beyond those that the edge has accepted. It shows that
+	// PossibleDuplicates counts the messages in Stored beyond those that the edge has accepted. It shows that
 	// the hub has stored messages twice. After a restore it is an upper bound.
-	Surplus Count `json:"surplus,omitzero"`
+	PossibleDuplicates Count `json:"surplus,omitzero"`
 	// Skipped counts the messages in Stored that a site has sent again after a refill, and that the hub's stream
 	// had already. Only the hub knows it.
 	Skipped uint64 `json:"skipped_msgs,omitempty"`
@@ -112,7 +112,7 @@ type Losses [NumCauses]Count
 // Acknowledged returns how many messages the edge has accepted from publishers for the export.
 func (l *Ledger) Acknowledged() uint64 {
 	sum := l.Stored + l.Waiting + l.Lost.Total().Msgs
-	return sum - min(sum, l.Surplus.Msgs)
+	return sum - min(sum, l.PossibleDuplicates.Msgs)
 }
 
 // Taken returns how many messages the export has ever had. Only a restore lowers it.
@@ -123,7 +123,7 @@ func (l *Ledger) Alarms() (list [NumCauses + 8]*Count) {
 	for c := range l.Lost {
 		list[c] = &l.Lost[c]
 	}
-	list[NumCauses], list[NumCauses+1], list[NumCauses+2] = &l.Refused, &l.Surplus, &l.Stale
+	list[NumCauses], list[NumCauses+1], list[NumCauses+2] = &l.Refused, &l.PossibleDuplicates, &l.Stale
 	list[NumCauses+3], list[NumCauses+4] = &l.Readings.Unreadable, &l.Reused
 	list[NumCauses+5], list[NumCauses+6] = &l.Readings.Doubtful, &l.Readings.Resumed
 	list[NumCauses+7] = &l.Renumbered

@@ -50,8 +50,8 @@ func (l *Ledger) Details() []string {
 	if l.Skipped > 0 {
 		list = append(list, Number(l.Skipped)+" sent again and skipped")
 	}
-	if l.Surplus.Msgs > 0 {
-		list = append(list, "up to "+Number(l.Surplus.Msgs)+" stored twice")
+	if l.PossibleDuplicates.Msgs > 0 {
+		list = append(list, "up to "+Number(l.PossibleDuplicates.Msgs)+" stored twice")
 	}
 	if l.Stale.Msgs > 0 {
 		list = append(list, "up to "+Plural(l.Stale.Msgs, "key", "keys")+" stale at the hub")
@@ -86,7 +86,7 @@ func (x *Export) losses(now time.Time) (list health.List) {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b health.Condition) int { return b.Last.Compare(a.Last) })
-	if n := l.Surplus; n.Recent(now) {
+	if n := l.PossibleDuplicates; n.Recent(now) {
 		add(n, health.ExportSurplus.New("Look for duplicates in %s at the hub: it has stored up to %s more than the edge has accepted.", x.Target(), Plural(n.Msgs, "message", "messages")))
 	}
 	if n := l.Refused; n.Recent(now) && !x.Retired {

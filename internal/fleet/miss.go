@@ -36,5 +36,5 @@ type MissKind struct {
 // Miss sums the messages of one kind. Its counts are upper bounds, and only grow.
 type Miss struct {
 	MissKind
-	unstored.Tally
+	unstored.TimedCount
 }

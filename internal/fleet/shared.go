@@ -17,7 +17,7 @@ const (
 
 // judgeFleet sets the conditions of the fleet as a whole. The edges must have their verdicts.
 func (r *Report) judgeFleet() {
-	r.Conditions, r.Advice = slices.Clone(r.Harms), nil
+	r.Conditions, r.Advice = slices.Clone(r.RiskyChanges), nil
 	if r.Unsaved != "" {
 		r.Conditions.Add(health.FleetUnsaved.New("%s", r.Unsaved))
 	}

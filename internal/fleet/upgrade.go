@@ -64,7 +64,7 @@ func (u *Upgrade) conditions(now time.Time) (list health.List) {
 	case u.Missing != "":
 		list.Add(health.ReleaseMissing.New("Upgrade it again, or install the package of %s: that release is missing, damaged or cannot start, so %s runs.", u.Missing, u.Running))
 	case withoutDetail(u.Reason) == RollbackWaits: // the phrase is a constant of the link
-		list.Add(health.RollbackWaits.New("Do not restart it, but mend what `edge upgrade` shows there: %s.", RollbackWaits))
+		list.Add(health.RollbackWaits.New("Do not restart it, but fix what `edge upgrade` shows there: %s.", RollbackWaits))
 	case u.State == UpgradeFailed && now.Sub(u.Failed).Abs() < health.Day:
 		list.Add(health.UpgradeFailed.New("Tell the hub's operator that the upgrade to %s has failed: %s.", u.Version, withoutDetail(u.Reason)).Occurred(1, u.Failed))
 	}

@@ -143,12 +143,12 @@ func (e *Engine) ReadRetained(account string, q mqttsession.RetainedQuery) (page
 }
 
 // locateRetained answers [mqttsession.RetainedQuery.Locate].
-func (s *Stream) locateRetained(since mqttsession.RetainedMark) (page mqttsession.RetainedPage) {
+func (s *Stream) locateRetained(since mqttsession.RetainedPoint) (page mqttsession.RetainedPage) {
 	s.replica.Lock()
 	st, epochs := s.replica.Store.State(), s.replica.Machine.Copies().Epochs("")
 	s.replica.Unlock()
 	if len(epochs) > 0 && st.Last > 0 {
-		page.Mark = mqttsession.RetainedMark{Epoch: epochs[len(epochs)-1].ID, Place: st.Last, Time: st.LastTime}
+		page.Mark = mqttsession.RetainedPoint{Epoch: epochs[len(epochs)-1].ID, Place: st.Last, Time: st.LastTime}
 	}
 	if since.Epoch == 0 {
 		return page

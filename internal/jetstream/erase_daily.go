@@ -22,7 +22,7 @@ const (
 
 // dailyErasure overwrites the messages that streams have removed, after a start and then once a day.
 // All streams go together, because they share the log. Each node looks at its own replicas, and only
-// a leader acts. The stream then gets an [erasure.Receipt].
+// a leader acts. The stream then gets an [erasure.Progress].
 type dailyErasure struct {
 	streams *streamSet
 	eraser  *erasure.Eraser
@@ -34,8 +34,8 @@ type dailyErasure struct {
 // owedErasure is the state of a stream that had removed messages when the day's erasure began.
 type owedErasure struct {
 	uid   [16]byte
-	had   erasure.Receipt  // a later one settles the matter, whichever node has earned it
-	begun *erasure.Receipt // what this node's request will earn
+	had   erasure.Progress  // a later one settles the matter, whichever node has earned it
+	begun *erasure.Progress // what this node's request will earn
 }
 
 func (d *dailyErasure) run(ctx context.Context) {
@@ -57,12 +57,12 @@ func (d *dailyErasure) run(ctx context.Context) {
 	}
 }
 
-// begin lists the streams that have removed messages since their last receipts.
+// begin lists the streams that have removed messages since their last records of progress.
 func (d *dailyErasure) begin() {
 	d.eraser.WakeForOrphans()
 	d.owed = map[accounts.StreamID]*owedErasure{}
 	for id, s := range d.streams.all() {
-		if had, due := s.receipts(); !had.Covers(due) && !catalog.Restoring(id) {
+		if had, due := s.progress(); !had.Covers(due) && !catalog.Restoring(id) {
 			d.owed[id] = &owedErasure{uid: s.UID(), had: had}
 		}
 	}
@@ -76,7 +76,7 @@ func (d *dailyErasure) advance(ctx context.Context) {
 			delete(d.owed, id)
 			continue
 		}
-		had, due := s.receipts()
+		had, due := s.progress()
 		if had != o.had {
 			delete(d.owed, id)
 			continue
@@ -91,12 +91,12 @@ func (d *dailyErasure) advance(ctx context.Context) {
 }
 
 // step requests the erasure, or records its end.
-func (o *owedErasure) step(ctx context.Context, s *Stream, due erasure.Receipt) error {
+func (o *owedErasure) step(ctx context.Context, s *Stream, due erasure.Progress) error {
 	if err := s.Erased(ctx); err != nil {
 		return err
 	}
 	if o.begun != nil {
-		return s.proposeWithoutMessage(&command.DeleteMsg{Receipt: o.begun.Encode()})
+		return s.proposeWithoutMessage(&command.DeleteMsg{Progress: o.begun.Encode()})
 	}
 	if err := s.EraseRemoved(ctx); err != nil {
 		return err
@@ -105,18 +105,18 @@ func (o *owedErasure) step(ctx context.Context, s *Stream, due erasure.Receipt) 
 	return nil
 }
 
-// receipts returns the stream's latest receipt, and the one that an erasure would earn now.
-func (s *Stream) receipts() (had, due erasure.Receipt) {
-	had, st := s.replica.Receipt()
-	return had, erasure.ReceiptFor(&st)
+// progress returns the stream's latest record of progress, and the one that an erasure would earn now.
+func (s *Stream) progress() (had, due erasure.Progress) {
+	had, st := s.replica.Progress()
+	return had, erasure.ProgressFor(&st)
 }
 
 // GoneBefore returns the time before which none of the stream's messages is left in the files of any
 // replica. It is zero if that is unknown.
 func (s *Stream) GoneBefore() time.Time {
-	had, st := s.replica.Receipt()
+	had, st := s.replica.Progress()
 	_, _, pending := s.env.catalog.Erasure()
-	if had == (erasure.Receipt{}) && pending != nil { // the log may have the messages of a deleted namesake
+	if had == (erasure.Progress{}) && pending != nil { // the log may have the messages of a deleted namesake
 		return time.Time{}
 	}
 	return had.GoneBefore(&st, s.env.started, time.Now())

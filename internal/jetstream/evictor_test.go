@@ -231,10 +231,10 @@ func TestStartWithoutOneFile(t *testing.T) {
 				stuck := catalog.GroupDir(must2(n.e.Stream("S0")).replica.Group)
 				n.crash()
 
-				var mended atomic.Bool
+				var fixed atomic.Bool
 				n = startInProcess(t, dir, func(o *Options) {
 					o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
-						if filepath.Base(dir) == stuck && !mended.Load() {
+						if filepath.Base(dir) == stuck && !fixed.Load() {
 							return nil, &fs.PathError{Op: "open", Path: dir, Err: errno}
 						}
 						return msgstore.Open(dir, so)
@@ -247,7 +247,7 @@ func TestStartWithoutOneFile(t *testing.T) {
 				if _, err := js.Publish(ctx, "S0", nil); err == nil {
 					t.Error("the stream without a file took a message")
 				}
-				mended.Store(true)
+				fixed.Store(true)
 				n.e.space.Again()
 				testwait.Until(t, "the stream serves", func() bool { _, ok := n.e.Stream("S0"); return ok })
 				if ack := must(js.Publish(testContext(t), "S0", nil)); ack.Sequence != 2 {

@@ -11,7 +11,7 @@ import (
 	"petiole/internal/nats/broker"
 )
 
-// expectations tells the broker which subjects a stream must store before a receipt may succeed; see
+// expectations tells the broker which subjects a stream must store before a confirmation may succeed; see
 // [broker.Expectation]. It follows the catalog and not the services, so it also covers the streams
 // that are offline. The expectations outlive the engine, so nothing is confirmed while it closes.
 type expectations struct {
@@ -80,7 +80,7 @@ func (x *expectations) setElsewhere(id accounts.StreamID, elsewhere bool) {
 	}
 }
 
-// ExpectExports sets the subjects of the configured exports, by account. A receipt for a message on
+// ExpectExports sets the subjects of the configured exports, by account. A confirmation for a message on
 // one of them fails while no stream stores it.
 func (e *Engine) ExpectExports(subjects map[string][]subject.Set) {
 	x := e.expected

@@ -25,7 +25,7 @@ func Hold(acc *broker.Account, old []*broker.Subscription, spec Spec, route brok
 			m.Decline()
 			return
 		}
-		if m.PostponeReceipt(name, "the stream moves to another cluster") {
+		if m.PostponeConfirmation(name, "the stream moves to another cluster") {
 			return
 		}
 		m.Capture(name, acks, func(*broker.Msg) (selected, sent bool) { return false, false }) // tells leaves that a stream answers

@@ -65,7 +65,7 @@ func (r *Replicated) followHalt(g *generation) {
 	}
 }
 
-// SetElsewhere says whether another cluster serves a stream of which this node has a copy. Receipts then do
+// SetElsewhere says whether another cluster serves a stream of which this node has a copy. Confirmations then do
 // not wait for that copy.
 func (e *Engine) SetElsewhere(account, name string, elsewhere bool) {
 	e.expected.setElsewhere(accounts.StreamID{Account: account, Name: name}, elsewhere)

@@ -176,7 +176,7 @@ func TestReceiptRefusesUnknownZone(t *testing.T) {
 		for zone, want := range map[string][]string{"Mars/Olympus": {"LINE/S rejected"}, "UTC": nil} {
 			done := make(chan []broker.Lack, 1)
 			header := wire.AppendHeader(nil, "Nats-Schedule", "@daily", "Nats-Schedule-Target", "s.out", "Nats-Schedule-Time-Zone", zone)
-			p.account("LINE").PublishCheckedWithReceipt(&wire.Event{Subject: []byte("s.a"), Header: header}, &broker.Receipt{Done: func(l []broker.Lack) { done <- l }})
+			p.account("LINE").PublishCheckedWithConfirmation(&wire.Event{Subject: []byte("s.a"), Header: header}, &broker.Confirmation{Done: func(l []broker.Lack) { done <- l }})
 			p.lack(<-done, want...)
 		}
 		if last := s.State().Last; last != 1 {

@@ -179,7 +179,7 @@ func (s *Stream) Extent() api.Extent {
 
 // Refilling returns an error if s is a mirror that is still catching up, and may yet get newest, the last
 // message that a reader has copied from an earlier stream of its name. That reader would otherwise start over.
-func (s *Stream) Refilling(newest command.CopyMark) error {
+func (s *Stream) Refilling(newest command.CopyPoint) error {
 	cfg, st := s.replica.Config(), s.State()
 	if cfg.Mirror == nil || st.Last >= newest.Seq || st.Msgs > 0 && st.LastTime > newest.Time {
 		return nil

@@ -12,8 +12,8 @@ import (
 	"petiole/storage"
 )
 
-// Tally holds a stream's message counts for one export.
-type Tally struct {
+// ExportTally holds a stream's message counts for one export.
+type ExportTally struct {
 	Taken   uint64 // a counter of the messages accepted for the export; see [stream.Machine.Taken]
 	Pending uint64 // the number of the export's messages after the sequence passed to Stream.Tally
 	State   storage.State
@@ -28,11 +28,11 @@ type Tally struct {
 // Tally returns the message counts for one export, all taken at the same moment. to is the name of
 // the hub's stream that receives the export. If the export has a subject filter, computing the
 // field Pending is slow and blocks the stream, so skip can be set to omit it.
-func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
+func (s *Stream) Tally(to string, after uint64, skip bool) ExportTally {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	m := s.replica.Machine
-	t := Tally{Taken: m.Taken(to), Stopped: s.stopped}
+	t := ExportTally{Taken: m.Taken(to), Stopped: s.stopped}
 	holds := m.Holds().List()
 	if i := slices.IndexFunc(holds, func(h command.Hold) bool { return h.To == to }); i >= 0 {
 		t.Hold, t.Held = holds[i], true

@@ -99,7 +99,7 @@ func (s *Stream) checkForeignCopy(old *api.ConsumerConfig, through uint64, l *co
 // lacksCopied reports whether a copy's newest message is from another history, which has left that of s
 // after the sequence forked. A durable consumer can outlast an epoch without a request. The message
 // itself or its acknowledgement then proves the same history. The caller has pinned the store.
-func (s *Stream) lacksCopied(name string, newest command.CopyMark, forked uint64) bool {
+func (s *Stream) lacksCopied(name string, newest command.CopyPoint, forked uint64) bool {
 	if store := s.replica.Store; newest.Seq <= forked || requests.HasCopied(store, newest) && store.SeqAtTime(newest.Time) > forked {
 		return false
 	}

@@ -50,7 +50,7 @@ const successorWait = time.Minute
 // awaitSuccessor completes the outcome of an attempt with the streams that have given up the subject of p. If
 // no other takes it in time, the message is a loss. The caller holds q.mu.
 func (q *ackQueue) awaitSuccessor(p *publication, lacks []broker.Lack) []broker.Lack {
-	unclaimed := p.receipt.Unclaimed()
+	unclaimed := p.confirmation.Unclaimed()
 	switch {
 	case len(unclaimed) == 0:
 		p.unclaimed = time.Time{}
@@ -127,7 +127,7 @@ func (q *ackQueue) round() (more bool) {
 		r := q.attempt(p, refusing)
 		q.mu.Unlock()
 
-		q.c.acc.PublishCheckedWithReceipt(p.msg, r)
+		q.c.acc.PublishCheckedWithConfirmation(p.msg, r)
 		q.c.srv.gate.leave()
 
 		q.mu.Lock()

@@ -131,9 +131,9 @@ func reserved(m *wire.Event) broker.Verdict {
 	return broker.Delivered
 }
 
-// route publishes a message of the client. The receipt, which may be nil, is used only if the verdict
+// route publishes a message of the client. The confirmation, which may be nil, is used only if the verdict
 // is Delivered. A mapping replaces m.Subject.
-func (c *conn) route(m *wire.Event, r *broker.Receipt) broker.Verdict {
+func (c *conn) route(m *wire.Event, r *broker.Confirmation) broker.Verdict {
 	verdict := reserved(m)
 	// Ask first, because an answer uses up its way back.
 	stranded := r != nil && !r.StreamsOnly && m.Subject[0] == '_' && c.acc.LeadsNowhere(string(m.Subject))
@@ -142,7 +142,7 @@ func (c *conn) route(m *wire.Event, r *broker.Receipt) broker.Verdict {
 	case r == nil:
 		verdict = c.client.Publish(m)
 	default:
-		verdict = c.client.PublishWithReceipt(m, r)
+		verdict = c.client.PublishWithConfirmation(m, r)
 	}
 	if denied(verdict) && !isBridgeState(m.Subject) {
 		c.srv.dropped(DropDenied, c.refusal(m.Subject, "", verdict.String())...)

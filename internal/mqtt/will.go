@@ -162,8 +162,8 @@ func (s *Server) willMessage(account string, w *mqttsession.Will) *wire.Event {
 	return m
 }
 
-// willPublisher publishes a will. The receipt may be nil.
-type willPublisher func(*wire.Event, *broker.Receipt)
+// willPublisher publishes a will. The confirmation may be nil.
+type willPublisher func(*wire.Event, *broker.Confirmation)
 
 func (s *Server) sendWill(ctx context.Context, account string, m *wire.Event, publish willPublisher) {
 	if headerQoS(m.Header) == 0 {
@@ -174,10 +174,10 @@ func (s *Server) sendWill(ctx context.Context, account string, m *wire.Event, pu
 	s.reportWill(account, m, lacks, err)
 }
 
-// awaitWill publishes m with a receipt, and waits for the streams.
+// awaitWill publishes m with a confirmation, and waits for the streams.
 func (s *Server) awaitWill(ctx context.Context, m *wire.Event, publish willPublisher) ([]broker.Lack, error) {
 	done := make(chan []broker.Lack, 1)
-	publish(m, &broker.Receipt{
+	publish(m, &broker.Confirmation{
 		Done: func(lacks []broker.Lack) { done <- lacks },
 	})
 	ctx, cancel := context.WithTimeout(ctx, s.opts.Load().Timeout)

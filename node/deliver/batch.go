@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// answerWithin is how long a round waits for its receipts, and stopWithin how long after a stop has begun.
+	// answerWithin is how long a round waits for its confirmations, and stopWithin how long after a stop has begun.
 	answerWithin = 10 * time.Second
 	stopWithin   = time.Second
 )
@@ -138,7 +138,7 @@ type outcome struct {
 	lacks []broker.Lack
 }
 
-// round offers up to most messages, and waits for their receipts. It offers none after it has heard of a refusal.
+// round offers up to most messages, and waits for their confirmations. It offers none after it has heard of a refusal.
 func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) error {
 	outcomes := make(chan outcome, most)
 	open := 0
@@ -150,7 +150,7 @@ func (d *deliverer) round(ctx context.Context, spec *Spec, b *batch, most int) e
 		if it.done {
 			continue
 		}
-		r := &broker.Receipt{
+		r := &broker.Confirmation{
 			Producer:    it.producer,
 			StreamsOnly: it.sent,
 			Only:        it.lacks,

@@ -44,13 +44,13 @@ type deliverer struct {
 	mixed   bool         // see broker.Position
 	term    term
 
-	reported map[Cause]bool // the oversights that have had their alarm
+	reported map[Cause]bool // the findings that have had their alarm
 }
 
 // term is what a deliverer knows while one leader serves one consumer.
 type term struct {
 	cursor       service.Cursor
-	tally, saved tally
+	tally, saved deliveryCounts
 	awaitsReturn bool // the consumer is older than this process, and no subscriber was seen in this term
 	// unfinished is the batch whose messages subscribers may have had. It must not be published afresh.
 	unfinished  *batch
@@ -59,8 +59,8 @@ type term struct {
 	takeovers   map[string]takeover // caches [deliverer.takenOver] by [decidingSubject]
 }
 
-// tally is a deliverer's part of its consumer's metadata. So it follows the stream to other leaders and into backups.
-type tally struct {
+// deliveryCounts is a deliverer's part of its consumer's metadata. So it follows the stream to other leaders and into backups.
+type deliveryCounts struct {
 	Missing uint64 `json:"missing"` // the part of [service.Page.Missing] that precedes the start, or is reported
 	Expired uint64 `json:"expired,omitempty"`
 	Lost    uint64 `json:"lost,omitempty"`
@@ -70,12 +70,12 @@ type tally struct {
 	Present    presence `json:"present,omitzero"` // at a new computer
 }
 
-func tallyOf(info *api.ConsumerInfo) (t tally) {
+func tallyOf(info *api.ConsumerInfo) (t deliveryCounts) {
 	_ = json.Unmarshal([]byte(info.Config.Metadata[api.MetaDeliver]), &t) // a client's edit causes at worst a false report
 	return t
 }
 
-func (t tally) String() string {
+func (t deliveryCounts) String() string {
 	doc, _ := json.Marshal(t) // cannot fail
 	return string(doc)
 }
@@ -177,7 +177,7 @@ func (d *deliverer) attach(spec *Spec) (*api.ConsumerInfo, error) {
 			return nil, err
 		}
 		after := from.After
-		first := tally{Missing: after - min(after, st.Unused()), Restore: from.Restore}
+		first := deliveryCounts{Missing: after - min(after, st.Unused()), Restore: from.Restore}
 		if err := st.CreateDeliverConsumer(after, first.String()); err != nil {
 			return nil, err
 		}
@@ -272,7 +272,7 @@ func (d *deliverer) next(ctx context.Context, spec *Spec, passed uint64) (_ *bat
 	if err := d.withholdSuperseded(b); err != nil {
 		return nil, false, err
 	}
-	d.reportOversights(spec, b)
+	d.reportFindings(spec, b)
 	return b, true, nil
 }
 

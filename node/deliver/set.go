@@ -2,7 +2,7 @@
 // hub's `deliver`, and that of an edge's imports.
 //
 // A deliverer runs at its stream's leader. It reads a batch through a durable consumer, publishes each message with a
-// [broker.Receipt], and moves the consumer when the receipts are complete. After a crash it repeats the batch, and the
+// [broker.Confirmation], and moves the consumer when the confirmations are complete. After a crash it repeats the batch, and the
 // sessions' queue ignores what it has.
 //
 //	set.go        starts and stops the deliverers of a node
@@ -13,7 +13,7 @@
 //	deliverer.go  follows the stream, and counts what it loses
 //	room.go       waits for slow subscribers
 //	bridged.go    waits for the correction of a bridge
-//	oversights.go reports the messages that patterns miss for a longer prefix
+//	findings.go reports the messages that patterns miss for a longer prefix
 //	batch.go      publishes, and tries again
 //	unreceived.go reports the commands that no receiver takes
 //	latecomers.go reports those that a device misses at a new computer
@@ -67,8 +67,8 @@ type Spec struct {
 	// CheckBridges returns why bridges would miss the messages on these subjects, or nil. It is nil if no bridge is
 	// meant to get the stream's messages.
 	CheckBridges func(subjects []string) error
-	// Oversights find the messages that a mistake in the patterns leaves out.
-	Oversights []OversightFinder
+	// Findings find the messages that a mistake in the patterns leaves out.
+	Findings []Finder
 	// FromHub reports whether a stream with that configuration copies one of a site's head office. It may be nil.
 	FromHub func(*api.StreamConfig) bool
 	// Denies reports whether the sender may not reach a subject. It may be nil.

@@ -13,8 +13,8 @@ import (
 	"petiole/storage"
 )
 
-// source is the part of a [jetstream.Stream] through which a dispatcher reads its import.
-type source interface {
+// importReader is the part of a [jetstream.Stream] through which a dispatcher reads its import.
+type importReader interface {
 	SharedConfig() *api.StreamConfig
 	Scan(from uint64, fn func(storage.Message) bool) error
 	View(fn func(storage.Store, sync.Locker) error) error
@@ -23,7 +23,7 @@ type source interface {
 
 // queues has the orders of an import that have no answer at this edge.
 type queues struct {
-	stream  source // nil until the edge has the import
+	stream  importReader // nil until the edge has the import
 	entry   plan.Import
 	through uint64 // the last sequence that was read
 	// answered is the latest time at which an order with a receipt here was sent. A later order needs no search.
@@ -32,7 +32,7 @@ type queues struct {
 	missed      map[order.ID]int32                // the offers of open orders that have had no answer
 }
 
-func newQueues(st source, entry plan.Import) *queues {
+func newQueues(st importReader, entry plan.Import) *queues {
 	return &queues{
 		stream:      st,
 		entry:       entry,

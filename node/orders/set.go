@@ -45,11 +45,11 @@ type Options struct {
 	Now     func() time.Time // the edge's own clock
 	Log     *slog.Logger
 
-	stub source // tests put it in the place of each import
+	stub importReader // tests put it in the place of each import
 }
 
 // importOf returns an import, or nil.
-func (o *Options) importOf(id accounts.StreamID) source {
+func (o *Options) importOf(id accounts.StreamID) importReader {
 	if st, ok := o.Engine.StreamOf(id.Account, id.Name); ok && st.SharedConfig().IsImport() {
 		return st
 	}

@@ -71,7 +71,7 @@ func (s joinedStore) join(ctx context.Context, via network.Network, cfg *config.
 	answer, err := link.Join(ctx, link.JoinOptions{
 		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
 		Name: name, Site: s.site, Software: node.Version, Network: via,
-		TCP: &tcp.Carrier{Network: via}, Only: own.Carrier, Proxy: proxyOf(cmp.Or(given.Proxy, own.Proxy, choices.Proxy), log),
+		TCP: &tcp.Transport{Network: via}, Only: own.Transport, Proxy: proxyOf(cmp.Or(given.Proxy, own.Proxy, choices.Proxy), log),
 	})
 	if err != nil {
 		return nil, joinError(err)

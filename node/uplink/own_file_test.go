@@ -16,7 +16,7 @@ func TestSettingsThatNeedTheFile(t *testing.T) {
 		{Budget: plan.Budget{Monthly: 1}}: true,
 		{OwnLinger: true}:                 true,
 		{OwnLinger: true, Linger: 1}:      false,
-		{Carrier: "tcp"}:                  true,
+		{Transport: "tcp"}:                true,
 		{Proxy: "http://proxy.example"}:   true,
 		{Live: []plan.Live{{Up: "a"}}}:    true,
 	} {

@@ -42,8 +42,8 @@ type Site struct {
 	Exporting func(added []config.Export)
 	// Below describes the hub's own edges.
 	Below *report.Below
-	// Remains joins the answers of the edges that fill each of these streams. An entry is nil if none does. It may block.
-	Remains func(exported []completeness.Source) []*fleet.Remains
+	// ResidualCopies joins the answers of the edges that fill each of these streams. An entry is nil if none does. It may block.
+	ResidualCopies func(exported []completeness.ExportedStream) []*fleet.ResidualCopies
 	// Cluster is nil at a single hub, which keeps everything where an edge does.
 	Cluster Cluster
 }
@@ -61,20 +61,20 @@ type Cluster interface {
 	AwaitTurn(ctx context.Context)
 	// Home returns nil unless this node holds the link. That changes only within [node.Node.Reconfigure].
 	Home() Home
-	// Standby returns a link that only describes the holder's.
+	// Standby returns a link that only describes the link leader's.
 	Standby() *node.Link
 }
 
-// Home gives the holder of a cluster's link what an edge has in its store.
+// Home gives the link leader of a cluster's link what an edge has in its store.
 type Home interface {
-	// Settle is [export.Settle]. It runs before each link of the holder, and after the site has left.
+	// Settle is [export.Settle]. It runs before each link of the link leader, and after the site has left.
 	Settle([]export.SubjectExport, export.Named)
 	// Open returns the link's states and streams.
 	Open() (export.StateStore, export.Sources)
 	// Editor changes the streams of exports by subject, and Mirrors those of imports.
 	Editor() export.Editor
 	Mirrors() imports.Mirrors
-	// LiveRecords returns the place for what the next holder must know about live messages.
+	// LiveRecords returns the place for what the next link leader must know about live messages.
 	LiveRecords() traffic.Meta
 	// SessionLeader is a [petiole/sync/live/flight.SessionLeader].
 	SessionLeader(account string) (node string, exists bool)
@@ -84,7 +84,7 @@ type Home interface {
 	OtherLogins() []logins.Login
 	// ForgetLogins is [node.Node.ForgetLogins] on the other nodes. It does not wait for them.
 	ForgetLogins(addr string)
-	// Confirm returns an error unless a majority still regards this node as the holder.
+	// Confirm returns an error unless a majority still regards this node as the link leader.
 	Confirm(context.Context) error
 	// WithOtherNodes adds the conditions that only other nodes have.
 	WithOtherNodes(health.List) health.List

@@ -96,7 +96,7 @@ func (m *Meter) Set(s *plan.Settings) {
 	m.wake.Wake()
 }
 
-// Count adds bytes on the wire. The carriers call it for each packet, so it never waits for the disk.
+// Count adds bytes on the wire. The transports call it for each packet, so it never waits for the disk.
 func (m *Meter) Count(sent, received int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -41,7 +41,7 @@ func (x *Ledger) Inspect(src Source) audit.Stream {
 	}
 	s.Created = x.all.wallTime(d.Created())
 	if n, last := removedAfter(src, x.sentOf(src)); n > 0 && !supersedes(d.SharedConfig()) {
-		s.Removed = unstored.Tally{Msgs: n, First: s.Created, Last: x.all.wallTime(last)}
+		s.Removed = unstored.TimedCount{Msgs: n, First: s.Created, Last: x.all.wallTime(last)}
 	}
 	return s
 }

@@ -75,7 +75,7 @@ func (x *Ledger) crossedReduced(d *Decision) (behind, ahead uint64) {
 }
 
 // catchUp is [streamLedger.catchUp], but does not count as stored what other exports have sent.
-func (ls *Ledgers) catchUp(r *record, l *streamLedger, through uint64, t *Tally) {
+func (ls *Ledgers) catchUp(r *record, l *streamLedger, through uint64, t *StreamTally) {
 	if wasHandedOver(l.src) {
 		state := State{Only: l.Only}
 		state.Reduced, _ = LoadReduced(ls.store.states, l.src.UID(), r.To) // the exporter reports errors

@@ -141,7 +141,7 @@ func (x *Ledger) Acknowledged(through, msgs, repeats uint64, stored *uint64) {
 			l.lose(fleet.Rejected, l.Counts.Stored-*stored, time.Now())
 			l.Holes.add(after, through, l.Counts.Stored-*stored)
 		} else {
-			l.Counts.Surplus.Add(*stored-l.Counts.Stored, time.Now())
+			l.Counts.PossibleDuplicates.Add(*stored-l.Counts.Stored, time.Now())
 		}
 		l.Counts.Stored = *stored
 	})

@@ -311,7 +311,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 		gone = max(gone, t.Taken-min(t.Taken, t.Pending))
 	}
 	l.rebase(t.Pending + gone)
-	l.seen, l.grew = Tally{}, t.Pending > 0
+	l.seen, l.grew = StreamTally{}, t.Pending > 0
 	l.compare(&t, hintsOf(src, l.Through, true), now)
 	return l
 }
@@ -322,7 +322,7 @@ func (ls *Ledgers) attach(r *record, l *streamLedger, src Source, now time.Time)
 	if l.src == src {
 		return
 	}
-	l.src, l.seen, l.staleKeys, l.deleted, l.unmarked = src, Tally{}, 0, 0, 0
+	l.src, l.seen, l.staleKeys, l.deleted, l.unmarked = src, StreamTally{}, 0, 0, 0
 	l.Deleting = false
 	t := tally(src, r.To, 0, true)
 	if t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
@@ -350,7 +350,7 @@ func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time
 		return
 	}
 	r.countStale(l, &t, now)
-	removals := func(t *Tally) uint64 { return t.State.Last - t.State.Msgs }
+	removals := func(t *StreamTally) uint64 { return t.State.Last - t.State.Msgs }
 	nothingRemoved := !first && !l.recount && l.skipped == 0 && removals(&t) == removals(&l.seen)
 	if l.reading || filtered && nothingRemoved {
 		if t.Taken > l.Taken {
@@ -382,7 +382,7 @@ func (ls *Ledgers) compare(r *record, l *streamLedger, first bool, now time.Time
 // reselect updates the counts when an export's subjects in a stream have changed, or the export no
 // longer uses the stream. Waiting messages that another export takes over move to that export's
 // ledger. The other messages that will no longer be sent count as lost.
-func (ls *Ledgers) reselect(r *record, l *streamLedger, t *Tally, stays bool, now time.Time) {
+func (ls *Ledgers) reselect(r *record, l *streamLedger, t *StreamTally, stays bool, now time.Time) {
 	src, ok := l.src.(Tallier)
 	if !ok {
 		l.end(fleet.Unexported, now)

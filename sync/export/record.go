@@ -52,7 +52,7 @@ type record struct {
 	retired bool         // the export is not configured
 	crashed bool         // the stored record lacked Closed, so the edge did not stop cleanly
 	urgent  bool         // the next write must be synced
-	logged  fleet.Ledger // the losses and the surplus already logged
+	logged  fleet.Ledger // the losses and the count of possible duplicates already logged
 	// unmeasured is true from a restore until [record.measureRestore] has seen a stream.
 	unmeasured bool
 
@@ -136,7 +136,7 @@ func (r *record) sum() fleet.Ledger {
 		sum.Add(&l.Counts)
 	}
 	r.Reducer.addTo(&sum)
-	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Reused: sum.Reused, Renumbered: sum.Renumbered, Surplus: sum.Surplus, Stale: sum.Stale}
+	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused, Reused: sum.Reused, Renumbered: sum.Renumbered, PossibleDuplicates: sum.PossibleDuplicates, Stale: sum.Stale}
 }
 
 // measureRestore records how many messages the export had at the backup. The hub counts the
@@ -164,9 +164,9 @@ func (r *record) enter(account string, empty bool) {
 	if !moved {
 		return
 	}
-	r.Rest.Stored, r.Rest.Surplus, r.HubDamage = 0, fleet.Count{}, fleet.Count{}
+	r.Rest.Stored, r.Rest.PossibleDuplicates, r.HubDamage = 0, fleet.Count{}, fleet.Count{}
 	for _, l := range r.Streams {
-		l.Acked -= min(l.Acked, l.dropSurplus(l.Counts.Stored))
+		l.Acked -= min(l.Acked, l.dropDuplicates(l.Counts.Stored))
 		l.Counts.Stored, l.Synced = 0, false
 	}
 }
@@ -190,7 +190,7 @@ func (r *record) doubt(l *streamLedger, after, n uint64, now time.Time) {
 	if l.DoubledAfter != after {
 		l.Doubled = 0
 	}
-	r.Rest.Surplus.Add(n-min(n, l.Doubled), now)
+	r.Rest.PossibleDuplicates.Add(n-min(n, l.Doubled), now)
 	if n > l.Doubled {
 		l.Doubled, l.DoubledAfter = n, after
 	}
@@ -213,11 +213,11 @@ func (r *record) reconcile(current *streamLedger, hub *frame.Position, known, da
 		cause = fleet.HubDeleted
 	}
 	if emptied {
-		r.Rest.Lost[cause].Add(r.Rest.Stored-min(r.Rest.Stored, r.Rest.Surplus.Msgs), now)
-		kept := min(r.Rest.Surplus.Msgs, hub.Unclaimed) // a copy of the former target has its duplicates too
-		r.Rest.Stored, r.Rest.Surplus.Msgs = kept, kept
+		r.Rest.Lost[cause].Add(r.Rest.Stored-min(r.Rest.Stored, r.Rest.PossibleDuplicates.Msgs), now)
+		kept := min(r.Rest.PossibleDuplicates.Msgs, hub.Unclaimed) // a copy of the former target has its duplicates too
+		r.Rest.Stored, r.Rest.PossibleDuplicates.Msgs = kept, kept
 		if kept == 0 {
-			r.Rest.Surplus = fleet.Count{}
+			r.Rest.PossibleDuplicates = fleet.Count{}
 		}
 	}
 	for _, l := range r.Streams {
@@ -276,8 +276,8 @@ func (r *record) counts() []*fleet.Ledger {
 // report logs the losses since its last call.
 func (r *record) report(log *slog.Logger) {
 	sum := r.sum()
-	if n := sum.Surplus.Msgs; n > r.logged.Surplus.Msgs {
-		log.Error("the hub has stored more messages than this edge has accepted; look for duplicates there", "to", r.To, "messages", n-r.logged.Surplus.Msgs)
+	if n := sum.PossibleDuplicates.Msgs; n > r.logged.PossibleDuplicates.Msgs {
+		log.Error("the hub has stored more messages than this edge has accepted; look for duplicates there", "to", r.To, "messages", n-r.logged.PossibleDuplicates.Msgs)
 	}
 	if n := sum.Stale.Msgs; n > r.logged.Stale.Msgs && !r.logged.Stale.Recent(sum.Stale.Last) { // keys may expire every second
 		log.Warn("keys were removed without a delete marker, so the hub keeps them; purge them there", "to", r.To, "keys", n-r.logged.Stale.Msgs)

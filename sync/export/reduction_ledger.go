@@ -219,7 +219,7 @@ func (x *Ledger) resumeReduction(positions []position, skips bool) {
 		if i < 0 {
 			continue
 		}
-		var t Tally
+		var t StreamTally
 		if l.src != nil {
 			released := tally(l.src, r.To, 0, true).Hold.Through
 			t = tally(l.src, r.To, max(positions[i].Through, released), false)
@@ -241,14 +241,14 @@ func (x *Ledger) settleEnded(positions []position) {
 	for _, l := range x.record.Streams {
 		for _, p := range positions {
 			if l.Ended && l.UID == p.UID && p.Msgs > l.Counts.Stored {
-				l.settleReduced(p, &Tally{}, false, time.Now())
+				l.settleReduced(p, &StreamTally{}, false, time.Now())
 			}
 		}
 	}
 }
 
 // settleReduced corrects the counts by the reducer's position. t counts the readings after it.
-func (l *streamLedger) settleReduced(p position, t *Tally, skips bool, now time.Time) {
+func (l *streamLedger) settleReduced(p position, t *StreamTally, skips bool, now time.Time) {
 	if !l.Ended {
 		l.take(t.Taken)
 	}
@@ -275,7 +275,7 @@ func (x *Ledger) reduced(p position, t reducerTotals) {
 		switch {
 		case l.UID != p.UID:
 		case l.Ended: // the stream was deleted after these readings had been read
-			l.settleReduced(p, &Tally{}, false, time.Now())
+			l.settleReduced(p, &StreamTally{}, false, time.Now())
 		default:
 			l.Through, l.Counts.Stored, l.inFlight = p.Through, p.Msgs, 0
 		}

@@ -121,7 +121,7 @@ type recopied struct {
 	// restore, a local origin may have had messages that only look like its new ones.
 	stableAfter int64
 	imported    bool // the origin is an import
-	marks       []*mark
+	marks       []*originTail
 	proven      uint64 // the sequence up to which the hub has the origin's messages
 	// The origin may go back, so the stream may have several runs of its sequences. proven holds for the run
 	// that begins at the stream's sequence from. The next begins at until, or that is 0.
@@ -129,10 +129,10 @@ type recopied struct {
 	previous    uint64 // the origin's sequence that was compared last
 }
 
-// mark is what the hub has from an origin through one stream. The origin may have gone back between
+// originTail is what the hub has from an origin through one stream. The origin may have gone back between
 // two streams, so each mark is compared on its own.
-type mark struct {
-	exportdata.SourceMark
+type originTail struct {
+	exportdata.SourceTail
 	last     uint64 // the last sequence of Latest
 	proves   bool   // a matching message shows that the hub has all earlier ones
 	forked   uint64 // the sequence from which the origin has other messages, or 0
@@ -142,7 +142,9 @@ type mark struct {
 }
 
 // mayHave reports whether the hub may have got the origin's message seq through the mark's stream.
-func (k *mark) mayHave(seq uint64) bool { return seq <= k.last && (k.forked == 0 || seq < k.forked) }
+func (k *originTail) mayHave(seq uint64) bool {
+	return seq <= k.last && (k.forked == 0 || seq < k.forked)
+}
 
 // compare checks one of the origin's messages against the marks. The stream has it under seq.
 func (s *recopied) compare(seq uint64, m exportdata.Sourced) {
@@ -204,13 +206,13 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 		s.id = exportdata.SourceID([]byte(name), []byte(filters), []byte(destinations))
 		r.sources[s.id] = s
 	}
-	for _, k := range hub.Marks {
+	for _, k := range hub.Tails {
 		s, last := r.sources[k.Source], k.Latest[len(k.Latest)-1].Seq
 		if s == nil || cfg.Mirror != nil { // a mirror's messages have the marks of its origin's sources
 			continue
 		}
 		proves := o.related(k.UID) && k.Time > s.stableAfter
-		s.marks = append(s.marks, &mark{SourceMark: k, last: last, proves: proves})
+		s.marks = append(s.marks, &originTail{SourceTail: k, last: last, proves: proves})
 		if !slices.Contains(o.Former, k.UID) {
 			r.overlap.Msgs += last
 		}
@@ -233,7 +235,7 @@ func readsAbroad(sources Sources, account, name string, seen map[string]bool) bo
 }
 
 // lacks returns how many sequences up to a mark the stream has still to copy from s.
-func (r *Recopier) lacks(s *recopied, k *mark) uint64 {
+func (r *Recopier) lacks(s *recopied, k *originTail) uint64 {
 	reached := r.reached(s, k) // first, because the position goes back before this becomes true
 	through := r.stream.CopyPosition(s.src).Through
 	if through >= k.last && !reached { // the position is the backup's, and the origin has gone back since
@@ -244,7 +246,7 @@ func (r *Recopier) lacks(s *recopied, k *mark) uint64 {
 
 // reached reports whether the position of s is at least as recent as the mark: the history that edge and
 // hub share lasts until then, or s has copied a message since. New messages of other inputs prove nothing.
-func (r *Recopier) reached(s *recopied, k *mark) bool {
+func (r *Recopier) reached(s *recopied, k *originTail) bool {
 	if k.reached {
 		return true
 	}
@@ -255,7 +257,7 @@ func (r *Recopier) reached(s *recopied, k *mark) bool {
 	if have.Msgs == 0 || have.FirstTime >= k.Time { // limits may have removed the proof
 		return true
 	}
-	_ = r.stream.View(func(store storage.Store, _ sync.Locker) error { // after an error, the export waits and counts a surplus
+	_ = r.stream.View(func(store storage.Store, _ sync.Locker) error { // after an error, the export waits and counts possible duplicates
 		return storage.RangeIntact(store, max(store.SeqAtTime(k.Time), k.searched+1), func(m storage.Message) bool {
 			value, _ := wire.HeaderValue(m.Header, stream.HeaderStreamSource)
 			id, _, ok := exportdata.ParseSourced(value, nil)
@@ -311,7 +313,7 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 		}
 	}
 	err = r.each(next, only, func(seq uint64, s *recopied, m exportdata.Sourced) {
-		mayHave := func(k *mark) bool { return k.mayHave(m.Seq) || seq < s.from && m.Seq <= k.last }
+		mayHave := func(k *originTail) bool { return k.mayHave(m.Seq) || seq < s.from && m.Seq <= k.last }
 		switch {
 		case s.until > 0 && seq >= s.until: // the origin has gone back since the marks, so these are new
 		case seq >= s.from && m.Seq <= s.proven:

@@ -118,7 +118,7 @@ func (x *Ledger) doubtResults(n uint64) {
 	r, now := x.resultsRecord(), time.Now()
 	for _, l := range r.Streams {
 		own := min(n, l.forgotten.own)
-		r.Rest.Surplus.Add(own, now)
+		r.Rest.PossibleDuplicates.Add(own, now)
 		r.storedBefore(min(n-own, l.forgotten.others), now)
 		l.forgotten = forgotten{}
 	}
@@ -127,5 +127,5 @@ func (x *Ledger) doubtResults(n uint64) {
 // storedBefore counts n messages that the hub may have beside those of the export's streams, and gets again.
 func (r *record) storedBefore(n uint64, now time.Time) {
 	r.Rest.Stored += n
-	r.Rest.Surplus.Add(n, now)
+	r.Rest.PossibleDuplicates.Add(n, now)
 }

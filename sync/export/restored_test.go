@@ -141,7 +141,7 @@ func TestRestoredExportSendsWhatTheHubLacks(t *testing.T) {
 }
 
 func TestLedgerKnowsWhereItsLossesWere(t *testing.T) {
-	tally := Tally{Taken: 11, Pending: 1, State: storage.State{First: 11, Last: 11, Msgs: 1}}
+	tally := StreamTally{Taken: 11, Pending: 1, State: storage.State{First: 11, Last: 11, Msgs: 1}}
 	stored := func(n uint64) streamLedger {
 		return streamLedger{looked: n, balance: balance{Through: n, Taken: 10, Acked: 10, Synced: true, Counts: fleet.Ledger{Stored: n}}}
 	}

@@ -19,7 +19,7 @@ func (r *record) keepsKeys(l *streamLedger) bool {
 }
 
 // countStale counts the keys that the stream has removed without a marker since the last call.
-func (r *record) countStale(l *streamLedger, t *Tally, now time.Time) {
+func (r *record) countStale(l *streamLedger, t *StreamTally, now time.Time) {
 	u := t.Unmarked
 	if u.At > l.UnmarkedAt && l.Synced && r.keepsKeys(l) {
 		r.Rest.Stale.Add(max(u.Keys-min(u.Keys, l.unmarked), 1), now)

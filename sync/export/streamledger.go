@@ -9,8 +9,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// Tally holds a stream's counts for one export.
-type Tally = jetstream.Tally
+// StreamTally holds a stream's counts for one export.
+type StreamTally = jetstream.ExportTally
 
 // streamLedger is the part of a ledger that covers one instance (UID) of one stream. It does no
 // I/O.
@@ -25,20 +25,20 @@ type streamLedger struct {
 	Only   []string `json:"only,omitempty"` // the subjects exported; nil: all
 	balance
 
-	src      Source // nil until the stream is found in this run, and while it is offline
-	seen     Tally  // the counts last read from src
-	sending  bool   // a hub has accepted the export
-	shelved  bool   // the export sends nothing more before its next offer
-	reading  bool   // a cursor is reading messages that inFlight does not count yet
-	read     uint64 // while sending: the cursor's position
-	looked   uint64 // the export's position at the last complete comparison with the stream; messages that have gone missing since then come after it
-	inFlight uint64 // number of messages that were read for sending and are not acknowledged yet
-	grew     bool   // the stream has accepted messages since [Ledger.TakeStored]
-	recount  bool   // the next comparison with the stream must count its waiting messages again, even if it has removed nothing
-	skipped  uint64 // damaged messages that the cursor has passed since the last comparison
+	src      Source      // nil until the stream is found in this run, and while it is offline
+	seen     StreamTally // the counts last read from src
+	sending  bool        // a hub has accepted the export
+	shelved  bool        // the export sends nothing more before its next offer
+	reading  bool        // a cursor is reading messages that inFlight does not count yet
+	read     uint64      // while sending: the cursor's position
+	looked   uint64      // the export's position at the last complete comparison with the stream; messages that have gone missing since then come after it
+	inFlight uint64      // number of messages that were read for sending and are not acknowledged yet
+	grew     bool        // the stream has accepted messages since [Ledger.TakeStored]
+	recount  bool        // the next comparison with the stream must count its waiting messages again, even if it has removed nothing
+	skipped  uint64      // damaged messages that the cursor has passed since the last comparison
 	// staleKeys and deleted are the parts of seen.Keys and seen.Deleted that have explained a loss.
 	staleKeys, deleted uint64
-	unmarked           uint64 // Tally.Unmarked.Keys as last read
+	unmarked           uint64 // StreamTally.Unmarked.Keys as last read
 
 	forgotten forgotten // until the rule that fills the stream has counted its repeats
 }
@@ -46,7 +46,7 @@ type streamLedger struct {
 // balance holds the counters and positions of a stream ledger that are stored on disk.
 type balance struct {
 	Through uint64 `json:"through"` // the hub's position
-	Taken   uint64 `json:"taken"`   // how many messages the stream had accepted (Tally.Taken) when the ledger was last compared with it
+	Taken   uint64 `json:"taken"`   // how many messages the stream had accepted (StreamTally.Taken) when the ledger was last compared with it
 	Acked   uint64 `json:"acked"`   // number of messages that the stream accepted, including those that newer messages have since replaced
 	// DroppedAt, PurgedAt, DeletedAt and KeysAt are copied from the stream's Tally at each comparison.
 	// After a restart the stream replays its log and reports older removals again; these values
@@ -55,7 +55,7 @@ type balance struct {
 	PurgedAt  uint64 `json:"purged_at,omitempty"`
 	DeletedAt uint64 `json:"deleted_at,omitempty"`
 	KeysAt    uint64 `json:"keys_at,omitempty"`
-	// UnmarkedAt does the same for Tally.Unmarked.
+	// UnmarkedAt does the same for StreamTally.Unmarked.
 	UnmarkedAt uint64 `json:"unmarked_at,omitempty"`
 	// Counts holds all counts except Waiting, which is computed: Acked minus the stored, lost and
 	// superseded messages.
@@ -116,7 +116,7 @@ type hints struct {
 // waiting returns the number of accepted messages that are not stored at the hub, lost or
 // superseded. It is negative if the hub has stored messages that Acked does not include yet.
 func (l *streamLedger) waiting() int64 {
-	return int64(l.Acked + l.Counts.Surplus.Msgs - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
+	return int64(l.Acked + l.Counts.PossibleDuplicates.Msgs - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
 }
 
 // ledger returns l.Counts with the field Waiting filled in.
@@ -153,13 +153,13 @@ func (l *streamLedger) rebase(pending uint64) {
 	l.Agreed = incarnations{}
 }
 
-// dropSurplus is called when the hub has lost n messages. It assumes that the duplicates were among
+// dropDuplicates is called when the hub has lost n messages. It assumes that the duplicates were among
 // them, and returns the number of the others.
-func (l *streamLedger) dropSurplus(n uint64) uint64 {
-	k := min(n, l.Counts.Surplus.Msgs)
-	l.Counts.Surplus.Msgs -= k
-	if l.Counts.Surplus.Msgs == 0 {
-		l.Counts.Surplus = fleet.Count{}
+func (l *streamLedger) dropDuplicates(n uint64) uint64 {
+	k := min(n, l.Counts.PossibleDuplicates.Msgs)
+	l.Counts.PossibleDuplicates.Msgs -= k
+	if l.Counts.PossibleDuplicates.Msgs == 0 {
+		l.Counts.PossibleDuplicates = fleet.Count{}
 	}
 	return n - k
 }
@@ -187,7 +187,7 @@ func (l *streamLedger) lose(cause fleet.Cause, n uint64, now time.Time) {
 
 // compare counts the messages missing from the stream, by their likely cause. The sum is exact. If
 // two causes occur between two comparisons, the split between them may not be.
-func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
+func (l *streamLedger) compare(t *StreamTally, h hints, now time.Time) {
 	wentBack, lost := l.take(t.Taken), l.Counts.Lost.Total().Msgs
 	left := uint64(max(l.missing(t.Pending), 0))
 	share := func(most uint64) uint64 {
@@ -252,7 +252,7 @@ func (l *streamLedger) compare(t *Tally, h hints, now time.Time) {
 // stream or from the export's state. The ledger lags if a power cut lost its latest version, or if
 // an older program kept none. The messages in between count as stored until a hub says otherwise. t
 // must count the messages after through.
-func (l *streamLedger) catchUp(through uint64, t *Tally) {
+func (l *streamLedger) catchUp(through uint64, t *StreamTally) {
 	l.take(t.Taken)
 	l.Through = through
 	l.Counts.Stored += uint64(max(l.missing(t.Pending+t.Lost), 0))
@@ -290,7 +290,7 @@ func (l *streamLedger) rewind() {
 
 // resume records a hub's response to an offer of the export. t must count the stream's messages
 // from the sequence d.Next on. cause applies if the hub has fewer messages than it had.
-func (l *streamLedger) resume(hub *frame.Position, known bool, cause fleet.Cause, d *Decision, t *Tally, now time.Time) {
+func (l *streamLedger) resume(hub *frame.Position, known bool, cause fleet.Cause, d *Decision, t *StreamTally, now time.Time) {
 	if d.Relisted {
 		l.Repeats = 0
 	}
@@ -300,7 +300,7 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, cause fleet.Cause
 	had := l.Through
 	response := incarnations{Hub: hub.Incarnation, Sent: d.State.Incarnation}
 	l.take(t.Taken)
-	l.dropSurplus(l.Counts.Stored - min(l.Counts.Stored, hub.Msgs))
+	l.dropDuplicates(l.Counts.Stored - min(l.Counts.Stored, hub.Msgs))
 	l.Through, l.looked, l.Counts.Stored = d.Next-1, d.Next-1, hub.Msgs
 	l.leftOut(min(unheard, uint64(max(l.missing(t.Pending), 0))))
 	l.Repeats = d.State.Repeats.count(d.Next - 1)
@@ -327,7 +327,7 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, cause fleet.Cause
 		found = l.recover(found, fleet.HubRestored, fleet.HubDeleted, fleet.HubDamaged) // this hub has messages that counted as lost at a hub earlier
 		found -= min(found, l.Counts.Lost[fleet.Damaged].Msgs)                          // those may have been damaged after they were sent
 		if l.Agreed.precede(response) {
-			l.Counts.Surplus.Add(found, now)
+			l.Counts.PossibleDuplicates.Add(found, now)
 		}
 	}
 	l.rebase(t.Pending)
@@ -338,7 +338,7 @@ func (l *streamLedger) resume(hub *frame.Position, known bool, cause fleet.Cause
 // says that the edge was restored from a backup.
 func (l *streamLedger) reconcile(stored uint64, cause fleet.Cause, restored bool, now time.Time) {
 	if stored < l.Counts.Stored {
-		l.lose(cause, l.dropSurplus(l.Counts.Stored-stored), now)
+		l.lose(cause, l.dropDuplicates(l.Counts.Stored-stored), now)
 		l.Counts.Stored = stored
 	}
 	more := stored - l.Counts.Stored

@@ -12,7 +12,7 @@ import (
 // the ledger is next compared with the stream.
 func TestCauseBehindTheCursor(t *testing.T) {
 	l := streamLedger{sending: true, read: 14, inFlight: 11}
-	tally := Tally{Taken: 14}
+	tally := StreamTally{Taken: 14}
 	tally.Dropped, tally.DroppedAt = 6, 6
 	l.compare(&tally, hints{}, time.Now())
 	if got := l.ledger(); got.Lost[fleet.Dropped].Msgs != 3 || got.Waiting != 11 || got.Acknowledged() != 14 {
@@ -29,7 +29,7 @@ func TestDeletedOrSuperseded(t *testing.T) {
 		deleted, superseded uint64
 	}{{false, 10, 0, 3, 2}, {true, 10, 0, 0, 5}, {false, 0, 0, 0, 5}, {false, 10, 10, 0, 5}} {
 		l := streamLedger{balance: balance{DeletedAt: c.counted}}
-		tally := Tally{Taken: 10, Pending: 5}
+		tally := StreamTally{Taken: 10, Pending: 5}
 		tally.Deleted, tally.DeletedAt = 3, c.at
 		l.compare(&tally, hints{replaces: true, bucket: c.bucket}, time.Now())
 		if got := l.ledger(); got.Lost[fleet.Deleted].Msgs != c.deleted || got.Superseded != c.superseded {
@@ -38,15 +38,15 @@ func TestDeletedOrSuperseded(t *testing.T) {
 	}
 }
 
-// More stored than accepted is a surplus, unless a new ledger, a restore or another hub explains it.
+// More stored than accepted counts as possible duplicates, unless a new ledger, a restore or another hub explains it.
 func TestSurplus(t *testing.T) {
 	first := frame.NextIncarnation(1, false)
 	second, renewed := frame.NextIncarnation(first, false), frame.NextIncarnation(first, true)
 	for _, c := range []struct {
-		name      string
-		known     bool // the ledger has had a response of the hub
-		hub, sent uint64
-		surplus   uint64
+		name       string
+		known      bool // the ledger has had a response of the hub
+		hub, sent  uint64
+		duplicates uint64
 	}{
 		{"the same hub", true, first, second, 10},
 		{"a new ledger", false, first, second, 0},
@@ -55,12 +55,12 @@ func TestSurplus(t *testing.T) {
 	} {
 		var l streamLedger
 		if c.known {
-			l.resume(&frame.Position{}, false, fleet.HubDeleted, &Decision{Action: Start, Next: 1, State: State{Incarnation: first}}, &Tally{}, time.Now())
+			l.resume(&frame.Position{}, false, fleet.HubDeleted, &Decision{Action: Start, Next: 1, State: State{Incarnation: first}}, &StreamTally{}, time.Now())
 			l.pause()
 		}
 		d := &Decision{Action: Continue, Next: 16, State: State{Incarnation: c.sent}}
-		l.resume(&frame.Position{Incarnation: c.hub, Through: 15, Msgs: 25}, true, fleet.HubRestored, d, &Tally{Taken: 15}, time.Now())
-		if got := l.ledger(); got.Surplus.Msgs != c.surplus || got.Acknowledged() != 25-c.surplus || got.Waiting != 0 || got.Recent(time.Now()) != (c.surplus > 0) {
+		l.resume(&frame.Position{Incarnation: c.hub, Through: 15, Msgs: 25}, true, fleet.HubRestored, d, &StreamTally{Taken: 15}, time.Now())
+		if got := l.ledger(); got.PossibleDuplicates.Msgs != c.duplicates || got.Acknowledged() != 25-c.duplicates || got.Waiting != 0 || got.Recent(time.Now()) != (c.duplicates > 0) {
 			t.Errorf("%s: %+v", c.name, got)
 		}
 	}
@@ -97,7 +97,7 @@ func TestResolve(t *testing.T) {
 // A deleted key explains one loss, even if the link then breaks with superseded messages in flight.
 func TestStaleKeyCountsOnce(t *testing.T) {
 	l := streamLedger{sending: true, read: 2, inFlight: 2}
-	tally := Tally{Taken: 4, Pending: 1}
+	tally := StreamTally{Taken: 4, Pending: 1}
 	tally.Keys, tally.KeysAt = 1, 4
 	for range 2 {
 		l.compare(&tally, hints{replaces: true, bucket: true}, time.Now())

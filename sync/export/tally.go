@@ -13,7 +13,7 @@ import (
 type Tallier interface {
 	Holder
 	// Tally is [jetstream.Stream.Tally].
-	Tally(to string, after uint64, skip bool) Tally
+	Tally(to string, after uint64, skip bool) StreamTally
 	// Pending counts the messages on the subjects that come after the given sequence, and returns
 	// the first of them.
 	Pending(subjects []string, after uint64) (n uint64, first storage.Message)
@@ -60,13 +60,13 @@ func (s engine) AroundDelete(fn func(uid [16]byte) func()) func() { return s.e.A
 
 // tally returns a stream's message counts for an export, like [Tallier.Tally]. If src lacks that
 // method, tally assumes that no sequence between its first and last is missing.
-func tally(src Source, to string, after uint64, skip bool) Tally {
+func tally(src Source, to string, after uint64, skip bool) StreamTally {
 	if t, ok := src.(Tallier); ok {
 		return t.Tally(to, after, skip)
 	}
 	st := src.DurableState()
 	passed := max(after, max(st.First, 1)-1)
-	return Tally{Taken: st.Last, State: st, Pending: st.Last - min(st.Last, passed)}
+	return StreamTally{Taken: st.Last, State: st, Pending: st.Last - min(st.Last, passed)}
 }
 
 // hintsOf returns possible causes of missing messages after a sequence. first says that this is the

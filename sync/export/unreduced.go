@@ -83,7 +83,7 @@ func (s locator) sealUnreduced(st *jetstream.Stream, log *slog.Logger) {
 }
 
 // leftOut describes the readings in a rule's capture stream that precede its unreduced export.
-func (x *Ledger) leftOut(src Source) (n unstored.Tally) {
+func (x *Ledger) leftOut(src Source) (n unstored.TimedCount) {
 	t := tally(src, x.record.To, 0, true)
 	if before := max(t.Hold.Through, max(t.State.First, 1)-1); before > x.sentOf(src) {
 		n.Uncounted, n.Last = 1, x.all.wallTime(time.Unix(0, t.State.LastTime))

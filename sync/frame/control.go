@@ -259,7 +259,7 @@ type Position struct {
 	// the export's source marks, or without a position those of the other streams. Only an Accept
 	// carries them.
 	Damaged uint64
-	Marks   []exportdata.SourceMark
+	Tails   []exportdata.SourceTail
 	// Unclaimed counts the messages of the hub's stream that belong to no position, as in a former mirror.
 	// Only an Accept without a position carries it.
 	Unclaimed uint64
@@ -391,8 +391,8 @@ func (a *Accept) Append(dst []byte) []byte {
 			c = binary.AppendUvarint(c, o.Through)
 		}
 		p, flags := &a.Position, a.Position.flags()
-		if p.Damaged > 0 || len(p.Marks) > 0 || p.Unclaimed > 0 || flags != 0 {
-			c = exportdata.AppendMarks(binary.AppendUvarint(c, p.Damaged), p.Marks)
+		if p.Damaged > 0 || len(p.Tails) > 0 || p.Unclaimed > 0 || flags != 0 {
+			c = exportdata.AppendTails(binary.AppendUvarint(c, p.Damaged), p.Tails)
 		}
 		if p.Unclaimed > 0 || flags != 0 {
 			c = binary.AppendUvarint(c, p.Unclaimed)
@@ -417,7 +417,7 @@ func DecodeAccept(content []byte) (Accept, error) {
 		}
 	}
 	if in.Len() > 0 {
-		a.Position.Damaged, a.Position.Marks = in.Uint(), exportdata.ReadMarks(&in)
+		a.Position.Damaged, a.Position.Tails = in.Uint(), exportdata.ReadTails(&in)
 	}
 	if in.Len() > 0 {
 		a.Position.Unclaimed = in.Uint()

@@ -16,7 +16,7 @@ var wakePace = retry.Pace{PerItem: 500 * time.Microsecond, Most: 100 * time.Mill
 const everything = ""
 
 // audience is the feeds that the changes within one filter concern. They are woken together, so that they stay at the
-// same position, and share their batches. The mutex of their [source] guards it.
+// same position, and share their batches. The mutex of their [sharedStream] guards it.
 type audience struct {
 	feeds   map[lifecycle.Signal]struct{}
 	touched bool        // it is listed in [source.touched]
@@ -26,7 +26,7 @@ type audience struct {
 
 // subscribe makes the changes within a filter raise the signal, until cancel is called. matches counts the filter's
 // messages, and is nil for everything.
-func (s *source) subscribe(filter string, changed lifecycle.Signal) (matches *jetstream.Matches, cancel func()) {
+func (s *sharedStream) subscribe(filter string, changed lifecycle.Signal) (matches *jetstream.Matches, cancel func()) {
 	if filter != everything {
 		matches = s.stream.CountMatches(filter, s.touch)
 	}
@@ -53,13 +53,13 @@ func (s *source) subscribe(filter string, changed lifecycle.Signal) (matches *je
 }
 
 // touch notes a change within a filter. The stream calls it while it applies the change.
-func (s *source) touch(filter string) {
+func (s *sharedStream) touch(filter string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.touchLocked(filter)
 }
 
-func (s *source) touchLocked(filter string) {
+func (s *sharedStream) touchLocked(filter string) {
 	if a := s.audiences[filter]; a != nil && !a.touched {
 		a.touched = true
 		s.touched = append(s.touched, a)
@@ -67,7 +67,7 @@ func (s *source) touchLocked(filter string) {
 }
 
 // announce wakes the audiences that were touched, each as soon as its pace allows. The caller holds mu.
-func (s *source) announce() {
+func (s *sharedStream) announce() {
 	for _, a := range s.touched {
 		a.touched = false
 		if a.timer != nil {
@@ -89,7 +89,7 @@ func (s *source) announce() {
 }
 
 // wake makes the audience's feeds read, and not from the cache. The caller holds mu.
-func (s *source) wake(a *audience) {
+func (s *sharedStream) wake(a *audience) {
 	a.next = time.Now().Add(wakePace.Pause(len(a.feeds)))
 	s.dropBatches()
 	for changed := range a.feeds {

@@ -10,8 +10,8 @@ import (
 	"petiole/storage"
 )
 
-// expiredMark says how far countExpired has counted in a stream. An import without room gets a batch again.
-type expiredMark struct {
+// expiredPosition says how far countExpired has counted in a stream. An import without room gets a batch again.
+type expiredPosition struct {
 	uid          [16]byte
 	held, unseen uint64 // the next sequences to count of those that the import has, and of those that it skips
 }
@@ -71,7 +71,7 @@ func (f *edgeFeed) countExpired(b *origin.Batch) error {
 	e.mu.Lock()
 	mark := &e.importOf(cfg.Name).expired
 	if mark.uid != f.stream.UID() {
-		*mark = expiredMark{uid: f.stream.UID()}
+		*mark = expiredPosition{uid: f.stream.UID()}
 	}
 	held := max(mark.held, st.First)
 	skipped := max(mark.unseen, st.Last+1)

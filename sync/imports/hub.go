@@ -51,7 +51,7 @@ type Hub struct {
 	setbacks setbacks
 
 	mu      sync.Mutex
-	sources map[*jetstream.Stream]*source
+	sources map[*jetstream.Stream]*sharedStream
 	edges   map[*auth.Identity]*hubSession // the connections that have asked for a feed
 	routed  map[*route]struct{}
 }
@@ -71,13 +71,13 @@ func NewHub(o HubOptions) *Hub {
 	return &Hub{
 		o:        o,
 		setbacks: setbacks{streams: map[health.Object]*setback{}},
-		sources:  map[*jetstream.Stream]*source{},
+		sources:  map[*jetstream.Stream]*sharedStream{},
 		edges:    map[*auth.Identity]*hubSession{},
 		routed:   map[*route]struct{}{},
 	}
 }
 
-func (h *Hub) acquire(st *jetstream.Stream) *source {
+func (h *Hub) acquire(st *jetstream.Stream) *sharedStream {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.sources[st] == nil {
@@ -87,7 +87,7 @@ func (h *Hub) acquire(st *jetstream.Stream) *source {
 	return h.sources[st]
 }
 
-func (h *Hub) release(s *source) {
+func (h *Hub) release(s *sharedStream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s.users--

@@ -34,7 +34,7 @@ type importState struct {
 	// minutes, and the import lacks it meanwhile.
 	arriving  bool
 	kept      uint64 // see Status.Kept
-	expired   expiredMark
+	expired   expiredPosition
 	emptiness emptiness
 	inMemory  bool      // the hub keeps the stream in memory, as its last grant has said
 	echoAt    time.Time // when a write last returned through a remote

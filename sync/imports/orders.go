@@ -146,23 +146,23 @@ func (s *sender) noteSynced() {
 		return
 	}
 	synced := s.confirmed.current && len(s.unconfirmed) == 0 && !s.owed
-	s.source.mu.Lock()
-	defer s.source.mu.Unlock()
-	state := s.source.synced[s]
+	s.sharedStream.mu.Lock()
+	defer s.sharedStream.mu.Unlock()
+	state := s.sharedStream.synced[s]
 	if synced {
 		state.version, state.known = s.version, true
 	}
 	if state.vouchesFrom.IsZero() && s.req.Vouches > 0 {
 		state.vouchesFrom = s.stream.Now().Add(-s.req.Vouches)
 	}
-	s.source.synced[s] = state
+	s.sharedStream.synced[s] = state
 }
 
 // forgetSynced undoes noteSynced, when the feed ends.
 func (s *sender) forgetSynced() {
-	s.source.mu.Lock()
-	defer s.source.mu.Unlock()
-	delete(s.source.synced, s)
+	s.sharedStream.mu.Lock()
+	defer s.sharedStream.mu.Unlock()
+	delete(s.sharedStream.synced, s)
 }
 
 // syncedVersion is the latest version of a stream of which an import is known to be an exact copy.

@@ -185,11 +185,11 @@ func countIn(store storage.Store, f storage.Filter, span storage.Span) uint64 {
 //
 // It needs no lock, because these ranges can only lose messages. At worst the edge keeps a
 // just-removed message until it next compares counts.
-func answer(store storage.Store, f storage.Filter, list []tally, most uint64) error {
+func answer(store storage.Store, f storage.Filter, list []rangeCount, most uint64) error {
 	for i := range list {
 		t := &list[i]
 		count := countIn(store, f, t.Span)
-		*t = tally{Span: t.Span, count: count, listed: count != t.count && count <= most}
+		*t = rangeCount{Span: t.Span, count: count, listed: count != t.count && count <= most}
 		if !t.listed || count == 0 {
 			continue
 		}

@@ -68,20 +68,20 @@ type edgeFeed struct {
 	unmatched atomic.Bool            // see grant.Unmatched
 	lane      *frame.Reader
 	origin    string
-	keys      api.KeyMapping   // from the hub's subjects to those of a renamed bucket
-	created   int64            // see grant.Created
-	restored  bool             // see grant.Restored
-	refills   bool             // see grant.Refills
-	gaps      api.Gaps         // see grant.Gaps
-	extent    api.Extent       // see grant.Extent
-	hubLost   []storage.Span   // see grant.Lost
-	epochs    []command.Epoch  // the hub's list of the stream's epochs (periods in which one node served it without interruption)
-	newEpochs bool             // the list in epochs differs from the stored one, and must be stored with the next batch
-	batch     *changes         // the last batch, without its messages
-	newest    command.CopyMark // the last message that has arrived
-	through   uint64           // the position of a filtered mirror
-	refused   bool             // the hub has ended the feed with an error
-	roundTrip time.Duration    // from the request until its grant
+	keys      api.KeyMapping    // from the hub's subjects to those of a renamed bucket
+	created   int64             // see grant.Created
+	restored  bool              // see grant.Restored
+	refills   bool              // see grant.Refills
+	gaps      api.Gaps          // see grant.Gaps
+	extent    api.Extent        // see grant.Extent
+	hubLost   []storage.Span    // see grant.Lost
+	epochs    []command.Epoch   // the hub's list of the stream's epochs (periods in which one node served it without interruption)
+	newEpochs bool              // the list in epochs differs from the stored one, and must be stored with the next batch
+	batch     *changes          // the last batch, without its messages
+	newest    command.CopyPoint // the last message that has arrived
+	through   uint64            // the position of a filtered mirror
+	refused   bool              // the hub has ended the feed with an error
+	roundTrip time.Duration     // from the request until its grant
 
 	mu        sync.Mutex // guards the fields below, which a timer uses too
 	search    search
@@ -369,7 +369,7 @@ func (f *edgeFeed) toBatch(c *changes) *origin.Batch {
 	b.Msgs, c.msgs = c.msgs, nil
 	f.batch = c
 	if n := len(b.Msgs); n > 0 {
-		f.newest = command.CopyMark{Seq: b.Msgs[n-1].Seq, Time: b.Msgs[n-1].Time}
+		f.newest = command.CopyPoint{Seq: b.Msgs[n-1].Seq, Time: b.Msgs[n-1].Time}
 	}
 	b.To = command.CopyPosition{
 		Origin:  f.origin,

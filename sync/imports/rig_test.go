@@ -232,11 +232,11 @@ func (r *rig) startHub(dir string) {
 	r.hubOpts.Engine = r.hub.engine
 	r.hubFeeds = NewHub(r.hubOpts)
 	r.hubLink = must(link.NewHub(link.HubOptions{
-		Config:   link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: r.certs}, Users: []auth.User{{Name: "shop", Password: "a"}}},
-		Targets:  linktest.NewTargets(),
-		Rights:   func(*auth.Identity) *plan.Rights { return r.rights.Load() },
-		Services: []func(*session.Session, *auth.Identity){r.hubFeeds.Attach},
-		Carrier:  r.net,
+		Config:    link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: r.certs}, Users: []auth.User{{Name: "shop", Password: "a"}}},
+		Targets:   linktest.NewTargets(),
+		Rights:    func(*auth.Identity) *plan.Rights { return r.rights.Load() },
+		Services:  []func(*session.Session, *auth.Identity){r.hubFeeds.Attach},
+		Transport: r.net,
 	}))
 	check(r.hubLink.Start())
 }
@@ -281,7 +281,7 @@ func (r *rig) connect() {
 			URLs: []string{"quic://127.0.0.1:7423"}, Name: "shop", Auth: auth.Login{User: "shop", Password: "a"},
 			TLS: auth.ClientTLS{Pinned: r.hubLink.Fingerprint()},
 		},
-		Device: r.device, Sources: linktest.NewSources("UNUSED", linktest.NewStream(1)), States: linktest.NewStates(), Carrier: r.net,
+		Device: r.device, Sources: linktest.NewSources("UNUSED", linktest.NewStream(1)), States: linktest.NewStates(), Transport: r.net,
 		Services: []func(*session.Session){r.edgeFeeds.Attach, r.session.Store},
 	}))
 	r.edgeLink.Start()

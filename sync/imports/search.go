@@ -21,7 +21,7 @@ type search struct {
 	asked    bool           // ranges were sent to the hub, and its response has not arrived or has not been applied yet
 	answered bool
 	drop     []storage.Span // sequences to remove from the import, because the hub's response does not list them
-	unlisted []tally        // the ranges for which the hub's response has only a count, not a list of sequences
+	unlisted []rangeCount   // the ranges for which the hub's response has only a count, not a list of sequences
 	kept     []storage.Span // sequences that the hub has lost to damage, and whose messages stay; ascending
 }
 
@@ -44,10 +44,10 @@ func split(list []storage.Span, span storage.Span) []storage.Span {
 
 // ask returns the next sequence ranges to compare with the hub, each with the import's number of
 // messages in it. The result may be empty.
-func (s *search) ask(store storage.Store) (list []tally) {
+func (s *search) ask(store storage.Store) (list []rangeCount) {
 	for len(s.queue) > 0 && len(list) < maxRanges {
 		if n := s.count(store, s.queue[0]); n > 0 {
-			list = append(list, tally{Span: s.queue[0], count: n})
+			list = append(list, rangeCount{Span: s.queue[0], count: n})
 		}
 		s.queue = s.queue[1:]
 	}
@@ -57,7 +57,7 @@ func (s *search) ask(store storage.Store) (list []tally) {
 
 // take processes the hub's response to the ranges from ask, and records which messages to remove.
 // The import must have stored exactly the batches that the hub sent before this response.
-func (s *search) take(store storage.Store, list []tally) error {
+func (s *search) take(store storage.Store, list []rangeCount) error {
 	if !s.asked || s.answered {
 		return malformed("a check that was not asked for")
 	}

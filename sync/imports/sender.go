@@ -101,7 +101,7 @@ func (in *inbox) take() (haves int, check []byte) {
 
 // sender sends one feed to an edge. It runs on the node that leads the stream.
 type sender struct {
-	*source
+	*sharedStream
 	hub   *Hub
 	req   *request
 	in    *inbox
@@ -153,8 +153,8 @@ func (h *Hub) lead(ctx context.Context, req *request, in *inbox, out output) err
 	}
 	defer st.WatchRole(follow)()
 	follow()
-	s := &sender{source: h.acquire(st), hub: h, req: req, in: in, out: out, changed: lifecycle.NewSignal(), owed: true}
-	defer h.release(s.source)
+	s := &sender{sharedStream: h.acquire(st), hub: h, req: req, in: in, out: out, changed: lifecycle.NewSignal(), owed: true}
+	defer h.release(s.sharedStream)
 	err := s.run(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -220,7 +220,7 @@ func (s *sender) open(ctx context.Context) (bool, error) {
 	}
 	inHistory := valid(w, g.Origin, epochs, &st)
 	g.Valid = inHistory || (w.Import && s.importContinues(&w.position, epochs, &st))
-	newest := command.CopyMark{Seq: w.NewestSeq, Time: w.NewestTime}
+	newest := command.CopyPoint{Seq: w.NewestSeq, Time: w.NewestTime}
 	if !g.Valid && w.Origin != g.Origin && w.NewestTime != command.UnknownTime {
 		if err := s.stream.Refilling(newest); err != nil {
 			return false, frame.Errorf(frame.CodeTarget, "at the hub, %v", err)

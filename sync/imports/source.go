@@ -24,8 +24,8 @@ const (
 	turn        = 10 * time.Second
 )
 
-// source holds the state that all feeds of one stream share on the stream's leader.
-type source struct {
+// sharedStream holds the state that all feeds of one stream share on the stream's leader.
+type sharedStream struct {
 	stream  *jetstream.Stream
 	users   int // number of feeds that use this source; guarded by Hub.mu
 	unwatch func()
@@ -58,8 +58,8 @@ type batch struct {
 	err     error
 }
 
-func newSource(st *jetstream.Stream) *source {
-	s := &source{
+func newSource(st *jetstream.Stream) *sharedStream {
+	s := &sharedStream{
 		stream:    st,
 		turns:     make(chan struct{}, maxBuilders),
 		audiences: map[string]*audience{},
@@ -86,10 +86,10 @@ func newSource(st *jetstream.Stream) *source {
 }
 
 // dropBatches empties the cache. The caller holds mu.
-func (s *source) dropBatches() { s.batches, s.bytes = nil, 0 }
+func (s *sharedStream) dropBatches() { s.batches, s.bytes = nil, 0 }
 
 // expireBatches empties the cache soon. The caller holds mu.
-func (s *source) expireBatches() {
+func (s *sharedStream) expireBatches() {
 	if s.timer != nil {
 		return
 	}
@@ -103,7 +103,7 @@ func (s *source) expireBatches() {
 
 // read returns a batch whose messages are durable, and which reflects at least the given version of
 // the stream. Feeds with the same query share one batch.
-func (s *source) read(ctx context.Context, q *query, pack bool, version uint64) (*batch, error) {
+func (s *sharedStream) read(ctx context.Context, q *query, pack bool, version uint64) (*batch, error) {
 	key := batchKey{strings.Join(q.filter.Patterns, " "), q.after, q.size, q.most, q.isImport, q.removalsOnly, pack}
 	b, found := s.claim(key)
 	if found {
@@ -139,7 +139,7 @@ func (s *source) read(ctx context.Context, q *query, pack bool, version uint64) 
 
 // claim returns the cached batch for key. If there is none, it returns a new batch that the caller
 // must fill.
-func (s *source) claim(key batchKey) (b *batch, found bool) {
+func (s *sharedStream) claim(key batchKey) (b *batch, found bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	b = s.batches[key]
@@ -160,7 +160,7 @@ func (s *source) claim(key batchKey) (b *batch, found bool) {
 // takeTurn waits until the caller may be one of the few that download the stream from its start.
 // The turn lasts until the caller calls end or a timeout passes, so that a slow edge cannot keep
 // others waiting. The channel over is closed when the turn has ended.
-func (s *source) takeTurn(ctx context.Context) (over <-chan struct{}, end func(), _ error) {
+func (s *sharedStream) takeTurn(ctx context.Context) (over <-chan struct{}, end func(), _ error) {
 	select {
 	case s.turns <- struct{}{}:
 	case <-ctx.Done():

@@ -268,17 +268,17 @@ func decodeChanges(b []byte) (*changes, error) {
 	return c, nil
 }
 
-// tally is the number of messages that the edge or the hub has in a range of sequences. In its
+// rangeCount is the number of messages that the edge or the hub has in a range of sequences. In its
 // response the hub also lists its sequences in the range, if the two counts differ and the list is
 // short.
-type tally struct {
+type rangeCount struct {
 	storage.Span
 	count  uint64
 	listed bool
 	seqs   []uint64
 }
 
-func appendTallies(dst []byte, list []tally) []byte {
+func appendTallies(dst []byte, list []rangeCount) []byte {
 	var end uint64
 	for _, t := range list {
 		count := t.count << 1
@@ -298,10 +298,10 @@ func appendTallies(dst []byte, list []tally) []byte {
 
 // decodeTallies decodes the body of a typeCheck frame. It fails unless the ranges are ascending and
 // disjoint.
-func decodeTallies(b []byte) (list []tally, _ error) {
+func decodeTallies(b []byte) (list []rangeCount, _ error) {
 	r := varint.NewReader(b)
 	for end := uint64(0); r.Len() > 0 && !r.Failed(); {
-		var t tally
+		var t rangeCount
 		t.First = end + r.Uint()
 		t.Last = t.First + r.Uint()
 		count := r.Uint()

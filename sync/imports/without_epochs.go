@@ -32,7 +32,7 @@ func sharedMessages(was, is storage.Store) (through uint64, _ error) {
 
 // sharedByTime is like [history.Shared] for a mirror or a source, whose newest message has the mark newest.
 // If the hub's stream has another identity, only that very message proves a common history.
-func sharedByTime(store storage.Store, l *command.Lineage, newest command.CopyMark, sameOrigin bool) uint64 {
+func sharedByTime(store storage.Store, l *command.Lineage, newest command.CopyPoint, sameOrigin bool) uint64 {
 	if m, err := store.Load(newest.Seq); err == nil && m.Time == newest.Time {
 		return newest.Seq
 	}

@@ -277,7 +277,7 @@ func (e *Edge) asWrite(r writeRoute, m *broker.Msg) *broker.Msg {
 		return nil
 	case inAny(*e.reserved.Load(), m.Subject): // a stream of the edge has the subject
 		return nil
-	case !m.HasReceipt() && m.GoesToHub(): // only the link can confirm a write
+	case !m.HasConfirmation() && m.GoesToHub(): // only the link can confirm a write
 		return nil
 	case m.FromLeafNode():
 		return e.marked(r, m)

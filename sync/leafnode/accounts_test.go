@@ -195,8 +195,8 @@ func TestMQTTCopies(t *testing.T) {
 		const hdr = "NATS/1.0\r\nNmqtt-Pub: 2\r\nNmqtt-Retain: 1\r\n\r\n"
 		for _, subj := range []string{"a.b", "secret"} {
 			m := &wire.Event{Subject: []byte(subj), Header: []byte(hdr), Data: []byte("x")}
-			hub.acc.PublishCheckedWithReceipt(m, &broker.Receipt{Done: func([]broker.Lack) {}})
-			hub.acc.PublishCheckedWithReceipt(m, &broker.Receipt{Done: func([]broker.Lack) {}, StreamsOnly: true})
+			hub.acc.PublishCheckedWithConfirmation(m, &broker.Confirmation{Done: func([]broker.Lack) {}})
+			hub.acc.PublishCheckedWithConfirmation(m, &broker.Confirmation{Done: func([]broker.Lack) {}, StreamsOnly: true})
 			<-retained
 			<-retained
 		}

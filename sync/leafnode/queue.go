@@ -27,25 +27,25 @@ type queue struct {
 	full   bool          // something was refused, so nothing may follow
 	filled chan struct{} // signals the write loop
 
-	congested, crowded mark // for consumers, and for all publishers
+	congested, crowded threshold // for consumers, and for all publishers
 }
 
-// mark tells senders that the queue is longer than a size.
-type mark struct {
+// threshold tells senders that the queue is longer than a size.
+type threshold struct {
 	size  int64
 	short atomic.Pointer[chan struct{}] // closed when half of size is left; nil while the queue is short
 }
 
 // long returns nil if the queue is short, and otherwise a channel that is closed when it is. It needs
 // no lock.
-func (m *mark) long() <-chan struct{} {
+func (m *threshold) long() <-chan struct{} {
 	if short := m.short.Load(); short != nil {
 		return *short
 	}
 	return nil
 }
 
-func (m *mark) update(size int64) {
+func (m *threshold) update(size int64) {
 	switch short := m.short.Load(); {
 	case short == nil && size > m.size:
 		c := make(chan struct{})

@@ -36,7 +36,7 @@ const (
 	connectTimeout = 10 * time.Second
 	// maxDiscovered bounds the addresses that are taken from the peer.
 	maxDiscovered = 256
-	// Pauses after errors that another attempt is unlikely to mend.
+	// Pauses after errors that another attempt is unlikely to fix.
 	pauseAfterConflict = 30 * time.Second
 	pauseAfterVersion  = 5 * time.Second
 	// repeatEvery is how often the same failure is logged again.

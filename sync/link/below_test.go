@@ -30,7 +30,7 @@ func restlessEdges() *report.Below {
 			}
 			return b
 		},
-		Books: func(context.Context, time.Time, [][]books.Source) ([]books.Supply, error) {
+		Statements: func(context.Context, time.Time, [][]books.ExportedStream) ([]books.Supply, error) {
 			return []books.Supply{{Statements: gaps}}, nil
 		},
 	}
@@ -43,11 +43,11 @@ func TestIdleLinkOfASite(t *testing.T) {
 				if isSite {
 					s.options = func(o *EdgeOptions) { o.Below = restlessEdges() }
 				}
-				s.runEdge(func(o *EdgeConfig) { o.Carrier, o.Site = name, isSite })
+				s.runEdge(func(o *EdgeConfig) { o.Transport, o.Site = name, isSite })
 				time.Sleep(2 * time.Minute)
-				mb = s.monthlyWithMarks()
-				if e := s.hub.Fleet(time.Now())[0]; isSite && (e.Below.Edges != 100 || len(e.Exports[0].Mark.Basis.Periods) != 32) {
-					s.t.Errorf("got %+v and %+v", e.Below, e.Exports[0].Mark.Basis)
+				mb = s.monthlyWithWatermarks()
+				if e := s.hub.Fleet(time.Now())[0]; isSite && (e.Below.Edges != 100 || len(e.Exports[0].Watermark.Basis.Periods) != 32) {
+					s.t.Errorf("got %+v and %+v", e.Below, e.Exports[0].Watermark.Basis)
 				}
 			})
 			return mb

@@ -29,9 +29,9 @@ type EdgeConfig struct {
 	// URLs of the hub: "quic://host:port". With several, all are tried; the
 	// first to answer is used.
 	URLs []string
-	// Carrier is [transport.QUIC] or [transport.TCP] to use only that one. Empty means QUIC where it
+	// Transport is [transport.QUIC] or [transport.TCP] to use only that one. Empty means QUIC where it
 	// works. TCP needs [EdgeOptions.TCP].
-	Carrier string
+	Transport string
 	// Proxy carries the TCP connections to the hosts that it serves. It may be nil.
 	Proxy *httpproxy.Proxy
 	// KeepAlive is the time between the pings of an idle link. With 0 the edge learns it from the path.

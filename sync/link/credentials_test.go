@@ -187,14 +187,14 @@ func TestCredentialsWithoutOperator(t *testing.T) {
 	})
 }
 
-// movingCarrier shows a hub all its connections at the address in peer.
-type movingCarrier struct {
-	transport.Carrier
+// movingTransport shows a hub all its connections at the address in peer.
+type movingTransport struct {
+	transport.Transport
 	peer *atomic.Pointer[net.UDPAddr]
 }
 
-func (m movingCarrier) Listen(addr string, o transport.Options) (transport.Listener, error) {
-	l, err := m.Carrier.Listen(addr, o)
+func (m movingTransport) Listen(addr string, o transport.Options) (transport.Listener, error) {
+	l, err := m.Transport.Listen(addr, o)
 	return movingListener{l, m.peer}, err
 }
 
@@ -224,7 +224,7 @@ func TestMoveToAForbiddenAddress(t *testing.T) {
 		moveTo := func(ip string) { peer.Store(&net.UDPAddr{IP: net.ParseIP(ip), Port: 1}) }
 		moveTo("10.0.0.1")
 		r.prepareHub(t, func(o *HubOptions) {
-			o.Carrier = movingCarrier{o.Carrier, &peer}
+			o.Transport = movingTransport{o.Transport, &peer}
 			o.Login = func(_ context.Context, p *auth.JWTLogin) (*auth.Grant, error) {
 				if !strings.HasPrefix(p.Addr, "10.") {
 					return nil, &frame.Error{Code: frame.CodeAuth, Text: "not from there"}

@@ -14,7 +14,7 @@ import (
 func TestMessageOutlastsItsConnections(t *testing.T) {
 	simulateSite(t, 40*time.Millisecond, func(s *site) {
 		s.line.SetLine("edge", "hub", simnet.Line{Rate: 8000, Queue: time.Minute})
-		e := s.runEdge(func(c *EdgeConfig) { c.Carrier = transport.TCP })
+		e := s.runEdge(func(c *EdgeConfig) { c.Transport = transport.TCP })
 		large := make([]byte, 300_000)
 		rand.Read(large)
 		s.stream.Add(large)

@@ -28,16 +28,16 @@ func (h *Hub) NotifyAcks(n fleet.AckNotice) bool {
 	return h.notifyEdge(login{n.Account, n.Edge}, report.AckTopic, n.Acks)
 }
 
-// NotifyMarks asks the notice's edges for a mark, and returns those that are connected here. The question
+// NotifyWatermarks asks the notice's edges for a watermark, and returns those that are connected here. The question
 // must go through the collector, which ignores answers that it has not asked for.
-func (h *Hub) NotifyMarks(n fleet.MarkNotice) (reached []fleet.Link) {
+func (h *Hub) NotifyWatermarks(n fleet.WatermarkNotice) (reached []fleet.Link) {
 	for _, l := range n.Links {
 		h.mu.Lock()
 		c := h.edges[login{l.Account, l.Edge}]
 		welcomed := c != nil && c.welcomed
 		h.mu.Unlock()
 		if welcomed {
-			c.reports.AskMark(n.Time)
+			c.reports.AskWatermark(n.Time)
 			reached = append(reached, l)
 		}
 	}

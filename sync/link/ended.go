@@ -45,7 +45,7 @@ func (h *Hub) keepEnded(of login, last *fleet.Edge) {
 	earlier, replaces := h.ended[of]
 	switch {
 	case replaces && len(last.Exports) == 0: // the link has ended before its first report
-		last.Exports, last.Marking.Whole = earlier.Exports, last.Marking.Whole && len(earlier.Exports) == 0
+		last.Exports, last.Watermarking.Whole = earlier.Exports, last.Watermarking.Whole && len(earlier.Exports) == 0
 	case !replaces && len(h.ended) >= h.conf.MaxEdges:
 		return
 	}

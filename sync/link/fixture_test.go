@@ -52,7 +52,7 @@ func newRigWithoutHub(t *testing.T) *rig {
 	return r
 }
 
-// simulate runs a test with a hub, on a simulated clock and carrier. The clock stands still while
+// simulate runs a test with a hub, on a simulated clock and transport. The clock stands still while
 // any goroutine can run: waiting costs nothing, and the machine's speed changes no timing.
 func simulate(t *testing.T, test func(*testing.T, *rig)) {
 	t.Helper()
@@ -66,7 +66,7 @@ func simulate(t *testing.T, test func(*testing.T, *rig)) {
 // newHub returns a hub that is not started.
 func (r *rig) newHub(t *testing.T, mod func(*HubOptions)) *Hub {
 	t.Helper()
-	o := HubOptions{Targets: r.targets, Carrier: r.net, Software: "test", Config: HubConfig{
+	o := HubOptions{Targets: r.targets, Transport: r.net, Software: "test", Config: HubConfig{
 		Listen: anyPort, Name: "hub", ID: "HUB1", TLS: auth.ServerTLS{Dir: r.hubDir}, Timing: quick,
 		Users: []auth.User{{Name: "edge", Password: password, Streams: []string{"PLANT*"}}},
 	}}
@@ -127,7 +127,7 @@ func (r *rig) edge(t *testing.T, url string, mod func(*EdgeOptions)) *Edge {
 			TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick,
 			Exports: []transfer.Export{{Stream: "READINGS", To: "PLANT"}},
 		},
-		Device: r.device, Sources: r.sources, States: r.states, Carrier: r.net, Software: "test",
+		Device: r.device, Sources: r.sources, States: r.states, Transport: r.net, Software: "test",
 	}
 	if mod != nil {
 		mod(&o)

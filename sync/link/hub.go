@@ -61,10 +61,10 @@ type HubOptions struct {
 	// Copied is called when an edge has left because a copy of its store exports too. It may be nil.
 	Copied func(*auth.Identity)
 	// Observe is called when a connection has begun, and when it has ended. It may be nil.
-	Observe func(*Connection)
-	Carrier transport.Carrier // nil: QUIC
-	TCP     *tcp.Carrier      // nil: no TCP
-	Log     *slog.Logger
+	Observe   func(*Connection)
+	Transport transport.Transport // nil: QUIC
+	TCP       *tcp.Transport      // nil: no TCP
+	Log       *slog.Logger
 }
 
 // defaultMaxEdges is the default of HubConfig.MaxEdges.
@@ -143,8 +143,8 @@ func NewHub(o HubOptions) (*Hub, error) {
 	if o.MostUsed == nil {
 		h.opts.MostUsed = func(context.Context, *auth.Identity) fleet.Use { return fleet.Use{} }
 	}
-	if o.Carrier == nil {
-		h.opts.Carrier = &quic.Carrier{Log: h.log}
+	if o.Transport == nil {
+		h.opts.Transport = &quic.Transport{Log: h.log}
 	}
 	var err error
 	if h.verifier, err = auth.NewVerifier(c.Users, c.NKeys, o.Devices, o.Login); err != nil {

@@ -24,7 +24,7 @@ func TestAnotherHubAt443(t *testing.T) {
 		url := s.url()
 		runEdge := func() *Edge { return s.runEdge(func(c *EdgeConfig) { c.URLs = []string{url} }) }
 		e := runEdge()
-		s.awaitCarrier(e, transport.QUIC)
+		s.awaitTransport(e, transport.QUIC)
 
 		runHub("test", true)
 		s.stream.AddN(10, 10)

@@ -92,10 +92,10 @@ type JoinOptions struct {
 	// Name and Software identify the edge in the hub's log if it is refused.
 	Name, Software string
 	Timing         Timing
-	Network        network.Network   // nil: the system's
-	Carrier        transport.Carrier // nil: QUIC on Network
-	TCP            *tcp.Carrier      // nil: no TCP
-	// Only and Proxy are Carrier and Proxy of [EdgeConfig].
+	Network        network.Network     // nil: the system's
+	Transport      transport.Transport // nil: QUIC on Network
+	TCP            *tcp.Transport      // nil: no TCP
+	// Only and Proxy are Transport and Proxy of [EdgeConfig].
 	Only  string
 	Proxy *httpproxy.Proxy
 }
@@ -108,22 +108,22 @@ func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 	welcome := make(chan []byte, 1)
 	e, err := NewEdge(EdgeOptions{
 		Config: EdgeConfig{
-			URLs:    o.URLs,
-			Name:    o.Name,
-			Site:    o.Site,
-			TLS:     o.TLS,
-			Auth:    auth.Login{Invitation: o.Secret},
-			Timing:  o.Timing,
-			Carrier: o.Only,
-			Proxy:   o.Proxy,
+			URLs:      o.URLs,
+			Name:      o.Name,
+			Site:      o.Site,
+			TLS:       o.TLS,
+			Auth:      auth.Login{Invitation: o.Secret},
+			Timing:    o.Timing,
+			Transport: o.Only,
+			Proxy:     o.Proxy,
 		},
-		Device:   o.Device,
-		Sources:  noExports{},
-		States:   noExports{},
-		Software: o.Software,
-		Network:  o.Network,
-		Carrier:  o.Carrier,
-		TCP:      o.TCP,
+		Device:    o.Device,
+		Sources:   noExports{},
+		States:    noExports{},
+		Software:  o.Software,
+		Network:   o.Network,
+		Transport: o.Transport,
+		TCP:       o.TCP,
 		Respond: func(_ context.Context, topic string, data []byte) ([]byte, error) {
 			if topic == topicJoin {
 				select {

@@ -17,7 +17,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// book is a registry of one invited edge.
+// completeness log is a registry of one invited edge.
 type book struct {
 	mu     sync.Mutex
 	secret string
@@ -68,7 +68,7 @@ func (r *rig) invite(t *testing.T) *book {
 
 func (r *rig) join(t *testing.T, secret string, mod func(*JoinOptions)) ([]byte, error) {
 	o := JoinOptions{
-		URLs: []string{r.url()}, TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Device: r.device, Secret: secret, Timing: quick, Carrier: r.net,
+		URLs: []string{r.url()}, TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Device: r.device, Secret: secret, Timing: quick, Transport: r.net,
 	}
 	if mod != nil {
 		mod(&o)
@@ -211,7 +211,7 @@ func TestShutOutWaits(t *testing.T) {
 		failed := make(chan struct{}, 100)
 		e, err := NewEdge(EdgeOptions{
 			Config: EdgeConfig{URLs: []string{r.url()}, TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick},
-			Device: r.device, Sources: noExports{}, States: noExports{}, Carrier: r.net,
+			Device: r.device, Sources: noExports{}, States: noExports{}, Transport: r.net,
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -237,7 +237,7 @@ func TestJoinElsewhere(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		r.hub.Close()
-		if _, err = Join(ctx, JoinOptions{URLs: []string{r.url()}, Device: r.device, Secret: "s3cret", Timing: quick, Carrier: r.net}); err == nil || !strings.Contains(err.Error(), "UDP port") {
+		if _, err = Join(ctx, JoinOptions{URLs: []string{r.url()}, Device: r.device, Secret: "s3cret", Timing: quick, Transport: r.net}); err == nil || !strings.Contains(err.Error(), "UDP port") {
 			t.Errorf("no hub is there: %v", err)
 		}
 		r.startHub(t, anyPort, nil)
@@ -247,32 +247,32 @@ func TestJoinElsewhere(t *testing.T) {
 	})
 }
 
-// markTargets records the prefix and origin of the latest offer for each stream.
-type markTargets struct {
+// watermarkTargets records the prefix and origin of the latest offer for each stream.
+type watermarkTargets struct {
 	transfer.Targets
-	marks sync.Map
+	watermarks sync.Map
 }
 
-type marks struct {
+type watermarks struct {
 	prefix string
 	origin bool
 }
 
-func (s *markTargets) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
-	s.marks.Store(o.To, marks{o.Prefix, o.Origin})
+func (s *watermarkTargets) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
+	s.watermarks.Store(o.To, watermarks{o.Prefix, o.Origin})
 	return s.Targets.Open(ctx, id, o)
 }
 
 func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		key, _ := r.device.PublicKey()
-		b, targets := &book{edge: key, who: auth.Invited{Name: "store-1", Streams: []string{"*"}}}, &markTargets{Targets: r.targets}
-		cases := map[string]struct{ invited, configured, want marks }{
-			"OTHER":    {marks{"store-1", true}, marks{"store-2", false}, marks{"store-1", true}},
-			"NONE":     {marks{"store-1", false}, marks{}, marks{"store-1", false}},
-			"LONGER":   {marks{"store-1", false}, marks{"store-10", true}, marks{"store-1", true}},
-			"EXTENDED": {marks{"store-1", false}, marks{"store-1.till", false}, marks{"store-1.till", false}},
-			"FREE":     {marks{}, marks{"any", false}, marks{"any", false}},
+		b, targets := &book{edge: key, who: auth.Invited{Name: "store-1", Streams: []string{"*"}}}, &watermarkTargets{Targets: r.targets}
+		cases := map[string]struct{ invited, configured, want watermarks }{
+			"OTHER":    {watermarks{"store-1", true}, watermarks{"store-2", false}, watermarks{"store-1", true}},
+			"NONE":     {watermarks{"store-1", false}, watermarks{}, watermarks{"store-1", false}},
+			"LONGER":   {watermarks{"store-1", false}, watermarks{"store-10", true}, watermarks{"store-1", true}},
+			"EXTENDED": {watermarks{"store-1", false}, watermarks{"store-1.till", false}, watermarks{"store-1.till", false}},
+			"FREE":     {watermarks{}, watermarks{"any", false}, watermarks{"any", false}},
 		}
 		var exports []transfer.Export
 		for to, c := range cases {
@@ -284,7 +284,7 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Exports = auth.Login{}, exports })
 		for to, c := range cases {
 			r.targets.WaitCount(t, to, 1)
-			if got, _ := targets.marks.Load(to); got != c.want {
+			if got, _ := targets.watermarks.Load(to); got != c.want {
 				t.Errorf("%s: %v, want %v", to, got, c.want)
 			}
 		}
@@ -292,6 +292,6 @@ func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
 			b.who.Exports = []invite.Export{{To: "FREE", ExportSettings: plan.ExportSettings{Prefix: "now"}}}
 		})
 		r.hub.Review()
-		testwait.Until(t, "the new prefix", func() bool { got, _ := targets.marks.Load("FREE"); return got == marks{prefix: "now"} })
+		testwait.Until(t, "the new prefix", func() bool { got, _ := targets.watermarks.Load("FREE"); return got == watermarks{prefix: "now"} })
 	})
 }

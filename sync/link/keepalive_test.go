@@ -17,7 +17,7 @@ func (s *site) expectIdleCost(e *Edge, interval time.Duration, most float64) {
 	s.t.Helper()
 	connects, mb := e.Status().Connects, s.monthly(10*interval)
 	st := e.Status()
-	s.t.Logf("%s each %v: %.1f MB a month, and the status says %.1f", st.Carrier, st.KeepAlive, mb, float64(st.IdleCost)/1e6)
+	s.t.Logf("%s each %v: %.1f MB a month, and the status says %.1f", st.Transport, st.KeepAlive, mb, float64(st.IdleCost)/1e6)
 	if st.KeepAlive != interval || st.Connects != connects || mb > most || math.Abs(float64(st.IdleCost)/1e6-mb) > mb/5 {
 		s.t.Errorf("want a ping each %v on one connection, and at most %v MB", interval, most)
 	}
@@ -25,7 +25,7 @@ func (s *site) expectIdleCost(e *Edge, interval time.Duration, most float64) {
 
 func TestKeepAlive(t *testing.T) {
 	for _, c := range []struct {
-		carrier       string
+		transport     string
 		set, interval time.Duration
 		most          float64
 	}{
@@ -36,23 +36,23 @@ func TestKeepAlive(t *testing.T) {
 		{transport.TCP, 20 * time.Second, 20 * time.Second, 35},
 	} {
 		simulateSite(t, 40*time.Millisecond, func(s *site) {
-			e := s.runEdge(func(o *EdgeConfig) { o.Carrier, o.KeepAlive = c.carrier, c.set })
+			e := s.runEdge(func(o *EdgeConfig) { o.Transport, o.KeepAlive = c.transport, c.set })
 			time.Sleep(2 * time.Minute)
 			s.expectIdleCost(e, c.interval, c.most)
 		})
 	}
 }
 
-// monthlyWithMarks is monthly with a mark in each quarter of an hour.
-func (s *site) monthlyWithMarks() (mb float64) {
+// monthlyWithWatermarks is monthly with a watermark in each quarter of an hour.
+func (s *site) monthlyWithWatermarks() (mb float64) {
 	const quarters = 8
-	m := &markRig{rig: s.rig, t: s.t}
+	m := &watermarkRig{rig: s.rig, t: s.t}
 	for range quarters {
 		asked := make(chan time.Time, 1)
 		time.AfterFunc(1234567*time.Microsecond, func() { asked <- m.ask(0) })
 		mb += s.monthly(15*time.Minute+54321*time.Microsecond) / quarters
-		if mark := m.seen().Exports[0].Mark; !mark.Through.Equal(<-asked) {
-			s.t.Fatalf("got the mark %v", mark)
+		if watermark := m.seen().Exports[0].Watermark; !watermark.Through.Equal(<-asked) {
+			s.t.Fatalf("got the mark %v", watermark)
 		}
 	}
 	return mb
@@ -61,9 +61,9 @@ func (s *site) monthlyWithMarks() (mb float64) {
 func TestIdleLinkWithMarks(t *testing.T) {
 	for name, most := range map[string]float64{transport.QUIC: 15, transport.TCP: 15} {
 		simulateSite(t, 40*time.Millisecond, func(s *site) {
-			s.runEdge(func(o *EdgeConfig) { o.Carrier = name })
+			s.runEdge(func(o *EdgeConfig) { o.Transport = name })
 			time.Sleep(2 * time.Minute)
-			without, with := s.monthly(15*time.Minute), s.monthlyWithMarks()
+			without, with := s.monthly(15*time.Minute), s.monthlyWithWatermarks()
 			s.t.Logf("%s: %.1f MB a month with marks, and %.1f without", name, with, without)
 			if with > min(most, without+2) {
 				s.t.Fail()
@@ -118,7 +118,7 @@ func TestNATForgetsBetweenMessages(t *testing.T) {
 func TestCutsKeepTheInterval(t *testing.T) {
 	for idle, want := range map[time.Duration]time.Duration{0: 33 * time.Second, 2 * time.Minute: 55 * time.Second} {
 		simulateSite(t, 40*time.Millisecond, func(s *site) {
-			e := s.runEdge(func(c *EdgeConfig) { c.Carrier = transport.TCP })
+			e := s.runEdge(func(c *EdgeConfig) { c.Transport = transport.TCP })
 			time.Sleep(idle)
 			s.stream.AddN(1, 10)
 			for range 2 {
@@ -180,7 +180,7 @@ func TestProxyForgets(t *testing.T) {
 					}
 				})
 				e := s.runEdge(func(c *EdgeConfig) {
-					c.Carrier = transport.TCP
+					c.Transport = transport.TCP
 					through("proxy:3128")(c)
 				})
 				time.Sleep(4 * time.Minute)

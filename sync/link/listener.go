@@ -117,7 +117,7 @@ func (h *Hub) open(addr string) (transport.Listener, error) {
 	if h.conf.Clustered {
 		o.Node = h.conf.Name
 	}
-	return h.opts.Carrier.Listen(addr, o)
+	return h.opts.Transport.Listen(addr, o)
 }
 
 func (h *Hub) noteDistrust() { h.distrusted.Store(time.Now().Unix()) }

@@ -8,7 +8,7 @@ import (
 )
 
 // A long outage has one allowance for all URLs, addresses and routes. Each slow round tries a single
-// way, as long as the bytes that the carriers have counted leave room. A dial follows every rareEvery
+// way, as long as the bytes that the transports have counted leave room. A dial follows every rareEvery
 // even so, and the cheap rounds pay its debt. Only dials that keep costing more than the allowance wait.
 
 const (
@@ -27,7 +27,7 @@ type outage struct {
 	next          time.Time
 	slowed        time.Time // the first of them
 	settled       time.Time // when credit was brought up to date; zero before the first slow round
-	counted       int64     // the carriers' count at that time
+	counted       int64     // the transports' count at that time
 	credit        float64
 	dialed        time.Time
 	probes, dials int
@@ -60,7 +60,7 @@ func (e *Edge) slowedDown() bool {
 
 // dialSlots returns the number of dials in rareEvery. It is higher where knocks cannot replace them.
 func (e *Edge) dialSlots(t *target) int {
-	if e.conf.Carrier != transport.TCP && !e.canKnock(t) {
+	if e.conf.Transport != transport.TCP && !e.canKnock(t) {
 		return 3
 	}
 	return 1
@@ -72,7 +72,7 @@ func (e *Edge) briefConnect() time.Duration {
 	return min(max(e.conf.Timing.Reconnect*19/20, 2*e.outage.rtt), e.conf.Timing.Attempt)
 }
 
-// settle adds the allowance for the time that has passed, and charges what the carriers have counted.
+// settle adds the allowance for the time that has passed, and charges what the transports have counted.
 func (e *Edge) settle(now time.Time) {
 	o, counted := &e.outage, e.counted()
 	if o.settled.IsZero() {
@@ -168,7 +168,7 @@ func (e *Edge) nextWay(targets []*target) (_ *target, _ *route, ok bool) {
 	}
 	var ways []way
 	for _, t := range targets {
-		if e.conf.Carrier != transport.TCP && e.canKnock(t) {
+		if e.conf.Transport != transport.TCP && e.canKnock(t) {
 			ways = append(ways, way{t, nil})
 		}
 		for _, r := range t.routes {

@@ -47,7 +47,7 @@ type route struct {
 // newTarget returns the target for a URL of the hub, with its routes over TCP.
 func (e *Edge) newTarget(url string) (*target, error) {
 	t, err := newTarget(url, &e.conf.TLS)
-	if err != nil || e.tcp == nil || e.conf.Carrier == transport.QUIC {
+	if err != nil || e.tcp == nil || e.conf.Transport == transport.QUIC {
 		return t, err
 	}
 	var proxy *httpproxy.Proxy
@@ -94,7 +94,7 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 	if paused {
 		return nil, errOvertaken
 	}
-	if e.conf.Carrier == transport.TCP && r == t.routes[0] {
+	if e.conf.Transport == transport.TCP && r == t.routes[0] {
 		e.countAttempt()
 	}
 	began, timing := time.Now(), &e.conf.Timing
@@ -261,8 +261,8 @@ func (t *target) tcpProblems() string {
 	return display.Readable(strings.Join(all, ". "))
 }
 
-// topicCarrier is the notice by which an edge tells the hub why it uses TCP.
-const topicCarrier = "carrier"
+// topicTransport is the notice by which an edge tells the hub why it uses TCP.
+const topicTransport = "carrier"
 
 // topicStalls is the notice by which an edge tells the hub that it has the obstacle stallingTCP.
 const topicStalls = "stalls"
@@ -270,11 +270,11 @@ const topicStalls = "stalls"
 // stallingTCP is the obstacle of a young connection whose predecessors have stalled; see breaks.
 const stallingTCP = "TCP connections stall soon after their handshake, as on a path that drops large packets: raise its MTU, or let its routers clamp TCP's segment size"
 
-// maxCarrierReason bounds the notice of topicCarrier, in bytes.
-const maxCarrierReason = 400
+// maxTransportReason bounds the notice of topicTransport, in bytes.
+const maxTransportReason = 400
 
-// carrierReason says why and how the connection uses TCP, or returns "" for QUIC.
-func (s *uplink) carrierReason() string {
+// transportReason says why and how the connection uses TCP, or returns "" for QUIC.
+func (s *uplink) transportReason() string {
 	switch {
 	case s.d.route == nil:
 		return ""
@@ -287,7 +287,7 @@ func (s *uplink) carrierReason() string {
 func (s *uplink) whyTCP() string {
 	r := s.d.route
 	switch {
-	case s.e.conf.Carrier == transport.TCP:
+	case s.e.conf.Transport == transport.TCP:
 		return fmt.Sprintf("%s, as link { carrier } says", r)
 	case s.d.narrow:
 		return fmt.Sprintf("%s, because the path drops QUIC's large packets", r)
@@ -297,8 +297,8 @@ func (s *uplink) whyTCP() string {
 	return fmt.Sprintf("%s, because QUIC to UDP port %s got no answer", r, s.d.t.port())
 }
 
-// carrierReason returns what the edge has said about its use of TCP.
-func (c *edgeConn) carrierReason() string {
+// transportReason returns what the edge has said about its use of TCP.
+func (c *edgeConn) transportReason() string {
 	if why := c.whyTCP.Load(); why != nil {
 		return *why
 	}

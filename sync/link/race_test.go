@@ -16,9 +16,9 @@ import (
 	"petiole/sync/transport"
 )
 
-// muteCarrier never completes a handshake. It hands each attempt to the test.
-type muteCarrier struct {
-	transport.Carrier
+// muteTransport never completes a handshake. It hands each attempt to the test.
+type muteTransport struct {
+	transport.Transport
 	attempts chan muteAttempt
 }
 
@@ -27,7 +27,7 @@ type muteAttempt struct {
 	answer func(crowded bool) bool
 }
 
-func (c muteCarrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
+func (c muteTransport) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	select {
 	case c.attempts <- muteAttempt{addr, o.Answered}:
 	case <-ctx.Done():
@@ -37,7 +37,7 @@ func (c muteCarrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.
 }
 
 // await returns the next attempt to a port, and leaves those to other ports unanswered.
-func (c muteCarrier) await(t *testing.T, port uint16) muteAttempt {
+func (c muteTransport) await(t *testing.T, port uint16) muteAttempt {
 	t.Helper()
 	for timeout := time.After(testwait.Patience); ; {
 		select {
@@ -52,13 +52,13 @@ func (c muteCarrier) await(t *testing.T, port uint16) muteAttempt {
 }
 
 // muteEdge returns an edge that is not started, whose attempts to the ports never time out.
-func muteEdge(t *testing.T, ports ...int) (*Edge, muteCarrier) {
+func muteEdge(t *testing.T, ports ...int) (*Edge, muteTransport) {
 	t.Helper()
-	mute, conf := muteCarrier{attempts: make(chan muteAttempt)}, EdgeConfig{Timing: Timing{Attempt: time.Hour, Reconnect: 20 * time.Millisecond}}
+	mute, conf := muteTransport{attempts: make(chan muteAttempt)}, EdgeConfig{Timing: Timing{Attempt: time.Hour, Reconnect: 20 * time.Millisecond}}
 	for _, port := range ports {
 		conf.URLs = append(conf.URLs, fmt.Sprint("quic://127.0.0.1:", port))
 	}
-	e, err := NewEdge(EdgeOptions{Config: conf, Device: linktest.Device(t), Sources: noExports{}, States: noExports{}, Carrier: mute})
+	e, err := NewEdge(EdgeOptions{Config: conf, Device: linktest.Device(t), Sources: noExports{}, States: noExports{}, Transport: mute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestStalledAddressDelaysNoOther(t *testing.T) {
 
 // knockCounter counts knocks, and answers none.
 type knockCounter struct {
-	muteCarrier
+	muteTransport
 	knocks *atomic.Int32
 }
 
@@ -106,7 +106,7 @@ func TestNoKnocksDuringAHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, mute := muteEdge(t, 1)
 		var knocks atomic.Int32
-		e.carrier, e.conf.Timing.Attempt = knockCounter{mute, &knocks}, time.Second
+		e.transport, e.conf.Timing.Attempt = knockCounter{mute, &knocks}, time.Second
 		e.Start()
 		defer e.Close()
 		mute.await(t, 1).answer(true)

@@ -49,9 +49,9 @@ type round struct {
 	patience time.Duration
 }
 
-// single returns a round that tries each carrier once.
+// single returns a round that tries each transport once.
 func (e *Edge) single() round {
-	quic := e.conf.Carrier != transport.TCP
+	quic := e.conf.Transport != transport.TCP
 	r := round{length: e.conf.Timing.Reconnect, quic: quic, dial: quic, connects: 1}
 	if e.avoidsQUIC() > 0 {
 		r.lead = tcpLead * r.length
@@ -59,9 +59,9 @@ func (e *Edge) single() round {
 	return r
 }
 
-// canKnock reports whether the carrier has knocks, and they are not known to miss t.
+// canKnock reports whether the transport has knocks, and they are not known to miss t.
 func (e *Edge) canKnock(t *target) bool {
-	_, ok := e.carrier.(transport.Knocker)
+	_, ok := e.transport.(transport.Knocker)
 	return ok && !t.deaf.Load()
 }
 
@@ -80,7 +80,7 @@ func (e *Edge) nextRound(t *target, targets int, down time.Duration) round {
 	if down < quickUntil*unit {
 		r.knocks, r.connects = quickKnocks, quickKnocks
 	}
-	if _, ok := e.carrier.(transport.Knocker); !ok || !r.quic {
+	if _, ok := e.transport.(transport.Knocker); !ok || !r.quic {
 		r.knocks = 0
 	}
 	switch since := time.Since(t.dialedAt); {

@@ -12,7 +12,7 @@ import (
 
 // A session paces its own frames under a used-up budget; see [priority.Class]. That does not bound what
 // links cost that keep ending: each takes a handshake, a plan and reports, and quick rounds before them.
-// So the edge keeps one allowance across links, and charges it with what the carriers count.
+// So the edge keeps one allowance across links, and charges it with what the transports count.
 
 // Sizes of the allowance, in bytes.
 const (
@@ -37,7 +37,7 @@ type upkeep struct {
 	counted int64
 }
 
-// counted returns the bytes that the carriers have counted.
+// counted returns the bytes that the transports have counted.
 func (e *Edge) counted() int64 {
 	if e.traffic == nil {
 		return 0

@@ -44,12 +44,12 @@ func TestMTUShrinks(t *testing.T) {
 					s.options = func(o *EdgeOptions) {
 						o.Services = append(o.Services, func(s *session.Session) { s.EnableWindow() })
 					}
-					e := s.runEdge(func(c *EdgeConfig) { c.Carrier = only })
+					e := s.runEdge(func(c *EdgeConfig) { c.Transport = only })
 					time.Sleep(10 * time.Second)
 					s.mtu.Store(1000)
 					send(s, atHub.Load())
 					time.Sleep(20 * time.Second)
-					if st := e.Status(); only == "" && (!strings.Contains(st.CarrierReason, "drops QUIC's large packets") || st.Exports[0].LagMsgs > 0) {
+					if st := e.Status(); only == "" && (!strings.Contains(st.TransportReason, "drops QUIC's large packets") || st.Exports[0].LagMsgs > 0) {
 						t.Errorf("not on TCP: %+v", st)
 					}
 					time.Sleep(3 * time.Minute)
@@ -87,7 +87,7 @@ func TestAfterANarrowPath(t *testing.T) {
 			s.mtu.Store(0)
 			if usedUp {
 				s.linkedWithin(e, 15*time.Minute)
-			} else if took := s.awaitCarrier(e, transport.QUIC); took > 2*time.Minute {
+			} else if took := s.awaitTransport(e, transport.QUIC); took > 2*time.Minute {
 				t.Errorf("back after %v", took)
 			}
 		})

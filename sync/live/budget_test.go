@@ -35,7 +35,7 @@ func TestMonthlyBudget(t *testing.T) {
 	sc.edit = func(o *link.EdgeOptions) {
 		meter = budget.New(linktest.NewStates(), nil)
 		meter.Set(&plan.Settings{Budget: plan.Budget{Monthly: monthly}})
-		o.Carrier.(*quic.Carrier).Count, o.TCP.Count = meter.Count, meter.Count
+		o.Transport.(*quic.Transport).Count, o.TCP.Count = meter.Count, meter.Count
 		o.Services, o.Budget = append(o.Services, meter.Attach), meter.Fleet
 	}
 	sc.on(t, "quic tcp", func(t *testing.T, r *lineRig) {
@@ -44,7 +44,7 @@ func TestMonthlyBudget(t *testing.T) {
 		time.Sleep(time.Minute)
 		used, wire := int64(meter.Fleet().Used), r.hosts.WireBytes("edge", "hub")+r.hosts.WireBytes("hub", "edge")
 		t.Logf("counted %d, on the wire %d", used, wire)
-		if exact := r.shop.link.Status().Carrier == "quic"; exact && used != wire || max(used-wire, wire-used) > wire/20 {
+		if exact := r.shop.link.Status().Transport == "quic"; exact && used != wire || max(used-wire, wire-used) > wire/20 {
 			t.Errorf("counted %d bytes, but the wire has carried %d", used, wire)
 		}
 		if paused := r.shop.link.Status().Exports[0].Paused; used < monthly*90/100 || used > monthly*97/100 || paused != fleet.Exhausted {
@@ -75,7 +75,7 @@ func TestMonthlyBudget(t *testing.T) {
 func TestExportSchedule(t *testing.T) {
 	sc := budgetLine()
 	var opens time.Time
-	sc.carrier, sc.onlyExports, sc.line.Rate = "quic", true, 100*kbit
+	sc.transport, sc.onlyExports, sc.line.Rate = "quic", true, 100*kbit
 	sc.edit = func(o *link.EdgeOptions) {
 		opens = time.Now().Truncate(time.Minute).Add(2 * time.Minute)
 		o.Config.Exports[0].Schedule = plan.Schedule(opens.Format("15:04-") + opens.Add(time.Minute).Format("15:04"))

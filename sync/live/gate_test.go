@@ -75,11 +75,11 @@ func TestBudgetIsACeiling(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			sc := scenario{carrier: "quic", line: simnet.Line{Rate: 100_000 * kbit}, rtt: 80 * time.Millisecond}
+			sc := scenario{transport: "quic", line: simnet.Line{Rate: 100_000 * kbit}, rtt: 80 * time.Millisecond}
 			sc.edit = func(o *link.EdgeOptions) {
 				meter, stream = budget.New(linktest.NewStates(), nil), exported(o, 0)
 				meter.Set(&plan.Settings{Budget: plan.Budget{Monthly: monthly}})
-				o.Carrier.(*quic.Carrier).Count = meter.Count
+				o.Transport.(*quic.Transport).Count = meter.Count
 				o.Services, o.Budget = append(o.Services, meter.Attach), meter.Fleet
 			}
 			sc.run(t, func(t *testing.T, r *lineRig) {
@@ -100,7 +100,7 @@ func TestBudgetIsACeiling(t *testing.T) {
 
 // Subscriptions that come and go use little of a used-up budget. Those of high priority cross at once.
 func TestInterestIsUpkeep(t *testing.T) {
-	sc := scenario{carrier: "quic", rtt: 40 * time.Millisecond}
+	sc := scenario{transport: "quic", rtt: 40 * time.Millisecond}
 	sc.run(t, func(t *testing.T, r *lineRig) {
 		r.setLimits(priority.Limits{Stopped: priority.SetOf(transport.UrgencyLive, transport.UrgencyBulk, transport.UrgencyBulkLow)})
 		time.Sleep(time.Minute)
@@ -145,7 +145,7 @@ func TestInterestIsUpkeep(t *testing.T) {
 func TestLargeMessagesAtTheLowestRate(t *testing.T) {
 	const size, rate = 140_000, 4 * kbit
 	var streams []*linktest.Stream
-	sc := scenario{carrier: "quic", rtt: 40 * time.Millisecond, onlyExports: true, priorities: []plan.Priority{plan.High, plan.Low, plan.Low}, limits: priority.Limits{Rate: rate}}
+	sc := scenario{transport: "quic", rtt: 40 * time.Millisecond, onlyExports: true, priorities: []plan.Priority{plan.High, plan.Low, plan.Low}, limits: priority.Limits{Rate: rate}}
 	sc.edit = func(o *link.EdgeOptions) {
 		streams = []*linktest.Stream{exported(o, 0), exported(o, 1), exported(o, 2)}
 	}

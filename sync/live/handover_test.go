@@ -102,7 +102,7 @@ func TestMoveWithSlowMarks(t *testing.T) {
 	}
 }
 
-// An edge that reconnects to the same node, as it does for another carrier, loses nothing. If it does
+// An edge that reconnects to the same node, as it does for another transport, loses nothing. If it does
 // not return, both ends count what they have held.
 func TestReconnectionLosesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {

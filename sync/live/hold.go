@@ -64,9 +64,9 @@ func (p *port) congested(to []byte) <-chan struct{} {
 type hold struct {
 	from    *Link // nil if that link was at another node
 	port    *port
-	tally   *traffic.Tally // counts drops at a hub, where onEnd passes them to the next connection
-	parked  chan struct{}  // closed when from has closed
-	done    chan struct{}  // closed when the hold has ended
+	tally   *traffic.CounterTree // counts drops at a hub, where onEnd passes them to the next connection
+	parked  chan struct{}        // closed when from has closed
+	done    chan struct{}        // closed when the hold has ended
 	onEnd   func(h *hold, dropped uint64)
 	memory  *lanes.Memory
 	release sync.Once
@@ -82,7 +82,7 @@ type hold struct {
 	timer   *time.Timer
 }
 
-func newHold(from *Link, memory *lanes.Memory, t *traffic.Tally, onEnd func(*hold, uint64)) *hold {
+func newHold(from *Link, memory *lanes.Memory, t *traffic.CounterTree, onEnd func(*hold, uint64)) *hold {
 	return &hold{
 		from: from, tally: t, onEnd: onEnd, parked: make(chan struct{}), done: make(chan struct{}),
 		queue: lanes.NewQueue(memory), memory: memory,

@@ -30,7 +30,7 @@ import (
 	"petiole/sync/transport/tcp"
 )
 
-// These tests run exports and live messages together, over the real carriers on a simulated line.
+// These tests run exports and live messages together, over the real transports on a simulated line.
 
 var longLine = flag.Bool("longline", false, "also send 60 MB over each carrier, at 10 Mbit/s and 600 ms")
 
@@ -54,7 +54,7 @@ type lineRig struct {
 
 // scenario describes a line and what the edge exports over it.
 type scenario struct {
-	carrier     string
+	transport   string
 	line        simnet.Line
 	rtt         time.Duration
 	backlog     int             // bytes of each export
@@ -65,10 +65,10 @@ type scenario struct {
 	edit        func(*link.EdgeOptions) // makes further changes to the edge; may be nil
 }
 
-// on runs a test on each of the carriers in a list such as "quic tcp proxy".
-func (sc scenario) on(t *testing.T, carriers string, test func(*testing.T, *lineRig)) {
-	for _, sc.carrier = range strings.Fields(carriers) {
-		t.Run(sc.carrier, func(t *testing.T) { sc.run(t, test) })
+// on runs a test on each of the transports in a list such as "quic tcp proxy".
+func (sc scenario) on(t *testing.T, transports string, test func(*testing.T, *lineRig)) {
+	for _, sc.transport = range strings.Fields(transports) {
+		t.Run(sc.transport, func(t *testing.T) { sc.run(t, test) })
 	}
 }
 
@@ -77,13 +77,13 @@ func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 		r := &lineRig{rig: base, hosts: simnet.New(), near: "edge", targets: linktest.NewTargets()}
 		edge, hub := r.hosts.Host("edge"), r.hosts.Host("hub")
 		var proxy *httpproxy.Proxy
-		if sc.carrier == "proxy" { // the line begins at the proxy, so the edge's socket knows nothing of it
+		if sc.transport == "proxy" { // the line begins at the proxy, so the edge's socket knows nothing of it
 			r.near, proxy = "proxy", r.startProxy()
 		}
 		r.setLine(sc.line, sc.rtt)
 		r.hubOptions = func(o *link.HubOptions) {
 			o.Config.Users[0].Streams = []string{"PLANT*"}
-			o.Targets, o.Carrier, o.TCP = r.targets, &quic.Carrier{Network: hub}, &tcp.Carrier{Network: hub}
+			o.Targets, o.Transport, o.TCP = r.targets, &quic.Transport{Network: hub}, &tcp.Transport{Network: hub}
 		}
 		r.edgeOptions = func(o *link.EdgeOptions) {
 			sources := linktest.NewSources("UNUSED", linktest.NewStream(1))
@@ -92,9 +92,9 @@ func (sc scenario) run(t *testing.T, test func(*testing.T, *lineRig)) {
 				o.Config.Exports[i].Priority = p
 			}
 			o.Config.URLs = []string{"quic://" + net.JoinHostPort(fmt.Sprint(hub.IP()), "7423")}
-			o.Sources, o.Carrier, o.TCP = sources, &quic.Carrier{Network: edge}, &tcp.Carrier{Network: edge}
-			if o.Config.Carrier, o.Config.Proxy = sc.carrier, proxy; proxy != nil {
-				o.Config.Carrier = transport.TCP
+			o.Sources, o.Transport, o.TCP = sources, &quic.Transport{Network: edge}, &tcp.Transport{Network: edge}
+			if o.Config.Transport, o.Config.Proxy = sc.transport, proxy; proxy != nil {
+				o.Config.Transport = transport.TCP
 			}
 			o.Services = append(o.Services, func(s *session.Session) {
 				s.Window().SetLimits(sc.limits)
@@ -224,7 +224,7 @@ func TestAlarmsDuringFloods(t *testing.T) {
 		t.Skip("takes a second")
 	}
 	sc := thinLine
-	sc.line.Rate, sc.carrier = 200*kbit, "quic"
+	sc.line.Rate, sc.transport = 200*kbit, "quic"
 	sc.run(t, func(t *testing.T, r *lineRig) {
 		r.atHub.serve("shop.log.>", "", "hub")
 		var floods sync.WaitGroup
@@ -257,7 +257,7 @@ func TestLineChanges(t *testing.T) {
 		t.Skip("takes half a second")
 	}
 	sc := thinLine
-	sc.carrier, sc.backlog = "quic", 3<<20
+	sc.transport, sc.backlog = "quic", 3<<20
 	sc.run(t, func(t *testing.T, r *lineRig) {
 		for _, to := range []struct {
 			rate        int
@@ -372,7 +372,7 @@ func TestRate(t *testing.T) {
 }
 
 func TestStoppedUrgencies(t *testing.T) {
-	sc := scenario{carrier: "quic", line: simnet.Line{Rate: 1000 * kbit}, rtt: 40 * time.Millisecond, backlog: 100_000, priorities: []plan.Priority{plan.Normal, plan.High}}
+	sc := scenario{transport: "quic", line: simnet.Line{Rate: 1000 * kbit}, rtt: 40 * time.Millisecond, backlog: 100_000, priorities: []plan.Priority{plan.Normal, plan.High}}
 	sc.limits.Stopped = priority.SetOf(transport.UrgencyBulk, transport.UrgencyBulkLow)
 	sc.run(t, func(t *testing.T, r *lineRig) {
 		r.targets.WaitCount(t, "PLANTS1", sc.backlog/messageSize)

@@ -110,7 +110,7 @@ func (l *Link) countsRefusal(m *broker.LeafMsg, r *traffic.Route) bool {
 }
 
 // tallyFor returns the tally of the entry that sends subj to the hub, or nil.
-func (e *Edge) tallyFor(subj []byte) *traffic.Tally {
+func (e *Edge) tallyFor(subj []byte) *traffic.CounterTree {
 	settings, tallies := e.current()
 	for _, live := range settings.Live {
 		if live.IsUp() && plan.Matches(live.Subject(), subj) {

@@ -92,7 +92,7 @@ func (l *Link) publish(c *codec, content []byte) error {
 // series counts consecutive messages of a frame that have the same counters.
 type series struct {
 	channel uint64
-	tally   *traffic.Tally
+	tally   *traffic.CounterTree
 
 	arrived, published, unwanted uint64 // each is a part of the one before
 }
@@ -159,7 +159,7 @@ func (l *Link) publishOne(c *codec, b *broker.LeafBatch, s *series, f *frame.Mes
 
 // drop counts a refused message. If it was meant for a stream, its publisher gets the reason in place of
 // the acknowledgement.
-func (c *codec) drop(t *traffic.Tally, f *frame.Message, m *broker.LeafMsg, reason string) {
+func (c *codec) drop(t *traffic.CounterTree, f *frame.Message, m *broker.LeafMsg, reason string) {
 	t.Drop(reason, time.Now())
 	if traffic.ArrivesPromised(f) && (!f.Exported || c.l.mayHaveSession(f)) {
 		t.LoseMQTT()

@@ -155,7 +155,7 @@ func (c *codec) encode(q *lanes.Item, f *frame.Message) {
 
 // decode checks a message from the peer and fills m, which is valid until the next call. It returns
 // the counters in which to record the message, and the reason to drop it, or "".
-func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *traffic.Tally, refused string) {
+func (c *codec) decode(f *frame.Message, m *broker.LeafMsg) (t *traffic.CounterTree, refused string) {
 	l := c.l
 	*m = broker.LeafMsg{}
 	m.Header, m.Data, m.Request = f.Header, f.Data, f.Request

@@ -130,7 +130,7 @@ func (o *outbox) setHub(h Hub) {
 	}
 }
 
-// age forgets what no longer limits anything. It also mends the times after the clock was set back.
+// age forgets what no longer limits anything. It also fixes the times after the clock was set back.
 func (o *outbox) age(now time.Time) {
 	o.Spent = slices.DeleteFunc(o.Spent, func(x expense) bool { return now.Sub(x.Time) >= day })
 	for i := range o.Spent {

@@ -13,16 +13,16 @@ const (
 // bucket is the token bucket that enforces a rate on the wire. It does no I/O.
 //
 // A writer pays for its piece in advance. Headers, acknowledgements, retransmissions and control
-// frames are charged when the carrier's count of sent bytes shows them.
+// frames are charged when the transport's count of sent bytes shows them.
 type bucket struct {
 	rate    float64 // bytes per second; 0: no limit
 	tokens  float64 // negative: a debt
 	at      time.Time
-	wire    uint64 // the carrier's count at that time
-	prepaid uint64 // bytes that were paid, and that the carrier has not counted yet
+	wire    uint64 // the transport's count at that time
+	prepaid uint64 // bytes that were paid, and that the transport has not counted yet
 }
 
-// setRate changes the rate. wire is the carrier's count of sent bytes.
+// setRate changes the rate. wire is the transport's count of sent bytes.
 func (b *bucket) setRate(now time.Time, wire uint64, rate int64) {
 	if b.rate == 0 || rate == 0 {
 		*b = bucket{at: now, wire: wire}
@@ -31,7 +31,7 @@ func (b *bucket) setRate(now time.Time, wire uint64, rate int64) {
 	b.rate = float64(rate)
 }
 
-// settle adds the tokens for the time that has passed, and charges what the carrier has sent.
+// settle adds the tokens for the time that has passed, and charges what the transport has sent.
 func (b *bucket) settle(now time.Time, wire uint64) {
 	sent := wire - min(wire, b.wire)
 	covered := min(sent, b.prepaid)

@@ -19,11 +19,11 @@ type flight struct {
 	ended      bool      // the peer has canceled the lane
 }
 
-// piece is a part of a lane that was passed to the carrier in one write.
+// piece is a part of a lane that was passed to the transport in one write.
 type piece struct {
 	end         uint64    // the lane's offset after the piece
 	flight      int       // the bytes under way on all lanes, including this piece
-	began, left time.Time // when the carrier's write began and returned; left is zero until then
+	began, left time.Time // when the transport's write began and returned; left is zero until then
 }
 
 func (f *flight) unread() int { return int(f.sent - f.seen) }
@@ -47,7 +47,7 @@ func (f *flight) skip(n int) {
 	f.seen, f.pieces = f.sent, nil
 }
 
-// left records that the carrier has taken the latest piece.
+// left records that the transport has taken the latest piece.
 func (f *flight) left(now time.Time) {
 	if len(f.pieces) > 0 {
 		f.pieces[len(f.pieces)-1].left = now
@@ -57,7 +57,7 @@ func (f *flight) left(now time.Time) {
 // read records that the peer has read the lane up to offset. It returns a sample for the last of
 // these bytes, without the time of reading, or false if nothing is new.
 //
-// The carrier does not tell when it sent that byte. The sample has the latest time that is known to
+// The transport does not tell when it sent that byte. The sample has the latest time that is known to
 // be no later, because a delay that seems too short would spoil the base delay.
 func (f *flight) read(now time.Time, offset uint64) (m sample, ok bool) {
 	offset = min(offset, f.sent)

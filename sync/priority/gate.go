@@ -70,7 +70,7 @@ func (l *Lane) Begin(n int) (retry <-chan struct{}) {
 	defer c.mu.Unlock()
 	end := l.flight.sent + uint64(n)
 	switch {
-	case l.closed, end <= max(l.begun, laneHead): // the carrier reports the end of a closed lane
+	case l.closed, end <= max(l.begun, laneHead): // the transport reports the end of a closed lane
 	case exempt(l.charged):
 		c.carried = true
 	case c.limits.Stopped.Has(l.charged):
@@ -237,7 +237,7 @@ func (c *Conn) cost(k laneKey, r claim) int64 {
 		done = c.reporter.offset(k.id)
 	} else if l := c.gate.lanes[k.id]; l != nil {
 		done = l.flight.sent
-		if l.flight.unread() >= step { // these bytes may still wait in the carrier; the peer never reports a smaller rest
+		if l.flight.unread() >= step { // these bytes may still wait in the transport; the peer never reports a smaller rest
 			done = l.flight.seen
 		}
 	}

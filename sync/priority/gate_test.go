@@ -117,7 +117,7 @@ func TestUpkeepIsPaced(t *testing.T) {
 	}
 }
 
-// Bytes stay reserved until the peer has read them. On a lossy line the carrier holds a piece of each lane for long.
+// Bytes stay reserved until the peer has read them. On a lossy line the transport holds a piece of each lane for long.
 func TestUnreadBytesStayReserved(t *testing.T) {
 	simulate(t, func(t *testing.T, e edge) {
 		e.enable()

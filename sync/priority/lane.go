@@ -8,7 +8,7 @@ import (
 	"petiole/sync/transport"
 )
 
-// Lane passes writes through the gate, and then to the carrier in the pieces that the scheduler grants.
+// Lane passes writes through the gate, and then to the transport in the pieces that the scheduler grants.
 type Lane struct {
 	transport.SendLane
 	c    *Conn
@@ -85,7 +85,7 @@ func (l *Lane) write(p []byte) (written int, err error) {
 }
 
 // await waits until the lane may pass some of n bytes, and returns how many. If the lane or the
-// connection ends, it returns n, so that the carrier's write reports the cause.
+// connection ends, it returns n, so that the transport's write reports the cause.
 func (l *Lane) await(n int) int {
 	c := l.c
 	c.mu.Lock()

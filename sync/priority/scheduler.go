@@ -21,7 +21,7 @@ const (
 	stallAfter = 5 * time.Second
 )
 
-// scheduler decides which writer passes how many bytes to the carrier, and when. It does no I/O.
+// scheduler decides which writer passes how many bytes to the transport, and when. It does no I/O.
 type scheduler struct {
 	on      bool // the peer reports what it reads, so the window applies
 	size    size
@@ -94,7 +94,7 @@ func (s *scheduler) remove(id uint64) {
 }
 
 // dispatch grants the requests that may pass now. It returns the time after which others may pass
-// without a report from the peer, or 0 if there is no such time. rtt is the carrier's estimate.
+// without a report from the peer, or 0 if there is no such time. rtt is the transport's estimate.
 func (s *scheduler) dispatch(now time.Time, rtt time.Duration) (again time.Duration) {
 	if len(s.waiting) == 0 {
 		return 0
@@ -154,7 +154,7 @@ func (s *scheduler) allowance(now time.Time, r *request, fits, stalled bool) int
 	return laneHead - int(min(f.sent, laneHead))
 }
 
-// pass records that n bytes go to the carrier. others is the number of bytes under way.
+// pass records that n bytes go to the transport. others is the number of bytes under way.
 func (s *scheduler) pass(now time.Time, f *flight, n, others int) {
 	s.bucket.pay(n)
 	if s.on && !f.ended {
@@ -194,7 +194,7 @@ func (s *scheduler) seen(now time.Time, report *frame.Seen) {
 		f := s.lanes[l.ID]
 		switch {
 		case f == nil:
-		case l.Read == frame.LaneEnded: // the writer may go on, so that the carrier can tell it
+		case l.Read == frame.LaneEnded: // the writer may go on, so that the transport can tell it
 			f.ended = true
 			f.skip(0)
 		default:

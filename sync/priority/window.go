@@ -1,6 +1,6 @@
-// Package priority keeps urgent messages from waiting behind bulk data, on any carrier.
+// Package priority keeps urgent messages from waiting behind bulk data, on any transport.
 //
-// A carrier's priorities order only what it has not sent yet. They cannot reorder a socket's buffer,
+// A transport's priorities order only what it has not sent yet. They cannot reorder a socket's buffer,
 // a proxy or a modem's queue, which may hold a minute of a slow line. So a [Conn] bounds the bytes
 // that have left and that the peer has not read. It also enforces the edge's [Limits].
 //

@@ -85,7 +85,7 @@ func (r *Reducer) UseCertificates(c Certificates) { r.births.certificates = c }
 
 // recall adds the missing births of a source and its node from their certificates. The device may be "*". It
 // returns why one of the source's certificates is unusable, or "".
-func (r *Reducer) recall(source sparkplug.Source, stamp int64) (reason string) {
+func (r *Reducer) recall(source sparkplug.NodeOrDevice, stamp int64) (reason string) {
 	if r.births.certificates == nil {
 		return ""
 	}
@@ -117,7 +117,7 @@ func (r *Reducer) recall(source sparkplug.Source, stamp int64) (reason string) {
 }
 
 // birthsOf returns the birth of a device, or those of a node and its devices, in the order of their subjects.
-func (r *Reducer) birthsOf(source sparkplug.Source) (found []*entry) {
+func (r *Reducer) birthsOf(source sparkplug.NodeOrDevice) (found []*entry) {
 	key := source.TagSubject()
 	if e := r.births.byKey[key]; e != nil {
 		found = append(found, e)
@@ -136,7 +136,7 @@ func (r *Reducer) birthsOf(source sparkplug.Source) (found []*entry) {
 }
 
 // keepBirth adds the birth of a source that has no current one, or says why it cannot.
-func (r *Reducer) keepBirth(source sparkplug.Source, b *birth) (reason string) {
+func (r *Reducer) keepBirth(source sparkplug.NodeOrDevice, b *birth) (reason string) {
 	t := &r.births
 	if e := t.byKey[source.TagSubject()]; e != nil {
 		b.succeed(e.birth)

@@ -47,12 +47,12 @@ type history struct {
 	at, pause int64       // the time of the last reading, and the time before that; 0 if unknown
 	// credit is negative while the value looks like a gauge. Its doubts then raise no event.
 	credit int64
-	mark   *mark // nil unless a leap may still prove false
-	dip    *dip  // nil unless the readings are a little below the base
+	mark   *beforeLeap // nil unless a leap may still prove false
+	dip    *dip        // nil unless the readings are a little below the base
 }
 
-// mark is the state before a leap, and what the counter has added since.
-type mark struct {
+// beforeLeap is the state before a leap, and what the counter has added since.
+type beforeLeap struct {
 	value        decimal.Number
 	usual, added decimal.Sum
 	doubt        doubt
@@ -275,7 +275,7 @@ func (s *step) leap(by decimal.Sum, kind doubtKind) {
 		s.doubt[kind] = by
 	}
 	if s.mark == nil && s.value.Sum().Positive() {
-		s.mark = &mark{value: s.value, usual: s.usual}
+		s.mark = &beforeLeap{value: s.value, usual: s.usual}
 	}
 	if s.mark != nil {
 		s.mark.added = s.mark.added.Add(by)

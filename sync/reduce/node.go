@@ -36,12 +36,12 @@ func (r *Reducer) SetSelection(s subject.Set) {
 	}
 }
 
-func (t *birthTable) selectsWhole(node sparkplug.Source) bool {
+func (t *birthTable) selectsWhole(node sparkplug.NodeOrDevice) bool {
 	return node.Device == "" && t.selection.Covers(subject.SetOf(node.Sequenced()...))
 }
 
 // hear takes a message that a node has sent itself, unlike its will. The node lives, and seq must have no hole.
-func (r *Reducer) hear(m *Reading, source sparkplug.Source, seq sparkplug.Seq, out *outcome) {
+func (r *Reducer) hear(m *Reading, source sparkplug.NodeOrDevice, seq sparkplug.Seq, out *outcome) {
 	key := m.Subject
 	if source.Device != "" {
 		key = key[:len(key)-len(source.Device)-1]

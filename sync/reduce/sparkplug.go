@@ -81,7 +81,7 @@ func (r *Reducer) addSparkplug(m *Reading, out *outcome) {
 	}
 }
 
-func (r *Reducer) addBirth(m *Reading, source sparkplug.Source, out *outcome) {
+func (r *Reducer) addBirth(m *Reading, source sparkplug.NodeOrDevice, out *outcome) {
 	defined, err := sparkplug.Define(m.Data)
 	if err != nil { // even a broken birth may have changed the aliases
 		defined, out.unreadable = &sparkplug.Birth{}, err.Error()
@@ -122,7 +122,7 @@ func (r *Reducer) supersede(m *Reading, e *entry, next *sparkplug.Birth, out *ou
 	b.superseded = true
 }
 
-func (r *Reducer) addData(m *Reading, source sparkplug.Source, out *outcome) {
+func (r *Reducer) addData(m *Reading, source sparkplug.NodeOrDevice, out *outcome) {
 	if r.births.current(m.Subject) == nil {
 		out.unreadable = r.recall(source, m.Time)
 	}
@@ -158,7 +158,7 @@ func (r *Reducer) addMetrics(m *Reading, e *entry, defined *sparkplug.Birth, out
 	clear(metrics) // they refer to the message
 }
 
-func (r *Reducer) addDeath(m *Reading, source sparkplug.Source, out *outcome) {
+func (r *Reducer) addDeath(m *Reading, source sparkplug.NodeOrDevice, out *outcome) {
 	r.recall(source.WithDevice(cmp.Or(source.Device, "*")), m.Time)
 	if e := r.births.current(m.Subject); e != nil && source.Device == "" && r.births.defers(m, e) {
 		return
@@ -167,7 +167,7 @@ func (r *Reducer) addDeath(m *Reading, source sparkplug.Source, out *outcome) {
 }
 
 // die makes the tags of a device null, or those of a node and its devices.
-func (r *Reducer) die(m *Reading, source sparkplug.Source, out *outcome) {
+func (r *Reducer) die(m *Reading, source sparkplug.NodeOrDevice, out *outcome) {
 	for _, e := range r.birthsOf(source) {
 		r.births.endDispute(e)
 		if b := e.birth; !b.superseded {
@@ -176,7 +176,7 @@ func (r *Reducer) die(m *Reading, source sparkplug.Source, out *outcome) {
 	}
 }
 
-func (r *Reducer) timeOfDeath(m *Reading, source sparkplug.Source, b *birth) int64 {
+func (r *Reducer) timeOfDeath(m *Reading, source sparkplug.NodeOrDevice, b *birth) int64 {
 	switch {
 	case source.Device != "":
 		return cmp.Or(sparkplug.TimeOf(m.Data), b.nodeTime(m.Arrival))

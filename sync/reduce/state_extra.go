@@ -164,7 +164,7 @@ func (h *history) encode(b []byte) []byte {
 func (h *history) decode(in *varint.Reader) {
 	h.usual, h.at, h.pause, h.credit = decimal.Decode(in), in.Int(), in.Int(), in.Int()
 	if in.Byte() == 1 {
-		h.mark = &mark{decodeNumber(in), decimal.Decode(in), decimal.Decode(in), decodeDoubt(in)}
+		h.mark = &beforeLeap{decodeNumber(in), decimal.Decode(in), decimal.Decode(in), decodeDoubt(in)}
 	}
 	if in.Byte() == 1 {
 		h.dip = &dip{decodeNumber(in), decodeNumber(in), in.Byte()}

@@ -11,12 +11,12 @@ import (
 )
 
 // The periods of a site's [fleet.Basis] rarely change, and may not fit one document. So both ends keep a list for each
-// stream of the hub. Documents change single entries, and a mark says how many entries are its own.
+// stream of the hub. Documents change single entries, and a watermark says how many entries are its own.
 
 // aboutPeriod is the number of those documents.
 const aboutPeriod = -4
 
-// These bound the entries of one mark, and of all lists of a connection. A mark that needs more is void.
+// These bound the entries of one watermark, and of all lists of a connection. A watermark that needs more is void.
 const maxEntries, maxPeriods = 128, 4096
 
 // periodEntry sets an entry of a list, or appends one.
@@ -49,8 +49,8 @@ func (l *periodLists) set(e *periodEntry) {
 	}
 }
 
-// detach takes the periods out of a site's mark. It returns the documents that must precede that.
-func (l *periodLists) detach(m *marks, list int) (changes []*document) {
+// detach takes the periods out of a site's watermark. It returns the documents that must precede that.
+func (l *periodLists) detach(m *watermarks, list int) (changes []*document) {
 	if m.Basis == nil {
 		return nil
 	}
@@ -68,7 +68,7 @@ func (l *periodLists) detach(m *marks, list int) (changes []*document) {
 }
 
 // attach undoes detach at the hub.
-func (l *periodLists) attach(m *marks) {
+func (l *periodLists) attach(m *watermarks) {
 	switch list := l.byExport[m.List]; {
 	case m.Basis == nil:
 	case m.Entries < 0 || m.Entries > min(len(list), maxEntries):

@@ -44,8 +44,8 @@ type document struct {
 	Unstored   []unstored.Entry `json:"unstored,omitempty"`
 	Conditions []condition      `json:"conditions,omitempty"`
 
-	Rows  *int   `json:"rows,omitempty"` // how many exports the edge reports
-	Marks *marks `json:"marks,omitempty"`
+	Rows       *int        `json:"rows,omitempty"` // how many exports the edge reports
+	Watermarks *watermarks `json:"marks,omitempty"`
 
 	Below *fleet.Below `json:"below,omitempty"`
 	Entry *periodEntry `json:"entry,omitempty"`
@@ -122,7 +122,7 @@ func (r *document) changeSince(r0 *document) int {
 	if r.Status != nil {
 		return max(
 			exportChange(r0.Status, r.Status), ledgerChange(r0, r), sourcesChange(r0, r),
-			auditChange(r0.Status, r.Status), remainsChange(r0.Status.Remains, r.Status.Remains))
+			auditChange(r0.Status, r.Status), residualsChange(r0.Status.ResidualCopies, r.Status.ResidualCopies))
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // the time that the wall clock would show if it had not been set; Sub uses the monotonic clock
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()

@@ -9,7 +9,7 @@ import (
 )
 
 // arrivals counts the messages that an edge had stored before it offered their export. A backlog may drain before
-// any report shows it, and the hub's books need to know its times.
+// any report shows it, and the hub's completeness logs need to know its times.
 type arrivals struct {
 	mu       sync.Mutex
 	byTarget map[string]fleet.Arrivals // with the times of the edge's clock

@@ -37,7 +37,7 @@ func connect(t *testing.T, open upgrade.Opener, drive func(*upgrade.Hub)) *upgra
 	net.SetDelay(10 * time.Millisecond)
 	hub := must(link.NewHub(link.HubOptions{
 		Config:  link.HubConfig{Listen: "127.0.0.1:7423", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "edge", Password: "pw"}}},
-		Targets: linktest.NewTargets(), Carrier: net,
+		Targets: linktest.NewTargets(), Transport: net,
 		Services: []func(*session.Session, *auth.Identity){func(s *session.Session, _ *auth.Identity) {
 			if open != nil {
 				upgrade.Serve(s, false, open, drive)
@@ -47,7 +47,7 @@ func connect(t *testing.T, open upgrade.Opener, drive func(*upgrade.Hub)) *upgra
 	must(0, hub.Start())
 	edge := must(link.NewEdge(link.EdgeOptions{
 		Config: link.EdgeConfig{URLs: []string{"quic://127.0.0.1:7423"}, Auth: auth.Login{User: "edge", Password: "pw"}, TLS: auth.ClientTLS{Pinned: hub.Fingerprint()}},
-		Device: linktest.Device(t), Sources: linktest.NewSources("S", linktest.NewStream(1)), States: linktest.NewStates(), Carrier: net,
+		Device: linktest.Device(t), Sources: linktest.NewSources("S", linktest.NewStream(1)), States: linktest.NewStates(), Transport: net,
 		Services: []func(*session.Session){func(s *session.Session) { e.Attach(s, func() *fleet.Budget { return nil }, func(upgrade.Order) {}) }},
 	}))
 	edge.Start()

@@ -96,7 +96,7 @@ func (w *works) offline(script func()) {
 	w.s.Net.Heal()
 }
 
-// swap replaces the gateway after a farewell. The spare runs a script before its join.
+// swap replaces the gateway after a final report. The spare runs a script before its join.
 func (w *works) swap(script func()) {
 	token, err := w.hub.Replace("gw")
 	w.s.Must("replace", err)
@@ -347,7 +347,7 @@ func TestLinkedEdgeGainsAnExportWhileMachinesPublish(t *testing.T) {
 	}
 }
 
-// The hub dies before its books have seen the plan. At its first scan the edge has a link, which it lacked at the change.
+// The hub dies before its completeness logs have seen the plan. At its first scan the edge has a link, which it lacked at the change.
 func TestEdgeThatLinksAfterAChangeGetsNoGrace(t *testing.T) {
 	runWorks(t, func(w *works) {
 		w.invite(tillsBySubject)

@@ -128,7 +128,7 @@ func exported(exports []plan.Export, sample string) bool {
 // checkEnded fails if a subject has lost its export, and neither a harm nor --remove names it.
 func checkEnded(t *testing.T, req planning.SetRequest, r planning.SetResult, before, after registry.Rights) {
 	var named []plan.Export
-	for _, h := range r.Harms {
+	for _, h := range r.RiskyChanges {
 		if h.Code == health.ExportEnded {
 			named = append(named, h.Export)
 		}
@@ -140,14 +140,14 @@ func checkEnded(t *testing.T, req planning.SetRequest, r planning.SetResult, bef
 		return !exported(before.Exports, s) || exported(after.Exports, s)
 	})
 	if slices.ContainsFunc(lost, func(s string) bool { return !exported(named, s) }) || len(lost) == 0 && len(named) > 0 && !req.Edit.Remove {
-		t.Fatalf("from %q to %q: %q have ended, and the harms are %+v", before.Plan.Lines(), after.Plan.Lines(), lost, r.Harms)
+		t.Fatalf("from %q to %q: %q have ended, and the harms are %+v", before.Plan.Lines(), after.Plan.Lines(), lost, r.RiskyChanges)
 	}
 }
 
 func withoutTimes(results []planning.SetResult) string {
 	for _, r := range results {
-		for i := range r.Harms {
-			r.Harms[i].Time = time.Time{}
+		for i := range r.RiskyChanges {
+			r.RiskyChanges[i].Time = time.Time{}
 		}
 	}
 	text, _ := json.Marshal(results) // they were decoded from JSON
@@ -223,7 +223,7 @@ func runShop(t *testing.T, script func(p planner, hubs []*scenario.Machine, shop
 }
 
 // Each acknowledged sale is a row, or the check fails.
-// A command's harm needs --yes, and then raises no alarm. One that shows later lasts until it is mended.
+// A command's harm needs --yes, and then raises no alarm. One that shows later lasts until it is fixed.
 func TestHarms(t *testing.T) {
 	runShop(t, func(p planner, hubs []*scenario.Machine, shop *scenario.Machine, files archive) {
 		want := func(codes string) {
@@ -274,7 +274,7 @@ func TestNewPrefixHidesMessagesFromAFilter(t *testing.T) {
 		hides := func(prefix string) bool {
 			results, err := p.try(planning.SetRequest{Pattern: "*", Intent: planning.Intent{Yes: true}, Edit: registry.Edit{Prefix: &prefix, Entries: exportsOf("pos.>=SALES")}})
 			p.Must("set the prefix", err)
-			return slices.ContainsFunc(results[0].Harms, func(h registry.Harm) bool { return h.Code == health.ExportFiltered })
+			return slices.ContainsFunc(results[0].RiskyChanges, func(h registry.RiskyChange) bool { return h.Code == health.ExportFiltered })
 		}
 		if got := fmt.Sprint(hides("leeds"), hides("shop7"), hides("")); got != "false false true" {
 			p.T.Errorf("which prefixes hide the sales: %s", got)

@@ -48,9 +48,9 @@ func TestDeviceThroughChangesOfLogins(t *testing.T) {
 }
 
 func TestHubWithoutItsStoreFailsTheCheck(t *testing.T) {
-	for _, carrier := range []string{"quic", "tcp"} {
+	for _, via := range []string{"quic", "tcp"} {
 		scenario.Run(t, 1, func(s *scenario.Site) {
-			hub, shop := s.Hubs("", "hub")[0], s.Edge("link { carrier: "+carrier+" }", "leeds")
+			hub, shop := s.Hubs("", "hub")[0], s.Edge("link { carrier: "+via+" }", "leeds")
 			token, err := hub.Invite(shop.Name, exportsOf("pos.>=SALES"))
 			s.Must("invite", err)
 			s.Must("join", shop.Join(token))

@@ -306,7 +306,7 @@ func TestRawToKeepsItsBacklogThroughEdits(t *testing.T) {
 				for _, x := range w.status(w.gw).Hub.Exports {
 					sum.Add(&x.Ledger)
 				}
-				if sum.Lost.Total().Msgs != c.lost || sum.Lost[fleet.Unexported].Msgs != c.lost || sum.Waiting+sum.Surplus.Msgs > 0 {
+				if sum.Lost.Total().Msgs != c.lost || sum.Lost[fleet.Unexported].Msgs != c.lost || sum.Waiting+sum.PossibleDuplicates.Msgs > 0 {
 					t.Errorf("the ledgers add up to %+v, want %d unexported", sum, c.lost)
 				}
 				if c.lost == 0 {

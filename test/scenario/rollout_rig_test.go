@@ -131,12 +131,12 @@ func (c *chain) count(running, done int) (begun int) {
 
 // standIn has an edge's real link, but only acts out the trial: a simulation cannot execute programs.
 type standIn struct {
-	c       *chain
-	name    string
-	carrier string
-	budget  plan.Budget
-	crashes atomic.Bool // in its trials
-	sales   *linktest.Stream
+	c         *chain
+	name      string
+	transport string
+	budget    plan.Budget
+	crashes   atomic.Bool // in its trials
+	sales     *linktest.Stream
 
 	token  *invite.Token
 	device nkeys.KeyPair
@@ -162,7 +162,7 @@ func (c *chain) open(name string, options ...func(*standIn)) *standIn {
 
 func (c *chain) join(name, token string, options ...func(*standIn)) *standIn {
 	e := &standIn{
-		c: c, name: name, carrier: transport.TCP, device: linktest.Device(c.T), states: linktest.NewStates(), disk: simfs.New(c.Rand.Uint64()),
+		c: c, name: name, transport: transport.TCP, device: linktest.Device(c.T), states: linktest.NewStates(), disk: simfs.New(c.Rand.Uint64()),
 		status: fleet.Upgrade{State: fleet.UpgradeIdle, Platform: release.Platform, Running: oldVersion},
 	}
 	for _, option := range options {
@@ -174,7 +174,7 @@ func (c *chain) join(name, token string, options ...func(*standIn)) *standIn {
 	host := c.Net.Host(name)
 	_, err = link.Join(c.T.Context(), link.JoinOptions{
 		URLs: e.token.URLs, TLS: e.tls(), Device: e.device, Secret: e.token.Secret.String(), Name: name,
-		Network: host, TCP: &tcp.Carrier{Network: host}, Only: e.carrier,
+		Network: host, TCP: &tcp.Transport{Network: host}, Only: e.transport,
 	})
 	c.Must("join as "+name, err)
 	c.shops = append(c.shops, e)
@@ -259,9 +259,9 @@ func (e *standIn) connect(service *upgrade.Edge, orders chan<- upgrade.Order) (d
 	meter.Set(&plan.Settings{Budget: e.budget})
 	e.meter.Store(meter)
 	o := link.EdgeOptions{
-		Config: link.EdgeConfig{URLs: e.token.URLs, TLS: e.tls(), Name: e.name, Carrier: e.carrier},
+		Config: link.EdgeConfig{URLs: e.token.URLs, TLS: e.tls(), Name: e.name, Transport: e.transport},
 		Device: e.device, Sources: linktest.NewSources("POS", linktest.NewStream(1)), States: e.states, Software: e.status.Running, Budget: meter.Fleet,
-		Network: host, Carrier: &quic.Carrier{Network: host, Count: meter.Count}, TCP: &tcp.Carrier{Network: host, Count: meter.Count},
+		Network: host, Transport: &quic.Transport{Network: host, Count: meter.Count}, TCP: &tcp.Transport{Network: host, Count: meter.Count},
 		Services: []func(*session.Session){meter.Attach},
 	}
 	if e.sales != nil {

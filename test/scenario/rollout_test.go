@@ -212,7 +212,7 @@ func TestRolloutDownload(t *testing.T) {
 	for _, name := range []string{transport.QUIC, transport.TCP} {
 		t.Run(name, func(t *testing.T) {
 			runChain(t, size, "hub", func(c *chain) {
-				e := c.open("store-1", func(e *standIn) { e.carrier, e.sales = name, linktest.NewStream(1) })
+				e := c.open("store-1", func(e *standIn) { e.transport, e.sales = name, linktest.NewStream(1) })
 				c.Net.SetLine("hub", e.name, simnet.Line{Rate: 50_000, Queue: 30 * time.Second})
 				c.upgrade(e.name)
 				faults := []func(){

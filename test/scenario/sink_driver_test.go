@@ -21,7 +21,7 @@ const scriptedBytes = 16 << 10
 
 // scripted is a destination whose commits of rows pass through a function of the test.
 type scripted struct {
-	sink.Destination // nil: a sink without books asks for no periods
+	sink.Destination // nil: a sink without completeness logs asks for no periods
 
 	around func(b *sink.Batch, store func()) error
 

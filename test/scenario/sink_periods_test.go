@@ -203,7 +203,7 @@ func TestSinkPeriodsOutlastARestoreOfTheHub(t *testing.T) {
 	})
 }
 
-// The restored hub has neither the stream nor its books. Only the destination knows of the export.
+// The restored hub has neither the stream nor its completeness logs. Only the destination knows of the export.
 func TestSinkPeriodsWaitAfterARestoreFromBeforeTheStream(t *testing.T) {
 	runAudited(t, []string{"hub"}, func(s *scenario.Site, a *audited) {
 		hub := a.hubs[0]

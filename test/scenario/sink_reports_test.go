@@ -21,7 +21,7 @@ func (o office) add(cfg nats.StreamConfig) {
 	o.s.Must("create "+cfg.Name, err)
 }
 
-// The directory is missing from the first day, and the hub is killed before that is mended.
+// The directory is missing from the first day, and the hub is killed before that is fixed.
 func TestSinkRemembersLossesBeforeItsFirstCommit(t *testing.T) {
 	for want, lose := range map[string]func(office, *scenario.Machine){
 		"a gap: 5 of the messages 1 to 5": func(o office, hub *scenario.Machine) {

@@ -23,16 +23,16 @@ func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 // shop is an edge with a till that publishes its sales.
 type shop struct {
 	*scenario.Machine
-	carrier string
-	till    nats.JetStreamContext
-	sold    []string // the acknowledged sales
+	transport string
+	till      nats.JetStreamContext
+	sold      []string // the acknowledged sales
 }
 
 func (sh *shop) subject() string { return "pos." + sh.Name }
 
-// openShop starts an edge that joins the hub over one carrier, and exports its sales.
-func openShop(s *scenario.Site, hub *scenario.Machine, name, carrier string) *shop {
-	sh := &shop{Machine: s.Edge("link { carrier: "+carrier+" }", name), carrier: carrier}
+// openShop starts an edge that joins the hub over one transport, and exports its sales.
+func openShop(s *scenario.Site, hub *scenario.Machine, name, via string) *shop {
+	sh := &shop{Machine: s.Edge("link { carrier: "+via+" }", name), transport: via}
 	token, err := hub.Invite(name, registry.Rights{Plan: plan.Plan{Exports: []plan.Export{{Subjects: []string{"pos.>"}, To: "SALES"}}}})
 	s.Must("invite "+name, err)
 	s.Must("join as "+name, sh.Join(token))
@@ -53,10 +53,10 @@ func (sh *shop) sell(s *scenario.Site) {
 	}
 }
 
-// linked returns an error unless the edge's status shows a link over its carrier.
+// linked returns an error unless the edge's status shows a link over its transport.
 func (sh *shop) linked() error {
 	st, err := sh.Status()
-	if err == nil && (st.Hub == nil || !st.Hub.Connected || st.Hub.Carrier != sh.carrier) {
+	if err == nil && (st.Hub == nil || !st.Hub.Connected || st.Hub.Transport != sh.transport) {
 		err = fmt.Errorf("the link is %+v", st.Hub)
 	}
 	return err

@@ -56,8 +56,8 @@ A rule has changes, every, or both. docs/reference/summaries.md and docs/referen
 			if err != nil {
 				return err
 			}
-			if slip := rule.Slip(report.Rule); slip != "" {
-				report.Notes = append(report.Notes, slip)
+			if typo := rule.Typo(report.Rule); typo != "" {
+				report.Notes = append(report.Notes, typo)
 			}
 			if t.asJSON {
 				err = WriteJSON(cmd.OutOrStdout(), report)

@@ -204,8 +204,8 @@ func writeLinkRows(row rowWriter, st *admin.Status) {
 		if st.Program == config.Hub.String() {
 			above = "head office"
 		}
-		if st.LinkHolder != "" {
-			row("link", "node %s holds it", st.LinkHolder)
+		if st.LinkLeader != "" {
+			row("link", "node %s holds it", st.LinkLeader)
 		}
 		if h.ProxyError != "" {
 			row("proxy", "none is used: %s", h.ProxyError)
@@ -213,8 +213,8 @@ func writeLinkRows(row rowWriter, st *admin.Status) {
 		switch {
 		case h.Connected:
 			row(above, "%s at %s, connected%s for %s, round trip %s", h.HubName, h.URL, toAccount(h.HubAccount), time.Since(h.Since).Round(time.Second), h.RTT.Round(10*time.Microsecond))
-			if h.Carrier != "" {
-				row("carrier", "%s", CarrierText(h.Carrier, h.CarrierReason))
+			if h.Transport != "" {
+				row("carrier", "%s", TransportText(h.Transport, h.TransportReason))
 			}
 			if h.KeepAlive > 0 {
 				row("keepalive", "every %s while idle, about %.0f MB a month", h.KeepAlive, float64(h.IdleCost)/1e6)
@@ -300,8 +300,8 @@ func writeEdgeRows(row rowWriter, st *admin.Status) {
 	if h := st.Edges; h != nil {
 		for _, e := range h.Edges {
 			row("edge "+e.Name, "%s from %s%s for %s, round trip %s", e.EdgeID, e.Addr, toAccount(e.Account), time.Since(e.Since).Round(time.Second), e.RTT.Round(10*time.Microsecond))
-			if e.CarrierReason != "" {
-				row("", "over %s", e.CarrierReason)
+			if e.TransportReason != "" {
+				row("", "over %s", e.TransportReason)
 			}
 			for _, x := range e.Exports {
 				text := fmt.Sprintf("%s from %s, through %d", accounts.Label(e.Account, x.To), x.Label(), x.Through)
@@ -447,8 +447,8 @@ func copyText(c *admin.Copy) string {
 	return text
 }
 
-// CarrierText names the carrier of a link. For TCP, reason says how and why.
-func CarrierText(name, reason string) string { return cmp.Or(reason, strings.ToUpper(name)) }
+// TransportText names the transport of a link. For TCP, reason says how and why.
+func TransportText(name, reason string) string { return cmp.Or(reason, strings.ToUpper(name)) }
 
 // ShortLabel returns an export's label for a column. Of a long list of subjects it keeps the first.
 func ShortLabel(label string) string {

@@ -57,7 +57,7 @@ type capture struct {
 	broker.Capture
 }
 
-// captures holds what one other cluster captures. Without [Options.Receipts] it has only streams, which
+// captures holds what one other cluster captures. Without [Options.Confirmations] it has only streams, which
 // confirm the writes to edges' imports.
 type captures struct {
 	g       *Gateway
@@ -74,7 +74,7 @@ type captures struct {
 // addRemote adds another cluster. The caller holds g.mu.
 func (g *Gateway) addRemote(r *remote) {
 	r.captures = &captures{
-		g: g, cluster: r.Name, known: !g.o.Receipts,
+		g: g, cluster: r.Name, known: !g.o.Confirmations,
 		expected: map[capture]*broker.Expectation{}, withdrawn: map[capture]uint64{}, standIns: map[capture]*broker.AbsentLeaf{},
 	}
 	g.remotes[r.Name] = r
@@ -153,8 +153,8 @@ func (g *Gateway) AwaitCaptures(ctx context.Context) {
 // Name implements [broker.Cluster].
 func (c *captures) Name() string { return c.cluster }
 
-// ReceiptPeer implements [broker.Cluster].
-func (c *captures) ReceiptPeer() (peer broker.ReceiptPeer, reason string) {
+// ConfirmationPeer implements [broker.Cluster].
+func (c *captures) ConfirmationPeer() (peer broker.ConfirmationPeer, reason string) {
 	o := c.g.byName(c.cluster)
 	if o == nil || o.Gone() {
 		return nil, fmt.Sprintf("cluster %s is not connected", c.cluster)
@@ -170,7 +170,7 @@ func (c *captures) Connected() bool {
 
 // set records that the cluster has announced or withdrawn a capture.
 func (c *captures) set(k capture, announced bool) {
-	if k.Queue && !c.g.o.Receipts || !subject.Valid(k.Subject) {
+	if k.Queue && !c.g.o.Confirmations || !subject.Valid(k.Subject) {
 		return
 	}
 	c.mu.Lock()
@@ -221,7 +221,7 @@ func queueFilter(account, subj, group string) capture {
 // confirm asks the cluster for a confirmation when o has connected, and then whenever captures are
 // withdrawn, until o ends.
 func (c *captures) confirm(o *outbound) {
-	for first := c.g.o.Receipts; ; {
+	for first := c.g.o.Confirmations; ; {
 		c.mu.Lock()
 		round, due := c.round, first || len(c.withdrawn) > 0
 		c.round++
@@ -273,16 +273,16 @@ func (c *captures) apply(answer *Confirmation, round uint64, first bool) {
 	c.g.expectUnknown()
 }
 
-// Track implements [broker.ReceiptPeer].
+// Track implements [broker.ConfirmationPeer].
 func (o *outbound) Track(part *broker.Part) (origin string, number uint64) {
-	number = o.receipts.Track(o.hello.Name, part)
+	number = o.confirmations.Track(o.hello.Name, part)
 	if o.Gone() {
-		o.receipts.Abandon(o.hello.Name)
+		o.confirmations.Abandon(o.hello.Name)
 	}
 	return o.g.o.Name, number
 }
 
-// answerReceipt implements [broker.ReceiptAnswerer].
-func (in *inbound) answerReceipt(_ string, number uint64, lack *broker.Lack) {
-	in.out.Send(peering.TypeReceipt, peering.ReceiptAnswer(number, lack))
+// answerConfirmation implements [broker.ConfirmationAnswerer].
+func (in *inbound) answerConfirmation(_ string, number uint64, lack *broker.Lack) {
+	in.out.Send(peering.TypeConfirmation, peering.ConfirmationAnswer(number, lack))
 }

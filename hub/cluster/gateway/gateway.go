@@ -49,9 +49,9 @@ type Options struct {
 	Remotes   []Remote       // the other clusters to connect to; an entry that names this cluster is skipped
 	// RejectUnknown makes the gateway neither accept nor dial clusters that Remotes does not list.
 	RejectUnknown bool
-	// Receipts makes the receipts of this node's MQTT clients wait for the sessions of other clusters, and
+	// Confirmations makes the confirmations of this node's MQTT clients wait for the sessions of other clusters, and
 	// for clusters whose streams are unknown.
-	Receipts bool
+	Confirmations bool
 
 	// User and Password are the login that connecting nodes must present, unless both are empty.
 	// Password may be a bcrypt hash.

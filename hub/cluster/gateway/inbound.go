@@ -125,7 +125,7 @@ func (in *inbound) onFrame(t peering.Type, content []byte) error {
 // subscription to the inbox.
 func (in *inbound) deliver(_ peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	if len(m.Note) > 0 {
-		m.Answer = in.answerReceipt
+		m.Answer = in.answerConfirmation
 	}
 	if foreign := in.g.foreign; foreign != nil && len(m.Node) == 0 && foreign(m.Account, in.hello.Cluster, m.Target()) {
 		m.MarkForeign()

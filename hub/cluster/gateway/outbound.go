@@ -22,7 +22,7 @@ type outbound struct {
 	ready  atomic.Bool    // the other cluster's initial list of subscriptions is installed, so messages may be sent to that cluster
 	reply  []byte         // buffer for mapReply; guarded by the outbox's lock
 
-	receipts peering.Receipts
+	confirmations peering.Confirmations
 
 	// Only the goroutine that reads the connection uses these fields.
 	subs    peering.Subscriptions
@@ -62,7 +62,7 @@ func newOutbound(g *Gateway, r *remote, to peering.Target, c *peering.Conn, h *p
 func (o *outbound) serve() error {
 	o.run(peering.Session{Frame: o.onFrame, Silent: o.onSilence, Heard: func() { o.SetSilent(false) }})
 	o.g.markGone(o)
-	o.receipts.Abandon(o.hello.Name)
+	o.confirmations.Abandon(o.hello.Name)
 	o.discarded("unsent", o.Discard())
 	o.subs.Clear()
 	if o.g.onGone != nil {
@@ -93,8 +93,8 @@ func (o *outbound) onFrame(t peering.Type, content []byte) error {
 		return nil
 	case peering.TypePause, peering.TypeSlowReader, peering.TypeProgress:
 		return o.Frame(t, content)
-	case peering.TypeReceipt:
-		return o.receipts.Frame(content)
+	case peering.TypeConfirmation:
+		return o.confirmations.Frame(content)
 	case peering.TypeEnd:
 		return o.activate()
 	case peering.TypeCatalog:

@@ -104,7 +104,7 @@ func (d *driver) observe() *handover.Facts {
 		p.Problem = new(health.MoveHalted.New("stream %s is halted until cluster %s confirms that it serves it: %v. Connect the clusters, and start their nodes; if %[2]s is gone for good, run `%[4]s`",
 			mv.StreamID, mv.Cluster, d.trouble.err, meta.RecoverCommand(mv.StreamID, "--take")))
 	case stuck.lasts():
-		p.Problem = new(health.MoveWaits.New("the move of stream %s to cluster %s waits: %v. Mend that, or run `nats stream cluster cancel-move %s`", mv.StreamID, mv.Cluster, stuck.err, mv.Name))
+		p.Problem = new(health.MoveWaits.New("the move of stream %s to cluster %s waits: %v. Fix that, or run `nats stream cluster cancel-move %s`", mv.StreamID, mv.Cluster, stuck.err, mv.Name))
 	}
 	d.progress.Store(p)
 	return f

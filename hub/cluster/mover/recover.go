@@ -71,7 +71,7 @@ func (m *Mover) planTakeBack(mv *meta.Move, seize meta.MoveStep) *Recovery {
 			res, err := m.askCluster(ctx, mv.Cluster, request{Op: opDrop, MoveID: mv.MoveID, Cluster: m.o.Name})
 			switch {
 			case err != nil:
-				return refuse("cluster %s is connected, but does not answer (%v); mend it, or turn all its nodes off", mv.Cluster, err)
+				return refuse("cluster %s is connected, but does not answer (%v); fix it, or turn all its nodes off", mv.Cluster, err)
 			case res.Differs:
 				return refuse("cluster %s is connected, and has taken stream %s; if it serves the stream, run `%s` here; otherwise turn all its nodes off, and repeat this command",
 					mv.Cluster, mv.StreamID, meta.RecoverCommand(mv.StreamID, "--discard"))

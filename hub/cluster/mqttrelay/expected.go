@@ -11,7 +11,7 @@ import (
 	"petiole/internal/nats/broker"
 )
 
-// expectations makes receipts wait for all streams of the cluster. A stream without a leader has no
+// expectations makes confirmations wait for all streams of the cluster. A stream without a leader has no
 // subscription, and only the nodes with its replicas have it in their catalogs.
 type expectations struct {
 	mu      sync.Mutex

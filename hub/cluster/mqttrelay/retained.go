@@ -10,7 +10,7 @@ import (
 )
 
 // Retain is [petiole/internal/jetstream.Engine.Retain] at the leader of the retained messages. It does
-// not wait for an election, so a message without a receipt is then not retained.
+// not wait for an election, so a message without a confirmation is then not retained.
 func (r *Relay) Retain(account string, m *mqttsession.Message, part *broker.Part) {
 	node, exists := r.o.Cluster.Leader(account, api.MQTTRetained)
 	if !exists {

@@ -1,6 +1,6 @@
 // Package mqttrelay lets MQTT clients connect to any node of a cluster. It passes their calls to the
 // leaders of the two streams that an account has for MQTT, and tells the broker which streams a
-// receipt must wait for.
+// confirmation must wait for.
 //
 //	sessions.go   creates the streams, and finds their leaders
 //	connect.go    opens a session, and follows a change of leaders
@@ -136,12 +136,12 @@ func (r *Relay) RouteBroken(since time.Time) {
 }
 
 // locateQueue implements [broker.QueueLocator].
-func (r *Relay) locateQueue(account string) (name string, leader broker.ReceiptPeer) {
+func (r *Relay) locateQueue(account string) (name string, leader broker.ConfirmationPeer) {
 	node, exists := r.o.Cluster.Leader(account, api.MQTTQueue)
 	if !exists {
 		return "", nil
 	}
-	return api.MQTTQueue, r.o.Mesh.ReceiptPeer(node)
+	return api.MQTTQueue, r.o.Mesh.ConfirmationPeer(node)
 }
 
 // create creates one of an account's two streams, unless it exists.

@@ -28,31 +28,31 @@ type Type uint8
 
 // The frame types. Their values are never reused, and a node skips types that it does not know.
 const (
-	typeHello      Type = iota + 1 // JSON: the first frame of both ends
-	typeRefusal                    // JSON: sent instead of the handshake frame, to refuse the connection
-	typeBeat                       // a heartbeat: the sender's clock, to be echoed
-	typeEcho                       // the response to a heartbeat, which repeats its content
-	TypeNodes                      // JSON: addresses of further nodes
-	TypeUpdate                     // JSON: a change of the sender's state
-	TypeInterest                   // a change of the sender's subscriptions
-	TypeEnd                        // the sender has sent all the subscriptions that it had when the connection began
-	TypeMessage                    // a message for subscribers
-	TypeDirected                   // a message for internal handlers
-	TypeEntering                   // a message that came in through a gateway, for the receiving node to publish in the cluster
-	TypeFence                      // the number of subscription changes that the receiver must apply before the messages that follow
-	TypeOpaque                     // a Raft frame, whose content this package does not interpret
-	typeCall                       // a request to a service
-	typeResponse                   // the result of a call
-	typeCancel                     // the caller has cancelled a call
-	TypeCatalog                    // JSON: changes of a cluster's streams
-	TypeBye                        // the sender is shutting down, and has sent all its messages
-	TypePause                      // asks to pause a stream's publishers; holds the stream, and the bytes queued for it at the frame's sender
-	TypeSlowReader                 // a subject, and whether its subscribers at the sender lag
-	TypeResume                     // resumes a route after the node was silent; holds the sender's current Hello.Opaque
-	TypeProgress                   // empty: the frame's sender is still reading messages
-	TypeReceipt                    // the number of a part of a receipt; then, unless its stream has the message, a broker.Cause and the reason
-	TypeMark                       // empty: a request on the calls lane, whose answer follows the messages that were queued by then
-	TypeEcho                       // empty: follows messages, and returns after the reports of their slow readers
+	typeHello        Type = iota + 1 // JSON: the first frame of both ends
+	typeRefusal                      // JSON: sent instead of the handshake frame, to refuse the connection
+	typeBeat                         // a heartbeat: the sender's clock, to be echoed
+	typeEcho                         // the response to a heartbeat, which repeats its content
+	TypeNodes                        // JSON: addresses of further nodes
+	TypeUpdate                       // JSON: a change of the sender's state
+	TypeInterest                     // a change of the sender's subscriptions
+	TypeEnd                          // the sender has sent all the subscriptions that it had when the connection began
+	TypeMessage                      // a message for subscribers
+	TypeDirected                     // a message for internal handlers
+	TypeEntering                     // a message that came in through a gateway, for the receiving node to publish in the cluster
+	TypeFence                        // the number of subscription changes that the receiver must apply before the messages that follow
+	TypeOpaque                       // a Raft frame, whose content this package does not interpret
+	typeCall                         // a request to a service
+	typeResponse                     // the result of a call
+	typeCancel                       // the caller has cancelled a call
+	TypeCatalog                      // JSON: changes of a cluster's streams
+	TypeBye                          // the sender is shutting down, and has sent all its messages
+	TypePause                        // asks to pause a stream's publishers; holds the stream, and the bytes queued for it at the frame's sender
+	TypeSlowReader                   // a subject, and whether its subscribers at the sender lag
+	TypeResume                       // resumes a route after the node was silent; holds the sender's current Hello.Opaque
+	TypeProgress                     // empty: the frame's sender is still reading messages
+	TypeConfirmation                 // the number of a part of a confirmation; then, unless its stream has the message, a broker.Cause and the reason
+	TypeMark                         // empty: a request on the calls lane, whose answer follows the messages that were queued by then
+	TypeEcho                         // empty: follows messages, and returns after the reports of their slow readers
 )
 
 const (

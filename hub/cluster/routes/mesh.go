@@ -143,7 +143,7 @@ func New(o Options) *Mesh {
 		unrouted: map[string]time.Time{},
 	}
 	o.Broker.PaceInterest(o.Interest.await)
-	o.Broker.AnswerReceipts(m.answerReceipt)
+	o.Broker.AnswerConfirmations(m.answerConfirmation)
 	m.Serve(tiesService, m.serveTies)
 	m.Serve(splitService, m.split)
 	m.Serve(dialService, m.dialBack)

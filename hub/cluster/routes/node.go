@@ -33,7 +33,7 @@ const interestWindow = 2048
 type node struct {
 	*peering.Sender
 
-	marks  marks
+	marks  syncPoints
 	window window
 
 	m       *Mesh
@@ -66,8 +66,8 @@ type node struct {
 	advance chan struct{}         // signals that the field applied has increased
 	inbox   *peering.Inbox
 
-	receipts peering.Receipts
-	mqtt     sentMQTT
+	confirmations peering.Confirmations
+	mqtt          sentMQTT
 }
 
 func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.Target) *node {
@@ -158,7 +158,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 		finder := peering.NewFinder(n.m.o.Find)
 		defer finder.Wait()
 		defer n.calls.Wait()
-		defer n.abandonReceipts()
+		defer n.abandonConfirmations()
 		defer n.subs.Clear()
 		defer n.m.o.Interest.local.Follow(&n.feed)()
 		if n.m.leaves.Load() { // tell the node that this one is leaving, because Leave may have been called during the handshake
@@ -221,8 +221,8 @@ func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) er
 	case peering.TypeEcho:
 		n.window.onEcho()
 		return nil
-	case peering.TypeReceipt:
-		return n.receipts.Frame(content)
+	case peering.TypeConfirmation:
+		return n.confirmations.Frame(content)
 	case peering.TypeEnd:
 		n.m.markUp(n)
 		return nil

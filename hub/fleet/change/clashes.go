@@ -14,7 +14,7 @@ import (
 // address is a prefix or a filter that selects an edge's subjects at the hub.
 type address struct {
 	text  string // the part that a placeholder must be in
-	label string // describes the whole; stored harms have it
+	label string // describes the whole; stored risky changes have it
 }
 
 func prefixAddress(prefix string) address { return address{prefix, "prefix " + prefix} }
@@ -83,8 +83,8 @@ func newClashFinder(p *registry.Proposal, given *registry.Rights) *clashFinder {
 	return &clashFinder{p, given, registry.GroupFinder(p.NextGroups, p.Targets), holdersOf(p.Targets), holdersOf(p.After())}
 }
 
-// clashes returns a harm for each shared address that a placeholder newly gives the edge, and a note for each that it had.
-func (f *clashFinder) clashes(u *registry.Updated) (harms []registry.Harm, notes []string) {
+// clashes returns a risky change for each shared address that a placeholder newly gives the edge, and a note for each that it had.
+func (f *clashFinder) clashes(u *registry.Updated) (riskyChanges []registry.RiskyChange, notes []string) {
 	spellings := f.spellings(u)
 	for _, a := range addressesOf(&u.Rights) {
 		_, other := f.after.find(u.Account, a.label, u.Name)
@@ -96,13 +96,13 @@ func (f *clashFinder) clashes(u *registry.Updated) (harms []registry.Harm, notes
 			notes = append(notes, clashText(u.Name, a.label, other))
 		case had:
 		case plan.HasPlaceholder(spelling), !known && looksExpanded(a.text, u.Name, other):
-			harms = append(harms, registry.Harm{
+			riskyChanges = append(riskyChanges, registry.RiskyChange{
 				Code: health.SubjectsShared, Edge: u.Name, Account: u.Account, Time: f.Time,
 				Shared: a.label, With: other,
 			})
 		}
 	}
-	return harms, notes
+	return riskyChanges, notes
 }
 
 // spellings says how the command, or else the edge's group, has written the text of each address.
@@ -136,7 +136,7 @@ func clashText(name, label, other string) string {
 }
 
 // clashLines describes a class of [health.SubjectsShared] by its example.
-func (h *harmClass) clashLines() []string {
+func (h *riskyChangeClass) clashLines() []string {
 	lines := []string{clashText(h.Edge, h.Shared, h.With) + "."}
 	if slices.ContainsFunc(h.edges, func(name string) bool { return name != h.Edge && name != h.With }) {
 		lines = append(lines, fmt.Sprintf("The change has such an effect on %s.", Names(h.edges)))

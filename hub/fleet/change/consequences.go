@@ -47,13 +47,13 @@ type Effect struct {
 	// It also applies to an undo at a clustered site.
 	Omission error
 	// Renaming warns of a new prefix whose harm no alarm could follow. It needs --yes.
-	Renaming []string
-	Notes    []string
-	Harms    []registry.Harm
+	Renaming     []string
+	Notes        []string
+	RiskyChanges []registry.RiskyChange
 	// Clashes are notes on the prefixes and filters that the edge already had, and shares with another.
 	Clashes []string
-	// Doubts become harms only if the edge confirms them after it has joined.
-	Doubts []registry.Harm
+	// Doubts become risky changes only if the edge confirms them after it has joined.
+	Doubts []registry.RiskyChange
 }
 
 // judge holds the indexes that keep a judgement linear in the number of edges.
@@ -93,7 +93,7 @@ func Consequences(p *registry.Proposal, f Facts) []Effect {
 			j.undoNotes(u), unexportedNotes(u, report), loginNotes(u, report))
 		unsourced, doubts := j.unsourced(u)
 		clashes, notes := finder.clashes(u)
-		e.Harms = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes, j.arriving(u))
+		e.RiskyChanges = slices.Concat(j.ended(u), j.unread(u), j.filtered(u), unsourced, clashes, j.arriving(u))
 		e.Doubts = append(doubts, j.absent(u)...)
 		e.Clashes = notes
 	}
@@ -130,11 +130,11 @@ func newJudge(p *registry.Proposal, f Facts) *judge {
 	return j
 }
 
-// StreamsOf lists the streams that the harms concern, and those that the targets fill.
-func StreamsOf(harms []registry.Harm, targets ...registry.Target) map[accounts.StreamID]Use {
+// StreamsOf lists the streams that the risky changes concern, and those that the targets fill.
+func StreamsOf(riskyChanges []registry.RiskyChange, targets ...registry.Target) map[accounts.StreamID]Use {
 	streams := map[accounts.StreamID]Use{}
-	for i := range harms {
-		if h := &harms[i]; h.Code == health.ExportUnread || h.Code == health.ExportFiltered {
+	for i := range riskyChanges {
+		if h := &riskyChanges[i]; h.Code == health.ExportUnread || h.Code == health.ExportFiltered {
 			streams[accounts.StreamOf(h.Account, h.Export.To)] = Use{}
 		}
 	}

@@ -84,19 +84,19 @@ func (j *judge) renaming(u *registry.Updated) []string {
 }
 
 // filtered finds the exports whose new prefix hides their messages from a reader.
-func (j *judge) filtered(u *registry.Updated) (harms []registry.Harm) {
+func (j *judge) filtered(u *registry.Updated) (riskyChanges []registry.RiskyChange) {
 	for y, former := range reprefixed(u) {
 		use := j.Streams[accounts.StreamOf(u.Account, y.To)]
 		if i := slices.IndexFunc(use.Filtered, func(r FilteredReader) bool { return r.takes(former) && !r.takes(y) }); i >= 0 {
-			h := j.harm(health.ExportFiltered, u, y)
+			h := j.riskyChange(health.ExportFiltered, u, y)
 			h.Export.Prefix, h.Reader = y.Prefix, use.Filtered[i].Text
-			harms = append(harms, h)
+			riskyChanges = append(riskyChanges, h)
 		}
 	}
-	return harms
+	return riskyChanges
 }
 
-// misses reports whether the harm's reader still leaves out the export's messages.
-func (u Use) misses(h *registry.Harm) bool {
+// misses reports whether the risky change's reader still leaves out the export's messages.
+func (u Use) misses(h *registry.RiskyChange) bool {
 	return slices.ContainsFunc(u.Filtered, func(r FilteredReader) bool { return r.Text == h.Reader && !r.takes(h.Export) })
 }

@@ -134,7 +134,7 @@ func (j *judge) staying(u *registry.Updated, user, pattern string, up uplink) []
 }
 
 // arriving judges the rights to publish that a joined edge gains.
-func (j *judge) arriving(u *registry.Updated) []registry.Harm {
+func (j *judge) arriving(u *registry.Updated) []registry.RiskyChange {
 	if !u.Changed || u.Key == "" || j.Undoes != nil {
 		return nil
 	}
@@ -151,13 +151,13 @@ func (j *judge) arriving(u *registry.Updated) []registry.Harm {
 			}
 		}
 	}
-	return j.strandedHarm(u, stranded)
+	return j.strandedRiskyChange(u, stranded)
 }
 
 // absent returns a doubt about the users that have no client at the edge yet, and some of whose messages would stay
 // there. A machine may move between two groups that have its user, without a change of plans. Each new edge
 // would have this doubt, so it needs a narrow right and a known route.
-func (j *judge) absent(u *registry.Updated) []registry.Harm {
+func (j *judge) absent(u *registry.Updated) []registry.RiskyChange {
 	report := j.Reports[u.Key]
 	up, before := uplinkOf(&u.Rights, report), uplinkOf(&u.Before, nil)
 	var stranded []string
@@ -168,26 +168,26 @@ func (j *judge) absent(u *registry.Updated) []registry.Harm {
 			}
 		}
 	}
-	return j.strandedHarm(u, slices.DeleteFunc(stranded, before.takes)) // an ended export is a harm of its own
+	return j.strandedRiskyChange(u, slices.DeleteFunc(stranded, before.takes)) // an ended export is a risky change of its own
 }
 
-// strandedHarm returns at most one harm, so that many users cannot displace an edge's other harms.
-func (j *judge) strandedHarm(u *registry.Updated, patterns []string) []registry.Harm {
+// strandedRiskyChange returns at most one risky change, so that many users cannot displace an edge's other risky changes.
+func (j *judge) strandedRiskyChange(u *registry.Updated, patterns []string) []registry.RiskyChange {
 	if len(patterns) == 0 {
 		return nil
 	}
 	slices.Sort(patterns)
-	return []registry.Harm{j.harm(health.ExportMissing, u, plan.Export{Subjects: slices.Compact(patterns)})}
+	return []registry.RiskyChange{j.riskyChange(health.ExportMissing, u, plan.Export{Subjects: slices.Compact(patterns)})}
 }
 
-// stillStranded reports whether a harm of [judge.absent] lasts, and returns those of its patterns whose users have
+// stillStranded reports whether a risky change of [judge.absent] lasts, and returns those of its patterns whose users have
 // clients. report may be nil.
-func stillStranded(h *registry.Harm, t *registry.Target, report *fleet.Edge) (lasts bool, used []string) {
+func stillStranded(h *registry.RiskyChange, t *registry.Target, report *fleet.Edge) (lasts bool, used []string) {
 	up := uplinkOf(&t.Rights, report)
 	for _, user := range t.Clients.All() {
 		rights := user.Publishes()
-		mended := func(pattern string) bool { return up.takes(pattern) || !subject.AnyOverlap(rights, []string{pattern}) }
-		listed := slices.DeleteFunc(slices.Clone(h.Export.Subjects), mended)
+		fixed := func(pattern string) bool { return up.takes(pattern) || !subject.AnyOverlap(rights, []string{pattern}) }
+		listed := slices.DeleteFunc(slices.Clone(h.Export.Subjects), fixed)
 		if len(listed) == 0 || up.unknown {
 			continue
 		}

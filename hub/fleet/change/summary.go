@@ -81,7 +81,7 @@ func textForms(text, name string) []string {
 // Summary is what some edges have in common. Its lines may have {name} and {n}.
 type Summary struct {
 	Edges []string    `json:"edges"`
-	Code  health.Code `json:"code,omitempty"` // of a harm
+	Code  health.Code `json:"code,omitempty"` // of a risky change
 	Lines []string    `json:"lines"`
 }
 
@@ -111,32 +111,32 @@ func NamesUpTo(most int, edges []string) string {
 	return fmt.Sprintf("%s edges (%s, ...)", fleet.Number(uint64(len(edges))), strings.Join(edges[:most], ", "))
 }
 
-// harmClass is one harm at several edges. The example's texts may have placeholders.
-type harmClass struct {
-	registry.Harm
+// riskyChangeClass is one risky change at several edges. The example's texts may have placeholders.
+type riskyChangeClass struct {
+	registry.RiskyChange
 	source  string
 	edges   []string
 	offline int
 }
 
-func classifyHarms(harms []registry.Harm) (list []harmClass) {
+func classifyRiskyChanges(riskyChanges []registry.RiskyChange) (list []riskyChangeClass) {
 	forms := func(i int) []string {
-		h := &harms[i]
+		h := &riskyChanges[i]
 		source := cmp.Or(h.Shared, h.Export.Stream, h.Export.Set().String())
 		kind := fmt.Sprint(h.Code, h.Account, h.Others)
 		return textForms(strings.Join([]string{source, h.Export.To, h.From, h.Reader, kind}, "\x00"), h.Edge)
 	}
-	for _, c := range classify(len(harms), forms) {
+	for _, c := range classify(len(riskyChanges), forms) {
 		parts := strings.Split(c.form, "\x00")
-		h := harmClass{Harm: harms[c.items[0]]}
+		h := riskyChangeClass{RiskyChange: riskyChanges[c.items[0]]}
 		h.source, h.Export.To, h.From, h.Reader = parts[0], parts[1], parts[2], parts[3]
 		for _, i := range c.items {
-			h.edges = append(h.edges, harms[i].Edge)
-			if harms[i].Offline {
+			h.edges = append(h.edges, riskyChanges[i].Edge)
+			if riskyChanges[i].Offline {
 				h.offline++
 			}
-			if harms[i].Time.After(h.Time) {
-				h.Time = harms[i].Time
+			if riskyChanges[i].Time.After(h.Time) {
+				h.Time = riskyChanges[i].Time
 			}
 		}
 		h.edges = slices.Compact(h.edges)
@@ -145,16 +145,16 @@ func classifyHarms(harms []registry.Harm) (list []harmClass) {
 	return list
 }
 
-// Warnings describes the harms of a change to its author.
-func Warnings(harms []registry.Harm) []Summary {
+// Warnings describes the risky changes of a change to its author.
+func Warnings(riskyChanges []registry.RiskyChange) []Summary {
 	list := []Summary{}
-	for _, h := range classifyHarms(harms) {
+	for _, h := range classifyRiskyChanges(riskyChanges) {
 		list = append(list, Summary{h.edges, h.Code, h.warning()})
 	}
 	return list
 }
 
-func (h *harmClass) warning() []string {
+func (h *riskyChangeClass) warning() []string {
 	who, s, to := h.edges[0], "s", h.Export.To
 	if n := len(h.edges); n > 1 {
 		who, s = fleet.Number(uint64(n))+" edges", ""
@@ -193,13 +193,13 @@ func (h *harmClass) warning() []string {
 	return append(lines, fmt.Sprintf("%s are offline, and will send their backlog there too.", fleet.Number(uint64(h.offline))))
 }
 
-func (h *harmClass) readers() string {
+func (h *riskyChangeClass) readers() string {
 	return fmt.Sprintf("%s feeds %s. %s feeds nothing.", h.From, h.Reader, h.Export.To)
 }
 
-// Conditions describes the harms that alarm.
-func Conditions(harms []registry.Harm) (list health.List) {
-	for _, h := range classifyHarms(harms) {
+// Conditions describes the risky changes that alarm.
+func Conditions(riskyChanges []registry.RiskyChange) (list health.List) {
+	for _, h := range classifyRiskyChanges(riskyChanges) {
 		object := health.Object{Type: "export", Account: h.Account, Name: h.Export.To, Part: h.source}
 		if h.Code == health.SubjectsShared || h.Code == health.ExportMissing {
 			object = health.Object{Type: "subjects", Account: h.Account, Name: h.source}
@@ -210,7 +210,7 @@ func Conditions(harms []registry.Harm) (list health.List) {
 	return list
 }
 
-func (h *harmClass) advice() string {
+func (h *riskyChangeClass) advice() string {
 	who, to := Names(h.edges), h.Export.To
 	switch {
 	case h.Code == health.SubjectsShared:

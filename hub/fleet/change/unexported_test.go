@@ -23,14 +23,14 @@ func TestTheExportOfAStreamEndsAndReturns(t *testing.T) {
 		t.Errorf("removed: %+v", e)
 	}
 	report.Exports, report.FormerStreams = nil, []string{"SHOP/sales"}
-	if e := effect(nil, sales); len(e.Harms) != 0 || len(e.Doubts) != 1 {
+	if e := effect(nil, sales); len(e.RiskyChanges) != 0 || len(e.Doubts) != 1 {
 		t.Errorf("put back: %+v", e)
 	}
-	if e := effect(nil, []plan.Export{{Stream: "SALSE", To: "SALES"}}); len(e.Harms) != 1 {
+	if e := effect(nil, []plan.Export{{Stream: "SALSE", To: "SALES"}}); len(e.RiskyChanges) != 1 {
 		t.Errorf("mistyped: %+v", e)
 	}
 	report.Site = true
-	if e := effect(nil, []plan.Export{{Stream: "LAB", To: "LAB"}}); len(e.Harms) != 0 || len(e.Doubts) != 1 {
+	if e := effect(nil, []plan.Export{{Stream: "LAB", To: "LAB"}}); len(e.RiskyChanges) != 0 || len(e.Doubts) != 1 {
 		t.Errorf("a further stream of a site: %+v", e)
 	}
 }

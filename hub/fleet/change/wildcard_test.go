@@ -31,11 +31,11 @@ func TestHarmsOfLeadingWildcards(t *testing.T) {
 	} {
 		before := []registry.Target{target(c.before)}
 		p := &registry.Proposal{Targets: before, Updates: []registry.Updated{{Target: target(c.after), Before: before[0].Rights}}}
-		harms, got := Consequences(p, facts)[0].Harms, ""
-		for _, h := range harms {
+		riskyChanges, got := Consequences(p, facts)[0].RiskyChanges, ""
+		for _, h := range riskyChanges {
 			got += fmt.Sprint(h.Code, " ", h.Export)
 		}
-		if open, _ := Open(harms, before, facts, p.Time); got != c.want || len(open) > 0 {
+		if open, _ := Open(riskyChanges, before, facts, p.Time); got != c.want || len(open) > 0 {
 			t.Errorf("%+v: got %q, and %v after an undo", c, got, open)
 		}
 	}

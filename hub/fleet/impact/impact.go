@@ -1,4 +1,4 @@
-// Package impact finds out what reads the streams that edges fill, and so which harms of a change still matter.
+// Package impact finds out what reads the streams that edges fill, and so which risky changes of a change still matter.
 // Package change has the rules.
 package impact
 
@@ -23,7 +23,7 @@ import (
 // headOffice is the reader of the streams that a site exports.
 const headOffice = "head office"
 
-// Monitor gathers the facts about the stored harms, and about those of a proposed change.
+// Monitor gathers the facts about the stored risky changes, and about those of a proposed change.
 type Monitor struct {
 	Node      Node
 	Scope     Scope
@@ -129,23 +129,23 @@ func (m *Monitor) sunk(sinks []config.Sink) map[accounts.StreamID]string {
 	return destinations
 }
 
-// Alarming returns the stored harms that fail the check.
-func (m *Monitor) Alarming(r *fleet.Report) []registry.Harm {
-	harms := m.Registry.Harms()
-	if len(harms) == 0 {
+// Alarming returns the stored risky changes that fail the check.
+func (m *Monitor) Alarming(r *fleet.Report) []registry.RiskyChange {
+	riskyChanges := m.Registry.RiskyChanges()
+	if len(riskyChanges) == 0 {
 		return nil
 	}
 	targets := m.Registry.Targets()
-	facts := change.Facts{Reports: change.ReportsByKey(r.Edges), Streams: change.StreamsOf(harms)}
+	facts := change.Facts{Reports: change.ReportsByKey(r.Edges), Streams: change.StreamsOf(riskyChanges)}
 	m.Measure(facts.Streams, targets)
-	_, alarming := change.Open(harms, targets, facts, r.Time)
+	_, alarming := change.Open(riskyChanges, targets, facts, r.Time)
 	return alarming
 }
 
 // Typos returns the exports of joined edges that seem mistyped, while their alarms are open.
 func (m *Monitor) Typos() (list []completeness.Omission) {
 	r := fleet.Report{Time: time.Now()}
-	if slices.ContainsFunc(m.Registry.Harms(), func(h registry.Harm) bool { return h.Code == health.ExportNoSource }) {
+	if slices.ContainsFunc(m.Registry.RiskyChanges(), func(h registry.RiskyChange) bool { return h.Code == health.ExportNoSource }) {
 		r = m.Scope.Report()
 	}
 	for _, h := range m.Alarming(&r) {
@@ -166,23 +166,23 @@ func (m *Monitor) Typos() (list []completeness.Omission) {
 	return list
 }
 
-// Acknowledge ends the alarms of the harms at the edges that a request selects, and returns them.
+// Acknowledge ends the alarms of the risky changes at the edges that a request selects, and returns them.
 func (m *Monitor) Acknowledge(req tracker.AckRequest) (health.List, error) {
 	_, isName := m.Registry.Target(req.Pattern)
 	matches := registry.Matcher(req.Pattern, isName)
-	chosen := func(h registry.Harm) bool {
+	chosen := func(h registry.RiskyChange) bool {
 		return h.Edge != "" && matches(h.Edge) && cmp.Or(req.Code, h.Code) == h.Code
 	}
-	if !slices.ContainsFunc(m.Registry.Harms(), chosen) {
+	if !slices.ContainsFunc(m.Registry.RiskyChanges(), chosen) {
 		return nil, nil
 	}
-	events := change.Conditions(slices.DeleteFunc(m.Alarming(new(m.Scope.Report())), func(h registry.Harm) bool { return !chosen(h) }))
-	return events, m.Registry.EditHarms(func(all []registry.Harm) []registry.Harm {
-		return slices.DeleteFunc(all, func(h registry.Harm) bool { return chosen(h) && h.Among(events) })
+	events := change.Conditions(slices.DeleteFunc(m.Alarming(new(m.Scope.Report())), func(h registry.RiskyChange) bool { return !chosen(h) }))
+	return events, m.Registry.EditRiskyChanges(func(all []registry.RiskyChange) []registry.RiskyChange {
+		return slices.DeleteFunc(all, func(h registry.RiskyChange) bool { return chosen(h) && h.Among(events) })
 	})
 }
 
-// NoteEndedSinks stores a harm for each target of an export that a reload has left without a sink.
+// NoteEndedSinks stores a risky change for each target of an export that a reload has left without a sink.
 func (m *Monitor) NoteEndedSinks(before []config.Sink) {
 	had, has := m.sunk(before), m.sunk(m.Node.Config().Sinks)
 	ended := map[accounts.StreamID]change.Use{}
@@ -196,17 +196,17 @@ func (m *Monitor) NoteEndedSinks(before []config.Sink) {
 	}
 	m.Measure(ended, nil)
 	facts, targets := change.Facts{Reports: change.ReportsByKey(m.Scope.Report().Edges)}, m.Registry.Targets()
-	var harms []registry.Harm
+	var riskyChanges []registry.RiskyChange
 	for s, use := range ended {
 		if change.Filled(s, targets, facts) {
 			m.Log.Warn("the last sink of a stream that edges fill has ended", "stream", accounts.Label(s.Account, s.Name))
-			harms = append(harms, registry.Harm{Code: health.ExportUnread, Account: accounts.Short(s.Account), Export: plan.Export{To: s.Name}, Time: time.Now(), Reader: had[s], Had: use.Msgs})
+			riskyChanges = append(riskyChanges, registry.RiskyChange{Code: health.ExportUnread, Account: accounts.Short(s.Account), Export: plan.Export{To: s.Name}, Time: time.Now(), Reader: had[s], Had: use.Msgs})
 		}
 	}
-	m.store(harms)
+	m.store(riskyChanges)
 }
 
-// NoteSiteExports stores a harm for each edge whose messages miss a site's new exports, although those of others
+// NoteSiteExports stores a risky change for each edge whose messages miss a site's new exports, although those of others
 // reach them. No plan could be judged by that reader before.
 func (m *Monitor) NoteSiteExports(added []config.Export) {
 	targets := m.Registry.Targets()
@@ -217,18 +217,18 @@ func (m *Monitor) NoteSiteExports(added []config.Export) {
 		s := accounts.StreamOf(x.Account, x.Stream)
 		facts.Streams[s], exported[s] = change.Use{Reader: headOffice}, true
 	}
-	harms := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h registry.Harm) bool {
+	riskyChanges := slices.DeleteFunc(change.Unread(targets, facts, time.Now()), func(h registry.RiskyChange) bool {
 		return !exported[accounts.StreamOf(h.Account, h.From)]
 	})
-	for i := range harms {
-		harms[i].Had = 0 // the stream's earlier messages have gone astray too
+	for i := range riskyChanges {
+		riskyChanges[i].Had = 0 // the stream's earlier messages have gone astray too
 	}
-	m.store(harms)
+	m.store(riskyChanges)
 }
 
-func (m *Monitor) store(harms []registry.Harm) {
-	if len(harms) > 0 && m.Registry.EditHarms(func(all []registry.Harm) []registry.Harm { return append(all, harms...) }) != nil {
-		for _, c := range change.Conditions(harms) { // this node keeps them, until they are acknowledged
+func (m *Monitor) store(riskyChanges []registry.RiskyChange) {
+	if len(riskyChanges) > 0 && m.Registry.EditRiskyChanges(func(all []registry.RiskyChange) []registry.RiskyChange { return append(all, riskyChanges...) }) != nil {
+		for _, c := range change.Conditions(riskyChanges) { // this node keeps them, until they are acknowledged
 			m.Node.RecordEvent(c)
 		}
 	}

@@ -31,7 +31,7 @@ func startTenantsHub(t *testing.T, n *node, users map[string]string) *hub {
 		c.Users = append(c.Users, auth.User{Name: name, Password: "pw", Account: account, Streams: []string{"*"}})
 	}
 	l, err := link.NewHub(link.HubOptions{
-		Config: c, Carrier: network, Targets: ingest.New(ingest.Options{Engine: n.engine}),
+		Config: c, Transport: network, Targets: ingest.New(ingest.Options{Engine: n.engine}),
 		Admit: func(id *auth.Identity) error {
 			if id.Account == "" || n.engine.Serves(id.Account) {
 				return nil
@@ -66,8 +66,8 @@ func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.E
 	}
 	turnHash()
 	e, err := link.NewEdge(link.EdgeOptions{
-		Carrier: network,
-		Device:  device, Sources: sources, States: export.Meta(n.engine.Meta()),
+		Transport: network,
+		Device:    device, Sources: sources, States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: user, Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,

@@ -39,7 +39,7 @@ func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // network is the transport for the links between edge and hub in the running test. Outside of
 // simulate it is nil, which selects QUIC.
-var network transport.Carrier
+var network transport.Transport
 
 // simulate runs a test on a simulated clock and network. The test must not be parallel.
 func simulate(t *testing.T, test func(*testing.T)) {
@@ -100,7 +100,7 @@ func startHub(t testing.TB, dir, listen string, mod func(*ingest.Options), mods 
 		mod(&o)
 	}
 	conf := link.HubOptions{
-		Targets: hashTargets{ingest.New(o)}, Log: o.Log, Carrier: network,
+		Targets: hashTargets{ingest.New(o)}, Log: o.Log, Transport: network,
 		Config: link.HubConfig{
 			Listen: listen, Name: "hub", TLS: auth.ServerTLS{Dir: dir}, Timing: timing,
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"PLANT*", "KV_*", "OBJ_*"}}},

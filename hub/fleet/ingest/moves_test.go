@@ -62,8 +62,8 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...tr
 		t.Fatal(err)
 	}
 	e, err := link.NewEdge(link.EdgeOptions{
-		Carrier: network,
-		Device:  device, Sources: export.SubjectSources(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
+		Transport: network,
+		Device:    device, Sources: export.SubjectSources(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: "edge", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: parts, Timing: timing,

@@ -80,7 +80,7 @@ func (t *target) start() error {
 			t.pos.Others = append(t.pos.Others, frame.OtherStream{UID: uid, Msgs: other.Msgs, Through: other.Through})
 		}
 		if uid == t.req.UID || !known {
-			t.pos.Marks = append(t.pos.Marks, t.stream.SourceMarks(t.req.Edge, uid)...)
+			t.pos.Tails = append(t.pos.Tails, t.stream.SourceTails(t.req.Edge, uid)...)
 		}
 	}
 	t.pos.Damaged = t.stream.DamagedWithPositions()

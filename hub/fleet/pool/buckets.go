@@ -23,8 +23,8 @@ type bucketWrite struct {
 type bucketKind struct{ stream, read, write string }
 
 var (
-	edgesBucket = bucketKind{tracker.Stream, "edges.bucket.read", "edges.bucket.write"}
-	booksBucket = bucketKind{tracker.BooksStream, "edges.books.read", "edges.books.write"}
+	edgesBucket        = bucketKind{tracker.Stream, "edges.bucket.read", "edges.bucket.write"}
+	completenessBucket = bucketKind{tracker.CompletenessStream, "edges.books.read", "edges.books.write"}
 )
 
 func (m *Member) serveBuckets(kind bucketKind) {

@@ -94,7 +94,7 @@ func TestReplaceAndRevoke(t *testing.T) {
 
 		r.kill(2)
 		r.Ready()
-		r.check(r.tracker(0).Revoke("shop", admin.Caller{}, registry.SignOff{}))
+		r.check(r.tracker(0).Revoke("shop", admin.Caller{}, registry.DeviceSignOff{}))
 		r.awaitRefusal(e, "shut out")
 		r.restart(2)
 		r.awaitRefusal(r.edge("again", 2, successor), "shut out")
@@ -140,7 +140,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		e.add(1)
 		r.drain(e)
 		later := join(r.tracker(1), open)
-		r.check(r.tracker(0).Revoke("later", admin.Caller{}, registry.SignOff{}))
+		r.check(r.tracker(0).Revoke("later", admin.Caller{}, registry.DeviceSignOff{}))
 		time.Sleep(time.Second)
 
 		// A node that restarts while the others are down is ready at once, and has the certificate,
@@ -156,7 +156,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		e.add(1)
 		r.awaitRefusal(r.edge("later", 2, later), "shut out")
 		r.Await("the edge hears why", func() bool { return strings.Contains(e.Status().Obstacle, "no majority") })
-		if err := r.tracker(2).Revoke("shop", admin.Caller{}, registry.SignOff{}); err == nil || e.acknowledged() != 1 {
+		if err := r.tracker(2).Revoke("shop", admin.Caller{}, registry.DeviceSignOff{}); err == nil || e.acknowledged() != 1 {
 			t.Errorf("without a majority: %d acknowledged, revoking gives %v", e.acknowledged(), err)
 		}
 		r.restart(1)
@@ -177,7 +177,7 @@ func TestStaleRefusal(t *testing.T) {
 		enter()
 		e := r.edge("shop", 2, shop)
 		r.Await("the edge knows all nodes", func() bool { return len(e.Status().LearnedURLs) == 2 })
-		r.check(r.tracker(2).Revoke("shop", admin.Caller{}, registry.SignOff{}))
+		r.check(r.tracker(2).Revoke("shop", admin.Caller{}, registry.DeviceSignOff{}))
 		e.Close()
 		r.net.Partition([]string{"n2"}, []string{"n0", "n1"})
 		time.Sleep(15 * time.Second)
@@ -207,7 +207,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		r.net.Partition([]string{r.Nodes[i].Name}, []string{r.Nodes[stale].Name})
-		r.check(r.tracker(leader).Revoke("shop", admin.Caller{}, registry.SignOff{}))
+		r.check(r.tracker(leader).Revoke("shop", admin.Caller{}, registry.DeviceSignOff{}))
 		time.Sleep(time.Second)
 		e.add(1)
 		if time.Sleep(10 * time.Second); e.acknowledged() != 1 {

@@ -103,7 +103,7 @@ func (l *Listener) trackerOptions(b tracker.Buckets) tracker.Options {
 		Devices:       l.m.Devices.Records,
 		Log:           l.m.o.Log,
 		NotifyUse:     l.notifyUse,
-		Books:         &tracker.BookOptions{Registry: l.m.Devices, Ask: l.notifyMarks, Inspect: l.inspect},
+		Completeness:  &tracker.CompletenessOptions{Registry: l.m.Devices, Ask: l.notifyWatermarks, Inspect: l.inspect},
 		RecordEvent:   l.m.o.RecordEvent,
 		NotifyAcks:    func(n fleet.AckNotice) bool { return l.notifyEdge(serviceAcks, n) },
 		NotifyClients: l.notifyClients,

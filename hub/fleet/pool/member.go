@@ -6,7 +6,7 @@
 //	invited edges    are values in the meta state                   devices.go, hub/fleet/registry
 //	URLs, keyring    are too; each node adds its own                listener.go, sync/link
 //	the fleet        is tracked by one node, which polls the rest   owner.go, fleet.go, hub/fleet/tracker
-//	books            are kept by the same node                      books.go, hub/fleet/tracker
+//	completeness logs            are kept by the same node                      completeness.go, hub/fleet/tracker
 //	their streams    grow to three replicas                         growth.go
 //	nodes            poll each other, and balance their edges       nodes.go, spread.go
 //
@@ -130,8 +130,8 @@ func NewMember(o Options) (*Member, error) {
 	m.serveFleet()
 	m.serveWhy()
 	m.serveBuckets(edgesBucket)
-	m.serveBuckets(booksBucket)
-	m.serveBooks()
+	m.serveBuckets(completenessBucket)
+	m.serveCompleteness()
 	m.serveSources()
 	m.serveKnownClients()
 	m.serveNodes()

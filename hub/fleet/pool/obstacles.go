@@ -28,7 +28,7 @@ func (m *Member) Obstacles(ctx context.Context, id *auth.Identity, streams []str
 		}
 	}
 	if nodes := m.unreached(); len(nodes) > 0 { // live messages cross no third node
-		text := fmt.Sprintf("node %q of the hub does not reach node %q, so live messages miss the clients there: mend the network between the nodes", m.o.Mesh.Name(), nodes[0])
+		text := fmt.Sprintf("node %q of the hub does not reach node %q, so live messages miss the clients there: fix the network between the nodes", m.o.Mesh.Name(), nodes[0])
 		o.Count, o.Text = o.Count+1, cmp.Or(o.Text, text)
 	}
 	return o

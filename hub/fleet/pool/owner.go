@@ -42,7 +42,7 @@ type trackerOwner struct {
 	lock    chan struct{} // guards the next four fields
 	tracker *tracker.Tracker
 	buckets *buckets // those of the tracker
-	books   *buckets
+	periods *buckets
 	waiting time.Time // since when the tracker waits for a bucket
 
 	mu    sync.Mutex // guards the fields below; never held during I/O
@@ -159,9 +159,9 @@ func (l *Listener) runTracker() {
 func (l *Listener) bucketHasReturned() bool {
 	k := &l.owner
 	k.lock <- struct{}{}
-	b, books := k.buckets, k.books
+	b, periods := k.buckets, k.periods
 	<-k.lock
-	return b != nil && (b.canReadMore(l.work.ctx) || books.canReadMore(l.work.ctx))
+	return b != nil && (b.canReadMore(l.work.ctx) || periods.canReadMore(l.work.ctx))
 }
 
 // openTracker returns the tracker of edge health. If it is not open yet and this node should run it,
@@ -190,11 +190,11 @@ func (l *Listener) openTracker(ctx context.Context) (*tracker.Tracker, error) {
 	if err != nil {
 		return nil, err
 	}
-	books, err := l.fetchBuckets(ctx, booksBucket)
+	periods, err := l.fetchBuckets(ctx, completenessBucket)
 	if err != nil {
 		return nil, err
 	}
-	unread := len(b.unread)+len(books.unread) > 0
+	unread := len(b.unread)+len(periods.unread) > 0
 	if unread && k.waiting.IsZero() {
 		k.waiting = time.Now()
 	}
@@ -202,8 +202,8 @@ func (l *Listener) openTracker(ctx context.Context) (*tracker.Tracker, error) {
 		return nil, errUnread
 	}
 	o := l.trackerOptions(b)
-	o.Books.Buckets, o.Books.Ready = books, func() error { return l.booksReady(books) }
-	k.tracker, k.buckets, k.books, k.waiting = tracker.Open(o), b, books, time.Time{}
+	o.Completeness.Buckets, o.Completeness.Ready = periods, func() error { return l.completenessReady(periods) }
+	k.tracker, k.buckets, k.periods, k.waiting = tracker.Open(o), b, periods, time.Time{}
 	return k.tracker, nil
 }
 

@@ -113,7 +113,7 @@ func (r *rig) listen(i int) {
 		Rights:   func(*auth.Identity) *plan.Rights { return &plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}} },
 		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Feeds.Attach},
 		Log:      slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
-		Carrier: &quic.Carrier{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
+		Transport: &quic.Transport{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
 			h.sock, err = r.socket(network, addr)
 			return h.sock, err
 		}}},
@@ -168,7 +168,7 @@ func (r *rig) edge(name string, node int, mods ...func(*link.EdgeOptions)) *edge
 			URLs: r.hubs[node].Advertise, Name: name, Auth: auth.Login{User: "edge", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: r.hubs[node].Hub.Fingerprint()}, Exports: []transfer.Export{{Stream: "POS", To: "SALES"}},
 		},
-		Device: must(nkeys.CreateUser()), Sources: e, States: states{&e.states}, Carrier: &quic.Carrier{Network: &simnet.Override{UDP: r.socket}},
+		Device: must(nkeys.CreateUser()), Sources: e, States: states{&e.states}, Transport: &quic.Transport{Network: &simnet.Override{UDP: r.socket}},
 	}
 	for _, mod := range mods {
 		mod(&o)

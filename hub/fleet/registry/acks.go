@@ -17,8 +17,8 @@ func (r *Registry) Acks() health.Acks { return r.state.Load().acks }
 // Acknowledge ends the alarms of the hub's own events on all nodes.
 func (r *Registry) Acknowledge(events health.List, by admin.Caller) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
-		open := slices.DeleteFunc(s.fleet.allHarms(), func(h Harm) bool { return h.Among(events) })
-		changes := append(s.record(now, AckEvent(events, by)), s.fleet.setHarms(open)...)
+		open := slices.DeleteFunc(s.fleet.allRiskyChanges(), func(h RiskyChange) bool { return h.Among(events) })
+		changes := append(s.record(now, AckEvent(events, by)), s.fleet.setRiskyChanges(open)...)
 		return append(changes, entry(acksKey, s.acks.Add(events.Acks()))), nil
 	})
 }

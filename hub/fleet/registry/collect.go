@@ -17,8 +17,8 @@ const collectFor = 7 * 24 * time.Hour
 type Collection struct {
 	Key   string    `json:"edge_id"`
 	Until time.Time `json:"until"`
-	// UntilFarewell ends it earlier, when the device stops with nothing left.
-	UntilFarewell bool `json:"until_farewell,omitempty"`
+	// UntilFinalReport ends it earlier, when the device stops with nothing left.
+	UntilFinalReport bool `json:"until_farewell,omitempty"`
 }
 
 // holds reports whether the device with that key is the edge's present one, and is not revoked.

@@ -219,7 +219,7 @@ func (r *Registry) Replace(req Request) (Invited, error) {
 
 // Revoke bans an edge, ends its collection, and withdraws the invitations for its name. It is idempotent.
 // It keeps the sign-off unless that is zero.
-func (r *Registry) Revoke(name string, by admin.Caller, signOff SignOff) error {
+func (r *Registry) Revoke(name string, by admin.Caller, signOff DeviceSignOff) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.withdraw(name, now)
 		event := Event{By: by, Command: "revoke"}

@@ -139,11 +139,11 @@ func TestInvitationEnds(t *testing.T) {
 
 func TestRevoke(t *testing.T) {
 	b := open(t, &memory{})
-	if err := b.Revoke("store-1", admin.Caller{}, SignOff{}); !errors.Is(err, ErrUnknown) {
+	if err := b.Revoke("store-1", admin.Caller{}, DeviceSignOff{}); !errors.Is(err, ErrUnknown) {
 		t.Error(err)
 	}
 	secret := invited(t, b, "store-1")
-	if err := b.Revoke("store-1", admin.Caller{}, SignOff{}); err != nil {
+	if err := b.Revoke("store-1", admin.Caller{}, DeviceSignOff{}); err != nil {
 		t.Fatal(err)
 	}
 	_, err := b.Join("U1", secret)
@@ -154,7 +154,7 @@ func TestRevoke(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := b.Revoke("store-1", admin.Caller{}, SignOff{}); err != nil {
+		if err := b.Revoke("store-1", admin.Caller{}, DeviceSignOff{}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -308,7 +308,7 @@ func TestClose(t *testing.T) {
 	if _, err := b.Join("U1", secret); !errors.Is(err, ErrClosed) {
 		t.Error(err)
 	}
-	if err := b.Revoke("store-1", admin.Caller{}, SignOff{}); !errors.Is(err, ErrClosed) {
+	if err := b.Revoke("store-1", admin.Caller{}, DeviceSignOff{}); !errors.Is(err, ErrClosed) {
 		t.Error(err)
 	}
 	if _, err := open(t, m).Join("U1", secret); err != nil {

@@ -240,7 +240,7 @@ func TestUpdate(t *testing.T) {
 		}
 		secret := invited(t, b, "store-3")
 		_, err := b.Invite(Request{Name: "store-4", Valid: time.Nanosecond})
-		if err := errors.Join(err, b.Revoke("store-2", admin.Caller{}, SignOff{})); err != nil {
+		if err := errors.Join(err, b.Revoke("store-2", admin.Caller{}, DeviceSignOff{})); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
@@ -323,7 +323,7 @@ func TestTokenInUse(t *testing.T) {
 			t.Fatal(err)
 		}
 		refused(t, invite("a_b", exports("A=B")), "would both be a_b")
-		if err := errors.Join(b.Revoke("a b", admin.Caller{}, SignOff{}), invite("a_b", exports("A=B")), invite("a.b", explicit)); err != nil {
+		if err := errors.Join(b.Revoke("a b", admin.Caller{}, DeviceSignOff{}), invite("a_b", exports("A=B")), invite("a.b", explicit)); err != nil {
 			t.Fatal(err)
 		}
 		refused(t, invite("a b", uses), "would both be a_b")

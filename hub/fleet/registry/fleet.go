@@ -11,23 +11,23 @@ import (
 
 // The keys of the fleet's entries.
 const (
-	groupsKey  = "groups"
-	undoKey    = "undo/"    // followed by a number, as in the history
-	profileKey = "profile/" // followed by an edge's name
-	harmsKey   = "harms/"   // followed by an edge's name, or by nothing for the hub's own
+	groupsKey       = "groups"
+	undoKey         = "undo/"    // followed by a number, as in the history
+	profileKey      = "profile/" // followed by an edge's name
+	riskyChangesKey = "harms/"   // followed by an edge's name, or by nothing for the hub's own
 )
 
 // fleetState is the part of a [state] that serves the operator. No edge's link depends on it, so an unreadable
 // entry counts as absent.
 type fleetState struct {
-	groups   []Group
-	defaults plan.ExportDefaults // until [Registry.ConvertDefaults]
-	hours    calendars
-	laggards laggards
-	removed  groupRemovals
-	undo     []Entry // the encoded steps, oldest first
-	profiles map[string]fleet.Profile
-	harms    map[string][]Harm
+	groups       []Group
+	defaults     plan.ExportDefaults // until [Registry.ConvertDefaults]
+	hours        calendars
+	laggards     laggards
+	removed      groupRemovals
+	undo         []Entry // the encoded steps, oldest first
+	profiles     map[string]fleet.Profile
+	riskyChanges map[string][]RiskyChange
 }
 
 // storedGroups is the value of groupsKey.
@@ -95,12 +95,12 @@ func (s *state) laggardsAfter(e *Event, groups []Group, p *Proposal) laggards {
 func (f fleetState) apply(changes []Entry) fleetState {
 	next := f
 	next.undo = applyLog(undoKey, f.undo, changes)
-	next.profiles, next.harms = cloneFor(changes, profileKey, f.profiles), cloneFor(changes, harmsKey, f.harms)
+	next.profiles, next.riskyChanges = cloneFor(changes, profileKey, f.profiles), cloneFor(changes, riskyChangesKey, f.riskyChanges)
 	for _, c := range changes {
 		if name, ok := strings.CutPrefix(c.Key, profileKey); ok {
 			_ = set(next.profiles, name, c.Value)
-		} else if name, ok := strings.CutPrefix(c.Key, harmsKey); ok {
-			_ = set(next.harms, name, c.Value)
+		} else if name, ok := strings.CutPrefix(c.Key, riskyChangesKey); ok {
+			_ = set(next.riskyChanges, name, c.Value)
 		} else if c.Key == groupsKey {
 			var stored storedGroups
 			_ = unpack(c.Value, &stored)

@@ -70,7 +70,7 @@ func TestJoinWakesNoOtherEdge(t *testing.T) {
 		t.Fatal(err)
 	}
 	want("a join", "true false false")
-	if err := r.Revoke("leeds", admin.Caller{}, SignOff{}); err != nil {
+	if err := r.Revoke("leeds", admin.Caller{}, DeviceSignOff{}); err != nil {
 		t.Fatal(err)
 	}
 	want("a revocation", "true true false")
@@ -104,7 +104,7 @@ func TestIndexesFollowRandomChanges(t *testing.T) {
 		switch choice := random.IntN(4); {
 		case err != nil, choice == 0:
 		case choice == 1:
-			err = r.Revoke(name, admin.Caller{}, SignOff{})
+			err = r.Revoke(name, admin.Caller{}, DeviceSignOff{})
 		default:
 			_, err = r.Join(key, made[0].Secret.String())
 		}
@@ -168,7 +168,7 @@ func TestRightsOfAKeyPrefix(t *testing.T) {
 	if rights := r.RightsOf("UAA"); rights == nil || !rights.MayPublish("alarm") || r.RightsOf("UAB") != nil {
 		t.Errorf("the edge has the rights %v, and another key has %v", rights, r.RightsOf("UAB"))
 	}
-	if err := r.Revoke("leeds", admin.Caller{}, SignOff{}); err != nil {
+	if err := r.Revoke("leeds", admin.Caller{}, DeviceSignOff{}); err != nil {
 		t.Fatal(err)
 	}
 	if rights := r.RightsOf("UAA"); rights == nil || !rights.IsZero() {

@@ -12,7 +12,7 @@ import (
 )
 
 // A token cannot tell a rename from a copied disk. But each machine's hello has the name under which it
-// has joined, so the hub can refuse the one whose messages it would book under another shop.
+// has joined, so the hub can refuse the one whose messages it would completeness log under another shop.
 
 // conflicts reports whether a hello has another name than its key has here. An edge that takes no plans may
 // choose its name. So may one that has never linked under the name of its key.

@@ -102,7 +102,7 @@ func TestCollectionEnds(t *testing.T) {
 		ok(b.Collect(CollectRequest{Edge: "U1"}, admin.Caller{}))
 		ok(b.Find("U1"))
 		for _, key := range []string{"U1", "U2"} {
-			ok(nil, b.Revoke("york", admin.Caller{}, SignOff{}))
+			ok(nil, b.Revoke("york", admin.Caller{}, DeviceSignOff{}))
 			if dial(b, key, "york") {
 				t.Fatalf("%s outlasts a revocation", key)
 			}

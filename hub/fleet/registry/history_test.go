@@ -45,11 +45,11 @@ func TestHistory(t *testing.T) {
 	}}
 	_, errSet := b.Update(set)
 	_, errUnchanged := b.Update(set)
-	if err := errors.Join(errJoin, errReplace, errSet, errUnchanged, b.Revoke("store-1", anna, SignOff{}), b.Revoke("store-1", ben, SignOff{})); err != nil {
+	if err := errors.Join(errJoin, errReplace, errSet, errUnchanged, b.Revoke("store-1", anna, DeviceSignOff{}), b.Revoke("store-1", ben, DeviceSignOff{})); err != nil {
 		t.Fatal(err)
 	}
 	store.err = errors.New("disk full")
-	refused(t, b.Revoke("store-2", ben, SignOff{}), "disk full")
+	refused(t, b.Revoke("store-2", ben, DeviceSignOff{}), "disk full")
 
 	all := b.History("", 0)
 	if got := commands(all); got != "anna invite, ben replace, ben set, anna revoke" {
@@ -118,7 +118,7 @@ func TestHistoryInACluster(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := node.Revoke(name, admin.Caller{User: name}, SignOff{}); err != nil {
+		if err := node.Revoke(name, admin.Caller{User: name}, DeviceSignOff{}); err != nil {
 			t.Fatal(err)
 		}
 		nodes = append(nodes, node)

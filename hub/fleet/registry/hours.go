@@ -22,7 +22,7 @@ type storedHours struct {
 // SameHours reports whether two lists are written alike.
 func SameHours(a, b []hours.Entry) bool { return slices.EqualFunc(a, b, hours.Entry.Equal) }
 
-// after returns what a change to these entries stores. A list that stays keeps its signature.
+// after returns what a change to these entries stores. A list that stays keeps its sign-off.
 func (h storedHours) after(entries []hours.Entry, by admin.Caller, now time.Time) storedHours {
 	switch {
 	case SameHours(h.Entries, entries):

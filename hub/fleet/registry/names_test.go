@@ -23,7 +23,7 @@ func TestNamesOfAnotherCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	here.Apply(names.Source{Cluster: "north"}, changes)
+	here.Apply(names.ClaimOrigin{Cluster: "north"}, changes)
 
 	like, _ := north.Device("store-1")
 	request := func(name string) (Request, error) {
@@ -91,7 +91,7 @@ func TestDottedNamesElsewhere(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		here.Apply(names.Source{Cluster: "north"}, changes)
+		here.Apply(names.ClaimOrigin{Cluster: "north"}, changes)
 		_, err = south.Invite(order[1])
 		refused(t, err, "would reach the edge")
 	}
@@ -104,7 +104,7 @@ func TestDottedNamesElsewhere(t *testing.T) {
 	if _, err := b.Join("U1", made[0].Secret.String()); err != nil {
 		t.Fatal(err)
 	}
-	if err := b.Revoke("berlin", admin.Caller{}, SignOff{}); err != nil {
+	if err := b.Revoke("berlin", admin.Caller{}, DeviceSignOff{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := b.Invite(inner); err != nil {

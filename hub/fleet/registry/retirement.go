@@ -10,23 +10,23 @@ import (
 // Retirement says what becomes of the device that an invitation replaces. By default the hub refuses it from the
 // join on, because a thief would have the same key.
 type Retirement struct {
-	// Collect admits the device until its first farewell after the join.
-	Collect bool    `json:"collect,omitempty"`
-	SignOff SignOff `json:"sign_off,omitzero"`
+	// Collect admits the device until its first final report after the join.
+	Collect bool          `json:"collect,omitempty"`
+	SignOff DeviceSignOff `json:"sign_off,omitzero"`
 }
 
-// SignOff accepts in advance a device's time from its last mark up to its replacement or revocation.
-type SignOff struct {
+// DeviceSignOff accepts in advance a device's time from its last mark up to its replacement or revocation.
+type DeviceSignOff struct {
 	Key string `json:"edge_id"`
-	completeness.Signature
+	completeness.SignOff
 }
 
-// SignatureFor returns the signature if it concerns the device with that key.
-func (s SignOff) SignatureFor(key string) completeness.Signature {
+// For returns the sign-off if it concerns the device with that key.
+func (s DeviceSignOff) For(key string) completeness.SignOff {
 	if s.Key != key {
-		return completeness.Signature{}
+		return completeness.SignOff{}
 	}
-	return s.Signature
+	return s.SignOff
 }
 
 // checkRetirement returns why the present device of an edge cannot retire in that way.
@@ -60,15 +60,15 @@ func (d *Device) retire(before *Device, how Retirement) {
 		d.SignOff = how.SignOff
 	}
 	if how.Collect && before.Key != d.Key && before.Revoked.IsZero() {
-		d.Collection = Collection{Key: before.Key, Until: d.Joined.Add(collectFor), UntilFarewell: true}
+		d.Collection = Collection{Key: before.Key, Until: d.Joined.Add(collectFor), UntilFinalReport: true}
 	}
 }
 
-// Dismiss ends the collection of a device, if that has only waited for its farewell.
+// Dismiss ends the collection of a device, if that has only waited for its final report.
 func (r *Registry) Dismiss(name, key string) error {
 	return r.change(func(s *state, now time.Time) ([]Entry, error) {
 		d, event := s.devices.get(name), Event{Command: "collect"}
-		if d.Collection.Key != key || !d.Collection.UntilFarewell || !d.endCollection(&event, now) {
+		if d.Collection.Key != key || !d.Collection.UntilFinalReport || !d.endCollection(&event, now) {
 			return nil, nil
 		}
 		event.add(name, "it has stopped with nothing left")

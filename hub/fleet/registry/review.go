@@ -20,33 +20,33 @@ type Proposal struct {
 	Secrets logins.Secrets
 
 	// These describe the registry before the change.
-	Targets  []Target
-	Revoked  []string // the names of the revoked edges
-	Groups   []Group
-	Harms    []Harm
-	laggards laggards
+	Targets      []Target
+	Revoked      []string // the names of the revoked edges
+	Groups       []Group
+	RiskyChanges []RiskyChange
+	laggards     laggards
 
 	Undoes *Step // set for [Registry.Undo]
 }
 
-// Review judges a proposal. It returns all harms that are to be stored, or an error that cancels the change. It
+// Review judges a proposal. It returns all risky changes that are to be stored, or an error that cancels the change. It
 // is called again if another node has changed the registry. A nil Review accepts everything.
-type Review func(*Proposal) ([]Harm, error)
+type Review func(*Proposal) ([]RiskyChange, error)
 
-// review completes p, and returns the changes that store its harms.
+// review completes p, and returns the changes that store its risky changes.
 func (s *state) review(judge Review, p *Proposal) ([]Entry, error) {
 	if judge == nil {
 		return nil, nil
 	}
-	p.Groups, p.Harms, p.laggards = s.fleet.groups, s.fleet.allHarms(), s.fleet.laggards
+	p.Groups, p.RiskyChanges, p.laggards = s.fleet.groups, s.fleet.allRiskyChanges(), s.fleet.laggards
 	p.Hours = s.fleet.hours.Entries
 	for name, d := range s.devices.all() {
 		if !d.Revoked.IsZero() {
 			p.Revoked = append(p.Revoked, name)
 		}
 	}
-	harms, err := judge(p)
-	return s.fleet.setHarms(harms), err
+	riskyChanges, err := judge(p)
+	return s.fleet.setRiskyChanges(riskyChanges), err
 }
 
 // After returns the edges and open invitations as the change would leave them.

@@ -32,6 +32,6 @@ func TestSites(t *testing.T) {
 		time.Sleep(helloDelay)
 		synctest.Wait()
 		want(err, "[early plant]")
-		want(b.Revoke("plant", admin.Caller{}, SignOff{}), "[early]")
+		want(b.Revoke("plant", admin.Caller{}, DeviceSignOff{}), "[early]")
 	})
 }

@@ -27,11 +27,11 @@ type Device struct {
 	// Former lists the public keys of the devices that this one has replaced, the latest first.
 	Former []string `json:"former,omitempty"`
 	// Named says that the device knows itself by Name, so a hello with another name comes from another store.
-	Named      bool       `json:"named,omitempty"`
-	Renamed    bool       `json:"renamed,omitempty"` // its key had another name before it joined
-	Site       bool       `json:"site,omitempty"`    // it is a hub that has joined this one
-	Collection Collection `json:"collection,omitzero"`
-	SignOff    SignOff    `json:"sign_off,omitzero"` // the latest, for this device or a former one
+	Named      bool          `json:"named,omitempty"`
+	Renamed    bool          `json:"renamed,omitempty"` // its key had another name before it joined
+	Site       bool          `json:"site,omitempty"`    // it is a hub that has joined this one
+	Collection Collection    `json:"collection,omitzero"`
+	SignOff    DeviceSignOff `json:"sign_off,omitzero"` // the latest, for this device or a former one
 	// Away is set if the device was replaced, and has joined again.
 	Away auth.Absence `json:"away,omitzero"`
 }
@@ -282,7 +282,7 @@ func (s *state) join(hash, key string, named, site bool, now time.Time) []Entry 
 	d.Former = d.Former[:min(len(d.Former), maxFormer)]
 	other, known := s.deviceOf(key)
 	d.Renamed = known && other.Name != d.Name
-	changes := append(s.dropMendedStrays(key, d.Name), entry(invitationKey+hash, i), entry(deviceKey+d.Name, d))
+	changes := append(s.dropFixedStrays(key, d.Name), entry(invitationKey+hash, i), entry(deviceKey+d.Name, d))
 	if !d.Renamed {
 		return changes
 	}

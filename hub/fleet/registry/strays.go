@@ -77,8 +77,8 @@ func (s *state) dropEndedStrays(now time.Time) []Entry {
 	})
 }
 
-// dropMendedStrays ends the alarms that a join mends. Other copies of that key are still refused.
-func (s *state) dropMendedStrays(key, name string) []Entry {
+// dropFixedStrays ends the alarms that a join fixes. Other copies of that key are still refused.
+func (s *state) dropFixedStrays(key, name string) []Entry {
 	return s.dropStrays(func(m Stray) bool {
 		if m.Code != health.NameConflict {
 			return m.Key == key

@@ -126,7 +126,7 @@ func (r *Registry) Apply(groups []Group, u Update) error {
 }
 
 // update edits the chosen targets, and adds them to p. It returns the changes that store them and the
-// groups, with their event, their harms and the step that undoes them.
+// groups, with their event, their risky changes and the step that undoes them.
 func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, event Event, file storedGroups) (changes []Entry, _ error) {
 	tokens, neighbors, skipped := tokensOf(p.Targets), r.neighbors(p.Targets), map[string]bool{}
 	for _, t := range chosen {
@@ -176,14 +176,14 @@ func (r *Registry) update(s *state, u *Update, p *Proposal, chosen []Target, eve
 		changes = append(changes, Entry{groupsKey, pack(file)})
 	}
 	p.NextGroups, p.NextHours = file.Groups, file.Hours.Entries
-	harms, err := s.review(u.Review, p)
+	riskyChanges, err := s.review(u.Review, p)
 	if err != nil || len(changes) == 0 {
 		return nil, err
 	}
 	if p.Undoes == nil {
 		changes = append(changes, s.saveStep(p, event, regrouped)...)
 	}
-	return slices.Concat(changes, harms, s.record(p.Time, event)), nil
+	return slices.Concat(changes, riskyChanges, s.record(p.Time, event)), nil
 }
 
 // checkEdit returns an error if a target's next rights do not fit the cluster or the other edges.
@@ -312,6 +312,6 @@ func (r *Registry) newInvitations(s *state, now time.Time, command string, reque
 		event.add(req.Name, s.describe(&req, now)...)
 		changes = append(changes, s.invite(invite.Hash(i.Secret.String()), Invitation{Name: req.Name, Rights: req.Rights, Made: now, Expires: i.Expires, Unlinked: req.Unlinked, Retirement: req.Retirement})...)
 	}
-	harms, err := s.review(review, p)
-	return slices.Concat(changes, harms, s.record(now, event)), made, err
+	riskyChanges, err := s.review(review, p)
+	return slices.Concat(changes, riskyChanges, s.record(now, event)), made, err
 }

@@ -33,14 +33,14 @@ func (t *Tracker) Acknowledge(req AckRequest) (result AckResult, err error) {
 }
 
 func (t *Tracker) acknowledge(now time.Time, req AckRequest) AckResult {
-	if t.books.kept() { // a loss that the operator has just seen may have no gap yet
+	if t.logs.kept() { // a loss that the operator has just seen may have no gap yet
 		t.scan(now, minWriteInterval)
 	}
 	edges := t.report(now).Edges
 	matches := registry.Matcher(req.Pattern, slices.ContainsFunc(edges, func(e fleet.Edge) bool { return e.Name == req.Pattern }))
 	result, changed := t.addAcks(now, matches, req.Code, edges)
 	if req.Code == "" || req.Code == health.ExportLost {
-		t.books.acknowledge(matches)
+		t.logs.acknowledge(matches)
 	}
 	if len(changed) > 0 {
 		t.flush(now)

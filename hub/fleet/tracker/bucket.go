@@ -39,7 +39,7 @@ type Buckets interface {
 // localBuckets implements Buckets on the local engine.
 type localBuckets struct {
 	engine  *jetstream.Engine
-	stream  string                       // [Stream] or [BooksStream]
+	stream  string                       // [Stream] or [CompletenessStream]
 	written map[string]*jetstream.Stream // the stream of the bucket that was last read or written, by account
 }
 
@@ -81,10 +81,10 @@ func (l localBuckets) Write(account string, records []Record) error {
 	return WriteBucket(l.engine, st, records)
 }
 
-// BucketConfig returns the configuration of [Stream] or [BooksStream].
+// BucketConfig returns the configuration of [Stream] or [CompletenessStream].
 func BucketConfig(stream string) api.StreamConfig {
 	about := "How the edges fare."
-	if stream == BooksStream {
+	if stream == CompletenessStream {
 		about = "Which periods are complete."
 	}
 	return api.StreamConfig{
@@ -97,7 +97,7 @@ func BucketConfig(stream string) api.StreamConfig {
 // ErrForged means that a bucket is marked as the hub's own in its metadata, but holds records that
 // a client has written. That can happen because clients can set the marker themselves, and can add
 // subjects to the hub's bucket.
-var ErrForged = errors.New("a client has written to it, so the hub ignores and replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream + " and " + BooksStream)
+var ErrForged = errors.New("a client has written to it, so the hub ignores and replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream + " and " + CompletenessStream)
 
 func bucketOf(st *jetstream.Stream) string { return strings.TrimPrefix(st.Name(), "KV_") }
 

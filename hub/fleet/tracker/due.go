@@ -21,10 +21,10 @@ const (
 	// keeps changing. It does not apply when the hub stops.
 	minWriteInterval = 10 * time.Second
 	// If only an edge's numbers have changed, its record is rewritten rarely: at most once per
-	// countEvery for its ledgers, and at most once per restEvery for its history, free disk space or
+	// countEvery for its ledgers, and at most once per closeHoursEvery for its history, free disk space or
 	// clock. A backlog is what a replacement or a restore loses, so a change by an eighth does not wait.
-	countEvery = 5 * time.Minute
-	restEvery  = 30 * time.Minute
+	countEvery      = 5 * time.Minute
+	closeHoursEvery = 30 * time.Minute
 )
 
 // due returns the urgency of writing the edge's current state to the bucket.
@@ -51,7 +51,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	case since >= pause && differs(waiting(had), waiting(is), 8),
 		(since >= countEvery || pause == 0) && !slices.EqualFunc(is.Exports, had.Exports, sameCounts),
 		(since >= countEvery || pause == 0) && is.Below != nil && !reflect.DeepEqual(is.Below, had.Below),
-		since >= restEvery && (e.stale || drifted):
+		since >= closeHoursEvery && (e.stale || drifted):
 		return sometime
 	}
 	return imports
@@ -59,7 +59,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 
 // vitals has the plain values of an edge whose change must be saved soon.
 type vitals struct {
-	name, label, node, version, carrier    string
+	name, label, node, version, transport  string
 	online, absent, stopped                bool
 	state                                  fleet.State
 	revoked                                time.Time
@@ -74,7 +74,7 @@ type vitals struct {
 
 func vitalsOf(e *fleet.Edge) vitals {
 	return vitals{
-		name: e.Name, label: e.Label, node: e.Node, version: e.Version, carrier: e.Carrier,
+		name: e.Name, label: e.Label, node: e.Node, version: e.Version, transport: e.Transport,
 		online: e.Online, absent: e.Absent, stopped: e.Stopped, state: e.State, revoked: e.Revoked.Round(0).UTC(),
 		refused: e.Refused, pause: e.PauseText(), lastError: lastError(e),
 		site: e.Site, clustered: e.Clustered, knowsRules: e.KnowsRules, sharesLog: e.SharesLog, planVersion: e.PlanVersion,
@@ -110,11 +110,11 @@ func alike(a, b fleet.Export) bool {
 	sameState := a.Error == b.Error && a.Epoch == b.Epoch && a.Accepted == b.Accepted && a.Census == b.Census
 	x, y := a.Counts(), b.Counts()
 	sameLosses := a.Lost == b.Lost && x.Refused.Msgs == y.Refused.Msgs && x.Reused.Msgs == y.Reused.Msgs
-	sameExcess := x.Surplus.Msgs == y.Surplus.Msgs && x.Stale.Msgs == y.Stale.Msgs && x.Renumbered.Msgs == y.Renumbered.Msgs
+	sameExcess := x.PossibleDuplicates.Msgs == y.PossibleDuplicates.Msgs && x.Stale.Msgs == y.Stale.Msgs && x.Renumbered.Msgs == y.Renumbered.Msgs
 	sameReadings := x.Readings.Unmatched == y.Readings.Unmatched &&
 		x.Readings.Unreadable.Msgs == y.Readings.Unreadable.Msgs &&
 		x.Readings.Doubtful.Msgs == y.Readings.Doubtful.Msgs
-	return sameExport && sameState && sameLosses && sameExcess && sameReadings && a.Remains.Equal(b.Remains)
+	return sameExport && sameState && sameLosses && sameExcess && sameReadings && a.ResidualCopies.Equal(b.ResidualCopies)
 }
 
 // sameCounts reports whether two descriptions of an export have the same numbers of stored, waiting,

@@ -12,7 +12,7 @@ import (
 func TestPlainFieldsAreVital(t *testing.T) {
 	exempt := []string{
 		"ID", "Account", // they identify the record
-		"Address", "RTT", "CarrierReason", "Obstacle", "Clock", "Zone", "Pattern", // they go with the next write
+		"Address", "RTT", "TransportReason", "Obstacle", "Clock", "Zone", "Pattern", // they go with the next write
 		"Moved", "Stranger", "BadLogin", "Orphaned", "Advice", "Act", "Shared", "Rank", "Collects", // derived for each report
 		"Confirmed", "FailingCopy", // they change with Upgrade, or with the conditions
 		"Unheard",                    // it changes with Seen

@@ -136,7 +136,7 @@ func mergeActivity(now, connected time.Time, was, x *fleet.Export) {
 		x.LastMessage = was.LastMessage
 	}
 	if x.Inferred {
-		x.Census, x.Remains = was.Census, was.Remains
+		x.Census, x.ResidualCopies = was.Census, was.ResidualCopies
 	}
 	x.Watched = time.Time{}
 	if x.LastMessage.IsZero() && x.Began.IsZero() {
@@ -178,7 +178,7 @@ func own(x *fleet.Export) fleet.Ledger {
 	readings := fleet.Readings{Unreadable: l.Readings.Unreadable, Doubtful: l.Readings.Doubtful, Resumed: l.Readings.Resumed}
 	return fleet.Ledger{
 		Lost: l.Lost, Refused: l.Refused, Repeated: l.Repeated, Reused: l.Reused, Renumbered: l.Renumbered,
-		Surplus: l.Surplus, Stale: l.Stale, Readings: readings,
+		PossibleDuplicates: l.PossibleDuplicates, Stale: l.Stale, Readings: readings,
 	}
 }
 
@@ -314,7 +314,7 @@ func carry(now time.Time, was, x *fleet.Export, last lastReport) {
 		forgotten.Lost[fleet.HubRestored] = fleet.Count{}
 		forgotten.Lost[fleet.HubDeleted] = fleet.Count{}
 		forgotten.Lost[fleet.HubDamaged] = fleet.Count{}
-		forgotten.Surplus = fleet.Count{} // the edge takes it back when the hub loses messages
+		forgotten.PossibleDuplicates = fleet.Count{} // the edge takes it back when the hub loses messages
 		// If the edge's total of acknowledged messages has not fallen, it has forgotten nothing: it
 		// has resent the messages in question, or now counts their loss under another cause.
 		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged()+was.SinceReport >= all.Acknowledged() {

@@ -48,7 +48,7 @@ func TestCarry(t *testing.T) {
 	}
 }
 
-// The hub keeps the surplus that a restored edge has forgotten, but not one that the edge takes back.
+// The hub keeps the count of possible duplicates that a restored edge has forgotten, but not one that the edge takes back.
 func TestCarrySurplus(t *testing.T) {
 	var e entry
 	for _, s := range []struct {
@@ -56,9 +56,9 @@ func TestCarrySurplus(t *testing.T) {
 		reported, want uint64
 	}{{1, 8, 8}, {1, 5, 5}, {2, 0, 5}, {2, 2, 7}} {
 		is := reporting("U1", s.epoch, 0, 0)
-		is.Exports[0].Ledger.Surplus.Add(s.reported, noon)
+		is.Exports[0].Ledger.PossibleDuplicates.Add(s.reported, noon)
 		e.observe(noon, &is)
-		if got := e.edge.Exports[0].Counts().Surplus.Msgs; got != s.want {
+		if got := e.edge.Exports[0].Counts().PossibleDuplicates.Msgs; got != s.want {
 			t.Errorf("%+v: the surplus is %d", s, got)
 		}
 	}

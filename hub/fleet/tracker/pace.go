@@ -8,7 +8,7 @@ import (
 )
 
 // scanPace spaces out the scans of a large fleet, because each visits every edge.
-// A report does not wait for a scan. Only the books and the stored records do.
+// A report does not wait for a scan. Only the completeness logs and the stored records do.
 var scanPace = retry.Pace{Least: scanInterval, PerItem: 6 * time.Millisecond, Most: 5 * scanInterval}
 
 // hurryFor is how long a question for fresh marks makes every tick a scan. Its caller expects the answers by then.

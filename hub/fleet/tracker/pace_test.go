@@ -33,8 +33,8 @@ func TestLargeFleetIsScannedLessOften(t *testing.T) {
 				}
 				return list
 			}
-			books := &BookOptions{Registry: noInvitations{}, Buckets: noBuckets{}, Ask: func(n fleet.MarkNotice) []fleet.Link { return n.Links }}
-			tracker := Open(Options{Engine: e, Hub: func() fleet.Hub { return fleet.Hub{} }, Links: links, Buckets: noBuckets{}, Books: books})
+			logs := &CompletenessOptions{Registry: noInvitations{}, Buckets: noBuckets{}, Ask: func(n fleet.WatermarkNotice) []fleet.Link { return n.Links }}
+			tracker := Open(Options{Engine: e, Hub: func() fleet.Hub { return fleet.Hub{} }, Links: links, Buckets: noBuckets{}, Completeness: logs})
 			defer tracker.Abandon()
 			time.Sleep(21 * time.Second)
 			if got := scans.Load(); got != want {

@@ -50,11 +50,11 @@ func (e *entry) reopenRemoved(now time.Time, former []fleet.Export) {
 }
 
 // reportUnfetched raises an event if a device is replaced that has not linked since a restore of the hub.
-// No ledger knows what it delivered after the backup. Books need no such event: a restored one has no farewell.
+// No ledger knows what it delivered after the backup. Completeness logs need no such event: a restored one has no final report.
 func (t *Tracker) reportUnfetched(now time.Time, former *entry) {
 	e := &former.edge
 	unheard := e.Seen.Before(t.o.Engine.HotRestoredAt()) || former.downtime.hides(e.Seen)
-	if t.books.kept() || len(former.exports) == 0 || !unheard {
+	if t.logs.kept() || len(former.exports) == 0 || !unheard {
 		return
 	}
 	t.o.RecordEvent(health.ExportLost.New("the former device of %q has not linked since the hub was restored or down. A restored hub lacks what it sent after the backup: "+

@@ -26,10 +26,10 @@ func (t *Tracker) scan(now time.Time, pause time.Duration) {
 	t.measureDamage()
 	t.measureShares(now)
 	links := t.o.Links(now)
-	t.books.observe(now, links)
+	t.logs.observe(now, links)
 	r := t.reportOn(now, links)
-	t.books.update(now, r.Edges)
-	t.books.save(now, pause == 0) // before the edges' records: a record without a book means that it precedes the books
+	t.logs.update(now, r.Edges)
+	t.logs.save(now, pause == 0) // before the edges' records: a record without a completeness log means that it precedes the completeness logs
 	t.confirmSaved()
 	t.notifyDamage(r.Edges)
 	t.notifyUse(now, r.Edges)
@@ -115,8 +115,8 @@ func (t *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 		}
 		is := *c.is
 		is.History = trim(c.e.curve.Values())
-		is.Books = nil   // they would be stale
-		is.DropDetails() // the hub's clients read the bucket
+		is.Completeness = nil // they would be stale
+		is.DropDetails()      // the hub's clients read the bucket
 		doc, err := json.Marshal(&is)
 		if err != nil || pause > 0 && !t.budget.AllowN(now, min(len(doc), writeBurst)) {
 			break

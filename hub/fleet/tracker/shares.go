@@ -195,7 +195,7 @@ func (s *Share) compare(parts []fleet.Replaced) (held uint64, missing []uint64, 
 		m := &parts[i]
 		held = max(held, m.Held)
 		if stored := m.Ledger.Stored + m.Missing; m.Held == 0 && !s.Pruned {
-			held = max(held, stored-min(stored, m.Ledger.Surplus.Msgs))
+			held = max(held, stored-min(stored, m.Ledger.PossibleDuplicates.Msgs))
 		}
 	}
 	left, cause := held-min(held, s.Msgs), fleet.HubRestored

@@ -72,8 +72,8 @@ type Options struct {
 	RecordEvent func(health.Condition)
 	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
 	Buckets Buckets
-	// Books is nil if the tracker keeps none.
-	Books *BookOptions
+	// Completeness is nil if the tracker keeps none.
+	Completeness *CompletenessOptions
 	// Started is when the hub began to accept edges. Zero means now.
 	Started time.Time
 	Log     *slog.Logger
@@ -111,7 +111,7 @@ type Tracker struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 	calls   chan func() // run on the tracker's goroutine, so that no write follows its end
-	books   *books
+	logs    *completenessLogs
 	scans   scanSchedule
 
 	writing       sync.Mutex           // held while the key-value buckets are written
@@ -193,7 +193,7 @@ func newTracker(o Options, now time.Time) *Tracker {
 		t.o.Shares = func(list []Sender) []Share { return Shares(o.Engine, list) }
 	}
 	t.load()
-	t.books = newBooks(t, now)
+	t.logs = newCompletenessLogs(t, now)
 	if !o.Started.IsZero() {
 		t.started = o.Started
 	}
@@ -268,7 +268,7 @@ func (t *Tracker) report(now time.Time) fleet.Report { return t.reportOn(now, t.
 // reportOn is report for the result of [Options.Links], which it changes.
 func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 	r := fleet.Report{Time: now, Hub: t.o.Hub()}
-	dropMarks(links)
+	dropWatermarks(links)
 	invited, replaced := t.devices(now)
 	joined := sync.OnceValue(func() map[string]standing { return joinedByKey(invited, replaced) }) // few fleets need it
 	t.mu.Lock()
@@ -300,7 +300,7 @@ func (t *Tracker) reportOn(now time.Time, links []fleet.Edge) fleet.Report {
 			e.Refused = t.o.Refused(e.ID)
 		}
 	}
-	t.books.describe(r.Edges)
+	t.logs.describe(r.Edges)
 	r.Judge()
 	return r
 }

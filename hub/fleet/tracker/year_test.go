@@ -16,7 +16,7 @@ import (
 	"petiole/internal/testkit/effort"
 )
 
-// This file runs a tracker and its books through the year of a chain. The shops are models, because the whole
+// This file runs a tracker and its completeness logs through the year of a chain. The shops are models, because the whole
 // programs would need hours for it. test/scenario/hours runs those for a few days.
 
 var london, _ = time.LoadLocation("Europe/London")
@@ -72,7 +72,7 @@ func startYear(t *testing.T, first time.Time) *year {
 	}
 	o := y.o
 	o.Calendar, o.Devices = func(string) *hours.Calendar { return calendar }, func() []*registry.Device { return invited }
-	o.Links, o.Books = y.links, &BookOptions{Registry: noInvitations{}, Ask: y.answer}
+	o.Links, o.Completeness = y.links, &CompletenessOptions{Registry: noInvitations{}, Ask: y.answer}
 	y.Tracker = newTracker(o, y.now)
 	return y
 }
@@ -93,18 +93,18 @@ func (y *year) links(now time.Time) (list []fleet.Edge) {
 	return list
 }
 
-func (y *year) answer(n fleet.MarkNotice) []fleet.Link {
+func (y *year) answer(n fleet.WatermarkNotice) []fleet.Link {
 	for _, s := range y.shops {
 		if s.Online && slices.ContainsFunc(n.Links, func(l fleet.Link) bool { return l.Edge == s.ID }) {
-			soldBeforeLink := s.Exports[0].Mark.Asked.IsZero() && s.Exports[0].Arrivals.Msgs > 0
-			s.Exports[0].Mark = fleet.Mark{Asked: n.Time, Through: n.Time}
+			soldBeforeLink := s.Exports[0].Watermark.Asked.IsZero() && s.Exports[0].Arrivals.Msgs > 0
+			s.Exports[0].Watermark = fleet.Watermark{Asked: n.Time, Through: n.Time}
 			if s.Site {
-				s.Exports[0].Mark.Basis = &fleet.Basis{}
+				s.Exports[0].Watermark.Basis = &fleet.Basis{}
 			}
 			sold := !s.trading.Since.IsZero() && s.trading.Contains(n.Time.Add(-time.Minute))
 			nearMidnight := n.Time.Local().Add(time.Hour).Hour() < 2 // at the hub, which has this machine's zone
 			if s.Clock != 0 && (sold || soldBeforeLink) && !nearMidnight {
-				s.Exports[0].Mark.Mistimed = n.Time
+				s.Exports[0].Watermark.Mistimed = n.Time
 				y.seen["wrong time"]++
 			}
 		}
@@ -119,8 +119,8 @@ func (y *year) link(s *modelShop) {
 	if !s.outage && s.backlog.Msgs > 0 {
 		s.late = y.now
 	}
-	s.Online, s.Stopped, s.outage, s.Connected, s.Marking.Final = true, false, false, y.now, time.Time{}
-	s.Exports[0].Mark, s.Exports[0].Arrivals, s.backlog = fleet.Mark{}, s.backlog, fleet.Arrivals{}
+	s.Online, s.Stopped, s.outage, s.Connected, s.Watermarking.Final = true, false, false, y.now, time.Time{}
+	s.Exports[0].Watermark, s.Exports[0].Arrivals, s.backlog = fleet.Watermark{}, s.backlog, fleet.Arrivals{}
 }
 
 // start links a shop in the morning. The one with the wrong clock has just sold something.
@@ -140,7 +140,7 @@ func (y *year) stop(s *modelShop) {
 		s.Stopped = true
 		return
 	}
-	s.Stopped, s.Marking.Final, s.Exports[0].Mark = true, y.now, fleet.Mark{Asked: y.now, Through: y.now}
+	s.Stopped, s.Watermarking.Final, s.Exports[0].Watermark = true, y.now, fleet.Watermark{Asked: y.now, Through: y.now}
 }
 
 func (y *year) sellOffline(s *modelShop) {
@@ -221,12 +221,12 @@ func (y *year) checkAlarms() {
 
 // checkDay does what the nightly `hub reconcile` does.
 func (y *year) checkDay(day completeness.Interval) {
-	statements := y.books.statements(y.now, completeness.Query{Fresh: day.Until})
+	statements := y.logs.statements(y.now, completeness.Query{Fresh: day.Until})
 	if len(statements) != len(y.shops) {
 		y.t.Fatalf("%d books", len(statements))
 	}
 	for _, s := range y.shops {
-		periods := completeness.Periods(y.books.statements(y.now, completeness.Query{Pattern: s.Name}))
+		periods := completeness.Periods(y.logs.statements(y.now, completeness.Query{Pattern: s.Name}))
 		state := completeness.Worst(periods, day)
 		if s.Site && state == completeness.Closed {
 			y.seen["rest of a cluster"]++

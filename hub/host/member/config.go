@@ -19,7 +19,7 @@ func OptionsFrom(c *config.Config, log *slog.Logger) Options {
 		Cluster: cluster.Options{Tags: c.Tags, UniqueTag: c.JetStream.UniqueTag},
 	}
 	if o.Gateway != nil {
-		o.Gateway.Receipts = c.MQTT != nil
+		o.Gateway.Confirmations = c.MQTT != nil
 	}
 	if c := c.Cluster; c != nil {
 		o.Cluster.Nodes = c.Nodes

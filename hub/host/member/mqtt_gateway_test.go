@@ -31,7 +31,7 @@ func startMQTTGateways(t *testing.T, configure ...func(*nodetest.Config)) (near,
 		c.Cluster = nodetest.Start(t, nodetest.Options{
 			Name: name, Nodes: nodes, Net: net, Gateways: []string{other},
 			Configure: func(_ int, c *nodetest.Config) {
-				c.Node.Gateway.Receipts = true
+				c.Node.Gateway.Confirmations = true
 				for _, fn := range configure {
 					fn(c)
 				}

@@ -34,11 +34,11 @@ type nameExchange struct {
 	running sync.WaitGroup
 
 	mu      sync.Mutex
-	reading map[names.Source]bool
+	reading map[names.ClaimOrigin]bool
 }
 
 func startNameExchange(d *names.Directory, m *routes.Mesh, g *gateway.Gateway) *nameExchange {
-	x := &nameExchange{names: d, mesh: m, gateway: g, changed: lifecycle.NewSignal(), reading: map[names.Source]bool{}}
+	x := &nameExchange{names: d, mesh: m, gateway: g, changed: lifecycle.NewSignal(), reading: map[names.ClaimOrigin]bool{}}
 	m.Serve(namesService, x.serve(names.OwnClaims))
 	m.Watch(func(routes.Peer, bool) { x.changed.Wake() })
 	if g != nil {
@@ -80,17 +80,17 @@ func (x *nameExchange) follow(ctx context.Context) {
 			return
 		}
 		for _, p := range x.mesh.Peers() {
-			x.start(ctx, names.Source{Node: p.Name})
+			x.start(ctx, names.ClaimOrigin{Node: p.Name})
 		}
 		if x.gateway != nil {
 			for _, cluster := range x.gateway.Clusters() {
-				x.start(ctx, names.Source{Cluster: cluster})
+				x.start(ctx, names.ClaimOrigin{Cluster: cluster})
 			}
 		}
 	}
 }
 
-func (x *nameExchange) start(ctx context.Context, src names.Source) {
+func (x *nameExchange) start(ctx context.Context, src names.ClaimOrigin) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.reading[src] {
@@ -112,7 +112,7 @@ func (x *nameExchange) start(ctx context.Context, src names.Source) {
 }
 
 // read applies a source's changes until a call fails. It reports whether the source has answered.
-func (x *nameExchange) read(ctx context.Context, src names.Source) (answered bool) {
+func (x *nameExchange) read(ctx context.Context, src names.ClaimOrigin) (answered bool) {
 	var cursor names.Cursor
 	for {
 		doc, err := json.Marshal(cursor)

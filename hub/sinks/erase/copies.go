@@ -80,7 +80,7 @@ func compareCopies(a, b Copies) int {
 
 func (t *Table) isFedBy(e *fleet.Edge) bool {
 	return slices.ContainsFunc(t.Feeders, func(stream string) bool {
-		_, exports := e.Remains(stream)
+		_, exports := e.ResidualCopies(stream)
 		return exports
 	})
 }
@@ -129,7 +129,7 @@ func judgeComputer(sent sink.EdgeCopies, e *fleet.Edge, streams []string, now ti
 		latest = delivered
 	}
 	latest = latest.Add(time.Microsecond - 1) // the table has cut off the nanoseconds
-	remains, why := remainsOf(e, streams)
+	remains, why := residualsOf(e, streams)
 	switch {
 	case remains != nil && remains.Gone(latest):
 		c.State = Gone
@@ -147,10 +147,10 @@ func judgeComputer(sent sink.EdgeCopies, e *fleet.Edge, streams []string, now ti
 	return c
 }
 
-// remainsOf returns an edge's answer for all its exports to some streams, or why there is none.
-func remainsOf(e *fleet.Edge, streams []string) (all *fleet.Remains, why string) {
+// residualsOf returns an edge's answer for all its exports to some streams, or why there is none.
+func residualsOf(e *fleet.Edge, streams []string) (all *fleet.ResidualCopies, why string) {
 	for _, stream := range streams {
-		remains, exports := e.Remains(stream)
+		remains, exports := e.ResidualCopies(stream)
 		if exports && remains == nil {
 			return nil, "it has not said, which needs version 0.8 and a link"
 		}

@@ -14,8 +14,8 @@ func TestJudgeCopies(t *testing.T) {
 	const day = 24 * time.Hour
 	sold := time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
 	stored, now := sold.Add(day), sold.Add(5*day)
-	export := func(to string, r *fleet.Remains) fleet.Export {
-		return fleet.Export{ExportReport: fleet.ExportReport{To: to, Remains: r}}
+	export := func(to string, r *fleet.ResidualCopies) fleet.Export {
+		return fleet.Export{ExportReport: fleet.ExportReport{To: to, ResidualCopies: r}}
 	}
 	shop := func(exports ...fleet.Export) fleet.Edge {
 		return fleet.Edge{Name: "york", Online: true, Exports: exports}
@@ -25,9 +25,9 @@ func TestJudgeCopies(t *testing.T) {
 		return e
 	}
 	revoke := func(e *fleet.Edge) { e.Revoked = now }
-	gone := export("SALES", &fleet.Remains{GoneBefore: sold.Add(time.Microsecond), Keep: 7 * day})
+	gone := export("SALES", &fleet.ResidualCopies{GoneBefore: sold.Add(time.Microsecond), Keep: 7 * day})
 	// The message itself may have that time, because its row has only microseconds.
-	kept := export("SALES", &fleet.Remains{GoneBefore: sold.Add(999), Keep: 7 * day})
+	kept := export("SALES", &fleet.ResidualCopies{GoneBefore: sold.Add(999), Keep: 7 * day})
 	for name, c := range map[string]struct {
 		edges []fleet.Edge
 		want  CopyState
@@ -35,11 +35,11 @@ func TestJudgeCopies(t *testing.T) {
 	}{
 		"overwritten":            {[]fleet.Edge{shop(gone)}, Gone, time.Time{}},
 		"kept from its delivery": {[]fleet.Edge{shop(kept)}, Expiring, stored.Add(8 * day)},
-		"time alone is no proof": {[]fleet.Edge{shop(export("SALES", &fleet.Remains{Keep: day}))}, Overdue, stored.Add(2 * day)},
-		"no maximum age":         {[]fleet.Edge{shop(export("SALES", &fleet.Remains{Stay: "why"}))}, Staying, time.Time{}},
+		"time alone is no proof": {[]fleet.Edge{shop(export("SALES", &fleet.ResidualCopies{Keep: day}))}, Overdue, stored.Add(2 * day)},
+		"no maximum age":         {[]fleet.Edge{shop(export("SALES", &fleet.ResidualCopies{Stay: "why"}))}, Staying, time.Time{}},
 		"too old to say":         {[]fleet.Edge{shop(export("SALES", nil))}, Unknown, time.Time{}},
-		"another stream":         {[]fleet.Edge{shop(export("STOCK", gone.Remains))}, Unknown, time.Time{}},
-		"a feeder has them":      {[]fleet.Edge{shop(gone, export("NORTH", kept.Remains))}, Expiring, stored.Add(8 * day)},
+		"another stream":         {[]fleet.Edge{shop(export("STOCK", gone.ResidualCopies))}, Unknown, time.Time{}},
+		"a feeder has them":      {[]fleet.Edge{shop(gone, export("NORTH", kept.ResidualCopies))}, Expiring, stored.Add(8 * day)},
 		"forgotten":              {nil, Yours, time.Time{}},
 		"another account":        {[]fleet.Edge{with(shop(gone), func(e *fleet.Edge) { e.Account = "B" })}, Yours, time.Time{}},
 		"revoked":                {[]fleet.Edge{with(shop(kept), revoke)}, Yours, time.Time{}},
@@ -72,7 +72,7 @@ func TestImporters(t *testing.T) {
 func TestEachExporterMustReport(t *testing.T) {
 	changed := time.Date(2027, 1, 4, 12, 0, 0, 0, time.UTC)
 	shop := func(name, to string, goneBefore time.Time) fleet.Edge {
-		report := fleet.ExportReport{To: to, Remains: &fleet.Remains{GoneBefore: goneBefore}}
+		report := fleet.ExportReport{To: to, ResidualCopies: &fleet.ResidualCopies{GoneBefore: goneBefore}}
 		return fleet.Edge{Name: name, Exports: []fleet.Export{{ExportReport: report}}}
 	}
 	site := shop("north", "SALES", changed.Add(-time.Hour))

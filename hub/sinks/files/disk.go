@@ -37,7 +37,7 @@ func (d *Directory) write(name string, fill func(io.Writer) error) (err error) {
 	return f.Sync()
 }
 
-// mkdir also mends the mode of a subdirectory whose creator was killed.
+// mkdir also fixes the mode of a subdirectory whose creator was killed.
 func (d *Directory) mkdir(name string) error {
 	if name == d.public("") {
 		return nil

@@ -18,8 +18,8 @@ const (
 	snapshotAge, snapshotRows = time.Hour, 1_000_000
 )
 
-// mark has the highest sequence and the latest time of some rows; see [sink.Place].
-type mark struct {
+// highest has the highest sequence and the latest time of some rows; see [sink.Place].
+type highest struct {
 	Seq  uint64 `json:"s"`
 	Time int64  `json:"t"`
 	// Streams counts an edge's streams. A stream's mark has that count from when it last passed the edge's.
@@ -27,10 +27,10 @@ type mark struct {
 	Overlap bool   `json:"o,omitzero"` // one stream of the edge has repeated a row of another
 }
 
-func (m mark) covers(p *sink.Place) bool { return p.Seq <= m.Seq && p.Time <= m.Time }
+func (m highest) covers(p *sink.Place) bool { return p.Seq <= m.Seq && p.Time <= m.Time }
 
-// marks has a mark for each stream of an edge, and one for the whole edge. The keys are hashes.
-type marks map[uint64]mark
+// highestByStream has a mark for each stream of an edge, and one for the whole edge. The keys are hashes.
+type highestByStream map[uint64]highest
 
 const sharedMark = 0
 
@@ -43,21 +43,21 @@ func keysOf(p *sink.Place) (edge, stream uint64) {
 }
 
 // covers reports whether the rows of p's stream may include one from p. With wide, all rows of its edge count.
-func (ms marks) covers(p *sink.Place, wide bool) bool {
+func (ms highestByStream) covers(p *sink.Place, wide bool) bool {
 	edge, stream := keysOf(p)
 	return ms[stream].covers(p) || wide && (ms[edge].covers(p) || ms[sharedMark].covers(p))
 }
 
 // overlap reports whether p's stream may have the messages of another, as its mirror or its restored copy, and
 // whether that has happened at this edge. A new stream puts all of its edge in doubt, each until it passes the edge's mark.
-func (ms marks) overlap(p *sink.Place) (possible, seen bool) {
+func (ms highestByStream) overlap(p *sink.Place) (possible, seen bool) {
 	edge, stream := keysOf(p)
 	own, known := ms[stream]
 	return !known || ms[edge].Overlap || own.Streams != ms[edge].Streams, ms[edge].Overlap
 }
 
 // raise records a row. repeat says that an earlier row has its ID.
-func (ms marks) raise(p *sink.Place, repeat bool) {
+func (ms highestByStream) raise(p *sink.Place, repeat bool) {
 	edge, stream := keysOf(p)
 	all := ms[edge]
 	own, known := ms[stream]
@@ -72,7 +72,7 @@ func (ms marks) raise(p *sink.Place, repeat bool) {
 	ms.put(stream, own, p)
 }
 
-func (ms marks) put(key uint64, m mark, p *sink.Place) {
+func (ms highestByStream) put(key uint64, m highest, p *sink.Place) {
 	if _, ok := ms[key]; !ok && len(ms) >= maxMarks {
 		key, m = sharedMark, ms[sharedMark]
 	}
@@ -82,18 +82,18 @@ func (ms marks) put(key uint64, m mark, p *sink.Place) {
 
 // snapshot has the marks of the files up to a number.
 type snapshot struct {
-	Marks marks     `json:"marks,omitempty"`
-	File  uint64    `json:"file"`
-	Rows  uint64    `json:"rows"`
-	Time  time.Time `json:"time"`
+	Marks highestByStream `json:"marks,omitempty"`
+	File  uint64          `json:"file"`
+	Rows  uint64          `json:"rows"`
+	Time  time.Time       `json:"time"`
 }
 
 // history has the current marks and two snapshots. Two sources with filters copy one stream a little out
 // of order. The older snapshot shows that only recent files can have such a row.
 type history struct {
-	Marks marks    `json:"marks,omitempty"`
-	Newer snapshot `json:"newer,omitzero"`
-	Older snapshot `json:"older,omitzero"`
+	Marks highestByStream `json:"marks,omitempty"`
+	Newer snapshot        `json:"newer,omitzero"`
+	Older snapshot        `json:"older,omitzero"`
 }
 
 // after returns the history of r once rows, those of b that are no repeats, are in a further file.
@@ -102,7 +102,7 @@ func (h history) after(r *record, b *sink.Batch, rows []*sink.Row, now time.Time
 	if now.Sub(h.Newer.Time).Abs() >= snapshotAge || written-h.Newer.Rows >= snapshotRows {
 		h.Older, h.Newer = h.Newer, snapshot{h.Marks, r.File.Number, written, now.UTC()}
 	}
-	raised := make(marks, len(h.Marks))
+	raised := make(highestByStream, len(h.Marks))
 	maps.Copy(raised, h.Marks)
 	for i := range b.Rows {
 		repeat := len(rows) == 0 || rows[0] != &b.Rows[i]

@@ -75,10 +75,10 @@ func (t *Table) withoutRenamed(ctx context.Context, rows []sink.Row, findings *s
 
 // identity names a message within a batch, either by its row's ID or by what makes it a duplicate.
 type identity struct {
-	id                     [16]byte
-	edge, receipt, payload string
+	id                         [16]byte
+	edge, fingerprint, payload string
 }
 
 func contentIdentity(r *sink.Row) identity {
-	return identity{edge: r.Edge, receipt: string(receipt(r)), payload: string(r.Payload)}
+	return identity{edge: r.Edge, fingerprint: string(fingerprint(r)), payload: string(r.Payload)}
 }

@@ -41,11 +41,11 @@ SELECT to_json(ARRAY(
 	WHERE copies > 1 OR (` + sameID + ` LIMIT 1) ORDER BY seq))
 WHERE to_regclass($4) IS NOT NULL`
 
-// findSuspectsAndRecorded also returns the messages whose receipts $5 a record has, or that have none.
+// findSuspectsAndRecorded also returns the messages whose fingerprints $5 a record has, or that have none.
 // A statement of its own would cost a small commit twice as much.
 var findSuspectsAndRecorded = strings.NewReplacer(
 	"AS headers", "AS headers, unnest($5::bytea[]) AS receipt",
-	"copies > 1", "copies > 1 OR m.receipt IS NULL OR m.receipt IN ("+recordedReceipts("$5")+")",
+	"copies > 1", "copies > 1 OR m.receipt IS NULL OR m.receipt IN ("+recordedFingerprints("$5")+")",
 ).Replace(findSuspects)
 
 // findDuplicates is like findSuspects, but also compares the edges $5 and the payloads, and spares the first of equal
@@ -99,7 +99,7 @@ func (t *Table) suspectsOfCommit(ctx context.Context, rows []*sink.Row) ([]*sink
 	case err != nil:
 		return nil, err
 	case reads:
-		sorted, list := receiptsOf(rows).sorted()
+		sorted, list := fingerprintsOf(rows).sorted()
 		return t.search(ctx, findSuspectsAndRecorded, sorted, list)
 	}
 	return t.search(ctx, findSuspects, rows)

@@ -64,7 +64,7 @@ SELECT json_build_object(
 // markCopies gives a marked record to each of the messages in the arrays $2 to $6. One that once had a row has records already.
 var markCopies = `
 WITH copies AS (
-	SELECT DISTINCT time, id, edge, ` + receiptOf("m") + ` AS receipt
+	SELECT DISTINCT time, id, edge, ` + fingerprintOf("m") + ` AS receipt
 	FROM unnest($2::timestamptz[], $3::uuid[], $4::text[], $5::text[], $6::jsonb[]) m(time, id, edge, subject, headers)
 ), marked AS (
 	UPDATE {changes} c SET erased_at = now(), erased_by = session_user FROM copies m
@@ -76,7 +76,7 @@ WHERE NOT EXISTS (SELECT FROM {changes} c WHERE (c.name, c.time, c.id) = ($1, m.
 // withMessages defines messages from the arrays $2 to $8, which are as in [insertRows].
 var withMessages = `
 WITH messages AS (
-	SELECT m.*, ` + receiptOf("m") + ` AS receipt
+	SELECT m.*, ` + fingerprintOf("m") + ` AS receipt
 	FROM unnest($2::timestamptz[], $3::uuid[], $4::text[], $5::text[], $6::jsonb[], $7::bytea[], $8::jsonb[]) m(time, id, edge, subject, data, raw, headers))`
 
 // recordOriginals gives the marked rows of [withMessages] a record of the message itself, unless they have one. The
@@ -112,12 +112,13 @@ func (t *Table) Scope(ctx context.Context, reason string) (s sink.Scope, err err
 }
 
 // Marks implements [sink.Eraser].
-func (t *Table) Marks(ctx context.Context) (*sink.Marks, error) {
+func (t *Table) Marks(ctx context.Context) (*sink.ErasedRows, error) {
 	var found struct {
-		sink.Marks
+		sink.ErasedRows
 		Records []struct {
-			Time        int64
-			ID, Receipt string
+			Time            int64
+			ID string
+			Fingerprint string `json:"receipt"`
 		}
 	}
 	if err := t.onRecords(ctx, &found, readMarks, textParams(t.options.Table), nil); err != nil {
@@ -125,13 +126,13 @@ func (t *Table) Marks(ctx context.Context) (*sink.Marks, error) {
 	}
 	for _, r := range found.Records {
 		id, err1 := hex.DecodeString(r.ID)
-		receipt, err2 := hex.DecodeString(r.Receipt)
+		fingerprint, err2 := hex.DecodeString(r.Fingerprint)
 		if errors.Join(err1, err2) != nil || len(id) != 16 {
 			return nil, errors.New("the server's list of erased rows is unreadable; see the database's log")
 		}
-		found.Add(time.UnixMicro(r.Time), [16]byte(id), receipt)
+		found.Add(time.UnixMicro(r.Time), [16]byte(id), fingerprint)
 	}
-	return new(found.Marks), nil
+	return new(found.ErasedRows), nil
 }
 
 // Amend implements [sink.Eraser].

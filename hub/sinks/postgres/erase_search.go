@@ -22,7 +22,7 @@ var countUnseen = withChanged + `, last AS (
 SELECT to_json(count(*)) FROM (
 	SELECT time, id FROM {changes} WHERE name = $1 AND erased_at IS NULL
 	UNION SELECT time, id FROM {table} r, last WHERE (stored > changed_at OR age(r.xmin) BETWEEN 0 AND last.age - 1)
-		AND (time < changed_at OR ` + receiptOf("r") + ` IN (SELECT receipt FROM changed))
+		AND (time < changed_at OR ` + fingerprintOf("r") + ` IN (SELECT receipt FROM changed))
 	EXCEPT SELECT time, id FROM {changes} WHERE name = $1 AND (reason = $2 OR erased_at IS NOT NULL)
 	EXCEPT SELECT time, id FROM keys) u`
 

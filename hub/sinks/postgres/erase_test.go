@@ -119,7 +119,7 @@ func testErasureAfterUnrecordedChanges(f fixture) {
 	}
 }
 
-func describeMark(marks *sink.Marks, m *storage.Message) string {
+func describeMark(marks *sink.ErasedRows, m *storage.Message) string {
 	switch {
 	case marks.Names(m):
 		return "named"

@@ -56,8 +56,8 @@ func TestLawOfForgetting(t *testing.T) {
 	f.sql(objects, "petiole_changes petiole_sink_events petiole_sinks sales stock\n1\n2")
 }
 
-// receiptModel is what must become of one receipt. All its messages have the same edge, ID and total.
-type receiptModel struct {
+// fingerprintModel is what must become of one fingerprint. All its messages have the same edge, ID and total.
+type fingerprintModel struct {
 	edge, id string
 	total    int
 
@@ -67,15 +67,15 @@ type receiptModel struct {
 	redacted bool // by its first change, so the till may blank the customer too
 }
 
-// history is the model of a random history. A receipt's total is unique, and its row keeps that in the column number.
+// history is the model of a random history. A fingerprint's total is unique, and its row keeps that in the column number.
 type history struct {
 	fixture
-	random   *rand.Rand
-	w, clerk *writer
-	receipts []*receiptModel // by total
-	messages []sink.Row      // as the hub's stream has them
-	owners   []*receiptModel // of the messages
-	log      []string
+	random       *rand.Rand
+	w, clerk     *writer
+	fingerprints []*fingerprintModel // by total
+	messages     []sink.Row          // as the hub's stream has them
+	owners       []*fingerprintModel // of the messages
+	log          []string
 }
 
 func (h *history) exec(sql string) {
@@ -84,19 +84,19 @@ func (h *history) exec(sql string) {
 }
 
 func (h *history) step() {
-	if len(h.receipts) == 0 {
+	if len(h.fingerprints) == 0 {
 		h.exec(`ALTER TABLE sales ADD number int;
 			CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.number := coalesce(NEW.number, (NEW.data->''total'')::int); RETURN NEW; END';
 			CREATE TRIGGER number BEFORE INSERT ON sales FOR EACH ROW EXECUTE FUNCTION number()`)
 		h.sell("leeds", "t0")
 	}
-	r := h.receipts[h.random.IntN(len(h.receipts))]
+	r := h.fingerprints[h.random.IntN(len(h.fingerprints))]
 	verbs := []string{"sell", "sell", "reuse", "correct", "redact", "move", "void", "lose", "journal", "journal", "refill", "restore", "lead"}
 	verb := verbs[h.random.IntN(len(verbs))]
 	h.log = append(h.log, fmt.Sprint(verb, " ", r.total))
 	switch verb {
 	case "sell":
-		h.sell([]string{"leeds", "york"}[h.random.IntN(2)], fmt.Sprint("t", len(h.receipts)))
+		h.sell([]string{"leeds", "york"}[h.random.IntN(2)], fmt.Sprint("t", len(h.fingerprints)))
 	case "reuse":
 		h.sell(r.edge, r.id)
 	case "correct":
@@ -126,12 +126,12 @@ func (h *history) step() {
 	}
 }
 
-func (h *history) change(r *receiptModel, statement string) {
+func (h *history) change(r *fingerprintModel, statement string) {
 	h.exec(fmt.Sprint(statement, " WHERE number = ", r.total))
 	r.recorded = r.recorded || r.present
 }
 
-func (h *history) publish(r *receiptModel) {
+func (h *history) publish(r *fingerprintModel) {
 	customer := `"C-1"`
 	if r.redacted && h.random.IntN(2) == 0 {
 		customer = "null"
@@ -142,8 +142,8 @@ func (h *history) publish(r *receiptModel) {
 }
 
 func (h *history) sell(edge, id string) {
-	r := &receiptModel{edge: edge, id: id, total: len(h.receipts)}
-	h.receipts = append(h.receipts, r)
+	r := &fingerprintModel{edge: edge, id: id, total: len(h.fingerprints)}
+	h.fingerprints = append(h.fingerprints, r)
 	h.publish(r)
 	h.deliver(len(h.messages)-1, len(h.messages))
 }
@@ -151,7 +151,7 @@ func (h *history) sell(edge, id string) {
 // resend sends a part of a till's journal, as new messages.
 func (h *history) resend(edge string) {
 	from := len(h.messages)
-	for _, r := range h.receipts {
+	for _, r := range h.fingerprints {
 		if r.edge == edge && h.random.IntN(2) == 0 {
 			h.publish(r)
 		}
@@ -196,7 +196,7 @@ func (h *history) refill() {
 		}
 	}
 	h.commit(missing, true)
-	for _, r := range h.receipts {
+	for _, r := range h.fingerprints {
 		r.present = r.present || !r.recorded
 	}
 }
@@ -216,7 +216,7 @@ func (h *history) checkRows() {
 	var got, want []int
 	_, err := h.clerk.query(h.clerk.ctx, &got, `SELECT to_json(ARRAY(SELECT number FROM sales ORDER BY 1))`)
 	must(h, err)
-	for _, r := range h.receipts {
+	for _, r := range h.fingerprints {
 		if r.present {
 			want = append(want, r.total)
 		}

@@ -28,7 +28,7 @@ func testPeriods(f fixture) {
 	const odd = `O'Hara "{periods}" \ $1`
 	at := morning.Add(time.Microsecond)
 	all := sink.Periods{"ely": {{State: completeness.Waiting}}, odd: {
-		{Interval: completeness.Interval{Until: at}, State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)), Signature: completeness.Signature{By: "admin", At: at, Reason: "');--"}},
+		{Interval: completeness.Interval{Until: at}, State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)), SignOff: completeness.SignOff{By: "admin", At: at, Reason: "');--"}},
 		{Interval: completeness.Interval{Since: at}, State: completeness.Waiting},
 	}}
 	w, other := f.writer(Options{Table: "days"}), f.writer(Options{Table: "other days"})
@@ -123,7 +123,7 @@ func testOldPeriods(f fixture) {
 		has(false)
 		must(f, w.writePeriods(all))
 		if got, err := w.ReadPeriods(w.ctx); err != nil || !got.Equal(all) {
-			f.Fatalf("%s: the periods are not mended: %v", edit, err)
+			f.Fatalf("%s: the periods are not fixed: %v", edit, err)
 		}
 	}
 }

@@ -26,12 +26,12 @@ FROM {changes} WHERE name = $1 AND time BETWEEN $4 AND $5 AND (time, id) IN (SEL
 
 // These find the messages that a record may name, so that the server need not parse the payloads of the others.
 var (
-	findNamedKeys = `SELECT uuid_send(id) ` + namedKeys
-	findReceipts  = recordedReceipts("$1")
+	findNamedKeys    = `SELECT uuid_send(id) ` + namedKeys
+	findFingerprints = recordedFingerprints("$1")
 )
 
-// recordedReceipts selects those of the receipts in a parameter that a record has. The subquery spares the planner a look at each.
-func recordedReceipts(param string) string {
+// recordedFingerprints selects those of the fingerprints in a parameter that a record has. The subquery spares the planner a look at each.
+func recordedFingerprints(param string) string {
 	return `SELECT receipt FROM {changes} WHERE receipt = ANY((SELECT ` + param + `::bytea[])::bytea[])`
 }
 
@@ -43,7 +43,7 @@ const (
 )
 
 // recallMessages returns a [recollection] for each message that a record of the table $10 names. The messages are
-// as in [insertRows]. It compares their receipts where $9 is true, and ignores the edge if $11 is.
+// as in [insertRows]. It compares their fingerprints where $9 is true, and ignores the edge if $11 is.
 // Their exact bytes $8 count too, because the table may have refused a payload as JSON.
 // The trail follows a row from key to key. IS TRUE keeps the server from choosing the wrong index.
 var recallMessages = `
@@ -56,7 +56,7 @@ LATERAL (
 		SELECT change <> 'copy' AS own, true AS same, c.* FROM {changes} c WHERE name = $10 AND time = m.time AND id = m.id
 		UNION ALL
 		SELECT false, content IN (` + contentOf("m", "removed") + `, sha256(m.payload)), c.* FROM {changes} c
-		WHERE m.compared AND receipt = ` + receiptOf("m") + `
+		WHERE m.compared AND receipt = ` + fingerprintOf("m") + `
 			AND (name = $10 AND ($11 OR edge IS NOT DISTINCT FROM m.edge) AND (time, id) <> (m.time, m.id)) IS TRUE
 	), trail AS (
 		SELECT time, id FROM found WHERE same
@@ -140,10 +140,10 @@ func (t *Table) markRecorded(ctx context.Context, rows []sink.Row, presences []s
 	return err
 }
 
-// recall returns what the records say about those of the rows whose key or receipt they have.
-// It looks for the receipts of only those rows that byReceipt selects.
-func (t *Table) recall(ctx context.Context, rows []sink.Row, byReceipt func(*sink.Row) bool) ([]recollection, error) {
-	indexes, err := t.suspects(ctx, rows, byReceipt)
+// recall returns what the records say about those of the rows whose key or fingerprint they have.
+// It looks for the fingerprints of only those rows that byFingerprint selects.
+func (t *Table) recall(ctx context.Context, rows []sink.Row, byFingerprint func(*sink.Row) bool) ([]recollection, error) {
+	indexes, err := t.suspects(ctx, rows, byFingerprint)
 	if len(indexes) == 0 {
 		return nil, err
 	}
@@ -178,18 +178,18 @@ func (t *Table) recall(ctx context.Context, rows []sink.Row, byReceipt func(*sin
 }
 
 // suspects returns the indexes of the rows that a record may name.
-func (t *Table) suspects(ctx context.Context, rows []sink.Row, byReceipt func(*sink.Row) bool) (indexes []uint, _ error) {
-	receipts := receiptsOf(selected(rows, byReceipt))
+func (t *Table) suspects(ctx context.Context, rows []sink.Row, byFingerprint func(*sink.Row) bool) (indexes []uint, _ error) {
+	fingerprints := fingerprintsOf(selected(rows, byFingerprint))
 	ids, err := t.readSet(ctx, findNamedKeys, t.keyParams(rows))
 	if err != nil {
 		return nil, err
 	}
-	known, err := t.readSet(ctx, findReceipts, receipts.params())
+	known, err := t.readSet(ctx, findFingerprints, fingerprints.params())
 	if err != nil {
 		return nil, err
 	}
 	for i := range rows {
-		digest, compared := receipts[&rows[i]]
+		digest, compared := fingerprints[&rows[i]]
 		unsure := compared && digest == nil
 		if unsure || ids[string(rows[i].ID[:])] || known[string(digest)] {
 			indexes = append(indexes, uint(i))
@@ -212,35 +212,35 @@ func (t *Table) readSet(ctx context.Context, sql string, params [][]byte) (map[s
 	return set, result.Err
 }
 
-// receipt computes [receiptOf], which saves the server the work. It returns nil if the header has several values,
+// fingerprint computes [fingerprintOf], which saves the server the work. It returns nil if the header has several values,
 // because only the server knows how it prints their list.
-func receipt(r *sink.Row) []byte {
+func fingerprint(r *sink.Row) []byte {
 	var headers map[string]any
 	_ = json.Unmarshal(r.Headers, &headers) // they are an object
 	id, single := headers["Nats-Msg-Id"].(string)
 	if !single {
 		return nil
 	}
-	digest := sink.Receipt(r.Subject, id)
+	digest := sink.Fingerprint(r.Subject, id)
 	return digest[:]
 }
 
-// receipts has the [receipt] of some rows.
-type receipts map[*sink.Row][]byte
+// fingerprints has the [fingerprint] of some rows.
+type fingerprints map[*sink.Row][]byte
 
-func receiptsOf(rows []*sink.Row) receipts {
-	all := make(receipts, len(rows))
+func fingerprintsOf(rows []*sink.Row) fingerprints {
+	all := make(fingerprints, len(rows))
 	for _, r := range rows {
-		all[r] = receipt(r)
+		all[r] = fingerprint(r)
 	}
 	return all
 }
 
-// sorted returns the rows in the order of their receipts, and these as a parameter. The server sorts them too,
+// sorted returns the rows in the order of their fingerprints, and these as a parameter. The server sorts them too,
 // and is then done at once.
-func (all receipts) sorted() (rows []*sink.Row, param []byte) {
-	byReceipt := func(a, b *sink.Row) int { return bytes.Compare(all[a], all[b]) }
-	rows = slices.SortedFunc(maps.Keys(all), byReceipt)
+func (all fingerprints) sorted() (rows []*sink.Row, param []byte) {
+	byFingerprint := func(a, b *sink.Row) int { return bytes.Compare(all[a], all[b]) }
+	rows = slices.SortedFunc(maps.Keys(all), byFingerprint)
 	var list array
 	list.reset(byteaOID, len(rows))
 	for _, r := range rows {
@@ -253,8 +253,8 @@ func (all receipts) sorted() (rows []*sink.Row, param []byte) {
 	return rows, list
 }
 
-// params returns the parameter of [findReceipts], or nil if there is nothing to ask.
-func (all receipts) params() [][]byte {
+// params returns the parameter of [findFingerprints], or nil if there is nothing to ask.
+func (all fingerprints) params() [][]byte {
 	if len(all) == 0 {
 		return nil
 	}

@@ -16,7 +16,7 @@ var changesShape = shape{columns: []column{
 	// If the change has given the row another key, the old one counts as deleted, and these name the new one.
 	{"new_time", timestamptz, ""},
 	{"new_id", "uuid", ""},
-	{"receipt", "bytea", ""},                       // see [receiptOf]
+	{"receipt", "bytea", ""},                       // see [fingerprintOf]
 	{"removed", "text[]", "NOT NULL DEFAULT '{}'"}, // the top-level fields that the change has taken out of data
 	{"content", "bytea", ""},                       // see [contentOf]
 	{"changed_at", timestamptz, "NOT NULL DEFAULT now()"},
@@ -33,8 +33,8 @@ const (
 	deleteTrigger  = "petiole_delete"
 )
 
-// receiptOf returns the SQL for the digest of a row's subject and Nats-Msg-Id. It is NULL without an ID.
-func receiptOf(row string) string {
+// fingerprintOf returns the SQL for the digest of a row's subject and Nats-Msg-Id. It is NULL without an ID.
+func fingerprintOf(row string) string {
 	return `sha256(convert_to(` + row + `.subject || ' ' || nullif(` + row + `.headers->>'Nats-Msg-Id', ''), 'UTF8'))`
 }
 
@@ -65,7 +65,7 @@ BEGIN
 	INSERT INTO {changes} (name, time, id, edge, change, new_time, new_id, receipt, removed, content, changed_by, reason)
 	VALUES (TG_ARGV[0], OLD.time, OLD.id, OLD.edge, CASE WHEN TG_OP = 'DELETE' OR moved THEN 'deleted' ELSE 'corrected' END,
 		CASE WHEN moved THEN NEW.time END, CASE WHEN moved THEN NEW.id END,
-		` + receiptOf("OLD") + `, fields, ` + contentOf("OLD", "fields") + `, session_user, why);
+		` + fingerprintOf("OLD") + `, fields, ` + contentOf("OLD", "fields") + `, session_user, why);
 	RETURN NEW;
 END`
 

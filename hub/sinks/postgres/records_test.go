@@ -232,7 +232,7 @@ func testRecordsRights(f fixture) {
 	}
 }
 
-// The sink mends what it can, and each remedy for the rest works.
+// The sink fixes what it can, and each remedy for the rest works.
 func testRecordsFaults(f fixture) {
 	w := f.remembering("faults", partitioned)
 	for _, loss := range []string{"DROP TRIGGER petiole_delete ON sales", "DROP FUNCTION petiole_remember CASCADE", "DROP TABLE petiole_changes"} {

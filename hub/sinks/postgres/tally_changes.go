@@ -11,7 +11,7 @@ import (
 	"petiole/hub/sinks/sink"
 )
 
-// This file counts the records of changes, and writes those of a signature.
+// This file counts the records of changes, and writes those of a sign-off.
 
 // withFates defines fates, which says what has become of each key from $1 up to $2 that has a record of the table $3.
 //
@@ -53,14 +53,14 @@ const findLostErased = withFates + `
 SELECT coalesce(json_agg(json_build_object('time', (extract(epoch FROM time) * 1e6)::bigint, 'id', encode(uuid_send(id), 'hex'), 'edge', edge)), '[]')
 FROM fates WHERE erased AND has_message AND NOT (copy OR has_row OR deleted)`
 
-// tallyDoubled counts each edge's rows from $1 up to $2 that have the receipt of an earlier, changed row of the
+// tallyDoubled counts each edge's rows from $1 up to $2 that have the fingerprint of an earlier, changed row of the
 // table $3, but other content. $4 ignores the edge. A row that an edit has moved is no second one.
 var tallyDoubled = `
 SELECT coalesce(json_agg(t), '[]') FROM (
 	SELECT edge, count(*) AS doubled FROM {table} r
 	WHERE time >= $1 AND time < $2 AND EXISTS (SELECT FROM {changes} WHERE name = $3 AND receipt IS NOT NULL)
 		AND (SELECT bool_and(c.content <> ` + contentOf("r", "c.removed") + `) FROM {changes} c
-			WHERE c.receipt = ` + receiptOf("r") + ` AND (name = $3 AND c.time < r.time AND ($4 OR c.edge IS NOT DISTINCT FROM r.edge)) IS TRUE)
+			WHERE c.receipt = ` + fingerprintOf("r") + ` AND (name = $3 AND c.time < r.time AND ($4 OR c.edge IS NOT DISTINCT FROM r.edge)) IS TRUE)
 		AND (time, id) NOT IN (SELECT new_time, new_id FROM {changes} WHERE name = $3 AND new_time >= $1 AND new_time < $2)
 	GROUP BY edge) t`
 
@@ -76,7 +76,7 @@ SELECT coalesce(json_agg(t), '[]') FROM (
 // They are as in [insertRows].
 var recordDeleted = `
 INSERT INTO {changes} (name, time, id, edge, change, receipt, content, changed_by, reason)
-SELECT DISTINCT ON (time, id) $10, time, id, edge, 'deleted', ` + receiptOf("m") + `, ` + contentOf("m", "'{}'::text[]") + `, $11, $12
+SELECT DISTINCT ON (time, id) $10, time, id, edge, 'deleted', ` + fingerprintOf("m") + `, ` + contentOf("m", "'{}'::text[]") + `, $11, $12
 FROM unnest($1::timestamptz[], $2::uuid[], $3::text[], $4::text[], $5::jsonb[], $6::bytea[], $7::jsonb[], $8::bigint[], $9::timestamptz[])
 	m(time, id, edge, subject, data, raw, headers, seq, stored)`
 
@@ -87,7 +87,7 @@ const noJIT = "SET LOCAL jit = off"
 func (t *Table) tallyChanges(ctx context.Context, since time.Time, slice *sink.Slice) error {
 	params := textParams(boundOf(since), boundOf(slice.Until), t.options.Table)
 	acrossEdges := textParams(strconv.FormatBool(t.options.AcrossEdges))
-	var fates, doubled, moved []sink.Tally
+	var fates, doubled, moved []sink.RowTally
 	if err := t.readRecords(ctx, &fates, tallyFates, params); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (t *Table) tallyChanges(ctx context.Context, since time.Time, slice *sink.S
 		return err
 	}
 	slice.Edges, slice.Remembered = slices.Concat(slice.Edges, fates, doubled, moved), true
-	if !slices.ContainsFunc(fates, func(t sink.Tally) bool { return t.Erased > 0 }) {
+	if !slices.ContainsFunc(fates, func(t sink.RowTally) bool { return t.Erased > 0 }) {
 		return nil
 	}
 	var lost []struct {

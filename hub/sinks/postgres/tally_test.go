@@ -47,10 +47,10 @@ func testTallyOfChanges(f fixture) {
 			SELECT name, time + '1 hour', gen_random_uuid(), edge, 'copy', 'anna', now() FROM petiole_changes; `
 	)
 	type figures struct {
-		sink.Tally
+		sink.RowTally
 		vanished int
 	}
-	of := func(t sink.Tally) figures { return figures{Tally: t} }
+	of := func(t sink.RowTally) figures { return figures{RowTally: t} }
 	for i, c := range []struct {
 		name, change, again string
 		day, next           figures
@@ -59,30 +59,30 @@ func testTallyOfChanges(f fixture) {
 		{
 			name:   "another by hand",
 			change: `INSERT INTO sales SELECT time, gen_random_uuid(), edge, subject, data, raw, headers, 0, stored FROM sales`,
-			day:    of(sink.Tally{Rows: 2, ByHand: 1}),
+			day:    of(sink.RowTally{Rows: 2, ByHand: 1}),
 		},
-		{name: "voided", change: reason + remove, day: of(sink.Tally{Deleted: 1})},
-		{name: "corrected twice", change: reason + correct + correct, day: of(sink.Tally{Rows: 1, Corrected: 1})},
-		{name: "corrected and voided", change: correct + reason + remove, day: of(sink.Tally{Deleted: 1})},
-		{name: "vanished", change: correct + remove, day: of(sink.Tally{Corrected: 1})},
+		{name: "voided", change: reason + remove, day: of(sink.RowTally{Deleted: 1})},
+		{name: "corrected twice", change: reason + correct + correct, day: of(sink.RowTally{Rows: 1, Corrected: 1})},
+		{name: "corrected and voided", change: correct + reason + remove, day: of(sink.RowTally{Deleted: 1})},
+		{name: "vanished", change: correct + remove, day: of(sink.RowTally{Corrected: 1})},
 		{
 			name:   "voided and put back",
 			change: `CREATE TEMP TABLE saved AS TABLE sales; ` + reason + remove + `INSERT INTO sales TABLE saved`,
-			day:    of(sink.Tally{Rows: 1, Corrected: 1}),
+			day:    of(sink.RowTally{Rows: 1, Corrected: 1}),
 		},
-		{name: "moved", change: move, day: of(sink.Tally{Deleted: 1}), next: of(sink.Tally{Rows: 1, Moved: 1})},
-		{name: "moved twice", change: move + `UPDATE sales SET time = time + '1 hour'`, day: of(sink.Tally{Deleted: 1}), next: of(sink.Tally{Rows: 1, Moved: 1})},
-		{name: "moved and voided", change: move + reason + remove, day: of(sink.Tally{Deleted: 1})},
-		{name: "moved and lost", change: move + remove, day: of(sink.Tally{Corrected: 1})},
-		{name: "erased", change: correct + erase, day: of(sink.Tally{Messages: 1, Rows: 1, Corrected: 1, Erased: 1})},
-		{name: "erased with a copy", change: reason + remove + erase + addCopy, day: of(sink.Tally{Messages: 2, Duplicates: 1, Deleted: 1, Erased: 1})},
+		{name: "moved", change: move, day: of(sink.RowTally{Deleted: 1}), next: of(sink.RowTally{Rows: 1, Moved: 1})},
+		{name: "moved twice", change: move + `UPDATE sales SET time = time + '1 hour'`, day: of(sink.RowTally{Deleted: 1}), next: of(sink.RowTally{Rows: 1, Moved: 1})},
+		{name: "moved and voided", change: move + reason + remove, day: of(sink.RowTally{Deleted: 1})},
+		{name: "moved and lost", change: move + remove, day: of(sink.RowTally{Corrected: 1})},
+		{name: "erased", change: correct + erase, day: of(sink.RowTally{Messages: 1, Rows: 1, Corrected: 1, Erased: 1})},
+		{name: "erased with a copy", change: reason + remove + erase + addCopy, day: of(sink.RowTally{Messages: 2, Duplicates: 1, Deleted: 1, Erased: 1})},
 		{
 			name: "moved and erased", change: move + correct + erase,
-			day: of(sink.Tally{Messages: 1, Deleted: 1, Erased: 1}), next: of(sink.Tally{Rows: 1, Corrected: 1, Moved: 1}),
+			day: of(sink.RowTally{Messages: 1, Deleted: 1, Erased: 1}), next: of(sink.RowTally{Rows: 1, Corrected: 1, Moved: 1}),
 		},
-		{name: "erased and lost", change: correct + erase + remove, day: figures{sink.Tally{Messages: 1, Corrected: 1, Erased: 1}, 1}},
-		{name: "a copy", change: correct, again: original, day: of(sink.Tally{Rows: 1, Corrected: 1})},
-		{name: "doubled", change: correct, again: `{"total": "3"}`, day: of(sink.Tally{Rows: 2, Corrected: 1, Doubled: 1})},
+		{name: "erased and lost", change: correct + erase + remove, day: figures{sink.RowTally{Messages: 1, Corrected: 1, Erased: 1}, 1}},
+		{name: "a copy", change: correct, again: original, day: of(sink.RowTally{Rows: 1, Corrected: 1})},
+		{name: "doubled", change: correct, again: `{"total": "3"}`, day: of(sink.RowTally{Rows: 2, Corrected: 1, Doubled: 1})},
 	} {
 		script := []string{"", partitioned}[i%2]
 		w := f.remembering("tally of "+c.name, script)

@@ -39,8 +39,8 @@ type board struct {
 type posting struct {
 	periods    Periods
 	confirmed  time.Time // see [coverage]
-	current    bool      // a writer runs, and has compared the periods with the books
-	exported   bool      // the stream has books
+	current    bool      // a writer runs, and has compared the periods with the completeness logs
+	exported   bool      // the stream has completeness logs
 	refusal    error     // an [ErrNoPeriods], or nil
 	forgetting string    // the text of an [ErrNoRecords], or ""
 	unindexed  error     // an [ErrIndexing], an [ErrNoIndex], or nil
@@ -133,7 +133,7 @@ func (b *board) conditions() (list health.List) {
 }
 
 // Periods returns the periods that this node has last seen in the destination, and [completeness.Block.Problem].
-// For a fresh request, the writer first looks for edits of its time, fetches the books, and commits
+// For a fresh request, the writer first looks for edits of its time, fetches the completeness logs, and commits
 // the rows that they need.
 func (s *Sink) Periods(ctx context.Context, req completeness.Request) (_ Periods, problem string) {
 	fresh, late := req.Fresh, false
@@ -162,7 +162,7 @@ func (s *Sink) Periods(ctx context.Context, req completeness.Request) (_ Periods
 	case v.current:
 		return v.periods, ""
 	}
-	if !exists && v.periods == nil { // a restore may have taken the books too
+	if !exists && v.periods == nil { // a restore may have taken the completeness logs too
 		return s.progress.awaited(), problem
 	}
 	known := make(Periods, len(v.periods))

@@ -15,7 +15,7 @@ import (
 type Slice struct {
 	Until time.Time // the end of that time
 	// Edges are by the column edge, which may recur. Of the stream's figures, they have those of the erased messages.
-	Edges []Tally
+	Edges []RowTally
 
 	Remembered bool // the table has records of its changes
 	// Vanished has the time, ID and edge of each row whose message is erased, and that has gone without a record.
@@ -27,7 +27,7 @@ type Slice struct {
 type census struct {
 	request *CountRequest
 	next    time.Time // the rows before it are counted
-	tallies map[section]*Tally
+	tallies map[section]*RowTally
 
 	remembered bool   // see [Slice]
 	vanished   []Row  // likewise
@@ -44,11 +44,11 @@ func newCensus(req *CountRequest) *census {
 }
 
 func (c *census) restart() {
-	*c = census{request: c.request, next: c.request.Since, tallies: map[section]*Tally{}, exporters: c.exporters}
+	*c = census{request: c.request, next: c.request.Since, tallies: map[section]*RowTally{}, exporters: c.exporters}
 }
 
 // add counts rows of an edge at a time.
-func (c *census) add(edge string, at time.Time, t Tally) {
+func (c *census) add(edge string, at time.Time, t RowTally) {
 	c.request.tallyIn(c.tallies, edge, at).Add(t)
 }
 
@@ -147,8 +147,8 @@ func (c *orderedCount) countLateRow(r *Row, p Presence) {
 	case at.Before(c.w.rewound()): // the row may be older than its message
 		c.census.restart()
 	case p.NoData:
-		c.census.add(r.exporter, at, Tally{Rows: 1, NoData: 1})
+		c.census.add(r.exporter, at, RowTally{Rows: 1, NoData: 1})
 	default:
-		c.census.add(r.exporter, at, Tally{Rows: 1})
+		c.census.add(r.exporter, at, RowTally{Rows: 1})
 	}
 }

@@ -164,7 +164,7 @@ func (d *memoryTable) Tally(_ context.Context, within completeness.Interval) (Sl
 		if r.Time.Before(within.Since) || !r.Time.Before(slice.Until) {
 			continue
 		}
-		slice.Edges = append(slice.Edges, Tally{Edge: r.Edge, Rows: 1})
+		slice.Edges = append(slice.Edges, RowTally{Edge: r.Edge, Rows: 1})
 		if len(slice.Edges) == 100 {
 			slice.Until = r.Time.Add(time.Microsecond)
 		}
@@ -181,7 +181,7 @@ func (d *memoryTable) with(fn func()) {
 
 var chainShops = []string{"ely", "hull", "plant"}
 
-// chain is a sink with a stream, a table, and shops whose books always prove the past.
+// chain is a sink with a stream, a table, and shops whose completeness logs always prove the past.
 type chain struct {
 	*testing.T
 	*Sink
@@ -213,7 +213,7 @@ func runChain(t *testing.T, script func(*chain)) {
 		c.Sink = Start(Options{
 			Name: "SALES", Stream: "SALES", Destination: c.table, Label: "table", Engine: engine, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 			StoreDir: t.TempDir(), Disk: vfs.OSDisk, Config: func(string, string) *api.StreamConfig { return nil },
-			Books: func(context.Context, completeness.Query) completeness.Answer { return c.books(engine) },
+			Statements: func(context.Context, completeness.Query) completeness.Answer { return c.statements(engine) },
 		})
 		defer func() { c.Stop() }()
 		time.Sleep(time.Second)
@@ -228,7 +228,7 @@ func (c *chain) must(err error) {
 	}
 }
 
-func (c *chain) books(engine *jetstream.Engine) completeness.Answer {
+func (c *chain) statements(engine *jetstream.Engine) completeness.Answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	st, _ := engine.StreamOf(accounts.Global, "SALES")
@@ -236,7 +236,7 @@ func (c *chain) books(engine *jetstream.Engine) completeness.Answer {
 	var list []completeness.Statement
 	for _, shop := range chainShops {
 		list = append(list, completeness.Statement{
-			Name: completeness.Name{Edge: shop}, Epoch: epochs[len(epochs)-1].ID, Marks: map[string]time.Time{"pc": now}, Closures: slices.Clone(c.closures[shop]),
+			Name: completeness.Name{Edge: shop}, Epoch: epochs[len(epochs)-1].ID, Watermarks: map[string]time.Time{"pc": now}, Closures: slices.Clone(c.closures[shop]),
 			Pending: []completeness.Finding{{Period: completeness.Period{Interval: completeness.Interval{Since: now}, State: completeness.Waiting}, Device: "pc"}},
 		})
 	}
@@ -311,7 +311,7 @@ func (c *chain) sign(shop string) {
 	c.mu.Lock()
 	for _, p := range periods {
 		if p.State == completeness.Gap {
-			c.closures[shop] = append(c.closures[shop], completeness.Closure{Interval: p.Interval, Signature: completeness.Signature{By: "anna", At: completeness.Stamp(time.Now()), Reason: "training"}})
+			c.closures[shop] = append(c.closures[shop], completeness.Closure{Interval: p.Interval, SignOff: completeness.SignOff{By: "anna", At: completeness.Stamp(time.Now()), Reason: "training"}})
 		}
 	}
 	c.mu.Unlock()

@@ -20,7 +20,7 @@ var (
 )
 
 // followClock compares a row with the previous one of its stream.
-func (m *streamMark) followClock(r *Row) warning {
+func (m *streamPosition) followClock(r *Row) warning {
 	at := &r.Place
 	switch {
 	case at.Seq <= m.Seq:

@@ -70,14 +70,14 @@ func (r *CountRequest) restOfDay(t time.Time) completeness.Interval {
 }
 
 // tallyIn returns the tally of an edge at a time, which it adds to all if that lacks it.
-func (r *CountRequest) tallyIn(all map[section]*Tally, edge string, at time.Time) *Tally {
+func (r *CountRequest) tallyIn(all map[section]*RowTally, edge string, at time.Time) *RowTally {
 	since := r.Since
 	if r.ByDay {
 		since = r.dayOf(completeness.Stamp(at))
 	}
 	key := section{edge, since.UnixMicro()}
 	if all[key] == nil {
-		all[key] = &Tally{Edge: edge, Since: since}
+		all[key] = &RowTally{Edge: edge, Since: since}
 	}
 	return all[key]
 }
@@ -92,14 +92,14 @@ type Count struct {
 	// Problem says why the count has ended without results, and what to do.
 	Problem string `json:"problem,omitempty"`
 
-	Tallies []Tally `json:"tallies,omitempty"` // by edge and time; only those with messages or rows
+	Tallies []RowTally `json:"tallies,omitempty"` // by edge and time; only those with messages or rows
 	// Compared says that the messages were looked up in a table.
 	Compared bool `json:"compared,omitempty"`
 	// Tallied says that the rows were counted in the table. Releases before 0.8 count only those of the messages.
 	Tallied bool `json:"tallied,omitempty"`
 	// Remembered says that the table records its changes, and that the tallies have them.
 	Remembered bool `json:"remembered,omitempty"`
-	// Unsigned counts the missing rows that no signature covers.
+	// Unsigned counts the missing rows that no sign-off covers.
 	Unsigned uint64 `json:"unsigned,omitempty"`
 	// Vanished counts the missing rows that no refill writes; see [Presence.Vanished].
 	Vanished uint64 `json:"vanished,omitempty"`
@@ -115,8 +115,8 @@ type Count struct {
 	Rewound time.Time `json:"rewound,omitzero"`
 }
 
-// Tally counts the messages and rows of one edge or site, in the whole period or in one day.
-type Tally struct {
+// RowTally counts the messages and rows of one edge or site, in the whole period or in one day.
+type RowTally struct {
 	Edge  string    `json:"edge"`
 	Since time.Time `json:"since"`
 
@@ -140,12 +140,12 @@ type Tally struct {
 }
 
 // Extra counts the rows that have no message. It is negative if rows have got another edge, or have gone during the count.
-func (t *Tally) Extra() int64 {
+func (t *RowTally) Extra() int64 {
 	return int64(t.Rows + t.Duplicates + t.Deleted + t.Missing - t.Messages)
 }
 
 // Add adds the numbers of o.
-func (t *Tally) Add(o Tally) {
+func (t *RowTally) Add(o RowTally) {
 	t.Messages += o.Messages
 	t.Rows += o.Rows
 	t.Duplicates += o.Duplicates
@@ -173,8 +173,8 @@ type order struct {
 	count  Count
 }
 
-// desk holds a sink's only order.
-type desk struct {
+// service holds a sink's only order.
+type service struct {
 	now    func() time.Time
 	placed lifecycle.Signal
 
@@ -187,7 +187,7 @@ func (s *Sink) Count(ctx context.Context, req CountRequest, matches func(edge st
 	if s.led() == nil {
 		return nil
 	}
-	o := s.desk.place(req, matches)
+	o := s.service.place(req, matches)
 	switch {
 	case o == nil && req.Begun:
 		return &Count{Done: true, Problem: interrupted}
@@ -199,11 +199,11 @@ func (s *Sink) Count(ctx context.Context, req CountRequest, matches func(edge st
 	case <-time.After(countPoll):
 	case <-ctx.Done():
 	}
-	return s.desk.collect(o, s.Status().Error)
+	return s.service.collect(o, s.Status().Error)
 }
 
 // place returns the request's order, which it creates if the request is new and the desk is free.
-func (d *desk) place(req CountRequest, matches func(string) bool) *order {
+func (d *service) place(req CountRequest, matches func(string) bool) *order {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch o := d.current(); {
@@ -219,7 +219,7 @@ func (d *desk) place(req CountRequest, matches func(string) bool) *order {
 }
 
 // current returns the order, unless its command has gone. The caller holds mu.
-func (d *desk) current() *order {
+func (d *service) current() *order {
 	if d.order != nil && d.now().Sub(d.order.polled).Abs() > countLease {
 		d.order = nil
 	}
@@ -227,7 +227,7 @@ func (d *desk) current() *order {
 }
 
 // collect returns the state of an order, and frees the desk if that is its last. sinkError is the sink's present error.
-func (d *desk) collect(o *order, sinkError string) *Count {
+func (d *service) collect(o *order, sinkError string) *Count {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := o.count
@@ -242,7 +242,7 @@ func (d *desk) collect(o *order, sinkError string) *Count {
 }
 
 // take returns the order that waits for a writer, or nil.
-func (d *desk) take() *order {
+func (d *service) take() *order {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o := d.current()
@@ -254,7 +254,7 @@ func (d *desk) take() *order {
 }
 
 // post shows the state of an order, and reports whether its command still waits for it.
-func (d *desk) post(o *order, c Count) (wanted bool) {
+func (d *service) post(o *order, c Count) (wanted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o.count = c

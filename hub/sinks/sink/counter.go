@@ -49,7 +49,7 @@ func (w *writer) stepCount(ctx context.Context) (busy bool, err error) {
 		if errors.Is(err, errAbandoned) {
 			w.count, err = counting{}, nil
 		} else if w.count.scanned {
-			w.board.demands.Wake() // the bookkeeper needs books
+			w.board.demands.Wake() // the bookkeeper needs completeness logs
 		}
 		return true, err
 	case w.keeper.stored == nil: // there are no periods
@@ -60,7 +60,7 @@ func (w *writer) stepCount(ctx context.Context) (busy bool, err error) {
 	return false, nil
 }
 
-// nextCounter returns the count that is due, or nil. A command's count waits until the periods have all signatures.
+// nextCounter returns the count that is due, or nil. A command's count waits until the periods have all sign-offs.
 func (w *writer) nextCounter() counter {
 	if w.table == nil {
 		return nil
@@ -72,16 +72,16 @@ func (w *writer) nextCounter() counter {
 		return w.newVanishedCheck()
 	}
 	posted := w.board.read()
-	if !posted.current && posted.refusal == nil && w.o.Books != nil {
+	if !posted.current && posted.refusal == nil && w.o.Statements != nil {
 		return nil
 	}
-	o := w.desk.take()
+	o := w.service.take()
 	if o == nil {
 		return nil
 	}
 	s, err := newScan(w.stream, &o.CountRequest, o.matches)
 	if err != nil {
-		w.desk.post(o, failedCount(err))
+		w.service.post(o, failedCount(err))
 		return nil
 	}
 	if o.Record != "" {
@@ -151,7 +151,7 @@ func (w *writer) rewound() time.Time {
 	return cmp.Or(s.Rewound, fleet.Later(s.Restored, w.stream.Created()))
 }
 
-// lackEvent describes the missing rows that no signature covers.
+// lackEvent describes the missing rows that no sign-off covers.
 func (w *writer) lackEvent(f *findings, cause string) Event {
 	since := w.o.Now()
 	for _, gap := range f.gaps {
@@ -193,7 +193,7 @@ func (c *orderedCount) findings() *findings { return c.found }
 
 func (c *orderedCount) step(ctx context.Context) (last bool, _ error) {
 	w := c.w
-	if !w.desk.post(c.order, c.scan.progress(w.position.Sequence)) {
+	if !w.service.post(c.order, c.scan.progress(w.position.Sequence)) {
 		return false, errAbandoned
 	}
 	if c.order.Refill && w.board.read().refusesRefill() != nil { // an administrator may just have helped
@@ -375,7 +375,7 @@ func (w *writer) finish(o *order, result Count, err error) {
 	if err != nil {
 		result = failedCount(err)
 	}
-	w.desk.post(o, result)
+	w.service.post(o, result)
 }
 
 // warnOfReturns raises an alarm in b if it inserts a row that the table may have had before a restore of the hub.

@@ -10,10 +10,10 @@ import (
 	"petiole/internal/fleet/completeness"
 )
 
-// This file decides which periods a position covers, and which books count. It does no I/O.
+// This file decides which periods a position covers, and which completeness logs count. It does no I/O.
 
-// bookLag is how long the books may take to notice a new computer or export.
-const bookLag = 10 * time.Second
+// statementLag is how long the completeness logs may take to notice a new computer or export.
+const statementLag = 10 * time.Second
 
 // The digests of a position that covers no periods yet.
 const (
@@ -32,7 +32,7 @@ type coverage struct {
 	Unwritten loss      `json:"unwritten,omitzero"` // the losses that the periods do not show yet
 	Unlisted  loss      `json:"unlisted,omitzero"`  // those that may concern edges which have no periods yet
 
-	// Found is when a count last opened a gap. An earlier signature does not close it.
+	// Found is when a count last opened a gap. An earlier sign-off does not close it.
 	Found time.Time `json:"found,omitzero"`
 	// Suspect is the sequence at which a table's newest row was missing, until the periods have the result of the [check].
 	Suspect uint64 `json:"suspect,omitzero"`
@@ -70,10 +70,10 @@ func (p *Position) beginCoverage(existed bool, now time.Time) {
 	}
 }
 
-// roster says on whom the periods of an edge depend. It shows what silent or restored books leave out.
+// roster says on whom the periods of an edge depend. It shows what silent or restored completeness logs leave out.
 type roster struct {
 	Clusters []string `json:"c"`
-	// Awaited has a hash of each computer that has given a mark, and owes another. Lost has those that the books have lost.
+	// Awaited has a hash of each computer that has given a watermark, and owes another. Lost has those that the completeness logs have lost.
 	Awaited []uint32 `json:"a,omitempty"`
 	Lost    []uint32 `json:"l,omitempty"`
 }
@@ -89,12 +89,12 @@ func (r roster) after(statements []completeness.Statement) (next roster) {
 	for i := range statements {
 		s := &statements[i]
 		next.Clusters = append(next.Clusters, s.Cluster)
-		for device := range s.Marks {
+		for device := range s.Watermarks {
 			named = append(named, hash(device))
 		}
 		for _, f := range s.Pending {
 			named = append(named, hash(f.Device))
-			if _, marked := s.Marks[f.Device]; marked && !slices.Contains(next.Awaited, hash(f.Device)) {
+			if _, marked := s.Watermarks[f.Device]; marked && !slices.Contains(next.Awaited, hash(f.Device)) {
 				next.Awaited = append(next.Awaited, hash(f.Device))
 			}
 		}
@@ -108,12 +108,12 @@ func (r roster) loses(next roster) bool {
 	return slices.ContainsFunc(r.Awaited, func(h uint32) bool { return slices.Contains(next.Lost, h) })
 }
 
-// books has the statements of a sink's stream at one time.
-type books struct {
+// streamStatements has the statements of a sink's stream at one time.
+type streamStatements struct {
 	account, stream string
 
 	time      time.Time                           // before the clusters were asked
-	edges     map[string][]completeness.Statement // empty for an edge whose book has been deleted since an earlier answer
+	edges     map[string][]completeness.Statement // empty for an edge whose completeness log has been deleted since an earlier answer
 	silent    map[string]string
 	omissions []completeness.Omission // of all streams
 }
@@ -126,7 +126,7 @@ type sheet struct {
 	heads   map[string]head // are not stored; only [sheet.after] may change an edge's periods and keep its head
 }
 
-// verified takes back the final periods, unless the position covers exactly these. The books then prove them again.
+// verified takes back the final periods, unless the position covers exactly these. The completeness logs then prove them again.
 func (s sheet) verified() sheet {
 	covered := s.Digest == s.periods.digest()
 	if covered && !s.Unwritten.Rows {
@@ -137,7 +137,7 @@ func (s sheet) verified() sheet {
 	}
 	s.periods, s.heads = maps.Clone(s.periods), nil
 	for edge, list := range s.periods {
-		if completeness.Bookless(list) { // it needs no rows
+		if completeness.Unlogged(list) { // it needs no rows
 			continue
 		}
 		if s.Digest == newPosition {
@@ -151,9 +151,9 @@ func (s sheet) verified() sheet {
 
 // after returns the sheet that holds once the destination has all messages that the stream had at the time of b.
 // It leaves the digest to the caller.
-func (s sheet) after(b *books, epoch uint64) sheet {
+func (s sheet) after(b *streamStatements, epoch uint64) sheet {
 	stored := s.periods
-	s.periods = stored.booked()
+	s.periods = stored.logged()
 	next := sheet{
 		coverage: s.coverage,
 		periods:  make(Periods, len(s.periods)),
@@ -182,9 +182,9 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 			update(edge)
 		}
 	}
-	maps.Copy(next.periods, b.bookless(next.periods, stored))
+	maps.Copy(next.periods, b.unlogged(next.periods, stored))
 	if len(b.silent) == 0 {
-		next.Confirmed = b.time.Add(-bookLag)
+		next.Confirmed = b.time.Add(-statementLag)
 		if next.Confirmed.After(s.Unlisted.Time) {
 			next.Unlisted = loss{}
 		}
@@ -194,7 +194,7 @@ func (s sheet) after(b *books, epoch uint64) sheet {
 
 // edgeAfter returns the periods of an edge that follow from list and all its statements. routine says that no loss,
 // silence or doubt has had a part in them.
-func (s sheet) edgeAfter(edge string, list timeline, all []completeness.Statement, b *books, epoch uint64) (_ timeline, _ roster, routine bool) {
+func (s sheet) edgeAfter(edge string, list timeline, all []completeness.Statement, b *streamStatements, epoch uint64) (_ timeline, _ roster, routine bool) {
 	r := s.rosters[edge]
 	lost := s.Unwritten
 	if list == nil {
@@ -204,7 +204,7 @@ func (s sheet) edgeAfter(edge string, list timeline, all []completeness.Statemen
 	proofs := slices.DeleteFunc(slices.Clone(all), lacksLines)
 	silent := func(cluster string) bool { _, ok := b.silent[cluster]; return ok }
 	ofOtherEpoch := func(st completeness.Statement) bool { return st.Epoch != epoch }
-	// A silent cluster may have the books of an edge that is new, or of which a computer is missing.
+	// A silent cluster may have the completeness logs of an edge that is new, or of which a computer is missing.
 	mayBeInSilentCluster := len(b.silent) > 0 && (len(r.Clusters) == 0 || len(proofs) == 0 || r.loses(r.after(proofs)))
 	if mayBeInSilentCluster || slices.ContainsFunc(r.Clusters, silent) || slices.ContainsFunc(proofs, ofOtherEpoch) {
 		return list.expire(s.Confirmed).lose(lost), r, false
@@ -218,7 +218,7 @@ func (s sheet) edgeAfter(edge string, list timeline, all []completeness.Statemen
 	end := e.periods.last()
 	provenAfterEnd := end.Cause == completeness.Ended && end.Since.Before(list.proven())
 	if provenAfterEnd && len(r.Awaited)+len(r.Lost) > 0 {
-		proofs, e = nil, s.weigh(all, nil, b.time) // restored books do not know that the export has returned
+		proofs, e = nil, s.weigh(all, nil, b.time) // restored completeness logs do not know that the export has returned
 	}
 	e.periods = b.doubted(edge, e.periods)
 	next := r.after(proofs)
@@ -264,8 +264,8 @@ func (c *coverage) weigh(all, proofs []completeness.Statement, now time.Time) *e
 	return e
 }
 
-// lacksLines reports whether a book only holds closures.
+// lacksLines reports whether a completeness log only holds closures.
 func lacksLines(s completeness.Statement) bool {
 	ended := func(f completeness.Finding) bool { return f.Cause == completeness.Ended }
-	return len(s.Marks)+len(s.Pending) == 0 && !slices.ContainsFunc(s.Findings, ended)
+	return len(s.Watermarks)+len(s.Pending) == 0 && !slices.ContainsFunc(s.Findings, ended)
 }

@@ -29,7 +29,7 @@ func finding(since, until int, state completeness.State, cause completeness.Caus
 func marked(device string, through int, findings ...completeness.Finding) completeness.Statement {
 	rest := finding(through, 0, completeness.Waiting, "")
 	rest.Device = device
-	return completeness.Statement{Epoch: 1, Marks: map[string]time.Time{device: hour(through)}, Pending: []completeness.Finding{rest}, Findings: findings}
+	return completeness.Statement{Epoch: 1, Watermarks: map[string]time.Time{device: hour(through)}, Pending: []completeness.Finding{rest}, Findings: findings}
 }
 
 func endedAt(h int, findings ...completeness.Finding) completeness.Statement {
@@ -39,7 +39,7 @@ func endedAt(h int, findings ...completeness.Finding) completeness.Statement {
 }
 
 func signedAt(h int, s completeness.Statement, v completeness.Interval) completeness.Statement {
-	s.Closures = append(s.Closures, completeness.Closure{Interval: v, Signature: completeness.Signature{By: "admin", At: hour(h), Reason: "\x00"}})
+	s.Closures = append(s.Closures, completeness.Closure{Interval: v, SignOff: completeness.SignOff{By: "admin", At: hour(h), Reason: "\x00"}})
 	return s
 }
 
@@ -51,10 +51,10 @@ type oneShop struct {
 	omissions []completeness.Omission
 }
 
-// at applies the books twice, and reloads the rows each time. Neither may change the result.
+// at applies the completeness logs twice, and reloads the rows each time. Neither may change the result.
 func (o *oneShop) at(h int, want string, statements ...completeness.Statement) {
 	o.Helper()
-	b := &books{time: hour(h).Add(bookLag), silent: o.silent, omissions: o.omissions}
+	b := &streamStatements{time: hour(h).Add(statementLag), silent: o.silent, omissions: o.omissions}
 	if statements != nil {
 		b.edges = map[string][]completeness.Statement{"ely": statements}
 	}
@@ -308,7 +308,7 @@ func TestPeriodsFollowTheBooks(t *testing.T) {
 }
 
 func TestOnlyChangedShopsAreRewritten(t *testing.T) {
-	b := &books{time: hour(3), edges: map[string][]completeness.Statement{}}
+	b := &streamStatements{time: hour(3), edges: map[string][]completeness.Statement{}}
 	for i := range 2000 {
 		b.edges[fmt.Sprint(i)] = []completeness.Statement{marked("pc", 2)}
 	}

@@ -28,8 +28,8 @@ var (
 		"in queries, take one row for each edge, and for the stream and sequence with which the header Nats-Stream-Source begins"}
 )
 
-// copyMark describes the last message that a source at an edge has copied.
-type copyMark struct {
+// lastCopied describes the last message that a source at an edge has copied.
+type lastCopied struct {
 	Seq      uint64 `json:"seq"`  // in the origin
 	Time     int64  `json:"time"` // of the copy
 	Identity string `json:"identity,omitempty"`
@@ -38,7 +38,7 @@ type copyMark struct {
 func isChange(stream string) bool { return strings.HasPrefix(stream, plan.ReducedPrefix) }
 
 // subjectKey returns a key of e.Readings. Subjects may take half of the room for marks.
-func (marks *exportMarks) subjectKey(e *edgeMarks, name string) uint32 {
+func (marks *exportPositions) subjectKey(e *edgePositions, name string) uint32 {
 	key := max(crc32.ChecksumIEEE([]byte(name)), otherSubjects+1)
 	if _, known := e.Readings[key]; known {
 		return key
@@ -52,7 +52,7 @@ func (marks *exportMarks) subjectKey(e *edgeMarks, name string) uint32 {
 }
 
 // followRules compares readings and changes. A change has the time of its reading.
-func (e *edgeMarks) followRules(r *Row, key uint32) warning {
+func (e *edgePositions) followRules(r *Row, key uint32) warning {
 	at := &r.Place
 	if isChange(at.Stream) {
 		mark, known := e.Streams[at.Stream]
@@ -74,7 +74,7 @@ func (e *edgeMarks) followRules(r *Row, key uint32) warning {
 
 // followSource compares a row's sequence in its origin with those that the edge has sent from there: through
 // any source, or by exporting the origin itself. Call it before the row is recorded otherwise.
-func (marks *exportMarks) followSource(e *edgeMarks, at *Place, key uint32) (w warning) {
+func (marks *exportPositions) followSource(e *edgePositions, at *Place, key uint32) (w warning) {
 	from := parseCopied(at.source)
 	if isChange(at.Stream) {
 		return w
@@ -107,13 +107,13 @@ func (marks *exportMarks) followSource(e *edgeMarks, at *Place, key uint32) (w w
 		w = recopied
 	}
 	if known || marks.reserve(from.key+from.identity) {
-		put(&e.Sources, from.key, copyMark{from.seq, at.Time, strings.Clone(from.identity)})
+		put(&e.Sources, from.key, lastCopied{from.seq, at.Time, strings.Clone(from.identity)})
 	}
 	return w
 }
 
 // covers reports whether the source with that key has passed a message, and selects it.
-func (m *copyMark) covers(source string, c *copied) bool {
+func (m *lastCopied) covers(source string, c *copied) bool {
 	if c.seq > m.Seq || !strings.HasPrefix(source, c.name+" ") {
 		return false
 	}

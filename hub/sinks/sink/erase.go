@@ -66,8 +66,8 @@ type History interface {
 	Record(reason string, rows uint64, by admin.Caller) error
 }
 
-// eraseDesk passes requests to a sink's writer, and the writer's alarms to the status.
-type eraseDesk struct {
+// eraseService passes requests to a sink's writer, and the writer's alarms to the status.
+type eraseService struct {
 	calls chan eraseCall
 
 	mu     sync.Mutex
@@ -84,13 +84,13 @@ type eraseCall struct {
 // maxEraseCalls is how many requests may queue for a writer.
 const maxEraseCalls = 8
 
-func (d *eraseDesk) conditions() health.List {
+func (d *eraseService) conditions() health.List {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Clone(d.alarms)
 }
 
-func (d *eraseDesk) post(alarms health.List) {
+func (d *eraseService) post(alarms health.List) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.alarms = alarms
@@ -113,7 +113,7 @@ func (s *Sink) Erase(ctx context.Context, req EraseRequest) *Erasure {
 	case <-ctx.Done():
 	}
 	s.wake.Wake() // the destination may be back
-	s.desk.placed.Wake()
+	s.service.placed.Wake()
 	select {
 	case e := <-call.answer:
 		if e.Waits != "" { // a writer that cannot commit never gets further

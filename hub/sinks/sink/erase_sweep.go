@@ -28,7 +28,7 @@ type sweep struct {
 	table Eraser
 	queue *eraseQueue
 
-	marks *Marks // nil until the table has given them
+	marks *ErasedRows // nil until the table has given them
 	cursor
 	goal    uint64 // the stream's last sequence when the marks were read
 	reached bool   // the cursor has passed the goal
@@ -83,7 +83,7 @@ func (s *sweep) behind() bool { return !s.marks.empty() && s.next <= s.w.positio
 
 // begin reads the marks, and goes back to the stream's start.
 func (s *sweep) begin(ctx context.Context) error {
-	var marks *Marks
+	var marks *ErasedRows
 	err := s.w.call(ctx, func(ctx context.Context) (err error) {
 		marks, err = s.table.Marks(ctx)
 		return err

@@ -68,14 +68,14 @@ func (d *erasingTable) Scope(_ context.Context, reason string) (s Scope, _ error
 	return s, nil
 }
 
-func (d *erasingTable) Marks(context.Context) (*Marks, error) {
+func (d *erasingTable) Marks(context.Context) (*ErasedRows, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	marks := &Marks{Version: strconv.Itoa(len(d.marked))}
+	marks := &ErasedRows{Version: strconv.Itoa(len(d.marked))}
 	for n, rows := range d.marked {
 		put(&marks.Rows, strconv.Itoa(n), 1)
 		for _, r := range rows {
-			marks.Add(r.Time, r.ID, new(Receipt(r.Subject, receiptID(n)))[:])
+			marks.Add(r.Time, r.ID, new(Fingerprint(r.Subject, fingerprintID(n)))[:])
 		}
 	}
 	return marks, d.refusal
@@ -161,8 +161,8 @@ type erasureRig struct {
 // firstCustomer makes each payload a text that no file has by chance.
 const firstCustomer = 731_594_000
 
-// receiptID returns the Nats-Msg-Id of a sale. Each serves two, so an ID alone does not identify a copy.
-func receiptID(customer int) string { return "r" + strconv.Itoa((customer-firstCustomer)/2) }
+// fingerprintID returns the Nats-Msg-Id of a sale. Each serves two, so an ID alone does not identify a copy.
+func fingerprintID(customer int) string { return "r" + strconv.Itoa((customer-firstCustomer)/2) }
 
 func runErasures(t *testing.T, script func(*erasureRig)) {
 	bubble.Test(t, func(t *testing.T) {
@@ -221,7 +221,7 @@ func (r *erasureRig) start() {
 func (r *erasureRig) sell(customer int) {
 	header := nats.Header{
 		command.HeaderEdge: {"ely"}, command.HeaderSequence: {strconv.Itoa(len(r.sent) + 1)},
-		command.HeaderTime: {time.Now().Format(time.RFC3339Nano)}, nats.MsgIdHdr: {receiptID(customer)},
+		command.HeaderTime: {time.Now().Format(time.RFC3339Nano)}, nats.MsgIdHdr: {fingerprintID(customer)},
 	}
 	r.sent = append(r.sent, &nats.Msg{Subject: "pos", Header: header, Data: fmt.Append(nil, customer)})
 	r.send(r.sent[len(r.sent)-1])

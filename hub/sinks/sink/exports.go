@@ -22,10 +22,10 @@ const (
 	warnEvery = time.Hour // for one edge and one cause
 )
 
-// exportMarks says how far the sink has read what edges export. It is the content of [Position.Exports].
-type exportMarks struct {
-	Through uint64                `json:"through"` // the position's sequence when the marks were saved
-	Edges   map[string]*edgeMarks `json:"edges,omitempty"`
+// exportPositions says how far the sink has read what edges export. It is the content of [Position.Exports].
+type exportPositions struct {
+	Through uint64                    `json:"through"` // the position's sequence when the marks were saved
+	Edges   map[string]*edgePositions `json:"edges,omitempty"`
 	// Rosters belongs to the periods. It is here because it grows with the fleet too.
 	Rosters map[string]roster `json:"rosters,omitempty"`
 	// Survey is nil until an [Indexer] has made one.
@@ -36,16 +36,16 @@ type exportMarks struct {
 	urgent bool // the next commit must save the marks, because the stream cannot give them again
 }
 
-type edgeMarks struct {
-	Streams  map[string]streamMark `json:"streams,omitempty"`  // by name
-	Sources  map[string]copyMark   `json:"sources,omitempty"`  // by the keys of [sourceMarks]
-	Readings map[uint32]int64      `json:"readings,omitempty"` // by subjectKey: the latest time of a row that no rule has sent
-	Prefixes []string              `json:"prefixes,omitempty"` // oldest first; see prefixes.go
+type edgePositions struct {
+	Streams  map[string]streamPosition `json:"streams,omitempty"`  // by name
+	Sources  map[string]lastCopied     `json:"sources,omitempty"`  // by the keys of [sourcePositions]
+	Readings map[uint32]int64          `json:"readings,omitempty"` // by subjectKey: the latest time of a row that no rule has sent
+	Prefixes []string                  `json:"prefixes,omitempty"` // oldest first; see prefixes.go
 
 	warned map[warning]time.Time
 }
 
-type streamMark struct {
+type streamPosition struct {
 	Seq     uint64 `json:"seq"`              // of the last row
 	Time    int64  `json:"time"`             // the latest; see [Place]
 	First   uint64 `json:"first"`            // the first sequence with that time
@@ -62,16 +62,16 @@ type warning struct {
 }
 
 // decodeExports takes unreadable marks for none.
-func decodeExports(saved []byte) *exportMarks {
-	marks := &exportMarks{size: len(saved)}
+func decodeExports(saved []byte) *exportPositions {
+	marks := &exportPositions{size: len(saved)}
 	if json.Unmarshal(saved, marks) != nil {
-		return &exportMarks{}
+		return &exportPositions{}
 	}
 	return marks
 }
 
 // note advances the marks over the rows of b, and adds their events. If the marks are due, it saves them in b.
-func (marks *exportMarks) note(b *Batch, now time.Time) {
+func (marks *exportPositions) note(b *Batch, now time.Time) {
 	for i := range b.Rows {
 		r := &b.Rows[i]
 		w := marks.advance(r)
@@ -94,14 +94,14 @@ func (marks *exportMarks) note(b *Batch, now time.Time) {
 	}
 }
 
-func (marks *exportMarks) save(p *Position, now time.Time) {
+func (marks *exportPositions) save(p *Position, now time.Time) {
 	marks.Through, marks.saved, marks.urgent = p.Sequence, now, false
 	p.Exports, _ = json.Marshal(marks) // cannot fail for strings and numbers
 	marks.size = len(p.Exports)
 }
 
 // warn records w, and reports whether it is due.
-func (e *edgeMarks) warn(w warning, now time.Time) bool {
+func (e *edgePositions) warn(w warning, now time.Time) bool {
 	if now.Sub(e.warned[w]).Abs() < warnEvery {
 		return false
 	}
@@ -110,7 +110,7 @@ func (e *edgeMarks) warn(w warning, now time.Time) bool {
 }
 
 // advance records a row. It returns a warning, or the zero value.
-func (marks *exportMarks) advance(r *Row) warning {
+func (marks *exportPositions) advance(r *Row) warning {
 	at := &r.Place
 	if at.Edge == "" || r.summary {
 		return warning{}
@@ -139,15 +139,15 @@ func (marks *exportMarks) advance(r *Row) warning {
 }
 
 // of returns the marks of an edge, or nil if there is no room for new ones.
-func (marks *exportMarks) of(edge string) *edgeMarks {
+func (marks *exportPositions) of(edge string) *edgePositions {
 	if marks.Edges[edge] == nil && marks.reserve(edge) {
-		put(&marks.Edges, edge, &edgeMarks{})
+		put(&marks.Edges, edge, &edgePositions{})
 	}
 	return marks.Edges[edge]
 }
 
 // reserve counts a new mark, and reports whether there is room for it.
-func (marks *exportMarks) reserve(key string) bool {
+func (marks *exportPositions) reserve(key string) bool {
 	if len(key) > maxMarkKey || marks.size >= maxExportBytes {
 		return false
 	}

@@ -23,7 +23,7 @@ func countedRows(p completeness.Period) bool {
 }
 
 // signedDeletion reports whether someone has signed for missing rows of p. If further rows go, it is a gap
-// again. But it keeps the signature, because a refill could not tell those rows from the signed ones.
+// again. But it keeps the sign-off, because a refill could not tell those rows from the signed ones.
 func signedDeletion(p completeness.Period) bool { return countedRows(p) && signedGap(p) }
 
 // findings collects the missing rows of one count. They take room for each edge and day, not for each row.
@@ -69,7 +69,7 @@ func (f *findings) miss(edge string, at time.Time) {
 }
 
 // sectionAt returns the latest time since the day's start that a new gap around t must not cross.
-// Signatures and open gaps keep their own time, because their messages may have left the stream.
+// Sign-offs and open gaps keep their own time, because their messages may have left the stream.
 func (l timeline) sectionAt(t, day time.Time) time.Time {
 	start := day
 	for _, p := range l {
@@ -100,13 +100,13 @@ func (f *findings) missing(key section) uint64 {
 	return 0
 }
 
-// release says that the missing rows of a signed gap have got records, and how many others its signature still covers.
+// release says that the missing rows of a signed gap have got records, and how many others its sign-off still covers.
 func (f *findings) release(key section, rest uint64) {
 	delete(f.gaps, key)
 	f.released[key] = &rest
 }
 
-// unsigned counts the missing rows that no signature covers.
+// unsigned counts the missing rows that no sign-off covers.
 func (f *findings) unsigned() (n uint64) {
 	for key, gap := range f.gaps {
 		p := timeline(f.periods[key.edge]).at(gap.Since)
@@ -118,7 +118,7 @@ func (f *findings) unsigned() (n uint64) {
 }
 
 // counted returns the sheet with the findings, and whether they have opened or widened a gap. The time of a gap
-// that has ended waits, until the books prove it again.
+// that has ended waits, until the completeness logs prove it again.
 func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 	byEdge := map[string]timeline{}
 	for key, gap := range f.gaps {
@@ -128,7 +128,7 @@ func (s sheet) counted(f *findings, now time.Time) (_ sheet, opened bool) {
 	for edge, list := range s.periods {
 		gaps := byEdge[edge]
 		unchanged := gaps == nil && len(f.released) == 0 && !slices.ContainsFunc(list, lostRows)
-		if completeness.Bookless(list) || unchanged {
+		if completeness.Unlogged(list) || unchanged {
 			continue
 		}
 		delete(s.heads, edge)
@@ -167,7 +167,7 @@ func (f *findings) judge(edge string, t time.Time, old, found completeness.Perio
 	case old.State == completeness.Gap && !lostRows(old): // it needs a person already, and would be forgotten
 		return old, false
 	case signedDeletion(old) && grown:
-		found.Signature = old.Signature
+		found.SignOff = old.SignOff
 	case signedDeletion(old), lostRows(old) && !proven && !grown: // the stream may have lost the other messages
 		return old, false
 	}

@@ -35,7 +35,7 @@ func plainlyComplete(p completeness.Period) bool {
 
 // followEdge is like [sheet.edgeAfter] for all periods of an edge. Once a pass has left the head as it was, later
 // ones skip it.
-func (s sheet) followEdge(edge string, b *books, epoch uint64) (timeline, roster, head) {
+func (s sheet) followEdge(edge string, b *streamStatements, epoch uint64) (timeline, roster, head) {
 	list, statements := timeline(s.periods[edge]), b.edges[edge]
 	h := s.headOf(list, statements)
 	if h != (head{}) && h == s.heads[edge] {

@@ -13,7 +13,7 @@ import (
 	"petiole/internal/fleet/completeness"
 )
 
-// record is the stored form of a book with one computer. Tests change it freely, as a restore does.
+// record is the stored form of a completeness log with one computer. Tests change it freely, as a restore does.
 type record struct {
 	Began    time.Time              `json:"began"`
 	Gaps     []completeness.Finding `json:"gaps"`
@@ -27,7 +27,7 @@ type record struct {
 func (r *record) split(t testing.TB) completeness.Statement {
 	doc, err := json.Marshal(r)
 	line := fmt.Sprintf(`{"lines": [{"device": %q, "marks": [{"t": %[2]q}], "proven": %[2]q}]}`, r.device, r.mark.Format(time.RFC3339))
-	var b completeness.Book
+	var b completeness.Log
 	if err != nil || json.Unmarshal(doc, &b) != nil || json.Unmarshal([]byte(line), &b) != nil {
 		t.Fatalf("cannot read the book %s: %v", doc, err)
 	}
@@ -43,10 +43,10 @@ func (r *record) lose(since, until time.Time) completeness.Interval {
 }
 
 func (r *record) sign(v completeness.Interval, at time.Time) {
-	r.Closures = append(slices.Clip(r.Closures), completeness.Closure{Interval: v, Signature: completeness.Signature{By: "anna", At: at, Reason: "keyed in"}})
+	r.Closures = append(slices.Clip(r.Closures), completeness.Closure{Interval: v, SignOff: completeness.SignOff{By: "anna", At: at, Reason: "keyed in"}})
 }
 
-// A sink that skips the heads writes the same periods as one that reads whole books each time.
+// A sink that skips the heads writes the same periods as one that reads whole completeness logs each time.
 func TestHeadsChangeNoPeriods(t *testing.T) {
 	skipped := 0
 	for seed := range uint64(150) {
@@ -58,7 +58,7 @@ func TestHeadsChangeNoPeriods(t *testing.T) {
 		for step := range 120 {
 			now = now.Add(time.Duration(1+r.IntN(100)) * time.Hour)
 			earlier := now.Add(-time.Duration(1+r.IntN(1+r.IntN(3000))) * time.Hour)
-			b := books{time: now}
+			b := streamStatements{time: now}
 			epoch := uint64(1)
 			switch n := r.IntN(100); {
 			case n < 12:
@@ -122,16 +122,16 @@ func TestHeadsChangeNoPeriods(t *testing.T) {
 	}
 }
 
-// agedFleet returns the sheet of shops with a signed gap in each month, and their books after one more mark.
-func agedFleet(t testing.TB, shops, months int) (sheet, *books) {
+// agedFleet returns the sheet of shops with a signed gap in each month, and their completeness logs after one more mark.
+func agedFleet(t testing.TB, shops, months int) (sheet, *streamStatements) {
 	rec := record{device: "pc", mark: hour(1)}
 	for range months {
 		gap := rec.lose(rec.mark, rec.mark.Add(time.Hour))
 		rec.sign(gap, gap.Until)
 		rec.mark = rec.mark.AddDate(0, 1, 0)
 	}
-	booksNow := func() *books {
-		b, statements := &books{time: rec.mark, edges: map[string][]completeness.Statement{}}, []completeness.Statement{rec.split(t)}
+	booksNow := func() *streamStatements {
+		b, statements := &streamStatements{time: rec.mark, edges: map[string][]completeness.Statement{}}, []completeness.Statement{rec.split(t)}
 		for shop := range shops {
 			b.edges[fmt.Sprint("shop-", shop)] = statements
 		}
@@ -178,7 +178,7 @@ func BenchmarkRoundOfMarks(b *testing.B) {
 func TestDigestIsThatOfTheRows(t *testing.T) {
 	const odd = "<O'Hara> \"\\\u2028\té"
 	signed := completeness.Period{Interval: hours(0, 2), State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(7))}
-	signed.Signature = completeness.Signature{By: odd, At: hour(3).Add(time.Microsecond), Reason: odd}
+	signed.SignOff = completeness.SignOff{By: odd, At: hour(3).Add(time.Microsecond), Reason: odd}
 	for _, all := range []Periods{{}, {odd: {signed, {Interval: hours(2, 0), State: completeness.Waiting}}, "": {{State: completeness.Complete}}}} {
 		doc, _ := json.Marshal(all.Rows(all.Edges()))
 		if want := fmt.Sprintf("%.12x", sha256.Sum256(append(doc, '\n'))); all.digest() != want {
@@ -200,10 +200,10 @@ func TestEditsOfThePeriodsAreNoticed(t *testing.T) {
 				c.table.periods = append(c.table.periods, PeriodRow{Edge: "ely", Since: "-infinity", Until: "1999-01-01T00:00:00.000000Z", State: completeness.Complete})
 			})
 		}
-		wantMended := func(mended bool) {
+		wantMended := func(fixed bool) {
 			c.Helper()
 			c.table.with(func() {
-				if got := len(c.table.periods); (got == want) != mended {
+				if got := len(c.table.periods); (got == want) != fixed {
 					c.Fatalf("the table has %d rows, and should have %d", got, want)
 				}
 			})

@@ -16,7 +16,7 @@ import (
 type pending struct {
 	through uint64
 	passed  uint64 // see [State.Passed]
-	sources sourceMarks
+	sources sourcePositions
 	recopy  *recopy // precedes the next message, and ends the batch
 
 	rows             []Row

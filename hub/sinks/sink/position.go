@@ -39,7 +39,7 @@ type State struct {
 	// Ousted is the epoch of the last position that the sink has taken over from another history.
 	Ousted uint64 `json:"ousted,omitzero"`
 	// Sources shows when a source copies messages again.
-	Sources sourceMarks `json:"sources,omitempty"`
+	Sources sourcePositions `json:"sources,omitempty"`
 	// Restored is when the writer's stream last came from a backup.
 	Restored time.Time `json:"restored,omitzero"`
 	// Rewound is when the sink last went back.

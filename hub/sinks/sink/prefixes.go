@@ -57,7 +57,7 @@ func (w *writer) identify(rows []Row) {
 }
 
 // renamed returns an edge's message under each of its other prefixes.
-func (marks *exportMarks) renamed(edge string, m *storage.Message) (list []storage.Message) {
+func (marks *exportPositions) renamed(edge string, m *storage.Message) (list []storage.Message) {
 	e := marks.Edges[edge]
 	if e == nil || len(e.Prefixes) < 2 {
 		return nil

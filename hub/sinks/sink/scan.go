@@ -69,7 +69,7 @@ type scan struct {
 	trimmed time.Time // see [Count]
 	front   uint64    // if trimmed is set, the messages that the stream has lost before first
 	unnamed uint64
-	tallies map[section]*Tally
+	tallies map[section]*RowTally
 }
 
 // section is the time of one edge from some instant on.
@@ -84,7 +84,7 @@ func newScan(st *jetstream.Stream, req *CountRequest, matches func(string) bool)
 		request: req,
 		matches: matches,
 		matched: map[string]bool{},
-		tallies: map[section]*Tally{},
+		tallies: map[section]*RowTally{},
 	}
 	unused := replicaOf(st).unused()
 	err := st.View(func(store storage.Store, _ sync.Locker) error {
@@ -110,7 +110,7 @@ func newScan(st *jetstream.Stream, req *CountRequest, matches func(string) bool)
 }
 
 // selects returns the tally of a message, or nil if the request leaves it out.
-func (s *scan) selects(m *storage.Message) *Tally {
+func (s *scan) selects(m *storage.Message) *RowTally {
 	from := originOf(m.Header)
 	at := completeness.Stamp(from.timeOf(m)) // as in its row
 	if !s.request.Contains(at) {
@@ -131,7 +131,7 @@ func (s *scan) selects(m *storage.Message) *Tally {
 	return nil
 }
 
-func (s *scan) tally(edge string, at time.Time) *Tally {
+func (s *scan) tally(edge string, at time.Time) *RowTally {
 	return s.request.tallyIn(s.tallies, edge, at)
 }
 
@@ -145,7 +145,7 @@ func (s *scan) result() Count {
 	for _, t := range s.tallies {
 		c.Tallies = append(c.Tallies, *t)
 	}
-	slices.SortFunc(c.Tallies, func(a, b Tally) int {
+	slices.SortFunc(c.Tallies, func(a, b RowTally) int {
 		return cmp.Or(cmp.Compare(a.Edge, b.Edge), a.Since.Compare(b.Since))
 	})
 	return c

@@ -12,7 +12,7 @@ import (
 	"petiole/storage"
 )
 
-// This file turns a signature for the missing rows of some time into records of those rows. A later loss within
+// This file turns a sign-off for the missing rows of some time into records of those rows. A later loss within
 // that time is then an ordinary gap, which a refill ends.
 
 // maxSigned is the most rows that a signing records. More are retention, and their records would take the room again.
@@ -39,7 +39,7 @@ func SignedRows(p completeness.Period, reason string) bool {
 	return signedDeletion(p) && p.State != completeness.Gap && p.Reason == text([]byte(reason))
 }
 
-// newSigning returns nil after it has ended the order, if the signatures stay as they are.
+// newSigning returns nil after it has ended the order, if the sign-offs stay as they are.
 func (w *writer) newSigning(o *order, s *scan) counter {
 	c := &signing{
 		w:       w,
@@ -65,7 +65,7 @@ func (w *writer) newSigning(o *order, s *scan) counter {
 	case forgetting != "":
 		c.end(errors.New(forgetting))
 	case rows > maxSigned:
-		c.end(fmt.Errorf("one signature records at most %s rows", fleet.Number(maxSigned)))
+		c.end(fmt.Errorf("one sign-off records at most %s rows", fleet.Number(maxSigned)))
 	default:
 		return c
 	}
@@ -84,7 +84,7 @@ func (c *signing) gapOf(r *Row) (key section, ok bool) {
 
 func (c *signing) step(ctx context.Context) (last bool, _ error) {
 	through := c.w.position.Sequence
-	wanted := c.w.desk.post(c.order, c.scan.progress(through))
+	wanted := c.w.service.post(c.order, c.scan.progress(through))
 	switch {
 	case c.recorded > 0: // the periods must learn of the records, even if the command has gone
 	case !wanted:

@@ -53,7 +53,7 @@ func (d *recordingTable) Tally(ctx context.Context, within completeness.Interval
 	d.with(func() {
 		for _, r := range d.deleted {
 			if within.Contains(r.Time) {
-				slice.Edges = append(slice.Edges, Tally{Edge: r.Edge, Deleted: 1})
+				slice.Edges = append(slice.Edges, RowTally{Edge: r.Edge, Deleted: 1})
 			}
 		}
 	})
@@ -101,7 +101,7 @@ func TestSignatureCoversOnlyItsRows(t *testing.T) {
 
 func TestSignatureStaysWithoutRecords(t *testing.T) {
 	for name, test := range map[string]struct {
-		before  func(*chain, *recordingTable) // runs between the signature and its records
+		before  func(*chain, *recordingTable) // runs between the sign-off and its records
 		records uint64
 		problem string
 		gaps    string
@@ -166,12 +166,12 @@ func TestRetentionGetsNoRecords(t *testing.T) {
 		})
 		c.Sink = Start(c.o)
 		time.Sleep(time.Second)
-		c.wantTallies(c.record("ely"), "one signature records at most 100,000 rows")
+		c.wantTallies(c.record("ely"), "one sign-off records at most 100,000 rows")
 		c.want("ely closed 100001", false)
 	})
 }
 
-// Each count has the table's rows, and adds up. A row that goes without a reason fails it, until a refill or a signature.
+// Each count has the table's rows, and adds up. A row that goes without a reason fails it, until a refill or a sign-off.
 func TestLawOfTheSheet(t *testing.T) {
 	for seed := range effort.Pick[uint64](12, 300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -276,11 +276,11 @@ func (h *sheetHistory) settle(shop string, next fate) {
 }
 
 func (h *sheetHistory) check(count *Count) {
-	var got Tally
+	var got RowTally
 	for _, t := range count.Tallies {
 		got.Add(t)
 	}
-	want := Tally{Messages: uint64(len(h.sales) - 1)}
+	want := RowTally{Messages: uint64(len(h.sales) - 1)}
 	h.table.with(func() { want.Rows = uint64(len(h.table.rows)) })
 	for _, f := range h.fates {
 		switch f {
@@ -320,7 +320,7 @@ func (d *markingTable) Tally(ctx context.Context, within completeness.Interval) 
 			if r.Time.Before(within.Since) || !r.Time.Before(slice.Until) {
 				continue
 			}
-			slice.Edges = append(slice.Edges, Tally{Edge: r.Edge, Messages: 1, Corrected: 1, Erased: 1})
+			slice.Edges = append(slice.Edges, RowTally{Edge: r.Edge, Messages: 1, Corrected: 1, Erased: 1})
 			if _, has := d.rows[numberOf(&r)]; !has {
 				slice.Vanished = append(slice.Vanished, r)
 			}

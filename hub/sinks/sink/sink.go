@@ -43,7 +43,7 @@ type Cluster interface {
 	Leader(account, stream string) (node string, exists bool)
 }
 
-// Options configure a sink. Only Account, Cluster, Home, Planned, Prefixes and Books may be zero.
+// Options configure a sink. Only Account, Cluster, Home, Planned, Prefixes and Statements may be zero.
 type Options struct {
 	Name, Account, Stream string
 
@@ -61,8 +61,8 @@ type Options struct {
 	Planned func() bool
 	// Prefixes returns the prefixes that an edge uses in the stream, or has lately.
 	Prefixes func(edge string) []string
-	// Books asks all clusters. Without it the sink writes no periods.
-	Books func(context.Context, completeness.Query) completeness.Answer
+	// Statements asks all clusters. Without it the sink writes no periods.
+	Statements func(context.Context, completeness.Query) completeness.Answer
 	// Awaited names a sink, a bridge or an export that still needs a message of the stream, or returns "".
 	// Only an [Eraser] needs it, History and Queue.
 	Awaited func(Erasable) string
@@ -83,8 +83,8 @@ type Sink struct {
 	started  time.Time
 	progress progress
 	board    *board
-	desk     desk
-	erasures eraseDesk
+	service  service
+	erasures eraseService
 
 	sampling  sync.Mutex       // keeps samples in order
 	wake      lifecycle.Signal // ends the pause between two attempts
@@ -122,8 +122,8 @@ func Start(o Options) *Sink {
 		timeout:  minTimeout,
 		logged:   map[EventKind]time.Time{},
 		board:    newBoard(),
-		desk:     desk{now: o.Now, placed: lifecycle.NewSignal()},
-		erasures: eraseDesk{calls: make(chan eraseCall, maxEraseCalls)},
+		service:  service{now: o.Now, placed: lifecycle.NewSignal()},
+		erasures: eraseService{calls: make(chan eraseCall, maxEraseCalls)},
 	}
 	s.progress.memo = s.loadMemo()
 	s.sample()

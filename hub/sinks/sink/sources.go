@@ -19,14 +19,14 @@ import (
 // maxSources bounds a position, because the hub's clients can forge the header of a source.
 const maxSources = 4096
 
-// sourceMarks says how far the sink has read the origin of each source. The keys are
+// sourcePositions says how far the sink has read the origin of each source. The keys are
 // "NAME FILTERS DESTINATIONS", as in the header Nats-Stream-Source.
 //
 // A source copies messages again if its origin is restored or recreated, or its filter changes. The
 // sink's own stream has no new epoch then, so only these marks show it.
-type sourceMarks map[string]sourceMark
+type sourcePositions map[string]sourcePosition
 
-type sourceMark struct {
+type sourcePosition struct {
 	Seq     uint64        `json:"seq,omitzero"`     // the origin's sequence of the last message
 	Current bool          `json:"current,omitzero"` // the sink has not gone back since it read that message
 	Origin  originHistory `json:"origin,omitzero"`
@@ -55,7 +55,7 @@ func historyOf(identity string, branch []command.Epoch, sameStore bool) originHi
 type recopy struct {
 	key  string
 	from uint64
-	to   sourceMark
+	to   sourcePosition
 }
 
 // recopy records that the source's messages may come again, and lowers its mark.
@@ -76,33 +76,33 @@ func (b *Batch) recopy(r *recopy, now time.Time) {
 }
 
 // clone never returns nil.
-func (marks sourceMarks) clone() sourceMarks {
-	c := make(sourceMarks, len(marks))
+func (marks sourcePositions) clone() sourcePositions {
+	c := make(sourcePositions, len(marks))
 	maps.Copy(c, marks)
 	return c
 }
 
 // rewound returns the marks for a stream that has gone back together with its sources. The sequences
 // stay, because they still show that an edited source repeats messages.
-func (marks sourceMarks) rewound() sourceMarks {
-	c := make(sourceMarks, len(marks))
+func (marks sourcePositions) rewound() sourcePositions {
+	c := make(sourcePositions, len(marks))
 	for key, mark := range marks {
-		c[key] = sourceMark{Seq: mark.Seq}
+		c[key] = sourcePosition{Seq: mark.Seq}
 	}
 	return c
 }
 
 // follow records the history of a source's origin, unless that lacks messages that the sink has read.
 // Sequences alone cannot show that: other subjects may refill the origin before a filtered source copies its next message.
-func (marks sourceMarks) follow(key string, h originHistory) *recopy {
+func (marks sourcePositions) follow(key string, h originHistory) *recopy {
 	mark := marks[key]
 	switch was := mark.Origin; {
 	case h.Identity == "":
 		return nil
 	case was.Identity != "" && was.Identity != h.Identity:
-		return &recopy{key, mark.Seq, sourceMark{Current: true, Origin: h}}
+		return &recopy{key, mark.Seq, sourcePosition{Current: true, Origin: h}}
 	case was.Identity != "" && was.Restore != h.Restore && h.Restore != 0 && h.Shared < mark.Seq:
-		return &recopy{key, mark.Seq, sourceMark{h.Shared, true, h}}
+		return &recopy{key, mark.Seq, sourcePosition{h.Shared, true, h}}
 	}
 	mark.Origin = h
 	marks[key] = mark
@@ -110,7 +110,7 @@ func (marks sourceMarks) follow(key string, h originHistory) *recopy {
 }
 
 // advance records a message of a stream with these sources, unless its source has gone back.
-func (marks sourceMarks) advance(header []byte, sources []*api.StreamSource) *recopy {
+func (marks sourcePositions) advance(header []byte, sources []*api.StreamSource) *recopy {
 	name, key, seq := parseSource(header)
 	mark, known := marks[key]
 	if !mark.Current {
@@ -121,15 +121,15 @@ func (marks sourceMarks) advance(header []byte, sources []*api.StreamSource) *re
 		mark.Seq = marks.byOthers(key, sources)
 	}
 	if seq <= mark.Seq {
-		return &recopy{key, mark.Seq, sourceMark{seq - 1, true, mark.Origin}}
+		return &recopy{key, mark.Seq, sourcePosition{seq - 1, true, mark.Origin}}
 	}
-	marks[key] = sourceMark{seq, true, mark.Origin}
+	marks[key] = sourcePosition{seq, true, mark.Origin}
 	return nil
 }
 
 // byOthers returns how far a source's origin was read through other sources: those that the stream no
 // longer has, and those whose filters overlap with its own.
-func (marks sourceMarks) byOthers(key string, sources []*api.StreamSource) (last uint64) {
+func (marks sourcePositions) byOthers(key string, sources []*api.StreamSource) (last uint64) {
 	name, filters := splitKey(key)
 	for other, mark := range marks {
 		otherName, otherFilters := splitKey(other)
@@ -170,7 +170,7 @@ func parseSource(header []byte) (name, key string, seq uint64) {
 
 // copied is the value of a header Nats-Stream-Source.
 type copied struct {
-	name, key string // see [sourceMarks]
+	name, key string // see [sourcePositions]
 	seq       uint64 // in the origin
 	subject   string // in the origin
 	identity  string // of the origin; empty if unknown

@@ -24,7 +24,7 @@ func TestSourceMarks(t *testing.T) {
 		"an edit after that":        {[]string{"B 5 z > z", "", "B 1 > > z"}, []int{2}},
 		"no source of the stream":   {[]string{"C 5 > > z", "C 1 > > z", "B 5 > > z", "B 0 > > z", "B x > > z", "B"}, nil},
 	} {
-		b := Batch{Position: Position{State: State{Sources: sourceMarks{}}}}
+		b := Batch{Position: Position{State: State{Sources: sourcePositions{}}}}
 		var got []int
 		for i, value := range c.values {
 			if value == "" {
@@ -58,7 +58,7 @@ func TestOnlyAnOriginThatWentBackIsCopiedAgain(t *testing.T) {
 		"a move":    {epochs{{ID: 1}, {ID: id, Last: 5}}, false},
 		"a restore": {epochs{{ID: 1}, {ID: id, Last: 4}, {ID: id + 2, Version: 1, Last: 9}}, true},
 	} {
-		marks := sourceMarks{"A": {Seq: 5, Origin: originHistory{Identity: "x"}}}
+		marks := sourcePositions{"A": {Seq: 5, Origin: originHistory{Identity: "x"}}}
 		if r := marks.follow("A", historyOf("x", c.branch, false)); (r != nil) != c.want {
 			t.Errorf("%s: %+v", name, r)
 		}

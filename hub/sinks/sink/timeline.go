@@ -13,7 +13,7 @@ import (
 
 // timeline has the periods of one edge, in order. Time without a period waits. Methods return a new one.
 //
-// A waiting period with a cause and a signature is a closed gap that still needs a mark, or its rows.
+// A waiting period with a cause and a sign-off is a closed gap that still needs a watermark, or its rows.
 type timeline []completeness.Period
 
 func (l timeline) at(t time.Time) completeness.Period {
@@ -56,7 +56,7 @@ func (l timeline) last() completeness.Period {
 	return l[len(l)-1]
 }
 
-// proven returns the end of the last period that marks have completed.
+// proven returns the end of the last period that watermarks have completed.
 func (l timeline) proven() time.Time {
 	for _, p := range slices.Backward(l) {
 		if arrived(p) && p.Cause == "" {
@@ -72,7 +72,7 @@ func arrived(p completeness.Period) bool {
 
 func signedGap(p completeness.Period) bool { return p.Cause != "" && !p.At.IsZero() }
 
-// lostBeforeSink reports whether p is an open gap that has come from the books.
+// lostBeforeSink reports whether p is an open gap that has come from the completeness logs.
 func lostBeforeSink(p completeness.Period) bool {
 	return p.State == completeness.Gap && !p.Cause.OfSink() && p.Cause != completeness.Unrecorded
 }
@@ -122,7 +122,7 @@ func (l timeline) takeBack(since time.Time) timeline {
 	}, cutAt(since))
 }
 
-// expire ends an endless final period at the time when the books last confirmed it.
+// expire ends an endless final period at the time when the completeness logs last confirmed it.
 func (l timeline) expire(confirmed time.Time) timeline {
 	if p := l.last(); p.State.Final() || len(l) == 0 {
 		return l.takeBack(fleet.Later(p.Since, confirmed))
@@ -130,7 +130,7 @@ func (l timeline) expire(confirmed time.Time) timeline {
 	return l
 }
 
-// withoutLosses drops the sink's own gaps, and the signatures for unknown time. The books keep those that still hold.
+// withoutLosses drops the sink's own gaps, and the sign-offs for unknown time. The completeness logs keep those that still hold.
 // A signed deletion stays, so that no later refill undoes it.
 func (l timeline) withoutLosses() timeline {
 	return l.rewrite(func(_ time.Time, p completeness.Period) completeness.Period {
@@ -175,7 +175,7 @@ func (l timeline) lose(x loss) timeline {
 	}, cutAt(x.Time))
 }
 
-// orphan turns waiting time into a gap, even if it was accepted, because the books no longer expect its marks.
+// orphan turns waiting time into a gap, even if it was accepted, because the completeness logs no longer expect its watermarks.
 func (l timeline) orphan() timeline {
 	return l.rewrite(func(_ time.Time, p completeness.Period) completeness.Period {
 		if (p.State == completeness.Waiting || p.State == completeness.Closed) && !signedGap(p) {
@@ -185,17 +185,17 @@ func (l timeline) orphan() timeline {
 	})
 }
 
-// evidence is what the books say about one edge.
+// evidence is what the completeness logs say about one edge.
 type evidence struct {
 	time     time.Time
 	found    time.Time              // see [coverage]
-	periods  timeline               // nil if the books prove nothing
+	periods  timeline               // nil if the completeness logs prove nothing
 	gaps     []completeness.Finding // open, closed or filled
 	closures []completeness.Closure
-	whole    bool // the books have each computer that the sink has waited for
+	whole    bool // the completeness logs have each computer that the sink has waited for
 }
 
-// follow joins the stored periods with the books. lost is the time of the sink's latest loss.
+// follow joins the stored periods with the completeness logs. lost is the time of the sink's latest loss.
 func (l timeline) follow(e *evidence, lost time.Time) timeline {
 	blank := completeness.Statement{Findings: []completeness.Finding{{Period: completeness.Period{State: completeness.Complete}}}, Closures: e.closures}
 	own := timeline(completeness.Periods([]completeness.Statement{blank}, l.ownGaps(e, lost)...))
@@ -225,7 +225,7 @@ func (l timeline) follow(e *evidence, lost time.Time) timeline {
 
 // overlay returns the state of a gap that only the destination knows.
 //
-// A gap of the books shows through a wider one of the sink, and [timeline.follow] reopens the latter when the former
+// A gap of the completeness logs shows through a wider one of the sink, and [timeline.follow] reopens the latter when the former
 // is filled. Any other gap keeps its cause, or it would be forgotten.
 func (e *evidence) overlay(gap, said completeness.Period) completeness.Period {
 	beside := func(p completeness.Period) bool { return p.State != completeness.Gap && p.Overlaps(gap.Interval) }
@@ -235,7 +235,7 @@ func (e *evidence) overlay(gap, said completeness.Period) completeness.Period {
 			said.Missing = nil
 		}
 		return said
-	case said.State == completeness.Gap && countedRows(gap): // without its count, a signature would not stop a refill
+	case said.State == completeness.Gap && countedRows(gap): // without its count, a sign-off would not stop a refill
 		gap.State = completeness.Gap
 	case said.State == completeness.Gap:
 		return completeness.Period{State: completeness.Gap, Cause: gap.Cause}
@@ -252,7 +252,7 @@ func stays(old, next completeness.Period) bool {
 	switch {
 	case !old.State.Final(), old.State == completeness.Closed && old.Cause == "" && next.State == completeness.Gap:
 		return false
-	case old.State == next.State && signedGap(old) && !next.At.Equal(old.At): // a restored hub asks for a second signature
+	case old.State == next.State && signedGap(old) && !next.At.Equal(old.At): // a restored hub asks for a second sign-off
 		return true
 	case old.State == next.State:
 		return next.Cause == "" && old.Cause != "" && old.Cause != completeness.Ended
@@ -260,7 +260,7 @@ func stays(old, next completeness.Period) bool {
 	return next.State.Worse(old.State)
 }
 
-// ownGaps returns the open and closed gaps that the books lack: the sink's, and those that a restore has taken.
+// ownGaps returns the open and closed gaps that the completeness logs lack: the sink's, and those that a restore has taken.
 func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []completeness.Finding) {
 	for _, p := range l {
 		isGap := p.State == completeness.Gap || signedGap(p)
@@ -278,7 +278,7 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []completeness.Find
 			f.State = completeness.Closed
 		}
 		for _, f.Interval = range e.unexplained(p) {
-			if f.Until.IsZero() && e.periods != nil { // from now on the books answer
+			if f.Until.IsZero() && e.periods != nil { // from now on the completeness logs answer
 				f.Until = fleet.Later(e.time, f.Since.Add(time.Microsecond))
 			}
 			gaps = append(gaps, f)
@@ -287,7 +287,7 @@ func (l timeline) ownGaps(e *evidence, lost time.Time) (gaps []completeness.Find
 	return gaps
 }
 
-// unexplained returns the parts of a stored gap that the books do not have. It may join gaps of several causes.
+// unexplained returns the parts of a stored gap that the completeness logs do not have. It may join gaps of several causes.
 func (e *evidence) unexplained(p completeness.Period) (parts []completeness.Interval) {
 	explains := func(g completeness.Finding) bool {
 		return g.Cause.Family() == p.Cause.Family() && g.Overlaps(p.Interval)

@@ -92,8 +92,8 @@ type writer struct {
 	committed time.Time
 	paused    time.Time // the end of the pause after the last commit of rows
 	pending   pending
-	exports   *exportMarks // may include a batch whose commit has failed, which ends the writer
-	keeper    *bookkeeper
+	exports   *exportPositions // may include a batch whose commit has failed, which ends the writer
+	keeper    *periodWriter
 	table     Table // the destination, or nil if it is none
 	count     counting
 	upkeep    tableWatch
@@ -132,7 +132,7 @@ func (s *Sink) write(ctx context.Context, st *jetstream.Stream) error {
 	if err != nil {
 		return err
 	}
-	defer w.startBookkeeper(ctx)()
+	defer w.startPeriodWriter(ctx)()
 	defer w.startSweep(ctx)()
 	for err == nil {
 		err = w.step(ctx)
@@ -342,7 +342,7 @@ func (w *writer) step(ctx context.Context) error {
 	}
 	select {
 	case <-w.changed:
-	case <-w.desk.placed:
+	case <-w.service.placed:
 	case <-time.After(min(wait, nextWatch)):
 	case <-w.stopping:
 	}

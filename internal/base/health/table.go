@@ -71,7 +71,7 @@ var (
 	})
 	CopyFailing = define(Kind{
 		Code: "copy_failing", Severity: Warning, After: settle, Traits: Trial,
-		Title: "A mirror or source has stopped copying", Remedy: "Mend the cause that `nats stream info` shows.",
+		Title: "A mirror or source has stopped copying", Remedy: "Fix the cause that `nats stream info` shows.",
 	})
 	CopyMissed = define(Kind{
 		Code: "copy_missed", Severity: Warning, Lasts: Day, Traits: Loss,
@@ -167,7 +167,7 @@ var (
 	})
 	MQTTLockedOut = define(Kind{
 		Code: "mqtt_locked_out", Severity: Warning, Lasts: 5 * time.Minute,
-		Title: "An MQTT client is refused again and again", Remedy: "Mend the cause that `status` names.",
+		Title: "An MQTT client is refused again and again", Remedy: "Fix the cause that `status` names.",
 	})
 	MQTTSharedID = define(Kind{
 		Code: "mqtt_shared_client_id", Severity: Warning, Lasts: 5 * time.Minute,
@@ -183,11 +183,11 @@ var (
 	})
 	BridgeFailing = define(Kind{
 		Code: "bridge_failing", Severity: Warning,
-		Title: "A bridge to another MQTT broker has no connection, does not catch up, or is refused a message or a subscription", Remedy: "Mend the cause that `status` names.",
+		Title: "A bridge to another MQTT broker has no connection, does not catch up, or is refused a message or a subscription", Remedy: "Fix the cause that `status` names.",
 	})
 	BridgeDropped = define(Kind{
 		Code: "bridge_dropped", Severity: Warning, Lasts: Day,
-		Title: "A bridge has dropped MQTT messages", Remedy: "Mend the cause that `status` names, and publish them again.",
+		Title: "A bridge has dropped MQTT messages", Remedy: "Fix the cause that `status` names, and publish them again.",
 	})
 	BridgeIdle = define(Kind{
 		Code: "bridge_idle", Severity: Note,
@@ -247,7 +247,7 @@ var (
 	})
 	LinkRefused = define(Kind{
 		Code: "link_refused", Severity: Warning, After: settle, Traits: Link,
-		Title: "The link is refused", Remedy: "Mend the cause that `hub edges` or `edge status` shows.",
+		Title: "The link is refused", Remedy: "Fix the cause that `hub edges` or `edge status` shows.",
 	})
 	LinkNodeDown = define(Kind{
 		Code: "link_node_down", Severity: Warning, Traits: Link,
@@ -255,7 +255,7 @@ var (
 	})
 	LinkObstacle = define(Kind{
 		Code: "link_obstacle", Severity: Warning, After: settle, Traits: Link,
-		Title: "The edge is connected, but its messages do not get through", Remedy: "Mend the cause that `hub edges` or `edge status` shows.",
+		Title: "The edge is connected, but its messages do not get through", Remedy: "Fix the cause that `hub edges` or `edge status` shows.",
 	})
 	LinkSetup = define(Kind{
 		Code: "link_setup", Severity: Warning, Traits: Link,
@@ -339,11 +339,11 @@ var (
 var (
 	ExportFailing = define(Kind{
 		Code: "export_failing", Severity: Warning, After: settle, Traits: Link,
-		Title: "An export is blocked", Remedy: "Mend the cause that `edge export ls` shows.",
+		Title: "An export is blocked", Remedy: "Fix the cause that `edge export ls` shows.",
 	})
 	ExportRefusing = define(Kind{
 		Code: "export_refusing", Severity: Severe, After: settle,
-		Title: "An export's stream refuses new messages", Remedy: "Raise the limits of the export's stream at the edge, mend what keeps its messages from reaching the hub, or correct the publishers' permissions.",
+		Title: "An export's stream refuses new messages", Remedy: "Raise the limits of the export's stream at the edge, fix what keeps its messages from reaching the hub, or correct the publishers' permissions.",
 	})
 	ExportSlow = define(Kind{
 		Code: "export_slow", Severity: Warning, After: settle, Traits: Link,
@@ -443,7 +443,7 @@ var (
 var (
 	ImportFailing = define(Kind{
 		Code: "import_failing", Severity: Warning, After: settle, Traits: Link,
-		Title: "An import is failing", Remedy: "Mend the cause that `status` names.",
+		Title: "An import is failing", Remedy: "Fix the cause that `status` names.",
 	})
 	ImportBehind = define(Kind{
 		Code: "import_behind", Severity: Note, Traits: Link,
@@ -479,7 +479,7 @@ var (
 	})
 	DeliveryFailing = define(Kind{
 		Code: "delivery_failing", Severity: Warning, After: settle,
-		Title: "A stream has the setting `deliver`, but its messages do not reach subscribers", Remedy: "Mend the cause that `status` names. The messages wait in the stream.",
+		Title: "A stream has the setting `deliver`, but its messages do not reach subscribers", Remedy: "Fix the cause that `status` names. The messages wait in the stream.",
 	})
 	DeliveryPaused = define(Kind{
 		Code: "delivery_paused", Severity: Warning,
@@ -487,7 +487,7 @@ var (
 	})
 	DeliveryLost = define(Kind{
 		Code: "delivery_lost", Severity: Warning, Lasts: Day, Traits: Loss,
-		Title: "A stream with the setting `deliver` has lost messages before subscribers got them", Remedy: "Publish them again, and mend the cause that `status` names.",
+		Title: "A stream with the setting `deliver` has lost messages before subscribers got them", Remedy: "Publish them again, and fix the cause that `status` names.",
 	})
 	DeliveryRepeats = define(Kind{
 		Code: "delivery_repeats", Severity: Warning, Lasts: Day,
@@ -507,7 +507,7 @@ var (
 	})
 	OrdersFailing = define(Kind{
 		Code: "orders_failing", Severity: Warning, After: settle,
-		Title: "Orders cannot be offered or followed", Remedy: "Mend the cause that `status` names. The orders wait in their stream.",
+		Title: "Orders cannot be offered or followed", Remedy: "Fix the cause that `status` names. The orders wait in their stream.",
 	})
 	LiveDenied = define(Kind{
 		Code: "live_denied", Severity: Note,
@@ -519,15 +519,15 @@ var (
 	})
 	LiveOff = define(Kind{
 		Code: "live_off", Severity: Warning, After: settle, Traits: Link,
-		Title: "A live entry is not in effect", Remedy: "Mend the cause that `status` names.",
+		Title: "A live entry is not in effect", Remedy: "Fix the cause that `status` names.",
 	})
 	LiveDropped = define(Kind{
 		Code: "live_dropped", Severity: Warning, Lasts: 15 * time.Minute, Traits: Link,
-		Title: "Live messages were dropped", Remedy: "Mend the cause that `status` names.",
+		Title: "Live messages were dropped", Remedy: "Fix the cause that `status` names.",
 	})
 	DomainRefused = define(Kind{
 		Code: "domain_refused", Severity: Warning, After: settle, Traits: Link,
-		Title: "The hub cannot reach the edge's JetStream", Remedy: "Mend the cause that `status` names.",
+		Title: "The hub cannot reach the edge's JetStream", Remedy: "Fix the cause that `status` names.",
 	})
 )
 
@@ -551,7 +551,7 @@ var (
 	})
 	RollbackWaits = define(Kind{
 		Code: "rollback_waits", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "An upgrade has failed, and the edge cannot return to its previous version yet", Remedy: "Do not restart the edge. Run `edge upgrade` at the edge, and mend the cause that it shows.",
+		Title: "An upgrade has failed, and the edge cannot return to its previous version yet", Remedy: "Do not restart the edge. Run `edge upgrade` at the edge, and fix the cause that it shows.",
 	})
 	RolloutStopped = define(Kind{
 		Code: "rollout_stopped", Severity: Warning,
@@ -571,7 +571,7 @@ var (
 	})
 	FleetUnsaved = define(Kind{
 		Code: "fleet_unsaved", Severity: Warning,
-		Title: "The hub cannot save its list of edges", Remedy: "Mend the cause that `hub edges` names.",
+		Title: "The hub cannot save its list of edges", Remedy: "Fix the cause that `hub edges` names.",
 	})
 	AccountUnused = define(Kind{
 		Code: "account_unused", Severity: Warning,
@@ -583,7 +583,7 @@ var (
 	})
 	SinkFailing = define(Kind{
 		Code: "sink_failing", Severity: Warning,
-		Title: "A sink cannot write", Remedy: "Mend the cause that `status` names. The messages wait in the stream.",
+		Title: "A sink cannot write", Remedy: "Fix the cause that `status` names. The messages wait in the stream.",
 	})
 	SinkAwaitsEdge = define(Kind{
 		Code: "sink_awaits_edge", Severity: Note,
@@ -611,11 +611,11 @@ var (
 	})
 	SinkNoPeriods = define(Kind{
 		Code: "sink_no_periods", Severity: Note,
-		Title: "A sink writes its rows, but cannot record which periods are complete", Remedy: "Run the SQL, or mend the cause, that `hub status` names.",
+		Title: "A sink writes its rows, but cannot record which periods are complete", Remedy: "Run the SQL, or fix the cause, that `hub status` names.",
 	})
 	SinkNoRecords = define(Kind{
 		Code: "sink_no_records", Severity: Warning,
-		Title: "A sink writes its rows, but cannot remember how people change them", Remedy: "Run the SQL, or mend the cause, that `hub status` names.",
+		Title: "A sink writes its rows, but cannot remember how people change them", Remedy: "Run the SQL, or fix the cause, that `hub status` names.",
 	})
 	SinkNoIndex = define(Kind{
 		Code: "sink_no_index", Severity: Warning,
@@ -639,7 +639,7 @@ var (
 var (
 	EdgesBelow = define(Kind{
 		Code: "edges_below", Severity: Warning, Traits: Link,
-		Title: "Edges of a site fail the site's check", Remedy: "Run `hub edges` at the site, and mend or acknowledge their problems there.",
+		Title: "Edges of a site fail the site's check", Remedy: "Run `hub edges` at the site, and fix or acknowledge their problems there.",
 	})
 	LostBelow = define(Kind{
 		Code: "lost_below", Severity: Warning, Lasts: Day, Traits: Link | Loss,
@@ -699,7 +699,7 @@ var (
 	})
 	MoveWaits = define(Kind{
 		Code: "move_waits", Severity: Warning,
-		Title: "A stream's move to another cluster makes no progress", Remedy: "Mend the cause that `status` names, or cancel the move.",
+		Title: "A stream's move to another cluster makes no progress", Remedy: "Fix the cause that `status` names, or cancel the move.",
 	})
 	MoveHalted = define(Kind{
 		Code: "move_halted", Severity: Severe,
@@ -707,7 +707,7 @@ var (
 	})
 	MoveFailed = define(Kind{
 		Code: "move_failed", Severity: Warning, Lasts: Day,
-		Title: "A stream's move has failed, and the stream stays in its cluster", Remedy: "Mend the cause that `status` names, and move the stream again.",
+		Title: "A stream's move has failed, and the stream stays in its cluster", Remedy: "Fix the cause that `status` names, and move the stream again.",
 	})
 	MoveDropped = define(Kind{
 		Code: "move_dropped", Severity: Warning, Lasts: Day, Traits: Loss,
@@ -715,7 +715,7 @@ var (
 	})
 	GatewayHolds = define(Kind{
 		Code: "gateway_holds", Severity: Severe,
-		Title: "MQTT messages are not acknowledged, because they wait for another cluster", Remedy: "Mend the cause that `status` names.",
+		Title: "MQTT messages are not acknowledged, because they wait for another cluster", Remedy: "Fix the cause that `status` names.",
 	})
 )
 

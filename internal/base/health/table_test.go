@@ -25,7 +25,7 @@ func TestManualHasTheTable(t *testing.T) {
 	const head = "| code | severity | lasts | what is wrong |\n|---|---|---|---|\n"
 	var rows []string
 	for _, k := range Kinds() {
-		lasts := map[time.Duration]string{0: "until mended", Day: "a day", UntilAcknowledged: "until acknowledged"}[k.Lasts]
+		lasts := map[time.Duration]string{0: "until fixed", Day: "a day", UntilAcknowledged: "until acknowledged"}[k.Lasts]
 		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s. |\n", k.Code, k.Severity, cmp.Or(lasts, fmt.Sprint(k.Lasts.Minutes(), " minutes")), k.Title))
 	}
 	slices.Sort(rows)

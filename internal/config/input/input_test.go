@@ -74,8 +74,8 @@ func TestSlips(t *testing.T) {
 		"$KV.b.dir/key": "", "files.a/b": "", "lang.C#": "", "lang.C++": "", "_INBOX.>": "", "o'clock": "", "a->b": "",
 	} {
 		var got []string
-		if slip := CheckSubject(typed); slip != nil {
-			got = slip.Meant
+		if typo := CheckSubject(typed); typo != nil {
+			got = typo.Meant
 		}
 		if !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q, want %q", typed, got, want)
@@ -129,8 +129,8 @@ func TestPermissionSlips(t *testing.T) {
 		"hr.> workers": "", "jobs v1.>": "", "> *.prod": "",
 	} {
 		var got []string
-		if slip := CheckPermission(typed); slip != nil {
-			got = slip.Meant
+		if typo := CheckPermission(typed); typo != nil {
+			got = typo.Meant
 		}
 		if !slices.Equal(got, strings.Fields(want)) {
 			t.Errorf("%q: %q, want %q", typed, got, want)
@@ -168,8 +168,8 @@ func TestCheckHubRight(t *testing.T) {
 		"$JS.store-1.API.>":           "",
 	} {
 		var got string
-		if slip := CheckHubRight(typed); slip != nil {
-			got = slip.Meant[0]
+		if typo := CheckHubRight(typed); typo != nil {
+			got = typo.Meant[0]
 		}
 		if got != want {
 			t.Errorf("%s: meant %q, want %q", typed, got, want)

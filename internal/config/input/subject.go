@@ -51,18 +51,18 @@ func Subjects(text string) (subjects []string) {
 	return slices.DeleteFunc(subjects, func(s string) bool { return s == "" })
 }
 
-// Slip describes a valid subject that is almost surely not what its author meant.
-type Slip struct {
+// Typo describes a valid subject that is almost surely not what its author meant.
+type Typo struct {
 	Typed string
 	Why   string   // completes a sentence that begins with Typed
 	Meant []string // the subjects to write
 }
 
-// What names the slip.
-func (s *Slip) What() string { return fmt.Sprintf("%q %s", s.Typed, s.Why) }
+// What names the typo.
+func (s *Typo) What() string { return fmt.Sprintf("%q %s", s.Typed, s.Why) }
 
 // Remedy names the subjects to write.
-func (s *Slip) Remedy() string {
+func (s *Typo) Remedy() string {
 	quoted := make([]string, len(s.Meant))
 	for i, m := range s.Meant {
 		quoted[i] = strconv.Quote(m)
@@ -73,7 +73,7 @@ func (s *Slip) Remedy() string {
 	return "write a list: [" + strings.Join(quoted, ", ") + "]"
 }
 
-func (s *Slip) String() string { return s.What() + "; " + s.Remedy() }
+func (s *Typo) String() string { return s.What() + "; " + s.Remedy() }
 
 // listSeparator matches a comma, a semicolon, and a bar after a wildcard. Other bars are common in IDs.
 var listSeparator = lazyregexp.New(`[,;]|([>*#])\|`)
@@ -108,13 +108,13 @@ func expand(text string) string {
 	return strings.Join(list, ",")
 }
 
-// CheckSubject returns the slip in a subject, or nil.
-func CheckSubject(typed string) *Slip {
+// CheckSubject returns the typo in a subject, or nil.
+func CheckSubject(typed string) *Typo {
 	items := listItems(typed)
 	if len(items) == 1 && items[0] == strings.TrimSpace(unescape.Replace(typed)) {
 		return CheckPrefix(typed)
 	}
-	s := &Slip{Typed: typed, Why: "is one subject, not a list"}
+	s := &Typo{Typed: typed, Why: "is one subject, not a list"}
 	for _, item := range items {
 		if inner := CheckPrefix(item); inner != nil {
 			item = inner.Meant[0]
@@ -130,12 +130,12 @@ func CheckSubject(typed string) *Slip {
 }
 
 // CheckPrefix is like [CheckSubject] for a value that cannot be a list.
-func CheckPrefix(typed string) *Slip {
+func CheckPrefix(typed string) *Typo {
 	meant, why := correct(typed, rules)
 	if why == "" || !subject.Valid(meant) {
 		return nil
 	}
-	return &Slip{Typed: typed, Why: why, Meant: []string{meant}}
+	return &Typo{Typed: typed, Why: why, Meant: []string{meant}}
 }
 
 // rule corrects one kind of slip. It returns its argument if it finds nothing to correct.
@@ -212,20 +212,20 @@ func endAtWildcard(s string) string {
 }
 
 // CheckPermission is like [CheckSubject] for a subject that a blank and a queue group may follow.
-func CheckPermission(typed string) *Slip {
+func CheckPermission(typed string) *Typo {
 	subj, queue, _ := strings.Cut(typed, " ")
 	wild := strings.Contains(subj, ".") && (strings.HasSuffix(queue, ".>") || strings.HasSuffix(queue, ".*"))
 	if queue != "" && (wild || strings.TrimRight(subj, ",;|") != subj) {
 		if s := CheckSubject(strings.TrimRight(subj, ",;|") + "," + queue); s != nil {
-			return &Slip{Typed: typed, Why: "is a subject and a queue group, not a list", Meant: s.Meant}
+			return &Typo{Typed: typed, Why: "is a subject and a queue group, not a list", Meant: s.Meant}
 		}
 	}
 	return CheckSubject(subj)
 }
 
-// CheckHubRight returns the slip in a subject that an edge may publish to, or nil. The hub
+// CheckHubRight returns the typo in a subject that an edge may publish to, or nil. The hub
 // removes its domain from a subject before it checks the right.
-func CheckHubRight(typed string) *Slip {
+func CheckHubRight(typed string) *Typo {
 	rest, ok := strings.CutPrefix(typed, "$JS.hub.API.")
 	if !ok {
 		return nil
@@ -233,11 +233,11 @@ func CheckHubRight(typed string) *Slip {
 	if !strings.HasPrefix(rest, "$KV.") {
 		rest = "$JS.API." + rest
 	}
-	return &Slip{Typed: typed, Why: "matches nothing, because rights name the hub's API without its domain", Meant: []string{rest}}
+	return &Typo{Typed: typed, Why: "matches nothing, because rights name the hub's API without its domain", Meant: []string{rest}}
 }
 
-// CheckStreams returns the slip in an item of a list of streams, or nil.
-func CheckStreams(typed string) *Slip {
+// CheckStreams returns the typo in an item of a list of streams, or nil.
+func CheckStreams(typed string) *Typo {
 	items := splitAll(strings.NewReplacer(";", ",", "|", ",").Replace(typed))
 	if len(items) == 0 || withoutBrackets(items[0]) == typed {
 		return nil
@@ -245,7 +245,7 @@ func CheckStreams(typed string) *Slip {
 	for i := range items {
 		items[i] = withoutBrackets(items[i])
 	}
-	return &Slip{Typed: typed, Why: "is one stream, not a list", Meant: items}
+	return &Typo{Typed: typed, Why: "is one stream, not a list", Meant: items}
 }
 
 // sparkplug matches the first level of Sparkplug's topics, whose dot does not separate tokens.
@@ -328,8 +328,8 @@ func Denied(typed []string) (all []string) {
 	for _, text := range typed {
 		for _, s := range Subjects(text) {
 			add(s)
-			slip := CheckSubject(s)
-			if slip == nil {
+			typo := CheckSubject(s)
+			if typo == nil {
 				continue
 			}
 			for _, item := range listItems(s) {
@@ -337,7 +337,7 @@ func Denied(typed []string) (all []string) {
 					add(glob)
 				}
 			}
-			for _, meant := range slip.Meant {
+			for _, meant := range typo.Meant {
 				add(meant)
 				add(strings.ReplaceAll(meant, "//", ".")) // a dot in a topic may be meant as a separator
 				if parent, ok := strings.CutSuffix(meant, ".>"); ok && !strings.Contains(s, meant) {

@@ -16,17 +16,17 @@ import (
 // Target audits an edge's exports to one stream of the hub. It is stored as JSON. Its methods report whether it
 // must be stored again.
 type Target struct {
-	Applied time.Time          `json:"applied"` // as in [fleet.Audit]
-	Misses  []fleet.Miss       `json:"misses,omitempty"`
-	Sources map[string]*source `json:"sources,omitempty"`
+	Applied time.Time                `json:"applied"` // as in [fleet.Audit]
+	Misses  []fleet.Miss             `json:"misses,omitempty"`
+	Sources map[string]*auditedInput `json:"sources,omitempty"`
 }
 
-// source is one exported subject, or one stream that is exported by name. It is in one of three states:
+// auditedInput is one exported subject, or one stream that is exported by name. It is in one of three states:
 //
 //	new      Stream == "" && !Stalled: the export has not tried to start
 //	stalled  Stream == "" && Stalled:  it lacks its stream, or is refused
 //	running  Stream != ""
-type source struct {
+type auditedInput struct {
 	Since   time.Time `json:"since"`            // it is configured from here, so earlier misses are early
 	Stream  string    `json:"stream,omitempty"` // the UID of the stream that it reads
 	Stalled bool      `json:"stalled,omitempty"`
@@ -35,14 +35,14 @@ type source struct {
 	// Unread says that a stream may have had its messages while no ledger counted them.
 	Unread bool `json:"unread,omitempty"`
 	// Dropped has the dropped messages that are counted, by node.
-	Dropped map[string]unstored.Tally `json:"dropped,omitempty"`
+	Dropped map[string]unstored.TimedCount `json:"dropped,omitempty"`
 	// Intake is zero unless the source is a stream.
 	Intake intake `json:"intake,omitzero"`
 }
 
 // Configure sets the sources. A new one may be the remedy for a stalled one, so it answers for that time too.
 func (t *Target) Configure(ids []string, now time.Time) (changed bool) {
-	fresh := source{Since: now, Unread: true}
+	fresh := auditedInput{Since: now, Unread: true}
 	for id, s := range t.Sources {
 		if s.Stalled {
 			fresh.Since, fresh.Stalled = fleet.Earlier(fresh.Since, fleet.Later(s.Since, s.Ran)), true
@@ -53,7 +53,7 @@ func (t *Target) Configure(ids []string, now time.Time) (changed bool) {
 		}
 	}
 	if t.Sources == nil {
-		t.Sources = map[string]*source{}
+		t.Sources = map[string]*auditedInput{}
 	}
 	for _, id := range ids {
 		if t.Sources[id] == nil {
@@ -94,13 +94,13 @@ type Stream struct {
 	// Created is zero for a capture stream, which gets its subjects with the configuration.
 	Created time.Time
 	// Removed has the messages that it has removed unsent, or is zero.
-	Removed unstored.Tally
+	Removed unstored.TimedCount
 }
 
 // Start audits the time in which a source has not run. entries has the lists of all nodes.
 func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now time.Time) {
 	s := t.Sources[scope.ID]
-	miss := func(cause fleet.MissCause, n unstored.Tally) {
+	miss := func(cause fleet.MissCause, n unstored.TimedCount) {
 		if n.Last.IsZero() || n.Last.Before(s.Ran) {
 			return
 		}
@@ -119,13 +119,13 @@ func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now
 		case !e.Acknowledged, e.Dropped(), !e.Overlaps(scope.Account, scope.Set):
 		case e.Cause == unstored.Deleted:
 			if s.Unread {
-				miss(fleet.RemovedEarly, e.Tally)
+				miss(fleet.RemovedEarly, e.TimedCount)
 			}
 		case !strings.HasSuffix(e.Subject, ">"):
-			miss(fleet.NoStream, e.Tally)
+			miss(fleet.NoStream, e.TimedCount)
 		case !e.First.After(captured): // its later messages had other subjects
 			e.Last = fleet.Earlier(e.Last, captured)
-			miss(fleet.NoStream, e.Tally)
+			miss(fleet.NoStream, e.TimedCount)
 		}
 	}
 	if s.Unread {
@@ -138,10 +138,10 @@ func (t *Target) Start(scope Scope, stream Stream, entries []unstored.Entry, now
 // CountDropped adds the messages that a node has dropped on a source's subjects since the last call.
 func (t *Target) CountDropped(scope Scope, node string, entries []unstored.Entry) (changed bool) {
 	s := t.Sources[scope.ID]
-	var total unstored.Tally
+	var total unstored.TimedCount
 	for _, e := range entries {
 		if e.Dropped() && e.Overlaps(scope.Account, scope.Set) {
-			total.Add(e.Tally)
+			total.Add(e.TimedCount)
 		}
 	}
 	counted := s.Dropped[node]
@@ -149,7 +149,7 @@ func (t *Target) CountDropped(scope Scope, node string, entries []unstored.Entry
 		return false
 	}
 	if s.Dropped == nil {
-		s.Dropped = map[string]unstored.Tally{}
+		s.Dropped = map[string]unstored.TimedCount{}
 	}
 	s.Dropped[node] = total
 	if more, grown := total.Since(counted); grown {
@@ -160,7 +160,7 @@ func (t *Target) CountDropped(scope Scope, node string, entries []unstored.Entry
 }
 
 // miss records messages of a source. If they span its configuration, either side may have them all.
-func (t *Target) miss(s *source, cause fleet.MissCause, n unstored.Tally) {
+func (t *Target) miss(s *auditedInput, cause fleet.MissCause, n unstored.TimedCount) {
 	if !n.First.After(s.Since) {
 		early := n
 		early.Last = fleet.Earlier(n.Last, s.Since)
@@ -172,7 +172,7 @@ func (t *Target) miss(s *source, cause fleet.MissCause, n unstored.Tally) {
 	}
 }
 
-func (t *Target) add(kind fleet.MissKind, n unstored.Tally) {
+func (t *Target) add(kind fleet.MissKind, n unstored.TimedCount) {
 	i := slices.IndexFunc(t.Misses, func(o fleet.Miss) bool { return o.MissKind == kind })
 	if i < 0 {
 		i, t.Misses = len(t.Misses), append(t.Misses, fleet.Miss{MissKind: kind})

@@ -23,17 +23,17 @@ type intake struct {
 	GivenUp   []string  `json:"given_up,omitempty"`
 	FirstLoss time.Time `json:"first_loss,omitzero"` // since a subject was last given up
 	// Counted has the total of each node's list at the last audit of the running export.
-	Counted map[string]unstored.Tally `json:"counted,omitempty"`
+	Counted map[string]unstored.TimedCount `json:"counted,omitempty"`
 }
 
 // total sums the acknowledged messages that the stream should have had. A merged entry or a crash counts only if
 // subjects were given up, because otherwise it stands for local traffic.
-func (in *intake) total(account string, entries []unstored.Entry) (total unstored.Tally) {
+func (in *intake) total(account string, entries []unstored.Entry) (total unstored.TimedCount) {
 	for _, e := range entries {
 		streamless := e.Acknowledged && (e.Cause == unstored.NoStream || e.Cause == unstored.Crashed)
 		own := e.Cause == unstored.NoStream && e.Within(account, subject.SetOf(in.Subjects...))
 		if streamless && (own || e.Overlaps(account, subject.SetOf(in.GivenUp...))) {
-			total.Add(e.Tally)
+			total.Add(e.TimedCount)
 		}
 	}
 	return total
@@ -80,7 +80,7 @@ func (t *Target) CountUncaptured(scope Scope, uid string, byNode map[string][]un
 		in.FirstLoss = now
 	}
 	if in.Counted == nil || edited { // an absent node's total is that of other subjects
-		in.Counted = map[string]unstored.Tally{}
+		in.Counted = map[string]unstored.TimedCount{}
 	}
 	for node, entries := range byNode {
 		in.Counted[node] = in.total(scope.Account, entries)

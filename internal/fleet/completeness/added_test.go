@@ -34,8 +34,8 @@ func TestExportAddedWhileAway(t *testing.T) {
 			s.scan()
 			s.now = s.now.Add(30 * time.Minute)
 			c.change(s)
-			stock := &Book{Name: Name{"$G", "STOCK", "leeds"}}
-			s.plan.Exports, s.plan.Changed, s.others = append(s.plan.Exports, c.export), s.now, []*Book{stock}
+			stock := &Log{Name: Name{"$G", "STOCK", "leeds"}}
+			s.plan.Exports, s.plan.Changed, s.others = append(s.plan.Exports, c.export), s.now, []*Log{stock}
 			s.now = hour(5)
 			s.scan()
 			if got := format(Periods([]Statement{stock.Statement()})); got != c.want {

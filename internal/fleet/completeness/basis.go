@@ -10,25 +10,25 @@ import (
 	"petiole/internal/nats/access/accounts"
 )
 
-// This file turns a site's books into the basis of its marks. below.go takes that into head office's book.
+// This file turns a site's logs into the basis of its watermarks. below.go takes that into head office's log.
 
-// Source is a stream that a site exports. Subjects is set for an export by subject.
-type Source struct {
+// ExportedStream is a stream that a site exports. Subjects is set for an export by subject.
+type ExportedStream struct {
 	Account, Stream string
 	Subjects        []string
 	Trimmed         bool // its export began after its first sequence
 }
 
 // StreamID names the stream.
-func (x Source) StreamID() accounts.StreamID { return accounts.StreamOf(x.Account, x.Stream) }
+func (x ExportedStream) StreamID() accounts.StreamID { return accounts.StreamOf(x.Account, x.Stream) }
 
 // Supply describes the edges behind a site's exports to one stream of its head office.
 type Supply struct {
 	Statements []Statement
-	// Indirect says that an edge fills another stream than the exported ones. Its marks then prove nothing.
+	// Indirect says that an edge fills another stream than the exported ones. Its watermarks then prove nothing.
 	Indirect bool
 	Trimmed  bool // as in [fleet.Basis]
-	// Doubt says why the statements may omit an edge's messages. The site then gives no mark.
+	// Doubt says why the statements may omit an edge's messages. The site then gives no watermark.
 	Doubt string
 }
 
@@ -38,7 +38,7 @@ const maxBasis = 32
 // Basis returns the time up to which no edge waits, but at most limit, and the exceptions. Times are the site's.
 // It reads the pasts of split statements only if c does not have the exceptions yet.
 func (s *Supply) Basis(limit time.Time, c *Condensed) (through time.Time, _ *fleet.Basis) {
-	through, basis := limit, &fleet.Basis{Trimmed: s.Trimmed, Books: len(s.Statements)}
+	through, basis := limit, &fleet.Basis{Trimmed: s.Trimmed, Completeness: len(s.Statements)}
 	var pasts []uint64
 	for i := range s.Statements {
 		st := &s.Statements[i]
@@ -49,7 +49,7 @@ func (s *Supply) Basis(limit time.Time, c *Condensed) (through time.Time, _ *fle
 			if f.State != Waiting {
 				continue
 			}
-			_, marked := st.Marks[f.Device]
+			_, marked := st.Watermarks[f.Device]
 			basis.Reopens = basis.Reopens || f.Reopens || !marked
 			switch tied := basis.Brief && f.Since.Equal(through); {
 			case f.Since.Before(through), tied && !st.Delay.Brief:
@@ -87,7 +87,7 @@ func (s *Supply) exceptions(part func(Statement) Statement) (list []Finding) {
 	return list
 }
 
-// Condensed keeps the periods of a site's last basis, and what they follow from. Most marks change none of that.
+// Condensed keeps the periods of a site's last basis, and what they follow from. Most watermarks change none of that.
 type Condensed struct {
 	periods []json.RawMessage
 
@@ -110,7 +110,7 @@ func (c *Condensed) condense(findings []Finding) {
 			continue
 		}
 		c.assumed = append(c.assumed, f.Until)
-		if !f.Until.Before(c.through) { // so it need not be sent with each mark
+		if !f.Until.Before(c.through) { // so it need not be sent with each watermark
 			f.Until = time.Time{}
 		}
 	}
@@ -122,15 +122,15 @@ func (c *Condensed) condense(findings []Finding) {
 // maxEncoded is the size in bytes of a period that fits a report.
 const maxEncoded = 2 << 10
 
-// atSite stands for signatures that head office does not get.
-func atSite(at time.Time) Signature {
-	return Signature{By: "the site", At: at, Reason: "the site has the reasons"}
+// atSite stands for sign-offs that head office does not get.
+func atSite(at time.Time) SignOff {
+	return SignOff{By: "the site", At: at, Reason: "the site has the reasons"}
 }
 
 func encodePeriod(p Period) json.RawMessage {
 	doc, _ := json.Marshal(p) // an impossible time gives null, which head office takes for unknown
 	if len(doc) > maxEncoded {
-		p.Signature = atSite(p.At)
+		p.SignOff = atSite(p.At)
 		doc, _ = json.Marshal(p)
 	}
 	return doc
@@ -177,8 +177,8 @@ func mergeWhere(list []Finding, selects func(i int, previous, f *Finding) bool) 
 		m.Missing = sum(m.Missing, f.Missing)
 		m.Reopens = m.Reopens || f.Reopens
 		m.Found = fleet.Later(m.Found, f.Found)
-		if m.Signature != f.Signature {
-			m.Signature = atSite(fleet.Later(m.At, f.At))
+		if m.SignOff != f.SignOff {
+			m.SignOff = atSite(fleet.Later(m.At, f.At))
 		}
 	}
 	return merged

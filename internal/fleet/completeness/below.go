@@ -11,12 +11,12 @@ import (
 	"petiole/internal/fleet"
 )
 
-// below is what a site has said about its edges, with its latest mark.
+// below is what a site has said about its edges, with its latest watermark.
 type below struct {
 	Findings []Finding `json:"findings,omitempty"` // by the hub's clock
 	Digest   uint64    `json:"digest"`             // of [fleet.Basis.Periods]
-	Books    int       `json:"books,omitempty"`
-	// Short is when the site first had fewer books than that. It is zero again after a signature.
+	Logs     int       `json:"books,omitempty"`
+	// Short is when the site first had fewer logs than that. It is zero again after a sign-off.
 	Short time.Time `json:"short,omitzero"`
 }
 
@@ -28,21 +28,21 @@ func digestOf(basis *fleet.Basis) uint64 {
 	return h.Sum64()
 }
 
-// revises reports whether a site's answer changes the line, even if its mark does not advance.
+// revises reports whether a site's answer changes the line, even if its watermark does not advance.
 func (l *Line) revises(a *answer) bool {
 	return a.basis != nil && (l.Below == nil || l.Below.Digest != digestOf(a.basis) || l.withdraws(a))
 }
 
-// withdraws reports whether a site takes back time for which it has answered. A site that has merely lost marks,
+// withdraws reports whether a site takes back time for which it has answered. A site that has merely lost watermarks,
 // as by a crash, does not.
 func (l *Line) withdraws(a *answer) bool {
 	return a.basis.Reopens && a.basis.Delay != "" && fleet.Later(a.through, l.Since).Before(l.through())
 }
 
-// takeBasis follows a site's answer, just before that becomes a mark.
-func (b *Book) takeBasis(now time.Time, l *Line, a *answer) {
+// takeBasis follows a site's answer, just before that becomes a watermark.
+func (b *Log) takeBasis(now time.Time, l *Line, a *answer) {
 	if l.Below == nil {
-		l.Below = &below{Books: b.booksBefore(l)}
+		l.Below = &below{Logs: b.logsBefore(l)}
 		if a.basis.Trimmed && l.Since.Before(a.asked) { // no ledger has counted what was gone before the export began
 			trimmed := Period{Interval: Interval{l.Since, a.asked}, State: Unknown, Cause: Trimmed}
 			l.Below.Findings = []Finding{{Period: trimmed, Found: b.foundAt(now)}}
@@ -60,24 +60,24 @@ func (b *Book) takeBasis(now time.Time, l *Line, a *answer) {
 		}
 		b.Touch(Event)
 	}
-	if a.through.After(l.through()) { // the site deletes only books that have never answered
-		b.countBooks(now, l, a.basis.Books)
+	if a.through.After(l.through()) { // the site deletes only logs that have never answered
+		b.countLogs(now, l, a.basis.Completeness)
 	}
 }
 
-// booksBefore returns for how many edges the site had to answer before l's computer. Those may still be selling.
-func (b *Book) booksBefore(l *Line) int {
+// logsBefore returns for how many edges the site had to answer before l's computer. Those may still be selling.
+func (b *Log) logsBefore(l *Line) int {
 	for _, earlier := range slices.Backward(b.Lines[:slices.Index(b.Lines, l)]) {
 		if earlier.Below != nil {
-			return earlier.Below.Books
+			return earlier.Below.Logs
 		}
 	}
 	return 0
 }
 
 // expectFrom records that the site has got further messages for the time from since, at some moment after arrived.
-// Earlier marks do not cover them, and the site's own losses may include them.
-func (b *Book) expectFrom(now time.Time, l *Line, since, arrived time.Time) {
+// Earlier watermarks do not cover them, and the site's own losses may include them.
+func (b *Log) expectFrom(now time.Time, l *Line, since, arrived time.Time) {
 	since = fleet.Later(since, l.Since)
 	for i := range b.Gaps {
 		if g := &b.Gaps[i]; g.Device == l.Device && g.State == Gap && g.Cause != Clock && g.endsAfter(arrived) {
@@ -88,19 +88,19 @@ func (b *Book) expectFrom(now time.Time, l *Line, since, arrived time.Time) {
 	b.Touch(Event)
 }
 
-// countBooks opens a gap when the site answers for fewer edges than before. The gap grows until a signature
+// countLogs opens a gap when the site answers for fewer edges than before. The gap grows until a sign-off
 // accepts the present number, because a new edge may have taken the place of a forgotten one.
-func (b *Book) countBooks(now time.Time, l *Line, n int) {
+func (b *Log) countLogs(now time.Time, l *Line, n int) {
 	s := l.Below
 	signed := func(g gap) bool { return g.Cause == EdgesMissing && !g.Found.Before(s.Short) && b.closed(&g) }
 	switch {
-	case s.Short.IsZero() && n < s.Books, !s.Short.IsZero() && !slices.ContainsFunc(b.Gaps, signed):
+	case s.Short.IsZero() && n < s.Logs, !s.Short.IsZero() && !slices.ContainsFunc(b.Gaps, signed):
 		if s.Short.IsZero() {
 			s.Short = now
 		}
 		b.add(b.newGap(now, l, EdgesMissing, nil))
-	case n != s.Books || !s.Short.IsZero():
-		s.Books, s.Short = n, time.Time{}
+	case n != s.Logs || !s.Short.IsZero():
+		s.Logs, s.Short = n, time.Time{}
 		b.Touch(Event)
 	}
 }
@@ -154,7 +154,7 @@ func revise(now time.Time, old, news []Finding) []Finding {
 	next := slices.Clone(news)
 	for i := range next {
 		f := &next[i]
-		if j := slices.IndexFunc(old, f.partOf); j >= 0 { // a signature at head office still covers it
+		if j := slices.IndexFunc(old, f.partOf); j >= 0 { // a sign-off at head office still covers it
 			f.Found = old[j].Found
 		} else {
 			f.Found = now
@@ -164,7 +164,7 @@ func revise(now time.Time, old, news []Finding) []Finding {
 		replaces := func(g Finding) bool { return g.Cause.Family() == f.Cause.Family() && g.Overlaps(f.Interval) }
 		switch {
 		case f.State == Unknown:
-		case f.Cause == "": // later marks prove such time
+		case f.Cause == "": // later watermarks prove such time
 			continue
 		case slices.ContainsFunc(news, replaces): // a sink needs to see what has become of the whole gap
 			f.Period = Period{Interval: f.Interval, State: Complete, Cause: f.Cause}
@@ -214,10 +214,10 @@ func (l *Line) findingsBelow() (list []Finding) {
 }
 
 // SettledBelow returns the latest news of a gap of a site's edges that is filled or closed, or zero.
-func (b *Book) SettledBelow() time.Time { return b.review().settledBelow }
+func (b *Log) SettledBelow() time.Time { return b.review().settledBelow }
 
 // reviewBelow adds the findings of a site's edges to a review.
-func (b *Book) reviewBelow(r *review, findings []Finding) {
+func (b *Log) reviewBelow(r *review, findings []Finding) {
 	for _, f := range findings {
 		if g := (gap{Finding: f, Acked: true}); f.State == Gap && !b.closed(&g) { // the site raises their alarms
 			r.open = append(r.open, &g)
@@ -232,7 +232,7 @@ func (b *Book) reviewBelow(r *review, findings []Finding) {
 
 // hasEdges reports whether edges may hold messages for the export of a site.
 func (l *Line) hasEdges(e *fleet.Edge) bool {
-	mayHaveEdges := l.Below == nil || l.Below.Books > 0
+	mayHaveEdges := l.Below == nil || l.Below.Logs > 0
 	unmarked := l.through().Equal(l.Since) || l.reopened()
 	return e.Site && l.ran() && (mayHaveEdges || unmarked)
 }
@@ -240,7 +240,7 @@ func (l *Line) hasEdges(e *fleet.Edge) bool {
 // delayBelow returns what a site says about its delay, or zero.
 func delayBelow(rows []*fleet.Export) Delay {
 	for _, x := range rows {
-		if basis := x.Mark.Basis; basis != nil && basis.Delay != "" {
+		if basis := x.Watermark.Basis; basis != nil && basis.Delay != "" {
 			return Delay{Text: basis.Delay, Brief: basis.Brief}
 		}
 	}

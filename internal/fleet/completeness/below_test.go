@@ -10,11 +10,11 @@ import (
 	"petiole/internal/fleet"
 )
 
-// tiers has head office's book of a site, and the site's book of one gateway.
+// tiers has head office's log of a site, and the site's log of one gateway.
 type tiers struct {
 	office, plant *shop
 	site, gateway *computer
-	more          Supply // beside the gateway's book
+	more          Supply // beside the gateway's log
 }
 
 func tierScenario(t *testing.T, name string, run func(*tiers)) {
@@ -82,7 +82,7 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 		})
 	}
 	tierScenario(t, "a restored site has forgotten a gap and an edge", func(x *tiers) {
-		x.more.Statements = []Statement{{Marks: map[string]time.Time{"other": start.Add(day)}}}
+		x.more.Statements = []Statement{{Watermarks: map[string]time.Time{"other": start.Add(day)}}}
 		x.step("complete 1 waiting")
 		x.gateway.lose(fleet.Deleted, 1)
 		x.step("complete 1 gap:deleted:1 2 waiting")
@@ -93,12 +93,12 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 		x.step("complete 1 closed:deleted:1 2 closed:edges_missing 4 complete 5 waiting")
 	})
 	tierScenario(t, "a new edge does not stand in for a forgotten one", func(x *tiers) {
-		x.more.Statements = []Statement{{Marks: map[string]time.Time{"forgotten": start.Add(day)}}}
+		x.more.Statements = []Statement{{Watermarks: map[string]time.Time{"forgotten": start.Add(day)}}}
 		x.step("complete 1 waiting")
 		x.more = Supply{}
 		x.site.row.Epoch++ // the restore's own gap must not hide that cause
 		x.step("complete 1 gap:edges_missing 2 waiting")
-		x.more.Statements = []Statement{{Marks: map[string]time.Time{"new": start.Add(day)}}}
+		x.more.Statements = []Statement{{Watermarks: map[string]time.Time{"new": start.Add(day)}}}
 		x.step("complete 1 gap:edges_missing 3 waiting")
 		x.office.closeGaps()
 		x.step("complete 1 closed:edge_restored 2 closed:edges_missing 3 complete 4 waiting")
@@ -106,11 +106,11 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 	for cause, more := range map[string]Supply{
 		":trimmed":  {Trimmed: true},
 		":indirect": {Indirect: true},
-		"":          {Statements: []Statement{{Began: start.Add(time.Hour), Marks: map[string]time.Time{"upgraded": start.Add(day)}}}},
+		"":          {Statements: []Statement{{Began: start.Add(time.Hour), Watermarks: map[string]time.Time{"upgraded": start.Add(day)}}}},
 	} {
 		tierScenario(t, "only a later signature closes unknown"+cause, func(x *tiers) {
 			sign := func() {
-				x.office.Close(Closure{Interval: Interval{Until: x.office.now}, Signature: Signature{"admin", x.office.now, "compared"}, Waiting: true})
+				x.office.Close(Closure{Interval: Interval{Until: x.office.now}, SignOff: SignOff{"admin", x.office.now, "compared"}, Waiting: true})
 			}
 			sign()
 			x.more = more
@@ -129,7 +129,7 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 	tierScenario(t, "lost marks take nothing back, but a new edge does", func(x *tiers) {
 		x.step("complete 1 waiting")
 		x.step("complete 2 waiting")
-		x.gateway.Online, x.plant.Lines[0].Marks = false, x.plant.Lines[0].Marks[:1]
+		x.gateway.Online, x.plant.Lines[0].Watermarks = false, x.plant.Lines[0].Watermarks[:1]
 		x.step("complete 2 waiting")
 		x.more.Statements = []Statement{{Pending: []Finding{{Period: Period{State: Waiting}, Device: "new"}}}}
 		x.step("waiting:returned")
@@ -162,7 +162,7 @@ func TestSiteAnswersForItsEdges(t *testing.T) {
 }
 
 func TestSuccessorAnswersForAsManyEdges(t *testing.T) {
-	second := Supply{Statements: []Statement{{Marks: map[string]time.Time{"second": start.Add(day)}}}}
+	second := Supply{Statements: []Statement{{Watermarks: map[string]time.Time{"second": start.Add(day)}}}}
 	swap := func(x *tiers) {
 		x.more = second
 		x.step("complete 1 waiting")

@@ -83,10 +83,10 @@ func (c Cause) Family() Cause {
 	return c
 }
 
-// Bookless reports whether c is that of an [Omission] whose edge has no book for the stream.
-func (c Cause) Bookless() bool { return c == MistypedTarget || c == UnknownEdge }
+// Unlogged reports whether c is that of an [Omission] whose edge has no log for the stream.
+func (c Cause) Unlogged() bool { return c == MistypedTarget || c == UnknownEdge }
 
-// OfSink reports whether the loss has happened after the stream, so that no book has it.
+// OfSink reports whether the loss has happened after the stream, so that no log has it.
 func (c Cause) OfSink() bool { return c == SinkGap || c == SinkMissing }
 
 // alarms reports whether a gap needs an alarm of its own. The others have one already.

@@ -14,7 +14,7 @@ func TestDetourThatNoScanHasSeen(t *testing.T) {
 		return []fleet.Export{x}
 	}
 	scenario(t, "instead", func(s *shop, pc *computer) {
-		pc.Former = other(5, true) // it precedes the book
+		pc.Former = other(5, true) // it precedes the log
 		s.step("complete 1 waiting")
 		pc.Former = other(6, true)
 		s.step("complete 1 gap:export_ended 2 waiting")

@@ -27,12 +27,12 @@ type drift struct {
 	recalled bool
 }
 
-// recallDrift judges the links that precede the loading of the book. Only a stop or a rest tells when they have ended.
+// recallDrift judges the links that precede the loading of the log. Only a stop or closed hours tell when they have ended.
 func (l *Line) recallDrift(now time.Time, e *fleet.Edge) {
 	d := &l.drift
 	if !d.recalled && !l.Connected.IsZero() {
-		unwatched := Interval{l.Rest.Answered, now}
-		if !l.Stopped.IsZero() || !l.Rest.Until.IsZero() {
+		unwatched := Interval{l.Hours.Answered, now}
+		if !l.Stopped.IsZero() || !l.Hours.Until.IsZero() {
 			unwatched.Until = l.Seen
 		}
 		d.midnight = nearMidnight(unwatched, maxDrift, e)
@@ -42,7 +42,7 @@ func (l *Line) recallDrift(now time.Time, e *fleet.Edge) {
 
 // watchClock notes the error of the computer's clock, and the times of the messages that its link may have brought.
 func (l *Line) watchClock(now time.Time, e *fleet.Edge, rows []*fleet.Export) {
-	d, answered := &l.drift, l.Rest.Answered
+	d, answered := &l.drift, l.Hours.Answered
 	if e.Clock.Abs() >= d.worst || d.seen.Before(answered) {
 		d.worst, d.seen = e.Clock.Abs(), now
 	}

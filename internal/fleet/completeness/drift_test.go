@@ -42,7 +42,7 @@ func TestDrift(t *testing.T) {
 			if c.relink {
 				pc.link()
 			}
-			pc.Clock, pc.ledger.Waiting, pc.row.Mark.Mistimed = c.after, 0, s.now
+			pc.Clock, pc.ledger.Waiting, pc.row.Watermark.Mistimed = c.after, 0, s.now
 			scanAfter(30 * time.Minute)
 			periods := Periods([]Statement{s.Statement()})
 			for i := range periods[:len(periods)-1] {
@@ -65,7 +65,7 @@ func TestDriftAtTheHubsMidnight(t *testing.T) {
 		pc.Zone, pc.Clock = (local+6*60*60)%(12*60*60), 5*time.Minute
 		s.scan()
 		s.now = s.now.Add(15 * time.Minute)
-		pc.row.Mark.Mistimed = s.now
+		pc.row.Watermark.Mistimed = s.now
 		s.scan()
 		s.wantAlarm(wantGap)
 	}
@@ -119,8 +119,8 @@ func TestDriftAfterANight(t *testing.T) {
 				scanAt(c.leaves)
 				if c.restart {
 					record := s.record()
-					s.Book = &Book{}
-					if err := json.Unmarshal(record, s.Book); err != nil {
+					s.Log = &Log{}
+					if err := json.Unmarshal(record, s.Log); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -133,12 +133,12 @@ func TestDriftAfterANight(t *testing.T) {
 					pc.link()
 					pc.arrivals = fleet.Arrivals{}
 				}
-				pc.ledger.Waiting, pc.row.Mark.Mistimed = 0, s.now
+				pc.ledger.Waiting, pc.row.Watermark.Mistimed = 0, s.now
 				scanAt(morning + time.Minute)
 				s.wantAlarm(c.wantGap)
 
 				s.closeGaps()
-				pc.row.Mark.Mistimed = s.now
+				pc.row.Watermark.Mistimed = s.now
 				scanAt(morning + time.Hour)
 				s.wantAlarm(false)
 			})

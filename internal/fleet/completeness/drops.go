@@ -8,24 +8,24 @@ import (
 	"petiole/internal/fleet/unstored"
 )
 
-// A dropped message on a mistyped topic belongs to no stream, so it has no gap. It may still be a sale. Each book
+// A dropped message on a mistyped topic belongs to no stream, so it has no gap. It may still be a sale. Each log
 // of the edge therefore notes when messages were dropped, whatever their topics.
 
 const (
-	// maxDrops bounds [Book.Drops]. Beyond it, the nearest times merge.
+	// maxDrops bounds [Log.Drops]. Beyond it, the nearest times merge.
 	maxDrops = 64
 	// dropPause is the longest pause within one time of drops.
 	dropPause = time.Hour
 )
 
-// noteDrops adds the drops that a computer reports to [Book.Drops].
-func (b *Book) noteDrops(now time.Time, l *Line, e *fleet.Edge) {
+// noteDrops adds the drops that a computer reports to [Log.Drops].
+func (b *Log) noteDrops(now time.Time, l *Line, e *fleet.Edge) {
 	note := func(first, last time.Time) {
 		known := slices.ContainsFunc(b.Drops, func(v Interval) bool { return v.Contains(last) })
 		if known || last.Sub(now) > time.Minute {
 			return
 		}
-		since := fleet.Earlier(fleet.Later(first, l.through()), last) // the hub has heard of those before the last mark
+		since := fleet.Earlier(fleet.Later(first, l.through()), last) // the hub has heard of those before the last watermark
 		b.addDrops(Interval{fleet.Second(since), fleet.Second(last).Add(time.Second)})
 	}
 	for _, entry := range e.Unstored {
@@ -39,7 +39,7 @@ func (b *Book) noteDrops(now time.Time, l *Line, e *fleet.Edge) {
 	}
 }
 
-func (b *Book) addDrops(v Interval) {
+func (b *Log) addDrops(v Interval) {
 	list := append(slices.Clone(b.Drops), v) // statements share the old list
 	slices.SortFunc(list, func(a, b Interval) int { return a.Since.Compare(b.Since) })
 	pause := func(i int) time.Duration { return list[i].Since.Sub(list[i-1].Until) }

@@ -20,7 +20,7 @@ const (
 	sameDevice = 7 * day
 )
 
-// due says that a computer owes evidence for the time before it has started its plan's exports. No mark passes it.
+// due says that a computer owes evidence for the time before it has started its plan's exports. No watermark passes it.
 type due struct {
 	Since time.Time `json:"since,omitzero"`
 	// Grace says that a prompt application of the plan needs no evidence.
@@ -35,7 +35,7 @@ func (p *Plan) changedAt(now time.Time) time.Time {
 }
 
 // expect makes what a changed plan has added due.
-func (b *Book) expect(now time.Time, l *Line) {
+func (b *Log) expect(now time.Time, l *Line) {
 	p := &b.plan
 	if l.Due != nil { // it owes evidence from an earlier time already
 		return
@@ -50,7 +50,7 @@ func (b *Book) expect(now time.Time, l *Line) {
 	}
 }
 
-// succeed makes the exports of a replacement due from its predecessor's last mark.
+// succeed makes the exports of a replacement due from its predecessor's last watermark.
 func (l *Line) succeed(former *Line, started time.Time) {
 	if former.End != unexported {
 		l.Due = &due{Since: fleet.Later(l.Since, started), Inherited: former.ran()}
@@ -58,7 +58,7 @@ func (l *Line) succeed(former *Line, started time.Time) {
 }
 
 // audit opens the gaps that an edge's audit shows, and ends what is due once the evidence is whole.
-func (b *Book) audit(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) {
+func (b *Log) audit(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) {
 	if l.Due != nil && l.Due.Grace && b.unsupported(e.Plan) { // it has applied the plan, and does not run the export
 		l.Due.Grace = false
 		b.Touch(Event)
@@ -87,8 +87,8 @@ func (b *Book) audit(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export
 	}
 }
 
-// runsPlan reports whether a computer has configured all that it is going to export to the book's stream.
-func (b *Book) runsPlan(l *Line, s *plan.Status) bool {
+// runsPlan reports whether a computer has configured all that it is going to export to the log's stream.
+func (b *Log) runsPlan(l *Line, s *plan.Status) bool {
 	if s == nil || !l.Out.IsZero() {
 		return true
 	}
@@ -96,16 +96,16 @@ func (b *Book) runsPlan(l *Line, s *plan.Status) bool {
 }
 
 // isLatest reports whether a status answers the hub's present plan. A revoked edge has none.
-func (b *Book) isLatest(s *plan.Status) bool { return b.plan.Hash != nil && s.ID == b.plan.Hash() }
+func (b *Log) isLatest(s *plan.Status) bool { return b.plan.Hash != nil && s.ID == b.plan.Hash() }
 
-// unsupported reports whether a clustered site cannot run an export to the book's stream.
-func (b *Book) unsupported(s *plan.Status) bool {
+// unsupported reports whether a clustered site cannot run an export to the log's stream.
+func (b *Log) unsupported(s *plan.Status) bool {
 	return s != nil && slices.ContainsFunc(s.Refused, func(r plan.Refusal) bool { return r.Unsupported && b.concerns(r) })
 }
 
 // declined reports whether the plan's export is not due after all: the edge's owner has denied it or not accepted
 // it yet, the edge takes no such plan, or a restored hub's plan is outdated.
-func (b *Book) declined(s *plan.Status) bool {
+func (b *Log) declined(s *plan.Status) bool {
 	if s == nil || !b.isLatest(s) {
 		return false
 	}
@@ -114,12 +114,12 @@ func (b *Book) declined(s *plan.Status) bool {
 	return awaitsOwner || denied || s.State == plan.TooNew || s.HasNewer()
 }
 
-func (b *Book) concerns(r plan.Refusal) bool {
+func (b *Log) concerns(r plan.Refusal) bool {
 	return slices.ContainsFunc(b.plan.Exports, func(x plan.Export) bool { return x.Fills(b.Stream) && r.Entry == "export "+x.String() })
 }
 
 // countMisses handles the changes of an audit. ahead is how far the edge's clock is fast.
-func (b *Book) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Duration) {
+func (b *Log) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Duration) {
 	if slices.Equal(l.Misses, a.Misses) {
 		return
 	}
@@ -129,7 +129,7 @@ func (b *Book) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Du
 		if i := slices.IndexFunc(l.Misses, func(k fleet.Miss) bool { return k.MissKind == o.MissKind }); i >= 0 {
 			known = l.Misses[i]
 		}
-		more, grown := o.Since(known.Tally)
+		more, grown := o.Since(known.TimedCount)
 		if setBack := !grown && o.Last.After(known.Last); setBack { // a crash has lowered the counts
 			more.Uncounted, grown = 1, true
 		}
@@ -137,7 +137,7 @@ func (b *Book) countMisses(now time.Time, l *Line, a *fleet.Audit, ahead time.Du
 			continue
 		}
 		more.First, more.Last = Stamp(more.First.Add(-ahead)), Stamp(more.Last.Add(-ahead))
-		miss := fleet.Miss{MissKind: o.MissKind, Tally: more}
+		miss := fleet.Miss{MissKind: o.MissKind, TimedCount: more}
 		if l.lostWhileWithdrawn(miss) {
 			b.addMiss(now, l, miss)
 			continue
@@ -159,7 +159,7 @@ func (l *Line) inherits() bool { return l.Due != nil && l.Due.Inherited }
 
 // noteUndue records the part of a miss that precedes what is due: that of a new subject, or while a plan awaits its
 // acceptance. That time stays complete, because only the operator knows whether it matters.
-func (b *Book) noteUndue(l *Line, o fleet.Miss) {
+func (b *Log) noteUndue(l *Line, o fleet.Miss) {
 	awaited := l.Due != nil || !l.Declined.IsZero()
 	if !awaited || l.inherits() || !unstoredEarly(o) {
 		return
@@ -174,7 +174,7 @@ func (b *Book) noteUndue(l *Line, o fleet.Miss) {
 }
 
 // addMiss opens a gap for the part of a miss that was due. Its times are the hub's.
-func (b *Book) addMiss(now time.Time, l *Line, o fleet.Miss) {
+func (b *Log) addMiss(now time.Time, l *Line, o fleet.Miss) {
 	from := fleet.Later(l.through(), l.Joined)
 	withdrawn := l.lostWhileWithdrawn(o)
 	switch {
@@ -183,13 +183,13 @@ func (b *Book) addMiss(now time.Time, l *Line, o fleet.Miss) {
 	case o.Early:
 		from = l.Due.Since
 	}
-	// A spare may have served beside its predecessor, whose marks have completed that time.
+	// A spare may have served beside its predecessor, whose watermarks have completed that time.
 	beside := l.inherits() && unstoredEarly(o) && o.First.Before(from)
 	if beside {
 		from = fleet.Later(o.First.Add(-clockMargin), b.Started)
 	}
 	precedes := o.Last.Before(from)
-	if precedes && (o.Early || len(l.Marks) == 0) {
+	if precedes && (o.Early || len(l.Watermarks) == 0) {
 		return
 	}
 	g := b.newGap(now, l, Cause(o.Cause), nil)
@@ -198,7 +198,7 @@ func (b *Book) addMiss(now time.Time, l *Line, o fleet.Miss) {
 		g.Missing = &o.Msgs
 	}
 	g.Since = fleet.Earlier(from, g.Until.Add(-time.Microsecond))
-	// No mark overtakes a miss. So if its times lie outside, they come from a wrong clock.
+	// No watermark overtakes a miss. So if its times lie outside, they come from a wrong clock.
 	if own := (Interval{o.First.Add(-clockMargin), o.Last.Add(clockMargin)}); !precedes && own.Overlaps(g.Interval) {
 		g.Interval = g.Within(own)
 	}
@@ -209,8 +209,8 @@ func (b *Book) addMiss(now time.Time, l *Line, o fleet.Miss) {
 }
 
 // continueGap extends a gap back to the last open one of its kind. A device that is denied for weeks then needs one
-// signature, although it rests each night.
-func (b *Book) continueGap(g *gap) {
+// sign-off, although it has closed hours each night.
+func (b *Log) continueGap(g *gap) {
 	for _, old := range b.openGaps() {
 		pause := g.Since.Sub(old.Until)
 		if old.Cause == g.Cause && old.Device == g.Device && pause > 0 && pause <= sameDevice {

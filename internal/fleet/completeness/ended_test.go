@@ -15,7 +15,7 @@ func TestAccidentsAfterAnExportHasEnded(t *testing.T) {
 		s.closeGaps()
 		pc.row.Epoch++
 		s.step(closed)
-		pc.row.Uncounted, pc.row.Mark.Mistimed = s.now, s.now
+		pc.row.Uncounted, pc.row.Watermark.Mistimed = s.now, s.now
 		s.step(closed)
 		s.wantAlarm(false)
 	})

@@ -9,7 +9,7 @@ import (
 )
 
 // followExport notices the end and the return of the export. It reports whether the computer runs it.
-func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) bool {
+func (b *Log) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) bool {
 	runs := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return !x.Retired })
 	diverts := slices.ContainsFunc(e.Exports, func(x fleet.Export) bool { return !x.Retired && slices.Contains(b.plan.DivertedTo, x.To) })
 	collected := !l.Out.IsZero()
@@ -35,7 +35,7 @@ func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet
 		b.Touch(Event)
 	}
 	if !runs && !slices.ContainsFunc(rows, holdsMessages) {
-		if l.hasEdges(e) { // what they have acknowledged since the last mark may never arrive
+		if l.hasEdges(e) { // what they have acknowledged since the last watermark may never arrive
 			b.add(b.newGap(now, l, ExportEnded, nil))
 		}
 		l.Proven = fleet.Later(l.Proven, l.Seen)
@@ -44,22 +44,22 @@ func (b *Book) followExport(now time.Time, l *Line, e *fleet.Edge, rows []*fleet
 	return runs
 }
 
-// takenElsewhere reports whether an edge that has filled the book's stream has delivered its subjects to another.
-func (b *Book) takenElsewhere(e *fleet.Edge) bool {
+// takenElsewhere reports whether an edge that has filled the log's stream has delivered its subjects to another.
+func (b *Log) takenElsewhere(e *fleet.Edge) bool {
 	l := b.Line(e.ID)
 	return l.ran() && !l.reopened() && slices.ContainsFunc(e.Exports, func(x fleet.Export) bool {
 		return !x.Retired && x.Accepted && b.sharesSource(&x)
 	})
 }
 
-func (b *Book) sharesSource(x *fleet.Export) bool {
+func (b *Log) sharesSource(x *fleet.Export) bool {
 	return slices.ContainsFunc(b.Takes, func(s string) bool { return slices.Contains(x.Subjects, s) || s == streamSource+x.Stream })
 }
 
-// findDetours opens a gap if a former export has taken the book's subjects to another stream, and no scan has seen
+// findDetours opens a gap if a former export has taken the log's subjects to another stream, and no scan has seen
 // that. The change may have been brief, or a restored hub has forgotten it.
-func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
-	noticed, begins := b.endless() != nil, l == b.Lines[0] && len(l.Marks) == 0
+func (b *Log) findDetours(now time.Time, l *Line, e *fleet.Edge) {
+	noticed, begins := b.endless() != nil, l == b.Lines[0] && len(l.Watermarks) == 0
 	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
 		for i := range list {
 			x := &list[i]
@@ -68,7 +68,7 @@ func (b *Book) findDetours(now time.Time, l *Line, e *fleet.Edge) {
 				continue
 			}
 			stored := x.Counts().Stored
-			if !x.Retired { // it runs beside the book's export, so it takes nothing away
+			if !x.Retired { // it runs beside the log's export, so it takes nothing away
 				stored = math.MaxUint64
 			}
 			was := l.Elsewhere[x.Key]

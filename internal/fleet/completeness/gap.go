@@ -13,11 +13,11 @@ type gap struct {
 	Acked bool `json:"acked,omitempty"`
 }
 
-// maxEntries bounds the gaps and closures of a book, because it must fit into a message.
+// maxEntries bounds the gaps and closures of a log, because it must fit into a message.
 const maxEntries = 1000
 
-// newGap returns a gap of a line from its last mark until now.
-func (b *Book) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap {
+// newGap returns a gap of a line from its last watermark until now.
+func (b *Log) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap {
 	since := l.through()
 	until := fleet.Later(now, since.Add(time.Microsecond))
 	p := Period{Interval: Interval{since, until}, State: Gap, Cause: cause, Missing: missing, Reopens: l.reopened()}
@@ -26,14 +26,14 @@ func (b *Book) newGap(now time.Time, l *Line, cause Cause, missing *uint64) gap 
 }
 
 // suspect opens a gap for an accident of the whole computer. An export that had ended before had nothing to lose.
-func (b *Book) suspect(now time.Time, l *Line, cause Cause, missing *uint64) {
+func (b *Log) suspect(now time.Time, l *Line, cause Cause, missing *uint64) {
 	if l.End != unexported {
 		b.add(b.newGap(now, l, cause, missing))
 	}
 }
 
 // lostAtHub returns a gap for messages that the stream has lost. It ends with the last export, or else now.
-func (b *Book) lostAtHub(now time.Time, l *Line, cause Cause, missing *uint64) gap {
+func (b *Log) lostAtHub(now time.Time, l *Line, cause Cause, missing *uint64) gap {
 	g := b.newGap(now, l, cause, missing)
 	if last := b.lastEnded(); last != nil && last.End == unexported {
 		g.Until = fleet.Later(last.Reached, g.Since.Add(time.Microsecond))
@@ -42,7 +42,7 @@ func (b *Book) lostAtHub(now time.Time, l *Line, cause Cause, missing *uint64) g
 }
 
 // foundAt dates a new gap. No earlier closure covers it, whatever the clock has done.
-func (b *Book) foundAt(now time.Time) time.Time {
+func (b *Log) foundAt(now time.Time) time.Time {
 	if n := len(b.Closures); n > 0 {
 		return fleet.Later(now, b.Closures[n-1].At.Add(time.Microsecond))
 	}
@@ -50,7 +50,7 @@ func (b *Book) foundAt(now time.Time) time.Time {
 }
 
 // add records a gap. It merges with an adjacent one of its kind that is not closed.
-func (b *Book) add(g gap) {
+func (b *Log) add(g gap) {
 	for i := range b.Gaps {
 		old := &b.Gaps[i]
 		adjacent := old.Overlaps(g.Interval) || !g.Since.IsZero() && old.Until.Equal(g.Since)
@@ -66,7 +66,7 @@ func (b *Book) add(g gap) {
 }
 
 // fill ends a line's gap, and keeps its cause.
-func (b *Book) fill(g **gap) {
+func (b *Log) fill(g **gap) {
 	if *g != nil {
 		(*g).fill()
 		b.add(**g)
@@ -78,7 +78,7 @@ func (g *gap) fill() { g.State, g.Missing, g.Reopens = Complete, nil, false }
 
 // takeBack shrinks the counted gaps of a cause by n messages, and returns the start of the first. Nothing says
 // which messages have returned, so each gap may still lack all that are left.
-func (b *Book) takeBack(device string, cause Cause, n uint64) (since time.Time, ok bool) {
+func (b *Log) takeBack(device string, cause Cause, n uint64) (since time.Time, ok bool) {
 	var gaps []*gap
 	var total uint64
 	for i := range b.Gaps {
@@ -101,7 +101,7 @@ func (b *Book) takeBack(device string, cause Cause, n uint64) (since time.Time, 
 }
 
 // closed reports whether a closure covers all of a gap.
-func (b *Book) closed(g *gap) bool {
+func (b *Log) closed(g *gap) bool {
 	var own []Closure
 	for i := range b.Closures {
 		if c := &b.Closures[i]; c.Overlaps(g.Interval) && c.accepts(&g.Finding) {
@@ -113,7 +113,7 @@ func (b *Book) closed(g *gap) bool {
 }
 
 // openGaps returns the gaps that are neither filled nor closed.
-func (b *Book) openGaps() []*gap {
+func (b *Log) openGaps() []*gap {
 	open := slices.Clone(b.review().open)
 	for _, l := range b.Lines {
 		open = append(open, slices.DeleteFunc(l.gaps(), b.closed)...)
@@ -122,10 +122,10 @@ func (b *Book) openGaps() []*gap {
 }
 
 // endless returns the gap of an export that has ended and not returned, or nil.
-func (b *Book) endless() *gap { return b.review().endless }
+func (b *Log) endless() *gap { return b.review().endless }
 
-// bound drops the oldest tenth of a full book. That time becomes unknown.
-func (b *Book) bound() {
+// bound drops the oldest tenth of a full log. That time becomes unknown.
+func (b *Log) bound() {
 	if len(b.Gaps)+len(b.Closures) <= maxEntries {
 		return
 	}

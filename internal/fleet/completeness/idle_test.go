@@ -20,7 +20,7 @@ func TestAnUnusedStreamRepeatsNoAlarm(t *testing.T) {
 		"both are unused":     {a: idle, b: idle, want: "A"},
 		"the other is closed": {a: idle, b: sold, signB: true, want: "A"},
 	} {
-		var books []*Book
+		var logs []*Log
 		for i, use := range []func(*computer){c.a, c.b} {
 			s := newShop(t)
 			pc := s.join("old")
@@ -35,11 +35,11 @@ func TestAnUnusedStreamRepeatsNoAlarm(t *testing.T) {
 				s.closeGaps()
 			}
 			s.Stream = "AB"[i : i+1]
-			books = append(books, s.Book)
+			logs = append(logs, s.Log)
 		}
 		var alarms []string
-		for _, b := range books {
-			if b.Summary().Alarm != nil && !b.RepeatsAlarm(books) {
+		for _, b := range logs {
+			if b.Summary().Alarm != nil && !b.RepeatsAlarm(logs) {
 				alarms = append(alarms, b.Stream)
 			}
 		}

@@ -8,36 +8,36 @@ import (
 	"petiole/internal/fleet"
 )
 
-// Line is one computer's part of a book.
+// Line is one computer's part of a log.
 //
-// After [Book.Judge] it is in one of these states:
+// After [Log.Judge] it is in one of these states:
 //
-//	state       End                      Out   Doubt  its time after the last mark
+//	state       End                      Out   Doubt  its time after the last watermark
 //	current     ""                       zero  nil    waits
 //	leaving     ""                       set   nil    waits: it is linked, is collected, or has returned
 //	doubted     ""                       set   set    is a gap, and then waits
-//	ended       farewell, signed, moved  set   nil    ends at Reached, or with Signed
+//	ended       final report, signed, moved  set   nil    ends at Reached, or with Signed
 //	unexported  unexported               any   nil    likewise
 //
-// Two fields are independent of the state. Lack begins only in the last three states, and the next mark ends it.
+// Two fields are independent of the state. Lack begins only in the last three states, and the next watermark ends it.
 // Mute makes waiting time unknown.
 //
 // Invariants:
-//   - The marks ascend, and through() <= Reached.
+//   - The watermarks ascend, and through() <= Reached.
 //   - Signed != nil if End == signed, and Signed == nil if End == "".
-//   - Doubt and Lack are in the state [Gap], and Lack has a count. A filled one moves to [Book.Gaps].
+//   - Doubt and Lack are in the state [Gap], and Lack has a count. A filled one moves to [Log.Gaps].
 type Line struct {
 	Device string    `json:"device"`
 	Since  time.Time `json:"since,omitzero"`  // it answers for the time from here
-	Joined time.Time `json:"joined,omitzero"` // set in a book's first line
+	Joined time.Time `json:"joined,omitzero"` // set in a log's first line
 
-	// Marks has the first mark of each recent day, and the newest.
-	Marks []mark `json:"marks,omitempty"`
-	// Reached is the latest time for which the computer has answered. Marks fall behind it if the stream goes back.
+	// Watermarks has the first watermark of each recent day, and the newest.
+	Watermarks []watermark `json:"marks,omitempty"`
+	// Reached is the latest time for which the computer has answered. Watermarks fall behind it if the stream goes back.
 	Reached time.Time `json:"reached,omitzero"`
-	Proven  time.Time `json:"proven,omitzero"` // later marks are assumed
+	Proven  time.Time `json:"proven,omitzero"` // later watermarks are assumed
 	Mute    bool      `json:"mute,omitempty"`  // the edge has never reported a ledger
-	tally
+	ledgerFigures
 
 	Connected time.Time `json:"connected,omitzero"` // the start of its latest link
 	Seen      time.Time `json:"seen,omitzero"`
@@ -48,10 +48,10 @@ type Line struct {
 	Invited time.Time `json:"invited,omitzero"`
 
 	End      end       `json:"end,omitempty"`
-	Signed   *Period   `json:"signed,omitempty"`  // the time from its last mark to the signature that has ended it
+	Signed   *Period   `json:"signed,omitempty"`  // the time from its last watermark to the sign-off that has ended it
 	Returned time.Time `json:"returned,omitzero"` // when it was last reopened
 
-	// Doubt is the gap of a computer that is out without a farewell or a link.
+	// Doubt is the gap of a computer that is out without a final report or a link.
 	Doubt *gap `json:"doubt,omitempty"`
 	// Lack is the gap of messages that the stream has lost, and that the computer will not notice.
 	Lack *gap `json:"lack,omitempty"`
@@ -62,27 +62,27 @@ type Line struct {
 	// Withdrawn is when the plan had taken away subjects that it has put back. It is zero once they are audited.
 	Withdrawn time.Time `json:"withdrawn,omitzero"`
 	// Below is nil unless the computer is a site that has answered.
-	Below *below `json:"below,omitempty"`
-	Rest  rest   `json:"rest,omitzero"`
+	Below *below      `json:"below,omitempty"`
+	Hours closedHours `json:"rest,omitzero"`
 
 	link      link
 	reported  time.Time // its last whole report
 	collected bool      // as in its last [Standing]
-	guide     *Line     // see added.go; set by each [Rest]
+	guide     *Line     // see added.go; set by each [CloseHours]
 }
 
 // end says why a line has ended.
 type end string
 
 const (
-	farewell   end = "farewell"
-	signed     end = "signed"
-	moved      end = "moved" // its store has delivered under another name
-	unexported end = "unexported"
+	finalReport end = "farewell"
+	signed      end = "signed"
+	moved       end = "moved" // its store has delivered under another name
+	unexported  end = "unexported"
 )
 
-// mark ties an answer to a place in the stream: the messages up to Through are among those up to Seq.
-type mark struct {
+// watermark ties an answer to a place in the stream: the messages up to Through are among those up to Seq.
+type watermark struct {
 	Through time.Time `json:"t"`
 	Epoch   uint64    `json:"e,omitempty"`
 	Seq     uint64    `json:"s,omitempty"`
@@ -94,19 +94,19 @@ const (
 	keptDays = 31
 	// relinkGrace is how long a collected computer may lack a link without a gap. Its new plan restarts the link.
 	relinkGrace = 30 * time.Second
-	// swapWithin is how long before its successor's join a computer may give its farewell.
+	// swapWithin is how long before its successor's join a computer may give its final report.
 	swapWithin = time.Hour
 )
 
 // through returns the time up to which the stream has the computer's messages, apart from gaps.
 func (l *Line) through() time.Time {
-	if n := len(l.Marks); n > 0 {
-		return l.Marks[n-1].Through
+	if n := len(l.Watermarks); n > 0 {
+		return l.Watermarks[n-1].Through
 	}
 	return l.Since
 }
 
-// Awaits reports whether the line needs a mark for a time.
+// Awaits reports whether the line needs a watermark for a time.
 func (l *Line) Awaits(t time.Time) bool { return l.End == "" && l.through().Before(t) }
 
 // over reports whether no further answer is expected.
@@ -123,20 +123,20 @@ func (l *Line) gaps() (list []*gap) {
 	return list
 }
 
-func (l *Line) addMark(m mark) {
-	dayOf := func(i int) time.Time { return l.Marks[i].Through.Truncate(day) }
-	if n := len(l.Marks); n > 1 && dayOf(n-1).Equal(dayOf(n-2)) {
-		l.Marks = l.Marks[:n-1]
+func (l *Line) addWatermark(m watermark) {
+	dayOf := func(i int) time.Time { return l.Watermarks[i].Through.Truncate(day) }
+	if n := len(l.Watermarks); n > 1 && dayOf(n-1).Equal(dayOf(n-2)) {
+		l.Watermarks = l.Watermarks[:n-1]
 	}
-	l.Marks = append(slices.Delete(l.Marks, 0, max(len(l.Marks)-keptDays, 0)), m)
+	l.Watermarks = append(slices.Delete(l.Watermarks, 0, max(len(l.Watermarks)-keptDays, 0)), m)
 	l.Reached = fleet.Later(l.Reached, m.Through)
 }
 
-// rewind takes back the marks after a time, and the answers to questions before now.
+// rewind takes back the watermarks after a time, and the answers to questions before now.
 func (l *Line) rewind(now, to time.Time) {
-	if i := slices.IndexFunc(l.Marks, func(m mark) bool { return !m.Through.Before(to) }); i >= 0 {
-		l.Marks = l.Marks[:i+1]
-		l.Marks[i].Through = to
+	if i := slices.IndexFunc(l.Watermarks, func(m watermark) bool { return !m.Through.Before(to) }); i >= 0 {
+		l.Watermarks = l.Watermarks[:i+1]
+		l.Watermarks[i].Through = to
 	}
 	if l.End == "" {
 		l.Reached = l.through()
@@ -144,23 +144,23 @@ func (l *Line) rewind(now, to time.Time) {
 	l.link.void, l.link.answer = now, answer{}
 }
 
-func (l *Line) sign(s Signature, cause Cause) {
+func (l *Line) sign(s SignOff, cause Cause) {
 	until := fleet.Later(s.At, l.Reached.Add(time.Microsecond))
-	l.Signed = &Period{Interval: Interval{l.Reached, until}, State: Closed, Cause: cause, Signature: s, Reopens: l.reopened()}
+	l.Signed = &Period{Interval: Interval{l.Reached, until}, State: Closed, Cause: cause, SignOff: s, Reopens: l.reopened()}
 	l.End, l.Doubt = signed, nil
 }
 
-func (b *Book) finish(l *Line, how end, at time.Time) {
+func (b *Log) finish(l *Line, how end, at time.Time) {
 	b.fill(&l.Doubt)
 	l.End, l.Reached = how, fleet.Later(l.Reached, at)
 	l.Due = nil
 	b.Touch(Event)
 }
 
-// reopen makes an ended line wait again. A signature still covers its time, until marks prove that.
-func (b *Book) reopen(now time.Time, l *Line) {
+// reopen makes an ended line wait again. A sign-off still covers its time, until watermarks prove that.
+func (b *Log) reopen(now time.Time, l *Line) {
 	if s := l.Signed; s != nil {
-		b.Closures = append(b.Closures, Closure{Interval: s.Interval, Signature: s.Signature, Waiting: true})
+		b.Closures = append(b.Closures, Closure{Interval: s.Interval, SignOff: s.SignOff, Waiting: true})
 		b.add(gap{Finding: Finding{Period: Period{Interval: s.Interval, State: Complete, Cause: s.Cause}, Device: l.Device}})
 	}
 	l.End, l.Signed, l.Stopped, l.Returned = "", nil, time.Time{}, now
@@ -179,24 +179,24 @@ type Standing struct {
 	Watched   time.Time
 	Dialed    time.Time // its latest refused dial
 	Excused   bool      // its gap needs no alarm: it is forgotten, or has joined another cluster
-	// SignOff accepts its time up to Out, if it has left empty before that signature.
-	SignOff Signature
-	// Others has the books of the same stream in which it has a line under another name or account.
-	Others []*Book
+	// SignOff accepts its time up to Out, if it has left empty before that sign-off.
+	SignOff SignOff
+	// Others has the logs of the same stream in which it has a line under another name or account.
+	Others []*Log
 }
 
 // Judge ends, doubts or reopens a line, by the standing of its computer.
 //
-// For example, a shop's old computer gives a mark for 09:00. Its successor is invited at 09:05, and joins at 09:30,
+// For example, a shop's old computer gives a watermark for 09:00. Its successor is invited at 09:05, and joins at 09:30,
 // which is the standing's Out. The time after 09:00 then depends on the old computer:
 //
-//	it stops cleanly at 09:20, with nothing left   the line ends by a farewell, and has no gap
-//	it is still linked at 09:30                    the line waits for further marks
+//	it stops cleanly at 09:20, with nothing left   the line ends by a final report, and has no gap
+//	it is still linked at 09:30                    the line waits for further watermarks
 //	it loses power at 09:10                        the line is doubted: 09:00 to 09:30 is a gap
-//	it has a farewell, but dials at 10:00          the line is reopened, because it may have taken messages since
+//	it has a final report, but dials at 10:00          the line is reopened, because it may have taken messages since
 //
-// If the successor joined only at 11:00, the stop at 09:20 would be too early for a farewell, and leave a gap.
-func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
+// If the successor joined only at 11:00, the stop at 09:20 would be too early for a final report, and leave a gap.
+func (b *Log) Judge(now time.Time, l *Line, s *Standing) {
 	now, l.collected = Stamp(now), s.Collected
 	if l.Out.IsZero() != s.Out.IsZero() {
 		l.Out, l.Invited = Stamp(s.Out), Stamp(s.Invited)
@@ -215,13 +215,13 @@ func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
 	case l.Out.IsZero(), l.link.online:
 		b.fill(&l.Doubt)
 	case l.stoppedForGood(s):
-		b.finish(l, farewell, l.Stopped)
+		b.finish(l, finalReport, l.Stopped)
 	case l.signedOff(s):
 		l.sign(s.SignOff, s.Cause)
 		l.Signed.Until = fleet.Later(l.Signed.Until, Stamp(s.Out))
-		l.Signed.Missing = new(uint64(0)) // it has left empty, and the signature says that it has taken nothing since
+		l.Signed.Missing = new(uint64(0)) // it has left empty, and the sign-off says that it has taken nothing since
 		b.Touch(Event)
-	case l.Returned.After(l.Out) && l.reopened(): // it waits for a collection or a signature
+	case l.Returned.After(l.Out) && l.reopened(): // it waits for a collection or a sign-off
 	case !s.Dialed.After(l.Out) && slices.ContainsFunc(s.Others, l.deliveredIn):
 		l.Proven = now
 		b.finish(l, moved, now)
@@ -231,7 +231,7 @@ func (b *Book) Judge(now time.Time, l *Line, s *Standing) {
 	}
 }
 
-// stoppedForGood reports whether the computer's clean stop is a farewell. After an earlier stop it may have started
+// stoppedForGood reports whether the computer's clean stop is a final report. After an earlier stop it may have started
 // again, and sold offline.
 func (l *Line) stoppedForGood(s *Standing) bool {
 	earliest := fleet.Later(cmp.Or(l.Invited, l.Out), l.Out.Add(-swapWithin))
@@ -239,30 +239,30 @@ func (l *Line) stoppedForGood(s *Standing) bool {
 }
 
 // leftEmpty reports whether the computer's last link has ended in an ordinary way, and with nothing left.
-func (l *Line) leftEmpty() bool { return !l.Stopped.IsZero() || l.Rested() }
+func (l *Line) leftEmpty() bool { return !l.Stopped.IsZero() || l.LeftClosed() }
 
-// signedOff reports whether a signature in advance still holds. Any later sign of life voids it.
+// signedOff reports whether a sign-off in advance still holds. Any later sign of life voids it.
 func (l *Line) signedOff(s *Standing) bool {
 	return l.leftEmpty() && s.SignOff.At.After(l.Seen) && !s.Dialed.After(l.Seen)
 }
 
 // MaySignOff reports whether [Standing.SignOff] would spare a computer its gap, or it can have none.
-func (b *Book) MaySignOff(device string) bool {
+func (b *Log) MaySignOff(device string) bool {
 	l := b.Line(device)
 	return l == nil || l.End != "" || l.leftEmpty()
 }
 
-// FarewellAfter reports whether the computer has stopped for good after a time.
-func (l *Line) FarewellAfter(t time.Time) bool { return l.End == farewell && l.Stopped.After(t) }
+// FinalReportAfter reports whether the computer has stopped for good after a time.
+func (l *Line) FinalReportAfter(t time.Time) bool { return l.End == finalReport && l.Stopped.After(t) }
 
-// deliveredIn reports whether the computer has delivered all of its backlog under the name of another book.
-func (l *Line) deliveredIn(other *Book) bool {
+// deliveredIn reports whether the computer has delivered all of its backlog under the name of another log.
+func (l *Line) deliveredIn(other *Log) bool {
 	there := other.Line(l.Device)
-	return len(there.Marks) > 0 && there.through().After(l.Out) && l.tally.sameLosses(&there.tally)
+	return len(there.Watermarks) > 0 && there.through().After(l.Out) && l.ledgerFigures.sameLosses(&there.ledgerFigures)
 }
 
 // doubt opens or extends the gap of a computer that has left no last report.
-func (b *Book) doubt(now time.Time, l *Line, s *Standing) {
+func (b *Log) doubt(now time.Time, l *Line, s *Standing) {
 	lastAlive := fleet.Later(l.Seen, Stamp(s.Dialed))
 	until := fleet.Later(fleet.Later(l.Out, lastAlive), l.Reached.Add(time.Microsecond))
 	if l.Doubt == nil {

@@ -15,10 +15,10 @@ type link struct {
 	answer        answer    // zero unless it waits for a check of the stream
 	void          time.Time // answers to earlier questions do not count
 	delay         Delay
-	arrived       uint64 // the messages of its backlog that [Book.NoteArrivals] has seen
+	arrived       uint64 // the messages of its backlog that [Log.NoteArrivals] has seen
 }
 
-// answer joins the marks of a computer's exports to one stream.
+// answer joins the watermarks of a computer's exports to one stream.
 type answer struct {
 	asked, through time.Time
 	final          bool // it comes from a last report
@@ -40,14 +40,14 @@ func (l *Line) Void() time.Time { return l.link.void }
 
 // Observe takes the state of a computer's link, or the last state of one that has ended. Its exports must have the
 // edge's own ledgers. asked is the time of the latest question on that link.
-func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
+func (b *Log) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
 	now = Stamp(now)
 	l.recallDrift(now, e)
 	if !b.connect(now, l, e) {
 		return
 	}
 	rows := b.rows(e)
-	whole := e.Marking.Whole
+	whole := e.Watermarking.Whole
 	if runs := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return !x.Retired }); runs && l.End == unexported {
 		b.reopen(now, l)
 	}
@@ -72,17 +72,17 @@ func (b *Book) Observe(now time.Time, l *Line, e *fleet.Edge, asked time.Time) {
 // report. The report of its predecessor then still counts.
 func (l *Line) noteEmpty(e *fleet.Edge, rows []*fleet.Export, whole bool) {
 	if whole {
-		l.Rest.Empty = !e.HasEdges() && !slices.ContainsFunc(rows, holdsMessages)
+		l.Hours.Empty = !e.HasEdges() && !slices.ContainsFunc(rows, holdsMessages)
 		l.reported = l.Seen
 		return
 	}
 	handedOver := e.Site && l.Seen.Sub(l.reported) < handoverWithin
 	offersBacklog := slices.ContainsFunc(rows, func(x *fleet.Export) bool { return x.Waiting > 0 })
-	l.Rest.Empty = l.Rest.Empty && handedOver && !offersBacklog
+	l.Hours.Empty = l.Hours.Empty && handedOver && !offersBacklog
 }
 
 // Unlink records that the computer has no link.
-func (b *Book) Unlink(l *Line) {
+func (b *Log) Unlink(l *Line) {
 	if l.link.online {
 		l.link.online = false
 		b.Touch(Event)
@@ -90,7 +90,7 @@ func (b *Book) Unlink(l *Line) {
 }
 
 // connect follows the computer's connections. It reports false if e is older than what the line has seen.
-func (b *Book) connect(now time.Time, l *Line, e *fleet.Edge) bool {
+func (b *Log) connect(now time.Time, l *Line, e *fleet.Edge) bool {
 	switch connected := Stamp(e.Connected); {
 	case connected.Equal(l.Connected):
 		if l.link.ended {
@@ -102,26 +102,26 @@ func (b *Book) connect(now time.Time, l *Line, e *fleet.Edge) bool {
 		if l.End != "" && l.End != unexported {
 			b.reopen(now, l)
 		}
-		if !l.Stopped.IsZero() || !l.Rest.Until.IsZero() {
+		if !l.Stopped.IsZero() || !l.Hours.Until.IsZero() {
 			b.Touch(Event)
 		}
 		l.Connected, l.Stopped, l.link = connected, time.Time{}, link{}
-		l.Rest.Until, l.Rest.Over = time.Time{}, false
+		l.Hours.Until, l.Hours.Over = time.Time{}, false
 	}
-	if l.Mute && len(l.Marks) == 0 { // its ledger may have begun with the upgrade
+	if l.Mute && len(l.Watermarks) == 0 { // its ledger may have begun with the upgrade
 		b.Began, l.Since, l.Reached = now, now, now
 	}
 	l.Seen, l.Mute, l.link.online, l.link.ended = Stamp(e.Seen), false, e.Online, !e.Online
 	if e.Online { // a link may outlast the tracker, which has then taken it for ended
-		l.Rest.Until, l.Rest.Over = time.Time{}, false
+		l.Hours.Until, l.Hours.Over = time.Time{}, false
 	} else if l.End == "" {
 		b.Touch(Event)
 	}
 	return true
 }
 
-// rows returns the edge's present and former exports to the book's stream.
-func (b *Book) rows(e *fleet.Edge) (rows []*fleet.Export) {
+// rows returns the edge's present and former exports to the log's stream.
+func (b *Log) rows(e *fleet.Edge) (rows []*fleet.Export) {
 	for _, list := range [...][]fleet.Export{e.Exports, e.Former} {
 		for i := range list {
 			if list[i].Target() == b.Stream {
@@ -140,14 +140,14 @@ func holdsMessages(x *fleet.Export) bool {
 }
 
 // stoppedEmpty reports whether a link has ended by a clean stop, and its last report shows nothing left.
-func (b *Book) stoppedEmpty(e *fleet.Edge) bool {
+func (b *Log) stoppedEmpty(e *fleet.Edge) bool {
 	holds := func(x *fleet.Export) bool { return x.Waiting > 0 || e.KnowsRules && holdsMessages(x) }
 	return e.Stopped && !e.Online && !e.Site && !slices.ContainsFunc(b.rows(e), holds)
 }
 
-// takeAnswer joins the marks of the exports.
-func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export) {
-	final := e.Marking.Final
+// takeAnswer joins the watermarks of the exports.
+func (b *Log) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export) {
+	final := e.Watermarking.Final
 	ahead := min(max(e.Clock, -time.Minute), time.Minute).Truncate(time.Second)
 	a := answer{asked: l.Seen, through: l.Seen, ahead: ahead}
 	if e.Clock < -time.Minute { // the hub's clock may be the wrong one, and must not complete the future
@@ -157,7 +157,7 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export) {
 		if x.Retired && !holdsMessages(x) {
 			continue
 		}
-		m := x.Mark
+		m := x.Watermark
 		baseless := e.Site && (m.Basis == nil || m.Basis.Void)
 		if x.Provisional || m.Asked.IsZero() || baseless {
 			return
@@ -175,8 +175,8 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export) {
 	if l.Due != nil { // the answer is for a former plan
 		a.through, final = fleet.Earlier(a.through, l.Due.Since), time.Time{}
 	}
-	if a.asked.After(l.Rest.Answered) {
-		l.Rest.Answered, l.drift.midnight = a.asked, false
+	if a.asked.After(l.Hours.Answered) {
+		l.Hours.Answered, l.drift.midnight = a.asked, false
 	}
 	a.final = !final.IsZero() && !a.asked.Before(fleet.Earlier(Stamp(final), l.Seen))
 	if a.final && !slices.ContainsFunc(rows, holdsMessages) {
@@ -192,7 +192,7 @@ func (b *Book) takeAnswer(l *Line, e *fleet.Edge, rows []*fleet.Export) {
 	}
 }
 
-// delayOf says what a linked computer's next mark waits for.
+// delayOf says what a linked computer's next watermark waits for.
 func delayOf(e *fleet.Edge, rows []*fleet.Export) Delay {
 	has := func(f func(*fleet.Export) bool) bool { return slices.ContainsFunc(rows, f) }
 	switch {
@@ -204,14 +204,14 @@ func delayOf(e *fleet.Edge, rows []*fleet.Export) Delay {
 		return Delay{Text: "a schedule or budget pauses the export"}
 	case has(func(x *fleet.Export) bool { return x.Waiting > 0 }):
 		return Delay{Text: "messages wait at the edge"}
-	case e.Marking.Whole && !has(func(x *fleet.Export) bool { return !x.Retired }):
+	case e.Watermarking.Whole && !has(func(x *fleet.Export) bool { return !x.Retired }):
 		return Delay{Text: "the edge does not run the export"}
 	case delayBelow(rows) != Delay{}:
 		return delayBelow(rows)
 	case e.Clock < -time.Minute:
 		return Delay{Text: "the edge's clock is slow"}
 	case has(func(x *fleet.Export) bool {
-		return x.Raw() && (x.Mark.Through.Before(x.Mark.Asked) || e.Site && x.Counts().Readings.Open > 0)
+		return x.Raw() && (x.Watermark.Through.Before(x.Watermark.Asked) || e.Site && x.Counts().Readings.Open > 0)
 	}):
 		return Delay{Text: "a window of the rule is open", Brief: true}
 	}

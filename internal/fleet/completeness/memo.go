@@ -2,8 +2,8 @@ package completeness
 
 import "time"
 
-// memo has what follows from a book's gaps, its closures and the findings of a site's edges. Only an [Event] changes
-// those, so scans and marks need not read them again. Each part is built on demand.
+// memo has what follows from a log's gaps, its closures and the findings of a site's edges. Only an [Event] changes
+// those, so scans and watermarks need not read them again. Each part is built on demand.
 type memo struct {
 	review *review
 	split  *split
@@ -18,7 +18,7 @@ type review struct {
 	settledBelow time.Time
 }
 
-func (b *Book) review() *review {
+func (b *Log) review() *review {
 	if b.memo.review != nil {
 		return b.memo.review
 	}

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Omission says that the books may omit an edge's messages. The other edges would then make a stream look complete.
-// No book stores it: its time waits for as long as the hub finds it.
+// Omission says that the logs may omit an edge's messages. The other edges would then make a stream look complete.
+// No log stores it: its time waits for as long as the hub finds it.
 type Omission struct {
 	// Name has only the name that the edge claims, if the cause is [UnknownEdge].
 	Name
@@ -36,7 +36,7 @@ func (o *Omission) Concerns(account, stream string, lists func(edge string) bool
 	return o.Account == account && o.Stream == stream
 }
 
-// Apply returns the periods of [Omission.Shop], in which no time since the omission is final. An edge without a book has none before.
+// Apply returns the periods of [Omission.Shop], in which no time since the omission is final. An edge without a log has none before.
 func (o *Omission) Apply(periods []Period) (next []Period) {
 	if len(periods) == 0 {
 		periods = []Period{{State: Complete}}
@@ -57,12 +57,12 @@ func (o *Omission) Apply(periods []Period) (next []Period) {
 	return next
 }
 
-// Bookless reports whether periods come from omissions alone, and so must vanish with them.
-func Bookless(periods []Period) bool {
-	return len(periods) > 0 && periods[len(periods)-1].Cause.Bookless()
+// Unlogged reports whether periods come from omissions alone, and so must vanish with them.
+func Unlogged(periods []Period) bool {
+	return len(periods) > 0 && periods[len(periods)-1].Cause.Unlogged()
 }
 
-// Unexplained drops the omissions that a book shows already, and sorts the others. all has the cluster's statements.
+// Unexplained drops the omissions that a log shows already, and sorts the others. all has the cluster's statements.
 // It reuses list.
 func Unexplained(list []Omission, all []Statement) []Omission {
 	booked := make(map[Name]bool, 2*len(all))
@@ -70,7 +70,7 @@ func Unexplained(list []Omission, all []Statement) []Omission {
 		booked[all[i].Name] = true
 		booked[Name{Edge: all[i].Edge}] = true
 	}
-	list = slices.DeleteFunc(list, func(o Omission) bool { return o.Cause.Bookless() && booked[o.Name] })
+	list = slices.DeleteFunc(list, func(o Omission) bool { return o.Cause.Unlogged() && booked[o.Name] })
 	slices.SortFunc(list, func(a, b Omission) int { return cmp.Or(a.Compare(b.Name), a.Since.Compare(b.Since)) })
 	return slices.Compact(list)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // Answer returns the statement that a query asks for.
-func (b *Book) Answer(q *Query) Statement {
+func (b *Log) Answer(q *Query) Statement {
 	switch {
 	case q.Split:
 		s := b.Split()
@@ -96,7 +96,7 @@ func (s *Statement) widen(v Interval) Interval {
 }
 
 // Joinable reports whether the statements of one name give the right periods together. A closure in one cluster
-// can cover a gap in another, so an edge that has moved needs its whole books.
+// can cover a gap in another, so an edge that has moved needs its whole logs.
 func Joinable(statements []Statement) bool {
 	return len(statements) == 1 || !slices.ContainsFunc(statements, func(s Statement) bool { return s.Partial })
 }

@@ -11,9 +11,9 @@ import (
 	"petiole/internal/fleet"
 )
 
-// A mark changes only the end of a book. This file sets the rest apart, so that a reader handles it only once.
+// A watermark changes only the end of a log. This file sets the rest apart, so that a reader handles it only once.
 
-// recentFor is how long before the last mark a finding stays out of the past. Most questions concern that time.
+// recentFor is how long before the last watermark a finding stays out of the past. Most questions concern that time.
 const recentFor = 7 * day
 
 // Past is the old part of a split statement. It never changes, so goroutines share it.
@@ -34,9 +34,9 @@ func (s Statement) Whole() Statement {
 	return s
 }
 
-// Split returns the book's statement with its [Past] set apart, if it has one. The past is built once for each
+// Split returns the log's statement with its [Past] set apart, if it has one. The past is built once for each
 // [Event], and each week.
-func (b *Book) Split() Statement {
+func (b *Log) Split() Statement {
 	s := b.ofLines()
 	if !b.memo.split.fits(&s) {
 		b.memo.split = b.newSplit(&s)
@@ -47,7 +47,7 @@ func (b *Book) Split() Statement {
 	return s
 }
 
-// split divides a book's gaps and closures at one time.
+// split divides a log's gaps and closures at one time.
 type split struct {
 	past     *Past // nil if all is recent
 	findings []Finding
@@ -58,8 +58,8 @@ type split struct {
 	taken          []Finding
 }
 
-// newSplit takes the result of [Book.ofLines].
-func (b *Book) newSplit(lines *Statement) *split {
+// newSplit takes the result of [Log.ofLines].
+func (b *Log) newSplit(lines *Statement) *split {
 	whole := b.Statement()
 	x := &split{findings: b.recorded(), closures: whole.Closures, horizon: lines.horizon(), began: b.Began}
 	cut := whole.cutBefore(x.horizon)
@@ -81,7 +81,7 @@ func (b *Book) newSplit(lines *Statement) *split {
 // takes reports whether a finding belongs to the past.
 func (x *split) takes(f Finding) bool { return x.past != nil && f.Since.Before(x.past.Until) }
 
-// fits reports whether the split, which may be nil, still holds for a result of [Book.ofLines].
+// fits reports whether the split, which may be nil, still holds for a result of [Log.ofLines].
 func (x *split) fits(lines *Statement) bool {
 	if x == nil || lines.horizon().Sub(x.horizon).Abs() >= recentFor {
 		return false
@@ -92,8 +92,8 @@ func (x *split) fits(lines *Statement) bool {
 
 // horizon returns the latest time at which the past may end.
 func (s *Statement) horizon() (t time.Time) {
-	for _, mark := range s.Marks {
-		t = fleet.Later(t, mark)
+	for _, watermark := range s.Watermarks {
+		t = fleet.Later(t, watermark)
 	}
 	for i := range s.Pending {
 		t = fleet.Earlier(t, s.Pending[i].Since)

@@ -37,9 +37,9 @@ func (s *shop) live(r *rand.Rand) {
 		*lost -= min(*lost, r.Uint64N(3))
 	case 11:
 		since := start.Add(time.Duration(r.Int64N(int64(s.now.Sub(start)) + 1))).Truncate(time.Hour)
-		s.Close(Closure{Interval: Interval{since, s.now.Add(time.Hour)}, Signature: Signature{"anna", s.now, "refit"}, Waiting: r.IntN(2) == 0})
+		s.Close(Closure{Interval: Interval{since, s.now.Add(time.Hour)}, SignOff: SignOff{"anna", s.now, "refit"}, Waiting: r.IntN(2) == 0})
 	case 12:
-		pc.Marking.Whole = !pc.Marking.Whole
+		pc.Watermarking.Whole = !pc.Watermarking.Whole
 	}
 	s.pass(time.Duration(1+r.IntN(200)) * time.Hour)
 }
@@ -48,7 +48,7 @@ func overlapping(s Statement, v Interval) []Period {
 	return filter(Periods([]Statement{s}), func(p Period) bool { return p.Overlaps(v) })
 }
 
-// A question for a range gives the same periods as one for all time, and split books give a site the same basis.
+// A question for a range gives the same periods as one for all time, and split logs give a site the same basis.
 func TestThePastChangesNoAnswer(t *testing.T) {
 	var splits, spared, reused int
 	for seed := range uint64(100) {
@@ -120,7 +120,7 @@ func TestWorkDoesNotGrowWithThePast(t *testing.T) {
 			var last Condensed
 			return func() any {
 				_, basis := (&Supply{Statements: []Statement{s.Split()}}).Basis(s.now, &last)
-				return basis.Books
+				return basis.Completeness
 			}
 		},
 	} {

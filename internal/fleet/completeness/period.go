@@ -58,10 +58,10 @@ type State string
 // The states.
 const (
 	Complete State = "complete"
-	Assumed  State = "assumed" // only in stored books: an edge without marks was linked, and reported no backlog
+	Assumed  State = "assumed" // only in stored logs: an edge without watermarks was linked, and reported no backlog
 	Closed   State = "closed"  // a person has accepted it
-	Unknown  State = "unknown" // it precedes the books, or the edge had no ledger
-	Waiting  State = "waiting" // no mark covers it yet
+	Unknown  State = "unknown" // it precedes the logs, or the edge had no ledger
+	Waiting  State = "waiting" // no watermark covers it yet
 	Gap      State = "gap"     // messages are missing, or may be
 )
 
@@ -80,7 +80,7 @@ type Period struct {
 	State   State   `json:"state"`
 	Cause   Cause   `json:"cause,omitempty"`
 	Missing *uint64 `json:"missing,omitempty"` // an upper bound; nil if it is unknown
-	Signature
+	SignOff
 	// Reopens says that the period may have been final before, as when a computer or export returns after its end.
 	Reopens bool `json:"reopens,omitempty"`
 }
@@ -93,20 +93,20 @@ func (p Period) Equal(o Period) bool {
 	return p == o
 }
 
-// Signature says who has closed a period.
-type Signature struct {
+// SignOff says who has closed a period.
+type SignOff struct {
 	By     string    `json:"closed_by,omitempty"`
 	At     time.Time `json:"closed_at,omitzero"`
 	Reason string    `json:"reason,omitempty"`
 }
 
-// MaxReason is the limit of a signature's reason, in bytes.
+// MaxReason is the limit of a sign-off's reason, in bytes.
 const MaxReason = 500
 
-// Closure accepts the gaps of an interval that were found by the time of its signature.
+// Closure accepts the gaps of an interval that were found by the time of its sign-off.
 type Closure struct {
 	Interval
-	Signature
+	SignOff
 	Waiting bool `json:"waiting,omitempty"` // it accepts waiting time instead, and what a site had reported as unknown
 	Unknown bool `json:"unknown,omitempty"` // it accepts unknown time instead
 }
@@ -129,7 +129,7 @@ type Finding struct {
 	Device string    `json:"device,omitempty"` // the computer that it concerns
 }
 
-// unknownAtSite reports whether a site cannot answer for that time. No mark ends that, so a signature must.
+// unknownAtSite reports whether a site cannot answer for that time. No watermark ends that, so a sign-off must.
 func (f *Finding) unknownAtSite() bool { return f.State == Unknown && !f.Found.IsZero() }
 
 // Periods returns the periods of one edge and stream. They are in order, and cover all time. An edge has several
@@ -194,7 +194,7 @@ func applyClosures(findings []Finding, closures []Closure) []Finding {
 				continue
 			}
 			f, before, after := &findings[i], findings[i], findings[i]
-			f.Interval, f.State, f.Signature = f.Within(c.Interval), Closed, c.Signature
+			f.Interval, f.State, f.SignOff = f.Within(c.Interval), Closed, c.SignOff
 			if before.State == Waiting {
 				f.Cause = ""
 			} else if c.Unknown { // without a cause, a sink would still expect its messages
@@ -221,7 +221,7 @@ func joinGaps(findings []Finding) []Finding {
 		if f.State == Gap && last >= 0 && joined[last].Overlaps(f.Interval) {
 			g := &joined[last]
 			g.Interval, g.Missing, g.Reopens = g.Join(f.Interval), sum(g.Missing, f.Missing), g.Reopens || f.Reopens
-			if g.Cause == Clock || f.Cause == EdgesMissing { // the first must not hide a loss, and the second needs more than a signature
+			if g.Cause == Clock || f.Cause == EdgesMissing { // the first must not hide a loss, and the second needs more than a sign-off
 				g.Cause = f.Cause
 			}
 			continue
@@ -252,5 +252,5 @@ func sum(a, b *uint64) *uint64 {
 	return new(*a + *b)
 }
 
-// Stamp returns a time in the form that books keep. Every destination can store it exactly.
+// Stamp returns a time in the form that logs keep. Every destination can store it exactly.
 func Stamp(t time.Time) time.Time { return t.Truncate(time.Microsecond).UTC() }

@@ -6,19 +6,19 @@ import (
 	"time"
 )
 
-// Query selects books, or the periods that follow from them.
+// Query selects logs, or the periods that follow from them.
 type Query struct {
 	Account string `json:"account,omitempty"` // empty: all accounts
 	Stream  string `json:"stream,omitempty"`  // empty: all streams
 	Pattern string `json:"pattern,omitempty"` // an edge's name, in which "*" is any text; empty: all edges
-	// Fresh makes the hub ask those linked edges for a mark that have none for this time. It does not wait for them.
+	// Fresh makes the hub ask those linked edges for a watermark that have none for this time. It does not wait for them.
 	Fresh time.Time `json:"fresh,omitzero"`
 	// From and Until let a cluster give only what [Statement.Around] leaves, unless From is zero or Whole names
 	// the edge. A node before 0.8 ignores them, and Split.
 	From  time.Time `json:"from,omitzero"`
 	Until time.Time `json:"until,omitzero"`
 	Whole []string  `json:"whole,omitempty"`
-	// Split asks for [Book.Split] without the drops. A past whose ID is in the sorted list Pasts comes without its content.
+	// Split asks for [Log.Split] without the drops. A past whose ID is in the sorted list Pasts comes without its content.
 	Split bool     `json:"split,omitempty"`
 	Pasts []uint64 `json:"pasts,omitempty"`
 	// Unless has the [Answer.Versions] of an earlier answer, whose statements the caller has kept.
@@ -32,11 +32,11 @@ type Answer struct {
 	Versions   map[string]string      `json:"versions,omitempty"`
 	// Omissions has those of all clusters that have answered, whatever the query selects.
 	Omissions []Omission `json:"omissions,omitempty"`
-	// Silent says why a cluster has given no books, and what to do.
+	// Silent says why a cluster has given no logs, and what to do.
 	Silent map[string]string `json:"silent,omitempty"`
 }
 
-// Closing is a closure for one book.
+// Closing is a closure for one log.
 type Closing struct {
 	Name
 	Closure
@@ -97,7 +97,7 @@ type Shop struct {
 	Unexported bool `json:"unexported,omitempty"`
 	// Started is when the export was first due, or zero. Earlier time is complete without evidence.
 	Started time.Time `json:"started,omitzero"`
-	// Undue is as in [Book], or zero if it lies outside the requested time.
+	// Undue is as in [Log], or zero if it lies outside the requested time.
 	Undue Interval `json:"undue,omitzero"`
 	// Drops is [DropsWithin] the requested time.
 	Drops Interval `json:"drops,omitzero"`
@@ -115,7 +115,7 @@ type Delay struct {
 	Brief bool      `json:"brief,omitempty"` // it should end within seconds
 	Stuck bool      `json:"stuck,omitempty"` // it lasts until someone collects an old computer, or signs for it
 	Gap   bool      `json:"gap,omitempty"`   // an old computer has an open gap since then
-	// Unclosed says that the edge rests, but its calendar does not close the stream.
+	// Unclosed says that the edge is in its closed hours, but its calendar does not close the stream.
 	Unclosed bool `json:"unclosed,omitempty"`
 }
 
@@ -130,7 +130,7 @@ type Request struct {
 	AtHub   bool   `json:"at_hub,omitempty"` // ignore sinks
 	// Interval ends at the hub's present time if Until is zero.
 	Interval
-	// Fresh asks linked edges for a mark, and gives them and the sinks some seconds.
+	// Fresh asks linked edges for a watermark, and gives them and the sinks some seconds.
 	Fresh bool `json:"fresh,omitempty"`
 	// ID lets a fresh request wait for the work that an earlier one with the same ID has demanded of a [Late] sink.
 	ID uint64 `json:"id,omitempty"`

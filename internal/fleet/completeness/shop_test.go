@@ -15,17 +15,17 @@ import (
 
 var start = time.Date(2027, 1, 2, 0, 0, 0, 0, time.UTC)
 
-// shop drives a book as a hub does. Each step takes an hour, and periods are written in hours.
+// shop drives a log as a hub does. Each step takes an hour, and periods are written in hours.
 type shop struct {
-	*Book
+	*Log
 	t         *testing.T
 	now       time.Time
 	plan      Plan
 	stream    Stream
 	computers []*computer
 	timetable Timetable
-	others    []*Book // of exports that no computer runs
-	reload    bool    // the hub restarts after each step
+	others    []*Log // of exports that no computer runs
+	reload    bool   // the hub restarts after each step
 }
 
 type computer struct {
@@ -40,7 +40,7 @@ type computer struct {
 	ended    bool // the hub has yet to see the end of its link
 }
 
-// scenario runs a test on a book that stays in memory, and on one that is read from its record after each step.
+// scenario runs a test on a log that stays in memory, and on one that is read from its record after each step.
 func scenario(t *testing.T, name string, run func(s *shop, pc *computer)) {
 	for _, reload := range []bool{false, true} {
 		t.Run(fmt.Sprint(name, "/reload=", reload), func(t *testing.T) {
@@ -53,7 +53,7 @@ func scenario(t *testing.T, name string, run func(s *shop, pc *computer)) {
 
 func newShop(t *testing.T) *shop {
 	return &shop{
-		Book: &Book{Name: Name{"$G", "SALES", "leeds"}}, t: t, now: start, plan: Plan{Exports: exportTo("SALES")},
+		Log: &Log{Name: Name{"$G", "SALES", "leeds"}}, t: t, now: start, plan: Plan{Exports: exportTo("SALES")},
 		stream: Stream{Epoch: 1, Ends: map[uint64]uint64{1: 0}, Settled: true, Shares: map[string]uint64{}},
 	}
 }
@@ -65,7 +65,7 @@ func exportTo(stream string) []plan.Export {
 func (s *shop) join(device string) *computer {
 	pc := &computer{shop: s, Edge: fleet.Edge{ID: device, KnowsRules: true}, row: fleet.ExportReport{Subjects: []string{"pos.>"}, To: "SALES", Key: ">SALES", Epoch: 1}}
 	pc.row.Audit = &fleet.Audit{}
-	pc.Marking = fleet.Marking{Whole: true}
+	pc.Watermarking = fleet.Watermarking{Whole: true}
 	s.plan.Device, s.plan.Joined, s.stream.Shares[device] = device, s.now, 0
 	s.computers = append(s.computers, pc)
 	pc.link()
@@ -79,22 +79,22 @@ func (pc *computer) replace(invited int) *computer {
 }
 
 func (pc *computer) link() {
-	pc.Online, pc.Stopped, pc.Connected, pc.Marking.Final, pc.row.Mark = true, false, pc.shop.now, time.Time{}, fleet.Mark{}
+	pc.Online, pc.Stopped, pc.Connected, pc.Watermarking.Final, pc.row.Watermark = true, false, pc.shop.now, time.Time{}, fleet.Watermark{}
 }
 
 func (pc *computer) cut() { pc.Online, pc.ended, pc.Seen = false, true, pc.shop.now }
 
 func (pc *computer) stop() {
 	pc.cut()
-	pc.Stopped, pc.Marking.Final = true, pc.Seen
+	pc.Stopped, pc.Watermarking.Final = true, pc.Seen
 	pc.answer()
 }
 
 func (pc *computer) answer() {
 	if pc.ledger.Waiting == 0 {
-		pc.row.Mark.Asked, pc.row.Mark.Through = pc.Seen, pc.Seen
+		pc.row.Watermark.Asked, pc.row.Watermark.Through = pc.Seen, pc.Seen
 		if pc.Site {
-			pc.row.Mark.Through, pc.row.Mark.Basis = pc.supply.Basis(pc.Seen, &pc.basis)
+			pc.row.Watermark.Through, pc.row.Watermark.Basis = pc.supply.Basis(pc.Seen, &pc.basis)
 		}
 	}
 }
@@ -135,7 +135,7 @@ func (s *shop) scan() {
 	for _, b := range s.others {
 		b.Follow(s.now, &s.plan)
 	}
-	Rest(append([]*Book{s.Book}, s.others...), &s.timetable, s.now)
+	CloseHours(append([]*Log{s.Log}, s.others...), &s.timetable, s.now)
 	for _, l := range s.Lines {
 		s.checkInvariants(l)
 	}
@@ -144,9 +144,9 @@ func (s *shop) scan() {
 	}
 }
 
-// checkMemo compares what the book remembers with what it would work out now.
+// checkMemo compares what the log remembers with what it would work out now.
 func (s *shop) checkMemo() {
-	fresh := *s.Book
+	fresh := *s.Log
 	fresh.memo = memo{}
 	if got, want := s.review(), fresh.review(); !reflect.DeepEqual(got, want) {
 		s.t.Fatalf("the review is %+v, not %+v", got, want)
@@ -159,11 +159,11 @@ func (s *shop) checkMemo() {
 // checkInvariants checks what the comment of [Line] says.
 func (s *shop) checkInvariants(l *Line) {
 	out, ended := !l.Out.IsZero(), l.End != ""
-	byTime := func(a, b mark) int { return a.Through.Compare(b.Through) }
+	byTime := func(a, b watermark) int { return a.Through.Compare(b.Through) }
 	for rule, holds := range map[string]bool{
 		"a doubted line is out, and has not ended": l.Doubt == nil || out && !ended,
 		"only an export's end ends a current line": !ended || out || l.End == unexported,
-		"the marks ascend":                         slices.IsSortedFunc(l.Marks, byTime),
+		"the marks ascend":                         slices.IsSortedFunc(l.Watermarks, byTime),
 		"no mark passes Reached":                   !l.through().After(l.Reached),
 		"a signed line has its signature":          l.End != signed || l.Signed != nil,
 		"an open line has no signature":            ended || l.Signed == nil,
@@ -183,8 +183,8 @@ func (s *shop) step(want string) {
 	s.scan()
 	if s.reload {
 		record := s.record()
-		s.Book = &Book{}
-		if err := json.Unmarshal(record, s.Book); err != nil {
+		s.Log = &Log{}
+		if err := json.Unmarshal(record, s.Log); err != nil {
 			s.t.Fatal(err)
 		}
 	}
@@ -194,7 +194,7 @@ func (s *shop) step(want string) {
 }
 
 func (s *shop) record() []byte {
-	record, err := json.Marshal(s.Book)
+	record, err := json.Marshal(s.Log)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -204,7 +204,7 @@ func (s *shop) record() []byte {
 func (s *shop) closeGaps() {
 	for _, p := range Periods([]Statement{s.Statement()}) {
 		if p.State == Gap {
-			s.Close(Closure{Interval: p.Interval, Signature: Signature{"admin", s.now, "keyed in"}})
+			s.Close(Closure{Interval: p.Interval, SignOff: SignOff{"admin", s.now, "keyed in"}})
 		}
 	}
 }

@@ -9,13 +9,13 @@ import (
 	"petiole/internal/fleet/hours"
 )
 
-// A signature for waiting time covers only what the hub knew then. This file handles the messages that turn up for
+// A sign-off for waiting time covers only what the hub knew then. This file handles the messages that turn up for
 // such time, whoever has signed it.
 
 // signedTime returns the waiting time of a computer that its hours, a pause, a new export or a person have closed.
-func (b *Book) signedTime(l *Line) (list []Interval) {
-	for i := range l.Rest.Closed {
-		list = l.appendUnmarked(list, l.Rest.Closed[i].Interval)
+func (b *Log) signedTime(l *Line) (list []Interval) {
+	for i := range l.Hours.Closed {
+		list = l.appendUnmarked(list, l.Hours.Closed[i].Interval)
 	}
 	for _, v := range b.review().waiting {
 		list = l.appendUnmarked(list, v)
@@ -25,14 +25,14 @@ func (b *Book) signedTime(l *Line) (list []Interval) {
 
 // signedEnds returns the closed gaps in which a computer's export had ended. The export may bring their messages
 // when it returns.
-func (b *Book) signedEnds(l *Line) (list []Interval) {
+func (b *Log) signedEnds(l *Line) (list []Interval) {
 	for _, v := range b.review().signedEnds {
 		list = l.appendUnmarked(list, v)
 	}
 	return list
 }
 
-// appendUnmarked appends the part of v after the line's last mark, if there is one.
+// appendUnmarked appends the part of v after the line's last watermark, if there is one.
 func (l *Line) appendUnmarked(list []Interval, v Interval) []Interval {
 	if !v.endsAfter(l.through()) {
 		return list
@@ -50,16 +50,16 @@ func span(list []Interval) Interval {
 }
 
 // backlog describes the latest link on which messages of signed time have waited. The signed time up to Until waits
-// again, until a mark passes it, or someone signs after the start of that link.
+// again, until a watermark passes it, or someone signs after the start of that link.
 type backlog struct {
 	Until time.Time `json:"until"`
 	Link  time.Time `json:"link"` // its start
 }
 
 // noteBacklog looks for waiting messages that are older than the end of the signed time.
-func (b *Book) noteBacklog(l *Line, rows []*fleet.Export) {
+func (b *Log) noteBacklog(l *Line, rows []*fleet.Export) {
 	waits := func(x *fleet.Export) bool { return x.Waiting > 0 }
-	if l.Rest.Backlog.Link.Equal(l.Connected) || !slices.ContainsFunc(rows, waits) {
+	if l.Hours.Backlog.Link.Equal(l.Connected) || !slices.ContainsFunc(rows, waits) {
 		return
 	}
 	signed := b.signedTime(l)
@@ -68,12 +68,12 @@ func (b *Book) noteBacklog(l *Line, rows []*fleet.Export) {
 	}
 	all := span(signed)
 	if slices.ContainsFunc(rows, func(x *fleet.Export) bool { return waits(x) && all.endsAfter(x.Oldest) }) {
-		l.Rest.Backlog = backlog{Until: all.Until, Link: l.Connected}
+		l.Hours.Backlog = backlog{Until: all.Until, Link: l.Connected}
 		b.Touch(Event)
 	}
 }
 
-// reopens returns the part of a line's waiting time that no earlier signature covers any more.
+// reopens returns the part of a line's waiting time that no earlier sign-off covers any more.
 func (k backlog) reopens(waiting Finding) (_ Finding, ok bool) {
 	waiting.Interval = waiting.Within(Interval{Until: k.Until})
 	waiting.Found, waiting.Reopens = k.Link, true
@@ -91,8 +91,8 @@ type late struct {
 
 // NoteArrivals looks for messages that have arrived on a link after their time was closed, and their day has ended.
 // Without a calendar, the days are those of the edge's own zone.
-func (b *Book) NoteArrivals(now time.Time, l *Line, e *fleet.Edge, c *hours.Calendar) {
-	rows, r := b.rows(e), &l.Rest
+func (b *Log) NoteArrivals(now time.Time, l *Line, e *fleet.Edge, c *hours.Calendar) {
+	rows, r := b.rows(e), &l.Hours
 	if len(rows) == 0 || !Stamp(e.Connected).Equal(l.Connected) {
 		return
 	}
@@ -122,11 +122,11 @@ func (b *Book) NoteArrivals(now time.Time, l *Line, e *fleet.Edge, c *hours.Cale
 }
 
 // lateAlarm returns the event of the latest late backlog, or nil.
-func (b *Book) lateAlarm() *health.Condition {
+func (b *Log) lateAlarm() *health.Condition {
 	var latest late
 	for _, l := range b.Lines {
-		if l.Rest.Late.Found.After(latest.Found) {
-			latest = l.Rest.Late
+		if l.Hours.Late.Found.After(latest.Found) {
+			latest = l.Hours.Late
 		}
 	}
 	if latest.Msgs == 0 {

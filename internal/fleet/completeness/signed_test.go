@@ -12,10 +12,10 @@ import (
 
 // closeWaiting does what `hub reconcile NAME --close` does.
 func (s *shop) closeWaiting() {
-	s.Close(Closure{Interval: Interval{Until: s.now}, Signature: Signature{"admin", s.now, "was shut"}, Waiting: true})
+	s.Close(Closure{Interval: Interval{Until: s.now}, SignOff: SignOff{"admin", s.now, "was shut"}, Waiting: true})
 }
 
-// eachSignature runs a scenario for each kind of signature. The computer has left at 01:00, and its time is closed up to 04:00.
+// eachSignature runs a scenario for each kind of sign-off. The computer has left at 01:00, and its time is closed up to 04:00.
 func eachSignature(t *testing.T, name string, run func(s *shop, pc *computer)) {
 	for kind, sign := range map[string]func(*shop){
 		"hours":     func(*shop) {},
@@ -111,7 +111,7 @@ func TestFarewellPrecedesTheJoinByAtMostAnHour(t *testing.T) {
 			s.scan()
 			s.now = s.now.Add(pause)
 			if signs {
-				old.SignOff = Signature{At: s.now, Reason: "was off"}
+				old.SignOff = SignOff{At: s.now, Reason: "was off"}
 			}
 			old.replace(2)
 			s.now = s.now.Add(time.Minute)
@@ -137,14 +137,14 @@ func TestRecordsOf07KeepTheirAnswers(t *testing.T) {
 	for lines.Scan() {
 		n++
 		var was struct {
-			Book        Book
+			Log         Log
 			Periods     string
 			Alarm, Late bool
 		}
 		if err := json.Unmarshal(lines.Bytes(), &was); err != nil {
 			t.Fatal(err)
 		}
-		got, summary := format(Periods([]Statement{was.Book.Statement()})), was.Book.Summary()
+		got, summary := format(Periods([]Statement{was.Log.Statement()})), was.Log.Summary()
 		if got != was.Periods || (summary.Alarm != nil) != was.Alarm || (summary.Late != nil) != was.Late {
 			t.Errorf("line %d: got %s and %+v, want %s", n, got, summary, was.Periods)
 		}

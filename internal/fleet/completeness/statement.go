@@ -10,19 +10,19 @@ import (
 	"petiole/internal/fleet"
 )
 
-// Statement is what a book says, without the figures that it needs to go on.
+// Statement is what a log says, without the figures that it needs to go on.
 type Statement struct {
 	Name
 	Cluster string `json:"-"` // set by [ByName]
-	// Epoch is the epoch of the stream against which the marks were last checked, or 0.
+	// Epoch is the epoch of the stream against which the watermarks were last checked, or 0.
 	Epoch uint64    `json:"epoch,omitempty"`
 	Began time.Time `json:"began,omitzero"` // earlier time is unknown
-	// Started and Undue are as in [Book].
+	// Started and Undue are as in [Log].
 	Started time.Time `json:"started,omitzero"`
 	Undue   Interval  `json:"undue,omitzero"`
-	// Marks has each computer's latest mark.
-	Marks map[string]time.Time `json:"marks,omitempty"`
-	// Pending has the findings that a later mark of their computer ends, and Findings the others.
+	// Watermarks has each computer's latest watermark.
+	Watermarks map[string]time.Time `json:"marks,omitempty"`
+	// Pending has the findings that a later watermark of their computer ends, and Findings the others.
 	Pending  []Finding `json:"pending,omitempty"`
 	Findings []Finding `json:"findings,omitempty"`
 	Closures []Closure `json:"closures,omitempty"`
@@ -31,22 +31,22 @@ type Statement struct {
 	// Unexported says that the export has ended, but the edge remains. So it may still acknowledge messages.
 	Unexported bool `json:"unexported,omitempty"`
 
-	Drops   []Interval `json:"drops,omitempty"`   // as in [Book]
+	Drops   []Interval `json:"drops,omitempty"`   // as in [Log]
 	Deleted bool       `json:"deleted,omitempty"` // no cluster has the stream
 	Partial bool       `json:"partial,omitempty"` // see [Statement.Around]
 	// Past is nil unless the statement is split. Its other fields then give only the periods after [Past.Until].
 	Past *Past `json:"past,omitempty"`
 }
 
-// Statement returns the book's statement. It shares no changing memory with the book.
-func (b *Book) Statement() Statement {
+// Statement returns the log's statement. It shares no changing memory with the log.
+func (b *Log) Statement() Statement {
 	s := b.ofLines()
 	s.Findings, s.Closures = append(b.recorded(), s.Findings...), slices.Clone(b.Closures)
 	return s
 }
 
-// recorded returns the book's gaps, and the findings of a site's edges.
-func (b *Book) recorded() (list []Finding) {
+// recorded returns the log's gaps, and the findings of a site's edges.
+func (b *Log) recorded() (list []Finding) {
 	for i := range b.Gaps {
 		list = append(list, b.Gaps[i].Finding)
 	}
@@ -56,18 +56,18 @@ func (b *Book) recorded() (list []Finding) {
 	return list
 }
 
-// ofLines returns the statement without [Book.recorded] and the closures.
-func (b *Book) ofLines() Statement {
+// ofLines returns the statement without [Log.recorded] and the closures.
+func (b *Log) ofLines() Statement {
 	s := Statement{
 		Name: b.Name, Epoch: b.epoch, Began: b.Began, Started: b.Started, Undue: b.Undue, Drops: b.Drops,
-		Marks: map[string]time.Time{},
+		Watermarks: map[string]time.Time{},
 	}
 	for _, l := range b.Lines {
 		l.describe(&s)
 	}
 	if l := b.slowest(); l != nil {
 		s.Delay = l.delay()
-		s.Delay.Unclosed = b.unclosed && l.away() && l.Rested() && !l.Rest.Over
+		s.Delay.Unclosed = b.unclosed && l.away() && l.LeftClosed() && !l.Hours.Over
 	} else if last := b.lastEnded(); last != nil {
 		s.Delay = Delay{Text: "the stream does not show the last messages", Brief: b.epoch != 0}
 		s.Unexported = last.End == unexported && (last.Out.IsZero() || !last.Invited.IsZero())
@@ -76,8 +76,8 @@ func (b *Book) ofLines() Statement {
 	return s
 }
 
-// slowest returns the line from whose mark the edge waits, or nil.
-func (b *Book) slowest() (slowest *Line) {
+// slowest returns the line from whose watermark the edge waits, or nil.
+func (b *Log) slowest() (slowest *Line) {
 	for _, l := range b.Lines {
 		if l.End == "" && (slowest == nil || l.through().Before(slowest.through())) {
 			slowest = l
@@ -87,7 +87,7 @@ func (b *Book) slowest() (slowest *Line) {
 }
 
 // lastEnded returns the line that has ended last, or nil unless all have ended.
-func (b *Book) lastEnded() *Line {
+func (b *Log) lastEnded() *Line {
 	if len(b.Lines) == 0 || b.slowest() != nil {
 		return nil
 	}
@@ -97,8 +97,8 @@ func (b *Book) lastEnded() *Line {
 // describe adds the line's findings to a statement.
 func (l *Line) describe(s *Statement) {
 	through := l.through()
-	if len(l.Marks) > 0 {
-		s.Marks[l.Device] = through
+	if len(l.Watermarks) > 0 {
+		s.Watermarks[l.Device] = through
 	}
 	if proven := fleet.Later(l.Proven, l.Since); proven.Before(through) {
 		s.Findings = append(s.Findings, Finding{Period: Period{Interval: Interval{proven, through}, State: Assumed}})
@@ -125,8 +125,8 @@ func (l *Line) describe(s *Statement) {
 	case rest.Reopens:
 		rest.Cause = Returned
 	}
-	s.Pending = append(s.Pending, l.Rest.split(rest)...)
-	if again, ok := l.Rest.Backlog.reopens(rest); ok {
+	s.Pending = append(s.Pending, l.Hours.split(rest)...)
+	if again, ok := l.Hours.Backlog.reopens(rest); ok {
 		s.Pending = append(s.Pending, again)
 	}
 }
@@ -147,10 +147,10 @@ func (l *Line) delay() Delay {
 	return Delay{Text: "no link", Since: l.Seen}
 }
 
-// mergeFindings joins the statements of one name. Where a computer has moved, its later mark in one cluster ends
+// mergeFindings joins the statements of one name. Where a computer has moved, its later watermark in one cluster ends
 // what another still expects of it.
 func mergeFindings(statements []Statement) (all []Finding) {
-	speaks := func(s Statement) bool { return len(s.Marks)+len(s.Pending)+len(s.Findings) > 0 }
+	speaks := func(s Statement) bool { return len(s.Watermarks)+len(s.Pending)+len(s.Findings) > 0 }
 	if !slices.ContainsFunc(statements, speaks) {
 		return []Finding{{Period: Period{State: Unknown}}}
 	}
@@ -172,9 +172,9 @@ func mergeFindings(statements []Statement) (all []Finding) {
 	return all
 }
 
-// overtaken reports whether another statement has a later mark of a computer.
+// overtaken reports whether another statement has a later watermark of a computer.
 func (s *Statement) overtaken(device string, statements []Statement) bool {
-	return slices.ContainsFunc(statements, func(o Statement) bool { return o.Marks[device].After(s.Marks[device]) })
+	return slices.ContainsFunc(statements, func(o Statement) bool { return o.Watermarks[device].After(s.Watermarks[device]) })
 }
 
 // DelayOf returns the delay of the statement from which an edge waits.
@@ -191,9 +191,9 @@ func DelayOf(statements []Statement) Delay {
 func Awaited(statements []Statement, within Interval) bool {
 	findings := applyClosures(mergeFindings(statements), closuresOf(statements))
 	return slices.ContainsFunc(findings, func(f Finding) bool {
-		ends := func(g Finding) bool { // a signature for this gap ends the computer's line
-			noFarewell := g.Cause == Replaced || g.Cause == Revoked
-			return g.State == Gap && g.Device == f.Device && noFarewell && g.Overlaps(within)
+		ends := func(g Finding) bool { // a sign-off for this gap ends the computer's line
+			noFinalReport := g.Cause == Replaced || g.Cause == Revoked
+			return g.State == Gap && g.Device == f.Device && noFinalReport && g.Overlaps(within)
 		}
 		return f.Overlaps(within) && (f.unknownAtSite() || f.State == Waiting && !slices.ContainsFunc(findings, ends))
 	})
@@ -206,20 +206,20 @@ func closuresOf(statements []Statement) (all []Closure) {
 	return all
 }
 
-// knownElsewhere returns up to when the book from which a computer has come speaks for the time before s began.
+// knownElsewhere returns up to when the log from which a computer has come speaks for the time before s began.
 func (s *Statement) knownElsewhere(statements []Statement) (known time.Time) {
 	for i := range statements {
-		for device, mark := range statements[i].Marks {
-			if s.Marks[device].After(mark) {
-				known = fleet.Later(known, mark)
+		for device, watermark := range statements[i].Watermarks {
+			if s.Watermarks[device].After(watermark) {
+				known = fleet.Later(known, watermark)
 			}
 		}
 	}
 	return known
 }
 
-// Summary returns the book's figures for the list of edges.
-func (b *Book) Summary() fleet.Completeness {
+// Summary returns the log's figures for the list of edges.
+func (b *Log) Summary() fleet.Completeness {
 	c := fleet.Completeness{Stream: b.Stream, Ended: true, Late: b.lateAlarm()}
 	if l := b.slowest(); l != nil {
 		c.Through, c.Ended = l.through(), false
@@ -247,7 +247,7 @@ func (g *gap) outranks(o *gap) bool {
 	return g.Found.After(o.Found)
 }
 
-func (b *Book) alarm(g *gap) health.Condition {
+func (b *Log) alarm(g *gap) health.Condition {
 	lacks, count, fill := "may lack messages", uint64(0), ""
 	title := "Messages may be missing"
 	if g.Cause == Clock {
@@ -255,7 +255,7 @@ func (b *Book) alarm(g *gap) health.Condition {
 	} else if g.Missing != nil {
 		lacks, count = "lacks up to "+fleet.Number(*g.Missing)+" of its messages", *g.Missing
 	}
-	if l := b.Line(g.Device); g.Cause == Replaced && (l == nil || l.Below == nil) { // a site gives no farewell
+	if l := b.Line(g.Device); g.Cause == Replaced && (l == nil || l.Below == nil) { // a site gives no final report
 		fill = " If you still have the old computer, `hub edges collect` lets it deliver."
 	}
 	from := cmp.Or(g.Until, g.Since).AddDate(0, 0, -1) // in any zone, that day begins before the gap ends
@@ -266,11 +266,11 @@ func (b *Book) alarm(g *gap) health.Condition {
 }
 
 // Exact reports whether each computer that the edge has replaced has given a last report. replaced has their keys.
-func (b *Book) Exact(replaced []string) bool {
+func (b *Log) Exact(replaced []string) bool {
 	return !slices.ContainsFunc(replaced, func(device string) bool {
 		l := b.Line(device)
 		if l == nil {
-			return !b.Began.IsZero() // it has never had the export, unless it precedes the book
+			return !b.Began.IsZero() // it has never had the export, unless it precedes the log
 		}
 		doubted := l.End == "" && l.Doubt != nil
 		return doubted || l.End == signed || l.reopened() || l.Mute

@@ -6,7 +6,7 @@ import (
 	"petiole/internal/fleet"
 )
 
-// Stream describes the hub's stream. It must have been read after the links that the book has observed.
+// Stream describes the hub's stream. It must have been read after the links that the log has observed.
 type Stream struct {
 	// Epoch is the present one, or 0 if the stream does not exist. Ends has the last sequence of each epoch.
 	Epoch uint64
@@ -31,12 +31,12 @@ func (l *Line) NeedsShare() bool {
 	return !l.link.answer.asked.IsZero()
 }
 
-// Check drops the marks that the stream no longer has, and turns answers into marks.
-func (b *Book) Check(now time.Time, s *Stream) {
+// Check drops the watermarks that the stream no longer has, and turns answers into watermarks.
+func (b *Log) Check(now time.Time, s *Stream) {
 	now = Stamp(now)
 	for _, l := range b.Lines {
 		if s.Epoch != 0 { // deleting a stream does not undo the arrival of its messages
-			b.dropMarks(l, s)
+			b.dropWatermarks(l, s)
 		}
 		if s.Exchanged {
 			b.spreadLosses(now, l)
@@ -55,16 +55,16 @@ func (b *Book) Check(now time.Time, s *Stream) {
 	b.epoch = s.Epoch
 }
 
-// dropMarks takes a line back to its last mark within the stream's history.
-func (b *Book) dropMarks(l *Line, s *Stream) {
-	before, n := l.through(), len(l.Marks)
-	for n > 0 && l.Marks[n-1].Seq > s.Ends[l.Marks[n-1].Epoch] {
+// dropWatermarks takes a line back to its last watermark within the stream's history.
+func (b *Log) dropWatermarks(l *Line, s *Stream) {
+	before, n := l.through(), len(l.Watermarks)
+	for n > 0 && l.Watermarks[n-1].Seq > s.Ends[l.Watermarks[n-1].Epoch] {
 		n--
 	}
-	if n == len(l.Marks) {
+	if n == len(l.Watermarks) {
 		return
 	}
-	l.Marks = l.Marks[:n]
+	l.Watermarks = l.Watermarks[:n]
 	for i := range b.Gaps { // the edge may have reported its loss before this check
 		g := &b.Gaps[i]
 		ownGap := g.Device == l.Device && g.State == Gap
@@ -78,7 +78,7 @@ func (b *Book) dropMarks(l *Line, s *Stream) {
 
 // spreadLosses extends the gaps of what the hub has lost until now. A ledger shows only the balance of the messages
 // that have returned and those that have gone, so the missing ones may be others than before.
-func (b *Book) spreadLosses(now time.Time, l *Line) {
+func (b *Log) spreadLosses(now time.Time, l *Line) {
 	for i := range b.Gaps {
 		g := &b.Gaps[i]
 		if g.Device == l.Device && g.State == Gap && (g.Cause == causeOf(fleet.HubDeleted) || g.Cause == causeOf(fleet.HubRestored)) {
@@ -91,7 +91,7 @@ func (b *Book) spreadLosses(now time.Time, l *Line) {
 
 // lacks returns how many of the computer's messages a stream with this share has lost. A computer with an
 // accepted offer has corrected its ledger. For another, the earlier share counts too.
-func (t *tally) lacks(share uint64, offered bool) uint64 {
+func (t *ledgerFigures) lacks(share uint64, offered bool) uint64 {
 	owed := t.Stored - min(t.Stored, t.Foreign)
 	if !offered {
 		owed = max(owed, t.Held)
@@ -107,10 +107,10 @@ func lackCause(share uint64) Cause {
 }
 
 // recheck decides by the share alone, for a computer that will not answer again.
-func (b *Book) recheck(now time.Time, l *Line, s *Stream, share uint64) {
+func (b *Log) recheck(now time.Time, l *Line, s *Stream, share uint64) {
 	switch lacks := l.lacks(share, false); {
 	case lacks == 0:
-		b.mark(l, l.Reached, s, share)
+		b.watermark(l, l.Reached, s, share)
 		b.Touch(Event)
 	case s.Epoch == 0:
 	case l.Lack == nil || l.outgrowsLack(lacks):
@@ -128,8 +128,8 @@ func (l *Line) outgrowsLack(lacks uint64) bool {
 	return lacks > *l.Lack.Missing || !sameTime
 }
 
-// accept turns the answer of a computer into a mark, if the stream bears it out.
-func (b *Book) accept(now time.Time, l *Line, s *Stream, share uint64) {
+// accept turns the answer of a computer into a watermark, if the stream bears it out.
+func (b *Log) accept(now time.Time, l *Line, s *Stream, share uint64) {
 	a := l.link.answer
 	lacks := l.lacks(share, a.offered)
 	stale := a.asked.Before(s.Since) && !a.final || a.offered && s.Epoch == 0
@@ -141,10 +141,10 @@ func (b *Book) accept(now time.Time, l *Line, s *Stream, share uint64) {
 	if lacks > 0 && !a.offered {
 		b.add(b.newGap(now, l, lackCause(share), &lacks))
 	}
-	if lacks > 0 || len(l.Marks) == 0 || share >= l.Stored {
+	if lacks > 0 || len(l.Watermarks) == 0 || share >= l.Stored {
 		l.Foreign = l.Stored - min(l.Stored, share)
 	}
-	if len(l.Marks) == 0 || !l.link.online {
+	if len(l.Watermarks) == 0 || !l.link.online {
 		b.Touch(Event)
 	}
 	if a.basis != nil {
@@ -154,18 +154,18 @@ func (b *Book) accept(now time.Time, l *Line, s *Stream, share uint64) {
 			return
 		}
 	}
-	b.mark(l, a.through, s, share)
+	b.watermark(l, a.through, s, share)
 }
 
-func (b *Book) mark(l *Line, through time.Time, s *Stream, share uint64) {
-	l.addMark(mark{through, s.Epoch, s.Ends[s.Epoch]})
+func (b *Log) watermark(l *Line, through time.Time, s *Stream, share uint64) {
+	l.addWatermark(watermark{through, s.Epoch, s.Ends[s.Epoch]})
 	l.Held, l.link.answer = share, answer{}
 	b.fill(&l.Lack)
 	b.Touch(Progress)
 }
 
 // checkDamage gives damage at the hub a gap over all earlier time. Nobody knows whose messages it has taken.
-func (b *Book) checkDamage(now time.Time, damaged uint64) {
+func (b *Log) checkDamage(now time.Time, damaged uint64) {
 	cause := causeOf(fleet.HubDamaged)
 	switch {
 	case b.Damaged == nil:

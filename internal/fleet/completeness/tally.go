@@ -8,12 +8,12 @@ import (
 	"petiole/internal/fleet"
 )
 
-// tally has the last figures of a computer's ledgers. A book uses only their changes.
+// ledgerFigures has the last figures of a computer's ledgers. A log uses only their changes.
 //
 // Losses is nil until the computer first reports the export, and never again. Each loss in it has had its gap, or
 // precedes the line. The stream owes the computer Stored - Foreign messages. Stored follows each report, and Foreign
-// and Held follow the marks, so Foreign may exceed Stored in between.
-type tally struct {
+// and Held follow the watermarks, so Foreign may exceed Stored in between.
+type ledgerFigures struct {
 	Losses   map[string]losses `json:"losses,omitempty"` // by [fleet.Export.Key]
 	Mistimed time.Time         `json:"mistimed,omitzero"`
 	Misses   []fleet.Miss      `json:"misses,omitempty"` // as last reported
@@ -23,7 +23,7 @@ type tally struct {
 	Stored uint64 `json:"stored,omitempty"`
 	// Foreign is the part of Stored that the stream has not counted for this computer, as after a change of hub.
 	Foreign uint64 `json:"foreign,omitempty"`
-	Held    uint64 `json:"held,omitempty"` // what the stream has counted at the newest mark
+	Held    uint64 `json:"held,omitempty"` // what the stream has counted at the newest watermark
 
 	drift drift
 }
@@ -42,9 +42,11 @@ type losses struct {
 }
 
 // ran reports whether the computer has ever reported the export.
-func (t *tally) ran() bool { return t.Losses != nil }
+func (t *ledgerFigures) ran() bool { return t.Losses != nil }
 
-func (t *tally) sameLosses(o *tally) bool { return maps.EqualFunc(t.Losses, o.Losses, losses.equal) }
+func (t *ledgerFigures) sameLosses(o *ledgerFigures) bool {
+	return maps.EqualFunc(t.Losses, o.Losses, losses.equal)
+}
 
 func (a losses) equal(b losses) bool {
 	sameDoubts := a.Unknown == b.Unknown && a.Uncounted.Equal(b.Uncounted)
@@ -74,11 +76,11 @@ func lossesOf(x *fleet.Export, before time.Time) losses {
 	return s
 }
 
-// Adopt takes the hub's record of a computer, and of one of its exports, from before the book began.
-func (b *Book) Adopt(e *fleet.Edge, x *fleet.Export) {
+// Adopt takes the hub's record of a computer, and of one of its exports, from before the log began.
+func (b *Log) Adopt(e *fleet.Edge, x *fleet.Export) {
 	l := b.Admit(e.ID, time.Time{})
 	l.Seen, l.Mute = Stamp(e.Seen), !e.KnowsRules
-	if b.stoppedEmpty(e) { // it may be a farewell
+	if b.stoppedEmpty(e) { // it may be a final report
 		l.Stopped = l.Seen
 	}
 	if l.Losses == nil {
@@ -93,7 +95,7 @@ func (b *Book) Adopt(e *fleet.Edge, x *fleet.Export) {
 }
 
 // count opens and shrinks gaps by the changes in the computer's ledgers.
-func (b *Book) count(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) {
+func (b *Log) count(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export) {
 	l.watchClock(now, e, rows)
 	b.noteDrops(now, l, e)
 	var stored uint64
@@ -102,29 +104,29 @@ func (b *Book) count(now time.Time, l *Line, e *fleet.Edge, rows []*fleet.Export
 			continue
 		}
 		if !x.Raw() {
-			stored += x.Ledger.Stored - min(x.Ledger.Stored, x.Ledger.Surplus.Msgs)
+			stored += x.Ledger.Stored - min(x.Ledger.Stored, x.Ledger.PossibleDuplicates.Msgs)
 		}
-		if len(l.Marks) == 0 && !x.Oldest.IsZero() && x.Oldest.Before(l.Since) && l != b.Lines[0] {
+		if len(l.Watermarks) == 0 && !x.Oldest.IsZero() && x.Oldest.Before(l.Since) && l != b.Lines[0] {
 			l.Since, l.Reached = Stamp(x.Oldest), Stamp(x.Oldest)
 		}
 		if x.Key != "" && !x.Provisional {
 			b.compare(now, l, x)
 		}
-		if x.Mark.Mistimed.After(l.Mistimed) {
-			l.Mistimed = x.Mark.Mistimed
+		if x.Watermark.Mistimed.After(l.Mistimed) {
+			l.Mistimed = x.Watermark.Mistimed
 			if !l.drift.keepsDay() {
 				b.suspect(now, l, Clock, new(uint64(0)))
 			}
 		}
 	}
-	if l.Stored == 0 && len(l.Marks) == 0 { // the first mark will tell
+	if l.Stored == 0 && len(l.Watermarks) == 0 { // the first watermark will tell
 		l.Foreign = stored
 	}
 	l.Stored = stored
 }
 
 // compare handles the changes of one ledger.
-func (b *Book) compare(now time.Time, l *Line, x *fleet.Export) {
+func (b *Log) compare(now time.Time, l *Line, x *fleet.Export) {
 	was, known := l.Losses[x.Key]
 	if !known {
 		was = b.inherited(l, x)
@@ -143,7 +145,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export) {
 		return
 	}
 
-	// The messages of a fall may only wait again, or count under another cause. So their time needs a new mark.
+	// The messages of a fall may only wait again, or count under another cause. So their time needs a new watermark.
 	for cause, n := range was.Counts {
 		if fall := n - min(n, is.Counts[cause]); fall > 0 {
 			if since, ok := b.takeBack(l.Device, cause, fall); ok {
@@ -157,7 +159,7 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export) {
 		}
 	}
 	// Messages with reused IDs never arrive, so a fall of their count fills no gap.
-	old := len(l.Marks) == 0 && x.Ledger.Reused.Last.Before(fleet.Second(b.Began)) // a stored record may lack the count
+	old := len(l.Watermarks) == 0 && x.Ledger.Reused.Last.Before(fleet.Second(b.Began)) // a stored record may lack the count
 	if is.Reused > was.Reused && !old {
 		b.add(b.newGap(now, l, ReusedID, new(is.Reused-was.Reused)))
 	}
@@ -170,9 +172,9 @@ func (b *Book) compare(now time.Time, l *Line, x *fleet.Export) {
 
 // inherited returns the losses that a ledger brings from its life before the line, as in a copied store. A first
 // line would complete that time, so it becomes unknown.
-func (b *Book) inherited(l *Line, x *fleet.Export) losses {
+func (b *Log) inherited(l *Line, x *fleet.Export) losses {
 	began := fleet.Later(l.Since, l.Joined)
-	if began.IsZero() || len(l.Marks) > 0 {
+	if began.IsZero() || len(l.Watermarks) > 0 {
 		return losses{Epoch: x.Epoch}
 	}
 	s := lossesOf(x, began)

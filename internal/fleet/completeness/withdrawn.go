@@ -12,13 +12,13 @@ import (
 // A subject that is new to an export has no past. One that a plan puts back has: its removal may have been a typo,
 // and what the edge has acknowledged and not stored since then is lost.
 
-// withdrawal is a subject that the plan has ceased to send to the book's stream.
+// withdrawal is a subject that the plan has ceased to send to the log's stream.
 type withdrawal struct {
 	Subject string    `json:"subject"`
 	At      time.Time `json:"at"`
 }
 
-// maxWithdrawn bounds [Book.Withdrawn]. An older subject counts as new if it returns.
+// maxWithdrawn bounds [Log.Withdrawn]. An older subject counts as new if it returns.
 const maxWithdrawn = 64
 
 // uncovered returns the sources of a list that another list lacks.
@@ -30,13 +30,13 @@ func uncovered(list, other []string) []string {
 
 func namesStream(source string) bool { return strings.HasPrefix(source, streamSource) }
 
-// added returns the sources that a plan sends to the book's stream, and the last one did not.
-func (b *Book) added(takes, except []string) []string {
+// added returns the sources that a plan sends to the log's stream, and the last one did not.
+func (b *Log) added(takes, except []string) []string {
 	return append(uncovered(takes, b.Takes), uncovered(b.Except, except)...)
 }
 
 // withdrawnSince returns the earliest time at which a part of some sources was withdrawn, or zero.
-func (b *Book) withdrawnSince(sources []string) time.Time {
+func (b *Log) withdrawnSince(sources []string) time.Time {
 	for _, w := range b.Withdrawn {
 		if slices.ContainsFunc(sources, func(s string) bool { return !namesStream(s) && subject.Overlaps(s, w.Subject) }) {
 			return w.At
@@ -46,7 +46,7 @@ func (b *Book) withdrawnSince(sources []string) time.Time {
 }
 
 // noteWithdrawn remembers the subjects that a changed plan takes away, and forgets those that it has put back.
-func (b *Book) noteWithdrawn(at time.Time, takes, except []string) {
+func (b *Log) noteWithdrawn(at time.Time, takes, except []string) {
 	b.Withdrawn = slices.DeleteFunc(b.Withdrawn, func(w withdrawal) bool {
 		return subject.Within(w.Subject, takes) && !subject.Within(w.Subject, except)
 	})

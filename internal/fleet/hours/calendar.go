@@ -16,7 +16,7 @@ type Entry struct {
 	Edges []string `json:"edges"` // names and patterns
 	Zone  string   `json:"zone"`
 	Open  []string `json:"open"`            // each has rules in the syntax of OpenStreetMap's opening_hours
-	Close []string `json:"close,omitempty"` // the hub's streams whose time is closed during a rest
+	Close []string `json:"close,omitempty"` // the hub's streams whose time is closed during closed hours
 }
 
 // Equal reports whether two entries are written alike.
@@ -35,7 +35,7 @@ type Calendar struct {
 	rules ruleList
 }
 
-// maxRules limits a calendar, because each rule is tried on each day of a rest.
+// maxRules limits a calendar, because each rule is tried on each day of an absence.
 const maxRules = 500
 
 // Calendar parses the entry.
@@ -133,7 +133,7 @@ func (c *Calendar) OpenSince(t time.Time) (since time.Time) {
 	return since
 }
 
-// Closes reports whether the calendar closes the time of a stream during a rest.
+// Closes reports whether the calendar closes the time of a stream during closed hours.
 func (c *Calendar) Closes(stream string) bool { return slices.Contains(c.Close, stream) }
 
 // EarlyStop is how long before the closing time an edge may stop cleanly, and still rest.
@@ -146,9 +146,9 @@ type Departure struct {
 	Clean    bool      // the edge has stopped cleanly, so it has acknowledged nothing since
 }
 
-// RestBegins returns the shut time with which an edge's rest begins, or false if the edge does not rest.
+// ClosedFrom returns the shut time with which an edge's closed hours begin, or false if it has left while open.
 // The rest ends at the next opening or link.
-func (c *Calendar) RestBegins(d Departure) (time.Time, bool) {
+func (c *Calendar) ClosedFrom(d Departure) (time.Time, bool) {
 	if !d.Clean { // sales may wait behind a line that has failed just before the closing time
 		return d.Ended, !d.Answered.IsZero() && c.ShutUntil(d.Answered, d.Ended.Add(time.Second)).After(d.Ended)
 	}

@@ -86,7 +86,7 @@ func TestRestBegins(t *testing.T) {
 		{"11:45", "11:45", true, ""},
 		{"07:45", "07:45", true, "07:45"},
 	} {
-		got, rests := c.RestBegins(Departure{Answered: at("03-01 " + x.answered), Ended: at("03-01 " + x.ended), Clean: x.clean})
+		got, rests := c.ClosedFrom(Departure{Answered: at("03-01 " + x.answered), Ended: at("03-01 " + x.ended), Clean: x.clean})
 		if rests != (x.want != "") || rests && !got.Equal(at("03-01 "+x.want)) {
 			t.Errorf("%+v: %v, %v", x, got, rests)
 		}

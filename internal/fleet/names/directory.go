@@ -19,7 +19,7 @@ type key struct{ account, name string }
 
 // entryID identifies a claim by the source that the directory has it from, and its ID there.
 type entryID struct {
-	source Source
+	source ClaimOrigin
 	id     string
 }
 

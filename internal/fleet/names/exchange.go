@@ -5,16 +5,16 @@ import (
 	"context"
 )
 
-// Source says where a directory has a claim from.
-type Source struct {
+// ClaimOrigin says where a directory has a claim from.
+type ClaimOrigin struct {
 	Node    string `json:"node,omitempty"`    // another node of this cluster
 	Cluster string `json:"cluster,omitempty"` // another cluster
 	Invited bool   `json:"-"`                 // this node's registry of invited edges
 }
 
 var (
-	local    Source // a connection to this node
-	registry = Source{Invited: true}
+	local    ClaimOrigin // a connection to this node
+	registry = ClaimOrigin{Invited: true}
 )
 
 // Scope selects the claims that a reader gets.
@@ -26,7 +26,7 @@ const (
 	ClusterClaims
 )
 
-func (s Scope) covers(src Source) bool {
+func (s Scope) covers(src ClaimOrigin) bool {
 	return src.Cluster == "" && (src.Node == "" || s == ClusterClaims)
 }
 
@@ -136,7 +136,7 @@ func (d *Directory) changesAfter(scope Scope, after Cursor) (*Changes, <-chan st
 }
 
 // Apply takes the changes that another node's [Directory.Await] has returned.
-func (d *Directory) Apply(from Source, c *Changes) {
+func (d *Directory) Apply(from ClaimOrigin, c *Changes) {
 	d.change(func() {
 		if c.Reset {
 			d.replace(from, c.Put)
@@ -154,7 +154,7 @@ func (d *Directory) Apply(from Source, c *Changes) {
 }
 
 // replace makes claims the only ones of a source.
-func (d *Directory) replace(from Source, claims map[string]Claim) {
+func (d *Directory) replace(from ClaimOrigin, claims map[string]Claim) {
 	for id, e := range d.entries {
 		if id.source != from {
 			continue
@@ -169,7 +169,7 @@ func (d *Directory) replace(from Source, claims map[string]Claim) {
 }
 
 // Lose says that a source has become unreachable. Its claims are offline until its next reset.
-func (d *Directory) Lose(from Source) {
+func (d *Directory) Lose(from ClaimOrigin) {
 	d.change(func() {
 		for id, e := range d.entries {
 			if id.source == from && !e.deleted && !e.Offline {

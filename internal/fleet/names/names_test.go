@@ -60,7 +60,7 @@ func TestWhoGivesWay(t *testing.T) {
 }
 
 // follow copies the claims of from into to, until the returned function is called.
-func follow(t *testing.T, to, from *Directory, src Source) (cut func()) {
+func follow(t *testing.T, to, from *Directory, src ClaimOrigin) (cut func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	scope := OwnClaims
 	if src.Cluster != "" {
@@ -101,9 +101,9 @@ func expect(t *testing.T, l *Lease, rival string) {
 func TestHolderKeepsItsNameWhileItMoves(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b, far := directory(t, "north"), directory(t, "north"), directory(t, "south")
-		cut := follow(t, b, a, Source{Node: "a"})
-		follow(t, far, b, Source{Cluster: "north"})
-		follow(t, b, far, Source{Cluster: "south"})
+		cut := follow(t, b, a, ClaimOrigin{Node: "a"})
+		follow(t, far, b, ClaimOrigin{Cluster: "north"})
+		follow(t, b, far, ClaimOrigin{Cluster: "south"})
 		expect(t, a.Acquire(login("first", Domain), nil), "")
 		second := far.Acquire(login("second", Domain), nil)
 		expect(t, second, "first")
@@ -148,7 +148,7 @@ func TestNewerConnectionWinsWhateverTheClocksSay(t *testing.T) {
 		d, c := directory(t, ""), Claim{Account: account, Name: "key", Kind: Connection, Holder: "key"}
 		ahead := c
 		ahead.Since = time.Now().Add(time.Hour).UnixNano()
-		d.Apply(Source{Node: "b"}, &Changes{Put: map[string]Claim{"1": ahead}})
+		d.Apply(ClaimOrigin{Node: "b"}, &Changes{Put: map[string]Claim{"1": ahead}})
 		older := d.Acquire(c, nil)
 		expect(t, older, "")
 		newer := d.Acquire(c, nil)
@@ -169,7 +169,7 @@ func TestLinkedElsewhere(t *testing.T) {
 			t.Error("a connection to this cluster counts")
 		}
 		c.Cluster = "north"
-		d.Apply(Source{Cluster: "north"}, &Changes{Put: map[string]Claim{"1": c}})
+		d.Apply(ClaimOrigin{Cluster: "north"}, &Changes{Put: map[string]Claim{"1": c}})
 		if !d.LinkedElsewhere(account, "key") {
 			t.Error("a connection to another cluster does not count")
 		}
@@ -190,7 +190,7 @@ func TestClaimsOutlastARestart(t *testing.T) {
 		far.Name, far.Cluster = "store-2", "south"
 		uninvited := login("far login", Domain)
 		uninvited.Cluster = "south"
-		d.Apply(Source{Cluster: "south"}, &Changes{Put: map[string]Claim{"1": far, "2": uninvited}})
+		d.Apply(ClaimOrigin{Cluster: "south"}, &Changes{Put: map[string]Claim{"1": far, "2": uninvited}})
 		expect(t, d.Acquire(login("first", Commands), nil), "")
 		d.Close()
 
@@ -209,8 +209,8 @@ func TestTwoClustersInviteOneName(t *testing.T) {
 		north, south := directory(t, "north"), directory(t, "south")
 		north.SetInvited([]Claim{invited("n", Commands, 1)})
 		south.SetInvited([]Claim{invited("s", Commands, 2)})
-		follow(t, north, south, Source{Cluster: "south"})
-		follow(t, south, north, Source{Cluster: "north"})
+		follow(t, north, south, ClaimOrigin{Cluster: "south"})
+		follow(t, south, north, ClaimOrigin{Cluster: "north"})
 		synctest.Wait()
 		for _, c := range []struct {
 			at            *Directory
@@ -245,7 +245,7 @@ func TestInvitedEdgeClaimsItsDomainLater(t *testing.T) {
 		north, south := directory(t, "north"), directory(t, "south")
 		north.SetInvited([]Claim{invited("n", Commands, 1)})
 		south.SetInvited([]Claim{invited("s", Commands, 2)})
-		follow(t, north, south, Source{Cluster: "south"})
+		follow(t, north, south, ClaimOrigin{Cluster: "south"})
 		c := login("leaf", Domain)
 		c.Kind = LeafNode
 		leaf := north.Acquire(c, nil)
@@ -259,7 +259,7 @@ func TestInvitedEdgeClaimsItsDomainLater(t *testing.T) {
 }
 
 func TestDeletionsAreBounded(t *testing.T) {
-	d, reader, src := directory(t, ""), directory(t, ""), Source{Node: "a"}
+	d, reader, src := directory(t, ""), directory(t, ""), ClaimOrigin{Node: "a"}
 	gone := d.Acquire(login("gone", Domain), nil)
 	c, _ := d.changesAfter(OwnClaims, Cursor{})
 	reader.Apply(src, c)

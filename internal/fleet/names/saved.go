@@ -13,8 +13,8 @@ const saveDelay = 2 * time.Second
 // savedClaim is a claim that outlasts a restart of the node. Without it, the first edge to link after
 // the start would get the name.
 type savedClaim struct {
-	Source Source `json:"source,omitzero"`
-	ID     string `json:"id"`
+	Source ClaimOrigin `json:"source,omitzero"`
+	ID     string      `json:"id"`
 	Claim
 }
 

@@ -33,9 +33,9 @@ type Local struct {
 	// nil.
 	Manage, HubAPI *bool
 	Budget         Budget
-	// Carrier is "quic" or "tcp" to use only that one. Proxy is the URL of a proxy, and may
+	// Transport is "quic" or "tcp" to use only that one. Proxy is the URL of a proxy, and may
 	// contain a password.
-	Carrier, Proxy string
+	Transport, Proxy string
 	// KeepAlive is the time between the pings of an idle link. With 0 the edge learns it.
 	KeepAlive time.Duration
 	// Linger is how long exports collect messages before they send them. OwnLinger says that the edge's

@@ -154,7 +154,7 @@ func unknown(typed string, known []string) error {
 	if !slices.Contains(known, near) {
 		near = spelling.Nearest(typed, known)
 	}
-	if near == "" || typed == "median" || typed == "none" { // these are no slips for "mean" and "zone"
+	if near == "" || typed == "median" || typed == "none" { // these are no typos for "mean" and "zone"
 		return fmt.Errorf("%w %q; accepted: %s", ErrTooNew, typed, strings.Join(known, ", "))
 	}
 	return fmt.Errorf("%w %q; did you mean %q?", ErrTooNew, typed, near)

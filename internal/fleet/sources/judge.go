@@ -109,7 +109,7 @@ func (t *Table) Summary() *Summary {
 
 // gaps returns a source's absent fields: those that fail the check, the others that it once had, and those that
 // only its peers have.
-func (t *Table) gaps(s *source, p peers) (lacks, omits, never []string) {
+func (t *Table) gaps(s *machineState, p peers) (lacks, omits, never []string) {
 	for i := range s.fields {
 		switch f := &s.fields[i]; {
 		case f.fails():

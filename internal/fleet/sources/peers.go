@@ -32,7 +32,7 @@ func (t *Table) peers() peers {
 
 // resemble reports whether s is evidently a machine like the peers. One peer with its last token is too little,
 // because that token may name the machine, as in data.m1 and status.m1.
-func (p peers) resemble(s *source) bool {
+func (p peers) resemble(s *machineState) bool {
 	kind, keyed := kindOf(s.name)
 	return p.kinds[kind] > 1 || keyed && p.kinds[kind] > 0
 }
@@ -46,6 +46,6 @@ func kindOf(name string) (kind string, keyed bool) {
 }
 
 // hasNoField reports whether the source keeps sending, and has never had any of the rule's fields.
-func (s *source) hasNoField() bool {
+func (s *machineState) hasNoField() bool {
 	return len(s.fields) > 0 && !slices.ContainsFunc(s.fields, func(f field) bool { return !f.never() })
 }

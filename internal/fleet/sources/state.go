@@ -34,7 +34,7 @@ func (t *Table) settings() (naming, ruleText string) {
 }
 
 // stores reports whether s is learnt, or may fail the check without that.
-func (t *Table) stores(s *source) bool {
+func (t *Table) stores(s *machineState) bool {
 	return s.learnt() || t.each.Within > 0 && s.hasNoField() && t.rule.Fields != nil
 }
 

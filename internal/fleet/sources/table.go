@@ -55,8 +55,8 @@ type Table struct {
 	rule   *rule.Rule // may be nil
 	fields []string   // the names of the rule's fields
 
-	byName     map[string]*source
-	candidates []*source // the sources that are not learnt yet
+	byName     map[string]*machineState
+	candidates []*machineState // the sources that are not learnt yet
 	random     *rand.Rand
 	fullAt     int64 // when a source last found no room
 
@@ -65,10 +65,10 @@ type Table struct {
 
 	// Scratch space for one message.
 	name    []byte
-	touched []*source
+	touched []*machineState
 }
 
-type source struct {
+type machineState struct {
 	name         string
 	last, usable int64 // the times of its last message, and of its last usable one
 	fields       []field
@@ -80,11 +80,11 @@ type source struct {
 	touched bool
 }
 
-func (s *source) learnt() bool { return s.messages >= learnAfter }
+func (s *machineState) learnt() bool { return s.messages >= learnAfter }
 
 // New returns an empty table. r is nil for an export without a rule.
 func New(each plan.Each, r *rule.Rule) *Table {
-	t := &Table{each: each, rule: r, byName: map[string]*source{}, random: rand.New(rand.NewPCG(0, 0))}
+	t := &Table{each: each, rule: r, byName: map[string]*machineState{}, random: rand.New(rand.NewPCG(0, 0))}
 	switch {
 	case r == nil:
 	case r.Fields == nil:
@@ -107,7 +107,7 @@ func (t *Table) Add(m Message) {
 	if len(m.Readings) == 0 {
 		t.touch(t.find(), Values{Alive: true})
 	}
-	var s *source
+	var s *machineState
 	for i := range m.Readings {
 		r := &m.Readings[i]
 		t.name = appendWord(appendWord(t.name[:subject], r.Key), firstParts(r.Tag, t.each.Parts))
@@ -126,7 +126,7 @@ func (t *Table) Add(m Message) {
 	t.touched = t.touched[:0]
 }
 
-func (t *Table) touch(s *source, v Values) {
+func (t *Table) touch(s *machineState, v Values) {
 	if s == nil {
 		return
 	}
@@ -138,7 +138,7 @@ func (t *Table) touch(s *source, v Values) {
 }
 
 // count applies a source's pending values, unless a restart has repeated their message.
-func (t *Table) count(s *source, at int64, birth bool) {
+func (t *Table) count(s *machineState, at int64, birth bool) {
 	if !t.isAhead(s.last) && (at < s.last || at == s.last && t.rule == nil) {
 		return
 	}
@@ -170,7 +170,7 @@ func (t *Table) count(s *source, at int64, birth bool) {
 func (t *Table) isAhead(at int64) bool { return at > t.now+clockSlack }
 
 // find returns the source called t.name, or nil if it is new and finds no room.
-func (t *Table) find() *source {
+func (t *Table) find() *machineState {
 	name := bounded(t.name)
 	if s := t.byName[string(name)]; s != nil {
 		return s
@@ -181,8 +181,8 @@ func (t *Table) find() *source {
 	return t.addCandidate(string(name))
 }
 
-func (t *Table) addCandidate(name string) *source {
-	s := &source{name: name, fields: make([]field, len(t.fields)), index: int32(len(t.candidates))}
+func (t *Table) addCandidate(name string) *machineState {
+	s := &machineState{name: name, fields: make([]field, len(t.fields)), index: int32(len(t.candidates))}
 	t.byName[s.name], t.candidates = s, append(t.candidates, s)
 	return s
 }
@@ -203,7 +203,7 @@ func (t *Table) evict() bool {
 	return true
 }
 
-func (t *Table) remove(s *source) {
+func (t *Table) remove(s *machineState) {
 	delete(t.byName, s.name)
 	t.dropCandidate(s)
 	if t.stores(s) {
@@ -211,7 +211,7 @@ func (t *Table) remove(s *source) {
 	}
 }
 
-func (t *Table) dropCandidate(s *source) {
+func (t *Table) dropCandidate(s *machineState) {
 	if s.index >= 0 {
 		last := t.candidates[len(t.candidates)-1]
 		t.candidates[s.index], last.index = last, s.index

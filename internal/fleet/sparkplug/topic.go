@@ -17,19 +17,19 @@ const (
 	KindDeath Kind = "DEATH"
 )
 
-// Source is a node, or one of its devices.
-type Source struct {
+// NodeOrDevice is a node, or one of its devices.
+type NodeOrDevice struct {
 	Group, Node string
 	Device      string // "" for the node itself
 }
 
 // ParseSubject reads the subject of a birth, of data or of a death. For any other, the kind is "".
-func ParseSubject(subject string) (Source, Kind) {
+func ParseSubject(subject string) (NodeOrDevice, Kind) {
 	tokens := strings.SplitN(subject, ".", 6)
 	if len(tokens) < 4 || len(tokens) > 5 || tokens[0] != Namespace {
-		return Source{}, ""
+		return NodeOrDevice{}, ""
 	}
-	s, letter := Source{Group: tokens[1], Node: tokens[3]}, "N"
+	s, letter := NodeOrDevice{Group: tokens[1], Node: tokens[3]}, "N"
 	if len(tokens) == 5 {
 		s.Device, letter = tokens[4], "D"
 	}
@@ -37,14 +37,14 @@ func ParseSubject(subject string) (Source, Kind) {
 	if kind := Kind(rest); ok && (kind == KindBirth || kind == KindData || kind == KindDeath) {
 		return s, kind
 	}
-	return Source{}, ""
+	return NodeOrDevice{}, ""
 }
 
-// ParseTagSubject returns the source that has a [Source.TagSubject].
-func ParseTagSubject(subject string) Source {
+// ParseTagSubject returns the source that has a [NodeOrDevice.TagSubject].
+func ParseTagSubject(subject string) NodeOrDevice {
 	group, rest, _ := strings.Cut(strings.TrimPrefix(subject, Namespace+"."), ".TAGS.")
 	node, device, _ := strings.Cut(rest, ".")
-	return Source{group, node, device}
+	return NodeOrDevice{group, node, device}
 }
 
 // NodeBirth returns the subject of the node's births, for that of a birth, of data or of a death. Otherwise it returns "".
@@ -59,16 +59,18 @@ func NodeBirth(subject string) string {
 }
 
 // WithDevice returns a device of the same node, or the node for "".
-func (s Source) WithDevice(device string) Source { return Source{s.Group, s.Node, device} }
+func (s NodeOrDevice) WithDevice(device string) NodeOrDevice {
+	return NodeOrDevice{s.Group, s.Node, device}
+}
 
 // TagSubject returns the subject of the source's tags. No host application takes it for one of protobuf.
-func (s Source) TagSubject() string { return s.subject("TAGS", "TAGS") }
+func (s NodeOrDevice) TagSubject() string { return s.subject("TAGS", "TAGS") }
 
 // BirthSubject returns the subject of the source's births.
-func (s Source) BirthSubject() string { return s.subject("NBIRTH", "DBIRTH") }
+func (s NodeOrDevice) BirthSubject() string { return s.subject("NBIRTH", "DBIRTH") }
 
 // Sequenced returns patterns for all messages that the [Seq] of the source's node counts.
-func (s Source) Sequenced() []string {
+func (s NodeOrDevice) Sequenced() []string {
 	node, devices := s.WithDevice(""), s.WithDevice("*")
 	return []string{
 		node.BirthSubject(), node.subject("NDATA", ""),
@@ -76,7 +78,7 @@ func (s Source) Sequenced() []string {
 	}
 }
 
-func (s Source) subject(ofNode, ofDevice string) string {
+func (s NodeOrDevice) subject(ofNode, ofDevice string) string {
 	if s.Device == "" {
 		return Namespace + "." + s.Group + "." + ofNode + "." + s.Node
 	}

@@ -29,9 +29,9 @@ func TestFullListStillCoversEachMessage(t *testing.T) {
 	}
 	l.Settle(start)
 	entries := l.Record(start).Entries
-	var total Tally
+	var total TimedCount
 	for _, e := range entries {
-		total.Add(e.Tally)
+		total.Add(e.TimedCount)
 	}
 	if len(entries) > maxEntries || total.Msgs != uint64(len(added)) {
 		t.Fatalf("%d entries have %d messages", len(entries), total.Msgs)

@@ -8,7 +8,7 @@ import (
 )
 
 // NearlyIn reports whether a set would have a subject, but for capitals, empty levels, or dots in place of slashes.
-// One wrong letter is no such slip, because it also tells line2 from line1.
+// One wrong letter is no such typo, because it also tells line2 from line1.
 func NearlyIn(set subject.Set, subj string) bool {
 	lenient := subject.Set{Subjects: allPlain(set.Subjects), Except: allPlain(set.Except), SkipsInternal: set.SkipsInternal}
 	meant := plain(subj)

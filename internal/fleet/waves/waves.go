@@ -69,12 +69,12 @@ type Edge struct {
 // Rollout is an order and its trials. It is immutable. The zero value has no order.
 type Rollout struct {
 	Order
-	trials  map[string]Trial // by device key
-	tallies map[string]tally // by platform
+	trials  map[string]Trial       // by device key
+	tallies map[string]trialCounts // by platform
 	pattern *regexp.Regexp
 }
 
-type tally struct{ trying, done, failed int }
+type trialCounts struct{ trying, done, failed int }
 
 // Change is the result of a decision.
 type Change struct {
@@ -98,7 +98,7 @@ func (r *Rollout) Apply(c Change) *Rollout {
 	if c.Empty() {
 		return r
 	}
-	next := &Rollout{r.Order, make(map[string]Trial, len(r.trials)), map[string]tally{}, r.pattern}
+	next := &Rollout{r.Order, make(map[string]Trial, len(r.trials)), map[string]trialCounts{}, r.pattern}
 	if c.Order != nil {
 		next.Order, next.pattern = *c.Order, c.Order.compile()
 	}

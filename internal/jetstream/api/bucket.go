@@ -76,16 +76,18 @@ const MetaGrow = "petiole.grow"
 // EdgesBucket is the key-value bucket in which a hub stores the edges' health.
 const EdgesBucket = "petiole-edges"
 
-// BooksBucket is the key-value bucket in which a hub stores which periods are complete.
-const BooksBucket = "petiole-books"
+// CompletenessBucket is the key-value bucket in which a hub stores which periods are complete.
+const CompletenessBucket = "petiole-books"
 
-// IsFleetStream reports whether a stream has the name of [EdgesBucket] or [BooksBucket].
-func IsFleetStream(name string) bool { return name == "KV_"+EdgesBucket || name == "KV_"+BooksBucket }
+// IsFleetStream reports whether a stream has the name of [EdgesBucket] or [CompletenessBucket].
+func IsFleetStream(name string) bool {
+	return name == "KV_"+EdgesBucket || name == "KV_"+CompletenessBucket
+}
 
 // MetaFleet is the metadata key that tells such a bucket from a user's bucket of the same name.
 const MetaFleet = "petiole.edges"
 
-// IsFleetBucket reports whether a stream is the hub's own [EdgesBucket] or [BooksBucket].
+// IsFleetBucket reports whether a stream is the hub's own [EdgesBucket] or [CompletenessBucket].
 func (c *StreamConfig) IsFleetBucket() bool {
 	return IsFleetStream(c.Name) && c.Metadata[MetaFleet] == "true"
 }

@@ -126,7 +126,7 @@ func (r *Restore) natsState(loader *service.Loader, from *natsformat.Stream, now
 		c := &s.Copies[i]
 		named := slices.ContainsFunc(r.cfg.Origins(), func(src *api.StreamSource) bool { return src.Consumer != nil && src.Key() == c.Key })
 		if l.Consumer(c.Key).Fate == command.Reuse || named && from.Current { // that consumer repeats what the stream had not acknowledged
-			c.Position.Newest = command.CopyMark{Seq: c.Position.Through, Time: command.UnknownTime}
+			c.Position.Newest = command.CopyPoint{Seq: c.Position.Through, Time: command.UnknownTime}
 		}
 	}
 	if from.Current {

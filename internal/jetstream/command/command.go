@@ -39,7 +39,7 @@ const (
 	KindRules     Kind = 15 // stream: apply later records by a newer version of the replay rules
 	KindCopy      Kind = 16 // stream: append messages that a mirror, source or import has read from another stream
 	KindEpoch     Kind = 17 // stream: a node has started to serve the stream; see Epoch
-	KindProduced  Kind = 18 // stream: store a message whose publisher waits for a receipt; see Produced
+	KindProduced  Kind = 18 // stream: store a message whose publisher waits for a confirmation; see Produced
 	KindArrived   Kind = 19 // stream: like KindAnnotated, with an Arrival
 	KindNested    Kind = 20 // stream: like KindArrived, with Annotation.Site
 	kindStreamEnd Kind = 21
@@ -290,17 +290,17 @@ type DeleteMsg struct {
 	// sequence.
 	// With the sequence 0, which no message has, it concerns all removed messages.
 	Erase bool
-	// Receipt, with the sequence 0 and without Erase, says what all replicas have overwritten.
-	Receipt []byte
+	// Progress, with the sequence 0 and without Erase, says what all replicas have overwritten.
+	Progress []byte
 	// Forget lets the message's ID be used again. Only a stream of orders obeys it, and earlier programs ignore it.
 	Forget bool
 }
 
 // The values of the byte after the sequence of a DeleteMsg.
 const (
-	deleteErase   = 1
-	deleteReceipt = 2
-	deleteForget  = 3
+	deleteErase    = 1
+	deleteProgress = 2
+	deleteForget   = 3
 )
 
 // AppendTo appends the record to dst.
@@ -312,8 +312,8 @@ func (c *DeleteMsg) AppendTo(dst []byte) []byte {
 	if c.Forget {
 		return append(dst, deleteForget)
 	}
-	if c.Receipt != nil {
-		return append(append(dst, deleteReceipt), c.Receipt...)
+	if c.Progress != nil {
+		return append(append(dst, deleteProgress), c.Progress...)
 	}
 	return dst
 }
@@ -323,10 +323,10 @@ func (c *DeleteMsg) Decode(b []byte) error {
 	r := newReader(b, KindDeleteMsg)
 	c.Seq = r.Uint()
 	rest := r.Rest()
-	c.Erase, c.Receipt = len(rest) > 0 && rest[0] == deleteErase, nil
+	c.Erase, c.Progress = len(rest) > 0 && rest[0] == deleteErase, nil
 	c.Forget = len(rest) > 0 && rest[0] == deleteForget
-	if len(rest) > 0 && rest[0] == deleteReceipt {
-		c.Receipt = rest[1:]
+	if len(rest) > 0 && rest[0] == deleteProgress {
+		c.Progress = rest[1:]
 	}
 	if r.Failed() {
 		return malformed(KindDeleteMsg)

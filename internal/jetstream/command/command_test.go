@@ -24,7 +24,7 @@ var samples = []decoder{
 	&Produced{Producer{"p", Sequence{1 << 50, 7}, Sequence{3, 4}}, Publish{Time: 1, Steady: 2, Subject: "a", Header: []byte("h"), Data: []byte("x")}},
 	&DeleteMsg{Seq: 1 << 40},
 	&DeleteMsg{Seq: 300, Erase: true},
-	&DeleteMsg{Receipt: []byte{7, 9}},
+	&DeleteMsg{Progress: []byte{7, 9}},
 	&Purge{Subject: "a.*", Seq: 7, Keep: 1},
 	&SetConfig{JSON: []byte(`{"name":"S"}`)},
 	&Expire{Now: 1700000000000000000},
@@ -55,7 +55,7 @@ var samples = []decoder{
 	&Copy{Key: "k", Misses: Misses{Missed: 1, Unseen: 2, Examined: 3, Recent: 4, MissedAt: 5, Repeats: 6, RepeatedAt: 7}, Epochs: []Epoch{{ID: 1}}},
 	&Copy{
 		Key: "k", Time: 9, Steady: 8, From: CopyPosition{Origin: "o", Through: 1, Step: 1, Skipped: 2},
-		To:    CopyPosition{Origin: "o", Through: 5, Epoch: 3, Version: 4, Newest: CopyMark{5, -6}, Selection: 7, Stop: StopRestored},
+		To:    CopyPosition{Origin: "o", Through: 5, Epoch: 3, Version: 4, Newest: CopyPoint{5, -6}, Selection: 7, Stop: StopRestored},
 		Msgs:  []CopyMsg{{Seq: 2, Time: 1, Subject: "a", Data: []byte("x")}, {Seq: 5, Floor: 2, Time: 12, Subject: "a", Header: []byte("h"), Data: []byte{}}},
 		First: 2, Drop: []storage.Span{{First: 3, Last: 4}}, Epochs: []Epoch{{ID: 3, Version: 2, Last: 1}},
 	},

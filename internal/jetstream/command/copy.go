@@ -113,9 +113,9 @@ const (
 	StopWidened   CopyStop = 3 // the consumer that the configuration names was changed to select earlier messages
 )
 
-// CopyMark identifies a message of an origin stream. The sequence alone does not, because an origin
+// CopyPoint identifies a message of an origin stream. The sequence alone does not, because an origin
 // that was restored from a backup uses sequences again.
-type CopyMark struct {
+type CopyPoint struct {
 	Seq  uint64
 	Time int64 // the message's timestamp in Unix nanoseconds, or UnknownTime
 }
@@ -133,7 +133,7 @@ type CopyPosition struct {
 	// Newest is the last message that was copied. Selection is a hash of the filters and the start
 	// of the consumer that delivered it, if the configuration names that consumer. They are set
 	// only if the origin is read through a consumer.
-	Newest    CopyMark
+	Newest    CopyPoint
 	Selection uint64
 
 	// The following fields are maintained by the copying stream. The origin.Feed that reads the
@@ -146,11 +146,11 @@ type CopyPosition struct {
 
 // NewestOf returns the value of [CopyPosition.Newest] for a stream that stores only the first n
 // messages of c. before is the position that c continues.
-func (c *Copy) NewestOf(n int, before *CopyPosition) CopyMark {
-	if n == 0 || c.To.Newest == (CopyMark{}) {
+func (c *Copy) NewestOf(n int, before *CopyPosition) CopyPoint {
+	if n == 0 || c.To.Newest == (CopyPoint{}) {
 		return before.Newest
 	}
-	return CopyMark{c.Msgs[n-1].Seq, c.Msgs[n-1].Time}
+	return CopyPoint{c.Msgs[n-1].Seq, c.Msgs[n-1].Time}
 }
 
 // Started reports whether any record has set the position.
@@ -183,7 +183,7 @@ func (p *CopyPosition) read(r *varint.Reader) {
 	*p = CopyPosition{
 		Stop: CopyStop(r.Byte()), Origin: r.Text(),
 		Through: r.Uint(), Epoch: r.Uint(), Version: r.Uint(),
-		Newest: CopyMark{Seq: r.Uint(), Time: int64(r.Uint())}, Selection: r.Uint(), Step: r.Uint(), Skipped: r.Uint(),
+		Newest: CopyPoint{Seq: r.Uint(), Time: int64(r.Uint())}, Selection: r.Uint(), Step: r.Uint(), Skipped: r.Uint(),
 	}
 }
 

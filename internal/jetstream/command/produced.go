@@ -22,7 +22,7 @@ type Producer struct {
 	Floor Sequence // the lowest sequence that the producer may still repeat
 }
 
-// Produced stores a message whose publisher waits for a receipt, unless the stream has already
+// Produced stores a message whose publisher waits for a confirmation, unless the stream has already
 // stored that sequence of the producer. The publisher offers a refused message again, so a refusal
 // for lack of room is not a loss.
 type Produced struct {

@@ -26,8 +26,8 @@ type List struct {
 	wiped int  // 1 if msgs[0] is already erased from the stream's file, and remains only until it and all earlier entries are erased from the log; else 0
 	dirty bool // the list has changed since the last checkpoint
 
-	receipt        Receipt
-	receiptUnsaved bool
+	progress        Progress
+	progressUnsaved bool
 }
 
 type message struct {
@@ -40,16 +40,16 @@ func (l *List) Apply(c *command.DeleteMsg, removed bool, at storage.LSN) {
 	switch {
 	case c.Erase && (removed || c.Seq == msgstore.AllRemoved):
 		l.Add(c.Seq, at)
-	case c.Receipt != nil && l.receipt.Decode(c.Receipt) == nil:
-		l.receiptUnsaved = true
+	case c.Progress != nil && l.progress.Decode(c.Progress) == nil:
+		l.progressUnsaved = true
 	}
 }
 
-// Receipt returns the stream's latest receipt, or zero.
-func (l *List) Receipt() Receipt { return l.receipt }
+// Progress returns the stream's latest record of progress, or zero.
+func (l *List) Progress() Progress { return l.progress }
 
-// RestoreReceipt loads the value that a checkpoint has saved under KeyReceipt.
-func (l *List) RestoreReceipt(value []byte) error { return l.receipt.Decode(value) }
+// RestoreProgress loads the value that a checkpoint has saved under KeyProgress.
+func (l *List) RestoreProgress(value []byte) error { return l.progress.Decode(value) }
 
 // Add adds a message that was deleted by the log record with the LSN at.
 func (l *List) Add(seq uint64, at storage.LSN) {
@@ -128,8 +128,8 @@ func (l *List) Restore(value []byte, at storage.LSN) error {
 
 // Changes appends the list to kvs if it has changed since the last checkpoint.
 func (l *List) Changes(kvs []storage.KV) []storage.KV {
-	if l.receiptUnsaved {
-		kvs = append(kvs, storage.KV{Key: KeyReceipt, Value: l.receipt.Encode()})
+	if l.progressUnsaved {
+		kvs = append(kvs, storage.KV{Key: KeyProgress, Value: l.progress.Encode()})
 	}
 	if !l.dirty {
 		return kvs
@@ -147,10 +147,10 @@ func (l *List) Changes(kvs []storage.KV) []storage.KV {
 }
 
 // Saved records that the next checkpoint includes the current list.
-func (l *List) Saved() { l.dirty, l.receiptUnsaved = false, false }
+func (l *List) Saved() { l.dirty, l.progressUnsaved = false, false }
 
 // Touch marks the list as changed, so that the next checkpoint writes it.
-func (l *List) Touch() { l.dirty, l.receiptUnsaved = true, l.receipt != Receipt{} }
+func (l *List) Touch() { l.dirty, l.progressUnsaved = true, l.progress != Progress{} }
 
 // Settled reports whether the list is empty and a checkpoint has recorded that.
 func (l *List) Settled() bool { return len(l.msgs) == 0 && !l.dirty }

@@ -49,7 +49,7 @@ func (l List) Index(id uint64) int {
 func (l List) Through(seq uint64) Seen {
 	s := make(Seen, len(l))
 	for i, e := range slices.Backward(l) {
-		s[i], seq = Mark{e.ID, seq}, min(seq, e.Last)
+		s[i], seq = Passed{e.ID, seq}, min(seq, e.Last)
 	}
 	return s
 }
@@ -65,13 +65,13 @@ func (l List) older(last uint64) uint64 {
 	return min(l[0].Last, last)
 }
 
-// Mark is the highest sequence that a reader has passed in an epoch, or on the way to it.
-type Mark struct{ Epoch, Through uint64 }
+// Passed is the highest sequence that a reader has passed in an epoch, or on the way to it.
+type Passed struct{ Epoch, Through uint64 }
 
 // Seen is what a reader has passed, also in histories that it has left. It is immutable. The mark that
 // advanced longest ago comes first, and is dropped beyond [command.MaxEpochs]. That can cause repeats,
 // but no loss.
-type Seen []Mark
+type Seen []Passed
 
 // With returns the union of s and a later set.
 func (s Seen) With(later Seen) Seen {
@@ -81,7 +81,7 @@ func (s Seen) With(later Seen) Seen {
 			highest[m.Epoch], all = m.Through, append(all, m)
 		}
 	}
-	all = slices.DeleteFunc(all, func(m Mark) bool { return m.Through < highest[m.Epoch] })
+	all = slices.DeleteFunc(all, func(m Passed) bool { return m.Through < highest[m.Epoch] })
 	return all[max(len(all)-command.MaxEpochs, 0):]
 }
 
@@ -117,7 +117,7 @@ func (s Seen) AppendTo(dst []byte) []byte {
 // DecodeSeen reads what [Seen.AppendTo] wrote. A malformed set is empty.
 func DecodeSeen(b []byte) (s Seen) {
 	for r := varint.NewReader(b); r.Len() > 0; {
-		s = append(s, Mark{r.Uint(), r.Uint()})
+		s = append(s, Passed{r.Uint(), r.Uint()})
 		if r.Failed() || len(s) > command.MaxEpochs {
 			return nil
 		}

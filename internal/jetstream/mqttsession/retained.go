@@ -54,14 +54,14 @@ type RetainedQuery struct {
 	Fence bool
 	// Locate asks for the page's Mark, and for its Fork from Since unless that is zero.
 	Locate bool
-	Since  RetainedMark
+	Since  RetainedPoint
 }
 
 // Certificates precedes the subject of a Sparkplug birth in that of the server's retained copy.
 const Certificates = "$sparkplug.certificates."
 
-// RetainedMark is a point in the history of an account's retained messages.
-type RetainedMark struct {
+// RetainedPoint is a point in the history of an account's retained messages.
+type RetainedPoint struct {
 	Epoch, Place uint64
 	Time         int64
 }
@@ -72,7 +72,7 @@ type RetainedPage struct {
 	// Next is the query for the next page, or nil after the last page.
 	Next *RetainedQuery
 	// Mark is the stream's end. It is zero if the stream has no epoch.
-	Mark RetainedMark
+	Mark RetainedPoint
 	// Forked says that the stream's history lacks the query's mark. The messages after the place Fork are newer than that.
 	Forked bool
 	Fork   uint64

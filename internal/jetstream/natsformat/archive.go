@@ -74,7 +74,7 @@ type archiveReader struct {
 	stream  Stream
 	buf     []byte
 	message Message
-	tally   tally
+	tally   readCounts
 	err     error
 }
 

@@ -97,7 +97,7 @@ type Stream struct {
 	Current bool
 	// Sources has the positions of the sources, by their name, filters and destinations, with spaces between.
 	// It lacks the effect of the messages from SourcesFrom on.
-	Sources     map[string]Source
+	Sources     map[string]SourcePosition
 	SourcesFrom uint64
 	// Schedules lists the schedules that will fire. It lacks the effect of the messages from SchedulesFrom on.
 	Schedules     []Schedule
@@ -206,14 +206,14 @@ func (m *Message) setSubject(subject []byte) {
 	}
 }
 
-// tally counts the messages that a Reader returns.
-type tally struct {
+// readCounts counts the messages that a Reader returns.
+type readCounts struct {
 	messages, bytes     uint64
 	first, last         uint64
 	firstTime, lastTime int64
 }
 
-func (t *tally) add(m *Message) {
+func (t *readCounts) add(m *Message) {
 	if t.messages == 0 {
 		t.first, t.firstTime = m.Sequence, m.Time
 	}
@@ -223,7 +223,7 @@ func (t *tally) add(m *Message) {
 }
 
 // settle replaces the estimates in s. The last sequence may belong to a deleted message, so it can only rise.
-func (t *tally) settle(s *State) {
+func (t *readCounts) settle(s *State) {
 	s.Messages, s.Bytes = t.messages, t.bytes
 	if t.messages > 0 && t.last >= s.LastSeq {
 		s.LastSeq, s.LastTime = t.last, timeOf(t.lastTime)

@@ -22,8 +22,8 @@ const (
 	maxTable      = 256 << 20
 )
 
-// Source is how far a stream has copied one of its sources.
-type Source struct {
+// SourcePosition is how far a stream has copied one of its sources.
+type SourcePosition struct {
 	Sequence uint64
 	Identity string // of the copied stream; empty if unknown
 }
@@ -66,10 +66,10 @@ func (n *numbers) take(from *bytes.Buffer, size uint64) []byte {
 }
 
 func (s *Stream) readSources(d directory, dir string) (err error) {
-	s.Sources = map[string]Source{}
+	s.Sources = map[string]SourcePosition{}
 	s.SourcesFrom, err = d.readTable(path.Join(dir, sourcesFile), func(n *numbers, rest *bytes.Buffer) {
 		name := string(n.take(rest, n.uint()))
-		s.Sources[name] = Source{Sequence: n.uint(), Identity: string(n.take(rest, n.uint()))}
+		s.Sources[name] = SourcePosition{Sequence: n.uint(), Identity: string(n.take(rest, n.uint()))}
 	})
 	return err
 }

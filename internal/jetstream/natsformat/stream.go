@@ -35,7 +35,7 @@ type StreamReader struct {
 	before  uint64 // the last message in the earlier blocks
 	passed  uint64 // the last message in any block so far
 	message Message
-	tally   tally
+	tally   readCounts
 	err     error
 }
 

@@ -102,7 +102,7 @@ func (s *session) deliver(m *broker.Msg, ref consumer.AckRef) error {
 	case s.queued > ownQueue && s.total.Load() > maxQueued:
 		return errOverflow
 	}
-	mark := command.CopyMark{Seq: ref.Seq, Time: ref.Time}
+	mark := command.CopyPoint{Seq: ref.Seq, Time: ref.Time}
 	if ref.Seq <= s.at.Through { // a durable consumer redelivers messages that were stored here but not acknowledged
 		if err := s.info.checkRepeat(mark, &s.at); err != nil {
 			return err

@@ -160,7 +160,7 @@ func (c *client) restored(ctx context.Context, info *consumerInfo, pos *command.
 
 // checkRepeat examines a delivery whose sequence the position pos already covers. It returns
 // [DivergedError] unless the message is one that was copied.
-func (c *consumerInfo) checkRepeat(m command.CopyMark, pos *command.CopyPosition) error {
+func (c *consumerInfo) checkRepeat(m command.CopyPoint, pos *command.CopyPosition) error {
 	older := m.Seq < pos.Newest.Seq && m.Time <= pos.Newest.Time || pos.Newest.Time == command.UnknownTime
 	widened := pos.Selection != 0 && c.selection != pos.Selection
 	if (older || m == pos.Newest) && !widened {

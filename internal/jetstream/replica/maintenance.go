@@ -32,15 +32,15 @@ func (r *Replica) Erasing() bool {
 	return r.erasures.Len() > 0
 }
 
-// Receipt returns the stream's latest receipt, and its present state.
-func (r *Replica) Receipt() (erasure.Receipt, storage.State) {
+// Progress returns the stream's latest record of progress, and its present state.
+func (r *Replica) Progress() (erasure.Progress, storage.State) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	st := r.Store.State()
 	if r.Memory { // no file has ever had its messages
-		return erasure.ReceiptFor(&st), st
+		return erasure.ProgressFor(&st), st
 	}
-	return r.erasures.Receipt(), st
+	return r.erasures.Progress(), st
 }
 
 // Erasable is the eraser's view of a replica.

@@ -176,7 +176,7 @@ func (r *Replica) restore() error {
 		{prefixConsumer, r.Consumers.restore},
 		{keySweep, r.Consumers.sweep.restore},
 		{erasure.Key, func(value []byte) error { return r.erasures.Restore(value, r.applied) }},
-		{erasure.KeyReceipt, r.erasures.RestoreReceipt},
+		{erasure.KeyProgress, r.erasures.RestoreProgress},
 	} {
 		err := r.Store.KVs(part.prefix, func(key string, value []byte) error {
 			if err := part.decode(value); err != nil { // not fatal: the stream can serve without this key

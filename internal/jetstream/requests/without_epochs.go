@@ -42,9 +42,9 @@ func Identify(header []byte, l *command.Lineage, own string, through uint64) (st
 }
 
 // ParseNewest reads the value of [api.HeaderNewestCopied]. It returns zero unless that identifies a message.
-func ParseNewest(value []byte) (mark command.CopyMark) {
+func ParseNewest(value []byte) (mark command.CopyPoint) {
 	if _, err := fmt.Sscan(string(value), &mark.Seq, &mark.Time); err != nil || mark.Time == command.UnknownTime {
-		return command.CopyMark{}
+		return command.CopyPoint{}
 	}
 	return mark
 }
@@ -71,7 +71,7 @@ func Restored(newest []byte, store storage.Store, l *command.Lineage) (shared ui
 }
 
 // HasCopied reports whether store has the message that a mirror or a source has copied last.
-func HasCopied(store storage.Store, newest command.CopyMark) bool {
+func HasCopied(store storage.Store, newest command.CopyPoint) bool {
 	if newest.Seq == 0 {
 		return false
 	}

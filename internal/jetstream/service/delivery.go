@@ -51,7 +51,7 @@ type liveConsumer struct {
 	probe    *broker.Publisher // belongs to that goroutine
 
 	counted    chan struct{} // closed at the end of a slow count; nil if none is queued
-	tally      *tally
+	tally      *filterCount
 	countedSeq uint64 // last stream sequence included in the consumer's count of undelivered messages
 	countedN   int64  // the value of tally.n, the shared count for the consumer's filter, when countedSeq was set
 }

@@ -75,7 +75,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	}
 }
 
-// edgesReserve is the size up to which a hub's list of edges, or its books, pass the storage limits. They are
+// edgesReserve is the size up to which a hub's list of edges, or its completeness logs, pass the storage limits. They are
 // the only record of silent edges and their losses, so a full hub must not stop writing them.
 const edgesReserve = 64 << 20
 

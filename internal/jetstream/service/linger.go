@@ -52,7 +52,7 @@ func (in *Intake) deferredTag(subj, reply, header []byte) any {
 	return &l.tag
 }
 
-// lazyTag returns the tag for a retained message that has no receipt. Subscribers get it from the broker.
+// lazyTag returns the tag for a retained message that has no confirmation. Subscribers get it from the broker.
 func (r *Retainer) lazyTag(header []byte, tag any) any {
 	if l := r.in.linger(); l != nil && !acknowledgedElsewhere(header) {
 		return &ordering.Deferred{Delay: l.tag.Delay, Tag: tag}
@@ -60,5 +60,5 @@ func (r *Retainer) lazyTag(header []byte, tag any) any {
 	return tag
 }
 
-// acknowledgedElsewhere reports whether a message without a reply or receipt has had a PUBACK from another server.
+// acknowledgedElsewhere reports whether a message without a reply or confirmation has had a PUBACK from another server.
 func acknowledgedElsewhere(header []byte) bool { return mqttsession.QoS(header) > 0 }

@@ -49,7 +49,7 @@ type loadedSource struct {
 	key       string
 	selection string // the filters and the destinations, as in Nats-Stream-Source
 	at        uint64 // the sequence of that message; 0: none
-	natsformat.Source
+	natsformat.SourcePosition
 }
 
 // NewLoader returns a loader for a backup with the configuration cfg.
@@ -123,7 +123,7 @@ func (l *Loader) noteSource(m *storage.Message) {
 	for _, src := range l.sources[name] {
 		if tail, ok := strings.CutPrefix(rest, src.selection); ok && (tail == "" || tail[0] == ' ') {
 			_, identity, _ := strings.Cut(strings.TrimPrefix(tail, " "), " ") // it follows the subject
-			src.at, src.Source = m.Seq, natsformat.Source{Sequence: seq, Identity: identity}
+			src.at, src.SourcePosition = m.Seq, natsformat.SourcePosition{Sequence: seq, Identity: identity}
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (l *Loader) noteSource(m *storage.Message) {
 // because an origin gets a new one from a backup of nats-server.
 func (l *Loader) Positions(from *natsformat.Stream) (list []command.LoadedCopy) {
 	current := from != nil && from.Current
-	add := func(key string, at natsformat.Source) {
+	add := func(key string, at natsformat.SourcePosition) {
 		if !current || !origin.ValidIdentity(at.Identity) {
 			at.Identity = ""
 		}
@@ -142,11 +142,11 @@ func (l *Loader) Positions(from *natsformat.Stream) (list []command.LoadedCopy) 
 		}
 	}
 	if m := l.cfg.Mirror; m != nil {
-		add(m.Key(), natsformat.Source{Sequence: l.last}) // a mirror has its origin's sequences
+		add(m.Key(), natsformat.SourcePosition{Sequence: l.last}) // a mirror has its origin's sequences
 	}
 	for name, namesakes := range l.sources {
 		for _, src := range namesakes {
-			at := src.Source
+			at := src.SourcePosition
 			if current && src.at < from.SourcesFrom {
 				at = cmp.Or(from.Sources[name+" "+src.selection], at)
 			}

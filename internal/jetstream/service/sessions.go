@@ -49,7 +49,7 @@ type Sessions struct {
 	takeovers mqttsession.Takeovers
 
 	handlers *broker.HandlerSet
-	withdraw func() // tells receipts that the handlers no longer have all subscriptions
+	withdraw func() // tells confirmations that the handlers no longer have all subscriptions
 	interest map[interestKey]*interest
 	members  map[string][]*broker.Subscription // the interest of connected sessions, by group
 	turn     uint64                            // counts the QoS 0 messages of shared subscriptions

@@ -81,7 +81,7 @@ func (q *Sessions) onPublish(m *broker.Msg) {
 	}
 	part, store := m.JoinInternal(api.MQTTQueue)
 	header, data := broker.WithoutRequester(m.Header), m.Data
-	if part == nil { // a session's own messages have a receipt, so a stream or a responder has copied the header
+	if part == nil { // a session's own messages have a confirmation, so a stream or a responder has copied the header
 		header = mqttsession.WithoutOrigin(header)
 	}
 	if store && part == nil && qos > 0 { // it has come over a link, or its publisher does not wait for another reason

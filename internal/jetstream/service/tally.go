@@ -6,8 +6,8 @@ import (
 	"petiole/internal/base/subject"
 )
 
-// tally counts the stored messages that one filter selects.
-type tally struct {
+// filterCount counts the stored messages that one filter selects.
+type filterCount struct {
 	patterns []string
 	users    int
 	n        int64
@@ -17,22 +17,22 @@ type tally struct {
 // tallies counts newly stored messages once per distinct consumer filter, so that a commit need not
 // visit each consumer. A consumer reads the count for its filter when it is next used.
 type tallies struct {
-	byFilter map[string]*tally
-	index    subject.Filters[*tally] // created with byFilter
-	last     uint64                  // the last sequence counted
+	byFilter map[string]*filterCount
+	index    subject.Filters[*filterCount] // created with byFilter
+	last     uint64                        // the last sequence counted
 
 	// The following fields describe the messages stored by the batch of records that is being
 	// applied. These messages are not in the per-filter counts yet.
 	runFirst, runLast uint64           // first and last sequence; 0: the batch has stored no message
 	run               map[string]int64 // number of messages by subject
 
-	found   []*tally
+	found   []*filterCount
 	lookups uint64
 }
 
 // acquire returns the counter of new messages for a filter. All consumers with the same filter
 // share it.
-func (ts *tallies) acquire(patterns []string) *tally {
+func (ts *tallies) acquire(patterns []string) *filterCount {
 	if len(patterns) == 0 {
 		patterns = []string{">"}
 	}
@@ -40,10 +40,10 @@ func (ts *tallies) acquire(patterns []string) *tally {
 	t := ts.byFilter[key]
 	if t == nil {
 		if ts.byFilter == nil {
-			ts.byFilter, ts.run = map[string]*tally{}, map[string]int64{}
-			ts.index = new(subject.Index[*tally])
+			ts.byFilter, ts.run = map[string]*filterCount{}, map[string]int64{}
+			ts.index = new(subject.Index[*filterCount])
 		}
-		t = &tally{patterns: patterns}
+		t = &filterCount{patterns: patterns}
 		ts.byFilter[key] = t
 		for _, p := range patterns {
 			_ = ts.index.Insert(p, "", t) // cannot fail: a consumer's filter is valid
@@ -53,7 +53,7 @@ func (ts *tallies) acquire(patterns []string) *tally {
 	return t
 }
 
-func (ts *tallies) release(t *tally) {
+func (ts *tallies) release(t *filterCount) {
 	t.users--
 	if t.users > 0 {
 		return

@@ -125,7 +125,7 @@ type Machine struct {
 	unmarked  Unmarked
 	unused    unused
 	ended     ended
-	marks     marks
+	marks     sourceTails
 	repeats   repeats
 	reducer   reducer
 	obs       Observer // may be nil

@@ -206,7 +206,7 @@ func (a *Account) Ask(subject, reply string, hdr, data []byte) (taken bool) {
 
 func (a *Account) publish(subject, reply, hdr, data []byte, wantsStatus bool) (taken bool) {
 	p := a.pool.Get().(*Publisher)
-	taken = p.route(p.cache.Lookup(subject), &message{source{sole: wantsStatus}, subject, subject, reply, hdr, data})
+	taken = p.route(p.cache.Lookup(subject), &message{provenance{sole: wantsStatus}, subject, subject, reply, hdr, data})
 	for _, c := range p.dirty {
 		c.flushAsync()
 	}

@@ -31,7 +31,7 @@ func (m *Msg) Clone() *Msg {
 // "no responders". Responses are sent at the next Flush.
 func (p *Publisher) Direct(m *Msg) {
 	e := p.cache.Lookup(m.Subject)
-	src := source{sender: m.Client, request: m.Client != nil, hops: m.Hops}
+	src := provenance{sender: m.Client, request: m.Client != nil, hops: m.Hops}
 	p.begin(&message{src, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 	local := slices.ContainsFunc(e.Plain, func(d destination) bool {
 		s, ok := d.(*Subscription)

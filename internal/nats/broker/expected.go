@@ -11,8 +11,8 @@ import (
 )
 
 // Expectation says that a stream captures some subjects, whether or not it is subscribed to them
-// now. A stream that is offline or not yet created has no subscription, and a [Receipt] must not
-// take that for success. Messages without a receipt ignore expectations.
+// now. A stream that is offline or not yet created has no subscription, and a [Confirmation] must not
+// take that for success. Messages without a confirmation ignore expectations.
 type Expectation struct {
 	acc    *Account
 	stream string
@@ -38,7 +38,7 @@ func (a *Account) ExpectExports() *Expectation {
 	return &Expectation{acc: a, reason: "an export lists the subject, but no stream stores it; status shows why"}
 }
 
-// HubStream stands for the hub's stream in receipts. No real stream has a name with spaces.
+// HubStream stands for the hub's stream in confirmations. No real stream has a name with spaces.
 const HubStream = "at the hub"
 
 // ExpectAtHub is [Account.ExpectStream] for subjects that a stream of the hub may have. Their messages lack it with
@@ -93,7 +93,7 @@ func (x *Expectation) places(subjects, except []string) (list []subject.Place[*E
 	return list
 }
 
-// checkExpected tells the receipt of m which streams of the account must have joined it. It runs
+// checkExpected tells the confirmation of m which streams of the account must have joined it. It runs
 // after the routing, so a stream that is created meanwhile causes at worst a needless retry.
 // queueServed means that the queue has seen the message, and so need not have joined.
 func (a *Account) checkExpected(m *message, queueServed bool) {
@@ -111,9 +111,9 @@ func (a *Account) checkExpected(m *message, queueServed bool) {
 				t.subject = string(m.subj)
 			}
 			if x.atHub {
-				m.src.receipt.expectAtHub(t, x.reason)
+				m.src.confirmation.expectAtHub(t, x.reason)
 			} else {
-				m.src.receipt.expect(t, x.reason)
+				m.src.confirmation.expect(t, x.reason)
 			}
 		}
 	}

@@ -43,7 +43,7 @@ func (a *Account) HasClient(subj, queue string) bool {
 func (a *Account) OfferToClients(m *wire.Event, o GroupOffer) (result OfferResult) {
 	p := a.pool.Get().(*Publisher)
 	if g := findGroup(p.cache.Lookup(m.Subject), "", o.Queue); g != nil {
-		p.begin(&message{source{moves: 1}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
+		p.begin(&message{provenance{moves: 1}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 		p.several = false
 		result = p.offerToClients(g.Members, o)
 		p.endGroup(o.Queue, true)

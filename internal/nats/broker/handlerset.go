@@ -98,7 +98,7 @@ func (p *Publisher) setTakes(term uint64, anyQoS bool) bool {
 	case term == setRetainedTerm:
 		return AsksToRetain(p.hdr) && p.isPublication() && !p.src.retainedElsewhere()
 	}
-	return (anyQoS || p.src.receipt != nil && p.storedFrom() == nil || hasQoS(p.hdr)) && p.isPublication()
+	return (anyQoS || p.src.confirmation != nil && p.storedFrom() == nil || hasQoS(p.hdr)) && p.isPublication()
 }
 
 func hasQoS(hdr []byte) bool {
@@ -115,7 +115,7 @@ func (p *Publisher) isPublication() bool {
 	switch {
 	case !bytes.Equal(p.to, p.subj):
 		return false
-	case p.src.receipt != nil, p.src.request, p.first().src.request:
+	case p.src.confirmation != nil, p.src.request, p.first().src.request:
 		return true
 	}
 	return !readsStream(&p.message)

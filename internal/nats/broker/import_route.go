@@ -79,7 +79,7 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	widens := len(p.hdr) > 0 && x.widensRollup(p, q.mapped)
 	dryRun := p.src.trace != nil && p.src.trace.dryRun != nil
 	if !x.Service {
-		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, receipt: p.src.receipt, hideInTrace: !x.traces && !dryRun}
+		src := provenance{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, confirmation: p.src.confirmation, hideInTrace: !x.traces && !dryRun}
 		src.groupsOnly, src.renamed = p.src.groupsOnly, x.renames()
 		hdr := p.hdr
 		if widens {
@@ -102,7 +102,7 @@ func (x *importRoute) deliver(p *Publisher) bool {
 			q.mapped, q.scratch = q.scratch, q.mapped
 		}
 	}
-	src := source{via: viaServiceImport, sender: x.sender(p), receipt: p.src.receipt, request: p.src.request, noBackpressure: p.src.noBackpressure}
+	src := provenance{via: viaServiceImport, sender: x.sender(p), confirmation: p.src.confirmation, request: p.src.request, noBackpressure: p.src.noBackpressure}
 	if dryRun {
 		src.trace = p.src.trace
 		return q.routeImported(src, q.mapped, nil, nil, nil, nil)
@@ -192,7 +192,7 @@ func (p *Publisher) shown() []byte {
 // receivers see, or nil if that is subj. It disables the message's trace header, so that only the
 // import's allow_trace setting decides about tracing here, even if a receiver republishes the
 // message.
-func (p *Publisher) routeImported(src source, subj, shown, reply, hdr, data []byte) bool {
+func (p *Publisher) routeImported(src provenance, subj, shown, reply, hdr, data []byte) bool {
 	if wantsTrace(hdr) {
 		hdr = WithoutTrace(hdr)
 	}
@@ -204,8 +204,8 @@ func (p *Publisher) routeImported(src source, subj, shown, reply, hdr, data []by
 		return false
 	}
 	m := message{src, subj, shown, reply, hdr, data}
-	if m.src.receipt != nil {
-		return p.routeWithReceipt(&m)
+	if m.src.confirmation != nil {
+		return p.routeWithConfirmation(&m)
 	}
 	if src.trace != nil {
 		return p.routeTraced(e, &m)

@@ -23,10 +23,10 @@ func (a *Account) HideLeader(subs []*Subscription) (hidden []*Subscription) {
 	return hidden
 }
 
-// PostponeReceipt reports whether m has a receipt. If so, the stream lacks the message with [RetryLater],
+// PostponeConfirmation reports whether m has a confirmation. If so, the stream lacks the message with [RetryLater],
 // unless another cluster has been asked to store it.
-func (m *Msg) PostponeReceipt(stream, reason string) bool {
-	r := m.receipt()
+func (m *Msg) PostponeConfirmation(stream, reason string) bool {
+	r := m.confirmation()
 	if r != nil && !slices.Contains(r.assigned, accounts.StreamID{Account: m.pub.acc.name, Name: AnyLeader}) {
 		part, _ := m.Join(stream)
 		part.Fail(RetryLater, reason)

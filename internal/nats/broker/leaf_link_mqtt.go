@@ -52,7 +52,7 @@ func (a *Account) WatchRetained(subj string, fn func(m *Msg)) (*Subscription, er
 // was routed. The caller must hold no lock.
 func (a *Account) RetainedLate(m *wire.Event) {
 	p := a.pool.Get().(*Publisher)
-	p.notifyWatches(&message{source{request: true}, m.Subject, m.Subject, nil, m.Header, m.Data})
+	p.notifyWatches(&message{provenance{request: true}, m.Subject, m.Subject, nil, m.Header, m.Data})
 	p.FlushRead()
 	a.pool.Put(p)
 }
@@ -94,16 +94,16 @@ const (
 )
 
 // Retain is [LeafBatch.Publish] for a copy of a message that the leaf has retained. done is called like
-// [Receipt.Done], for the retained messages, unless the verdict refuses the message.
+// [Confirmation.Done], for the retained messages, unless the verdict refuses the message.
 func (b *LeafBatch) Retain(m *LeafMsg, reach Reach, done func([]Lack)) Verdict {
 	with := *m
 	with.AllGroups, with.Groups, with.Request = false, nil, false
 	with.Onward = reach != ReachStreams // head office's streams skip the copy as those of a site do
 	with.route = func(p *Publisher, msg *message) bool {
-		r := &Receipt{Done: done}
+		r := &Confirmation{Done: done}
 		if p.acc.srv.wantsRetain(msg.hdr) && subject.ValidLiteral(msg.to) {
 			stored := b.leaf.toRetain(msg)
-			stored.src.receipt = r
+			stored.src.confirmation = r
 			p.retainHere(stored)
 			p.copyRetained(msg)
 		}

@@ -67,7 +67,7 @@ func qosOf(hdr []byte) int {
 }
 
 func (p *Publisher) sendMQTTCopy(prefix string, m *message, hdr []byte) {
-	if r := m.src.receipt; r != nil && r.streamsOnly() || m.src.trace != nil && (m.src.trace.Only || m.src.trace.dryRun != nil) {
+	if r := m.src.confirmation; r != nil && r.streamsOnly() || m.src.trace != nil && (m.src.trace.Only || m.src.trace.dryRun != nil) {
 		return
 	}
 	to := append([]byte(prefix), m.to...)

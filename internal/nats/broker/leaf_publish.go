@@ -92,7 +92,7 @@ func (p *Publisher) publishForLeaf(l *Leaf, m *LeafMsg, t *Trace) Verdict {
 		return TooLarge
 	}
 
-	msg := message{source{sender: &l.o.Client, request: m.Request, trace: t}, m.Target(), m.Subject, m.Reply, m.Header, m.Data}
+	msg := message{provenance{sender: &l.o.Client, request: m.Request, trace: t}, m.Target(), m.Subject, m.Reply, m.Header, m.Data}
 	allGroups, served := m.AllGroups || m.Answer, m.Served
 	if own.maps != nil && len(m.To) == 0 {
 		to, keep := p.applyMappings(own.maps, m.Subject, t)

@@ -87,7 +87,7 @@ func (c *client) routeReturning(m message) bool {
 	return c.pub.route(c.pub.cache.Lookup(subj), &m)
 }
 
-// copyToRequester is [client.routeReturning] for a message with a receipt, which the caller routes next.
+// copyToRequester is [client.routeReturning] for a message with a confirmation, which the caller routes next.
 // If subj is the reply subject of a recent request from another cluster, that cluster gets the message.
 func (c *client) copyToRequester(subj []byte) {
 	c.out.mu.Lock()

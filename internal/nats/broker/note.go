@@ -10,7 +10,7 @@ import (
 )
 
 // A note is extra data that one server attaches to a message for the next server. Only traced
-// or stored messages, those with a receipt, and responses whose latency is measured have one. Clients cannot
+// or stored messages, those with a confirmation, and responses whose latency is measured have one. Clients cannot
 // write notes, so notes can be trusted, unlike headers.
 
 // NotePeer is a peer that reads [Forwarded.Note].
@@ -27,10 +27,10 @@ func readsNotes(peer Peer) (name string, ok bool) {
 }
 
 type note struct {
-	Trace     *traceNote   `json:"trace,omitempty"`
-	Responder *requester   `json:"responder,omitempty"`
-	Receipt   *receiptNote `json:"receipt,omitempty"`
-	Stored    *Stored      `json:"stored,omitempty"`
+	Trace        *traceNote        `json:"trace,omitempty"`
+	Responder    *requester        `json:"responder,omitempty"`
+	Confirmation *confirmationNote `json:"receipt,omitempty"`
+	Stored       *Stored           `json:"stored,omitempty"`
 }
 
 // traceNote holds what the next server needs to continue a message trace. Each server publishes its
@@ -59,15 +59,15 @@ const (
 
 // wantsNote reports whether the current message may need a [Forwarded.Note].
 func (p *Publisher) wantsNote() bool {
-	return p.src.trace != nil || p.src.receipt != nil || p.storedFrom() != nil || isMeasured(p.to)
+	return p.src.trace != nil || p.src.confirmation != nil || p.storedFrom() != nil || isMeasured(p.to)
 }
 
 // noteFor returns the [Forwarded.Note] to send to the peer with the current message, or nil. If the
 // message is traced, it also records the forwarding in the trace.
 func (p *Publisher) noteFor(peer Peer, parts []remotePart) []byte {
 	n := note{Stored: p.storedFrom()}
-	if r := p.src.receipt; r != nil {
-		n.Receipt = r.noteFor(parts)
+	if r := p.src.confirmation; r != nil {
+		n.Confirmation = r.noteFor(parts)
 	}
 	name, reads := readsNotes(peer)
 	if t := p.src.trace; t != nil && !p.src.hideInTrace {
@@ -134,7 +134,7 @@ func cutPosition(doc []byte) ([]byte, Position) {
 
 // openNote decodes the Note of m, a message from another server, and adds its data to src.
 // The caller calls done after delivering m.
-func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
+func (p *Publisher) openNote(src *provenance, m *Forwarded) (done func()) {
 	var n note
 	fields, at := cutPosition(m.Note)
 	_ = json.Unmarshal(fields, &n) // ignore errors: only servers write notes, so it is well-formed
@@ -145,8 +145,8 @@ func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 	if n.Responder != nil {
 		src.sender = &ClientInfo{Account: p.acc.name, responder: n.Responder}
 	}
-	if n.Receipt != nil { // a message with a receipt is never traced
-		src.receipt, done = n.Receipt.open(p.acc, m)
+	if n.Confirmation != nil { // a message with a confirmation is never traced
+		src.confirmation, done = n.Confirmation.open(p.acc, m)
 		return done
 	}
 	in := n.Trace

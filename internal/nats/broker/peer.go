@@ -49,16 +49,16 @@ type Forwarded struct {
 	// Expendable is set if the publisher cannot wait, so a peer that is far behind may drop the
 	// message. This field is not sent.
 	Expendable bool
-	// Note holds trace, latency or receipt data for the other server's broker, and is usually empty. See
+	// Note holds trace, latency or confirmation data for the other server's broker, and is usually empty. See
 	// [NotePeer].
 	Note []byte
 	// Partial is set if this server will call Relay again with the same message, for further queue
 	// groups. Relay then saves the trace so far in Note, for that next call. This field is not
 	// sent.
 	Partial bool
-	// Answer answers for the parts of a receipt in Note, if the message has come through a gateway. This
+	// Answer answers for the parts of a confirmation in Note, if the message has come through a gateway. This
 	// field is not sent.
-	Answer ReceiptAnswerer
+	Answer ConfirmationAnswerer
 	// Predates reports whether the message was sent before a leaf came to this node. It may be nil, and is not sent.
 	Predates func(*Leaf) bool
 }
@@ -232,10 +232,10 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 		p.noteWithheld(QueueName(s.queue))
 		return false
 	}
-	if p.src.receipt != nil && s.formerQueue(p) {
+	if p.src.confirmation != nil && s.formerQueue(p) {
 		return false
 	}
-	if !p.admit(s.paused()) || p.src.receipt != nil && !s.joinReceipt(p) {
+	if !p.admit(s.paused()) || p.src.confirmation != nil && !s.joinConfirmation(p) {
 		return true
 	}
 	if c := p.copyFor(s.peer); s.group != "" {
@@ -246,7 +246,7 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 
 // mustRefuse reports whether a group's member at the peer cannot take the current message of p.
 func (s *PeerSubscription) mustRefuse(p *Publisher) bool {
-	switch r := p.src.receipt; {
+	switch r := p.src.confirmation; {
 	case r == nil || !isQueueTerm(s.setTerm) || AtLeaves(s.queue):
 		return s.excludes(p)
 	case s.gateway != nil: // another cluster's MQTT queue ignores a message unless askClusters has chosen it
@@ -321,7 +321,7 @@ func (p *Publisher) Relay(m *Forwarded) { p.relay(m, viaRoute) }
 func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, viaGateway) }
 
 func (p *Publisher) relay(m *Forwarded, came via) {
-	src := source{via: came, sole: m.Sole, moves: m.Moves, foreign: m.Foreign(), elsewhere: slices.Contains(m.Groups, elsewhereMark)}
+	src := provenance{via: came, sole: m.Sole, moves: m.Moves, foreign: m.Foreign(), elsewhere: slices.Contains(m.Groups, elsewhereMark)}
 	if m.Asked {
 		src.sender, src.request = p.acc.elsewhere, true
 	}
@@ -329,13 +329,13 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 		defer p.openNote(&src, m)()
 	}
 	to := m.Target()
-	if src.receipt != nil && src.receipt.entered {
-		p.passToQueue(src.receipt, to)
+	if src.confirmation != nil && src.confirmation.entered {
+		p.passToQueue(src.confirmation, to)
 	}
 	e := p.cache.Lookup(to)
 	p.begin(&message{src, to, m.Subject, m.Reply, m.Header, m.Data})
 	p.several = len(e.Plain)+len(m.Groups) > 1
-	if src.receipt != nil && src.receipt.StreamsOnly && m.Moves == 0 {
+	if src.confirmation != nil && src.confirmation.StreamsOnly && m.Moves == 0 {
 		p.offerToLocalStreams(e)
 		p.end()
 		return
@@ -364,7 +364,7 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 	p.end()
 	if !taken && m.Sole {
-		status := message{src: source{trace: src.trace}, to: m.Reply, subj: m.Reply, hdr: appendNoResponders(nil, m.Subject)}
+		status := message{src: provenance{trace: src.trace}, to: m.Reply, subj: m.Reply, hdr: appendNoResponders(nil, m.Subject)}
 		p.route(p.cache.Lookup(m.Reply), &status)
 	}
 }

@@ -29,10 +29,10 @@ func (k *Conn) Publish(m *wire.Event) Verdict {
 	return v.public()
 }
 
-// PublishWithReceipt is [Conn.Publish] for a message with a receipt. Such a message is not traced. r
+// PublishWithConfirmation is [Conn.Publish] for a message with a confirmation. Such a message is not traced. r
 // completes only if the verdict is Delivered. To try again, pass the mapped subject to
-// [Account.PublishCheckedWithReceipt].
-func (k *Conn) PublishWithReceipt(m *wire.Event, r *Receipt) Verdict {
+// [Account.PublishCheckedWithConfirmation].
+func (k *Conn) PublishWithConfirmation(m *wire.Event, r *Confirmation) Verdict {
 	k.inMsgs++
 	k.inBytes += uint64(len(m.Header) + len(m.Data))
 	m.HasHdr = false
@@ -44,7 +44,7 @@ func (k *Conn) PublishWithReceipt(m *wire.Event, r *Receipt) Verdict {
 		if k.c.out.returns.some.Load() && !r.streamsOnly() {
 			k.c.copyToRequester(m.Subject)
 		}
-		k.c.pub.publishWithReceipt(&message{source{request: v.request, receipt: r}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
+		k.c.pub.publishWithConfirmation(&message{provenance{request: v.request, confirmation: r}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 	}
 	return v.public()
 }
@@ -91,23 +91,23 @@ func (v verdict) public() Verdict {
 
 // PublishChecked publishes a message that has passed [Conn.Check]. It is like [Account.Publish], but
 // obeys [mqttheader.Retain]. The caller must hold no lock, because handlers may block.
-func (a *Account) PublishChecked(m *wire.Event) { a.publishChecked(m, source{}) }
+func (a *Account) PublishChecked(m *wire.Event) { a.publishChecked(m, provenance{}) }
 
-// PublishCheckedWithReceipt is [Account.PublishChecked] for a message with a receipt.
-func (a *Account) PublishCheckedWithReceipt(m *wire.Event, r *Receipt) {
-	a.publishChecked(m, source{receipt: r})
+// PublishCheckedWithConfirmation is [Account.PublishChecked] for a message with a confirmation.
+func (a *Account) PublishCheckedWithConfirmation(m *wire.Event, r *Confirmation) {
+	a.publishChecked(m, provenance{confirmation: r})
 }
 
-// PublishWill is [Account.PublishCheckedWithReceipt] for a client's will. r is nil at QoS 0.
-func (a *Account) PublishWill(m *wire.Event, r *Receipt) {
-	a.publishChecked(m, source{receipt: r, will: true})
+// PublishWill is [Account.PublishCheckedWithConfirmation] for a client's will. r is nil at QoS 0.
+func (a *Account) PublishWill(m *wire.Event, r *Confirmation) {
+	a.publishChecked(m, provenance{confirmation: r, will: true})
 }
 
 // RetainWill only retains a will. r completes when the retained messages have answered.
-func (a *Account) RetainWill(m *wire.Event, r *Receipt) {
+func (a *Account) RetainWill(m *wire.Event, r *Confirmation) {
 	p := a.pool.Get().(*Publisher)
 	if a.srv.wantsRetain(m.Header) {
-		p.retainHere(&message{source{receipt: r}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
+		p.retainHere(&message{provenance{confirmation: r}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 	}
 	r.seal()
 	p.FlushRead()
@@ -115,15 +115,15 @@ func (a *Account) RetainWill(m *wire.Event, r *Receipt) {
 }
 
 // PublishRetainedWill is [Account.PublishWill] after [Account.RetainWill].
-func (a *Account) PublishRetainedWill(m *wire.Event, r *Receipt) {
-	a.publishChecked(m, source{receipt: r, will: true, retained: true})
+func (a *Account) PublishRetainedWill(m *wire.Event, r *Confirmation) {
+	a.publishChecked(m, provenance{confirmation: r, will: true, retained: true})
 }
 
-func (a *Account) publishChecked(m *wire.Event, src source) {
+func (a *Account) publishChecked(m *wire.Event, src provenance) {
 	msg := &message{src, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
-	if src.receipt != nil {
+	if src.confirmation != nil {
 		p := a.pool.Get().(*Publisher)
-		p.publishWithReceipt(msg)
+		p.publishWithConfirmation(msg)
 		p.FlushRead()
 		a.pool.Put(p)
 		return
@@ -142,7 +142,7 @@ func (a *Account) PublishToGroup(m *wire.Event, queue string) (taken bool) {
 	p := a.pool.Get().(*Publisher)
 	e := p.cache.Lookup(m.Subject)
 	if g := findGroup(e, "", queue); g != nil {
-		p.begin(&message{source{moves: 1}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
+		p.begin(&message{provenance{moves: 1}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 		p.several = false
 		taken = p.endGroup(queue, p.deliverMember(g) || p.deliverAgain(e, m.Subject, queue))
 		p.end()

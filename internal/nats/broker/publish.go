@@ -108,13 +108,13 @@ func (c *client) finishPublish(m *wire.Event, v verdict) {
 	case accepted:
 		e, returning, delivered := v.entry, c.out.returns.some.Load(), false
 		if m.HasHdr && e.Note&noteLiteral != 0 && c.srv.wantsRetain(m.Header) {
-			c.pub.retain(&message{source{request: v.request, trace: v.trace}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
+			c.pub.retain(&message{provenance{request: v.request, trace: v.trace}, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 			e = c.pub.cache.Lookup(m.Subject) // a new subscriber must get the message either live or as the retained one
 		}
 		// Route a subject with a gateway's ReplyPrefix even if the index has no receiver for it,
 		// because it names the cluster that must get the message.
 		if e.Note&noteValid != 0 && (!e.Empty() || e.Note&noteReply != 0 || returning) {
-			msg := &message{source{request: v.request, trace: v.trace}, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
+			msg := &message{provenance{request: v.request, trace: v.trace}, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
 			switch {
 			case v.trace != nil:
 				delivered = c.pub.routeTraced(e, msg)
@@ -222,7 +222,7 @@ func (c *client) noResponders(subj, reply []byte) {
 	}
 	hdr := appendNoResponders(c.pub.scratch[:0], subj)
 	c.pub.scratch = hdr
-	c.pub.begin(&message{src: source{status: true}, to: reply, subj: reply, hdr: hdr})
+	c.pub.begin(&message{src: provenance{status: true}, to: reply, subj: reply, hdr: hdr})
 	sub.deliver(c.pub)
 	c.pub.end()
 }

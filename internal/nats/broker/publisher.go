@@ -16,7 +16,7 @@ type Publisher struct {
 	depth  int
 	// base describes the origin of the messages that are published through the exported methods,
 	// such as Publish.
-	base source
+	base provenance
 
 	writes  Writes   // see [Msg.NoteWrite]; used only in the root publisher
 	handled bool     // a handler ran since the last call of afterRead; used only in the root publisher
@@ -119,7 +119,7 @@ func (a *Account) NewPublisher() *Publisher { return newPublisher(a, nil) }
 // No permissions are checked.
 func (a *Account) NewPublisherFor(c *ClientInfo) *Publisher {
 	p := newPublisher(a, nil)
-	p.base = source{sender: c, request: true}
+	p.base = provenance{sender: c, request: true}
 	return p
 }
 

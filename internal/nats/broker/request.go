@@ -9,7 +9,7 @@ func (a *Account) Request(c *ClientInfo, subj, reply string, hdr, data []byte) (
 		return false
 	}
 	p := a.pool.Get().(*Publisher)
-	taken = p.route(p.cache.Lookup(to), &message{source{sender: c, request: true}, to, to, bytesOf(reply), hdr, data})
+	taken = p.route(p.cache.Lookup(to), &message{provenance{sender: c, request: true}, to, to, bytesOf(reply), hdr, data})
 	if a.srv.started.Load() {
 		p.FlushRead()
 	} else { // Options.AfterRead may use an engine that is still being opened

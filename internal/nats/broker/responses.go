@@ -305,7 +305,7 @@ func (x *responseRouter) deliver(p *Publisher) bool {
 	}
 	q := p.borrow(to.acc)
 	defer q.release()
-	src := source{via: viaResponse, sender: p.sender(), noBackpressure: true}
+	src := provenance{via: viaResponse, sender: p.sender(), noBackpressure: true}
 	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // handlers may act on the response only if its destination is a reply subject that a server generated, not one that the requester chose
 	reply := p.reply
 	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the response has a reply subject itself, so set up a route back

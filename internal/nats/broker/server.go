@@ -53,15 +53,15 @@ type Server struct {
 	stallFrom            int64
 	stallMax, stuckAfter time.Duration
 
-	name          string // the server name, fixed by New; empty: the ID is used
-	interest      func(InterestChange)
-	beforeAccept  func()
-	urls          atomic.Pointer[[]string] // see SetClusterURLs
-	wsURLs        atomic.Pointer[[]string] // see SetClusterWebSocketURLs
-	gateways      atomic.Pointer[func(cluster []byte) Gateway]
-	locateQueue   atomic.Pointer[QueueLocator]
-	streamList    atomic.Pointer[streamList]
-	answerReceipt atomic.Pointer[ReceiptAnswerer]
+	name               string // the server name, fixed by New; empty: the ID is used
+	interest           func(InterestChange)
+	beforeAccept       func()
+	urls               atomic.Pointer[[]string] // see SetClusterURLs
+	wsURLs             atomic.Pointer[[]string] // see SetClusterWebSocketURLs
+	gateways           atomic.Pointer[func(cluster []byte) Gateway]
+	locateQueue        atomic.Pointer[QueueLocator]
+	streamList         atomic.Pointer[streamList]
+	answerConfirmation atomic.Pointer[ConfirmationAnswerer]
 
 	unknownClusters atomic.Pointer[unknownClusters] // see ExpectClusters
 

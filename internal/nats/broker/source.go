@@ -3,21 +3,21 @@ package broker
 // message is a message being routed. A publisher holds it from Publisher.begin to Publisher.end,
 // and replaces it as a whole, so nothing carries over to the next message.
 type message struct {
-	src              source
+	src              provenance
 	to               []byte // the subject that routes the message
 	subj             []byte // the subject that receivers see; it differs from the routing subject for messages sent with Publisher.Deliver
 	reply, hdr, data []byte
 }
 
-// source says where a message came from, and so what it may do. The zero value describes a message
+// provenance says where a message came from, and so what it may do. The zero value describes a message
 // that this server created.
-type source struct {
+type provenance struct {
 	// sender is the client that sent the message. It is nil if the server created the message, and
 	// if the Publisher belongs to the sending client.
-	sender  *ClientInfo
-	trace   *Trace   // nil unless the message is traced
-	receipt *Receipt // nil unless the publisher waits for the streams
-	stored  *Stored  // see Publisher.storedFrom
+	sender       *ClientInfo
+	trace        *Trace        // nil unless the message is traced
+	confirmation *Confirmation // nil unless the publisher waits for the streams
+	stored       *Stored       // see Publisher.storedFrom
 
 	via        via
 	request    bool  // handlers may act on the message; see origin.go
@@ -39,7 +39,7 @@ type source struct {
 
 // retainedElsewhere reports whether the message was published in another account or cluster. Only that one
 // retains it.
-func (s *source) retainedElsewhere() bool {
+func (s *provenance) retainedElsewhere() bool {
 	return s.elsewhere || s.via != viaPublish && s.via != viaRoute && s.via != viaRouteMoved
 }
 

@@ -50,11 +50,11 @@ func (e *Stored) is(l *Leaf) bool {
 // node, and does not return to from. r succeeds at once for a message that needs no storing. The caller has applied
 // the mappings, holds no lock, and ends its batch with [Publisher.FlushRead]. taken says whether a subscriber or a
 // session has taken m.
-func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) (taken bool) {
-	msg := &message{source{sender: p.acc.elsewhere, stored: from}, m.Subject, m.Subject, nil, m.Header, m.Data}
+func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Confirmation) (taken bool) {
+	msg := &message{provenance{sender: p.acc.elsewhere, stored: from}, m.Subject, m.Subject, nil, m.Header, m.Data}
 	retains := p.acc.srv.wantsRetain(m.Header) && subject.ValidLiteral(m.Subject)
 	if retains || hasQoS(m.Header) {
-		msg.src.receipt, r.internalOnly = r, true
+		msg.src.confirmation, r.internalOnly = r, true
 	}
 	if retains {
 		kept := *msg
@@ -64,8 +64,8 @@ func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) (take
 		p.retainHere(&kept)
 		p.copyRetained(msg)
 	}
-	if msg.src.receipt != nil {
-		taken = p.routeWithReceipt(msg)
+	if msg.src.confirmation != nil {
+		taken = p.routeWithConfirmation(msg)
 		p.copyForSessions(msg)
 	} else {
 		taken = p.route(p.cache.Lookup(msg.to), msg)
@@ -76,11 +76,11 @@ func (p *Publisher) PublishStored(m *wire.Event, from *Stored, r *Receipt) (take
 
 // ExpireStored is [Publisher.PublishStored] for a message that has expired. No subscriber gets it. If it asks to be
 // retained, it still ends the older value of its subject.
-func (p *Publisher) ExpireStored(m *wire.Event, from *Stored, r *Receipt) {
+func (p *Publisher) ExpireStored(m *wire.Event, from *Stored, r *Confirmation) {
 	if p.acc.srv.wantsRetain(m.Header) && subject.ValidLiteral(m.Subject) {
 		r.internalOnly = true
 		header := wire.AppendHeader(nil, mqttheader.Retain, "1")
-		clearing := &message{source{sender: p.acc.elsewhere, stored: from, receipt: r}, m.Subject, m.Subject, nil, header, nil}
+		clearing := &message{provenance{sender: p.acc.elsewhere, stored: from, confirmation: r}, m.Subject, m.Subject, nil, header, nil}
 		p.retainHere(clearing)
 		p.copyRetained(clearing)
 		p.notifyWatches(clearing)

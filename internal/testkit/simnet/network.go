@@ -76,8 +76,8 @@ func (n *Network) Slow(from, to string, d time.Duration) {
 // Cut stops traffic in one direction. New connections need both directions.
 func (n *Network) Cut(from, to string) { n.update(func() { n.linkLocked(from, to).cut = true }) }
 
-// Mend restores the traffic in one direction that [Network.Cut] has stopped.
-func (n *Network) Mend(from, to string) { n.update(func() { n.linkLocked(from, to).cut = false }) }
+// Repair restores the traffic in one direction that [Network.Cut] has stopped.
+func (n *Network) Repair(from, to string) { n.update(func() { n.linkLocked(from, to).cut = false }) }
 
 // Partition cuts both directions between each host of a and each host of b.
 func (n *Network) Partition(a, b []string) {

@@ -79,8 +79,8 @@ type Status struct {
 
 	Hub   *link.EdgeStatus `json:"hub,omitempty"`   // at an edge or a site: its link to the hub; absent if none is configured
 	Edges *link.HubStatus  `json:"edges,omitempty"` // at a hub: the connected edges
-	// LinkHolder is the node of a clustered site that runs the link to head office.
-	LinkHolder string `json:"link_holder,omitempty"`
+	// LinkLeader is the node of a clustered site that runs the link to head office.
+	LinkLeader string `json:"link_holder,omitempty"`
 	// Live describes an edge's live subjects, whose messages cross the link without being stored.
 	// LiveEdges describes the same for the edges connected to this hub node.
 	Live      *live.Status      `json:"live,omitempty"`

@@ -222,7 +222,7 @@ func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT st
 		}
 		claims.Save = claims.Dir.Save
 	}
-	m, err := monitor.Start(monitor.Options{Source: monitor.Source{Broker: b, Claims: claims}, Account: sys, Log: log})
+	m, err := monitor.Start(monitor.Options{ServerParts: monitor.ServerParts{Broker: b, Claims: claims}, Account: sys, Log: log})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,8 +9,8 @@ import (
 	"petiole/sync/leafnode"
 )
 
-// Source holds the parts of the server that the documents describe. Broker is required.
-type Source struct {
+// ServerParts holds the parts of the server that the documents describe. Broker is required.
+type ServerParts struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine // nil without JetStream
 	// JetStream returns the engine's configuration.
@@ -42,12 +42,12 @@ type HTTP struct {
 
 // Documents builds nats-server's monitoring documents. It does not check who may see them.
 type Documents struct {
-	o     Source
+	o     ServerParts
 	usage usage
 }
 
 // NewDocuments returns the documents about a server.
-func NewDocuments(o Source) *Documents {
+func NewDocuments(o ServerParts) *Documents {
 	if o.Cluster == nil {
 		o.Cluster = standalone{}
 	}

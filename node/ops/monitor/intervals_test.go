@@ -40,7 +40,7 @@ func TestIntervals(t *testing.T) {
 			})
 			check(err)
 		}
-		m, err := Start(Options{Source: Source{Broker: s}, Account: "SYS", Log: slog.New(slog.DiscardHandler)})
+		m, err := Start(Options{ServerParts: ServerParts{Broker: s}, Account: "SYS", Log: slog.New(slog.DiscardHandler)})
 		check(err)
 		conn, err := s.InProcessConn()
 		check(err)

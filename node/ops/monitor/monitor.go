@@ -15,7 +15,7 @@ import (
 
 // Options configure a [Monitor].
 type Options struct {
-	Source
+	ServerParts
 	Account string // the system account
 	// Reload reloads the configuration file. It is nil if there is none.
 	Reload func() error
@@ -47,7 +47,7 @@ func Start(o Options) (*Monitor, error) {
 		return nil, fmt.Errorf("system account %q: there is no such account", o.Account)
 	}
 	m := &Monitor{
-		Documents: NewDocuments(o.Source), o: o, acc: acc, stop: make(chan struct{}), done: make(chan struct{}), wake: make(chan struct{}, 1),
+		Documents: NewDocuments(o.ServerParts), o: o, acc: acc, stop: make(chan struct{}), done: make(chan struct{}), wake: make(chan struct{}, 1),
 		beats: make(map[string]*time.Timer), claims: make(chan *claimsRequest, claimsQueue),
 	}
 	if err := m.handle(); err != nil {

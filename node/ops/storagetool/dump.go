@@ -121,7 +121,7 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 		var c command.DeleteMsg
 		err = c.Decode(b)
 		switch {
-		case c.Receipt != nil:
+		case c.Progress != nil:
 			return "delete-msg", "removed messages have been overwritten", err
 		case c.Erase && c.Seq == 0:
 			return "delete-msg", "all removed messages are to be overwritten", err

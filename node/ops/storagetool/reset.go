@@ -65,7 +65,7 @@ func reset(disk vfs.FS, dir string, o ResetOptions) (r ResetReport, err error) {
 	defer s.Close()
 	if r.Changed {
 		if r.Aside, err = s.putAside(disk); err != nil {
-			return r, fmt.Errorf("%w; mend that, and repeat the command", err)
+			return r, fmt.Errorf("%w; fix that, and repeat the command", err)
 		}
 	}
 	if o.Delete {

@@ -50,9 +50,9 @@ func (u *Upgrader) awaitReload(ctx context.Context, up launcher.Upgrade) error {
 		}
 		why := "its configuration has changes that are not applied; reload or restart the edge, or undo them"
 		if errors.Is(err, ErrInvalid) {
-			why = "it could not start again with its configuration; do not restart it, but mend what `edge check` finds"
+			why = "it could not start again with its configuration; do not restart it, but fix what `edge check` finds"
 		} else if errors.Is(err, ErrNoStart) {
-			why = "it could not start again; do not restart it, but mend what `edge upgrade` shows there"
+			why = "it could not start again; do not restart it, but fix what `edge upgrade` shows there"
 		}
 		u.report(fleet.UpgradeWaiting, up, launcher.Because(why, err))
 		retry.Sleep(ctx, 5*poll)

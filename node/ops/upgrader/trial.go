@@ -168,7 +168,7 @@ func (u *Upgrader) awaitRollback(ctx context.Context, why launcher.Reason) bool 
 	obstacle := u.rollbackObstacle(ctx)
 	if obstacle.Phrase != "" && ctx.Err() == nil {
 		u.Process.DismissGuard() // its kill would end the service too
-		u.Log.Error("the trial has failed, but the previous version could not start; this one serves until that is mended", "reason", why.String(), "obstacle", obstacle.String())
+		u.Log.Error("the trial has failed, but the previous version could not start; this one serves until that is fixed", "reason", why.String(), "obstacle", obstacle.String())
 	}
 	for obstacle.Phrase != "" && ctx.Err() == nil {
 		u.report(fleet.UpgradeTrying, u.state.Upgrade, obstacle)

@@ -43,7 +43,7 @@ func (u *Upgrader) awaitTurn(ctx context.Context, hours plan.Schedule) error {
 	return ctx.Err()
 }
 
-// hindrance says why the edge must not restart now. Faults do not matter: the release may mend them.
+// hindrance says why the edge must not restart now. Faults do not matter: the release may fix them.
 func (u *Upgrader) hindrance(hours plan.Schedule) launcher.Reason {
 	if _, ask := u.Edge.Consent(); ask && !u.state.Upgrade.Accepted {
 		return phrase(awaitsOwner)

@@ -38,8 +38,8 @@ func TestCounterCountsWhatThePeerMisses(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b, meta, lost := parttest.Broker(t), parttest.Meta(t), 0
 		start := func() *Counter {
-			tally := &traffic.Tally{MQTTLost: func() { lost++ }}
-			a := NewCounter(meta, retained.NewMissed(nil, "", ""), func([]byte) *traffic.Tally { return tally }, slog.New(slog.DiscardHandler))
+			tally := &traffic.CounterTree{MQTTLost: func() { lost++ }}
+			a := NewCounter(meta, retained.NewMissed(nil, "", ""), func([]byte) *traffic.CounterTree { return tally }, slog.New(slog.DiscardHandler))
 			a.Restore(b)
 			return a
 		}

@@ -28,8 +28,8 @@ const (
 type HubOptions struct {
 	Broker   *broker.Server
 	Retained *retained.Hub
-	Total    *traffic.Tally // counts the drops of all edges
-	Meta     traffic.Meta   // may be nil
+	Total    *traffic.CounterTree // counts the drops of all edges
+	Meta     traffic.Meta         // may be nil
 	Log      *slog.Logger
 	Stopped  func() bool           // reports whether the node has stopped
 	Revoked  func(key string) bool // reports whether a device is revoked or replaced; may be nil

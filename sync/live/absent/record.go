@@ -27,7 +27,7 @@ type Interest struct {
 	// Retains is set if the entry keeps retained messages current.
 	Retains bool `json:"retains,omitempty"`
 
-	Tally *traffic.Tally `json:"-"`
+	Tally *traffic.CounterTree `json:"-"`
 }
 
 // Edge is what a hub needs to count for an edge without its connection.

@@ -32,7 +32,7 @@ func (e *end) DiscardDeliveries(string) { e.discarded++ }
 func open(t *testing.T, s plan.Settings) (*Peer, *end) {
 	b := parttest.Broker(t)
 	e := &end{leaf: b.Account().NewLeaf(broker.LeafOptions{}), settings: s}
-	p := (&Edge{Broker: b}).NewPeer(parttest.Session(t, io.Discard), e, e, new(traffic.Tally))
+	p := (&Edge{Broker: b}).NewPeer(parttest.Session(t, io.Discard), e, e, new(traffic.CounterTree))
 	p.Open(b.Account(), Replies{Key: []byte("key"), ID: broker.LinkHubID, PeerID: "EDGE"})
 	return p, e
 }

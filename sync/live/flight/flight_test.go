@@ -18,10 +18,10 @@ func TestMarkLastsWhileMessagesAreInFlight(t *testing.T) {
 		meta := parttest.Meta(t)
 		doubts := func(after time.Duration) (reported bool) {
 			time.Sleep(after)
-			new(Mark).Restore(readOnly{meta}, func() { reported = true })
+			new(Flag).Restore(readOnly{meta}, func() { reported = true })
 			return reported
 		}
-		var mark Mark
+		var mark Flag
 		var stalled atomic.Bool
 		mark.Restore(meta, nil)
 		parttest.Equal(t, "at first", doubts(0), false)
@@ -40,14 +40,14 @@ type readOnly struct{ traffic.Meta }
 func (readOnly) Put(string, ...metadb.KV) error { return nil }
 
 func TestOnlyAcknowledgedMessagesAreLosses(t *testing.T) {
-	tracker := new(Mark).Track(t.Context(), nil)
+	tracker := new(Flag).Track(t.Context(), nil)
 	for _, number := range []uint64{2, 3, 4, 7} {
 		tracker.Sent(traffic.FirstEntry, number)
 	}
 	sent, _ := tracker.Close()
 	for arrived, want := range []int{4, 4, 3, 2, 1, 1, 1, 0} {
 		lost := 0
-		sent[traffic.FirstEntry].LoseAfter(uint64(arrived), &traffic.Tally{MQTTLost: func() { lost++ }})
+		sent[traffic.FirstEntry].LoseAfter(uint64(arrived), &traffic.CounterTree{MQTTLost: func() { lost++ }})
 		parttest.Equal(t, fmt.Sprint("losses after ", arrived), lost, want)
 	}
 }

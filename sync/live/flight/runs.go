@@ -23,7 +23,7 @@ func (a Runs) with(number uint64) Runs {
 }
 
 // LoseAfter reports a loss for each message after the first n.
-func (a Runs) LoseAfter(n uint64, t *traffic.Tally) {
+func (a Runs) LoseAfter(n uint64, t *traffic.CounterTree) {
 	for range a.After(n) {
 		t.LoseMQTT()
 	}

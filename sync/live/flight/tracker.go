@@ -8,7 +8,7 @@ import (
 
 // Tracker follows the acknowledged messages of one connection.
 type Tracker struct {
-	mark    *Mark
+	mark    *Flag
 	conn    context.Context
 	stalled func() bool
 
@@ -21,7 +21,7 @@ type Tracker struct {
 
 // Track returns a tracker for the connection that ends with conn. stalled reports whether the line or the peer
 // holds messages up. It is called without a lock.
-func (m *Mark) Track(conn context.Context, stalled func() bool) *Tracker {
+func (m *Flag) Track(conn context.Context, stalled func() bool) *Tracker {
 	return &Tracker{mark: m, conn: conn, stalled: stalled}
 }
 

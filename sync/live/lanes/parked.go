@@ -184,7 +184,7 @@ func (s *Set) discardParked(to string) {
 
 // WhyParked returns the status of the messages that t counts if one of them is parked, and otherwise "". other is
 // the tally of the messages that belong to no entry.
-func (s *Set) WhyParked(t, other *traffic.Tally) string {
+func (s *Set) WhyParked(t, other *traffic.CounterTree) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ln := s.lanes[parkedLane]; ln != nil && slices.ContainsFunc(ln.items, func(m Item) bool { return m.Route.Tally == t }) {

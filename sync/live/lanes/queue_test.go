@@ -17,7 +17,7 @@ import (
 // Whatever is packed, a queue gives back its oldest messages unchanged, counts the others, and frees its memory.
 func TestPacksKeepTheCounts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		total := new(traffic.Tally)
+		total := new(traffic.CounterTree)
 		entries := []*traffic.Entry{{Channel: traffic.FirstEntry, LocalPrefix: "s1."}, {Channel: traffic.FirstEntry + 1}}
 		q := &Queue{urgency: transport.UrgencyLive, memory: new(Memory)}
 		show := func(m *broker.LeafMsg) string {

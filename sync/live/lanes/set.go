@@ -125,8 +125,8 @@ func (s *Set) add(m *Item) (dropped string) {
 func (s *Set) Sent() uint64 { return s.sent.Load() }
 
 // Waiting returns the number of queued messages for each tally.
-func (s *Set) Waiting() map[*traffic.Tally]int {
-	waiting := map[*traffic.Tally]int{}
+func (s *Set) Waiting() map[*traffic.CounterTree]int {
+	waiting := map[*traffic.CounterTree]int{}
 	s.eachLane(func(ln *lane) {
 		ln.expire(time.Now())
 		for i := range ln.items {

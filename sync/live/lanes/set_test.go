@@ -41,7 +41,7 @@ func withBurst(t *testing.T, test func(t *testing.T, s *Set, l *line, r traffic.
 		l, memory := &line{open: make(chan struct{})}, new(Memory)
 		memory.Limit.Store(EdgeMemory)
 		s := New(parttest.Session(t, l), l, l, memory)
-		r := traffic.Route{Channel: traffic.FirstEntry, Urgency: transport.UrgencyLive, Tally: new(traffic.Tally), Entry: new(traffic.Entry)}
+		r := traffic.Route{Channel: traffic.FirstEntry, Urgency: transport.UrgencyLive, Tally: new(traffic.CounterTree), Entry: new(traffic.Entry)}
 		for _, subj := range []string{"a", "b", "c"} {
 			if m := item(subj, r); !s.Pack(m.Msg, &r, 100) {
 				s.Add(m)

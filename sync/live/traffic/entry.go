@@ -38,7 +38,7 @@ type Entry struct {
 	Outbound    bool   // this end sends the entry's messages
 	LocalPrefix string // this end adds it to received subjects and strips it from sent ones; empty, or ends with a dot
 	Pattern     Pattern
-	Tally       *Tally
+	Tally       *CounterTree
 	// Owe has a dropped state sent again; see [IsState]. It reports false if it cannot, and does not block. It is nil
 	// unless the entry keeps the peer's retained messages current.
 	Owe func(*broker.LeafMsg) bool

@@ -10,7 +10,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// DropMissed is the reason that [Tally.LoseMissed] gives.
+// DropMissed is the reason that [CounterTree.LoseMissed] gives.
 const DropMissed = "an MQTT message at QoS 1 or 2 came while the other end was away; use `deliver` for subjects that must arrive"
 
 // isAcknowledged reports whether a message was published over MQTT at QoS 1 or 2.
@@ -54,7 +54,7 @@ func ArrivesPromised(f *frame.Message) bool {
 }
 
 // LoseMissed counts a message that an absent peer has missed for good.
-func (t *Tally) LoseMissed() {
+func (t *CounterTree) LoseMissed() {
 	t.LoseMQTT()
 	t.Drop(DropMissed, time.Now())
 }

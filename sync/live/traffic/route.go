@@ -9,7 +9,7 @@ type Route struct {
 	Urgency transport.Urgency
 	Refused string // why the message is not sent to the peer; empty if it is sent
 
-	Tally     *Tally
+	Tally     *CounterTree
 	Entry     *Entry // nil unless a live entry carries the message
 	Delivery  bool   // a consumer delivers to the subject through that entry
 	Write     bool   // the message is a write to an import, which the broker does not route

@@ -28,11 +28,11 @@ type Counters struct {
 	DropReason string    `json:"drop_reason,omitempty"` // for the last drop
 }
 
-// Tally holds [Counters] that are safe for concurrent use. Each count is also added to the parent
+// CounterTree holds [Counters] that are safe for concurrent use. Each count is also added to the parent
 // tally, and to that one's parents.
-type Tally struct {
-	Parent   *Tally // may be nil
-	MQTTLost func() // see LoseMQTT; only a tally without a parent may have it
+type CounterTree struct {
+	Parent   *CounterTree // may be nil
+	MQTTLost func()       // see LoseMQTT; only a tally without a parent may have it
 
 	sent, received, noReceiver atomic.Uint64
 	doubts                     atomic.Int64 // the connections that may have lost messages which are not counted
@@ -41,18 +41,18 @@ type Tally struct {
 	dropped, lost uint64
 	lastDrop      time.Time
 	reason        string
-	merged        []*Tally // of removed entries, oldest first; see [Tally.merge]
+	merged        []*CounterTree // of removed entries, oldest first; see [CounterTree.merge]
 }
 
 // Send counts n messages that a writer has taken.
-func (t *Tally) Send(n uint64) {
+func (t *CounterTree) Send(n uint64) {
 	for ; t != nil; t = t.Parent {
 		t.sent.Add(n)
 	}
 }
 
 // Receive counts n messages, of which unwanted have found no subscriber.
-func (t *Tally) Receive(n, unwanted uint64) {
+func (t *CounterTree) Receive(n, unwanted uint64) {
 	for ; t != nil; t = t.Parent {
 		t.received.Add(n)
 		t.noReceiver.Add(unwanted)
@@ -60,31 +60,31 @@ func (t *Tally) Receive(n, unwanted uint64) {
 }
 
 // Unwanted counts a delivery whose subscriber has left.
-func (t *Tally) Unwanted() {
+func (t *CounterTree) Unwanted() {
 	for ; t != nil; t = t.Parent {
 		t.noReceiver.Add(1)
 	}
 }
 
 // Doubt changes the number of connections whose losses are unknown.
-func (t *Tally) Doubt(delta int64) {
+func (t *CounterTree) Doubt(delta int64) {
 	for ; t != nil; t = t.Parent {
 		t.doubts.Add(delta)
 	}
 }
 
 // Drop counts a dropped message.
-func (t *Tally) Drop(reason string, now time.Time) { t.DropMany(1, reason, now) }
+func (t *CounterTree) Drop(reason string, now time.Time) { t.DropMany(1, reason, now) }
 
 // DropMany counts n dropped messages.
-func (t *Tally) DropMany(n int, reason string, now time.Time) {
+func (t *CounterTree) DropMany(n int, reason string, now time.Time) {
 	for ; t != nil; t = t.Parent {
 		t.Add(Counters{Dropped: uint64(n), LastDrop: now, DropReason: reason})
 	}
 }
 
 // LoseMQTT reports that a dropped message was one that MQTT had acknowledged.
-func (t *Tally) LoseMQTT() {
+func (t *CounterTree) LoseMQTT() {
 	for ; t != nil; t = t.Parent {
 		if t.MQTTLost != nil {
 			t.MQTTLost()
@@ -93,13 +93,13 @@ func (t *Tally) LoseMQTT() {
 }
 
 // Add adds c to this tally alone.
-func (t *Tally) Add(c Counters) {
+func (t *CounterTree) Add(c Counters) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.addLocked(c)
 }
 
-func (t *Tally) addLocked(c Counters) {
+func (t *CounterTree) addLocked(c Counters) {
 	t.sent.Add(c.Sent + c.Lost)
 	t.received.Add(c.Received)
 	t.noReceiver.Add(c.NoReceiver)
@@ -113,7 +113,7 @@ func (t *Tally) addLocked(c Counters) {
 }
 
 // Lose records that n messages which were counted as sent have not arrived.
-func (t *Tally) Lose(n uint64, now time.Time) {
+func (t *CounterTree) Lose(n uint64, now time.Time) {
 	for ; t != nil && n > 0; t = t.Parent {
 		t.mu.Lock()
 		t.dropped, t.lost, t.lastDrop, t.reason = t.dropped+n, t.lost+n, now, DropClosed
@@ -123,7 +123,7 @@ func (t *Tally) Lose(n uint64, now time.Time) {
 
 // merge makes the counts of old a part of t's. That includes its later counts, because messages of a
 // removed entry may still be under way. Beyond MaxEntries merges, the oldest counts become final.
-func (t *Tally) merge(old *Tally) {
+func (t *CounterTree) merge(old *CounterTree) {
 	old.mu.Lock()
 	parts := append(old.merged, old)
 	old.merged = nil
@@ -137,7 +137,7 @@ func (t *Tally) merge(old *Tally) {
 }
 
 // Counters returns a snapshot.
-func (t *Tally) Counters() Counters {
+func (t *CounterTree) Counters() Counters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := Counters{
@@ -147,7 +147,7 @@ func (t *Tally) Counters() Counters {
 	if len(t.merged) == 0 {
 		return c
 	}
-	var sum Tally
+	var sum CounterTree
 	sum.Add(c)
 	for _, old := range t.merged {
 		sum.Add(old.Counters())
@@ -157,7 +157,7 @@ func (t *Tally) Counters() Counters {
 
 // Tallies holds the tally of each entry, including entries that were removed. The keys have no
 // priority. It is not safe for concurrent use.
-type Tallies map[plan.Live]*Tally
+type Tallies map[plan.Live]*CounterTree
 
 // TallyKey returns an entry's key in [Tallies].
 func TallyKey(live plan.Live) plan.Live {
@@ -167,7 +167,7 @@ func TallyKey(live plan.Live) plan.Live {
 
 // Of returns the tally of an entry. A new entry takes over the counts of the removed entries that it
 // overlaps. others lists the entries that are not removed.
-func (ts Tallies) Of(live plan.Live, others []plan.Live, parent *Tally) *Tally {
+func (ts Tallies) Of(live plan.Live, others []plan.Live, parent *CounterTree) *CounterTree {
 	t := ts[TallyKey(live)]
 	if t != nil {
 		return t
@@ -190,7 +190,7 @@ func (ts Tallies) Of(live plan.Live, others []plan.Live, parent *Tally) *Tally {
 		delete(ts, key)
 	}
 	if t == nil {
-		t = &Tally{Parent: parent}
+		t = &CounterTree{Parent: parent}
 	}
 	ts[TallyKey(live)] = t
 	return t

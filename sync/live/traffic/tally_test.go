@@ -12,9 +12,9 @@ func TestMergedTallies(t *testing.T) {
 	ts, wide := Tallies{}, plan.Live{Up: "alarm.>"}
 	a, b := plan.Live{Up: "alarm.a"}, plan.Live{Up: "alarm.b"}
 	const edits = 4 * MaxEntries
-	var sum *Tally
+	var sum *CounterTree
 	for range edits {
-		old := []*Tally{ts.Of(a, []plan.Live{a, b}, nil), ts.Of(b, []plan.Live{a, b}, nil)}
+		old := []*CounterTree{ts.Of(a, []plan.Live{a, b}, nil), ts.Of(b, []plan.Live{a, b}, nil)}
 		for _, c := range old {
 			c.Send(1)
 			c.Doubt(1)

@@ -23,7 +23,7 @@ const RefusedUnreachable = "it is an import, whose writes go to the hub, and the
 // EdgeOptions holds the dependencies of an [Edge].
 type EdgeOptions struct {
 	Broker   *broker.Server
-	Tally    *traffic.Tally // counts the writes
+	Tally    *traffic.CounterTree // counts the writes
 	Settings func() *plan.Settings
 	// Conn returns the current connection, or nil. It may block while the connection changes.
 	Conn func() *Conn
@@ -122,7 +122,7 @@ func (e *Edge) refusesReadOnly(m *broker.Msg) bool {
 	if reason == "" {
 		return false
 	}
-	if !m.HasReceipt() {
+	if !m.HasConfirmation() {
 		e.refuseWrite(m, reason)
 	} else if part, store := m.Join(broker.HubStream); store {
 		part.Fail(broker.Forbidden, reason)
@@ -154,7 +154,7 @@ func (e *Edge) Write(m *broker.Msg) bool {
 		return true
 	}
 	c := e.o.Conn()
-	if m.HasReceipt() {
+	if m.HasConfirmation() {
 		writeConfirmed(c, m)
 		return true
 	}

@@ -28,7 +28,7 @@ func (u *uplink) Enqueue(m *broker.LeafMsg, r traffic.Route) string {
 
 // The description of an object that lacks a chunk would replace an intact one.
 func TestRefusedChunkStopsItsObject(t *testing.T) {
-	b, u, tally := parttest.Broker(t), new(uplink), new(traffic.Tally)
+	b, u, tally := parttest.Broker(t), new(uplink), new(traffic.CounterTree)
 	var conn *Conn
 	e := NewEdge(EdgeOptions{Broker: b, Tally: tally, Settings: func() *plan.Settings { return new(plan.Settings) }, Conn: func() *Conn { return conn }})
 	conn = e.NewConn(parttest.Session(t, io.Discard), u)

@@ -40,7 +40,7 @@ func Decode(r *plan.Rights, f *frame.Message, m *broker.LeafMsg) (refused string
 type Receiver struct {
 	Session *session.Session
 	EdgeID  string
-	Tally   *traffic.Tally
+	Tally   *traffic.CounterTree
 }
 
 // Store publishes an edge's write at the hub unless it is refused, and answers when the outcome is known.

@@ -66,7 +66,7 @@ func (r *rig) startHub(t *testing.T, listen string, mod func(*link.HubConfig)) {
 	}
 	open := r.socket
 	r.sock = nil
-	h, err := link.NewHub(link.HubOptions{Config: c, Targets: r.targets, Carrier: &quic.Carrier{
+	h, err := link.NewHub(link.HubOptions{Config: c, Targets: r.targets, Transport: &quic.Transport{
 		Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 			sock, err := open(network, addr)
 			if r.sock == nil {
@@ -85,12 +85,12 @@ func (r *rig) startHub(t *testing.T, listen string, mod func(*link.HubConfig)) {
 	r.hub = h
 }
 
-// carrier returns an edge's carrier.
-func (r *rig) carrier() *quic.Carrier {
+// transport returns an edge's transport.
+func (r *rig) transport() *quic.Transport {
 	if r.net == nil {
-		return &quic.Carrier{}
+		return &quic.Transport{}
 	}
-	return &quic.Carrier{Network: &simnet.Override{UDP: r.net.listen}}
+	return &quic.Transport{Network: &simnet.Override{UDP: r.net.listen}}
 }
 
 func (r *rig) url() string { return "quic://" + r.hub.Addr().String() }
@@ -103,7 +103,7 @@ func (r *rig) edge(t *testing.T, url string, mod func(*link.EdgeOptions)) *link.
 			TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick,
 			Exports: []transfer.Export{{Stream: "READINGS", To: "PLANT"}},
 		},
-		Device: r.device, Sources: r.sources, States: r.states, Carrier: r.carrier(), Software: "test",
+		Device: r.device, Sources: r.sources, States: r.states, Transport: r.transport(), Software: "test",
 	}
 	if mod != nil {
 		mod(&o)

@@ -21,7 +21,7 @@ const (
 )
 
 // Knock implements [transport.Knocker].
-func (c *Carrier) Knock(ctx context.Context, addr netip.AddrPort, n int, interval time.Duration) bool {
+func (c *Transport) Knock(ctx context.Context, addr netip.AddrPort, n int, interval time.Duration) bool {
 	// A connected socket reports ICMP errors, which cost more than the knocks do.
 	sock, err := network.Or(c.Network).DialPacket(addr)
 	if err != nil {

@@ -261,7 +261,7 @@ func TestNoRoute(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var down atomic.Bool
 		e := r.edge(t, r.url(), func(o *link.EdgeOptions) {
-			o.Carrier = &quic.Carrier{Count: func(int, int) {}, Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
+			o.Transport = &quic.Transport{Count: func(int, int) {}, Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 				sock, err := r.net.listen(network, addr)
 				return routeless{sock, &down}, err
 			}}}
@@ -313,7 +313,7 @@ func TestProbesKeepTheAddress(t *testing.T) {
 	var current atomic.Pointer[session.Session]
 	e := r.edge(t, fmt.Sprintf("quic://127.0.0.2:%d", r.hub.Addr().(*net.UDPAddr).Port), func(o *link.EdgeOptions) {
 		o.Services = append(o.Services, current.Store)
-		o.Carrier = &quic.Carrier{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
+		o.Transport = &quic.Transport{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 			sock, err := net.ListenUDP(network, addr)
 			return oneSource{sock, &probes}, err
 		}}}

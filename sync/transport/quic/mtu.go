@@ -179,7 +179,7 @@ func (s secondSocket) WriteMsgUDP(p, oob []byte, addr *net.UDPAddr) (n, oobn int
 }
 
 // openSecond opens the second socket of a connection to addr.
-func (c *Carrier) openSecond(addr netip.AddrPort, gate *sizeGate) (*quicgo.Transport, error) {
+func (c *Transport) openSecond(addr netip.AddrPort, gate *sizeGate) (*quicgo.Transport, error) {
 	t, err := c.transport(networkOf(addr), ":0")
 	if err != nil {
 		return nil, err

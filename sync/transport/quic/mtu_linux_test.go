@@ -37,7 +37,7 @@ func relayed(t *testing.T) (edge *conn, hub transport.Conn, relay *udprelay.Rela
 	t.Cleanup(cancel)
 	certs := must(auth.LoadCertificates(&auth.ServerTLS{Dir: t.TempDir()}, false, slog.New(slog.DiscardHandler)))
 	o := transport.Options{TLS: certs.Config(), Key: certs.Key, Handshake: testwait.Patience, Idle: testwait.Patience}
-	ln := must(new(Carrier).Listen("127.0.0.1:0", o))
+	ln := must(new(Transport).Listen("127.0.0.1:0", o))
 	t.Cleanup(func() { ln.Close() })
 	relay = must(udprelay.New(ln.Addr().String()))
 	t.Cleanup(func() { relay.Close() })
@@ -50,7 +50,7 @@ func relayed(t *testing.T) (edge *conn, hub transport.Conn, relay *udprelay.Rela
 	relay.OnUp(count)
 	relay.OnDown(count)
 	o.TLS = must(auth.ClientConfig(&auth.ClientTLS{Pinned: certs.Fingerprint()}, "quic://"+relay.Addr(), "127.0.0.1"))
-	edge = must(new(Carrier).Dial(ctx, netip.MustParseAddrPort(relay.Addr()), o)).(*conn)
+	edge = must(new(Transport).Dial(ctx, netip.MustParseAddrPort(relay.Addr()), o)).(*conn)
 	t.Cleanup(func() { edge.Close(&frame.Error{}) })
 	hub = must(ln.Accept(ctx))
 	edge.sizer.running.Store(true) // the test decides, and not the machine's speed

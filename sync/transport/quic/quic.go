@@ -18,8 +18,8 @@ import (
 	"petiole/sync/transport"
 )
 
-// Carrier implements [transport.Carrier]. The zero value uses the system's UDP sockets.
-type Carrier struct {
+// Transport implements [transport.Transport]. The zero value uses the system's UDP sockets.
+type Transport struct {
 	Network network.Network // nil: the system's
 	// Count is told the bytes that dials and knocks send and receive, with IP headers. It may be nil.
 	Count func(sent, received int)
@@ -51,7 +51,7 @@ const (
 )
 
 // transport opens a socket. The caller must pass the result to closeTransport.
-func (c *Carrier) transport(family, addr string) (*quicgo.Transport, error) {
+func (c *Transport) transport(family, addr string) (*quicgo.Transport, error) {
 	quietQUIC()
 	sock, err := network.Or(c.Network).ListenPacket(family, addr)
 	return &quicgo.Transport{Conn: sock}, err
@@ -80,9 +80,9 @@ func config(o *transport.Options) *quicgo.Config {
 	}
 }
 
-// Dial implements [transport.Carrier]. Each connection has its own socket, so that a dead NAT
+// Dial implements [transport.Transport]. Each connection has its own socket, so that a dead NAT
 // binding does not affect the next one.
-func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
+func (c *Transport) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	t, err := c.transport(networkOf(addr), ":0")
 	if err != nil {
 		return nil, err
@@ -111,8 +111,8 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Opt
 	return dialed, nil
 }
 
-// Listen implements [transport.Carrier].
-func (c *Carrier) Listen(addr string, o transport.Options) (transport.Listener, error) {
+// Listen implements [transport.Transport].
+func (c *Transport) Listen(addr string, o transport.Options) (transport.Listener, error) {
 	purpose := "stateless reset"
 	if o.Node != "" { // each node needs its own key, or one node could reset another's connections (RFC 9000, section 21.11)
 		purpose += " " + o.Node

@@ -110,7 +110,7 @@ func TestAnswered(t *testing.T) {
 		}()
 		var calls atomic.Int32
 		var crowded atomic.Bool
-		_, err = new(Carrier).Dial(t.Context(), netip.MustParseAddrPort(hub.LocalAddr().String()), transport.Options{
+		_, err = new(Transport).Dial(t.Context(), netip.MustParseAddrPort(hub.LocalAddr().String()), transport.Options{
 			TLS: &tls.Config{ServerName: "hub", NextProtos: []string{frame.ALPN}}, Handshake: testwait.Patience,
 			Answered: func(c bool) bool { calls.Add(1); crowded.Store(c); return false },
 		})
@@ -131,7 +131,7 @@ func TestStrayPacketsAreNotCounted(t *testing.T) {
 		defer socks[i].Close()
 	}
 	edge, hub, total := socks[0], socks[1], 0
-	c := &Carrier{Count: func(_, received int) { total += received }}
+	c := &Transport{Count: func(_, received int) { total += received }}
 	sock := c.watch(edge, hub.LocalAddr().(*net.UDPAddr).AddrPort(), &transport.Options{})
 	for _, from := range socks[1:] {
 		if _, err := from.WriteTo(make([]byte, 100), edge.LocalAddr()); err != nil {

@@ -47,7 +47,7 @@ func logBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
 
 // watch returns a socket that counts its traffic, and that applies o.Sparing and o.Answered.
 // Simulated sockets ignore o.Answered.
-func (c *Carrier) watch(sock net.PacketConn, peer netip.AddrPort, o *transport.Options) net.PacketConn {
+func (c *Transport) watch(sock net.PacketConn, peer netip.AddrPort, o *transport.Options) net.PacketConn {
 	w := &watcher{count: c.Count, header: 20 + 8, sparing: o.Sparing, port: int(peer.Port())}
 	if networkOf(peer) == "udp6" {
 		w.header = 40 + 8

@@ -25,8 +25,8 @@ const (
 	acceptPause = 100 * time.Millisecond
 )
 
-// Listen implements [transport.Carrier].
-func (c *Carrier) Listen(addr string, o transport.Options) (_ transport.Listener, err error) {
+// Listen implements [transport.Transport].
+func (c *Transport) Listen(addr string, o transport.Options) (_ transport.Listener, err error) {
 	l := &listener{opts: o, ready: make(chan *conn), handshakes: pending.NewSet(maxHandshakes, handshakeGrace)}
 	l.socket, err = network.Quiet(c.Network, nil).Listen(addr)
 	if err != nil {

@@ -17,8 +17,8 @@ import (
 	"petiole/sync/transport"
 )
 
-// Carrier implements [transport.Carrier]. The zero value uses the system's sockets.
-type Carrier struct {
+// Transport implements [transport.Transport]. The zero value uses the system's sockets.
+type Transport struct {
 	Network network.Network // nil: the system's
 	// Count is called with an estimate of the bytes that dialed connections take on the wire,
 	// including IP headers and failed attempts. It may be nil.
@@ -28,11 +28,11 @@ type Carrier struct {
 	Small atomic.Bool
 }
 
-// CanBeSmall reports whether [Carrier.Small] works on this system.
+// CanBeSmall reports whether [Transport.Small] works on this system.
 func CanBeSmall() bool { return limitSegments != nil }
 
-// Dial implements [transport.Carrier].
-func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
+// Dial implements [transport.Transport].
+func (c *Transport) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	sock, err := c.Open(ctx, netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()).String())
 	if err != nil {
 		return nil, err
@@ -41,8 +41,8 @@ func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o transport.Opt
 }
 
 // Open makes a TCP connection to "host:port", for [Client]. In between, the caller may ask a proxy
-// for a tunnel, or wait for another carrier.
-func (c *Carrier) Open(ctx context.Context, addr string) (sock net.Conn, err error) {
+// for a tunnel, or wait for another transport.
+func (c *Transport) Open(ctx context.Context, addr string) (sock net.Conn, err error) {
 	began, size := time.Now(), packet
 	via := network.Quiet(c.Network, nil) // the link has its own pings, and the system's would cost more than they do
 	if c.Small.Load() && CanBeSmall() {

@@ -42,7 +42,7 @@ func simulate(t *testing.T, test func(r *rig)) {
 		certs, err := auth.LoadCertificates(&auth.ServerTLS{Dir: t.TempDir()}, false, slog.New(slog.DiscardHandler))
 		r.check(err)
 		r.client = transport.Options{TLS: certs.Config(), Handshake: 10 * time.Second, Idle: idle}
-		r.ln, err = (&Carrier{Network: r.net.Host("hub")}).Listen(":1", r.client)
+		r.ln, err = (&Transport{Network: r.net.Host("hub")}).Listen(":1", r.client)
 		r.check(err)
 		defer time.Sleep(2 * idle) // let the connections end
 		defer r.ln.Close()
@@ -62,7 +62,7 @@ func (r *rig) check(err error) {
 
 func (r *rig) pair() (edge, hub transport.Conn) {
 	r.Helper()
-	edge, err := (&Carrier{Network: r.net.Host("edge")}).Dial(r.Context(), r.ln.Addr().(*net.TCPAddr).AddrPort(), r.client)
+	edge, err := (&Transport{Network: r.net.Host("edge")}).Dial(r.Context(), r.ln.Addr().(*net.TCPAddr).AddrPort(), r.client)
 	r.check(err)
 	hub, err = r.ln.Accept(r.Context())
 	r.check(err)

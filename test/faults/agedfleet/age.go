@@ -23,14 +23,14 @@ import (
 	"petiole/node"
 )
 
-// A book's past has the form and the size of one that has lived through 1,000 days.
+// A completeness log's past has the form and the size of one that has lived through 1,000 days.
 const (
 	gaps, swaps = 33, 3
 	day         = 24 * time.Hour
 	keptMarks   = 31
 )
 
-// age gives each book a past while the hub is stopped. The sink then rebuilds its periods. All sites link again.
+// age gives each completeness log a past while the hub is stopped. The sink then rebuilds its periods. All sites link again.
 func (w *world) age() {
 	w.eachSite((*site).stop)
 	w.stopHub()
@@ -47,7 +47,7 @@ func (w *world) age() {
 	}))
 }
 
-// ageBooks runs the nodes in this process, without edges and sinks, because only a hub can write the books.
+// ageBooks runs the nodes in this process, without edges and sinks, because only a hub can write the completeness logs.
 func (w *world) ageBooks() {
 	var nodes []*node.Node
 	for _, n := range w.office.Nodes {
@@ -64,7 +64,7 @@ func (w *world) ageBooks() {
 	w.Await(func() error {
 		for _, n := range nodes {
 			ctx, cancel := context.WithTimeout(w.Ctx, 5*time.Second)
-			st, ok := n.Engine.StreamOf(accounts.Global, tracker.BooksStream)
+			st, ok := n.Engine.StreamOf(accounts.Global, tracker.CompletenessStream)
 			leads := ok && ingest.Confirm(ctx, st) == nil
 			cancel()
 			if leads {
@@ -90,10 +90,10 @@ func (w *world) ageBooks() {
 	}
 }
 
-// object is a part of a book's JSON record.
+// object is a part of a completeness log's JSON record.
 type object = map[string]any
 
-// aged returns the record of a book that has one line, with a past from start on.
+// aged returns the record of a completeness log that has one line, with a past from start on.
 func aged(record []byte, start, now time.Time) ([]byte, error) {
 	var book object
 	var parts struct{ Lines []object }

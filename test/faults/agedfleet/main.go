@@ -5,12 +5,12 @@
 //
 //	growth   the processor time with which a tenth of the sites, and all, join and return
 //	young    a round of marks, the hub without links, and `reconcile` for yesterday
-//	aged     the same with 33 gaps and 3 swaps in each book
+//	aged     the same with 33 gaps and 3 swaps in each completeness log
 //	orders   the processor time of a lone order, in a fleet of its own
 //
 // A missed aim is only reported. The run fails if ten times the sites cost more than 15 times the processor time.
 // The sites run in this process, with their stores in /dev/shm. Each needs 2 MB of memory and 9 file descriptors.
-// This program's own hub ages the books. So a cluster of an earlier release cannot run the case aged.
+// This program's own hub ages the completeness logs. So a cluster of an earlier release cannot run the case aged.
 //
 //	go run ./test/faults/agedfleet
 //	go run ./test/faults/agedfleet -cluster

@@ -64,7 +64,7 @@ func (o *options) idle(ctx context.Context) error {
 			if err := errors.Join(s.linked(ctx, ""), rig.Pause(ctx, 2*time.Minute)); err != nil {
 				return err
 			}
-			return o.judgeCost(ctx, s, "an idle link over "+carrier, 550*time.Second, limits[carrier]) // whole intervals of both carriers
+			return o.judgeCost(ctx, s, "an idle link over "+carrier, 550*time.Second, limits[carrier]) // whole intervals of both transports
 		})
 	})
 }

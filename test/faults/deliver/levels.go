@@ -89,7 +89,7 @@ func (s *server) needs(ctx context.Context) (needs, error) {
 	return needs{usage.Anon >> 20, goroutines, descriptors, sizeOf(s.store) >> 20, books >> 10}, errors.Join(err1, err2, err3, err4, err5)
 }
 
-// books returns the size of a hub's records of periods. An edge has none.
+// completeness logs returns the size of a hub's records of periods. An edge has none.
 func (s *server) books(ctx context.Context) (size int64, err error) {
 	if s.login != nil { // a plant admits only its machines
 		return 0, nil

@@ -6,7 +6,7 @@
 // deliver. Each must arrive once and in order. In the case "backlog" a slow subscriber must get a whole backlog,
 // and the hub must need little more memory for it than for half of it. With -soak, three nodes, a site and twenty edges
 // also run a rule, orders, a bridge, sinks with `remember` and `hub reconcile`, through cuts. A fleet file gives them linger, opening hours and logins.
-// Their memory, goroutines, descriptors, disk and books must level off.
+// Their memory, goroutines, descriptors, disk and completeness logs must level off.
 //
 //	go run ./test/faults/deliver
 //	PETIOLE_FULL=1 go run ./test/faults/deliver   # 20,000 messages, and a backlog of 200,000

@@ -169,7 +169,7 @@ func (c *company) audit(ctx context.Context) error {
 		if !v.OK() || v.Found == 0 {
 			return errors.New(v.String())
 		}
-		if l := r.Edges[i].Exports[0].Counts(); l.Stored != uint64(len(held)) || l.Waiting > 0 || l.Lost != (fleet.Losses{}) || l.Surplus.Msgs > 0 {
+		if l := r.Edges[i].Exports[0].Counts(); l.Stored != uint64(len(held)) || l.Waiting > 0 || l.Lost != (fleet.Losses{}) || l.PossibleDuplicates.Msgs > 0 {
 			return fmt.Errorf("the hub has %d messages of %s, and the ledger %+v", len(held), s.name, l)
 		}
 		found, cuts = found+int64(v.Found), cuts+s.cuts.Load()

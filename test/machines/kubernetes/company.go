@@ -18,7 +18,7 @@ const password = `7k "a" 'b' #$c\,`
 // company is a hub of three nodes and two edges on a real node. Each of the three has a till.
 type company struct {
 	hub       release
-	quic, tcp release // each edge may use only that carrier
+	quic, tcp release // each edge may use only that transport
 	tills     []*till // the hub's first
 }
 

@@ -515,7 +515,7 @@ func (k *copies) checkExport(b *branch, places map[copyItem][]uint64) error {
 		return err
 	case ledger.Waiting > 0:
 		return stuck("%d messages wait for %s", ledger.Waiting, b.exportTo)
-	case surplus > 0 && ledger.Surplus.Msgs == 0 && !k.c.ever(k.c.hubs, restored):
+	case surplus > 0 && ledger.PossibleDuplicates.Msgs == 0 && !k.c.ever(k.c.hubs, restored):
 		return hidden("%s has %d messages twice, but the ledger says %v", b.exportTo, surplus, ledger.Details())
 	case ledger.Lost.Total().Msgs > 0 && len(b.copy.history()) == 0:
 		return doubled("%s lacks nothing, but the ledger says %v", b.exportTo, ledger.Details())

@@ -73,7 +73,7 @@ func (c *company) hubKnows() error {
 	return nil
 }
 
-// unmended are the states whose causes a history may leave behind. A sound world does not mend them.
+// unmended are the states whose causes a history may leave behind. A sound world does not fix them.
 var unmended = []health.Code{health.CopyFailing, health.RetainedHeld}
 
 // acknowledged acknowledges all events at the hub. It returns an error while any check fails all the same.

@@ -60,7 +60,7 @@ func (c *company) reload(m *machine) {
 	})
 }
 
-func (c *company) changeCarrier(a args) {
+func (c *company) changeTransport(a args) {
 	m := c.machine(a["at"])
 	m.set(linkBlock, "carrier", "carrier: "+a["to"])
 	c.reload(m)

@@ -375,7 +375,7 @@ func (c *company) checkSurplus(shop *machine, stream string, repeats uint64) err
 		return nil
 	}
 	ledger, err := c.ledger(shop, stream)
-	if err == nil && (ledger.Surplus.Msgs == 0 || well(c.ends(shop)...)) {
+	if err == nil && (ledger.PossibleDuplicates.Msgs == 0 || well(c.ends(shop)...)) {
 		return hidden("%s has %d messages of %s twice, but the ledger says %v", stream, repeats, shop.Name, ledger.Details())
 	}
 	return err

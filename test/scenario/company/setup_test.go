@@ -123,8 +123,8 @@ func (c *company) build(l layout) {
 	for _, name := range l.shops {
 		// An invitation must permit something, also without activities.
 		m := &machine{Machine: c.AddEdge(name), isShop: true, rights: registry.Rights{Streams: []string{"UNUSED"}}}
-		if carrier := c.options["carrier"]; carrier != "any" {
-			m.set(linkBlock, "carrier", "carrier: "+carrier)
+		if via := c.options["carrier"]; via != "any" {
+			m.set(linkBlock, "carrier", "carrier: "+via)
 		}
 		if c.options.yes("accounts") {
 			m.set(linkBlock, "account", "account: "+mainAccount)

@@ -25,7 +25,7 @@ func (c *company) verbs() []verb {
 		{"revoke", 1, "at=SHOP for=20s|2s", c.revoke},
 		{"drain", 2, "at=HUB for=20s|2s", c.drain},
 		{"budget", 2, "at=SHOP limit=rate|monthly for=40s|5s", c.budget},
-		{"change-carrier", 2, "at=SHOP to=tcp|quic", c.changeCarrier},
+		{"change-carrier", 2, "at=SHOP to=tcp|quic", c.changeTransport},
 		{"audit", 1, "", c.audit},
 	}
 }
@@ -57,7 +57,7 @@ func (c *company) isolate(m *machine, way string) (mend func()) {
 		for _, l := range lines {
 			c.cuts[l]--
 			if c.cuts[l] == 0 {
-				c.Net.Mend(l[0], l[1])
+				c.Net.Repair(l[0], l[1])
 			}
 		}
 		end()

@@ -109,7 +109,7 @@ func (c *cell) surplus() (msgs uint64) {
 	c.Must("list the edges", err)
 	for _, x := range r.Edges[0].Exports {
 		if x.Target() == c.to {
-			msgs += x.Counts().Surplus.Msgs
+			msgs += x.Counts().PossibleDuplicates.Msgs
 		}
 	}
 	return msgs

@@ -55,7 +55,7 @@ var actions = []action{
 	{"stall the hub's disk and restart the edge", 2, (*run).stallHub, false},
 	{"damage a message at the hub", 2, (*run).damageAtHub, false},
 	{"purge while the edge's clock is wrong", 2, (*run).purgeInAnotherYear, false},
-	{"cut or mend the network", 4, (*run).toggleNetwork, false},
+	{"cut or fix the network", 4, (*run).toggleNetwork, false},
 	{"lose acknowledgements", 1, (*run).loseAcks, false},
 	{"revoke or grant the hub's streams", 2, (*run).toggleRights, false},
 	{"fill or empty the edge's disk", 1, (*run).toggleEdgeDisk, false},
@@ -393,7 +393,7 @@ func (r *run) replace() bool {
 	before := sum(known)
 	orphaned := slices.DeleteFunc(known, func(x fleet.Export) bool { _, exists := r.hub.stream(x.To); return exists })
 	r.edge.Stop()
-	time.Sleep(time.Millisecond) // a stop before the invitation is no farewell
+	time.Sleep(time.Millisecond) // a stop before the invitation is no final report
 	r.cut(false)
 	r.edge.ReplaceDisk(nil)
 	r.edgeBackup, r.hubBackup = nil, nil

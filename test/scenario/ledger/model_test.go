@@ -172,7 +172,7 @@ func (m *model) verify(edge *fleet.Edge) {
 		want.Lost[fleet.Deleted].Msgs += n - least
 	}
 	m.unsure = 0
-	if got.Surplus.Msgs > 0 {
+	if got.PossibleDuplicates.Msgs > 0 {
 		failf("the edge has %s", describe(&got))
 	}
 	for _, c := range got.Alarms() {

@@ -47,8 +47,8 @@ func (r *run) expectAll(t *testing.T, want string, surplus uint64) {
 		t.Errorf("the hub has %v, want %s", ids, want)
 	}
 	for _, e := range []fleet.Edge{r.page(), *r.atHub()} {
-		if l := sum(e.Exports); l.Stored != uint64(len(ids)) || l.Waiting+l.Lost.Total().Msgs > 0 || l.Surplus.Msgs != surplus {
-			t.Errorf("with %v at the hub: %s, surplus %d", ids, describe(&l), l.Surplus.Msgs)
+		if l := sum(e.Exports); l.Stored != uint64(len(ids)) || l.Waiting+l.Lost.Total().Msgs > 0 || l.PossibleDuplicates.Msgs != surplus {
+			t.Errorf("with %v at the hub: %s, surplus %d", ids, describe(&l), l.PossibleDuplicates.Msgs)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func (c *chain) wantRefusal(groups, flag, text string) {
 	c.T.Helper()
 	r, err := c.try(groups)
 	c.Must("apply", err)
-	if r.Done || strings.Join(r.Needs, " ") != flag || !strings.Contains(fmt.Sprint(r.Refusals, r.Harms), text) {
+	if r.Done || strings.Join(r.Needs, " ") != flag || !strings.Contains(fmt.Sprint(r.Refusals, r.RiskyChanges), text) {
 		c.T.Fatalf("got %+v, want it to need %s, and to say %q", r, flag, text)
 	}
 }

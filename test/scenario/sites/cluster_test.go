@@ -42,12 +42,12 @@ func runShop(t *testing.T, sales nats.StreamConfig, script func(*shop)) {
 	run(t, func(w *world) { script(w.addShop(sales, "a", "b", "c")) })
 }
 
-// holder waits until one of the running nodes holds the link.
+// link leader waits until one of the running nodes holds the link.
 func (s *shop) holder() (holder *scenario.Machine) {
 	s.T.Helper()
 	s.Await("a holder", func() error {
 		for _, holder = range s.nodes {
-			if n := holder.Node(); n != nil && (len(s.nodes) == 1 || n.Cluster().Meta().Leader == holder.Name && n.Status().LinkHolder == holder.Name) {
+			if n := holder.Node(); n != nil && (len(s.nodes) == 1 || n.Cluster().Meta().Leader == holder.Name && n.Status().LinkLeader == holder.Name) {
 				return nil
 			}
 		}
@@ -56,7 +56,7 @@ func (s *shop) holder() (holder *scenario.Machine) {
 	return holder
 }
 
-// roles returns the holder, and the other two nodes.
+// roles returns the link leader, and the other two nodes.
 func (s *shop) roles() (holder, second, third *scenario.Machine) {
 	i := slices.Index(s.nodes, s.holder())
 	return s.nodes[i], s.nodes[(i+1)%3], s.nodes[(i+2)%3]
@@ -155,7 +155,7 @@ func TestHeadOfficeHearsOfEachNode(t *testing.T) {
 		s.sell(second, 3)
 		s.shows("a standby's status", holder.Name+" true 3", func() any {
 			if st := second.Node().Status(); st.Hub != nil {
-				return fmt.Sprintln(st.LinkHolder, st.Hub.Connected, st.Hub.Exports[0].Ledger.Stored)
+				return fmt.Sprintln(st.LinkLeader, st.Hub.Connected, st.Hub.Exports[0].Ledger.Stored)
 			}
 			return nil
 		})
@@ -210,7 +210,7 @@ func TestLossesAndRefusalsOutliveTheHolder(t *testing.T) {
 	})
 }
 
-// A holder's replica may lag, because the other two nodes commit without it.
+// A link leader's replica may lag, because the other two nodes commit without it.
 func TestMarkWaitsForTheStreamsLeader(t *testing.T) {
 	runShop(t, nats.StreamConfig{}, func(s *shop) {
 		holder, leader, _ := s.roles()
@@ -229,7 +229,7 @@ func TestMarkWaitsForTheStreamsLeader(t *testing.T) {
 	})
 }
 
-// The node that takes over lacks what the former holder has sent, for a while.
+// The node that takes over lacks what the former link leader has sent, for a while.
 func TestLaggingNodeTakesOver(t *testing.T) {
 	runShop(t, nats.StreamConfig{}, func(s *shop) {
 		holder, leader, lagging := s.roles()
@@ -248,7 +248,7 @@ func TestLaggingNodeTakesOver(t *testing.T) {
 	})
 }
 
-// hang keeps a holder from giving its link up, as a slow reload does.
+// hang keeps a link leader from giving its link up, as a slow reload does.
 func (s *shop) hang(m *scenario.Machine) (wake func()) {
 	woken := make(chan struct{})
 	go func() { _ = m.Node().Reconfigure(func() error { <-woken; return nil }) }()
@@ -270,7 +270,7 @@ func TestDeposedHolderSendsOn(t *testing.T) {
 		s.wantSales()
 		s.Net.Heal()
 		s.Cut(next, leader)
-		time.Sleep(30 * time.Second) // head office answers with more than the new holder has
+		time.Sleep(30 * time.Second) // head office answers with more than the new link leader has
 		s.Net.Heal()
 		wake()
 		s.wantWhole()

@@ -70,7 +70,7 @@ func TestClusteredShopMovesBelowAPlant(t *testing.T) {
 				s.Must("join", other.JoinWith(token, config.Choices{NoResend: noResend}))
 				s.shows("the unsent sale", "sale-3]", func() any { return s.payloads(plant, "SALES") })
 
-				holder.Kill() // the next holder must leave out the same
+				holder.Kill() // the next link leader must leave out the same
 				s.sell(other, 1)
 				quiesce()
 				s.shows("the plant's stream", atPlant, func() any { return s.payloads(plant, "SALES") })

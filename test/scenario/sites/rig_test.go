@@ -125,7 +125,7 @@ func (w *world) wantLedger(stored, lost, refused int) {
 			return "no report"
 		}
 		l := e.Exports[0].Counts()
-		return fmt.Sprintf(format, l.Stored, l.Waiting, l.Lost.Total().Msgs, l.Refused.Msgs, l.Surplus.Msgs)
+		return fmt.Sprintf(format, l.Stored, l.Waiting, l.Lost.Total().Msgs, l.Refused.Msgs, l.PossibleDuplicates.Msgs)
 	})
 }
 

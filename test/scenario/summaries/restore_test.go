@@ -114,8 +114,8 @@ func TestRuleSkipsOnlyProvenReadings(t *testing.T) {
 				p.publish(100)
 				p.finish(c.reduced)
 				p.expect(append(c.sent, c.summaries...)...)
-				if l, _ := p.ledger("OUT/raw"); l.Surplus.Msgs != uint64(c.reduced-1) {
-					p.T.Errorf("%d of the backup's readings count as possible repeats, want %d", l.Surplus.Msgs, c.reduced-1)
+				if l, _ := p.ledger("OUT/raw"); l.PossibleDuplicates.Msgs != uint64(c.reduced-1) {
+					p.T.Errorf("%d of the backup's readings count as possible repeats, want %d", l.PossibleDuplicates.Msgs, c.reduced-1)
 				}
 			})
 		})
@@ -148,8 +148,8 @@ func TestSnapshotIsNewerThanTheStore(t *testing.T) {
 			p.Must("delete the stream", p.js.DeleteStream("APP"))
 			must(snapshot.Restore(p.client))
 			p.expect(append(sent, "3", "2")...)
-			if l, _ := p.ledger("OUT/raw"); l.Surplus.Msgs != uint64(repeats) {
-				p.T.Errorf("%d readings count as possible repeats, want %d", l.Surplus.Msgs, repeats)
+			if l, _ := p.ledger("OUT/raw"); l.PossibleDuplicates.Msgs != uint64(repeats) {
+				p.T.Errorf("%d readings count as possible repeats, want %d", l.PossibleDuplicates.Msgs, repeats)
 			}
 		})
 	}
@@ -293,7 +293,7 @@ func TestRefetchLeavesOutReducedReadings(t *testing.T) {
 			p.hub.Start()
 			p.expect("1", "30/2", "2", "3")
 			p.Await("a sound ledger", func() error {
-				if l, failure := p.ledger("OUT"); l.Waiting+l.Lost.Total().Msgs+l.Surplus.Msgs > 0 || failure != "" {
+				if l, failure := p.ledger("OUT"); l.Waiting+l.Lost.Total().Msgs+l.PossibleDuplicates.Msgs > 0 || failure != "" {
 					return fmt.Errorf("got %+v; %s", l, failure)
 				}
 				return nil

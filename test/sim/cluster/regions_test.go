@@ -56,7 +56,7 @@ func acrossRegions(t *testing.T, p plan, sizes []int, script func(*regions)) {
 
 // join gives a node its gateway.
 func (r *regions) join(p *process, o *member.Options) {
-	o.Gateway, o.Cluster.Tags = &gateway.Options{Listen: gatewayPort, Receipts: p.w.mqtt}, []string{"region:" + p.cluster}
+	o.Gateway, o.Cluster.Tags = &gateway.Options{Listen: gatewayPort, Confirmations: p.w.mqtt}, []string{"region:" + p.cluster}
 	for _, name := range slices.Compact(slices.Clone(p.w.clusters)) {
 		remote := gateway.Remote{Name: name}
 		for _, m := range p.w.in(name) {

@@ -18,11 +18,11 @@ func (b *Builder) Report() fleet.Report {
 	r := b.Scope.Report()
 	r.Hub.Streams = tracker.Streams(r.Edges, b.Scope.Measure)
 	tracker.MarkStale(r.Edges, b.Scope.Outlines)
-	r.Harms = change.Conditions(b.Impact.Alarming(&r))
+	r.RiskyChanges = change.Conditions(b.Impact.Alarming(&r))
 	if laggards := b.Registry.Laggards(); len(laggards) > 0 {
-		r.Harms = append(r.Harms, change.Skipped(laggards, change.ReportsByKey(r.Edges), b.Registry.Secrets())...)
+		r.RiskyChanges = append(r.RiskyChanges, change.Skipped(laggards, change.ReportsByKey(r.Edges), b.Registry.Secrets())...)
 	}
-	r.Harms = append(r.Harms, b.distrust(&r)...)
+	r.RiskyChanges = append(r.RiskyChanges, b.distrust(&r)...)
 	b.applyPlans(&r)
 	r.Secrets = slices.Sorted(maps.Keys(b.Registry.Secrets()))
 	b.addRollout(&r)

@@ -80,8 +80,8 @@ func (p *Planner) checkAccount(given string) error {
 // checkImportDeliveries refuses the imports of a plan that the edge would not deliver.
 func (p *Planner) checkImportDeliveries(r *registry.Rights) error {
 	for _, im := range r.Imports {
-		if slip := config.FilterSlip(im); im.Deliver && slip != nil {
-			return commands.Usage("the import of %s would deliver nothing: %s; %s", im.Stream, slip.What(), slip.Remedy())
+		if typo := config.FilterTypo(im); im.Deliver && typo != nil {
+			return commands.Usage("the import of %s would deliver nothing: %s; %s", im.Stream, typo.What(), typo.Remedy())
 		}
 		if !im.Deliver {
 			continue

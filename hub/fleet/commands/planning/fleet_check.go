@@ -18,8 +18,8 @@ import (
 
 // FileCheck has the remarks on a fleet file without mistakes.
 type FileCheck struct {
-	Warnings []string         `json:"warnings,omitempty"`
-	Harms    []change.Summary `json:"harms"`
+	Warnings     []string         `json:"warnings,omitempty"`
+	RiskyChanges []change.Summary `json:"harms"`
 }
 
 // CheckFile finds the mistakes that a file shows by itself. It applies the file to an empty hub that has invited
@@ -81,12 +81,12 @@ func (c *fleetChange) applyToNamed(ctx context.Context) (result FileCheck, mista
 			}
 			return next, nil
 		},
-		Review: func(p *registry.Proposal) ([]registry.Harm, error) {
+		Review: func(p *registry.Proposal) ([]registry.RiskyChange, error) {
 			c.effects = change.Consequences(p, change.Facts{})
 			return nil, errWithheld
 		},
 	})
-	result.Harms = change.Warnings(slices.DeleteFunc(c.harms(), func(h registry.Harm) bool { return h.Code != health.SubjectsShared }))
+	result.RiskyChanges = change.Warnings(slices.DeleteFunc(c.riskyChanges(), func(h registry.RiskyChange) bool { return h.Code != health.SubjectsShared }))
 	return result, append(mistakes, withheldIsDone(err))
 }
 

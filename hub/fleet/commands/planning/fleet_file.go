@@ -52,18 +52,18 @@ type FleetRequest struct {
 
 // FleetResult says what a [FleetRequest] does, or would do.
 type FleetResult struct {
-	Done      bool             `json:"done"`             // false for a diff, and if Refusals or Harms have stopped it
-	Undoes    *registry.Step   `json:"undoes,omitempty"` // set for an undo
-	Changes   []change.Summary `json:"changes"`
-	Regroups  bool             `json:"groups_change"`
-	Unchanged int              `json:"unchanged"`
-	Unmatched []string         `json:"unmatched"` // the edges that no group matches
-	Skipped   []change.Summary `json:"skipped"`   // the edges that are too old for their group, or not ready
-	Notes     []change.Summary `json:"notes"`
-	Warnings  []string         `json:"warnings,omitempty"` // about the file
-	Harms     []change.Summary `json:"harms"`
-	Refusals  []change.Summary `json:"refusals"`
-	Needs     []string         `json:"needs"` // the flags that the request lacks
+	Done         bool             `json:"done"`             // false for a diff, and if Refusals or RiskyChanges have stopped it
+	Undoes       *registry.Step   `json:"undoes,omitempty"` // set for an undo
+	Changes      []change.Summary `json:"changes"`
+	Regroups     bool             `json:"groups_change"`
+	Unchanged    int              `json:"unchanged"`
+	Unmatched    []string         `json:"unmatched"` // the edges that no group matches
+	Skipped      []change.Summary `json:"skipped"`   // the edges that are too old for their group, or not ready
+	Notes        []change.Summary `json:"notes"`
+	Warnings     []string         `json:"warnings,omitempty"` // about the file
+	RiskyChanges []change.Summary `json:"harms"`
+	Refusals     []change.Summary `json:"refusals"`
+	Needs        []string         `json:"needs"` // the flags that the request lacks
 
 	Hours  []change.Summary `json:"hours_changes,omitempty"`
 	Advice []string         `json:"advice,omitempty"` // on new password hashes
@@ -302,7 +302,7 @@ func (c *fleetChange) refuse(u *registry.Updated, flag, reason string) {
 }
 
 func (c *fleetChange) result(ctx context.Context) *FleetResult {
-	r := &FleetResult{Undoes: c.Undoes, Unmatched: []string{}, Harms: c.warnings(), Refusals: change.Summarise(c.refusals)}
+	r := &FleetResult{Undoes: c.Undoes, Unmatched: []string{}, RiskyChanges: c.warnings(), Refusals: change.Summarise(c.refusals)}
 	r.Needs = append([]string{}, slices.Sorted(maps.Keys(c.needs))...)
 	r.Hours = hoursChanges(c.Proposal)
 	var changes, skipped []change.Summary

@@ -72,10 +72,10 @@ func (r *review) hoursNotes(changes []change.Summary) (notes []change.Summary) {
 	return notes
 }
 
-// staysOpen says why an edge does not rest under its new hours, or returns "". shut is what those say of the present.
+// staysOpen says why an edge stays open under its new hours, or returns "". shut is what those say of the present.
 func staysOpen(e *fleet.Edge, shut bool) string {
 	away := !e.Online && !e.Seen.IsZero()
-	excused := e.Paused || e.Hours != nil && e.Hours.Rests
+	excused := e.Paused || e.Hours != nil && e.Hours.InClosedHours
 	switch {
 	case e.HasEdges():
 		return "its time stays open, because it is a site with edges: give those their hours at the site"

@@ -25,7 +25,7 @@ type InviteRequest struct {
 	Names           []invite.Name `json:"names,omitempty"` // a list of names, used instead of Name
 	Replace         bool          `json:"replace,omitempty"`
 	Collect         bool          `json:"collect,omitempty"` // with Replace, as in [registry.Retirement]
-	Close           string        `json:"close,omitempty"`   // with Replace, the reason of a [registry.SignOff]
+	Close           string        `json:"close,omitempty"`   // with Replace, the reason of a [registry.DeviceSignOff]
 	registry.Rights               // the edge's rights; if Replace is set, an empty field keeps the edge's current value
 	Expected        *plan.Expect  `json:"expected,omitempty"` // for the exports in Rights, or without any for the edge
 	Options         registry.Edit `json:"options,omitzero"`   // the flags that were given, because Rights cannot tell false from absent
@@ -53,8 +53,8 @@ type InviteResponse struct {
 	Guess  bool         `json:"urls_guessed"` // true if the URLs were taken from the machine's network interfaces, so edges may not be able to reach them
 	Tokens []Invitation `json:"invitations"`
 
-	Warnings []string        `json:"warnings,omitempty"`
-	Harms    []registry.Harm `json:"harms,omitempty"`
+	Warnings     []string               `json:"warnings,omitempty"`
+	RiskyChanges []registry.RiskyChange `json:"harms,omitempty"`
 	// ClosedFrom is where the time begins that a replacement has signed for, or zero.
 	ClosedFrom time.Time `json:"closed_from,omitzero"`
 	// Plans says what a dry run would grant.
@@ -105,7 +105,7 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 	}
 	i.tokens = p.newTokenChooser(i.Manage || mentions(i.Rights, "{name}"), i.ExportsOnly(), i.account(), append(slices.Clone(i.Names), invite.Name{Name: i.Name}))
 	r := &review{Planner: p, given: i.Rights, Intent: i.Intent}
-	i.by, i.review, i.groupOf = admin.CallerOf(ctx), r.judge(func() error { return cmp.Or(ctx.Err(), r.refuseHarms()) }), p.groupFinder()
+	i.by, i.review, i.groupOf = admin.CallerOf(ctx), r.judge(func() error { return cmp.Or(ctx.Err(), r.refuseRiskyChanges()) }), p.groupFinder()
 	if err := p.checkReadmitted(ctx, i, out); err != nil {
 		return nil, err
 	}
@@ -121,7 +121,7 @@ func (p *Planner) invite(ctx context.Context, i *InviteRequest) (*InviteResponse
 	if err := withheldIsDone(err); err != nil {
 		return nil, err
 	}
-	out.Warnings, out.Harms = append(out.Warnings, i.warnings(ctx, r)...), r.harms()
+	out.Warnings, out.RiskyChanges = append(out.Warnings, i.warnings(ctx, r)...), r.riskyChanges()
 	if i.DryRun {
 		out.Tokens, out.Plans = []Invitation{}, grantsOf(r.Updates)
 		return out, nil
@@ -279,7 +279,7 @@ func (p *Planner) replace(ctx context.Context, i *InviteRequest, out *InviteResp
 	}
 	request.Retirement.Collect = i.Collect
 	if i.Close != "" {
-		if request.Retirement.SignOff, out.ClosedFrom, err = commands.SignOff(ctx, p.Scope, &d, i.Close); err != nil {
+		if request.Retirement.SignOff, out.ClosedFrom, err = commands.SignOffDevice(ctx, p.Scope, &d, i.Close); err != nil {
 			return nil, err
 		}
 	}

@@ -91,7 +91,7 @@ func (i *InviteRequest) backlogWarnings(d *registry.Device, old *fleet.Edge) []s
 	}
 	warning := fmt.Sprintf("the old computer of %q was last heard at %s: what it has taken since is only on its disk, so keep that; `hub edges collect` lets it deliver",
 		d.Name, old.Seen.UTC().Format(time.DateTime+" MST"))
-	if len(old.Books) > 0 && commands.MaySignOff(old) {
+	if len(old.Completeness) > 0 && commands.MaySignOff(old) {
 		warning += ". If it has not run since, repeat the command with --close REASON"
 	}
 	return []string{warning}

@@ -48,7 +48,7 @@ type Engine interface {
 
 // Scope reaches the edges of all nodes. pool.Listener documents the methods.
 type Scope interface {
-	commands.Books
+	commands.Periods
 	Sync(context.Context) error
 	URLs() []string
 }

@@ -50,17 +50,17 @@ func withheldIsDone(err error) error {
 
 // judge returns the [registry.Review]. decide sees the effects, and may cancel the change.
 func (r *review) judge(decide func() error) registry.Review {
-	return func(p *registry.Proposal) ([]registry.Harm, error) {
+	return func(p *registry.Proposal) ([]registry.RiskyChange, error) {
 		after := p.After()
-		facts := change.Facts{Reports: r.reports, Running: r.running, Given: r.given, Streams: change.StreamsOf(p.Harms, slices.Concat(p.Targets, after)...)}
+		facts := change.Facts{Reports: r.reports, Running: r.running, Given: r.given, Streams: change.StreamsOf(p.RiskyChanges, slices.Concat(p.Targets, after)...)}
 		change.AddNewBuckets(facts.Streams, p.Updates)
 		r.Impact.Measure(facts.Streams, after)
 		r.Proposal, r.effects = p, change.Consequences(p, facts)
 		if err := decide(); err != nil || r.DryRun {
 			return nil, cmp.Or(err, errWithheld)
 		}
-		open := p.Harms
-		if r.reports != nil { // a mended harm must not return with a change that is meant
+		open := p.RiskyChanges
+		if r.reports != nil { // a fixed harm must not return with a change that is meant
 			open, _ = change.Open(open, p.Targets, facts, p.Time)
 		}
 		for i := range r.effects {
@@ -72,9 +72,9 @@ func (r *review) judge(decide func() error) registry.Review {
 	}
 }
 
-func (r *review) harms() (all []registry.Harm) {
+func (r *review) riskyChanges() (all []registry.RiskyChange) {
 	for i := range r.effects {
-		all = append(all, r.effects[i].Harms...)
+		all = append(all, r.effects[i].RiskyChanges...)
 	}
 	return all
 }
@@ -87,14 +87,14 @@ func (r *review) warnings() []change.Summary {
 			renamings = append(renamings, about(&r.Updates[i], lines...))
 		}
 	}
-	return slices.Concat(change.Warnings(r.harms()), change.Narrowed(r.Updates), change.Summarise(renamings))
+	return slices.Concat(change.Warnings(r.riskyChanges()), change.Narrowed(r.Updates), change.Summarise(renamings))
 }
 
 // maxWarnings is how many warnings a refusal repeats.
 const maxWarnings = 6
 
-// refuseHarms returns an error if the change does a harm that the operator has not confirmed.
-func (r *review) refuseHarms() error {
+// refuseRiskyChanges returns an error if the change does a risky change that the operator has not confirmed.
+func (r *review) refuseRiskyChanges() error {
 	list := r.warnings()
 	if len(list) == 0 || r.Yes || r.DryRun {
 		return nil
@@ -103,7 +103,7 @@ func (r *review) refuseHarms() error {
 	for _, w := range list[:min(len(list), maxWarnings)] {
 		lines = append(lines, w.Lines...)
 	}
-	return fmt.Errorf("%s Nothing is changed: if you mean the harm, add --yes", strings.Join(lines, " "))
+	return fmt.Errorf("%s Nothing is changed: if you accept the risk, add --yes", strings.Join(lines, " "))
 }
 
 // behind is [registry.Update.Behind].

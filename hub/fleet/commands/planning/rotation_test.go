@@ -39,7 +39,7 @@ func rotator(tb testing.TB, shops int) (rotate func()) {
 		c := &fleetChange{req: &FleetRequest{Force: true}}
 		c.Planner = &Planner{Registry: reg, Engine: emptyHub{}, Streams: emptyHub{}, Guard: noOrders{}}
 		c.req.Groups, c.req.Secrets = []registry.Group{{Edges: []string{"*"}, Rights: rights}}, map[string]string{name: strings.Repeat(name, 8)}
-		err := c.apply(tb.Context(), registry.Update{Skip: c.skip, Review: func(p *registry.Proposal) ([]registry.Harm, error) {
+		err := c.apply(tb.Context(), registry.Update{Skip: c.skip, Review: func(p *registry.Proposal) ([]registry.RiskyChange, error) {
 			c.Proposal, c.effects = p, change.Consequences(p, change.Facts{})
 			return nil, c.decide(tb.Context())
 		}})

@@ -25,7 +25,7 @@ type SetRequest struct {
 
 // Intent is how the operator means a change of plans.
 type Intent struct {
-	Yes    bool `json:"yes,omitempty"` // its harms are meant
+	Yes    bool `json:"yes,omitempty"` // its risky changes are meant
 	DryRun bool `json:"-"`             // it selects another command
 }
 
@@ -46,7 +46,7 @@ type SetResult struct {
 	NameToken  string   `json:"name_token,omitempty"` // what {name} stands for, if that is not the name
 	Notes      []string `json:"notes,omitempty"`
 
-	Harms []registry.Harm `json:"harms,omitempty"`
+	RiskyChanges []registry.RiskyChange `json:"harms,omitempty"`
 }
 
 // set changes the plan and the rights of all edges and invitations that match the request. If one
@@ -104,13 +104,13 @@ func (r *SetRequest) decide(v *review) error {
 			return fmt.Errorf("edge %q has a newer plan, as after a restore of the hub, whose %s; nothing is changed: %s, or add --yes, and those clients are locked out",
 				name, v.lostPassword(&v.Updates[i]), applyNewest)
 		case r.Edit.Remove: // it ends only what it names
-			e.Harms = slices.DeleteFunc(e.Harms, func(h registry.Harm) bool { return h.Code == health.ExportEnded })
+			e.RiskyChanges = slices.DeleteFunc(e.RiskyChanges, func(h registry.RiskyChange) bool { return h.Code == health.ExportEnded })
 		}
 	}
 	if r.Edit.Remove && !slices.ContainsFunc(v.Updates, func(u registry.Updated) bool { return u.Changed }) {
 		return errors.New("nothing is removed: `hub edges show NAME` lists an edge's entries; the right to write a stream stays while an export needs it")
 	}
-	return v.refuseHarms()
+	return v.refuseRiskyChanges()
 }
 
 // results describes each update. tokens has what {name} stands for, where that is not the name.
@@ -125,7 +125,7 @@ func (r *SetRequest) results(ctx context.Context, v *review, tokens map[string]s
 		notes = slices.Concat(notes, e.Clashes, e.Renaming, e.Notes, targetNotes(&u.Rights, &u.Before), groupNotes(u))
 		results = append(results, SetResult{
 			Name: u.Name, Invitation: u.Key == "", Changed: u.Changed, Changes: u.ChangesFrom(&u.Before), NameToken: tokens[u.Name],
-			Notes: notes, Harms: e.Harms,
+			Notes: notes, RiskyChanges: e.RiskyChanges,
 		})
 	}
 	return results

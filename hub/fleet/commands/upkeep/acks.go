@@ -19,11 +19,11 @@ func (s *Service) acknowledge(ctx context.Context, req tracker.AckRequest) (trac
 	if err != nil {
 		return result, err
 	}
-	harms, err := s.Impact.Acknowledge(req)
-	switch result.Events = append(result.Events, harms...); {
+	riskyChanges, err := s.Impact.Acknowledge(req)
+	switch result.Events = append(result.Events, riskyChanges...); {
 	case err != nil:
 		return result, err
-	case result.Edges+len(harms) == 0:
+	case result.Edges+len(riskyChanges) == 0:
 		return result, fmt.Errorf("no edge matches %.128q: `hub edges` lists them all", req.Pattern)
 	case len(result.Events) == 0:
 		return result, node.CheckAckCode(req.Code, nil)

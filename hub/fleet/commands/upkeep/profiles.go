@@ -58,7 +58,7 @@ func (r *ProfileRequest) pause(p fleet.Profile, by admin.Caller, now time.Time, 
 	if r.Close == nil {
 		return p
 	}
-	p.Signed = fleet.Signature{By: by.Login(), At: now, Reason: *r.Close}
+	p.Signed = fleet.SignOff{By: by.Login(), At: now, Reason: *r.Close}
 	if p.From.IsZero() && !named { // without a start it would sign the outages of edges that the caller has not looked at
 		p.From = now
 	}
@@ -106,8 +106,8 @@ type ProfileResult struct {
 	StaysOpen bool `json:"stays_open,omitempty"`
 }
 
-// describeSignature says what the result's pause signs. e is the edge's report, or nil.
-func (r *ProfileResult) describeSignature(e *fleet.Edge) {
+// describeSignOff says what the result's pause signs. e is the edge's report, or nil.
+func (r *ProfileResult) describeSignOff(e *fleet.Edge) {
 	switch {
 	case r.Signed.Reason == "":
 	case e != nil && e.HasEdges():
@@ -158,7 +158,7 @@ func (s *Service) editProfiles(ctx context.Context, command string, request []by
 		_, isChanged := slices.BinarySearch(changed, name)
 		r := ProfileResult{Name: name, Changed: isChanged, Profile: s.Registry.Profiles()[name].At(time.Now())}
 		r.Conflict = conflicts[name]
-		r.describeSignature(reports[name])
+		r.describeSignOff(reports[name])
 		results = append(results, r)
 	}
 	return results, err

@@ -11,7 +11,7 @@ func TestChoosePause(t *testing.T) {
 	day := func(n int) time.Time { return time.Date(2027, 3, n, 0, 0, 0, 0, time.UTC) }
 	now := day(5)
 	pause := func(pattern string, from, until int, reason string) fleet.Profile {
-		return fleet.Profile{Pattern: pattern, From: day(from), Until: day(until), Signed: fleet.Signature{Reason: reason}}.At(now)
+		return fleet.Profile{Pattern: pattern, From: day(from), Until: day(until), Signed: fleet.SignOff{Reason: reason}}.At(now)
 	}
 	holiday, unmet := pause("*", 7, 9, "holiday"), Conflict{Kept: true, Unmet: true}
 	for name, c := range map[string]struct {

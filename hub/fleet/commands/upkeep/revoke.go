@@ -33,7 +33,7 @@ func (s *Service) revokeSigned(ctx context.Context, req SignedRevocation) (*Revo
 	if err != nil {
 		return nil, err
 	}
-	signOff, from, err := commands.SignOff(ctx, s.Scope, &d, req.Reason)
+	signOff, from, err := commands.SignOffDevice(ctx, s.Scope, &d, req.Reason)
 	if err != nil {
 		return nil, err
 	}
@@ -47,10 +47,10 @@ func (s *Service) revokeSigned(ctx context.Context, req SignedRevocation) (*Revo
 // revoke stops an edge from connecting to the hub. If the edge has not joined yet, revoke withdraws
 // its invitation.
 func (s *Service) revoke(ctx context.Context, name string) (*Revocation, error) {
-	return s.revokeWith(ctx, name, registry.SignOff{})
+	return s.revokeWith(ctx, name, registry.DeviceSignOff{})
 }
 
-func (s *Service) revokeWith(ctx context.Context, name string, signOff registry.SignOff) (*Revocation, error) {
+func (s *Service) revokeWith(ctx context.Context, name string, signOff registry.DeviceSignOff) (*Revocation, error) {
 	done := &Revocation{Closed: signOff.Key != ""}
 	for _, t := range s.Registry.Targets() {
 		if t.Name == name {

@@ -29,7 +29,7 @@ type Service struct {
 
 // Scope reaches the edges of all nodes. pool.Listener documents the methods.
 type Scope interface {
-	commands.Books
+	commands.Periods
 	RefusedEdges() []fleet.Edge
 	Sync(context.Context) error
 	AskSources(ctx context.Context, node string, c link.SourcesCall) ([]byte, error)

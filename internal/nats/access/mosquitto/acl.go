@@ -15,8 +15,8 @@ import (
 type ACL struct {
 	users    map[string]*grants // the lines "topic"; "" has those of anonymous clients
 	patterns []pattern
-	// Slips lists the lines that probably deny less than their author meant.
-	Slips []*LineError
+	// Typos lists the lines that probably deny less than their author meant.
+	Typos []*LineError
 }
 
 type access uint8
@@ -97,12 +97,12 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 			return nil, &LineError{n, keyword + " has no value", "add one"}
 		case keyword == "user":
 			if strings.Contains(strings.ReplaceAll(rest, "\t", " "), " #") {
-				acl.Slips = append(acl.Slips, &LineError{n, "the comment is part of the user's name", "move it to a line of its own"})
+				acl.Typos = append(acl.Typos, &LineError{n, "the comment is part of the user's name", "move it to a line of its own"})
 			}
 			user = rest
 			continue
 		case accesses[rest] != 0:
-			acl.Slips = append(acl.Slips, &LineError{n, fmt.Sprintf("the line has no topic after %s, so it permits the topic %q", rest, rest), "add the topic"})
+			acl.Typos = append(acl.Typos, &LineError{n, fmt.Sprintf("the line has no topic after %s, so it permits the topic %q", rest, rest), "add the topic"})
 		}
 		a := read | write
 		if word, filter := cutWord(rest); filter != "" { // a filter with blanks needs the word before it
@@ -111,8 +111,8 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 				return nil, &LineError{n, fmt.Sprintf("%.40q is no kind of access", word), "write read, write, readwrite or deny before the topic"}
 			}
 		}
-		if what, remedy := slipIn(keyword, rest); a == deny && what != "" {
-			acl.Slips = append(acl.Slips, &LineError{n, what, remedy})
+		if what, remedy := typoIn(keyword, rest); a == deny && what != "" {
+			acl.Typos = append(acl.Typos, &LineError{n, what, remedy})
 		}
 		f, err := topic.ParsePattern(rest)
 		switch {
@@ -130,8 +130,8 @@ func ParseACL(file []byte) (*ACL, *LineError) {
 	return acl, nil
 }
 
-// slipIn describes a filter that is valid, but seems to be written in another syntax. It returns "" for any other.
-func slipIn(keyword, filter string) (what, remedy string) {
+// typoIn describes a filter that is valid, but seems to be written in another syntax. It returns "" for any other.
+func typoIn(keyword, filter string) (what, remedy string) {
 	tokens := strings.FieldsFunc(filter, func(r rune) bool { return r == '/' || r == '.' })
 	switch {
 	case slices.Contains(tokens, "*") || slices.Contains(tokens, ">"):

@@ -174,7 +174,7 @@ func TestSlipsInDenials(t *testing.T) {
 		"user press#7": 0, "topic deny deny": 0,
 		"topic deny v1.2/#": 0, "pattern deny %u/secret": 0, "topic read a/*": 0,
 	} {
-		if acl, err := ParseACL([]byte(line)); err != nil || len(acl.Slips) != want {
+		if acl, err := ParseACL([]byte(line)); err != nil || len(acl.Typos) != want {
 			t.Errorf("%s: %+v, %v", line, acl, err)
 		}
 	}

@@ -62,7 +62,7 @@ func (t *Table) Reloaded() {
 	defer t.mu.Unlock()
 	for _, e := range t.clients {
 		e.proven = false
-		if e.handshakes.established() { // the reload may mend them, so they must not count as checks of the port
+		if e.handshakes.established() { // the reload may fix them, so they must not count as checks of the port
 			delete(t.hangUps, e.IP)
 		}
 	}

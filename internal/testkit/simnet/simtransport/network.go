@@ -1,4 +1,4 @@
-// Package simtransport is an in-memory carrier of the link, for tests in a [testing/synctest] bubble.
+// Package simtransport is an in-memory transport of the link, for tests in a [testing/synctest] bubble.
 //
 // It performs a real TLS handshake, and then passes bytes unencrypted. Like QUIC it acknowledges
 // packets, pings when idle, gives up after silence, and resets connections that a listener has forgotten.
@@ -22,7 +22,7 @@ import (
 // retransmit is the pause before an end tries again to reach its peer.
 const retransmit = 50 * time.Millisecond
 
-// Network is a [transport.Carrier] whose connections come from 127.0.0.1.
+// Network is a [transport.Transport] whose connections come from 127.0.0.1.
 type Network struct {
 	mu        sync.Mutex // guards all state of the network, its listeners, connections and lanes
 	delay     time.Duration
@@ -64,7 +64,7 @@ func (n *Network) Packets(from ...net.Addr) (count int) {
 	return count
 }
 
-// Listen implements [transport.Carrier]. The host must be an IP address.
+// Listen implements [transport.Transport]. The host must be an IP address.
 func (n *Network) Listen(address string, o transport.Options) (transport.Listener, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -88,7 +88,7 @@ func (n *Network) freePort(ip netip.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(ip, n.port)
 }
 
-// Dial implements [transport.Carrier].
+// Dial implements [transport.Transport].
 func (n *Network) Dial(ctx context.Context, addr netip.AddrPort, o transport.Options) (transport.Conn, error) {
 	return n.DialFrom(ctx, netip.AddrFrom4([4]byte{127, 0, 0, 1}), addr, o)
 }

@@ -16,13 +16,13 @@ func (f *Fleet) Periods(within completeness.Interval) *completeness.Report {
 		{Interval: completeness.Interval{Since: at(-12, 3), Until: at(-8, 3)}, State: completeness.Assumed},
 		{
 			Interval: completeness.Interval{Since: at(-4, 10), Until: at(-4, 11)}, State: completeness.Closed, Cause: completeness.SinkGap, Missing: new(uint64(12)),
-			Signature: completeness.Signature{By: "admin", At: at(-3, 9), Reason: "<b>training</b> `sales`"},
+			SignOff: completeness.SignOff{By: "admin", At: at(-3, 9), Reason: "<b>training</b> `sales`"},
 		},
 		{Interval: completeness.Interval{Since: at(-2, 17)}, State: completeness.Waiting},
 		{Interval: completeness.Interval{Since: at(-3, 16), Until: at(-3, 20)}, State: completeness.Gap, Cause: completeness.Replaced},
 		{
 			Interval: completeness.Interval{Since: at(-3, 17), Until: at(-1, 8)}, State: completeness.Closed,
-			Signature: completeness.Signature{By: "admin", At: at(-30, 9), Reason: completeness.OutsideHours},
+			SignOff: completeness.SignOff{By: "admin", At: at(-30, 9), Reason: completeness.OutsideHours},
 		},
 	}
 	var shops []completeness.Shop

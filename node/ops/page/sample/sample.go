@@ -205,7 +205,7 @@ func edge(name string, t trouble, random *rand.Rand) fleet.Edge {
 	}
 	e := fleet.Edge{
 		Name: name, ID: fmt.Sprintf("%016x%016x", random.Uint64(), random.Uint64()), Version: "1.4.2",
-		Address: fmt.Sprintf("10.%d.%d.14", random.IntN(90), random.IntN(250)), Carrier: "quic", Online: t.silent == 0, Seen: Start.Add(-t.silent),
+		Address: fmt.Sprintf("10.%d.%d.14", random.IntN(90), random.IntN(250)), Transport: "quic", Online: t.silent == 0, Seen: Start.Add(-t.silent),
 		RTT: time.Duration(9+random.IntN(60)) * time.Millisecond,
 		EdgeReport: fleet.EdgeReport{
 			Clock: t.clock,

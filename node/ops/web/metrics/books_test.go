@@ -13,8 +13,8 @@ func TestBooks(t *testing.T) {
 	src, through := source(t), time.Unix(900, 0)
 	src.Fleet = func() (fleet.Report, bool) {
 		return fleet.Report{Edges: []fleet.Edge{
-			{Name: "a", Books: []fleet.Completeness{{Stream: "A", Through: through, OpenGaps: 1}, {Stream: "B", Ended: true}}},
-			{Name: "b", Revoked: through, Books: []fleet.Completeness{{Stream: "A", Through: through, OpenGaps: 2}, {Stream: "B"}}},
+			{Name: "a", Completeness: []fleet.Completeness{{Stream: "A", Through: through, OpenGaps: 1}, {Stream: "B", Ended: true}}},
+			{Name: "b", Revoked: through, Completeness: []fleet.Completeness{{Stream: "A", Through: through, OpenGaps: 2}, {Stream: "B"}}},
 		}}, true
 	}
 	all := gather(t, src)

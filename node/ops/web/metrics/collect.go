@@ -195,8 +195,8 @@ func (s *scrape) fleet(r *fleet.Report) {
 	}
 	for i := range r.Edges[:min(len(r.Edges), maxEdges)] { // the edges are sorted worst first, so the limit omits the healthiest
 		e := &r.Edges[i]
-		if !e.Revoked.IsZero() && len(e.Books) == 0 || e.BadLogin {
-			continue // edges whose login failed get no time series, and revoked edges only those of their books
+		if !e.Revoked.IsZero() && len(e.Completeness) == 0 || e.BadLogin {
+			continue // edges whose login failed get no time series, and revoked edges only those of their completeness logs
 		}
 		name := e.Name
 		if e.Stranger { // the name of an edge that never logged in is untrusted, and must not become a label, because labels appear in alerts
@@ -206,7 +206,7 @@ func (s *scrape) fleet(r *fleet.Report) {
 		}
 		if !reported[name] { // no two series may have the same labels
 			reported[name] = true
-			s.books(e, name)
+			s.periods(e, name)
 			if e.Revoked.IsZero() {
 				s.edge(r, e, name)
 				s.below(e.Below, name)
@@ -242,8 +242,8 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 	if r.Here == "" && !e.Stranger {
 		s.put("edge_crashes", float64(e.RecentCrashes(r.Time)), name)
 	}
-	if e.Online && e.Carrier != "" {
-		s.put("edge_carrier", 1, name, e.Carrier)
+	if e.Online && e.Transport != "" {
+		s.put("edge_carrier", 1, name, e.Transport)
 	}
 	if e.Disk.Free >= 0 {
 		s.put("edge_store_free_bytes", float64(e.Disk.Free), name)
@@ -338,7 +338,7 @@ func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {
 	if l.Repeated > 0 {
 		s.put("export_repeated_messages_total", float64(l.Repeated), edge, stream, to)
 	}
-	s.put("export_surplus_messages", float64(l.Surplus.Msgs), edge, stream, to)
+	s.put("export_surplus_messages", float64(l.PossibleDuplicates.Msgs), edge, stream, to)
 	s.put("export_stale_keys_total", float64(l.Stale.Msgs), edge, stream, to)
 	for cause, c := range l.Lost {
 		if c.Msgs > 0 {

@@ -100,7 +100,7 @@ var definitions = []definition{
 	{"rollout_needs_attention", "version", "1 if the latest upgrade of edges cannot continue without an operator."},
 	{"edge_up", "edge", "1 if edge and hub are connected."},
 	{"edge_closed", "edge", "1 if the edge is paused with `hub edges pause`, or is disconnected outside its opening hours."},
-	{"edge_needs_attention", "edge", "1 if the edge has a problem that an operator must mend. `status` and the status page say how."},
+	{"edge_needs_attention", "edge", "1 if the edge has a problem that an operator must fix. `status` and the status page say how."},
 	{"edge_last_seen_timestamp_seconds", "edge", "Time of the last contact with the edge."},
 	{"edge_version", "edge version", "Always 1. The label version has the version that the edge ran at its last contact."},
 	{"edge_crashes", "edge", "Crashes of the edge's current version within the last day. Only the hub reports this metric, and it counts only for edges that share their log with the hub."},

@@ -18,8 +18,8 @@ import (
 	"petiole/node/ops/admin"
 )
 
-// Source provides the data for the metrics. Engine may be nil. All other fields are required.
-type Source struct {
+// Inputs provides the data for the metrics. Engine may be nil. All other fields are required.
+type Inputs struct {
 	Program, Version string
 	Broker           *broker.Server
 	Engine           *jetstream.Engine
@@ -39,7 +39,7 @@ const (
 )
 
 // Handler serves scrapes. It calls source for each one, and responds with 503 if that fails.
-func Handler(source func() (*Source, error), log *slog.Logger) http.Handler {
+func Handler(source func() (*Inputs, error), log *slog.Logger) http.Handler {
 	c := NewCollector(source)
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(c, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -64,13 +64,13 @@ type metric struct {
 
 // collector implements [prometheus.Collector].
 type collector struct {
-	source  func() (*Source, error)
+	source  func() (*Inputs, error)
 	metrics map[string]metric
 }
 
 // NewCollector returns the collector of Petiole's own metrics. Handler adds those of the process
 // and the Go runtime.
-func NewCollector(source func() (*Source, error)) prometheus.Collector {
+func NewCollector(source func() (*Inputs, error)) prometheus.Collector {
 	c := &collector{source: source, metrics: make(map[string]metric, len(definitions))}
 	for _, d := range definitions {
 		kind := prometheus.GaugeValue
@@ -95,7 +95,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	if err != nil {
 		return // the program has begun to stop
 	}
-	s := scrape{Source: src, metrics: c.metrics, ch: ch}
+	s := scrape{Inputs: src, metrics: c.metrics, ch: ch}
 	st := src.Status()
 	s.server()
 	s.problems(&st)
@@ -125,7 +125,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 
 // scrape sends the values of one scrape.
 type scrape struct {
-	*Source
+	*Inputs
 	metrics map[string]metric
 	ch      chan<- prometheus.Metric
 }

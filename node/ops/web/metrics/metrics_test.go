@@ -29,7 +29,7 @@ import (
 )
 
 // source returns a server with a stream, a consumer and a made-up fleet.
-func source(t *testing.T) *metrics.Source {
+func source(t *testing.T) *metrics.Inputs {
 	t.Helper()
 	cfg := config.Default()
 	cfg.Host, cfg.Port = "127.0.0.1", -1
@@ -68,7 +68,7 @@ func source(t *testing.T) *metrics.Source {
 		}
 	}
 	edges := sample.New("usual")
-	return &metrics.Source{
+	return &metrics.Inputs{
 		Program: "hub", Version: "1", Broker: n.Broker, Engine: n.Engine, Healthy: func() bool { return true },
 		Fleet: func() (fleet.Report, bool) {
 			r, ok := edges.Report(sample.Start)
@@ -76,7 +76,7 @@ func source(t *testing.T) *metrics.Source {
 			r.Edges[0].Below = &fleet.Below{}
 			readings := fleet.Export{ExportReport: fleet.ExportReport{Stream: "RAW_T", To: "T/raw", Ledger: &fleet.Ledger{Stored: 9, Repeated: 1, Readings: fleet.Readings{Summarised: 9, Late: 3, Partial: 2}}}}
 			r.Edges[0].Exports = append([]fleet.Export{readings}, r.Edges[0].Exports...)
-			r.Edges[0].Books = []fleet.Completeness{{Stream: "SALES", Through: sample.Start}}
+			r.Edges[0].Completeness = []fleet.Completeness{{Stream: "SALES", Through: sample.Start}}
 			r.Rollout = sample.Rollout(r.Edges)
 			return r, ok
 		},
@@ -102,14 +102,14 @@ func source(t *testing.T) *metrics.Source {
 	}
 }
 
-func registry(src *metrics.Source) *prometheus.Registry {
+func registry(src *metrics.Inputs) *prometheus.Registry {
 	reg := prometheus.NewPedanticRegistry()
-	reg.MustRegister(metrics.NewCollector(func() (*metrics.Source, error) { return src, nil }))
+	reg.MustRegister(metrics.NewCollector(func() (*metrics.Inputs, error) { return src, nil }))
 	return reg
 }
 
 // gather returns the values of each metric, by name.
-func gather(t *testing.T, src *metrics.Source) map[string][]float64 {
+func gather(t *testing.T, src *metrics.Inputs) map[string][]float64 {
 	t.Helper()
 	all, err := registry(src).Gather()
 	if err != nil {
