@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/erasure"
+	"petiole/internal/jetstream/proposal"
 	"petiole/internal/nats/access/accounts"
 )
 
@@ -96,7 +97,7 @@ func (o *owedErasure) step(ctx context.Context, s *Stream, due erasure.Progress)
 		return err
 	}
 	if o.begun != nil {
-		return s.proposeWithoutMessage(&command.DeleteMsg{Progress: o.begun.Encode()})
+		return proposal.Err(s.propose((&command.ErasureDone{Progress: o.begun.Encode()}).AppendTo(nil)))
 	}
 	if err := s.EraseRemoved(ctx); err != nil {
 		return err

@@ -3,6 +3,7 @@ package jetstream
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"petiole/internal/jetstream/catalog"
@@ -108,11 +109,8 @@ func (r *Replicated) retire(g *generation) {
 // commands. If deleted messages still have to be overwritten on disk, PrepareRemoval makes sure
 // that this still happens after the replica is gone.
 func (r *Replicated) PrepareRemoval(unapplied [][]byte) {
-	for _, cmd := range unapplied {
-		var c command.DeleteMsg
-		if command.KindOf(cmd) == command.KindDeleteMsg && c.Decode(cmd) == nil && c.Erase {
-			r.erasing.Store(true)
-		}
+	if slices.ContainsFunc(unapplied, command.Erases) {
+		r.erasing.Store(true)
 	}
 	if adopted, _ := r.adoptErasure(); adopted {
 		_ = r.env.saveCatalog() // the error can be ignored: Remove saves the catalog again

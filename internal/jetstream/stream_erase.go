@@ -9,7 +9,6 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/proposal"
-	"petiole/storage/msgstore"
 )
 
 // The methods here are for the stream's leader. An error of the type [erasure.WaitError] names a node that
@@ -42,15 +41,7 @@ func (s *Stream) EraseRemoved(ctx context.Context) error {
 	if err := s.mayErase(ctx); err != nil {
 		return err
 	}
-	return s.proposeWithoutMessage(&command.DeleteMsg{Seq: msgstore.AllRemoved, Erase: true})
-}
-
-// proposeWithoutMessage proposes a deletion that names no message. The stream's state machine refuses
-// it in every version, and so only the erasures of newer replicas take notice.
-func (s *Stream) proposeWithoutMessage(c *command.DeleteMsg) error {
-	res, err := s.propose(c.AppendTo(nil))
-	res.Refused = nil
-	return proposal.Err(res, err)
+	return proposal.Err(s.propose(new(command.EraseRemoved).AppendTo(nil)))
 }
 
 // Erased returns nil if every replica has finished all erasures that were begun before the call.

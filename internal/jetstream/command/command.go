@@ -23,7 +23,7 @@ type Kind uint8
 const (
 	KindInvalid   Kind = 0
 	KindPublish   Kind = 1  // stream: store a message
-	KindDeleteMsg Kind = 2  // stream: remove one message
+	KindDeleteMsg Kind = 2  // stream: remove one message, or overwrite removed ones; see Deletion
 	KindPurge     Kind = 3  // stream: remove many messages
 	KindSetConfig Kind = 4  // stream: new configuration
 	KindExpire    Kind = 5  // stream: remove expired messages
@@ -279,57 +279,6 @@ func (c *Batch) Decode(b []byte) error {
 	}
 	if r.Len() != 0 {
 		return malformed(KindBatch)
-	}
-	return nil
-}
-
-// DeleteMsg removes one message.
-type DeleteMsg struct {
-	Seq uint64
-	// Erase requests that the message be overwritten on disk. It is encoded as a byte after the
-	// sequence.
-	// With the sequence 0, which no message has, it concerns all removed messages.
-	Erase bool
-	// Progress, with the sequence 0 and without Erase, says what all replicas have overwritten.
-	Progress []byte
-	// Forget lets the message's ID be used again. Only a stream of orders obeys it, and earlier programs ignore it.
-	Forget bool
-}
-
-// The values of the byte after the sequence of a DeleteMsg.
-const (
-	deleteErase    = 1
-	deleteProgress = 2
-	deleteForget   = 3
-)
-
-// AppendTo appends the record to dst.
-func (c *DeleteMsg) AppendTo(dst []byte) []byte {
-	dst = binary.AppendUvarint(append(dst, byte(KindDeleteMsg)), c.Seq)
-	if c.Erase {
-		return append(dst, deleteErase)
-	}
-	if c.Forget {
-		return append(dst, deleteForget)
-	}
-	if c.Progress != nil {
-		return append(append(dst, deleteProgress), c.Progress...)
-	}
-	return dst
-}
-
-// Decode reads a record.
-func (c *DeleteMsg) Decode(b []byte) error {
-	r := newReader(b, KindDeleteMsg)
-	c.Seq = r.Uint()
-	rest := r.Rest()
-	c.Erase, c.Progress = len(rest) > 0 && rest[0] == deleteErase, nil
-	c.Forget = len(rest) > 0 && rest[0] == deleteForget
-	if len(rest) > 0 && rest[0] == deleteProgress {
-		c.Progress = rest[1:]
-	}
-	if r.Failed() {
-		return malformed(KindDeleteMsg)
 	}
 	return nil
 }

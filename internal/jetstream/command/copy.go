@@ -124,6 +124,12 @@ type CopyPoint struct {
 const UnknownTime = math.MaxInt64
 
 // CopyPosition records how far a mirror, a source or an import has copied its origin stream.
+//
+// The copying stream stores it in the same [Copy] record as the messages, so neither is ever ahead of the other. Each
+// record names the position that it continues, and the stream refuses one whose position has moved meanwhile. So a
+// deposed leader cannot store a batch twice.
+//
+// The copy's driver proposes positions. Only the stream's state machine changes the stored one.
 type CopyPosition struct {
 	Origin  string // the origin's identity; empty if the origin does not reveal one
 	Through uint64 // the last sequence of the origin that has been copied or skipped

@@ -9,6 +9,12 @@ import (
 
 // Hold makes a stream keep an export's messages until the hub has stored them, or ends that. It
 // records how far the hub has got, which decides the messages that may be removed.
+//
+// A stream has at most one hold for each To, and a new record replaces it. Through never exceeds what a hub has
+// acknowledged or the export leaves out. It may fall, as when the hub was restored. Holds are in the stream's log, so a
+// replay removes the same messages.
+//
+// Only the node's exports propose holds, in package sync/export and its driver. Clients cannot.
 type Hold struct {
 	To       string // identifies the export: the name of its stream at the hub
 	Through  uint64 // the hub has durably stored all messages up to this sequence

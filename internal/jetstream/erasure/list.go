@@ -36,12 +36,18 @@ type message struct {
 }
 
 // Apply takes note of the deletion c, which has the LSN at. removed says whether it has removed a message.
-func (l *List) Apply(c *command.DeleteMsg, removed bool, at storage.LSN) {
-	switch {
-	case c.Erase && (removed || c.Seq == msgstore.AllRemoved):
-		l.Add(c.Seq, at)
-	case c.Progress != nil && l.progress.Decode(c.Progress) == nil:
-		l.progressUnsaved = true
+func (l *List) Apply(c command.Deletion, removed bool, at storage.LSN) {
+	switch c := c.(type) {
+	case *command.DeleteMsg:
+		if c.Erase && removed {
+			l.Add(c.Seq, at)
+		}
+	case *command.EraseRemoved:
+		l.Add(msgstore.AllRemoved, at)
+	case *command.ErasureDone:
+		if l.progress.Decode(c.Progress) == nil {
+			l.progressUnsaved = true
+		}
 	}
 }
 

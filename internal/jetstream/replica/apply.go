@@ -101,9 +101,8 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 			r.noteSkipped(res.Skipped, time.Unix(0, at))
 		}
 	case command.KindDeleteMsg:
-		var c command.DeleteMsg
-		if !r.Memory && c.Decode(cmd) == nil {
-			r.erasures.Apply(&c, res.Removed > 0, r.applied)
+		if c, err := command.DecodeDeletion(cmd); err == nil && !r.Memory {
+			r.erasures.Apply(c, res.Removed > 0, r.applied)
 		}
 	case command.KindSetConfig:
 		return r.reconfigure()

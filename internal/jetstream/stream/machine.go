@@ -334,9 +334,10 @@ func (m *Machine) Apply(record []byte) (r Result) {
 			err = m.batch(&c, &r)
 		}
 	case command.KindDeleteMsg:
-		var c command.DeleteMsg
-		if err = c.Decode(record); err == nil {
-			err = m.deleteMsg(&c, &r)
+		var deletion command.Deletion
+		deletion, err = command.DecodeDeletion(record)
+		if c, ok := deletion.(*command.DeleteMsg); ok { // the others concern only the replica's files
+			err = m.deleteMsg(c, &r)
 		}
 	case command.KindPurge:
 		var c command.Purge

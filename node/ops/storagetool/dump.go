@@ -118,17 +118,8 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 		}
 		return "batch", strings.Join(parts, "; "), err
 	case command.KindDeleteMsg:
-		var c command.DeleteMsg
-		err = c.Decode(b)
-		switch {
-		case c.Progress != nil:
-			return "delete-msg", "removed messages have been overwritten", err
-		case c.Erase && c.Seq == 0:
-			return "delete-msg", "all removed messages are to be overwritten", err
-		case c.Erase:
-			return "delete-msg", fmt.Sprintf("seq %d, to be overwritten", c.Seq), err
-		}
-		return "delete-msg", fmt.Sprintf("seq %d", c.Seq), err
+		c, err := command.DecodeDeletion(b)
+		return "delete-msg", describeDeletion(c), err
 	case command.KindPurge:
 		var c command.Purge
 		err = c.Decode(b)
@@ -286,4 +277,19 @@ func consumerFields(k command.Kind, b []byte) (kind, fields string, err error) {
 		err = c.Decode(b)
 		return events[k], fmt.Sprintf("consumer %q seq %d consumer seq %d time %s", c.Name, c.Seq, c.DSeq, stamp(c.Time)), err
 	}
+}
+
+func describeDeletion(c command.Deletion) string {
+	switch c := c.(type) {
+	case *command.ErasureDone:
+		return "removed messages have been overwritten"
+	case *command.EraseRemoved:
+		return "all removed messages are to be overwritten"
+	case *command.DeleteMsg:
+		if c.Erase {
+			return fmt.Sprintf("seq %d, to be overwritten", c.Seq)
+		}
+		return fmt.Sprintf("seq %d", c.Seq)
+	}
+	return ""
 }
