@@ -136,7 +136,7 @@ func (s *Status) blocked() string {
 	first := s.Addressees[0]
 	text := fmt.Sprintf("%s for %s: %s", fleet.Plural(first.Orders, "order waits", "orders wait"), first.Addressee, first)
 	if len(names) > 1 {
-		text += ". `edge status` also has the causes for " + strings.Join(names[1:], ", ")
+		text += ". `status` also has the causes for " + strings.Join(names[1:], ", ")
 	}
 	return text
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/base/escape"
+	"petiole/internal/base/health"
 	"petiole/internal/config"
 	"petiole/internal/fleet/logins"
 	"petiole/internal/fleet/plan"
@@ -132,7 +133,7 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 	var unsaved *plan.Plan
 	if data := u.currentOffer(c); data != nil {
 		var p *plan.Plan
-		p, st = judgePlan(c, data, accepted, version)
+		p, st = judgePlan(c, data, accepted, version, u.site != nil)
 		if st.State == plan.Pending && u.site != nil {
 			st.Reason = "it waits for `hub plan accept` at the site"
 		}
@@ -171,7 +172,7 @@ func (u *Uplink) settlePlan(accepted string) plan.Status {
 
 // judgePlan decides whether the edge accepts an encoded plan. It returns the status to report to
 // the hub, and the decoded plan if that has to be applied.
-func judgePlan(c *config.Config, data []byte, accepted string, version plan.Version) (*plan.Plan, plan.Status) {
+func judgePlan(c *config.Config, data []byte, accepted string, version plan.Version, site bool) (*plan.Plan, plan.Status) {
 	st := plan.Status{ID: idOf(data), State: plan.Applied}
 	p, _, err := decodePlan(data)
 	if err == nil && c.Plan != nil {
@@ -193,7 +194,7 @@ func judgePlan(c *config.Config, data []byte, accepted string, version plan.Vers
 	case c.Plan != nil && p.Clients.OtherSecret(c.Plan.Clients) != "":
 		st.State, st.Reason = plan.Refused, plan.ReasonOtherSecret(p.Clients.OtherSecret(c.Plan.Clients))
 	case c.Link.Plan != plan.Accept && accepted != st.ID:
-		st.State, st.Reason = plan.Pending, "it waits for `edge plan accept` at the edge"
+		st.State, st.Reason = plan.Pending, "it waits for `"+health.Program(site)+" plan accept` at the edge"
 	default:
 		return p, st
 	}

@@ -17,7 +17,7 @@ import (
 // forwards is [node.Hooks.Forwards]. The topmost hub overwrites messages only on request.
 func (u *Uplink) forwards() bool { return u.site == nil || u.node.Config().Uplink != nil }
 
-// residualCopies is [report.Options.Remains].
+// residualCopies is [report.Options.ResidualCopies].
 func (u *Uplink) residualCopies(exports []transfer.ExportStatus) map[string]*fleet.ResidualCopies {
 	engine := u.node.Engine
 	if engine == nil || len(exports) == 0 {

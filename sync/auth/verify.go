@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
 	secrets "petiole/internal/nats/access/secret"
 	"petiole/sync/frame"
@@ -174,7 +175,7 @@ func (v *Verifier) Verify(h *frame.Hello, exporter []byte, addr string) (*Identi
 		}
 		k, ok := v.nkeys[h.EdgeID]
 		if !ok {
-			return refuse("the hub does not know this edge: have it invited there with `hub invite` (anew, if the hub was restored from a backup), and use that here with `edge join`; or set user and password of the link, or add the edge's device key to the hub's nkeys: "+h.EdgeID,
+			return refuse("the hub does not know this edge: have it invited there with `hub invite` (anew, if the hub was restored from a backup), and use that here with `"+health.Program(id.Site)+" join`; or set user and password of the link, or add the edge's device key to the hub's nkeys: "+h.EdgeID,
 				"the hub does not know its device key, as after a restore from an older backup; invite it with `hub invite`, or with `hub edges replace` if the hub lists its name, and run the printed command at the edge")
 		}
 		id.User, id.Account, id.Streams = k.Public, k.Account, k.Streams

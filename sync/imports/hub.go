@@ -348,7 +348,7 @@ func (e *hubSession) authorize(f *hubFeed) {
 			}
 			sameStream := func(im plan.Import) bool { return im.Stream == f.req.Stream }
 			if f.req.Import && e.id.Invited() && slices.ContainsFunc(e.id.Rights().Read, sameStream) {
-				remedy = "the hub permits another filter now; if the edge has refused or not accepted that plan, see `edge plan`, or " + remedy
+				remedy = "the hub permits another filter now; if the edge has refused or not accepted that plan, see `" + health.Program(e.id.Site) + " plan`, or " + remedy
 			}
 			f.end(frame.Errorf(frame.CodeDenied, "this edge may not read %s of the hub's stream %q: %s", cmp.Or(filter, "all"), f.req.Stream, remedy))
 		}

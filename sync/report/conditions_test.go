@@ -52,7 +52,7 @@ func TestLongListFitsAndCountsTheRest(t *testing.T) {
 	if err := json.Unmarshal(text, &got); err != nil || len(text) > frame.MaxReport || bytes.Contains(text, []byte("private")) {
 		t.Fatalf("%v: %s", err, text)
 	}
-	list := acceptConditions(got.Conditions).Conditions
+	list := acceptConditions(got.Conditions, false).Conditions
 	if rest := list[len(list)-1]; len(list) != maxConditions || rest.Count != 69 || !rest.Fails() {
 		t.Errorf("%d conditions, and the last is %+v", len(list), rest)
 	}
@@ -62,11 +62,23 @@ func TestForeignConditionsAreSafe(t *testing.T) {
 	list := acceptConditions([]condition{
 		{Code: "from_a_later_version", Severity: health.Severe, Last: 1},
 		{Code: "a\x1b[2Jb", Severity: "<b>", Last: 1 << 62, Detail: "\x1b[2J"},
-	}).Conditions
+	}, false).Conditions
 	if c := list[0]; c.Code != "from_a_later_version" || c.Severity != health.Severe || !c.IsEvent() {
 		t.Errorf("%+v", c)
 	}
 	if c := list[1]; c.Code != health.Other || c.Severity != health.Warning || !c.Last.IsZero() || c.Detail != "?[2J" {
 		t.Errorf("%+v", c)
+	}
+}
+
+func TestAdviceNamesTheProgramAtTheEdge(t *testing.T) {
+	for site, program := range map[bool]string{false: "edge", true: "hub"} {
+		for _, k := range health.Kinds() {
+			text := acceptConditions([]condition{{Code: k.Code}}, site).Conditions[0].Text
+			ofAnEdge := strings.Contains(text, "`edge status`") || strings.Contains(text, "`edge plan`")
+			if site && ofAnEdge || strings.Contains(text, "`status`") || strings.Contains(text, "{edge}") || strings.Contains(text, "{status}") {
+				t.Errorf("%s at a %s: %s", k.Code, program, text)
+			}
+		}
 	}
 }

@@ -22,7 +22,7 @@ func (o *Observer) watchResiduals(ctx context.Context) {
 	}
 }
 
-// residualsOf returns [fleet.ExportReport.Remains]. A rule's readings count in the row of its results.
+// residualsOf returns [fleet.ExportReport.ResidualCopies]. A rule's readings count in the row of its results.
 func (o *Observer) residualsOf(x *fleet.Export) *fleet.ResidualCopies {
 	if o.opts.ResidualCopies == nil || x.Raw() {
 		return nil

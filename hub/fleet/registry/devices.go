@@ -16,6 +16,7 @@ import (
 	"time"
 	"unicode"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/names"
 	"petiole/internal/fleet/plan"
@@ -32,7 +33,14 @@ type Store interface {
 	Save(changes []Entry) error
 }
 
-// Registry holds a hub's invited devices and its invitations. It is safe for concurrent use.
+// Registry says who may link: it holds a hub's invited devices, its invitations and their plans. It is safe for
+// concurrent use.
+//
+// Readers get an immutable state, and take no lock. A change is computed from the latest state, and readers see it only
+// after it is saved. A single hub saves to its meta database. In a cluster the registry is a part of the meta state, and
+// a change that has lost the race for it is computed again.
+//
+// Operators' commands change it, and so do an edge's join and its hello. What edges report belongs to the tracker.
 type Registry struct {
 	store   Store            // set on a single hub
 	replica *replica         // set in a cluster
@@ -380,7 +388,7 @@ func (s *state) find(key string, now time.Time) (*Device, error) {
 			"another device has taken the place of this one as %q on %s; what is stored here stays here, unless `hub edges collect` fetches it", d.Name, day(d.Joined))}
 	case !d.Revoked.IsZero():
 		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Revoked: true, Text: fmt.Sprintf(
-			"the hub has shut out this edge, %q, on %s; it goes on without, and keeps its messages. To let it in again, make an invitation at the hub with `hub invite`, and use it here with `edge join`", d.Name, day(d.Revoked))}
+			"the hub has shut out this edge, %q, on %s; it goes on without, and keeps its messages. To let it in again, make an invitation at the hub with `hub invite`, and use it here with `%s join`", d.Name, day(d.Revoked), health.Program(d.Site))}
 	}
 	return &d, nil
 }

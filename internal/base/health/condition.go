@@ -66,6 +66,12 @@ func (c Code) New(format string, args ...any) Condition {
 // Plain returns a condition whose text is from the table.
 func (c Code) Plain() Condition { return c.New("%s. %s", c.Kind().Title, c.Kind().Remedy) }
 
+// Reported is like Plain, for the operator of the hub to which an edge or a site has reported the code.
+func (c Code) Reported(site bool) Condition {
+	k, program := c.Kind(), Program(site)
+	return c.New("%s. %s", k.Title, k.remedy(program, program+" status"))
+}
+
 // Of returns c with an object.
 func (c Condition) Of(o Object) Condition {
 	c.Object = o

@@ -10,6 +10,7 @@ package health
 import (
 	"math"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -54,7 +55,9 @@ type Kind struct {
 	Code     Code
 	Severity Severity
 	// Title and Remedy are all that a hub shows of an edge that shares no details.
+	// In the table, Remedy has {edge} for the edge's program, and {status} for its command `status`.
 	Title, Remedy string
+	template      string // Remedy as the table has it
 	// After is how long a state must last on a link before the edge reports it.
 	After time.Duration
 	// Lasts is how long an event stays after its last occurrence. It is 0 for a state.
@@ -67,8 +70,22 @@ var (
 	byCode = map[Code]*Kind{}
 )
 
+func (k *Kind) remedy(program, status string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(k.template, "{edge}", program), "{status}", status)
+}
+
+// Program names the program that advice must name at an edge. A site runs the program hub.
+func Program(site bool) string {
+	if site {
+		return "hub"
+	}
+	return "edge"
+}
+
 // define adds a row to the table.
 func define(k Kind) Code {
+	k.template = k.Remedy
+	k.Remedy = k.remedy("edge", "status")
 	table, byCode[k.Code] = append(table, &k), &k
 	return k.Code
 }

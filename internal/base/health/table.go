@@ -31,11 +31,11 @@ var (
 	})
 	StoreLimit = define(Kind{
 		Code: "store_limit", Severity: Severe, Traits: Link | Trial,
-		Title: "New messages are refused, because the streams have reached the storage limit", Remedy: "Raise `max_file` or `max_mem`, whichever `status` names, or delete or purge streams.",
+		Title: "New messages are refused, because the streams have reached the storage limit", Remedy: "Raise `max_file` or `max_mem`, whichever `{status}` names, or delete or purge streams.",
 	})
 	StoreLow = define(Kind{
 		Code: "store_low", Severity: Warning,
-		Title: "A hub's streams have nearly reached a storage limit", Remedy: "Raise the limit that `status` names, or limit the streams.",
+		Title: "A hub's streams have nearly reached a storage limit", Remedy: "Raise the limit that `{status}` names, or limit the streams.",
 	})
 	AccountFull = define(Kind{
 		Code: "account_full", Severity: Severe,
@@ -43,7 +43,7 @@ var (
 	})
 	RestoreUnfinished = define(Kind{
 		Code: "restore_unfinished", Severity: Warning,
-		Title: "A restore or import into the store directory did not finish", Remedy: "If streams are missing, repeat the restore or import. Remove the leftover files that `status` names.",
+		Title: "A restore or import into the store directory did not finish", Remedy: "If streams are missing, repeat the restore or import. Remove the leftover files that `{status}` names.",
 	})
 )
 
@@ -51,7 +51,7 @@ var (
 var (
 	StreamOffline = define(Kind{
 		Code: "stream_offline", Severity: Severe, Traits: Readiness | Trial,
-		Title: "A stream is out of service", Remedy: "Wait for its repair, or follow the advice of `status`.",
+		Title: "A stream is out of service", Remedy: "Wait for its repair, or follow the advice of `{status}`.",
 	})
 	StreamResting = define(Kind{
 		Code: "stream_resting", Severity: Warning, Traits: Trial,
@@ -67,7 +67,7 @@ var (
 	})
 	SubjectUnstored = define(Kind{
 		Code: "subject_unstored", Severity: Note,
-		Title: "A publisher keeps trying to store messages on a subject that no stream has", Remedy: "Export the subject that `status` names, or correct the publisher.",
+		Title: "A publisher keeps trying to store messages on a subject that no stream has", Remedy: "Export the subject that `{status}` names, or correct the publisher.",
 	})
 	CopyFailing = define(Kind{
 		Code: "copy_failing", Severity: Warning, After: settle, Traits: Trial,
@@ -99,11 +99,11 @@ var (
 	})
 	ConfigMistake = define(Kind{
 		Code: "config_mistake", Severity: Warning,
-		Title: "A setting is probably a mistake", Remedy: "Correct the setting that `status` names, and reload.",
+		Title: "A setting is probably a mistake", Remedy: "Correct the setting that `{status}` names, and reload.",
 	})
 	WebSocketOpen = define(Kind{
 		Code: "websocket_open", Severity: Warning,
-		Title: "The WebSocket port serves NATS and MQTT, and guards only one of them", Remedy: "Give the other protocol a login or limits, as `status` advises, and reload.",
+		Title: "The WebSocket port serves NATS and MQTT, and guards only one of them", Remedy: "Give the other protocol a login or limits, as `{status}` advises, and reload.",
 	})
 	CertificateExpired = define(Kind{
 		Code: "certificate_expired", Severity: Warning,
@@ -131,7 +131,7 @@ var (
 	})
 	LoginFailing = define(Kind{
 		Code: "login_failing", Severity: Warning,
-		Title: "A client is locked out", Remedy: "Correct the login of the device that `status` names, and restart it. If you have removed its login on purpose, acknowledge the alarm. Switch off a device that never had one.",
+		Title: "A client is locked out", Remedy: "Correct the login of the device that `{status}` names, and restart it. If you have removed its login on purpose, acknowledge the alarm. Switch off a device that never had one.",
 	})
 	PortConfined = define(Kind{
 		Code: "port_confined", Severity: Severe,
@@ -143,11 +143,11 @@ var (
 	})
 	RequestDenied = define(Kind{
 		Code: "request_denied", Severity: Warning,
-		Title: "A client keeps sending requests without the permission", Remedy: "Add the subject that `status` names to the user's permissions in the fleet file. If the client must not use it, acknowledge the alarm.",
+		Title: "A client keeps sending requests without the permission", Remedy: "Add the subject that `{status}` names to the user's permissions in the fleet file. If the client must not use it, acknowledge the alarm.",
 	})
 	SenderThrottled = define(Kind{
 		Code: "sender_throttled", Severity: Warning,
-		Title: "A sender has exceeded its publish limit for five minutes", Remedy: "Correct the device that `status` names, or raise its rate in `publish_limits`.",
+		Title: "A sender has exceeded its publish limit for five minutes", Remedy: "Correct the device that `{status}` names, or raise its rate in `publish_limits`.",
 	})
 	LameDuck = define(Kind{
 		Code: "lame_duck", Severity: Warning,
@@ -159,15 +159,15 @@ var (
 var (
 	MQTTHeld = define(Kind{
 		Code: "mqtt_held", Severity: Warning,
-		Title: "MQTT messages wait, because a stream refuses them", Remedy: "Make room in the stream that `status` names, or make that stream available again.",
+		Title: "MQTT messages wait, because a stream refuses them", Remedy: "Make room in the stream that `{status}` names, or make that stream available again.",
 	})
 	MQTTStalled = define(Kind{
 		Code: "mqtt_stalled", Severity: Warning, Lasts: 5 * time.Minute,
-		Title: "An MQTT client has sent a message that the server refuses, and may keep resending it", Remedy: "Raise the limit that `status` names, or correct the client.",
+		Title: "An MQTT client has sent a message that the server refuses, and may keep resending it", Remedy: "Raise the limit that `{status}` names, or correct the client.",
 	})
 	MQTTLockedOut = define(Kind{
 		Code: "mqtt_locked_out", Severity: Warning, Lasts: 5 * time.Minute,
-		Title: "An MQTT client is refused again and again", Remedy: "Fix the cause that `status` names.",
+		Title: "An MQTT client is refused again and again", Remedy: "Fix the cause that `{status}` names.",
 	})
 	MQTTSharedID = define(Kind{
 		Code: "mqtt_shared_client_id", Severity: Warning, Lasts: 5 * time.Minute,
@@ -183,11 +183,11 @@ var (
 	})
 	BridgeFailing = define(Kind{
 		Code: "bridge_failing", Severity: Warning,
-		Title: "A bridge to another MQTT broker has no connection, does not catch up, or is refused a message or a subscription", Remedy: "Fix the cause that `status` names.",
+		Title: "A bridge to another MQTT broker has no connection, does not catch up, or is refused a message or a subscription", Remedy: "Fix the cause that `{status}` names.",
 	})
 	BridgeDropped = define(Kind{
 		Code: "bridge_dropped", Severity: Warning, Lasts: Day,
-		Title: "A bridge has dropped MQTT messages", Remedy: "Fix the cause that `status` names, and publish them again.",
+		Title: "A bridge has dropped MQTT messages", Remedy: "Fix the cause that `{status}` names, and publish them again.",
 	})
 	BridgeIdle = define(Kind{
 		Code: "bridge_idle", Severity: Note,
@@ -199,7 +199,7 @@ var (
 	})
 	MQTTLost = define(Kind{
 		Code: "mqtt_lost", Severity: Warning, Lasts: Day, Traits: Link | Loss,
-		Title: "Acknowledged MQTT messages were dropped, or may be lost", Remedy: "Follow the advice of `status`, which depends on the cause.",
+		Title: "Acknowledged MQTT messages were dropped, or may be lost", Remedy: "Follow the advice of `{status}`, which depends on the cause.",
 	})
 )
 
@@ -235,7 +235,7 @@ var (
 	})
 	LeafExcluded = define(Kind{
 		Code: "leaf_excluded", Severity: Warning,
-		Title: "The servers of a leaf cluster connect to different nodes of the hub, but must all use the same node", Remedy: "List all nodes of the hub in the `remotes` of the server that `status` names.",
+		Title: "The servers of a leaf cluster connect to different nodes of the hub, but must all use the same node", Remedy: "List all nodes of the hub in the `remotes` of the server that `{status}` names.",
 	})
 )
 
@@ -247,7 +247,7 @@ var (
 	})
 	LinkRefused = define(Kind{
 		Code: "link_refused", Severity: Warning, After: settle, Traits: Link,
-		Title: "The link is refused", Remedy: "Fix the cause that `hub edges` or `edge status` shows.",
+		Title: "The link is refused", Remedy: "Fix the cause that `hub edges` or `{edge} status` shows.",
 	})
 	LinkNodeDown = define(Kind{
 		Code: "link_node_down", Severity: Warning, Traits: Link,
@@ -255,11 +255,11 @@ var (
 	})
 	LinkObstacle = define(Kind{
 		Code: "link_obstacle", Severity: Warning, After: settle, Traits: Link,
-		Title: "The edge is connected, but its messages do not get through", Remedy: "Fix the cause that `hub edges` or `edge status` shows.",
+		Title: "The edge is connected, but its messages do not get through", Remedy: "Fix the cause that `hub edges` or `{edge} status` shows.",
 	})
 	LinkSetup = define(Kind{
 		Code: "link_setup", Severity: Warning, Traits: Link,
-		Title: "A setting keeps the link from carrying messages", Remedy: "Correct the setting that `status` names, and reload.",
+		Title: "A setting keeps the link from carrying messages", Remedy: "Correct the setting that `{status}` names, and reload.",
 	})
 	LinkRestarting = define(Kind{
 		Code: "link_restarting", Severity: Warning, After: settle,
@@ -315,7 +315,7 @@ var (
 	})
 	PlanUnapplied = define(Kind{
 		Code: "plan_unapplied", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "The edge has not applied its new plan", Remedy: "Run `edge plan` at the edge, which says why.",
+		Title: "The edge has not applied its new plan", Remedy: "Run `{edge} plan` at the edge, which says why.",
 	})
 	PlanSkipped = define(Kind{
 		Code: "plan_skipped", Severity: Warning, Traits: Minor,
@@ -327,7 +327,7 @@ var (
 	})
 	PlanMistake = define(Kind{
 		Code: "plan_mistake", Severity: Warning, After: settle, Traits: Link | Minor,
-		Title: "The edge's configuration file conflicts with its plan", Remedy: "Run `edge plan` at the edge, and correct the setting that it names.",
+		Title: "The edge's configuration file conflicts with its plan", Remedy: "Run `{edge} plan` at the edge, and correct the setting that it names.",
 	})
 	PlanDenied = define(Kind{
 		Code: "plan_denied", Severity: Note, Traits: Link,
@@ -367,7 +367,7 @@ var (
 	})
 	ExportLost = define(Kind{
 		Code: "export_lost", Severity: Warning, Lasts: Day, Traits: Link | Loss,
-		Title: "Messages were lost", Remedy: "Follow the advice of `status`, which depends on the cause.",
+		Title: "Messages were lost", Remedy: "Follow the advice of `{status}`, which depends on the cause.",
 	})
 	ExportDamaged = define(Kind{
 		Code: "export_damaged", Severity: Warning, Lasts: Day, Traits: Link | Loss,
@@ -443,7 +443,7 @@ var (
 var (
 	ImportFailing = define(Kind{
 		Code: "import_failing", Severity: Warning, After: settle, Traits: Link,
-		Title: "An import is failing", Remedy: "Fix the cause that `status` names.",
+		Title: "An import is failing", Remedy: "Fix the cause that `{status}` names.",
 	})
 	ImportBehind = define(Kind{
 		Code: "import_behind", Severity: Note, Traits: Link,
@@ -479,15 +479,15 @@ var (
 	})
 	DeliveryFailing = define(Kind{
 		Code: "delivery_failing", Severity: Warning, After: settle,
-		Title: "A stream has the setting `deliver`, but its messages do not reach subscribers", Remedy: "Fix the cause that `status` names. The messages wait in the stream.",
+		Title: "A stream has the setting `deliver`, but its messages do not reach subscribers", Remedy: "Fix the cause that `{status}` names. The messages wait in the stream.",
 	})
 	DeliveryPaused = define(Kind{
 		Code: "delivery_paused", Severity: Warning,
-		Title: "A stream with the setting `deliver` has waited five minutes for a slow subscriber", Remedy: "Check the client that `status` names.",
+		Title: "A stream with the setting `deliver` has waited five minutes for a slow subscriber", Remedy: "Check the client that `{status}` names.",
 	})
 	DeliveryLost = define(Kind{
 		Code: "delivery_lost", Severity: Warning, Lasts: Day, Traits: Loss,
-		Title: "A stream with the setting `deliver` has lost messages before subscribers got them", Remedy: "Publish them again, and fix the cause that `status` names.",
+		Title: "A stream with the setting `deliver` has lost messages before subscribers got them", Remedy: "Publish them again, and fix the cause that `{status}` names.",
 	})
 	DeliveryRepeats = define(Kind{
 		Code: "delivery_repeats", Severity: Warning, Lasts: Day,
@@ -503,31 +503,31 @@ var (
 	})
 	OrderBlocked = define(Kind{
 		Code: "order_blocked", Severity: Warning, After: settle / 2,
-		Title: "A machine is connected, but cannot get its orders", Remedy: "Let it subscribe to their topics at QoS 1, and acknowledge each on arrival. `edge status` names the machine and the cause.",
+		Title: "A machine is connected, but cannot get its orders", Remedy: "Let it subscribe to their topics at QoS 1, and acknowledge each on arrival. `{edge} status` names the machine and the cause.",
 	})
 	OrdersFailing = define(Kind{
 		Code: "orders_failing", Severity: Warning, After: settle,
-		Title: "Orders cannot be offered or followed", Remedy: "Fix the cause that `status` names. The orders wait in their stream.",
+		Title: "Orders cannot be offered or followed", Remedy: "Fix the cause that `{status}` names. The orders wait in their stream.",
 	})
 	LiveDenied = define(Kind{
 		Code: "live_denied", Severity: Note,
-		Title: "A live entry skips some subjects, because they may carry renamed copies of messages that the edge's `deny` list blocks", Remedy: "Follow the advice of `edge status`, which names the subjects.",
+		Title: "A live entry skips some subjects, because they may carry renamed copies of messages that the edge's `deny` list blocks", Remedy: "Follow the advice of `{edge} status`, which names the subjects.",
 	})
 	RetainedHeld = define(Kind{
 		Code: "retained_held", Severity: Warning,
-		Title: "The hub was restored and has outdated retained MQTT messages, so the edge keeps its own", Remedy: "Publish or clear those topics again at the hub; `edge status` names them.",
+		Title: "The hub was restored and has outdated retained MQTT messages, so the edge keeps its own", Remedy: "Publish or clear those topics again at the hub; `{edge} status` names them.",
 	})
 	LiveOff = define(Kind{
 		Code: "live_off", Severity: Warning, After: settle, Traits: Link,
-		Title: "A live entry is not in effect", Remedy: "Fix the cause that `status` names.",
+		Title: "A live entry is not in effect", Remedy: "Fix the cause that `{status}` names.",
 	})
 	LiveDropped = define(Kind{
 		Code: "live_dropped", Severity: Warning, Lasts: 15 * time.Minute, Traits: Link,
-		Title: "Live messages were dropped", Remedy: "Fix the cause that `status` names.",
+		Title: "Live messages were dropped", Remedy: "Fix the cause that `{status}` names.",
 	})
 	DomainRefused = define(Kind{
 		Code: "domain_refused", Severity: Warning, After: settle, Traits: Link,
-		Title: "The hub cannot reach the edge's JetStream", Remedy: "Fix the cause that `status` names.",
+		Title: "The hub cannot reach the edge's JetStream", Remedy: "Fix the cause that `{status}` names.",
 	})
 )
 
@@ -583,7 +583,7 @@ var (
 	})
 	SinkFailing = define(Kind{
 		Code: "sink_failing", Severity: Warning,
-		Title: "A sink cannot write", Remedy: "Fix the cause that `status` names. The messages wait in the stream.",
+		Title: "A sink cannot write", Remedy: "Fix the cause that `{status}` names. The messages wait in the stream.",
 	})
 	SinkAwaitsEdge = define(Kind{
 		Code: "sink_awaits_edge", Severity: Note,
@@ -655,11 +655,11 @@ var (
 var (
 	NoLeader = define(Kind{
 		Code: "no_leader", Severity: Severe,
-		Title: "A stream or the cluster has no leader", Remedy: "Start the missing nodes. If they are gone for good, follow the advice of `status`.",
+		Title: "A stream or the cluster has no leader", Remedy: "Start the missing nodes. If they are gone for good, follow the advice of `{status}`.",
 	})
 	NodeUnready = define(Kind{
 		Code: "node_unready", Severity: Severe, Traits: Readiness,
-		Title: "This node is not a working member of its cluster", Remedy: "Follow the advice of `status`.",
+		Title: "This node is not a working member of its cluster", Remedy: "Follow the advice of `{status}`.",
 	})
 	NodeOffline = define(Kind{
 		Code: "node_offline", Severity: Warning,
@@ -667,7 +667,7 @@ var (
 	})
 	NodeUnwell = define(Kind{
 		Code: "node_unwell", Severity: Warning,
-		Title: "A node of the cluster has a problem that keeps it from working", Remedy: "Run `status` at that node.",
+		Title: "A node of the cluster has a problem that keeps it from working", Remedy: "Run `{status}` at that node.",
 	})
 	NodeLeaving = define(Kind{
 		Code: "node_leaving", Severity: Warning,
@@ -679,15 +679,15 @@ var (
 	})
 	ReplicaSingle = define(Kind{
 		Code: "replica_single", Severity: Note,
-		Title: "A stream that edges fill or import has only one replica", Remedy: "Follow the advice of `status`.",
+		Title: "A stream that edges fill or import has only one replica", Remedy: "Follow the advice of `{status}`.",
 	})
 	ReplicaBehind = define(Kind{
 		Code: "replica_behind", Severity: Warning,
-		Title: "A replica has been behind for over 30 seconds", Remedy: "Do not stop any other node. If `status` shows no progress, check the disk and network of the replica's node.",
+		Title: "A replica has been behind for over 30 seconds", Remedy: "Do not stop any other node. If `{status}` shows no progress, check the disk and network of the replica's node.",
 	})
 	ReplicaStopped = define(Kind{
 		Code: "replica_stopped", Severity: Severe,
-		Title: "A replica has stopped", Remedy: "Follow the advice of `status`.",
+		Title: "A replica has stopped", Remedy: "Follow the advice of `{status}`.",
 	})
 	GatewayDown = define(Kind{
 		Code: "gateway_down", Severity: Warning,
@@ -699,15 +699,15 @@ var (
 	})
 	MoveWaits = define(Kind{
 		Code: "move_waits", Severity: Warning,
-		Title: "A stream's move to another cluster makes no progress", Remedy: "Fix the cause that `status` names, or cancel the move.",
+		Title: "A stream's move to another cluster makes no progress", Remedy: "Fix the cause that `{status}` names, or cancel the move.",
 	})
 	MoveHalted = define(Kind{
 		Code: "move_halted", Severity: Severe,
-		Title: "A stream is halted, because its new cluster has not confirmed the move", Remedy: "Connect the clusters. If one is gone for good, follow the advice of `status`.",
+		Title: "A stream is halted, because its new cluster has not confirmed the move", Remedy: "Connect the clusters. If one is gone for good, follow the advice of `{status}`.",
 	})
 	MoveFailed = define(Kind{
 		Code: "move_failed", Severity: Warning, Lasts: Day,
-		Title: "A stream's move has failed, and the stream stays in its cluster", Remedy: "Fix the cause that `status` names, and move the stream again.",
+		Title: "A stream's move has failed, and the stream stays in its cluster", Remedy: "Fix the cause that `{status}` names, and move the stream again.",
 	})
 	MoveDropped = define(Kind{
 		Code: "move_dropped", Severity: Warning, Lasts: Day, Traits: Loss,
@@ -715,7 +715,7 @@ var (
 	})
 	GatewayHolds = define(Kind{
 		Code: "gateway_holds", Severity: Severe,
-		Title: "MQTT messages are not acknowledged, because they wait for another cluster", Remedy: "Fix the cause that `status` names.",
+		Title: "MQTT messages are not acknowledged, because they wait for another cluster", Remedy: "Fix the cause that `{status}` names.",
 	})
 )
 
@@ -723,6 +723,6 @@ var (
 var (
 	Other = define(Kind{
 		Code: "other", Severity: Warning,
-		Title: "There is a further problem, for which this program has no code", Remedy: "Run `status` on the machine that has the problem.",
+		Title: "There is a further problem, for which this program has no code", Remedy: "Run `{status}` on the machine that has the problem.",
 	})
 )

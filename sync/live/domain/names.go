@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/broker"
@@ -255,7 +256,7 @@ func (p *Peer) nameEdge() (name, refused string) {
 		p.link.ClaimDomain("")
 		return "", ""
 	case p.manageWithdrawn():
-		refused, remedy = "needs `manage`", ApplyPlan
+		refused, remedy = "needs `manage`", ApplyPlan(p.id.Site)
 	case !validDomain(name):
 		refused = "is reserved, or has characters other than letters, digits, - and _"
 	case name == hubDomain, name == d.own:
@@ -318,8 +319,10 @@ func BucketWrites(s *plan.Settings) (prefixes []string) {
 	return prefixes
 }
 
-// ApplyPlan is the advice for an edge that uses what its plan has withdrawn.
-const ApplyPlan = "the hub's plan has withdrawn that, and the edge has not applied it: see `edge plan`, and `edge plan accept` if it waits"
+// ApplyPlan returns the advice for an edge that uses what its plan has withdrawn.
+func ApplyPlan(site bool) string {
+	return fmt.Sprintf("the hub's plan has withdrawn that, and the edge has not applied it: see `%s plan`, and `%[1]s plan accept` if it waits", health.Program(site))
+}
 
 // LoginRemedy returns advice on how to give a right to an edge that was not invited.
 func (p *Peer) LoginRemedy() string {
