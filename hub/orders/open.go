@@ -12,6 +12,12 @@ import (
 )
 
 // openOrders has the orders of one stream, as far as they were read. It is pure.
+//
+// It is derived from the stream of orders and the stream of receipts, and never stored. So a new leader builds it again,
+// and it cannot disagree with a restored stream. An order is in entries from its reading until the stream has lost it.
+// It gets the new orders before each page of receipts, so it has all that a receipt can concern.
+//
+// Only the stream's [term] changes it, under that term's lock.
 type openOrders struct {
 	entries map[uint64]*entry // by number
 	through uint64            // the last sequence that was read

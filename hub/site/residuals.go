@@ -6,7 +6,7 @@ import (
 	"petiole/internal/nats/access/accounts"
 )
 
-// residualCopies is [uplink.Site.Remains].
+// residualCopies is [uplink.Site.ResidualCopies].
 func (s siteEdges) residualCopies(exported []completeness.ExportedStream) []*fleet.ResidualCopies {
 	report, known := s.host.Fleet()
 	filled := residualsByStream(report.Edges)

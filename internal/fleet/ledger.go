@@ -12,8 +12,11 @@ import (
 //
 //	acknowledged = stored at the hub + waiting + lost
 //
-// The edge keeps the ledger and reports it to the hub. The commands, the web page and the metrics
-// all take their numbers from it.
+// Each acknowledged message is in exactly one of the three. A loss is no counted event, but the difference between
+// numbers that are each durable. So a crash can neither hide one nor count it twice. The other fields stand beside the sum.
+//
+// A ledger is a plain value. The edge computes it (package sync/export), and reports it. The hub's tracker adds what
+// only the hub knows, such as the counts of replaced computers. The commands, the page and the metrics only read it.
 type Ledger struct {
 	Stored  uint64 `json:"stored_msgs"`  // messages that the hub has stored
 	Waiting uint64 `json:"waiting_msgs"` // messages that the edge has and the hub does not have yet

@@ -25,7 +25,7 @@ const (
 
 // presence has the subscriptions that a deliverer has seen since a swap. It is saved, so that a restart hides no new one.
 type presence struct {
-	Swap   int64  `json:"swap"`             // as [Grant.Succeeded]
+	Swap   int64  `json:"swap"`             // as [imports.DeliveryGrant.Succeeded]
 	Hashes string `json:"hashes,omitempty"` // separated by spaces
 }
 

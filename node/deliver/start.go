@@ -33,7 +33,7 @@ type start struct {
 	Back uint64  `json:"back,omitempty"`
 	// Replaced says that another computer has taken this one's place, and gets the same messages.
 	Replaced bool `json:"replaced,omitempty"`
-	// Succeeded is [Grant.Succeeded].
+	// Succeeded is [imports.DeliveryGrant.Succeeded].
 	Succeeded int64 `json:"succeeded,omitempty"`
 }
 

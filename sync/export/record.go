@@ -19,7 +19,14 @@ import (
 	"petiole/sync/frame"
 )
 
-// record is the ledger of one export as it is stored, in JSON.
+// record is the ledger of one export as it is stored, in JSON. It outlives the export's streams, and a removed export
+// keeps it until its losses are reported. Several exporters share one record if the export reads several streams.
+//
+// Invariants:
+//   - The export's counts are Rest plus those of Streams.
+//   - Losses and refusals are soon written with a sync. Other changes may be lost, and the next comparison finds them again.
+//
+// Only [Ledgers] changes a record, under its lock. An exporter reaches it through a [Ledger].
 type record struct {
 	Spec
 	Epoch   uint32          `json:"epoch"`         // see [fleet.Export]

@@ -38,7 +38,7 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 	status <- svc.Status{State: svc.StartPending}
 	states, asks, ended := make(chan string), make(chan os.Signal), make(chan int, 1)
 	p := s.program
-	p.supervisor = app.NewSupervisor(asks, func(state string) error {
+	p.supervisor = node.NewSupervisor(asks, func(state string) error {
 		states <- state
 		return nil
 	})
@@ -47,9 +47,9 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 		select {
 		case state := <-states:
 			switch state {
-			case app.StateReady:
+			case node.StateReady:
 				status <- svc.Status{State: svc.Running, Accepts: svc.AcceptStop | svc.AcceptShutdown | svc.AcceptParamChange}
-			case app.StateStopping:
+			case node.StateStopping:
 				status <- svc.Status{State: svc.StopPending}
 			}
 		case r := <-requests:
@@ -62,7 +62,7 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 				go func() { asks <- syscall.SIGHUP }()
 			}
 		case code := <-ended:
-			return code != app.ExitOK, uint32(code)
+			return code != node.ExitOK, uint32(code)
 		}
 	}
 }
@@ -98,30 +98,30 @@ func serviceCommands(f *Flags) []*cobra.Command {
 // Windows starts a service in another working directory.
 func (f *Flags) serviceArgs(cmd *cobra.Command) (args []string, log string, err error) {
 	if f.Config == "" {
-		return nil, "", app.Exit(app.ExitUsage, errors.New("a service needs a configuration: name it with -c"))
+		return nil, "", node.Exit(node.ExitUsage, errors.New("a service needs a configuration: name it with -c"))
 	}
 	cfg, err := f.Load(cmd)
 	if err != nil {
 		return nil, "", err
 	}
-	file := app.FullPath(f.Config)
+	file := node.FullPath(f.Config)
 	args = []string{"service", runService, "-c", file}
 	if cfg.JetStream.Enabled {
-		dir, err := app.StoreDir(f.kind(), cfg)
+		dir, err := node.StoreDir(f.kind(), cfg)
 		if err != nil {
-			return nil, "", app.Exit(app.ExitConfig, err)
+			return nil, "", node.Exit(node.ExitConfig, err)
 		}
-		args = append(args, "-sd", app.FullPath(dir))
+		args = append(args, "-sd", node.FullPath(dir))
 	}
 	if cfg.Log.File != "" {
-		log = app.FullPath(cfg.Log.File)
+		log = node.FullPath(cfg.Log.File)
 		return append(args, "-l", log), log, nil
 	}
 	log = filepath.Join(filepath.Dir(file), f.serviceName()+".log")
 	return append(args, "-l", log, "--log_size_limit", strconv.Itoa(serviceLogLimit)), log, nil
 }
 
-func (f *Flags) serviceName() string { return app.PackagePrefix + f.kind().String() }
+func (f *Flags) serviceName() string { return node.PackagePrefix + f.kind().String() }
 
 // manager connects to the service manager.
 func manager() (*mgr.Mgr, error) {
@@ -152,7 +152,7 @@ func (f *Flags) installService(cmd *cobra.Command) error {
 	name := f.serviceName()
 	s, err := m.CreateService(name, exe, mgr.Config{DisplayName: "Petiole " + f.kind().String(), Description: f.program.Short, StartType: mgr.StartAutomatic}, args...)
 	if errors.Is(err, windows.ERROR_SERVICE_EXISTS) {
-		return fmt.Errorf("%s is installed already: remove it first with `%s service remove`", name, app.CommandName(f.kind()))
+		return fmt.Errorf("%s is installed already: remove it first with `%s service remove`", name, node.CommandName(f.kind()))
 	} else if err != nil {
 		return fmt.Errorf("install %s: %w", name, err)
 	}
@@ -178,7 +178,7 @@ func (f *Flags) removeService(cmd *cobra.Command) error {
 	name := f.serviceName()
 	s, err := m.OpenService(name)
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
-		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is not installed", name))
+		return node.Exit(node.ExitUnavailable, fmt.Errorf("%s is not installed", name))
 	} else if err != nil {
 		return fmt.Errorf("open %s: %w", name, err)
 	}

@@ -25,8 +25,14 @@ import (
 	"petiole/internal/nats/access/accounts"
 )
 
-// State is the cluster's state after some command. It is immutable: nothing reachable from it may
-// be changed. The zero value is the state before the first command.
+// State is the cluster's state after some command: its nodes, its streams, where their replicas are, and the values that
+// other packages keep in it. The zero value is the state before the first command.
+//
+// It is immutable: nothing reachable from it may be changed. So readers need no lock, and may keep one. Nodes with the
+// same Index have the same state. A node's state may be behind the leader's, so a command that depends on an entry names
+// the revision that it has seen.
+//
+// Only the [Machine] makes a new State, from a command that the meta group has committed.
 type State struct {
 	// Index is the log index of the last command.
 	Index uint64

@@ -7,7 +7,14 @@ import (
 	"petiole/internal/fleet"
 )
 
-// entry is the tracker's state for one edge.
+// entry is the tracker's state for one edge: its last report, and what the hub remembers beyond that.
+//
+// An edge may forget, as after a restore, and the hub must not. So the entry keeps the losses that the edge no longer
+// reports, and adds them to each later report. The bucket has a copy in stored. A change that a restart must not lose
+// makes a write due at once, and the others wait; see due.go.
+//
+// Only the [Tracker] changes an entry, under its lock. In a cluster one node runs the tracker. Reports share the entry's
+// slices and ledgers, so those are replaced, and never changed in place.
 type entry struct {
 	edge    fleet.Edge // the edge's last report, without the hub's assessment of its health and without its backlog history
 	curve   fleet.Curve

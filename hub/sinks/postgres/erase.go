@@ -116,8 +116,8 @@ func (t *Table) Marks(ctx context.Context) (*sink.ErasedRows, error) {
 	var found struct {
 		sink.ErasedRows
 		Records []struct {
-			Time            int64
-			ID string
+			Time        int64
+			ID          string
 			Fingerprint string `json:"receipt"`
 		}
 	}

@@ -30,7 +30,7 @@ type counter interface {
 // counting is the state of a writer's count.
 type counting struct {
 	counter      // nil if none runs
-	scanned bool // the findings wait for the bookkeeper
+	scanned bool // the findings wait for the period writer
 }
 
 // errAbandoned ends a count, but not its writer.
@@ -49,7 +49,7 @@ func (w *writer) stepCount(ctx context.Context) (busy bool, err error) {
 		if errors.Is(err, errAbandoned) {
 			w.count, err = counting{}, nil
 		} else if w.count.scanned {
-			w.board.demands.Wake() // the bookkeeper needs completeness logs
+			w.board.demands.Wake() // the period writer needs completeness logs
 		}
 		return true, err
 	case w.keeper.stored == nil: // there are no periods

@@ -147,6 +147,12 @@ type Batch struct {
 
 // Position says how much of which stream a destination has. Its Stream is empty before the first
 // commit, and after the table or the position was deleted.
+//
+// Only the destination stores it, in the same commit as the rows that it covers. So rows and position survive a kill or a
+// restore together, and each message up to Sequence is written or counted as missed. A commit names the Token that it
+// continues, so the commit of a deposed writer fails.
+//
+// Only the writer at the stream's leader changes it. A new writer trusts no memory, and reads it from the destination.
 type Position struct {
 	// Token changes with each commit. Only the destination interprets it.
 	Token    string    `json:"token"`

@@ -102,7 +102,7 @@ func (c *statementCache) query(account, stream string) completeness.Query {
 	return completeness.Query{Account: account, Stream: stream, Unless: c.versions, Split: true, Pasts: c.pasts.IDs()}
 }
 
-// add takes an answer, and returns [books.edges].
+// add takes an answer, and returns [streamStatements.edges].
 func (c *statementCache) add(a completeness.Answer) map[string][]completeness.Statement {
 	if len(a.Statements) == 0 && maps.Equal(a.Versions, c.versions) {
 		return c.byEdge
@@ -230,7 +230,7 @@ func (k *periodWriter) load(ctx context.Context) error {
 	return k.store(ctx, k.sheet().verified())
 }
 
-// settleCount is like [bookkeeper.settle], and also stores the findings of the writer's count, which it ends.
+// settleCount is like [periodWriter.settle], and also stores the findings of the writer's count, which it ends.
 func (k *periodWriter) settleCount(ctx context.Context, f *fetched) error {
 	w := k.w
 	withFindings := func() (sheet, bool) {

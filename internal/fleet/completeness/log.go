@@ -23,7 +23,15 @@ func (n Name) Compare(o Name) int {
 	return cmp.Or(cmp.Compare(n.Account, o.Account), cmp.Compare(n.Stream, o.Stream), cmp.Compare(n.Edge, o.Edge))
 }
 
-// Log is stored as one JSON record, so that a watermark never outruns its gap. Change it only through its methods.
+// Log is the completeness log of one edge for one stream of the hub. It says for which times all of that edge's messages
+// have arrived. Each computer that has stood for the edge has a [Line] in it.
+//
+// Invariants:
+//   - Time is complete only if a watermark proves it, and the stream still has that watermark's messages.
+//   - A gap stays until its messages have arrived, or a person has signed it off.
+//   - The log is stored as one JSON record, so that a watermark never outruns its gap.
+//
+// Only the hub's tracker changes a log, through its methods. A log has no lock. Readers get a [Statement].
 type Log struct {
 	Name
 	Began    time.Time `json:"began,omitzero"` // earlier time is unknown
