@@ -21,10 +21,10 @@ var messageArgument = map[string]int{
 // harmless lists the parts of messages that are not constants, but never hold a subject or a secret.
 var harmless = []string{
 	// These choose among constants.
-	"app n.program.Program.String()", "export fleet.HubDamaged.Text()", "export fleet.Cause(c).Text()", "mqtt dropTexts[cause]",
+	"node n.program.Program.String()", "export fleet.HubDamaged.Text()", "export fleet.Cause(c).Text()", "mqtt dropTexts[cause]",
 	"service sender", "service stopReason(reason)", "service why.remedy",
-	"app l.announcement", // nats-server's line with a listener's address, which launchers wait for; a deny list cuts the address
-	"broker dir",         // a trace, which never crosses
+	"node l.announcement", // nats-server's line with a listener's address, which launchers wait for; a deny list cuts the address
+	"broker dir",          // a trace, which never crosses
 }
 
 // An edge with a deny list sends the messages of its log to the hub, but no attribute that is text.
