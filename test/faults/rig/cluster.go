@@ -90,7 +90,7 @@ func (c *Cluster) Start(nodes ...*Node) (err error) {
 func (c *Cluster) configuration(n *Node) string {
 	var routes []string
 	for _, other := range c.Others(n) {
-		routes = append(routes, fmt.Sprintf("%q", "nats://"+other.RouteAddr))
+		routes = append(routes, fmt.Sprintf("%q", "nats://node:rig@"+other.RouteAddr)) // nats-server takes the login only from here
 	}
 	sync := ""
 	if c.SyncAlways {
