@@ -74,7 +74,7 @@ type Hooks struct {
 	Started func()
 	// StoreGrows says that the store collects a fleet's messages. The node then warns of its disk and limits earlier.
 	StoreGrows bool
-	// Problems lists further problems of the program's settings. It does not wait.
+	// Problems lists the conditions that only this program raises, such as mistakes in its settings. It does not wait.
 	Problems func() health.List
 	// Describe adds the state of the program's features to a status. It does not wait.
 	Describe func(*admin.Status)

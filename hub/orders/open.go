@@ -86,7 +86,7 @@ func (b *openOrders) apply(r *record) effect {
 		return effect{mayRepeat: r.Closes()}
 	}
 	b.changes++
-	if r.Outcome == order.Unanswered {
+	if r.Outcome == order.OutcomeUnanswered {
 		e.offered = true
 		return effect{}
 	}

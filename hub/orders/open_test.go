@@ -36,7 +36,7 @@ func TestBookTakesReceipts(t *testing.T) {
 		r := order.Receipt{Number: 1, Sent: sent, Outcome: outcome, Edge: sender, Addressee: "press", Code: 135, Why: why}
 		return record{Receipt: r, Subject: "orders." + subj, Sender: sender}
 	}
-	received, refused, unanswered := from("a", order.Acknowledged, ""), from("a", order.Refused, ""), from("a", order.Unanswered, "")
+	received, refused, unanswered := from("a", order.OutcomeReceived, ""), from("a", order.OutcomeRefused, ""), from("a", order.OutcomeUnanswered, "")
 	earlier := received
 	earlier.Sent = sent.Add(-time.Hour)
 	const mayHaveRun = "; it was offered, so it may have run"
@@ -48,16 +48,16 @@ func TestBookTakesReceipts(t *testing.T) {
 		"none":                   {nil, effect{}, "waiting: at a, for press"},
 		"received":               {[]record{received}, effect{closes: true}, ""},
 		"twice":                  {[]record{received, received}, effect{mayRepeat: true}, ""},
-		"cancelled":              {[]record{from("", order.Withdrawn, "")}, effect{closes: true}, ""},
+		"cancelled":              {[]record{from("", order.OutcomeCancelled, "")}, effect{closes: true}, ""},
 		"refused":                {[]record{refused}, effect{}, "not delivered: refused by press at a, with code 135"},
 		"received after that":    {[]record{refused, received}, effect{closes: true, mayRepeat: true}, ""},
 		"unanswered":             {[]record{unanswered}, effect{}, "waiting: at a, for press" + mayHaveRun},
 		"and then received":      {[]record{unanswered, received}, effect{closes: true}, ""},
 		"unanswered too late":    {[]record{received, unanswered}, effect{}, ""},
-		"given up":               {[]record{unanswered, from("a", order.Refused, "no answer")}, effect{}, "not delivered: no answer" + mayHaveRun},
-		"this site's verdict":    {[]record{from("", order.Refused, "too late")}, effect{}, "not delivered: too late"},
-		"from another edge":      {[]record{from("b", order.Acknowledged, "")}, effect{}, "not delivered: b says that it was received, but does not take this subject"},
-		"from nobody":            {[]record{from("", order.Acknowledged, "")}, effect{}, "not delivered: an unnamed edge says that it was received, but does not take this subject"},
+		"given up":               {[]record{unanswered, from("a", order.OutcomeRefused, "no answer")}, effect{}, "not delivered: no answer" + mayHaveRun},
+		"this site's verdict":    {[]record{from("", order.OutcomeRefused, "too late")}, effect{}, "not delivered: too late"},
+		"from another edge":      {[]record{from("b", order.OutcomeReceived, "")}, effect{}, "not delivered: b says that it was received, but does not take this subject"},
+		"from nobody":            {[]record{from("", order.OutcomeReceived, "")}, effect{}, "not delivered: an unnamed edge says that it was received, but does not take this subject"},
 		"for a forgotten number": {[]record{earlier}, effect{mayRepeat: true}, "waiting: at a, for press"},
 	} {
 		b := bookWith(subj)

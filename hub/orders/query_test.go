@@ -8,7 +8,7 @@ import (
 
 func TestQuery(t *testing.T) {
 	const subj = "orders.gw.cmd.press.job"
-	receipt := order.Receipt{Number: 17, Outcome: order.Acknowledged, Text: `{"job":"WO-4711 <ü>"}`}
+	receipt := order.Receipt{Number: 17, Outcome: order.OutcomeReceived, Text: `{"job":"WO-4711 <ü>"}`}
 	for text, want := range map[string]bool{
 		"17": true, "4711": true, "471": false, "1": false,
 		"WO-47": true, `"job":"WO`: true, "<ü>": true, "WO-5": false,

@@ -44,13 +44,13 @@ func recordIn(m *storage.Message) (r record, ok bool) {
 
 // isOwn reports whether this hub has written the receipt: for a cancellation, or for its verdict as a site.
 func (r *record) isOwn() bool {
-	return r.Sender == "" && r.Edge == "" && r.Outcome != order.Acknowledged
+	return r.Sender == "" && r.Edge == "" && r.Outcome != order.OutcomeReceived
 }
 
 // attributed returns the receipt with its sender. An edge can write any name into a receipt.
 func (r *record) attributed() order.Receipt {
 	receipt := r.Receipt
-	if r.Sender != r.Edge || r.Outcome == order.Withdrawn {
+	if r.Sender != r.Edge || r.Outcome == order.OutcomeCancelled {
 		receipt.Through = r.Sender
 	}
 	return receipt

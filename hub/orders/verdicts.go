@@ -30,7 +30,7 @@ func (t *term) passVerdicts(ctx context.Context) error {
 			return
 		}
 		if v := b.path(e.Subject).Judge(e.Order, now, linkOf); v.State == order.NotDelivered {
-			r := order.NewReceipt(m, order.Refused, now)
+			r := order.NewReceipt(m, order.OutcomeRefused, now)
 			r.Why = v.Why
 			refusals = append(refusals, record{Receipt: r, Subject: e.Subject})
 		}

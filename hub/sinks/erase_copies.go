@@ -36,7 +36,7 @@ func (s *Feature) otherCopies(c *config.Sink, feeders []string) (names []string)
 		case *o == *c, o.Account != c.Account:
 		case slices.Contains(related, o.Stream):
 			names = append(names, Label(o))
-		case o.Postgres != "" && !o.Remember: // the SQL may have changed its rows too
+		case o.IsTable() && !o.Remember: // the SQL may have changed its rows too
 			names = append(names, fmt.Sprintf("stream %s (%s has `remember: false`)", o.Stream, Label(o)))
 		}
 	}

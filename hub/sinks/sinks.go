@@ -51,7 +51,7 @@ func declare[Q, A any](h *host.Host, service string, forNode, forCluster func(co
 	return calls[Q, A]{host.NodeCall(h, service, forNode), host.ClusterCall(h, service, forCluster)}
 }
 
-// New returns the feature. completeness logs is [sink.Options.Statements].
+// New returns the feature. statements is [sink.Options.Statements].
 func New(h *host.Host, statements func(context.Context, completeness.Query) completeness.Answer) *Feature {
 	s := &Feature{host: h, statements: statements}
 	s.counts = declare(h, countService, host.Infallible(s.nodeCount), host.Infallible(s.clusterCount))

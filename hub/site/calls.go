@@ -44,12 +44,12 @@ func (m *participant) serve(run admin.Command) {
 	links := m.node().Mesh
 	routes.ServeJSON(links, heartbeatService, m.answerHeartbeat)
 	routes.ServeJSON(links, refusalsService, m.acceptRefusals)
-	routes.ServeJSON(links, unstoredService, func(context.Context, struct{}) (any, error) { return m.app.Unstored(), nil })
+	routes.ServeJSON(links, unstoredService, func(context.Context, struct{}) (any, error) { return m.server.Unstored(), nil })
 	routes.ServeJSON(links, collectService, func(ctx context.Context, leader string) (any, error) {
 		return struct{}{}, m.forwardRefusals(ctx, leader)
 	})
 	routes.ServeJSON(links, holdService, func(_ context.Context, q holdRequest) (any, error) {
-		st, ok := m.app.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
+		st, ok := m.server.Engine.StreamOf(q.Stream.Account, q.Stream.Name)
 		if !ok || st.UID() != q.UID {
 			return nil, api.ErrStreamNotFound
 		}
@@ -72,7 +72,7 @@ func (m *participant) serve(run admin.Command) {
 // atLinkLeader returns a command that runs on the link leader's node.
 func (m *participant) atLinkLeader(run admin.Command) admin.Command {
 	return func(ctx context.Context, name string, request []byte) (any, error) {
-		if m.term.Load() != nil || !m.app.Config().Joined() {
+		if m.term.Load() != nil || !m.server.Config().Joined() {
 			return run(ctx, name, request)
 		}
 		answer, err := routes.CallJSON[json.RawMessage](ctx, m.node().Mesh, linkLeaderOf(m.node().Cluster), commandService, commandRequest{name, request})

@@ -40,13 +40,13 @@ func (t *term) Settle(choices []export.SubjectExport, named export.Named) {
 	}
 	wg.Wait()
 	if t.captures.ready() {
-		t.captures.settle(export.NewCaptures(t.app.Engine, t.editor, choices, named))
+		t.captures.settle(export.NewCaptures(t.server.Engine, t.editor, choices, named))
 	}
 }
 
 func (c *captures) settle(next export.Captures) {
 	c.term.editor.failed.Store(false)
-	next.Settle(c.term.states, c.term.app.Log)
+	next.Settle(c.term.states, c.term.server.Log)
 	c.current.Store(&next)
 }
 
@@ -81,24 +81,24 @@ func (c *captures) review() {
 	}
 	if !reflect.DeepEqual(subjects, c.subjects) {
 		c.subjects = subjects
-		t.app.Engine.ReviewStreams()
+		t.server.Engine.ReviewStreams()
 	}
 	if c.current.Load() != nil && !t.editor.failed.Load() {
 		c.pause = 0
 		return
 	}
-	if t.app.Config().HubUnknown != "" || time.Now().Before(c.next) || !c.ready() {
+	if t.server.Config().HubUnknown != "" || time.Now().Before(c.next) || !c.ready() {
 		return
 	}
-	if err := t.app.RestartLink(); err != nil && !errors.Is(err, node.ErrStopping) {
-		t.app.Log.Warn("the link cannot restart to set up the streams of its exports; trying again", "error", err)
+	if err := t.server.RestartLink(); err != nil && !errors.Is(err, node.ErrStopping) {
+		t.server.Log.Warn("the link cannot restart to set up the streams of its exports; trying again", "error", err)
 	}
 	c.next = time.Now().Add(c.pause.Next(minResettle, maxResettle))
 }
 
 // suppliers returns the streams from which exports by subject take messages, or have taken them.
 func (t *term) suppliers() (list []accounts.StreamID) {
-	exports := t.app.Config().Exports
+	exports := t.server.Config().Exports
 	for s := range t.node.Cluster.State().All() {
 		k := s.Key()
 		supplies := s.Config.IsCapture()
@@ -122,7 +122,7 @@ func selects(h export.Hold) bool { return len(h.Subjects) > 0 }
 // exportedStreams returns the suppliers, and the streams that exports name.
 func (t *term) exportedStreams() []accounts.StreamID {
 	list := t.suppliers()
-	for _, x := range t.app.Config().Exports {
+	for _, x := range t.server.Config().Exports {
 		if k := keyOf(x.Account, x.Stream); x.Stream != "" && !slices.Contains(list, k) {
 			list = append(list, k)
 		}

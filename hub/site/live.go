@@ -55,7 +55,7 @@ func (t *term) SessionLeader(account string) (string, bool) {
 }
 
 // MQTTLoss implements [uplink.Home].
-func (t *term) MQTTLoss() *fleet.MQTTLoss { return t.peers.addMQTTLoss(t.app.MQTTLoss()) }
+func (t *term) MQTTLoss() *fleet.MQTTLoss { return t.peers.addMQTTLoss(t.server.MQTTLoss()) }
 
 // vacancy finds the acknowledged MQTT messages that head office has missed while this node had no link leader.
 type vacancy struct {
@@ -65,12 +65,12 @@ type vacancy struct {
 
 // watchVacancy follows head office's subscriptions, and reports a vacancy that lasts.
 func (m *participant) watchVacancy() {
-	c := m.app.Config()
+	c := m.server.Config()
 	if c.MQTT == nil || !slices.ContainsFunc(c.LinkSettings().Live, plan.Live.IsUp) {
 		m.vacancy.Stop()
 		return
 	}
-	_ = m.vacancy.Follow(m.app.Broker, liveRecords{node: m.node()}) // the link leader logs a damaged record
+	_ = m.vacancy.Follow(m.server.Broker, liveRecords{node: m.node()}) // the link leader logs a damaged record
 	if m.term.Load() == nil {
 		m.reportVacancy(staleAfter)
 	}
@@ -84,7 +84,7 @@ func (m *participant) reportVacancy(least time.Duration) {
 	}
 	if now := time.Now(); now.Sub(v.since) >= least {
 		if v.SawSince(v.since) {
-			m.app.UnsureAtLink()
+			m.server.UnsureAtLink()
 		}
 		v.since = now
 	}

@@ -27,7 +27,7 @@ func (m mirrors) pull(t *term) {
 	maps.DeleteFunc(m, func(_ accounts.StreamID, p pull) bool { return time.Since(p.next) > maxPull })
 	for s := range c.State().All() {
 		k := s.Key()
-		if k != keyOf(t.app.Config().Link.Account, k.Name) || !readsHeadOffice(&s.Config) || s.On(self) == nil {
+		if k != keyOf(t.server.Config().Link.Account, k.Name) || !readsHeadOffice(&s.Config) || s.On(self) == nil {
 			continue
 		}
 		p := m[k]
@@ -38,7 +38,7 @@ func (m mirrors) pull(t *term) {
 		m[k] = p
 		ctx, cancel := context.WithTimeout(t.ctx, callTimeout)
 		if err := c.StepDown(ctx, k.Account, k.Name, &api.Placement{Preferred: self}); err != nil {
-			t.app.Log.Debug("a copy of head office's stream stays on another node", "stream", k.String(), "error", err) // its leader reports copy_failing
+			t.server.Log.Debug("a copy of head office's stream stays on another node", "stream", k.String(), "error", err) // its leader reports copy_failing
 		}
 		cancel()
 	}

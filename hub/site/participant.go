@@ -26,7 +26,7 @@ const (
 
 // participant is one node's part in the link. It implements [uplink.Cluster].
 type participant struct {
-	app    *node.Node
+	server *node.Node
 	node   func() *member.Node // nil until the cluster is open
 	uplink *uplink.Uplink
 
@@ -46,7 +46,7 @@ type settings struct {
 
 // clusterHooks is [uplink.Uplink.SiteHooks] for a node of a cluster.
 func clusterHooks(n *node.Node, s uplink.Site, clusterNode func() *member.Node) node.Hooks {
-	m := &participant{app: n, node: clusterNode}
+	m := &participant{server: n, node: clusterNode}
 	s.Cluster = m
 	m.uplink = uplink.NewSite(n, s)
 	up := m.uplink.SiteHooks()
@@ -90,7 +90,7 @@ func (m *participant) run(ctx context.Context) {
 			return
 		case err != nil:
 			if err.Error() != failure {
-				m.app.Log.Warn("the link to head office cannot follow the cluster yet", "error", err)
+				m.server.Log.Warn("the link to head office cannot follow the cluster yet", "error", err)
 			}
 			failure = err.Error()
 			retry.Sleep(ctx, tick)
@@ -122,7 +122,7 @@ func (m *participant) leads() bool { return m.node().Cluster.MetaLeader() == m.n
 
 // follow applies the files, and the limits that come from the exported streams.
 func (m *participant) follow() error {
-	c := m.app.Config()
+	c := m.server.Config()
 	now := settings{files: map[string]uint64{}, limits: m.Limits(c, c.Exports)}
 	for key, v := range m.node().Cluster.Values(filesPrefix) {
 		now.files[key] = v.Rev
@@ -130,7 +130,7 @@ func (m *participant) follow() error {
 	if reflect.DeepEqual(now, m.applied) {
 		return nil
 	}
-	err := m.app.Reconfigure(func() error { return m.uplink.FollowLocked(false) })
+	err := m.server.Reconfigure(func() error { return m.uplink.FollowLocked(false) })
 	if err == nil {
 		m.applied = now
 	}
@@ -141,7 +141,7 @@ func (m *participant) takeOver(ctx context.Context) error {
 	if former := linkLeaderOf(m.node().Cluster); former != "" && former != m.node().Mesh.Name() {
 		_, _ = call[struct{}](ctx, m.node().Mesh, former, releaseService, nil) // a dead node saves nothing more
 	}
-	t, err := beginTerm(ctx, m.app, m.node(), &m.refusals)
+	t, err := beginTerm(ctx, m.server, m.node(), &m.refusals)
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (m *participant) takeOver(ctx context.Context) error {
 	if err := m.setTerm(t); err != nil {
 		return errors.Join(err, m.release(t))
 	}
-	m.app.Log.Info("this node holds the link to head office")
+	m.server.Log.Info("this node holds the link to head office")
 	m.reportVacancy(0) // the link counts from now on
 	go t.run()
 	return nil
@@ -159,13 +159,13 @@ func (m *participant) takeOver(ctx context.Context) error {
 func (m *participant) release(t *term) error {
 	defer t.end()
 	defer time.AfterFunc(callTimeout, t.end).Stop()
-	m.app.Log.Info("this node gives up the link to head office")
+	m.server.Log.Info("this node gives up the link to head office")
 	m.vacancy.since = time.Now()
 	return m.setTerm(nil)
 }
 
 func (m *participant) setTerm(t *term) error {
-	return m.app.Reconfigure(func() error {
+	return m.server.Reconfigure(func() error {
 		m.term.Store(t)
 		return m.uplink.FollowLocked(true)
 	})
@@ -181,7 +181,7 @@ func (m *participant) Home() uplink.Home {
 
 // AwaitTurn implements [uplink.Cluster].
 func (m *participant) AwaitTurn(ctx context.Context) {
-	for !m.app.Config().Joined() && retry.Sleep(ctx, tick) {
+	for !m.server.Config().Joined() && retry.Sleep(ctx, tick) {
 		if m.leads() && m.node().Cluster.Sync(ctx) == nil {
 			if _, err := m.ReadFile(config.JoinedFile); err != nil {
 				return

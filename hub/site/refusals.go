@@ -55,7 +55,7 @@ func (m *participant) forwardRefusals(ctx context.Context, leader string) error 
 	m.refusals.forwarding.Lock()
 	defer m.refusals.forwarding.Unlock()
 	var list []refusal
-	for why, n := range m.refusals.take(m.app.Engine) {
+	for why, n := range m.refusals.take(m.server.Engine) {
 		list = append(list, refusal{why, n})
 	}
 	if len(list) == 0 {
@@ -69,7 +69,7 @@ func (m *participant) forwardRefusals(ctx context.Context, leader string) error 
 }
 
 func (m *participant) acceptRefusals(_ context.Context, list []refusal) (any, error) {
-	if m.term.Load() == nil || m.app.Uplink() == nil {
+	if m.term.Load() == nil || m.server.Uplink() == nil {
 		return nil, errNoLinkLeader
 	}
 	m.refusals.add(list)

@@ -35,7 +35,7 @@ var _ interface {
 	export.Finder
 } = (*replicas)(nil)
 
-func (r *replicas) engine() *jetstream.Engine { return r.term.app.Engine }
+func (r *replicas) engine() *jetstream.Engine { return r.term.server.Engine }
 
 func (r *replicas) listed(k accounts.StreamID) *meta.Stream {
 	return r.term.node.Cluster.State().Stream(k.Account, k.Name)

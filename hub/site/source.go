@@ -47,7 +47,7 @@ func (s *exportedReplica) laterEpochs() (now history.List, ended bool) {
 	now = s.AppliedEpochs()
 	ended = !slices.Equal(latest(now, 1), latest(s.epochs, 1))
 	if ended {
-		s.ended.Do(func() { go s.term.app.Engine.ReviewStreams() })
+		s.ended.Do(func() { go s.term.server.Engine.ReviewStreams() })
 	}
 	return now, ended
 }

@@ -39,13 +39,13 @@ type view struct {
 }
 
 func (m *participant) answerHeartbeat(_ context.Context, h heartbeat) (any, error) {
-	t, l := m.term.Load(), m.app.Uplink()
+	t, l := m.term.Load(), m.server.Uplink()
 	if t == nil || l == nil || h.Node == m.node().Mesh.Name() { // its own heartbeats end as it takes over
 		return nil, errNoLinkLeader
 	}
-	ahead := h.Clock.Sub(m.app.Engine.Now())
+	ahead := h.Clock.Sub(m.server.Engine.Now())
 	forget := t.peers.note(h.Node, peer{ahead: ahead, conditions: h.Conditions, mqttLoss: h.MQTTLoss, logins: h.Logins})
-	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.app.AcceptedAcks(), Forget: forget}
+	v := view{Report: l.Fleet(), Problems: l.Problems(), Acks: m.server.AcceptedAcks(), Forget: forget}
 	l.Describe(&v.Status)
 	return v, nil
 }
@@ -82,7 +82,7 @@ func (m *participant) currentView() *view {
 }
 
 func (m *participant) sendHeartbeats(ctx context.Context) {
-	conditions := m.app.WatchConditions()
+	conditions := m.server.WatchConditions()
 	for {
 		list, _ := conditions()
 		m.sendHeartbeat(ctx, list.Filter(func(c health.Condition) bool { // the link leader knows its link better
@@ -98,17 +98,17 @@ func (m *participant) sendHeartbeat(ctx context.Context, conditions health.List)
 	if m.forwardRefusals(ctx, linkLeaderOf(m.node().Cluster)) != nil {
 		return
 	}
-	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.app.Engine.Now(), Conditions: conditions, MQTTLoss: m.app.MQTTLoss()}
-	h.Logins = m.app.Logins(time.Now())
+	h := heartbeat{Node: m.node().Mesh.Name(), Clock: m.server.Engine.Now(), Conditions: conditions, MQTTLoss: m.server.MQTTLoss()}
+	h.Logins = m.server.Logins(time.Now())
 	v, err := call[view](ctx, m.node().Mesh, linkLeaderOf(m.node().Cluster), heartbeatService, h)
 	if err != nil {
 		return
 	}
 	for _, addr := range v.Forget {
-		m.app.ForgetLogins(addr)
+		m.server.ForgetLogins(addr)
 	}
 	v.heard = time.Now()
 	if before := m.view.Swap(&v); len(v.Acks) > 0 && (before == nil || !reflect.DeepEqual(before.Acks, v.Acks)) {
-		m.app.AcceptAcks(v.Acks)
+		m.server.AcceptAcks(v.Acks)
 	}
 }

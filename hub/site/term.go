@@ -25,10 +25,10 @@ const flushEvery = time.Minute
 
 // term is the time in which one node holds the link. It outlasts restarts of the link, and implements [uplink.Home].
 type term struct {
-	app  *node.Node
-	node *member.Node
-	ctx  context.Context
-	end  context.CancelFunc
+	server *node.Node
+	node   *member.Node
+	ctx    context.Context
+	end    context.CancelFunc
 
 	claim     *claim
 	states    *states
@@ -40,7 +40,7 @@ type term struct {
 }
 
 func beginTerm(ctx context.Context, a *node.Node, n *member.Node, r *refusals) (_ *term, err error) {
-	t := &term{app: a, node: n}
+	t := &term{server: a, node: n}
 	t.editor, t.captures.term = &editor{term: t}, t
 	t.ctx, t.end = context.WithCancel(ctx)
 	t.replicas = &replicas{term: t, refusals: r, open: map[accounts.StreamID]*exportedReplica{}, awaited: map[accounts.StreamID]bool{}}
@@ -91,7 +91,7 @@ func (t *term) extend(l *node.Link) {
 	}
 	l.Close = func(ctx context.Context) error {
 		if err := errors.Join(own.Close(ctx), node.CloseWithin(ctx, "state of the link", t.states.flush)); err != nil {
-			t.app.Log.Info("the link to head office has not saved its last progress; the next link leader asks head office for it", "error", err)
+			t.server.Log.Info("the link to head office has not saved its last progress; the next link leader asks head office for it", "error", err)
 		}
 		return ctx.Err()
 	}
@@ -107,9 +107,9 @@ func (t *term) run() {
 		t.noteGroups()
 		t.captures.review()
 		if len(t.staleHolds()) > 0 {
-			_ = t.app.Reconfigure(t.endStaleHolds) // the lock lets a new export set its hold first
+			_ = t.server.Reconfigure(t.endStaleHolds) // the lock lets a new export set its hold first
 		}
-		if t.app.Config().Joined() {
+		if t.server.Config().Joined() {
 			mirrors.pull(t)
 		}
 	}
@@ -117,11 +117,11 @@ func (t *term) run() {
 
 // staleHolds returns the records that end the holds of removed exports by name. A deposed link leader may have set them late.
 func (t *term) staleHolds() (list []holdRequest) {
-	c := t.app.Config()
+	c := t.server.Config()
 	if c.PlanUnknown() || t.captures.current.Load() == nil {
 		return nil
 	}
-	for _, st := range t.app.Engine.Streams() {
+	for _, st := range t.server.Engine.Streams() {
 		k := keyOf(st.Account(), st.Name())
 		for _, h := range st.Holds() {
 			owns := func(x config.Export) bool { return x.To == h.To && (x.Stream == "" || keyOf(x.Account, x.Stream) == k) }

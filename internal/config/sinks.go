@@ -33,6 +33,9 @@ type Sink struct {
 	Every     time.Duration
 }
 
+// IsTable reports whether the sink writes rows, which can later be counted, changed and erased.
+func (s Sink) IsTable() bool { return s.Table != "" }
+
 const (
 	acceptsSink       = "{ stream: NAME, postgres: URL, table: NAME } or { stream: NAME, directory: PATH }"
 	acceptsPostgres   = `a URL in quotes, such as "postgres://USER:PASSWORD@HOST/DATABASE"`

@@ -89,7 +89,7 @@ func (q *queues) withoutReceipt(orders []order.Order, receipts *jetstream.Stream
 		latest = max(latest, r.ID().Sent)
 		switch _, asked := doubtful[r.ID()]; {
 		case !asked:
-		case r.Outcome == order.Unanswered:
+		case r.Outcome == order.OutcomeUnanswered:
 			missed[r.ID()]++
 		default:
 			doubtful[r.ID()] = true

@@ -83,7 +83,7 @@ func (d *dispatcher) await(ctx context.Context, a *attempt) {
 	defer d.inbox.finish(a)
 	noted := sync.OnceFunc(func() { close(a.noted) })
 	noteSilence := sync.OnceFunc(func() {
-		if a.acknowledged.Load() || d.record(ctx, a, order.Receipt{Outcome: order.Unanswered}) {
+		if a.acknowledged.Load() || d.record(ctx, a, order.Receipt{Outcome: order.OutcomeUnanswered}) {
 			noted()
 		}
 	})
@@ -95,7 +95,7 @@ func (d *dispatcher) await(ctx context.Context, a *attempt) {
 		noteSilence()
 		if a.missed.Add(1) >= maxOffers && a.decided.CompareAndSwap(false, true) {
 			why := fmt.Sprintf("%s has left %d offers unanswered at %s", a.to, maxOffers, d.spec.Load().Edge)
-			a.closes = d.record(ctx, a, order.Receipt{Outcome: order.Refused, Why: why})
+			a.closes = d.record(ctx, a, order.Receipt{Outcome: order.OutcomeRefused, Why: why})
 		}
 	}
 	if ctx.Err() == nil {
@@ -126,11 +126,11 @@ func (a *attempt) answer(ctx context.Context, silent func()) order.Answer {
 // decide takes in an answer that was given, and returns what its receipt says.
 func (r *round) decide(answer order.Answer) order.Receipt {
 	r.decided.Store(true)
-	if answer.Outcome() == order.Refused {
-		return order.Receipt{Outcome: order.Refused, Code: answer.Code}
+	if answer.Outcome() == order.OutcomeRefused {
+		return order.Receipt{Outcome: order.OutcomeRefused, Code: answer.Code}
 	}
 	r.acknowledged.Store(true)
-	return order.Receipt{Outcome: order.Acknowledged}
+	return order.Receipt{Outcome: order.OutcomeReceived}
 }
 
 // record stores a receipt with the outcome and the reason of what. It tries until that is durable, or ctx ends.

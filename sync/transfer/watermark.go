@@ -101,8 +101,8 @@ type Watermarker struct {
 	surveyed map[int]fleet.Watermark
 }
 
-// NewMarker returns the marker of a connection that has not made an offer yet. completeness logs is nil unless the edge is a site.
-func (s *Sender) NewMarker(statements Statements) *Watermarker {
+// NewWatermarker returns that of a connection that has not made an offer yet. statements is nil unless the edge is a site.
+func (s *Sender) NewWatermarker(statements Statements) *Watermarker {
 	m := &Watermarker{sender: s, statements: statements, survey: newSurvey(len(s.dests)), surveyed: map[int]fleet.Watermark{}}
 	for _, d := range s.dests {
 		d.offer.Store(0)

@@ -81,8 +81,7 @@ func (m *Monitor) Measure(streams map[accounts.StreamID]change.Use, targets []re
 	for s, reader := range m.sunk(m.Node.Config().Sinks) {
 		add(s, reader, true)
 	}
-	isTable := func(c config.Sink) bool { return c.Postgres != "" }
-	for s := range m.sunk(slices.DeleteFunc(slices.Clone(m.Node.Config().Sinks), isTable)) {
+	for s := range m.sunk(slices.DeleteFunc(slices.Clone(m.Node.Config().Sinks), config.Sink.IsTable)) {
 		edit(s, func(use *change.Use) { use.Files = true })
 	}
 	addFilters := func(s accounts.StreamID, reader string, filters []string) {

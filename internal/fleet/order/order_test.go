@@ -91,8 +91,8 @@ func TestAnAcknowledgementWins(t *testing.T) {
 	receipt := func(o Outcome, edge string) Receipt {
 		return Receipt{Number: 1, Outcome: o, Edge: edge, Addressee: "press", By: "anna", Code: 135}
 	}
-	a, b, no, off := receipt(Acknowledged, "a"), receipt(Acknowledged, "b"), receipt(Refused, "a"), receipt(Withdrawn, "")
-	silent, laptop, site := receipt(Unanswered, "a"), a, Receipt{Outcome: Refused, Why: "too late", Through: "hull"}
+	a, b, no, off := receipt(OutcomeReceived, "a"), receipt(OutcomeReceived, "b"), receipt(OutcomeRefused, "a"), receipt(OutcomeCancelled, "")
+	silent, laptop, site := receipt(OutcomeUnanswered, "a"), a, Receipt{Outcome: OutcomeRefused, Why: "too late", Through: "hull"}
 	laptop.ClientID, a.ClientID = "laptop", "plc"
 	for want, receipts := range map[string][]Receipt{
 		"received: by press at a":                                                           {a, a},
@@ -117,7 +117,7 @@ func FuzzReceiptKeepsItsOrder(f *testing.F) {
 	f.Add([]byte(strings.Repeat("a", MaxText-1)+"ü\x00\xff"), uint64(1<<63), int64(1))
 	f.Fuzz(func(t *testing.T, payload []byte, number uint64, sent int64) {
 		order := storage.Message{Seq: number, Time: sent, Subject: "orders.gw.x", Data: payload}
-		r := NewReceipt(&order, Acknowledged, time.Unix(0, 0))
+		r := NewReceipt(&order, OutcomeReceived, time.Unix(0, 0))
 		got, subj, ok := ReceiptIn(new(r.Message(order.Subject)))
 		if !ok || subj != order.Subject || got.ID() != Of(&order).ID || got.Text != TextOf(payload) {
 			t.Fatalf("%+v on %q, %v", got, subj, ok)

@@ -132,7 +132,7 @@ func TestCrashTakesTheRecordOfAFirstLink(t *testing.T) {
 // forge makes gw2 send a receipt for an order of gw1.
 func (w *world) forge(j *job, subj string) {
 	row := w.list(w.office[0], j.text)[0]
-	r := order.Receipt{Number: row.Number, Sent: row.Sent, Outcome: order.Acknowledged, At: time.Now(), Addressee: "press", Edge: "gw1", Text: j.text}
+	r := order.Receipt{Number: row.Number, Sent: row.Sent, Outcome: order.OutcomeReceived, At: time.Now(), Addressee: "press", Edge: "gw1", Text: j.text}
 	w.Must("store the receipt", streamAt(w.gateways[1].Machine, receiptsStream).Append(context.Background(), r.Message(subj)))
 	time.Sleep(time.Minute)
 }
