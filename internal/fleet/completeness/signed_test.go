@@ -137,7 +137,7 @@ func TestRecordsOf07KeepTheirAnswers(t *testing.T) {
 	for lines.Scan() {
 		n++
 		var was struct {
-			Log         Log
+			Log         Log `json:"book"`
 			Periods     string
 			Alarm, Late bool
 		}

@@ -88,7 +88,9 @@ func TestEachStateVersionHasAFormat(t *testing.T) {
 	found := map[string]bool{}
 	for _, dir := range []string{"storage", "internal/jetstream", "sync/reduce", "internal/fleet/names", "sync/export", "sync/imports", "sync/live", "sync/budget"} {
 		for _, f := range parse(t, token.NewFileSet(), dir) {
-			addVersions(found, f)
+			if f.Name.Name != "natsformat" { // nats-server's formats, which no store of ours has
+				addVersions(found, f)
+			}
 		}
 	}
 	for _, v := range slices.Sorted(maps.Keys(found)) {
