@@ -23,7 +23,7 @@ func historyCommand(f *cli.Flags) *cobra.Command {
 	)
 	c := &cobra.Command{
 		Use:   "history [NAME]",
-		Short: "Show who has invited, changed, revoked or upgraded edges, or signed for them",
+		Short: "Show who has invited, changed, revoked or upgraded edges, or signed off their time",
 		Long: `Show who has invited, changed, replaced, revoked, forgotten or upgraded edges, or closed
 their periods, oldest first. With NAME, show what each command has changed for that edge.`,
 		Args: optionalArg(&req.Edge, "edge"),

@@ -104,7 +104,7 @@ and the options that you do not give. The current hardware may also use the invi
 	}
 	i.define(c)
 	c.Flags().BoolVar(&i.Collect, "collect", false, "let the old computer deliver after the join, until it stops with nothing left, for at most seven days")
-	c.Flags().StringVar(&i.Close, "close", "", "sign with this `reason` that the old computer has taken no messages since it left")
+	c.Flags().StringVar(&i.Close, "close", "", "sign off with this `reason` that the old computer has taken no messages since it left")
 	cli.ShowOnlyFlags(c, "collect", "close", "yes", "url", "expires", "json")
 	return c
 }
@@ -136,7 +136,7 @@ fails for a day, or until "hub edges forget NAME".`,
 			return nil
 		},
 	}
-	c.Flags().StringVar(&reason, "close", "", "sign with this `reason` that the computer has taken no messages since it left, as when a shop closes for good")
+	c.Flags().StringVar(&reason, "close", "", "sign off with this `reason` that the computer has taken no messages since it left, as when a shop closes for good")
 	return c
 }
 

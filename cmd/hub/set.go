@@ -29,7 +29,7 @@ matches any characters. The command changes all that match, or none.
 
   hub edges set 'store-*' --down 'cmd.>'                 add an entry, or replace those that it overlaps
   hub edges set 'store-*' --import 'JOBS:jobs.{name}.>'  {name} is each edge's name, {n} its number
-  hub edges set store-42 --export 'pos.>=SALES' --keep 7d
+  hub edges set store-42 --export 'pos.>=SALES'
   hub edges set 'store-*' --export 'pos.>=HOURLY' --reduce 'every=1h fields=Total stats=sum'
   hub edges set 'store-*' --rate 64kbit/s --monthly 100MB
   hub edges set 'store-*' --expect '1h Mon-Sat 08:00-20:00'

@@ -24,9 +24,9 @@ import (
 
 // Three files in an edge's store describe the hub that it has joined. joined.conf says how to reach
 // the hub, plan.conf holds the hub's settings for this edge, and link.conf holds the choices of the
-// edge's owner. See sync/README.md.
+// edge's owner. See sync/plans/README.md.
 
-// followsPlan is the line in joined.conf that watermarks plan.conf as valid. Stores have this very text, so it
+// followsPlan is the line in joined.conf that marks plan.conf as valid. Stores have this very text, so it
 // must not change.
 const followsPlan = "# The edge follows plan.conf. The exports below are a copy, for versions without plans.\n"
 

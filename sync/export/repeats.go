@@ -18,7 +18,7 @@ import (
 )
 
 // A restored stream copies its sources' later messages again. With several inputs they return in
-// another order, so no sequence divides what the hub has from what it lacks. The hub's marks show
+// another order, so no sequence divides what the hub has from what it lacks. The hub's tails show
 // how far it has each source. The export lists the messages up to there, and sends them as gaps.
 
 // Repeats lists the messages of a restored stream that the hub has under other sequences.
@@ -121,7 +121,7 @@ type recopied struct {
 	// restore, a local origin may have had messages that only look like its new ones.
 	stableAfter int64
 	imported    bool // the origin is an import
-	marks       []*originTail
+	tails       []*originTail
 	proven      uint64 // the sequence up to which the hub has the origin's messages
 	// The origin may go back, so the stream may have several runs of its sequences. proven holds for the run
 	// that begins at the stream's sequence from. The next begins at until, or that is 0.
@@ -130,7 +130,7 @@ type recopied struct {
 }
 
 // originTail is what the hub has from an origin through one stream. The origin may have gone back between
-// two streams, so each mark is compared on its own.
+// two streams, so each tail is compared on its own.
 type originTail struct {
 	exportdata.SourceTail
 	last     uint64 // the last sequence of Latest
@@ -141,12 +141,12 @@ type originTail struct {
 	searched uint64 // the last sequence of the stream that it has examined
 }
 
-// mayHave reports whether the hub may have got the origin's message seq through the mark's stream.
+// mayHave reports whether the hub may have got the origin's message seq through the tail's stream.
 func (k *originTail) mayHave(seq uint64) bool {
 	return seq <= k.last && (k.forked == 0 || seq < k.forked)
 }
 
-// compare checks one of the origin's messages against the marks. The stream has it under seq.
+// compare checks one of the origin's messages against the tails. The stream has it under seq.
 func (s *recopied) compare(seq uint64, m exportdata.Sourced) {
 	switch back := m.Seq <= s.previous; {
 	case s.until > 0:
@@ -154,14 +154,14 @@ func (s *recopied) compare(seq uint64, m exportdata.Sourced) {
 	case back && s.proven > 0:
 		s.until = seq
 		return
-	case back: // the marks may belong to this run
+	case back: // the tails may belong to this run
 		s.from = seq
-		for _, k := range s.marks {
+		for _, k := range s.tails {
 			k.forked, k.unlike = 0, false
 		}
 	}
 	s.previous = m.Seq
-	for _, k := range s.marks {
+	for _, k := range s.tails {
 		switch i := slices.IndexFunc(k.Latest, func(had exportdata.Sourced) bool { return had.Seq == m.Seq }); {
 		case !k.proves || k.unlike || k.forked > 0 || i < 0:
 		case k.Latest[i] == m:
@@ -208,11 +208,11 @@ func RecopierOf(sources Sources, account string, src Source, next uint64, o Over
 	}
 	for _, k := range hub.Tails {
 		s, last := r.sources[k.Source], k.Latest[len(k.Latest)-1].Seq
-		if s == nil || cfg.Mirror != nil { // a mirror's messages have the marks of its origin's sources
+		if s == nil || cfg.Mirror != nil { // a mirror's messages have the tails of its origin's sources
 			continue
 		}
 		proves := o.related(k.UID) && k.Time > s.stableAfter
-		s.marks = append(s.marks, &originTail{SourceTail: k, last: last, proves: proves})
+		s.tails = append(s.tails, &originTail{SourceTail: k, last: last, proves: proves})
 		if !slices.Contains(o.Former, k.UID) {
 			r.overlap.Msgs += last
 		}
@@ -234,7 +234,7 @@ func readsAbroad(sources Sources, account, name string, seen map[string]bool) bo
 	})
 }
 
-// lacks returns how many sequences up to a mark the stream has still to copy from s.
+// lacks returns how many sequences up to a tail the stream has still to copy from s.
 func (r *Recopier) lacks(s *recopied, k *originTail) uint64 {
 	reached := r.reached(s, k) // first, because the position goes back before this becomes true
 	through := r.stream.CopyPosition(s.src).Through
@@ -244,7 +244,7 @@ func (r *Recopier) lacks(s *recopied, k *originTail) uint64 {
 	return k.last - min(k.last, through)
 }
 
-// reached reports whether the position of s is at least as recent as the mark: the history that edge and
+// reached reports whether the position of s is at least as recent as the tail: the history that edge and
 // hub share lasts until then, or s has copied a message since. New messages of other inputs prove nothing.
 func (r *Recopier) reached(s *recopied, k *originTail) bool {
 	if k.reached {
@@ -268,10 +268,10 @@ func (r *Recopier) reached(s *recopied, k *originTail) bool {
 	return k.reached
 }
 
-// Lacks returns how many sequences the stream has to copy before the marks can be compared.
+// Lacks returns how many sequences the stream has to copy before the tails can be compared.
 func (r *Recopier) Lacks() (n uint64) {
 	for _, s := range r.sources {
-		for _, k := range s.marks {
+		for _, k := range s.tails {
 			if k.proves && !k.unlike {
 				n += r.lacks(s, k)
 			}
@@ -296,29 +296,29 @@ func (r *Recopier) Find(next uint64, only []string) (list Repeats, doubtful uint
 	if err != nil {
 		return list, 0, err
 	}
-	marked := false
+	hasTails := false
 	for _, s := range r.sources {
-		marked = marked || len(s.marks) > 0
+		hasTails = hasTails || len(s.tails) > 0
 	}
 	for _, s := range r.sources {
 		var coming uint64
-		for _, k := range s.marks {
+		for _, k := range s.tails {
 			if k.forked == 0 && k.last > s.proven {
 				coming = max(coming, r.lacks(s, k))
 			}
 		}
 		doubtful += min(coming, r.overlap.Msgs)
-		if len(s.marks) == 0 && (!marked || r.stream.CopyPosition(s.src).Through > 0) { // the hub is older, or has lost the mark
+		if len(s.tails) == 0 && (!hasTails || r.stream.CopyPosition(s.src).Through > 0) { // the hub is older, or has lost the tail
 			doubtful += r.overlap.Msgs
 		}
 	}
 	err = r.each(next, only, func(seq uint64, s *recopied, m exportdata.Sourced) {
 		mayHave := func(k *originTail) bool { return k.mayHave(m.Seq) || seq < s.from && m.Seq <= k.last }
 		switch {
-		case s.until > 0 && seq >= s.until: // the origin has gone back since the marks, so these are new
+		case s.until > 0 && seq >= s.until: // the origin has gone back since the tails, so these are new
 		case seq >= s.from && m.Seq <= s.proven:
 			list.add(seq)
-		case slices.ContainsFunc(s.marks, mayHave):
+		case slices.ContainsFunc(s.tails, mayHave):
 			doubtful++
 		}
 	})

@@ -80,8 +80,8 @@ func (n *node) discard() {
 // deliver publishes a message that has arrived from another node.
 func (n *node) deliver(t peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	m.Predates = nil
-	if n.marks.awaited.Load() {
-		m.Predates = n.marks.predates
+	if n.syncPoints.awaited.Load() {
+		m.Predates = n.syncPoints.predates
 	}
 	if t == peering.TypeEntering {
 		p.RelayGateway(m)
@@ -105,7 +105,7 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 		}
 		return err
 	case peering.TypeMark:
-		n.marks.arrived()
+		n.syncPoints.arrived()
 	case peering.TypeEcho:
 		n.out[calls].Send(peering.TypeEcho, nil)
 	case peering.TypeBye:

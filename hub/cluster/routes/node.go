@@ -33,8 +33,8 @@ const interestWindow = 2048
 type node struct {
 	*peering.Sender
 
-	marks  syncPoints
-	window window
+	syncPoints syncPoints
+	window     window
 
 	m       *Mesh
 	hello   peering.Hello

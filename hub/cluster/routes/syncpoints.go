@@ -11,9 +11,9 @@ import (
 )
 
 // Messages and calls use different connections. So a node that must know when another's messages have
-// arrived asks it to send a mark after them.
+// arrived asks it to send a sync point after them.
 
-// syncPoints holds the marks that a node has been asked for, and that have not arrived.
+// syncPoints holds the sync points that a node has been asked for, and that have not arrived.
 type syncPoints struct {
 	awaited atomic.Bool // asked is not empty
 
@@ -24,7 +24,7 @@ type syncPoints struct {
 
 type syncPoint struct {
 	arrived chan struct{}
-	leaf    *broker.Leaf // it gets no message that precedes the mark; may be nil
+	leaf    *broker.Leaf // it gets no message that precedes the sync point; may be nil
 }
 
 // SettleMessages is like [Mesh.Settle]. It also waits until this node has delivered to its subscribers
@@ -36,7 +36,7 @@ func (m *Mesh) SettleMessages(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for i, n := range all {
 		if up := n.whileUp(); up != nil {
-			wg.Go(func() { errs[i] = n.awaitMark(ctx, up) })
+			wg.Go(func() { errs[i] = n.awaitSyncPoint(ctx, up) })
 		} else {
 			errs[i] = n.silentError()
 		}
@@ -49,14 +49,14 @@ func (m *Mesh) SettleMessages(ctx context.Context) error {
 // hold some that the leaf's edge has sent or got through another node. Call it before the edge subscribes.
 func (m *Mesh) SkipEarlier(leaf *broker.Leaf) {
 	for _, n := range m.connected() {
-		n.askForMark(leaf)
+		n.askForSyncPoint(leaf)
 	}
 }
 
-// askForMark returns a channel that the mark closes. The request arrives in order with
+// askForSyncPoint returns a channel that the sync point closes. The request arrives in order with
 // this node's subscriptions. leaf may be nil.
-func (n *node) askForMark(leaf *broker.Leaf) <-chan struct{} {
-	k, asked := &n.marks, syncPoint{make(chan struct{}), leaf}
+func (n *node) askForSyncPoint(leaf *broker.Leaf) <-chan struct{} {
+	k, asked := &n.syncPoints, syncPoint{make(chan struct{}), leaf}
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.leaves == nil {
@@ -68,9 +68,9 @@ func (n *node) askForMark(leaf *broker.Leaf) <-chan struct{} {
 	return asked.arrived
 }
 
-// awaitMark asks for a mark, and waits for it.
-func (n *node) awaitMark(ctx, up context.Context) error {
-	arrived := n.askForMark(nil)
+// awaitSyncPoint asks for a sync point, and waits for it.
+func (n *node) awaitSyncPoint(ctx, up context.Context) error {
+	arrived := n.askForSyncPoint(nil)
 	select {
 	case <-arrived:
 	case <-up.Done():
@@ -89,7 +89,7 @@ func (n *node) silentError() error {
 	return notConnected(n.hello.Name)
 }
 
-// arrived ends the wait for the oldest mark.
+// arrived ends the wait for the oldest sync point.
 func (k *syncPoints) arrived() {
 	k.mu.Lock()
 	defer k.mu.Unlock()

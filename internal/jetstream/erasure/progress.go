@@ -60,7 +60,7 @@ func (r *Progress) Decode(b []byte) error {
 	in := varint.NewReader(b)
 	got := Progress{Removed: in.Uint(), Before: int64(in.Uint())}
 	if in.Failed() {
-		return fmt.Errorf("%w: the receipt of an erasure", command.ErrMalformed)
+		return fmt.Errorf("%w: the progress of an erasure", command.ErrMalformed)
 	}
 	*r = got
 	return nil

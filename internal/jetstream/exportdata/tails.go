@@ -10,14 +10,14 @@ import (
 	"petiole/internal/base/varint"
 )
 
-// Limits of the marks.
+// Limits of the tails.
 const (
-	TailLength = 8   // messages in a mark
-	MaxTails   = 256 // marks of one export, and in one Accept
+	TailLength = 8   // messages in a tail
+	MaxTails   = 256 // tails of one export, and in one Accept
 )
 
 // SourceTail identifies the latest messages that the hub has from one source of an edge's stream.
-// A restored stream copies them again under other sequences, and recognizes them by the mark.
+// A restored stream copies them again under other sequences, and recognizes them by the tail.
 type SourceTail struct {
 	UID    UID       // of the edge's stream
 	Source uint64    // see [SourceID]
@@ -31,7 +31,7 @@ type Sourced struct {
 	Sum uint32 // of the header Nats-Stream-Source and the data
 }
 
-// SourceID returns the number by which marks name a source. The arguments are its parts of the
+// SourceID returns the number by which tails name a source. The arguments are its parts of the
 // header Nats-Stream-Source.
 func SourceID(name, filters, destinations []byte) uint64 {
 	h := fnv.New64a()
@@ -56,11 +56,11 @@ func ParseSourced(value, data []byte) (source uint64, m Sourced, ok bool) {
 	return SourceID(name, filters, destinations), Sourced{seq, crc32.Update(crc32.ChecksumIEEE(value), crc32.IEEETable, data)}, err == nil
 }
 
-// AppendTails appends the binary form of at most MaxTails marks.
-func AppendTails(dst []byte, marks []SourceTail) []byte {
-	marks = marks[:min(len(marks), MaxTails)]
-	dst = binary.AppendUvarint(dst, uint64(len(marks)))
-	for _, k := range marks {
+// AppendTails appends the binary form of at most MaxTails tails.
+func AppendTails(dst []byte, tails []SourceTail) []byte {
+	tails = tails[:min(len(tails), MaxTails)]
+	dst = binary.AppendUvarint(dst, uint64(len(tails)))
+	for _, k := range tails {
 		dst = binary.AppendUvarint(append(dst, k.UID[:]...), k.Source)
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(k.Time)), uint64(len(k.Latest)))
 		for _, m := range k.Latest {
@@ -71,7 +71,7 @@ func AppendTails(dst []byte, marks []SourceTail) []byte {
 }
 
 // ReadTails reads what AppendTails wrote.
-func ReadTails(in *varint.Reader) (marks []SourceTail) {
+func ReadTails(in *varint.Reader) (tails []SourceTail) {
 	n := in.Uint()
 	if n > MaxTails {
 		in.Fail()
@@ -88,7 +88,7 @@ func ReadTails(in *varint.Reader) (marks []SourceTail) {
 		for range length {
 			k.Latest = append(k.Latest, Sourced{in.Uint(), uint32(in.Uint())})
 		}
-		marks = append(marks, k)
+		tails = append(tails, k)
 	}
-	return marks
+	return tails
 }

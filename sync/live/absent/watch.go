@@ -12,7 +12,7 @@ import (
 )
 
 // Watch notes when a clustered site last had an acknowledged MQTT message for head office. No [Counter] runs
-// between two holders of the link, so the next link leader asks its Watch. Only one goroutine may call its methods.
+// between two link leaders, so the next one asks its Watch. Only one goroutine may call its methods.
 type Watch struct {
 	saved string
 	leaf  *broker.AbsentLeaf // may be nil

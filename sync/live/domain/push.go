@@ -240,13 +240,13 @@ func (p *Peer) changeListener(c frame.Interest) {
 }
 
 func (p *Peer) subscribeListeners() {
-	p.awaitMarker(!p.servesPushes())
+	p.awaitSyncPointer(!p.servesPushes())
 	for item := range p.pushes.listeners {
 		p.subscribeListener(item)
 	}
 }
 
-func (p *Peer) awaitMarker(awaits bool) {
+func (p *Peer) awaitSyncPointer(awaits bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.pushes.awaitsMarker = awaits
@@ -259,7 +259,7 @@ func (p *Peer) hasMarker(to string) bool {
 	if p.account.Listens(marker, "") {
 		return true
 	}
-	p.awaitMarker(true)
+	p.awaitSyncPointer(true)
 	return p.account.Listens(marker, "") // it may have come meanwhile
 }
 

@@ -60,7 +60,7 @@ func (r *review) judge(decide func() error) registry.Review {
 			return nil, cmp.Or(err, errWithheld)
 		}
 		open := p.RiskyChanges
-		if r.reports != nil { // a fixed harm must not return with a change that is meant
+		if r.reports != nil { // a corrected risky change must not return with a change that is meant
 			open, _ = change.Open(open, p.Targets, facts, p.Time)
 		}
 		for i := range r.effects {
