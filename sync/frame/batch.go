@@ -143,7 +143,7 @@ func (b *Builder) Through() uint64 { return b.head.Through }
 
 // End returns the batch's last sequence so far, and the value of the hash chain at that sequence.
 func (b *Builder) End() exportdata.ChainPoint {
-	return exportdata.ChainPoint{b.head.Through, b.head.Chain}
+	return exportdata.ChainPoint{Through: b.head.Through, Chain: b.head.Chain}
 }
 
 // Counts returns the number of messages, of gaps and of sequences in gaps, and the messages' bytes.
@@ -271,7 +271,7 @@ func (d *Decoder) records(in *varint.Reader, b *Batch, through, count uint64) (m
 			}
 			seq++
 			chain = d.chainer.Msg(chain, seq, subject, header, data)
-			b.Msgs = append(b.Msgs, exportdata.Msg{seq, time, subject, header, data})
+			b.Msgs = append(b.Msgs, exportdata.Msg{Seq: seq, Time: time, Subject: subject, Header: header, Data: data})
 		default:
 			return 0, fmt.Errorf("record kind %d in batch: %w", kind, ErrMalformed)
 		}

@@ -21,7 +21,7 @@ type batchEnd struct {
 }
 
 func (b *Batch) end() batchEnd {
-	return batchEnd{b.Offer, b.Incarnation, b.Base, exportdata.ChainPoint{b.Through, b.Chain}}
+	return batchEnd{b.Offer, b.Incarnation, b.Base, exportdata.ChainPoint{Through: b.Through, Chain: b.Chain}}
 }
 
 // SetBrief enables the compact ("brief") frame format for small batches that directly follow the
@@ -37,7 +37,7 @@ func (b *Builder) SetBrief(on bool) { b.brief = on }
 // shows whether they agree.
 func (b *Builder) appendBrief(dst []byte) ([]byte, bool) {
 	h := &b.head
-	follows := b.before == batchEnd{h.Offer, h.Incarnation, h.Base, exportdata.ChainPoint{h.First - 1, h.Prev}}
+	follows := b.before == batchEnd{h.Offer, h.Incarnation, h.Base, exportdata.ChainPoint{Through: h.First - 1, Chain: h.Prev}}
 	b.before = h.end()
 	if !b.brief || !follows || len(b.records) > maxDelta {
 		return dst, false

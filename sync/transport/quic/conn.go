@@ -21,7 +21,7 @@ type conn struct {
 }
 
 func (c *conn) OpenControl() (transport.Lane, error) { return control(c.OpenStream()) }
-func (c *conn) Secret() ([]byte, error) { return transport.Secret(c.ConnectionState().TLS) }
+func (c *conn) Secret() ([]byte, error)              { return transport.Secret(c.ConnectionState().TLS) }
 
 func (c *conn) Err() error { return translate(context.Cause(c.Context())) }
 
