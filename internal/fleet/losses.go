@@ -141,7 +141,7 @@ func (x *Export) lossAdvice(cause Cause, msgs uint64) string {
 	case HubRestored:
 		return fmt.Sprintf("Back up within the keep of the export to %s: the restored hub lacks %s. If keep is long enough, the edge has lost its copies, as for lack of room or by its own restore.", x.To, n)
 	case HubDeleted:
-		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it, unless a restart has emptied it as a memory stream: it lacks %s.", x.To, n)
+		return fmt.Sprintf("Find out who deleted %s at the hub, rebuilt the hub, or restored a backup without that stream, unless a restart has emptied it as a memory stream: it lacks %s.", x.To, n)
 	case StaleKeys:
 		return fmt.Sprintf("Look in %s at the hub for keys that the edge has deleted: %s expired or %s purged unsent.", x.To, n, were)
 	case EdgeRestored:

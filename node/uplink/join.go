@@ -116,6 +116,11 @@ func (s joinedStore) rebuilt(t *invite.Token) bool {
 	return err == nil && slices.ContainsFunc(t.URLs, func(url string) bool { return slices.Contains(up.URLs, url) })
 }
 
+// Moves reports whether a join with the token leaves the former hub its messages, so that the new one may double them.
+func Moves(cfg *config.Config, t *invite.Token) bool { return storeOf(cfg, nil).moves(t) }
+
+func (s joinedStore) moves(t *invite.Token) bool { return s.leavesHub(t) && !s.rebuilt(t) }
+
 // saveJoin saves the joined hub's address and its plan (the settings that the hub gives this edge)
 // in the store. The plan replaces any saved one, even if its timestamp is older.
 func (s joinedStore) saveJoin(w *invite.Welcome, t *invite.Token, own plan.Local) error {

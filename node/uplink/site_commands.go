@@ -79,7 +79,7 @@ func (u *Uplink) joinCommand(ctx context.Context, _ string, request []byte) (any
 	if former := u.node.Config().Uplink; former != nil {
 		r.Former = former.Name
 	}
-	if st := u.linkStatus(); st != nil && !q.Choices.NoResend && u.store().leavesHub(t) {
+	if st := u.linkStatus(); st != nil && !q.Choices.NoResend && u.store().moves(t) {
 		r.Resent = Kept(st)
 	}
 	attempt, cancel := context.WithTimeout(ctx, q.Timeout)

@@ -174,7 +174,7 @@ func join(f *cli.Flags, cmd *cobra.Command, t *invite.Token, choices config.Choi
 		return err
 	}
 	sameHub := !uplink.LeavesHub(cfg, t)
-	if !sameHub && !choices.NoResend {
+	if uplink.Moves(cfg, t) && !choices.NoResend {
 		warnOfResend(cmd, config.Edge, keptText(cmd.Context(), &before))
 	}
 	if before.Uplink != nil {
