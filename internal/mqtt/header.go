@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"strconv"
 
+	"petiole/internal/base/escape"
 	"petiole/internal/jetstream/mqttsession"
+	"petiole/internal/jetstream/stream"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/mqttspec"
@@ -170,6 +172,8 @@ func (m *message) readHeader(header []byte) (response []byte) {
 		case mqttheader.Property:
 			name, value, _ := bytes.Cut(value, []byte("="))
 			m.addUser(wire.Unescape(name), wire.Unescape(value))
+		case stream.HeaderMsgID: // a receiver skips repeats by it, so it must cross whatever its bytes are
+			m.addUser(key, []byte(escape.Line(string(value))))
 		default:
 			if !wire.HasPrefixFold(key, mqttheader.Prefix) {
 				m.addUser(key, value)

@@ -70,6 +70,18 @@ func TestPropertiesSurviveAsHeaders(t *testing.T) {
 }
 
 // The test client checks the form of each packet.
+// MQTT cannot carry Latin-1, and mosquitto ends a connection for a control character.
+func TestEveryIDCrosses(t *testing.T) {
+	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
+		c := r.dial(packet.V5, mqtttest.Connect{})
+		c.Subscribe("#", 0)
+		for id, want := range map[string]string{"Süd-1": "Süd-1", "S\xfcd-1": `S\xfcd-1`, "till\t1": `till\t1`} {
+			r.broker.Account().Publish("a", "", wire.AppendHeader(nil, "Nats-Msg-Id", id), nil)
+			equal(t, "properties", string(c.Receive().Properties), string(mqtttest.User("Nats-Msg-Id", want)))
+		}
+	})
+}
+
 func TestHeadersOfNATSClientsGiveValidPackets(t *testing.T) {
 	inRig(t, broker.Options{}, Options{}, func(t *testing.T, r *rig) {
 		c := r.dial(packet.V5, mqtttest.Connect{})
