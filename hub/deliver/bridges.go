@@ -129,7 +129,8 @@ func (u *undeliveredExports) conditions() health.List {
 }
 
 func (u *undeliveredExports) find(cfg *config.Config, targets []registry.Target) (list health.List) {
-	const text = "bridge %s gets nothing for %q from stream %s: add that stream and those subjects to `deliver`, or narrow `out`, and reload"
+	const text = "bridge %s gets nothing for %q from stream %s: add that stream and those subjects to `deliver`, or narrow `out`, and reload. " +
+		"Only new messages go then; the manual's section \"Send skipped sales\" sends the earlier ones"
 	for _, b := range cfg.Bridges() {
 		filters := map[string]string{} // by stream
 		for _, filter := range b.Out {

@@ -42,7 +42,7 @@ func (t *term) rolledBack(r jetstream.Rollback) health.Condition {
 		since = t.stream.Created().UTC().Format(time.DateTime + " MST")
 	}
 	text := fmt.Sprintf("%s was restored, and may have forgotten the orders and cancellations since %s, so the edges get no further orders. "+
-		"Compare `hub orders` with the sender's list, cancel and send again what differs, and then run `hub edges accept '*' --import %s`",
+		"At the restored hub, compare `hub orders` with the sender's list, cancel and send again what differs, and then run `hub edges accept '*' --import %s`",
 		accounts.Label(shownAccount(t.id), t.id.Name), since, escape.ShellWord(t.id.Name))
 	return health.ImportHeld.New("%s", escape.Line(text)).Of(objectOf(t.id))
 }
