@@ -136,7 +136,7 @@ func (c *company) startNode(cluster *rig.Cluster, n *rig.Node) error {
 cluster { name: soak, listen: %q, routes: [%q, %q] }
 %s
 deliver: [{ stream: DATA, subjects: "*.data.>" }]
-sinks: [{ stream: DATA, postgres: %[6]q, table: data, remember: true }, { stream: SUMS, postgres: %[6]q, table: sums }]`,
+sinks: [{ stream: DATA, postgres: %[6]q, table: data }, { stream: SUMS, postgres: %[6]q, table: sums }]`,
 		n.Name, n.RouteAddr, others[0].RouteAddr, others[1].RouteAddr, edges, c.postgres.URL(database)), c.bridgeKey())
 	if err != nil {
 		return err
