@@ -190,7 +190,7 @@ func (e *Engine) recover() error {
 	e.eraser = e.maintenance.newEraser(e.replicated.erasables, func() erasure.ReplicaLog { return e.admin.cluster() })
 	e.importer, e.frontend.stager = e.newImporter(), e.newStager()
 	e.factory.replicas = replica.Env{
-		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake, Held: e.trimming.Wake,
+		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake, Trim: e.trimming.Wake,
 		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, LatestRules: e.journal.LatestRules, Skew: e.clock.Skew,
 		MaxPayload: e.o.MaxPayload, SweepSlice: e.o.SweepSlice, Capacity: e.o.capacity, Strict: e.o.replica,
 	}

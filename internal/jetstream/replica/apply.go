@@ -100,6 +100,9 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 		if at, _ := command.Time(cmd); res.Skipped.First != 0 && res.Skipped.First <= res.Skipped.Last {
 			r.noteSkipped(res.Skipped, time.Unix(0, at))
 		}
+		if r.env.Trim != nil && r.Config().IsImport() { // an import may take the reserve, and no delivery need follow
+			r.env.Trim()
+		}
 	case command.KindDeleteMsg:
 		if c, err := command.DecodeDeletion(cmd); err == nil && !r.Memory {
 			r.erasures.Apply(c, res.Removed > 0, r.applied)
@@ -132,8 +135,8 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 	case command.KindRules:
 		r.saveRules()
 	case command.KindHold:
-		if r.env.Held != nil && res.Released.Last != 0 {
-			r.env.Held()
+		if r.env.Trim != nil && res.Released.Last != 0 {
+			r.env.Trim()
 		}
 		return r.Consumers.release(res.Released)
 	case command.KindExpire:

@@ -43,8 +43,8 @@ type Env struct {
 	// that the catalog be saved.
 	Catalog        *catalog.Catalog
 	CatalogChanged func()
-	// Held is called when a record has changed what a stream keeps for its exports. It may be nil, and must not block.
-	Held func()
+	// Trim asks that delivered messages leave the reserves of the storage limits. It may be nil, and must not block.
+	Trim func()
 	// SyncLog returns when all applied records are durable.
 	SyncLog func() error
 	// Rules returns the version of the replay rules by which a record was first applied.
