@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,14 +29,17 @@ type server struct {
 	login                                      []string // the arguments of mosquitto's clients; only the soak's plants need them
 }
 
+// limits are a server's max_queued and max_file. The zero maxFile is no limit.
+type limits struct{ maxQueued, maxFile int }
+
 // newServer writes a configuration. mqttKeys go into its block mqtt, and more to its top level.
-func newServer(dir, name, program string, maxQueued int, more string, mqttKeys ...string) (*server, error) {
+func newServer(dir, name, program string, l limits, more string, mqttKeys ...string) (*server, error) {
 	port, err1 := rig.FreePort()
 	mqtt, err2 := rig.FreePort()
 	http, err3 := rig.FreePort()
 	s := &server{program: program, store: filepath.Join(dir, name), addr: rig.Addr(port), http: rig.Addr(http), mqttPort: strconv.Itoa(mqtt)}
-	conf, err4 := rig.WriteFile(dir, name+".conf", fmt.Sprintf("listen: %q\nhttp: %q\njetstream { store_dir: %q }\nmqtt { listen: %q, max_queued: %d\n%s }\n%s\n",
-		s.addr, s.http, s.store, rig.Addr(mqtt), maxQueued, strings.Join(mqttKeys, "\n"), more))
+	conf, err4 := rig.WriteFile(dir, name+".conf", fmt.Sprintf("listen: %q\nhttp: %q\njetstream { store_dir: %q, max_file: %d }\nmqtt { listen: %q, max_queued: %d\n%s }\n%s\n",
+		s.addr, s.http, s.store, cmp.Or(l.maxFile, -1), rig.Addr(mqtt), l.maxQueued, strings.Join(mqttKeys, "\n"), more))
 	s.conf = conf
 	return s, errors.Join(err1, err2, err3, err4)
 }
@@ -111,8 +115,8 @@ func (s *pair) open(ctx context.Context, dir string, p rig.Programs, maxQueued i
 	}
 	var errs [3]error
 	s.line, errs[0] = udprelay.New(rig.Addr(port))
-	s.hub, errs[1] = newServer(dir, "hub", p.Hub, maxQueued, fmt.Sprintf("edges { listen: %q }\n", rig.Addr(port))+`deliver: [{ stream: DATA, subjects: "*.data.>" }]`)
-	s.edge, errs[2] = newServer(dir, "edge", p.Edge, maxQueued, "link { carrier: quic }")
+	s.hub, errs[1] = newServer(dir, "hub", p.Hub, limits{maxQueued: maxQueued}, fmt.Sprintf("edges { listen: %q }\n", rig.Addr(port))+`deliver: [{ stream: DATA, subjects: "*.data.>" }]`)
+	s.edge, errs[2] = newServer(dir, "edge", p.Edge, limits{maxQueued: maxQueued}, "link { carrier: quic }")
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}

@@ -21,7 +21,8 @@ const (
 	plants    = 20
 	database  = "soak"
 	round     = 10 * time.Second
-	keep      = 10 * time.Minute // in each stream
+	maxAge    = 10 * time.Minute // of the hubs' streams
+	plantDisk = 8 << 20          // so small that delivered messages must give up their room
 	cutEvery  = 24               // rounds
 	cutRounds = 5
 	askEvery  = 5 // rounds
@@ -117,7 +118,7 @@ func (c *company) startHub(ctx context.Context, dir, program string) error {
 	}
 	return cluster.Ask(ctx, func(ctx context.Context, js jetstream.JetStream) error {
 		for _, cfg := range []jetstream.StreamConfig{{Name: "DATA"}, {Name: "SUMS"}, {Name: "CMD", Subjects: commands, NoAck: true}} {
-			cfg.Replicas, cfg.MaxAge = len(c.nodes), keep
+			cfg.Replicas, cfg.MaxAge = len(c.nodes), maxAge
 			if _, err := js.CreateStream(ctx, cfg); err != nil {
 				return err
 			}
@@ -132,7 +133,7 @@ func (c *company) startNode(cluster *rig.Cluster, n *rig.Node) error {
 		return err
 	}
 	others := cluster.Others(n)
-	node, err := newServer(cluster.Dir, n.Name, cluster.Program, 1000, fmt.Sprintf(`server_name: %s
+	node, err := newServer(cluster.Dir, n.Name, cluster.Program, limits{maxQueued: 1000}, fmt.Sprintf(`server_name: %s
 cluster { name: soak, listen: %q, routes: [%q, %q] }
 %s
 deliver: [{ stream: DATA, subjects: "*.data.>" }]
@@ -152,7 +153,7 @@ func (c *company) openPlant(ctx context.Context, dir, program string, i int) err
 	if i < belowSite {
 		hub, origin = c.site, siteName+" / "+name
 	}
-	edge, err := newServer(dir, name, program, 1000, "link { carrier: quic, clients: true }")
+	edge, err := newServer(dir, name, program, limits{maxQueued: 1000, maxFile: plantDisk}, "link { carrier: quic, clients: true }")
 	if err != nil {
 		return err
 	}

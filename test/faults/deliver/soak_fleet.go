@@ -30,19 +30,19 @@ groups: [
     exports: [{ stream: DATA, to: DATA }, { stream: SUMS, to: SUMS }] }
   { edges: ["plant*"], prefix: "{name}", link { linger: "1s" }
     exports: [
-      { subjects: "data.>", to: DATA, keep: %[4]q }
-      { subjects: "temp.>", to: SUMS, keep: %[4]q, reduce: "every=10s stats=sum" }
+      { subjects: "data.>", to: DATA }
+      { subjects: "temp.>", to: SUMS, reduce: "every=10s stats=sum" }
     ]
     imports: [{ stream: CMD, filter: "{name}.cmd.>", deliver: true }]
     orders: [{ to: "job.{user}.>", within: "1h" }]
-    clients { users: [{ user: %[5]s, passwords: [%[6]s], permissions { publish: ["data.>", "temp.>"], subscribe: ["cmd", "cmd.>", "job", "job.>"] } }] } }
+    clients { users: [{ user: %[4]s, passwords: [%[5]s], permissions { publish: ["data.>", "temp.>"], subscribe: ["cmd", "cmd.>", "job", "job.>"] } }] } }
 ]
 `
 
 // applyFleet gives the hubs their fleet file.
 func (c *company) applyFleet(ctx context.Context, dir string) error {
 	c.secret = filepath.Join(dir, secretName)
-	file, err := rig.WriteFile(dir, "fleet.conf", fmt.Sprintf(fleetFile, dir, openingHours(time.Now()), siteName, keep, plantUser, secretName))
+	file, err := rig.WriteFile(dir, "fleet.conf", fmt.Sprintf(fleetFile, dir, openingHours(time.Now()), siteName, plantUser, secretName))
 	if err := errors.Join(err, os.WriteFile(c.secret, []byte(rand.Text()+rand.Text()), 0o600)); err != nil {
 		return err
 	}

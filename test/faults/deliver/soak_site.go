@@ -38,14 +38,14 @@ func (c *company) startSite(ctx context.Context, dir, program string) error {
 	if err != nil {
 		return err
 	}
-	if c.site, err = newServer(dir, siteName, program, 1000, edges+"\nlink { carrier: quic }"); err != nil {
+	if c.site, err = newServer(dir, siteName, program, limits{maxQueued: 1000}, edges+"\nlink { carrier: quic }"); err != nil {
 		return err
 	}
 	if err := c.site.start(); err != nil {
 		return err
 	}
 	for _, name := range []string{"DATA", "SUMS"} {
-		if err := c.site.createStream(ctx, jetstream.StreamConfig{Name: name, MaxAge: keep}); err != nil {
+		if err := c.site.createStream(ctx, jetstream.StreamConfig{Name: name, MaxAge: maxAge}); err != nil {
 			return err
 		}
 	}
