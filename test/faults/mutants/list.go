@@ -60,7 +60,7 @@ var misordered = []bug{
 	unlawful("orderforgottenreceipts", "repeated"),
 	unlawful("ordernotdeleted", "undeleted"),
 	unlawful("orderoverdue", "late"),
-	unlawful("ordercancelhides", "unreceived"),
+	unlawful("ordercancelhides", "hidden"),
 	failing("orderatonce", "test/scenario/orders", "TestStartedEdgeWaitsAMinuteForItsHub"),
 	failing("orderunprotected", "test/scenario/orders", "TestRestoredHubIsHeldUntilAccepted"),
 	failing("orderbynumber", "test/scenario/orders", "TestReusedNumberIsANewOrder"),
