@@ -56,7 +56,7 @@ func (n *Node) readerProblems() (list health.List) {
 	return list
 }
 
-// NoteRefill warns that an edge sends messages to a stream again. That reveals the restores that leave no trace.
+// NoteRefill warns that an edge sends messages to a stream again. That covers the restores that readerProblems leaves out.
 func (n *Node) NoteRefill(account, stream string) {
 	n.Deliverers.Refilled(account, stream)
 	st, ok := n.Engine.StreamOf(account, stream)

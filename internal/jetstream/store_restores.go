@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
@@ -34,6 +35,8 @@ type storeRestore struct {
 	Steps map[storage.GroupID]map[string]uint64 `json:"steps,omitempty"`
 	// Cold says that the backup was made after a clean stop.
 	Cold bool `json:"cold,omitempty"`
+	// Settled has the streams in which only the edges can cause repeats; see [Engine.settledStreams].
+	Settled []storage.GroupID `json:"settled,omitempty"`
 }
 
 // MarkRestored records in the meta database of an unpacked backup that the store was restored. asOf is the
@@ -58,12 +61,13 @@ func (e *Engine) openRestores(last map[storage.GroupID]uint64) error {
 	}
 	asOf, _ := time.Parse(time.RFC3339, string(mark)) // versions before 0.8 leave the mark empty
 	e.restores = append(e.restores[max(len(e.restores)+1-maxStoreRestores, 0):], storeRestore{
-		ID:    rand.Uint64() | origin.StoreRestore,
-		Time:  time.Now(),
-		AsOf:  asOf,
-		Last:  last,
-		Steps: e.copySteps(),
-		Cold:  e.journal.WAL().WasClosed(),
+		ID:      rand.Uint64() | origin.StoreRestore,
+		Time:    time.Now(),
+		AsOf:    asOf,
+		Last:    last,
+		Steps:   e.copySteps(),
+		Cold:    e.journal.WAL().WasClosed(),
+		Settled: e.settledStreams(),
 	})
 	if value, err = json.Marshal(e.restores); err != nil {
 		return err
@@ -92,6 +96,34 @@ func (e *Engine) copySteps() map[storage.GroupID]map[string]uint64 {
 		s.replica.Unlock()
 	}
 	return all
+}
+
+// settledStreams returns the streams of exports that copy no others, and whose messages no consumer or MQTT session awaits.
+// Their readers get nothing twice unless an edge sends messages again, and its offer shows that.
+func (e *Engine) settledStreams() (list []storage.GroupID) {
+	for id, s := range e.streams.all() {
+		queue, hasQueue := e.StreamOf(id.Account, api.MQTTQueue)
+		queued := hasQueue && queue.State().Msgs > 0
+		if !queued && !s.Replicated() && s.settled() {
+			list = append(list, s.replica.Group)
+		}
+	}
+	return list
+}
+
+func (s *Stream) settled() bool {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if s.replica.Config().IsCopy() || !s.replica.Machine.LogsExports() {
+		return false
+	}
+	last := s.replica.Store.State().Last
+	for _, c := range s.replica.Consumers.All() {
+		if !c.Machine.CaughtUp() && c.Machine.Finished() < last {
+			return false
+		}
+	}
+	return true
 }
 
 // restoredSteps implements [service.Env.RestoredSteps].
@@ -160,10 +192,17 @@ func (s *Stream) LatestRollback() Rollback {
 }
 
 // WentBack returns when a restore has set the consumers of s back, if that was within the last day. A disk image
-// leaves no trace, and the backup of a stopped program may be a move.
+// leaves no trace, and the backup of a stopped program may be a move. The edges' offers speak for a settled stream.
 func (e *Engine) WentBack(s *Stream) (at time.Time, ok bool) {
 	at = s.RestoredAt()
 	moved := at.Equal(e.RestoredAt()) && !at.Equal(e.HotRestoredAt())
 	recent := time.Since(at).Abs() < 24*time.Hour
-	return at, !moved && recent
+	return at, !moved && recent && !e.wasSettled(s, at)
+}
+
+// wasSettled reports whether the store's restore of that time has found s settled.
+func (e *Engine) wasSettled(s *Stream, at time.Time) bool {
+	return slices.ContainsFunc(e.restores, func(r storeRestore) bool {
+		return r.Time.Equal(at) && slices.Contains(r.Settled, s.replica.Group)
+	})
 }

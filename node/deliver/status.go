@@ -144,7 +144,7 @@ func (s *Set) Conditions() (list health.List) {
 	return list
 }
 
-// Refilled notes that an edge sends messages to a stream again. That reveals the restores that wentBack cannot see.
+// Refilled notes that an edge sends messages to a stream again. That covers the restores that wentBack leaves out.
 func (s *Set) Refilled(account, stream string) {
 	d := s.find(accounts.StreamID{Account: account, Name: stream})
 	if d == nil {

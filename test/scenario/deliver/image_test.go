@@ -100,3 +100,53 @@ func TestRecreatedStreamReportsRepeats(t *testing.T) {
 		w.shows(w.leader("DATA"), health.DeliveryRepeats, "edges resend")
 	})
 }
+
+// A restore raises an alarm only if something may come twice.
+func TestRestoreReportsOnlyRepeats(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		queued, resent bool
+		alarm          string
+	}{
+		{name: "nothing since the backup"},
+		{name: "sold since the backup", resent: true, alarm: "edges resend"},
+		{name: "queued in the backup", queued: true, alarm: "since the backup again"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			run(t, 1, 1, func(w *world) {
+				w.join(recipe())
+				office := w.up.subscribe("office")
+				office.expect(w.up.send(3))
+				var repeated []int
+				if c.queued {
+					office.leave()
+					repeated = w.up.send(2)
+				}
+				time.Sleep(time.Minute)
+				backup, err := w.hub.Backup()
+				w.Must("back up", err)
+				if c.queued {
+					office.resume()
+				}
+				if c.resent {
+					repeated = w.up.send(2)
+				}
+				if len(repeated) > 0 {
+					office.expect(repeated)
+				}
+				time.Sleep(5 * time.Second)
+
+				w.hub.Kill()
+				w.hub.Restore(backup)
+				w.hub.Start()
+				time.Sleep(2 * time.Minute)
+				office.expect(append(repeated, w.up.send(1)...))
+				if c.alarm != "" {
+					w.shows(w.hub, health.DeliveryRepeats, c.alarm)
+				} else if list := w.failing(w.hub); list.Has(health.DeliveryRepeats) {
+					w.T.Fatalf("the check says %v", list)
+				}
+			})
+		})
+	}
+}
