@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"slices"
@@ -43,7 +44,7 @@ func runErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erasu
 	if err != nil {
 		return nil, err
 	}
-	a, err := awaitErasure(cmd, f, req)
+	a, err := lookAndErase(cmd, f, req)
 	if err != nil {
 		return nil, err
 	}
@@ -59,6 +60,22 @@ func runErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erasu
 	}
 	return nil, node.Exit(node.ExitData, errUnknownReason)
 }
+
+// lookAndErase runs a request, but only looks if a table would get new marks while other rows have the text. The SQL may then have
+// changed another customer's rows, and an erasure cannot be undone.
+func lookAndErase(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erase.Answer, error) {
+	if req.Action == sink.Mark && req.Text != "" {
+		look := sink.EraseRequest{Reason: req.Reason, Text: req.Text, Run: rand.Text()}
+		a, err := awaitErasure(cmd, f, look)
+		if err != nil || slices.ContainsFunc(a.Tables, func(t erase.Table) bool { return hasRowsLeft(&t) }) {
+			return a, err
+		}
+	}
+	return awaitErasure(cmd, f, req)
+}
+
+// hasRowsLeft reports whether a table has rows to mark, and further ones that the search has found.
+func hasRowsLeft(t *erase.Table) bool { return t.Unmarked > 0 && t.Found != nil && t.Found.Rows > 0 }
 
 // setTables keeps the tables that have something to report. A search covers also those without a row of the reason,
 // because a shop may have yet to deliver one.
@@ -111,7 +128,9 @@ func (r *erasureReport) everyTable(ok func(*erasedTable) bool) bool {
 }
 
 // clean reports whether the search has ended, and found nothing.
-func (t *erasedTable) clean() bool { return t.Found != nil && t.Found.Rows+t.Found.Messages == 0 }
+func (t *erasedTable) clean() bool {
+	return t.Found != nil && t.Found.Rows+t.Found.Messages+t.Found.Reasons == 0
+}
 
 // erased reports whether the hub has no message of the rows, and nothing else that may name the customer.
 func (t *erasedTable) erased() bool { return (t.Overwritten || t.Rows == 0) && t.clean() }
@@ -179,6 +198,9 @@ func (r *erasureReport) stillYours() []string {
 		}
 		if slices.ContainsFunc(t.Edges, func(e sink.EdgeCopies) bool { return e.Edge == "" }) {
 			add("the senders of rows without an edge's name")
+		}
+		if t.Found != nil && t.Found.Unreadable > 0 {
+			add(fmt.Sprintf("%s of %s that the search cannot read", fleet.Plural(t.Found.Unreadable, "payload", "payloads"), t.Label))
 		}
 	}
 	return places

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"unicode/utf8"
 
 	"petiole/hub/fleet/commands"
 	"petiole/hub/sinks/sink"
@@ -54,11 +53,14 @@ var errNoTable = errors.New("no sink records the changes of its table, so nothin
 	"without `remember: false`; reload the hub with one, and then repeat your SQL")
 
 func (s *Service) erase(ctx context.Context, req sink.EraseRequest) (Answer, error) {
-	if !isText(req.Reason) || req.Reason == "" || len(req.Reason) > completeness.MaxReason {
+	if !sink.IsText([]byte(req.Reason)) || req.Reason == "" || len(req.Reason) > completeness.MaxReason {
 		return Answer{}, commands.Usage("give the reason that your SQL has set as petiole.reason, of up to %d bytes in UTF-8", completeness.MaxReason)
 	}
 	if err := CheckText(req.Text); req.Text != "" && err != nil {
 		return Answer{}, commands.Usage("%v", err)
+	}
+	if req.Text != "" && req.Action != sink.Forget && sink.NewText(req.Text).In([]byte(req.Reason)) {
+		return Answer{}, commands.Usage("the reason has the text, and the hub's history would keep it: choose another, and put that into the column reason of petiole_changes if your SQL has run")
 	}
 	if req.Action != sink.Look && req.Action != sink.Mark && req.Action != sink.Forget {
 		return Answer{}, commands.Usage("this hub does not know the action %.20q: upgrade it", req.Action)
@@ -77,7 +79,7 @@ const minText = 3
 // CheckText returns why a text cannot name a customer. The error does not quote it.
 func CheckText(text string) error {
 	fits := len(strings.TrimSpace(text)) >= minText && len(text) <= completeness.MaxReason
-	if !fits || !isText(text) {
+	if !fits || !sink.IsText([]byte(text)) {
 		return fmt.Errorf("the text must have %d to %d bytes in UTF-8; a reason with blanks needs quotes", minText, completeness.MaxReason)
 	}
 	if sink.DependsOnLayout(text) {
@@ -85,5 +87,3 @@ func CheckText(text string) error {
 	}
 	return nil
 }
-
-func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }

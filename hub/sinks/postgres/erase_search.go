@@ -68,9 +68,12 @@ func (s searcher) CountUnseen(ctx context.Context, reason string) (n uint64, _ e
 	return n, err
 }
 
-// readContent returns the query for all that may name a customer. An added column comes like a field of JSON.
+// readReasons is a query for the reasons of changes, in which people name customers too.
+const readReasons = "SELECT DISTINCT reason FROM {changes} WHERE name = $1"
+
+// readContent returns the query for all that may name a customer. The column raw is first, and an added column comes like a field of JSON.
 func (s searcher) readContent(columns columnTypes) string {
-	list := "subject, headers::text, data::text, raw"
+	list := "raw, subject, headers::text, data::text"
 	for name := range columns {
 		if !slices.ContainsFunc(rowsShape.columns, func(c column) bool { return c.name == name }) {
 			list += ", (SELECT to_json(c.*)::text FROM (SELECT r." + quoteName(name) + ") c)"
@@ -79,28 +82,47 @@ func (s searcher) readContent(columns columnTypes) string {
 	return "SELECT " + list + s.expand(" FROM {table} r")
 }
 
-// CountText streams the rows past the text. The statements travel together, as a pooler needs it.
-func (s searcher) CountText(ctx context.Context, text *sink.Text) (n uint64, _ error) {
+// CountText streams the rows and the reasons past the text.
+func (s searcher) CountText(ctx context.Context, text *sink.Text) (found sink.Found, _ error) {
+	countRow := func(values [][]byte) {
+		if text.In(values...) {
+			found.Rows++
+		} else if !sink.IsText(values[0]) {
+			found.Unreadable++
+		}
+	}
+	countReason := func(values [][]byte) {
+		if text.In(values...) {
+			found.Reasons++
+		}
+	}
 	err := s.connected(ctx, func() error {
 		tables, err := s.inspect(ctx)
 		if err != nil {
 			return err
 		}
-		var batch pgconn.Batch
-		for _, sql := range []string{"BEGIN READ ONLY", patient, s.readContent(tables[s.options.Table]), "COMMIT"} {
-			batch.ExecParams(sql, nil, nil, nil, []int16{binaryFormat}) // raw comes as it is, and text is the same in both formats
+		if err := s.scan(ctx, s.readContent(tables[s.options.Table]), nil, countRow); err != nil {
+			return err
 		}
-		results := s.conn.ExecBatch(ctx, &batch)
-		for results.NextResult() {
-			for rows := results.ResultReader(); rows.NextRow(); {
-				if text.In(rows.Values()...) {
-					n++
-				}
-			}
-		}
-		return results.Close()
+		return s.scan(ctx, s.expand(readReasons), textParams(s.options.Table), countReason)
 	})
-	return n, err
+	return found, err
+}
+
+// scan passes each row of a long query to visit. The statements travel together, as a pooler needs it.
+func (s searcher) scan(ctx context.Context, query string, params [][]byte, visit func([][]byte)) error {
+	var batch pgconn.Batch
+	batch.ExecParams("BEGIN READ ONLY", nil, nil, nil, nil)
+	batch.ExecParams(patient, nil, nil, nil, nil)
+	batch.ExecParams(query, params, nil, nil, []int16{binaryFormat}) // raw comes as it is, and text is the same in both formats
+	batch.ExecParams("COMMIT", nil, nil, nil, nil)
+	results := s.conn.ExecBatch(ctx, &batch)
+	for results.NextResult() {
+		for rows := results.ResultReader(); rows.NextRow(); {
+			visit(rows.Values())
+		}
+	}
+	return results.Close()
 }
 
 // Adopt implements [sink.Eraser].

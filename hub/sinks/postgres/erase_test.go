@@ -156,8 +156,8 @@ func testSearch(f fixture) {
 			must(f, err)
 			u, err := w.Searcher().CountUnseen(w.ctx, "r")
 			must(f, err)
-			if n != withText || u != unseen {
-				f.Fatalf("%s: %d rows have the text, and %d are unseen; want %d and %d", schema, n, u, withText, unseen)
+			if n.Rows != withText || u != unseen {
+				f.Fatalf("%s: %d rows have the text, and %d are unseen; want %d and %d", schema, n.Rows, u, withText, unseen)
 			}
 		}
 		var rows []sink.Row
@@ -195,8 +195,8 @@ func testSearchOfAddedColumns(f fixture) {
 	f.in(w, `ALTER TABLE sales ADD customer int, ADD "it's ""{table}""" text[];
 		UPDATE sales SET customer = (data->'customer')::int, "it's ""{table}""" = ARRAY[data->>'name'], data = '{}'`, "")
 	for text, want := range map[string]uint64{`"customer": 17850`: 1, "Ann": 1, "ely": 0} {
-		if n, err := w.Searcher().CountText(w.ctx, sink.NewText(text)); n != want || err != nil {
-			f.Errorf("%d rows have %s, want %d: %v", n, text, want, err)
+		if n, err := w.Searcher().CountText(w.ctx, sink.NewText(text)); n.Rows != want || err != nil {
+			f.Errorf("%d rows have %s, want %d: %v", n.Rows, text, want, err)
 		}
 	}
 }

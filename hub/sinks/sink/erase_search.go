@@ -31,15 +31,18 @@ var errSearch = errors.New("the search has failed")
 // Found is the result of a search.
 type Found struct {
 	// Rows counts the rows with the text. Without a text it counts those that the reason's SQL cannot have seen.
-	Rows     uint64   `json:"rows"`
-	Messages uint64   `json:"messages"`
-	First    []uint64 `json:"first_sequences,omitempty"` // of up to ten of the messages
+	Rows       uint64   `json:"rows"`
+	Messages   uint64   `json:"messages"`
+	First      []uint64 `json:"first_sequences,omitempty"` // of up to ten of the messages
+	Reasons    uint64   `json:"reasons,omitempty"`         // of changes, that have the text
+	Unreadable uint64   `json:"unreadable_rows,omitempty"` // whose payloads are not text
 }
 
 // Searcher reads a table on a connection of its own, so any goroutine may use it.
 type Searcher interface {
 	// CountText counts the rows that have the text in their subject, headers or payload, or in a column of the operator.
-	CountText(context.Context, *Text) (uint64, error)
+	// It sets all fields but those of the messages.
+	CountText(context.Context, *Text) (Found, error)
 	// CountUnseen counts what the SQL with a reason cannot have seen: other changed rows, whose messages have their
 	// originals, and rows that came later, but are older than it or have the Nats-Msg-Id of one of its rows.
 	CountUnseen(ctx context.Context, reason string) (uint64, error)
@@ -118,7 +121,9 @@ func (x *search) run(ctx context.Context, st *jetstream.Stream, table Searcher, 
 	if err := x.readStream(ctx, st, text); err != nil { // first, because a message may become a row, and then expire
 		return err
 	}
-	x.found.Rows, err = table.CountText(ctx, text)
+	inTable, err := table.CountText(ctx, text)
+	inTable.Messages, inTable.First = x.found.Messages, x.found.First
+	x.found = inTable
 	return err
 }
 

@@ -83,7 +83,7 @@ func (d *erasingTable) Marks(context.Context) (*ErasedRows, error) {
 
 func (d *erasingTable) Searcher() Searcher { return d }
 
-func (*erasingTable) CountText(context.Context, *Text) (uint64, error) { return 0, nil }
+func (*erasingTable) CountText(context.Context, *Text) (Found, error) { return Found{}, nil }
 
 func (*erasingTable) CountUnseen(context.Context, string) (uint64, error) { return 0, nil }
 

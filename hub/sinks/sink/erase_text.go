@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"petiole/internal/base/lazyregexp"
 )
@@ -64,6 +65,9 @@ func newSpelling(s string) spelling {
 	}
 	return t
 }
+
+// IsText reports whether b is text in UTF-8, so that a search can read it.
+func IsText(b []byte) bool { return utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 }
 
 // In reports whether one of the parts has the text as a whole word, whatever its case, its JSON escapes, and its
 // blanks around a colon or comma.
