@@ -94,8 +94,8 @@ func (x *Export) losses(now time.Time) (list health.List) {
 			"and whether a publisher lacks the permission: %s been refused.", x.Label(), Plural(n.Msgs, "message has", "messages have")))
 	}
 	if n := l.Reused; n.Recent(now) {
-		add(n, health.ExportReusedID.New("Find the publisher on %s that reuses values of Nats-Msg-Id, such as a reinstalled till, and let it send again with new IDs: "+
-			"the edge has acknowledged, but not stored, %s with a known ID and another payload.", x.Label(), Plural(n.Msgs, "message", "messages")))
+		add(n, health.ExportReusedID.New("Find the publisher on %s that reuses values of Nats-Msg-Id, such as a reinstalled till, and let it send again with new IDs, unless they were retries: "+
+			"the edge has not stored %s with a known ID and another payload.", x.Label(), Plural(n.Msgs, "message", "messages")))
 	}
 	if n := l.Renumbered; n.Recent(now) && !l.Reused.Recent(now) {
 		add(n, health.ExportReusedID.New("Find the publisher on %s that gives old values of Nats-Msg-Id to new messages, such as a till that counts from 1 again. "+

@@ -51,7 +51,7 @@ func NewPublish(a *tenant.Account, reply []byte) *Publish {
 	return p
 }
 
-var errReusedID = &api.Error{Code: 409, Description: "its ID belongs to another payload; send it again with a new ID"}
+var errReusedID = &api.Error{Code: 409, Description: "another payload is stored under its ID; unless this is a retry of that one, send it with a new ID"}
 
 // AppendAck appends to dst the PubAck, or the error, with which the named stream responds to a
 // publish that has the given reply subject.
