@@ -117,7 +117,7 @@ type Stores struct {
 // Stores returns them, or the zero value. A single hub has them only while it accepts edges.
 func (h *Host) Stores() Stores {
 	if p := h.pool(); p != nil {
-		return Stores{p.Devices, p.Targets, p.Feeds}
+		return Stores{p.Registry, p.Targets, p.Imports}
 	}
 	if l := h.Listener(); l != nil {
 		return l.Stores

@@ -105,8 +105,11 @@ func (f Streams) Configs(keep func(*api.StreamConfig) bool) map[accounts.StreamI
 
 // hidden reports whether clients cannot see a stream yet. A cluster lists no such stream.
 func (f Streams) hidden(id accounts.StreamID) bool {
+	if f.host.member != nil {
+		return false
+	}
 	st, ok := f.host.Engine.StreamOf(id.Account, id.Name)
-	return f.host.member == nil && (!ok || st.Hidden())
+	return !ok || st.Hidden()
 }
 
 // All yields this cluster's streams.

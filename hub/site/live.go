@@ -100,7 +100,7 @@ func (m *participant) relayedSubjects(c *config.Config, stream accounts.StreamID
 	if m.node().Edges == nil {
 		return subjects
 	}
-	for _, edge := range m.node().Edges.Devices.Targets() {
+	for _, edge := range m.node().Edges.Registry.Targets() {
 		for _, x := range plan.WithUnreduced(edge.Exports) {
 			if keyOf(edge.Account, x.To) == stream && !plan.Summarises(x.Reduce) {
 				subjects = append(subjects, alsoLive(x.Set(), edge.Live)...)

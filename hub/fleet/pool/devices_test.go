@@ -24,7 +24,7 @@ import (
 	"petiole/sync/link"
 )
 
-func (r *rig) tracker(i int) *registry.Registry { return r.Nodes[i].Node.Edges.Devices }
+func (r *rig) tracker(i int) *registry.Registry { return r.Nodes[i].Node.Edges.Registry }
 
 func invitation(name string) registry.Request {
 	return registry.Request{Name: name, Rights: registry.Rights{Streams: []string{"SALES"}}, Valid: time.Hour}

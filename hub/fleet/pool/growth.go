@@ -46,7 +46,7 @@ func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 			continue
 		}
 		if planned == nil {
-			planned = m.Devices.PlannedStreams()
+			planned = m.Registry.PlannedStreams()
 		}
 		if !planned[accounts.StreamID{Account: s.Account, Name: st.Name()}] && !st.Ingests() {
 			continue

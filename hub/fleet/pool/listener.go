@@ -24,7 +24,7 @@ const (
 // ListenerOptions describe a node's listener for edges.
 type ListenerOptions struct {
 	// Hub must already be started. It must be configured with HubConfig.Clustered, and with the
-	// Targets and the Devices of the [Member].
+	// Targets and the Registry of the [Member].
 	Hub *link.Hub
 	// Advertise are the URLs at which edges reach this node.
 	Advertise []string
@@ -91,7 +91,7 @@ func (l *Listener) Sync(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("this needs a majority of the cluster (%w): start the nodes that `hub status` names as missing", err)
 	}
-	return l.m.Devices.Refresh()
+	return l.m.Registry.Refresh()
 }
 
 // shareKeyring merges this node's certificates for edges (its keyring) into the cluster's, and uses

@@ -86,9 +86,9 @@ type Options struct {
 // Member is the part of a cluster node that stores and serves data for edges. It survives reloads
 // of the configuration.
 type Member struct {
-	Targets *ingest.Targets
-	Feeds   *imports.Hub
-	Devices *registry.Registry
+	Targets  *ingest.Targets
+	Imports  *imports.Hub
+	Registry *registry.Registry
 
 	o        Options
 	work     *workers
@@ -111,7 +111,7 @@ func NewMember(o Options) (*Member, error) {
 	m.wanted = make(chan struct{}, 1)
 	m.surveyed.Store(&survey{})
 	var err error
-	if m.Devices, err = registry.OpenShared(registry.SharedOptions{
+	if m.Registry, err = registry.OpenShared(registry.SharedOptions{
 		Shared:  &sharedDevices{Node: o.Cluster},
 		Former:  registry.Meta(o.Engine.Meta(), o.Log),
 		Changed: m.review,
@@ -124,9 +124,9 @@ func NewMember(o Options) (*Member, error) {
 	m.Targets = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o, serviceExports}, Revoked: m.revoked, Refilled: o.Refilled, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Targets.Serve)
 	gateway.Accept(o.Mesh, serviceExports, m.Targets.Serve)
-	m.Feeds = imports.NewHub(imports.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Devices, RecordEvent: o.RecordEvent, Log: o.Log})
-	o.Mesh.Accept(serviceFeed, m.Feeds.Serve)
-	gateway.Accept(o.Mesh, serviceFeed, m.Feeds.Serve)
+	m.Imports = imports.NewHub(imports.HubOptions{Engine: o.Engine, Cluster: leaders{o, serviceFeed}, Accepted: m.Registry, RecordEvent: o.RecordEvent, Log: o.Log})
+	o.Mesh.Accept(serviceFeed, m.Imports.Serve)
+	gateway.Accept(o.Mesh, serviceFeed, m.Imports.Serve)
 	m.serveFleet()
 	m.serveWhy()
 	m.serveBuckets(edgesBucket)
@@ -142,17 +142,17 @@ func NewMember(o Options) (*Member, error) {
 func (m *Member) Start() {
 	m.work.followBy(m.o.Cluster.WatchStreams, func(context.Context) error {
 		m.Targets.Reroute()
-		m.Feeds.Reroute()
+		m.Imports.Reroute()
 		return nil
 	})
-	m.work.follow(func(context.Context) error { return m.Devices.Refresh() })
-	m.work.follow(m.Devices.Adopt)
+	m.work.follow(func(context.Context) error { return m.Registry.Refresh() })
+	m.work.follow(m.Registry.Adopt)
 	m.work.wg.Go(m.keepSurvey)
 	m.work.wg.Go(m.keepGrowing)
 }
 
 func (m *Member) revoked(edge string) bool {
-	_, err := m.Devices.Find(edge)
+	_, err := m.Registry.Find(edge)
 	return err != nil
 }
 

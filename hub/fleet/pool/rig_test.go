@@ -109,9 +109,9 @@ func (r *rig) listen(i int) {
 			Listen: fmt.Sprint("127.0.0.1:", 7000+i), Name: m.Name, TLS: auth.ServerTLS{Dir: m.Dir}, Clustered: true,
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"*"}}},
 		},
-		Targets: tracker.Guard(m.Node.Edges.Targets), Devices: m.Node.Edges.Devices.Edges(), Obstacles: m.Node.Edges.Obstacles,
+		Targets: tracker.Guard(m.Node.Edges.Targets), Devices: m.Node.Edges.Registry.Edges(), Obstacles: m.Node.Edges.Obstacles,
 		Rights:   func(*auth.Identity) *plan.Rights { return &plan.Rights{Read: []plan.Import{{Stream: "JOBS"}}} },
-		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Feeds.Attach},
+		Services: []func(*session.Session, *auth.Identity){m.Node.Edges.Imports.Attach},
 		Log:      slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
 		Transport: &quic.Transport{Network: &simnet.Override{UDP: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
 			h.sock, err = r.socket(network, addr)

@@ -46,7 +46,7 @@ func (m *Member) CheckMove(ctx context.Context, account, stream string) error {
 		who = fmt.Sprintf("edge %q and %d more use", cut[0].Name, len(cut)-1)
 	}
 	remedy := "name the stream in the `streams` or the JWT of its login, and let it link; `hub edges forget` removes an edge that is gone"
-	if d, _ := m.Devices.Find(cut[0].ID); d != nil {
+	if d, _ := m.Registry.Find(cut[0].ID); d != nil {
 		remedy = fmt.Sprintf("name the stream with `hub edges set %s --streams %s`", escape.ShellWord(d.Name), escape.ShellWord(stream))
 	}
 	return fmt.Errorf("%s stream %s by a wildcard right, which reaches no other cluster: %s", who, stream, remedy)
@@ -55,7 +55,7 @@ func (m *Member) CheckMove(ctx context.Context, account, stream string) error {
 // needsWildcard reports whether only a wildcard lets an edge use a stream. An invited edge's rights may have
 // changed since it last linked.
 func (m *Member) needsWildcard(e *fleet.Edge, stream string) bool {
-	d, revoked := m.Devices.Find(e.ID)
+	d, revoked := m.Registry.Find(e.ID)
 	if d == nil {
 		return revoked == nil && slices.Contains(e.Wildcards, stream)
 	}

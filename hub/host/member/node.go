@@ -103,7 +103,7 @@ func New(o Options) (*Node, error) {
 		if err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
-		n.Edges.Devices.Announce(n.Names)
+		n.Edges.Registry.Announce(n.Names)
 		n.reserveLost(o)
 		n.MQTT = mqttrelay.New(mqttrelay.Options{
 			Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Log: o.Cluster.Log,
