@@ -93,7 +93,7 @@ func chainView() *periodView {
 func TestReconcileListsOnlyExceptions(t *testing.T) {
 	const want = `table sales, 2027-01-02 00:00 to 2027-01-03 00:00 UTC: 1,997 complete, 1 closed, 1 waiting, 1 gap
 EDGE   STATE    FROM         TO           MISSING  WHY
-leeds  gap      01-02 08:00  01-02 12:00  unknown  replaced without a last report
+leeds  gap      01-02 08:00  01-02 12:00  unknown  replaced without a final report
 hull   waiting  01-02 17:00  -            -        no link since 01-02 18:00
 ely    closed   01-01 22:00  01-03 02:00  12       admin: "=1+1, "x";@y"
 leeds: run `

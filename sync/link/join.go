@@ -146,7 +146,7 @@ func Join(ctx context.Context, o JoinOptions) ([]byte, error) {
 		case <-done:
 		}
 	}
-	e.Restarting() // the real link follows, and the hub would not confirm a last report on this one
+	e.Restarting() // the real link follows, and the hub would not confirm a final report on this one
 	e.Start()
 	defer e.Close()
 	defer close(done)

@@ -167,7 +167,7 @@ func (m *Watermarker) Answers() (list []Answer) {
 	return list
 }
 
-// endOfTime is the question that a last report answers.
+// endOfTime is the question that a final report answers.
 var endOfTime = time.Date(2200, time.January, 1, 0, 0, 0, 0, time.UTC)
 
 // LastAnswers returns watermarks for the exports that have delivered everything. The edge must acknowledge nothing

@@ -335,9 +335,9 @@ test('the calendar shows the exceptions first, and explains a day', async t => {
   await page.locator('[data-day=closed]').first().click();
   assert.match(await text(page, '.periods'), /10:00 until .* 11:00.*up to 12.*Closed by admin .*“<b>training<\/b> `sales`”/s);
   for (const key of ['ArrowUp', 'ArrowUp', 'ArrowUp', 'ArrowRight', 'Enter']) await page.keyboard.press(key);
-  assert.match(await text(page, '.periods'), /7 March.*replaced without a last report.*Missing: unknown/s);
+  assert.match(await text(page, '.periods'), /7 March.*replaced without a final report.*Missing: unknown/s);
   await page.reload();
-  await until(page, '.periods', 'replaced without a last report');
+  await until(page, '.periods', 'replaced without a final report');
   assert.match(await text(page, '#place'), /^Yesterday: 1 edge waiting$/);
   await page.click('#earlier');
   await until(page, '#rest', '8 Jan 2026 to 7 Feb 2026');

@@ -97,9 +97,9 @@ func TestRetirement_PowerCutNeedsAListedGap(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		r.wantRefusal(r.closeDown("leeds"), "has not stopped cleanly")
 		r.Must("revoke", r.anyNode().Do(upkeep.RevokeCommand, "leeds", &upkeep.Revocation{}))
-		r.closeGaps("leeds", "without a last report")
+		r.closeGaps("leeds", "without a final report")
 		r.wantWell()
-		r.wantHistory("leeds", `revoked or forgotten without a last report: "checked"`)
+		r.wantHistory("leeds", `revoked or forgotten without a final report: "checked"`)
 	})
 }
 

@@ -564,7 +564,7 @@ func TestShop_ReplacedComputerStillSells(t *testing.T) {
 
 		r.collect(registry.CollectRequest{Edge: "york", End: true})
 		r.wantAlarm(health.RefusedDeviceRuns, "`hub edges forget U")
-		r.closeGaps("york", "replaced without a last report")
+		r.closeGaps("york", "replaced without a final report")
 		r.Must("forget", r.anyNode().Do(upkeep.ForgetCommand, "york", &struct{}{}))
 		r.wantList("york: step 20/0")
 		old.Stop()
@@ -580,7 +580,7 @@ func TestShop_DeadComputerIsReplaced(t *testing.T) {
 		old.PowerCut()
 		r.Must("join", next.Join(r.replacement("hull")))
 		r.sell(next, "hull")
-		r.closeGaps("hull", "replaced without a last report")
+		r.closeGaps("hull", "replaced without a final report")
 		r.wantWell(next)
 		r.wantList("hull: step 10/0")
 	})

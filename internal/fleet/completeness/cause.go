@@ -36,8 +36,8 @@ const (
 )
 
 var causeTexts = map[Cause]string{
-	Replaced:     "replaced without a last report",
-	Revoked:      "revoked or forgotten without a last report",
+	Replaced:     "replaced without a final report",
+	Revoked:      "revoked or forgotten without a final report",
 	ExportEnded:  "the export has ended, or has another target",
 	Uncounted:    "a loss that the edge cannot count",
 	ReusedID:     "not stored: a known ID with another payload",

@@ -261,7 +261,7 @@ func (l *Line) deliveredIn(other *Log) bool {
 	return len(there.Watermarks) > 0 && there.through().After(l.Out) && l.ledgerFigures.sameLosses(&there.ledgerFigures)
 }
 
-// doubt opens or extends the gap of a computer that has left no last report.
+// doubt opens or extends the gap of a computer that has left no final report.
 func (b *Log) doubt(now time.Time, l *Line, s *Standing) {
 	lastAlive := fleet.Later(l.Seen, Stamp(s.Dialed))
 	until := fleet.Later(fleet.Later(l.Out, lastAlive), l.Reached.Add(time.Microsecond))

@@ -21,7 +21,7 @@ type link struct {
 // answer joins the watermarks of a computer's exports to one stream.
 type answer struct {
 	asked, through time.Time
-	final          bool // it comes from a last report
+	final          bool // it comes from a final report
 	// offered says that the stream has accepted an offer. The edge then sends again, or counts, what the stream lacks.
 	offered bool
 	basis   *fleet.Basis  // nil unless the computer is a site

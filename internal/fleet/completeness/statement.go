@@ -265,7 +265,7 @@ func (b *Log) alarm(g *gap) health.Condition {
 	return c.Of(health.Object{Type: "export", Name: b.Stream}).Occurred(count, g.Found)
 }
 
-// Exact reports whether each computer that the edge has replaced has given a last report. replaced has their keys.
+// Exact reports whether each computer that the edge has replaced has given a final report. replaced has their keys.
 func (b *Log) Exact(replaced []string) bool {
 	return !slices.ContainsFunc(replaced, func(device string) bool {
 		l := b.Line(device)
