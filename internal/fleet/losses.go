@@ -91,13 +91,13 @@ func (x *Export) losses(now time.Time) (list health.List) {
 	}
 	if n := l.Refused; n.Recent(now) && !x.Retired {
 		add(n, health.ExportRefused.New("Check whether the stream for %s at the edge is full, sealed or offline, or has a size limit, "+
-			"and whether a publisher lacks the permission: %s been refused.", x.Label(), Plural(n.Msgs, "message has", "messages have")))
+			"and whether a publisher lacks the permission, or gets 409 for a reused ID: %s been refused.", x.Label(), Plural(n.Msgs, "message has", "messages have")))
 	}
 	if n := l.Reused; n.Recent(now) {
 		add(n, health.ExportReusedID.New("Find the publisher on %s that reuses values of Nats-Msg-Id, such as a reinstalled till, and let it send again with new IDs, unless they were retries: "+
-			"the edge has not stored %s with a known ID and another payload.", x.Label(), Plural(n.Msgs, "message", "messages")))
+			"the edge has acknowledged, but not stored, %s with a known ID and another payload.", x.Label(), Plural(n.Msgs, "message", "messages")))
 	}
-	if n := l.Renumbered; n.Recent(now) && !l.Reused.Recent(now) {
+	if n := l.Renumbered; n.Recent(now) && (!l.Reused.Recent(now) || n.Last.After(l.Reused.Last)) {
 		add(n, health.ExportReusedID.New("Find the publisher on %s that gives old values of Nats-Msg-Id to new messages, such as a till that counts from 1 again. "+
 			"The edge has stored them. But a sink skips one that equals an earlier message, and a retry with a new timestamp gets a second row.", x.Label()))
 	}

@@ -375,7 +375,7 @@ var (
 	})
 	ExportRefused = define(Kind{
 		Code: "export_refused", Severity: Warning, Lasts: Day, Traits: Link,
-		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream at the edge is full, sealed or offline, or has a size limit, and whether the publishers have the permission for its subjects.",
+		Title: "The edge has refused messages for an export", Remedy: "Check whether the export's stream at the edge is full, sealed or offline, or has a size limit, and whether a publisher lacks the permission for its subjects, or gets 409 for a reused ID.",
 	})
 	ExportReusedID = define(Kind{
 		Code: "export_reused_id", Severity: Warning, Lasts: Day, Traits: Link | Loss,

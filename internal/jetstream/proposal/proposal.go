@@ -5,7 +5,6 @@
 package proposal
 
 import (
-	"bytes"
 	"sync"
 
 	"petiole/internal/jetstream/api"
@@ -51,7 +50,8 @@ func NewPublish(a *tenant.Account, reply []byte) *Publish {
 	return p
 }
 
-var errReusedID = &api.Error{Code: 409, Description: "another payload is stored under its ID; unless this is a retry of that one, send it with a new ID"}
+// ErrReusedID answers a strict publisher; see [wire.StrictReply].
+var ErrReusedID = &api.Error{Code: 409, Description: "another payload is stored under its ID; unless this is a retry of that one, send it with a new ID"}
 
 // AppendAck appends to dst the PubAck, or the error, with which the named stream responds to a
 // publish that has the given reply subject.
@@ -59,8 +59,8 @@ func AppendAck(dst []byte, name string, reply []byte, r *stream.Result) []byte {
 	if r.Refused != nil {
 		return api.AppendPubErr(dst, name, r.Refused)
 	}
-	if r.Differs && bytes.HasSuffix(reply, []byte(wire.StrictReply)) {
-		return api.AppendPubErr(dst, name, errReusedID)
+	if r.Differs && wire.IsStrict(reply) {
+		return api.AppendPubErr(dst, name, ErrReusedID)
 	}
 	dst = api.AppendPubAck(dst, name, r.Seq, r.Duplicate)
 	if r.Total != "" {

@@ -108,6 +108,19 @@ func (r *Replica) refusedRecord(cmd []byte, res *stream.Result) {
 	}
 }
 
+// RefusesID reports whether a strict publish would be dropped because its ID belongs to another payload. It then counts
+// that as a refusal. The log would count it as acknowledged and lost, because a record does not say who is strict.
+func (r *Replica) RefusesID(subject string, header, data []byte, steady int64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, known := r.Machine.Known(subject, header, data, steady)
+	refuses := known && r.Machine.Reuses(subject, header, data)
+	if refuses && r.env.Refusals != nil {
+		r.env.Refusals.Add(r.ID, subject, 1)
+	}
+	return refuses
+}
+
 // RepeatedLocked counts a publish that is not stored because the stream knows its ID.
 func (r *Replica) RepeatedLocked(subject string, header, data []byte) {
 	if r.env.Refusals != nil {

@@ -242,6 +242,10 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 		in.refuse(reply, refused)
 		return
 	}
+	if wire.IsStrict(reply) && in.r.RefusesID(string(subj), header, data, in.ages.steady(in.env.Clock.Now())) {
+		in.refuse(reply, proposal.ErrReusedID)
+		return
+	}
 	refused = in.checkSpace(len(subj) + len(header) + len(data))
 	if refused == nil {
 		refused = in.admit()

@@ -181,3 +181,6 @@ func WithoutHeaders(dst, hdr []byte, drop func(key []byte) bool) []byte {
 // StrictReply ends the reply subject of a publisher that takes an acknowledgement as proof that its own payload is
 // stored. A stream refuses its message if the ID belongs to another payload, where others are told of a duplicate.
 const StrictReply = "$STRICT"
+
+// IsStrict reports whether a reply subject ends with [StrictReply].
+func IsStrict(reply []byte) bool { return bytes.HasSuffix(reply, []byte(StrictReply)) }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/base/health"
 	"petiole/test/scenario"
 )
 
@@ -194,6 +195,25 @@ func TestHTTPRequests(t *testing.T) {
 			}
 		}
 		s.wantSales("one", "two\r\nPUB x 0\r\n", "three", "four", "five", "é")
+	})
+}
+
+// A till that gets 409 still has its sale, so the ledger counts a refusal and no loss.
+func TestHTTPConflictIsNoLoss(t *testing.T) {
+	runWebShop(t, "", func(s *webShop) {
+		s.expect(s.begin(posting("/pub/pos.sale", "till", "1", "one")), 200, `"seq":1}`)
+		s.expect(s.begin(posting("/pub/pos.sale", "till", "1", "two")), 409, "unless this is a retry")
+		s.expect(s.begin(posting("/pub/pos.sale", "till", "2", "two")), 200, `"seq":2}`)
+		time.Sleep(10 * time.Minute)
+		report, err := s.hub.Edges()
+		s.Must("list the edges", err)
+		leeds := report.Edges[0]
+		if l := leeds.Exports[0].Counts(); l.Stored != 2 || l.Refused.Msgs != 1 || l.Repeated+l.Reused.Msgs > 0 {
+			s.T.Errorf("the ledger is %+v", l)
+		}
+		if failing := leeds.Conditions.Failing(); len(failing) != 1 || failing[0].Code != health.ExportRefused {
+			s.T.Errorf("the check says %v", failing)
+		}
 	})
 }
 
