@@ -231,7 +231,7 @@ func lostMarks(recorded, marked uint64) uint64 { return recorded - min(recorded,
 // undone returns an alarm for each reason of which a table has fewer marked rows than the history.
 func undone(label string, recorded, marked map[string]uint64) (alarms health.List) {
 	const text = "%s has lost the erasure of %s, as after a restore of the database: repeat your SQL for that reason, " +
-		"and run `hub erase %s --yes`; if no row needs it, add --forget in place of --yes"
+		"and run `hub erase %s --yes` with the customer's number after the reason; if no row needs it, add --forget in place of --yes"
 	for _, reason := range slices.Sorted(maps.Keys(recorded)) {
 		if n := lostMarks(recorded[reason], marked[reason]); n > 0 {
 			word := escape.Line(escape.ShellWord(reason))
