@@ -61,8 +61,8 @@ func runErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erasu
 	return nil, node.Exit(node.ExitData, errUnknownReason)
 }
 
-// lookAndErase runs a request, but only looks if a table would get new marks while other rows have the text. The SQL may then have
-// changed another customer's rows, and an erasure cannot be undone.
+// lookAndErase runs a request, but only looks if a table would get new marks while other rows have the text.
+// The SQL may then have changed another customer's rows, and an erasure cannot be undone.
 func lookAndErase(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erase.Answer, error) {
 	if req.Action == sink.Mark && req.Text != "" {
 		look := sink.EraseRequest{Reason: req.Reason, Text: req.Text, Run: rand.Text()}

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -35,6 +36,20 @@ func TestASitesAcknowledgementCounts(t *testing.T) {
 		r.Judge()
 		if got := r.Edges[0].Conditions; !got.Has(c.code) || got.Failing().Has(c.code) != c.wantFail {
 			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}
+
+// Head office accepts its own restore for a site's imports. A restored site accepts its own for its edges.
+func TestWhoReleasesASitesHeldImport(t *testing.T) {
+	for _, ownImport := range []bool{true, false} {
+		e := Edge{Online: true, Site: true, Reported: &Reported{Conditions: health.List{health.ImportHeld.Reported(true)}}}
+		e.Imports = []Import{{Stream: "ORDERS", Held: ownImport}}
+		r := Report{Time: onDay(1, 12, 0), Edges: []Edge{e}}
+		r.Judge()
+		held := r.Edges[0].Conditions.Filter(func(c health.Condition) bool { return c.Code == health.ImportHeld })
+		if len(held) != 1 || strings.HasSuffix(held[0].Text, "Do that at the site.") == ownImport {
+			t.Errorf("its own import is held: %t; the check says %+v", ownImport, held)
 		}
 	}
 }

@@ -60,7 +60,8 @@ func (s *Service) erase(ctx context.Context, req sink.EraseRequest) (Answer, err
 		return Answer{}, commands.Usage("%v", err)
 	}
 	if req.Text != "" && req.Action != sink.Forget && sink.NewText(req.Text).In([]byte(req.Reason)) {
-		return Answer{}, commands.Usage("the reason has the text, and the hub's history would keep it: choose another, and put that into the column reason of petiole_changes if your SQL has run")
+		return Answer{}, commands.Usage("the reason has the text, and the hub's history would keep it: " +
+			"choose another, and put that into the column reason of petiole_changes if your SQL has run")
 	}
 	if req.Action != sink.Look && req.Action != sink.Mark && req.Action != sink.Forget {
 		return Answer{}, commands.Usage("this hub does not know the action %.20q: upgrade it", req.Action)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -70,11 +69,7 @@ func (c Code) Plain() Condition { return c.New("%s. %s", c.Kind().Title, c.Kind(
 // Reported is like Plain, for the operator of the hub to which an edge or a site has reported the code.
 func (c Code) Reported(site bool) Condition {
 	k, program := c.Kind(), Program(site)
-	remedy := k.remedy(program, program+" status")
-	if site && strings.Contains(remedy, "`hub ") && !strings.Contains(remedy, "at the site") { // head office has the same commands
-		remedy += " Do that at the site."
-	}
-	return c.New("%s. %s", k.Title, remedy)
+	return c.New("%s. %s", k.Title, k.remedy(program, program+" status"))
 }
 
 // Of returns c with an object.

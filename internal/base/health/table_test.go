@@ -31,13 +31,3 @@ func TestManualHasTheTable(t *testing.T) {
 	slices.Sort(rows)
 	markdown.Generated(t, "../../../docs/problems.md", "codes", head+strings.Join(rows, ""))
 }
-
-// Head office has the commands of a site too, but they do nothing for that site's problems.
-func TestAdviceForASiteSaysWhere(t *testing.T) {
-	for _, k := range Kinds() {
-		text := k.Code.Reported(true).Text
-		if strings.Contains(text, "`hub ") && strings.Count(text, "at the site") != 1 {
-			t.Errorf("%s: %s", k.Code, text)
-		}
-	}
-}
