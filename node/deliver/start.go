@@ -22,8 +22,6 @@ type start struct {
 	Fixed bool   `json:"fixed,omitempty"`
 	After uint64 `json:"after,omitempty"`
 	Of    string `json:"of,omitempty"`
-	// Awaited says that a bridge's `out` names the stream's messages, and `deliver` does not yet. Since is when that began.
-	Awaited bool `json:"awaited,omitempty"`
 	// Absent says that the hub has told this edge that it lacks the stream.
 	Absent bool `json:"absent,omitempty"`
 	// Restore says that the import was new, so the retained values through After are delivered too.
@@ -37,13 +35,6 @@ type start struct {
 	Replaced bool `json:"replaced,omitempty"`
 	// Succeeded is [imports.DeliveryGrant.Succeeded].
 	Succeeded int64 `json:"succeeded,omitempty"`
-}
-
-// fixAtEnd lets a hub's delivery begin after the stream's present messages.
-func (s *start) fixAtEnd(st *jetstream.Stream) {
-	s.Fixed = true
-	s.After = st.State().Last
-	s.Of = st.Identity()
 }
 
 // atHub returns the sequence after which a new consumer of a hub's stream begins.
@@ -120,33 +111,15 @@ func (ss *starts) get(id accounts.StreamID) (s start) {
 func (ss *starts) keep(specs []Spec, e *jetstream.Engine) error {
 	return ss.update(func() {
 		ss.list = slices.DeleteFunc(ss.list, func(s start) bool {
-			return !s.Awaited && !slices.ContainsFunc(specs, func(spec Spec) bool { return spec.Stream == s.Stream })
+			return !slices.ContainsFunc(specs, func(spec Spec) bool { return spec.Stream == s.Stream })
 		})
 		for _, spec := range specs {
 			s, isNew := ss.ensureLocked(spec.Stream)
 			st, exists := e.StreamOf(s.Stream.Account, s.Stream.Name)
 			if isNew && exists && st.Leading() && !spec.isImport() {
-				s.fixAtEnd(st)
-			}
-			s.Awaited = false
-		}
-	})
-}
-
-// Await saves the starts of the streams for which a bridge waits, and forgets those of other streams without a
-// deliverer. A later `deliver` then skips nothing that the bridge was meant to get.
-func (s *Set) Await(streams []accounts.StreamID) error {
-	ss := s.starts
-	return ss.update(func() {
-		ss.list = slices.DeleteFunc(ss.list, func(s start) bool { return s.Awaited && !slices.Contains(streams, s.Stream) })
-		for _, id := range streams {
-			saved, isNew := ss.ensureLocked(id)
-			if !isNew {
-				continue
-			}
-			saved.Awaited = true
-			if st, exists := s.o.Engine.StreamOf(id.Account, id.Name); exists { // any replica may lead by then
-				saved.fixAtEnd(st)
+				s.Fixed = true
+				s.After = st.State().Last
+				s.Of = st.Identity()
 			}
 		}
 	})
