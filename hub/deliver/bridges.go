@@ -3,22 +3,17 @@ package deliver
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 
-	"petiole/hub/fleet/registry"
 	"petiole/hub/host"
-	"petiole/internal/base/health"
 	"petiole/internal/base/subject"
 	"petiole/internal/config"
-	"petiole/internal/fleet"
-	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node/deliver"
 )
 
-// An exported message reaches a bridge only if `deliver`, `out` and the rights of `as` agree. This file finds where they do not.
+// An exported message reaches a bridge only if `deliver`, `out` and the rights of `as` agree. This file finds where
+// an entry of `deliver` does not, and undelivered.go where one is missing.
 
 // bridgeFeed is an entry of `deliver` that is meant for bridges. Only its deliverer calls it.
 type bridgeFeed struct {
@@ -97,78 +92,4 @@ func (f *bridgeFeed) checkSessions(subjects []string) error {
 	}
 	const text = "its messages wait until bridge %s has subscribed to %q: reload each node with that bridge, or see its error in `hub status`"
 	return fmt.Errorf(text, f.unconfirmed[i].bridge, f.unconfirmed[i].filter)
-}
-
-// undeliveredExports finds the exports that a bridge's `out` names, and that nothing publishes at the hub.
-type undeliveredExports struct {
-	host *host.Host
-
-	mu     sync.Mutex
-	config *config.Config  // from which list follows
-	stale  <-chan struct{} // is closed when the plans change
-	list   health.List
-}
-
-func (u *undeliveredExports) conditions() health.List {
-	cfg, registry := u.host.Config(), u.host.Registry()
-	if registry == nil || len(cfg.Bridges()) == 0 {
-		return nil
-	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	select {
-	case <-u.stale:
-		u.config = nil
-	default:
-	}
-	if u.config != cfg {
-		u.config, u.stale = cfg, registry.Changed()
-		u.list = u.find(cfg, registry.Targets())
-	}
-	return u.list
-}
-
-func (u *undeliveredExports) find(cfg *config.Config, targets []registry.Target) (list health.List) {
-	const text = "bridge %s gets nothing for %q from stream %s: add that stream and those subjects to `deliver`, or narrow `out`, and reload. " +
-		"Only new messages go then; the manual's section \"Send skipped sales\" sends the earlier ones"
-	for _, b := range cfg.Bridges() {
-		filters := map[string]string{} // by stream
-		for _, filter := range b.Out {
-			patterns := config.FilterSubjects(filter)
-			for i := range targets {
-				for _, stream := range unpublished(cfg, b.Account, &targets[i], patterns) {
-					filters[stream] = filter
-				}
-			}
-		}
-		for _, stream := range slices.Sorted(maps.Keys(filters)) {
-			c := u.host.Streams().Config(b.Account, stream)
-			if passesOn := c != nil && (c.RePublish != nil || c.SubjectTransform != nil); passesOn {
-				continue
-			}
-			object := fleet.BridgeObject(b.Name)
-			object.Part = stream
-			list.Add(health.BridgeFailing.New(text, b.Name, filters[stream], stream).Of(object))
-		}
-	}
-	return list
-}
-
-// unpublished returns the streams to which an edge of the account exports subjects of the patterns, if neither
-// `deliver` nor a live entry brings those to the hub's subscribers.
-func unpublished(cfg *config.Config, account string, t *registry.Target, patterns []string) (streams []string) {
-	if cmp.Or(t.Account, accounts.Global) != account {
-		return nil
-	}
-	for _, x := range t.Exports {
-		named := subject.Intersection(subjectsAtHub(x), patterns)
-		published := func(pattern string) bool {
-			live := func(l plan.Live) bool { return l.IsUp() && subject.Overlaps(l.HubSubject(), pattern) }
-			return cfg.Deliver.Overlaps(account, "", pattern) || slices.ContainsFunc(t.Live, live)
-		}
-		if x.IsPlain() && len(named) > 0 && !slices.ContainsFunc(named, published) {
-			streams = append(streams, x.To)
-		}
-	}
-	return streams
 }

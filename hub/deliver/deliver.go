@@ -17,6 +17,7 @@ import (
 	"petiole/internal/base/subject"
 	"petiole/internal/config"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/nats/access/accounts"
 	"petiole/node/deliver"
 	"petiole/sync/auth"
@@ -37,13 +38,14 @@ type Feature struct {
 	host    *host.Host
 	imports []deliver.Spec // those of a site's imports
 	stopped bool
-	cancel  context.CancelFunc // ends reviewExports; nil until that runs
+	cancel  context.CancelFunc // ends the goroutines; nil until they run
+	review  func()             // starts reviewExports, once
 	running sync.WaitGroup
 }
 
 // New returns the feature. Its deliverers start with the first call of SetImports.
 func New(h *host.Host) *Feature {
-	d := &Feature{host: h, undelivered: undeliveredExports{host: h}}
+	d := &Feature{host: h, undelivered: undeliveredExports{host: h, reloaded: lifecycle.NewSignal()}}
 	d.room = host.NodeCall(h, roomService, host.Infallible(d.answerRoom))
 	return d
 }
@@ -77,10 +79,15 @@ func (d *Feature) Reload() {
 		h.Deliverers.AwaitFill()
 		h.Deliverers.Retry()
 	}
-	if len(specs) > 0 && d.cancel == nil {
+	d.undelivered.apply(h.Config())
+	if d.cancel == nil {
 		ctx, cancel := context.WithCancel(context.Background())
 		d.cancel = cancel
-		d.running.Go(func() { d.reviewExports(ctx) })
+		d.review = sync.OnceFunc(func() { d.running.Go(func() { d.reviewExports(ctx) }) })
+		d.running.Go(func() { d.undelivered.keepStarts(ctx) })
+	}
+	if len(specs) > 0 {
+		d.review()
 	}
 }
 

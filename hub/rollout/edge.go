@@ -88,7 +88,7 @@ func (e *linkedEdge) catchUp(ctx context.Context) {
 	if r, _ := registry.Rollout(); (e.link.Has() == "" || e.link.Has() == r.ID) && e.link.Stamp() <= r.Stamp {
 		return
 	}
-	for !registry.SyncRollout() && retry.Sleep(ctx, retryPause) {
+	for !registry.CatchUp() && retry.Sleep(ctx, retryPause) {
 	}
 }
 

@@ -22,6 +22,8 @@ type start struct {
 	Fixed bool   `json:"fixed,omitempty"`
 	After uint64 `json:"after,omitempty"`
 	Of    string `json:"of,omitempty"`
+	// Awaited says that a bridge's `out` names the stream's messages, and `deliver` does not yet. Since is when that began.
+	Awaited bool `json:"awaited,omitempty"`
 	// Absent says that the hub has told this edge that it lacks the stream.
 	Absent bool `json:"absent,omitempty"`
 	// Restore says that the import was new, so the retained values through After are delivered too.
@@ -35,6 +37,13 @@ type start struct {
 	Replaced bool `json:"replaced,omitempty"`
 	// Succeeded is [imports.DeliveryGrant.Succeeded].
 	Succeeded int64 `json:"succeeded,omitempty"`
+}
+
+// fixAtEnd lets a hub's delivery begin after the stream's present messages.
+func (s *start) fixAtEnd(st *jetstream.Stream) {
+	s.Fixed = true
+	s.After = st.State().Last
+	s.Of = st.Identity()
 }
 
 // atHub returns the sequence after which a new consumer of a hub's stream begins.
@@ -111,15 +120,35 @@ func (ss *starts) get(id accounts.StreamID) (s start) {
 func (ss *starts) keep(specs []Spec, e *jetstream.Engine) error {
 	return ss.update(func() {
 		ss.list = slices.DeleteFunc(ss.list, func(s start) bool {
-			return !slices.ContainsFunc(specs, func(spec Spec) bool { return spec.Stream == s.Stream })
+			return !s.Awaited && !slices.ContainsFunc(specs, func(spec Spec) bool { return spec.Stream == s.Stream })
 		})
 		for _, spec := range specs {
 			s, isNew := ss.ensureLocked(spec.Stream)
 			st, exists := e.StreamOf(s.Stream.Account, s.Stream.Name)
 			if isNew && exists && st.Leading() && !spec.isImport() {
-				s.Fixed = true
-				s.After = st.State().Last
-				s.Of = st.Identity()
+				s.fixAtEnd(st)
+			}
+			s.Awaited = false
+		}
+	})
+}
+
+// Await saves the starts of the streams for which a bridge waits, and forgets those of other streams without a
+// deliverer. A later `deliver` then skips nothing that the bridge was meant to get. The wait for new ones began at since.
+func (s *Set) Await(streams []accounts.StreamID, since time.Time) error {
+	ss := s.starts
+	return ss.update(func() {
+		ss.list = slices.DeleteFunc(ss.list, func(s start) bool { return s.Awaited && !slices.Contains(streams, s.Stream) })
+		for _, id := range streams {
+			saved, isNew := ss.ensureLocked(id)
+			if !isNew {
+				continue
+			}
+			saved.Awaited = true
+			saved.Since = since
+			st, exists := s.o.Engine.StreamOf(id.Account, id.Name)
+			if exists && st.Created().Before(since) {
+				saved.fixAtEnd(st) // at each replica, because any may lead by then
 			}
 		}
 	})

@@ -231,7 +231,7 @@ type History struct {
 // History returns the latest events, or all if limit is 0. If edge is not empty, it returns only what
 // concerns that edge.
 func (r *Registry) History(edge string, limit int) History {
-	current := r.catchUp()
+	current := r.CatchUp()
 	h := History{Events: []Event{}, Stale: !current}
 	for _, stored := range slices.Backward(r.state.Load().history) {
 		var e Event

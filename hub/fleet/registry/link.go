@@ -25,7 +25,7 @@ func (e edges) Admit(h auth.Hello) (*auth.Invited, error) {
 func (e edges) find(h auth.Hello) (*auth.Invited, error) {
 	d, err := e.b.state.Load().admit(h, e.b.now())
 	if d == nil { // catch up with the cluster and look again, because the device may have just joined at another node
-		current := e.b.catchUp()
+		current := e.b.CatchUp()
 		switch d, err = e.b.state.Load().admit(h, e.b.now()); {
 		case d != nil || current:
 		case err == nil:

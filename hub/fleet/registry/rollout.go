@@ -77,12 +77,9 @@ func (r *Registry) Changed() <-chan struct{} { return r.state.Load().superseded 
 // Edited returns a channel that the next change of a known device closes. The join of a new edge leaves it open.
 func (r *Registry) Edited() <-chan struct{} { return r.state.Load().deviceSuperseded }
 
-// SyncRollout catches up with the cluster, and reports whether that has succeeded.
-func (r *Registry) SyncRollout() bool { return r.catchUp() }
-
 // CheckPattern returns an error unless an edge or an open invitation matches a rollout's pattern.
 func (r *Registry) CheckPattern(pattern string) error {
-	r.catchUp()
+	r.CatchUp()
 	_, err := r.state.Load().matchingNames(pattern, r.now())
 	return err
 }

@@ -106,9 +106,9 @@ func (r *Registry) Refresh() error {
 	return err
 }
 
-// catchUp applies all changes that were made before the call, and reports whether it succeeded.
+// CatchUp applies all changes that were made before the call, and reports whether it succeeded.
 // Without a majority it gives up after syncTimeout.
-func (r *Registry) catchUp() bool {
+func (r *Registry) CatchUp() bool {
 	if r.replica == nil {
 		return true
 	}
@@ -223,7 +223,7 @@ func (r *Registry) changeShared(ctx context.Context, decide func(*state, time.Ti
 		swap := func(ctx context.Context) error { return rep.Shared.Swap(ctx, v.version, changes) }
 		switch err := await(swap); {
 		case err == nil && len(v.unadopted) == 0:
-			r.catchUp()
+			r.CatchUp()
 			return nil
 		case err != nil && !errors.Is(err, ErrConflict):
 			return unconfirmed(err)

@@ -14,7 +14,7 @@ func (r *Registry) Sites() (names []string) {
 
 // Issued reports whether any node of this hub has made the invitation with that secret.
 func (r *Registry) Issued(secret string) bool {
-	r.catchUp() // without a majority, no node redeems it
+	r.CatchUp() // without a majority, no node redeems it
 	_, ok := r.state.Load().invitations.lookup(invite.Hash(secret))
 	return ok
 }

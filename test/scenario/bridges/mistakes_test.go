@@ -193,3 +193,41 @@ func TestOrdersBesideSales(t *testing.T) {
 		w.shows(w.hub, health.BridgeDropped, "would bring it back")
 	})
 }
+
+// A late entry of `deliver` begins where `out` began to name the stream's messages.
+func TestLateDeliverSkipsNothing(t *testing.T) {
+	bridge, narrow := ours(login+`as: onward, out: "+/data/#"`), ours(login+`as: onward, out: "news/#"`)
+	for _, c := range []struct {
+		name     string
+		settings [2]string // during the first sale, and during the next two
+		want     []string
+	}{
+		{"out before the export", [2]string{bridge, bridge}, []string{"1", "2", "3", "4"}},
+		{"out after the export", [2]string{narrow, bridge}, []string{"2", "3", "4"}},
+		{"out narrowed again", [2]string{bridge, narrow}, []string{"4"}},
+	} {
+		for _, nodes := range []int{1, 3} {
+			t.Run(fmt.Sprint(c.name, " ", nodes), func(t *testing.T) {
+				run(t, nodes, c.settings[0], func(w *world) {
+					w.subscribe(w.cloud, "+/data/#")
+					sell := w.openShop(plan.Plan{Exports: []plan.Export{exportOf("data.>", "SALES")}})
+					sell("1")
+					w.reload(c.settings[1], w.hubs...)
+					time.Sleep(time.Second)
+					sell("2")
+					for _, m := range w.hubs { // a cluster's stream gets another leader
+						m.Stop()
+						m.Start()
+						time.Sleep(time.Minute)
+					}
+					sell("3")
+					w.reload(bridge+deliverSales, w.hubs...)
+					time.Sleep(time.Minute)
+					sell("4")
+					w.expect(w.cloud, c.want...)
+					w.well(w.hubs...)
+				})
+			})
+		}
+	}
+}
