@@ -61,21 +61,23 @@ func runErasure(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erasu
 	return nil, node.Exit(node.ExitData, errUnknownReason)
 }
 
-// lookAndErase runs a request, but only looks if a table would get new marks while other rows have the text.
+// lookAndErase runs a request, but only looks if a table would get new marks while other rows may have the text.
 // The SQL may then have changed another customer's rows, and an erasure cannot be undone.
 func lookAndErase(cmd *cobra.Command, f *cli.Flags, req sink.EraseRequest) (*erase.Answer, error) {
 	if req.Action == sink.Mark && req.Text != "" {
 		look := sink.EraseRequest{Reason: req.Reason, Text: req.Text, Run: rand.Text()}
 		a, err := awaitErasure(cmd, f, look)
-		if err != nil || slices.ContainsFunc(a.Tables, func(t erase.Table) bool { return hasRowsLeft(&t) }) {
+		if err != nil || slices.ContainsFunc(a.Tables, mayHaveRowsLeft) {
 			return a, err
 		}
 	}
 	return awaitErasure(cmd, f, req)
 }
 
-// hasRowsLeft reports whether a table has rows to mark, and further ones that the search has found.
-func hasRowsLeft(t *erase.Table) bool { return t.Unmarked > 0 && t.Found != nil && t.Found.Rows > 0 }
+// mayHaveRowsLeft reports whether a table has rows to mark, and no search has shown that no other row has the text.
+func mayHaveRowsLeft(t erase.Table) bool {
+	return t.Unmarked > 0 && (t.Found == nil || t.Found.Rows > 0)
+}
 
 // setTables keeps the tables that have something to report. A search covers also those without a row of the reason,
 // because a shop may have yet to deliver one.
