@@ -186,7 +186,7 @@ func splitHeaders(block []byte) (from origin, own []byte) {
 
 // text returns b with \xNN in place of NUL and invalid UTF-8, which PostgreSQL refuses.
 func text(b []byte) string {
-	if utf8.Valid(b) && bytes.IndexByte(b, 0) < 0 {
+	if IsText(b) {
 		return string(b)
 	}
 	var s strings.Builder
