@@ -242,7 +242,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 		in.refuse(reply, refused)
 		return
 	}
-	if wire.IsStrict(reply) && in.r.RefusesID(string(subj), header, data, in.ages.steady(in.env.Clock.Now())) {
+	if wire.IsStrict(reply) && in.refusesID(subj, header, data) {
 		in.refuse(reply, proposal.ErrReusedID)
 		return
 	}
@@ -287,6 +287,12 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 type record [3][]byte
 
 var recordPool = sync.Pool{New: func() any { return new(record) }}
+
+// refusesID reports whether the ID in header now belongs to another payload, and counts that as a refusal.
+func (in *Intake) refusesID(subj, header, data []byte) bool {
+	now := in.ages.steady(in.env.Clock.Now())
+	return in.r.RefusesID(string(subj), header, data, now)
+}
 
 // answerDuplicate acknowledges a message that the stream already has, and reports whether it did.
 // It never acknowledges a message of an atomic batch, because the client would take that as the
