@@ -28,7 +28,7 @@ import (
 type reclaimer struct {
 	*maintenance
 	admin    *admin
-	pressure callbacks   // callbacks that run before a message is refused for lack of room; see Engine.OnPressure
+	pressure callbacks   // callbacks that run when room is short; see Engine.OnPressure
 	overrun  atomic.Bool // a goroutine of Overrun has yet to begin
 	freeing  atomic.Bool // the goroutine of freeKept runs
 
@@ -53,7 +53,7 @@ func newReclaimer(m *maintenance, a *admin) *reclaimer {
 	return &reclaimer{maintenance: m, admin: a, failed: map[storage.GroupID]time.Time{}, examined: map[storage.GroupID]uint64{}}
 }
 
-// OnPressure calls fn before a message is refused for lack of room, until cancel is called. fn
+// OnPressure calls fn before a message is refused or evicted for lack of room, until cancel is called. fn
 // should tell the streams which of their messages the hubs have stored, so that these can be
 // evicted. It may wait for the log.
 func (e *Engine) OnPressure(fn func()) (cancel func()) { return e.reclaimer.pressure.add(fn) }

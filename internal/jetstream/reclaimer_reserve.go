@@ -50,13 +50,26 @@ func (v *victim) bytes() int64 {
 	return v.expiry.SpareBytes()
 }
 
-// trimToLimits keeps the reserves of max_file and of the accounts' limits. A local stream's excess may use
-// them, because [reclaimer.Quota] evicts it when a message needs the room.
+// trimToLimits keeps the reserves of max_file and of the accounts' limits.
 func (rc *reclaimer) trimToLimits() {
-	for _, v := range rc.trimmable(rc.inLimitsReserve) {
-		if v.kind == excess && !v.Replicated() {
-			continue
-		}
+	rc.trim(rc.limitsVictims(spareResults))
+	if len(rc.limitsVictims(excess)) == 0 {
+		return
+	}
+	rc.pressure.call() // streams learn late what is delivered, so further readings and results may go first
+	rc.trim(rc.limitsVictims(excess))
+}
+
+// limitsVictims returns the streams that can give room to a limit's reserve, with no kind after last. A local stream's
+// excess may use the reserve, because [reclaimer.Quota] evicts it when a message needs the room.
+func (rc *reclaimer) limitsVictims(last victimKind) []victim {
+	return slices.DeleteFunc(rc.trimmable(rc.inLimitsReserve), func(v victim) bool {
+		return v.kind > last || v.kind == excess && !v.Replicated()
+	})
+}
+
+func (rc *reclaimer) trim(list []victim) {
+	for _, v := range list {
 		for rc.inLimitsReserve(v.Stream) && v.evict(min(v.State().Bytes/aheadPart, maxAhead)+1) {
 		}
 	}

@@ -42,7 +42,7 @@ type Keeper interface {
 	// The stream then does not store messages on that subject that came from the hub. sent is false if
 	// the hub gets only summaries. fn must not block.
 	OnExport(fn func(account, stream string, subject []byte) (selected, sent bool)) (cancel func())
-	// OnPressure registers fn to be called before a message is refused for lack of room. fn must
+	// OnPressure registers fn to be called before a message is refused or evicted for lack of room. fn must
 	// tell the streams how far the hub has their messages, so that they can free space, and return
 	// when they have applied that.
 	OnPressure(fn func()) (cancel func())

@@ -82,11 +82,14 @@ func TestKeptSalesLeaveTheReserve(t *testing.T) {
 		p.Must("reload", p.edge.Reload())
 		p.measure(300, strings.Repeat("x", 20<<10), time.Second)
 		p.awaitDelivery()
-		info, err := p.sensor.StreamInfo("EXPORT_SALES")
-		p.Must("look at the stream", err)
-		if kept := info.State.Bytes; kept > limit*4/5 || kept < limit*3/5 || info.State.LastSeq != 300 {
-			p.T.Errorf("the edge keeps %+v", info.State)
-		}
+		p.Await("the trimming", func() error { // the stream learns of the last deliveries some seconds later
+			info, err := p.sensor.StreamInfo("EXPORT_SALES")
+			p.Must("look at the stream", err)
+			if kept := info.State.Bytes; kept > limit*4/5 || kept < limit*3/5 || info.State.LastSeq != 300 {
+				return fmt.Errorf("the edge keeps %+v", info.State)
+			}
+			return nil
+		})
 	})
 }
 
