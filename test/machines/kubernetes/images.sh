@@ -19,13 +19,13 @@ save localhost/pause:1 images/pause.tar
 mkdir -p golang/{programs,store}
 tar -xzf "packages/petiole-$VERSION-linux-amd64.tar.gz" --strip-components=1 -C golang/programs
 install -D -m 644 {,golang}/etc/ssl/certs/ca-certificates.crt
-printf 'FROM scratch\nCOPY . /\n' | build docker.io/library/golang:1.27 golang
+printf 'FROM scratch\nCOPY . /\n' | build localhost/golang:1 golang
 
 mkdir context
 cp -r "$SOURCE/packaging" context
 for role in hub edge; do
 	image=localhost/petiole-$role:$VERSION
-	sed '/^RUN /,/^$/d' context/packaging/Containerfile | build "$image" --target $role context
+	sed '/^RUN /,/^$/d' context/packaging/Containerfile | build "$image" --build-arg GO_IMAGE=localhost/golang:1 --target $role context
 	buildah inspect --format '{{.Docker.Config.Healthcheck.Test}}' "$image" | grep "petiole-$role status"
 	save "$image" "images/$role-$VERSION.tar"
 done
