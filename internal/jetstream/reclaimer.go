@@ -241,12 +241,12 @@ func (rc *reclaimer) evictUntil(to *replica.Replica, account string, n int, last
 		if len(list) == 0 || !fits(most) { // evict nothing if even evicting everything would not suffice
 			return fits(0)
 		}
-		if v := &list[0]; !v.evict(uint64(n) + min(v.State().Bytes/aheadPart, maxAhead) + 1) {
-			if retried || !v.kind.isImport() {
-				return false
-			}
-			retried = true // a rebuild may just have replaced the import
+		v := &list[0]
+		evicted := v.evict(uint64(n) + min(v.State().Bytes/aheadPart, maxAhead) + 1)
+		if !evicted && retried {
+			return fits(0)
 		}
+		retried = !evicted // the trimmer may just have taken those messages, or a rebuild have replaced the import
 	}
 	return true
 }
