@@ -41,6 +41,7 @@ func results(t *testing.T, export string, readings []reading, n int) (list []sto
 		}
 		p.hub.Start()
 		p.finish(len(readings))
+		time.Sleep(time.Minute) // the ledger does not show windows without an open reading, which close by the rule's timer
 		list = p.stored()
 		if l, _ := p.ledger("OUT"); l.Stored != uint64(len(list)) {
 			p.T.Errorf("the ledger counts %d results, the hub has %d", l.Stored, len(list))
