@@ -84,8 +84,9 @@ func (c company) checkHealth() step {
 	)
 }
 
+// uninstall polls, because Helm 4's watcher sometimes gives up at once on an object that is still terminating.
 func (c company) uninstall() step {
-	return c.hub.run("helm uninstall quic tcp hub --cascade foreground --wait --timeout " + steps.Patience.String())
+	return c.hub.run("helm uninstall quic tcp hub --cascade foreground --wait=legacy --timeout " + steps.Patience.String())
 }
 
 // awaitReady waits until n pods are ready with the latest values. It asks for the pods as well,
