@@ -114,8 +114,8 @@ func run(ctx context.Context, args []string) error {
 	return cmd.Work(ctx, o.measure)
 }
 
-// measure runs the cases. They mostly wait, so they run at the same time. Only "fleet" and "readers"
-// run alone: their stores keep the disk busy.
+// measure runs the cases. They mostly wait, so they run at the same time. "fleet" and "readers" run alone,
+// because their stores keep the disk busy. So does "idle", because QUIC repeats a ping whose answer another case delays.
 func (o options) measure(ctx context.Context, dir string, p rig.Programs) error {
 	var wg, last sync.WaitGroup
 	o.others = &wg
@@ -139,7 +139,7 @@ func (o options) measure(ctx context.Context, dir string, p rig.Programs) error 
 				errs[i] = fmt.Errorf("%s: %w", c.name, err)
 			}
 		})
-		if c.name == "fleet" || c.name == "readers" {
+		if c.name == "fleet" || c.name == "readers" || c.name == "idle" {
 			wg.Wait()
 		}
 	}
