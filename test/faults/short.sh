@@ -74,7 +74,7 @@ group=mutants rig mutants 1800
 group=quiet rig idlefleet 300 -short "${programs[@]}"
 group=lines rig badlines 240 -short "${programs[@]}"
 group=scale rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
-group=scale rig deliver 600 -cases backlog -backlog 100000 "${programs[@]}" # large enough to fill the fixed buffers
+group=scale rig deliver 600 -cases backlog -backlog 400000 "${programs[@]}" # half of it fills the fixed buffers
 
 group=moves # with NATS_SERVER, that program is measured too
 rig regions 300 -cases pause -megabytes 10 -nats-server "${NATS_SERVER:-}" "${programs[@]}"

@@ -30,7 +30,7 @@ func main() {
 		c.NeedsHub, c.Timeout = true, 20*time.Minute
 		c.Choice(&cases, "cases", []string{"once", "backlog"}, "which cases to run")
 		messages := c.Int("messages", effort.Pick(1000, 20_000), "messages in each direction")
-		waiting := c.Int("backlog", effort.Pick(10_000, 200_000), "messages in the backlog")
+		waiting := c.Int("backlog", effort.Pick(10_000, 400_000), "messages in the backlog")
 		long := c.Duration("soak", 0, "only run a whole company for this long; an hour or more lets it level off")
 		if err := c.Parse(args); err != nil {
 			return err
