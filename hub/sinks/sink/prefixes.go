@@ -14,26 +14,36 @@ import (
 // maxPrefixes is how many of an edge's latest prefixes a position keeps.
 const maxPrefixes = 8
 
-// notePrefixes adds an edge's present prefixes to its marks.
-func (w *writer) notePrefixes(edge string) {
+// notePrefixes adds an edge's present prefixes to its marks, and reports whether one is new.
+func (w *writer) notePrefixes(edge string) (added bool) {
 	if w.table == nil || w.o.Prefixes == nil {
-		return
+		return false
 	}
 	for _, prefix := range w.o.Prefixes(edge) {
 		e := w.exports.of(edge)
 		if e != nil && !slices.Contains(e.Prefixes, prefix) {
 			e.Prefixes = append(e.Prefixes[max(len(e.Prefixes)+1-maxPrefixes, 0):], prefix)
-			w.exports.urgent = true
+			added = true
 		}
 	}
+	return added
 }
 
 // adoptPrefixes notes those of the edges that have marks without any, before a plan can change them.
 func (w *writer) adoptPrefixes() {
 	for edge, e := range w.exports.Edges {
-		if len(e.Prefixes) == 0 {
-			w.notePrefixes(edge)
+		if len(e.Prefixes) == 0 && w.notePrefixes(edge) {
+			w.exports.urgent = true
 		}
+	}
+}
+
+// followPrefixes notes those of a row's edge. The first ones can wait for the next save, because a later writer would
+// adopt them. Otherwise each new edge would cost a save of the whole fleet's marks.
+func (w *writer) followPrefixes(edge string) {
+	known := w.exports.Edges[edge] != nil
+	if w.notePrefixes(edge) && known {
+		w.exports.urgent = true
 	}
 }
 
@@ -44,7 +54,7 @@ func (w *writer) identify(rows []Row) {
 		r := &rows[i]
 		if direct := r.Edge != "" && r.Edge == r.exporter; direct && !noted[r.Edge] {
 			noted[r.Edge] = true
-			w.notePrefixes(r.Edge)
+			w.followPrefixes(r.Edge)
 		}
 		r.Aliases = nil
 		for _, m := range w.exports.renamed(r.Edge, &storage.Message{Subject: r.Subject, Header: r.header, Data: r.Payload}) {
