@@ -36,8 +36,10 @@ func (w *world) age() {
 	w.stopHub()
 	w.ageBooks()
 	w.sql("TRUNCATE petiole_periods")
+	w.eachSite((*site).start) // before the hub, or their attempts to connect would take the descriptors of later sites' stores
 	w.startHub()
-	w.startSites()
+	w.sell()
+	w.awaitSales()
 	w.Must(w.poll(func() error {
 		closed := int(w.number("SELECT count(*) FROM petiole_periods WHERE cause = 'reused_id'"))
 		if closed < gaps*len(w.fleet) {
