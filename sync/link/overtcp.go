@@ -107,6 +107,11 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 		return nil, errOvertaken
 	}
 	defer func() { <-r.handshakes }()
+	if !e.precedence.claim(t) {
+		sock.Close()
+		return nil, errOvertaken
+	}
+	defer e.precedence.release(t)
 	yield := func() { // QUIC's success ends ctx
 		if patient && t.race.answered() {
 			retry.Sleep(ctx, timing.Attempt/2)
@@ -114,7 +119,8 @@ func (e *Edge) dialTCP(ctx context.Context, t *target, r *route, patience time.D
 	}
 	if patient {
 		dialQUIC()
-		retry.Sleep(ctx, min(max(timing.quicLead(), time.Since(began)*3/2), timing.Attempt/3))
+		lead := min(max(timing.quicLead(), time.Since(began)*3/2), timing.Attempt/3)
+		retry.Sleep(ctx, max(lead, e.precedence.left()/2)) // the system accepts at once, however busy the hub is
 	}
 	yield()
 	conn, err := tcp.Client(ctx, sock, transport.Options{

@@ -23,6 +23,10 @@ const (
 	latestTurn = 30 * time.Second     // later turns begin again at zero
 )
 
+// clusterTurns is how many times as long a cluster's turns are. Each of its nodes numbers its own edges, and each start
+// loads all of them.
+const clusterTurns = 3
+
 // turns numbers the linked edges of a hub. It reuses the numbers of those that have left.
 type turns struct {
 	next int
@@ -42,7 +46,11 @@ func (t *turns) release(turn int) { t.free = append(t.free, turn) }
 
 // announceTurn tells the edge its turn. The first turn needs no notice.
 func (c *edgeConn) announceTurn() {
-	if wait := time.Duration(c.turn) * turnLength % latestTurn; wait > 0 {
+	wait := time.Duration(c.turn) * turnLength
+	if c.h.conf.Clustered {
+		wait *= clusterTurns
+	}
+	if wait %= latestTurn; wait > 0 {
 		c.Notify(topicTurn, strconv.AppendInt(nil, wait.Milliseconds(), 10))
 	}
 }
@@ -68,7 +76,8 @@ var errCrowded = errors.New("many edges are connecting to the hub")
 // connect tries the hub until it has a connection; it fails only when ctx ends. It yields to a crowd once
 // at most. turnAt is when the edge's turn comes after the hub's shutdown, or zero.
 func (e *Edge) connect(ctx context.Context, turnAt time.Time) (*dialed, error) {
-	a := e.runRounds(ctx, nil)
+	precedence := min(time.Duration(e.turn.Load()), e.conf.Timing.Attempt)
+	a := e.runRounds(ctx, nil, precedence)
 	wait := time.Duration(e.turn.Swap(0))
 	if !turnAt.IsZero() {
 		// The turns have spread the edges already. Only those that came since can have gathered.
@@ -79,7 +88,7 @@ func (e *Edge) connect(ctx context.Context, turnAt time.Time) (*dialed, error) {
 		if !retry.Sleep(ctx, wait) {
 			return nil, ctx.Err()
 		}
-		a = e.runRounds(ctx, a.t)
+		a = e.runRounds(ctx, a.t, precedence)
 	}
 	return a.d, a.err
 }

@@ -33,6 +33,19 @@ func TestEachEdgeHasItsOwnTurn(t *testing.T) {
 	})
 }
 
+// The edges of three nodes together return no faster than those of a single hub.
+func TestTurnsOfACluster(t *testing.T) {
+	simulateNodes(t, func(t *testing.T, c *nodes) {
+		c.hubs[0].mu.Lock()
+		c.hubs[0].turns.next = 100
+		c.hubs[0].mu.Unlock()
+		e := c.connect(t)
+		if got, want := time.Duration(e.turn.Load()), 300*turnLength; got != want {
+			t.Errorf("the turn is after %v, want %v", got, want)
+		}
+	})
+}
+
 // After the hub's shutdown an edge is silent until its turn.
 func TestEdgeReturnsAtItsTurn(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
