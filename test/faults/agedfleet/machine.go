@@ -17,7 +17,7 @@ import (
 )
 
 // A site keeps filesPerSite descriptors open. Its attempts to connect must leave spareFiles for the stores and the rig.
-const filesPerSite, spareFiles = 9, 300
+const filesPerSite, spareFiles = 8, 300
 
 // maxFiles returns this process's limit on open files.
 func maxFiles() int {
@@ -76,6 +76,9 @@ func (l line) DialPacket(netip.AddrPort) (net.PacketConn, error) { return l.List
 type sparseDisk struct{ vfs.Disk }
 
 func (sparseDisk) InMemory(string) bool { return false }
+
+// Lock saves a descriptor. No other process knows the store.
+func (sparseDisk) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
 
 func (d sparseDisk) Open(name string, create bool) (vfs.File, error) {
 	f, err := d.Disk.Open(name, create)

@@ -9,7 +9,7 @@
 //	orders   the processor time of a lone order, in a fleet of its own
 //
 // A missed aim is only reported. The run fails if ten times the sites cost more than 15 times the processor time.
-// The sites run in this process, with their stores in /dev/shm. Each needs 2 MB of memory and 9 file descriptors.
+// The sites run in this process, with their stores in /dev/shm. Each needs up to 4 MB of memory and 8 file descriptors.
 // This program's own hub ages the completeness logs. So a cluster of an earlier release cannot run the case aged.
 //
 //	go run ./test/faults/agedfleet

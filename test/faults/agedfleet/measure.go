@@ -5,6 +5,8 @@ package main
 import (
 	"fmt"
 	"os/exec"
+	"runtime"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -48,6 +50,9 @@ func (w *world) join() time.Duration {
 func (w *world) comeBack() time.Duration {
 	w.stopHub()
 	w.sell()
+	// A collection stops all sites for seconds, and they would then suspect their nodes at the same moment.
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	runtime.GC()
 	began := time.Now()
 	w.startHub()
 	w.awaitSales()
