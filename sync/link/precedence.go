@@ -1,6 +1,7 @@
 package link
 
 import (
+	"slices"
 	"sync"
 	"time"
 )
@@ -16,24 +17,30 @@ type precedence struct {
 	length time.Duration
 	holder *target
 	until  time.Time
+	had    []*target // all holders since the reset
 }
 
 // reset ends the current precedence, and sets the length of later ones.
 func (p *precedence) reset(length time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.length, p.holder, p.until = length, nil, time.Time{}
+	p.length, p.holder, p.until, p.had = length, nil, time.Time{}, nil
 }
 
 // claim is called when t answers an attempt. It reports false if another URL has precedence.
-// No URL gets it twice in a row, or one that keeps answering and failing could lock the others out.
+// Each URL gets it only once, or those that keep answering and failing could lock the others out.
 func (p *precedence) claim(t *target) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if now := time.Now(); p.holder != t && !now.Before(p.until) {
-		p.holder, p.until = t, now.Add(p.length)
+	now := time.Now()
+	if now.Before(p.until) {
+		return p.holder == t
 	}
-	return p.holder == t
+	if !slices.Contains(p.had, t) {
+		p.holder, p.until = t, now.Add(p.length)
+		p.had = append(p.had, t)
+	}
+	return true
 }
 
 // release is called when an answered attempt to t ends.

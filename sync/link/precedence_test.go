@@ -24,6 +24,7 @@ func TestPrecedence(t *testing.T) {
 		{"released by another", func(p *precedence) { p.release(b) }, length, false},
 		{"not prolonged", func(p *precedence) { time.Sleep(length / 2); p.claim(a) }, length / 2, false},
 		{"not twice in a row", func(p *precedence) { p.release(a); p.claim(a) }, 0, true},
+		{"not by turns", func(p *precedence) { p.release(a); p.claim(b); p.release(b); p.claim(a) }, 0, true},
 		{"again after a reset", func(p *precedence) { p.reset(length); p.claim(a) }, length, false},
 		{"without a length", func(p *precedence) { p.reset(0); p.claim(a) }, 0, true},
 	} {

@@ -50,7 +50,8 @@ func (c *edgeConn) announceTurn() {
 	if c.h.conf.Clustered {
 		wait *= clusterTurns
 	}
-	if wait %= latestTurn; wait > 0 {
+	wait %= latestTurn
+	if wait > 0 {
 		c.Notify(topicTurn, strconv.AppendInt(nil, wait.Milliseconds(), 10))
 	}
 }
@@ -76,8 +77,8 @@ var errCrowded = errors.New("many edges are connecting to the hub")
 // connect tries the hub until it has a connection; it fails only when ctx ends. It yields to a crowd once
 // at most. turnAt is when the edge's turn comes after the hub's shutdown, or zero.
 func (e *Edge) connect(ctx context.Context, turnAt time.Time) (*dialed, error) {
-	precedence := min(time.Duration(e.turn.Load()), e.conf.Timing.Attempt)
-	a := e.runRounds(ctx, nil, precedence)
+	precedenceFor := min(time.Duration(e.turn.Load()), e.conf.Timing.Attempt)
+	a := e.runRounds(ctx, nil, precedenceFor)
 	wait := time.Duration(e.turn.Swap(0))
 	if !turnAt.IsZero() {
 		// The turns have spread the edges already. Only those that came since can have gathered.
@@ -88,7 +89,7 @@ func (e *Edge) connect(ctx context.Context, turnAt time.Time) (*dialed, error) {
 		if !retry.Sleep(ctx, wait) {
 			return nil, ctx.Err()
 		}
-		a = e.runRounds(ctx, a.t, precedence)
+		a = e.runRounds(ctx, a.t, precedenceFor)
 	}
 	return a.d, a.err
 }
