@@ -31,6 +31,7 @@ const (
 	nodeFull = 1 << iota
 	nodeSlow
 	nodeLeaving
+	nodeOverloaded
 )
 
 // The flags of a message. A node ignores unknown flags.

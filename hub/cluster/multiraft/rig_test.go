@@ -61,6 +61,7 @@ type node struct {
 	cut      []atomic.Bool // indexed by node; if set, this node's frames to that node are dropped
 	syncTime atomic.Int64
 	paused   atomic.Bool // while set, the node's frames and disk syncs are held back
+	starved  atomic.Bool // while set, a pause holds back its ticks too
 	frames   atomic.Int64
 	jammed   atomic.Bool  // while set, frames with entries for this node are queued instead of delivered, and dropped beyond maxJam
 	offered  atomic.Int64 // the bytes of entries that were sent to this node
@@ -146,6 +147,14 @@ func (n *node) resumed() {
 	for n.paused.Load() {
 		time.Sleep(50 * time.Millisecond)
 	}
+}
+
+// holdTick stands in for [Options.Full], which each tick calls.
+func (n *node) holdTick() (full bool) {
+	if n.starved.Load() {
+		n.resumed()
+	}
+	return false
 }
 
 func (n *node) Send(to NodeID, lane Lane, frame []byte) {
@@ -238,7 +247,7 @@ func (n *node) boot() {
 		level = slog.LevelDebug
 	}
 	log := slog.New(slog.NewTextHandler(logSink{n.c.t}, &slog.HandlerOptions{Level: level})).With("node", n.id)
-	o := Options{FS: n.disk, Dir: "/cluster", Transport: n, Budget: 128 << 10, Log: log}
+	o := Options{FS: n.disk, Dir: "/cluster", Transport: n, Budget: 128 << 10, Log: log, Full: n.holdTick}
 	if n.c.real {
 		o.FS, o.Dir, o.Budget = vfs.OS, n.c.t.TempDir(), 0
 	}

@@ -25,32 +25,42 @@ func (h *Host) tickLoop() {
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	var disk diskWatch
+	var load loadWatch
 	for {
+		var due time.Time
 		select {
 		case <-h.ctx.Done():
 			return
-		case <-ticker.C:
+		case due = <-ticker.C:
 		}
-		now := h.now.Add(1)
-		h.peers.setCondition(nodeSlow, disk.slow(now, h.wal.Durable(), h.wal.Appended()))
-		h.peers.setCondition(nodeFull, h.full())
-		for _, p := range h.peers.all() {
-			p.silence.Add(1)
-			p.unmoved.Add(1)
-		}
-		h.workers.tick()
+		h.peers.setCondition(nodeOverloaded, load.overloaded(due, time.Now()))
 		h.Kick() // submit the lazy proposals, which do not start a sync themselves
 		h.peers.beat()
-		for _, g := range h.all() {
-			if !g.idleTick(now) {
-				g.drive(func() { g.tick(now) })
-			}
+		stretched := h.peers.anyOverloaded()
+		if load.tickDue(time.Now(), stretched) {
+			h.tick(&disk, stretched)
 		}
 		h.flush()
-		h.mu.Lock()
-		maps.DeleteFunc(h.early, func(_ ID, v earlyVote) bool { return now-v.tick > electionTicks })
-		h.mu.Unlock()
 	}
+}
+
+func (h *Host) tick(disk *diskWatch, stretched bool) {
+	now := h.now.Add(1)
+	h.peers.setCondition(nodeSlow, disk.slow(now, h.wal.Durable(), h.wal.Appended()))
+	h.peers.setCondition(nodeFull, h.full())
+	for _, p := range h.peers.all() {
+		p.silence.Add(1)
+		p.unmoved.Add(1)
+	}
+	h.workers.tick()
+	for _, g := range h.all() {
+		if !g.idleTick(now, stretched) {
+			g.drive(func() { g.tick(now) })
+		}
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	maps.DeleteFunc(h.early, func(_ ID, v earlyVote) bool { return now-v.tick > electionTicks })
 }
 
 func (h *Host) full() bool { return h.logFull.Load() || h.o.Full != nil && h.o.Full() }
@@ -71,8 +81,8 @@ func (w *diskWatch) slow(now int64, durable, appended storage.LSN) bool {
 }
 
 // idleTick takes the mutex and updates the tick counters. It reports whether the group is idle, so
-// that the full tick can be skipped.
-func (g *Group) idleTick(now int64) bool {
+// that the full tick can be skipped. A leader sends a heartbeat at each stretched tick.
+func (g *Group) idleTick(now int64, stretched bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.cond.Broadcast()
@@ -86,7 +96,7 @@ func (g *Group) idleTick(now int64) bool {
 		return false
 	case g.role != raft.StateLeader:
 		return g.lead != 0 && !g.leaderMissed(now)
-	case (uint64(now)+uint64(g.number))%idleBeatTicks == 0 || g.marks[0] != g.last:
+	case stretched || (uint64(now)+uint64(g.number))%idleBeatTicks == 0 || g.marks[0] != g.last:
 		return false
 	case g.successor != 0 || g.doubted || g.noRoom || g.refusing > 0:
 		return false
