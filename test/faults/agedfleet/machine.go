@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"runtime"
 	"sync/atomic"
 	"syscall"
 
@@ -24,6 +25,16 @@ func maxFiles() int {
 	var limit syscall.Rlimit
 	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // it fails only for another resource
 	return int(min(limit.Cur, 1<<30))
+}
+
+// bytesPerSite is the most memory that a site takes, including garbage.
+const bytesPerSite = 4 << 20
+
+// useHugePages asks for huge pages in the part of the heap that the sites will fill. Each site wakes with cold caches,
+// and with small pages, the translation of its addresses takes processor time from the hub.
+func useHugePages(sites int) {
+	_ = syscall.Madvise(make([]byte, sites*bytesPerSite), syscall.MADV_HUGEPAGE) // the rig also works without them
+	runtime.GC()
 }
 
 // checkSpare closes a new socket and fails if it has taken a spare descriptor. The system gives out the lowest free one.

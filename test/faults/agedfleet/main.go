@@ -64,6 +64,7 @@ func run(ctx context.Context, args []string) error {
 	if needed := o.sites*filesPerSite + 4*spareFiles; needed > maxFiles() {
 		return fmt.Errorf("%d sites need %d open files, and the limit is %d: raise ulimit -n, or lower -sites", o.sites, needed, maxFiles())
 	}
+	useHugePages(o.sites)
 	debug.SetGCPercent(200) // real sites do not share a garbage collector
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
 		o.hub = p.Hub
