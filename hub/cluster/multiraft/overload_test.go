@@ -9,11 +9,11 @@ import (
 // that makes a node count as down.
 func (n *node) overload() {
 	n.starved.Store(true)
-	for _, ms := range []time.Duration{350, 1500, 1500, 1500} {
+	for _, ms := range []int{350, 1500, 1500, 1500} {
 		nextTimer := time.Now().Truncate(tickInterval).Add(tickInterval)
 		time.Sleep(time.Until(nextTimer) - time.Millisecond)
 		n.paused.Store(true)
-		time.Sleep(ms * time.Millisecond)
+		time.Sleep(time.Duration(ms) * time.Millisecond)
 		n.paused.Store(false)
 		n.c.write(stream, 1)
 		time.Sleep(tickInterval) // the held frames arrive
