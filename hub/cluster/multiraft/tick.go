@@ -15,7 +15,7 @@ import (
 const (
 	tickInterval  = 100 * time.Millisecond
 	missTicks     = 4  // a node counts as down after it has been silent for more than this many ticks
-	idleBeatTicks = 5  // the ticks between heartbeats of an idle group; the node as a whole sends a heartbeat at each tick
+	idleBeatTicks = 5  // the ticks between heartbeats of an idle group; the node as a whole sends one at each tickInterval
 	electionTicks = 10 // raft campaigns after a random timeout between this and twice this many ticks without a leader
 	slowTicks     = 10 // a sync that takes more than this many ticks marks the node as slow
 	slowMemory    = 50 // how many ticks a node counts as slow after a slow sync
