@@ -940,3 +940,42 @@ func TestLargeMessagesReadAhead(t *testing.T) {
 		t.Errorf("%d messages were read to deliver 40", r.st.ranged)
 	}
 }
+
+// Each scattered message may need a read from the disk, while the stream's lock delays the publishers
+// of all streams. One Pump call therefore delivers few of them, at any attempt.
+func TestScatteredMessagesEndAPumpCallSooner(t *testing.T) {
+	for _, tc := range []struct {
+		oneIn, msgs int
+		want        int // in the largest call
+	}{
+		{oneIn: 1, msgs: 3000, want: 1024},
+		{oneIn: 8, msgs: 300, want: 129},
+		{oneIn: 64, msgs: 100, want: 17},
+		{oneIn: 1000, msgs: 100, want: 17},
+	} {
+		t.Run(fmt.Sprint("one in ", tc.oneIn), func(t *testing.T) {
+			r := newRig(t)
+			for i := range tc.oneIn * tc.msgs {
+				r.st.append(r.now.UnixNano(), fmt.Sprint("s.", i%tc.oneIn), "")
+			}
+			r.start(api.ConsumerConfig{Durable: "C", FilterSubject: "s.0", AckPolicy: api.AckExplicit, AckWait: time.Second, MaxAckPending: -1})
+			r.m.Next(r.now, "in", []byte("10000"))
+			for attempt := 1; attempt <= 2; attempt++ {
+				largest := 0
+				for more := true; more; {
+					before := len(r.sink.out)
+					more = r.m.Pump(r.now)
+					largest = max(largest, len(r.sink.out)-before)
+				}
+				if got := len(r.sink.out); got != attempt*tc.msgs {
+					t.Fatalf("attempt %d: %d deliveries in all, want %d", attempt, got, attempt*tc.msgs)
+				}
+				if largest != tc.want {
+					t.Errorf("attempt %d: one call delivered %d messages, want %d", attempt, largest, tc.want)
+				}
+				r.now = r.now.Add(2 * time.Second)
+				r.m.Tick(r.now)
+			}
+		})
+	}
+}

@@ -21,9 +21,10 @@ const (
 	// the stream's lock in between.
 	pumpMsgs  = 1024
 	pumpBytes = 4 << 20
-	// Up to maxSkipCost skipped sequences before a message count towards pumpMsgs, because each of
-	// many scattered messages may need a read from the disk.
-	maxSkipCost = 15
+	// Up to maxSkipCost sequences between two deliveries count towards pumpMsgs, because each of many
+	// scattered messages may need a read from the disk. All streams share the goroutine that applies
+	// the log, so the publishers of every stream may wait for these reads.
+	maxSkipCost = 63
 	// readAhead and aheadBytes limit what is read from the store at once. What a pause leaves
 	// undelivered is read again.
 	readAhead  = 128

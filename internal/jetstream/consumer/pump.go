@@ -89,6 +89,7 @@ func (m *Machine) deliver(now int64) int {
 	if m.env.Expired != nil {
 		expired = m.env.Expired()
 	}
+	var previous uint64 // the sequence that this call has delivered last
 	for n := 0; ; n++ {
 		if n >= pumpMsgs || m.runBytes >= pumpBytes {
 			return stopBudget
@@ -115,15 +116,24 @@ func (m *Machine) deliver(now int64) int {
 		if expired != nil && expired(msg) {
 			return stopExpired
 		}
-		if msg.Seq > m.sseq {
-			n += int(min(msg.Seq-m.sseq, maxSkipCost))
-		}
+		n += skipCost(previous, msg.Seq)
+		previous = msg.Seq
 		size, stop := m.send(now, msg, attempt)
 		if size == 0 {
 			return stop
 		}
 		m.runBytes += size
 	}
+}
+
+// skipCost returns how much the sequences between two deliveries count towards pumpMsgs. If from is 0,
+// there is no earlier delivery.
+func skipCost(from, to uint64) int {
+	if from == 0 || from == to {
+		return 0
+	}
+	between := max(from, to) - min(from, to) - 1
+	return int(min(between, maxSkipCost))
 }
 
 // peek returns the next message and its attempt number, or nil and the reason to stop.
