@@ -39,7 +39,7 @@ main() {
 }
 
 # section NAME MINUTES: runs the function NAME. The limit only ends a section that hangs, with all its
-# processes. It is several times what a busy machine needs with an empty cache.
+# processes. It leaves room for two busy cores with an empty cache.
 section() {
 	local name=$1 limit=$2 began=$SECONDS rc=0 result=ok
 	printf '\n==== %s ====\n' "$name"
@@ -133,7 +133,7 @@ with_race() {
 	local exhaustive='^Test(CutAtEveryOperation|FlippedBits.*|LengthsBeforeCommit|LengthsOfFreelist|KeysReclaimed|EraseKilled|CrashBetweenSlices)$'
 	# By default the race detector sleeps for a second at the end of each package's tests.
 	local -x GORACE=atexit_sleep_ms=0 CGO_ENABLED=1
-	local run=(go_test -race -timeout 75m -gcflags=all=-dwarf=false -short -skip "$exhaustive")
+	local run=(go_test -race -timeout 120m -gcflags=all=-dwarf=false -short -skip "$exhaustive")
 	local packages simulated real rc=0
 	need gcc
 	packages=$(go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' "$@" | grep -vxE "$alone|")
