@@ -4,7 +4,7 @@ import "runtime/debug"
 
 // Version is the release. The linker may set another. An edge takes only upgrades to a higher version,
 // so raise it with each release. [Commit] tells builds of one version apart.
-var Version = "0.9.0"
+var Version = "0.10.0"
 
 // Commit returns the revision that the program was built from, if known.
 func Commit() string {

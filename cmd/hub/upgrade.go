@@ -34,7 +34,7 @@ func upgradeCommand(f *cli.Flags) *cobra.Command {
 FILE. Each edge checks the signature, tries the new program, and goes back if that fails. One
 edge begins, and each success lets one more try at a time. Failures stop the rollout.
 
-  hub edges upgrade 'store-*' petiole-0.9.0.release --at 02:00-05:00
+  hub edges upgrade 'store-*' petiole-0.10.0.release --at 02:00-05:00
   hub edges upgrade             show the progress
 
 A new rollout replaces the last. Repeat the command to let failed edges try again.`,
@@ -43,7 +43,7 @@ A new rollout replaces the last. Repeat the command to let failed edges try agai
 			case stop && resume, (stop || resume) && len(args) > 0:
 				return usage("--stop and --resume apply to the whole rollout: give one of them, without PATTERN and FILE")
 			case len(args) != 2 && (len(args) > 0 || cmd.Flags().Changed("at")):
-				return usage("give a pattern in quotes and a file, as in: hub edges upgrade 'store-*' petiole-0.9.0.release")
+				return usage("give a pattern in quotes and a file, as in: hub edges upgrade 'store-*' petiole-0.10.0.release")
 			case len(hours) > 1, len(hours) == 1 && strings.TrimSpace(hours[0]) == "":
 				return usage("give --at once, with hours such as 02:00-05:00, or none")
 			}
