@@ -18,7 +18,7 @@ func countedView(t *testing.T) (*periodView, *sink.Count) {
 	}
 	complete := []completeness.Period{{State: completeness.Complete}}
 	b := completeness.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales", Shops: []completeness.Shop{{Edge: "=ely", Periods: complete}, {Edge: "hull", Periods: complete}}}
-	c := &sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.RowTally{
+	c := &sink.Count{Done: true, Compared: true, Tallies: []sink.RowTally{
 		{Edge: "=ely", Since: within.Since, Messages: 1790, Rows: 1786, Duplicates: 1, Missing: 3, NoData: 2},
 		{Edge: "hull", Since: within.Since.Add(25 * time.Hour), Messages: 12, Rows: 12, Refilled: 12},
 	}}

@@ -180,9 +180,6 @@ func (r *countRow) fill(c *sink.Count, t *sink.RowTally, whole bool) {
 	r.Rows, r.NoData = figureOf(t.Rows), figureOf(t.NoData)
 	r.Duplicates, r.Missing = ofStream(figureOf(t.Duplicates)), ofStream(figureOf(t.Missing))
 	r.Extra = certain(figureOf(t.Extra()))
-	if !c.Tallied { // a leader before 0.8 counts only the rows of the stream's messages
-		r.Rows, r.NoData, r.Extra = ofStream(r.Rows), ofStream(r.NoData), unknownFigure
-	}
 	if c.Remembered {
 		r.Deleted, r.Corrected = figureOf(t.Deleted), figureOf(t.Corrected)
 		r.Erased, r.Doubled = figureOf(t.Erased), figureOf(t.Doubled)
@@ -215,7 +212,7 @@ func (c *blockCount) taken(t *sink.RowTally, s duplicates, periods []completenes
 	if !day.Since.Before(c.Rewound) {
 		return false
 	}
-	if c.Tallied && s.lacksMessages(t) {
+	if c.Compared && s.lacksMessages(t) {
 		return true
 	}
 	day = day.Within(completeness.Interval{Until: c.Rewound})

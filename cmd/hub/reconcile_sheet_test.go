@@ -50,7 +50,7 @@ func (d *twoDays) view() *periodView {
 func newTwoDays() *twoDays {
 	return &twoDays{
 		block: completeness.Block{Stream: "SALES", Sink: "SALES", Table: "sales", Label: "table sales"},
-		count: sink.Count{Done: true, Compared: true, Tallied: true, Tallies: []sink.RowTally{
+		count: sink.Count{Done: true, Compared: true, Tallies: []sink.RowTally{
 			{Edge: "ely", Since: hour(0), Messages: 10, Rows: 10},
 			{Edge: "ely", Since: hour(24), Messages: 10, Rows: 10},
 		}},
@@ -156,7 +156,7 @@ func TestSheet(t *testing.T) {
 		},
 		"a hole, and a sink into files": {
 			func(d *twoDays) {
-				d.block.Table, d.count.Compared, d.count.Tallied, d.count.Holes = "", false, false, 1
+				d.block.Table, d.count.Compared, d.count.Holes = "", false, 1
 			},
 			"10,,,,,complete,,?,0,,,,,", "10,,,,,complete,,?,0,,,,,", 0,
 		},
@@ -198,7 +198,7 @@ func TestSheet(t *testing.T) {
 		},
 		"a restore, and a sink into files": {
 			func(d *twoDays) {
-				d.block.Table, d.count.Compared, d.count.Tallied = "", false, false
+				d.block.Table, d.count.Compared = "", false
 				d.count.Rewound = hour(50)
 				d.atHub = []completeness.Period{complete(0, 30), period(30, 48, completeness.Gap, "hub_restored", 5)}
 			},
@@ -209,10 +209,6 @@ func TestSheet(t *testing.T) {
 				d.block, d.count = completeness.Block{Stream: "OLD", Deleted: true}, sink.Count{Done: true}
 			},
 			"?,,,,,complete,,?,0,,,,,", "?,,,,,complete,,?,0,,,,,", 0,
-		},
-		"a leader before 0.8": {
-			func(d *twoDays) { d.count.Tallied, d.count.Trimmed = false, hour(5) },
-			"?,?,?,?,?,complete,,?,0,,,,,?", "10,10,0,0,0,complete,,10,0,,,,,?", node.ExitFailure,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -36,7 +36,7 @@ func (n *Node) Erasing(ctx context.Context, account, name string, index uint64) 
 	for _, node := range s.Nodes() {
 		erasing, err := call[bool](ctx, n, node, erasureService, erasureRequest{s.Key(), index})
 		if err != nil {
-			return nil, &erasure.WaitError{Node: node, Why: "is down, lags behind, or runs a version before 0.8"}
+			return nil, &erasure.WaitError{Node: node, Why: "is down, or lags behind"}
 		}
 		if erasing {
 			busy = append(busy, node)

@@ -15,7 +15,3 @@ func (o *Options) Upgrade(added command.Kind) {
 		return commandVersion(head)
 	}}
 }
-
-// Downgrade makes a node behave like the oldest version of the program that this version can form a
-// cluster with.
-func (o *Options) Downgrade() { o.protocol = protocol{oldestVersion, commandVersion} }

@@ -194,9 +194,6 @@ func TestCommandsAndRulesHaveVersions(t *testing.T) {
 			t.Errorf("kind %d: exists is %t, and it needs version %d", k, exists, v)
 		}
 	}
-	if v := commandVersion([]byte{byte(command.KindRules), byte(stream.RulesCurrent)}); v != sixthRulesVersion {
-		t.Errorf("the newest rules need version %d", v)
-	}
 	if stream.RulesCurrent != stream.RulesSixth || stream.DefaultRemovalBatch != 1024 {
 		t.Error("replicas of the predecessor apply entries by other rules; a command has to start the new ones")
 	}

@@ -20,9 +20,6 @@ import (
 // CloseCommand takes a [CloseRequest], and returns a [CloseResult].
 const CloseCommand = "reconcile-close"
 
-// closeCommandOf08 is the name that the command line of 0.8 uses for a request with Names.
-const closeCommandOf08 = "reconcile-close-0.8"
-
 // CloseRequest closes the gaps that its request lists. With a pattern it also closes unknown time, and with a name
 // waiting time.
 type CloseRequest struct {

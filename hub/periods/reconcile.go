@@ -41,7 +41,7 @@ type Service struct {
 func (s *Service) Commands() commands.Table {
 	t := commands.Table{}
 	t.Add(admin.Viewer, commands.Typed(s.report), completeness.ReportCommand)
-	t.Add(admin.Admin, commands.Typed(s.close), CloseCommand, closeCommandOf08)
+	t.Add(admin.Admin, commands.Typed(s.close), CloseCommand)
 	t.Add(admin.Admin, commands.Typed(s.count), CountCommand)
 	return t
 }

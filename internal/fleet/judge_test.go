@@ -130,10 +130,9 @@ func TestRefusedEdgeIsNotAwaited(t *testing.T) {
 func TestOldPackageIsANote(t *testing.T) {
 	for upgrade, want := range map[Upgrade]bool{
 		{Running: "1.0.0"}: false,
-		{Running: "1.0.0", Program: "hash", Package: "0.7.0"}:        true,
+		{Running: "1.0.0", Program: "hash", Package: "0.8.0"}:        true,
 		{Running: "1.0.0", Program: "hash", Package: release.Oldest}: false,
 		{Running: release.Oldest}:                                    false,
-		{Running: release.Oldest, Program: "hash"}:                   true,
 	} {
 		r := Report{Time: now, Edges: []Edge{{Name: "shop", Online: true, Upgrade: &upgrade}}}
 		r.Judge()

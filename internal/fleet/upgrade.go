@@ -73,16 +73,10 @@ func (u *Upgrade) conditions(now time.Time) (list health.List) {
 
 // packageConditions reports a package that could not link if the edge lost its release. u may be nil.
 func (u *Upgrade) packageConditions() (list health.List) {
-	if u != nil && (release.TooOld(u.Package) || u.provesOldPackageOf08()) {
+	if u != nil && release.TooOld(u.Package) {
 		list.Add(health.PackageOld.New("Install the current package there: its package is older than %s, so the hub would refuse it after a restore.", release.Oldest))
 	}
 	return list
-}
-
-// provesOldPackageOf08 stands in for [Upgrade.Package], which 0.8 does not report. A package launches only
-// higher releases than itself.
-func (u *Upgrade) provesOldPackageOf08() bool {
-	return u.Program != "" && release.Compare(u.Running, release.Oldest) <= 0
 }
 
 // WithoutDetail returns a copy whose reason has no detail. u may be nil.

@@ -47,8 +47,6 @@ type Basis struct {
 
 // Watermarking is what a connection says about its watermarks as a whole. It is zero before the welcome.
 type Watermarking struct {
-	// OfferedOf08 is always set, because a node of 0.8 asks only such a connection for watermarks.
-	OfferedOf08 bool `json:"offered,omitempty"`
 	// Whole says that the reports of all exports have arrived. So the edge has nothing for any other stream.
 	Whole bool `json:"whole,omitempty"`
 	// Final is when the last report of a clean stop arrived. The edge has acknowledged nothing after that report.

@@ -182,3 +182,54 @@ func contentsOf(t *testing.T, dir string) map[string]string {
 	}
 	return m
 }
+
+// An earlier program must refuse a store that this one has opened, even if it has stored nothing else.
+func TestOpeningRaisesTheFormat(t *testing.T) {
+	const earlier = metadb.Oldest - 1
+	dir := t.TempDir()
+	startNode(t, dir).stop()
+	eachValue := func(visit func(b *bbolt.Bucket, bucket, key, value []byte) error) {
+		db := must(bbolt.Open(filepath.Join(dir, "meta.db"), 0o600, nil))
+		defer db.Close()
+		err := db.Update(func(tx *bbolt.Tx) error {
+			return tx.ForEach(func(bucket []byte, b *bbolt.Bucket) error {
+				values := map[string][]byte{}
+				err := b.ForEach(func(key, value []byte) error {
+					values[string(key)] = bytes.Clone(value)
+					return nil
+				})
+				for key, value := range values {
+					err = errors.Join(err, visit(b, bucket, []byte(key), value))
+				}
+				return err
+			})
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// Make it the store of an earlier program, with that program's mark.
+	eachValue(func(b *bbolt.Bucket, bucket, key, value []byte) error {
+		if err := b.Delete(key); err != nil {
+			return err
+		}
+		if string(bucket) == "store" {
+			key = []byte("format")
+		}
+		summed := bytes.Join([][]byte{bucket, key, value[5:]}, []byte{0})
+		value[0] = earlier
+		binary.LittleEndian.PutUint32(value[1:], crc32.Update(earlier-1, crc32.MakeTable(crc32.Castagnoli), summed))
+		return b.Put(key, value)
+	})
+	startNode(t, dir).stop()
+
+	var format byte
+	eachValue(func(_ *bbolt.Bucket, _, _, value []byte) error {
+		format = max(format, value[0])
+		return nil
+	})
+	if format != metadb.Oldest {
+		t.Errorf("the store has format %d, want %d", format, metadb.Oldest)
+	}
+}

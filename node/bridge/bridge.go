@@ -154,8 +154,7 @@ func (b *bridge) unequalAt(peers map[string][]fleet.Bridge) string {
 		return slices.Equal(slices.Sorted(slices.Values(x)), slices.Sorted(slices.Values(y)))
 	}
 	equal := func(p fleet.Bridge) bool {
-		untold := len(p.Out)+len(p.In) == 0 // by 0.8
-		return p.Name == b.Name && (untold || same(p.Out, b.Out) && same(p.In, b.In))
+		return p.Name == b.Name && same(p.Out, b.Out) && same(p.In, b.In)
 	}
 	for _, node := range slices.Sorted(maps.Keys(peers)) {
 		if !slices.ContainsFunc(peers[node], equal) {

@@ -265,8 +265,8 @@ type Position struct {
 	Unclaimed uint64
 	// Nested says that the hub agrees to [Offer.Nested]. Only an Accept carries it.
 	Nested bool
-	// XXH64 says that the hub takes batches with that [Hash]. Only an Accept carries it.
-	XXH64 bool
+	// XXH64Of09 is always set in an Accept, because an edge of 0.9 would otherwise chain its batches with SHA-256.
+	XXH64Of09 bool
 }
 
 // OtherStream says how many messages a hub's stream has stored from one stream of an edge.
@@ -363,7 +363,7 @@ func (p *Position) flags() (flags byte) {
 	if p.Nested {
 		flags |= acceptNested
 	}
-	if p.XXH64 {
+	if p.XXH64Of09 {
 		flags |= acceptXXH64
 	}
 	return flags
@@ -424,7 +424,7 @@ func DecodeAccept(content []byte) (Accept, error) {
 	}
 	if in.Len() > 0 {
 		flags := in.Byte()
-		a.Position.Nested, a.Position.XXH64 = flags&acceptNested != 0, flags&acceptXXH64 != 0
+		a.Position.Nested, a.Position.XXH64Of09 = flags&acceptNested != 0, flags&acceptXXH64 != 0
 	}
 	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)

@@ -3,13 +3,8 @@ package frame
 // The ends exchange feature bits in Hello and Welcome. A feature is used if both set its bit. Unknown bits are
 // ignored. A bit says what an end has switched on, or what it is.
 
-// These bits stand for abilities that every end has. Each end sets them, because 0.8 looks for them.
-// No new feature may take one.
-const (
-	FeaturesOf08 uint64 = 1<<3 | 1<<4 | 1<<5 | 1<<6 | 1<<7 | 1<<8 | 1<<9 | 1<<10 | 1<<24 | 1<<26 | 1<<37
-	// LiveFeaturesOf08 go with [FeatureLive].
-	LiveFeaturesOf08 uint64 = 1<<20 | 1<<27 | 1<<29 | 1<<35 | 1<<36
-)
+// UnusedFeaturesOf09 has the bits that 0.9 sets, and that no end reads. No new feature may take one.
+const UnusedFeaturesOf09 uint64 = 0xff<<3 | 1<<20 | 1<<24 | 1<<26 | 1<<27 | 1<<29 | 1<<31 | 7<<35 | 7<<48
 
 // Services and settings.
 const (
@@ -23,7 +18,7 @@ const (
 	FeatureRetained   uint64 = 1 << 28 // this end keeps retained MQTT messages
 	FeatureConditions uint64 = 1 << 30 // the edge reports its conditions, and takes acknowledgements
 	// FeaturePlanVersions says which settings of a plan this end knows. Package plan assigns the bits.
-	FeaturePlanVersions uint64 = 1<<31 | 0xff<<48
+	FeaturePlanVersions uint64 = 0x1f << 51
 )
 
 // Roles.

@@ -176,7 +176,7 @@ type syncedVersion struct {
 type Synced struct {
 	Confirmed bool // it has all changes up to the version in question, removals included
 	// VouchesFrom is a time of the hub. If the edge has dropped an order that was sent after it, the hub has a receipt
-	// for each offer. It is zero for a site, and for an edge of 0.8.
+	// for each offer. It is zero for a site.
 	VouchesFrom time.Time
 }
 

@@ -91,7 +91,7 @@ func TestJoin(t *testing.T) {
 		if !errors.As(err, &fe) || fe.Code != frame.CodeAuth || fe.Text != "no such invitation" {
 			t.Fatalf("a wrong secret: %v", err)
 		}
-		_, err = r.join(t, "s3cret", func(o *JoinOptions) { o.Software = "0.7.0" })
+		_, err = r.join(t, "s3cret", func(o *JoinOptions) { o.Software = "0.8.0" })
 		if key, _ := r.device.PublicKey(); frame.CodeOf(err) != frame.CodeVersion || isInvited(b, key) {
 			t.Fatalf("an old edge: %v", err)
 		}

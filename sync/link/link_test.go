@@ -532,7 +532,7 @@ func TestRefusals(t *testing.T) {
 		{"wrong password", func(o *EdgeOptions) { o.Config.Auth.Password = "wrong" }, "check user and password"},
 		{"unknown user", func(o *EdgeOptions) { o.Config.Auth.User = "nobody" }, "check user and password"},
 		{"no credentials", func(o *EdgeOptions) { o.Config.Auth = auth.Login{} }, "add the edge's device key"},
-		{"old edge", func(o *EdgeOptions) { o.Software = "0.7.0" }, "and the hub needs " + release.Oldest},
+		{"old edge", func(o *EdgeOptions) { o.Software = "0.8.0" }, "and the hub needs " + release.Oldest},
 		{"foreign stream", func(o *EdgeOptions) { o.Config.Exports[0].To = "SECRET" }, "may not write stream SECRET"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -568,12 +568,12 @@ func TestRefusals(t *testing.T) {
 
 func TestMessagesWaitForTheUpgradeOfAnOldHub(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.prepareHub(t, func(o *HubOptions) { o.Software = "0.7.0" })
+		r.prepareHub(t, func(o *HubOptions) { o.Software = "0.8.0" })
 		r.stream.AddN(3, 1)
 		e := r.edge(t, r.url(), nil)
 		testwait.Until(t, "the refusal", func() bool {
 			st := e.Status()
-			return st.Refused && strings.Contains(st.LastError, `the hub runs "0.7.0", and this edge needs `+release.Oldest)
+			return st.Refused && strings.Contains(st.LastError, `the hub runs "0.8.0", and this edge needs `+release.Oldest)
 		})
 		if n := r.targets.Count("PLANT"); n != 0 {
 			t.Errorf("the old hub has %d messages", n)

@@ -87,7 +87,7 @@ func (m *watermarkRig) ask(wait time.Duration) time.Time {
 func (m *watermarkRig) expect(asked, through, mistimed time.Time) {
 	m.t.Helper()
 	e := m.seen()
-	if !e.Watermarking.OfferedOf08 || !e.Watermarking.Whole || len(e.Exports) != len(m.conf.Exports) {
+	if !e.Watermarking.Whole || len(e.Exports) != len(m.conf.Exports) {
 		m.t.Fatalf("%+v with %d exports", e.Watermarking, len(e.Exports))
 	}
 	for _, x := range e.Exports {

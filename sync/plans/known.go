@@ -10,7 +10,6 @@ import (
 	"petiole/sync/session"
 )
 
-// Edges know these topics from version 0.8 on.
 const (
 	// HandoverTopic is the topic of the hub's notice with a [logins.Handover].
 	HandoverTopic = "plan.handover"

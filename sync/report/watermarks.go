@@ -146,5 +146,5 @@ func (t *Collector) marking() fleet.Watermarking {
 	}
 	rows := t.answers.rows
 	whole := rows != nil && *rows == len(t.exports) && !slices.Contains(t.exports, nil)
-	return fleet.Watermarking{OfferedOf08: true, Whole: whole, Final: t.answers.final}
+	return fleet.Watermarking{Whole: whole, Final: t.answers.final}
 }

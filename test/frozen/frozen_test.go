@@ -242,7 +242,6 @@ func (c *thawed) checkMQTT() {
 	}
 }
 
-// checkLedgers waits until the hub counts each sale as stored. None may count as lost.
 func (c *thawed) checkSixthRules() {
 	if len(c.Recounted) > 0 {
 		c.wantPayloads(Hub, Recount, c.Recounted)
@@ -250,6 +249,7 @@ func (c *thawed) checkSixthRules() {
 	}
 }
 
+// checkLedgers waits until the hub counts each sale as stored. None may count as lost.
 func (c *thawed) checkLedgers() {
 	c.must(rig.Retry(c.t.Context(), func(ctx context.Context) error {
 		var report fleet.Report

@@ -95,13 +95,13 @@ type Update struct {
 	Leader  string // the node that leads the stream; it keeps its replica when the stream is scaled down
 }
 
-// Grow sets [Stream.Grows] for a stream with one replica that edges depend on. It needs GrowVersion.
+// Grow sets [Stream.Grows] for a stream with one replica that edges depend on.
 type Grow struct {
 	accounts.StreamID
 	Limits Limits
 }
 
-// GrowVersion is the first [Version] with the command Grow.
+// GrowVersion is the first [Version] in which an update to one replica sets [Stream.Sized].
 const GrowVersion = 9
 
 // Configured reports a stream's actual configuration after its leader has processed revision Rev.

@@ -223,7 +223,7 @@ func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve 
 }
 
 func (e *Endpoint) writeHello(c *Conn, h Hello) error {
-	h.Version, h.Oldest, h.Caps, h.Block, h.Addr = version, oldest, capsOf08, e.Block, e.Advertised()
+	h.Version, h.Oldest, h.Block, h.Addr = version, oldest, e.Block, e.Advertised()
 	_, err := c.conn.Write(AppendJSON(nil, typeHello, h))
 	return err
 }

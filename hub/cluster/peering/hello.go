@@ -16,15 +16,11 @@ const (
 	oldest  = 2
 )
 
-// capsOf08 has the bits of the extensions that 0.8 looks for in a hello. Every node has these abilities.
-const capsOf08 = 1<<7 - 1
-
 // Hello is the handshake frame, which is the first frame that each end of a connection sends.
 type Hello struct {
 	// The [Endpoint] sets the following fields, so callers need not.
 	Version  int    `json:"version"`
 	Oldest   int    `json:"oldest"`
-	Caps     uint64 `json:"caps,omitempty"`
 	Block    string `json:"block"` // "cluster" or "gateway"; see Endpoint.Block
 	Addr     string `json:"addr,omitempty"`
 	User     string `json:"user,omitempty"`

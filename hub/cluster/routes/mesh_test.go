@@ -281,7 +281,7 @@ func TestRefusals(t *testing.T) {
 		want string
 	}{
 		"password": {func(o *Options) { o.User, o.Password = "route", "guess" }, "user or password is wrong"},
-		"release":  {func(o *Options) { o.User, o.Password, o.Software = "route", "secret", "0.7.0" }, `node "release" runs "0.7.0"`},
+		"release":  {func(o *Options) { o.User, o.Password, o.Software = "route", "secret", "0.8.0" }, `node "release" runs "0.8.0"`},
 		"nobody":   {nil, "user or password is wrong"},
 		"cluster":  {func(o *Options) { o.User, o.Password, o.Cluster = "route", "secret", "D" }, `belongs to cluster "C"`},
 	} {

@@ -18,9 +18,7 @@ import (
 type File struct {
 	Groups    []registry.Group `json:"groups"`
 	Positions []string         `json:"positions,omitempty"` // file and line of each group
-	// DefaultsOf08 comes from the command line of 0.8. They are already filled into the groups.
-	DefaultsOf08 plan.ExportDefaults `json:"export_defaults,omitzero"`
-	Hours        []hours.Entry       `json:"hours,omitempty"`
+	Hours     []hours.Entry    `json:"hours,omitempty"`
 	// Secrets has the texts of the secrets' files, by name. They go to the hub, and nowhere else.
 	Secrets map[string]string `json:"secrets,omitempty"`
 }

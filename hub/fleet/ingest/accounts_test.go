@@ -64,7 +64,6 @@ func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.E
 			sources = export.SubjectSources(n.engine, choices, func(_, _, _ string) bool { return false })
 		}
 	}
-	turnHash()
 	e, err := link.NewEdge(link.EdgeOptions{
 		Transport: network,
 		Device:    device, Sources: sources, States: export.Meta(n.engine.Meta()),

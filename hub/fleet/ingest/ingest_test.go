@@ -100,7 +100,7 @@ func startHub(t testing.TB, dir, listen string, mod func(*ingest.Options), mods 
 		mod(&o)
 	}
 	conf := link.HubOptions{
-		Targets: hashTargets{ingest.New(o)}, Log: o.Log, Transport: network,
+		Targets: ingest.New(o), Log: o.Log, Transport: network,
 		Config: link.HubConfig{
 			Listen: listen, Name: "hub", TLS: auth.ServerTLS{Dir: dir}, Timing: timing,
 			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"PLANT*", "KV_*", "OBJ_*"}}},

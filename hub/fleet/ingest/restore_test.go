@@ -40,7 +40,7 @@ func restore(t *testing.T, from, dir string) {
 // An edge that is restored from a backup causes no lost or duplicate messages at the hub. The
 // export continues from the last point that edge and hub have in common.
 func TestRestoredEdge(t *testing.T) {
-	withEachHash(t, func(t *testing.T) {
+	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
 		file := filepath.Join(dir, "backup.tar.zst")
 		to := transfer.Export{Stream: "READINGS", To: "PLANT"}
@@ -83,7 +83,7 @@ func TestRestoredEdge(t *testing.T) {
 
 // A hub that is restored from a backup receives the later messages again.
 func TestRestoredHub(t *testing.T) {
-	withEachHash(t, func(t *testing.T) {
+	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
 		file := filepath.Join(dir, "backup.tar.zst")
 		to := transfer.Export{Stream: "READINGS", To: "PLANT"}

@@ -132,7 +132,7 @@ func TestRestoredAndGrownPast(t *testing.T) {
 
 // An edge moves to another hub and comes back.
 func TestAnotherHubAndBack(t *testing.T) {
-	withEachHash(t, func(t *testing.T) {
+	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
 		edge := startNode(t, filepath.Join(dir, "edge"))
 		hubs := []*hub{
@@ -177,7 +177,7 @@ func (w warnings) Write(p []byte) (int, error) {
 // An edge's store is cloned, and both edges run with the same device key. The edge that the other
 // one supersedes keeps its messages and stops exporting. The hub gets no duplicates.
 func TestCopiesThatBothRun(t *testing.T) {
-	withEachHash(t, func(t *testing.T) {
+	simulate(t, func(t *testing.T) {
 		dir := t.TempDir()
 		file := filepath.Join(dir, "backup.tar.zst")
 		nodes := []*node{startNode(t, filepath.Join(dir, "edge"))}

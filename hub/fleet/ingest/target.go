@@ -61,7 +61,7 @@ func (t *target) start() error {
 		return err
 	}
 	t.pos, t.known = position(p), known
-	t.pos.Nested, t.pos.XXH64 = t.req.Nested, true
+	t.pos.Nested, t.pos.XXH64Of09 = t.req.Nested, true
 	if err := t.stillFull(); err != nil {
 		return err
 	}

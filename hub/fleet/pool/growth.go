@@ -36,7 +36,7 @@ func (m *Member) Conditions() health.List {
 // growStreams returns a note for each stream that cannot grow.
 func (m *Member) growStreams(ctx context.Context) (notes health.List) {
 	state := m.o.Cluster.State()
-	if len(state.Nodes) < meta.GrownReplicas || state.Require(meta.GrowVersion) != nil {
+	if len(state.Nodes) < meta.GrownReplicas {
 		return nil
 	}
 	var planned map[accounts.StreamID]bool

@@ -11,8 +11,8 @@ import (
 // A registry may have stored a fleet file's export_defaults. An export that lacks such a setting has then turned it
 // off. Edges have defaults of their own, so the export must say so.
 
-// SpellOut returns the groups with [plan.ExportDefaults.SpellOut] applied to each.
-func SpellOut(groups []Group, d plan.ExportDefaults) []Group {
+// spellOut returns the groups with [plan.ExportDefaults.SpellOut] applied to each.
+func spellOut(groups []Group, d plan.ExportDefaults) []Group {
 	groups = slices.Clone(groups)
 	for i := range groups {
 		groups[i].Exports = d.SpellOut(groups[i].Exports)
@@ -40,7 +40,7 @@ func (r *Registry) ConvertDefaults(ctx context.Context) (converted bool, err err
 
 func (s *state) withoutDefaults(now time.Time) (changes []Entry) {
 	f, event := &s.fleet, Event{Command: "upgrade", Changes: []string{"export_defaults are now part of each export"}}
-	file := storedGroups{Groups: SpellOut(f.groups, f.defaults), Laggards: laggards{}, Removed: f.removed, Hours: f.hours.storedHours}
+	file := storedGroups{Groups: spellOut(f.groups, f.defaults), Laggards: laggards{}, Removed: f.removed, Hours: f.hours.storedHours}
 	targets := s.targets(now)
 	for name, d := range s.devices.all() {
 		if !d.Revoked.IsZero() {

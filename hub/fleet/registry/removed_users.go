@@ -9,7 +9,7 @@ import (
 )
 
 // removedKey is the key prefix of a shop's removed users. The edge's name follows it. The list has a key of its
-// own, so that it outlasts the device, and a node before 0.8 does not drop it.
+// own, so that it outlasts the device.
 const removedKey = "removed-users/"
 
 // removedUsers has each edge's [logins.Set.Removed], by its name. Treat it as immutable.

@@ -30,7 +30,7 @@ func startShops(t testing.TB, n int) *hub {
 	}
 	for i := range n {
 		e := edge(fmt.Sprint("shop-", i), 0)
-		e.Connected, e.KnowsRules, e.Watermarking = noon, true, fleet.Watermarking{OfferedOf08: true, Whole: true}
+		e.Connected, e.KnowsRules, e.Watermarking = noon, true, fleet.Watermarking{Whole: true}
 		x := &e.Exports[0]
 		x.Key, x.Epoch, x.Accepted, x.Ledger = "POS>SALES", 1, true, &fleet.Ledger{}
 		h.edges = append(h.edges, e)

@@ -152,7 +152,7 @@ func residualsOf(e *fleet.Edge, streams []string) (all *fleet.ResidualCopies, wh
 	for _, stream := range streams {
 		remains, exports := e.ResidualCopies(stream)
 		if exports && remains == nil {
-			return nil, "it has not said, which needs version 0.8 and a link"
+			return nil, "it has not said, which needs a link"
 		}
 		all = all.And(remains)
 	}

@@ -81,7 +81,7 @@ func (t *Table) advanceIndex(ctx context.Context, surveyed bool) (*sink.Survey, 
 		return nil, err
 	case found.Valid:
 		x.name = found.Name
-		if surveyed { // a deleted position takes the survey with it, and so does a commit of 0.8
+		if surveyed { // a deleted position takes the survey with it
 			return nil, nil
 		}
 	}

@@ -95,8 +95,8 @@ type Count struct {
 	Tallies []RowTally `json:"tallies,omitempty"` // by edge and time; only those with messages or rows
 	// Compared says that the messages were looked up in a table.
 	Compared bool `json:"compared,omitempty"`
-	// Tallied says that the rows were counted in the table. Releases before 0.8 count only those of the messages.
-	Tallied bool `json:"tallied,omitempty"`
+	// TalliedOf09 repeats Compared. Without it, the command line of 0.9 shows the extra rows as unknown.
+	TalliedOf09 bool `json:"tallied,omitempty"`
 	// Remembered says that the table records its changes, and that the tallies have them.
 	Remembered bool `json:"remembered,omitempty"`
 	// Unsigned counts the missing rows that no sign-off covers.

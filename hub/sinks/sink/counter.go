@@ -361,7 +361,7 @@ func (c *orderedCount) raise(b *Batch, opened bool) {
 
 func (c *orderedCount) end(err error) {
 	result := c.scan.result()
-	result.Compared, result.Tallied, result.Remembered = true, true, c.census.remembered
+	result.Compared, result.TalliedOf09, result.Remembered = true, true, c.census.remembered
 	result.Unsigned, result.Vanished = c.found.unsigned(), c.vanished
 	result.Rewound = c.w.rewound()
 	c.w.finish(c.order, result, err)

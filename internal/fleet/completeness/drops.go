@@ -33,7 +33,7 @@ func (b *Log) noteDrops(now time.Time, l *Line, e *fleet.Edge) {
 			note(entry.First, entry.Last)
 		}
 	}
-	// That list has only this node of a site, and before 0.8 only exported topics.
+	// That list has only this node of a site.
 	if loss := e.MQTTLoss; loss != nil && (unstored.Key{Cause: unstored.Cause(loss.Cause), Acknowledged: true}).Dropped() {
 		note(loss.Last, loss.Last)
 	}

@@ -14,7 +14,7 @@ type Query struct {
 	// Fresh makes the hub ask those linked edges for a watermark that have none for this time. It does not wait for them.
 	Fresh time.Time `json:"fresh,omitzero"`
 	// From and Until let a cluster give only what [Statement.Around] leaves, unless From is zero or Whole names
-	// the edge. A node before 0.8 ignores them, and Split.
+	// the edge.
 	From  time.Time `json:"from,omitzero"`
 	Until time.Time `json:"until,omitzero"`
 	Whole []string  `json:"whole,omitempty"`

@@ -59,7 +59,7 @@ type Usage struct {
 type Use struct {
 	Way
 	Clients int      `json:"clients"`
-	Addrs   []string `json:"addrs,omitempty"`  // only the first few before 0.8, or if all would not fit
+	Addrs   []string `json:"addrs,omitempty"`  // only the first few, if all would not fit
 	Probed  []string `json:"probed,omitempty"` // the addresses with [Login.Probed]
 	// Day is the last day with such a client, in UTC. It is zero for today, so that a steady shop's usage never changes.
 	Day time.Time `json:"day,omitzero"`

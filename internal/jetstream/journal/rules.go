@@ -98,11 +98,7 @@ func (j *Journal) RaiseRules() error {
 func (j *Journal) writeRules(s *ruleStarts) error {
 	var entries []metadb.KV
 	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
-		entry := metadb.KV{Key: rulesKey(r), Value: strconv.AppendUint(nil, uint64(s.from[r]), 10)}
-		if r == stream.RulesSixth && s.from[r] != noRules { // an older program would drop acknowledged messages in its replay
-			entry.Version = metadb.SixthRules
-		}
-		entries = append(entries, entry)
+		entries = append(entries, metadb.KV{Key: rulesKey(r), Value: strconv.AppendUint(nil, uint64(s.from[r]), 10)})
 	}
 	if err := j.space.With(func() error { return j.meta.Put(bucketRules, entries...) }); err != nil {
 		return fmt.Errorf("saving the log's replay rules: %w", err)

@@ -48,7 +48,7 @@ func Meta(t *testing.T) *metadb.DB {
 // Session returns a session without a peer, which ends with the test. The lanes that it opens write to w.
 func Session(t *testing.T, w io.Writer) *session.Session {
 	s := session.New(t.Context(), conn{ctx: t.Context(), w: w}, session.Hub)
-	s.SendWelcome(&frame.Welcome{Features: frame.FeatureLive | frame.LiveFeaturesOf08})
+	s.SendWelcome(&frame.Welcome{Features: frame.FeatureLive})
 	return s
 }
 

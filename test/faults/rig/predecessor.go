@@ -9,7 +9,7 @@ import (
 )
 
 // PredecessorCommit is the release that this checkout must work beside.
-const PredecessorCommit = "164ce713"
+const PredecessorCommit = "9c605758"
 
 // BuildPredecessor builds that release's edge or hub in dir, and returns its path.
 func BuildPredecessor(ctx context.Context, dir, program string) (string, error) {

@@ -19,15 +19,12 @@ import (
 	"petiole/test/faults/rig"
 )
 
-// With -cost the rig compares the processor time of this checkout's defaults with that of 0.8 and its safe settings.
+// With -cost the rig compares the processor time of this checkout's defaults with that of the predecessor's.
 const (
 	costRounds   = 5
 	backlogSales = 200_000
 	trickleSales = 1000
 	tricklePause = 5 * time.Millisecond
-
-	safeExportOf08 = `, origin: true, keep: "7d", duplicate_window: "2d"`
-	safeSinkOf08   = ", deduplicate: true, remember: true"
 )
 
 var costPhases = [...]string{"replay", "trickle", "sink"}
@@ -52,7 +49,7 @@ func runCost(ctx context.Context, s setup) error {
 	defer server.Close()
 	var old, now costs
 	for round := range costRounds {
-		a := &shopAtCost{Site: rig.Site{Programs: s.old}, postgres: server, export: safeExportOf08, sink: safeSinkOf08}
+		a := &shopAtCost{Site: rig.Site{Programs: s.old}, postgres: server}
 		b := &shopAtCost{Site: rig.Site{Programs: s.now}, postgres: server}
 		if err := errors.Join(a.run(ctx, s.dir, fmt.Sprint("old", round)), b.run(ctx, s.dir, fmt.Sprint("now", round))); err != nil {
 			return err
@@ -61,18 +58,18 @@ func runCost(ctx context.Context, s setup) error {
 		now.keepLeast(b.costs)
 	}
 	for i, phase := range costPhases {
-		fmt.Printf("upgrade: %s: %v with the defaults, and %v in 0.8 with its safe settings: %.2f times\n", phase, now[i], old[i], now[i].Seconds()/old[i].Seconds())
+		fmt.Printf("upgrade: %s: %v, and %v in the predecessor: %.2f times\n", phase, now[i], old[i], now[i].Seconds()/old[i].Seconds())
 	}
 	return nil
 }
 
-// shopAtCost is one run. export and sink are further keys of those entries.
+// shopAtCost is one run.
 type shopAtCost struct {
 	rig.Site
-	postgres               *pgtest.Server
-	database, export, sink string
-	sold                   int
-	costs                  costs
+	postgres *pgtest.Server
+	database string
+	sold     int
+	costs    costs
 }
 
 func (s *shopAtCost) run(ctx context.Context, dir, name string) error {
@@ -82,7 +79,7 @@ func (s *shopAtCost) run(ctx context.Context, dir, name string) error {
 	}
 	defer os.RemoveAll(s.Dir)
 	defer s.Close()
-	exports := fmt.Sprintf(`exports: [{ subjects: ["pos.>"], to: %s, prefix: leeds%s }]`, arrived, s.export)
+	exports := fmt.Sprintf(`exports: [{ subjects: ["pos.>"], to: %s, prefix: leeds }]`, arrived)
 	if err := errors.Join(s.WriteEdgeConfig(exports), s.StartEdge()); err != nil {
 		return withLogs(err, &s.Site)
 	}
@@ -119,7 +116,7 @@ FROM pg_stat_activity, pg_read_file('/proc/' || pid || '/stat') stat WHERE datna
 
 // fillTable returns what the hub and PostgreSQL need to write all sales into a new table.
 func (s *shopAtCost) fillTable(ctx context.Context) (time.Duration, error) {
-	s.HubMore = fmt.Sprintf("sinks: [{ stream: %s, table: sales, postgres: %q%s }]", arrived, s.postgres.URL(s.database), s.sink)
+	s.HubMore = fmt.Sprintf("sinks: [{ stream: %s, table: sales, postgres: %q }]", arrived, s.postgres.URL(s.database))
 	if err := errors.Join(s.Hub.Stop(rig.StopTimeout), s.WriteHubConfig(), s.StartHub()); err != nil {
 		return 0, err
 	}

@@ -163,7 +163,6 @@ func (c *fleetChange) apply(ctx context.Context, u registry.Update) error {
 	if err := checkHours(c.req.Hours); err != nil {
 		return err
 	}
-	c.req.Groups = registry.SpellOut(c.req.Groups, c.req.DefaultsOf08)
 	all := c.Registry.Targets()
 	braced, accountErrors := false, map[string]error{}
 	for i := range all {

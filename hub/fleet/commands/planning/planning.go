@@ -59,6 +59,13 @@ type Streams interface {
 	TargetWarning(ctx context.Context, account, stream string) string
 }
 
+const (
+	inviteCommand       = "invite"
+	inviteDryRunCommand = "invite-dry-run"
+	setCommand          = "set"
+	setDryRunCommand    = "set-dry-run"
+)
+
 // Commands lists the package's admin commands.
 func (p *Planner) Commands() commands.Table {
 	t := commands.Table{}
@@ -68,7 +75,6 @@ func (p *Planner) Commands() commands.Table {
 	t.Add(admin.Admin, commands.Typed(p.hasSecret), HasSecretCommand)
 	t.Add(admin.Admin, p.serveInvite, inviteCommand, inviteDryRunCommand)
 	t.Add(admin.Admin, p.serveSet, setCommand, setDryRunCommand)
-	addNamesOf08(t)
 	return t
 }
 

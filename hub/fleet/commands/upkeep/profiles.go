@@ -20,9 +20,6 @@ const (
 	LabelCommand  = "label"
 	PauseCommand  = "pause"
 	ResumeCommand = "resume"
-
-	// pauseCommandOf08 is the name that the command line of 0.8 uses for a pause with From or Close.
-	pauseCommandOf08 = "pause-0.7"
 )
 
 // ProfileRequest labels, pauses or resumes edges.
@@ -121,9 +118,6 @@ func (r *ProfileResult) describeSignOff(e *fleet.Edge) {
 
 func (s *Service) editProfiles(ctx context.Context, command string, request []byte) (any, error) {
 	var req ProfileRequest
-	if command == pauseCommandOf08 {
-		command = PauseCommand
-	}
 	switch err := cmp.Or(commands.Decode(request, &req), req.checkPause(time.Now()), s.Scope.Sync(ctx)); {
 	case err != nil:
 		return nil, err

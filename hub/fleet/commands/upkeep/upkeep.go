@@ -44,7 +44,7 @@ func (s *Service) Commands() commands.Table {
 	t.Add(admin.Viewer, commands.Typed(s.history), HistoryCommand)
 	t.Add(admin.Viewer, commands.Typed(s.listSources), admin.SourcesCommand)
 	t.Add(admin.Admin, commands.Typed(s.forgetSources), admin.ForgetSourcesCommand)
-	t.Add(admin.Admin, s.editProfiles, LabelCommand, PauseCommand, pauseCommandOf08, ResumeCommand)
+	t.Add(admin.Admin, s.editProfiles, LabelCommand, PauseCommand, ResumeCommand)
 	t.Add(admin.Admin, commands.Typed(s.accept), AcceptCommand)
 	t.Add(admin.Admin, commands.Typed(s.acknowledge), AckCommand)
 	t.Add(admin.Admin, commands.Typed(s.collect), CollectCommand)
