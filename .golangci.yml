@@ -56,7 +56,7 @@ linters:
       rules:
         edge-without-hub:
           # A few tests run a whole hub. No program links them.
-          files: ["**/cmd/edge/**", "**/internal/**", "**/node/**", "**/storage/**", "**/sync/**", "!**/cmd/internal/**", "!**/sync/live/mesh_test.go", "!**/node/ops/upgrader/*_test.go"]
+          files: ["**/cmd/edge/**", "**/internal/**", "**/node/**", "**/storage/**", "**/sync/**", "!**/cmd/internal/**", "!**/internal/testkit/**", "!**/sync/live/mesh_test.go", "!**/node/ops/upgrader/*_test.go"]
           deny:
             - pkg: petiole/hub
               desc: the edge program never links the hub

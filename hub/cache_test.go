@@ -14,9 +14,9 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/nats/access/resolver"
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node"
-	"petiole/node/access/operator/optest"
 	"petiole/node/uplink"
 )
 

@@ -25,9 +25,9 @@ import (
 
 	"petiole/internal/base/retry"
 	"petiole/internal/config"
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node"
-	"petiole/node/access/operator/optest"
 	"petiole/node/ops/admin"
 )
 

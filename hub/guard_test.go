@@ -19,11 +19,11 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node"
 	"petiole/node/uplink"

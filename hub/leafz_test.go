@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node"
-	"petiole/node/access/operator/optest"
 	"petiole/node/uplink"
 )
 

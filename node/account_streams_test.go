@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nats.go"
 
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 )
 
 // An account's streams are still there and usable after its JWT has expired and been renewed.

@@ -13,8 +13,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
-	"petiole/node/access/operator/optest"
 )
 
 // An operator's account can delegate authentication to a callout service, which may place clients

@@ -14,11 +14,11 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
-	"petiole/node/access/operator/optest"
 	"petiole/node/ops/admin"
 )
 

@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"testing"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestStopReturnsLoansAndCrashReportsThem(t *testing.T) {

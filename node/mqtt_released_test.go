@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node/ops/storagetool"
 )

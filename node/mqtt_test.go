@@ -18,9 +18,9 @@ import (
 	"golang.org/x/net/websocket"
 
 	"petiole/internal/base/health"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node/ops/admin"
 )

@@ -14,8 +14,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
-	"petiole/node/access/operator/optest"
 )
 
 // JetStream works for the accounts of an operator.

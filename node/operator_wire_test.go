@@ -13,7 +13,7 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 )
 
 // fixed returns a deterministic key of the given kind and number, because the recorded responses

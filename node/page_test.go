@@ -16,7 +16,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"petiole/internal/config"
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 	"petiole/node/ops/page"
 )
 

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"petiole/internal/config"
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 )
 
 // Replacing the certificate and key files, one after the other, renews the certificate for clients

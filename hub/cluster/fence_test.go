@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"petiole/hub/cluster/meta"
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 	"petiole/storage/vfs"
 )
 

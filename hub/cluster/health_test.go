@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // fill publishes messages of 64 KiB, and returns how many were acknowledged before the first refusal.

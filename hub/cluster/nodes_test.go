@@ -15,8 +15,8 @@ import (
 
 	"petiole/hub/cluster"
 	"petiole/hub/cluster/meta"
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 )
 
 func TestFoundingByRoutes(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 )
 
 const smallLimit = 2 << 20 // enough for 32 of the messages that the helper fill publishes

@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 )
 
 func TestRecover(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 )
 
 // A stream with two replicas loses one. The remedies that the manual gives for that must work

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 	"petiole/node/ops/admin"
 	"petiole/storage/vfs"
 )

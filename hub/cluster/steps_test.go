@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // tripwire is a log handler that simulates a crash: it ends a worker goroutine of the reconciler

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/testwait"
 )
 

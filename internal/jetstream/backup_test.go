@@ -18,11 +18,11 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/backup"
 	"petiole/internal/jetstream/chunked"
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/transfertest"
 	"petiole/storage"
 )
 

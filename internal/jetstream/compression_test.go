@@ -15,9 +15,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/transfertest"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"

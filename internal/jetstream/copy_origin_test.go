@@ -15,11 +15,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/transfertest"
 )
 
 // originRig is a test server with two streams. Stream C mirrors or sources stream O, and reads it

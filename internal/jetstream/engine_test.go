@@ -19,10 +19,10 @@ import (
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/storetest"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/msgstore"
-	"petiole/storage/storetest"
 )
 
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }

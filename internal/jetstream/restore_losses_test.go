@@ -14,11 +14,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/origin"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/transfertest"
 )
 
 // A mirror keeps its origin's timestamps, but its messages age from their arrival.

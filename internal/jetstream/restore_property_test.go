@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 )
 
 // randomClient runs random requests on a server, and records what its client sees.

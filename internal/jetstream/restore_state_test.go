@@ -14,13 +14,13 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/chunked"
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/natsformat"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/transfertest"
 )
 
 // The copies stay connected while their origin is replaced by its backup, and gets new messages.

@@ -13,7 +13,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/jetstream/natsformat"
@@ -21,6 +20,7 @@ import (
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/transfertest"
 )
 
 func scheduleMsg(on, pattern string) *nats.Msg {

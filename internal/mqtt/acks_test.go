@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // send publishes at QoS 1 with the identifier as payload, and does not wait.

@@ -9,10 +9,10 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // jobs publishes n messages on the topic j, and returns their payloads in sorted order.

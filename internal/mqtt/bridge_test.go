@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 const bridgeState = "$SYS/broker/connection/host.up/state"

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"petiole/internal/base/subject/transform"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // withUser returns options with one user.

@@ -7,11 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestOverlappingFiltersGetOneCopy(t *testing.T) {

@@ -6,10 +6,10 @@ import (
 
 	"pgregory.net/rapid"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestHeadersThatNATSClientsSee(t *testing.T) {

@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestStoppingServerLeavesMessagesToTheirClients(t *testing.T) {

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // login is one way to give the user "u" its login. An error ends it, and deny may be empty.

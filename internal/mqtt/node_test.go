@@ -11,7 +11,7 @@ import (
 	"petiole/internal/mqtt"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 )
 
 // node is a broker with an engine, which speaks MQTT in a bubble. Its log is on a simulated disk.

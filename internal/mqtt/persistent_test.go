@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // slowSession is a persistent session whose records become durable only when the test says so.

@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/wire"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestStreamDoesNotAnswerOnResponseTopic(t *testing.T) {

@@ -12,13 +12,13 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
-	. "petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
+	. "petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 )
 
 // inWorld runs a test of MQTT 5 in a bubble.

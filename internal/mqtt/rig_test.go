@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // rig is a broker that speaks MQTT, without an engine. Its streams are fakes, so that a test decides

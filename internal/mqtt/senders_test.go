@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/broker/sender"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestMessagesAndWillsNameTheirSender(t *testing.T) {

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestSessionQueuesOnlyPublications(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestPersistentShareWithholds(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	. "petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	. "petiole/internal/testkit/mqtttest"
 )
 
 // connector connects a client with a new session; see inBothSessions.

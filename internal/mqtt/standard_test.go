@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // This file runs the rules in standard_*_test.go. Each rule names the normative statements of MQTT

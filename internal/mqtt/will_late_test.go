@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func retainedState(topic, payload string) mqtttest.Message {

@@ -8,10 +8,10 @@ import (
 
 	"petiole/internal/base/subject/transform"
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/access/mosquitto"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // watchWills returns a client that subscribes to the topics below "will".

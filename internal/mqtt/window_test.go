@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // arrivals returns the messages that a client gets while it acknowledges none.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"petiole/internal/config"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node"
 )
 

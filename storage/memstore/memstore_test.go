@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	_ "petiole/internal/testkit/seeded"
+	"petiole/internal/testkit/storetest"
 	"petiole/storage"
-	"petiole/storage/storetest"
 )
 
 func TestStore(t *testing.T) {

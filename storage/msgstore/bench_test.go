@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/storetest"
 	"petiole/storage"
-	"petiole/storage/storetest"
 )
 
 func BenchmarkAppend(b *testing.B) {

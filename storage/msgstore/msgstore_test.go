@@ -9,8 +9,8 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"petiole/internal/testkit/storetest"
 	"petiole/storage"
-	"petiole/storage/storetest"
 )
 
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }

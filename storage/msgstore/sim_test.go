@@ -4,8 +4,8 @@ import (
 	"log/slog"
 	"testing"
 
+	"petiole/internal/testkit/storetest"
 	"petiole/storage"
-	"petiole/storage/storetest"
 )
 
 // TestCrashes cuts the power within checkpoints, between them, and while a store

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"testing"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 // TestFS checks the real and the simulated file system against the same contract.

@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"testing"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 const replaced = "/dir/file"

@@ -3,8 +3,8 @@ package vfs_test
 import (
 	"testing"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 func TestFreeName(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/wal"
 )
 

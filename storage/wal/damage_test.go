@@ -10,8 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

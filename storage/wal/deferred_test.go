@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/wal"
 )
 

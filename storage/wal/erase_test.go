@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"testing"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/wal"
 )
 

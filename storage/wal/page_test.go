@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/wal"
 )
 

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

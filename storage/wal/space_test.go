@@ -17,10 +17,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

@@ -3,8 +3,8 @@ package wal_test
 import (
 	"testing"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

@@ -18,9 +18,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 	"petiole/storage/wal"
 )
 

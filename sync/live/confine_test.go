@@ -10,10 +10,10 @@ import (
 
 	"petiole/internal/base/subject/transform"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/retained"
 )

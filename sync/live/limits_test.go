@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/sync/live/domain"
 	"petiole/sync/live/lanes"
 	"petiole/sync/priority"

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"petiole/hub/cluster/routes"
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/sync/live"
 )

@@ -8,10 +8,10 @@ import (
 	"petiole/internal/base/subject/transform"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/sync/live/retained"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/access/accounts"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestMQTTWriteBeforeTheImportArrives(t *testing.T) {

@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/sync/live/retained"
 )
 

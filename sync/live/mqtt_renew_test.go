@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestRepeatedRetainedValueIsANewPublication(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/mqttsession"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/sync/live/retained"
 )
 

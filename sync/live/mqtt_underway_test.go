@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func (w *way) dropped() uint64 {

@@ -9,8 +9,8 @@ import (
 	"net"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/faults/rig"
 )
 

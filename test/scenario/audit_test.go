@@ -14,8 +14,8 @@ import (
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/unstored"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node/ops/admin"
 	"petiole/test/scenario"
 )

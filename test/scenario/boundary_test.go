@@ -17,9 +17,9 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

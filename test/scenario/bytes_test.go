@@ -14,7 +14,7 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/internal/config"
 	"petiole/internal/fleet/plan"
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 	"petiole/test/scenario"
 )
 

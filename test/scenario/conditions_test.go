@@ -16,8 +16,8 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/fleet"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/metadb"
-	"petiole/storage/vfs/simfs"
 	"petiole/test/scenario"
 )
 

@@ -13,8 +13,8 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

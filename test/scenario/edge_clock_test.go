@@ -8,8 +8,8 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 func TestMessagesCarryTheClockWhileTheirTimeIsStuck(t *testing.T) {

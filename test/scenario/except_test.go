@@ -15,11 +15,11 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/simfs"
 	"petiole/node/ops/admin"
-	"petiole/storage/vfs/simfs"
 	"petiole/test/scenario"
 )
 

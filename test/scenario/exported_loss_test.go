@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"petiole/hub/fleet/commands/upkeep"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

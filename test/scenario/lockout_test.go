@@ -8,8 +8,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/base/health"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

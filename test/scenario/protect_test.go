@@ -13,7 +13,7 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 	"petiole/test/scenario"
 )
 

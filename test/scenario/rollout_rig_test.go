@@ -22,7 +22,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/release"
 	"petiole/internal/testkit/linktest"
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 	"petiole/sync/auth"
 	"petiole/sync/budget"
 	"petiole/sync/link"

@@ -18,8 +18,8 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/fleet/release"
 	"petiole/internal/testkit/linktest"
+	"petiole/internal/testkit/simfs"
 	"petiole/internal/testkit/simnet"
-	"petiole/storage/vfs/simfs"
 	"petiole/sync/transport"
 	"petiole/test/scenario"
 )

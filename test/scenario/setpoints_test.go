@@ -9,9 +9,9 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/hub/nodes"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

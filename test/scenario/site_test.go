@@ -12,8 +12,8 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/storetest"
 	"petiole/node/ops/admin"
-	"petiole/storage/storetest"
 	"petiole/sync/transport"
 	"petiole/test/scenario"
 )

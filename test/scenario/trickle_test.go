@@ -12,9 +12,9 @@ import (
 
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/testkit/effort"
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/simfs"
 	"petiole/test/scenario"
 )
 

@@ -12,8 +12,8 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // export does what `hub edges set --export TEXT --reduce RULE` does.

@@ -9,7 +9,7 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

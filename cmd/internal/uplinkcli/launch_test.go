@@ -10,8 +10,8 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet/invite"
 	"petiole/internal/fleet/release"
+	"petiole/internal/testkit/simfs"
 	"petiole/node/ops/launcher"
-	"petiole/storage/vfs/simfs"
 )
 
 func TestReleaseGetsOnlyTheEdgesVariables(t *testing.T) {

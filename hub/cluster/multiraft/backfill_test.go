@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/replication"
-	"petiole/storage/vfs/simfs"
 )
 
 // absence is a number of writes that exceeds the log's budget several times.

@@ -17,9 +17,9 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"petiole/internal/base/varint"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/replication"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 var verbose = flag.Bool("hostlog", false, "print what the hosts log")

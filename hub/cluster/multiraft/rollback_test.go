@@ -7,7 +7,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 )
 
 // Node z's disk goes back to an older state, so z loses entries that it has acknowledged to a, and

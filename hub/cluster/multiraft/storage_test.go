@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/replication"
-	"petiole/storage/vfs/simfs"
 )
 
 const telltale = 0x1badc0de5ec2e7aa

@@ -9,11 +9,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/tenant"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/nodetest"
 )
 
 // withAccounts enables JetStream for two accounts: for A with limits, and for B, which also imports

@@ -6,7 +6,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // The responses for a client in another cluster are many times larger than a gateway's send queue.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 	"petiole/storage/vfs"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/nodetest"
 )
 
 func TestConsumers_GoOnAcrossStepDowns(t *testing.T) {

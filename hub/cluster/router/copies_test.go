@@ -7,10 +7,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/nodetest"
 )
 
 // messages waits one second, and then returns the number of messages in a stream.

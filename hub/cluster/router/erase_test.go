@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // A message is erased, and its stream is deleted before the followers have applied the erasure. The

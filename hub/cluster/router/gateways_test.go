@@ -7,8 +7,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 )
 
 // twoClusters runs a test on two clusters, "a" and "b", that a gateway connects. The options o

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // Workers on all nodes fetch jobs from a consumer while the stream's leader changes. Each job is

@@ -7,10 +7,10 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/tenant"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/nodetest"
 )
 
 // withResolver configures account A on node 0 only. The other nodes load the account slowly, as

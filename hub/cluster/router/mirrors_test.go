@@ -8,10 +8,10 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/origin"
+	"petiole/internal/testkit/nodetest"
 )
 
 // counterOrigin is a stream to be mirrored whose messages have no data, so it needs to store only

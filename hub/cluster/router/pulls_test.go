@@ -8,10 +8,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/nodetest"
 )
 
 // guestImportsAPI lets the account GUEST use the JetStream of HOST.

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 func TestQueue_NodeBehindNeverSaysNotFound(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/nodetest"
 )
 
 // Messages that another node republishes wait for their stream, and do not pile up in memory.

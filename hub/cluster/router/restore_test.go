@@ -7,9 +7,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/nodetest"
+	"petiole/internal/testkit/transfertest"
 )
 
 // backupOf returns the backup of a replicated stream S that it then deletes. The stream has 100

@@ -12,9 +12,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 )
 

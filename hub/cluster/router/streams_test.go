@@ -9,8 +9,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 )
 
 func TestStreams_EveryNodeAnswersAlike(t *testing.T) {

@@ -3,8 +3,8 @@ package router_test
 import (
 	"testing"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/testkit/nodetest"
 )
 
 func TestTags_ChooseTheFirstClusterThatSuits(t *testing.T) {

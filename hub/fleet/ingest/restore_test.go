@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
 	"petiole/internal/testkit/testwait"
+	"petiole/internal/testkit/transfertest"
 	"petiole/node/ops/storagetool"
 	"petiole/sync/transfer"
 )

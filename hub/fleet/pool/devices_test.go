@@ -14,10 +14,10 @@ import (
 
 	"petiole/hub/fleet/ingest"
 	"petiole/hub/fleet/registry"
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/testkit/enginetest"
+	"petiole/internal/testkit/nodetest"
 	"petiole/node/ops/admin"
 	"petiole/sync/auth"
 	"petiole/sync/frame"

@@ -15,11 +15,11 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/hub/fleet/tracker"
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/exportdata"
 	"petiole/internal/nats/access/accounts"
+	"petiole/internal/testkit/nodetest"
 	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/frame"

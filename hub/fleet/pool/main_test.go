@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"petiole/storage/storetest"
+	"petiole/internal/testkit/storetest"
 )
 
 func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }

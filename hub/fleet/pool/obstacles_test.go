@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // The edge's node loses only the stream's leader, in one direction or both. The edge moves once.

@@ -17,10 +17,10 @@ import (
 
 	"petiole/hub/fleet/pool"
 	"petiole/hub/fleet/tracker"
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 	"petiole/storage"

@@ -8,10 +8,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 )
 

@@ -7,16 +7,16 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/node/ops/admin"
 )

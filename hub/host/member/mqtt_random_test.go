@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/mqtttest"
 )
 
 var mqttSeeds = flag.Uint64("mqtt-seeds", 1, "runs of TestMQTTExactlyOnce")

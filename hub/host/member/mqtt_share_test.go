@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // The member takes nothing at first, so its node returns what exceeds its share to the queue.

@@ -6,14 +6,14 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // A node that wakes from a freeze is in the same state as one that has just been cut off: it has missed

@@ -8,15 +8,15 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/storage"
 )

@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/fleet/names"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 )
 

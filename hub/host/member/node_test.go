@@ -5,7 +5,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/host/member/nodetest"
+	"petiole/internal/testkit/nodetest"
 )
 
 // This test uses real sockets and real time, unlike the other tests of whole nodes. An election may

@@ -11,8 +11,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/storage/vfs"
 )

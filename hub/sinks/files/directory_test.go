@@ -19,8 +19,8 @@ import (
 	"time"
 
 	"petiole/hub/sinks/sink"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 var morning = time.Date(2010, 12, 1, 8, 26, 0, 0, time.UTC)

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	. "petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/mqttspec"
+	. "petiole/internal/testkit/mqtttest"
 )
 
 const (

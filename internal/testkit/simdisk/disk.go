@@ -15,9 +15,9 @@ import (
 	"sync"
 	"syscall"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/simbolt"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 // maxFree is the most free space that a disk reports, in bytes.

@@ -15,9 +15,9 @@ import (
 
 	"petiole/internal/nats/access/resolver"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node/access/operator"
-	"petiole/node/access/operator/optest"
 )
 
 // store is a resolver that the test fills. The test can give an account a gate, which is a channel:

@@ -8,7 +8,7 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 )
 
 // The manual must list every field of the JWT claims. A newer JWT library may add fields that grant

@@ -12,7 +12,7 @@ import (
 
 	"petiole/internal/base/subject"
 	"petiole/internal/nats/broker"
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 )
 
 // payload returns the JSON payload of a JWT.

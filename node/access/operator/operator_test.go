@@ -15,7 +15,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/broker"
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 )
 
 func claimsOf(t testing.TB, token string) *jwt.OperatorClaims {

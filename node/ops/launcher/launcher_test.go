@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 )
 
 func TestGuard(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"petiole/internal/fleet"
+	"petiole/internal/testkit/sample"
 	"petiole/node/ops/page"
-	"petiole/node/ops/page/sample"
 )
 
 func TestInventoryIsNotPublic(t *testing.T) {

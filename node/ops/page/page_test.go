@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/internal/testkit/sample"
 	"petiole/node/ops/page"
-	"petiole/node/ops/page/sample"
 )
 
 // ask sends a request to the page. change, if not nil, modifies the request first.

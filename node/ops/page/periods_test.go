@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 
 	"petiole/internal/fleet/completeness"
+	"petiole/internal/testkit/sample"
 	"petiole/node/ops/page"
-	"petiole/node/ops/page/sample"
 )
 
 func TestCalendarData(t *testing.T) { synctest.Test(t, testCalendarData) }

@@ -13,8 +13,8 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/simfs"
 	"petiole/node/ops/launcher"
-	"petiole/storage/vfs/simfs"
 	"petiole/test/scenario"
 )
 

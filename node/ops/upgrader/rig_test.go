@@ -17,10 +17,10 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
+	"petiole/internal/testkit/simfs"
 	"petiole/node/ops/launcher"
 	"petiole/node/ops/upgrader"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 	"petiole/sync/upgrade"
 )
 

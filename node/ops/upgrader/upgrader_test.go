@@ -11,8 +11,8 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/release"
+	"petiole/internal/testkit/simfs"
 	"petiole/node/ops/upgrader"
-	"petiole/storage/vfs/simfs"
 )
 
 func TestWrongReleasesNeverRun(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
-	"petiole/sync/live/parttest"
+	"petiole/internal/testkit/parttest"
 	"petiole/sync/live/retained"
 	"petiole/sync/live/traffic"
 )

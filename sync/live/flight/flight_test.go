@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/parttest"
 	"petiole/storage/metadb"
-	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/bubble"
-	"petiole/sync/live/parttest"
+	"petiole/internal/testkit/parttest"
 	"petiole/sync/live/traffic"
 	"petiole/sync/priority"
 	"petiole/sync/transport"

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/nats/broker"
 	"petiole/internal/nats/wire"
 	"petiole/internal/testkit/bubble"
+	"petiole/internal/testkit/parttest"
 	"petiole/sync/frame"
-	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"
 )
 

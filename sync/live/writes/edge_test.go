@@ -6,8 +6,8 @@ import (
 
 	"petiole/internal/fleet/plan"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/parttest"
 	"petiole/sync/frame"
-	"petiole/sync/live/parttest"
 	"petiole/sync/live/traffic"
 )
 

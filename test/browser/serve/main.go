@@ -18,9 +18,9 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
+	"petiole/internal/testkit/sample"
 	"petiole/node/ops/admin"
 	"petiole/node/ops/page"
-	"petiole/node/ops/page/sample"
 )
 
 func main() {

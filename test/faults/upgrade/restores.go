@@ -14,7 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 	"petiole/test/faults/rig"
 )
 

@@ -19,8 +19,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
+	"petiole/internal/testkit/optest"
 	"petiole/node"
-	"petiole/node/access/operator/optest"
 )
 
 var record = flag.Bool("record", false, "write down what nats-server lets whom do in testdata/matrix.txt; remarks there stay")

@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 )
 
 // ofOperator is appended to a user's name in the table of results if the user belongs to operator

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/faults/rig"
 )
 

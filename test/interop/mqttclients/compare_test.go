@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/faults/rig"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // webSocketRules checks the standard's statements on WebSocket, which have the same numbers in MQTT

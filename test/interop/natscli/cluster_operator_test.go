@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/node/access/operator/optest"
+	"petiole/internal/testkit/optest"
 	"petiole/test/faults/rig"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/internal/testkit/simnet"
 	"petiole/test/scenario"
 )

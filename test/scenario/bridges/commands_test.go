@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/base/health"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 const fromFake = toFake + `, in: "+/cmd/#"`

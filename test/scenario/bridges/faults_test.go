@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"petiole/internal/base/health"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

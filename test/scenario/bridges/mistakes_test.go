@@ -11,7 +11,7 @@ import (
 
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

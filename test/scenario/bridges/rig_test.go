@@ -15,11 +15,11 @@ import (
 
 	"petiole/internal/base/health"
 	"petiole/internal/fleet"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/mqttspec"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/storetest"
 	"petiole/node/ops/admin"
-	"petiole/storage/storetest"
 	"petiole/test/scenario"
 )
 

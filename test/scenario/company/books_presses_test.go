@@ -9,8 +9,8 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/base/subject"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 )
 
 // origin is a stream that others copy. It knows what was published, and what may have been removed.

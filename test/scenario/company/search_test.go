@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"petiole/internal/testkit/effort"
-	"petiole/storage/storetest"
+	"petiole/internal/testkit/storetest"
 	"petiole/test/scenario/script"
 )
 

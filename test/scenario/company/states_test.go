@@ -11,7 +11,7 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 )
 
 var statesKind = kind{"states", "", func() activity { return &states{} }}

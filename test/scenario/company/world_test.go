@@ -6,8 +6,8 @@ import (
 	"syscall"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/internal/testkit/simnet"
-	"petiole/storage/vfs/simfs"
 )
 
 // verbs lists what the world and the operators do to any company.

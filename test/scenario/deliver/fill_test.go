@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 )
 
 const (

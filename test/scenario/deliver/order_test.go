@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/internal/testkit/simnet"
 	"petiole/test/scenario"
 )

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/base/health"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // backlog returns the numbers of n messages that reach the hub at once.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/internal/base/health"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

@@ -18,10 +18,10 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/storetest"
 	"petiole/node/deliver"
-	"petiole/storage/storetest"
 	"petiole/test/scenario"
 )
 

@@ -13,8 +13,8 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node/ops/admin"
 	"petiole/test/scenario"
 )

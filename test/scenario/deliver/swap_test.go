@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"petiole/hub/nodes"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 )
 
 // event is a row of the table.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"petiole/storage/storetest"
+	"petiole/internal/testkit/storetest"
 	"petiole/test/scenario"
 )
 

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/node/ops/storagetool"
-	"petiole/storage/vfs/simfs"
 	"petiole/sync/export"
 	"petiole/sync/transfer"
 )

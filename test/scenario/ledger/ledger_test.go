@@ -11,7 +11,7 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/testkit/effort"
-	"petiole/storage/storetest"
+	"petiole/internal/testkit/storetest"
 	"petiole/sync/transfer"
 )
 

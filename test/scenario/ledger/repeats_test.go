@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 	"petiole/node/ops/admin"
 	"petiole/sync/transfer"
 )

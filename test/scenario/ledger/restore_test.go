@@ -14,7 +14,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 	"petiole/sync/transfer"
 )
 

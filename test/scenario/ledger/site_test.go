@@ -18,7 +18,7 @@ import (
 	"petiole/internal/fleet/plan"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 	"petiole/node/uplink"
 	"petiole/storage"
 	"petiole/sync/link"

@@ -8,7 +8,7 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

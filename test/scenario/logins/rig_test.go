@@ -22,9 +22,9 @@ import (
 	"petiole/hub/fleet/fleetfile"
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/logins"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
-	"petiole/storage/storetest"
+	"petiole/internal/testkit/mqtttest"
+	"petiole/internal/testkit/storetest"
 	"petiole/test/scenario"
 )
 

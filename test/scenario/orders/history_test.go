@@ -10,7 +10,7 @@ import (
 
 	"petiole/hub/orders"
 	"petiole/internal/testkit/effort"
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 	"petiole/test/scenario"
 )
 

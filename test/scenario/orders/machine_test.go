@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"petiole/internal/base/retry"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/scenario"
 )
 

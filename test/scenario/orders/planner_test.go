@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/orders"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/internal/testkit/simnet"
 	"petiole/test/scenario"
 )

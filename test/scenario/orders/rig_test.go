@@ -16,7 +16,7 @@ import (
 	"petiole/internal/base/health"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/storage/storetest"
+	"petiole/internal/testkit/storetest"
 	"petiole/test/scenario"
 )
 

@@ -12,9 +12,9 @@ import (
 	"petiole/hub/fleet/commands/upkeep"
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node/ops/admin"
 	"petiole/test/scenario"
 )

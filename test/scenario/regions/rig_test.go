@@ -18,8 +18,8 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/storetest"
 	"petiole/node"
-	"petiole/storage/storetest"
 	"petiole/test/scenario"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/sync/live/retained"
 	"petiole/test/scenario"
 )

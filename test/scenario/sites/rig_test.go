@@ -14,9 +14,9 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/completeness"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/storetest"
 	"petiole/node"
 	"petiole/storage"
-	"petiole/storage/storetest"
 	"petiole/test/scenario"
 )
 

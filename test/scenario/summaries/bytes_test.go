@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage"
-	"petiole/storage/vfs/simfs"
 )
 
 var (

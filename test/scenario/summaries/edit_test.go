@@ -11,8 +11,8 @@ import (
 
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node/ops/dryrun"
 )
 

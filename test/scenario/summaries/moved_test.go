@@ -9,8 +9,8 @@ import (
 	"petiole/hub/fleet/registry"
 	"petiole/internal/base/health"
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node/ops/admin"
 	"petiole/test/scenario"
 )

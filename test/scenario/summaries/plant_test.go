@@ -16,9 +16,9 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/nats/access/accounts"
+	"petiole/internal/testkit/storetest"
 	"petiole/node/ops/admin"
 	"petiole/storage"
-	"petiole/storage/storetest"
 	"petiole/test/scenario"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/fleet"
-	"petiole/internal/jetstream/chunked/transfertest"
+	"petiole/internal/testkit/transfertest"
 )
 
 func TestBackupIsReducedByItsOwnRule(t *testing.T) {

@@ -13,10 +13,10 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/fleet/plan"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/topic"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node/ops/dryrun"
 	"petiole/storage"
 )

@@ -8,7 +8,7 @@ import (
 
 	"petiole/hub/fleet/registry"
 	"petiole/internal/fleet/plan"
-	"petiole/storage/storetest"
+	"petiole/internal/testkit/storetest"
 	"petiole/test/scenario"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // device is an MQTT client with a persistent session. It keeps its own state as the standard demands,

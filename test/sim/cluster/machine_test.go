@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"petiole/internal/testkit/simdisk"
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/simbolt"
-	"petiole/storage/vfs/simfs"
 )
 
 // machine is a computer that runs a node. Most faults do nothing while it is down.

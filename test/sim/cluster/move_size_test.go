@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"petiole/hub/host/member/nodetest"
 	"petiole/internal/testkit/bubble"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/nodetest"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
 )

@@ -12,9 +12,9 @@ import (
 
 	"petiole/hub/cluster/meta"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/testkit/effort"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/node/ops/admin"
 )
 

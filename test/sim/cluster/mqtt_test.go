@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/storage"
 )
 

@@ -25,9 +25,9 @@ import (
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
 	"petiole/internal/testkit/simdisk"
+	"petiole/internal/testkit/simfs"
 	"petiole/internal/testkit/simnet"
 	"petiole/internal/testkit/testwait"
-	"petiole/storage/vfs/simfs"
 )
 
 const (

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/simbolt"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 // machine is a simulated computer with one disk. wal holds the log's files and bolt holds bbolt's

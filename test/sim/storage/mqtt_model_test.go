@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/wire"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // device is an MQTT client with a persistent session that obeys the standard and never loses its own

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 var flagSessions = flag.Int("sessions", 0, "number of MQTT sessions whose cost TestMQTTScale compares with that of a tenth; it retains ten topics for each")

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // A QoS 2 message goes from one persistent session to another. The node ends after each packet in

@@ -15,10 +15,10 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/mqttsession"
 	"petiole/internal/mqtt"
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
 	"petiole/internal/nats/broker"
 	"petiole/internal/testkit/enginetest"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/storage"
 )
 

@@ -5,9 +5,9 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"petiole/internal/testkit/simfs"
 	"petiole/storage/simbolt"
 	"petiole/storage/vfs"
-	"petiole/storage/vfs/simfs"
 )
 
 // router is the file system that the engine uses. It puts the log and the store's lock file on the

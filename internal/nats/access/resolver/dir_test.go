@@ -15,7 +15,7 @@ import (
 
 	"github.com/nats-io/nkeys"
 
-	"petiole/storage/vfs/simfs"
+	"petiole/internal/testkit/simfs"
 )
 
 // newKey returns the public key of a new account.

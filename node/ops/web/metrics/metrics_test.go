@@ -21,9 +21,9 @@ import (
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/fleet/plan"
+	"petiole/internal/testkit/sample"
 	"petiole/node"
 	"petiole/node/ops/admin"
-	"petiole/node/ops/page/sample"
 	"petiole/node/ops/web/metrics"
 	"petiole/sync/link"
 )

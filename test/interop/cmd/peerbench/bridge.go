@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 	"petiole/test/faults/rig"
 )
 

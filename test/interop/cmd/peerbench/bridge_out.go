@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"petiole/internal/mqtt/mqtttest"
 	"petiole/internal/mqtt/packet"
+	"petiole/internal/testkit/mqtttest"
 )
 
 // In the cases here a bridge passes messages at QoS 1 to another broker, which is always mosquitto.

@@ -1,4 +1,4 @@
-// Package parttest has what the tests of a link's parts need in place of a link.
+// Package parttest has what the tests of the parts of sync/live need in place of a link.
 package parttest
 
 import (
