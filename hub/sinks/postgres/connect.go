@@ -167,9 +167,9 @@ func (t *Table) connect(ctx context.Context) error {
 		return err
 	}
 	t.user = c.User
-	t.conn, err = logIn(ctx, c)
+	t.conn, err = pgconn.ConnectConfig(ctx, c)
 	if err != nil {
-		return err
+		return connectError{clearest(cmp.Or(errors.Unwrap(err), err))}
 	}
 	if encoding := t.conn.ParameterStatus("server_encoding"); encoding != "UTF8" {
 		return fmt.Errorf("the database has the encoding %s; create one with ENCODING 'UTF8' TEMPLATE template0", encoding)
