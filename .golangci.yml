@@ -61,7 +61,7 @@ linters:
             - pkg: petiole/hub
               desc: the edge program never links the hub
         conf-only:
-          files: ["$all", "!$test"]
+          files: ["$all", "!$test", "!**/test/peer/**"]
           deny:
             - pkg: github.com/nats-io/nats-server/v2/server
               desc: only the configuration language of nats-server is used

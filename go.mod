@@ -8,10 +8,10 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/klauspost/compress v1.21.1
 	github.com/minio/highwayhash v1.0.4
-	github.com/nats-io/jwt/v2 v2.9.1
-	github.com/nats-io/nats-server/v2 v2.15.2 // the release that Petiole is compared with
+	github.com/nats-io/jwt/v2 v2.10.0
+	github.com/nats-io/nats-server/v2 v2.15.4 // the release that Petiole is compared with
 	github.com/nats-io/nats.go v1.56.0
-	github.com/nats-io/nkeys v0.5.1 // that nats-server does not build with v1, which a later jwt requires
+	github.com/nats-io/nkeys v1.0.0
 	github.com/prometheus/client_golang v1.25.0
 	github.com/quic-go/quic-go v0.67.0
 	github.com/rogpeppe/go-internal v1.16.0
@@ -36,8 +36,9 @@ require (
 	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/nats-io/nuid v1.0.1 // indirect
+	github.com/pandatix/go-abnf v0.6.0 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
-	github.com/prometheus/common v0.72.0 // indirect
-	github.com/prometheus/procfs v0.22.0 // indirect
-	golang.org/x/tools v0.53.0 // indirect
+	github.com/prometheus/common v0.75.0 // indirect
+	github.com/prometheus/procfs v0.23.0 // indirect
+	golang.org/x/tools v0.54.0 // indirect
 )

@@ -154,7 +154,7 @@ func TestUnrecordedConsumersOfAnOperator(t *testing.T) {
 // login stops being valid, the edge reports why, keeps its messages, and reconnects once it is
 // valid again.
 func TestEdgeOfAnOperator(t *testing.T) {
-	signer, signerKey := optest.Pair(t, nkeys.CreateOperator)
+	signer, signerKey := optest.Pair(t, nkeys.PrefixByteOperator)
 	op := optest.NewOperator(t, func(c *jwt.OperatorClaims) { c.SigningKeys.Add(signerKey) })
 	streams := func(c *jwt.AccountClaims) {
 		c.Limits.JetStreamLimits = jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}

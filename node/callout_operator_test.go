@@ -24,7 +24,7 @@ func TestCalloutOfOperator(t *testing.T) {
 	sys, app, closed := op.Account("SYS"), op.Account("APP"), op.Account("CLOSED")
 	d := newAuthService(t)
 	var err error
-	if d.box, err = nkeys.CreateCurveKeys(); err != nil {
+	if d.box, err = nkeys.CreateCurveKeys(nkeys.AlgX25519); err != nil {
 		t.Fatal(err)
 	}
 	xkey, err := d.box.PublicKey()

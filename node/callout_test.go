@@ -38,7 +38,7 @@ type authService struct {
 
 func newAuthService(t *testing.T) *authService {
 	t.Helper()
-	key, err := nkeys.CreateAccount()
+	key, err := nkeys.CreateAccount(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -349,7 +349,7 @@ func next[T any](t *testing.T, from <-chan T) (v T) {
 func TestCalloutEncrypted(t *testing.T) {
 	d := newAuthService(t)
 	var err error
-	if d.box, err = nkeys.CreateCurveKeys(); err != nil {
+	if d.box, err = nkeys.CreateCurveKeys(nkeys.AlgX25519); err != nil {
 		t.Fatal(err)
 	}
 	xkey, err := d.box.PublicKey()
@@ -417,7 +417,7 @@ func TestCalloutReload(t *testing.T) {
 	}
 	defer nc.Close()
 	asked := d.asked.Load()
-	xkey, err := nkeys.CreateCurveKeys()
+	xkey, err := nkeys.CreateCurveKeys(nkeys.AlgX25519)
 	if err != nil {
 		t.Fatal(err)
 	}

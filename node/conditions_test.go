@@ -13,8 +13,8 @@ import (
 )
 
 func TestCredentialsExpiry(t *testing.T) {
-	account, _ := nkeys.CreateAccount()
-	user, _ := nkeys.CreateUser()
+	account, _ := nkeys.CreateAccount(nkeys.AlgEd25519)
+	user, _ := nkeys.CreateUser(nkeys.AlgEd25519)
 	key, _ := user.PublicKey()
 	seed, _ := user.Seed()
 	cfg := &config.Config{Uplink: &config.Uplink{Credentials: filepath.Join(t.TempDir(), "shop.creds")}}

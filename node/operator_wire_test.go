@@ -19,7 +19,7 @@ import (
 // fixed returns a deterministic key of the given kind and number, because the recorded responses
 // contain keys.
 func fixed(t *testing.T, kind nkeys.PrefixByte, n byte) (nkeys.KeyPair, string) {
-	return optest.Pair(t, func() (nkeys.KeyPair, error) { return nkeys.FromRawSeed(kind, append(make([]byte, 31), n)) })
+	return optest.PairOfSeed(t, kind, [32]byte{31: n})
 }
 
 // operatorDialogues are the scripted client sessions for operator mode. In a step, {NAME} stands

@@ -40,8 +40,8 @@ func TestOnlookers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, key := optest.Pair(t, nkeys.CreateUser)
-	other, _ := optest.Pair(t, nkeys.CreateUser)
+	pair, key := optest.Pair(t, nkeys.PrefixByteUser)
+	other, _ := optest.Pair(t, nkeys.PrefixByteUser)
 	user := func(name, password string) *page.Credentials {
 		return &page.Credentials{User: name, Password: password}
 	}

@@ -341,7 +341,7 @@ func TestOnTheWire(t *testing.T) {
 
 // wireKey returns the nkey with which clients log in during the scripted dialogues.
 var wireKey = sync.OnceValues(func() (nkeys.KeyPair, string) {
-	kp, err := nkeys.CreateUser()
+	kp, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		panic(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,12 +13,14 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"petiole/test/faults/rig"
 )
 
 // toolsHere tells a machine's process where the nats CLI and nats-server are.
 const toolsHere = "PETIOLE_TOOLS"
 
-// tools are the programs of test/interop that the manual uses.
+// tools are the programs of test/peer that the manual uses.
 var tools = []string{"nats", "nats-server"}
 
 // toolPaths returns the tools' paths in Go's build cache.
@@ -28,13 +29,11 @@ var toolPaths = sync.OnceValues(func() (paths []string, err error) {
 		return filepath.SplitList(list), nil
 	}
 	for _, name := range tools {
-		var out []byte
-		for range 2 { // the call that builds it may print a temporary path
-			if out, err = exec.Command("go", "-C", "../test/interop", "tool", "-n", name).Output(); err != nil {
-				return nil, fmt.Errorf("build %s: %w", name, err)
-			}
+		path, err := rig.Peer(context.Background(), name)
+		if err != nil {
+			return nil, err
 		}
-		paths = append(paths, strings.TrimSpace(string(out)))
+		paths = append(paths, path)
 	}
 	return paths, nil
 })

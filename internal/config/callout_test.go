@@ -6,23 +6,18 @@ import (
 	"testing"
 
 	"github.com/nats-io/nkeys"
+
+	"petiole/internal/testkit/optest"
 )
 
-func publicOf(t *testing.T, make func() (nkeys.KeyPair, error)) string {
+func publicOf(t *testing.T, kind nkeys.PrefixByte) string {
 	t.Helper()
-	kp, err := make()
-	if err != nil {
-		t.Fatal(err)
-	}
-	pub, err := kp.PublicKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pub
+	_, key := optest.Pair(t, kind)
+	return key
 }
 
 func TestCallout(t *testing.T) {
-	issuer, xkey, user := publicOf(t, nkeys.CreateAccount), publicOf(t, nkeys.CreateCurveKeys), publicOf(t, nkeys.CreateUser)
+	issuer, xkey, user := publicOf(t, nkeys.PrefixByteAccount), publicOf(t, nkeys.PrefixByteCurve), publicOf(t, nkeys.PrefixByteUser)
 	const accounts = "accounts { AUTH { users: [ { user: asker, password: p } ] }, APP { users: [ { user: al, password: p } ] } }\n"
 	callout := func(rest string) string {
 		return accounts + "authorization { users: [ { user: till, password: t }, { nkey: " + user + " } ], auth_callout { " + rest + " } }"

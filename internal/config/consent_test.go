@@ -13,7 +13,7 @@ import (
 )
 
 func TestConsent(t *testing.T) {
-	pair, _ := nkeys.CreateOperator()
+	pair, _ := nkeys.CreateOperator(nkeys.AlgEd25519)
 	key, _ := pair.PublicKey()
 	saved, err := ParseChoices(LinkFile, Choices{Plan: plan.Ask, Logs: new(true), Upgrades: []string{key}}.Text())
 	if l := saved.AddTo(plan.Local{}); err != nil || !l.SharesLogs() || !slices.Equal(l.Upgrades, []string{key}) {

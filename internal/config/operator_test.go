@@ -15,7 +15,7 @@ import (
 // signed returns a key of an operator, and the JWTs of it and of an account.
 func signed(t *testing.T, account string, edit func(*jwt.OperatorClaims)) (key, operator, token string) {
 	t.Helper()
-	pair, err := nkeys.CreateOperator()
+	pair, err := nkeys.CreateOperator(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func signed(t *testing.T, account string, edit func(*jwt.OperatorClaims)) (key, 
 }
 
 func TestOperator(t *testing.T) {
-	account, sys := publicOf(t, nkeys.CreateAccount), publicOf(t, nkeys.CreateAccount)
+	account, sys := publicOf(t, nkeys.PrefixByteAccount), publicOf(t, nkeys.PrefixByteAccount)
 	key, op, token := signed(t, account, func(o *jwt.OperatorClaims) {})
 	_, named, _ := signed(t, account, func(o *jwt.OperatorClaims) {
 		o.SystemAccount, o.AccountServerURL = sys, "http://localhost:9090/jwt/v1"
@@ -104,7 +104,7 @@ func TestOperator(t *testing.T) {
 // In operator mode, an export or an edge login without an account causes a warning, because the
 // global account has no users.
 func TestLinkOfAnOperator(t *testing.T) {
-	account := publicOf(t, nkeys.CreateAccount)
+	account := publicOf(t, nkeys.PrefixByteAccount)
 	_, op, _ := signed(t, account, func(*jwt.OperatorClaims) {})
 	for format, program := range map[string]Program{
 		"edges { users: [ { user: plant, password: p, streams: S%s } ] }":                        Hub,

@@ -15,7 +15,7 @@ import (
 
 func newSeed(t *testing.T) string {
 	t.Helper()
-	pair, err := nkeys.CreateUser()
+	pair, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

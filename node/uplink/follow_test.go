@@ -79,11 +79,11 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	defer edge.Close()
 	stop := followHub(cache, edge)
 
-	operator, err := nkeys.CreateOperator()
+	operator, err := nkeys.CreateOperator(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, err := nkeys.CreateAccount()
+	pair, err := nkeys.CreateAccount(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -148,7 +148,7 @@ func repairDevice(name string, kept export.StateStore, cause error, log *slog.Lo
 }
 
 func createDevice(name string) (nkeys.KeyPair, error) {
-	kp, err := nkeys.CreateUser()
+	kp, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		return nil, fmt.Errorf("create device key: %w", err)
 	}

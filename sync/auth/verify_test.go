@@ -12,7 +12,7 @@ import (
 // A proof recorded on one connection is invalid on another.
 func TestProofIsBoundToConnection(t *testing.T) {
 	const password = "correct horse"
-	device, err := nkeys.CreateUser()
+	device, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

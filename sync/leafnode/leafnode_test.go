@@ -62,7 +62,7 @@ func TestLevelFollowsRoundTrip(t *testing.T) {
 }
 
 func TestLogins(t *testing.T) {
-	key, err := nkeys.CreateUser()
+	key, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	must(t, err)
 	public, _ := key.PublicKey()
 	seed, _ := key.Seed()

@@ -25,7 +25,7 @@ import (
 // writeCredentials puts the credentials of a new user into a file, and returns its key.
 func writeCredentials(t *testing.T, file string) string {
 	t.Helper()
-	account, err := nkeys.CreateAccount()
+	account, err := nkeys.CreateAccount(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,26 +2,17 @@ module petiole/test/conformance
 
 go 1.27.0
 
-tool github.com/nats-io/nats-server/v2
-
-// The suite of a later nats.go requires a later nats-server than the one that Petiole is compared with.
 require (
-	github.com/nats-io/nats.go v1.55.0
-	github.com/synadia-io/orbit.go/ntf-client v0.0.3
-	golang.org/x/sys v0.50.0
+	github.com/nats-io/nats.go v1.56.0
+	github.com/synadia-io/orbit.go/ntf v0.0.4
+	golang.org/x/sys v0.51.0
 )
 
 require (
-	github.com/antithesishq/antithesis-sdk-go v0.8.0-default-no-op // indirect
-	github.com/google/go-tpm v0.9.8 // indirect
-	github.com/klauspost/compress v1.20.3 // indirect
-	github.com/minio/highwayhash v1.0.4 // indirect
-	github.com/nats-io/jwt/v2 v2.8.2 // indirect
-	github.com/nats-io/nats-server/v2 v2.15.2 // indirect
-	github.com/nats-io/nkeys v0.4.16 // indirect
+	github.com/klauspost/compress v1.21.1 // indirect
+	github.com/nats-io/nkeys v1.0.0 // indirect
 	github.com/nats-io/nuid v1.0.1 // indirect
-	golang.org/x/crypto v0.58.0 // indirect
-	golang.org/x/time v0.16.0 // indirect
+	golang.org/x/crypto v0.62.0 // indirect
 )
 
 replace petiole => ../..

@@ -33,7 +33,7 @@ func invitation(name string) registry.Request {
 // join redeems an invitation for a new device, and returns an option that gives an edge that
 // device's key.
 func join(b *registry.Registry, i registry.Invited) func(*link.EdgeOptions) {
-	device := must(nkeys.CreateUser())
+	device := must(nkeys.CreateUser(nkeys.AlgEd25519))
 	must(b.Join(must(device.PublicKey()), i.Secret.String()))
 	return func(o *link.EdgeOptions) { o.Device, o.Config.Auth = device, auth.Login{} }
 }
@@ -168,7 +168,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 // refusal must not keep the edge from trying the other nodes.
 func TestStaleRefusal(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
-		device := must(nkeys.CreateUser())
+		device := must(nkeys.CreateUser(nkeys.AlgEd25519))
 		enter := func() {
 			must(r.tracker(0).Join(must(device.PublicKey()), must(r.tracker(0).Invite(invitation("shop")))[0].Secret.String()))
 		}

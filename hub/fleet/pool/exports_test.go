@@ -357,7 +357,7 @@ func TestEdgesOfTwoClusters(t *testing.T) {
 func TestStreamMovesToAnotherCluster(t *testing.T) {
 	simulateAs(t, nodetest.Options{Name: "north", Gateways: []string{"south"}}, func(t *testing.T, north *rig) {
 		south := start(t, nodetest.Options{Name: "south", Gateways: []string{"north"}, Net: north.net})
-		device := must(nkeys.CreateUser())
+		device := must(nkeys.CreateUser(nkeys.AlgEd25519))
 		sameDevice := func(o *link.EdgeOptions) { o.Device = device }
 		deliver := func(r *rig) {
 			e := r.edge("shop", 0, sameDevice)

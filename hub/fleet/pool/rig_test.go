@@ -168,7 +168,7 @@ func (r *rig) edge(name string, node int, mods ...func(*link.EdgeOptions)) *edge
 			URLs: r.hubs[node].Advertise, Name: name, Auth: auth.Login{User: "edge", Password: "pw"},
 			TLS: auth.ClientTLS{Pinned: r.hubs[node].Hub.Fingerprint()}, Exports: []transfer.Export{{Stream: "POS", To: "SALES"}},
 		},
-		Device: must(nkeys.CreateUser()), Sources: e, States: states{&e.states}, Transport: &quic.Transport{Network: &simnet.Override{UDP: r.socket}},
+		Device: must(nkeys.CreateUser(nkeys.AlgEd25519)), Sources: e, States: states{&e.states}, Transport: &quic.Transport{Network: &simnet.Override{UDP: r.socket}},
 	}
 	for _, mod := range mods {
 		mod(&o)

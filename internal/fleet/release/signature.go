@@ -23,7 +23,7 @@ type Signed struct {
 
 // NewKey returns a new signing key, and the public key that edges get.
 func NewKey() (seed []byte, public string, err error) {
-	pair, err := nkeys.CreateOperator()
+	pair, err := nkeys.CreateOperator(nkeys.AlgEd25519)
 	if err != nil {
 		return nil, "", err
 	}

@@ -133,7 +133,7 @@ func TestReloadLeavesClientsKnownByCertificate(t *testing.T) {
 // "+" means that the client is admitted. A reload without changes must keep an admitted client
 // connected.
 func TestWhichCredentialsCount(t *testing.T) {
-	pair, err := nkeys.CreateUser()
+	pair, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	check(t, err)
 	known, err := pair.PublicKey()
 	check(t, err)

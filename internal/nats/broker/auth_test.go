@@ -19,11 +19,11 @@ import (
 func TestAuth(t *testing.T) {
 	hash, err := bcrypt.GenerateFromPassword([]byte("hashed"), bcrypt.MinCost)
 	check(t, err)
-	kp, err := nkeys.CreateUser()
+	kp, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	check(t, err)
 	pub, err := kp.PublicKey()
 	check(t, err)
-	other, err := nkeys.CreateUser()
+	other, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	check(t, err)
 	s := run(t, Options{
 		AuthToken: "tok", AuthTimeout: time.Minute,

@@ -210,7 +210,7 @@ func TestReconsider(t *testing.T) {
 }
 
 func TestLoginIsSigned(t *testing.T) {
-	pair, err := nkeys.CreateUser()
+	pair, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	check(t, err)
 	key, err := pair.PublicKey()
 	check(t, err)

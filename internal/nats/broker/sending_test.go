@@ -18,7 +18,7 @@ import (
 )
 
 func TestSenderHeadersNameOnlyVerifiedUsers(t *testing.T) {
-	pair, err := nkeys.CreateUser()
+	pair, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	check(t, err)
 	key, _ := pair.PublicKey()
 	users := []User{{Name: "Jörg", Password: "p"}, {NKey: key}, {Name: "CN=panel"}}

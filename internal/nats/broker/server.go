@@ -122,7 +122,7 @@ func New(opts Options) (*Server, error) {
 	}
 	var seed [32]byte
 	rand.Read(seed[:])
-	kp, err := nkeys.FromRawSeed(nkeys.PrefixByteServer, seed[:]) // unlike nkeys.CreateServer, this postpones the slow key derivation
+	kp, err := nkeys.FromRawSeed(nkeys.PrefixByteServer, nkeys.AlgEd25519, seed[:]) // unlike nkeys.CreateServer, this postpones the slow key derivation
 	if err != nil {
 		return nil, fmt.Errorf("make server id: %w", err)
 	}

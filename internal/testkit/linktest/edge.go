@@ -294,7 +294,7 @@ func (m *States) Copy() map[string][]byte {
 // Device returns a new device key.
 func Device(t testing.TB) nkeys.KeyPair {
 	t.Helper()
-	kp, err := nkeys.CreateUser()
+	kp, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@
 package optest
 
 import (
+	"crypto/rand"
 	"os"
 	"path/filepath"
 	"testing"
@@ -11,10 +12,22 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// Pair returns a new key pair and its public key.
-func Pair(t testing.TB, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, string) {
+// Pair returns a new key pair of a kind, and its public key. Its algorithm is Ed25519, or X25519 for a curve key.
+func Pair(t testing.TB, kind nkeys.PrefixByte) (nkeys.KeyPair, string) {
 	t.Helper()
-	pair, err := create()
+	var seed [32]byte
+	rand.Read(seed[:])
+	return PairOfSeed(t, kind, seed)
+}
+
+// PairOfSeed is like [Pair], and returns the same pair for the same seed.
+func PairOfSeed(t testing.TB, kind nkeys.PrefixByte, seed [32]byte) (nkeys.KeyPair, string) {
+	t.Helper()
+	algorithm := nkeys.AlgEd25519
+	if kind == nkeys.PrefixByteCurve {
+		algorithm = nkeys.AlgX25519
+	}
+	pair, err := nkeys.FromRawSeed(kind, algorithm, seed[:])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +50,7 @@ type Operator struct {
 func NewOperator(t testing.TB, edit ...func(*jwt.OperatorClaims)) *Operator {
 	t.Helper()
 	o := &Operator{t: t}
-	o.pair, o.Key = Pair(t, nkeys.CreateOperator)
+	o.pair, o.Key = Pair(t, nkeys.PrefixByteOperator)
 	c := jwt.NewOperatorClaims(o.Key)
 	c.Name = "OP"
 	for _, fn := range edit {
@@ -63,7 +76,7 @@ type Account struct {
 func (o *Operator) Account(name string, edit ...func(*jwt.AccountClaims)) *Account {
 	o.t.Helper()
 	a := &Account{o: o}
-	a.Pair, a.Key = Pair(o.t, nkeys.CreateAccount)
+	a.Pair, a.Key = Pair(o.t, nkeys.PrefixByteAccount)
 	a.Claims = jwt.NewAccountClaims(a.Key)
 	a.Claims.Name = name
 	a.Edit(edit...)
@@ -99,7 +112,7 @@ func (a *Account) SignedBy(signer nkeys.KeyPair, name string, edit ...func(*jwt.
 	t := a.o.t
 	t.Helper()
 	u := &User{t: t}
-	u.Pair, u.Key = Pair(t, nkeys.CreateUser)
+	u.Pair, u.Key = Pair(t, nkeys.PrefixByteUser)
 	c := jwt.NewUserClaims(u.Key)
 	c.Name = name
 	if key, err := signer.PublicKey(); err != nil || key != a.Key {

@@ -50,7 +50,7 @@ func signed(pair nkeys.KeyPair, account string, text []byte) (string, bool) {
 // package, or yields options that the broker accepts.
 func FuzzAccount(f *testing.F) {
 	op := optest.NewOperator(f)
-	pair, key := optest.Pair(f, nkeys.CreateOperator)
+	pair, key := optest.Pair(f, nkeys.PrefixByteOperator)
 	trust := NewTrust(nil, []string{key})
 	other := op.Account("OTHER", func(c *jwt.AccountClaims) { c.Exports.Add(&jwt.Export{Subject: "a.>", Type: jwt.Stream}) })
 	f.Add(payload(f, other.JWT))
@@ -86,7 +86,7 @@ func FuzzAccount(f *testing.F) {
 // FuzzUser checks that a user signed by a scoped key gets no subject outside the scope.
 func FuzzUser(f *testing.F) {
 	op := optest.NewOperator(f)
-	signer, key := optest.Pair(f, nkeys.CreateAccount)
+	signer, key := optest.Pair(f, nkeys.PrefixByteAccount)
 	scope := jwt.NewUserScope()
 	scope.Key = key
 	scope.Template.Pub.Allow.Add("kv.{{tag(bucket)}}.>")

@@ -46,7 +46,7 @@ func says(err error, text string) bool {
 }
 
 func TestTrust(t *testing.T) {
-	signing, signingKey := optest.Pair(t, nkeys.CreateOperator)
+	signing, signingKey := optest.Pair(t, nkeys.PrefixByteOperator)
 	lax := optest.NewOperator(t, func(c *jwt.OperatorClaims) { c.SigningKeys.Add(signingKey) })
 	other := optest.NewOperator(t)
 	strict := optest.NewOperator(t, func(c *jwt.OperatorClaims) {
@@ -114,8 +114,8 @@ func admit(t testing.TB, a *Account, u *optest.User, now time.Time, edit ...func
 
 func TestAdmit(t *testing.T) {
 	op := optest.NewOperator(t)
-	signing, signingKey := optest.Pair(t, nkeys.CreateAccount)
-	unknown, _ := optest.Pair(t, nkeys.CreateAccount)
+	signing, signingKey := optest.Pair(t, nkeys.PrefixByteAccount)
+	unknown, _ := optest.Pair(t, nkeys.PrefixByteAccount)
 	made := op.Account("APP", func(c *jwt.AccountClaims) {
 		c.SigningKeys.Add(signingKey)
 		c.DefaultPermissions.Pub.Allow.Add("by.default")
@@ -219,7 +219,7 @@ func TestLimitsOfUsers(t *testing.T) {
 
 func TestScopes(t *testing.T) {
 	op := optest.NewOperator(t)
-	signer, key := optest.Pair(t, nkeys.CreateAccount)
+	signer, key := optest.Pair(t, nkeys.PrefixByteAccount)
 	scope := jwt.NewUserScope()
 	scope.Key, scope.Role = key, "till"
 	made := op.Account("SHOP", func(c *jwt.AccountClaims) {
@@ -266,7 +266,7 @@ func TestScopes(t *testing.T) {
 
 func TestNamesStayOneToken(t *testing.T) {
 	op := optest.NewOperator(t)
-	signer, key := optest.Pair(t, nkeys.CreateAccount)
+	signer, key := optest.Pair(t, nkeys.PrefixByteAccount)
 	scope := jwt.NewUserScope()
 	scope.Key = key
 	scope.Template.Sub.Allow.Add("users.{{name()}}")
@@ -289,7 +289,7 @@ func TestNamesStayOneToken(t *testing.T) {
 // An account's name is the same for all its users, so it may have several tokens.
 func TestAccountNamesKeepTheirDots(t *testing.T) {
 	op := optest.NewOperator(t)
-	signer, key := optest.Pair(t, nkeys.CreateAccount)
+	signer, key := optest.Pair(t, nkeys.PrefixByteAccount)
 	scope := jwt.NewUserScope()
 	scope.Key = key
 	scope.Template.Sub.Allow.Add("{{account-name()}}.{{name()}}")
@@ -382,7 +382,7 @@ func old(im jwt.Import, to jwt.Subject) jwt.Import {
 
 func TestView(t *testing.T) {
 	op := optest.NewOperator(t)
-	signer, signingKey := optest.Pair(t, nkeys.CreateAccount)
+	signer, signingKey := optest.Pair(t, nkeys.PrefixByteAccount)
 	now := time.Now()
 	importer := op.Account("IMPORTER")
 	exporter := op.Account("EXPORTER", func(c *jwt.AccountClaims) {
@@ -419,7 +419,7 @@ func TestView(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 	later := now.Add(time.Hour).Unix()
-	stranger, _ := optest.Pair(t, nkeys.CreateAccount)
+	stranger, _ := optest.Pair(t, nkeys.PrefixByteAccount)
 	stream := accounts.Import{Account: exporter.Key, Subject: "private.a", Activated: true}
 	for name, c := range map[string]struct {
 		im    jwt.Import

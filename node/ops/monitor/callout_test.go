@@ -15,7 +15,7 @@ import (
 
 // TestCalloutEvents checks the events for clients that an authorization service admits or refuses.
 func TestCalloutEvents(t *testing.T) {
-	key, err := nkeys.CreateAccount()
+	key, err := nkeys.CreateAccount(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

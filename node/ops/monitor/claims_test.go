@@ -20,6 +20,7 @@ import (
 	"petiole/internal/nats/access/accounts"
 	"petiole/internal/nats/access/resolver"
 	"petiole/internal/nats/broker"
+	"petiole/internal/testkit/optest"
 	"petiole/internal/testkit/testwait"
 	"petiole/node/ops/monitor"
 )
@@ -30,16 +31,9 @@ type actor struct {
 	key string
 }
 
-func newActor(t *testing.T, create func() (nkeys.KeyPair, error)) actor {
+func newActor(t *testing.T, kind nkeys.PrefixByte) actor {
 	t.Helper()
-	pair, err := create()
-	if err != nil {
-		t.Fatal(err)
-	}
-	key, err := pair.PublicKey()
-	if err != nil {
-		t.Fatal(err)
-	}
+	pair, key := optest.Pair(t, kind)
 	return actor{pair, key}
 }
 
@@ -83,8 +77,8 @@ func (o *operator) Update(account string) error {
 func TestClaimsRequests(t *testing.T) {
 	for _, kind := range []string{"full", "cache", "memory"} {
 		t.Run(kind, func(t *testing.T) {
-			op, signer, stranger := newActor(t, nkeys.CreateOperator), newActor(t, nkeys.CreateOperator), newActor(t, nkeys.CreateOperator)
-			sys, app, other := newActor(t, nkeys.CreateAccount), newActor(t, nkeys.CreateAccount), newActor(t, nkeys.CreateAccount)
+			op, signer, stranger := newActor(t, nkeys.PrefixByteOperator), newActor(t, nkeys.PrefixByteOperator), newActor(t, nkeys.PrefixByteOperator)
+			sys, app, other := newActor(t, nkeys.PrefixByteAccount), newActor(t, nkeys.PrefixByteAccount), newActor(t, nkeys.PrefixByteAccount)
 			account := func(a actor, change func(*jwt.AccountClaims)) *jwt.AccountClaims {
 				c := jwt.NewAccountClaims(a.key)
 				if change != nil {
@@ -92,7 +86,7 @@ func TestClaimsRequests(t *testing.T) {
 				}
 				return c
 			}
-			deputy := newActor(t, nkeys.CreateAccount) // signs the users of the system account
+			deputy := newActor(t, nkeys.PrefixByteAccount) // signs the users of the system account
 			sysJWT, appJWT := signer.sign(t, account(sys, func(c *jwt.AccountClaims) { c.SigningKeys.Add(deputy.key) })), signer.sign(t, account(app, nil))
 			named := strings.NewReplacer(sysJWT, "<SYS>", appJWT, "<APP>", op.key, "OP", signer.key, "SIGNER", stranger.key, "STRANGER", sys.key, "SYS", app.key, "APP", other.key, "OTHER")
 			deletion := func(by actor, subject string, accounts any) string {
@@ -145,7 +139,7 @@ func TestClaimsRequests(t *testing.T) {
 			ask("push an expired one", update, signer.sign(t, account(other, func(c *jwt.AccountClaims) { c.Expires = 1 })))
 			ask("list", "REQ.CLAIMS.LIST", "")
 			ask("look up", "REQ.ACCOUNT."+app.key+".CLAIMS.LOOKUP", "")
-			ask("look up an unknown one", "REQ.ACCOUNT."+newActor(t, nkeys.CreateAccount).key+".CLAIMS.LOOKUP", "")
+			ask("look up an unknown one", "REQ.ACCOUNT."+newActor(t, nkeys.PrefixByteAccount).key+".CLAIMS.LOOKUP", "")
 			r.expect("pack", strings.Join(pack(t, nc, named), " "))
 			const remove = "REQ.CLAIMS.DELETE"
 			ask("delete nothing", remove, "")
@@ -259,7 +253,7 @@ func claimsOracle(t *testing.T, kind, op, sys, sysJWT string, deputy actor) *nat
 	s := &server{t: t, dir: dir}
 	s.startOracle(conf)
 	t.Cleanup(s.stop)
-	user := newActor(t, nkeys.CreateUser)
+	user := newActor(t, nkeys.PrefixByteUser)
 	claims := jwt.NewUserClaims(user.key)
 	claims.IssuerAccount = sys
 	text := deputy.sign(t, claims)

@@ -237,7 +237,7 @@ func WriteBaseline(ctx context.Context, o Options, times int) error {
 				bases[name] = Baseline{}
 			}
 			bases[name].Merge(name, results)
-			about := fmt.Sprintf("Outcomes of the suite %s of %s v1.55.0 on nats-server v2.15.2, %d runs: pass means each time.", name, Module, n+1)
+			about := fmt.Sprintf("Outcomes of the suite %s of %s v1.56.0 on nats-server v2.15.4, %d runs: pass means each time.", name, Module, n+1)
 			if err := bases[name].Write(dir, name, about); err != nil {
 				return err
 			}

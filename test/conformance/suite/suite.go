@@ -217,42 +217,51 @@ func buildServer(ctx context.Context, kind tester.Kind, to string) error {
 	if err != nil {
 		return err
 	}
-	pkg := "github.com/nats-io/nats-server/v2"
-	if kind != tester.NATSServer {
-		dir, pkg = filepath.Join(dir, "..", ".."), "./cmd/"+string(kind)
+	if kind == tester.NATSServer {
+		return command(ctx, filepath.Join(dir, "..", "peer"), "go", "build", "-o", to, "github.com/nats-io/nats-server/v2")
 	}
-	return command(ctx, dir, "go", "build", "-o", to, pkg)
+	return command(ctx, filepath.Join(dir, "..", ".."), "go", "build", "-o", to, "./cmd/"+string(kind))
 }
 
-// fetch downloads the nats.go module and copies it to the directory to. The copy is needed because
-// the module cache is read-only.
+// fetch copies the nats.go module to the directory to, and prepares it for the build of its suites.
 func fetch(ctx context.Context, to string) error {
 	dir, err := root(ctx)
 	if err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "go", "mod", "download", "-json", Module)
-	cmd.Dir, cmd.Stderr = dir, os.Stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return fmt.Errorf("go mod download %s: %w", Module, err)
+	if err := copyModule(ctx, dir, Module, to); err != nil {
+		return err
 	}
-	var m struct{ Dir string }
-	if err := json.Unmarshal(out, &m); err != nil {
-		return fmt.Errorf("go mod download %s: %w", Module, err)
-	}
-	if err := copyTree(m.Dir, to); err != nil {
+	if err := copyModule(ctx, dir, testerModule, filepath.Join(to, "ntf")); err != nil {
 		return err
 	}
 	return standAlone(to)
 }
 
+// copyModule downloads a module in the version that the one in dir requires, and copies it to the directory to.
+// The copy is needed because the module cache is read-only.
+func copyModule(ctx context.Context, dir, module, to string) error {
+	cmd := exec.CommandContext(ctx, "go", "mod", "download", "-json", module)
+	cmd.Dir, cmd.Stderr = dir, os.Stderr
+	out, err := cmd.Output()
+	if err != nil {
+		return fmt.Errorf("go mod download %s: %w", module, err)
+	}
+	var m struct{ Dir string }
+	if err := json.Unmarshal(out, &m); err != nil {
+		return fmt.Errorf("go mod download %s: %w", module, err)
+	}
+	return copyTree(m.Dir, to)
+}
+
+// testerModule has the protocol between the suites and their tester, and a tester in its top package.
+const testerModule = "github.com/synadia-io/orbit.go/ntf"
+
 // standalone is the base name of the go.mod file with which the suites are built; see standAlone.
 const standalone = "go_standalone"
 
-// fallback is the source of a stub that replaces a dependency of the suites. Their TestMain uses
-// that dependency to start a tester of its own if it is not given one. The real dependency contains
-// all of nats-server, which is slow to build and to start.
+// fallback is the source of a stub for the top package of testerModule. The suites' TestMain uses that package
+// to start a tester if it is not given one. The real one contains all of nats-server, which is slow to build and to start.
 const fallback = `package ntf
 
 import (
@@ -269,10 +278,8 @@ func (*Service) Port() int                           { return 0 }
 func (*Service) Close() error                        { return nil }
 `
 
-// standAlone writes a copy of nats.go's go_test.mod in which the stub in the constant fallback
-// replaces the real module.
+// standAlone puts the stub into the copy of testerModule, and writes a copy of nats.go's go_test.mod that uses that copy.
 func standAlone(src string) error {
-	const module = "github.com/synadia-io/orbit.go/ntf"
 	mod, err := os.ReadFile(filepath.Join(src, "go_test.mod"))
 	if err != nil {
 		return err
@@ -281,13 +288,15 @@ func standAlone(src string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.Mkdir(filepath.Join(src, "ntf"), 0o755); err != nil {
-		return err
+	replaced, _ := filepath.Glob(filepath.Join(src, "ntf", "*.go")) // the pattern is valid
+	for _, file := range replaced {
+		if err := os.Remove(file); err != nil {
+			return err
+		}
 	}
 	for name, text := range map[string][]byte{
-		standalone + ".mod": append(mod, "\nreplace "+module+" => ./ntf\n"...),
+		standalone + ".mod": append(mod, "\nreplace "+testerModule+" => ./ntf\n"...),
 		standalone + ".sum": sum,
-		"ntf/go.mod":        []byte("module " + module + "\n"),
 		"ntf/ntf.go":        []byte(fallback),
 	} {
 		if err := os.WriteFile(filepath.Join(src, filepath.FromSlash(name)), text, 0o644); err != nil {

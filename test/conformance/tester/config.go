@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"text/template"
 
-	"github.com/synadia-io/orbit.go/ntf-client/api"
+	"github.com/synadia-io/orbit.go/ntf/api"
 )
 
 // slots lists the configuration blocks for which a request may supply text. The value is true if

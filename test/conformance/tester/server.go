@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/synadia-io/orbit.go/ntf-client/api"
+	"github.com/synadia-io/orbit.go/ntf/api"
 )
 
 // patience is how long a server may take to start, stop or reload.

@@ -1,5 +1,5 @@
 // Package tester implements the protocol by which the test suites of NATS clients request servers:
-// the NATS Testing Framework, github.com/synadia-io/orbit.go/ntf-client v0.0.3. Requests arrive on
+// the NATS Testing Framework, github.com/synadia-io/orbit.go/ntf v0.0.4. Requests arrive on
 // the subjects tester.*. Requests and responses are JSON, and errors use the headers of NATS
 // services. The package starts edge, hub or nats-server as separate processes, each with its own
 // configuration file, directory and ports on 127.0.0.1.
@@ -25,7 +25,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/micro"
-	"github.com/synadia-io/orbit.go/ntf-client/api"
+	"github.com/synadia-io/orbit.go/ntf/api"
 )
 
 // Kind names the program that the tester starts as a server.

@@ -15,7 +15,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/synadia-io/orbit.go/ntf-client/api"
+	"github.com/synadia-io/orbit.go/ntf/api"
 )
 
 // certificates holds the TLS certificates of an instance's servers and clients.

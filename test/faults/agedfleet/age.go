@@ -154,7 +154,7 @@ func decode(record []byte, into any) error {
 
 // replacedLine returns the line of a computer that failed at a time, and was replaced two hours later.
 func replacedLine(at time.Time) (object, error) {
-	pair, err := nkeys.CreateUser()
+	pair, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		return nil, err
 	}

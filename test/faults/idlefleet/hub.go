@@ -100,7 +100,7 @@ func (c *crowd) close() {
 // grow starts and connects edges until there are n, and returns when all their exports run.
 func (c *crowd) grow(ctx context.Context, n int) error {
 	for i := len(c.edges); i < n; i++ {
-		device, err := nkeys.CreateUser()
+		device, err := nkeys.CreateUser(nkeys.AlgEd25519)
 		if err != nil {
 			return err
 		}

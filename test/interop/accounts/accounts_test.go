@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -19,7 +18,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
@@ -133,8 +131,7 @@ func (g generator) pattern() string {
 
 // worlds holds Petiole and nats-server, both started with the same configuration.
 type worlds struct {
-	file   string
-	nats   *server.Server
+	nats   *natsServer
 	node   *node.Node
 	theirs *world
 	ours   *world
@@ -143,23 +140,16 @@ type worlds struct {
 // newWorlds starts both servers, unless both refuse the configuration.
 func newWorlds(t *testing.T, seed uint64, text string) (*worlds, bool) {
 	t.Helper()
-	opts, cfg, ok := load(t, seed, text)
+	file, cfg, ok := load(t, seed, text)
 	if !ok {
 		return nil, false
 	}
-	w := &worlds{file: opts.ConfigFile}
+	w := &worlds{nats: runNATS(t, file)}
 	var err error
-	if w.nats, err = server.NewServer(opts); err != nil {
-		t.Fatal(err)
-	}
-	w.nats.Start()
-	if !w.nats.ReadyForConnections(10 * time.Second) {
-		t.Fatal("nats-server does not start")
-	}
 	if w.node, err = node.Start(node.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
-	w.theirs, w.ours = newWorld(t, w.nats.ClientURL()), newWorld(t, w.node.Broker.ClientURL())
+	w.theirs, w.ours = newWorld(t, w.nats.url), newWorld(t, w.node.Broker.ClientURL())
 	return w, true
 }
 
@@ -168,25 +158,24 @@ func newWorlds(t *testing.T, seed uint64, text string) (*worlds, bool) {
 var acceptedHereOnly = regexp.MustCompile("stream import already exists|import forms a cycle")
 
 // load parses the configuration with both programs. They must agree on whether it is valid.
-func load(t *testing.T, seed uint64, text string) (*server.Options, *config.Config, bool) {
+func load(t *testing.T, seed uint64, text string) (file string, _ *config.Config, ok bool) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "x.conf")
 	if err := os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\n"+text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	opts, theirs := server.ProcessConfigFile(path)
+	theirs := checkWithNATS(t, path)
 	cfg, ours := config.Load(path, config.Edge)
 	if theirs != nil && ours == nil && acceptedHereOnly.MatchString(theirs.Error()) {
-		return nil, nil, false
+		return "", nil, false
 	}
 	if (theirs == nil) != (ours == nil) {
 		t.Fatalf("seed %d: nats-server says %v, Petiole %v, of\n%s", seed, theirs, ours, text)
 	}
 	if ours != nil {
-		return nil, nil, false
+		return "", nil, false
 	}
-	opts.NoLog, opts.NoSigs = true, true
-	return opts, cfg, true
+	return path, cfg, true
 }
 
 func (w *worlds) close() {
@@ -195,7 +184,7 @@ func (w *worlds) close() {
 			nc.Close()
 		}
 	}
-	w.nats.Shutdown()
+	w.nats.Kill()
 	_ = w.node.Stop()
 }
 
@@ -208,15 +197,12 @@ func (w *worlds) live(t *testing.T, g generator, seed uint64, texts []string) {
 		nc := g.IntN(len(names))
 		switch n := g.IntN(10); {
 		case step == 20 && len(texts) > 1:
-			opts, cfg, ok := load(t, seed, texts[1])
+			file, cfg, ok := load(t, seed, texts[1])
 			if !ok {
 				continue
 			}
 			what = "reload:\n" + texts[1]
-			opts.ConfigFile, opts.Port = w.file, w.nats.Addr().(*net.TCPAddr).Port
-			if err := w.nats.ReloadOptions(opts); err != nil {
-				t.Fatal(err)
-			}
+			w.nats.reload(t, file)
 			cfg.Port = w.node.Config().Port
 			if _, err := w.node.Reload(cfg); err != nil {
 				t.Fatal(err)

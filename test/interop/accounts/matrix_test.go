@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"petiole/internal/config"
@@ -297,21 +296,8 @@ func startPetiole(t *testing.T, conf string) (url, id string) {
 
 func startNATS(t *testing.T, conf string) (url, id string) {
 	t.Helper()
-	opts, err := server.ProcessConfigFile(writeConfig(t, conf))
-	if err != nil {
-		t.Fatal(err)
-	}
-	opts.NoLog, opts.NoSigs = true, true
-	s, err := server.NewServer(opts)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.Start()
-	t.Cleanup(s.Shutdown)
-	if !s.ReadyForConnections(10 * time.Second) {
-		t.Fatal("nats-server does not start")
-	}
-	return s.ClientURL(), s.ID()
+	s := runNATS(t, writeConfig(t, conf))
+	return s.url, s.id
 }
 
 // prepareMatrix recreates the stream of the account OWN, and returns that account's state.

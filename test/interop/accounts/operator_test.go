@@ -51,7 +51,7 @@ func operated(t *testing.T) *setting {
 	share(sys, "$SYS.REQ.ACCOUNT.*.INFO")
 
 	// The user of this scoped signing key may read one stream.
-	reader, key := optest.Pair(t, nkeys.CreateAccount)
+	reader, key := optest.Pair(t, nkeys.PrefixByteAccount)
 	scope := jwt.NewUserScope()
 	scope.Key, scope.Role = key, "reader"
 	scope.Template.Sub.Allow.Add("_INBOX.>")

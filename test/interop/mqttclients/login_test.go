@@ -93,7 +93,7 @@ func bearerJWT(t *testing.T, programs rig.Programs) {
 
 // authCallout logs in through a service that knows each client ID's password.
 func authCallout(t *testing.T, programs rig.Programs) {
-	issuer, issuerKey := optest.Pair(t, nkeys.CreateAccount)
+	issuer, issuerKey := optest.Pair(t, nkeys.PrefixByteAccount)
 	e := startEdge(t, programs, false, fmt.Sprintf(`
 		accounts { AUTH { users: [{ user: auth, password: auth }] }, PLANT { jetstream: enabled, users: [{ user: office, password: office }] } }
 		authorization { timeout: 60, auth_callout { issuer: %s, account: AUTH, auth_users: [auth, office] } }`, issuerKey))

@@ -10,7 +10,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"petiole/test/faults/rig"
-	"petiole/test/interop/programs"
 )
 
 // sameSubjects checks that the edge maps topics to the subjects that nats-server maps them to. It
@@ -34,7 +33,7 @@ func sameSubjects(t *testing.T, own rig.Programs) {
 }
 
 func startNatsServer(t *testing.T) (mqttAddr, natsAddr string) {
-	program, err := programs.NatsServer(t.Context())
+	program, err := rig.Peer(t.Context(), "nats-server")
 	check(t, err)
 	dir := t.TempDir()
 	mqttAddr, natsAddr = "127.0.0.1:"+freePort(t), "127.0.0.1:"+freePort(t)

@@ -20,8 +20,8 @@ import (
 )
 
 var (
-	cliFlag    = flag.String("nats", "", "nats CLI binary (default: built from this module's go.mod)")
-	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from this module's go.mod)")
+	cliFlag    = flag.String("nats", "", "nats CLI binary (default: built from test/peer)")
+	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from test/peer)")
 	edgeFlag   = flag.String("edge", "", "edge binary (default: built from this repository)")
 	hubFlag    = flag.String("hub", "", "hub binary (default: built from this repository)")
 	stepsFlag  = flag.String("steps", ".", "run only steps whose name matches this expression; the list of failures is not judged then")
@@ -40,14 +40,10 @@ func TestCLI(t *testing.T) {
 		t.Fatal(err)
 	}
 	bin := t.TempDir()
-	root, err := rig.ModuleRoot()
-	if err != nil {
-		t.Fatal(err)
-	}
 	cli := *cliFlag
 	if cli == "" {
-		cli = filepath.Join(bin, "nats")
-		if err := rig.Build(t.Context(), filepath.Join(root, "test", "interop"), "github.com/nats-io/natscli/nats", cli); err != nil {
+		var err error
+		if cli, err = rig.Peer(t.Context(), "nats"); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -20,8 +20,8 @@ import (
 )
 
 var (
-	nscFlag    = flag.String("nsc", "", "nsc binary (default: built from this module's go.mod)")
-	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from this module's go.mod)")
+	nscFlag    = flag.String("nsc", "", "nsc binary (default: built from test/peer)")
+	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from test/peer)")
 	edgeFlag   = flag.String("edge", "", "edge binary (default: built from this repository)")
 	baseFlag   = flag.Bool("baseline-only", false, "run against nats-server only")
 )
@@ -35,12 +35,8 @@ func TestOperator(t *testing.T) {
 	bin := t.TempDir()
 	tool := *nscFlag
 	if tool == "" {
-		root, err := rig.ModuleRoot()
-		if err != nil {
-			t.Fatal(err)
-		}
-		tool = filepath.Join(bin, "nsc")
-		if err := rig.Build(t.Context(), filepath.Join(root, "test", "interop"), "github.com/nats-io/nsc/v2", tool); err != nil {
+		var err error
+		if tool, err = rig.Peer(t.Context(), "nsc"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -240,7 +236,7 @@ func (s *site) expiring(d time.Duration) nats.Option {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	user, err := nkeys.CreateUser()
+	user, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -4,17 +4,19 @@
 package transforms
 
 import (
+	"bytes"
+	"encoding/gob"
 	"flag"
 	"math/rand/v2"
+	"os/exec"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 
-	"github.com/nats-io/nats-server/v2/server"
-
 	"petiole/internal/base/subject"
 	"petiole/internal/base/subject/transform"
+	"petiole/test/faults/rig"
 )
 
 var (
@@ -125,37 +127,56 @@ func (g generator) subject(source string) string {
 // accepts: negative numbers, and an empty delimiter.
 var refusedHereOnly = regexp.MustCompile(`\$-|[(,]\s*-\d|(?i:split)\s*\([^)]*,\s*\)`)
 
-// theirs maps a subject with nats-server's code. panics reports that this code panicked, so that
-// the caller can skip the case.
-func theirs(source, destination, subj string) (to string, matches bool, err error, panics bool) {
-	defer func() { panics = recover() != nil }()
-	if err := server.ValidateMapping(source, destination); err != nil {
-		return "", false, err, false
+// question and answer are those of test/peer/mapper.
+type (
+	question struct{ Source, Destination, Subject string }
+	answer   struct {
+		To, Refusal     string
+		Matches, Panics bool
 	}
-	tr, err := server.NewSubjectTransform(source, destination)
+)
+
+// askNatsServer maps the subjects with nats-server's code.
+func askNatsServer(t *testing.T, questions []question) (answers []answer) {
+	t.Helper()
+	mapper, err := rig.Peer(t.Context(), "mapper")
 	if err != nil {
-		return "", false, err, false
+		t.Fatal(err)
 	}
-	to, err = tr.Match(subj)
-	return to, err == nil, nil, false
+	var in bytes.Buffer
+	if err := gob.NewEncoder(&in).Encode(questions); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), mapper)
+	cmd.Stdin, cmd.Stderr = &in, t.Output()
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := gob.NewDecoder(bytes.NewReader(out)).Decode(&answers); err != nil || len(answers) != len(questions) {
+		t.Fatalf("%d answers to %d questions: %v", len(answers), len(questions), err)
+	}
+	return answers
 }
 
 func TestSameMappings(t *testing.T) {
 	g := generator{rand.New(rand.NewPCG(*seed, 0))}
-	mapped, refused := 0, 0
+	var questions []question
 	for range *cases {
 		source := g.source()
-		destination := g.destination(source)
-		subj := g.subject(source)
-		if !subject.Valid(subj) || subject.HasWildcard(subj) {
+		q := question{source, g.destination(source), g.subject(source)}
+		if subject.Valid(q.Subject) && !subject.HasWildcard(q.Subject) {
+			questions = append(questions, q)
+		}
+	}
+	mapped, refused := 0, 0
+	for i, want := range askNatsServer(t, questions) {
+		if want.Panics {
 			continue
 		}
-		want, matches, wantErr, panics := theirs(source, destination, subj)
-		if panics {
-			continue
-		}
+		source, destination, subj := questions[i].Source, questions[i].Destination, questions[i].Subject
 		tr, err := transform.New(source, destination)
-		if err != nil || wantErr != nil {
+		if err != nil || want.Refusal != "" {
 			refused++
 			if refusedHereOnly.MatchString(destination) && err != nil {
 				continue
@@ -163,8 +184,8 @@ func TestSameMappings(t *testing.T) {
 			// If a mapping has several mistakes, each implementation may report a different one. So
 			// compare the error texts only for mappings that are too simple for that.
 			one := subject.Valid(source) && strings.Count(strings.TrimSuffix(destination, ".>"), ".") == 0
-			if err == nil || wantErr == nil || one && err.Error() != wantErr.Error() {
-				t.Errorf("%q to %q: %v, nats-server: %v", source, destination, err, wantErr)
+			if err == nil || want.Refusal == "" || one && err.Error() != want.Refusal {
+				t.Errorf("%q to %q: %v, nats-server: %v", source, destination, err, want.Refusal)
 			}
 			continue
 		}
@@ -172,11 +193,11 @@ func TestSameMappings(t *testing.T) {
 			continue
 		}
 		got, ok := tr.Apply(subj)
-		if !subject.Valid(want) { // skip the case if nats-server's result is not a valid subject, as when a token consists only of separators
+		if !subject.Valid(want.To) { // skip the case if nats-server's result is not a valid subject, as when a token consists only of separators
 			continue
 		}
-		if got != want || ok != matches {
-			t.Errorf("%q to %q: %q becomes %q (%v), with nats-server %q (%v)", source, destination, subj, got, ok, want, matches)
+		if got != want.To || ok != want.Matches {
+			t.Errorf("%q to %q: %q becomes %q (%v), with nats-server %q (%v)", source, destination, subj, got, ok, want.To, want.Matches)
 		}
 		mapped++
 	}

@@ -46,7 +46,7 @@ func (s supplies) build(ctx context.Context) error {
 	}
 	source := s.path("source")
 	actions := []steps.Action{
-		steps.Go(s.root+"/test/interop", "build", "-o", s.path("nats"), "github.com/nats-io/natscli/nats"),
+		steps.Go(s.root+"/test/peer", "build", "-o", s.path("nats"), "github.com/nats-io/natscli/nats"),
 		steps.Go(s.root+"/packaging", "run", ".", "-new-key", s.path("key")),
 		func(ctx context.Context) error { return rig.Unpack(ctx, steps.FormerCommit, source) },
 		steps.Pack(source, former, s.path(former)),

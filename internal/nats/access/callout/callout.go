@@ -50,7 +50,7 @@ func NewServer(id jwt.ServerID, key nkeys.KeyPair) (*Server, error) {
 	if id.ID, err = key.PublicKey(); err != nil {
 		return nil, fmt.Errorf("key for authorization requests: %w", err)
 	}
-	box, err := nkeys.CreateCurveKeys()
+	box, err := nkeys.CreateCurveKeys(nkeys.AlgX25519)
 	if err != nil {
 		return nil, fmt.Errorf("make a key for encrypted authorization requests: %w", err)
 	}
@@ -79,7 +79,7 @@ type Request struct {
 // Ask builds the authorization request for a login. The parameter until is the time at which the
 // request expires.
 func (s *Server) Ask(to Service, login Login, until time.Time) (*Request, error) {
-	pair, err := nkeys.CreateUser()
+	pair, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		return nil, fmt.Errorf("make a key for the client: %w", err)
 	}

@@ -9,21 +9,9 @@ import (
 
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
-)
 
-// pair returns a new key pair and its public key.
-func pair(t testing.TB, make func() (nkeys.KeyPair, error)) (nkeys.KeyPair, string) {
-	t.Helper()
-	kp, err := make()
-	if err != nil {
-		t.Fatal(err)
-	}
-	pub, err := kp.PublicKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return kp, pub
-}
+	"petiole/internal/testkit/optest"
+)
 
 // service answers requests, and makes the mistakes that a test configures.
 type service struct {
@@ -79,7 +67,7 @@ func either(a, b nkeys.KeyPair) nkeys.KeyPair {
 
 func newServer(t testing.TB) *Server {
 	t.Helper()
-	key, _ := pair(t, nkeys.CreateServer)
+	key, _ := optest.Pair(t, nkeys.PrefixByteServer)
 	s, err := NewServer(jwt.ServerID{Name: "shop", Host: "0.0.0.0", Version: "2.15.2"}, key)
 	if err != nil {
 		t.Fatal(err)
@@ -97,8 +85,8 @@ func ask(t testing.TB, s *Server, to Service) *Request {
 }
 
 func TestRequest(t *testing.T) {
-	_, issuer := pair(t, nkeys.CreateAccount)
-	box, xkey := pair(t, nkeys.CreateCurveKeys)
+	_, issuer := optest.Pair(t, nkeys.PrefixByteAccount)
+	box, xkey := optest.Pair(t, nkeys.PrefixByteCurve)
 	login := Login{
 		Client:  jwt.ClientInformation{Host: "127.0.0.1", ID: 7, User: "till", Kind: "Client", Type: "nats"},
 		Connect: jwt.ConnectOptions{Username: "till", Password: "7", Name: "till 3", Lang: "go", Protocol: 1},
@@ -145,20 +133,20 @@ func TestRequest(t *testing.T) {
 }
 
 func TestBadXKeyIsNoPanic(t *testing.T) {
-	_, issuer := pair(t, nkeys.CreateAccount)
+	_, issuer := optest.Pair(t, nkeys.PrefixByteAccount)
 	if _, err := newServer(t).Ask(Service{Issuer: issuer, XKey: strings.Repeat("X", 200)}, Login{}, time.Now()); err == nil {
 		t.Error("a request is encrypted for what is no key")
 	}
 }
 
 func TestAnswer(t *testing.T) {
-	key, issuer := pair(t, nkeys.CreateAccount)
-	signing, signingPub := pair(t, nkeys.CreateAccount)
-	other, otherPub := pair(t, nkeys.CreateAccount)
-	box, xkey := pair(t, nkeys.CreateCurveKeys)
-	foreign, _ := pair(t, nkeys.CreateCurveKeys)
-	_, somebody := pair(t, nkeys.CreateUser)
-	_, elsewhere := pair(t, nkeys.CreateServer)
+	key, issuer := optest.Pair(t, nkeys.PrefixByteAccount)
+	signing, signingPub := optest.Pair(t, nkeys.PrefixByteAccount)
+	other, otherPub := optest.Pair(t, nkeys.PrefixByteAccount)
+	box, xkey := optest.Pair(t, nkeys.PrefixByteCurve)
+	foreign, _ := optest.Pair(t, nkeys.PrefixByteCurve)
+	_, somebody := optest.Pair(t, nkeys.PrefixByteUser)
+	_, elsewhere := optest.Pair(t, nkeys.PrefixByteServer)
 	hourAgo := time.Now().Add(-time.Hour).Unix()
 
 	plain := Service{Issuer: issuer}
@@ -222,7 +210,7 @@ func TestAnswer(t *testing.T) {
 
 // A response cannot be used twice, or at another server.
 func TestAnswerServesOnce(t *testing.T) {
-	key, issuer := pair(t, nkeys.CreateAccount)
+	key, issuer := optest.Pair(t, nkeys.PrefixByteAccount)
 	s, twin := newServer(t), newServer(t)
 	first, second := ask(t, s, Service{Issuer: issuer}), ask(t, s, Service{Issuer: issuer})
 	answer := service{key: key}.respond(t, first)
@@ -239,7 +227,7 @@ func TestAnswerServesOnce(t *testing.T) {
 }
 
 func TestRefusal(t *testing.T) {
-	key, issuer := pair(t, nkeys.CreateAccount)
+	key, issuer := optest.Pair(t, nkeys.PrefixByteAccount)
 	r := ask(t, newServer(t), Service{Issuer: issuer})
 	var no *RefusedError
 	_, err := r.Read(service{key: key, answer: func(a *jwt.AuthorizationResponseClaims) { a.Jwt, a.Error = "", "closed" }}.respond(t, r))
@@ -256,8 +244,8 @@ func TestRefusal(t *testing.T) {
 
 // FuzzAnswer checks that every accepted response is one that the issuer signed for this request.
 func FuzzAnswer(f *testing.F) {
-	key, issuer := pair(f, nkeys.CreateAccount)
-	other, _ := pair(f, nkeys.CreateAccount)
+	key, issuer := optest.Pair(f, nkeys.PrefixByteAccount)
+	other, _ := optest.Pair(f, nkeys.PrefixByteAccount)
 	s := newServer(f)
 	r := ask(f, s, Service{Issuer: issuer})
 	right := service{key: key}.respond(f, r)

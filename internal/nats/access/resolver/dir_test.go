@@ -21,7 +21,7 @@ import (
 // newKey returns the public key of a new account.
 func newKey(t testing.TB) string {
 	t.Helper()
-	kp, err := nkeys.CreateAccount()
+	kp, err := nkeys.CreateAccount(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

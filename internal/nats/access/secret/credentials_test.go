@@ -11,11 +11,11 @@ import (
 // newCredentials returns a credentials file as nsc writes it, with the user's key.
 func newCredentials(t testing.TB) (file []byte, id string) {
 	t.Helper()
-	account, err := nkeys.CreateAccount()
+	account, err := nkeys.CreateAccount(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}
-	user, err := nkeys.CreateUser()
+	user, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 var (
 	edgeFlag   = flag.String("edge", "", "edge binary (default: built from this repository)")
 	hubFlag    = flag.String("hub", "", "hub binary (default: built from this repository)")
-	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from this module's go.mod)")
+	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from test/peer)")
 	seedsFlag  = flag.Int("seeds", 25, "seeds that TestSeeds tries")
 )
 

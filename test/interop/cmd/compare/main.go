@@ -60,7 +60,7 @@ func parse(args []string) (*options, error) {
 	fs.IntVar(&o.workers, "workers", 2, "pairs of servers")
 	fs.StringVar(&o.theme, "theme", "", "what seeds are about: traits joined by + (default: any of "+strings.Join(themes, ", ")+")")
 	fs.StringVar(&o.servers.Edge, "edge", "", "edge binary (default: built from this repository)")
-	fs.StringVar(&o.servers.NatsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
+	fs.StringVar(&o.servers.NatsServer, "nats-server", "", "nats-server binary (default: built from test/peer)")
 	fs.BoolVar(&o.pair, "pair", false, "compare a leaf and its hub, with Petiole at either end, with a pair of nats-servers")
 	fs.StringVar(&o.hub, "hub", "", "with -pair: hub binary (default: built from this repository)")
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory for the stores")

@@ -119,7 +119,7 @@ func (l linkEnd) edgesInProcess() (connect func(i int) (*nats.Conn, error), stop
 	}
 	return func(i int) (*nats.Conn, error) {
 		name := fmt.Sprint("edge", i)
-		device, err := nkeys.CreateUser()
+		device, err := nkeys.CreateUser(nkeys.AlgEd25519)
 		if err != nil {
 			return nil, err
 		}

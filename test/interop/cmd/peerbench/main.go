@@ -1,4 +1,4 @@
-// Peerbench compares the performance of Petiole's edge and nats-server v2.15.2. Both get the same
+// Peerbench compares the performance of Petiole's edge and nats-server v2.15.4. Both get the same
 // client (nats.go) and the same cases, on the same machine and disk. They run one at a time in
 // alternating order, each in its own process with an empty store. Peerbench prints one table with
 // the medians of both and their ratio. For a replay's rate it takes nats-server's best run, because some stall.
@@ -102,7 +102,7 @@ func parse(args []string) (options, error) {
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
 	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-*, gateway-*, link-*, replay-* and trickle-* (default: built from this repository)")
 	fs.BoolVar(&o.packaged, "packaged", false, "measure the packages' edge and hub")
-	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
+	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from test/peer)")
 	fs.StringVar(&o.mosquitto, "mosquitto", peerMosquitto, "mosquitto binary, measured with nats-server in the cases mqtt-* and trickle-*")
 	peers := fs.String("peers", "nats-server,petiole", "servers to measure")
 	fs.StringVar(&o.jsonPath, "json", "", "also write every sample to this `file` as JSON (- for standard output instead of the table)")
