@@ -191,6 +191,7 @@ var settings = []setting{
 	}},
 	{"server_tags", restarts, func(c *config.Config) any { return c.Tags }},
 	{"jetstream.domain", restarts, func(c *config.Config) any { return c.JetStream.Domain }},
+	{"feature_flags.js_ack_fc_v2", restarts, func(c *config.Config) any { return c.JetStream.LongAcks }},
 	{"jetstream.limits", restarts, func(c *config.Config) any { return c.JetStream.Limits }},
 	{"jetstream.unique_tag", restarts, func(c *config.Config) any { return c.JetStream.UniqueTag }},
 

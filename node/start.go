@@ -232,6 +232,7 @@ func (n *Node) openStore() error {
 		Server: jetstream.ServerSettings{
 			Domain: cfg.JetStream.Domain, MaxAckPending: limits.MaxAckPending, MaxRequestBatch: limits.MaxRequestBatch, MaxHAAssets: limits.MaxHAAssets,
 		},
+		LongAcks:        cfg.JetStream.LongAcks,
 		CompressExports: cfg.JetStream.CompressExports,
 		Clustered:       n.cluster != nil,
 		BeforeCopy:      n.hooks.BeforeCopy,

@@ -167,6 +167,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"deliver"}, accepts: "a list of " + acceptsDelivery, set: c.deliver, only: only(Hub)},
 		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: only(Hub)},
 		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
+		{names: []string{"feature_flags"}, accepts: "a block { js_ack_fc_v2 }", set: c.featureFlags},
 		{names: []string{"server_tags"}, accepts: "a tag, or a list of tags", set: c.serverTags},
 		{names: []string{"default_js_domain"}, accepts: acceptsDefaultDomains, set: func(d *decoder, v value, _ string) { d.defaultDomains = v }},
 	}
@@ -195,7 +196,6 @@ var topIgnored = map[string]string{
 // topUnsupported are nats-server's top-level keys that Petiole refuses, with
 // what to do instead.
 var topUnsupported = map[string]string{
-	"feature_flags": "remove it",
 	"ocsp":          "remove it: nothing asks an OCSP responder, nor staples its answers; use certificates that expire soon, or `tls { pinned_certs }`",
 	"ocsp_cache":    "remove it: nothing asks an OCSP responder",
 	"proxies":       "remove it: proxies are not known by keys; `proxy_protocol` takes a client's address from one",

@@ -193,6 +193,7 @@ func (e *Engine) recover() error {
 		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake, Trim: e.trimming.Wake,
 		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, LatestRules: e.journal.LatestRules, Skew: e.clock.Skew,
 		MaxPayload: e.o.MaxPayload, SweepSlice: e.o.SweepSlice, Capacity: e.o.capacity, Strict: e.o.replica,
+		LongAcks: e.o.LongAcks, Domain: e.o.Server.Domain,
 	}
 	e.factory.services = service.Env{
 		Log: e.log, Life: e.life, Order: e.order, Clock: e.clock, Meta: e.meta, Space: e.space, Quota: e.accounts.Quota,

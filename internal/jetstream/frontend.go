@@ -1,7 +1,6 @@
 package jetstream
 
 import (
-	"bytes"
 	"encoding/json"
 	"strings"
 	"sync/atomic"
@@ -142,15 +141,15 @@ func (f *frontend) pullConsumer(acc *tenant.Account, streamName, name string, m 
 
 // onFlow handles a client's reply to flow control.
 func (f *frontend) onFlow(acc *tenant.Account, m *broker.Msg) {
-	tokens := bytes.Split(m.Subject, []byte{'.'})
-	if len(tokens) < 5 {
+	streamName, name, ok := consumer.ParseFlow(view(m.Subject))
+	if !ok {
 		return
 	}
-	s, ok := f.streams.find(acc.Name(), string(tokens[2]))
+	s, ok := f.streams.find(acc.Name(), streamName)
 	if !ok {
 		return
 	}
 	if svc := s.serving(); svc != nil {
-		svc.Delivery.FlowReply(string(tokens[3]), m)
+		svc.Delivery.FlowReply(name, m)
 	}
 }

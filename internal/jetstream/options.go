@@ -46,6 +46,8 @@ type Options struct {
 	// [broker.GlobalAccount]. See [Engine.SetAccounts].
 	Accounts map[string]AccountLimits
 	Server   ServerSettings
+	// LongAcks makes consumers name domain and account in the subjects of acknowledgements and flow control.
+	LongAcks bool
 
 	// Limit, if set, keeps the store readable for an earlier program until [Engine.LiftLimit].
 	Limit *formats.Limit

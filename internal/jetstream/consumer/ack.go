@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"petiole/internal/base/subject"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 )
@@ -195,6 +196,21 @@ func ParseAck(subj string) (stream, consumer string, ref AckRef, ok bool) {
 	ref.Time = int64(ts)
 	ref.Pending, _ = parseUint(t[6])
 	return t[0], t[1], ref, ok
+}
+
+// ParseFlow returns the names in the subject of a flow control response. They alias subj.
+//
+//	$JS.FC.<stream>.<consumer>.<id>
+//	$JS.FC.<domain>.<account hash>.<stream>.<consumer>.<id>
+func ParseFlow(subj string) (stream, consumer string, ok bool) {
+	if !strings.HasPrefix(subj, "$JS.FC.") {
+		return "", "", false
+	}
+	n := subject.NumTokens(subj)
+	if n != 5 && n != 7 {
+		return "", "", false
+	}
+	return subject.Token(subj, n-3), subject.Token(subj, n-2), true
 }
 
 // ForeignAck reports whether subj is an acknowledgement that names a domain other than the given one,

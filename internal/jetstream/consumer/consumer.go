@@ -116,6 +116,9 @@ type Env struct {
 	// MaxPayload is the maximum message size if the stream sets none. A consumer with a rate limit
 	// uses the maximum message size as its burst size. 0 means 1 MiB.
 	MaxPayload int
+	// AckScope precedes the stream's name in the subjects of acknowledgements and flow control. It is
+	// "DOMAIN.HASH." for their long form, and empty for the short one.
+	AckScope string
 	// Skew returns how far the wall clock is ahead of the times passed to the machine's methods.
 	// Pauses and Info use the wall clock. nil means no skew.
 	Skew func() time.Duration

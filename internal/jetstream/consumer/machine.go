@@ -71,7 +71,7 @@ type Machine struct {
 	likely    bool           // the filter equals the stream's subjects, so most messages match
 	durable   bool           // the machine emits log records
 	retain    bool           // the stream has interest or work-queue retention, so Sink.Acked must be called
-	ackPrefix []byte         // "$JS.ACK.<stream>.<consumer>."
+	ackPrefix []byte         // "$JS.ACK.<scope><stream>.<consumer>."
 	inactive  int64          // idle time after which the consumer is deleted, including jitter, ns; 0: never
 
 	// The following state is written to the log and to checkpoints.
@@ -167,7 +167,7 @@ func newMachine(name string, cfg *api.ConsumerConfig, created time.Time, env Env
 		m.aheadSize += int(msg.Size())
 		return len(m.ahead) < m.want && m.aheadSize < aheadBytes
 	}
-	m.ackPrefix = []byte("$JS.ACK." + env.Stream.Name + "." + name + ".")
+	m.ackPrefix = []byte("$JS.ACK." + env.AckScope + env.Stream.Name + "." + name + ".")
 	m.run.Name, m.event.Name = name, name
 	m.configure()
 	return m

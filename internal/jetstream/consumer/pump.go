@@ -452,7 +452,7 @@ func (m *Machine) askFlow() {
 		// the same name in another account or domain, where it must acknowledge nothing.
 		id += uint64(m.created.UnixNano())
 	}
-	m.fcID = "$JS.FC." + m.env.Stream.Name + "." + m.name + "." + strconv.FormatUint(id, 36)
+	m.fcID = "$JS.FC." + m.env.AckScope + m.env.Stream.Name + "." + m.name + "." + strconv.FormatUint(id, 36)
 	m.fcSize = m.out
 	h := m.appendRemoved([]byte("NATS/1.0 100 FlowControl Request\r\n"))
 	m.env.Sink.Status(m.cfg.DeliverSubject, m.fcID, append(h, "\r\n"...))
@@ -468,7 +468,7 @@ func (m *Machine) appendRemoved(h []byte) []byte {
 	return append(h, "\r\n"...)
 }
 
-// FlowReply processes a flow control response sent to $JS.FC.<stream>.<consumer>.*. It means that
+// FlowReply processes a flow control response, whose subject [ParseFlow] accepts. It means that
 // the client has processed all earlier deliveries. through is the stream sequence that the response
 // names, or 0. Call Pump afterwards.
 func (m *Machine) FlowReply(now time.Time, subject string, through uint64) {

@@ -35,6 +35,7 @@ type Consumers struct {
 	m          *stream.Machine
 	store      storage.Store
 	replicated bool
+	ackScope   string // see [consumer.Env.AckScope]
 
 	byName   map[string]*Consumer
 	forCopy  map[string]bool     // the consumers that feed mirrors and sources, by name; the value is the setting Direct
@@ -105,6 +106,7 @@ func (cs *Consumers) newConsumer() *Consumer { return &Consumer{sink: sink{disca
 func (cs *Consumers) envOf(c *Consumer) consumer.Env {
 	return consumer.Env{
 		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew, Replicated: cs.replicated,
+		AckScope:      cs.ackScope,
 		LegacyFilters: func() bool { return !cs.m.DropsUnneeded() },
 		Expired:       func() func(*storage.Message) bool { return cs.observer.Expired() }, // only machines that serve clients call this, so the observer is never nil
 	}

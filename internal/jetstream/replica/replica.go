@@ -27,6 +27,7 @@ import (
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/stream"
 	"petiole/internal/nats/access/accounts"
+	"petiole/internal/nats/access/guard"
 	"petiole/storage"
 	"petiole/storage/metadb"
 )
@@ -54,6 +55,9 @@ type Env struct {
 	// Skew and MaxPayload go into [consumer.Env].
 	Skew       func() time.Duration
 	MaxPayload int
+	// LongAcks gives consumers a [consumer.Env.AckScope], which names Domain.
+	LongAcks bool
+	Domain   string
 
 	SweepSlice int   // maximum number of messages that one record examines or removes
 	Capacity   int64 // total file size that can be memory-mapped, in bytes; 0: no limit
@@ -133,6 +137,9 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 	}
 	r.Consumers = newConsumers(env, r.Group, m, store)
 	r.Consumers.replicated, r.erasures.Lasting = r.Replicated, r.Replicated
+	if env.LongAcks {
+		r.Consumers.ackScope = guard.AckScope(env.Domain, r.ID.Account)
+	}
 	m.SetRemovalBatch(env.SweepSlice)
 	r.publishConfig()
 	r.Durable.Set(store.State())

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/base/subject"
+	"petiole/internal/nats/access/guard"
 	"petiole/internal/nats/mqttheader"
 	"petiole/internal/nats/topic"
 	"petiole/internal/nats/wire"
@@ -144,6 +145,7 @@ type leafRouting struct {
 	held        []heldForHub // messages for the hub that came through imports; they are sent once it is known whether a stream stored the message
 
 	// The remaining fields apply only in this publisher's own account.
+	shortAck []byte   // the buffer for a reply subject; see Publisher.leafMsg
 	limited  bool     // only the queue groups listed in the field groups get the message
 	groups   []string // the queue groups that get the message if the field limited is set
 	served   []string // see LeafMsg.Served
@@ -185,10 +187,14 @@ func (p *Publisher) first() *Publisher {
 	return p
 }
 
-// leafMsg returns the current message as leaves see it.
+// leafMsg returns the current message as leaves see it. A delivery of our own consumers always has the short
+// acknowledgement subject there, because a link or a leaf node gives it a scope that leads back to this server.
 func (p *Publisher) leafMsg() *LeafMsg {
 	r := p.ensureLeaves()
 	r.msg = LeafMsg{Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data, Request: p.src.request, Foreign: p.src.foreign, owner: r}
+	if short, ok := guard.AppendUnscopedAck(r.shortAck[:0], p.reply, p.acc.srv.set.Load().Domain); ok {
+		r.shortAck, r.msg.Reply = short, short
+	}
 	return &r.msg
 }
 

@@ -1,6 +1,9 @@
 package guard
 
 import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
 	"strings"
 
 	"petiole/internal/base/subject"
@@ -12,10 +15,42 @@ import (
 //	$JS.ACK.STREAM.CONSUMER.DELIVERIES.SEQ.CONSUMERSEQ.TIME.PENDING
 //	$JS.ACK.DOMAIN.HASH.STREAM.CONSUMER.DELIVERIES.SEQ.CONSUMERSEQ.TIME.PENDING
 //
-// Configurations usually name the short form, but clients get the long one from beyond a leaf node.
+// Configurations usually name the short form, but clients get the long one from beyond a leaf node, and
+// from all consumers of a server with the feature flag js_ack_fc_v2.
 
-// ackTokens is the number of tokens from STREAM to PENDING.
-const ackTokens = 7
+const (
+	ackTokens = 7 // the number of tokens from STREAM to PENDING
+	// accountHashLen is the length of an account's HASH. The HASH that stands for a link or a leaf node is longer.
+	accountHashLen = 8
+	noDomain       = "_"
+)
+
+// AckScope returns "DOMAIN.HASH." for the consumers of an account. The HASH equals nats-server's, because
+// permissions and exports may name it.
+func AckScope(domain, account string) string {
+	const base62 = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
+	sum := sha256.Sum256([]byte(account))
+	hash := sum[:accountHashLen]
+	for i, b := range hash {
+		hash[i] = base62[b%62]
+	}
+	return cmp.Or(domain, noDomain) + "." + string(hash) + "."
+}
+
+// AppendUnscopedAck appends the short form of a reply subject that has an [AckScope] of the domain. It keeps a
+// gateway's prefix. It reports false for any other subject.
+func AppendUnscopedAck(dst, reply []byte, domain string) (_ []byte, wasScoped bool) {
+	ack := Inner(reply)
+	if !HasPrefix(ack, AckPrefix) {
+		return dst, false
+	}
+	outer := reply[:len(reply)-len(ack)]
+	ownDomain := string(subject.Token(ack, 2)) == cmp.Or(domain, noDomain)
+	if !ownDomain || len(subject.Token(ack, 3)) != accountHashLen || bytes.Contains(outer, []byte(LinkPrefix)) {
+		return dst, false
+	}
+	return appendShortAck(append(dst, outer...), ack)
+}
 
 // appendShortAck appends the short form of subj, if that is an acknowledgement in the long form.
 func appendShortAck(dst, subj []byte) (_ []byte, isLong bool) {

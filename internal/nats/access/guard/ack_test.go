@@ -55,3 +55,24 @@ func TestPermitsLinkAck(t *testing.T) {
 		}
 	}
 }
+
+func TestAppendUnscopedAck(t *testing.T) {
+	const rest = "S.C.1.2.3.4.5"
+	own := AckPrefix + AckScope("shop", "$G") + rest
+	for name, c := range map[string]struct{ reply, domain, want string }{
+		"own":               {own, "shop", AckPrefix + rest},
+		"without a domain":  {AckPrefix + AckScope("", "A") + rest, "", AckPrefix + rest},
+		"behind a gateway":  {GatewayPrefix + "c.n." + own, "shop", GatewayPrefix + "c.n." + AckPrefix + rest},
+		"behind a link":     {LinkPrefix + "id.tag." + own, "shop", ""},
+		"of another domain": {own, "hub", ""},
+		"of a leaf node":    {AckPrefix + "shop.TWELVELETTER." + rest, "shop", ""},
+		"short, and alike":  {AckPrefix + "shop.consumer.1.2.3.4.5", "shop", ""},
+		"an inbox":          {"_INBOX.a", "shop", ""},
+		"none":              {"", "", ""},
+	} {
+		got, ok := AppendUnscopedAck(nil, []byte(c.reply), c.domain)
+		if ok != (c.want != "") || ok && string(got) != c.want {
+			t.Errorf("%s: got %q, %v", name, got, ok)
+		}
+	}
+}
