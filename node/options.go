@@ -29,6 +29,7 @@ func brokerOptions(c *config.Config) broker.Options {
 		GitCommit:      Commit(),
 		MaxPayload:     c.MaxPayload,
 		MaxControlLine: c.MaxControlLine,
+		MaxConnectLine: c.MaxConnectLine,
 		MaxPending:     c.MaxPending,
 		MaxConn:        min(c.MaxConnections, clients),
 		MaxSubs:        c.MaxSubs,

@@ -197,6 +197,7 @@ var settings = []setting{
 
 	{"max_payload", applied, func(c *config.Config) any { return c.MaxPayload }},
 	{"max_control_line", applied, func(c *config.Config) any { return c.MaxControlLine }},
+	{"max_connect_line", applied, func(c *config.Config) any { return c.MaxConnectLine }},
 	{"max_connections", applied, func(c *config.Config) any { return c.MaxConnections }},
 	{"max_subscriptions", applied, func(c *config.Config) any { return c.MaxSubs }},
 	{"max_sub_tokens", applied, func(c *config.Config) any { return c.MaxSubTokens }},

@@ -123,6 +123,8 @@ type Route struct {
 var connectionIgnored = map[string]string{
 	"connect_backoff": "nodes redial at least every second",
 	"connect_retries": "a configured address is dialled until it answers",
+	"ping_interval":   "nodes send heartbeats at least every second",
+	"ping_max":        "a node that is silent for 5 s is disconnected",
 	"write_deadline":  "a connection that reads nothing for 5 s is closed",
 	"write_timeout":   "a connection that reads nothing for 5 s is closed",
 }
@@ -130,11 +132,9 @@ var connectionIgnored = map[string]string{
 // clusterIgnored lists further nats-server tuning keys that have no effect in Petiole. They occur
 // only in the cluster block.
 var clusterIgnored = map[string]string{
-	"accounts":      "messages of all accounts share a connection",
-	"compression":   "nothing is compressed between nodes",
-	"ping_interval": "nodes send heartbeats at least every second",
-	"ping_max":      "a node that is silent for 5 s is disconnected",
-	"pool_size":     "there is one connection for messages",
+	"accounts":    "messages of all accounts share a connection",
+	"compression": "nothing is compressed between nodes",
+	"pool_size":   "there is one connection for messages",
 }
 
 // cluster decodes the cluster block.

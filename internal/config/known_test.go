@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// natsServerKeys lists the keys of nats-server v2.15.2 by block. where is a template of the block,
+// natsServerKeys lists the keys of nats-server v2.15.4 by block. where is a template of the block,
 // with %s for a key and its value.
 var natsServerKeys = []struct{ where, keys string }{
 	{"%s", `listen client_advertise port server_name host net debug trace trace_verbose trace_headers logtime logtime_utc
@@ -20,11 +20,12 @@ var natsServerKeys = []struct{ where, keys string }{
 		root_operators root_operator resolver account_resolver accounts_resolver resolver_tls resolver_preload
 		resolver_pinned_accounts no_auth_user system_account system no_system_account no_system no_sys_acc no_header_support
 		trusted trusted_keys connect_error_reports reconnect_error_reports websocket ws mqtt server_tags server_metadata
-		feature_flags default_js_domain ocsp_cache no_fast_producer_stall max_closed_clients proxies`},
+		feature_flags default_js_domain ocsp_cache no_fast_producer_stall max_closed_clients proxies max_connect_line allowed_algorithms`},
+	{"feature_flags { %s }", `js_ack_fc_v2 js_api_reply_v2 js_raft_delete_range js_snapshot_sources`},
 	{"cluster { %s }", `name listen port host net authorization routes cluster_advertise advertise no_advertise connect_retries connect_backoff
 		permissions pool_size accounts compression ping_interval ping_max write_deadline write_timeout tls`},
 	{"gateway { name: east, %s }", `listen port host net authorization tls advertise connect_retries connect_backoff gateways reject_unknown
-		reject_unknown_cluster write_deadline write_timeout`},
+		reject_unknown_cluster write_deadline write_timeout ping_interval ping_max`},
 	{"gateway { name: east, gateways: [ { %s } ] }", `name tls url urls`},
 	{"websocket { %s }", `listen port host net advertise no_tls tls same_origin allowed_origins allowed_origin allow_origins allow_origin origins
 		origin handshake_timeout compress compression authorization authentication jwt_cookie user_cookie pass_cookie token_cookie no_auth_user
@@ -33,7 +34,8 @@ var natsServerKeys = []struct{ where, keys string }{
 		max_ack_pending max_pending max_inflight js_domain stream_replicas consumer_replicas consumer_memory_storage
 		consumer_inactive_threshold consumer_auto_cleanup reject_qos2_publish downgrade_qos2_subscribe`},
 	{"leafnodes { %s }", `listen port host net authorization remotes reconnect reconnect_delay reconnect_interval dial_timeout tls
-		leafnode_advertise advertise no_advertise min_version minimum_version compression isolate_leafnode_interest isolate write_deadline write_timeout`},
+		leafnode_advertise advertise no_advertise min_version minimum_version compression isolate_leafnode_interest isolate write_deadline write_timeout
+		ping_interval ping_max`},
 	{"leafnodes { authorization { %s } }", `user username pass password nkey timeout users account proxy_required`},
 	{"leafnodes { remotes: [ { urls: a, %s } ] }", `no_randomize dont_randomize url account local creds credentials nkey seed tls hub deny_imports
 		deny_import deny_exports deny_export ws_compress ws_compression websocket_compress websocket_compression ws_no_masking websocket_no_masking

@@ -64,7 +64,11 @@ func (c *Config) leafNodes(d *decoder, v value, _ string) {
 		{names: []string{"dial_timeout"}, accepts: duration, set: durationKey(&l.DialTimeout, 0)},
 		{names: []string{"write_deadline"}, accepts: duration, set: durationKey(&l.WriteDeadline, 0)},
 		{names: []string{"isolate_leafnode_interest", "isolate"}, accepts: "true or false", set: boolKey(&l.Isolate)},
-	}, ignored(map[string]string{"write_timeout": "a peer that reads nothing for `write_deadline` is disconnected"})...))
+	}, ignored(map[string]string{
+		"ping_interval": "the top level's `ping_interval` applies",
+		"ping_max":      "the top level's `ping_max` applies",
+		"write_timeout": "a peer that reads nothing for `write_deadline` is disconnected",
+	})...))
 	if ok && l.Port == 0 && (l.TLS != nil || len(l.Users) > 0 || l.Account != "" || l.Advertise != "" || l.MinVersion != "") {
 		d.warn(v, "accepts no leaf nodes without a port, so its keys for them have no effect", "remove them, or add `port` at a hub")
 	}

@@ -90,6 +90,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"server_name"}, accepts: "a name without blanks", set: optional(nameKey(&c.ServerName))},
 		{names: []string{"max_payload"}, accepts: "bytes, 1 to 64MB", set: intKey(&c.MaxPayload, 1, 64<<20)},
 		{names: []string{"max_control_line"}, accepts: "bytes, 64 to 64MB", set: intKey(&c.MaxControlLine, 64, 64<<20)},
+		{names: []string{"max_connect_line"}, accepts: "bytes, up to 64MB; 0 for the default", set: intKey(&c.MaxConnectLine, 0, 64<<20)},
 		{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients; 0 or -1 for none", set: func(d *decoder, v value, accepts string) {
 			intKey(&c.MaxConnections, -1, math.MaxInt32)(d, v, accepts)
 			if c.MaxConnections == 0 { // 0 admits no client, as with nats-server
@@ -196,14 +197,15 @@ var topIgnored = map[string]string{
 // topUnsupported are nats-server's top-level keys that Petiole refuses, with
 // what to do instead.
 var topUnsupported = map[string]string{
-	"ocsp":          "remove it: nothing asks an OCSP responder, nor staples its answers; use certificates that expire soon, or `tls { pinned_certs }`",
-	"ocsp_cache":    "remove it: nothing asks an OCSP responder",
-	"proxies":       "remove it: proxies are not known by keys; `proxy_protocol` takes a client's address from one",
-	"remote_syslog": "use `log_file`, or let the service manager collect standard error",
-	"syslog":        "use `log_file`, or let the service manager collect standard error",
-	"trace_headers": "use `trace`",
-	"trace_verbose": "use `trace`",
-	"write_timeout": "remove it: `write_deadline` closes clients that do not read",
+	"allowed_algorithms": "remove it: JWTs need Ed25519, and a listed user's nkey logs in with its own algorithm",
+	"ocsp":               "remove it: nothing asks an OCSP responder, nor staples its answers; use certificates that expire soon, or `tls { pinned_certs }`",
+	"ocsp_cache":         "remove it: nothing asks an OCSP responder",
+	"proxies":            "remove it: proxies are not known by keys; `proxy_protocol` takes a client's address from one",
+	"remote_syslog":      "use `log_file`, or let the service manager collect standard error",
+	"syslog":             "use `log_file`, or let the service manager collect standard error",
+	"trace_headers":      "use `trace`",
+	"trace_verbose":      "use `trace`",
+	"write_timeout":      "remove it: `write_deadline` closes clients that do not read",
 }
 
 func unsupported(names map[string]string) []key {

@@ -420,7 +420,12 @@ func (said *connect) addLogin(config *Remote, u *url.URL, nonce string) error {
 	if strings.HasPrefix(nonce, "{") { // NATS reserves such nonces, so that no signature can pass for that of a document
 		return errors.New("the peer's nonce is invalid")
 	}
-	signature, err := key.Sign([]byte(nonce))
+	var signature []byte
+	if key.Algorithm().IsPostQuantum() {
+		signature, err = key.SignWithContext([]byte(nonce), nkeys.ContextLeafAuthNonceV1)
+	} else {
+		signature, err = key.Sign([]byte(nonce))
+	}
 	said.Sig = base64.RawURLEncoding.EncodeToString(signature)
 	return err
 }

@@ -255,7 +255,7 @@ func (a *auth) check(id *identity) (*User, bool) {
 	case u == a.noAuth && (u.NKey != "" || arg.User == "" && !a.mapUsers):
 		return u, true
 	case u.NKey != "":
-		return u, signedBy(arg.NKey, arg.Sig, id.nonce)
+		return u, signedBy(arg.NKey, arg.Sig, id.nonce, id.kind)
 	case len(u.Passwords) > 0:
 		return u, a.knowsOne(id, u.Passwords)
 	case u.Password == "" && !a.mapUsers && u != a.noAuth:
@@ -304,8 +304,8 @@ func (u *User) permits(kind string) bool {
 func (u *User) MayUseMQTT() bool { return u.permits(ConnMQTT) || u.permits(ConnMQTTWS) }
 
 // signedBy reports whether signature, in base64, is a valid signature of the nonce by the public
-// nkey.
-func signedBy(key, signature, nonce string) bool {
+// nkey. The signature of an ML-DSA key also says whether the connection type is that of a leaf node.
+func signedBy(key, signature, nonce, connType string) bool {
 	if nonce == "" {
 		return false // without a nonce, any signature of the empty string could be replayed
 	}
@@ -316,7 +316,15 @@ func signedBy(key, signature, nonce string) bool {
 		}
 	}
 	pub, err := nkeys.FromPublicKey(key)
-	return err == nil && pub.Verify([]byte(nonce), sig) == nil
+	switch {
+	case err != nil:
+		return false
+	case !pub.Algorithm().IsPostQuantum():
+		return pub.Verify([]byte(nonce), sig) == nil
+	case connType == ConnEdge || connType == ConnLeafWS:
+		return pub.VerifyWithContext([]byte(nonce), sig, nkeys.ContextLeafAuthNonceV1) == nil
+	}
+	return pub.VerifyWithContext([]byte(nonce), sig, nkeys.ContextClientAuthNonceV1) == nil
 }
 
 // byCert returns the user that the client's certificate names. Like nats-server, it tries e-mail

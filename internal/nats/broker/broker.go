@@ -69,6 +69,7 @@ type Options struct {
 
 	MaxPayload     int   // maximum bytes of header and data of one message; default 1 MiB
 	MaxControlLine int   // maximum bytes of one protocol line; default 4096
+	MaxConnectLine int   // the same for CONNECT; default MaxControlLine, or 64 KiB if logins may need that
 	MaxPending     int64 // bytes queued for one client before it is disconnected as a slow consumer; default 64 MiB
 	MaxConn        int   // maximum concurrent clients; default 65536; negative refuses all
 	MaxSubs        int   // subscriptions of one client; 0 is unlimited

@@ -334,7 +334,7 @@ func (c *client) applySettings(set *settings) {
 	if adm := c.info.Load().Admission; adm != nil {
 		payload = minLimit(payload, adm.MaxPayload)
 	}
-	c.lim = wire.Limits{ControlLine: set.MaxControlLine, Payload: max(payload, 0)}
+	c.lim = wire.Limits{ControlLine: set.MaxControlLine, ConnectLine: set.MaxConnectLine, Payload: max(payload, 0)}
 	c.sending.follow(set, c.info.Load())
 }
 

@@ -46,7 +46,7 @@ func (l *Login) Server() *Server { return l.srv }
 func (l *Login) Timeout() time.Duration { return l.ln.authTimeout }
 
 // Signed reports whether the client has signed the nonce with the given public nkey.
-func (l *Login) Signed(key string) bool { return signedBy(key, l.Signature, l.Nonce) }
+func (l *Login) Signed(key string) bool { return signedBy(key, l.Signature, l.Nonce, l.ConnType) }
 
 // Listed checks the client against [Options.Users], AuthToken and NoAuthUser. If the client names a
 // configured user but has the wrong credentials, Listed returns that user's Admission together with

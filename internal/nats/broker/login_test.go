@@ -234,3 +234,36 @@ func TestLoginIsSigned(t *testing.T) {
 	r.expect("-ERR 'maximum subscriptions exceeded'\r\n-ERR 'Maximum Payload Violation'\r\n")
 	_, _ = io.Copy(io.Discard, r.conn)
 }
+
+// Such a login is longer than max_control_line, and its signature says that it is a client's.
+func TestLoginWithMLDSA(t *testing.T) {
+	pair, err := nkeys.CreateUser(nkeys.AlgMLDSA44)
+	check(t, err)
+	key, err := pair.PublicKey()
+	check(t, err)
+	const tooLong = "-ERR 'maximum control line exceeded'\r\n"
+	for name, c := range map[string]struct {
+		options       Options
+		context, want string
+	}{
+		"as a client":            {Options{}, nkeys.ContextClientAuthNonceV1, "PONG\r\n"},
+		"as a leaf node":         {Options{}, nkeys.ContextLeafAuthNonceV1, "-ERR 'Authorization Violation'\r\n"},
+		"a low max_connect_line": {Options{MaxConnectLine: 5000}, nkeys.ContextClientAuthNonceV1, tooLong},
+		"a low max_control_line": {Options{MaxControlLine: 1024}, nkeys.ContextClientAuthNonceV1, tooLong},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.options.Users = []User{{NKey: key}}
+			r := rawDial(t, run(t, c.options))
+			_, nonce, _ := strings.Cut(r.info, `"nonce":"`)
+			nonce, _, _ = strings.Cut(nonce, `"`)
+			sig, err := pair.SignWithContext([]byte(nonce), c.context)
+			check(t, err)
+			r.send(fmt.Sprintf("CONNECT {\"verbose\":false,\"nkey\":%q,\"sig\":%q}\r\nPING\r\n", key, base64.RawURLEncoding.EncodeToString(sig)))
+			r.expect(c.want)
+			if c.want == "PONG\r\n" { // other lines keep their limit
+				r.send("SUB " + strings.Repeat("a", DefaultMaxControlLine) + " 1\r\n")
+				r.expect(tooLong)
+			}
+		})
+	}
+}

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strconv"
 	"time"
+
+	"github.com/nats-io/nkeys"
 )
 
 // settings are validated and compiled [Options] with defaults filled in. They are immutable; a
@@ -26,6 +29,17 @@ type settings struct {
 	retire  context.CancelFunc
 }
 
+// defaultConnectLine makes room for logins with a JWT or an ML-DSA key, unless MaxControlLine has been lowered.
+func (o *Options) defaultConnectLine() int {
+	const roomy = 64 << 10
+	hasLongKey := func(u User) bool { return u.NKey != "" && nkeys.Algorithm(u.NKey).IsPostQuantum() }
+	longLogins := o.Admit != nil || slices.ContainsFunc(o.Users, hasLongKey)
+	if longLogins && o.MaxControlLine >= DefaultMaxControlLine {
+		return max(o.MaxControlLine, roomy)
+	}
+	return o.MaxControlLine
+}
+
 func newSettings(opts Options) (*settings, error) {
 	set := &settings{Options: opts, made: time.Now()}
 	o := &set.Options
@@ -34,6 +48,7 @@ func newSettings(opts Options) (*settings, error) {
 	o.Version = cmp.Or(o.Version, DefaultVersion)
 	o.MaxPayload = cmp.Or(o.MaxPayload, DefaultMaxPayload)
 	o.MaxControlLine = cmp.Or(o.MaxControlLine, DefaultMaxControlLine)
+	o.MaxConnectLine = cmp.Or(o.MaxConnectLine, o.defaultConnectLine())
 	o.MaxPending = cmp.Or(o.MaxPending, DefaultMaxPending)
 	o.MaxConn = cmp.Or(o.MaxConn, DefaultMaxConn)
 	o.PingInterval = cmp.Or(o.PingInterval, DefaultPingInterval)

@@ -1,6 +1,9 @@
 package wire
 
-import "bytes"
+import (
+	"bytes"
+	"cmp"
+)
 
 // Op is the kind of an [Event].
 type Op uint8
@@ -39,6 +42,7 @@ const verbRoom = 10
 // Limits bound what a client may send.
 type Limits struct {
 	ControlLine int // bytes of the arguments of one control line
+	ConnectLine int // the same for CONNECT; 0: ControlLine
 	Payload     int // bytes of header and data of one message
 }
 
@@ -81,6 +85,7 @@ func Next(buf []byte, lim Limits, ev *Event) (n, need int, err error) {
 		verb, op = "UNSUB ", OpUnsub
 	case 'C', 'c':
 		verb, op = "CONNECT", OpConnect
+		lim.ControlLine = cmp.Or(lim.ConnectLine, lim.ControlLine)
 	case 'I', 'i':
 		verb, op = "INFO", OpInfo
 	case '+':
